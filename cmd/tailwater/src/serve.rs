@@ -16,6 +16,7 @@ Examples:
   tailwater serve --storage-url s3://logs/prod   blocks in a bucket; keys from AWS_*
   tailwater serve --http-listen 0.0.0.0:3100     reachable from other machines
   tailwater serve --http-listen 127.0.0.1:0      on a free port, printed to standard error
+  tailwater serve --otlp-grpc-listen             also OTLP over gRPC, on port 4317
   tailwater serve --gossip-listen :7946 --http-listen :3100 --grpc-listen :9095 \\
     --storage-url s3://logs/prod --join other:7946    a member of a cluster
   tailwater serve --target querier --join a:7946,b:7946 --storage-url s3://logs/prod
@@ -27,9 +28,12 @@ Examples:
 members must use the same store.
 
 Order of settings: defaults < file < TAILWATER_* environment < flags. A line on standard error shows
-the addresses: listening http=ADDRESS, and in a cluster grpc=ADDRESS gossip=ADDRESS. SIGHUP reloads
-certificates. SIGTERM or Ctrl-C drains tails and requests, then exits; a second one exits at once.
-Exit codes: 0 success, 1 failure, 2 bad usage or configuration.";
+the addresses: listening http=ADDRESS, and those in use of grpc=, gossip= and otlp-grpc=. SIGHUP
+reloads certificates. SIGTERM or Ctrl-C drains tails and requests, then exits; a second one exits at
+once. Exit codes: 0 success, 1 failure, 2 bad usage or configuration.";
+
+/// The port to which OpenTelemetry's SDKs send by default.
+const OTLP_GRPC_PORT: u16 = 4317;
 
 /// Run the server
 #[derive(Args, Debug)]
@@ -44,10 +48,13 @@ pub(crate) struct ServeArgs {
     /// Address for HTTP and WebSocket; port 0 picks a free one [default: 127.0.0.1:3100]
     #[arg(long, value_name = "ADDR", value_parser = parse_listen_addr)]
     http_listen: Option<ListenAddr>,
-    /// Address for calls from other members; port 0 picks a free one [default: host of HTTP, port
-    /// 9095]
+    /// Address for Loki's pushes over gRPC and for calls from other members; port 0 picks a free
+    /// one [default: in a cluster host of HTTP, port 9095; otherwise none]
     #[arg(long, value_name = "ADDR", value_parser = parse_listen_addr)]
     grpc_listen: Option<ListenAddr>,
+    /// Accept OTLP over gRPC on this address [without ADDR: host of HTTP, port 4317]
+    #[arg(long, value_name = "ADDR", value_parser = parse_listen_addr)]
+    otlp_grpc_listen: Option<Option<ListenAddr>>,
     /// UDP address for gossip with other members; port 0 picks a free one [default: host of gRPC,
     /// port 7946]
     #[arg(long, value_name = "ADDR", value_parser = parse_listen_addr)]
@@ -156,6 +163,10 @@ impl ServeArgs {
         set("server.http_listen_port", self.http_listen.as_ref().map(|l| l.port.to_string()));
         set("server.grpc_listen_address", self.grpc_listen.as_ref().map(|l| l.host.clone()));
         set("server.grpc_listen_port", self.grpc_listen.as_ref().map(|l| l.port.to_string()));
+        let otlp = self.otlp_grpc_listen.clone();
+        let otlp = otlp.map(|addr| addr.unwrap_or(ListenAddr { host: String::new(), port: OTLP_GRPC_PORT }));
+        set("server.otlp_grpc_listen_address", otlp.as_ref().map(|l| l.host.clone()));
+        set("server.otlp_grpc_listen_port", otlp.as_ref().map(|l| l.port.to_string()));
         set("memberlist.bind_addr", self.gossip_listen.as_ref().map(|l| l.host.clone()));
         set("memberlist.bind_port", self.gossip_listen.as_ref().map(|l| l.port.to_string()));
         set("memberlist.join_members", Some(self.join.join(",")).filter(|join| !join.is_empty()));

@@ -141,7 +141,8 @@ impl JoinOptions {
             "" => &config.server.http_listen_address,
             host => host,
         };
-        let listener: TcpListener = bind(host, config.server.grpc_listen_port).await?;
+        let port = config.server.grpc_listen_port.unwrap_or(crate::ServerConfig::DEFAULT_GRPC_PORT);
+        let listener: TcpListener = bind(host, port).await?;
         let grpc = listener.local_addr().map_err(|error| Error::Cluster(error.to_string()))?;
         let tls = tls::load_server("gRPC", &config.server.grpc_tls, tls::ALPN_GRPC).map_err(Error::tls)?;
         let calls =

@@ -142,6 +142,12 @@ pub(super) fn reason_without_effect(config: &Config, path: &str) -> Option<&'sta
             "this process is alone: a cluster is on with memberlist.join_members, memberlist.bind_addr or a target",
         );
     }
+    if path.starts_with("server.grpc_") && !config.is_clustered() && config.server.grpc_listen_port.is_none() {
+        return Some("server.grpc_listen_port is not set and this process is alone");
+    }
+    if path == "server.otlp_grpc_listen_address" && config.server.otlp_grpc_listen_port.is_none() {
+        return Some("server.otlp_grpc_listen_port is not set");
+    }
     if !config.ingester.wal.enabled && of_disk {
         return Some("ingester.wal.enabled is false: lines are in memory only");
     }

@@ -338,6 +338,6 @@ pub(super) fn find_warning(config: &Config) -> Option<(&'static str, &'static st
 
 /// Returns true if a setting has an effect only in a cluster.
 pub(super) fn applies_only_in_cluster(path: &str) -> bool {
-    ["common.", "memberlist.", "cluster.", "server.grpc_"].iter().any(|section| path.starts_with(section))
+    ["common.", "memberlist.", "cluster."].iter().any(|section| path.starts_with(section))
         || matches!(path, "ingester.replication_timeout" | "ingester.copies_max_mb" | "ingester.orphan_after")
 }

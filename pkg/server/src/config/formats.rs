@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tailwater_golang::duration;
 
+use super::ServerConfig;
 use super::yaml::YamlNode;
 
 /// A value format.
@@ -158,6 +159,36 @@ where
     fn to_json(value: &T) -> Value {
         let AnyInteger(n) = (*value).into();
         n.into()
+    }
+}
+
+/// A port or no value.
+pub(super) struct OptionalPort;
+
+impl ValueFormat for OptionalPort {
+    type Value = Option<u16>;
+
+    fn parse(node: &YamlNode) -> Result<Option<u16>, String> {
+        if *node == YamlNode::Null { Ok(None) } else { Integer::parse(node).map(Some) }
+    }
+
+    fn to_json(value: &Option<u16>) -> Value {
+        (*value).into()
+    }
+}
+
+/// An [`OptionalPort`] that is printed as the port of a member if it is not set.
+pub(super) struct GrpcPort;
+
+impl ValueFormat for GrpcPort {
+    type Value = Option<u16>;
+
+    fn parse(node: &YamlNode) -> Result<Option<u16>, String> {
+        OptionalPort::parse(node)
+    }
+
+    fn to_json(value: &Option<u16>) -> Value {
+        value.unwrap_or(ServerConfig::DEFAULT_GRPC_PORT).into()
     }
 }
 

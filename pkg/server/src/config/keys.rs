@@ -6,8 +6,10 @@ use tailwater_model::Limits;
 
 use super::Config;
 use super::formats::{
-    Choice, FilePath, Flag, Integer, Mebibytes, OptionalFlag, Size, Text, TextList, TimeSpan, ValueFormat,
+    Choice, FilePath, Flag, GrpcPort, Integer, Mebibytes, OptionalFlag, OptionalPort, Size, Text, TextList, TimeSpan,
+    ValueFormat,
 };
+use super::origins::Origins;
 use super::retention::RetentionRules;
 use super::storage::Secret;
 use super::yaml::YamlNode;
@@ -45,11 +47,14 @@ pub(super) const CONFIG_KEYS: &[Key<Config>] = keys! { Config;
     "server.http_tls_config.client_ca_file" => server.http_tls.client_ca_file: FilePath,
     "server.http_tls_config.client_auth_type" => server.http_tls.client_auth_type: Choice<_>,
     "server.grpc_listen_address" => server.grpc_listen_address: Text,
-    "server.grpc_listen_port" => server.grpc_listen_port: Integer<u16>,
+    "server.grpc_listen_port" => server.grpc_listen_port: GrpcPort,
     "server.grpc_tls_config.cert_file" => server.grpc_tls.cert_file: FilePath,
     "server.grpc_tls_config.key_file" => server.grpc_tls.key_file: FilePath,
     "server.grpc_tls_config.client_ca_file" => server.grpc_tls.client_ca_file: FilePath,
     "server.grpc_tls_config.client_auth_type" => server.grpc_tls.client_auth_type: Choice<_>,
+    "server.otlp_grpc_listen_address" => server.otlp_grpc_listen_address: Text,
+    "server.otlp_grpc_listen_port" => server.otlp_grpc_listen_port: OptionalPort,
+    "server.allowed_origins" => server.allowed_origins: Origins,
     "server.http_listen_conn_limit" => server.http_listen_conn_limit: Integer<usize>,
     "server.http_server_read_timeout" => server.http_server_read_timeout: TimeSpan,
     "server.http_server_write_timeout" => server.http_server_write_timeout: TimeSpan,

@@ -10,6 +10,7 @@ mod cluster;
 mod formats;
 mod ignored_keys;
 mod keys;
+mod origins;
 mod print;
 mod retention;
 mod storage;
@@ -90,10 +91,19 @@ pub struct ServerConfig {
     pub http_tls: ServerTlsConfig,
     /// Address of the gRPC listener. Empty means [`ServerConfig::http_listen_address`].
     pub grpc_listen_address: String,
-    /// Port of the gRPC listener. 0 means any free port.
-    pub grpc_listen_port: u16,
+    /// Port of the gRPC listener. 0 means any free port. Without it a single process has no such
+    /// listener, and a member uses [`ServerConfig::DEFAULT_GRPC_PORT`].
+    pub grpc_listen_port: Option<u16>,
     /// TLS of the gRPC listener.
     pub grpc_tls: ServerTlsConfig,
+    /// Address of the listener for OTLP over gRPC, which uses [`ServerConfig::http_tls`]. Empty
+    /// means [`ServerConfig::http_listen_address`].
+    pub otlp_grpc_listen_address: String,
+    /// Port of the listener for OTLP over gRPC. 0 means any free port, `None` no listener.
+    pub otlp_grpc_listen_port: Option<u16>,
+    /// Origins of web pages that may use the API: `*`, or `scheme://host[:port]` in lower case and
+    /// without a default port.
+    pub allowed_origins: Vec<String>,
     /// Largest number of open HTTP connections. 0 means no limit.
     pub http_listen_conn_limit: usize,
     /// Time limit for receiving a request.
@@ -108,6 +118,11 @@ pub struct ServerConfig {
     pub log_level: String,
     /// `logfmt` or `json`.
     pub log_format: String,
+}
+
+impl ServerConfig {
+    /// Port of a member's gRPC listener unless one is set, the same as in Loki.
+    pub const DEFAULT_GRPC_PORT: u16 = 9095;
 }
 
 /// `distributor.*`
@@ -187,8 +202,11 @@ impl Default for Config {
                 http_listen_port: 3100,
                 http_tls: ServerTlsConfig::default(),
                 grpc_listen_address: String::new(),
-                grpc_listen_port: 9095,
+                grpc_listen_port: None,
                 grpc_tls: ServerTlsConfig::default(),
+                otlp_grpc_listen_address: String::new(),
+                otlp_grpc_listen_port: None,
+                allowed_origins: Vec::new(),
                 http_listen_conn_limit: 0,
                 http_server_read_timeout: Duration::from_secs(30),
                 http_server_write_timeout: Duration::from_secs(30),

@@ -61,7 +61,6 @@ ruler:
             "loki.yaml:21:1 ruler",
             "loki.yaml:7:18 common.instance_addr",
             "loki.yaml:19:21 limits_config.retention_period",
-            "loki.yaml:5:21 server.grpc_listen_port",
         ]
     );
 }
@@ -225,12 +224,12 @@ fn a_file_without_an_end_is_refused() {
 #[test]
 fn configuration_round_trips_through_yaml() {
     let config = load(
-        "auth_enabled: true\nserver: {http_listen_port: 0}\nlimits_config: {max_line_size: 1KB, query_timeout: 90s}\n\
+        "auth_enabled: true\nserver: {http_listen_port: 0, grpc_listen_port: 0}\nlimits_config: {max_line_size: 1KB, query_timeout: 90s}\n\
          overrides: {t.1: {max_query_series: 3}}\n",
     );
     assert_eq!(load(&config.to_yaml(PrintMode::All)), config);
     assert_eq!(load(&config.to_yaml(PrintMode::Diff)), config);
-    assert_eq!(load(&config.to_yaml(PrintMode::Defaults)), Config::default());
+    assert_eq!(load(&config.to_yaml(PrintMode::Defaults)), load("server: {grpc_listen_port: 9095}"));
     let diff = config.to_yaml(PrintMode::Diff);
     assert!(diff.contains("auth_enabled: true") && diff.contains("max_line_size"), "{diff}");
     assert!(!diff.contains("max_query_lookback"), "{diff}");
@@ -240,6 +239,7 @@ fn configuration_round_trips_through_yaml() {
 #[test]
 fn retention_rules_are_parsed_and_printed() {
     let text = r#"
+server: {grpc_listen_port: 9095}
 compactor: {retention_enabled: true, retention_delete_delay: 0s, delete_request_cancel_period: 0s}
 limits_config:
   retention_period: 744h
@@ -382,7 +382,7 @@ querier: {allow_partial: false, resume_secret: hush}
     assert_eq!(loaded.warnings, [""; 0]);
     let config = loaded.config;
     assert_eq!((config.target, config.target.ingests()), (Target::Ingester, true));
-    assert_eq!((config.server.grpc_listen_address.as_str(), config.server.grpc_listen_port), ("0.0.0.0", 9097));
+    assert_eq!((config.server.grpc_listen_address.as_str(), config.server.grpc_listen_port), ("0.0.0.0", Some(9097)));
     assert_eq!(config.server.http_tls.client_auth_type, ClientAuth::RequireAndVerifyClientCert);
     assert!(config.server.grpc_tls.is_on() && config.cluster.tls.is_on());
     let common = &config.common;
