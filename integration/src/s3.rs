@@ -139,6 +139,12 @@ impl S3Server {
         format!("/{BUCKET}/")
     }
 
+    /// The bucket with its credentials, as Loki's configuration names it.
+    #[must_use]
+    pub fn loki_url(&self) -> String {
+        format!("s3://{ACCESS_KEY}:{SECRET_KEY}@{}/{BUCKET}", self.url.trim_start_matches("http://"))
+    }
+
     /// Configuration of servers that store their blocks here, below the prefix `here`.
     #[must_use]
     pub fn server_config(&self, yaml: &str) -> ServerConfig {

@@ -34,6 +34,7 @@ limits_config:
 pub struct ServerConfig {
     folder: Arc<tempfile::TempDir>,
     data: PathBuf,
+    has_data_flag: bool,
     http: String,
     binary: Option<PathBuf>,
     runner: Vec<OsString>,
@@ -52,7 +53,7 @@ impl ServerConfig {
         let data = folder.path().join("data");
         let http = "127.0.0.1:0".to_owned();
         let (runner, args, env) = (Vec::new(), Vec::new(), Vec::new());
-        let home = Self { folder, data, http, binary: None, runner, args, env };
+        let home = Self { folder, data, has_data_flag: true, http, binary: None, runner, args, env };
         if yaml.is_empty() {
             return home;
         }
@@ -86,6 +87,13 @@ impl ServerConfig {
     #[must_use]
     pub fn data_dir(mut self, folder: impl Into<PathBuf>) -> Self {
         self.data = folder.into();
+        self
+    }
+
+    /// Runs the server in [`Self::folder`] without `--data-dir`, so that its file decides.
+    #[must_use]
+    pub fn without_data_flag(mut self) -> Self {
+        self.has_data_flag = false;
         self
     }
 
@@ -128,7 +136,12 @@ impl ServerConfig {
             None => (binary.as_os_str(), Vec::new()),
         };
         let mut command = Command::new(program);
-        command.args(runner).args(["serve", "--http-listen", &self.http, "--data-dir"]).arg(&self.data);
+        command.args(runner).args(["serve", "--http-listen", &self.http]);
+        if self.has_data_flag {
+            command.arg("--data-dir").arg(&self.data);
+        } else {
+            command.current_dir(self.folder());
+        }
         command.args(&self.args);
         clean_environment(&mut command).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
         command.envs(self.env.iter().map(|(name, value)| (name, value)));

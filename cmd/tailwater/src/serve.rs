@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use tailwater_server::{Config, ErrorKind, LoadedConfig, Server, logging};
+use tailwater_server::{Config, ErrorKind, LoadedConfig, Server, environment, logging};
 
 use crate::error::Error;
 use crate::signals::{Hangup, StopSignal};
@@ -20,7 +20,7 @@ Examples:
   tailwater serve --gossip-listen :7946 --http-listen :3100 --grpc-listen :9095 \\
     --storage-url s3://logs/prod --join other:7946    a member of a cluster
   tailwater serve --target querier --join a:7946,b:7946 --storage-url s3://logs/prod
-  tailwater serve --config tailwater.yaml        with a file; most settings of Loki work
+  tailwater serve --config tailwater.yaml        with a file, which may be one of Loki
   TAILWATER_LIMITS_CONFIG_INGESTION_RATE_MB=50 tailwater serve
   TAILWATER_INGESTER_WAL_ENABLED=false tailwater serve    lines in memory only
 
@@ -59,7 +59,7 @@ pub(crate) struct ServeArgs {
     /// port 7946]
     #[arg(long, value_name = "ADDR", value_parser = parse_listen_addr)]
     gossip_listen: Option<ListenAddr>,
-    /// Gossip address of a member to join, HOST:PORT; names are resolved repeatedly (repeatable)
+    /// Gossip address of a member to join, HOST[:PORT]; names are resolved repeatedly (repeatable)
     #[arg(long, value_name = "ADDR", value_delimiter = ',')]
     join: Vec<String>,
     /// Folder for data that must survive a restart [default: ./data]
@@ -70,10 +70,10 @@ pub(crate) struct ServeArgs {
     #[arg(long, value_name = "URL")]
     storage_url: Option<String>,
     /// Lowest level of log messages [default: info]
-    #[arg(long, value_enum)]
+    #[arg(long, value_enum, ignore_case = true)]
     log_level: Option<LogLevel>,
     /// Format of log messages [default: logfmt]
-    #[arg(long, value_enum)]
+    #[arg(long, value_enum, ignore_case = true)]
     log_format: Option<LogFormat>,
 }
 
@@ -82,8 +82,10 @@ enum Target {
     /// Everything
     All,
     /// Accepts pushes and keeps a log
+    #[value(alias = "write")]
     Ingester,
     /// Answers queries and tails; forwards pushes to an ingester
+    #[value(alias = "read", alias = "backend")]
     Querier,
 }
 
@@ -91,6 +93,7 @@ enum Target {
 enum LogLevel {
     Debug,
     Info,
+    #[value(alias = "warning")]
     Warn,
     Error,
 }
@@ -118,14 +121,24 @@ pub(crate) struct ListenAddr {
 /// # Errors
 /// The configuration is invalid, or the server cannot listen on an address.
 pub(crate) async fn run(args: ServeArgs) -> Result<(), Error> {
-    // Variables that are not UTF-8 cannot be settings.
-    let environment =
-        std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    let LoadedConfig { config, warnings } = Config::load(args.config.as_deref(), environment, &args.overrides())
-        .map_err(|e| Error::Usage(e.to_string()))?;
+    let LoadedConfig { config, warnings, relocation } =
+        Config::load(args.config.as_deref(), environment(), &args.overrides())
+            .map_err(|e| Error::Usage(e.to_string()))?;
     logging::init(&config);
     for warning in warnings {
         tracing::warn!("{warning}");
+    }
+    if let Some(relocation) = relocation {
+        let notice = format!(
+            "{relocation}. To move the data, stop the server and run, as its user, in its folder and environment: {}",
+            args.move_command()
+        );
+        // No log level hides where the data is.
+        if tracing::enabled!(tracing::Level::WARN) {
+            tracing::warn!("{notice}");
+        } else {
+            tracing::error!("{notice}");
+        }
     }
     // Signals must be handled before the server listens, because clients may stop it as soon as it
     // does.
@@ -153,6 +166,21 @@ impl From<tailwater_server::Error> for Error {
 }
 
 impl ServeArgs {
+    /// The command that moves the data of this server, quoted for a shell.
+    fn move_command(&self) -> String {
+        let config = self.config.as_ref().map(|file| file.display().to_string());
+        let mut command = "tailwater storage move".to_owned();
+        for (flag, value) in
+            [("--config", &config), ("--data-dir", &self.data_dir), ("--storage-url", &self.storage_url)]
+        {
+            let Some(value) = value else { continue };
+            let is_plain = value.chars().all(|c| c.is_alphanumeric() || "/._-:".contains(c));
+            let value = if is_plain { value.clone() } else { format!("'{}'", value.replace('\'', r"'\''")) };
+            command = format!("{command} {flag} {value}");
+        }
+        command
+    }
+
     /// Flags as configuration settings.
     fn overrides(&self) -> Vec<(String, String)> {
         let name = |value: Option<clap::builder::PossibleValue>| value.map(|v| v.get_name().to_owned());

@@ -5,6 +5,7 @@
 
 mod cluster;
 mod killed;
+mod moved;
 mod stopped;
 
 use std::path::{Path, PathBuf};

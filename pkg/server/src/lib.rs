@@ -33,13 +33,14 @@ mod tenancy;
 mod tls;
 
 pub use config::{
-    ClientAuth, ClientTlsConfig, ClusterConfig, CommonConfig, CompactorConfig, Config, ConfigError, DistributorConfig,
-    FrontendConfig, IngesterConfig, LoadedConfig, MemberlistConfig, QuerierConfig, S3Config, Secret, ServerConfig,
-    ServerTlsConfig, StorageConfig, Target, WalConfig, WalSync,
+    ClientAuth, ClientTlsConfig, ClusterConfig, CommonConfig, CompactorConfig, Config, ConfigError, ConfigErrors,
+    DistributorConfig, FrontendConfig, IngesterConfig, LoadedConfig, MemberlistConfig, QuerierConfig, Relocation,
+    RuntimeConfig, S3Config, Secret, ServerConfig, ServerTlsConfig, StorageConfig, Target, WalConfig, WalSync,
+    environment, parse_size,
 };
 pub use server::{Addrs, Server};
-pub use storage::open_storage_read_only;
-pub use tls::Certificates;
+pub use storage::{open_storage, open_storage_read_only};
+pub use tls::{Certificates, tls_identity};
 
 /// Reason why a server does not start.
 #[derive(Debug, thiserror::Error)]

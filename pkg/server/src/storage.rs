@@ -88,10 +88,10 @@ impl Storage {
             return Ok(Self { ingester, history: None, deletes: None, replicas: None, stores: None });
         }
         let objects = if config.target.ingests() || !config.is_storage_local() {
-            Objects::open(&config.storage_url(), &options(config))?
+            open_storage(config)?
         } else {
             // Only one process may write to a local folder, and that is the ingester.
-            Objects::open_read_only(&config.storage_url(), &options(config))?
+            open_storage_read_only(config)?
         };
         if ingester.is_some() {
             tracing::info!(wal = %config.wal_dir().display(), store = objects.url(), "lines are kept");
@@ -311,6 +311,14 @@ fn log_config(config: &Config) -> tailwater_ingester::Config {
     tailwater_ingester::Config { log_memory_bytes, wal, replication, replicas }
 }
 
+/// Opens the configured object store for writing.
+///
+/// # Errors
+/// The URL is invalid, or the folder cannot be created or is in use.
+pub fn open_storage(config: &Config) -> Result<Objects, Error> {
+    Ok(Objects::open(&config.storage_url(), &options(config))?)
+}
+
 /// Opens the configured object store read-only. This is possible while a server uses it.
 ///
 /// # Errors
@@ -339,7 +347,9 @@ fn options(config: &Config) -> objects::Options {
     let s3 = &config.storage.s3;
     let set = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     let defaults = objects::Options::default();
+    let backend = config.storage.backend_options.iter();
     objects::Options {
+        backend: backend.map(|(option, value)| (*option, objects::Secret(value.reveal().to_owned()))).collect(),
         endpoint: set(&s3.endpoint),
         region: set(&s3.region),
         access_key_id: set(&s3.access_key_id),

@@ -1,16 +1,16 @@
-//! `tailwater storage`: lists, verifies and prints a store without a server. A server may be
-//! running on the same store.
+//! `tailwater storage`: lists, verifies, prints and moves a store without a server.
 
 mod cat;
 mod check;
 mod ls;
+mod relocate;
 mod table;
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use tailwater_model::TenantId;
-use tailwater_server::{Config, open_storage_read_only};
+use tailwater_server::{Config, LoadedConfig, environment, open_storage_read_only};
 use tailwater_store::catalog::{Catalog, Day, Refresh};
 
 use crate::error::Error;
@@ -24,12 +24,13 @@ Examples:
   tailwater storage check --storage-url s3://logs/prod fake
   tailwater storage cat fake '{app=\"web\"} |= \"error\"' | head
   tailwater storage cat --day 2026-11-20 -o jsonl fake '{app=\"web\"}'
+  tailwater storage move --config loki.yaml                  from ./data to where the file says
 
-These commands only read, so a server may be running on the same store. They do not show lines that
+All but move only read, so a server may be running on the same store. They do not show lines that
 the server has not written to blocks yet. Settings are those of serve: the file, TAILWATER_* and
 AWS_* environment, flags.";
 
-/// Inspect a store: list it, verify it, print its lines
+/// Inspect a store: list it, verify it, print its lines; or move it
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct StorageArgs {
@@ -45,6 +46,8 @@ enum StorageCommand {
     Check(check::CheckArgs),
     /// Print the lines of a tenant that match a query
     Cat(cat::CatArgs),
+    /// Move the data of a stopped server from ./data to where its configuration file wants it
+    Move(StoreArgs),
 }
 
 /// Location of the store.
@@ -71,19 +74,21 @@ pub(crate) async fn run(args: StorageArgs) -> Result<(), Error> {
         StorageCommand::Ls(args) => ls::run(args).await,
         StorageCommand::Check(args) => check::run(args).await,
         StorageCommand::Cat(args) => cat::run(args).await,
+        StorageCommand::Move(args) => relocate::run(&args).await,
     }
 }
 
 impl StoreArgs {
-    fn open(&self) -> Result<Catalog, Error> {
-        let environment =
-            std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    fn load(&self) -> Result<LoadedConfig, Error> {
         let mut settings = Vec::new();
         settings.extend(self.data_dir.as_ref().map(|dir| ("data_dir".to_owned(), dir.display().to_string())));
         settings.extend(self.storage_url.as_ref().map(|url| ("storage.url".to_owned(), url.clone())));
-        let loaded = Config::load(self.config.as_deref(), environment, &settings)
-            .map_err(|error| Error::Usage(error.to_string()))?;
-        let objects = open_storage_read_only(&loaded.config)?;
+        Config::load_for_storage(self.config.as_deref(), environment(), &settings)
+            .map_err(|error| Error::Usage(error.to_string()))
+    }
+
+    fn open(&self) -> Result<Catalog, Error> {
+        let objects = open_storage_read_only(&self.load()?.config)?;
         Ok(Catalog::new(objects, Refresh::Exclusive))
     }
 }

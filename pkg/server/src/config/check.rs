@@ -76,14 +76,14 @@ pub(super) fn check_limit(limits: &Limits, name: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks combinations of settings. The error contains the setting to change.
-pub(super) fn check_combinations(config: &Config) -> Result<(), (&'static str, String)> {
+/// Checks combinations of settings. Each error contains the setting to change.
+pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)> {
+    let mut errors = Vec::new();
     let (ingester, wal, s3) = (&config.ingester, &config.ingester.wal, &config.storage.s3);
     if !wal.enabled && wal.flush_on_shutdown {
         let what = "without ingester.wal.enabled there are no blocks, so lines would be lost all the same; leave one of them out";
-        return Err(("ingester.wal.flush_on_shutdown", what.to_owned()));
+        errors.push(("ingester.wal.flush_on_shutdown", what.to_owned()));
     }
-    cluster::check_combinations(config)?;
     let least = u64::from(wal.keep_mb.max(ingester.target_block_mb)) + 2 * u64::from(wal.segment_mb);
     if wal.max_mb > 0 && u64::from(wal.max_mb) < least {
         let what = format!(
@@ -92,11 +92,11 @@ pub(super) fn check_combinations(config: &Config) -> Result<(), (&'static str, S
              {least} and more",
             wal.max_mb, wal.keep_mb, ingester.target_block_mb, wal.segment_mb
         );
-        return Err(("ingester.wal.max_mb", what));
+        errors.push(("ingester.wal.max_mb", what));
     }
     let storage = config.storage_url();
     if storage.strip_prefix("file://").unwrap_or(&storage) == config.wal_dir().to_string_lossy() {
-        return Err(("ingester.wal.dir", "it is the folder of storage.url; give each a folder of its own".to_owned()));
+        errors.push(("ingester.wal.dir", "it is the folder of storage.url; give each a folder of its own".to_owned()));
     }
     let of_s3 = [
         ("storage.s3.endpoint", !s3.endpoint.is_empty()),
@@ -110,24 +110,24 @@ pub(super) fn check_combinations(config: &Config) -> Result<(), (&'static str, S
         && let Some((path, _)) = of_s3.into_iter().find(|(_, set)| *set)
     {
         let what = "storage.url names no bucket of S3; set storage.url: s3://BUCKET/PREFIX, or leave this out";
-        return Err((path, what.to_owned()));
+        errors.push((path, what.to_owned()));
     }
     match (s3.access_key_id.is_empty(), s3.secret_access_key.is_empty()) {
         (false, true) => {
             let what = "it has no storage.s3.secret_access_key; set both, or neither and AWS_* in the environment";
-            return Err(("storage.s3.access_key_id", what.to_owned()));
+            errors.push(("storage.s3.access_key_id", what.to_owned()));
         }
         (true, false) => {
             let what = "it has no storage.s3.access_key_id; set both, or neither and AWS_* in the environment";
-            return Err(("storage.s3.secret_access_key", what.to_owned()));
+            errors.push(("storage.s3.secret_access_key", what.to_owned()));
         }
         _ => {}
     }
     if s3.endpoint.starts_with("http://") && s3.allow_http == Some(false) {
         let what = "it is without TLS; if that is meant set storage.s3.allow_http: true, otherwise use https://";
-        return Err(("storage.s3.endpoint", what.to_owned()));
+        errors.push(("storage.s3.endpoint", what.to_owned()));
     }
-    Ok(())
+    errors
 }
 
 /// The reason why a setting has no effect, if it has none.

@@ -3,12 +3,16 @@
 //! Invariants: secrets are neither printed nor logged. A process is in a cluster only if a setting
 //! requires it; see [`Config::is_clustered`].
 
+use std::net::Ipv6Addr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use serde_json::Value;
+
 use super::Config;
-use super::formats::NamedValues;
+use super::formats::{Choice, NamedValues, TextList, ValueFormat};
 use super::storage::Secret;
+use super::yaml::YamlNode;
 
 /// Default port of gossip, the same as in Loki.
 pub(super) const GOSSIP_PORT: u16 = 7946;
@@ -39,6 +43,30 @@ impl Target {
 
 impl NamedValues for Target {
     const ALL: &[(&str, Self)] = &[("all", Self::All), ("ingester", Self::Ingester), ("querier", Self::Querier)];
+}
+
+/// Value format of `target`: a [`Target`], or a list of Loki's components that amounts to one.
+pub(super) struct Targets;
+
+impl ValueFormat for Targets {
+    type Value = Target;
+
+    fn parse(node: &YamlNode) -> Result<Target, String> {
+        let names = TextList::parse(node)?;
+        let has = |wanted: &[&str]| names.iter().any(|name| wanted.contains(&name.to_ascii_lowercase().as_str()));
+        match (has(&["all", "ingester", "write"]), has(&["all", "querier", "read", "backend"])) {
+            (true, true) => Ok(Target::All),
+            (true, false) => Ok(Target::Ingester),
+            (false, true) => Ok(Target::Querier),
+            (false, false) => {
+                Choice::parse(node).map_err(|what| format!("{what}; these include Loki's other components"))
+            }
+        }
+    }
+
+    fn to_json(value: &Target) -> Value {
+        Choice::to_json(value)
+    }
 }
 
 /// `common.*`. Some keys are also accepted under `common.ring.*`, as in Loki.
@@ -194,6 +222,35 @@ impl Config {
     }
 }
 
+/// Brings the members to contact into the form `host:port`.
+pub(super) fn complete_join_members(memberlist: &mut MemberlistConfig) {
+    let port = if memberlist.bind_port == 0 { GOSSIP_PORT } else { memberlist.bind_port };
+    for member in &mut memberlist.join_members {
+        *member = seed(member, port);
+    }
+}
+
+/// Removes Loki's prefix for the kind of lookup, and adds `port` if there is none.
+fn seed(member: &str, port: u16) -> String {
+    let mut host = member.trim();
+    match host.split_once('+') {
+        Some(("dns", name)) => host = name,
+        // The SRV records `_port._tcp.NAME` of a headless service list the addresses of `NAME`.
+        Some(("dnssrv" | "dnssrvnoa", name)) => {
+            host = name.split_once("._tcp.").or(name.split_once("._udp.")).map_or(name, |(_, service)| service);
+        }
+        _ => {}
+    }
+    // `::1:7946` is a valid address too, but means an address with the usual port.
+    if host.parse::<Ipv6Addr>().is_ok() && !host.ends_with(&format!(":{port}")) {
+        format!("[{host}]:{port}")
+    } else if host.contains(':') && !host.ends_with(']') {
+        host.to_owned()
+    } else {
+        format!("{host}:{port}")
+    }
+}
+
 /// Checks the value of a setting.
 pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
     let (common, memberlist, cluster) = (&config.common, &config.memberlist, &config.cluster);
@@ -213,7 +270,9 @@ pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
         "memberlist.bind_addr" if memberlist.bind_addr.len() > 1 => {
             Err("there are several; allowed: one address, 0.0.0.0 for all".to_owned())
         }
-        "memberlist.join_members" => memberlist.join_members.iter().try_for_each(|member| host_port(member)),
+        "memberlist.join_members" => {
+            memberlist.join_members.iter().try_for_each(|member| host_port(&seed(member, GOSSIP_PORT)))
+        }
         "cluster.gossip_interval" if !(10..=60_000).contains(&cluster.gossip_interval.as_millis()) => {
             Err("it is out of range; allowed: 10ms to 1m".to_owned())
         }
@@ -236,30 +295,31 @@ pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
     }
 }
 
-/// Checks combinations of settings. The error contains the setting to change.
-pub(super) fn check_combinations(config: &Config) -> Result<(), (&'static str, String)> {
-    let wrong = |path, what: &str| Err((path, what.to_owned()));
+/// Checks combinations of settings. Each error contains the setting to change.
+pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)> {
+    let mut errors = Vec::new();
+    let wrong = |path, what: &str| (path, what.to_owned());
     let copies = config.common.replication_factor > 1;
     if copies && !config.ingester.wal.enabled {
-        return wrong(
+        errors.push(wrong(
             "common.replication_factor",
             "copies are copies of the write-ahead log, and ingester.wal.enabled is false; leave one of them out",
-        );
+        ));
     }
     if copies && !config.is_clustered() {
-        return wrong(
+        errors.push(wrong(
             "common.replication_factor",
             "there is nobody to keep copies; name other members with memberlist.join_members (--join), or leave it out",
-        );
+        ));
     }
     if config.target == Target::Querier && !config.ingester.wal.enabled {
-        return wrong(
+        errors.push(wrong(
             "target",
             "a querier reads lines from blocks, and with ingester.wal.enabled: false there are none; leave one of them out",
-        );
+        ));
     }
     if !config.cluster.secret.is_empty() && !config.cluster.secret_file.as_os_str().is_empty() {
-        return wrong("cluster.secret_file", "there is cluster.secret as well; give one of them");
+        errors.push(wrong("cluster.secret_file", "there is cluster.secret as well; give one of them"));
     }
     for (tls, cert, key, ca, auth) in [
         (
@@ -279,33 +339,33 @@ pub(super) fn check_combinations(config: &Config) -> Result<(), (&'static str, S
     ] {
         let given = |file: &PathBuf| !file.as_os_str().is_empty();
         match (given(&tls.cert_file), given(&tls.key_file)) {
-            (true, false) => return Err((cert, format!("it has no {key}; set both"))),
-            (false, true) => return Err((key, format!("it has no {cert}; set both"))),
+            (true, false) => errors.push((cert, format!("it has no {key}; set both"))),
+            (false, true) => errors.push((key, format!("it has no {cert}; set both"))),
             _ => {}
         }
         let asks = tls.client_auth_type != ClientAuth::NoClientCert;
         if asks && !given(&tls.client_ca_file) {
-            return Err((auth, format!("nobody says whose certificates are right; set {ca}")));
+            errors.push((auth, format!("nobody says whose certificates are right; set {ca}")));
         }
         if given(&tls.client_ca_file) && !asks {
             let what =
                 format!("nobody is asked for a certificate; set {auth}: RequireAndVerifyClientCert, or leave it out");
-            return Err((ca, what));
+            errors.push((ca, what));
         }
         if asks && !tls.is_on() {
-            return Err((auth, format!("there is no TLS without a certificate; set {cert} and {key}")));
+            errors.push((auth, format!("there is no TLS without a certificate; set {cert} and {key}")));
         }
     }
     let tls = &config.cluster.tls;
     let given = |file: &PathBuf| !file.as_os_str().is_empty();
     match (given(&tls.cert_file), given(&tls.key_file)) {
-        (true, false) => return wrong("cluster.tls.cert_file", "it has no cluster.tls.key_file; set both"),
-        (false, true) => return wrong("cluster.tls.key_file", "it has no cluster.tls.cert_file; set both"),
+        (true, false) => errors.push(wrong("cluster.tls.cert_file", "it has no cluster.tls.key_file; set both")),
+        (false, true) => errors.push(wrong("cluster.tls.key_file", "it has no cluster.tls.cert_file; set both")),
         _ => {}
     }
     if !tls.is_on() && (given(&tls.cert_file) || !tls.server_name.is_empty()) {
         let path = if given(&tls.cert_file) { "cluster.tls.cert_file" } else { "cluster.tls.server_name" };
-        return wrong(path, "calls use TLS only with cluster.tls.ca_file; set that, too");
+        errors.push(wrong(path, "calls use TLS only with cluster.tls.ca_file; set that, too"));
     }
     if config.is_clustered() && tls.is_on() != config.server.grpc_tls.is_on() {
         let (path, what) = if tls.is_on() {
@@ -319,9 +379,9 @@ pub(super) fn check_combinations(config: &Config) -> Result<(), (&'static str, S
                 "members answer with TLS, but this one calls without; set cluster.tls.ca_file",
             )
         };
-        return wrong(path, what);
+        errors.push(wrong(path, what));
     }
-    Ok(())
+    errors
 }
 
 /// A valid combination that is probably a mistake: the setting and the reason.

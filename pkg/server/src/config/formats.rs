@@ -34,7 +34,7 @@ impl ValueFormat for Flag {
 
     fn parse(node: &YamlNode) -> Result<bool, String> {
         const ALLOWED: &str = "true or false";
-        match scalar(node, ALLOWED)? {
+        match scalar(node, ALLOWED)?.to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" => Ok(true),
             "false" | "no" | "off" => Ok(false),
             other => Err(format!("{other:?} is not a yes or no; allowed: {ALLOWED}")),
@@ -76,6 +76,36 @@ impl ValueFormat for Text {
     }
 }
 
+/// A word in any letter case.
+pub(super) struct Keyword;
+
+impl ValueFormat for Keyword {
+    type Value = String;
+
+    fn parse(node: &YamlNode) -> Result<String, String> {
+        Text::parse(node).map(|text| text.trim().to_ascii_lowercase())
+    }
+
+    fn to_json(value: &String) -> Value {
+        Text::to_json(value)
+    }
+}
+
+/// A [`Keyword`] for which `warning` means `warn`.
+pub(super) struct LogLevel;
+
+impl ValueFormat for LogLevel {
+    type Value = String;
+
+    fn parse(node: &YamlNode) -> Result<String, String> {
+        Keyword::parse(node).map(|level| if level == "warning" { "warn".to_owned() } else { level })
+    }
+
+    fn to_json(value: &String) -> Value {
+        Text::to_json(value)
+    }
+}
+
 /// A file or folder. Empty if it is not set.
 pub(super) struct FilePath;
 
@@ -107,7 +137,7 @@ impl<T: NamedValues> ValueFormat for Choice<T> {
     fn parse(node: &YamlNode) -> Result<T, String> {
         let allowed = T::ALL.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
         let text = scalar(node, &allowed)?;
-        let found = T::ALL.iter().find(|(name, _)| *name == text);
+        let found = T::ALL.iter().find(|(name, _)| name.eq_ignore_ascii_case(text));
         found.map(|(_, value)| *value).ok_or_else(|| format!("{text:?} is not known; allowed: {allowed}"))
     }
 
@@ -283,7 +313,9 @@ where
 const SIZE_UNITS: [(&str, u64); 6] =
     [("PB", 1 << 50), ("TB", 1 << 40), ("GB", 1 << 30), ("MB", 1 << 20), ("KB", 1 << 10), ("B", 1)];
 
-fn parse_size(text: &str) -> Option<u64> {
+/// Parses a size of the configuration, such as `256KB`, into bytes.
+#[must_use]
+pub fn parse_size(text: &str) -> Option<u64> {
     let text = text.trim();
     let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);

@@ -5,9 +5,10 @@ use serde_json::Value;
 use tailwater_model::Limits;
 
 use super::Config;
+use super::cluster::Targets;
 use super::formats::{
-    Choice, FilePath, Flag, GrpcPort, Integer, Mebibytes, OptionalFlag, OptionalPort, Size, Text, TextList, TimeSpan,
-    ValueFormat,
+    Choice, FilePath, Flag, GrpcPort, Integer, Keyword, LogLevel, Mebibytes, OptionalFlag, OptionalPort, Size, Text,
+    TextList, TimeSpan, ValueFormat,
 };
 use super::origins::Origins;
 use super::retention::RetentionRules;
@@ -36,7 +37,7 @@ macro_rules! keys {
 
 /// All settings except limits.
 pub(super) const CONFIG_KEYS: &[Key<Config>] = keys! { Config;
-    "target" => target: Choice<_>,
+    "target" => target: Targets,
     "auth_enabled" => auth_enabled: OptionalFlag,
     "no_auth_tenant" => no_auth_tenant: Text,
     "data_dir" => data_dir: FilePath,
@@ -60,8 +61,8 @@ pub(super) const CONFIG_KEYS: &[Key<Config>] = keys! { Config;
     "server.http_server_write_timeout" => server.http_server_write_timeout: TimeSpan,
     "server.http_server_idle_timeout" => server.http_server_idle_timeout: TimeSpan,
     "server.graceful_shutdown_timeout" => server.graceful_shutdown_timeout: TimeSpan,
-    "server.log_level" => server.log_level: Text,
-    "server.log_format" => server.log_format: Text,
+    "server.log_level" => server.log_level: LogLevel,
+    "server.log_format" => server.log_format: Keyword,
     "common.replication_factor" => common.replication_factor: Integer<usize>,
     "common.instance_addr" => common.instance_addr: Text,
     "common.instance_availability_zone" => common.instance_availability_zone: Text,
@@ -126,6 +127,8 @@ pub(super) const CONFIG_KEYS: &[Key<Config>] = keys! { Config;
     "frontend.max_body_size" => frontend.max_body_size: Size<usize>,
     "frontend.max_outstanding_per_tenant" => frontend.max_outstanding_per_tenant: Integer<usize>,
     "frontend.compress_responses" => frontend.compress_responses: Flag,
+    "runtime_config.file" => runtime_config.files: TextList,
+    "runtime_config.period" => runtime_config.period: TimeSpan,
 };
 
 /// The limits in `limits_config`. `overrides` can set them per tenant.

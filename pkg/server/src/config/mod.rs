@@ -1,46 +1,48 @@
 //! The configuration. Sources in increasing precedence: defaults, the file, `TAILWATER_*`
 //! environment variables, flags.
 //!
-//! Settings that exist in Loki have Loki's key and position. Keys of Loki that have no meaning here
-//! are accepted with a warning. Any other unknown key is an error that contains the key, its
+//! Settings that exist in Loki have Loki's key and position. Other keys of Loki are translated or
+//! listed in a warning; see [`loki`]. Any other unknown key is an error that contains the key, its
 //! position and the most similar known key.
 
 mod check;
 mod cluster;
+mod document;
+mod file;
 mod formats;
-mod ignored_keys;
 mod keys;
+mod loader;
+mod loki;
 mod origins;
+mod overrides;
 mod print;
+mod relocation;
 mod retention;
 mod storage;
 mod suggest;
+mod variables;
 mod yaml;
 
 use std::collections::BTreeMap;
-use std::io::Read;
+use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
-use serde_saphyr::Spanned;
-use tailwater_model::{Limits, TenantId, TenantLimits};
+use tailwater_model::{Limits, TenantId};
 use tailwater_wire::otlp::DEFAULT_INDEX_ATTRIBUTES;
 
 pub use cluster::{
     ClientAuth, ClientTlsConfig, ClusterConfig, CommonConfig, MemberlistConfig, ServerTlsConfig, Target,
 };
-use keys::{CONFIG_KEYS, LIMIT_KEYS};
+use document::Setting;
+pub use formats::parse_size;
+use loader::Loader;
+pub use overrides::RuntimeConfig;
 pub(crate) use print::PrintMode;
+pub use relocation::Relocation;
+use relocation::StoredData;
 pub use storage::{CompactorConfig, S3Config, Secret, StorageConfig, WalConfig, WalSync};
-use yaml::YamlNode;
-
-/// Prefix of environment variables for settings: `server.http_listen_port` is
-/// `TAILWATER_SERVER_HTTP_LISTEN_PORT`.
-const ENVIRONMENT_PREFIX: &str = "TAILWATER_";
-
-/// The largest configuration file, in bytes.
-const MAX_FILE_BYTES: u64 = 16 << 20;
+pub use variables::environment;
 
 /// All settings. [`Config::default`] is a server on `127.0.0.1:3100` without authentication.
 #[derive(Clone, Debug, PartialEq)]
@@ -78,6 +80,11 @@ pub struct Config {
     pub limits: Limits,
     /// Limits of individual tenants.
     pub overrides: BTreeMap<TenantId, Limits>,
+    /// Files with further limits of individual tenants.
+    pub runtime_config: RuntimeConfig,
+    /// True while data is not where the file wants it. Translated settings that delete or hide
+    /// lines wait until it is moved, so that an upgrade alone loses nothing.
+    pub has_unmoved_data: bool,
 }
 
 /// `server.*`
@@ -255,6 +262,8 @@ impl Default for Config {
             },
             limits: Limits::default(),
             overrides: BTreeMap::new(),
+            runtime_config: RuntimeConfig::default(),
+            has_unmoved_data: false,
         }
     }
 }
@@ -269,6 +278,16 @@ pub struct ConfigError {
     pub what: String,
 }
 
+/// All errors of a configuration, one per line.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub struct ConfigErrors(pub Vec<ConfigError>);
+
+impl fmt::Display for ConfigErrors {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n  "))
+    }
+}
+
 /// A valid configuration with warnings for its author.
 #[derive(Clone, Debug)]
 pub struct LoadedConfig {
@@ -276,6 +295,8 @@ pub struct LoadedConfig {
     pub config: Config,
     /// Settings without effect, each with its position.
     pub warnings: Vec<String>,
+    /// Set if existing data keeps the server from using the configured locations.
+    pub relocation: Option<Relocation>,
 }
 
 impl Config {
@@ -283,238 +304,58 @@ impl Config {
     /// from `overrides`. The latter are dotted keys with their values, from flags.
     ///
     /// # Errors
-    /// The first unknown key or invalid value, or an unreadable file.
+    /// All unknown keys and invalid values, or an unreadable file.
     pub fn load(
         file: Option<&Path>,
         environment: impl IntoIterator<Item = (String, String)>,
         overrides: &[(String, String)],
-    ) -> Result<LoadedConfig, ConfigError> {
-        let mut loader = Loader::default();
-        if let Some(path) = file {
-            let name = path.display().to_string();
-            let text = read(path).map_err(|what| ConfigError { at: name.clone(), what })?;
-            loader.file(&text, &name)?;
-        }
-        loader.environment(environment)?;
-        for (path, value) in overrides {
-            loader.set(path, &YamlNode::Scalar(value.clone()), &format!("flag for {path}"))?;
-        }
-        loader.finish()
+    ) -> Result<LoadedConfig, ConfigErrors> {
+        Self::load_with(Loader::default(), file, &environment.into_iter().collect(), overrides)
     }
 
-    /// Parses the text of a configuration file. `name` is its name in error texts.
+    /// Like [`Config::load`], for commands that only need the locations of data. They lack the
+    /// server's flags for a cluster, so combinations with those are not checked.
     ///
     /// # Errors
     /// Like [`Config::load`].
-    pub fn parse(text: &str, name: &str) -> Result<LoadedConfig, ConfigError> {
-        let mut loader = Loader::default();
-        loader.file(text, name)?;
-        loader.finish()
+    pub fn load_for_storage(
+        file: Option<&Path>,
+        environment: impl IntoIterator<Item = (String, String)>,
+        overrides: &[(String, String)],
+    ) -> Result<LoadedConfig, ConfigErrors> {
+        Self::load_with(Loader::storage_only(), file, &environment.into_iter().collect(), overrides)
     }
 
-    /// The limits of all tenants.
-    pub(crate) fn tenant_limits(&self) -> Arc<dyn TenantLimits> {
-        Arc::new(ConfiguredLimits {
-            common: Arc::new(self.limits.clone()),
-            tenant_settings: self
-                .overrides
-                .iter()
-                .map(|(tenant, limits)| (tenant.clone(), Arc::new(limits.clone())))
-                .collect(),
-        })
-    }
-}
-
-struct ConfiguredLimits {
-    common: Arc<Limits>,
-    tenant_settings: BTreeMap<TenantId, Arc<Limits>>,
-}
-
-impl TenantLimits for ConfiguredLimits {
-    fn limits(&self, tenant: &TenantId) -> Arc<Limits> {
-        Arc::clone(self.tenant_settings.get(tenant).unwrap_or(&self.common))
-    }
-}
-
-fn read(path: &Path) -> Result<String, String> {
-    let unreadable = |e: std::io::Error| format!("cannot be read: {e}");
-    // The size in the metadata is not reliable: a device reports none and may never end.
-    let mut text = String::new();
-    let file = std::fs::File::open(path).map_err(unreadable)?;
-    let size = file.take(MAX_FILE_BYTES + 1).read_to_string(&mut text).map_err(unreadable)? as u64;
-    if size > MAX_FILE_BYTES {
-        return Err(format!("is too long; a configuration has at most {MAX_FILE_BYTES} bytes"));
-    }
-    Ok(text)
-}
-
-#[derive(Default)]
-struct Loader {
-    config: Config,
-    /// Settings in `overrides`. They are applied last, because they start from the final common
-    /// limits.
-    tenant_settings: Vec<(TenantId, &'static keys::Key<Limits>, YamlNode, String)>,
-    /// Position of the last value of each setting.
-    positions: BTreeMap<String, String>,
-    warnings: Vec<String>,
-}
-
-impl Loader {
-    fn file(&mut self, text: &str, name: &str) -> Result<(), ConfigError> {
-        let document: Option<Spanned<YamlNode>> = serde_saphyr::from_str(text).map_err(|error| {
-            let at = error.location().map_or_else(|| name.to_owned(), |l| position(name, l.line(), l.column()));
-            ConfigError { at, what: format!("not YAML: {}", error.without_snippet()) }
-        })?;
-        match document {
-            None => Ok(()),
-            Some(document) => self.map("", &document.value, name, name),
+    fn load_with(
+        mut loader: Loader,
+        file: Option<&Path>,
+        environment: &variables::Environment,
+        overrides: &[(String, String)],
+    ) -> Result<LoadedConfig, ConfigErrors> {
+        if let Some(path) = file {
+            let name = path.display().to_string();
+            let content =
+                file::read(path).map_err(|what| ConfigErrors(vec![ConfigError { at: name.clone(), what }]))?;
+            loader.report.warnings.extend(content.warning.map(|what| format!("{name}: {what}")));
+            loader.file(&content.text, &name, environment);
         }
-    }
-
-    fn map(&mut self, above: &str, node: &YamlNode, name: &str, at: &str) -> Result<(), ConfigError> {
-        let pairs = match node {
-            YamlNode::Null => return Ok(()),
-            YamlNode::Map(pairs) => pairs,
-            other => {
-                let whose = if above.is_empty() { String::new() } else { format!("{above}: ") };
-                let what = format!("{whose}found {} where settings are expected", other.kind());
-                return Err(ConfigError { at: at.to_owned(), what });
-            }
-        };
-        for (key, value) in pairs {
-            let at = position(name, key.referenced.line(), key.referenced.column());
-            let key = key.value.text().unwrap_or("~");
-            let path = if above.is_empty() { key.to_owned() } else { format!("{above}.{key}") };
-            if above == "overrides" {
-                self.tenant(key, &value.value, name, &at)?;
-            } else if path == "overrides" || is_section(&path) {
-                self.map(&path, &value.value, name, &at)?;
-            } else {
-                let known = paths().any(|known| known == path) && value.referenced.line() > 0;
-                let at = if known { position(name, value.referenced.line(), value.referenced.column()) } else { at };
-                self.set(&path, &value.value, &at)?;
-            }
+        loader.environment(environment);
+        for (path, value) in overrides {
+            loader.set(&Setting::new(path, value, &format!("flag for {path}")));
         }
-        Ok(())
+        loader.finish(environment, StoredData::find)
     }
 
-    fn tenant(&mut self, tenant: &str, node: &YamlNode, name: &str, at: &str) -> Result<(), ConfigError> {
-        let bad = |what: String| ConfigError { at: at.to_owned(), what };
-        let id = TenantId::parse(tenant).map_err(|e| bad(format!("overrides: {e}")))?;
-        let pairs = match node {
-            YamlNode::Null => return Ok(()),
-            YamlNode::Map(pairs) => pairs,
-            other => return Err(bad(format!("overrides.{tenant}: found {} where limits are expected", other.kind()))),
-        };
-        for (key, value) in pairs {
-            let at = position(name, key.referenced.line(), key.referenced.column());
-            let key = key.value.text().unwrap_or("~");
-            if let Some(known) = LIMIT_KEYS.iter().find(|known| known.path == key) {
-                self.tenant_settings.push((id.clone(), known, value.value.clone(), at));
-            } else if ignored_keys::is_ignored(&format!("limits_config.{key}")) {
-                self.warn(&at, &format!("overrides.{tenant}.{key}"));
-            } else {
-                let nearest = suggest::nearest(key, LIMIT_KEYS.iter().map(|known| known.path));
-                return Err(ConfigError { at, what: unknown(&format!("overrides.{tenant}.{key}"), nearest) });
-            }
-        }
-        Ok(())
+    /// Parses the text of a configuration file, without an environment and without looking for
+    /// existing data. `name` is its name in error texts.
+    ///
+    /// # Errors
+    /// Like [`Config::load`].
+    pub fn parse(text: &str, name: &str) -> Result<LoadedConfig, ConfigErrors> {
+        let (mut loader, environment) = (Loader::default(), BTreeMap::new());
+        loader.file(text, name, &environment);
+        loader.finish(&environment, |_| StoredData::default())
     }
-
-    fn environment(&mut self, all: impl IntoIterator<Item = (String, String)>) -> Result<(), ConfigError> {
-        let mut ours: Vec<_> = all.into_iter().filter(|(name, _)| name.starts_with(ENVIRONMENT_PREFIX)).collect();
-        ours.sort();
-        for (name, value) in ours {
-            let wanted = &name[ENVIRONMENT_PREFIX.len()..];
-            match paths().find(|path| path.replace('.', "_").eq_ignore_ascii_case(wanted)) {
-                Some(path) => self.set(&path, &YamlNode::Scalar(value), &name)?,
-                None => self.warnings.push(format!("{name}: names no setting and has no effect")),
-            }
-        }
-        Ok(())
-    }
-
-    fn set(&mut self, path: &str, value: &YamlNode, at: &str) -> Result<(), ConfigError> {
-        let result = if let Some(limit) = path.strip_prefix("limits_config.")
-            && let Some(key) = LIMIT_KEYS.iter().find(|key| key.path == limit)
-        {
-            (key.set)(&mut self.config.limits, value)
-        } else if let Some(key) = CONFIG_KEYS.iter().find(|key| key.path == path) {
-            (key.set)(&mut self.config, value)
-        } else if ignored_keys::is_ignored(path) {
-            self.warn(at, path);
-            return Ok(());
-        } else {
-            let known: Vec<_> = paths().collect();
-            let nearest = suggest::nearest(path, known.iter().map(String::as_str));
-            return Err(ConfigError { at: at.to_owned(), what: unknown(path, nearest) });
-        };
-        self.positions.insert(path.to_owned(), at.to_owned());
-        result
-            .and_then(|()| check::check_value(&self.config, path))
-            .map_err(|what| ConfigError { at: at.to_owned(), what: format!("{path}: {what}") })
-    }
-
-    fn warn(&mut self, at: &str, path: &str) {
-        self.warnings.push(format!("{at}: {path}: a setting of Loki without a meaning here; it has no effect"));
-    }
-
-    fn finish(mut self) -> Result<LoadedConfig, ConfigError> {
-        self.config.limits.out_of_order_window = self.config.ingester.max_chunk_age / 2;
-        for (tenant, key, value, at) in self.tenant_settings {
-            let limits = self.config.overrides.entry(tenant).or_insert_with(|| self.config.limits.clone());
-            if let Err(what) = (key.set)(limits, &value).and_then(|()| check::check_limit(limits, key.path)) {
-                return Err(ConfigError { at, what: format!("{}: {what}", key.path) });
-            }
-            if let Some(why) = check::reason_without_effect(&self.config, &format!("limits_config.{}", key.path)) {
-                self.warnings.push(format!("{at}: {}: has no effect while {why}", key.path));
-            }
-        }
-        check::check_combinations(&self.config).map_err(|(path, what)| {
-            let at = self.positions.get(path).map_or("defaults", String::as_str);
-            ConfigError { at: at.to_owned(), what: format!("{path}: {what}") }
-        })?;
-        for (path, at) in &self.positions {
-            if is_changed(&self.config, path)
-                && let Some(why) = check::reason_without_effect(&self.config, path)
-            {
-                self.warnings.push(format!("{at}: {path}: has no effect while {why}"));
-            }
-        }
-        if let Some((path, why)) = cluster::find_warning(&self.config) {
-            let at = self.positions.get(path).map_or("defaults", String::as_str);
-            self.warnings.push(format!("{at}: {path}: {why}"));
-        }
-        Ok(LoadedConfig { config: self.config, warnings: self.warnings })
-    }
-}
-
-/// Returns true if a setting differs from its default.
-fn is_changed(config: &Config, path: &str) -> bool {
-    let default = Config::default();
-    let limit = path.strip_prefix("limits_config.").and_then(|limit| LIMIT_KEYS.iter().find(|key| key.path == limit));
-    let key = CONFIG_KEYS.iter().find(|key| key.path == path);
-    key.is_some_and(|key| (key.get)(config) != (key.get)(&default))
-        || limit.is_some_and(|key| (key.get)(&config.limits) != (key.get)(&default.limits))
-}
-
-fn position(name: &str, line: u64, column: u64) -> String {
-    format!("{name}:{line}:{column}")
-}
-
-fn unknown(path: &str, nearest: Option<&str>) -> String {
-    let hint = nearest.map_or(String::new(), |nearest| format!("; the nearest known key is {nearest:?}"));
-    format!("unknown key {path:?}{hint}")
-}
-
-/// The full paths of all settings.
-fn paths() -> impl Iterator<Item = String> {
-    let limits = LIMIT_KEYS.iter().map(|key| format!("limits_config.{}", key.path));
-    CONFIG_KEYS.iter().map(|key| key.path.to_owned()).chain(limits)
-}
-
-fn is_section(path: &str) -> bool {
-    paths().any(|known| known.strip_prefix(path).is_some_and(|below| below.starts_with('.')))
 }
 
 #[cfg(test)]

@@ -3,11 +3,13 @@
 //!
 //! Invariant: secrets are neither printed nor logged.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::Value;
+use tailwater_store::objects::{self, BackendOption};
 
 use super::Config;
 use super::formats::{NamedValues, ValueFormat, scalar};
@@ -21,7 +23,7 @@ const HIDDEN: &str = "********";
 pub struct WalConfig {
     /// Write accepted lines to disk. Otherwise lines are in memory only, and there are no blocks.
     pub enabled: bool,
-    /// FilePath of the log. Empty means `wal` in [`Config::data_dir`]. See [`Config::wal_dir`].
+    /// Folder of the log. Empty means `wal` in [`Config::data_dir`]. See [`Config::wal_dir`].
     pub dir: PathBuf,
     /// When written data is synced to disk.
     pub sync: WalSync,
@@ -65,6 +67,8 @@ pub struct StorageConfig {
     pub request_timeout: Duration,
     /// Settings for `s3://`.
     pub s3: S3Config,
+    /// Settings of the store that only Loki's keys express. They are not printed.
+    pub backend_options: BTreeMap<BackendOption, Secret>,
 }
 
 /// `storage.s3.*`. Missing values are read from `AWS_*` environment variables.
@@ -120,6 +124,7 @@ impl Default for StorageConfig {
             cache_mb: 64,
             request_timeout: Duration::from_secs(30),
             s3: S3Config::default(),
+            backend_options: BTreeMap::new(),
         }
     }
 }
@@ -153,9 +158,13 @@ impl Config {
             self.storage.url.clone()
         }
     }
-}
 
-impl Config {
+    /// The folder of blocks. `None` if they are in another kind of store.
+    #[must_use]
+    pub fn storage_folder(&self) -> Option<PathBuf> {
+        objects::folder_of(&self.storage_url())
+    }
+
     /// Returns true if blocks are in a local folder.
     pub(crate) fn is_storage_local(&self) -> bool {
         let url = self.storage_url();

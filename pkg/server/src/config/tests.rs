@@ -52,15 +52,12 @@ ruler:
     assert_eq!(config.limits.reject_old_samples_max_age, Duration::from_secs(14 * 86_400));
     assert_eq!(config.limits.max_query_length, Duration::from_secs(721 * 3600));
     assert_eq!(config.limits.query_timeout, Duration::from_secs(300));
-    let places: Vec<_> = loaded.warnings.iter().map(|w| w.split(": ").take(2).collect::<Vec<_>>().join(" ")).collect();
     assert_eq!(
-        places,
+        loaded.warnings,
         [
-            "loki.yaml:8:10 common.ring.kvstore",
-            "loki.yaml:9:1 schema_config",
-            "loki.yaml:21:1 ruler",
-            "loki.yaml:7:18 common.instance_addr",
-            "loki.yaml:19:21 limits_config.retention_period",
+            "loki.yaml:19:21: limits_config.retention_period: has no effect while compactor.retention_enabled is false",
+            "loki.yaml: settings of Loki that have no effect here: common.instance_addr, common.ring.kvstore, ruler, \
+             schema_config (except object_store)"
         ]
     );
 }
@@ -100,9 +97,8 @@ fn invalid_values_are_reported_with_the_allowed_ones() {
         ("common: {replication_factor: 3}", "memberlist.join_members (--join)"),
         ("common: {replication_factor: 3}\ningester: {wal: {enabled: false}}", "copies of the write-ahead log"),
         ("target: querier\ningester: {wal: {enabled: false}}", "a querier reads lines from blocks"),
-        ("memberlist: {cluster_label: ''}", "a name for the cluster"),
         ("memberlist: {bind_addr: [a, b]}", "one address"),
-        ("memberlist: {join_members: [host]}", "HOST:PORT"),
+        ("memberlist: {join_members: ['host:port']}", "HOST:PORT"),
         ("memberlist: {join_members: ['host:0']}", "HOST:PORT"),
         ("memberlist: {join_membrs: [a]}", r#"nearest known key is "memberlist.join_members""#),
         ("cluster: {gossip_interval: 1ms}", "10ms to 1m"),
@@ -195,7 +191,7 @@ fn flags_override_environment_and_file() {
 
     let bad = [("TAILWATER_SERVER_HTTP_LISTEN_PORT".to_owned(), "x".to_owned())];
     let error = Config::load(None, bad, &[]).unwrap_err();
-    assert_eq!(error.at, "TAILWATER_SERVER_HTTP_LISTEN_PORT");
+    assert_eq!(error.0[0].at, "TAILWATER_SERVER_HTTP_LISTEN_PORT");
     let error = Config::load(Some(&dir.path().join("none.yaml")), [], &[]).unwrap_err();
     assert!(error.to_string().contains("cannot be read"), "{error}");
 }
@@ -217,7 +213,7 @@ fn overrides_start_from_the_common_limits() {
 #[test]
 #[cfg(target_os = "linux")]
 fn a_file_without_an_end_is_refused() {
-    let error = super::read(std::path::Path::new("/dev/zero")).unwrap_err();
+    let error = file::read(std::path::Path::new("/dev/zero")).unwrap_err();
     assert_eq!(error, "is too long; a configuration has at most 16777216 bytes");
 }
 
@@ -314,7 +310,7 @@ fn secrets_are_not_printed() {
     assert!(error.contains("storage.s3.access_key_id") && !error.contains("sesame"), "{error}");
     let bad = [("TAILWATER_STORAGE_S3_ACCESS_KEY_ID".to_owned(), "x".to_owned())];
     let error = Config::load(None, bad, &[]).unwrap_err();
-    assert_eq!(error.at, "TAILWATER_STORAGE_S3_ACCESS_KEY_ID");
+    assert_eq!(error.0[0].at, "TAILWATER_STORAGE_S3_ACCESS_KEY_ID");
 }
 
 #[test]
@@ -334,7 +330,7 @@ fn settings_without_effect_are_reported() {
     );
     assert_eq!(warnings("compactor: {retention_enabled: true}\nlimits_config: {retention_period: 30d}\n"), [""; 0]);
     let foreign = warnings("compactor: {working_directory: /x}\ningester: {wal: {replay_memory_ceiling: 1GB}}\n");
-    assert_eq!(foreign.len(), 2, "{foreign:?}");
+    assert_eq!(foreign.len(), 1, "{foreign:?}");
 }
 
 #[test]

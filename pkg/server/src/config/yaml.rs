@@ -29,6 +29,12 @@ impl YamlNode {
         }
     }
 
+    /// The value of a key of a map.
+    pub(super) fn get(&self, key: &str) -> Option<&Self> {
+        let Self::Map(pairs) = self else { return None };
+        pairs.iter().find(|(name, _)| name.value.text() == Some(key)).map(|(_, value)| &value.value)
+    }
+
     /// The text of a scalar.
     pub(super) fn text(&self) -> Option<&str> {
         match self {
@@ -90,7 +96,7 @@ impl<'de> Visitor<'de> for NodeVisitor {
     }
 
     fn visit_str<E: de::Error>(self, v: &str) -> Result<YamlNode, E> {
-        Ok(YamlNode::Scalar(v.to_owned()))
+        Ok(YamlNode::Scalar(super::variables::unmask(v)))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<YamlNode, A::Error> {

@@ -23,6 +23,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use crate::config::{ClientAuth, ClientTlsConfig, ServerTlsConfig};
@@ -55,7 +56,7 @@ impl CertificateError {
 /// # Errors
 /// A file cannot be read or is invalid, or the key does not belong to the certificate.
 pub(crate) fn server_config(files: &ServerTlsConfig, protocol: &[u8]) -> Result<Arc<ServerConfig>, CertificateError> {
-    let (chain, key) = identity(&files.cert_file, &files.key_file)?;
+    let identity = identity(&files.cert_file, &files.key_file)?;
     let builder = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| CertificateError::new(&files.cert_file, error))?;
@@ -70,8 +71,7 @@ pub(crate) fn server_config(files: &ServerTlsConfig, protocol: &[u8]) -> Result<
             builder.with_client_cert_verifier(verifier)
         }
     };
-    let made = builder.with_single_cert(chain, key).map_err(|error| CertificateError::new(&files.cert_file, error));
-    let mut config = made?;
+    let mut config = builder.with_cert_resolver(identity);
     config.alpn_protocols = vec![protocol.to_vec()];
     Ok(Arc::new(config))
 }
@@ -88,8 +88,7 @@ pub(crate) fn client_config(files: &ClientTlsConfig, protocol: &[u8]) -> Result<
     let mut config = if files.cert_file.as_os_str().is_empty() {
         builder.with_no_client_auth()
     } else {
-        let (chain, key) = identity(&files.cert_file, &files.key_file)?;
-        builder.with_client_auth_cert(chain, key).map_err(|error| CertificateError::new(&files.cert_file, error))?
+        builder.with_client_cert_resolver(identity(&files.cert_file, &files.key_file)?)
     };
     config.alpn_protocols = vec![protocol.to_vec()];
     Ok(Arc::new(config))
@@ -99,13 +98,29 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-fn identity(
-    cert: &Path,
-    key: &Path,
-) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), CertificateError> {
+fn identity(cert: &Path, key: &Path) -> Result<Arc<SingleCertAndKey>, CertificateError> {
     let chain = certificates(cert)?;
     let key = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(|error| CertificateError::new(key, error))?;
-    Ok((chain, key))
+    tls_identity(chain, key).map_err(|error| CertificateError::new(cert, error))
+}
+
+/// Combines a certificate chain with its key. Unlike rustls it takes certificates of version 1,
+/// which `openssl x509 -req` writes.
+///
+/// # Errors
+/// The key is of an unsupported kind, or does not belong to the first certificate.
+pub fn tls_identity(
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+) -> Result<Arc<SingleCertAndKey>, &'static str> {
+    let key = provider().key_provider.load_private_key(key);
+    let key = key.map_err(|_| "its key is not supported; allowed: RSA of 2048 to 4096 bits, P-256, P-384, Ed25519")?;
+    if let Some(public) = key.public_key()
+        && !chain.first().is_some_and(|own| own.windows(public.len()).any(|part| *part == *public))
+    {
+        return Err("the key does not belong to the first certificate");
+    }
+    Ok(Arc::new(CertifiedKey::new(chain, key).into()))
 }
 
 fn roots(file: &Path) -> Result<RootCertStore, CertificateError> {

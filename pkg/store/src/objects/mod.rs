@@ -48,7 +48,8 @@ pub(crate) mod tests;
 mod upload;
 mod url;
 
-pub use open::{Options, Secret, Timing};
+pub use open::{BackendOption, Options, Secret, Timing};
+pub use url::{folder_of, is_endpoint};
 
 use failure::ObjectError;
 use folder::Folder;

@@ -5,6 +5,7 @@
 //! makes one attempt per request. Retries are made here, so that all backends have the same time
 //! budgets.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path as FilePath;
 use std::sync::{Arc, Once};
@@ -15,7 +16,7 @@ use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::memory::InMemory;
 use object_store::multipart::MultipartStore;
-use object_store::{BackoffConfig, ClientConfigKey, ObjectStore, RetryConfig};
+use object_store::{BackoffConfig, Certificate, ClientConfigKey, ClientOptions, ObjectStore, RetryConfig};
 use tokio::sync::Semaphore;
 
 use super::folder::Folder;
@@ -46,10 +47,74 @@ pub struct Options {
     pub allow_http: Option<bool>,
     /// True if S3 URLs have the bucket in the path (the default) instead of the host name.
     pub path_style: Option<bool>,
+    /// Further settings of the URL's backend.
+    pub backend: BTreeMap<BackendOption, Secret>,
     /// Timeouts.
     pub timing: Timing,
     /// Limit of concurrent operations, at least 1.
     pub concurrency: usize,
+}
+
+/// A setting of a backend.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum BackendOption {
+    /// Endpoint of Google or Azure. One with `http://` is allowed.
+    Endpoint,
+    /// `true`: accept any certificate of the service.
+    SkipVerification,
+    /// File with further certificate authorities (PEM).
+    S3CaFile,
+    /// Token of temporary credentials.
+    S3SessionToken,
+    /// Server-side encryption: `AES256` or `aws:kms`.
+    S3Encryption,
+    /// Key for `aws:kms`.
+    S3KmsKeyId,
+    /// Key of a service account (JSON).
+    GoogleServiceAccount,
+    /// Name of the storage account.
+    AzureAccount,
+    /// Key of the storage account.
+    AzureKey,
+    /// Shared access signature.
+    AzureSignature,
+    /// ID of a service principal or managed identity.
+    AzureClientId,
+    /// Secret of a service principal.
+    AzureClientSecret,
+    /// Directory of a service principal.
+    AzureTenantId,
+    /// URL of the login service.
+    AzureAuthority,
+}
+
+impl Options {
+    /// The backend options as settings of `object_store`.
+    fn backend_settings(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.backend.iter().filter_map(|(option, Secret(value))| {
+            let key = match option {
+                BackendOption::Endpoint => return value.starts_with("http://").then_some(("allow_http", "true")),
+                BackendOption::S3CaFile => return None,
+                BackendOption::SkipVerification => "allow_invalid_certificates",
+                BackendOption::S3SessionToken => "aws_session_token",
+                BackendOption::S3Encryption => "aws_server_side_encryption",
+                BackendOption::S3KmsKeyId => "aws_sse_kms_key_id",
+                BackendOption::GoogleServiceAccount => "google_service_account_key",
+                BackendOption::AzureAccount => "azure_storage_account_name",
+                BackendOption::AzureKey => "azure_storage_account_key",
+                BackendOption::AzureSignature => "azure_storage_sas_key",
+                BackendOption::AzureClientId => "azure_client_id",
+                BackendOption::AzureClientSecret => "azure_client_secret",
+                BackendOption::AzureTenantId => "azure_tenant_id",
+                BackendOption::AzureAuthority => "azure_authority_host",
+            };
+            Some((key, value.as_str()))
+        })
+    }
+
+    fn backend_endpoint(&self) -> Option<&String> {
+        self.endpoint.as_ref().or(self.backend.get(&BackendOption::Endpoint).map(|Secret(url)| url))
+    }
 }
 
 /// Timeouts of operations.
@@ -84,6 +149,7 @@ impl Default for Options {
             secret_access_key: None,
             allow_http: None,
             path_style: None,
+            backend: BTreeMap::new(),
             timing: Timing::default(),
             concurrency: DEFAULT_CONCURRENCY,
         }
@@ -227,6 +293,15 @@ fn s3(url: &StorageUrl, options: &Options) -> Result<Opened, Error> {
         .with_conditional_put(S3ConditionalPut::ETagMatch)
         .with_disable_bulk_delete(true)
         .with_retry(no_retries());
+    if let Some(Secret(file)) = options.backend.get(&BackendOption::S3CaFile) {
+        let pem = std::fs::read(file).map_err(|error| Error::Config { reason: format!("CA file {file}: {error}") })?;
+        let roots = Certificate::from_pem_bundle(&pem).map_err(|error| config(&error))?;
+        builder = builder
+            .with_client_options(roots.into_iter().fold(ClientOptions::new(), ClientOptions::with_root_certificate));
+    }
+    for (key, value) in options.backend_settings() {
+        builder = builder.with_config(key.parse().map_err(|error| config(&error))?, value);
+    }
     for (key, value) in client_settings(options) {
         builder = builder.with_config(AmazonS3ConfigKey::Client(key), value);
     }
@@ -259,7 +334,10 @@ fn google(url: &StorageUrl, options: &Options) -> Result<Opened, Error> {
     for (key, value) in client_settings(options) {
         builder = builder.with_config(GoogleConfigKey::Client(key), value);
     }
-    if let Some(endpoint) = &options.endpoint {
+    for (key, value) in options.backend_settings() {
+        builder = builder.with_config(key.parse().map_err(|error| config(&error))?, value);
+    }
+    if let Some(endpoint) = options.backend_endpoint() {
         builder = builder.with_base_url(endpoint);
     }
     let endpoint = builder.get_config_value(&GoogleConfigKey::BaseUrl);
@@ -278,7 +356,10 @@ fn azure(url: &StorageUrl, options: &Options) -> Result<Opened, Error> {
     for (key, value) in client_settings(options) {
         builder = builder.with_config(AzureConfigKey::Client(key), value);
     }
-    if let Some(endpoint) = &options.endpoint {
+    for (key, value) in options.backend_settings() {
+        builder = builder.with_config(key.parse().map_err(|error| config(&error))?, value);
+    }
+    if let Some(endpoint) = options.backend_endpoint() {
         builder = builder.with_endpoint(endpoint.clone());
     }
     let endpoint = builder.get_config_value(&AzureConfigKey::Endpoint);

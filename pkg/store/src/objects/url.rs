@@ -1,5 +1,7 @@
 //! Parsing of storage URLs, and conversion of paths below them.
 
+use std::path::PathBuf;
+
 use object_store::path::Path;
 
 use crate::Error;
@@ -99,6 +101,19 @@ impl StorageUrl {
         let parts = [self.root.trim_end_matches('/'), &self.prefix, path];
         parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/")
     }
+}
+
+/// The folder that a storage URL names. `None` for other stores and invalid URLs.
+#[must_use]
+pub fn folder_of(url: &str) -> Option<PathBuf> {
+    StorageUrl::parse(url).ok().filter(|url| url.scheme == Scheme::Folder).map(|url| url.root.into())
+}
+
+/// Returns true if requests can be sent to paths below this URL.
+#[must_use]
+pub fn is_endpoint(url: &str) -> bool {
+    url.chars().all(|c| c.is_ascii_alphanumeric() || "-._~:/[]%".contains(c))
+        && reqwest::Url::parse(url).is_ok_and(|url| matches!(url.scheme(), "http" | "https"))
 }
 
 #[cfg(test)]

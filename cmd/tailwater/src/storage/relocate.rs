@@ -1,0 +1,209 @@
+//! `tailwater storage move`: moves existing data to the locations that the configuration names.
+//!
+//! Invariants:
+//! * No server uses the folders meanwhile: the command holds their locks.
+//! * Nothing at a destination is replaced. Conflicts are found before anything is changed.
+//! * A source disappears by one rename, after its copy is complete and durable. Blocks move first
+//!   and the own log last. So a server finds all its lines after an interruption, and the command
+//!   can be repeated.
+
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use tailwater_server::open_storage;
+use tailwater_store::objects::{Objects, PutOutcome};
+
+use super::StoreArgs;
+use crate::error::Error;
+use crate::terminal::print_status;
+
+/// Files that a server locks: in a log, and in a folder of blocks.
+const LOCK_FILES: [&str; 2] = ["lock", ".lock"];
+
+/// Deepest folder that is moved. A server creates two levels; links may form a cycle.
+const MAX_DEPTH: usize = 8;
+
+pub(super) async fn run(args: &StoreArgs) -> Result<(), Error> {
+    let loaded = args.load()?;
+    let Some(relocation) = loaded.relocation else {
+        loaded.warnings.iter().for_each(|warning| print_status(warning));
+        let (wal, store) = (loaded.config.wal_dir(), loaded.config.storage_url());
+        print_status(&format!("nothing to move: the log is in {} and the blocks are in {store}", wal.display()));
+        return Ok(());
+    };
+    let mut folders = relocation.logs();
+    let mut to_upload = None;
+    match (relocation.blocks(), relocation.wanted.storage_folder()) {
+        (Some(from), Some(to)) => folders.insert(0, (from, to)),
+        (from, _) => to_upload = from,
+    }
+    let all = folders.iter().flat_map(|(from, to)| [from, to]).chain(&to_upload);
+    let locks = all.flat_map(|folder| LOCK_FILES.map(|name| lock(folder, name)));
+    let _locks = locks.collect::<Result<Vec<_>, _>>()?;
+    for (from, to) in &folders {
+        check_destination(from, to)?;
+    }
+    if let Some(from) = to_upload {
+        let objects = open_storage(&relocation.wanted)?;
+        upload(&from, &objects).await?;
+        remove(&from)?;
+        print_status(&format!("moved {} to {}", from.display(), objects.url()));
+    }
+    for (from, to) in &folders {
+        move_folder(from, to)?;
+        print_status(&format!("moved {} to {}", from.display(), to.display()));
+    }
+    Ok(())
+}
+
+fn failed(action: &str, path: &Path) -> impl Fn(io::Error) -> Error {
+    move |error| Error::Failed(format!("cannot {action} {}: {error}", path.display()))
+}
+
+fn conflict(source: &Path, destination: &str) -> Error {
+    Error::Failed(format!(
+        "{destination} exists and differs from {}: both locations hold data, which cannot be merged\n  \
+         name an empty location in the configuration, or move one of the two away",
+        source.display()
+    ))
+}
+
+fn lock(folder: &Path, name: &str) -> Result<Option<File>, Error> {
+    let path = folder.join(name);
+    if !path.is_file() {
+        return Ok(None);
+    }
+    let file = File::options().write(true).open(&path).map_err(failed("open", &path))?;
+    match file.try_lock() {
+        Ok(()) => Ok(Some(file)),
+        Err(TryLockError::WouldBlock) => {
+            Err(Error::Failed(format!("a server uses {}; stop it first", folder.display())))
+        }
+        Err(TryLockError::Error(error)) => Err(failed("lock", &path)(error)),
+    }
+}
+
+/// The files below a folder, relative to it. Blocks come before the manifests that list them.
+fn files(root: &Path) -> Result<Vec<PathBuf>, Error> {
+    let (mut found, mut pending) = (Vec::new(), vec![PathBuf::new()]);
+    while let Some(below) = pending.pop() {
+        let folder = root.join(&below);
+        if below.components().count() > MAX_DEPTH {
+            return Err(Error::Failed(format!("{} is not a folder of a server; move it away", folder.display())));
+        }
+        for entry in fs::read_dir(&folder).map_err(failed("read", &folder))? {
+            let entry = entry.map_err(failed("read", &folder))?;
+            if entry.path().is_dir() { &mut pending } else { &mut found }.push(below.join(entry.file_name()));
+        }
+    }
+    found.sort_by_key(|file| !is_block(file));
+    Ok(found)
+}
+
+fn is_block(file: &Path) -> bool {
+    file.extension().is_some_and(|extension| extension == "blk")
+}
+
+/// Returns true for files without lines, such as `.resume-secret`. A destination keeps its own.
+fn is_auxiliary(file: &Path) -> bool {
+    file.to_string_lossy().starts_with('.') || file.ends_with("lock")
+}
+
+fn read(file: &Path) -> Result<Bytes, Error> {
+    fs::read(file).map(Bytes::from).map_err(failed("read", file))
+}
+
+fn check_destination(from: &Path, to: &Path) -> Result<(), Error> {
+    fs::create_dir_all(to).map_err(failed("create", to))?;
+    let resolve = |folder: &Path| folder.canonicalize().map_err(failed("read", folder));
+    if resolve(to)?.starts_with(resolve(from)?) {
+        return Err(Error::Usage(format!("{} is inside {}; name another folder", to.display(), from.display())));
+    }
+    for file in files(from)?.iter().filter(|file| !is_auxiliary(file)) {
+        let (source, destination) = (from.join(file), to.join(file));
+        if destination.exists() && read(&source)? != read(&destination)? {
+            return Err(conflict(&source, &destination.display().to_string()));
+        }
+    }
+    Ok(())
+}
+
+fn move_folder(from: &Path, to: &Path) -> Result<(), Error> {
+    // Renaming fails between file systems, and if the destination has other files, such as Loki's.
+    if fs::rename(from, to).is_ok() {
+        return sync_folders(to).map_err(failed("sync", to));
+    }
+    for file in files(from)? {
+        let destination = to.join(&file);
+        if !destination.exists() {
+            copy_file(&from.join(&file), &destination).map_err(failed("write", &destination))?;
+        }
+    }
+    remove(from)
+}
+
+fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
+    let (folder, temporary) = (to.parent().unwrap_or(to), to.with_added_extension("tmp"));
+    fs::create_dir_all(folder)?;
+    fs::copy(from, &temporary)?;
+    File::open(&temporary)?.sync_all()?;
+    fs::rename(&temporary, to)?;
+    sync_folders(folder)
+}
+
+/// Makes the entries of a folder durable, and those that lead to it.
+fn sync_folders(folder: &Path) -> io::Result<()> {
+    File::open(folder)?.sync_all()?;
+    for above in folder.canonicalize()?.ancestors().skip(1) {
+        // Folders that cannot be opened or synced were not created by this command.
+        let _foreign = File::open(above).and_then(|above| above.sync_all());
+    }
+    Ok(())
+}
+
+async fn upload(from: &Path, objects: &Objects) -> Result<(), Error> {
+    objects.probe().await?;
+    let mut files = files(from)?;
+    // Names with `#` are remains of interrupted writes.
+    files.retain(|file| !file.ends_with(".lock") && !file.to_string_lossy().contains('#'));
+    for file in files.iter().filter(|file| !is_block(file) && !is_auxiliary(file)) {
+        check_object(&from.join(file), &file.to_string_lossy(), objects).await?;
+    }
+    for file in &files {
+        let (source, path) = (from.join(file), file.to_string_lossy());
+        let content = read(&source)?;
+        if is_block(file) {
+            // The name of a block is unique, so an existing one is from an interrupted run.
+            objects.put(&path, vec![content]).await?;
+        } else if objects.put_if(&path, content, None).await? == PutOutcome::Conflict && is_auxiliary(file) {
+            continue;
+        }
+        if !check_object(&source, &path, objects).await? {
+            return Err(Error::Failed(format!("{} is missing after its upload", objects.url_of(&path))));
+        }
+    }
+    Ok(())
+}
+
+/// Returns true if the object exists, and an error if it differs from the file.
+async fn check_object(source: &Path, path: &str, objects: &Objects) -> Result<bool, Error> {
+    match objects.get(path).await? {
+        Some((found, _)) if found != read(source)? => Err(conflict(source, &objects.url_of(path))),
+        found => Ok(found.is_some()),
+    }
+}
+
+/// Removes a folder that has been copied.
+fn remove(folder: &Path) -> Result<(), Error> {
+    let retired = folder.with_added_extension("moved");
+    let removed = fs::rename(folder, &retired).and_then(|()| sync_folders(&retired));
+    removed.map_err(|error| {
+        let folder = folder.display();
+        Error::Failed(format!(
+            "{folder} is copied, but cannot be removed: {error}\n  empty it and run the command again"
+        ))
+    })?;
+    fs::remove_dir_all(&retired).map_err(failed("remove", &retired))
+}

@@ -1,0 +1,203 @@
+//! A configuration file as settings with positions, and the report of what is wrong with them.
+
+use std::collections::BTreeSet;
+
+use serde_saphyr::Spanned;
+
+use super::variables::{self, Environment};
+use super::yaml::YamlNode;
+use super::{ConfigError, suggest};
+
+/// Most errors that are reported. A file with more is no configuration.
+const MAX_ERRORS: usize = 100;
+
+/// Errors and warnings about a configuration.
+#[derive(Default)]
+pub(super) struct Report {
+    pub(super) errors: Vec<ConfigError>,
+    pub(super) warnings: Vec<String>,
+    /// Keys of Loki without an effect.
+    pub(super) ignored: BTreeSet<String>,
+}
+
+impl Report {
+    pub(super) fn error(&mut self, at: &str, what: String) {
+        if self.errors.len() < MAX_ERRORS {
+            self.errors.push(ConfigError { at: at.to_owned(), what });
+        }
+    }
+
+    /// Reports an invalid value.
+    pub(super) fn invalid(&mut self, setting: &Setting, what: &str) {
+        let cause = setting.unset_text().map_or(String::new(), |unset| format!(" ({unset})"));
+        self.error(&setting.at, format!("{}: {what}{cause}", setting.path));
+    }
+
+    /// Reports a key whose part `name` is none of `known`.
+    pub(super) fn unknown<'k>(&mut self, setting: &Setting, name: &str, known: impl Iterator<Item = &'k str> + Clone) {
+        if self.errors.len() >= MAX_ERRORS {
+            return;
+        }
+        let hint = match setting.path.as_str() {
+            "scrape_configs" | "clients" | "positions" => "; this is a key of Promtail, not of a server".to_owned(),
+            "apiVersion" => "; of a Kubernetes manifest, only the text below `data` is a configuration".to_owned(),
+            "loki" => "; instead of Helm's values, use the config.yaml that the chart renders".to_owned(),
+            _ => {
+                suggest::nearest(name, known).map_or(String::new(), |key| format!("; the nearest known key is {key:?}"))
+            }
+        };
+        self.error(&setting.key_at, format!("unknown key {:?}{hint}", setting.path));
+    }
+
+    pub(super) fn warn(&mut self, setting: &Setting, what: &str) {
+        self.warnings.push(format!("{}: {}: {what}", setting.at, setting.path));
+    }
+
+    /// Warns if a setting that is in use refers to variables without a value.
+    pub(super) fn warn_if_unset(&mut self, setting: &Setting) {
+        if let Some(unset) = setting.unset_text() {
+            let effect = if setting.value == YamlNode::Null { "the default applies" } else { "it is left out" };
+            self.warn(setting, &format!("{unset}, so {effect}"));
+        }
+    }
+
+    /// Adds another report. Its errors become warnings if `tolerated`.
+    pub(super) fn merge(&mut self, other: Self, tolerated: bool) {
+        for error in other.errors {
+            if tolerated {
+                self.warnings.push(format!("{error}; the server continues with its data, without this setting"));
+            } else {
+                self.error(&error.at, error.what);
+            }
+        }
+        self.warnings.extend(other.warnings);
+        self.ignored.extend(other.ignored);
+    }
+}
+
+/// A key with its value, from any source.
+#[derive(Clone, Debug)]
+pub(super) struct Setting {
+    /// Dotted key.
+    pub(super) path: String,
+    /// Value with variables expanded.
+    pub(super) value: YamlNode,
+    /// Source and position of the value.
+    pub(super) at: String,
+    /// Source and position of the key.
+    pub(super) key_at: String,
+    /// Text before the expansion, if it has variables.
+    pub(super) unexpanded: Option<String>,
+    /// Spelling in the file, if YAML reads the value as a number: a password may look like `1e3`.
+    pub(super) spelling: Option<String>,
+    /// Variables in the value that are not set.
+    unset: BTreeSet<String>,
+}
+
+impl Setting {
+    pub(super) fn new(path: &str, value: &str, at: &str) -> Self {
+        Self {
+            path: path.to_owned(),
+            value: YamlNode::Scalar(value.to_owned()),
+            at: at.to_owned(),
+            key_at: at.to_owned(),
+            unexpanded: None,
+            spelling: None,
+            unset: BTreeSet::new(),
+        }
+    }
+
+    /// The value as a name or password. Empty if it is no single value.
+    pub(super) fn text(&self) -> &str {
+        self.spelling.as_deref().or(self.value.text()).unwrap_or_default().trim()
+    }
+
+    /// A clause that names the variables without a value, if there are any.
+    pub(super) fn unset_text(&self) -> Option<String> {
+        let names: Vec<_> = self.unset.iter().map(String::as_str).collect();
+        (!names.is_empty()).then(|| format!("the environment does not set {}", names.join(", ")))
+    }
+}
+
+/// A key of a map with its value.
+pub(super) type Pair = (Spanned<YamlNode>, Spanned<YamlNode>);
+
+/// A parsed file.
+pub(super) struct Document<'a> {
+    name: &'a str,
+    lines: Vec<&'a str>,
+    environment: &'a Environment,
+    root: YamlNode,
+}
+
+impl<'a> Document<'a> {
+    /// Parses a file. One that is not YAML is reported, and has no settings.
+    pub(super) fn parse(text: &'a str, name: &'a str, environment: &'a Environment, report: &mut Report) -> Self {
+        let root = serde_saphyr::from_str::<Option<YamlNode>>(&variables::mask(text)).unwrap_or_else(|error| {
+            let at =
+                error.location().map_or_else(|| name.to_owned(), |l| format!("{name}:{}:{}", l.line(), l.column()));
+            // Text from web pages has these, and the parser fails at a later place.
+            let invisible = text.lines().position(|line| line.contains('\u{a0}'));
+            let hint = invisible.map_or(String::new(), |index| format!("; line {} has a no-break space", index + 1));
+            report.error(&at, format!("not YAML: {}{hint}", error.without_snippet()));
+            None
+        });
+        Self { name, lines: text.lines().collect(), environment, root: root.unwrap_or(YamlNode::Null) }
+    }
+
+    /// The keys at the top level.
+    pub(super) fn top(&self, report: &mut Report) -> &[Pair] {
+        pairs(&self.root).unwrap_or_else(|what| {
+            report.error(self.name, what);
+            &[]
+        })
+    }
+
+    /// The keys of the section `path`.
+    pub(super) fn section<'p>(&self, path: &str, (key, value): &'p Pair, report: &mut Report) -> &'p [Pair] {
+        pairs(&value.value).unwrap_or_else(|what| {
+            report.error(&self.position(key), format!("{path}: {what}"));
+            &[]
+        })
+    }
+
+    pub(super) fn key(&self, (key, _): &Pair) -> String {
+        let (written, mut unset) = (key.value.text().unwrap_or("~"), BTreeSet::new());
+        let expanded = variables::expand_text(written, self.environment, &mut unset);
+        if unset.is_empty() { expanded } else { written.to_owned() }
+    }
+
+    pub(super) fn setting(&self, path: String, (key, written): &Pair) -> Setting {
+        let (mut value, mut unset) = (written.value.clone(), BTreeSet::new());
+        variables::expand(&mut value, self.environment, &mut unset);
+        Setting {
+            path,
+            value,
+            at: self.position(if written.referenced.line() > 0 { written } else { key }),
+            key_at: self.position(key),
+            unexpanded: written.value.text().filter(|text| text.contains("${")).map(str::to_owned),
+            spelling: self.spelling(written),
+            unset,
+        }
+    }
+
+    pub(super) fn position(&self, node: &Spanned<YamlNode>) -> String {
+        format!("{}:{}:{}", self.name, node.referenced.line(), node.referenced.column())
+    }
+
+    fn spelling(&self, node: &Spanned<YamlNode>) -> Option<String> {
+        node.value.text()?.parse::<f64>().ok()?;
+        let line = self.lines.get((node.defined.line() as usize).checked_sub(1)?)?;
+        let rest = line.chars().skip((node.defined.column() as usize).checked_sub(1)?);
+        let word: String = rest.take_while(|c| c.is_ascii_alphanumeric() || "+-._".contains(*c)).collect();
+        (!word.is_empty()).then_some(word)
+    }
+}
+
+fn pairs(node: &YamlNode) -> Result<&[Pair], String> {
+    match node {
+        YamlNode::Null => Ok(&[]),
+        YamlNode::Map(pairs) => Ok(pairs),
+        other => Err(format!("found {} where settings are expected", other.kind())),
+    }
+}

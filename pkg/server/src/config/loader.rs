@@ -1,0 +1,263 @@
+//! Combination of all sources into one configuration.
+//!
+//! Invariants:
+//! * An invalid setting is reported and changes nothing, so one run finds all errors.
+//! * A key of this server, from any source, takes precedence over a key of Loki that is translated
+//!   to it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
+
+use super::document::{Document, Pair, Report, Setting};
+use super::keys::{CONFIG_KEYS, LIMIT_KEYS};
+use super::loki::{self, LokiSettings};
+use super::overrides::{self, TenantSettings};
+use super::relocation::{self, StoredData};
+use super::variables::Environment;
+use super::yaml::YamlNode;
+use super::{Config, ConfigErrors, LoadedConfig, check, cluster};
+
+/// Prefix of environment variables for settings: `server.http_listen_port` is
+/// `TAILWATER_SERVER_HTTP_LISTEN_PORT`.
+const ENVIRONMENT_PREFIX: &str = "TAILWATER_";
+
+/// Keys that determine where data is.
+const LOCATION_KEYS: [&str; 3] = ["data_dir", "ingester.wal.dir", "storage.url"];
+
+/// Keys whose text may contain `${…}` by chance, and must never become empty by mistake.
+const SECRET_KEYS: [&str; 3] = ["cluster.secret", "querier.resume_secret", "storage.s3.secret_access_key"];
+
+/// The full paths of all settings.
+static PATHS: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let limits = LIMIT_KEYS.iter().map(|key| format!("limits_config.{}", key.path));
+    CONFIG_KEYS.iter().map(|key| key.path.to_owned()).chain(limits).collect()
+});
+
+/// A configuration with the origins of its values.
+#[derive(Clone, Default)]
+pub(super) struct Draft {
+    pub(super) config: Config,
+    /// The setting in force for each key that is set.
+    pub(super) origins: BTreeMap<String, Setting>,
+    /// Keys whose values were refused.
+    invalid: BTreeSet<String>,
+}
+
+impl Draft {
+    /// Sets the key `path` to the value of a setting.
+    fn set(&mut self, path: &str, setting: &Setting, report: &mut Report) {
+        let mut config = self.config.clone();
+        let limit = path.strip_prefix("limits_config.").and_then(|name| LIMIT_KEYS.iter().find(|key| key.path == name));
+        let result = if let Some(key) = limit {
+            (key.set)(&mut config.limits, &setting.value)
+        } else if let Some(key) = CONFIG_KEYS.iter().find(|key| key.path == path) {
+            (key.set)(&mut config, &setting.value)
+        } else {
+            return report.unknown(setting, path, PATHS.iter().map(String::as_str).chain(loki::keys::names()));
+        };
+        let is_null = setting.value == YamlNode::Null;
+        match result.and_then(|()| check::check_value(&config, path)) {
+            Ok(()) => {
+                // An empty variable must not mean "all addresses" or "no labels".
+                if !is_null || setting.unexpanded.is_none() {
+                    self.config = config;
+                }
+            }
+            // As in Loki, a key without a value keeps its default.
+            Err(_) if is_null || (setting.value.text() == Some("") && loki::keys::is_empty_by_default(path)) => {}
+            Err(what) => {
+                self.invalid.insert(path.to_owned());
+                return report.invalid(setting, &what);
+            }
+        }
+        self.origins.insert(path.to_owned(), setting.clone());
+    }
+
+    /// Returns true if a source has given the key a value.
+    pub(super) fn is_set(&self, path: &str) -> bool {
+        self.invalid.contains(path) || self.origins.get(path).is_some_and(|setting| !setting.text().is_empty())
+    }
+
+    /// Sets a key to a value that follows from Loki's setting `origin`, unless it is set.
+    pub(super) fn derive(&mut self, path: &str, value: &str, origin: &Setting, report: &mut Report) {
+        if !self.is_set(path) && !value.is_empty() {
+            self.set(path, &Setting::new(&origin.path, value, &origin.at), report);
+        }
+    }
+
+    fn position(&self, path: &str) -> &str {
+        self.origins.get(path).map_or("defaults", |setting| &setting.at)
+    }
+
+    /// The configuration of a release that does not expand variables in locations.
+    fn with_unexpanded_locations(&self) -> Config {
+        let mut draft = self.clone();
+        for path in LOCATION_KEYS {
+            if let Some(text) = self.origins.get(path).and_then(|setting| setting.unexpanded.as_ref()) {
+                draft.set(path, &Setting::new(path, text, ""), &mut Report::default());
+            }
+        }
+        draft.config
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Loader {
+    draft: Draft,
+    loki: LokiSettings,
+    /// Settings in `overrides`. They are applied last, because they start from the final common
+    /// limits.
+    tenant_settings: TenantSettings,
+    file_name: String,
+    storage_only: bool,
+    pub(super) report: Report,
+}
+
+impl Loader {
+    /// A loader that does not check combinations of cluster settings.
+    pub(super) fn storage_only() -> Self {
+        Self { storage_only: true, ..Self::default() }
+    }
+
+    pub(super) fn file(&mut self, text: &str, name: &str, environment: &Environment) {
+        name.clone_into(&mut self.file_name);
+        let document = Document::parse(text, name, environment, &mut self.report);
+        for pair in document.top(&mut self.report) {
+            self.pair(&document, document.key(pair), pair);
+        }
+        loki::require_wal(&self.loki, &mut self.draft, &mut self.report);
+    }
+
+    fn pair(&mut self, document: &Document<'_>, path: String, pair: &Pair) {
+        let is_lokis = !PATHS.contains(&path) && loki::keys::root(&path).is_some();
+        let is_section = PATHS.iter().any(|known| known.strip_prefix(&path).is_some_and(|rest| rest.starts_with('.')));
+        if path == "overrides" {
+            self.tenant_settings.read(document, pair, &mut self.report);
+        } else if (is_section && !is_lokis) || (is_lokis && matches!(pair.1.value, YamlNode::Map(_))) {
+            for below in document.section(&path, pair, &mut self.report) {
+                self.pair(document, format!("{path}.{}", document.key(below)), below);
+            }
+        } else if is_lokis {
+            self.loki.insert(document.setting(path, pair));
+        } else {
+            let mut setting = document.setting(path, pair);
+            if SECRET_KEYS.contains(&setting.path.as_str())
+                && (setting.unset_text().is_some() || setting.value == YamlNode::Null)
+                && let Some(text) = &setting.unexpanded
+            {
+                self.report.warn(&setting, "a variable in it has no value, so the secret is the text as it stands");
+                setting = Setting::new(&setting.path, text, &setting.at);
+            }
+            self.set(&setting);
+        }
+    }
+
+    pub(super) fn environment(&mut self, environment: &Environment) {
+        for (name, value) in environment {
+            let Some(wanted) = name.strip_prefix(ENVIRONMENT_PREFIX) else { continue };
+            match PATHS.iter().find(|path| path.replace('.', "_").eq_ignore_ascii_case(wanted)) {
+                Some(path) => self.set(&Setting::new(path, value, name)),
+                None => self.report.warnings.push(format!("{name}: names no setting and has no effect")),
+            }
+        }
+    }
+
+    pub(super) fn set(&mut self, setting: &Setting) {
+        self.draft.set(&setting.path, setting, &mut self.report);
+    }
+
+    /// Completes the configuration. `find_data` tells what is stored at the locations of a
+    /// configuration.
+    pub(super) fn finish(
+        self,
+        environment: &Environment,
+        find_data: impl FnOnce(&Config) -> StoredData,
+    ) -> Result<LoadedConfig, ConfigErrors> {
+        let Self { mut draft, loki, tenant_settings, file_name, storage_only, mut report } = self;
+        let mut locations = Report::default();
+        for (path, setting) in &draft.origins {
+            if LOCATION_KEYS.contains(&path.as_str()) && setting.unset_text().is_some() {
+                locations.invalid(setting, loki::UNKNOWN_LOCATION);
+            } else {
+                report.warn_if_unset(setting);
+            }
+        }
+        let earlier = draft.with_unexpanded_locations();
+        let stored = find_data(&earlier);
+        loki::apply_locations(&loki, &mut draft, &mut locations);
+        let is_stranded = !locations.errors.is_empty() && stored.is_complete();
+        if is_stranded {
+            relocation::copy_locations(&earlier, &mut draft.config);
+        }
+        report.merge(locations, is_stranded);
+        let kept = stored.locations_to_keep(&earlier, &draft.config);
+        draft.config.has_unmoved_data = is_stranded || kept.is_some();
+
+        // A server that has data has started with these settings, and an upgrade must not stop it.
+        let mut translated = Report::default();
+        loki::apply_equivalents(&loki, &mut draft, &mut translated);
+        let config = &mut draft.config;
+        cluster::complete_join_members(&mut config.memberlist);
+        config.limits.out_of_order_window = config.ingester.max_chunk_age / 2;
+        config.overrides = tenant_settings.apply(config, &mut report);
+        config.runtime_config.overrides = overrides::load_at_start(config, environment, &mut translated);
+        report.merge(translated, stored.is_complete());
+        loki.report_rest(&mut report);
+        check_draft(&draft, storage_only, &mut report);
+
+        let Report { errors, mut warnings, ignored } = report;
+        if !errors.is_empty() {
+            return Err(ConfigErrors(errors));
+        }
+        if !ignored.is_empty() {
+            let keys = Vec::from_iter(ignored).join(", ");
+            warnings.push(format!("{file_name}: settings of Loki that have no effect here: {keys}"));
+        }
+        let relocation = kept.map(|kept| relocation::keep(&kept, &mut draft.config));
+        if let Some((path, why)) = cluster::find_warning(&draft.config) {
+            warnings.push(format!("{}: {path}: {why}", draft.position(path)));
+        }
+        let is_local = |seed: &String| ["127.", "localhost:", "[::1]"].iter().any(|host| seed.starts_with(host));
+        if !draft.config.memberlist.join_members.iter().all(is_local)
+            && !["server.http_listen_address", "server.grpc_listen_address"]
+                .iter()
+                .any(|path| draft.origins.contains_key(*path))
+        {
+            let what = "other machines cannot reach this member on 127.0.0.1; set it to 0.0.0.0 (--http-listen)";
+            warnings.push(format!("defaults: server.http_listen_address: {what}"));
+        }
+        Ok(LoadedConfig { config: draft.config, warnings, relocation })
+    }
+}
+
+/// Reports invalid combinations, and settings that others make ineffective.
+fn check_draft(draft: &Draft, storage_only: bool, report: &mut Report) {
+    let of_cluster = if storage_only { Vec::new() } else { cluster::check_combinations(&draft.config) };
+    for (path, what) in check::check_combinations(&draft.config).into_iter().chain(of_cluster) {
+        // A combination with a refused value is a consequence of that error.
+        if !draft.invalid.iter().any(|invalid| what.contains(invalid)) {
+            report.error(draft.position(path), format!("{path}: {what}"));
+        }
+    }
+    for (path, setting) in &draft.origins {
+        if is_changed(&draft.config, path)
+            && let Some(why) = check::reason_without_effect(&draft.config, path)
+        {
+            // Loki needs this address even in a single process, so its files have it.
+            if path.ends_with(".instance_addr") && !report.ignored.is_empty() {
+                report.ignored.insert(path.clone());
+            } else {
+                report.warn(setting, &format!("has no effect while {why}"));
+            }
+        }
+    }
+}
+
+/// Returns true if a setting differs from its default.
+fn is_changed(config: &Config, path: &str) -> bool {
+    let default = Config::default();
+    let limit = path.strip_prefix("limits_config.").and_then(|limit| LIMIT_KEYS.iter().find(|key| key.path == limit));
+    let key = CONFIG_KEYS.iter().find(|key| key.path == path);
+    key.is_some_and(|key| (key.get)(config) != (key.get)(&default))
+        || limit.is_some_and(|key| (key.get)(&config.limits) != (key.get)(&default.limits))
+}

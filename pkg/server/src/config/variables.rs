@@ -1,0 +1,152 @@
+//! Environment variables in a configuration file: `${NAME}` and `${NAME:-default}`.
+//!
+//! References are expanded after the YAML is parsed, so comments are left alone and a password with
+//! `#` or `: ` stays one value. A reference is not valid YAML everywhere, for example in `[${A}]`.
+//! Its punctuation is therefore masked while the file is parsed, one character for one, which keeps
+//! all positions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv6Addr;
+
+use super::yaml::YamlNode;
+
+/// Environment variables by name.
+pub(super) type Environment = BTreeMap<String, String>;
+
+/// Characters that have a meaning in YAML's plain scalars.
+const MASKED: [char; 7] = ['{', '}', '[', ']', ',', ':', '#'];
+/// Their replacements: noncharacters, which Unicode reserves for such internal use.
+const MASKS: [char; 7] = ['\u{fdd0}', '\u{fdd1}', '\u{fdd2}', '\u{fdd3}', '\u{fdd4}', '\u{fdd5}', '\u{fdd6}'];
+
+/// Longest reference in bytes. It also bounds the nesting of defaults.
+const MAX_REFERENCE_BYTES: usize = 1024;
+
+/// The environment of this process. Variables that are not UTF-8 cannot be settings.
+pub fn environment() -> impl Iterator<Item = (String, String)> {
+    std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+}
+
+struct Reference<'t> {
+    /// From `$` to `}`.
+    text: &'t str,
+    name: &'t str,
+    default: Option<&'t str>,
+}
+
+impl<'t> Reference<'t> {
+    /// Parses the reference at the start of `text`.
+    fn parse(text: &'t str) -> Option<Self> {
+        let mut depth = 0;
+        let end = text.bytes().take(MAX_REFERENCE_BYTES).take_while(|byte| *byte != b'\n').position(|byte| {
+            depth += i32::from(byte == b'{') - i32::from(byte == b'}');
+            byte == b'}' && depth == 0
+        })?;
+        let inside = &text[2..end];
+        let (name, rest) =
+            inside.split_at(inside.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(inside.len()));
+        let default = if rest.is_empty() || rest.starts_with(":?") {
+            None
+        } else {
+            Some([":-", ":=", ":", "-", "="].iter().find_map(|operator| rest.strip_prefix(operator))?)
+        };
+        name.starts_with(|c: char| !c.is_ascii_digit()).then_some(Self { text: &text[..=end], name, default })
+    }
+}
+
+/// Copies a text, and lets `write` append the replacement of each reference.
+fn replace(mut text: &str, mut write: impl FnMut(&str, &Reference<'_>, &mut String)) -> String {
+    let mut out = String::with_capacity(text.len());
+    while let Some((at, reference)) =
+        text.match_indices("${").find_map(|(at, _)| Some((at, Reference::parse(&text[at..])?)))
+    {
+        out.push_str(&text[..at]);
+        write(&text[..at], &reference, &mut out);
+        text = &text[at + reference.text.len()..];
+    }
+    out + text
+}
+
+fn translate(text: &str, from: [char; 7], to: [char; 7]) -> impl Iterator<Item = char> {
+    text.chars().map(move |c| from.iter().position(|known| *known == c).map_or(c, |index| to[index]))
+}
+
+/// Prepares a document for the YAML parser.
+pub(super) fn mask(document: &str) -> String {
+    replace(document, |_, reference, out| out.extend(translate(reference.text, MASKED, MASKS)))
+}
+
+/// A scalar of a masked document as it was written.
+pub(super) fn unmask(text: &str) -> String {
+    translate(text, MASKS, MASKED).collect()
+}
+
+/// Expands the references in a text. Variables without value and default are empty, and are added
+/// to `unset`. `$${NAME}` stands for the text `${NAME}`.
+pub(super) fn expand_text(text: &str, environment: &Environment, unset: &mut BTreeSet<String>) -> String {
+    replace(text, |before, reference, out| match (environment.get(reference.name), reference.default) {
+        _ if before.ends_with('$') => out.push_str(&reference.text[1..]),
+        (Some(value), default) if !value.is_empty() || default.is_none() => out.push_str(value),
+        (_, Some(default)) => {
+            let quoted = ['"', '\''].iter().find_map(|quote| default.strip_prefix(*quote)?.strip_suffix(*quote));
+            out.push_str(&expand_text(quoted.unwrap_or(default), environment, unset));
+        }
+        (_, None) => drop(unset.insert(reference.name.to_owned())),
+    })
+}
+
+/// Expands the references in all values of a node. A value that becomes empty is null.
+pub(super) fn expand(node: &mut YamlNode, environment: &Environment, unset: &mut BTreeSet<String>) {
+    match node {
+        YamlNode::Scalar(text) if text.contains("${") => {
+            let text = expand_text(text, environment, unset);
+            let bracketed = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+            *node = if matches!(text.as_str(), "" | "null") {
+                YamlNode::Null
+            } else if bracketed.is_some_and(|inside| inside.parse::<Ipv6Addr>().is_err()) {
+                serde_saphyr::from_str(&text).unwrap_or(YamlNode::Scalar(text))
+            } else {
+                YamlNode::Scalar(text)
+            };
+        }
+        YamlNode::List(items) => items.retain_mut(|item| {
+            expand(&mut item.value, environment, unset);
+            item.value != YamlNode::Null
+        }),
+        YamlNode::Map(pairs) => pairs.iter_mut().for_each(|(_, value)| expand(&mut value.value, environment, unset)),
+        YamlNode::Scalar(_) | YamlNode::Null => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn references_take_values_or_defaults() {
+        let environment =
+            [("A", "1"), ("EMPTY", ""), ("ODD", "${A}$")].map(|(n, v)| (n.to_owned(), v.to_owned())).into();
+        let mut unset = BTreeSet::new();
+        for (text, expanded) in [
+            ("${A}/${A:-2}", "1/1"),
+            ("${B:-2} ${B:=3} ${B:4} ${EMPTY:-5}${EMPTY}", "2 3 4 5"),
+            ("${B:-${C:-${A}}} ${B:-\"x y\"}", "1 x y"),
+            ("${ODD}${A}", "${A}$1"),
+            ("$${A} $A $$ ${1} ${} ${a b} ${A", "${A} $A $$ ${1} ${} ${a b} ${A"),
+            ("x${MISSING}y", "xy"),
+        ] {
+            assert_eq!(expand_text(text, &environment, &mut unset), expanded);
+        }
+        assert_eq!(Vec::from_iter(unset), ["MISSING"]);
+    }
+
+    proptest! {
+        #[test]
+        fn masking_is_reversible_and_keeps_columns(text in r"(\$\{|[}{aé:#,\n$-]){0,24}") {
+            prop_assert_eq!(mask(&text).chars().count(), text.chars().count());
+            prop_assert_eq!(&unmask(&mask(&text)), &text);
+            prop_assert!(expand_text(&text, &Environment::new(), &mut BTreeSet::new()).len() <= text.len());
+        }
+    }
+}
