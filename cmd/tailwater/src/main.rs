@@ -6,6 +6,7 @@ mod client;
 mod cluster;
 mod demo;
 mod error;
+mod lines;
 mod push;
 mod query;
 mod serve;

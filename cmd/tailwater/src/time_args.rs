@@ -26,8 +26,8 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
 /// Parses a time.
 ///
 /// Accepted are RFC 3339 (`2026-11-20T10:00:00Z`), a local date and time (`2026-11-20 10:00`), Unix
-/// seconds or nanoseconds (distinguished by length, as in Loki), `now`, and a time before now
-/// (`-30m`).
+/// time in seconds, milliseconds, microseconds or nanoseconds (distinguished by length), `now`, and
+/// a time relative to it (`-30m`, `now-30m`, `now+5m`).
 ///
 /// # Errors
 /// Describes the formats if `text` is none of them.
@@ -36,7 +36,7 @@ pub(crate) fn parse_instant(text: &str, now: Timestamp, zone: &TimeZone) -> Resu
     let usage_error = || {
         format!(
             "{text:?} is not a time; write for example 2026-11-20T10:00:00Z, \"2026-11-20 10:00\" (local), \
-             -30m (before now), now, or Unix seconds or nanoseconds"
+             -30m or now-30m, now, or Unix seconds, milliseconds or nanoseconds"
         )
     };
     if text == "now" {
@@ -44,10 +44,22 @@ pub(crate) fn parse_instant(text: &str, now: Timestamp, zone: &TimeZone) -> Resu
     }
     if !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit()) {
         let number: i64 = text.parse().map_err(|_| usage_error())?;
-        let nanos = if text.len() <= 10 { number.checked_mul(1_000_000_000).ok_or_else(usage_error)? } else { number };
-        return Ok(Timestamp(nanos));
+        let unit = match text.len() {
+            ..=10 => 1_000_000_000,
+            13 => 1_000_000,
+            16 => 1000,
+            _ => 1,
+        };
+        return number.checked_mul(unit).map(Timestamp).ok_or_else(usage_error);
     }
-    if let Some(ago) = text.strip_prefix('-') {
+    if text.contains('.') && text.bytes().all(|b| b.is_ascii_digit() || b == b'.') {
+        return Ok(Timestamp(0).saturating_add(parse_duration(&format!("{text}s")).map_err(|_| usage_error())?));
+    }
+    let relative = text.strip_prefix("now").map(str::trim_start);
+    if let Some(ahead) = relative.and_then(|rest| rest.strip_prefix('+')) {
+        return Ok(now.saturating_add(parse_duration(ahead).map_err(|_| usage_error())?));
+    }
+    if let Some(ago) = relative.unwrap_or(text).strip_prefix('-') {
         return Ok(now.saturating_sub(parse_duration(ago).map_err(|_| usage_error())?));
     }
     let instant = match text.parse::<jiff::Timestamp>() {
@@ -82,6 +94,10 @@ mod tests {
         let parse = |text: &str| parse_instant(text, now, &TimeZone::UTC).map(Timestamp::nanos);
         assert_eq!(parse("now"), Ok(now.0));
         assert_eq!(parse("-1s"), Ok(1_699_999_999_000_000_000));
+        for text in ["now-1s", "now - 1s", "1699999999000", "1699999999000000", "1699999999.0"] {
+            assert_eq!(parse(text), parse("-1s"), "{text}");
+        }
+        assert_eq!(parse("now+250ms"), parse("1700000000.25"));
         assert_eq!(parse("1700000000"), Ok(1_700_000_000_000_000_000));
         assert_eq!(parse("1700000000000000001"), Ok(1_700_000_000_000_000_001));
         assert_eq!(parse("1970-01-01T00:00:01.5Z"), Ok(1_500_000_000));

@@ -36,7 +36,7 @@ async fn commands_return_lines_byte_for_byte() {
         .spawn()
         .unwrap();
     let mut tailed = tail.stdout.take().unwrap();
-    out(&run(&["push", "--addr", &url, "--label", "job=cli", file.to_str().unwrap()]).await);
+    out(&run(&["push", "--addr", &url, "--encoding", "raw", "--label", "job=cli", file.to_str().unwrap()]).await);
     let mut live = vec![0; bytes.len()];
     within("the tailed lines", tailed.read_exact(&mut live)).await.unwrap();
     assert_same(&live, &bytes);
@@ -89,6 +89,44 @@ async fn push_reads_standard_input_and_several_files() {
     let mut found = texts(&lines);
     found.sort_unstable();
     assert_eq!(found, ["in a", "in b"]);
+}
+
+#[tokio::test]
+async fn push_converts_files_and_says_so() {
+    let server = Server::with_config("auth_enabled: false\nlimits_config: {max_line_size: 300KB}").await;
+    let (url, file) = (server.url() + "/", server.folder().join("input"));
+    let mark = " … [cut, 0.4 MB]";
+    let cases: [(Vec<u8>, String, &str); 5] = [
+        ("\u{feff}süß\r\nsüß\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect(), "süß\nsüß\n".into(), "UTF-16LE"),
+        ("\u{feff}{}\n".into(), "{}\n".into(), "byte-order mark"),
+        (b"plain\n5 \x80\n".into(), "plain\n5 €\n".into(), "converted from Windows-1252"),
+        (vec![b'x'; 280_000], "x".repeat(280_000) + "\n", "pushed 1 line"),
+        (vec![b'x'; 400_000], "x".repeat((300 << 10) - mark.len()) + mark + "\n", "1 line cut"),
+    ];
+    for (number, (bytes, lines, notice)) in cases.into_iter().enumerate() {
+        std::fs::write(&file, bytes).unwrap();
+        let pushed = run(&["push", "--addr", &url, "--label", &format!("n={number}"), file.to_str().unwrap()]).await;
+        assert!(pushed.status.success() && String::from_utf8_lossy(&pushed.stderr).contains(notice), "{pushed:?}");
+        let query = format!("{{n=`{number}`}}");
+        let found = run(&["query", "--addr", &url, "--from", "-30m", "--forward", "-o", "raw", &query]).await;
+        assert!(out(&found) == lines, "{notice}");
+    }
+}
+
+#[tokio::test]
+async fn query_returns_everything_with_any_batch() {
+    let server = Server::with_config("limits_config: {max_entries_limit_per_query: 10}").await;
+    let (url, at) = (server.url(), now_ns() - 1000);
+    let lines = (0..45).fold(Batch::new(), |batch, i| batch.line(r#"{a="b"}"#, at + i / 4, &i.to_string()));
+    server.client().push_ok(&lines).await;
+    for batch in ["1", "3", "10", "11", "99999999999"] {
+        for order in ["--forward", "--from=now-1h"] {
+            let found = run(&["query", "--addr", &url, "--limit=0", "--batch", batch, order, "-oraw", "{a=`b`}"]).await;
+            let mut numbers: Vec<u32> = out(&found).lines().map(|line| line.parse().unwrap()).collect();
+            numbers.sort_unstable();
+            assert_eq!(numbers, Vec::from_iter(0..45), "{batch} {order}");
+        }
+    }
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "in a test a panic is the failure")]
 
 mod bad_input;
+mod certificates;
 mod cli;
 mod client_library;
 mod drilldown;

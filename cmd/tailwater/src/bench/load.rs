@@ -318,7 +318,9 @@ impl PushWorker {
                 }
                 ClientError::Refused { status: answer.status, text: answer.text() }.to_string()
             }
-            Err(e @ ClientError::Connect { .. }) if self.accepted + self.refused == 0 => return Err(e),
+            Err(e @ (ClientError::Connect { .. } | ClientError::Tls { .. })) if self.accepted + self.refused == 0 => {
+                return Err(e);
+            }
             Err(e) => {
                 self.failed_pushes += 1;
                 if self.failed_pushes as usize >= MAX_BROKEN_PUSHES * self.nodes.len() {

@@ -10,7 +10,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::tls::{MaybeTlsStream, Tls, TlsArgs};
+use super::tls::{MaybeTlsStream, Tls, TlsArgs, handshake_failure};
 use super::{CONNECT_TIMEOUT, ClientError};
 use crate::error::Error;
 
@@ -152,10 +152,17 @@ impl Endpoint {
         Self::parse(addr, self.headers.clone(), &self.tls_args).ok()
     }
 
+    /// This endpoint with the tenant of servers without authentication, unless it has one.
+    pub(crate) fn with_default_tenant(&self) -> Self {
+        let mut endpoint = self.clone();
+        endpoint.headers.entry("x-scope-orgid").or_insert(HeaderValue::from_static("fake"));
+        endpoint
+    }
+
     fn parse(addr: &str, headers: HeaderMap, tls: &TlsArgs) -> Result<Self, Error> {
         let usage_error = |problem: &str| Error::Usage(format!("--addr {addr:?}: {problem}"));
         let uri: hyper::Uri =
-            addr.parse().map_err(|_| usage_error("not a URL; write for example http://127.0.0.1:3100"))?;
+            addr.trim().parse().map_err(|_| usage_error("not a URL; write for example http://127.0.0.1:3100"))?;
         let is_https = match uri.scheme_str() {
             Some("http") => false,
             Some("https") => true,
@@ -205,7 +212,7 @@ impl Endpoint {
     /// Opens a connection without Nagle's algorithm.
     ///
     /// # Errors
-    /// [`ClientError::Connect`].
+    /// [`ClientError::Connect`], [`ClientError::Tls`].
     pub(crate) async fn connect(&self) -> Result<MaybeTlsStream, ClientError> {
         let connect_error = |reason: String| ClientError::Connect { address: self.address(), reason };
         let host = self.host.trim_start_matches('[').trim_end_matches(']');
@@ -220,7 +227,10 @@ impl Endpoint {
         timeout(CONNECT_TIMEOUT, connecting)
             .await
             .map_err(|_| connect_error(format!("no answer within {} s", CONNECT_TIMEOUT.as_secs())))?
-            .map_err(|e| connect_error(e.to_string()))
+            .map_err(|e| match handshake_failure(&e) {
+                Some(reason) => ClientError::Tls { address: self.address(), reason },
+                None => connect_error(e.to_string()),
+            })
     }
 }
 

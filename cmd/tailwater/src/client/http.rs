@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::{CONTENT_TYPE, HOST, HeaderValue, USER_AGENT};
+use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderValue, USER_AGENT};
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
@@ -16,11 +16,12 @@ use super::{ClientError, Endpoint};
 pub(crate) const USER_AGENT_VALUE: &str = concat!("tailwater/", env!("CARGO_PKG_VERSION"));
 /// Longer than the default query timeout of servers, which is one minute.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(90);
-const MAX_RESPONSE_BYTES: usize = 256 << 20;
+pub(super) const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
 #[derive(Clone, Debug)]
 pub(crate) struct HttpResponse {
     pub(crate) status: StatusCode,
+    pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
 }
 
@@ -64,11 +65,20 @@ impl HttpClient {
     /// # Errors
     /// [`ClientError`], also if the server refuses the request.
     pub(crate) async fn get(&mut self, path: &str, parameters: &[(&str, &str)]) -> Result<Bytes, ClientError> {
+        self.get_response(path, parameters).await?.success_body()
+    }
+
+    /// Like [`Self::get`], but a refusal is a response.
+    pub(crate) async fn get_response(
+        &mut self,
+        path: &str,
+        parameters: &[(&str, &str)],
+    ) -> Result<HttpResponse, ClientError> {
         let target = self.endpoint.target(path, parameters);
         let request = self.request(Method::GET, &target, Bytes::new(), |r| {
             r.header("x-loki-response-encoding-flags", "categorize-labels")
         })?;
-        self.send(request).await?.success_body()
+        self.send(request).await
     }
 
     /// Sends a `POST` request. A refusal is a response, not an error.
@@ -112,15 +122,11 @@ impl HttpClient {
         let mut sender = self.ready_sender().await?;
         let exchange = async {
             let response = sender.send_request(request).await.map_err(|e| self.transport_error(error_chain(&e)))?;
-            let status = response.status();
-            let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await.map_err(|e| {
-                if e.is::<LengthLimitError>() {
-                    self.transport_error(format!("the answer is larger than {} MiB", MAX_RESPONSE_BYTES >> 20))
-                } else {
-                    self.transport_error(e.to_string())
-                }
+            let (head, body) = response.into_parts();
+            let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(|e| {
+                if e.is::<LengthLimitError>() { ClientError::TooLarge } else { self.transport_error(e.to_string()) }
             })?;
-            Ok(HttpResponse { status, body: body.to_bytes() })
+            Ok(HttpResponse { status: head.status, headers: head.headers, body: body.to_bytes() })
         };
         let response = timeout(RESPONSE_TIMEOUT, exchange)
             .await

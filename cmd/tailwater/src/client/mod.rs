@@ -27,6 +27,16 @@ pub(crate) enum ClientError {
         address: String,
         reason: String,
     },
+    /// The server was reached, but the TLS handshake failed.
+    #[error("cannot connect to {address}: {reason}")]
+    Tls {
+        /// `host:port`.
+        address: String,
+        reason: String,
+    },
+    /// The response exceeds what a client keeps in memory.
+    #[error("the server's answer is larger than {} MiB", http::MAX_RESPONSE_BYTES >> 20)]
+    TooLarge,
     /// The connection broke, or the response took too long.
     #[error("the connection to {address} failed: {reason}")]
     Transport {
@@ -55,9 +65,9 @@ impl ClientError {
     /// nothing else.
     pub(crate) fn is_temporary(&self) -> bool {
         match self {
-            Self::Connect { .. } | Self::Transport { .. } => true,
+            Self::Connect { .. } | Self::Tls { .. } | Self::Transport { .. } => true,
             Self::Refused { status, .. } => is_temporary(*status),
-            Self::InvalidResponse { .. } => false,
+            Self::InvalidResponse { .. } | Self::TooLarge => false,
         }
     }
 }
@@ -88,7 +98,7 @@ pub(crate) fn hint(status: StatusCode, text: &str) -> String {
         "push less at a time, or raise limits_config.ingestion_rate_mb and ingestion_burst_size_mb in the server's \
          configuration (default 4 and 6)"
     } else if text.contains("max entries limit per query exceeded") {
-        "use a smaller --batch; limits_config.max_entries_limit_per_query sets the largest"
+        "use a smaller --limit; limits_config.max_entries_limit_per_query sets the largest"
     } else if status == StatusCode::NOT_FOUND && text.contains("404 page not found") {
         "check --addr: is it a Loki-compatible server, and is the path right?"
     } else {

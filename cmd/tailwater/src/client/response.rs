@@ -68,16 +68,16 @@ impl From<DroppedEntry> for DroppedLines {
     }
 }
 
-/// Decodes a response of `query` or `query_range`.
+/// Decodes a response of `query` or `query_range`: the result and the warnings.
 ///
 /// # Errors
 /// Describes why `body` is not such a response.
-pub(crate) fn decode_query_response(body: &[u8]) -> Result<QueryResult, String> {
+pub(crate) fn decode_query_response(body: &[u8]) -> Result<(QueryResult, Vec<String>), String> {
     let text = std::str::from_utf8(body).map_err(|e| e.to_string())?;
     let raw: RawEnvelope<'_> = serde_json::from_str(text).map_err(|e| e.to_string())?;
     let result_error = |e: serde_json::Error| format!("data.result: {e}");
     let result = raw.data.result.get();
-    Ok(match raw.data.result_type.as_ref() {
+    let result = match raw.data.result_type.as_ref() {
         "streams" => QueryResult::Streams(log_entries(serde_json::from_str(result).map_err(result_error)?)),
         "vector" => {
             let series: Vec<RawVector> = serde_json::from_str(result).map_err(result_error)?;
@@ -89,13 +89,15 @@ pub(crate) fn decode_query_response(body: &[u8]) -> Result<QueryResult, String> 
         }
         "scalar" => QueryResult::Scalar(metric_sample(serde_json::from_str(result).map_err(result_error)?)),
         other => return Err(format!("data.resultType {other:?} is unknown")),
-    })
+    };
+    Ok((result, raw.warnings.unwrap_or_default()))
 }
 
 #[derive(Deserialize)]
 struct RawEnvelope<'a> {
     #[serde(borrow)]
     data: RawData<'a>,
+    warnings: Option<Vec<String>>,
 }
 
 #[derive(Deserialize)]
@@ -217,7 +219,7 @@ mod tests {
             let text = format!(
                 r#"{{"status":"success","data":{{"resultType":"{result_type}","result":{result},"stats":{{}}}}}}"#
             );
-            decode_query_response(text.as_bytes())
+            decode_query_response(text.as_bytes()).map(|(result, _)| result)
         };
         assert_eq!(decode("streams", "[]"), Ok(QueryResult::Streams(Vec::new())));
         let Ok(QueryResult::Vector(vector)) = decode("vector", r#"[{"metric":{"a":"b"},"value":[1.5,"+Inf"]}]"#) else {
@@ -229,6 +231,8 @@ mod tests {
         assert!(matches!(matrix, Ok(QueryResult::Matrix(m)) if m[0].samples.len() == 2));
         assert!(matches!(decode("scalar", r#"[1,"2"]"#), Ok(QueryResult::Scalar(_))));
         assert!(decode("other", "[]").unwrap_err().contains("other"));
+        let partial = br#"{"data":{"resultType":"streams","result":[]},"warnings":["a log is away"]}"#;
+        assert_eq!(decode_query_response(partial).unwrap().1, ["a log is away"]);
         assert!(decode_query_response(b"{}").is_err());
     }
 }

@@ -1,10 +1,9 @@
 //! `tailwater push`: sends the lines of files or of standard input to a server.
 
 pub(crate) mod batch;
-pub(crate) mod lines;
+mod input;
 pub(crate) mod sender;
 
-use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,17 +11,20 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Args;
+use encoding_rs::WINDOWS_1252;
 use tailwater_model::{Backoff, Labels, Timestamp};
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 
 use self::batch::{BatchLimits, LineBatch};
-use self::lines::{InputLine, LineSplitter};
+use self::input::Input;
 use self::sender::{PushOutcome, PushSender, RetryPolicy};
 use crate::client::{HttpClient, ServerArgs};
 use crate::error::Error;
+use crate::lines::{EncodingChoice, Line, LineReader, Windows1252Evidence};
 use crate::signals::StopSignal;
 use crate::terminal::format::{format_bytes, format_count, format_duration, format_number};
-use crate::terminal::{Screen, print_status};
+use crate::terminal::{Screen, escape, print_status};
 use crate::time_args::parse_duration;
 use crate::timer::wait_until;
 
@@ -34,18 +36,26 @@ Examples:
   tail -F app.log | tailwater push --label app=web --batch-wait 100ms
 
 All lines go to one stream, with the time at which they are read. Times increase from line to line,
-so order is kept and equal lines stay separate. Only newlines end a line: all other bytes are kept,
-including carriage returns. 429, 5xx and broken connections are retried. Lines that the server
-refuses (400) are reported and counted, and the exit code is 1.
+so order is kept and equal lines stay separate. 429, 5xx and broken connections are retried. Lines
+that the server refuses (400) are reported and counted, and the exit code is 1.
+
+Lines are sent as UTF-8. UTF-16 and Windows-1252 are recognised and converted, a byte-order mark and
+the CR of CR LF are removed, and a line that is too long for the server is cut and marked; each with
+a notice. A pipe that stays open needs --encoding for Windows-1252. --encoding raw changes nothing.
 
 A server's default limits are 4 MB/s per tenant, 3 MB/s per stream and 256 KiB per line;
 limits_config.ingestion_rate_mb, per_stream_rate_limit and max_line_size in its configuration
 raise them.";
 
 const MAX_BATCH_LINES: usize = 10_000;
-const CHUNK_BYTES: usize = 64 << 10;
-/// Bounds how far the reader may be ahead of the sender.
-const MAX_QUEUED_CHUNKS: usize = 16;
+/// Bounds the memory of a line.
+const MAX_LINE_BYTES: usize = 64 << 20;
+/// The longest line that servers accept by default.
+const DEFAULT_LINE_LIMIT: usize = 256 << 10;
+/// How long and how far a pipe that looks like Windows-1252 is read ahead. One that ends within
+/// these bounds is treated as a file; others are being followed.
+const LOOKAHEAD_TIME: Duration = Duration::from_millis(500);
+const LOOKAHEAD_BYTES: usize = 16 << 20;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// Later refusals are only counted.
 const MAX_PRINTED_REFUSALS: u64 = 5;
@@ -62,6 +72,9 @@ pub(crate) struct PushArgs {
     /// A label of the stream (repeatable)
     #[arg(short, long = "label", value_name = "NAME=VALUE", required = true, value_parser = parse_label)]
     labels: Vec<(String, String)>,
+    /// Encoding of the input: auto, raw (every byte as it is), or a name such as windows-1252
+    #[arg(long, value_name = "NAME", default_value = "auto", value_parser = EncodingChoice::parse)]
+    encoding: EncodingChoice,
     /// Send a batch when it reaches this size, in KiB
     #[arg(long, value_name = "KIB", default_value_t = 512, value_parser = clap::value_parser!(u32).range(1..=65_536))]
     batch_kib: u32,
@@ -71,7 +84,7 @@ pub(crate) struct PushArgs {
     /// How often to retry a batch
     #[arg(long, value_name = "N", default_value_t = 20)]
     retries: u32,
-    /// Print only errors to standard error
+    /// Print only errors and losses to standard error
     #[arg(short, long)]
     quiet: bool,
     #[command(flatten)]
@@ -86,6 +99,7 @@ struct PushTotals {
     refused_batches: u64,
     refused_lines: u64,
     too_long: u64,
+    cut: u64,
 }
 
 impl PushTotals {
@@ -107,24 +121,25 @@ pub(crate) async fn run(args: PushArgs) -> Result<(), Error> {
     let retry_policy = RetryPolicy { backoff: Backoff::new(FIRST_BACKOFF, MAX_BACKOFF), max_retries: args.retries };
     let limits =
         BatchLimits { lines: MAX_BATCH_LINES, bytes: args.batch_kib as usize * 1024, max_age: args.batch_wait };
-    let (chunks, input) = mpsc::channel(MAX_QUEUED_CHUNKS);
-    // Reads of standard input cannot be cancelled. On a thread of their own they do not keep the
-    // process alive.
-    std::thread::Builder::new()
-        .name("input".to_owned())
-        .spawn(move || read_inputs(&args.files, &chunks))
-        .map_err(|e| Error::Failed(format!("cannot start a thread: {e}")))?;
+    let inputs =
+        input::start(args.files, args.encoding).map_err(|e| Error::Failed(format!("cannot start a thread: {e}")))?;
     let mut pusher = InputPusher {
         sender: PushSender::new(HttpClient::new(endpoint), retry_policy, stop.clone()),
         labels,
+        stop,
+        limits,
+        batch: LineBatch::new(),
+        encoding: args.encoding,
+        line_limit: None,
+        quiet: args.quiet,
         screen,
         progress: screen.err_is_terminal && !args.quiet,
         totals: PushTotals::default(),
         started: Instant::now(),
         progress_shown_at: None,
     };
-    let outcome = pusher.run(input, stop, limits).await;
-    if !args.quiet || !pusher.totals.is_clean() {
+    let outcome = pusher.run(inputs).await;
+    if !args.quiet || !pusher.totals.is_clean() || pusher.totals.cut > 0 {
         pusher.clear_progress();
         print_status(&pusher.summary());
     }
@@ -135,6 +150,13 @@ pub(crate) async fn run(args: PushArgs) -> Result<(), Error> {
 struct InputPusher {
     sender: PushSender,
     labels: String,
+    stop: StopSignal,
+    limits: BatchLimits,
+    batch: LineBatch,
+    encoding: EncodingChoice,
+    /// The server's longest line, once it has been asked.
+    line_limit: Option<usize>,
+    quiet: bool,
     screen: Screen,
     progress: bool,
     totals: PushTotals,
@@ -143,59 +165,101 @@ struct InputPusher {
 }
 
 impl InputPusher {
-    async fn run(
-        &mut self,
-        mut input: mpsc::Receiver<io::Result<Bytes>>,
-        mut stop: StopSignal,
-        limits: BatchLimits,
-    ) -> Result<(), Error> {
-        let mut splitter = LineSplitter::default();
-        let mut batch = LineBatch::new();
+    async fn run(&mut self, mut inputs: mpsc::Receiver<Input>) -> Result<(), Error> {
+        let mut outcome = Ok(());
+        while outcome.is_ok()
+            && let Some(input) = self.receive(&mut inputs).await?
+        {
+            outcome = self.push_input(input).await;
+        }
+        self.send().await?;
+        outcome
+    }
+
+    /// Waits for the next item, and sends the batch when it is due. `None` also after a signal.
+    async fn receive<T>(&mut self, channel: &mut mpsc::Receiver<T>) -> Result<Option<T>, Error> {
         loop {
-            let deadline = batch.deadline(limits);
-            let chunk = tokio::select! {
+            tokio::select! {
                 biased;
-                () = stop.wait() => break,
-                () = wait_until(deadline) => {
-                    self.send(&mut batch).await?;
-                    continue;
-                }
-                chunk = input.recv() => chunk,
-            };
-            match chunk {
-                None => break,
-                Some(Ok(bytes)) if bytes.is_empty() => self.add_line(splitter.finish(), &mut batch),
-                Some(Ok(bytes)) => {
-                    splitter.push_bytes(&bytes);
-                    while let Some(line) = splitter.next_line() {
-                        self.add_line(Some(line), &mut batch);
-                        if batch.is_full(limits) {
-                            self.send(&mut batch).await?;
-                        }
-                    }
-                }
-                Some(Err(e)) => {
-                    self.send(&mut batch).await?;
-                    return Err(Error::Failed(e.to_string()));
-                }
+                () = self.stop.wait() => return Ok(None),
+                () = wait_until(self.batch.deadline(self.limits)) => self.send().await?,
+                item = channel.recv() => return Ok(item),
             }
         }
-        self.add_line(splitter.finish(), &mut batch);
-        self.send(&mut batch).await
     }
 
-    fn add_line(&mut self, line: Option<InputLine>, batch: &mut LineBatch) {
-        match line {
-            Some(InputLine::Line(line)) => batch.push(line, Timestamp::now()),
-            Some(InputLine::TooLong) => {
+    async fn push_input(&mut self, input: Input) -> Result<(), Error> {
+        let Input { name, is_windows_1252, mut chunks } = input;
+        let unreadable = |e: io::Error| Error::Failed(format!("{name}: {e}"));
+        let mut reader = LineReader::new(self.encoding, MAX_LINE_BYTES);
+        if is_windows_1252 == Some(true) {
+            reader.assume(WINDOWS_1252);
+        }
+        let mut evidence = is_windows_1252.is_none().then(Windows1252Evidence::default);
+        while let Some(chunk) = self.receive(&mut chunks).await? {
+            let chunk = chunk.map_err(unreadable)?;
+            reader.push_bytes(&chunk);
+            if let Some(evidence) = &mut evidence {
+                evidence.add(&chunk);
+            }
+            if let Some(evidence) = evidence.take_if(|evidence| evidence.holds()) {
+                let ahead = timeout(LOOKAHEAD_TIME, read_ahead(&mut chunks, &mut reader, evidence)).await;
+                ahead.unwrap_or(Ok(())).map_err(unreadable)?;
+            }
+            self.add_lines(&name, &mut reader).await?;
+        }
+        reader.end();
+        self.add_lines(&name, &mut reader).await
+    }
+
+    async fn add_lines(&mut self, name: &str, reader: &mut LineReader) -> Result<(), Error> {
+        while let Some(line) = reader.next_line().map_err(|e| Error::Failed(format!("{name}: {e}")))? {
+            let is_short = line.text.len() <= DEFAULT_LINE_LIMIT && !line.is_partial;
+            if let Some(text) = if is_short { Some(line.text) } else { self.fit_long_line(name, line).await } {
+                self.batch.push(text, Timestamp::now());
+            }
+            if self.batch.is_full(self.limits) {
+                self.send().await?;
+            }
+        }
+        for notice in reader.take_notices().iter().filter(|notice| !self.quiet || notice.is_warning()) {
+            self.print_notice(name, &notice.text());
+        }
+        Ok(())
+    }
+
+    /// The text to send for a line that exceeds the default limit of servers.
+    async fn fit_long_line(&mut self, name: &str, line: Line) -> Option<Bytes> {
+        if self.encoding == EncodingChoice::Raw {
+            if line.is_partial {
                 self.totals.too_long += 1;
-                self.print_failure(&format!("skipped a line that is longer than {} MiB", lines::MAX_LINE_BYTES >> 20));
+                self.print_failure(&format!("skipped a line that is longer than {} MiB", MAX_LINE_BYTES >> 20));
             }
-            None => {}
+            return (!line.is_partial).then_some(line.text);
         }
+        if self.line_limit.is_none() {
+            self.line_limit = self.sender.line_limit(DEFAULT_LINE_LIMIT).await;
+        }
+        let limit = self.line_limit.unwrap_or(DEFAULT_LINE_LIMIT).min(MAX_LINE_BYTES);
+        if line.text.len() <= limit && !line.is_partial {
+            return Some(line.text);
+        }
+        self.totals.cut += 1;
+        if self.totals.cut <= MAX_PRINTED_REFUSALS {
+            let (at, size) = (line.source.start, format_bytes(limit as u64));
+            let advice = "the server's limits_config.max_line_size raises this, --encoding raw cuts nothing";
+            self.print_notice(name, &format!("the line at byte {at} is cut to {size}; {advice}"));
+        }
+        Some(line.cut(limit))
     }
 
-    async fn send(&mut self, batch: &mut LineBatch) -> Result<(), Error> {
+    fn print_notice(&self, name: &str, text: &str) {
+        self.clear_progress();
+        print_status(&self.screen.err.warning(escape::message(&format!("{name}: {text}"))).to_string());
+    }
+
+    async fn send(&mut self) -> Result<(), Error> {
+        let batch = &mut self.batch;
         if batch.is_empty() {
             return Ok(());
         }
@@ -295,6 +359,9 @@ impl InputPusher {
             );
             text.push_str(&palette.failure(refused).to_string());
         }
+        if totals.cut > 0 {
+            text.push_str(&palette.warning(format!("; {} cut", format_count(totals.cut, "line"))).to_string());
+        }
         if totals.too_long > 0 {
             text.push_str(
                 &palette.failure(format!("; {} too long", format_count(totals.too_long, "line"))).to_string(),
@@ -304,44 +371,29 @@ impl InputPusher {
     }
 }
 
+/// Reads on while a pipe looks like Windows-1252, and converts it if it ends so.
+async fn read_ahead(
+    chunks: &mut mpsc::Receiver<io::Result<Vec<u8>>>,
+    reader: &mut LineReader,
+    mut evidence: Windows1252Evidence,
+) -> io::Result<()> {
+    let mut bytes = 0;
+    while evidence.holds() && bytes < LOOKAHEAD_BYTES {
+        let Some(chunk) = chunks.recv().await.transpose()? else {
+            reader.assume(WINDOWS_1252);
+            break;
+        };
+        reader.push_bytes(&chunk);
+        evidence.add(&chunk);
+        bytes += chunk.len();
+    }
+    Ok(())
+}
+
 fn clear_progress_line(progress: bool) {
     if progress {
         let mut err = io::stderr().lock();
         let _closed = err.write_all(b"\r\x1b[2K").and_then(|()| err.flush());
-    }
-}
-
-/// Reads the inputs in order. An empty chunk marks the end of each one.
-fn read_inputs(files: &[PathBuf], chunks: &mpsc::Sender<io::Result<Bytes>>) {
-    let standard_input = [PathBuf::from("-")];
-    for path in if files.is_empty() { &standard_input[..] } else { files } {
-        let outcome = if path.as_os_str() == "-" {
-            read_input(io::stdin().lock(), chunks)
-        } else {
-            File::open(path).and_then(|file| read_input(file, chunks))
-        };
-        let failed = outcome.is_err();
-        let end = outcome.map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", path.display())));
-        if chunks.blocking_send(end.map(|()| Bytes::new())).is_err() || failed {
-            return;
-        }
-    }
-}
-
-fn read_input(mut input: impl io::Read, chunks: &mpsc::Sender<io::Result<Bytes>>) -> io::Result<()> {
-    loop {
-        let mut chunk = vec![0; CHUNK_BYTES];
-        match input.read(&mut chunk) {
-            Ok(0) => return Ok(()),
-            Ok(length) => {
-                chunk.truncate(length);
-                if chunks.blocking_send(Ok(Bytes::from(chunk))).is_err() {
-                    return Ok(());
-                }
-            }
-            Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-            Err(e) => return Err(e),
-        }
     }
 }
 

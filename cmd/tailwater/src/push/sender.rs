@@ -6,13 +6,15 @@
 
 use bytes::Bytes;
 use tailwater_model::Backoff;
+use tailwater_server::parse_size;
 use tokio::time::sleep;
 
-use crate::client::{HttpClient, HttpResponse, hint, is_temporary};
+use crate::client::{ClientError, HttpClient, HttpResponse, hint, is_temporary};
 use crate::signals::StopSignal;
 use crate::terminal::escape;
 
 const PUSH_PATH: &str = "/loki/api/v1/push";
+const LIMITS_PATH: &str = "/config/tenant/v1/limits";
 pub(crate) const PROTOBUF_CONTENT_TYPE: &str = "application/x-protobuf";
 
 /// How often and how fast a batch is retried.
@@ -40,17 +42,33 @@ pub(crate) struct PushSender {
     retry_policy: RetryPolicy,
     stop: StopSignal,
     retries: u64,
+    has_succeeded: bool,
 }
 
 impl PushSender {
     /// Creates a sender. Once `stop` is requested, a failing batch is retried only once.
     pub(crate) fn new(http: HttpClient, retry_policy: RetryPolicy, stop: StopSignal) -> Self {
-        Self { http, retry_policy, stop, retries: 0 }
+        Self { http, retry_policy, stop, retries: 0, has_succeeded: false }
     }
 
     /// Number of retries so far, of all batches.
     pub(crate) fn retries(&self) -> u64 {
         self.retries
+    }
+
+    /// The longest line that the server accepts, or `default` if it does not tell. `None` if it
+    /// cannot be asked now.
+    pub(crate) async fn line_limit(&self, default: usize) -> Option<usize> {
+        // This path requires a tenant even where pushes do not.
+        let endpoint = self.http.endpoint().with_default_tenant().into();
+        let response = HttpClient::new(endpoint).get_response(LIMITS_PATH, &[]).await.ok();
+        let limits = response.filter(|response| !is_temporary(response.status))?.text();
+        let size = limits.lines().find_map(|line| line.strip_prefix("max_line_size:"));
+        Some(match size.and_then(|size| parse_size(size.trim_matches([' ', '"']))) {
+            Some(0) => usize::MAX,
+            Some(bytes) => usize::try_from(bytes).unwrap_or(usize::MAX),
+            None => default,
+        })
     }
 
     /// Sends a body. `on_first_failure` receives the first error that is retried.
@@ -59,9 +77,14 @@ impl PushSender {
         let mut reported = false;
         for attempt in 0.. {
             let reason = match self.http.post(PUSH_PATH, PROTOBUF_CONTENT_TYPE, body.clone()).await {
-                Ok(response) if response.status.is_success() => return PushOutcome::Accepted,
+                Ok(response) if response.status.is_success() => {
+                    self.has_succeeded = true;
+                    return PushOutcome::Accepted;
+                }
                 Ok(response) if !is_temporary(response.status) => return PushOutcome::Refused(refusal_text(&response)),
                 Ok(response) => refusal_text(&response),
+                // At the start the arguments are wrong; later the server may be repaired.
+                Err(e @ ClientError::Tls { .. }) if !self.has_succeeded => return PushOutcome::GivenUp(e.to_string()),
                 Err(e) => e.to_string(),
             };
             if attempt >= self.retry_policy.max_retries || (self.stop.is_requested() && attempt > 0) {

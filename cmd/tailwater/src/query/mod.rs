@@ -10,8 +10,8 @@ use std::time::Duration;
 use clap::Args;
 use tailwater_model::Timestamp;
 
-use self::batches::{BatchRequest, Direction, QueryBatches};
-use crate::client::response::{QueryResult, decode_query_response};
+use self::batches::{Batch, BatchRequest, Direction, QueryBatches};
+use crate::client::response::{LogEntry, QueryResult, decode_query_response};
 use crate::client::{ClientError, HttpClient, ServerArgs};
 use crate::error::Error;
 use crate::terminal::format::format_count;
@@ -33,6 +33,9 @@ once, to standard error.";
 
 const QUERY_RANGE_PATH: &str = "/loki/api/v1/query_range";
 const QUERY_PATH: &str = "/loki/api/v1/query";
+/// Header by which a server confirms the parameter `skip`.
+const SKIP_HEADER: &str = "x-tailwater-skip";
+const MAX_REMEMBERED_WARNINGS: usize = 100;
 
 /// Print lines of the past, or the result of a metric query
 #[derive(Args, Debug)]
@@ -53,7 +56,7 @@ pub(crate) struct QueryArgs {
     /// Maximum number of lines; 0 = all
     #[arg(long, value_name = "N", default_value_t = 30)]
     limit: u64,
-    /// Maximum number of lines per request
+    /// Maximum number of lines per request; lowered to the server's limit if necessary
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..))]
     batch: u64,
     /// Print the oldest line first
@@ -88,11 +91,12 @@ pub(crate) async fn run(args: QueryArgs) -> Result<(), Error> {
     }
     let screen = Screen::detect(args.output.no_color);
     let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
+    let mut warnings = Warnings { screen, printed: Vec::new() };
     if is_log_query(&args.query) {
-        let mut query = LogQueryRun { http, screen, out: &mut out, args: &args };
+        let mut query = LogQueryRun { http, screen, out: &mut out, args: &args, warnings };
         query.run(start, end).await?;
     } else {
-        let result = run_metric_query(http, &args, start, end).await?;
+        let result = run_metric_query(http, &args, start, end, &mut warnings).await?;
         let count = series::write_result(&result, args.output.output, screen.out, &zone, &mut out)?;
         if count == 0 && !args.quiet {
             print_status(&screen.err.dim("no series").to_string());
@@ -107,6 +111,7 @@ struct LogQueryRun<'a, W> {
     screen: Screen,
     out: &'a mut W,
     args: &'a QueryArgs,
+    warnings: Warnings,
 }
 
 impl<W: Write> LogQueryRun<'_, W> {
@@ -115,9 +120,22 @@ impl<W: Write> LogQueryRun<'_, W> {
         let direction = if args.forward { Direction::Forward } else { Direction::Backward };
         let mut batches = QueryBatches::new(start, end, args.limit, args.batch, direction);
         let mut renderer = EntryRenderer::new(&args.output, self.screen, TimeFormat::DateAndTime);
-        let mut printed = 0_u64;
+        let (mut printed, mut is_complete) = (0_u64, true);
         while let Some(request) = batches.next_request() {
-            let entries = batches.accept_response(self.request_batch(request, direction).await?);
+            let (entries, has_skipped) = match self.request_batch(request).await {
+                Err(Error::Client(error)) if reduce(&mut batches, request, &error) => continue,
+                response => response?,
+            };
+            let Batch { entries, incomplete } = batches.accept_response(request, entries, has_skipped);
+            if let Some(at) = incomplete {
+                is_complete = false;
+                self.warnings.print(format!(
+                    "lines may be missing: {} or more have the timestamp {}, and this server cannot page within one \
+                     timestamp; narrow the query, or raise its limits_config.max_entries_limit_per_query",
+                    request.limit,
+                    at.nanos()
+                ));
+            }
             if printed == 0 && !entries.is_empty() {
                 let common = common_labels(&entries);
                 if !args.quiet
@@ -141,25 +159,55 @@ impl<W: Write> LogQueryRun<'_, W> {
             let more = if args.limit > 0 && printed == args.limit { " (--limit reached; 0 prints all)" } else { "" };
             print_status(&self.screen.err.dim(format!("{}{more}", format_count(printed, "line"))).to_string());
         }
-        Ok(())
+        if is_complete { Ok(()) } else { Err(Error::AlreadyReported) }
     }
 
-    async fn request_batch(
-        &mut self,
-        request: BatchRequest,
-        direction: Direction,
-    ) -> Result<Vec<crate::client::response::LogEntry>, Error> {
+    /// Returns the entries, and whether the server has applied `skip`.
+    async fn request_batch(&mut self, request: BatchRequest) -> Result<(Vec<LogEntry>, bool), Error> {
+        let skip = request.skip.to_string();
         let parameters = [
             ("query", self.args.query.as_str()),
             ("start", &request.start.nanos().to_string()),
             ("end", &request.end.nanos().to_string()),
             ("limit", &request.limit.to_string()),
-            ("direction", direction.name()),
+            ("direction", request.direction.name()),
         ];
-        let body = self.http.get(QUERY_RANGE_PATH, &parameters).await?;
-        match decode_response(&self.http, &body)? {
-            QueryResult::Streams(entries) => Ok(entries),
+        let parameters: Vec<_> = parameters.into_iter().chain((request.skip > 0).then_some(("skip", &*skip))).collect();
+        let response = self.http.get_response(QUERY_RANGE_PATH, &parameters).await?;
+        let has_skipped = response.headers.get(SKIP_HEADER).is_some_and(|applied| *applied == skip);
+        match decode_response(&self.http, &response.success_body()?, &mut self.warnings)? {
+            QueryResult::Streams(entries) => Ok((entries, has_skipped)),
             _ => Err(Error::Failed("the server answered a log query with metrics instead of lines".to_owned())),
+        }
+    }
+}
+
+/// Makes later requests smaller if `error` says that `request` was too large. Returns false if that
+/// does not help.
+fn reduce(batches: &mut QueryBatches, request: BatchRequest, error: &ClientError) -> bool {
+    match error {
+        ClientError::Refused { text, .. } if text.contains("max entries limit per query exceeded") => {
+            // The text contains `(5001 > 5000)`.
+            batches.reduce(request, text.split(" > ").find_map(|part| part.split_once(')')?.0.parse().ok()))
+        }
+        ClientError::TooLarge => batches.reduce(request, None),
+        _ => false,
+    }
+}
+
+/// Prints each warning once. `--quiet` does not hide them, because they report missing lines.
+struct Warnings {
+    screen: Screen,
+    printed: Vec<String>,
+}
+
+impl Warnings {
+    fn print(&mut self, text: String) {
+        if !self.printed.contains(&text) {
+            print_status(&format!("{} {}", self.screen.err.warning("warning:"), escape::message(&text)));
+            if self.printed.len() < MAX_REMEMBERED_WARNINGS {
+                self.printed.push(text);
+            }
         }
     }
 }
@@ -169,6 +217,7 @@ async fn run_metric_query(
     args: &QueryArgs,
     start: Timestamp,
     end: Timestamp,
+    warnings: &mut Warnings,
 ) -> Result<QueryResult, Error> {
     let (start, end) = (start.nanos().to_string(), end.nanos().to_string());
     let body = if let Some(step) = args.step {
@@ -177,12 +226,14 @@ async fn run_metric_query(
     } else {
         http.get(QUERY_PATH, &[("query", &args.query), ("time", &end)]).await?
     };
-    decode_response(&http, &body)
+    decode_response(&http, &body, warnings)
 }
 
-fn decode_response(http: &HttpClient, body: &[u8]) -> Result<QueryResult, Error> {
-    decode_query_response(body)
-        .map_err(|reason| ClientError::InvalidResponse { address: http.endpoint().address(), reason }.into())
+fn decode_response(http: &HttpClient, body: &[u8], warnings: &mut Warnings) -> Result<QueryResult, Error> {
+    let (result, texts) = decode_query_response(body)
+        .map_err(|reason| ClientError::InvalidResponse { address: http.endpoint().address(), reason })?;
+    texts.into_iter().for_each(|text| warnings.print(text));
+    Ok(result)
 }
 
 /// Returns true if a query returns lines.

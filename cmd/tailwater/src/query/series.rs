@@ -104,7 +104,7 @@ mod tests {
 
     fn printed(result: &str, kind: &str, output: OutputFormat) -> String {
         let body = format!(r#"{{"data":{{"resultType":"{kind}","result":{result}}}}}"#);
-        let answer = decode_query_response(body.as_bytes()).unwrap();
+        let (answer, _) = decode_query_response(body.as_bytes()).unwrap();
         let mut out = Vec::new();
         write_result(&answer, output, Palette::new(false), &jiff::tz::TimeZone::UTC, &mut out).unwrap();
         String::from_utf8(out).unwrap()

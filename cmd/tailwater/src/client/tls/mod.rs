@@ -1,5 +1,8 @@
 //! TLS of client connections.
 
+mod certificate;
+mod verifier;
+
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -9,26 +12,31 @@ use std::{fmt, io};
 use clap::Args;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{AlertDescription, CertificateError, ClientConfig};
+use tailwater_server::tls_identity;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use x509_cert::der::oid::ObjectIdentifier;
+use x509_cert::der::oid::db::rfc5280;
+use x509_cert::der::{AnyRef, Decode as _, Reader as _, SliceReader, Tag, Tagged as _};
 
+use self::verifier::Verifier;
 use crate::error::Error;
 
 /// TLS arguments. The environment variables are those of logcli.
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Server")]
 pub(crate) struct TlsArgs {
-    /// File with the CA certificates that the server's certificate must be signed by (PEM)
+    /// File with the certificates to trust: the server's own, or a CA above it (PEM)
     /// [default: those of this machine]
     #[arg(long, value_name = "FILE", env = "LOKI_CA_CERT_PATH")]
     pub(crate) tls_ca: Option<PathBuf>,
     /// File with the client certificate to send to the server (PEM)
     #[arg(long, value_name = "FILE", env = "LOKI_CLIENT_CERT_PATH")]
     pub(crate) tls_cert: Option<PathBuf>,
-    /// File with the private key of the client certificate (PEM)
+    /// File with the private key of the client certificate (PEM) [default: in --tls-cert]
     #[arg(long, value_name = "FILE", env = "LOKI_CLIENT_KEY_PATH")]
     pub(crate) tls_key: Option<PathBuf>,
 }
@@ -50,35 +58,36 @@ impl TlsArgs {
         let name = ServerName::try_from(host.to_owned());
         let name = name.map_err(|_| Error::Usage(format!("--addr: {host:?} is not a valid host name for TLS")))?;
         let non_empty = |file: &Option<PathBuf>| file.clone().filter(|file| !file.as_os_str().is_empty());
-        let mut roots = RootCertStore::empty();
-        match non_empty(&self.tls_ca) {
-            Some(file) => {
-                for certificate in read_certificates("--tls-ca", &file)? {
-                    roots.add(certificate).map_err(|e| file_error("--tls-ca", &file, e))?;
-                }
-            }
-            None => {
-                // Unreadable certificates of the machine are skipped. If one of them is needed, the
-                // connection reports it.
-                roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-                if roots.is_empty() {
-                    let text = "this machine has no CA certificates; name a file with --tls-ca FILE";
-                    return Err(Error::Usage(text.to_owned()));
-                }
-            }
-        }
-        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let algorithms = provider.signature_verification_algorithms;
+        let verifier = match non_empty(&self.tls_ca) {
+            Some(file) => Verifier::new(read_certificates("--tls-ca", &file)?, algorithms)
+                .ok_or_else(|| file_error("--tls-ca", &file, "its certificates are damaged"))?,
+            // Unreadable certificates of the machine are skipped. If one of them is needed, the
+            // connection reports it.
+            None => Verifier::new(rustls_native_certs::load_native_certs().certs, algorithms).ok_or_else(|| {
+                Error::Usage("this machine has no CA certificates; name a file with --tls-ca FILE".to_owned())
+            })?,
+        };
+        let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|e| Error::Failed(format!("TLS: {e}")))?
-            .with_root_certificates(roots);
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
         let config = match (non_empty(&self.tls_cert), non_empty(&self.tls_key)) {
             (None, None) => builder.with_no_client_auth(),
-            (Some(cert), Some(key)) => {
+            (Some(cert), key) => {
                 let chain = read_certificates("--tls-cert", &cert)?;
-                let key = PrivateKeyDer::from_pem_file(&key).map_err(|e| file_error("--tls-key", &key, e))?;
-                builder.with_client_auth_cert(chain, key).map_err(|e| file_error("--tls-cert", &cert, e))?
+                let key = match key {
+                    Some(key) => PrivateKeyDer::from_pem_slice(read_pem("--tls-key", &key)?.as_bytes())
+                        .map_err(|e| file_error("--tls-key", &key, format!("no unencrypted private key: {e}")))?,
+                    None => PrivateKeyDer::from_pem_slice(read_pem("--tls-cert", &cert)?.as_bytes())
+                        .map_err(|_| Error::Usage("--tls-cert also needs --tls-key".to_owned()))?,
+                };
+                builder.with_client_cert_resolver(
+                    tls_identity(chain, key).map_err(|e| file_error("--tls-cert", &cert, e))?,
+                )
             }
-            (Some(_), None) => return Err(Error::Usage("--tls-cert also needs --tls-key".to_owned())),
             (None, Some(_)) => return Err(Error::Usage("--tls-key also needs --tls-cert".to_owned())),
         };
         Ok(Tls { connector: TlsConnector::from(Arc::new(config)), name })
@@ -102,9 +111,49 @@ impl fmt::Debug for Tls {
     }
 }
 
+/// The cause of a failed handshake. `None` if it is one of the network.
+pub(super) fn handshake_failure(error: &io::Error) -> Option<String> {
+    Some(match error.get_ref()?.downcast_ref()? {
+        rustls::Error::InvalidCertificate(CertificateError::Other(reason)) => reason.to_string(),
+        rustls::Error::InvalidMessage(_) => "the server does not answer with TLS; try http:// in --addr".to_owned(),
+        rustls::Error::AlertReceived(AlertDescription::HandshakeFailure) => "the server ends the TLS handshake: it \
+            needs a client certificate (--tls-cert), or its key is none of RSA, P-256, P-384 and Ed25519"
+            .to_owned(),
+        other => format!("TLS: {other}"),
+    })
+}
+
+fn read_pem(flag: &str, file: &Path) -> Result<String, Error> {
+    let bytes = std::fs::read(file).map_err(|e| file_error(flag, file, e))?;
+    Ok(String::from_utf8_lossy(&bytes).replace('\u{feff}', ""))
+}
+
+/// Removes the settings that OpenSSL appends in a `TRUSTED CERTIFICATE`. `None` if they do not
+/// allow it for servers.
+fn without_trust_settings(der: CertificateDer<'static>) -> Option<CertificateDer<'static>> {
+    let length = SliceReader::new(&der).and_then(|mut reader| reader.tlv_bytes()).map_or(der.len(), <[u8]>::len);
+    if length == der.len() {
+        return Some(der);
+    }
+    let mut settings = Vec::<AnyRef<'_>>::from_der(&der[length..]).ok()?.into_iter();
+    let is_allowed = settings.all(|purposes| {
+        let lists = |id: &ObjectIdentifier| memchr::memmem::find(purposes.value(), id.as_bytes()).is_some();
+        let has_servers = [rfc5280::ID_KP_SERVER_AUTH, rfc5280::ANY_EXTENDED_KEY_USAGE].iter().any(lists);
+        // The sequence has the trusted purposes, the tagged list the rejected ones.
+        match purposes.tag() {
+            Tag::Sequence => has_servers,
+            Tag::ContextSpecific { .. } => !has_servers,
+            _ => true,
+        }
+    });
+    is_allowed.then(|| der[..length].to_vec().into())
+}
+
 fn read_certificates(flag: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let all = CertificateDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let all = all.map_err(|e| file_error(flag, file, e))?;
+    let text = read_pem(flag, file)?.replace(" TRUSTED CERT", " CERT").replace(" X509 CERT", " CERT");
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+    let all: Vec<_> =
+        all.map_err(|e| file_error(flag, file, e))?.into_iter().filter_map(without_trust_settings).collect();
     if all.is_empty() { Err(file_error(flag, file, "the file contains no certificate")) } else { Ok(all) }
 }
 

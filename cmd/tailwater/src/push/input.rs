@@ -1,0 +1,79 @@
+//! Reads the inputs of `push` on a thread, because reads of standard input cannot be cancelled.
+
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _};
+use std::os::fd::AsFd as _;
+use std::path::{Path, PathBuf};
+
+use tokio::sync::mpsc;
+
+use crate::lines::{EncodingChoice, Windows1252Evidence};
+
+const CHUNK_BYTES: usize = 64 << 10;
+/// Bounds how far the reader may be ahead of the sender.
+const MAX_QUEUED_CHUNKS: usize = 16;
+
+/// An opened file or pipe.
+pub(super) struct Input {
+    pub(super) name: String,
+    /// `None` if it is to be detected while the input is read.
+    pub(super) is_windows_1252: Option<bool>,
+    /// Closed at the end of the input.
+    pub(super) chunks: mpsc::Receiver<io::Result<Vec<u8>>>,
+}
+
+/// Starts to read the files in order; standard input if there are none.
+pub(super) fn start(mut files: Vec<PathBuf>, encoding: EncodingChoice) -> io::Result<mpsc::Receiver<Input>> {
+    if files.is_empty() {
+        files.push("-".into());
+    }
+    let (inputs, receiver) = mpsc::channel(1);
+    let read_all = move || {
+        for path in files {
+            let name = if path.as_os_str() == "-" { "standard input".to_owned() } else { path.display().to_string() };
+            let (sender, chunks) = mpsc::channel(MAX_QUEUED_CHUNKS);
+            let opened = open(&path, encoding);
+            let is_windows_1252 = opened.as_ref().ok().and_then(|(_, detected)| *detected);
+            if inputs.blocking_send(Input { name, is_windows_1252, chunks }).is_err() {
+                return;
+            }
+            if let Err(error) = opened.and_then(|(file, _)| read(file, &sender)) {
+                let _stopped = sender.blocking_send(Err(error));
+                return;
+            }
+        }
+    };
+    std::thread::Builder::new().name("input".to_owned()).spawn(read_all)?;
+    Ok(receiver)
+}
+
+fn open(path: &Path, encoding: EncodingChoice) -> io::Result<(File, Option<bool>)> {
+    let mut file =
+        if path.as_os_str() == "-" { io::stdin().as_fd().try_clone_to_owned()?.into() } else { File::open(path)? };
+    if encoding != EncodingChoice::Auto {
+        return Ok((file, Some(false)));
+    }
+    let metadata = file.metadata()?;
+    // Files of the kernel have the length 0, and some cannot be read twice.
+    let can_rewind = metadata.is_file() && metadata.len() > 0;
+    let Some(start) = file.stream_position().ok().filter(|_| can_rewind) else { return Ok((file, None)) };
+    let evidence = Windows1252Evidence::of(&file)?;
+    file.seek(io::SeekFrom::Start(start))?;
+    Ok((file, Some(evidence.holds())))
+}
+
+fn read(mut file: File, chunks: &mpsc::Sender<io::Result<Vec<u8>>>) -> io::Result<()> {
+    let mut buffer = vec![0; CHUNK_BYTES];
+    loop {
+        match file.read(&mut buffer) {
+            Ok(0) => return Ok(()),
+            Ok(length) => {
+                if chunks.blocking_send(Ok(buffer[..length].to_vec())).is_err() {
+                    return Ok(());
+                }
+            }
+            Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+            Err(e) => return Err(e),
+        }
+    }
+}
