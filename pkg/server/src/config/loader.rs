@@ -190,6 +190,14 @@ impl Loader {
             relocation::copy_locations(&earlier, &mut draft.config);
         }
         report.merge(locations, is_stranded);
+        if is_stranded {
+            report.warnings.push(format!(
+                "existing data stays in use: the log in {} and the blocks in {}; once the configuration names a \
+                 usable location, `tailwater storage move --config {file_name}` moves it there",
+                earlier.wal_dir().display(),
+                earlier.storage_url()
+            ));
+        }
         let kept = stored.locations_to_keep(&earlier, &draft.config);
         draft.config.has_unmoved_data = is_stranded || kept.is_some();
 
