@@ -143,11 +143,9 @@ impl Cluster {
         *count == 1
     }
 
-    /// Merges a cluster that differs only at one position.
-    pub(super) fn merge(&mut self, other: Self, position: usize) {
-        if let (Some(token_pattern), Some(other)) =
-            (self.token_patterns.get_mut(position), other.token_patterns.get(position))
-        {
+    /// Merges a cluster of the same shape.
+    pub(super) fn merge(&mut self, other: Self) {
+        for (token_pattern, other) in self.token_patterns.iter_mut().zip(&other.token_patterns) {
             token_pattern.generalize(other.text(), other.is_number());
         }
         self.count += other.count;

@@ -17,10 +17,14 @@
 //! * Every line counts for one pattern, the empty line for none. Rare patterns are evicted when
 //!   there are too many. Counts are exact for patterns that were never evicted, and lower bounds
 //!   for the others.
-//! * Memory: at most [`MAX_CLUSTERS`] clusters of a few KiB each, and about [`MAX_SAMPLES`] counts.
+//! * The result does not depend on the order of the lines, unless `groups` overflows or patterns
+//!   are evicted.
+//! * Memory: the groups, at most [`MAX_CLUSTERS`] clusters of a few KiB each, and about
+//!   [`MAX_SAMPLES`] counts.
 //! * Work per line: its tokens are compared with at most [`MAX_LEAF_CLUSTERS`] clusters.
 
 mod cluster;
+mod groups;
 mod tokens;
 
 use std::collections::BTreeMap;
@@ -28,6 +32,7 @@ use std::collections::BTreeMap;
 use hashbrown::HashMap;
 
 use self::cluster::{Cluster, Similarity, TokenPattern, TokenPatterns};
+use self::groups::Groups;
 use self::tokens::{TOKEN_MARK, Token, TokenKind, Tokens};
 
 /// Maximum number of clusters. Beyond it, the rarer half is evicted. (Small in tests.)
@@ -77,6 +82,10 @@ impl Pattern {
 /// Finds the patterns of a sequence of lines.
 #[derive(Debug, Default)]
 pub struct PatternMiner {
+    /// Lines that are not clustered yet.
+    groups: Groups,
+    /// The groups have overflowed, so lines are clustered as they come.
+    overflowed: bool,
     /// Leaves by level and shape.
     shapes: HashMap<Vec<u8>, Leaves>,
     clusters: usize,
@@ -94,12 +103,34 @@ impl PatternMiner {
         if line.is_empty() {
             return;
         }
+        let level = if level.len() > MAX_LEVEL_BYTES { "" } else { level };
+        if self.overflowed {
+            self.cells += usize::from(self.cluster_of(level, line).count(step));
+            return;
+        }
+        self.groups.add(level, step, line);
+        if self.groups.is_full() {
+            self.overflowed = true;
+            self.cluster_groups();
+        }
+    }
+
+    fn cluster_groups(&mut self) {
+        for group in std::mem::take(&mut self.groups).into_sorted() {
+            let cluster = self.cluster_of(&group.level, &group.line);
+            let before = cluster.samples.len();
+            cluster.merge(group.cluster);
+            self.cells += cluster.samples.len() - before;
+        }
+    }
+
+    /// Returns the cluster of a line, created or generalised to match it. The line is not counted.
+    fn cluster_of(&mut self, level: &str, line: &[u8]) -> &mut Cluster {
         if self.clusters >= MAX_CLUSTERS || self.cells >= MAX_SAMPLES {
             self.evict_rare();
         }
         let tokens = &mut self.tokens;
         tokens.split(line);
-        let level = if level.len() > MAX_LEVEL_BYTES { "" } else { level };
         self.key.clear();
         self.key.extend_from_slice(level.as_bytes());
         self.key.extend_from_slice(&[END_OF_LEVEL, u8::from(tokens.open)]);
@@ -111,7 +142,7 @@ impl PatternMiner {
         let word = leading_word.map_or(&[][..], |(_, token)| token.text);
         let full = leaves.len() >= MAX_LEAVES && !leaves.contains_key(word);
         let leaf = leaves.entry_ref(if full { &[][..] } else { word }).or_default();
-        let cluster = match nearest(leaf, &tokens.iter(line), tokens.header) {
+        match nearest(leaf, &tokens.iter(line), tokens.header) {
             Some((position, similarity)) if similarity.is_similar() || leaf.len() >= MAX_LEAF_CLUSTERS => {
                 leaf[position].generalize(tokens.iter(line));
                 &mut leaf[position]
@@ -120,13 +151,13 @@ impl PatternMiner {
                 self.clusters += 1;
                 leaf.push_mut(Cluster::new(tokens.iter(line), leading_word.map(|(position, _)| position)))
             }
-        };
-        self.cells += usize::from(cluster.count(step));
+        }
     }
 
     /// Returns the patterns ordered by descending number of lines, then by text and level.
     #[must_use]
-    pub fn finish(self) -> Vec<Pattern> {
+    pub fn finish(mut self) -> Vec<Pattern> {
+        self.cluster_groups();
         let mut merged: BTreeMap<(String, String), BTreeMap<i64, u64>> = BTreeMap::new();
         for (key, leaves) in self.shapes {
             let at = key.iter().position(|b| *b == END_OF_LEVEL).unwrap_or(key.len());
@@ -214,9 +245,10 @@ fn fold_variants(clusters: impl Iterator<Item = Cluster>) -> Vec<Cluster> {
     let mut folded = Vec::new();
     for ((leading_word, _), mut group) in groups {
         if group.len() >= MIN_VARIANTS
-            && let (Some(position), Some(mut all)) = (leading_word, group.pop())
+            && leading_word.is_some()
+            && let Some(mut all) = group.pop()
         {
-            group.into_iter().for_each(|cluster| all.merge(cluster, position));
+            group.into_iter().for_each(|cluster| all.merge(cluster));
             group = vec![all];
         }
         folded.append(&mut group);

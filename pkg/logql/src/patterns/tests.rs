@@ -182,4 +182,13 @@ proptest! {
             prop_assert!(patterns.iter().any(passes), "{} {:?}", line.escape_ascii(), patterns);
         }
     }
+
+    #[test]
+    fn patterns_ignore_the_order_of_lines(
+        (lines, shuffled) in prop::collection::vec("(job|task) (id|run) [ab][12]? (ok|late|7), n=[1-3]", 1..20)
+            .prop_flat_map(|lines| (Just(lines.clone()), Just(lines).prop_shuffle())),
+    ) {
+        let patterns = |lines: &[String]| mine(&lines.iter().map(String::as_str).collect::<Vec<_>>());
+        prop_assert_eq!(patterns(&lines), patterns(&shuffled));
+    }
 }
