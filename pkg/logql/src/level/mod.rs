@@ -4,6 +4,9 @@
 //! Invariants: nothing is allocated. A line is scanned once for its structure and at most once more
 //! for a word.
 
+mod headers;
+mod words;
+
 use tailwater_model::Labels;
 
 use crate::pipeline::json_scan::{block_end, string_end};
@@ -48,14 +51,32 @@ impl Level {
         let level = match value.first()?.to_ascii_lowercase() {
             b't' if is("trace") || is("trc") => Self::Trace,
             b'd' if is("debug") || is("dbg") => Self::Debug,
-            b'i' if is("info") || is("inf") || is("information") => Self::Info,
+            b'i' if is("info") || is("inf") || is("information") || is("informational") => Self::Info,
             b'w' if is("warn") || is("wrn") || is("warning") => Self::Warn,
             b'e' if is("error") || is("err") => Self::Error,
             b'f' if is("fatal") => Self::Fatal,
-            b'c' if is("critical") => Self::Critical,
+            b'c' if is("critical") || is("crit") => Self::Critical,
+            b'n' if is("notice") => Self::Info,
+            b's' if is("severe") => Self::Error,
+            b'a' if is("alert") => Self::Critical,
+            b'e' if is("emerg") || is("emergency") => Self::Fatal,
+            b'p' if is("panic") => Self::Fatal,
             _ => return None,
         };
         Some(level)
+    }
+
+    /// Parses the value of a level field: a name, or a number of pino and bunyan.
+    fn from_value(value: &[u8]) -> Option<Self> {
+        Some(match value {
+            b"10" => Self::Trace,
+            b"20" => Self::Debug,
+            b"30" => Self::Info,
+            b"40" => Self::Warn,
+            b"50" => Self::Error,
+            b"60" => Self::Fatal,
+            name => return Self::from_name(name),
+        })
     }
 }
 
@@ -96,9 +117,9 @@ pub fn detect<'a>(stream: &'a Labels, metadata: &[(&'a str, &'a str)], line: &[u
     from_labels(stream.iter()).or_else(|| from_metadata(metadata)).unwrap_or_else(|| from_line(line).as_str())
 }
 
-/// Normalises an explicit level like Loki.
+/// Normalises an explicit level. Unknown values stay as they are.
 pub(crate) fn normalize(value: &str) -> &str {
-    match Level::from_name(value.as_bytes()) {
+    match Level::from_value(value.as_bytes()) {
         Some(level) => level.as_str(),
         None => value,
     }
@@ -147,17 +168,26 @@ fn from_number(text: &str) -> Level {
 pub(crate) fn from_line(line: &[u8]) -> Level {
     let start = line.iter().position(|b| *b > b' ').unwrap_or(line.len());
     let level_name = if line.get(start) == Some(&b'{') {
-        in_json(&line[start + 1..])
+        let mut number = None;
+        // A number is a level only in a log record, which has other fields too.
+        in_json(&line[start + 1..], &mut number).or_else(|| number.filter(|_| line.contains(&b',')))
+    } else if let Some(level) = headers::klog(line) {
+        return level;
     } else if memchr::memchr(b'=', line).is_some() {
         in_logfmt(line)
     } else {
         None
     };
-    level_name.and_then(Level::from_name).or_else(|| word(line)).unwrap_or(Level::Unknown)
+    level_name
+        .and_then(Level::from_value)
+        .or_else(|| headers::syslog(line))
+        .or_else(|| words::first(line))
+        .unwrap_or(Level::Unknown)
 }
 
-/// Returns the first string in a JSON object whose key is one of the names.
-fn in_json(object: &[u8]) -> Option<&[u8]> {
+/// Returns the first string in a JSON object whose key is one of the names. Sets `number` to the
+/// first numeric `level` that it passes in the outermost object.
+fn in_json<'a>(object: &'a [u8], number: &mut Option<&'a [u8]>) -> Option<&'a [u8]> {
     let mut at = 0;
     let mut depth = 1;
     loop {
@@ -180,6 +210,9 @@ fn in_json(object: &[u8]) -> Option<&[u8]> {
                     continue;
                 }
                 if object[value] != b'"' {
+                    if depth == 1 && number.is_none() && key == b"level" {
+                        *number = object[value..].split(|b| !b.is_ascii_digit() && *b != b'.').next();
+                    }
                     continue;
                 }
                 let end = string_end(object, value + 1)?;
@@ -223,7 +256,8 @@ fn in_logfmt(line: &[u8]) -> Option<&[u8]> {
             found = Some(value);
             best = rank;
             if rank == 0 {
-                break;
+                // `level=notice` has no level, as in Loki.
+                return found.filter(|value| *value != b"notice");
             }
         }
     }
@@ -233,69 +267,6 @@ fn in_logfmt(line: &[u8]) -> Option<&[u8]> {
 /// Returns the end of the word at `from`.
 fn word_end(line: &[u8], from: usize) -> usize {
     line.get(from..).and_then(|rest| rest.iter().position(|b| *b <= b' ')).map_or(line.len(), |i| from + i)
-}
-
-/// Class of bytes before a level word: white space, or an opening bracket, quote or value
-/// separator.
-const BEFORE: u8 = 1;
-/// Class of bytes that start a level word.
-const FIRST: u8 = 2;
-/// Class of bytes after a level word: white space and ASCII punctuation except `_`.
-const AFTER: u8 = 4;
-
-/// Classes of each byte.
-const CLASS: [u8; 256] = {
-    let mut class = [0_u8; 256];
-    let mut b = 0;
-    while b < 256 {
-        let c = b as u8;
-        let space = matches!(c, b'\t'..=b'\r' | b' ');
-        if space || matches!(c, b'[' | b'(' | b'{' | b'<' | b'"' | b'\'' | b'`' | b'=' | b'|' | b',' | b';') {
-            class[b] |= BEFORE;
-        }
-        if space || (c.is_ascii_punctuation() && c != b'_') {
-            class[b] |= AFTER;
-        }
-        if matches!(c.to_ascii_lowercase(), b't' | b'd' | b'f' | b'c' | b'e' | b'w' | b'i') {
-            class[b] |= FIRST;
-        }
-        b += 1;
-    }
-    class
-};
-
-/// Returns the first level word that stands alone.
-fn word(line: &[u8]) -> Option<Level> {
-    let mut before = BEFORE;
-    for (at, b) in line.iter().enumerate() {
-        let class = CLASS[*b as usize];
-        if before & BEFORE != 0
-            && class & FIRST != 0
-            && let Some(level) = word_at(&line[at..])
-        {
-            return Some(level);
-        }
-        before = class;
-    }
-    None
-}
-
-/// Returns the level word at the start of a text.
-fn word_at(text: &[u8]) -> Option<Level> {
-    let second = text.get(1)?.to_ascii_lowercase();
-    let words: &[(&str, Level)] = match (text[0].to_ascii_lowercase(), second) {
-        (b't', b'r') => &[("trace", Level::Trace)],
-        (b'd', b'e') => &[("debug", Level::Debug)],
-        (b'f', b'a') => &[("fatal", Level::Fatal)],
-        (b'c', b'r') => &[("critical", Level::Critical)],
-        (b'e', b'r') => &[("error", Level::Error), ("err", Level::Error)],
-        (b'w', b'a') => &[("warning", Level::Warn), ("warn", Level::Warn)],
-        (b'i', b'n') => &[("info", Level::Info)],
-        _ => return None,
-    };
-    let ends = |len: usize| text.get(len).is_none_or(|b| CLASS[*b as usize] & AFTER != 0);
-    let fits = |word: &str| text.get(..word.len()).is_some_and(|t| t.eq_ignore_ascii_case(word.as_bytes()));
-    words.iter().find(|(w, _)| fits(w) && ends(w.len())).map(|(_, level)| *level)
 }
 
 #[cfg(test)]
@@ -339,7 +310,7 @@ mod tests {
         assert_eq!(line(r#" { "a" : {"lvl" : "dbg"} , "level":"error"}"#), "debug");
         assert_eq!(line(r#"{"a":{"b":{"level":"TRC"}}}"#), "unknown", "too deep, and TRC is no word");
         assert_eq!(line(r#"{"tags":["level",{"level":"debug"}],"level":"warn"}"#), "warn");
-        assert_eq!(line(r#"{"level":50,"x":"y"}"#), "unknown");
+        assert_eq!(line(r#"{"level":50,"x":"y"}"#), "error");
         assert_eq!(line(r#"{"level":"odd","msg":"fatal crash"}"#), "fatal", "no level there, so the words count");
         assert_eq!(line(r#"{"m":"a \" level\":","level":"info"#), "info");
     }
@@ -362,5 +333,46 @@ mod tests {
         assert_eq!(line("ERR 42"), "error");
         assert_eq!(line(""), "unknown");
         assert_eq!(line("\x1b[31merror\x1b[0m"), "unknown", "an escape is no end");
+    }
+
+    #[test]
+    fn levels_of_known_formats_are_detected() {
+        for (text, level) in [
+            ("W0307 09:15:02.000731      12 trace.go:9] error budget is low", "warn"),
+            ("F20260307 09:15:02.000731 12 main.cc:9] no disk", "fatal"),
+            ("E1234 is a part number", "unknown"),
+            (r#"{"name":"api","level": 20,"msg":"error page drawn"}"#, "debug"),
+            (r#"{"level":30,"severity":"ERROR"}"#, "error"),
+            (r#"{"player":{"level":50},"level":500}"#, "unknown"),
+            ("<28>1 2026-03-07T09:15:02Z gw ntpd - - - clock error", "warn"),
+            ("<14>Mar  7 09:15:02 gw app: level=error", "error"),
+            ("<200> items", "unknown"),
+            ("Mar  7 09:15:02 gw.lan local3.crit fan stopped", "critical"),
+            ("[Sat Mar 07 09:15:02 2026] [mpm_event:notice] [pid 3] error log opened", "info"),
+            ("[Sat Mar 07 09:15:02 2026] [rewrite:trace3] [pid 3] rule applied", "trace"),
+            ("2026/03/07 09:15:02 [emerg] 1#1: bind() failed", "fatal"),
+            ("07-Mar-2026 09:15:02 SEVERE [main] stopped", "error"),
+            ("an alert was sent without notice", "unknown"),
+        ] {
+            assert_eq!(line(text), level, "{text}");
+        }
+        assert_eq!(["Informational", "crit", "40", "41"].map(normalize), ["info", "critical", "warn", "41"]);
+    }
+
+    #[test]
+    fn incidental_words_are_no_levels() {
+        for text in [
+            r#"{"error": false,"warning":[],"err":""}"#,
+            r#"{"trace":"7f3a","info":{"a":1}}"#,
+            "{'error': None}",
+            "saved err=<nil> error= fatal=0\r",
+            "saved, error: null",
+            "rotated error.log for info@example.org with no error",
+        ] {
+            assert_eq!(line(text), "unknown", "{text}");
+        }
+        for text in [r#"{"err":"timeout"}"#, "error: null pointer", "ERROR: 0", "err=0x1f", "warn=0 error=2"] {
+            assert_eq!(line(text), "error", "{text}");
+        }
     }
 }
