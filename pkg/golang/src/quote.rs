@@ -173,6 +173,20 @@ pub fn unquote(literal: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
+/// Length up to which [`shorten`] keeps a text, in bytes.
+const MAX_SHOWN_BYTES: usize = 400;
+
+/// Replaces the middle of a long text by its length, for error messages.
+#[must_use]
+pub fn shorten(text: &str) -> std::borrow::Cow<'_, str> {
+    if text.len() <= MAX_SHOWN_BYTES {
+        return text.into();
+    }
+    let from = text.floor_char_boundary(MAX_SHOWN_BYTES / 4);
+    let to = text.ceil_char_boundary(text.len() - MAX_SHOWN_BYTES / 4);
+    format!("{}…({} more bytes)…{}", &text[..from], to - from, &text[to..]).into()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

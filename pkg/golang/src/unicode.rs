@@ -196,6 +196,16 @@ pub fn push(out: &mut Vec<u8>, c: char) {
     out.extend_from_slice(c.encode_utf8(&mut buffer).as_bytes());
 }
 
+/// Removes carriage returns from the end of a line. They remain of CR LF line ends.
+#[must_use]
+#[inline]
+pub fn trim_carriage_return(mut line: &[u8]) -> &[u8] {
+    while let [rest @ .., b'\r'] = line {
+        line = rest;
+    }
+    line
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

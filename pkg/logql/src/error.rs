@@ -1,7 +1,9 @@
-//! Errors of refused queries. The texts are Loki's byte for byte, because clients display and
-//! compare them. HTTP answers all of them with status 400.
+//! Errors of refused queries. The texts are Loki's, because clients display and compare them. Long
+//! expressions are shortened, and advice may follow. HTTP answers all of them with status 400.
 
 use std::fmt;
+
+use tailwater_golang::quote::shorten;
 
 /// Error of a refused query. `Display` is the text sent to the client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -21,7 +23,7 @@ pub enum Error {
     #[error("parse error : {0}")]
     Invalid(String),
     /// Pipeline stage that cannot be compiled.
-    #[error("parse error : stage '{stage}' : {msg}")]
+    #[error("parse error : stage '{}' : {}", shorten(.stage), shorten(.msg))]
     Stage {
         /// Canonical text of the stage.
         stage: String,

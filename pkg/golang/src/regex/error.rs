@@ -1,5 +1,6 @@
 //! Go's errors for invalid patterns: an error code and the fragment of the pattern it refers to.
 
+use crate::quote::shorten;
 use crate::unicode::decode;
 
 /// Go's error code and the fragment it refers to.
@@ -11,7 +12,7 @@ pub(super) struct SyntaxError {
 
 impl std::fmt::Display for SyntaxError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "error parsing regexp: {}: `{}`", self.code, String::from_utf8_lossy(&self.fragment))
+        write!(f, "error parsing regexp: {}: `{}`", self.code, shorten(&String::from_utf8_lossy(&self.fragment)))
     }
 }
 

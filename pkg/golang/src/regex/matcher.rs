@@ -1,6 +1,7 @@
 //! Tests whether a text matches a pattern: by comparison or substring search where the pattern
 //! allows it, with a regex engine otherwise.
 
+use aho_corasick::{AhoCorasick, AhoCorasickKind};
 use memchr::memmem::Finder;
 use regex_automata::meta;
 use regex_syntax::hir::{Class, Hir, HirKind, Look};
@@ -10,11 +11,15 @@ use super::literals::LiteralSet;
 use super::parse::{self, ParseOptions};
 use super::required;
 use super::search::{compile, needs_lossy, to_lossy};
+use crate::unicode::trim_carriage_return;
 
 /// Patterns with at most this many alternatives compare with a list of texts.
 const MAX_ALTERNATIVES: usize = 64;
 /// Limit on the total size of the alternatives, in bytes.
 const MAX_ALTERNATIVE_BYTES: usize = 4096;
+/// Length of a pattern from which a list of texts is searched with Aho-Corasick, in bytes. The
+/// regex engine is faster as long as its states fit into its cache.
+const MIN_SET_BYTES: usize = 16 << 10;
 
 /// Compiled pattern that tests for a match without locating it.
 #[derive(Debug)]
@@ -22,6 +27,8 @@ pub struct Matcher {
     test: Strategy,
     required: Option<Box<[u8]>>,
     clauses: Box<[LiteralSet]>,
+    has_end_anchor: bool,
+    names_carriage_return: bool,
 }
 
 /// Characters that `.*` matches.
@@ -54,6 +61,8 @@ enum Strategy {
     OneOf(Box<[Box<[u8]>]>),
     /// The text contains `literal`.
     Contains(Box<Finder<'static>>),
+    /// The text contains one of many literals.
+    ContainsAny(AhoCorasick),
     /// `prefix.*suffix` over the whole text; either may be empty.
     Between(Box<[u8]>, Wildcard, Box<[u8]>),
     /// `.*literal.*` over the whole text.
@@ -85,7 +94,7 @@ impl Matcher {
         if let HirKind::Concat(subs) = hir.kind() {
             trimmed = trim_optional_ends(subs);
             match trimmed {
-                [] => return Ok(Self { test: Strategy::Always, required: None, clauses: Box::default() }),
+                [] => return Ok(Self::with(Strategy::Always, &hir)),
                 [only] => core = only,
                 _ => {}
             }
@@ -96,6 +105,11 @@ impl Matcher {
             && !has_replacement(&literal.0)
         {
             Strategy::Contains(Box::new(Finder::new(&literal.0).into_owned()))
+        } else if pattern.len() >= MIN_SET_BYTES
+            && let Some(texts) = listed_texts(core)
+        {
+            let set = AhoCorasick::builder().kind(Some(AhoCorasickKind::ContiguousNFA)).build(texts);
+            Strategy::ContainsAny(set.map_err(|_| error::too_large(pattern).to_string())?)
         } else {
             compile_engine(pattern, &hir)?
         };
@@ -120,7 +134,14 @@ impl Matcher {
         let mut best: &[u8] = b"";
         longest_required(hir, &mut best);
         let required = (!best.is_empty() && !matches!(test, Strategy::Always)).then(|| best.into());
-        Self { test, required, clauses: Box::default() }
+        let looks = hir.properties().look_set();
+        Self {
+            test,
+            required,
+            clauses: Box::default(),
+            has_end_anchor: looks.contains(Look::End) || looks.contains(Look::EndLF),
+            names_carriage_return: names_carriage_return(hir),
+        }
     }
 
     /// Returns true if the text matches.
@@ -132,6 +153,7 @@ impl Matcher {
             Strategy::NonEmpty(wildcard) => !text.is_empty() && wildcard.allows(text),
             Strategy::OneOf(texts) => texts.binary_search_by(|t| (**t).cmp(text)).is_ok(),
             Strategy::Contains(finder) => finder.find(text).is_some(),
+            Strategy::ContainsAny(set) => set.is_match(text),
             Strategy::Between(prefix, wildcard, suffix) => text
                 .strip_prefix(&**prefix)
                 .and_then(|rest| rest.strip_suffix(&**suffix))
@@ -139,6 +161,17 @@ impl Matcher {
             Strategy::Around(wildcard, finder) => wildcard.allows(text) && finder.find(text).is_some(),
             Strategy::Regex(engine) => engine.is_match(text),
         }
+    }
+
+    /// Like [`Matcher::is_match`], but `$` ignores a carriage return at the end of the line. The
+    /// required literals still hold, because the trimmed line is part of the line.
+    #[must_use]
+    #[inline]
+    pub fn is_line_match(&self, line: &[u8]) -> bool {
+        if self.has_end_anchor && line.ends_with(b"\r") {
+            return self.is_match(trim_carriage_return(line)) || (self.names_carriage_return && self.is_match(line));
+        }
+        self.is_match(line)
     }
 
     /// Returns true if every text matches.
@@ -161,7 +194,7 @@ impl Matcher {
         &self.clauses
     }
 
-    /// The texts that match, sorted, if the pattern is anchored and matches only a few.
+    /// The texts that match, sorted, if the pattern is anchored and lists them or matches few.
     pub fn exact_texts(&self) -> Option<impl Iterator<Item = &[u8]>> {
         match &self.test {
             Strategy::OneOf(texts) => Some(texts.iter().map(|t| &**t)),
@@ -176,7 +209,7 @@ fn parse_hir(pattern: &[u8], dot_newline: bool) -> Result<Hir, String> {
 }
 
 fn compile_engine(pattern: &[u8], hir: &Hir) -> Result<Strategy, String> {
-    let regex = compile(hir, false).ok_or_else(|| error::too_large(pattern).to_string())?;
+    let regex = compile(hir, pattern.len(), false).ok_or_else(|| error::too_large(pattern).to_string())?;
     Ok(Strategy::Regex(Box::new(Engine { regex, needs_lossy: needs_lossy(hir) })))
 }
 
@@ -221,9 +254,47 @@ fn longest_required<'h>(hir: &'h Hir, best: &mut &'h [u8]) {
     }
 }
 
-/// Lists all texts that the expression matches as a whole, if they are few.
+/// Returns true if the pattern asks for a carriage return, as `\r` and `\s` do. `.` and negated
+/// classes merely allow one. The recursion is bounded by `parse::MAX_HEIGHT`.
+fn names_carriage_return(hir: &Hir) -> bool {
+    match hir.kind() {
+        HirKind::Literal(literal) => literal.0.contains(&b'\r'),
+        HirKind::Class(Class::Unicode(class)) => {
+            let has = |c: char| class.iter().any(|range| (range.start()..=range.end()).contains(&c));
+            has('\r') && !has(char::MAX)
+        }
+        kind => kind.subs().iter().any(names_carriage_return),
+    }
+}
+
+/// Returns the texts of an alternation of plain texts, however many: they are no larger than the
+/// pattern.
+fn listed_texts(hir: &Hir) -> Option<Vec<Vec<u8>>> {
+    let HirKind::Alternation(branches) = hir.kind() else { return None };
+    let text = |branch: &Hir| match branch.kind() {
+        HirKind::Empty => Some(Vec::new()),
+        HirKind::Literal(literal) if !has_replacement(&literal.0) => Some(literal.0.to_vec()),
+        _ => None,
+    };
+    branches.iter().map(text).collect()
+}
+
+/// Removes `^` and `$` around an expression that must match the whole text anyway.
+fn trim_anchors(hir: &Hir) -> &Hir {
+    match hir.kind() {
+        HirKind::Concat(subs)
+            if let [start, inner, end] = &subs[..]
+                && matches!((start.kind(), end.kind()), (HirKind::Look(Look::Start), HirKind::Look(Look::End))) =>
+        {
+            inner
+        }
+        _ => hir,
+    }
+}
+
+/// Lists all texts that the expression matches as a whole, if they are spelled out or few.
 fn finite_texts(hir: &Hir) -> Option<Box<[Box<[u8]>]>> {
-    let mut texts = expand(hir)?;
+    let mut texts = listed_texts(trim_anchors(hir)).or_else(|| expand(hir))?;
     if texts.iter().any(|t| has_replacement(t)) {
         return None;
     }

@@ -21,14 +21,23 @@ const GROUPS_BYTES: usize = 64 << 20;
 /// Memory of the one-pass DFA, which finds groups in one pass, in bytes.
 const ONE_PASS_BYTES: usize = 1 << 20;
 
-/// Compiles an expression. Returns `None` if it is too large.
-pub(super) fn compile(hir: &Hir, captures: bool) -> Option<meta::Regex> {
+/// Additional memory of a compiled pattern per byte of its text, for long lists of alternatives.
+const NFA_BYTES_PER_BYTE: usize = 192;
+/// The same for the lazy DFA, which needs room for some sets of all states.
+const CACHE_BYTES_PER_BYTE: usize = 64;
+/// Length of a pattern beyond which the limits do not grow, in bytes.
+const MAX_CREDITED_BYTES: usize = 128 << 10;
+
+/// Compiles an expression whose pattern has `len` bytes. Returns `None` if it is too large.
+pub(super) fn compile(hir: &Hir, len: usize, captures: bool) -> Option<meta::Regex> {
+    // Templates compile patterns with groups from lines, so the query does not bound their total.
+    let credited = if captures { 0 } else { len.min(MAX_CREDITED_BYTES) };
     let which = if captures { WhichCaptures::All } else { WhichCaptures::Implicit };
     let config = meta::Config::new()
         .utf8_empty(true)
         .which_captures(which)
-        .nfa_size_limit(Some(NFA_BYTES))
-        .hybrid_cache_capacity(CACHE_BYTES)
+        .nfa_size_limit(Some(NFA_BYTES + credited * NFA_BYTES_PER_BYTE))
+        .hybrid_cache_capacity(CACHE_BYTES + credited * CACHE_BYTES_PER_BYTE)
         .onepass_size_limit(Some(ONE_PASS_BYTES));
     meta::Builder::new().configure(config).build_from_hir(hir).ok()
 }
@@ -119,7 +128,7 @@ impl CaptureRegex {
     pub(super) fn new(pattern: &[u8]) -> Result<Self, String> {
         let options = ParseOptions { captures: true, dot_newline: false };
         let parsed = parse::parse(pattern, options).map_err(|e| e.to_string())?;
-        let regex = compile(&parsed.hir, true)
+        let regex = compile(&parsed.hir, pattern.len(), true)
             .filter(|regex| regex.memory_usage().saturating_mul(parsed.names.len() + 1) <= GROUPS_BYTES)
             .ok_or_else(|| error::too_large(pattern).to_string())?;
         let needs_lossy = needs_lossy(&parsed.hir);

@@ -411,3 +411,27 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn long_lists_of_names_compile() {
+    let name = |n: u32| format!("{:08x}.shop-eu.internal", n.wrapping_mul(2_654_435_761));
+    let plain = (0..4500).map(name).collect::<Vec<_>>().join("|");
+    let list = plain.replace('.', r"\.");
+    for (pattern, is_set) in [
+        (list.clone(), true),
+        (format!("({list})"), true),
+        (format!("^(?:{list}|)$"), true),
+        (format!("({list}).*"), false),
+        (format!("(?i)({list})"), false),
+        (plain, false),
+    ] {
+        let whole = compile_anchored(&pattern, true).unwrap();
+        assert_eq!(whole.exact_texts().is_some(), is_set);
+        for matcher in [whole, compile_unanchored(&pattern).unwrap()] {
+            assert_eq!([0, 4499, 4500].map(|n| matcher.is_match(name(n).as_bytes())), [true, true, false]);
+        }
+    }
+    let line = format!("to {}:80", name(7));
+    assert!(compile_unanchored(&list).unwrap().is_match(line.as_bytes()));
+    assert!(!compile_anchored(&list, true).unwrap().is_match(line.as_bytes()));
+}
