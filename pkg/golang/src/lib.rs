@@ -8,6 +8,7 @@
 
 pub mod bytes;
 pub mod duration;
+pub mod instant;
 pub mod layout;
 pub mod number;
 pub mod quote;

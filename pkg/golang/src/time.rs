@@ -22,15 +22,12 @@ pub enum Zone {
 }
 
 impl Zone {
-    /// `time.LoadLocation`, but unknown names are UTC. Names are case-sensitive.
+    /// `time.LoadLocation`, but in any letter case. Returns `None` for unknown names.
     #[must_use]
-    pub fn load(name: &[u8]) -> Self {
-        match std::str::from_utf8(name) {
-            Ok("" | "UTC" | "Local") | Err(_) => Self::Utc,
-            Ok(name) => match TimeZone::get(name) {
-                Ok(zone) if zone.iana_name() == Some(name) => Self::Named(zone),
-                _ => Self::Utc,
-            },
+    pub fn load(name: &[u8]) -> Option<Self> {
+        match std::str::from_utf8(name).ok()? {
+            "" | "UTC" | "Local" => Some(Self::Utc),
+            name => TimeZone::get(name).ok().map(Self::Named),
         }
     }
 
@@ -284,13 +281,13 @@ mod tests {
 
     #[test]
     fn zones_affect_only_the_display() {
-        let berlin = Zone::load(b"Europe/Berlin");
+        let berlin = Zone::load(b"Europe/Berlin").unwrap();
         let summer = Time::from_civil(2026, 7, 1, 12 * 3600, 0, berlin.clone());
         assert_eq!(summer.text(), "2026-07-01 12:00:00 +0200 CEST");
         assert_eq!(summer.in_zone(Zone::Utc).text(), "2026-07-01 10:00:00 +0000 UTC");
         assert_eq!(Time::from_nanos(0).in_zone(berlin).text(), "1970-01-01 01:00:00 +0100 CET");
-        assert!(matches!(Zone::load(b"No/Where"), Zone::Utc));
-        assert!(matches!(Zone::load(b"europe/berlin"), Zone::Utc));
+        assert!(Zone::load(b"No/Where").is_none());
+        assert!(matches!(Zone::load(b"europe/berlin"), Some(Zone::Named(_))));
     }
 
     proptest::proptest! {

@@ -4,9 +4,10 @@ use super::exec::{MAX_VALUE_BYTES, TemplateData};
 use super::format::Printer;
 use super::math::{Decimal, round, to_float, to_int};
 use super::value::{ParamType, ReflectValue, Value};
-use super::{builtin, encode, json, text};
+use super::{builtin, date, encode, json, text};
 use crate::regex::CaptureRegex;
 use crate::time::{Time, Zone};
+use crate::unicode::trim_carriage_return;
 use crate::{bytes, duration, layout, number};
 
 /// Arguments and context of a function call.
@@ -57,6 +58,11 @@ impl<'a> FunctionCall<'_, 'a> {
             Some(Value::Text(text)) => text,
             _ => b"",
         }
+    }
+
+    /// Returns a text argument that is to be read as a number or time.
+    fn field(&self, index: usize) -> &[u8] {
+        trim_carriage_return(self.text(index))
     }
 
     fn int(&self, index: usize) -> i64 {
@@ -276,9 +282,9 @@ static FUNCTIONS: &[Function] = &[
     }),
     fixed("fromJson", TEXT, |c| Ok(ReflectValue::in_interface(json::decode_json(c.text(0))))),
     // Numbers.
-    fixed("bytes", TEXT, |c| float(bytes::parse_humanize(c.text(0))? as f64)),
-    fixed("duration", TEXT, |c| seconds(c.text(0))),
-    fixed("duration_seconds", TEXT, |c| seconds(c.text(0))),
+    fixed("bytes", TEXT, |c| float(bytes::parse_humanize(c.field(0))? as f64)),
+    fixed("duration", TEXT, |c| seconds(c.field(0))),
+    fixed("duration_seconds", TEXT, |c| seconds(c.field(0))),
     fixed("int", ANY, |c| Ok(ReflectValue::plain(Value::int(to_int(c.value(0)))))),
     fixed("float64", ANY, |c| float(to_float(c.value(0)))),
     variadic("add", &[], ParamType::Any, |c| c.fold_int(0, 0, i64::wrapping_add)),
@@ -314,18 +320,14 @@ static FUNCTIONS: &[Function] = &[
     }),
     // Time.
     fixed("date", &[ParamType::Text, ParamType::Any], |c| {
-        let time = match c.value(1) {
-            Value::Time(time) => time.clone(),
-            Value::Int(super::value::IntKind::Int | super::value::IntKind::Int64, n) => Time::new(*n, 0),
-            _ => Time::from_nanos(c.data.now),
-        };
-        answer(layout::format(&time.in_zone(Zone::Utc), c.text(0)))
+        answer(layout::format(&date::to_time(c.value(1))?.in_zone(Zone::Utc), c.text(0)))
     }),
-    fixed("toDate", TEXTS, |c| time(layout::parse(c.text(0), c.text(1), Zone::Utc).unwrap_or_else(Time::zero))),
-    fixed("toDateInZone", TEXTS3, |c| {
-        time(layout::parse(c.text(0), c.text(2), Zone::load(c.text(1))).unwrap_or_else(Time::zero))
+    fixed("dateInZone", &[ParamType::Text, ParamType::Any, ParamType::Text], |c| {
+        answer(layout::format(&date::to_time(c.value(1))?.in_zone(date::zone(c.text(2))?), c.text(0)))
     }),
-    fixed("unixToTime", TEXT, |c| unix_to_time(c.text(0)).and_then(time)),
+    fixed("toDate", TEXTS, |c| date::parse(c.text(0), c.field(1), Zone::Utc).and_then(time)),
+    fixed("toDateInZone", TEXTS3, |c| date::parse(c.text(0), c.field(2), date::zone(c.text(1))?).and_then(time)),
+    fixed("unixToTime", TEXT, |c| unix_to_time(c.field(0)).and_then(time)),
     fixed("unixEpoch", TIME, |c| decimal_text(c.time(0).unix())),
     fixed("unixEpochMillis", TIME, |c| {
         let time = c.time(0);

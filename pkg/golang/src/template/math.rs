@@ -5,6 +5,7 @@ use num_bigint::{BigInt, Sign};
 
 use super::value::{IntKind, Value};
 use crate::number::{parse_float, parse_int_radix};
+use crate::unicode::trim_carriage_return;
 
 /// Decimal places of a quotient.
 const DIVISION_DIGITS: i32 = 16;
@@ -21,7 +22,7 @@ pub(super) fn to_int(value: &Value<'_>) -> i64 {
         // Out-of-range conversions give the smallest number on Go's main platforms.
         Value::Float(f) if *f >= -9_223_372_036_854_775_808.0 && *f < 9_223_372_036_854_775_808.0 => *f as i64,
         Value::Float(_) => i64::MIN,
-        Value::Text(text) => parse_int_radix(without_fraction(text), 0).unwrap_or(0),
+        Value::Text(text) => parse_int_radix(without_fraction(trim_carriage_return(text)), 0).unwrap_or(0),
         _ => 0,
     }
 }
@@ -50,7 +51,7 @@ pub(super) fn to_float(value: &Value<'_>) -> f64 {
         Value::Int(IntKind::Month | IntKind::Weekday | IntKind::Duration, _) => 0.0,
         Value::Int(_, n) => *n as f64,
         Value::Float(f) => *f,
-        Value::Text(text) => parse_float(&**text).unwrap_or(0.0),
+        Value::Text(text) => parse_float(trim_carriage_return(text)).unwrap_or(0.0),
         _ => 0.0,
     }
 }

@@ -8,6 +8,7 @@
 //!   input. The local zone is UTC.
 
 mod builtin;
+mod date;
 mod encode;
 mod eval;
 mod exec;
