@@ -18,7 +18,7 @@ use crate::ast::{
     LabelFormatValue, LabelReplace, LineFilter, LineOp, LineOperand, LogExpr, MatchOp, Matcher, MetricExpr,
     NameOrMatcher, RangeAggregation, RangeOp, Stage, Text, Unwrap, VectorAggregation, VectorMatching, VectorOp,
 };
-use crate::syntax::simple_regex;
+use crate::syntax::{keywords, simple_regex};
 
 /// Writes `a,b,c`.
 fn list<T: Display>(f: &mut Formatter<'_>, separator: &str, items: &[T]) -> fmt::Result {
@@ -115,8 +115,18 @@ impl Display for Stage {
                 f.write_str("| keep ")?;
                 list(f, ",", names)
             }
+            Self::Label(filter) if reads_as_line_filter(filter) => write!(f, "| ( {filter} )"),
             Self::Label(filter) => write!(f, "| {filter}"),
         }
+    }
+}
+
+/// Returns true for label filters like `json!="x"`, whose text is also a stage and a line filter.
+fn reads_as_line_filter(filter: &LabelFilter) -> bool {
+    match filter {
+        LabelFilter::Text(Matcher { name, op: MatchOp::Neq | MatchOp::NotRe, .. })
+        | LabelFilter::Ip { name, negated: true, .. } => keywords::names_whole_stage(name),
+        _ => false,
     }
 }
 

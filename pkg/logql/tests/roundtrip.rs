@@ -13,7 +13,8 @@ use tailwater_logql::{parse, pretty};
 
 fn name() -> impl Strategy<Value = String> {
     let names = ["a", "app", "_x", "level", "A9", "sum", "rate", "ip", "duration", "bytes", "vector", "strict", "of"];
-    prop::sample::select(names.to_vec()).prop_map(str::to_owned)
+    let keywords = ["json", "Unpack", "or", "by", "on", "offset", "unwrap", "drop", "pattern", "bool"];
+    prop::sample::select([&names[..], &keywords].concat()).prop_map(str::to_owned)
 }
 
 fn names(least: usize) -> impl Strategy<Value = Vec<String>> {

@@ -4,17 +4,18 @@ use std::collections::HashSet;
 
 use tailwater_golang::{number, regex};
 
+use super::advice;
 use super::pattern_expr::PatternExpr;
 
 /// Checks a regular expression.
 pub(crate) fn regex(pattern: &[u8]) -> Result<(), String> {
-    regex::validate(pattern)
+    regex::validate(pattern).map_err(advice::append_to_regex_error)
 }
 
 /// Checks the pattern of `| regexp`: it must have named groups with unique names.
 pub(crate) fn regexp_parser(pattern: &[u8]) -> Result<(), String> {
     let wrong = |e: String| format!("invalid regexp parser: {e}");
-    let names = regex::group_names(pattern).map_err(wrong)?;
+    let names = regex::group_names(pattern).map_err(advice::append_to_regex_error).map_err(wrong)?;
     let mut seen = HashSet::new();
     if let Some(name) = names.iter().find(|name| !seen.insert(*name)) {
         return Err(wrong(format!("duplicate extracted label name '{name}'")));

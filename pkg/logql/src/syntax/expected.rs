@@ -10,9 +10,9 @@
 
 use std::sync::OnceLock;
 
-use super::checks;
 use super::lalr::{Action, Check, Tables};
 use super::token::{LexError, Token, TokenKind};
+use super::{advice, checks};
 use crate::error::Error;
 
 /// Maximum number of expected tokens to list; longer lists are not helpful.
@@ -26,17 +26,22 @@ fn tables() -> &'static Tables {
 /// Parses tokens, which end with [`TokenKind::End`].
 ///
 /// # Errors Returns the error of the text, if there is one.
-pub(crate) fn explain(tokens: &[Token<'_>]) -> Result<(), Error> {
+pub(crate) fn explain(query: &str, tokens: &[Token<'_>]) -> Result<(), Error> {
     let tables = tables();
     let mut states = vec![0];
     let mut consumed = 0;
-    let mut first_error: Option<&LexError> = None;
+    let to_error = |(fault, at): (&LexError, usize)| Error::Parse {
+        line: fault.line,
+        col: fault.col,
+        msg: advice::append(fault.msg.clone(), advice::for_literal(query, &tokens[at], fault)),
+    };
+    let mut first_error: Option<(&LexError, usize)> = None;
     loop {
         let state = *states.last().expect("the first state is never replaced");
         let action = match tables.certain(state) {
             Some(production) => Some(Action::Reduce(production)),
             None => {
-                first_error = first_error.or(tokens[consumed].fault.as_ref());
+                first_error = first_error.or(tokens[consumed].fault.as_ref().map(|fault| (fault, consumed)));
                 tables.action(state, tokens[consumed].kind)
             }
         };
@@ -55,7 +60,9 @@ pub(crate) fn explain(tokens: &[Token<'_>]) -> Result<(), Error> {
                 states.push(tables.after(below, production).expect("every production leads somewhere"));
             }
             Some(Action::Accept) => return first_error.map_or(Ok(()), |fault| Err(to_error(fault))),
-            None => return Err(first_error.map_or_else(|| unexpected(tables, state, &tokens[consumed]), to_error)),
+            None => {
+                return Err(first_error.map_or_else(|| unexpected(tables, state, query, tokens, consumed), to_error));
+            }
         }
     }
 }
@@ -70,18 +77,15 @@ fn run(check: Check, token: &Token<'_>) -> Result<(), Error> {
     .map_err(Error::Invalid)
 }
 
-fn to_error(fault: &LexError) -> Error {
-    Error::Parse { line: fault.line, col: fault.col, msg: fault.msg.clone() }
-}
-
-fn unexpected(tables: &Tables, state: u16, token: &Token<'_>) -> Error {
+fn unexpected(tables: &Tables, state: u16, query: &str, tokens: &[Token<'_>], at: usize) -> Error {
+    let token = &tokens[at];
     let mut msg = format!("syntax error: unexpected {}", token.kind.name());
     let expected: Vec<_> = tables.expected(state).take(MAX_EXPECTED + 1).map(TokenKind::name).collect();
     if (1..=MAX_EXPECTED).contains(&expected.len()) {
         msg.push_str(", expecting ");
         msg.push_str(&expected.join(" or "));
     }
-    Error::Parse { line: token.line, col: token.col, msg }
+    Error::Parse { line: token.line, col: token.col, msg: advice::append(msg, advice::for_token(query, tokens, at)) }
 }
 
 /// Generates a sentence of the grammar for tests. Each choice selects one of the possible next
@@ -145,7 +149,7 @@ mod tests {
     use crate::syntax::lexer;
 
     fn explained(query: &str) -> String {
-        explain(&lexer::tokens(query)).map_or_else(|e| e.to_string(), |()| "fine".to_owned())
+        explain(query, &lexer::tokens(query)).map_or_else(|e| e.to_string(), |()| "fine".to_owned())
     }
 
     #[test]

@@ -3,15 +3,17 @@
 //! A query is parsed in these steps:
 //! 1. Its length is checked against [`MAX_QUERY_BYTES`].
 //! 2. `lexer` creates tokens with the positions shown in errors. It never fails; errors are stored
-//!    in their token.
+//!    in their token. `keywords` then finds the keywords that stand for names.
 //! 3. The nesting of parentheses is checked against [`MAX_NESTING`], so that `parser` can recurse.
 //! 4. `parser` (pest, `logql.pest`) builds the tree, and `validate` checks rules beyond the
 //!    grammar.
 //! 5. Only if that fails, `expected` (a table-driven parser, `logql.grammar`) reads the same tokens
-//!    to produce Loki's error text and position.
+//!    to produce Loki's error text and position. `advice` adds what to write instead.
 
+pub(crate) mod advice;
 pub(crate) mod checks;
 mod expected;
+pub(crate) mod keywords;
 mod lalr;
 mod lexer;
 mod metric;
@@ -85,7 +87,8 @@ fn parse_with<T>(
     if query.len() >= MAX_QUERY_BYTES {
         return Err(Error::invalid(format!("input size too long ({} > {MAX_QUERY_BYTES})", query.len())));
     }
-    let tokens = lexer::tokens(query);
+    let mut tokens = lexer::tokens(query);
+    keywords::mark_names(&mut tokens);
     let too_deep = nested_too_deep(&tokens);
     let complaint = tokens.iter().any(|token| token.fault.is_some());
     let refused = if complaint || too_deep.is_some() {
@@ -96,7 +99,7 @@ fn parse_with<T>(
             Err(refused) => refused,
         }
     };
-    expected::explain(&tokens)?;
+    expected::explain(query, &tokens)?;
     Err(match (too_deep, refused) {
         (Some(token), _) => Error::Parse {
             line: token.line,

@@ -27,7 +27,7 @@ fn sentence(kinds: &[TokenKind]) -> Vec<Token<'static>> {
 /// Checks that both grammars agree on a sentence.
 fn agree(kinds: &[TokenKind]) -> Result<(), TestCaseError> {
     let tokens = sentence(kinds);
-    let explained = expected::explain(&tokens);
+    let explained = expected::explain("", &tokens);
     let built = build(&tokens).map(|_| ());
     let names: Vec<_> = kinds.iter().map(|kind| kind.name()).collect();
     prop_assert_eq!(explained.is_ok(), built != Err(BuildError::Wrong), "{}: {:?}", names.join(" "), explained);

@@ -166,7 +166,7 @@ impl Token<'_> {
     }
 }
 
-/// Returns the token of a word that is always a keyword. `word` is lower case.
+/// Returns the token of a word that is a keyword unless it names a label. `word` is lower case.
 pub(crate) fn keyword(word: &str) -> Option<TokenKind> {
     use TokenKind::*;
     Some(match word {
