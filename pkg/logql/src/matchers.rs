@@ -65,8 +65,8 @@ impl ValueTest {
             Self::NonEmpty => !value.is_empty(),
             Self::Equal(want) => **want == *value,
             Self::NotEqual(want) => **want != *value,
-            Self::Matches(regex) => regex.is_match(value),
-            Self::MatchesNot(regex) => !regex.is_match(value),
+            Self::Matches(regex) => regex.is_line_match(value),
+            Self::MatchesNot(regex) => !regex.is_line_match(value),
             Self::Nothing => false,
         }
     }

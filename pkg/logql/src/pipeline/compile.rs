@@ -20,6 +20,7 @@ use super::regexp::Regexp;
 use crate::Error;
 use crate::ast;
 use crate::prefilter::Prefilter;
+use crate::syntax::advice;
 
 /// Compiled stage.
 #[derive(Debug)]
@@ -149,8 +150,9 @@ fn compile(stage: &ast::Stage, names: &mut Names, regexps: &mut usize) -> Result
         ast::Stage::Json(extractions) if extractions.is_empty() => CompiledStage::Json,
         ast::Stage::Json(extractions) => {
             let compile = |e: &ast::Extraction| {
+                let label = label_name(&e.label, &mut intern)?;
                 let path = json_expr::parse(e.expression.as_bytes())?;
-                Ok(json_expr::PathExtraction { label: label_name(&e.label, &mut intern)?, path })
+                Ok(json_expr::PathExtraction { label, path })
             };
             CompiledStage::JsonExpressions(extractions.iter().map(compile).collect::<Result<_, String>>()?)
         }
@@ -160,8 +162,8 @@ fn compile(stage: &ast::Stage, names: &mut Names, regexps: &mut usize) -> Result
                 return Ok(CompiledStage::Logfmt(flags));
             }
             let compile = |e: &ast::Extraction| {
-                let source = logfmt::parse(e.expression.as_bytes())?;
                 let label = label_name(&e.label, &mut intern)?;
+                let source = logfmt::parse(e.expression.as_bytes())?;
                 // Sources are compared with sanitized keys, so one that is not a valid name never
                 // matches.
                 Ok(logfmt::KeyExtraction { label, source: intern(&String::from_utf8_lossy(&source)) })
@@ -186,7 +188,10 @@ fn compile(stage: &ast::Stage, names: &mut Names, regexps: &mut usize) -> Result
 fn label_name(name: &str, intern: impl FnOnce(&str) -> NameId) -> Result<NameId, String> {
     let valid =
         name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_') && !name.starts_with(|c: char| c.is_ascii_digit());
-    if valid && !name.is_empty() { Ok(intern(name)) } else { Err(format!("invalid extracted label name '{name}'")) }
+    if valid && !name.is_empty() {
+        return Ok(intern(name));
+    }
+    Err(advice::append(format!("invalid extracted label name '{name}'"), advice::for_character(name)))
 }
 
 /// Returns the error that Loki finds first, with the text of the stage that it names.

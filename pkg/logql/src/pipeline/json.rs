@@ -8,7 +8,7 @@
 //!   per line are limited to [`MAX_NEW_NAMES`] bytes. Nothing recurses.
 
 use super::Scratch;
-use super::json_scan::{self as scan, Member, ValueKind};
+use super::json_scan::{self as scan, Escapes, Member, ValueKind};
 use super::labels::LineLabels;
 use super::names::{EXTRACTED_SUFFIX, NameId, sanitize};
 
@@ -57,7 +57,7 @@ fn walk(line: &[u8], labels: &mut LineLabels, scratch: &mut Scratch) -> Result<(
         let mut next = match scan::member(text, at, first)? {
             Member::End => None,
             Member::Key(raw, value_at) => {
-                let key = scan::unescape(raw, &mut scratch.key).ok_or(scan::BAD_ESCAPE)?;
+                let (key, _) = scan::unescape(raw, &mut scratch.key);
                 let value = scan::value(text, value_at)?;
                 match value.kind {
                     ValueKind::Null | ValueKind::Array => {}
@@ -86,11 +86,11 @@ fn walk(line: &[u8], labels: &mut LineLabels, scratch: &mut Scratch) -> Result<(
                         if let Some(name) = name(labels, &mut scratch.path, object.prefix, nested, key)
                             && !labels.is_extracted(name)
                         {
-                            let text = match kind {
-                                ValueKind::String => scan::unescape(value.raw, &mut scratch.text).unwrap_or_default(),
-                                _ => value.raw,
+                            let (text, escapes) = match kind {
+                                ValueKind::String => scan::unescape(value.raw, &mut scratch.text),
+                                _ => (value.raw, Escapes::Valid),
                             };
-                            labels.set_spaced(name, text);
+                            labels.set_unescaped(name, text, escapes);
                             if labels.is_complete() {
                                 return Ok(());
                             }

@@ -1,7 +1,7 @@
 //! `| json label="path"`: extracts single values of a JSON line.
 //!
 //! A path is a sequence of `field`, `.field`, `["any text"]` and `[N]`; it does not start with a
-//! dot.
+//! dot. A field consists of ASCII letters, digits, `_` and `-`.
 //!
 //! Invariants:
 //! * The text is scanned once, from left to right, until every path has found its value. The rest
@@ -16,6 +16,9 @@ use super::names::NameId;
 
 /// Maximum number of elements per path.
 const MAX_PATH: usize = 256;
+
+const UNEXPECTED_CHAR: &str = "unexpected char";
+const ODD_KEY_ADVICE: &str = r#". Write keys with special characters in brackets, as in `event["@time"]`"#;
 
 /// Element of a path.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,7 +113,7 @@ fn walk(
                 let Some(colon) = scan::skip_space(line, at).filter(|c| line[*c] == b':') else { continue };
                 let Some(depth) = level.checked_sub(1) else { return Err(scan::MALFORMED) };
                 at = colon + 1;
-                let Some(key) = scan::unescape(raw, &mut scratch.key) else { return Err(scan::BAD_ESCAPE) };
+                let (key, _) = scan::unescape(raw, &mut scratch.key);
                 let (mut complete, mut deeper) = (false, false);
                 for (progress, extraction) in scratch.progress.iter_mut().zip(extractions) {
                     if progress.found || progress.depth < depth {
@@ -190,7 +193,7 @@ fn find_key<'a>(
         let Ok(scan::Member::Key(raw, value_at)) = scan::member(object, at, first) else { return None };
         first = false;
         let value = scan::value(object, value_at);
-        if scan::unescape(raw, &mut scratch.key) == Some(key) {
+        if scan::unescape(raw, &mut scratch.key).0 == key {
             return Some(value);
         }
         at = scan::after_value(object, value.ok()?.end).ok()??;
@@ -216,7 +219,8 @@ fn deliver(label: NameId, value: scan::JsonValue<'_>, labels: &mut LineLabels, s
     match value.kind {
         ValueKind::Null => labels.set(target, ""),
         ValueKind::String | ValueKind::Array => {
-            labels.set_spaced(target, scan::unescape(value.raw, &mut scratch.text).unwrap_or_default());
+            let (text, escapes) = scan::unescape(value.raw, &mut scratch.text);
+            labels.set_unescaped(target, text, escapes);
         }
         ValueKind::Number | ValueKind::Bool | ValueKind::Object => labels.set_lossy(target, value.raw),
     }
@@ -249,8 +253,12 @@ impl PathToken {
 
 /// Parses a path.
 pub(crate) fn parse(expression: &[u8]) -> Result<Box<[PathElement]>, String> {
-    let refuse = |msg: String| format!("cannot parse expression [{}]: {msg}", String::from_utf8_lossy(expression));
     let (tokens, broken) = tokens(expression);
+    let is_odd_key =
+        broken.as_ref().is_some_and(|msg| msg.starts_with(UNEXPECTED_CHAR)) && tokens.last() != Some(&PathToken::Open);
+    let advice = if is_odd_key { ODD_KEY_ADVICE } else { "" };
+    let refuse =
+        |msg: String| format!("cannot parse expression [{}]: {msg}{advice}", String::from_utf8_lossy(expression));
     let mut tokens = tokens.into_iter();
     let mut path = Vec::new();
     let unexpected = |token: Option<&PathToken>, expecting: &str| {
@@ -307,7 +315,7 @@ fn tokens(text: &[u8]) -> (Vec<PathToken>, Option<String>) {
                 (PathToken::Text(rest[1..=len].into()), (len + 2).min(rest.len()))
             }
             b if b.is_ascii_alphabetic() || *b == b'_' => {
-                let ends = |b: &u8| !b.is_ascii_alphanumeric() && *b != b'_';
+                let ends = |b: &u8| !b.is_ascii_alphanumeric() && !matches!(b, b'_' | b'-');
                 let len = rest.iter().position(ends).unwrap_or(rest.len());
                 (PathToken::Field(rest[..len].into()), len)
             }
@@ -320,7 +328,7 @@ fn tokens(text: &[u8]) -> (Vec<PathToken>, Option<String>) {
                     (Some(_), _) => return (tokens, Some(format!("non-integer value: {}", first_char(&rest[len..])))),
                 }
             }
-            _ => return (tokens, Some(format!("unexpected char {}", first_char(rest)))),
+            _ => return (tokens, Some(format!("{UNEXPECTED_CHAR} {}", first_char(rest)))),
         };
         tokens.push(token);
         at += len;
@@ -369,8 +377,8 @@ mod tests {
         }
         assert_eq!(refusal("[w]"), "syntax error: unexpected FIELD, expecting STRING or INDEX");
         assert_eq!(refusal("[]"), "syntax error: unexpected RSB, expecting STRING or INDEX");
-        assert_eq!(refusal("q?"), "unexpected char ?");
-        assert_eq!(refusal("qé"), "unexpected char é");
-        assert_eq!(refusal("é"), "syntax error: unexpected $end, expecting LSB or FIELD");
+        assert_eq!(refusal("q?"), format!("unexpected char ?{ODD_KEY_ADVICE}"));
+        assert_eq!(refusal("qé"), format!("unexpected char é{ODD_KEY_ADVICE}"));
+        assert_eq!(refusal("é"), format!("syntax error: unexpected $end, expecting LSB or FIELD{ODD_KEY_ADVICE}"));
     }
 }

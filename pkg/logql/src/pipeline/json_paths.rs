@@ -37,7 +37,7 @@ fn walk(line: &[u8], visit: &mut impl FnMut(&str, &[String])) -> Result<(), &'st
         let mut next = match scan::member(text, at, first)? {
             Member::End => None,
             Member::Key(raw, value_at) => {
-                let key = scan::unescape(raw, &mut unescaped).ok_or(scan::BAD_ESCAPE)?;
+                let (key, _) = scan::unescape(raw, &mut unescaped);
                 let value = scan::value(text, value_at)?;
                 if !matches!(value.kind, ValueKind::Null | ValueKind::Array) {
                     let prefix = push_part(&mut name, object.prefix, key);

@@ -14,8 +14,6 @@ pub(crate) const NO_STRING: &str = "Value is string, but can't find closing '\"'
 pub(crate) const MALFORMED: &str = "Malformed JSON error";
 /// The first byte starts no value.
 pub(crate) const UNKNOWN: &str = "Unknown value type";
-/// Invalid escape in a string that must be unescaped.
-pub(crate) const BAD_ESCAPE: &str = "Encountered an invalid escape sequence in a string";
 /// Has no equivalent in Loki. Deeper objects are not read.
 pub(crate) const TOO_DEEP: &str = "objects are nested too deeply";
 
@@ -143,47 +141,71 @@ pub(crate) fn after_value(text: &[u8], at: usize) -> Result<Option<usize>, &'sta
 }
 
 /// Returns true if a string has escapes.
-pub(crate) fn has_escape(raw: &[u8]) -> bool {
+fn has_escape(raw: &[u8]) -> bool {
     if raw.len() <= SHORT { raw.contains(&b'\\') } else { memchr::memchr(b'\\', raw).is_some() }
 }
 
-/// Unescapes a string into `out`. Returns the input if it has no escapes, and `None` if an escape
-/// is invalid.
-pub(crate) fn unescape<'a>(raw: &'a [u8], out: &'a mut Vec<u8>) -> Option<&'a [u8]> {
+/// Condition of the escapes of a string.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Escapes {
+    /// All are decoded, or there are none.
+    Valid,
+    /// All are decoded; half of a surrogate pair became U+FFFD.
+    LoneSurrogate,
+    /// One is invalid, so none is decoded: the `\n` in `C:\Users\nina` is no line feed.
+    Invalid,
+}
+
+/// Returns the text of a JSON string. `out` holds it if it differs from `raw`.
+pub(crate) fn unescape<'a>(raw: &'a [u8], out: &'a mut Vec<u8>) -> (&'a [u8], Escapes) {
+    unescape_with(raw, br#""\/"#, out)
+}
+
+/// Like [`unescape`]. `verbatim` lists the bytes that stand for themselves after a backslash.
+pub(crate) fn unescape_with<'a>(raw: &'a [u8], verbatim: &[u8], out: &'a mut Vec<u8>) -> (&'a [u8], Escapes) {
     if !has_escape(raw) {
-        return Some(raw);
+        return (raw, Escapes::Valid);
     }
+    match decode(raw, verbatim, out) {
+        Some(escapes) => (out, escapes),
+        None => (raw, Escapes::Invalid),
+    }
+}
+
+/// Returns `None` if an escape is invalid.
+fn decode(raw: &[u8], verbatim: &[u8], out: &mut Vec<u8>) -> Option<Escapes> {
+    let mut escapes = Escapes::Valid;
     out.clear();
     let mut rest = raw;
     while let Some(at) = memchr::memchr(b'\\', rest) {
         out.extend_from_slice(&rest[..at]);
         let plain = match rest.get(at + 1)? {
-            b'"' => b'"',
-            b'\\' => b'\\',
-            b'/' => b'/',
             b'b' => 8,
             b'f' => 12,
             b'n' => b'\n',
             b'r' => b'\r',
             b't' => b'\t',
             b'u' => {
-                let (c, len) = unicode_escape(&rest[at..])?;
+                let (c, len) = unicode_escape(hex4(&rest[at..])?, &rest[at..]).unwrap_or_else(|| {
+                    escapes = Escapes::LoneSurrogate;
+                    (char::REPLACEMENT_CHARACTER, 6)
+                });
                 out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
                 rest = &rest[at + len..];
                 continue;
             }
+            b if verbatim.contains(b) => *b,
             _ => return None,
         };
         out.push(plain);
         rest = &rest[at + 2..];
     }
     out.extend_from_slice(rest);
-    Some(out)
+    Some(escapes)
 }
 
-/// Decodes `\uXXXX` or a surrogate pair and returns its length.
-fn unicode_escape(text: &[u8]) -> Option<(char, usize)> {
-    let high = hex4(text)?;
+/// Decodes the `\uXXXX` with the number `high`, or its surrogate pair, and returns the length.
+fn unicode_escape(high: u32, text: &[u8]) -> Option<(char, usize)> {
     if !(0xD800..0xE000).contains(&high) {
         return char::from_u32(high).map(|c| (c, 6));
     }
@@ -193,7 +215,7 @@ fn unicode_escape(text: &[u8]) -> Option<(char, usize)> {
 }
 
 /// Parses the number of a `\uXXXX` at the start of a text.
-pub(crate) fn hex4(text: &[u8]) -> Option<u32> {
+fn hex4(text: &[u8]) -> Option<u32> {
     let digits = text.get(2..6).filter(|_| text.starts_with(b"\\u"))?;
     digits.iter().try_fold(0, |n, b| Some(n << 4 | char::from(*b).to_digit(16)?))
 }

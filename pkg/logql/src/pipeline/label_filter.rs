@@ -131,7 +131,7 @@ fn compare<T>(
     read: impl Fn(&str) -> Result<T, String>,
     holds: impl Fn(T) -> bool,
 ) -> bool {
-    match labels.get(name).map(read) {
+    match labels.get(name).map(|text| read(text.trim_end_matches('\r'))) {
         None => false,
         Some(Ok(value)) => holds(value),
         Some(Err(details)) => {

@@ -12,6 +12,7 @@ use super::fold::FoldedText;
 use super::ip::IpRange;
 use super::pattern_filter::PatternFilter;
 use crate::ast::{LineFilter, LineOp, LineOperand};
+use crate::syntax::advice;
 
 /// Compiled condition on a line.
 #[derive(Debug)]
@@ -46,7 +47,7 @@ impl LineTest {
             Self::FoldedText(text) => text.occurs_in(line),
             Self::Ip(range) => range.occurs_in(line),
             Self::Fits(pattern) => pattern.fits(line),
-            Self::Matches(regex, _) => regex.is_match(line),
+            Self::Matches(regex, _) => regex.is_line_match(line),
             Self::Any(tests) => tests.iter().any(|t| t.passes(line)),
             Self::Not(test) => !test.passes(line),
         }
@@ -130,7 +131,7 @@ fn test(op: LineOp, operand: &LineOperand) -> Result<LineTest, String> {
                 LineTest::Any(texts.into_iter().map(LineTest::FoldedText).collect())
             }
             text => {
-                let regex = regex::compile_unanchored(text)?;
+                let regex = regex::compile_unanchored(text).map_err(advice::append_to_regex_error)?;
                 let required = regex.longest_literal().map(|text| Box::new(Finder::new(text).into_owned()));
                 LineTest::Matches(Box::new(regex), required)
             }

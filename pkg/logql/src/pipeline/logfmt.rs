@@ -1,13 +1,17 @@
 //! `| logfmt`: extracts the pairs of `key=value key="quoted value" key`.
 //!
-//! Invariants: every byte up to and including the space is a separator. A malformed pair is
-//! skipped; with `--strict` it ends parsing with an error. Earlier pairs are kept.
+//! Invariants:
+//! * Every byte up to and including the space is a separator.
+//! * A value with `=`, `"` or an invalid escape, or in back quotes, is kept as written. Other
+//!   malformed pairs are skipped.
+//! * With `--strict`, any malformed pair ends parsing with an error. Earlier pairs are kept.
 
 use super::Scratch;
 use super::json_expr::first_char;
-use super::json_scan::{has_escape, hex4};
+use super::json_scan::{Escapes, string_end, unescape_with};
 use super::labels::LineLabels;
 use super::names::NameId;
+use crate::syntax::advice;
 
 /// Value of `__error__` for malformed pairs.
 const ERROR: &str = "LogfmtParserErr";
@@ -36,7 +40,7 @@ pub(crate) fn run(flags: LogfmtFlags, line: &[u8], labels: &mut LineLabels, scra
 }
 
 fn extract_pairs(flags: LogfmtFlags, line: &[u8], labels: &mut LineLabels, scratch: &mut Scratch) {
-    let mut pairs = Pairs { line, at: 0 };
+    let mut pairs = Pairs::new(line, 0, flags.strict);
     while let Some(pair) = pairs.next(&mut scratch.text) {
         match pair {
             Ok((key, value)) => {
@@ -46,7 +50,7 @@ fn extract_pairs(flags: LogfmtFlags, line: &[u8], labels: &mut LineLabels, scrat
                 let Some(name) = labels.projected_key(key) else { continue };
                 let Some(name) = labels.projected_target(name) else { continue };
                 if !labels.is_extracted(name) {
-                    labels.set_spaced(name, value);
+                    labels.set_unescaped(name, value, pairs.escapes);
                     // Later pairs have no observable effect. With `--strict` they may still set an
                     // error until all labels are found.
                     if labels.is_complete() || (!flags.strict && labels.is_settled()) {
@@ -94,16 +98,16 @@ fn find_projected(line: &[u8], labels: &mut LineLabels, scratch: &mut Scratch) -
             }
             if at > plain {
                 let more = &line[plain..at];
-                if !more.is_ascii() || memchr::memchr(b'"', more).is_some() {
+                if !more.is_ascii() || memchr::memchr2(b'"', b'`', more).is_some() {
                     return false;
                 }
                 plain = at;
             }
-            let mut pairs = Pairs { line, at };
+            let mut pairs = Pairs::new(line, at, false);
             if let Some(Ok((_, value))) = pairs.next(&mut scratch.text)
                 && !value.is_empty()
             {
-                labels.set_spaced(target, value);
+                labels.set_unescaped(target, value, pairs.escapes);
                 continue 'names;
             }
             from = pairs.at.max(at + 1);
@@ -125,7 +129,7 @@ pub(crate) fn run_expressions(
             labels.set(extraction.label, "");
         }
     }
-    let mut pairs = Pairs { line, at: 0 };
+    let mut pairs = Pairs::new(line, 0, flags.strict);
     while let Some(pair) = pairs.next(&mut scratch.text) {
         let (key, value) = match pair {
             Ok(pair) => pair,
@@ -135,18 +139,14 @@ pub(crate) fn run_expressions(
         let Some(key) = labels.names().intern_key(key) else { continue };
         let by_source = extractions.iter().find(|e| e.source == key);
         let Some(projection) = by_source.or_else(|| extractions.iter().find(|e| e.label == key)) else { continue };
-        let value = match std::str::from_utf8(value) {
-            Ok(value) if !value.contains('\u{fffd}') => value,
-            _ => "",
-        };
         if labels.is_taken(projection.label) {
             let target = labels.target(projection.label);
             if labels.is_extracted(target) {
                 return;
             }
-            labels.set(target, value);
+            labels.set_unescaped(target, value, pairs.escapes);
         } else {
-            labels.set(projection.label, value);
+            labels.set_unescaped(projection.label, value, pairs.escapes);
         }
     }
 }
@@ -198,15 +198,23 @@ type Pair<'a> = Result<(&'a [u8], &'a [u8]), PairError>;
 struct Pairs<'a> {
     line: &'a [u8],
     at: usize,
+    strict: bool,
+    /// Escapes of the last value.
+    escapes: Escapes,
 }
 
 impl<'a> Pairs<'a> {
+    fn new(line: &'a [u8], at: usize, strict: bool) -> Self {
+        Self { line, at, strict, escapes: Escapes::Valid }
+    }
+
     /// Returns the next pair. `unquoted` holds a value that had escapes.
     fn next<'b>(&mut self, unquoted: &'b mut Vec<u8>) -> Option<Pair<'b>>
     where
         'a: 'b,
     {
         let line = self.line;
+        self.escapes = Escapes::Valid;
         let from = self.at + line.get(self.at..)?.iter().position(|b| *b > b' ')?;
         let to = from + word_len(&line[from..]);
         let key = &line[from..to];
@@ -223,22 +231,41 @@ impl<'a> Pairs<'a> {
             return Some(Ok((key, b"")));
         }
         let from = to + 1;
-        if line.get(from) == Some(&b'"') {
-            return Some(self.quoted(from + 1, unquoted).map(|value| (key, value)));
+        match line.get(from) {
+            Some(b'"') => return Some(self.quoted(from + 1, unquoted).map(|value| (key, value))),
+            Some(b'`') if let Some(to) = self.lenient_end(from + 1, b'`') => {
+                self.at = to + 1;
+                return Some(Ok((key, &line[from..=to])));
+            }
+            _ => {}
         }
         let to = from + word_len(&line[from..]);
         self.at = to;
         match line.get(to) {
+            Some(b'=' | b'"') if !self.strict => {
+                self.at = self.separator(to);
+                Some(Ok((key, &line[from..self.at])))
+            }
             Some(b'=') => Some(Err(self.skip(to, EQUALS))),
             Some(b'"') => Some(Err(self.skip(to, QUOTE))),
             _ => Some(Ok((key, &line[from..to]))),
         }
     }
 
+    /// Returns the position of the next separator, or the end of the line.
+    fn separator(&self, from: usize) -> usize {
+        self.line[from..].iter().position(|b| *b <= b' ').map_or(self.line.len(), |at| from + at)
+    }
+
+    /// Returns the position of the next `quote`, escaped or not, if it ends a word.
+    fn lenient_end(&self, from: usize, quote: u8) -> Option<usize> {
+        let to = from + memchr::memchr(quote, &self.line[from..])?;
+        (!self.strict && self.line.get(to + 1).is_none_or(|b| *b <= b' ')).then_some(to)
+    }
+
     /// Skips to the next separator and returns the error.
     fn skip(&mut self, at: usize, what: &'static str) -> PairError {
-        let rest = &self.line[at..];
-        self.at = at + rest.iter().position(|b| *b <= b' ').unwrap_or(rest.len());
+        self.at = self.separator(at);
         PairError { at, what }
     }
 
@@ -246,51 +273,20 @@ impl<'a> Pairs<'a> {
     where
         'a: 'b,
     {
-        let Some(to) = super::json_scan::string_end(self.line, from) else {
+        // The closing quote of `"C:\temp\"` only looks escaped.
+        let Some(to) = string_end(self.line, from).or_else(|| self.lenient_end(from, b'"')) else {
             self.at = self.line.len();
             return Err(PairError { at: self.line.len(), what: NO_END });
         };
         self.at = to + 1;
-        let raw = &self.line[from..to];
-        if !has_escape(raw) {
-            return Ok(raw);
+        let (value, escapes) = unescape_with(&self.line[from..to], br#""\/'"#, unquoted);
+        self.escapes = escapes;
+        if self.strict && escapes == Escapes::Invalid {
+            Err(PairError { at: to + 1, what: BAD_VALUE })
+        } else {
+            Ok(value)
         }
-        if unquote(raw, unquoted) { Ok(unquoted) } else { Err(PairError { at: to + 1, what: BAD_VALUE }) }
     }
-}
-
-/// Unescapes a quoted text into `out`. Returns false if an escape is invalid.
-fn unquote(raw: &[u8], out: &mut Vec<u8>) -> bool {
-    out.clear();
-    let mut rest = raw;
-    while let Some(at) = memchr::memchr(b'\\', rest) {
-        out.extend_from_slice(&rest[..at]);
-        let plain = match rest.get(at + 1) {
-            Some(b @ (b'"' | b'\\' | b'/' | b'\'')) => *b,
-            Some(b'b') => 8,
-            Some(b'f') => 12,
-            Some(b'n') => b'\n',
-            Some(b'r') => b'\r',
-            Some(b't') => b'\t',
-            Some(b'u') => {
-                let Some(high) = hex4(&rest[at..]) else { return false };
-                let low = rest.get(at + 6..).and_then(hex4).unwrap_or(0);
-                let (code, len) = match (high, low) {
-                    (0xD800..0xDC00, 0xDC00..0xE000) => (0x10000 + ((high - 0xD800) << 10) + (low - 0xDC00), 12),
-                    _ => (high, 6),
-                };
-                let c = char::from_u32(code).unwrap_or('\u{fffd}');
-                out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
-                rest = &rest[at + len..];
-                continue;
-            }
-            _ => return false,
-        };
-        out.push(plain);
-        rest = &rest[at + 2..];
-    }
-    out.extend_from_slice(rest);
-    true
 }
 
 /// Parses an expression: the name of a key, optionally quoted.
@@ -314,7 +310,10 @@ pub(crate) fn parse(expression: &[u8]) -> Result<Box<[u8]>, String> {
                 let len = rest.iter().position(ends).unwrap_or(rest.len());
                 ("KEY", &rest[..len], len)
             }
-            _ if found.is_some() => return refuse(&format!("unexpected char {}", first_char(rest))),
+            _ if found.is_some() => {
+                let advice = advice::for_name(&String::from_utf8_lossy(expression));
+                return refuse(&advice::append(format!("unexpected char {}", first_char(rest)), advice));
+            }
             _ => break,
         };
         if found.is_some() {
@@ -334,7 +333,7 @@ mod tests {
     use super::*;
 
     fn pairs(line: &str) -> Vec<Result<(String, String), PairError>> {
-        let mut pairs = Pairs { line: line.as_bytes(), at: 0 };
+        let mut pairs = Pairs::new(line.as_bytes(), 0, true);
         let mut text = Vec::new();
         let mut all = Vec::new();
         while let Some(pair) = pairs.next(&mut text) {
@@ -361,6 +360,7 @@ mod tests {
             line in proptest::collection::vec(
                 proptest::sample::select(vec![
                     "level", "lev", "a", "s_c", "s.c", "=", "=", "\"", " ", " ", "\t", "x", "é", "\u{a0}", "1", "\\", "level=x", " a=5",
+                    "`", " b=`", "` ",
                 ]),
                 0..14,
             ),
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_pairs_are_skipped() {
+    fn malformed_pairs_are_errors_if_strict() {
         let broken = |at, what| Err(PairError { at, what });
         assert_eq!(pairs("a==b c=1"), [broken(2, EQUALS), ok("c", "1")]);
         assert_eq!(

@@ -102,7 +102,7 @@ pub struct MatchedLine<'a> {
 pub(crate) struct PipelineRunner {
     /// Labels of the last line.
     pub(crate) labels: LineLabels,
-    detect_level: bool,
+    pub(crate) detect_level: bool,
     scratch: Scratch,
     /// Capture groups of each `regexp` stage, by its index.
     groups: Vec<Groups>,

@@ -5,6 +5,7 @@
 //! and later captures remain unset. This stage never sets an error.
 
 use memchr::memmem::Finder;
+use tailwater_golang::unicode::trim_carriage_return;
 
 use super::labels::LineLabels;
 use super::names::NameId;
@@ -56,12 +57,22 @@ impl PatternParser {
                 && let Some(name) = labels.projected_target(label)
                 && !labels.is_extracted(name)
             {
-                labels.set_lossy(name, &rest[..len]);
+                labels.set_lossy(name, if end.is_some() { &rest[..len] } else { last_field(rest) });
             }
             if end.is_none() {
                 return;
             }
             rest = &rest[len + text..];
         }
+    }
+}
+
+/// Removes the carriage return at the end of a line from a number, duration or size. Other text
+/// keeps it, as in Loki.
+fn last_field(rest: &[u8]) -> &[u8] {
+    if matches!(rest, [b'0'..=b'9', ..] | [b'-' | b'+' | b'.', b'0'..=b'9', ..]) {
+        trim_carriage_return(rest)
+    } else {
+        rest
     }
 }

@@ -5,6 +5,7 @@
 //! the empty line.
 
 use memchr::memmem::Finder;
+use tailwater_golang::unicode::trim_carriage_return;
 
 use crate::syntax::pattern_expr::{PatternExpr, PatternPart};
 
@@ -30,8 +31,13 @@ impl PatternFilter {
         })
     }
 
-    /// Returns true if a line matches.
+    /// Returns true if a line matches, with or without a carriage return at its end.
     pub(crate) fn fits(&self, line: &[u8]) -> bool {
+        self.fits_exactly(line)
+            || (!self.ends_open && line.ends_with(b"\r") && self.fits_exactly(trim_carriage_return(line)))
+    }
+
+    fn fits_exactly(&self, line: &[u8]) -> bool {
         if line.is_empty() || (self.texts.is_empty() && !self.ends_open) {
             return line.is_empty() && self.texts.is_empty() && !self.ends_open;
         }

@@ -1,9 +1,11 @@
 //! `| regexp "(?P<ip>\\S+) …"`: extracts the named groups of the first match.
 //!
 //! Invariants: a line without a match is unchanged and gets no error. A group that did not
-//! participate gives an empty label.
+//! participate gives an empty label. A carriage return at the end of the line is searched only if
+//! there is no match without it.
 
 use tailwater_golang::regex::{self, CaptureRegex, Groups};
+use tailwater_golang::unicode::trim_carriage_return;
 
 use super::labels::LineLabels;
 use super::names::NameId;
@@ -34,7 +36,10 @@ impl Regexp {
     }
 
     pub(crate) fn run(&self, line: &[u8], labels: &mut LineLabels, matched: &mut Groups) {
-        if !self.captures.find(line, matched) {
+        let trimmed = trim_carriage_return(line);
+        let found =
+            self.captures.find(trimmed, matched) || (trimmed.len() < line.len() && self.captures.find(line, matched));
+        if !found {
             return;
         }
         for (group, name) in &self.groups {

@@ -13,8 +13,8 @@ const ENTRY: &[u8] = b"_entry";
 /// Error for a line that does not start like an object.
 const NO_JSON: &str = "expecting json object(6), but it is not";
 
-/// Label to set if `_entry` is found: its number, and the range of its value in the scratch text.
-pub(crate) type PendingLabel = (super::names::NameId, usize, usize);
+/// Label to set if `_entry` is found: its number, its range in the scratch text, and its escapes.
+pub(crate) type PendingLabel = (super::names::NameId, usize, usize, scan::Escapes);
 
 /// Unpacks a line into labels and `next`.
 pub(crate) fn run(line: &[u8], labels: &mut LineLabels, next: &mut Vec<u8>, scratch: &mut Scratch) -> StageOutcome {
@@ -29,8 +29,8 @@ pub(crate) fn run(line: &[u8], labels: &mut LineLabels, next: &mut Vec<u8>, scra
         }
         Ok(false) => StageOutcome::Pass,
         Ok(true) => {
-            for (name, from, to) in &scratch.pending {
-                labels.set_spaced(*name, &scratch.text[*from..*to]);
+            for (name, from, to, escapes) in &scratch.pending {
+                labels.set_unescaped(*name, &scratch.text[*from..*to], *escapes);
             }
             StageOutcome::Rewritten
         }
@@ -46,18 +46,19 @@ fn walk(line: &[u8], labels: &mut LineLabels, next: &mut Vec<u8>, scratch: &mut 
     let mut first = true;
     while let Member::Key(raw, value_at) = scan::member(line, at, first)? {
         first = false;
-        let key = scan::unescape(raw, &mut scratch.key).ok_or(scan::BAD_ESCAPE)?;
+        let (key, _) = scan::unescape(raw, &mut scratch.key);
         let value = scan::value(line, value_at)?;
         if value.kind == ValueKind::String {
             if key == ENTRY {
-                let entry = scan::unescape(value.raw, &mut scratch.value).ok_or(scan::BAD_ESCAPE)?;
+                let (entry, _) = scan::unescape(value.raw, &mut scratch.value);
                 next.clear();
                 next.extend_from_slice(entry);
                 found = true;
             } else if let Some(name) = labels.unpacked_name(key).filter(|name| labels.projects(*name)) {
                 let from = scratch.text.len();
-                scratch.text.extend_from_slice(scan::unescape(value.raw, &mut scratch.value).unwrap_or_default());
-                scratch.pending.push((name, from, scratch.text.len()));
+                let (text, escapes) = scan::unescape(value.raw, &mut scratch.value);
+                scratch.text.extend_from_slice(text);
+                scratch.pending.push((name, from, scratch.text.len(), escapes));
             }
         }
         match scan::after_value(line, value.end)? {

@@ -95,7 +95,7 @@ pub(crate) fn read(path: &Path, text: &str) -> Vec<Case> {
 }
 
 fn unescape(text: &str) -> String {
-    text.replace('␤', "\n").replace('␛', "\u{1b}")
+    text.replace('␤', "\n").replace('␍', "\r").replace('␛', "\u{1b}")
 }
 
 /// Parser state of a block of lines.

@@ -23,6 +23,7 @@ use tailwater_model::{LabelSet, Labels};
 
 pub(crate) use self::projection::Projection;
 use self::projection::ProjectionState;
+use super::json_scan::Escapes;
 use super::label_set_cache::LabelSetCache;
 use super::names::{DETECTED_LEVEL, ERROR, ERROR_DETAILS, NameId, Names, push_replacing, sanitize};
 use crate::level::{self, Level};
@@ -404,8 +405,12 @@ impl LineLabels {
         }
     }
 
-    /// Sets a parsed label. U+FFFD and invalid UTF-8 are replaced by spaces.
-    pub(crate) fn set_spaced(&mut self, id: NameId, value: &[u8]) {
+    /// Sets a parsed label. U+FFFD and invalid UTF-8 are replaced by spaces, as in Loki, unless
+    /// U+FFFD marks a truncated character.
+    pub(crate) fn set_unescaped(&mut self, id: NameId, value: &[u8], escapes: Escapes) {
+        if escapes == Escapes::LoneSurrogate {
+            return self.set_lossy(id, value);
+        }
         let value = self.push_with(value.len(), |text| push_replacing(value, " ", true, text));
         self.set_span(id, value);
     }
