@@ -180,6 +180,8 @@ impl SampleQuery {
             query: Arc::clone(self),
             series_index: SeriesIndex::default(),
             stream_series: None,
+            detect_level_of_errors: detect_level
+                && !self.pipeline.projection.as_ref().is_some_and(|p| p.preserve_error),
         }
     }
 }
@@ -211,6 +213,8 @@ pub struct SampleRunner {
     series_index: SeriesIndex,
     /// Series of all lines of the current stream without structured metadata, if it is the same.
     stream_series: Option<SeriesNumber>,
+    /// Lines that fail the query get a level, because the error lists all their labels.
+    detect_level_of_errors: bool,
 }
 
 impl SampleRunner {
@@ -247,7 +251,7 @@ impl SampleRunner {
     /// Processes a line of the current stream. Returns its series and value, or `None` if it is not
     /// counted.
     pub fn run(&mut self, timestamp: Timestamp, line: &[u8], metadata: &[(&str, &str)]) -> Option<(SeriesNumber, f64)> {
-        let Self { query, pipeline_runner, series_index, stream_series } = self;
+        let Self { query, pipeline_runner, series_index, stream_series, detect_level_of_errors } = self;
         if !query.pipeline.passes_head(line) {
             return None;
         }
@@ -264,7 +268,11 @@ impl SampleRunner {
             #[expect(clippy::cast_precision_loss, reason = "a line has less than 2^53 bytes")]
             Extractor::Bytes => pipeline_runner.line(rewritten, line).len() as f64,
             Extractor::Unwrap { label, conversion, filters } => {
-                let text = pipeline_runner.labels.get(*label).filter(|text| !text.is_empty())?;
+                let text = pipeline_runner
+                    .labels
+                    .get(*label)
+                    .map(|text| text.trim_end_matches('\r'))
+                    .filter(|text| !text.is_empty())?;
                 let value = convert(text, *conversion).unwrap_or_else(|details| {
                     pipeline_runner.labels.set_error(ERROR, &details);
                     0.0
@@ -279,6 +287,9 @@ impl SampleRunner {
                 value
             }
         };
+        if !pipeline_runner.labels.error().is_empty() && *detect_level_of_errors && !pipeline_runner.detect_level {
+            return self.run_with_level(timestamp, line, metadata);
+        }
         let number = match &query.series {
             SeriesKey::By(names) if pipeline_runner.labels.error().is_empty() => {
                 series_index.group(&pipeline_runner.labels, names)
@@ -290,6 +301,19 @@ impl SampleRunner {
             SeriesKey::Without(_) => series_index.without(&mut pipeline_runner.labels, &[]),
         };
         Some((number, value))
+    }
+
+    #[cold]
+    fn run_with_level(
+        &mut self,
+        timestamp: Timestamp,
+        line: &[u8],
+        metadata: &[(&str, &str)],
+    ) -> Option<(SeriesNumber, f64)> {
+        self.pipeline_runner.detect_level = true;
+        let sample = self.run(timestamp, line, metadata);
+        self.pipeline_runner.detect_level = false;
+        sample
     }
 
     /// Number of series.

@@ -9,6 +9,9 @@ const ABSENT_BITS: u64 = 0x7ff4_0000_ab5e_0000;
 /// Maximum number of steps. Requests may ask for 11,000; aligning the range adds at most two.
 pub const MAX_STEPS: u32 = 11_002;
 
+/// Shortest step that is counted from the start of its range, in nanoseconds.
+const DAY: i64 = 86_400 * 1_000_000_000;
+
 /// Evaluation times of a query: `start`, `start + step`, …
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Steps {
@@ -33,6 +36,25 @@ impl Steps {
         let span = end.nanos().saturating_sub(start.nanos()).max(0);
         let more = span.checked_div(step.max(0)).unwrap_or(0);
         Self { start, step, count: u32::try_from(more.saturating_add(1)).unwrap_or(u32::MAX).min(MAX_STEPS) }
+    }
+
+    /// Steps that enclose the range from `start` to `end`; see [`Steps::floor`].
+    #[must_use]
+    pub fn aligned(start: Timestamp, end: Timestamp, step: i64) -> Self {
+        let last = Timestamp(end.nanos().saturating_add(step.max(1) - 1));
+        Self::range(Self::floor(start, start, step), Self::floor(last, start, step), step)
+    }
+
+    /// Rounds `time` down to a step of a range that begins at `start`. Steps shorter than a day are
+    /// counted from 1970, which keeps a reloaded graph stable. Longer ones are counted from
+    /// `start`, so that days can begin at local midnight.
+    #[must_use]
+    pub fn floor(time: Timestamp, start: Timestamp, step: i64) -> Timestamp {
+        let mut excess = time.nanos().rem_euclid(step.max(1));
+        if step >= DAY {
+            excess = (excess - start.nanos().rem_euclid(step)).rem_euclid(step);
+        }
+        Timestamp(time.nanos().saturating_sub(excess))
     }
 
     /// Returns the time of a step.

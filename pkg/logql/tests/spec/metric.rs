@@ -126,11 +126,8 @@ fn steps(when: &str) -> Steps {
     }
 }
 
-/// Range queries start and end at multiples of their step.
 fn aligned(start: i64, end: i64, step: i64) -> Steps {
-    let first = start.div_euclid(step) * step;
-    let last = -(-end).div_euclid(step) * step;
-    Steps::range(Timestamp(first), Timestamp(last), step)
+    Steps::aligned(Timestamp(start), Timestamp(end), step)
 }
 
 fn wanted<'a>(results: &mut Peekable<impl Iterator<Item = &'a (String, String)>>) -> ExpectedResult {

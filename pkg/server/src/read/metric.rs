@@ -34,8 +34,7 @@ pub(super) async fn instant(
     })
 }
 
-/// Evaluates a metric query at the steps of a range. As in Loki's frontend, the start is rounded
-/// down and the end is rounded up to a multiple of the step.
+/// Evaluates a metric query at the steps of a range.
 pub(super) async fn range(
     app: &App,
     context: &QueryContext,
@@ -43,9 +42,7 @@ pub(super) async fn range(
     params: &RangeParams,
 ) -> Result<Vec<u8>, ApiError> {
     let RangeParams { start, end, step, .. } = params;
-    let aligned = |time: Timestamp| time.nanos().div_euclid(*step).saturating_mul(*step);
-    let up = |time: Timestamp| time.nanos().saturating_add((step - time.nanos().rem_euclid(*step)) % step);
-    let steps = Steps::range(Timestamp(aligned(*start)), Timestamp(up(*end)), *step);
+    let steps = Steps::aligned(*start, *end, *step);
     let Some(found) = run(app, context, expr, (*start, *end), steps).await? else {
         return Ok(response::matrix(&[], &[], &stats(context, None, 0)));
     };
@@ -74,8 +71,7 @@ async fn run(
         let Some((allowed, _)) = allowed_range(context, start, end)? else { return Ok(None) };
         if allowed > start && steps.step > 0 {
             // Steps before `max_query_lookback` are left out.
-            let first = allowed.nanos().div_euclid(steps.step).saturating_mul(steps.step);
-            steps = Steps::range(Timestamp(first), steps.end(), steps.step);
+            steps = Steps::range(Steps::floor(allowed, start, steps.step), steps.end(), steps.step);
         }
         let longest = leaves(&expr).iter().map(|leaf| leaf.aggregation.range).max().unwrap_or_default();
         check_bytes(app, context, selectors, allowed.saturating_sub(longest), end).await?;

@@ -1,7 +1,9 @@
 //! Patterns of the lines in a time range.
 
 use tailwater_logql::level;
+use tailwater_logql::metric::Steps;
 use tailwater_logql::patterns::{Pattern, PatternMiner};
+use tailwater_model::Timestamp;
 use tailwater_wire::log::{LogError, Partial, PatternsRequest};
 
 use super::predicates::StreamDetail;
@@ -42,7 +44,7 @@ pub fn patterns(
             } else {
                 metadata.iter().find(|(name, _)| *name == level::LABEL).map_or("", |(_, value)| *value)
             };
-            miner.add(level, entry.timestamp.div_euclid(step).saturating_mul(step), line);
+            miner.add(level, Steps::floor(Timestamp(entry.timestamp), series.start, step).nanos(), line);
         }
     })?;
     if cancel.is_set() {

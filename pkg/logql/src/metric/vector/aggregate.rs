@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use tailwater_model::Labels;
 
 use super::error::EvaluationError;
+use super::rank;
 use super::rows::{no_labels, restricted};
-use super::{EvaluationLimits, rank};
 use crate::ast::{Grouping, VectorAggregation, VectorOp};
 use crate::metric::{Series, Steps};
 
@@ -17,13 +17,11 @@ pub(super) fn aggregate(
     of: &VectorAggregation,
     series: Vec<Series>,
     steps: Steps,
-    limits: EvaluationLimits,
 ) -> Result<Vec<Series>, EvaluationError> {
     let grouping = of.grouping.as_ref();
     Ok(match of.op {
         VectorOp::Sort | VectorOp::SortDesc => rank::sorted(of.op, series, steps),
         VectorOp::Topk | VectorOp::Bottomk => {
-            limits.check(&series, steps)?;
             let count = of.param.map_or(0, |k| usize::try_from(k).unwrap_or(0));
             rank::select_top(of.op, count, &series, &groups(&series, grouping), steps)
         }

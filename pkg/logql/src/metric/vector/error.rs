@@ -16,12 +16,21 @@ pub enum EvaluationErrorKind {
 /// Evaluation error. `Display` is the text sent to the client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EvaluationError {
-    /// Too many series in the result or among the candidates of `topk` or `bottomk`.
+    /// Too many series in the result.
     #[error(
         "maximum number of series ({limit}) reached for a single query; consider reducing query cardinality by adding more \
          specific stream selectors, reducing the time range, or aggregating results with functions like sum(), count() or topk()"
     )]
     TooManySeries {
+        /// Maximum number of series.
+        limit: u32,
+    },
+    /// Too many series in the result of a query with `topk` or `bottomk`.
+    #[error(
+        "maximum number of series ({limit}) reached for a single query; k series are selected for each group at each step, \
+         so consider a smaller k, fewer groups, a longer step or an instant query"
+    )]
+    TooManyRanked {
         /// Maximum number of series.
         limit: u32,
     },
@@ -64,6 +73,7 @@ impl EvaluationError {
     pub fn kind(&self) -> EvaluationErrorKind {
         match self {
             Self::TooManySeries { .. }
+            | Self::TooManyRanked { .. }
             | Self::LongReplacement
             | Self::LongReplacements
             | Self::TooManyPairs

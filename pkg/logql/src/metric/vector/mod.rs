@@ -25,18 +25,22 @@ use tailwater_model::Labels;
 /// Limits of an evaluation.
 #[derive(Clone, Copy, Debug)]
 pub struct EvaluationLimits {
-    /// Maximum number of series in the result, and among the candidates of `topk` and `bottomk`; 0
-    /// is unlimited.
+    /// Maximum number of series in the result; 0 is unlimited.
     pub max_query_series: u32,
 }
 
 impl EvaluationLimits {
     /// Series with equal labels count separately in an instant query and once in a range query.
-    fn check(self, series: &[Series], steps: Steps) -> Result<(), EvaluationError> {
+    fn check(self, nodes: &[&MetricExpr], series: &[Series], steps: Steps) -> Result<(), EvaluationError> {
         let equal = |a: &Series, b: &Series| !is_instant(steps) && a.labels == b.labels;
         let limit = self.max_query_series;
         if limit > 0 && series.chunk_by(equal).count() > limit as usize {
-            return Err(EvaluationError::TooManySeries { limit });
+            let ranks = |node: &&MetricExpr| matches!(node, MetricExpr::Vector(of) if matches!(of.op, VectorOp::Topk | VectorOp::Bottomk));
+            return Err(if nodes.iter().any(ranks) {
+                EvaluationError::TooManyRanked { limit }
+            } else {
+                EvaluationError::TooManySeries { limit }
+            });
         }
         Ok(())
     }
@@ -95,9 +99,7 @@ pub fn evaluate(
             MetricExpr::Range(_) => Operand::Series(leaf(leaves.next().unwrap_or_default())),
             MetricExpr::Literal(value) => Operand::Scalar(*value),
             MetricExpr::VectorLiteral(value) => Operand::Series(Operand::Scalar(*value).into_series(steps)),
-            MetricExpr::Vector(of) => {
-                Operand::Series(aggregate::aggregate(of, operand().into_series(steps), steps, limits)?)
-            }
+            MetricExpr::Vector(of) => Operand::Series(aggregate::aggregate(of, operand().into_series(steps), steps)?),
             MetricExpr::LabelReplace(of) => Operand::Series(replace::label_replace(of, operand().into_series(steps))?),
             MetricExpr::Binary(of) => {
                 let (right, left) = (operand(), operand());
@@ -121,7 +123,7 @@ pub fn evaluate(
     if is_instant(steps) && !nodes.iter().any(sorts) {
         series.sort_by(|a, b| a.labels.cmp(&b.labels));
     }
-    limits.check(&series, steps)?;
+    limits.check(&nodes, &series, steps)?;
     Ok(Evaluated::Series(series))
 }
 

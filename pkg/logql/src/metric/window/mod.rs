@@ -63,12 +63,11 @@ fn finish_series(
     steps: u32,
     found: impl Iterator<Item = Series>,
 ) -> Result<Vec<Series>, PipelineError> {
-    let mut all = Vec::new();
-    for series in found.filter(|series| !series.is_empty()) {
-        if let Some(error) = fatal_error(&series.labels).map(str::to_owned) {
-            return Err(PipelineError { error, labels: series.labels });
-        }
-        all.push(series);
+    let all: Vec<_> = found.filter(|series| !series.is_empty()).collect();
+    // The first by labels, so that the text does not depend on the order of reading.
+    let failed = all.iter().filter_map(|series| Some((&series.labels, fatal_error(&series.labels)?))).min();
+    if let Some((labels, error)) = failed {
+        return Err(PipelineError { error: error.to_owned(), labels: labels.clone() });
     }
     let absent_is_asked = query.aggregation().op == RangeOp::AbsentOverTime;
     Ok(if absent_is_asked { vec![absent(query, steps, &all)] } else { all })

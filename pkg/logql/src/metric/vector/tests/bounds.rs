@@ -33,11 +33,11 @@ fn result_series_are_limited() {
 }
 
 #[test]
-fn topk_candidates_are_limited() {
+fn topk_is_limited_only_by_its_result() {
     for op in ["topk", "bottomk"] {
-        assert!(limited(&format!("{op}(1, X)"), 1, 3).is_err());
-        assert!(limited(&format!("sum({op}(1, X))"), 1, 3).is_err());
-        assert_eq!(limited(&format!("sum({op}(1, X))"), 1, 4), Ok(1));
+        assert_eq!(limited(&format!("{op}(1, X)"), 1, 2), Ok(2));
+        assert_eq!(limited(&format!("sum({op}(1, X))"), 1, 1), Ok(1));
+        assert!(limited(&format!("{op}(1, X)"), 1, 1).unwrap_err().ends_with("or an instant query"));
         assert_eq!(limited(&format!("{op}(1, sum(X))"), 1, 1), Ok(1));
     }
 }
