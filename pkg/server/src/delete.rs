@@ -1,8 +1,8 @@
 //! The delete API: requests to delete the lines of a query within a time range. Without retention
 //! its paths do not exist.
 //!
-//! Parameters are in the query string, also for POST and PUT. Times are Unix seconds with exactly
-//! ten digits, or RFC 3339.
+//! Parameters are in the query string, also for POST and PUT. Times have the forms of queries,
+//! except for numbers whose digits do not tell their unit.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use tailwater_store::deletes::{CancelOutcome, DeleteError, DeleteRequest, Delete
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::form::Form;
-use crate::params::parse_rfc3339;
+use crate::params::{TIME_FORMS, parse_time};
 use crate::read::query_string;
 use crate::response;
 use crate::tenancy::Tenancy;
@@ -111,13 +111,14 @@ fn new_request(form: &Form, now: Timestamp) -> Result<NewRequest, String> {
     if query.is_empty() {
         return Err("query not set".to_owned());
     }
+    let invalid = |name: &str| format!("invalid {name} time: require unix seconds or RFC3339 format{TIME_FORMS}");
     let start = match form.get("start") {
         "" => return Err("start time not set".to_owned()),
-        text => parse_time(text).ok_or("invalid start time: require unix seconds or RFC3339 format")?,
+        text => parse_time(text, now).ok_or_else(|| invalid("start"))?,
     };
     let end = match form.get("end") {
         "" => now,
-        text => parse_time(text).ok_or("invalid end time: require unix seconds or RFC3339 format")?,
+        text => parse_time(text, now).ok_or_else(|| invalid("end"))?,
     };
     if end > now {
         return Err("deletes in the future are not allowed".to_owned());
@@ -126,14 +127,6 @@ fn new_request(form: &Form, now: Timestamp) -> Result<NewRequest, String> {
         return Err("start time can't be greater than end time".to_owned());
     }
     Ok(NewRequest { start, end, query: query.to_owned() })
-}
-
-/// Parses Unix seconds with exactly ten digits, or RFC 3339.
-fn parse_time(text: &str) -> Option<Timestamp> {
-    if text.len() == 10 && text.bytes().all(|b| b.is_ascii_digit()) {
-        return text.parse::<i64>().ok().map(|seconds| Timestamp(seconds.saturating_mul(NANOS_PER_SECOND)));
-    }
-    parse_rfc3339(text)
 }
 
 /// A delete request in the format of the API. Its times are in seconds.
@@ -177,17 +170,17 @@ mod tests {
     fn delete_requests_need_query_and_start() {
         assert_eq!(context("start=1700000000").unwrap_err(), "query not set");
         assert_eq!(context("query={a=\"b\"}").unwrap_err(), "start time not set");
-        for bad in ["1", "17000000000", "1700000000.5", "yesterday", "-700000000"] {
+        for bad in ["1", "17000000000", "20231114", "yesterday", "-700000000"] {
             let text = format!("query=%7Ba%3D%22b%22%7D&start={bad}");
             assert_eq!(
                 context(&text).unwrap_err(),
-                "invalid start time: require unix seconds or RFC3339 format",
+                format!("invalid start time: require unix seconds or RFC3339 format{TIME_FORMS}"),
                 "{bad}"
             );
         }
         let new = context("query=%7Ba%3D%22b%22%7D&start=1700000000").unwrap();
         assert_eq!((new.start, new.end), (Timestamp(1_700_000_000 * NANOS_PER_SECOND), NOW));
-        let new = context("query=%7Ba%3D%22b%22%7D&start=2023-11-14T22:13:20Z&end=1700000001").unwrap();
+        let new = context("query=%7Ba%3D%22b%22%7D&start=2023-11-14T22:13:20Z&end=1700000001000").unwrap();
         assert_eq!(new.start, Timestamp(1_700_000_000 * NANOS_PER_SECOND));
         assert_eq!(new.end, Timestamp(1_700_000_001 * NANOS_PER_SECOND));
         assert!(context("query=q&start=1700000001&end=1700000000").is_err());

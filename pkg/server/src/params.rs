@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use tailwater_golang::{duration, number, quote};
+use tailwater_golang::time::Time;
+use tailwater_golang::{duration, instant, number, quote};
 use tailwater_model::Timestamp;
 use tailwater_wire::log::Direction;
 
@@ -33,8 +34,18 @@ const DEFAULT_FIELD_LIMIT: u32 = 1000;
 /// Longest `delay_for` of a tail, in seconds.
 const MAX_DELAY_FOR: i64 = 5;
 
-/// Numbers with at most this many characters are in seconds, longer ones in nanoseconds.
+/// Numbers with at most this many characters are in seconds.
 const MAX_SECONDS_CHARS: usize = 10;
+
+/// Second sentence of the error for an invalid time.
+pub(crate) const TIME_FORMS: &str = ". Write Unix seconds, milliseconds, microseconds or nanoseconds (10, 13, 16 or 19 digits), \
+    RFC 3339 (2026-01-02T15:04:05Z), 2026-01-02T15:04:05 or 2026-01-02 (both UTC), now or now-1h";
+
+/// Second sentence of the error for an invalid duration.
+const DURATION_FORMS: &str = ". Write whole numbers with the units ms, s, m, h, d, w or y, such as 1h30m";
+
+/// Longest word that is refused with Loki's text alone, in letters.
+const MAX_PLACEHOLDER_CHARS: usize = 3;
 
 const NANOS: i64 = 1_000_000_000;
 
@@ -102,7 +113,9 @@ impl TailParams {
         if delay_for > MAX_DELAY_FOR {
             return Err(format!("delay_for can't be greater than {MAX_DELAY_FOR}"));
         }
-        let (start, _end) = time_range(form, now)?;
+        // Tails refuse a word of any length with Loki's text alone.
+        let (start, _end) = time_range(form, now)
+            .map_err(|why| if is_word(form.get("start")) { why.replace(TIME_FORMS, "") } else { why })?;
         Ok(Self { limit, delay_for: Duration::from_secs(delay_for.unsigned_abs()), start })
     }
 }
@@ -195,10 +208,13 @@ pub(crate) fn time_range(form: &Form, now: Timestamp) -> Result<(Timestamp, Time
     let bad = |name: &'static str| move |why: String| format!("could not parse '{name}' parameter: {why}");
     let since = match form.get("since") {
         "" => DEFAULT_SINCE,
-        text => duration::parse_prometheus(text).map_err(bad("since"))?,
+        text => duration::parse_prometheus(text).map_err(|why| bad("since")(with_forms(why, text, DURATION_FORMS)))?,
     };
     let end = parse_timestamp(form.get("end"), now).map_err(bad("end"))?;
-    let start = parse_timestamp(form.get("start"), end.min(now).saturating_sub(since)).map_err(bad("start"))?;
+    let start = match form.get("start") {
+        "" => end.min(now).saturating_sub(since),
+        text => parse_timestamp(text, now).map_err(bad("start"))?,
+    };
     Ok((start, end))
 }
 
@@ -269,15 +285,29 @@ fn parse_duration(text: &str) -> Result<i64, String> {
         }
         return Ok(nanos as i64);
     }
-    let parsed = duration::parse_prometheus(text).map_err(|_| bad())?;
+    let parsed = duration::parse_prometheus(text).map_err(|_| with_forms(bad(), text, DURATION_FORMS))?;
     i64::try_from(parsed.as_nanos()).map_err(|_| bad())
 }
 
-/// Parses Unix seconds (with a fraction, or with at most ten characters), Unix nanoseconds, or RFC
-/// 3339. Values out of range become the first or last representable time.
-fn parse_timestamp(text: &str, default: Timestamp) -> Result<Timestamp, String> {
+/// Adds the allowed forms to an error, unless the text is a mere placeholder such as `x`.
+fn with_forms(why: String, text: &str, forms: &str) -> String {
+    if is_word(text) && text.len() <= MAX_PLACEHOLDER_CHARS { why } else { why + forms }
+}
+
+fn is_word(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|b| b.is_ascii_alphabetic())
+}
+
+/// Parses a time like [`parse_time`]; the empty text is `now`. As in Loki, other numbers are
+/// seconds if they are short or have a fraction, and nanoseconds otherwise.
+fn parse_timestamp(text: &str, now: Timestamp) -> Result<Timestamp, String> {
     if text.is_empty() {
-        return Ok(default);
+        return Ok(now);
+    }
+    // Loki rounds a fraction of seconds to milliseconds.
+    let is_rounded = text.find('.') == Some(MAX_SECONDS_CHARS);
+    if !is_rounded && let Some(time) = instant::parse_unix(text) {
+        return Ok(saturate(&time));
     }
     if text.contains('.')
         && let Ok(seconds) = number::parse_float(text)
@@ -292,40 +322,31 @@ fn parse_timestamp(text: &str, default: Timestamp) -> Result<Timestamp, String> 
     match number::parse_int(text) {
         Ok(n) if text.len() <= MAX_SECONDS_CHARS => Ok(Timestamp(n.saturating_mul(NANOS))),
         Ok(n) => Ok(Timestamp(n)),
-        Err(why) => parse_rfc3339(text).ok_or(why),
+        Err(why) => parse_time(text.trim(), now).ok_or_else(|| with_forms(why, text, TIME_FORMS)),
     }
 }
 
-/// Parses RFC 3339 as strictly as Go: uppercase T and Z, two digits in all fields, seconds below
-/// 60.
-pub(crate) fn parse_rfc3339(text: &str) -> Option<Timestamp> {
-    const SHAPE: &[u8] = b"0000-00-00T00:00:00";
-    let bytes = text.as_bytes();
-    let (head, mut rest) = bytes.split_at_checked(SHAPE.len())?;
-    let fits = head.iter().zip(SHAPE).all(|(b, s)| if *s == b'0' { b.is_ascii_digit() } else { b == s });
-    if !fits || &head[17..] > b"59".as_slice() {
-        return None;
+/// Parses one of the [`TIME_FORMS`].
+pub(crate) fn parse_time(text: &str, now: Timestamp) -> Option<Timestamp> {
+    let Some(shift) = text.strip_prefix("now") else {
+        return instant::parse_unix(text).or_else(|| instant::parse_iso(text)).as_ref().map(saturate);
+    };
+    if shift.is_empty() {
+        return Some(now);
     }
-    let mut normal = String::from_utf8(head.to_vec()).ok()?;
-    if let [b'.' | b',', fraction @ ..] = rest {
-        let digits = fraction.iter().take_while(|b| b.is_ascii_digit()).count();
-        if digits == 0 {
-            return None;
-        }
-        normal.push('.');
-        normal.extend(fraction[..digits.min(9)].iter().map(|&b| char::from(b)));
-        rest = &fraction[digits..];
+    let (sign, length) = shift.split_at_checked(1)?;
+    let length = duration::parse_prometheus(length).ok()?;
+    match sign {
+        "-" => Some(now.saturating_sub(length)),
+        // A `+` that was not encoded arrives as a blank.
+        "+" | " " => Some(now.saturating_add(length)),
+        _ => None,
     }
-    match rest {
-        b"Z" => normal.push('Z'),
-        [sign @ (b'+' | b'-'), h1, h2, b':', m1, m2] if [h1, h2, m1, m2].iter().all(|b| b.is_ascii_digit()) => {
-            normal.extend([*sign, *h1, *h2, b':', *m1, *m2].map(char::from));
-        }
-        _ => return None,
-    }
-    let instant: jiff::Timestamp = normal.parse().ok()?;
-    let nanos = instant.as_nanosecond().clamp(i64::MIN.into(), i64::MAX.into());
-    i64::try_from(nanos).ok().map(Timestamp)
+}
+
+/// Converts a time. One that is out of range becomes the first or last timestamp.
+fn saturate(time: &Time) -> Timestamp {
+    Timestamp(time.since(&Time::from_nanos(0)))
 }
 
 #[cfg(test)]
@@ -339,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn timestamps_have_four_formats() {
+    fn timestamps_are_numbers_dates_or_relative() {
         for (text, nanos) in [
             ("", NOW.0),
             ("0", 0),
@@ -357,27 +378,27 @@ mod tests {
             ("2023-11-14T22:13:20.0000000019999Z", 1_700_000_000_000_000_001),
             ("2023-11-14T23:13:20+01:00", 1_700_000_000 * NANOS),
             ("9999999999", i64::MAX),
+            ("1700000000123", 1_700_000_000_123_000_000),
+            ("1700000000123.5", 1_700_000_000_123_500_000),
+            ("1700000000123456", 1_700_000_000_123_456_000),
+            ("2023-11-14 22:13:20", 1_700_000_000 * NANOS),
+            ("2023-11-14T23:13:20 01:00", 1_700_000_000 * NANOS),
+            ("2023-11-14", 1_699_920_000 * NANOS),
+            ("9999-12-31", i64::MAX),
+            ("now", NOW.0),
+            ("now-1h30m", NOW.0 - 5400 * NANOS),
+            ("now 1d", NOW.0 + 86_400 * NANOS),
         ] {
             assert_eq!(parse_timestamp(text, NOW), Ok(Timestamp(nanos)), "{text}");
         }
-        for bad in [
-            "foo",
-            "2023-11-14",
-            "2023-11-14t22:13:20Z",
-            "2023-11-14 22:13:20Z",
-            "2023-11-14T22:13:20",
-            "2023-11-14T22:13:60Z",
-            "2023-11-14T22:13:20.Z",
-            "2023-13-14T22:13:20Z",
-            "1e9",
-            "１",
-        ] {
-            let wanted = format!("strconv.ParseInt: parsing \"{bad}\": invalid syntax");
+        for bad in ["noon", "now-", "now/d", "14.11.2023", "2023-11-14T22:13:20.Z", "2023-13-14T22:13:20Z", "1e9", "１"]
+        {
+            let wanted = format!("strconv.ParseInt: parsing \"{bad}\": invalid syntax{TIME_FORMS}");
             assert_eq!(parse_timestamp(bad, NOW), Err(wanted), "{bad}");
         }
         assert_eq!(
             parse_timestamp("99999999999999999999", NOW),
-            Err("strconv.ParseInt: parsing \"99999999999999999999\": value out of range".to_owned())
+            Err("strconv.ParseInt: parsing \"99999999999999999999\": value out of range".to_owned() + TIME_FORMS)
         );
     }
 
@@ -392,7 +413,10 @@ mod tests {
             ("start=foo", "could not parse 'start' parameter: strconv.ParseInt: parsing \"foo\": invalid syntax"),
             ("end=foo", "could not parse 'end' parameter: strconv.ParseInt: parsing \"foo\": invalid syntax"),
             ("since=xx", "could not parse 'since' parameter: not a valid duration string: \"xx\""),
-            ("since=-5m", "could not parse 'since' parameter: not a valid duration string: \"-5m\""),
+            (
+                "since=-5m",
+                &format!("could not parse 'since' parameter: not a valid duration string: \"-5m\"{DURATION_FORMS}"),
+            ),
         ] {
             assert_eq!(time_range(&form(query), NOW), Err(wanted.to_owned()));
         }
@@ -481,7 +505,7 @@ mod tests {
         assert_eq!(params("step=1&since=11000s"), steps(1, 11_000));
         assert_eq!(params("step=1&since=11001s"), Err(TOO_MANY_POINTS.to_owned()));
         assert_eq!(params("step=0.5"), Err("step must be at least 1s, not \"0.5\"".to_owned()));
-        assert_eq!(params("step=-15s"), Err("cannot parse \"-15s\" to a valid duration".to_owned()));
+        assert_eq!(params("step=-15s"), Err("cannot parse \"-15s\" to a valid duration".to_owned() + DURATION_FORMS));
         assert_eq!(params("step=x"), Err("cannot parse \"x\" to a valid duration".to_owned()));
     }
 

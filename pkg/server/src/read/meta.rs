@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tailwater_golang::bytes;
 use tailwater_logql::ast::Matcher;
 use tailwater_logql::{parse_match, parse_selector};
+use tailwater_model::Timestamp;
 use tailwater_querier::{MetaRequest, run_blocking};
 use tailwater_wire::log::Stats;
 use tailwater_wire::response;
@@ -14,6 +15,12 @@ use super::{QueryContext, label_in_path};
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::params::{ordered_time_range, time_range};
+
+/// Resolution of the time range of labels, label values and series, in nanoseconds.
+const RESOLUTION: i64 = 60 * 1_000_000_000;
+
+/// Label that selects tenants in a query of several.
+const TENANT_LABEL: &str = "__tenant_id__";
 
 /// `/loki/api/v1/labels`
 pub(crate) async fn label_names(app: Arc<App>, context: QueryContext) -> Result<Vec<u8>, ApiError> {
@@ -32,9 +39,16 @@ async fn labels(app: &App, context: &QueryContext, name: Option<&str>) -> Result
         "" => Vec::new(),
         query => vec![run_blocking(|| parse_selector(query))?],
     };
-    let Some((start, end)) = allowed_range(context, start, end)? else { return Ok(response::labels::<&str>(&[], &[])) };
+    let Some((start, end)) = coarse_range(context, start, end)? else { return Ok(response::labels::<&str>(&[], &[])) };
     let request = MetaRequest { tenants: context.tenants.clone(), selectors, start, end };
-    let found = app.querier.labels(&request, name).await?;
+    let mut found = app.querier.labels(&request, name).await?;
+    if name == Some(TENANT_LABEL)
+        && app.config.querier.multi_tenant_queries_enabled
+        && found.value.is_empty()
+        && let [tenant] = context.tenants.as_slice()
+    {
+        found.value.push(tenant.as_str().to_owned());
+    }
     Ok(response::labels(&found.value, &found.warnings))
 }
 
@@ -42,10 +56,25 @@ async fn labels(app: &App, context: &QueryContext, name: Option<&str>) -> Result
 pub(crate) async fn series(app: Arc<App>, context: QueryContext) -> Result<Vec<u8>, ApiError> {
     let (start, end) = time_range(&context.form, context.now).map_err(ApiError::bad_request)?;
     let selectors = matches(&context)?;
-    let Some((start, end)) = allowed_range(&context, start, end)? else { return Ok(response::series(&[], &[])) };
+    let Some((start, end)) = coarse_range(&context, start, end)? else { return Ok(response::series(&[], &[])) };
     let request = MetaRequest { tenants: context.tenants.clone(), selectors, start, end };
     let found = app.querier.series(&request).await?;
     Ok(response::series(&found.value, &found.warnings))
+}
+
+/// Checks a range against the limits and widens it to multiples of [`RESOLUTION`]. Clients rely on
+/// Loki's coarse index: Grafana asks for the labels of a line at its time cut to milliseconds.
+fn coarse_range(
+    context: &QueryContext,
+    start: Timestamp,
+    end: Timestamp,
+) -> Result<Option<(Timestamp, Timestamp)>, ApiError> {
+    let floor = |time: Timestamp| time.nanos().saturating_sub(time.nanos().rem_euclid(RESOLUTION));
+    let lookback = context.limits.max_query_lookback;
+    let oldest = if lookback.is_zero() { Timestamp::MIN } else { context.now.saturating_sub(lookback) };
+    let widen =
+        |(start, end)| (Timestamp(floor(start)).max(oldest), Timestamp(floor(end).saturating_add(RESOLUTION - 1)));
+    Ok(allowed_range(context, start, end)?.filter(|(start, end)| start <= end).map(widen))
 }
 
 /// The selectors of `match` and `match[]`. No selector, or `{}` alone, selects all series.

@@ -184,3 +184,21 @@ async fn futures_join<F: Future>(a: F, b: F, c: F, d: F) -> [F::Output; 4] {
     let (a, b, c, d) = tokio::join!(a, b, c, d);
     [a, b, c, d]
 }
+
+#[tokio::test]
+async fn daily_steps_begin_at_the_start() {
+    let server = TestServer::start("").await;
+    let params = [("query", "vector(1)"), ("start", "1970-01-02T00:00+05:30"), ("end", "1970-01-02"), ("step", "1d")];
+    let answer = server.ask(RANGE, &params).await.json();
+    assert_eq!(answer["data"]["result"][0]["values"], json!([[66_600, "1"], [153_000, "1"]]));
+}
+
+#[tokio::test]
+async fn pipeline_error_names_the_first_series() {
+    let server = TestServer::start("").await;
+    for app in ('a'..='p').rev() {
+        server.push(&json!({"app": app}), &["level=warn n=many"]).await;
+    }
+    let text = server.ask(INSTANT, &[("query", r#"sum(rate({app=~".+"} | logfmt | unwrap n [1h]))"#)]).await.text();
+    assert!(text.contains(r#"app="a", detected_level="warn""#), "{text}");
+}

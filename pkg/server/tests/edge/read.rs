@@ -166,3 +166,23 @@ async fn categorized_responses_state_their_encoding_flags() {
     let value = &answer.json()["data"]["result"][0]["values"][0];
     assert_eq!(value[2], json!({"structuredMetadata": {"detected_level": "unknown"}, "parsed": {"k": "v"}}));
 }
+
+#[tokio::test]
+async fn metadata_ranges_cover_whole_minutes() {
+    let server = TestServer::start("").await;
+    let at: i64 = server.push(&json!({"app": "a"}), &["one"]).await[0].parse().unwrap();
+    for path in ["labels", "label/app/values", "series"] {
+        for (millis, found) in [(at / 1_000_000, true), (at / 1_000_000 - 60_000, false)] {
+            let time = millis.to_string();
+            let answer = server.ask(&format!("/loki/api/v1/{path}"), &[("start", &time), ("end", &time)]).await;
+            assert_eq!(answer.json()["data"].get(0).is_some(), found, "{path}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn tenant_label_lists_a_single_tenant() {
+    let server = TestServer::start("querier: {multi_tenant_queries_enabled: true}").await;
+    let answer = server.send("GET", "/loki/api/v1/label/__tenant_id__/values", &[("X-Scope-OrgID", "blue")], b"").await;
+    assert_eq!(answer.json()["data"], json!(["blue"]));
+}
