@@ -8,54 +8,59 @@ const MAX_TAG_BYTES: usize = 40;
 /// Values that say that there is no error, warning and so on.
 const EMPTY_VALUES: [&str; 11] = ["null", "nil", "<nil>", "none", "undefined", "false", "0", "\"\"", "''", "[]", "{}"];
 
-/// Class of bytes before a level word: white space, or an opening bracket, quote or value
-/// separator.
-const BEFORE: u8 = 1;
-/// Class of bytes that start a level word.
-const FIRST: u8 = 2;
-/// Class of bytes after a level word: white space and ASCII punctuation except `_`.
-const AFTER: u8 = 4;
+/// First three bytes of level words. Small letters match both cases; `?` is a letter or a colon.
+const PREFIXES: [&[u8; 3]; 13] =
+    [b"tra", b"deb", b"inf", b"war", b"err", b"fat", b"cri", b"NOT", b"SEV", b"ALE", b"EME", b"PAN", b"[??"];
 
-/// Classes of each byte.
-const CLASS: [u8; 256] = {
-    let mut class = [0_u8; 256];
+/// The lowest of the four bits of each prefix: the byte before the word, then its three bytes.
+const STARTS: u64 = 0x1111_1111_1111_1111;
+
+/// For each byte, the bits of the positions at which it may stand.
+const POSITIONS: [u64; 256] = {
+    let mut positions = [0; 256];
     let mut b = 0;
     while b < 256 {
         let c = b as u8;
-        let space = matches!(c, b'\t'..=b'\r' | b' ');
-        if space || matches!(c, b'[' | b'(' | b'{' | b'<' | b'"' | b'\'' | b'`' | b'=' | b'|' | b',' | b';') {
-            class[b] |= BEFORE;
+        if is_space(c) || matches!(c, b'[' | b'(' | b'{' | b'<' | b'"' | b'\'' | b'`' | b'=' | b'|' | b',' | b';') {
+            positions[b] = STARTS;
         }
-        if space || (c.is_ascii_punctuation() && c != b'_') {
-            class[b] |= AFTER;
-        }
-        if matches!(c.to_ascii_lowercase(), b't' | b'd' | b'f' | b'c' | b'e' | b'w' | b'i')
-            || matches!(c, b'[' | b'A' | b'N' | b'P' | b'S')
-        {
-            class[b] |= FIRST;
+        let mut i = 0;
+        while i < 3 * PREFIXES.len() {
+            let fits = match PREFIXES[i / 3][i % 3] {
+                b'?' => c.is_ascii_alphabetic() || c == b':',
+                wanted => wanted == c || wanted == c.to_ascii_lowercase(),
+            };
+            if fits {
+                positions[b] |= 2 << (i / 3 * 4 + i % 3);
+            }
+            i += 1;
         }
         b += 1;
     }
-    class
+    positions
 };
 
-/// Returns the first level word that stands alone.
+const fn is_space(byte: u8) -> bool {
+    matches!(byte, b'\t'..=b'\r' | b' ')
+}
+
+/// Returns the first level word that stands alone. All prefixes are searched at once with the
+/// Shift-And algorithm, so the loop branches only at likely words.
 pub(super) fn first(line: &[u8]) -> Option<Level> {
-    let mut before = BEFORE;
+    let mut matched = STARTS;
     for (at, b) in line.iter().enumerate() {
-        let class = CLASS[*b as usize];
-        if before & BEFORE != 0
-            && class & FIRST != 0
-            && let Some(level) = word_at(&line[..at], &line[at..])
+        matched = (matched << 1 | STARTS) & POSITIONS[usize::from(*b)];
+        if matched & (STARTS << 3) != 0
+            && let Some(level) = word_at(&line[..at - 2], &line[at - 2..])
         {
             return Some(level);
         }
-        before = class;
     }
     None
 }
 
 /// Returns the level word at the start of `text`, which follows `before` in the line.
+#[inline(never)]
 fn word_at(before: &[u8], text: &[u8]) -> Option<Level> {
     let second = text.get(1)?.to_ascii_lowercase();
     let words: &[(&str, Level)] = match (text[0].to_ascii_lowercase(), second) {
@@ -69,7 +74,7 @@ fn word_at(before: &[u8], text: &[u8]) -> Option<Level> {
         (b'[', _) => return in_brackets(&text[1..]),
         _ => &[],
     };
-    let ends = |len: usize| text.get(len).is_none_or(|b| CLASS[*b as usize] & AFTER != 0);
+    let ends = |len: usize| text.get(len).is_none_or(|b| is_space(*b) || (b.is_ascii_punctuation() && *b != b'_'));
     let fits = |word: &str| text.get(..word.len()).is_some_and(|t| t.eq_ignore_ascii_case(word.as_bytes()));
     if let Some((word, level)) = words.iter().find(|(w, _)| fits(w) && ends(w.len())) {
         let (word, after) = text.split_at(word.len());
