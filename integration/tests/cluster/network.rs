@@ -33,7 +33,9 @@ async fn packet_loss_loses_no_line() {
         let near = ResumingTail::open(cluster.directory(), &["q0"], "a", LOAD).await;
         let far = ResumingTail::open(cluster.directory(), &["q1"], "b", LOAD).await;
         let probe = Probe::start(cluster.directory(), "q1", "a", &ledger);
-        let pushers = ClusterLoad::start(cluster.directory(), &ledger, &ClusterLoadOptions::default(), seed);
+        // Each check reads all lines so far, so the pushes of this long test are small.
+        let load = ClusterLoadOptions { lines: 3, ..ClusterLoadOptions::default() };
+        let pushers = ClusterLoad::start(cluster.directory(), &ledger, &load, seed);
         for round in 0..if seeds::is_long_run() { 5 } else { 1 } {
             for percent in [5, 20] {
                 net.drop_packets(percent).unwrap();

@@ -363,7 +363,10 @@ mod tests {
             let (mut seqs, mut starts, mut now) = (Vec::<u64>::new(), Vec::<Seq>::new(), 0);
             let mut all: Vec<(SourceId, Arc<MatchedBatch>)> = Vec::new();
             let mut out: HashSet<Id> = HashSet::new();
-            let mut checkpoints: Vec<(Checkpoint, HashSet<Id>)> = vec![(m.checkpoint().clone(), HashSet::new())];
+            // Number of each line in the order of emission, by source, batch and index.
+            let mut numbers = [[[usize::MAX; 6]; 64]; 4];
+            // Checkpoints with the number of lines emitted before them.
+            let mut checkpoints = vec![(m.checkpoint().clone(), 0)];
             let mut expected = 0;
             for (which, before, lines, wait) in steps {
                 now += wait;
@@ -407,22 +410,24 @@ mod tests {
                     half.extend(merged.lines[..=index].iter().map(|h| (h.key.source(), h.line().seq, h.line().index)));
                     let checkpoint = merged.checkpoint_at(merged.lines[index].key);
                     check(&checkpoint, &half)?;
-                    checkpoints.push((checkpoint, half));
+                    checkpoints.push((checkpoint, half.len()));
                 }
                 for pending in &merged.lines {
+                    numbers[pending.key.source().index()][pending.line().seq.get() as usize][pending.line().index as usize] = out.len();
                     prop_assert!(out.insert((pending.key.source(), pending.line().seq, pending.line().index)), "twice");
                 }
                 prop_assert!(merged.lines.is_sorted());
                 check(&merged.after, &out)?;
                 check(m.checkpoint(), &out)?;
-                checkpoints.push((merged.after.clone(), out.clone()));
+                checkpoints.push((merged.after.clone(), out.len()));
             }
             for (index, (to, until)) in checkpoints.iter().enumerate() {
                 for (from, had) in &checkpoints[..index] {
                     let found = difference(&all, from, to);
-                    let wanted: HashSet<Id> = until.difference(had).copied().collect();
-                    prop_assert_eq!(found.len(), wanted.len());
-                    prop_assert_eq!(found.into_iter().collect::<HashSet<_>>(), wanted);
+                    prop_assert_eq!(found.len(), until - had);
+                    for (source, seq, index) in found {
+                        prop_assert!((*had..*until).contains(&numbers[source.index()][seq.get() as usize][index as usize]));
+                    }
                 }
             }
             let rest = m.drain_due(Timestamp(1_000_000));
