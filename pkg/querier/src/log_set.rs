@@ -22,6 +22,11 @@ pub trait LogSet: Send + Sync + 'static {
         None
     }
 
+    /// Returns the blocks in which tails look for lines that a log has trimmed.
+    fn catch_up_blocks(&self) -> Option<Arc<dyn BlockStore>> {
+        self.blocks()
+    }
+
     /// Returns the time for which the object store has responded to no read of this process. 0 if
     /// no read is pending or the time is unknown.
     fn store_outage(&self) -> Duration {

@@ -18,7 +18,7 @@ use tailwater_store::compactor::{Compactor, Settings};
 use tailwater_store::deletes::Deletes;
 use tailwater_store::objects::{self, Objects};
 use tailwater_store::wal::{self, SyncPolicy};
-use tailwater_wire::log::LogReader;
+use tailwater_wire::log::{BlockStore, LogReader};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -64,6 +64,10 @@ struct LocalLogSet {
 impl LogSet for LocalLogSet {
     fn logs(&self) -> watch::Receiver<Arc<[Arc<dyn LogReader>]>> {
         self.own.logs()
+    }
+
+    fn catch_up_blocks(&self) -> Option<Arc<dyn BlockStore>> {
+        self.history.clone().map(|history| Arc::new(history) as Arc<dyn BlockStore>)
     }
 
     fn store_outage(&self) -> Duration {
@@ -167,6 +171,11 @@ impl Storage {
     pub(crate) fn log_set(&self) -> Arc<dyn LogSet> {
         let own = self.ingester.iter().map(|ingester| Arc::clone(ingester) as Arc<dyn LogReader>);
         Arc::new(LocalLogSet { own: StaticLogSet::new(own.collect()), history: self.history.clone() })
+    }
+
+    /// The catalog of blocks. `None` if lines are in memory only.
+    pub(crate) fn catalog(&self) -> Option<&Catalog> {
+        self.stores.as_ref().map(|stores| &*stores.catalog)
     }
 
     /// Adds the metrics of what looks after blocks.

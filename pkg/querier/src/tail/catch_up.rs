@@ -234,7 +234,7 @@ impl CatchUp {
             progress.missing_from_feed = true;
             let after = progress.after.unwrap_or_default();
             if logs.source(&source_key).is_none() {
-                if logs.log_set.blocks().is_none() {
+                if logs.log_set.catch_up_blocks().is_none() {
                     if is_last_attempt {
                         lost.push(LostRange { source_key, after, through: None, lines: 0, reason: "log_gone" });
                     }
@@ -415,7 +415,7 @@ impl CatchUp {
         let (after, through) = (progress.after?, progress.through?);
         let from_blocks = progress.from_blocks || progress.trimmed > after;
         if let Some(gap) = &chunk.gap {
-            if !from_blocks && logs.log_set.blocks().is_some() {
+            if !from_blocks && logs.log_set.catch_up_blocks().is_some() {
                 progress.trimmed = gap.range.through.min(through);
                 return None;
             }
@@ -514,7 +514,7 @@ impl CatchUp {
             return Some(self.take_chunk(index, vec![lost]));
         }
         let can_wait = progress.missing_from_feed && !self.is_last_attempt;
-        if !progress.from_blocks && logs.log_set.blocks().is_some() && !(can_wait && listed) {
+        if !progress.from_blocks && logs.log_set.catch_up_blocks().is_some() && !(can_wait && listed) {
             progress.from_blocks = true;
             progress.through.get_or_insert(Seq::MAX);
             return None;

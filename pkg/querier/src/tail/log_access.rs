@@ -39,7 +39,7 @@ impl LogAccess {
     /// blocks.
     pub(crate) fn blocks(&self, source_key: &SourceKey, through: Seq) -> Option<Source> {
         let boundary: Arc<[(LogId, Seq)]> = Arc::new([(source_key.log, through)]);
-        let reader = self.log_set.blocks()?.through(boundary, source_key.log, std::time::Instant::now());
+        let reader = self.log_set.catch_up_blocks()?.through(boundary, source_key.log, std::time::Instant::now());
         self.source_from(&source_key.tenant, reader)
     }
 
