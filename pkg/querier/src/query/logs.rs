@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LogExpr, Matcher, Stage};
 use tailwater_logql::matchers::Matchers;
-use tailwater_model::{Category, LabelPair, LabelSet, Labels, Seq, TenantId, TenantIds, Timestamp};
+use tailwater_model::{Category, LabelPair, LabelSet, Labels, Occurrences, Seq, TenantId, TenantIds, Timestamp};
 use tailwater_wire::log::{Direction, MatchedLine, ScanStats, SelectRequest, add_warnings};
 
 use crate::blocking::run_blocking;
@@ -54,6 +54,15 @@ pub struct LogsAnswer {
     pub logs: u64,
 }
 
+impl LogsAnswer {
+    fn append(&mut self, mut part: Self) {
+        self.lines.append(&mut part.lines);
+        add_warnings(&mut self.warnings, part.warnings);
+        self.scanned += part.scanned;
+        self.logs = self.logs.max(part.logs);
+    }
+}
+
 /// Order of lines of different logs in results.
 pub(crate) fn by_time_and_stream(a: &MatchedLine, b: &MatchedLine, direction: Direction) -> Ordering {
     let time = match direction {
@@ -77,6 +86,32 @@ impl Querier {
         }
     }
 
+    /// Like [`Querier::select_logs`], without the first `skip` lines that have the first timestamp
+    /// of the range in the direction of the request.
+    ///
+    /// # Errors
+    /// Those of [`Querier::select_logs`].
+    pub async fn select_logs_after(&self, request: LogsRequest, skip: usize) -> Result<LogsAnswer, Error> {
+        if skip == 0 {
+            return self.select_logs(request).await;
+        }
+        let (start, end) = (request.start.nanos(), request.end.nanos());
+        let last = end.saturating_sub(1).max(start);
+        let (first, rest) = match request.direction {
+            Direction::Forward => (Timestamp(start), start.saturating_add(1)..end),
+            Direction::Backward => (Timestamp(last), start..last),
+        };
+        let limit = request.limit.saturating_add(skip);
+        let mut answer = self.select_logs(LogsRequest { start: first, end: first, limit, ..request.clone() }).await?;
+        answer.lines.drain(..skip.min(answer.lines.len()));
+        let limit = request.limit.saturating_sub(answer.lines.len());
+        if limit > 0 && !rest.is_empty() {
+            let (start, end) = (Timestamp(rest.start), Timestamp(rest.end));
+            answer.append(self.select_logs(LogsRequest { start, end, limit, ..request }).await?);
+        }
+        Ok(answer)
+    }
+
     async fn select_all_tenants(&self, request: LogsRequest) -> Result<LogsAnswer, Error> {
         let is_multi_tenant = request.tenants.as_slice().len() > 1;
         let (expr, tenants) = if is_multi_tenant {
@@ -92,10 +127,7 @@ impl Querier {
             if is_multi_tenant {
                 label_with_tenant(&mut part.lines, &tenant);
             }
-            answer.lines.append(&mut part.lines);
-            add_warnings(&mut answer.warnings, part.warnings);
-            answer.scanned += part.scanned;
-            answer.logs = answer.logs.max(part.logs);
+            answer.append(part);
         }
         if is_multi_tenant {
             // The sort is stable: lines of one tenant keep their order, and equal times are ordered
@@ -203,10 +235,8 @@ fn drop_repeats(lines: &mut Vec<(usize, (MatchedLine, Bytes))>) {
     };
     for group in lines.chunk_by(is_same_instant) {
         let has_one_part = group.iter().all(|(part, _)| group.first().is_some_and(|(first, _)| first == part));
-        let mut first_parts: HashMap<(&Bytes, &LabelSet), usize> = HashMap::new();
-        let mut is_first =
-            |part: usize, text, labels| has_one_part || *first_parts.entry((text, labels)).or_insert(part) == part;
-        keep.extend(group.iter().map(|(part, (line, text))| is_first(*part, text, &line.labels)));
+        let mut seen = Occurrences::default();
+        keep.extend(group.iter().map(|(part, (line, text))| has_one_part || seen.insert((text, &line.labels), *part)));
     }
     let mut keep = keep.into_iter();
     lines.retain(|_| keep.next() == Some(true));
