@@ -204,6 +204,22 @@ impl Extras<'_> {
     }
 }
 
+/// Returns the resume token at the end of a frame, without decoding the frame.
+#[must_use]
+pub fn resume_token(frame: &[u8]) -> Option<&str> {
+    let rest = frame.strip_suffix(b"\"}")?;
+    let (before, token) = rest.split_at(memchr::memrchr(b'"', rest)? + 1);
+    before.ends_with(br#","resume":""#).then(|| std::str::from_utf8(token).ok())?
+}
+
+/// Returns the dropped entries and the notices of a frame. Frames without them are not decoded.
+#[must_use]
+pub fn reports(frame: &[u8]) -> (Vec<DroppedEntry>, Vec<Notice>) {
+    let has = |key: &[u8]| memchr::memmem::find(frame, key).is_some();
+    let decoded = (has(br#""dropped_entries":["#) || has(br#""notices":["#)).then(|| decode_tail(frame).ok());
+    decoded.flatten().map(|frame| (frame.dropped, frame.notices)).unwrap_or_default()
+}
+
 /// Replaces the resume token at the end of a frame by other extras. `token` is the present one, if
 /// any. The frame must have no notices.
 #[must_use]

@@ -129,6 +129,8 @@ pub struct Session {
     log_access: LogAccess,
     /// Progress of the history while it is read.
     history: Option<Box<HistoryProgress>>,
+    /// See [`Session::history_cut_at`].
+    history_cut_at: Option<Timestamp>,
     /// Reported with the next frame that this session encodes.
     dropped: Vec<Dropped>,
     /// Like `dropped`, for clients that chose notices.
@@ -187,6 +189,7 @@ impl Session {
             resumed: None,
             log_access,
             history: None,
+            history_cut_at: None,
             dropped: Vec::new(),
             notices,
             unavailable: snapshot.unavailable.clone(),
@@ -234,6 +237,13 @@ impl Session {
     #[must_use]
     pub fn ledger(&self) -> Ledger {
         self.account.ledger()
+    }
+
+    /// The timestamp of the oldest historic line, once a history has been read that reached its
+    /// limit.
+    #[must_use]
+    pub fn history_cut_at(&self) -> Option<Timestamp> {
+        self.history_cut_at
     }
 
     /// Waits for the next frame or the end. Cancel-safe. After the end it returns the end again.
@@ -404,6 +414,9 @@ impl Session {
         if self.resume_state.is_some() && !history.is_complete() {
             self.metrics.resume_gaps.inc();
             self.resumed = Some(false);
+        }
+        if self.history.as_ref().is_some_and(|progress| history.lines.len() >= progress.limit) {
+            self.history_cut_at = history.lines.front().map(|(line, _)| line.timestamp);
         }
         let after = self.history.take().map_or(AfterReplay::Live, AfterReplay::History);
         self.state = SessionState::Replaying(history.lines, after);

@@ -12,6 +12,12 @@ use super::Session;
 use crate::resume::ResumePoint;
 
 impl Session {
+    /// Returns the token of a new tail before its first frame.
+    #[must_use]
+    pub fn initial_token(&self) -> Option<Arc<str>> {
+        self.signed_token(&ResumePoint::History(self.history.as_deref()?.clone()))
+    }
+
     /// Returns the set of lines that the client has received.
     pub(super) fn resume_point(&self) -> ResumePoint {
         let mut checkpoints =
