@@ -197,7 +197,7 @@ async function linesAreDisplayed(folder) {
 }
 
 // A server that shuts down ends its tails without a close frame. Explore reconnects to the next
-// server after five seconds.
+// server after five seconds, and continues where it was.
 async function restartIsSurvived(folder) {
   const first = await serve(folder, "127.0.0.1:0");
   await push(first, "restart", ["first server"]);
@@ -213,7 +213,7 @@ async function restartIsSurvived(folder) {
   await pane.waitForLines(["second server"]);
   await push(second, "restart", ["after that"]);
   await pane.waitForLines(["after that"]);
-  pane.checkReceived(["first server", "second server", "after that"]);
+  pane.checkReceived(["second server", "after that"]);
   check(pane.connections.length === 2 && pane.end === null, `${pane.connections.length} connections, end: ${pane.end}`);
   console.log(`ok: restart: 1006, lines of the next server after ${pane.shownAt.get("second server") - disconnected} ms`);
   await first.ended;
@@ -235,12 +235,13 @@ async function limitsEndTails(folder) {
   const { code, reason, wasClean } = other.connections[0].closed;
   check(wasClean && code === 1011 && reason.includes("max concurrent tail requests limit exceeded"), `${code} ${reason}`);
   check(other.end === "frozen" && other.connections.length === 1, `tail above the limit: ${other.end}`);
+  check([...other.shownAt.keys()].some((line) => line.includes("limit exceeded")), "Explore does not show the reason");
   console.log(`ok: tail above the limit: ${code} ${reason}; Explore is ${other.end}, ${other.shownAt.size} rows shown`);
   await waitFor("end of the tail after its maximum duration", () => pane.connections[0].closed);
   check(pane.connections[0].closed.code === 1006, `closed with ${JSON.stringify(pane.connections[0].closed)}`);
   await push(server, "limits", ["two"]);
   await pane.waitForLines(["two"]);
-  pane.checkReceived(["one", "two"]);
+  pane.checkReceived(["two"]);
   console.log("ok: maximum duration: 1006, and Explore reconnected");
   pane.close();
   server.child.kill("SIGTERM");

@@ -118,10 +118,9 @@ async fn garbage_and_truncated_bodies_never_crash() {
             }
             let bad = if compress { snappy(&bad) } else { bad };
             let reply = client.send("POST", path, &[content_type], bad).await;
-            let fine = [204, 400, 413, 422].contains(&reply.status)
-                || (reply.status == 500 && reply.text().contains("label name"));
+            let fine = [200, 204, 400, 413, 422].contains(&reply.status);
             assert!(fine, "{path} round {round}: {} {}", reply.status, reply.text());
-            assert!(reply.status == 204 || !reply.body.is_empty(), "{path} round {round}: refused without a reason");
+            assert!(reply.status < 300 || !reply.body.is_empty(), "{path} round {round}: refused without a reason");
         }
     }
     assert_serves(&client).await;

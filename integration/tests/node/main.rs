@@ -7,13 +7,17 @@ mod certificates;
 mod cli;
 mod client_library;
 mod drilldown;
+mod equal_entries;
+mod http;
 mod limits;
 mod metric_tail;
 mod metrics;
+mod partial_pushes;
 mod push;
 mod queries;
 mod slow_tails;
 mod tail;
+mod tail_clients;
 mod tenancy;
 mod tenant_tails;
 

@@ -147,7 +147,7 @@ async fn metric_tail_without_opt_in_is_refused_as_by_loki() {
         (vec![("query", QUERY), ("metrics", "1"), ("step", "?")], "cannot parse \"?\" to a valid duration"),
     ] {
         let refused = client.try_tail(&params).await.err().unwrap();
-        assert_eq!((refused.status, refused.text()), (400, text.to_owned()));
+        assert_eq!((refused.status, refused.text().split(". ").next()), (400, Some(text)));
     }
 }
 

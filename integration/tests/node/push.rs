@@ -88,7 +88,13 @@ async fn otlp_accepts_protobuf_and_json() {
             headers.push(("Content-Encoding", encoding));
         }
         let reply = client.send("POST", OTLP, &headers, body).await;
-        assert_eq!((reply.status, reply.body.len()), (204, 0), "{kind}: {}", reply.text());
+        assert_eq!(
+            (reply.status, reply.body.len()),
+            (200, if kind == "json" { 2 } else { 0 }),
+            "{kind}: {}",
+            reply.text()
+        );
+        assert_eq!(reply.header("content-type"), headers[0].1);
         wanted.push(kind);
     }
     let mut lines =
@@ -105,20 +111,12 @@ async fn otlp_accepts_protobuf_and_json() {
 async fn otlp_errors_are_google_rpc_status() {
     let server = Server::start().await;
     let client = server.client();
-    let wrong = [("Content-Type", "application/json; charset=utf-8")];
-    let reply = client.send("POST", OTLP, &wrong, "{}").await;
-    assert_eq!(reply.status, 400);
-    // Field 2 of google.rpc.Status is the message.
-    let message = "content type: application/json; charset=utf-8 is not supported";
-    let mut status = vec![0x12, message.len() as u8];
-    status.extend(message.as_bytes());
-    assert!(reply.body.ends_with(&status), "{:?}", reply.text());
-    let headers = [("Content-Type", "application/x-protobuf"), ("Content-Encoding", "deflate")];
+    let headers = [("Content-Type", "application/x-protobuf"), ("Content-Encoding", "br")];
     let reply = client.send("POST", OTLP, &headers, "").await;
-    assert_eq!(reply.status, 400);
-    assert!(reply.text().contains("only gzip, lz4 and zstd are supported"), "{}", reply.text());
-    let reply = client.send("POST", OTLP, &[("Content-Type", "application/json")], r#"{"resourceLogs":[]}"#).await;
-    assert_eq!(reply.status, 422, "{}", reply.text());
+    assert_eq!((reply.status, reply.header("content-type")), (400, "application/x-protobuf"));
+    // Field 1 of google.rpc.Status is the code, field 2 the message.
+    let message = "unsupported content encoding br: only gzip, deflate, snappy, lz4 and zstd are supported";
+    assert_eq!(reply.body, [&[0x08, 3, 0x12, message.len() as u8], message.as_bytes()].concat());
 }
 
 #[tokio::test]
@@ -183,10 +181,9 @@ async fn malformed_pushes_are_refused_with_a_reason() {
     let ts = now_ns().to_string();
     let one = |entry: serde_json::Value| json!({"streams": [{"stream": {"app": "x"}, "values": [entry]}]}).to_string();
     let zstd = [("Content-Type", "application/json"), ("Content-Encoding", "zstd")];
-    let zlib = [("Content-Type", "application/json"), ("Content-Encoding", "deflate")];
-    let cases: [(&str, Pairs<'_>, Vec<u8>, u16, &str); 16] = [
-        ("no media type", &[], Batch::one("{a=\"b\"}", "x").snappy(), 400, "mime: no media type\n"),
-        ("not snappy", &protobuf, b"garbage".to_vec(), 400, "snappy: corrupt input\n"),
+    let cases: [(&str, Pairs<'_>, Vec<u8>, u16, &str); 13] = [
+        ("no media type", &[], Batch::one("{a=\"b\"}", "x").snappy(), 400, "mime: no media type. The body"),
+        ("not snappy", &protobuf, b"garbage".to_vec(), 400, "snappy: corrupt input. The body"),
         (
             "cut off",
             &protobuf,
@@ -203,13 +200,10 @@ async fn malformed_pushes_are_refused_with_a_reason() {
             "error at least one valid stream is required for ingestion\n",
         ),
         ("unknown encoding", &zstd, b"{}".to_vec(), 400, "Content-Encoding \"zstd\" not supported\n"),
-        ("zlib is not deflate", &zlib, vec![0x78, 0x9c, 0xab, 0xae, 0x05, 0x00, 0x01, 0x75, 0x00, 0xf9], 400, ""),
         ("a list", &json, b"[]".to_vec(), 400, "readObjectStart: expect { or n, but found ["),
         ("timestamp is a number", &json, one(json!([1, "x"])).into_bytes(), 400, ""),
         ("timestamp is a fraction", &json, one(json!(["1.5", "x"])).into_bytes(), 400, ""),
         ("line is a number", &json, one(json!([ts, 5])).into_bytes(), 400, ""),
-        ("metadata is null", &json, one(json!([ts, "x", null])).into_bytes(), 400, ""),
-        ("metadata value is a number", &json, one(json!([ts, "x", {"a": 1}])).into_bytes(), 400, ""),
         (
             "illegal label name",
             &json,
@@ -291,7 +285,7 @@ async fn invalid_utf8_is_stored_and_shown_replaced() {
 }
 
 #[tokio::test]
-async fn equal_adjacent_entries_are_stored_once() {
+async fn equal_entries_of_one_push_are_all_stored() {
     let server = Server::start().await;
     let client = server.client();
     let (s, now) = (r#"{app="dup"}"#, now_ns());
@@ -299,8 +293,8 @@ async fn equal_adjacent_entries_are_stored_once() {
     client.push_ok(&Batch::new().line(s, now, "b").line(s, now, "b").line(s, now, "a").line(s, now, "c")).await;
     client.push_ok(&Batch::new().line(s, now, "c").line(s, now, "end")).await;
     let live: Vec<_> = tail.lines_until("end").await.into_iter().map(|l| l.line).collect();
-    assert_eq!(live, ["b", "a", "c", "end"]);
-    assert_eq!(texts(&client.lines(s).await), ["b", "a", "c", "end"]);
+    assert_eq!(live, ["b", "b", "a", "c", "end"]);
+    assert_eq!(texts(&client.lines(s).await), ["b", "b", "a", "c", "end"]);
 }
 
 #[tokio::test]

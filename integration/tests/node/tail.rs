@@ -100,13 +100,14 @@ async fn tail_history_joins_live_lines_without_a_gap() {
         }));
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+    let accepted = async || tailwater_integration::read::metric(&client, "tailwater_ingester_lines_total").await;
+    tailwater_integration::eventually("enough load", async || accepted().await > Some(500.0)).await;
     stop.store(true, Ordering::Relaxed);
     let mut checker = pusher.await.unwrap();
     // Half of the queries use n, which only the last line has.
     let end = Batch::new().with_metadata(r#"{app="load", part="end"}"#, now_ns(), "end", &[("n", "1")]);
     client.push_ok(&end).await;
     checker.pushed("fake", &end, true);
-    assert!(checker.len() > 500, "too little load to prove anything: {} lines", checker.len());
     for reader in readers {
         let lines = within("a reader", reader).await.unwrap();
         checker.assert_exact("fake", &lines, |_, _| true);
@@ -265,7 +266,12 @@ async fn invalid_tails_are_refused_before_the_upgrade() {
     let reply = client.get_with("/loki/api/v1/tail", &[good]).await;
     assert_eq!(
         (reply.status, reply.text().as_str(), reply.header("sec-websocket-version")),
-        (400, "Bad Request\n", "13")
+        (
+            400,
+            "Bad Request. The header Connection: Upgrade is missing: a tail is a WebSocket, and a proxy must pass on the \
+         headers Upgrade and Connection over HTTP/1.1\n",
+            "13"
+        )
     );
     assert_eq!(client.send("PUT", "/loki/api/v1/tail", &[], "").await.status, 405);
     assert_eq!(client.get("/loki/api/v2alpha/tail").await.status, 404);

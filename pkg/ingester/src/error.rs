@@ -27,10 +27,12 @@ pub struct PushError {
     pub kind: PushErrorKind,
     /// Text of the response.
     pub text: String,
+    /// Number of entries that were refused one by one. 0 if the push failed as a whole.
+    pub refused_lines: u64,
 }
 
 impl PushError {
     pub(crate) fn new(kind: PushErrorKind, text: impl Into<String>) -> Self {
-        Self { kind, text: text.into() }
+        Self { kind, text: text.into(), refused_lines: 0 }
     }
 }

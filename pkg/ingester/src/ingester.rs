@@ -35,6 +35,7 @@ use crate::recover::{Readiness, RecoveryProgress};
 use crate::replicas::demote;
 use crate::replication_source::REPLICATION_NEEDS_WAL;
 use crate::tenant::Tenants;
+use crate::validate::Reason;
 use crate::{push, read, recover};
 
 /// Time between two removals of idle streams and tenants.
@@ -192,6 +193,28 @@ impl Ingester {
     #[must_use]
     pub fn recovering(&self) -> Option<RecoveryProgress> {
         self.readiness.recovering()
+    }
+
+    /// Waits until the recovery is complete.
+    pub async fn recovered(&self) {
+        // The sender is a part of the ingester, so it is not dropped meanwhile.
+        drop(self.readiness.subscribe().wait_for(|ready| *ready).await);
+    }
+
+    /// Returns true if the log has lines of this tenant, or with `None`, of any tenant.
+    #[must_use]
+    pub fn has_lines(&self, tenant: Option<&TenantId>) -> bool {
+        match tenant {
+            Some(id) => self.tenants.get(id).is_some_and(|tenant| tenant.has_lines(&self.log)),
+            None => self.tenants.any(|tenant| tenant.has_lines(&self.log)),
+        }
+    }
+
+    /// Counts entries of a push that could not be decoded as discarded.
+    pub fn count_malformed(&self, tenant: &TenantId, lines: u64) {
+        if let Some(tenant) = self.tenants.admit(tenant) {
+            tenant.metrics.discarded(Reason::Malformed, lines, 0);
+        }
     }
 
     /// Returns whether a push may have to wait until another one is written to disk. A thread that

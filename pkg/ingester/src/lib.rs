@@ -19,6 +19,7 @@ mod push;
 mod push_ack;
 mod quorum;
 mod read;
+mod recent_pushes;
 mod recover;
 mod replicas;
 mod replication_source;

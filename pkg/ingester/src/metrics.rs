@@ -61,7 +61,7 @@ pub(crate) struct TenantMetrics {
     pub(crate) streams_created: Counter,
     /// Lines truncated to `max_line_size`.
     pub(crate) truncated_lines: Counter,
-    /// Lines dropped because they equal the preceding line of their stream.
+    /// Lines dropped because an earlier push had them.
     pub(crate) duplicate_lines: Counter,
 }
 
@@ -96,7 +96,7 @@ impl Metrics {
         registry.register("tailwater_truncated_lines", "Lines cut to max_line_size", self.truncated_lines.clone());
         registry.register(
             "tailwater_duplicate_lines",
-            "Lines dropped because they equal the one before them in their stream",
+            "Lines dropped because an earlier push had them",
             self.duplicate_lines.clone(),
         );
         registry.register("tailwater_tail_groups", "Distinct queries being tailed", self.tail_groups.clone());

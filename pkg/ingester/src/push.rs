@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tailwater_model::{Labels, Limits, Seq, TenantId, Timestamp};
-use tailwater_store::entries::{Run, content_key};
+use tailwater_store::entries::{Run, entry_key};
 use tailwater_store::wal::MAX_PAYLOAD_BYTES;
 use tailwater_wire::push::{self, EntrySpan, Push};
 
@@ -25,7 +25,8 @@ use crate::batch::Batch;
 use crate::error::{PushError, PushErrorKind};
 use crate::ingester::Ingester;
 use crate::log::{self, AppendObserver as _, Appended};
-use crate::push_ack::{LastAccepted, PushAck, PushRollback, StreamChange, storage_error};
+use crate::push_ack::{PushAck, PushRollback, StreamChange, storage_error};
+use crate::recent_pushes::{Fingerprint, PushId};
 use crate::stream::StreamState;
 use crate::tails::MatchingGroups;
 use crate::tenant::{StreamLookup, Tenant};
@@ -83,6 +84,9 @@ struct PushValidator<'a> {
     refusals: Refusals,
     /// Entries that have passed so far.
     entries: Vec<EntrySpan>,
+    /// Fingerprints of `entries`; `None` for duplicates.
+    fingerprints: Vec<Option<Fingerprint>>,
+    id: PushId,
     /// Set if the metadata of an entry is not canonical.
     rewrite: bool,
     /// Set if a line was truncated or a timestamp incremented.
@@ -116,8 +120,7 @@ pub(crate) fn push(ingester: &Ingester, id: &TenantId, push: Push, original_body
 
 fn accept(ingester: &Ingester, id: &TenantId, push: Push, original_body: Option<&[u8]>) -> Result<PushAck, PushError> {
     if push.streams.is_empty() {
-        let text = "error at least one valid stream is required for ingestion";
-        return Err(PushError::new(PushErrorKind::NoStreams, text));
+        return Err(PushError::new(PushErrorKind::NoStreams, push::NO_STREAMS));
     }
     let (size, max) = (size_in_log(&push), ingester.log.max_memory().min(MAX_PUSH_BYTES));
     if size > max {
@@ -137,6 +140,8 @@ fn accept(ingester: &Ingester, id: &TenantId, push: Push, original_body: Option<
         push: &push,
         refusals: Refusals::default(),
         entries: Vec::with_capacity(push.entries.len()),
+        fingerprints: Vec::with_capacity(push.entries.len()),
+        id: PushId::next(),
         rewrite: false,
         altered: false,
         charged: 0,
@@ -283,6 +288,7 @@ impl<'a> PushValidator<'a> {
     }
 
     fn check_streams(mut self, candidates: Vec<CandidateStream<'a>>) -> ValidatedPush {
+        self.mark_duplicates(&candidates);
         let mut groups = self.tenant.tails.groups();
         let mut runs = Vec::with_capacity(candidates.len());
         let mut stream_indexes = Vec::with_capacity(candidates.len());
@@ -308,6 +314,28 @@ impl<'a> PushValidator<'a> {
             changes: self.changes.unwrap_or_default(),
             groups,
             refusals: self.refusals,
+        }
+    }
+
+    /// Removes the fingerprints of entries that recent pushes have stored. All parts of the push
+    /// that belong to one stream are compared together.
+    fn mark_duplicates(&mut self, candidates: &[CandidateStream<'_>]) {
+        let mut suspects = Vec::new();
+        for CandidateStream { found, first, len, .. } in candidates {
+            let StreamLookup::Active(stream) = found else { continue };
+            let (range, highest) = (*first..first + len, stream.state.lock().highest);
+            if self.entries[range.clone()].iter().any(|entry| Some(entry.timestamp) <= highest) {
+                suspects.push((stream, range));
+            }
+        }
+        suspects.sort_unstable_by_key(|(stream, _)| stream.id);
+        for parts in suspects.chunk_by(|a, b| a.0.id == b.0.id) {
+            let indexes = parts.iter().flat_map(|(_, range)| range.clone());
+            let entries = indexes.clone().filter_map(|i| self.fingerprints[i]);
+            let duplicates = parts[0].0.state.lock().recent.find_duplicates(entries);
+            for i in indexes {
+                self.fingerprints[i].take_if(|(_, hash)| duplicates.binary_search(hash).is_ok());
+            }
         }
     }
 
@@ -363,7 +391,7 @@ impl<'a> PushValidator<'a> {
                     Verdict::Refuse(reason, detail) => {
                         self.refusals.add(reason, stream_index, detail, (1, entry_bytes(push, &entry)), || {
                             let stream = stream_text.get_or_insert_with(|| labels.to_string());
-                            rules.error_text(reason, detail, stream, push)
+                            rules.error_text(reason, detail, stream)
                         });
                         continue;
                     }
@@ -373,6 +401,7 @@ impl<'a> PushValidator<'a> {
                     self.altered |= sent != kept;
                     before = Some((sent, kept));
                 }
+                self.fingerprints.push(Some((entry.timestamp, entry_key(push, &entry, self.ingester.seed) as u64)));
                 self.entries.push(entry);
             }
             let len = self.entries.len() - first;
@@ -409,7 +438,7 @@ impl<'a> PushValidator<'a> {
         };
         let mut state = stream.state.lock();
         let begin = *kept;
-        let mut passed = self.check_order(&state, first..first + len, kept);
+        let passed = self.check_order(&state, first..first + len, kept);
         if !passed.too_far_behind.is_empty() {
             let text =
                 self.too_far_behind_text(&stream.labels, &passed.too_far_behind, passed.too_far_behind_lines, len);
@@ -420,7 +449,9 @@ impl<'a> PushValidator<'a> {
             self.tenant.metrics.duplicate_lines.inc_by(passed.duplicates);
             self.duplicates += passed.duplicates;
         }
-        let last = passed.last.take()?;
+        if *kept == begin {
+            return None;
+        }
         let (lines, bytes) = self.sum(begin..*kept);
         #[expect(clippy::cast_precision_loss, reason = "a push has less than 2^53 bytes, and rates need not be exact")]
         let (rate, burst, cost) =
@@ -431,17 +462,17 @@ impl<'a> PushValidator<'a> {
             *kept = begin;
             return None;
         }
-        let before = LastAccepted::new(&state);
-        state.last = Some((last.timestamp, content_key(self.push, &last, self.ingester.seed)));
-        state.highest = Some(state.highest.map_or(passed.max, |highest| highest.max(passed.max)));
-        let after = LastAccepted::new(&state);
+        let (before, after) = (state.highest, state.highest.max(Some(passed.max)));
+        state.highest = after;
+        let fingerprints = self.fingerprints[begin..*kept].iter().flatten().copied();
+        state.recent.record(self.id, fingerprints, self.ingester.tenants.active_streams());
         if let Some(groups) = groups {
             groups.add(&mut state.tails, &stream.labels);
         }
         drop(state);
         let shared = Arc::clone(&stream.shared);
         if let Some(changes) = &mut self.changes {
-            changes.push(StreamChange { stream, before, after, cost });
+            changes.push(StreamChange { stream, push: self.id, before, after, cost });
         }
         let span = |i: usize| u32::try_from(i).unwrap_or(u32::MAX);
         let text = self.entries[begin..*kept].iter().map(|e| u64::from(e.line_len)).sum();
@@ -455,13 +486,7 @@ impl<'a> PushValidator<'a> {
         let mut highest = state.highest;
         for i in range {
             let entry = self.entries[i];
-            let is_duplicate = match &passed.last {
-                Some(last) => last.timestamp == entry.timestamp && same_content(self.push, last, &entry),
-                None => state.last.is_some_and(|(timestamp, key)| {
-                    timestamp == entry.timestamp && key == content_key(self.push, &entry, self.ingester.seed)
-                }),
-            };
-            if is_duplicate {
+            if self.fingerprints[i].is_none() {
                 passed.duplicates += 1;
                 continue;
             }
@@ -477,7 +502,7 @@ impl<'a> PushValidator<'a> {
             highest = Some(highest.map_or(entry.timestamp, |highest| highest.max(entry.timestamp)));
             passed.min = passed.min.min(entry.timestamp);
             passed.max = passed.max.max(entry.timestamp);
-            passed.last = Some(entry);
+            self.fingerprints[*kept] = self.fingerprints[i];
             self.entries[*kept] = entry;
             *kept += 1;
         }
@@ -532,8 +557,6 @@ impl<'a> PushValidator<'a> {
 /// Result of [`PushValidator::check_order`].
 #[derive(Default)]
 struct OrderedEntries {
-    /// The last passed entry.
-    last: Option<EntrySpan>,
     min: i64,
     max: i64,
     duplicates: u64,
@@ -571,8 +594,4 @@ fn increment_timestamp(entry: &mut EntrySpan, before: Option<(i64, i64)>) -> (i6
         entry.timestamp = kept_before.saturating_add(1);
     }
     (sent, entry.timestamp)
-}
-
-fn same_content(push: &Push, a: &EntrySpan, b: &EntrySpan) -> bool {
-    push.line(a) == push.line(b) && push.metadata(a).eq(push.metadata(b))
 }

@@ -20,7 +20,8 @@ use crate::error::{PushError, PushErrorKind};
 use crate::log::{AppendObserver, DurabilityReceiver};
 use crate::push::Accepted;
 use crate::quorum::QuorumWait;
-use crate::stream::{Stream, StreamState};
+use crate::recent_pushes::PushId;
+use crate::stream::Stream;
 use crate::tails::MatchingGroups;
 use crate::tenant::Tenant;
 
@@ -129,23 +130,12 @@ pub(crate) struct PushRollback {
 /// Change that a push made to the state of a stream.
 pub(crate) struct StreamChange {
     pub(crate) stream: Arc<Stream>,
-    pub(crate) before: LastAccepted,
-    pub(crate) after: LastAccepted,
+    pub(crate) push: PushId,
+    /// Highest timestamp of the stream before and after the push.
+    pub(crate) before: Option<i64>,
+    pub(crate) after: Option<i64>,
     /// Bytes charged to the stream's rate limit.
     pub(crate) cost: f64,
-}
-
-/// The part of a [`StreamState`] that describes the entries accepted last.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LastAccepted {
-    last: Option<(i64, u128)>,
-    highest: Option<i64>,
-}
-
-impl LastAccepted {
-    pub(crate) fn new(state: &StreamState) -> Self {
-        Self { last: state.last, highest: state.highest }
-    }
 }
 
 impl PushRollback {
@@ -162,15 +152,13 @@ impl PushRollback {
     /// Undoes the changes of the push. The caller must hold the tenant's push lock.
     pub(crate) fn roll_back(&mut self) {
         self.tenant.refund(self.charged);
-        for StreamChange { stream, before, after, cost } in self.changes.drain(..).rev() {
+        for StreamChange { stream, push, before, after, cost } in self.changes.drain(..).rev() {
             let mut state = stream.state.lock();
             state.bucket.refund(cost);
-            // Values set by a later push stay.
-            if state.last == after.last {
-                state.last = before.last;
-            }
-            if state.highest == after.highest {
-                state.highest = before.highest;
+            state.recent.forget(push);
+            // A value set by a later push stays.
+            if state.highest == after {
+                state.highest = before;
             }
         }
     }

@@ -4,7 +4,7 @@
 //! Invariants:
 //! * The ingester accepts and answers nothing before the recovery is complete.
 //! * Streams have the labels they had before, whatever the limits are now.
-//! * The last entry and the latest timestamp of a stream are those of its last batch. Duplicates
+//! * The recent pushes and the latest timestamp of a stream are those of its batches. Duplicates
 //!   are therefore detected, and the out-of-order window is unchanged.
 
 use std::sync::Arc;
@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 
 use tailwater_model::{Seq, Timestamp};
 use tailwater_store::Error;
-use tailwater_store::entries::Run;
 use tailwater_store::wal::{GapReason, Progress, StoredRecord};
 use tokio::sync::watch;
 
@@ -21,6 +20,7 @@ use crate::batch::Batch;
 use crate::ingester::Ingester;
 use crate::log::{Account, AppendObserver as _, StreamCache};
 use crate::push_ack::PushRollback;
+use crate::recent_pushes::PushId;
 use crate::stream::Stream;
 use crate::tenant::Tenant;
 use crate::validate::accepted_labels;
@@ -213,8 +213,16 @@ impl RecordRestorer {
 
     /// Sets the last entries of the record's streams to those of its batch.
     fn restore_streams(&mut self, ingester: &Ingester, batch: &Batch) {
+        let (id, active_streams) = (PushId::next(), ingester.tenants.active_streams());
         for (run, stream) in batch.runs.iter().zip(&self.streams) {
-            restore_stream(ingester, batch, run, stream);
+            let mut state = stream.state.lock();
+            state.highest = state.highest.max(Some(run.max));
+            // Replicas accept no pushes.
+            if !ingester.log.is_replica() {
+                let entries =
+                    batch.entries(run).iter().map(|e| (e.timestamp, batch.entry_key(e, ingester.seed) as u64));
+                state.recent.record(id, entries, active_streams);
+            }
         }
         ingester.readiness.batches.fetch_add(1, Ordering::Relaxed);
     }
@@ -232,11 +240,4 @@ impl RecordRestorer {
         let (lines, bytes) = batch.map_or((0, 0), |batch| (batch.lines(), batch.line_bytes));
         Some(PushRollback::new(Arc::clone(tenant), groups, (lines, bytes), 0, Vec::new()))
     }
-}
-
-fn restore_stream(ingester: &Ingester, batch: &Batch, run: &Run, stream: &Stream) {
-    let Some(last) = batch.entries(run).last() else { return };
-    let mut state = stream.state.lock();
-    state.last = Some((last.timestamp, batch.content_key(last, ingester.seed)));
-    state.highest = Some(state.highest.map_or(run.max, |highest| highest.max(run.max)));
 }

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use tailwater_model::{Labels, Timestamp};
 
 use crate::bucket::TokenBucket;
+use crate::recent_pushes::RecentPushes;
 use crate::tails::TailMatches;
 
 /// An active stream.
@@ -23,9 +24,7 @@ pub(crate) struct Stream {
 /// State that the next push is validated against.
 #[derive(Debug, Default)]
 pub(crate) struct StreamState {
-    /// Timestamp and content hash of the last accepted entry. An equal entry that follows directly
-    /// is dropped as a duplicate.
-    pub(crate) last: Option<(i64, u128)>,
+    pub(crate) recent: RecentPushes,
     /// Highest accepted timestamp. The out-of-order window ends there.
     pub(crate) highest: Option<i64>,
     pub(crate) bucket: TokenBucket,

@@ -233,8 +233,12 @@ impl Tenant {
         self.metrics.streams.dec_by(i64::try_from(removed).unwrap_or(i64::MAX));
     }
 
+    pub(crate) fn has_lines(&self, log: &ArrivalLog) -> bool {
+        !self.streams.read().by_labels.is_empty() || !log.has_nothing_of(&self.account)
+    }
+
     fn is_empty(&self, log: &ArrivalLog) -> bool {
-        self.streams.read().by_labels.is_empty() && self.tails.is_empty() && log.has_nothing_of(&self.account)
+        !self.has_lines(log) && self.tails.is_empty()
     }
 }
 
@@ -302,6 +306,11 @@ impl Tenants {
         Self { metrics, active_streams: Arc::default(), all: RwLock::default() }
     }
 
+    /// Number of active streams of all tenants.
+    pub(crate) fn active_streams(&self) -> usize {
+        self.active_streams.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn get(&self, id: &TenantId) -> Option<Arc<Tenant>> {
         self.all.read().get(id).cloned()
     }
@@ -331,6 +340,10 @@ impl Tenants {
     pub(crate) fn admit(&self, id: &TenantId) -> Option<Arc<Tenant>> {
         let has_room = || self.all.read().len() < MAX_TENANTS;
         self.get(id).or_else(|| has_room().then(|| self.get_or_create(id)))
+    }
+
+    pub(crate) fn any(&self, f: impl FnMut(&Arc<Tenant>) -> bool) -> bool {
+        self.all.read().values().any(f)
     }
 
     pub(crate) fn for_each(&self, f: impl FnMut(&Arc<Tenant>)) {

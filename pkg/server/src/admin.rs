@@ -230,6 +230,12 @@ pub(crate) async fn no_alerts() -> Response {
 }
 
 /// Responds to all unknown paths.
-pub(crate) async fn not_found() -> Response {
-    ApiError::not_found().into_response()
+pub(crate) async fn not_found(request: Request) -> Response {
+    let mut error = ApiError::not_found();
+    if !request.method().is_safe()
+        && let Some(hint) = crate::push::http::address_hint(request.uri().path())
+    {
+        error.text = format!("{}. {hint}", error.text);
+    }
+    error.into_response()
 }

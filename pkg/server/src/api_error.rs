@@ -26,11 +26,13 @@ pub(crate) struct ApiError {
     newline: bool,
     /// Value of `Retry-After` in seconds.
     pub(crate) retry_after: Option<u32>,
+    /// See [`PushError::refused_lines`].
+    pub(crate) refused_lines: u64,
 }
 
 impl ApiError {
     pub(crate) fn new(status: StatusCode, text: impl Into<String>) -> Self {
-        Self { status, text: text.into(), newline: false, retry_after: None }
+        Self { status, text: text.into(), newline: false, retry_after: None, refused_lines: 0 }
     }
 
     #[expect(clippy::needless_pass_by_value, reason = "used with map_err")]
@@ -98,6 +100,7 @@ impl From<tailwater_wire::Error> for ApiError {
     fn from(error: tailwater_wire::Error) -> Self {
         let status = match error.kind() {
             tailwater_wire::ErrorKind::BadRequest => StatusCode::BAD_REQUEST,
+            tailwater_wire::ErrorKind::NoStreams => StatusCode::UNPROCESSABLE_ENTITY,
             tailwater_wire::ErrorKind::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
         };
         Self::new(status, error.to_string())
@@ -113,7 +116,7 @@ impl From<PushError> for ApiError {
             PushErrorKind::NoStreams => StatusCode::UNPROCESSABLE_ENTITY,
             PushErrorKind::Unavailable | PushErrorKind::StorageFailed => StatusCode::SERVICE_UNAVAILABLE,
         };
-        let error = Self::new(status, error.text);
+        let error = Self { refused_lines: error.refused_lines, ..Self::new(status, error.text) };
         if status == StatusCode::SERVICE_UNAVAILABLE { error.retry_after(RETRY_STORAGE) } else { error }
     }
 }

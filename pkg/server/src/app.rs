@@ -14,10 +14,11 @@ use tokio::sync::{mpsc, watch};
 
 use crate::Config;
 use crate::cluster::Cluster;
-use crate::distributor::Distributor;
 use crate::metrics::Metrics;
+use crate::push::distributor::Distributor;
 use crate::read::queue::QueryQueue;
 use crate::storage::Storage;
+use crate::tail::Bookmarks;
 use crate::tenancy::Tenancy;
 
 pub(crate) struct App {
@@ -33,6 +34,7 @@ pub(crate) struct App {
     pub(crate) metrics: Metrics,
     pub(crate) registry: Registry,
     pub(crate) tails: OpenTails,
+    pub(crate) bookmarks: Arc<Bookmarks>,
     pub(crate) query_queue: Arc<QueryQueue>,
     active: AtomicBool,
     stopping: AtomicBool,
@@ -53,6 +55,7 @@ impl App {
         registry: Registry,
     ) -> Self {
         Self {
+            bookmarks: Bookmarks::load(&config, Arc::clone(&clock), metrics.tail_bookmarks.clone()),
             config,
             tenancy,
             limits,

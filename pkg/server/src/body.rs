@@ -89,7 +89,7 @@ impl RequestBody {
 /// Receives a body of at most `cap` bytes.
 ///
 /// # Errors
-/// 413 if the body is larger than `cap`, 503 if all bodies together use too much memory, 408 after
+/// 413 if the body is larger than `cap`, 503 if all bodies together use too much memory or after
 /// `timeout`, 499 if the client disconnects.
 pub(crate) async fn collect(
     body: Body,
@@ -99,8 +99,9 @@ pub(crate) async fn collect(
 ) -> Result<RequestBody, ApiError> {
     let collecting = receive(body, cap, body_memory);
     tokio::time::timeout(timeout, collecting).await.unwrap_or_else(|_elapsed| {
-        let text = format!("the request body did not arrive within {timeout:?}");
-        Err(ApiError::new(StatusCode::REQUEST_TIMEOUT, text))
+        let text = format!("the request body did not arrive within {timeout:?} (server.http_server_read_timeout)");
+        // Senders drop their batch after 408, and retry after 503.
+        Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text).retry_after(1))
     })
 }
 

@@ -6,6 +6,9 @@
 //!   request has arrived, the head must be complete within the read timeout. The body has the same
 //!   timeout, which its reader enforces.
 //! * A connection is closed if the client accepts no byte of a response for the write timeout.
+//! * A connection with unread input closes in stages: first the sending side, and the other once
+//!   the client stops sending, at most for the read timeout. An immediate close would reset the
+//!   connection, and the client would not see the response.
 //! * The HTTP library accepts request targets of at most 64 KiB, but Loki allows queries of 128
 //!   KiB. The query string of a longer `GET` is therefore moved to the header [`LONG_QUERY`]. This
 //!   buffers at most [`MAX_HEAD_BYTES`], and only the first line of a request.
@@ -14,13 +17,13 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
+use crate::exchange::Exchange;
 use crate::stream::{RawStream, Stream};
 
 /// Header that carries the query string if the request target is too long for the HTTP library.
@@ -35,6 +38,9 @@ const MAX_TARGET_BYTES: usize = 60_000;
 /// Bytes read at a time while a long request line is incomplete.
 const READ_CHUNK_BYTES: usize = 32 << 10;
 
+/// Time without input after which a closing connection stops waiting for more.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Time limits for a client.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timeouts {
@@ -43,22 +49,11 @@ pub(crate) struct Timeouts {
     pub(crate) idle: Duration,
 }
 
-/// True if a response of this connection is pending. Shared with the request handler.
-#[derive(Debug, Default)]
-pub(crate) struct ResponsePending(AtomicBool);
-
-impl ResponsePending {
-    /// Marks the response as pending. Called when the head of a request is complete.
-    pub(crate) fn begin(&self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 #[derive(Debug)]
 pub(crate) struct Connection {
     stream: Stream,
     timeouts: Timeouts,
-    response_pending: Arc<ResponsePending>,
+    exchange: Arc<Exchange>,
     /// No byte of the next request has arrived yet.
     between_requests: bool,
     /// The start of a request whose first line is incomplete.
@@ -67,19 +62,22 @@ pub(crate) struct Connection {
     prefetched: (Vec<u8>, usize),
     read_deadline: Option<Pin<Box<Sleep>>>,
     write_deadline: Option<Pin<Box<Sleep>>>,
+    /// Time at which the sending side was closed.
+    closed_at: Option<Instant>,
 }
 
 impl Connection {
-    pub(crate) fn new(stream: impl Into<Stream>, timeouts: Timeouts, response_pending: Arc<ResponsePending>) -> Self {
+    pub(crate) fn new(stream: impl Into<Stream>, timeouts: Timeouts, exchange: Arc<Exchange>) -> Self {
         Self {
             stream: stream.into(),
             timeouts,
-            response_pending,
+            exchange,
             between_requests: true,
             partial_line: None,
             prefetched: (Vec::new(), 0),
             read_deadline: None,
             write_deadline: None,
+            closed_at: None,
         }
     }
 
@@ -88,14 +86,23 @@ impl Connection {
         self.stream.into_raw()
     }
 
-    fn on_response_written(&mut self) {
-        self.response_pending.0.store(false, Ordering::Relaxed);
-        self.between_requests = true;
-        self.read_deadline = None;
+    /// Discards input until the client closes its side or the time is over.
+    fn poll_linger(&mut self, cx: &mut Context<'_>, closed_at: Instant) -> Poll<()> {
+        let end = || (closed_at + self.timeouts.read.max(LINGER_TIMEOUT)).min(Instant::now() + LINGER_TIMEOUT);
+        let deadline = self.read_deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(end())));
+        let mut ignored = [0; READ_CHUNK_BYTES];
+        while deadline.as_mut().poll(cx).is_pending() && Instant::now() < deadline.deadline() {
+            let mut chunk = ReadBuf::new(&mut ignored);
+            if ready!(Pin::new(&mut self.stream).poll_read(cx, &mut chunk)).is_err() || chunk.filled().is_empty() {
+                break;
+            }
+            deadline.as_mut().reset(end());
+        }
+        Poll::Ready(())
     }
 
     fn poll_read_deadline(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.response_pending.0.load(Ordering::Relaxed) {
+        if self.exchange.is_active() {
             self.read_deadline = None;
             return Poll::Pending;
         }
@@ -202,17 +209,19 @@ impl AsyncRead for Connection {
                 Poll::Ready(Ok(())) => {}
             }
             let arrived = &buf.filled()[before..];
-            if !this.between_requests || arrived.is_empty() {
+            if !this.between_requests || arrived.is_empty() || this.exchange.is_active() {
                 return Poll::Ready(Ok(()));
-            }
-            if arrived.starts_with(b"GET ") && !arrived.contains(&b'\n') {
-                this.partial_line = Some(arrived.to_vec());
-                buf.set_filled(before);
             }
             this.on_request_start();
-            if this.partial_line.is_none() {
+            if !arrived.starts_with(b"GET ") {
                 return Poll::Ready(Ok(()));
             }
+            match arrived.iter().position(|&b| b == b'\n').map(|end| with_long_query(arrived, end + 1)) {
+                None => this.partial_line = Some(arrived.to_vec()),
+                Some(Some(rewritten)) => this.prefetched = (rewritten, 0),
+                Some(None) => return Poll::Ready(Ok(())),
+            }
+            buf.set_filled(before);
         }
     }
 }
@@ -232,10 +241,6 @@ impl AsyncWrite for Connection {
             Poll::Pending => this.poll_write_deadline(cx),
             Poll::Ready(result) => {
                 this.write_deadline = None;
-                // `100 Continue` is not the response yet.
-                if !this.between_requests && !bufs.first().is_some_and(|b| b.starts_with(b"HTTP/1.1 100")) {
-                    this.on_response_written();
-                }
                 Poll::Ready(result)
             }
         }
@@ -246,11 +251,31 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().stream).poll_flush(cx)
+        let this = self.get_mut();
+        match Pin::new(&mut this.stream).poll_flush(cx) {
+            Poll::Pending => return this.poll_write_deadline(cx).map_ok(drop),
+            Poll::Ready(result) => result?,
+        }
+        this.write_deadline = None;
+        // The HTTP library flushes only after it has written its whole buffer.
+        if this.exchange.end_if_answered() {
+            (this.between_requests, this.read_deadline) = (true, None);
+            // Starts the idle timeout, because the library may be waiting for input already.
+            let _pending = this.poll_read_deadline(cx);
+        }
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().stream).poll_shutdown(cx)
+        let this = self.get_mut();
+        if this.closed_at.is_none() {
+            ready!(Pin::new(&mut this.stream).poll_shutdown(cx))?;
+            (this.closed_at, this.read_deadline) = (Some(Instant::now()), None);
+        }
+        match this.closed_at.filter(|_| this.exchange.has_unread_body() || !this.between_requests) {
+            Some(closed_at) => this.poll_linger(cx, closed_at).map(Ok),
+            None => Poll::Ready(Ok(())),
+        }
     }
 }
 
@@ -262,12 +287,12 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(3600);
 
-    async fn pair(timeouts: Timeouts) -> (TcpStream, Connection, Arc<ResponsePending>) {
+    async fn pair(timeouts: Timeouts) -> (TcpStream, Connection, Arc<Exchange>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (tcp, _) = listener.accept().await.unwrap();
-        let response_pending = Arc::<ResponsePending>::default();
-        (client, Connection::new(tcp, timeouts, Arc::clone(&response_pending)), response_pending)
+        let exchange = Arc::<Exchange>::default();
+        (client, Connection::new(tcp, timeouts, Arc::clone(&exchange)), exchange)
     }
 
     async fn read(connection: &mut Connection, n: usize) -> Vec<u8> {
@@ -296,6 +321,7 @@ mod tests {
         let wanted = format!("GET /p HTTP/1.1\r\n{LONG_QUERY}: {query}\r\nHost: a\r\n\r\n");
         assert!(read(&mut connection, wanted.len()).await == wanted.as_bytes());
         connection.write_all(b"ok").await.unwrap();
+        connection.between_requests = true;
         assert_eq!(read(&mut connection, short.len()).await, short.as_bytes());
         writer.await.unwrap();
     }
@@ -332,8 +358,8 @@ mod tests {
         dribble.abort();
 
         // While a response is pending no timeout applies to reading.
-        let (_client, mut connection, response_pending) = pair(timeouts).await;
-        response_pending.begin();
+        let (_client, mut connection, exchange) = pair(timeouts).await;
+        exchange.begin();
         assert!(tokio::time::timeout(seconds(500), connection.read_u8()).await.is_err());
     }
 }

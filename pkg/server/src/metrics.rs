@@ -11,6 +11,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
+use tailwater_wire::push::Flaw;
 
 /// Upper bounds of the buckets of request durations, in seconds.
 const DURATION_BUCKETS: [f64; 15] =
@@ -40,6 +41,8 @@ pub(crate) struct Metrics {
     pub(crate) tail_frames: Counter,
     pub(crate) tail_bytes: Counter<u64, AtomicU64>,
     tails_closed: Family<ReasonLabels, Counter>,
+    invalid_values: Family<ReasonLabels, Counter>,
+    pub(crate) tail_bookmarks: Gauge,
     forwarded: Family<ResultLabels, Counter>,
 }
 
@@ -61,6 +64,8 @@ impl Metrics {
             tail_frames: Counter::default(),
             tail_bytes: Counter::default(),
             tails_closed: Family::default(),
+            invalid_values: Family::default(),
+            tail_bookmarks: Gauge::default(),
             forwarded: Family::default(),
         };
         let mut add = registry.sub_registry_with_prefix("tailwater");
@@ -96,7 +101,19 @@ impl Metrics {
             "Pushes sent on to another node, by what became of that",
             metrics.forwarded.clone(),
         );
+        registry.register(
+            "push_invalid_values",
+            "Values of pushes that were changed or left out, by reason",
+            metrics.invalid_values.clone(),
+        );
+        registry.register("tail_bookmarks", "Remembered positions of Grafana's tails", metrics.tail_bookmarks.clone());
+        // A series that starts at 0 has a rate from its first event on.
+        Flaw::ALL.into_iter().for_each(|flaw| metrics.invalid_values(flaw, 0));
         metrics
+    }
+
+    pub(crate) fn invalid_values(&self, flaw: Flaw, count: u64) {
+        self.invalid_values.get_or_create(&ReasonLabels { reason: flaw.describe().0 }).inc_by(count);
     }
 
     pub(crate) fn request(&self, method: &'static str, route: &str, status_code: u16, took: Duration) {

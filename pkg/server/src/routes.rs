@@ -1,5 +1,5 @@
-//! All routes, and what applies to every request: its id, its span, and its metrics. A known path
-//! with another method is answered with 405, any other path with 404.
+//! All routes, and what applies to every request: its id, its span, its metrics, and CORS. A known
+//! path with another method is answered with 405, any other path with 404.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,18 +16,20 @@ use tracing::Instrument as _;
 use crate::api_error::CLIENT_GONE;
 use crate::app::App;
 use crate::cluster::members_page;
+use crate::push::PushReceiver;
 use crate::read::{self, endpoint};
 use crate::request_id::{REQUEST_ID, RequestId};
-use crate::{admin, delete, push, tail};
+use crate::{admin, delete, origin, push, tail};
 
 static FAILED_REQUESTS: LogLimiter = LogLimiter::new(Duration::from_secs(1));
 
-pub(crate) fn router(app: Arc<App>) -> Router {
+pub(crate) fn router(app: Arc<App>, receiver: Arc<PushReceiver>) -> Router {
     let tail = || get(tail::tail).post(tail::tail);
     Router::new()
-        .route("/loki/api/v1/push", post(push::v1))
-        .route("/api/prom/push", post(push::legacy))
-        .route("/otlp/v1/logs", post(push::otlp))
+        .route("/loki/api/v1/push", post(push::http::v1))
+        .route("/api/prom/push", post(push::http::legacy))
+        .route("/otlp/v1/logs", post(push::http::otlp))
+        .with_state(receiver)
         .route("/loki/api/v1/query_range", endpoint(read::range))
         .route("/loki/api/v1/query", endpoint(read::instant))
         .route("/loki/api/v1/label", endpoint(read::label_names))
@@ -120,7 +122,7 @@ async fn observe(State(app): State<Arc<App>>, path: Option<MatchedPath>, request
             _ => "other",
         };
         let mut measurement = RequestMeasurement { app, method, path, started_at: Instant::now(), status: CLIENT_GONE };
-        let response = next.run(request).await;
+        let response = origin::with_cors(&measurement.app.config.server.allowed_origins, request, next).await;
         measurement.status = response.status().as_u16();
         response
     };

@@ -12,33 +12,28 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper::server::conn::http1;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
-use prometheus_client::metrics::gauge::Gauge;
+use axum::Router;
+use futures_util::future::join_all;
 use prometheus_client::registry::Registry;
-use rustls::ServerConfig;
-use tailwater_model::{Clock, LogLimiter, SystemClock};
+use tailwater_model::{Clock, SystemClock};
 use tailwater_querier::Querier;
-use tokio::net::TcpListener;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::Instant;
-use tokio_rustls::TlsAcceptor;
 
 use crate::app::App;
 use crate::cluster::forward::PushForwarder;
 use crate::cluster::maintenance::MaintenanceLeader;
 use crate::cluster::peer_service::LocalPeer;
 use crate::cluster::{self, Cluster, JoinFn, JoinOptions};
-use crate::connection::{Connection, MAX_HEAD_BYTES, ResponsePending, Timeouts};
-use crate::distributor::Distributor;
+use crate::listener::{Listener, Protocol};
 use crate::metrics::Metrics;
+use crate::push::distributor::Distributor;
+use crate::push::{PushReceiver, grpc};
 use crate::resume_secret;
 use crate::routes::router;
 use crate::storage::Storage;
-use crate::stream::Stream;
 use crate::tenancy::Tenancy;
-use crate::tls::{self, Certificates, Reloadable};
+use crate::tls::Certificates;
 use crate::{Config, ConfigError, Error};
 
 /// Time for tails to deliver their remaining lines during shutdown.
@@ -47,33 +42,28 @@ const TAIL_DRAIN_TIMEOUT: Duration = Duration::from_secs(6);
 /// Time for the remaining tails to close after that.
 const TAIL_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-
 /// Time limit for the final flush outside a cluster. It is practically unlimited: no other process
 /// has the lines.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
-/// Delay after a failure to accept a connection, for example because no file descriptors are left.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
-
-static ACCEPT_ERRORS: LogLimiter = LogLimiter::new(Duration::from_secs(1));
-
-/// Addresses on which a server listens. The text form is `http=… grpc=… gossip=…`; the latter two
-/// exist only in a cluster.
+/// Addresses on which a server listens. The text form is `http=… grpc=… gossip=… otlp-grpc=…`,
+/// without those that are not in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Addrs {
     /// HTTP and WebSocket.
     pub http: SocketAddr,
-    /// gRPC calls of other members.
+    /// gRPC: Loki's push service, and calls of other members.
     pub grpc: Option<SocketAddr>,
     /// Gossip (UDP).
     pub gossip: Option<SocketAddr>,
+    /// OTLP over gRPC.
+    pub otlp_grpc: Option<SocketAddr>,
 }
 
 impl fmt::Display for Addrs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "http={}", self.http)?;
-        let rest = [("grpc", self.grpc), ("gossip", self.gossip)];
+        let rest = [("grpc", self.grpc), ("gossip", self.gossip), ("otlp-grpc", self.otlp_grpc)];
         rest.into_iter().filter_map(|(name, at)| Some((name, at?))).try_for_each(|(name, at)| write!(f, " {name}={at}"))
     }
 }
@@ -81,23 +71,9 @@ impl fmt::Display for Addrs {
 /// A server that has bound its addresses. It accepts requests once [`Server::run_until`] is called.
 pub struct Server {
     app: Arc<App>,
-    listener: TcpListener,
-    tls: Option<Arc<Reloadable<ServerConfig>>>,
+    listeners: Vec<(Listener, Router)>,
     certificates: Certificates,
     addrs: Addrs,
-}
-
-/// Binds an address. An empty host means all interfaces, port 0 any free port.
-///
-/// # Errors
-/// The address is invalid, in use or not permitted.
-pub(crate) async fn bind(host: &str, port: u16) -> Result<TcpListener, Error> {
-    let host = match host {
-        "" => "0.0.0.0",
-        host => host.trim_start_matches('[').trim_end_matches(']'),
-    };
-    let bound = TcpListener::bind((host, port)).await;
-    bound.map_err(|source| Error::Bind { address: format!("{host}:{port}"), source })
 }
 
 impl Server {
@@ -112,11 +88,10 @@ impl Server {
 
     /// Like [`Server::start`], with another way to join a cluster. For tests.
     pub(crate) async fn start_with(config: Config, join: JoinFn) -> Result<Self, Error> {
-        let listener = bind(&config.server.http_listen_address, config.server.http_listen_port).await?;
-        let http = listener.local_addr().map_err(|source| Error::Bind { address: "http".to_owned(), source })?;
         let certificates = Certificates::default();
-        let tls = tls::load_server("HTTP", &config.server.http_tls, tls::ALPN_HTTP1).map_err(Error::tls)?;
-        certificates.add(tls.as_ref());
+        let address = (config.server.http_listen_address.as_str(), config.server.http_listen_port);
+        let listener = Listener::open(Protocol::Http, address, &config.server.http_tls, &certificates).await?;
+        let (http, (pusher, otlp)) = (listener.addr, open_grpc(&config, &certificates).await?);
 
         let tenancy = Tenancy::new(&config)
             .map_err(|error| ConfigError { at: "no_auth_tenant".to_owned(), what: error.to_string() })?;
@@ -128,10 +103,18 @@ impl Server {
         let mut registry = Registry::default();
         let metrics = Metrics::register(&mut registry);
         storage.register_metrics(&mut registry);
+        let receiver = Arc::new(PushReceiver {
+            distributor: Arc::clone(&distributor),
+            tenancy: tenancy.clone(),
+            metrics: metrics.clone(),
+            timeout: config.server.http_server_read_timeout,
+        });
         let mut secret = None;
         let (cluster, nodes) = if config.is_clustered() {
             let (ingester, history) = (storage.ingester.clone(), storage.history.clone());
-            let (options, local) = JoinOptions::from_config(&config, http, &certificates, ingester, history).await?;
+            let (options, local) =
+                JoinOptions::from_config(&config, http, &certificates, ingester, history, grpc::pusher(&receiver))
+                    .await?;
             secret = options.secret.as_ref().map(|secret| secret.reveal().to_owned());
             let peer_service = LocalPeer::new(Arc::clone(&distributor), storage.replicas.clone());
             let (cluster, nodes, pick_target) = Cluster::new(local, join(options, peer_service).await?, &mut registry);
@@ -147,9 +130,18 @@ impl Server {
             Querier::new(querier_config(&config, resume_secret), nodes, Arc::clone(&limits), Arc::clone(&clock));
         querier.register_metrics(&mut registry);
         let local = cluster.as_ref().map(|cluster| &cluster.local);
-        let addrs = Addrs { http, grpc: local.map(|local| local.grpc), gossip: local.map(|local| local.gossip) };
+        let addrs = Addrs {
+            http,
+            grpc: local.map(|local| local.grpc).or(pusher.as_ref().map(|pusher| pusher.addr)),
+            gossip: local.map(|local| local.gossip),
+            otlp_grpc: otlp.as_ref().map(|otlp| otlp.addr),
+        };
         let app = App::new(config, tenancy, limits, clock, distributor, cluster, storage, querier, metrics, registry);
-        Ok(Self { app: Arc::new(app), listener, tls, certificates, addrs })
+        let app = Arc::new(app);
+        let mut listeners = vec![(listener, router(Arc::clone(&app), Arc::clone(&receiver)))];
+        listeners.extend(pusher.map(|listener| (listener, grpc::pusher(&receiver))));
+        listeners.extend(otlp.map(|listener| (listener, grpc::otlp(&receiver))));
+        Ok(Self { app, listeners, certificates, addrs })
     }
 
     /// The TLS certificates in use.
@@ -166,20 +158,22 @@ impl Server {
 
     /// Serves requests until `shutdown` resolves, then shuts down in order.
     pub async fn run_until(self, shutdown: impl Future<Output = ()>) {
-        let Self { app, listener, tls, certificates, addrs } = self;
+        let Self { app, listeners, certificates, addrs } = self;
         tracing::info!(%addrs, "listening");
         let recovered = Arc::clone(&app);
         app.storage.recover(move || recovered.activate());
         let watching = tokio::spawn(async move { certificates.watch().await });
+        let saving = tokio::spawn(Arc::clone(&app.bookmarks).save_continuously());
         // Turns true when connections must finish. Every connection has a receiver, so `closed()`
         // resolves when the last one has ended.
         let (finish, _) = watch::channel(false);
         let deadline = {
-            let accept = accept(&app, &listener, tls.as_ref(), &finish);
+            let accept =
+                join_all(listeners.into_iter().map(|(listener, router)| listener.serve(router, &app, &finish)));
             tokio::pin!(accept);
             tokio::select! {
                 () = shutdown => {}
-                () = &mut accept => {}
+                _ = &mut accept => {}
             }
             let deadline = Instant::now() + app.config.server.graceful_shutdown_timeout;
             tracing::info!("going down");
@@ -188,24 +182,46 @@ impl Server {
             // shutdown.
             tokio::select! {
                 () = drain_tails(&app, deadline) => {}
-                () = &mut accept => {}
+                _ = &mut accept => {}
             }
             deadline
         };
         watching.abort();
-        drop(listener);
+        saving.abort();
+        app.bookmarks.save().await;
         finish.send_replace(true);
         if tokio::time::timeout_at(deadline, finish.closed()).await.is_err() {
             tracing::warn!("requests are still being answered; they are cut off");
         }
-        // Alone nobody else has the lines: the process waits for them however long that takes.
-        let patience =
+        // Outside a cluster no other process has the lines, so the flush is not cut short.
+        let flush_deadline =
             if app.cluster.is_some() { deadline - cluster::LEAVE_TIMEOUT } else { Instant::now() + FLUSH_TIMEOUT };
-        app.storage.close(app.config.ingester.wal.flush_on_shutdown.then_some(patience)).await;
+        app.storage.close(app.config.ingester.wal.flush_on_shutdown.then_some(flush_deadline)).await;
         if let Some(cluster) = &app.cluster {
             cluster.leave().await;
         }
     }
+}
+
+/// Opens the listeners for Loki's push service and for OTLP, if they are configured. Members of a
+/// cluster serve the former beside their own calls.
+async fn open_grpc(
+    config: &Config,
+    certificates: &Certificates,
+) -> Result<(Option<Listener>, Option<Listener>), Error> {
+    let server = &config.server;
+    let [grpc_host, otlp_host] = [&server.grpc_listen_address, &server.otlp_grpc_listen_address]
+        .map(|host| if host.is_empty() { &server.http_listen_address } else { host });
+    let (mut pusher, mut otlp) = (None, None);
+    if let Some(port) = server.otlp_grpc_listen_port {
+        otlp = Some(Listener::open(Protocol::Grpc, (otlp_host, port), &server.http_tls, certificates).await?);
+    }
+    if let Some(port) = server.grpc_listen_port.filter(|_| !config.is_clustered()) {
+        // Most of Loki's configuration files set this port, though few senders use it.
+        let opened = Listener::open(Protocol::Grpc, (grpc_host, port), &server.grpc_tls, certificates).await;
+        pusher = opened.inspect_err(|error| tracing::error!(%error, "pushes over gRPC are not served")).ok();
+    }
+    Ok((pusher, otlp))
 }
 
 fn querier_config(config: &Config, resume_secret: Option<Vec<u8>>) -> tailwater_querier::Config {
@@ -223,125 +239,4 @@ fn querier_config(config: &Config, resume_secret: Option<Vec<u8>>) -> tailwater_
 async fn drain_tails(app: &App, deadline: Instant) {
     let left = deadline.saturating_duration_since(Instant::now());
     app.tails.drain(left.min(TAIL_DRAIN_TIMEOUT), TAIL_CLOSE_TIMEOUT).await;
-}
-
-async fn accept(
-    app: &Arc<App>,
-    listener: &TcpListener,
-    tls: Option<&Arc<Reloadable<ServerConfig>>>,
-    finish: &watch::Sender<bool>,
-) {
-    let router = router(Arc::clone(app));
-    let limit = app.config.server.http_listen_conn_limit;
-    let permits = Arc::new(Semaphore::new(if limit == 0 { Semaphore::MAX_PERMITS } else { limit }));
-    let timeouts = Timeouts {
-        read: app.config.server.http_server_read_timeout,
-        write: app.config.server.http_server_write_timeout,
-        idle: app.config.server.http_server_idle_timeout,
-    };
-    let mut http = http1::Builder::new();
-    // `Connection` has its own timeouts.
-    http.timer(TokioTimer::new()).header_read_timeout(None).max_buf_size(MAX_HEAD_BYTES);
-    // The semaphore is never closed.
-    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
-        let tcp = match listener.accept().await {
-            Ok((tcp, _)) => tcp,
-            Err(error) => {
-                if let Some(suppressed) = ACCEPT_ERRORS.allow() {
-                    tracing::warn!(%error, suppressed, "cannot accept a connection");
-                }
-                tokio::time::sleep(ACCEPT_BACKOFF).await;
-                continue;
-            }
-        };
-        // Responses and frames are written as a whole, so Nagle's algorithm only adds delay.
-        let _supported = tcp.set_nodelay(true);
-        let guard = Arc::new(ConnectionGuard::new(permit, app.metrics.connections.clone()));
-        let serving = ConnectionServer {
-            http: http.clone(),
-            router: router.clone(),
-            timeouts,
-            guard,
-            finish: finish.subscribe(),
-        };
-        match tls {
-            None => drop(tokio::spawn(serving.run(tcp.into()))),
-            Some(tls) => {
-                let handshake = TlsAcceptor::from(tls.current()).accept(tcp);
-                let mut finish = finish.subscribe();
-                tokio::spawn(async move {
-                    let handshaken = tokio::select! {
-                        handshaken = tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, handshake) => handshaken,
-                        _said = finish.changed() => return,
-                    };
-                    match handshaken {
-                        Ok(Ok(stream)) => serving.run(stream.into()).await,
-                        Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),
-                        Err(_elapsed) => tracing::debug!("TLS handshake took too long"),
-                    }
-                });
-            }
-        }
-    }
-}
-
-/// Serves the requests of one connection.
-struct ConnectionServer {
-    http: http1::Builder,
-    router: axum::Router,
-    timeouts: Timeouts,
-    guard: Arc<ConnectionGuard>,
-    finish: watch::Receiver<bool>,
-}
-
-impl ConnectionServer {
-    async fn run(self, stream: Stream) {
-        let Self { http, router, timeouts, guard, mut finish } = self;
-        let response_pending = Arc::<ResponsePending>::default();
-        let connection = Connection::new(stream, timeouts, Arc::clone(&response_pending));
-        let service = TowerToHyperService::new(router);
-        let _kept = Arc::clone(&guard);
-        let service = hyper::service::service_fn(move |mut request: hyper::Request<_>| {
-            response_pending.begin();
-            // A tail keeps the guard after the upgrade, so that it still counts as a connection.
-            request.extensions_mut().insert(Arc::clone(&guard));
-            hyper::service::Service::call(&service, request)
-        });
-        let serving = http.serve_connection(TokioIo::new(connection), service).with_upgrades();
-        tokio::pin!(serving);
-        let done = tokio::select! {
-            done = serving.as_mut() => Some(done),
-            // Any change means that connections must finish.
-            _said = finish.changed() => None,
-        };
-        let done = match done {
-            Some(done) => done,
-            None => {
-                serving.as_mut().graceful_shutdown();
-                serving.await
-            }
-        };
-        if let Err(error) = done {
-            tracing::debug!(%error, "connection failed");
-        }
-    }
-}
-
-/// Counts a connection as open, and towards `http_listen_conn_limit`, until it is dropped.
-pub(crate) struct ConnectionGuard {
-    _permit: OwnedSemaphorePermit,
-    open: Gauge,
-}
-
-impl ConnectionGuard {
-    fn new(permit: OwnedSemaphorePermit, open: Gauge) -> Self {
-        open.inc();
-        Self { _permit: permit, open }
-    }
-}
-
-impl Drop for ConnectionGuard {
-    fn drop(&mut self) {
-        self.open.dec();
-    }
 }

@@ -42,6 +42,11 @@ impl Tenancy {
         }
     }
 
+    /// The tenant of requests without a header, if the header is honoured but not required.
+    pub(crate) fn optional_default(&self) -> Option<&TenantId> {
+        self.auth_enabled.is_none().then_some(&self.default_tenant)
+    }
+
     /// The tenant of a push.
     ///
     /// # Errors

@@ -16,7 +16,7 @@ use tailwater_querier::{Config, OnSlow, Querier, Session, SessionEvent, TailRequ
 use tailwater_wire::compress::BodyLimits;
 use tailwater_wire::frame::{TailEncoding, decode_tail};
 use tailwater_wire::log::LogReader;
-use tailwater_wire::push::{PushEndpoint, PushEntry, decode_request, encode_request};
+use tailwater_wire::push::{PushEntry, decode_snappy, encode_request};
 
 const STREAMS: usize = 5;
 const PUSHES: u64 = 400;
@@ -39,9 +39,7 @@ async fn pusher(ingester: Arc<Ingester>, p: usize) {
         }
         number += round % 7 + 1;
         let body = encode_request(streams.iter().map(|(labels, lines)| (labels.as_str(), entries(lines)))).unwrap();
-        let push =
-            decode_request(PushEndpoint::V1, Some("application/x-protobuf"), None, &body, &BodyLimits::default())
-                .unwrap();
+        let push = decode_snappy(&body, &BodyLimits::default()).unwrap();
         ingester.push(&tenant, push, Some(&body)).await.unwrap();
         if round % 50 == 0 {
             tokio::time::sleep(Duration::from_millis(20)).await;

@@ -21,7 +21,7 @@ use tailwater_store::deletes::{Deletes, NewRequest};
 use tailwater_store::objects::Objects;
 use tailwater_wire::compress::BodyLimits;
 use tailwater_wire::log::{BlockStore, Direction, LogReader};
-use tailwater_wire::push::{PushEndpoint, PushEntry, decode_request, encode_request};
+use tailwater_wire::push::{PushEntry, decode_snappy, encode_request};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -117,9 +117,7 @@ impl TestCluster {
             metadata: &[],
         });
         let body = encode_request([(format!("{{app=\"a\", s=\"{stream}\"}}").as_str(), outgoing)]).unwrap();
-        let push =
-            decode_request(PushEndpoint::V1, Some("application/x-protobuf"), None, &body, &BodyLimits::default())
-                .unwrap();
+        let push = decode_snappy(&body, &BodyLimits::default()).unwrap();
         self.ingesters[ingester].push(&tenant(), push, Some(&body)).await.unwrap();
     }
 

@@ -15,7 +15,7 @@ use tailwater_model::{Limits, SystemClock, TenantId, TenantLimits, Timestamp};
 use tailwater_querier::{Config, MetricRequest, MetricSession, MetricTailRequest, Querier, SessionEvent};
 use tailwater_wire::compress::BodyLimits;
 use tailwater_wire::log::LogReader;
-use tailwater_wire::push::{PushEndpoint, PushEntry, decode_request, encode_request};
+use tailwater_wire::push::{PushEntry, decode_snappy, encode_request};
 
 const QUERIES: [&str; 4] = [
     r#"sum by (level) (count_over_time({app="live"} | logfmt [3s]))"#,
@@ -60,9 +60,7 @@ async fn pusher(ingester: Arc<Ingester>, stream: usize, seconds: u64) {
             .collect();
         let entries = lines.iter().map(|(at, line)| PushEntry { timestamp: *at, line: line.as_bytes(), metadata: &[] });
         let body = encode_request([(labels.as_str(), entries)]).unwrap();
-        let push =
-            decode_request(PushEndpoint::V1, Some("application/x-protobuf"), None, &body, &BodyLimits::default())
-                .unwrap();
+        let push = decode_snappy(&body, &BodyLimits::default()).unwrap();
         ingester.push(&tenant(), push, Some(&body)).await.unwrap();
         tokio::time::sleep(Duration::from_millis(7)).await;
     }

@@ -28,6 +28,8 @@ pub struct Entries {
     /// Runs of consecutive entries of one stream.
     pub runs: Box<[Run]>,
     positions: EntryPositions,
+    /// See [`Entries::into_earlier_log`].
+    is_of_earlier_log: bool,
     /// Body, entries and metadata. Its `streams` are empty, because `runs` replace them.
     push: Push,
 }
@@ -108,6 +110,7 @@ impl Entries {
             max: runs.iter().map(|r| r.max).max().unwrap_or(i64::MIN),
             runs: runs.into_boxed_slice(),
             positions,
+            is_of_earlier_log: false,
             push,
         }
     }
@@ -120,6 +123,23 @@ impl Entries {
     /// Returns the position of an entry by its number over all runs.
     #[must_use]
     pub fn position(&self, number: u32) -> EntryPosition {
+        let position = self.position_in_own_log(number);
+        if self.is_of_earlier_log { EntryPosition { seq: Seq::BEGINNING, ..position } } else { position }
+    }
+
+    /// Returns a number that is equal for the entries of one push, and differs for other pushes to
+    /// any log.
+    pub(crate) fn batch_key(&self, number: u32) -> u64 {
+        let EntryPosition { seq, accepted_at, .. } = self.position_in_own_log(number);
+        xxhash_rust::xxh3::xxh3_64([seq.get().to_le_bytes(), accepted_at.nanos().to_le_bytes()].as_flattened())
+    }
+
+    /// Returns true if the entries are those of one push.
+    pub(crate) fn is_one_batch(&self) -> bool {
+        matches!(self.positions, EntryPositions::Batch(_))
+    }
+
+    fn position_in_own_log(&self, number: u32) -> EntryPosition {
         match &self.positions {
             EntryPositions::Batch(position) => EntryPosition { index: number, ..*position },
             EntryPositions::PositionRuns(position_runs) => {
@@ -136,9 +156,7 @@ impl Entries {
     /// order stays the same.
     #[must_use]
     pub fn into_earlier_log(mut self) -> Self {
-        if let EntryPositions::PositionRuns(position_runs) = &mut self.positions {
-            position_runs.iter_mut().for_each(|(_, position)| position.seq = Seq::BEGINNING);
-        }
+        self.is_of_earlier_log = true;
         self
     }
 
@@ -154,7 +172,7 @@ impl Entries {
             let first = entries.len() as u32;
             let (mut min, mut max, mut bytes) = (i64::MAX, i64::MIN, 0);
             for (entry, number) in self.entries(run).iter().zip(run.first..).filter(|(_, n)| kept(*n as usize)) {
-                let position = self.position(number);
+                let position = self.position_in_own_log(number);
                 let next = entries.len() as u32;
                 if !position_runs.last().is_some_and(|(first, start)| start.is_followed_by(next - first, position)) {
                     position_runs.push((next, position));
@@ -170,8 +188,9 @@ impl Entries {
         }
         let (body, metadata) = (self.push.body.clone(), self.push.metadata.clone());
         let push = Push { body, streams: Vec::new(), entries, metadata };
+        let positions = EntryPositions::PositionRuns(position_runs.into_boxed_slice());
         (!runs.is_empty())
-            .then(|| Self::new(runs, push, EntryPositions::PositionRuns(position_runs.into_boxed_slice())))
+            .then(|| Self { is_of_earlier_log: self.is_of_earlier_log, ..Self::new(runs, push, positions) })
     }
 
     /// Returns the size in memory in bytes, without allocator overhead.
@@ -249,31 +268,20 @@ impl Entries {
         tailwater_wire::push::extract(&self.push, streams)
     }
 
-    /// Returns a seeded hash of line and metadata, to compare entries.
+    /// Returns the [`entry_key`] of an entry.
     #[must_use]
-    pub fn content_key(&self, entry: &EntrySpan, seed: u64) -> u128 {
-        content_key(&self.push, entry, seed)
+    pub fn entry_key(&self, entry: &EntrySpan, seed: u64) -> u128 {
+        entry_key(&self.push, entry, seed)
     }
 }
 
-/// Returns a seeded 128-bit hash of line and metadata of an entry.
+/// Returns a seeded hash of timestamp, line and metadata, to compare entries of one stream.
 #[must_use]
-pub fn content_key(push: &Push, entry: &EntrySpan, seed: u64) -> u128 {
-    let line = push.line(entry);
-    if entry.metadata_len == 0 {
-        return xxhash_rust::xxh3::xxh3_128_with_seed(line, seed);
-    }
-    let mut hash = xxhash_rust::xxh3::Xxh3::with_seed(seed);
-    let mut part = |bytes: &[u8]| {
-        hash.update(&(bytes.len() as u64).to_le_bytes());
-        hash.update(bytes);
-    };
-    part(line);
-    for (name, value) in push.metadata(entry) {
-        part(name);
-        part(value);
-    }
-    hash.digest128()
+pub fn entry_key(push: &Push, entry: &EntrySpan, seed: u64) -> u128 {
+    let hash = |bytes: &[u8]| xxhash_rust::xxh3::xxh3_128_with_seed(bytes, seed);
+    let chain = |key: u128, bytes: &[u8]| hash([key.to_le_bytes(), hash(bytes).to_le_bytes()].as_flattened());
+    let key = chain(entry.timestamp.cast_unsigned().into(), push.line(entry));
+    push.metadata(entry).fold(key, |key, (name, value)| chain(chain(key, name), value))
 }
 
 impl Run {

@@ -3,7 +3,7 @@
 use prost::Message as _;
 use tailwater_model::{Labels, Timestamp};
 use tailwater_wire::compress::{self, BodyLimits};
-use tailwater_wire::push::{self, NO_TIMESTAMP, Push, PushEndpoint};
+use tailwater_wire::push::{self, DecodedPush, NO_TIMESTAMP, Push, PushEndpoint};
 use tailwater_wire::{labels as label_text, otlp as otlp_push};
 
 #[path = "oracle.rs"]
@@ -43,7 +43,7 @@ pub(crate) fn push_protobuf(data: &[u8]) {
 /// A push decoded from JSON has a valid protobuf form, and its spans agree with that form.
 pub(crate) fn push_json(data: &[u8]) {
     for kind in [PushEndpoint::V1, PushEndpoint::Legacy] {
-        if let Ok(push) = push::decode_request(kind, Some("application/json"), None, data, &CAPS) {
+        if let Ok(DecodedPush { push, .. }) = push::decode_request(kind, Some("application/json"), None, data, &CAPS) {
             whole(&push);
         }
     }
@@ -70,7 +70,7 @@ pub(crate) fn otlp(data: &[u8]) {
     let kind = if first & 1 == 0 { "application/json" } else { "application/x-protobuf" };
     let read =
         otlp_push::decode_request(Some(kind), None, body, &CAPS, Timestamp(1), &otlp_push::DEFAULT_INDEX_ATTRIBUTES);
-    if let Ok(push) = read {
+    if let Ok(DecodedPush { push, .. }) = read {
         assert!(push.streams().iter().all(|s| !push.entries(s).is_empty()));
         whole(&push);
     }

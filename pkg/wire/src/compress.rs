@@ -5,6 +5,7 @@
 //!   is checked before memory is allocated for it.
 //! * Bytes after the end of a compressed stream are treated as Loki treats them.
 
+use std::borrow::Cow;
 use std::io::Read;
 
 use crate::Error;
@@ -53,15 +54,77 @@ impl BodyLimits {
     }
 }
 
+/// A value of `Content-Encoding` or `grpc-encoding`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Encoding {
+    /// No compression.
+    Identity,
+    /// Snappy's block format or its framed format.
+    Snappy,
+    /// gzip.
+    Gzip,
+    /// Deflate, raw or in zlib's envelope.
+    Deflate,
+    /// Zstandard.
+    Zstd,
+    /// LZ4's frame format.
+    Lz4,
+}
+
+impl Encoding {
+    /// Parses a name in any letter case. `None` if it is unknown.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        const NAMES: [(&str, Encoding); 10] = [
+            ("", Encoding::Identity),
+            ("identity", Encoding::Identity),
+            ("snappy", Encoding::Snappy),
+            ("x-snappy-framed", Encoding::Snappy),
+            ("gzip", Encoding::Gzip),
+            ("x-gzip", Encoding::Gzip),
+            ("deflate", Encoding::Deflate),
+            ("zlib", Encoding::Deflate),
+            ("zstd", Encoding::Zstd),
+            ("lz4", Encoding::Lz4),
+        ];
+        NAMES.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name.trim())).map(|(_, encoding)| encoding)
+    }
+
+    /// Decompresses a body.
+    ///
+    /// # Errors
+    /// [`Error::Malformed`] for corrupt input, [`Error::TooLarge`] above the limits or 4 GiB.
+    pub fn decode<'a>(self, body: &'a [u8], limits: &BodyLimits) -> Result<Cow<'a, [u8]>, Error> {
+        limits.check_body(body.len())?;
+        let body: Cow<'_, [u8]> = match self {
+            Self::Identity => body.into(),
+            Self::Snappy if body.starts_with(SNAPPY_FRAME_MAGIC) => {
+                read_limited(snap::read::FrameDecoder::new(body), body.len(), limits, "snappy: corrupt input")?.into()
+            }
+            Self::Snappy => snappy(body, limits)?.into(),
+            Self::Gzip => gzip(body, limits)?.into(),
+            Self::Deflate => deflate(body, limits)?.into(),
+            Self::Zstd => zstd(body, limits)?.into(),
+            Self::Lz4 => lz4(body, limits)?.into(),
+        };
+        // Decoders address a body with 32 bits.
+        BodyLimits { max_body: u32::MAX as usize, ..*limits }.check_body(body.len())?;
+        Ok(body)
+    }
+}
+
+const SNAPPY_FRAME_MAGIC: &[u8] = b"\xff\x06\0\0sNaPpY";
+
 /// Upper bound of the decompressed size of a body, from its `Content-Encoding` and first bytes
 /// alone. At most [`BodyLimits::max_decompressed`], unless the body itself is longer. Bodies
 /// without an encoding may be in snappy's format.
 #[must_use]
 pub fn max_decompressed_size(encoding: &str, body: &[u8], limits: &BodyLimits) -> usize {
-    let max = match encoding {
-        "gzip" | "deflate" => body.len().saturating_mul(MAX_DEFLATE_RATIO),
-        "zstd" => limits.max_decompressed,
-        "lz4" => body.len().saturating_mul(MAX_LZ4_RATIO),
+    let max = match Encoding::parse(encoding) {
+        Some(Encoding::Gzip | Encoding::Deflate) => body.len().saturating_mul(MAX_DEFLATE_RATIO),
+        Some(Encoding::Zstd) => limits.max_decompressed,
+        Some(Encoding::Snappy) if body.starts_with(SNAPPY_FRAME_MAGIC) => body.len().saturating_mul(MAX_SNAPPY_RATIO),
+        Some(Encoding::Lz4) => body.len().saturating_mul(MAX_LZ4_RATIO),
         // Other formats may look like snappy with a stated length, so snappy's ratio bounds that
         // length.
         _ => snap::raw::decompress_len(body).unwrap_or(0).min(body.len().saturating_mul(MAX_SNAPPY_RATIO)),
@@ -113,11 +176,16 @@ pub fn gzip(body: &[u8], limits: &BodyLimits) -> Result<Vec<u8>, Error> {
     read_limited(decoder, body.len(), limits, "flate: corrupt input")
 }
 
-/// Decompresses raw deflate, without zlib's header.
+/// Decompresses deflate in zlib's envelope, as HTTP defines it, or raw, as Loki expects it.
 ///
 /// # Errors
 /// [`Error::Malformed`] for corrupt input, [`Error::TooLarge`] for output above the limit.
 pub fn deflate(body: &[u8], limits: &BodyLimits) -> Result<Vec<u8>, Error> {
+    // As raw deflate, this header would be a stored block with padding that no encoder writes.
+    if matches!(*body, [method, flags, ..] if method & 0x8f == 8 && u16::from_be_bytes([method, flags]).is_multiple_of(31))
+    {
+        return read_limited(flate2::read::ZlibDecoder::new(body), body.len(), limits, "zlib: corrupt input");
+    }
     read_limited(flate2::read::DeflateDecoder::new(body), body.len(), limits, "flate: corrupt input")
 }
 
@@ -212,9 +280,9 @@ mod tests {
         snap::raw::Encoder::new().compress_vec(body).unwrap()
     }
 
-    type Encoding = (&'static str, fn(&[u8]) -> Vec<u8>, fn(&[u8], &BodyLimits) -> Result<Vec<u8>, Error>);
+    type Codec = (&'static str, fn(&[u8]) -> Vec<u8>, fn(&[u8], &BodyLimits) -> Result<Vec<u8>, Error>);
 
-    const ALL: [Encoding; 5] = [
+    const ALL: [Codec; 5] = [
         ("snappy", snap, snappy),
         ("gzip", gz, gzip),
         ("deflate", raw_deflate, deflate),

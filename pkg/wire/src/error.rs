@@ -10,6 +10,9 @@ pub enum Error {
     /// Invalid label text of a stream.
     #[error("couldn't parse labels: {0}")]
     Labels(Box<str>),
+    /// Valid JSON that is no push, with a sentence about what it is.
+    #[error("{}. {}", crate::push::NO_STREAMS, .0)]
+    NoStreams(Box<str>),
     /// A limit is exceeded.
     #[error("request body too large: {0}")]
     TooLarge(Box<str>),
@@ -20,6 +23,8 @@ pub enum Error {
 pub enum ErrorKind {
     /// The request is invalid, a retry would fail as well (HTTP 400).
     BadRequest,
+    /// The request has no streams (HTTP 422).
+    NoStreams,
     /// The request is too large (HTTP 413).
     TooLarge,
 }
@@ -30,7 +35,16 @@ impl Error {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Malformed(_) | Self::Labels(_) => ErrorKind::BadRequest,
+            Self::NoStreams(_) => ErrorKind::NoStreams,
             Self::TooLarge(_) => ErrorKind::TooLarge,
+        }
+    }
+
+    /// Appends a sentence about the cause of a malformed body.
+    pub(crate) fn with_hint(self, hint: impl FnOnce() -> Option<String>) -> Self {
+        match &self {
+            Self::Malformed(text) => hint().map(|hint| Self::malformed(format!("{text}. {hint}"))).unwrap_or(self),
+            _ => self,
         }
     }
 

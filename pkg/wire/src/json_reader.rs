@@ -2,7 +2,9 @@
 //! strictly, but not whether strings are UTF-8.
 //!
 //! Invariants:
-//! * Nesting takes a byte per level and is bounded by [`MAX_DEPTH`].
+//! * Nesting takes a byte per level and no stack.
+//! * An invalid string still has an end, so it does not stop the reader. The caller decides about
+//!   it; see [`JsonReader::invalid_string`].
 //! * A string is returned as a [`JsonStr`]: a span of the body or, if it has escapes, of the
 //!   caller's scratch buffer.
 //! * Errors have the texts of the JSON library that Loki uses.
@@ -13,16 +15,18 @@ use memchr::memchr2;
 
 use crate::Error;
 
-/// Deepest nesting of arrays and objects.
-const MAX_DEPTH: usize = 10_000;
+/// Removes the byte-order mark that Windows programs write before UTF-8.
+pub(crate) fn without_bom(text: &[u8]) -> &[u8] {
+    text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text)
+}
 
 /// An error at the reader's current position.
 #[derive(Debug)]
 pub(crate) enum JsonError {
     /// Invalid JSON: the failed operation and the reason.
     Syntax(&'static str, Cow<'static, str>),
-    /// Valid JSON of the wrong type or form.
-    Value(&'static str),
+    /// Valid JSON of the wrong type or form: Loki's text, if Loki refuses it too, and the cause.
+    Value(Option<&'static str>, &'static str),
     /// The push is rejected for other reasons, for example its size.
     Other(Error),
 }
@@ -33,13 +37,6 @@ impl From<Error> for JsonError {
     }
 }
 
-pub(crate) const EXPECTED_STRING: JsonError = JsonError::Value("Value is string, but can't find closing '\"' symbol");
-pub(crate) const EXPECTED_OBJECT: JsonError =
-    JsonError::Value("Value looks like object, but can't find closing '}' symbol");
-pub(crate) const EXPECTED_SCALAR: JsonError =
-    JsonError::Value("Value looks like Number/Boolean/None, but can't find its end: ',' or '}' symbol");
-pub(crate) const MALFORMED: JsonError = JsonError::Value("Malformed JSON error");
-
 /// The content of a JSON string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct JsonStr {
@@ -49,11 +46,6 @@ pub(crate) struct JsonStr {
 }
 
 impl JsonStr {
-    /// A span of the body.
-    pub(crate) fn span(start: usize, end: usize) -> Self {
-        Self { start: start as u32, end: end as u32, unescaped: false }
-    }
-
     /// The content, from the body or from the scratch buffer that the string was read into.
     pub(crate) fn bytes<'a>(&self, body: &'a [u8], scratch: &'a [u8]) -> &'a [u8] {
         let source = if self.unescaped { scratch } else { body };
@@ -65,11 +57,15 @@ impl JsonStr {
 pub(crate) struct JsonReader<'a> {
     pub(crate) buf: &'a [u8],
     pub(crate) pos: usize,
+    /// Number of unpaired surrogates that were replaced by U+FFFD.
+    pub(crate) unpaired_surrogates: u64,
+    /// Set by a string with a control character or an unknown escape, which are read as they stand.
+    pub(crate) invalid_string: bool,
 }
 
 impl<'a> JsonReader<'a> {
     pub(crate) fn new(buf: &'a [u8]) -> Self {
-        Self { buf, pos: 0 }
+        Self { buf, pos: 0, unpaired_surrogates: 0, invalid_string: false }
     }
 
     /// Consumes white space and the byte after it. Returns 0 at the end.
@@ -119,40 +115,19 @@ impl<'a> JsonReader<'a> {
                 self.pos = self.buf.len();
                 return Err(JsonError::Syntax("ReadString", "unexpected end of input".into()));
             };
-            // A fold is vectorized. Control characters are rare, so finding one again costs
-            // nothing.
-            if rest[..len].iter().fold(false, |any, b| any | (*b < 0x20)) {
-                let at = rest.iter().position(|b| *b < 0x20).unwrap_or_default();
-                self.pos += at + 1;
-                let text = format!("invalid control character found: {}", rest[at]);
-                return Err(JsonError::Syntax("ReadString", text.into()));
-            }
+            // A fold is vectorized.
+            self.invalid_string |= rest[..len].iter().fold(false, |any, b| any | (*b < 0x20));
             self.pos += len + 1;
             if rest[len] == b'"' {
                 return Ok((self.pos - 1, escaped));
             }
             escaped = true;
-            let code = self.buf.get(self.pos).copied().unwrap_or_default();
             self.pos = (self.pos + 1).min(self.buf.len());
-            match code {
-                b'"' | b'\\' | b'/' | b'b' | b'f' | b'n' | b'r' | b't' => {}
-                b'u' => {
-                    for _ in 0..4 {
-                        let digit = self.buf.get(self.pos).copied().unwrap_or_default();
-                        self.pos = (self.pos + 1).min(self.buf.len());
-                        if !digit.is_ascii_hexdigit() {
-                            let text = format!("expects 0~9 or a~f, but found {}", char::from(digit));
-                            return Err(JsonError::Syntax("readU4", text.into()));
-                        }
-                    }
-                }
-                _ => return Err(JsonError::Syntax("readEscapedChar", "invalid escape char after \\".into())),
-            }
         }
     }
 
     /// Reads a string after its opening quote. A string with escapes is appended to `scratch`
-    /// without them. Unpaired surrogates are an error.
+    /// without them.
     #[inline]
     pub(crate) fn read_string(&mut self, scratch: &mut Vec<u8>) -> Result<JsonStr, JsonError> {
         let start = self.pos;
@@ -161,8 +136,50 @@ impl<'a> JsonReader<'a> {
             return Ok(JsonStr { start: start as u32, end: end as u32, unescaped: false });
         }
         let from = scratch.len();
-        unescape(&self.buf[start..end], scratch).ok_or(EXPECTED_SCALAR)?;
+        self.unescape(&self.buf[start..end], scratch);
         Ok(JsonStr { start: from as u32, end: scratch.len() as u32, unescaped: true })
+    }
+
+    /// Appends the content of a string without its escapes.
+    fn unescape(&mut self, mut from: &[u8], out: &mut Vec<u8>) {
+        out.reserve(from.len());
+        while let Some(at) = memchr::memchr(b'\\', from) {
+            out.extend_from_slice(&from[..at]);
+            from = &from[at..];
+            let (c, len) = match (from.get(1), code_unit(from)) {
+                (Some(code @ (b'"' | b'\\' | b'/')), _) => (char::from(*code), 2),
+                (Some(b'b'), _) => ('\x08', 2),
+                (Some(b'f'), _) => ('\x0c', 2),
+                (Some(b'n'), _) => ('\n', 2),
+                (Some(b'r'), _) => ('\r', 2),
+                (Some(b't'), _) => ('\t', 2),
+                (_, Some(unit)) => match char::decode_utf16([unit].into_iter().chain(code_unit(&from[6..]))).next() {
+                    Some(Ok(c)) => (c, 6 * c.len_utf16()),
+                    _ => {
+                        self.unpaired_surrogates += 1;
+                        (char::REPLACEMENT_CHARACTER, 6)
+                    }
+                },
+                _ => {
+                    self.invalid_string = true;
+                    ('\\', 1)
+                }
+            };
+            out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
+            from = &from[len..];
+        }
+        out.extend_from_slice(from);
+    }
+
+    /// Reads any value as text: the content of a string, otherwise its JSON.
+    pub(crate) fn read_text(&mut self, scratch: &mut Vec<u8>) -> Result<JsonStr, JsonError> {
+        if self.peek() == b'"' {
+            self.pos += 1;
+            return self.read_string(scratch);
+        }
+        let start = self.pos;
+        self.skip()?;
+        Ok(JsonStr { start: start as u32, end: self.pos as u32, unescaped: false })
     }
 
     /// Reads the key of an object's member after its opening quote, including the colon.
@@ -240,9 +257,6 @@ impl<'a> JsonReader<'a> {
                 b'f' => self.read_literal("alse")?,
                 c @ (b'-' | b'0'..=b'9') => self.skip_number(c)?,
                 c @ (b'[' | b'{') => {
-                    if open.len() >= MAX_DEPTH {
-                        return Err(JsonError::Syntax("Skip", "exceeded max depth".into()));
-                    }
                     let empty = if c == b'[' { !self.first_element() } else { !self.first_member()? };
                     if !empty {
                         open.push(c);
@@ -313,19 +327,18 @@ impl<'a> JsonReader<'a> {
     /// and field that is decoded.
     #[cold]
     pub(crate) fn locate(&self, path: &str, error: JsonError) -> Error {
-        let (operation, message) = match error {
-            JsonError::Other(error) => return error,
-            JsonError::Syntax(operation, message) => (operation, message),
-            JsonError::Value(message) => ("unmarshalerDecoder", Cow::Borrowed(message)),
-        };
         let around = |n: usize| {
             let excerpt = &self.buf[self.pos.saturating_sub(n)..(self.pos + n).min(self.buf.len())];
             String::from_utf8_lossy(excerpt)
         };
         let (near, far, at) = (around(10), around(50), self.pos.min(10));
-        Error::malformed(format!(
-            "{path}{operation}: {message}, error found in #{at} byte of ...|{near}|..., bigger context ...|{far}|..."
-        ))
+        let place = format!("error found in #{at} byte of ...|{near}|..., bigger context ...|{far}|...");
+        Error::malformed(match error {
+            JsonError::Other(error) => return error,
+            JsonError::Syntax(operation, message) => format!("{path}{operation}: {message}, {place}"),
+            JsonError::Value(Some(message), cause) => format!("{path}unmarshalerDecoder: {message}, {place} {cause}"),
+            JsonError::Value(None, cause) => format!("{cause}, near ...|{far}|..."),
+        })
     }
 }
 
@@ -334,41 +347,8 @@ pub(crate) fn unexpected(operation: &'static str, message: &'static str, byte: u
     JsonError::Syntax(operation, format!("{message}{}", char::from(byte)).into())
 }
 
-/// Appends the content of a syntactically valid JSON string without escapes. `None` for unpaired
-/// surrogates.
-fn unescape(mut from: &[u8], out: &mut Vec<u8>) -> Option<()> {
-    out.reserve(from.len());
-    while let Some(at) = memchr::memchr(b'\\', from) {
-        out.extend_from_slice(&from[..at]);
-        let code = *from.get(at + 1)?;
-        from = &from[at + 2..];
-        let plain = match code {
-            b'b' => 0x08,
-            b'f' => 0x0c,
-            b'n' => b'\n',
-            b'r' => b'\r',
-            b't' => b'\t',
-            b'u' => {
-                let mut unit = hex4(from)?;
-                from = &from[4..];
-                if (0xd800..0xdc00).contains(&unit) {
-                    let low = from.strip_prefix(b"\\u").and_then(hex4).filter(|u| (0xdc00..0xe000).contains(u))?;
-                    from = &from[6..];
-                    unit = 0x10000 + ((unit - 0xd800) << 10) + (low - 0xdc00);
-                }
-                let c = char::from_u32(unit)?;
-                out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
-                continue;
-            }
-            other => other,
-        };
-        out.push(plain);
-    }
-    out.extend_from_slice(from);
-    Some(())
-}
-
-fn hex4(from: &[u8]) -> Option<u32> {
-    let digits = std::str::from_utf8(from.get(..4)?).ok()?;
-    u32::from_str_radix(digits, 16).ok()
+/// Parses the escape `\uXXXX` at the start of a text.
+fn code_unit(text: &[u8]) -> Option<u16> {
+    let digits = text.strip_prefix(b"\\u")?.get(..4)?;
+    digits.iter().try_fold(0, |unit, digit| Some(unit << 4 | char::from(*digit).to_digit(16)? as u16))
 }

@@ -29,6 +29,25 @@ pub fn parse(text: &[u8]) -> Result<LabelPairs, Error> {
     parse_metric(&mut lexer).map_err(|error| Error::Labels(with_position(text, &error).into()))
 }
 
+/// Returns a sentence about the invalid label name at which [`parse`] fails, if that is the cause.
+#[must_use]
+pub fn name_hint(text: &[u8]) -> Option<String> {
+    let offset = parse_metric(&mut Lexer { text, pos: 0 }).err()?.offset;
+    let start = memchr::memrchr2(b'{', b',', text.get(..offset)?)? + 1;
+    let name = text[start..start + memchr::memchr(b'=', &text[start..])?].trim_ascii();
+    (!is_name(name) && name.len() <= MAX_QUOTED_NAME_BYTES).then(|| {
+        let valid = normalize_name(name);
+        let remedy = if valid.bytes().all(|b| b == b'_') { String::new() } else { format!("; write {valid}") };
+        format!(
+            "The label name {} is invalid: names have ASCII letters, digits and _, and no digit first{remedy}",
+            quote(name)
+        )
+    })
+}
+
+/// Longest name that [`name_hint`] repeats.
+const MAX_QUOTED_NAME_BYTES: usize = 256;
+
 /// Returns true if `name` is a valid label name.
 #[must_use]
 pub fn is_name(name: &[u8]) -> bool {
@@ -36,8 +55,9 @@ pub fn is_name(name: &[u8]) -> bool {
 }
 
 /// Appends label text, in the given order. Names are not validated here but when the text is
-/// parsed.
-pub(crate) fn write<'a>(out: &mut Vec<u8>, pairs: impl Iterator<Item = (&'a [u8], &'a [u8])>) {
+/// parsed. Returns the number of values in which bytes that are not UTF-8 were replaced.
+pub(crate) fn write<'a>(out: &mut Vec<u8>, pairs: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> u64 {
+    let mut replaced = 0;
     out.push(b'{');
     for (i, (name, value)) in pairs.enumerate() {
         if i > 0 {
@@ -45,7 +65,9 @@ pub(crate) fn write<'a>(out: &mut Vec<u8>, pairs: impl Iterator<Item = (&'a [u8]
         }
         out.extend_from_slice(name);
         out.extend_from_slice(b"=\"");
-        for &b in value {
+        let value = String::from_utf8_lossy(value);
+        replaced += u64::from(matches!(value, Cow::Owned(_)));
+        for b in value.bytes() {
             match b {
                 b'"' | b'\\' => out.extend_from_slice(&[b'\\', b]),
                 b'\n' => out.extend_from_slice(b"\\n"),
@@ -55,6 +77,7 @@ pub(crate) fn write<'a>(out: &mut Vec<u8>, pairs: impl Iterator<Item = (&'a [u8]
         out.push(b'"');
     }
     out.push(b'}');
+    replaced
 }
 
 /// Converts a name to a valid label name like OTLP receivers do. Each run of characters other than

@@ -18,6 +18,7 @@ mod proto;
 mod protobuf;
 pub mod push;
 pub mod response;
+mod sniff;
 #[cfg(feature = "testing")]
 pub mod testing;
 

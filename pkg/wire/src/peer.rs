@@ -58,6 +58,8 @@ pub struct PushResponse {
     pub status: u16,
     /// Error text for the client, in Loki's words; empty for 204.
     pub message: String,
+    /// Number of entries that were refused one by one; the others are stored. 0 if it is unknown.
+    pub refused_lines: u64,
 }
 
 /// First message of a replication stream.

@@ -25,6 +25,7 @@ pub(crate) mod opentelemetry {
                 include!("generated/opentelemetry.proto.common.v1.rs");
             }
         }
+        #[cfg(test)]
         pub(crate) mod resource {
             pub(crate) mod v1 {
                 include!("generated/opentelemetry.proto.resource.v1.rs");

@@ -10,12 +10,14 @@ pub(crate) const MAX_DEPTH: u32 = 100;
 
 /// Wire type of an integer in base 128.
 pub(crate) const VARINT: u32 = 0;
-const FIXED64: u32 = 1;
+/// Wire type of eight bytes.
+pub(crate) const FIXED64: u32 = 1;
 /// Wire type of length-delimited fields: bytes, strings and messages.
 pub(crate) const BYTES: u32 = 2;
 const GROUP_START: u32 = 3;
 const GROUP_END: u32 = 4;
-const FIXED32: u32 = 5;
+/// Wire type of four bytes.
+pub(crate) const FIXED32: u32 = 5;
 
 /// A position in the body. `buf` is the body up to the end of the current message.
 #[derive(Clone, Copy)]
@@ -96,6 +98,18 @@ impl<'a> ProtobufReader<'a> {
         Ok(ProtobufReader { buf: &self.buf[..self.pos], pos: start as usize })
     }
 
+    /// Reads a field of `N` bytes.
+    pub(crate) fn read_fixed<const N: usize>(&mut self) -> Result<[u8; N], Error> {
+        let bytes = *self.remaining().first_chunk().ok_or_else(unexpected_eof)?;
+        self.pos += N;
+        Ok(bytes)
+    }
+
+    /// The rest of the message.
+    pub(crate) fn remaining(&self) -> &'a [u8] {
+        self.buf.get(self.pos..).unwrap_or_default()
+    }
+
     /// Skips the value of an unknown field.
     #[cold]
     pub(crate) fn skip(&mut self, tag: u32, wire: u32, depth: u32) -> Result<(), Error> {
@@ -104,8 +118,8 @@ impl<'a> ProtobufReader<'a> {
         }
         match wire {
             VARINT => self.read_varint().map(drop),
-            FIXED64 => self.advance(8),
-            FIXED32 => self.advance(4),
+            FIXED64 => self.read_fixed::<8>().map(drop),
+            FIXED32 => self.read_fixed::<4>().map(drop),
             BYTES => self.read_bytes().map(drop),
             GROUP_START => loop {
                 let key = self.read_varint()?;
@@ -120,14 +134,6 @@ impl<'a> ProtobufReader<'a> {
             },
             _ => Err(bad_key("", u64::from(tag), wire)),
         }
-    }
-
-    fn advance(&mut self, by: usize) -> Result<(), Error> {
-        if by > self.buf.len() - self.pos {
-            return Err(unexpected_eof());
-        }
-        self.pos += by;
-        Ok(())
     }
 }
 

@@ -152,7 +152,7 @@ impl Peer {
             let response =
                 client.push(push).await.map_err(|status| peer.call_error(&status, NO_LOG, &description))?.into_inner();
             let status = u16::try_from(response.status).unwrap_or(500);
-            Ok(PushResponse { status, message: response.message })
+            Ok(PushResponse { status, message: response.message, refused_lines: response.refused_lines })
         })
     }
 

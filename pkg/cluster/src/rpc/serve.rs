@@ -48,16 +48,18 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_PUSH_HEADER_BYTES: usize = 1024;
 
 /// Serves incoming connections until `shutdown` completes, then waits for the calls in progress.
+/// `client_routes` are further services on the same port, for callers that are no members.
 pub async fn serve(
     incoming: impl Stream<Item = io::Result<Io>> + Send,
     host: Arc<dyn PeerService>,
     cluster_id: String,
+    client_routes: Routes,
     metrics: ServeMetrics,
     shutdown: impl Future<Output = ()> + Send,
 ) {
     let (close, closing) = watch::channel(false);
     let services = Services { host, queries: Arc::new(CompiledQueries::default()), closing: closing.clone() };
-    let routes = CountedRoutes { routes: routes(services, &cluster_id), metrics: metrics.clone() };
+    let routes = CountedRoutes { routes: routes(client_routes, services, &cluster_id), metrics: metrics.clone() };
     let mut connections = JoinSet::new();
     let (mut incoming, mut shutdown) = (pin!(incoming.fuse()), pin!(shutdown));
     let mut accepts = true;
@@ -87,7 +89,7 @@ pub async fn serve(
     let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, completed).await;
 }
 
-fn routes(services: Services, cluster_id: &str) -> Routes {
+fn routes(client_routes: Routes, services: Services, cluster_id: &str) -> Routes {
     let ours = cluster_header(cluster_id);
     let check = move |request: Request<()>| {
         let theirs = request.metadata().as_ref().get(CLUSTER_HEADER).map(http::HeaderValue::as_bytes);
@@ -110,7 +112,7 @@ fn routes(services: Services, cluster_id: &str) -> Routes {
     let node = NodeServer::new(services.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
     let host = HostServer::new(services).max_decoding_message_size(MAX_PUSH_BYTES + MAX_PUSH_HEADER_BYTES);
     let node = InterceptedService::new(node, check_owner);
-    Routes::new(node).add_service(InterceptedService::new(host, check)).prepare()
+    client_routes.add_service(node).add_service(InterceptedService::new(host, check)).prepare()
 }
 
 async fn connection(io: Io, routes: CountedRoutes, mut closing: watch::Receiver<bool>) {

@@ -226,7 +226,11 @@ impl proto::host_server::Host for Services {
         let request = request.into_inner();
         let push = peer::ForwardedPush { tenant: requests::decode_tenant(&request.tenant)?, body: request.body };
         let response = self.host.push(push).await.map_err(|error| errors::to_status(&error))?;
-        Ok(Response::new(proto::PushAnswer { status: response.status.into(), message: response.message }))
+        Ok(Response::new(proto::PushAnswer {
+            status: response.status.into(),
+            message: response.message,
+            refused_lines: response.refused_lines,
+        }))
     }
 
     async fn copy(&self, request: Request<Streaming<proto::CopyUp>>) -> Result<Response<Self::CopyStream>, Status> {

@@ -128,7 +128,7 @@ async fn restart_keeps_lines_and_positions() {
         assert_eq!(head, 16);
         let id = bench.ingester.log_id();
         let before = bench.log_lines(Seq::BEGINNING).await;
-        assert_eq!(before.0.len(), 41, "{:?}", before.0);
+        assert_eq!(before.0.len(), 42, "{:?}", before.0);
         assert!(before.1.is_empty());
         if clean {
             bench.ingester.close();
@@ -145,7 +145,7 @@ async fn restart_keeps_lines_and_positions() {
         );
         assert_eq!(bench.log_lines(Seq::BEGINNING).await, before);
         let selected = bench.ingester.select(bench.select(u64::MAX, (i64::MIN, i64::MAX))).await.unwrap();
-        assert_eq!((selected.lines.len(), selected.warnings.len()), (41, 0));
+        assert_eq!((selected.lines.len(), selected.warnings.len()), (42, 0));
         // Duplicates and the out-of-order window are recognized after the restart.
         let again = (NOW + 8, "the same stream, written otherwise", &[][..]);
         let behind = (NOW - 3 * 3600 * SECOND, "behind", &[][..]);
@@ -159,8 +159,8 @@ async fn restart_keeps_lines_and_positions() {
         drop(bench);
         let bench = data_dir.open(strict(), memory).await;
         let (lines, gaps) = bench.log_lines(Seq::BEGINNING).await;
-        assert_eq!((lines[..41].to_vec(), gaps), before);
-        assert_eq!(lines[41].6, "goes on");
+        assert_eq!((lines[..42].to_vec(), gaps), before);
+        assert_eq!(lines[42].6, "goes on");
         drop(data_dir.dir);
     }
 }

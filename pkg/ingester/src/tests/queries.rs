@@ -31,7 +31,12 @@ fn naive(all: &[(MatchedLine, bytes::Bytes)], request: &SelectRequest) -> Vec<(i
         .collect();
     lines.sort_by_key(|(l, _)| (l.seq, l.index));
     let mut seen = HashSet::new();
-    lines.retain(|(l, line)| seen.insert((l.timestamp, l.stream_hash, l.labels.to_string(), line.clone())));
+    let mut occurrences = std::collections::HashMap::new();
+    lines.retain(|(l, line)| {
+        let entry = (l.timestamp, l.stream_hash, l.labels.to_string(), line.clone());
+        let occurrence = *occurrences.entry((l.seq, entry.clone())).and_modify(|n| *n += 1).or_insert(0);
+        seen.insert((entry, occurrence))
+    });
     lines.sort_by(|(a, _), (b, _)| {
         let place = |l: &MatchedLine| (l.seq, l.index);
         match request.direction {

@@ -113,7 +113,7 @@ async fn incremental_sampling_reports_gaps() {
     let grid = query.grid(Steps { start: Timestamp(NOW), step: 100, count: 10 });
     let push = |lines: i64| {
         (0..lines).for_each(|i| {
-            bench.push(&[(STREAMS[0], &[(NOW + i, &"x".repeat(2000), &[])])]).unwrap();
+            bench.push(&[(STREAMS[0], &[(NOW + i, &format!("{lines:x<2000}"), &[])])]).unwrap();
         })
     };
     push(2);

@@ -120,7 +120,8 @@ fn naive(pushes: &[(u64, TenantPush)], request: &SamplesRequest) -> BTreeMap<Lab
         for (entry, index) in entries.iter().zip(0..) {
             let (stream, time, line, metadata) = *entry;
             let timestamp = at(time);
-            if !met.insert(*entry) || seq <= request.range.after {
+            let occurrence = entries[..index as usize].iter().filter(|earlier| *earlier == entry).count();
+            if !met.insert((*entry, occurrence)) || seq <= request.range.after {
                 continue;
             }
             let app = STREAMS[stream][0].1;

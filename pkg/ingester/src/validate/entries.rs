@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use tailwater_model::{Limits, Timestamp};
-use tailwater_wire::push::{EntrySpan, Push};
+use tailwater_wire::push::{EntrySpan, NO_TIMESTAMP, Push};
 
-use super::metadata::{self, PairCheck};
+use super::metadata;
 use super::{Reason, rfc3339};
 
 /// Limits for the entries of one push.
@@ -76,7 +76,7 @@ impl<'a> EntryRules<'a> {
         if !self.limits.allow_structured_metadata {
             return Verdict::Refuse(Reason::MetadataDisallowed, 0);
         }
-        let pairs = push.metadata(entry);
+        let mut pairs = push.metadata(entry);
         let size = metadata_bytes(push, entry);
         if self.limits.max_structured_metadata_size != 0 && size > self.limits.max_structured_metadata_size as u64 {
             return Verdict::Refuse(Reason::MetadataTooLarge, i64::try_from(size).unwrap_or(i64::MAX));
@@ -85,29 +85,19 @@ impl<'a> EntryRules<'a> {
         if max != 0 && pairs.len() > max {
             return Verdict::Refuse(Reason::MetadataTooMany, i64::try_from(pairs.len()).unwrap_or(i64::MAX));
         }
-        let mut verdict = Verdict::Keep;
-        for (i, (name, value)) in pairs.enumerate() {
-            match metadata::check(name, value) {
-                PairCheck::Canonical => {}
-                PairCheck::Rewrite => verdict = Verdict::Rewrite,
-                PairCheck::Invalid => {
-                    let detail = i64::from(entry.metadata_start) + i64::try_from(i).unwrap_or(0);
-                    return Verdict::Refuse(Reason::MetadataInvalid, detail);
-                }
-            }
-        }
-        verdict
+        if pairs.all(|(name, value)| metadata::is_canonical(name, value)) { Verdict::Keep } else { Verdict::Rewrite }
     }
 
     /// Error text of a refused entry. `detail` is the number of its [`Verdict::Refuse`], `stream`
     /// the selector of its stream.
-    pub(crate) fn error_text(&self, reason: Reason, detail: i64, stream: &str, push: &Push) -> String {
+    pub(crate) fn error_text(&self, reason: Reason, detail: i64, stream: &str) -> String {
         let limits = self.limits;
         match reason {
             Reason::TooOld => format!(
-                "entry for stream '{stream}' has timestamp too old: {}, oldest acceptable timestamp is: {}",
+                "entry for stream '{stream}' has timestamp too old: {}, oldest acceptable timestamp is: {}{}",
                 rfc3339(Timestamp(detail)),
-                rfc3339(self.oldest)
+                rfc3339(self.oldest),
+                timestamp_hint(detail)
             ),
             Reason::TooNew => {
                 format!("entry for stream '{stream}' has timestamp too new: {}", rfc3339(Timestamp(detail)))
@@ -130,12 +120,25 @@ impl<'a> EntryRules<'a> {
                  `limits_config.max_structured_metadata_entries_count` or contact your Loki administrator to increase it",
                 limits.max_structured_metadata_entries_count
             ),
-            _ => {
-                let pair = usize::try_from(detail).ok().and_then(|i| push.metadata.get(i));
-                let name = pair.map_or(&[][..], |p| push.pair(p).0);
-                metadata::canonical_name(name).err().unwrap_or_default()
-            }
+            _ => reason.label().to_owned(),
         }
+    }
+}
+
+/// A sentence about a timestamp that is missing, or is a time after 2001 in another unit.
+fn timestamp_hint(timestamp: i64) -> &'static str {
+    match timestamp {
+        NO_TIMESTAMP | 0 => ". The entry has no timestamp",
+        1_000_000_000..10_000_000_000 => {
+            ". Timestamps are nanoseconds, and this one looks like seconds: append 9 zeros"
+        }
+        1_000_000_000_000..10_000_000_000_000 => {
+            ". Timestamps are nanoseconds, and this one looks like milliseconds: append 6 zeros"
+        }
+        1_000_000_000_000_000..10_000_000_000_000_000 => {
+            ". Timestamps are nanoseconds, and this one looks like microseconds: append 3 zeros"
+        }
+        _ => "",
     }
 }
 

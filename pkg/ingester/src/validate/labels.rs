@@ -21,7 +21,10 @@ const RESERVED: [&str; 2] = ["__backfill__", "__backfill_shard__"];
 /// # Errors
 /// The reason of the refusal and its error text.
 pub(crate) fn stream_labels(text: &[u8], limits: &Limits) -> Result<Labels, (Reason, String)> {
-    let mut pairs = tailwater_wire::labels::parse(text).map_err(|e| (Reason::InvalidLabels, e.to_string()))?;
+    let mut pairs = tailwater_wire::labels::parse(text).map_err(|error| {
+        let hint = tailwater_wire::labels::name_hint(text).map(|hint| format!(". {hint}"));
+        (Reason::InvalidLabels, format!("{error}{}", hint.unwrap_or_default()))
+    })?;
     pairs.retain(|(_, value)| !value.is_empty());
     if pairs.iter().any(|(name, _)| RESERVED.contains(&name.as_ref())) {
         let text = "streams must not contain the reserved labels __backfill__ or __backfill_shard__; \

@@ -3,35 +3,26 @@
 //! * Canonical names consist of `[a-zA-Z0-9_]`. Each run of other characters and underscores
 //!   becomes one underscore. A leading digit is prefixed with `key_`. The double underscores around
 //!   `__x__` stay.
-//! * Empty names, and names without any letter or digit, are refused.
+//! * A name without any ASCII letter or digit is spelled with its code points: `用户` becomes
+//!   `u7528_u6237`, the empty name `key_`. So is a name that is not ASCII and would otherwise equal
+//!   another one of its entry.
 //! * In values, each byte that is not UTF-8 becomes a space. Pairs with an empty value are dropped.
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 
-/// Result of checking a pair.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PairCheck {
-    /// The pair can stay as it is.
-    Canonical,
-    /// The pair must be normalized or dropped.
-    Rewrite,
-    /// The name has no canonical form.
-    Invalid,
+use tailwater_wire::labels::normalize_name;
+
+/// Maximum number of characters of a name that are spelled.
+const MAX_SPELLED_CHARS: usize = 32;
+
+/// Returns true if a pair can stay as it is.
+pub(crate) fn is_canonical(name: &[u8], value: &[u8]) -> bool {
+    is_canonical_name(name) && !value.is_empty() && std::str::from_utf8(value).is_ok()
 }
 
-/// Checks a name and its value.
-pub(crate) fn check(name: &[u8], value: &[u8]) -> PairCheck {
-    if is_canonical(name) {
-        if value.is_empty() || std::str::from_utf8(value).is_err() { PairCheck::Rewrite } else { PairCheck::Canonical }
-    } else if canonical_name(name).is_ok() {
-        PairCheck::Rewrite
-    } else {
-        PairCheck::Invalid
-    }
-}
-
-/// Returns whether [`canonical_name`] would not change the name.
-fn is_canonical(name: &[u8]) -> bool {
+/// Returns true if [`canonical_names`] would not change the name.
+fn is_canonical_name(name: &[u8]) -> bool {
     let plain = |inner: &[u8]| {
         let mut last = 0;
         inner.iter().all(|b| {
@@ -49,35 +40,24 @@ fn reserved(name: &[u8]) -> Option<&[u8]> {
     name.strip_prefix(b"__")?.strip_suffix(b"__")
 }
 
-/// Normalizes a name.
-///
-/// # Errors
-/// Loki's error text, if the name has no canonical form.
-pub(crate) fn canonical_name(name: &[u8]) -> Result<String, String> {
-    if name.is_empty() {
-        return Err("label name is empty".into());
+/// Normalizes the names of one entry.
+pub(crate) fn canonical_names<'a>(names: impl Iterator<Item = &'a [u8]> + Clone) -> impl Iterator<Item = String> {
+    let mut uses = HashMap::new();
+    if !names.clone().all(<[u8]>::is_ascii) {
+        names.clone().for_each(|name| *uses.entry(normalize_name(name)).or_insert(0) += 1);
     }
-    let (inner, around) = reserved(name).map_or((name, ""), |inner| (inner, "__"));
-    let mut out = String::with_capacity(name.len() + 4);
-    out.push_str(around);
-    let mut after_other = false;
-    for c in String::from_utf8_lossy(inner).chars() {
-        if c.is_ascii_alphanumeric() {
-            out.push(c);
-        } else if !after_other {
-            out.push('_');
-        }
-        after_other = !c.is_ascii_alphanumeric();
-    }
-    out.push_str(around);
-    if out.starts_with(|c: char| c.is_ascii_digit()) {
-        out.insert_str(0, "key_");
-    }
-    if out.bytes().all(|b| b == b'_') {
-        let name = tailwater_golang::quote::quote(name);
-        return Err(format!("normalization for label name {name} resulted in invalid name \"{out}\""));
-    }
-    Ok(out)
+    names.map(move |name| {
+        let normal = normalize_name(name);
+        let is_ambiguous = !name.is_ascii() && uses.get(&normal) > Some(&1);
+        if is_ambiguous || normal.bytes().all(|b| b == b'_') { spell(name) } else { normal }
+    })
+}
+
+/// Replaces the characters of a name that are neither ASCII letters nor digits by code points.
+fn spell(name: &[u8]) -> String {
+    let spell = |c: char| if c.is_ascii_alphanumeric() { c.to_string() } else { format!("_u{:x}_", u32::from(c)) };
+    let spelled: String = String::from_utf8_lossy(name).chars().take(MAX_SPELLED_CHARS).map(spell).collect();
+    if spelled.is_empty() { "key_".to_owned() } else { normalize_name(spelled.trim_matches('_').as_bytes()) }
 }
 
 /// Replaces each byte of a value that is not UTF-8 by a space.
@@ -116,32 +96,26 @@ mod tests {
             ("naïve", "na_ve"),
             ("ключ1", "_1"),
             ("a.", "a_"),
+            ("", "key_"),
+            ("-", "u2d"),
+            ("用户", "u7528_u6237"),
         ] {
-            assert_eq!(canonical_name(name.as_bytes()).as_deref(), Ok(canonical), "{name}");
-            assert_eq!(is_canonical(name.as_bytes()), name == canonical, "{name}");
-            assert!(is_canonical(canonical.as_bytes()), "{canonical}");
+            assert_eq!(canonical_names([name.as_bytes()].into_iter()).collect::<Vec<_>>(), [canonical]);
+            assert_eq!(is_canonical_name(name.as_bytes()), name == canonical, "{name}");
+            assert!(is_canonical_name(canonical.as_bytes()), "{canonical}");
         }
     }
 
     #[test]
-    fn metadata_names_without_letters_are_refused() {
-        for (name, text) in [
-            ("", "label name is empty"),
-            ("__", r#"normalization for label name "__" resulted in invalid name "_""#),
-            ("-", r#"normalization for label name "-" resulted in invalid name "_""#),
-            ("____", r#"normalization for label name "____" resulted in invalid name "____""#),
-        ] {
-            assert_eq!(canonical_name(name.as_bytes()), Err(text.to_owned()));
-            assert_eq!(check(name.as_bytes(), b"v"), PairCheck::Invalid, "{name}");
-        }
+    fn metadata_names_of_an_entry_stay_distinct() {
+        let names = canonical_names(["店id", "人id", "größe"].into_iter().map(str::as_bytes));
+        assert_eq!(names.collect::<Vec<_>>(), ["u5e97_id", "u4eba_id", "gr_e"]);
     }
 
     #[test]
     fn metadata_values_become_utf8() {
-        assert_eq!(check(b"k", b"v"), PairCheck::Canonical);
-        assert_eq!(check(b"k", b""), PairCheck::Rewrite);
-        assert_eq!(check(b"k", b"a\xffb"), PairCheck::Rewrite);
-        assert_eq!(check(b"k-", b"v"), PairCheck::Rewrite);
+        assert!(is_canonical(b"k", b"v"));
+        assert!(!is_canonical(b"k", b"") && !is_canonical(b"k", b"a\xffb") && !is_canonical(b"k-", b"v"));
         assert_eq!(valid_value(b"a\xff\xfeb\xc3"), "a  b ");
         assert_eq!(valid_value("ä\u{fffd}".as_bytes()), "ä\u{fffd}");
     }

@@ -29,7 +29,7 @@ pub(crate) enum Reason {
     MetadataDisallowed,
     MetadataTooLarge,
     MetadataTooMany,
-    MetadataInvalid,
+    Malformed,
     RateLimited,
     StreamLimit,
     StreamRateLimit,
@@ -51,14 +51,14 @@ impl Reason {
         Self::MetadataDisallowed,
         Self::MetadataTooLarge,
         Self::MetadataTooMany,
-        Self::MetadataInvalid,
+        Self::Malformed,
         Self::RateLimited,
         Self::StreamLimit,
         Self::StreamRateLimit,
         Self::TooFarBehind,
     ];
 
-    /// Value of the metric label `reason`, equal to Loki's.
+    /// Value of the metric label `reason`, equal to Loki's where Loki has the reason.
     pub(crate) fn label(self) -> &'static str {
         match self {
             Self::InvalidLabels => "invalid_labels",
@@ -74,7 +74,7 @@ impl Reason {
             Self::MetadataDisallowed => "disallowed_structured_metadata",
             Self::MetadataTooLarge => "structured_metadata_too_large",
             Self::MetadataTooMany => "structured_metadata_too_many",
-            Self::MetadataInvalid => "invalid_structured_metadata",
+            Self::Malformed => "malformed_entry",
             Self::RateLimited => "rate_limited",
             Self::StreamLimit => "stream_limit",
             Self::StreamRateLimit => "per_stream_rate_limit",
@@ -164,15 +164,16 @@ impl Refusals {
             return None;
         }
         let kind = if self.is_rate_limited { PushErrorKind::RateLimited } else { PushErrorKind::BadRequest };
+        let refused_lines = self.discarded.iter().map(|(_, lines, _)| lines).sum();
         if self.omitted == 0 && self.errors.len() == 1 {
-            return self.errors.into_iter().next().map(|error| PushError::new(kind, error.text));
+            return self.errors.into_iter().next().map(|error| PushError { kind, text: error.text, refused_lines });
         }
         let mut parts: Vec<_> =
             self.errors.iter().map(|error| format!("{} errors like: {}", error.count, error.text)).collect();
         if self.omitted > 0 {
             parts.push(format!("{} other errors", self.omitted));
         }
-        Some(PushError::new(kind, parts.join("; ")))
+        Some(PushError { kind, text: parts.join("; "), refused_lines })
     }
 }
 

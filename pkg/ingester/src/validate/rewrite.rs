@@ -9,18 +9,16 @@ use super::metadata;
 
 /// Copies the given entries of a push, with canonical metadata.
 ///
-/// The new body cannot exceed the 4 GiB that spans address. A name grows by at most four bytes (`1`
-/// becomes `key_1`), and values do not grow. The size of a push and its number of pairs are
-/// bounded.
+/// The new body cannot exceed the 4 GiB that spans address. A name grows by at most 256 bytes, and
+/// values do not grow. The size of a push and its number of pairs are bounded.
 pub(crate) fn rewrite(push: &Push, entries: &[EntrySpan]) -> Push {
     let lines: usize = entries.iter().map(|e| e.line_len as usize).sum();
     let mut body = Vec::with_capacity(lines);
     let mut out = Push { entries: Vec::with_capacity(entries.len()), ..Push::default() };
     for entry in entries {
         let metadata_start = to_u32(out.metadata.len());
-        for (name, value) in push.metadata(entry) {
-            // Entries with names that have no canonical form were refused before.
-            let Ok(name) = metadata::canonical_name(name) else { continue };
+        let names = metadata::canonical_names(push.metadata(entry).map(|(name, _)| name));
+        for (name, (_, value)) in names.zip(push.metadata(entry)) {
             if value.is_empty() {
                 continue;
             }

@@ -14,8 +14,8 @@ use tailwater_model::LogLimiter;
 use tailwater_wire::peer::{ForwardedPush, PushResponse};
 
 use crate::api_error::ApiError;
-use crate::distributor::NOT_ACCEPTING;
 use crate::metrics::Metrics;
+use crate::push::distributor::NOT_ACCEPTING;
 
 /// Largest number of members to which a push is sent.
 const MAX_ATTEMPTS: usize = 3;
@@ -60,6 +60,11 @@ impl PushForwarder {
         Self { pick, metrics }
     }
 
+    /// Returns true if a member accepts pushes.
+    pub(crate) fn has_target(&self) -> bool {
+        (self.pick)().is_some()
+    }
+
     /// Sends a push to another member, which stores it.
     ///
     /// # Errors
@@ -78,11 +83,11 @@ impl PushForwarder {
             match answer
                 .unwrap_or_else(|_elapsed| Err(ForwardError::Unconfirmed(format!("no answer within {PUSH_TIMEOUT:?}"))))
             {
-                Ok(PushResponse { status, message }) if status == NOT_ACCEPTING.as_u16() => {
+                Ok(PushResponse { status, message, .. }) if status == NOT_ACCEPTING.as_u16() => {
                     self.metrics.forwarded("elsewhere");
                     why = format!("ingester {name}: {message}");
                 }
-                Ok(PushResponse { status, message }) => return self.answered(status, message),
+                Ok(response) => return self.answered(response),
                 Err(ForwardError::NotSent(reason)) => {
                     self.metrics.forwarded("unreachable");
                     if let Some(suppressed) = UNREACHABLE.allow() {
@@ -101,14 +106,15 @@ impl PushForwarder {
         Err(unavailable(format!("no ingester can be reached: {why}")))
     }
 
-    fn answered(&self, status: u16, message: String) -> Result<(), ApiError> {
+    fn answered(&self, PushResponse { status, message, refused_lines }: PushResponse) -> Result<(), ApiError> {
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::SERVICE_UNAVAILABLE);
         if status.is_success() {
             self.metrics.forwarded("stored");
             return Ok(());
         }
         self.metrics.forwarded("refused");
-        let error = ApiError::new(status, message);
+        let mut error = ApiError::new(status, message);
+        error.refused_lines = refused_lines;
         Err(if status == StatusCode::SERVICE_UNAVAILABLE { error.retry_after(RETRY_AFTER_SECONDS) } else { error })
     }
 }
@@ -131,7 +137,7 @@ mod tests {
     type Script = Vec<(&'static str, Result<PushResponse, ForwardError>)>;
 
     fn answer(status: u16, message: &str) -> Result<PushResponse, ForwardError> {
-        Ok(PushResponse { status, message: message.to_owned() })
+        Ok(PushResponse { status, message: message.to_owned(), refused_lines: 0 })
     }
 
     /// Forwards a push with scripted responses. Returns the result for the client, and the members

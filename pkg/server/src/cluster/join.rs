@@ -67,7 +67,14 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         // A dropped sender means the same as `true`.
         let _ = closed.wait_for(|closed| *closed).await;
     };
-    tokio::spawn(rpc::serve(incoming, Arc::clone(&host), options.cluster_id.clone(), served.clone(), shutdown));
+    tokio::spawn(rpc::serve(
+        incoming,
+        Arc::clone(&host),
+        options.cluster_id.clone(),
+        options.client_routes.into(),
+        served.clone(),
+        shutdown,
+    ));
 
     let peers = Peers::new(Arc::new(options.dialer), options.cluster_id, calls.clone());
     let members = membership.members();

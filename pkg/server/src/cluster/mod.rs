@@ -34,7 +34,7 @@ use tokio::sync::watch;
 pub(crate) use self::connections::{Dialer, IncomingConnections};
 pub(crate) use self::join::join;
 use crate::config::{Secret, Target};
-use crate::server::bind;
+use crate::listener::bind;
 use crate::tls::{self, Certificates};
 use crate::{Config, Error};
 
@@ -76,6 +76,8 @@ pub(crate) struct JoinOptions {
     pub(crate) ingester: Option<Arc<Ingester>>,
     /// The reader of blocks.
     pub(crate) history: Option<BlockReader>,
+    /// Services for clients on the gRPC port.
+    pub(crate) client_routes: axum::Router,
     /// Incoming gRPC connections.
     pub(crate) incoming: IncomingConnections,
     /// Opens connections to other members.
@@ -136,6 +138,7 @@ impl JoinOptions {
         certificates: &Certificates,
         ingester: Option<Arc<Ingester>>,
         history: Option<BlockReader>,
+        client_routes: axum::Router,
     ) -> Result<(Self, LocalMember), Error> {
         let host = match config.server.grpc_listen_address.as_str() {
             "" => &config.server.http_listen_address,
@@ -172,6 +175,7 @@ impl JoinOptions {
             allow_partial: config.querier.allow_partial,
             ingester,
             history,
+            client_routes,
             incoming: IncomingConnections::new(listener, tls),
             dialer,
         };

@@ -7,7 +7,7 @@ use tailwater_model::LogId;
 use tailwater_wire::log::{LogError, LogFuture, LogReader};
 use tailwater_wire::peer::{ForwardedPush, PeerService, PushResponse, ReplicaSink, ReplicationStart};
 
-use crate::distributor::Distributor;
+use crate::push::distributor::Distributor;
 
 pub(crate) struct LocalPeer {
     distributor: Arc<Distributor>,

@@ -234,7 +234,7 @@ async fn querier_forwards_pushes_and_returns_the_response() {
     let none = "error at least one valid stream is required for ingestion\n";
     assert_eq!(querier.send("POST", "/loki/api/v1/push", &json, r#"{"streams":[]}"#).await, (422, none.to_owned()));
     let (status, text) = querier.send("POST", "/otlp/v1/logs", &json, r#"{"resourceLogs":[]}"#).await;
-    assert!(status == 204 || status == 422, "{status} {text}");
+    assert_eq!((status, text.as_str()), (200, "{}"));
     let metrics = querier.get("/metrics").await.1;
     assert!(metrics.contains("tailwater_forwarded_pushes_total{result=\"stored\"}"), "{metrics}");
 

@@ -14,7 +14,11 @@ use tailwater_wire::response::{self, QueryStats, ResultEntry};
 use super::{QueryContext, encoding, is_legacy, metric};
 use crate::api_error::ApiError;
 use crate::app::App;
+use crate::form::Form;
 use crate::params::{InstantParams, RangeParams};
+
+/// Largest value of `skip`. The skipped lines are in memory during the query.
+const MAX_SKIP: usize = 1_000_000;
 
 /// `/loki/api/v1/query_range`
 pub(crate) async fn range(app: Arc<App>, context: QueryContext) -> Result<Vec<u8>, ApiError> {
@@ -75,7 +79,7 @@ async fn logs(
             direction: params.direction,
             interval: params.interval,
         };
-        let found = app.querier.select_logs(request).await?;
+        let found = app.querier.select_logs_after(request, skip(&context.form)?.unwrap_or(0)).await?;
         stats.bytes = found.scanned.bytes;
         stats.lines = found.scanned.lines;
         stats.matched = found.scanned.matched;
@@ -89,6 +93,16 @@ async fn logs(
     let entries =
         lines.iter().map(|(line, text)| ResultEntry { timestamp: line.timestamp, line: text, labels: &line.labels });
     Ok(response::streams(entries, &encoding, &warnings, &stats))
+}
+
+/// The parameter `skip`, for paging through more lines of one timestamp than `limit` allows.
+pub(super) fn skip(form: &Form) -> Result<Option<usize>, ApiError> {
+    let text = form.get("skip");
+    match text.parse() {
+        Ok(skip @ ..=MAX_SKIP) => Ok(Some(skip)),
+        _ if text.is_empty() => Ok(None),
+        _ => Err(ApiError::bad_request(format!("invalid skip '{text}', expected a number from 0 to {MAX_SKIP}"))),
+    }
 }
 
 /// Checks the number of lines and matchers against the limits.

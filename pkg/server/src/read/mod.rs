@@ -6,6 +6,7 @@ mod logs;
 mod meta;
 mod metric;
 pub(crate) mod queue;
+mod tenant_hint;
 mod volume;
 
 use std::borrow::Cow;
@@ -47,6 +48,9 @@ const NO_PARQUET: &str =
 /// Loki's text for a query that finds the queue full.
 const TOO_MANY_QUERIES: &str = "too many outstanding requests";
 
+/// Response header that confirms the parameter `skip`, which other servers ignore.
+const SKIP_HEADER: &str = "x-tailwater-skip";
+
 /// A parsed request to a read endpoint.
 pub(crate) struct QueryContext {
     pub(crate) tenants: TenantIds,
@@ -86,9 +90,14 @@ where
         return ApiError::bad_request(NO_PARQUET).into_response();
     }
     let timeout = context.limits.query_timeout;
+    let tenants = context.tenants.clone();
+    let skip = logs::skip(&context.form).ok().flatten().map(|skip| [(SKIP_HEADER, skip)]);
     let result = tokio::time::timeout(timeout, run_queued(&app, context, &handler)).await;
     match result.unwrap_or_else(|_elapsed| Err(ApiError::new(StatusCode::GATEWAY_TIMEOUT, TIMED_OUT))) {
-        Ok(body) => response::ok_compressed(response::JSON_UTF8, body.into(), gzip).await,
+        Ok(mut body) => {
+            tenant_hint::add(&app, &tenants, &mut body).await;
+            (skip, response::ok_compressed(response::JSON_UTF8, body.into(), gzip).await).into_response()
+        }
         Err(error) => error.into_response(),
     }
 }

@@ -63,7 +63,7 @@ impl<F: FrameSource> FrameSource for WithDrainNotice<'_, F> {
 /// The response to a request for a new tail if this process shuts down. Clients that can resume at
 /// another node get the URLs of the others.
 pub(super) fn refuse_new_tail(app: &App, request: &Request) -> Option<Response> {
-    let nodes = app.tails.draining().borrow().clone()?;
+    let nodes = app.is_stopping().then(|| app.tails.draining().borrow().clone().unwrap_or_default())?;
     let headers = request.headers();
     let can_resume = headers.contains_key(RESUME_HEADER)
         || Form::parse(b"", &query_string(request.uri(), headers))

@@ -53,11 +53,27 @@ impl TailEnd {
         }
     }
 
+    /// Returns true if the server ends the tail, and a new connection can continue it.
+    pub(super) fn is_resumable(&self) -> bool {
+        matches!(
+            self,
+            Self::Stalled | Self::Shutdown | Self::Session(EndReason::MaxDuration | EndReason::IngestersGone)
+        )
+    }
+
+    /// The reason, if the tail was refused or has failed.
+    pub(super) fn failure(&self) -> Option<&str> {
+        match self {
+            Self::Session(EndReason::Failed(reason)) | Self::Refused(reason) => Some(reason),
+            _ => None,
+        }
+    }
+
     /// The close frame. Empty if the connection must end without one: clients with
     /// [`ClientOptions::drop_to_resume`] reconnect only then.
     pub(super) fn close_frame(&self, options: ClientOptions) -> Vec<u8> {
         let mut frame = Vec::new();
-        let (reason, is_resumable) = match self {
+        let reason = match self {
             Self::Disconnected => return frame,
             Self::ClosedByClient(None) => {
                 codec::close_empty(&mut frame);
@@ -71,12 +87,12 @@ impl TailEnd {
                 codec::close(*code, reason, &mut frame);
                 return frame;
             }
-            Self::Stalled => (STALL_REASON, true),
-            Self::Session(EndReason::MaxDuration) => (MAX_DURATION_REASON, true),
-            Self::Session(EndReason::IngestersGone) | Self::Shutdown => (SHUTDOWN_REASON, true),
-            Self::Session(EndReason::Failed(reason)) | Self::Refused(reason) => (reason.as_str(), false),
+            Self::Stalled => STALL_REASON,
+            Self::Session(EndReason::MaxDuration) => MAX_DURATION_REASON,
+            Self::Session(EndReason::IngestersGone) | Self::Shutdown => SHUTDOWN_REASON,
+            Self::Session(EndReason::Failed(reason)) | Self::Refused(reason) => reason,
         };
-        if !(is_resumable && options.drop_to_resume) {
+        if !(self.is_resumable() && options.drop_to_resume) {
             codec::close(INTERNAL_ERROR, reason, &mut frame);
         }
         frame

@@ -1,14 +1,22 @@
 //! The WebSocket handshake of a tail, with checks in Loki's order. No subprotocol or extension is
-//! supported, and the origin is ignored.
+//! supported.
+
+use std::time::Duration;
 
 use axum::http::header::{
     CONNECTION, HeaderName, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE,
 };
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
+use tailwater_model::LogLimiter;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
 use crate::api_error::ApiError;
+
+static REFUSED_HANDSHAKES: LogLimiter = LogLimiter::new(Duration::from_secs(1));
+
+const PROXY_HINT: &str =
+    "a tail is a WebSocket, and a proxy must pass on the headers Upgrade and Connection over HTTP/1.1";
 
 /// Creates the response with status 101.
 ///
@@ -16,25 +24,28 @@ use crate::api_error::ApiError;
 /// The error response for an invalid handshake.
 pub(super) fn accept(method: &Method, headers: &HeaderMap) -> Result<Response, Box<Response>> {
     if !has_token(headers, &CONNECTION, "upgrade") {
-        return Err(refuse(StatusCode::BAD_REQUEST));
+        return Err(refuse(
+            StatusCode::BAD_REQUEST,
+            &format!("The header Connection: Upgrade is missing: {PROXY_HINT}"),
+        ));
     }
     if !has_token(headers, &UPGRADE, "websocket") {
-        let mut response = refuse(StatusCode::UPGRADE_REQUIRED);
+        let mut response =
+            refuse(StatusCode::UPGRADE_REQUIRED, &format!("The header Upgrade: websocket is missing: {PROXY_HINT}"));
         response.headers_mut().insert(UPGRADE, HeaderValue::from_static("websocket"));
         return Err(response);
     }
     if method != Method::GET {
-        return Err(refuse(StatusCode::METHOD_NOT_ALLOWED));
+        return Err(refuse(StatusCode::METHOD_NOT_ALLOWED, "A WebSocket is opened with GET"));
     }
     if !has_token(headers, &SEC_WEBSOCKET_VERSION, "13") {
-        return Err(refuse(StatusCode::BAD_REQUEST));
+        return Err(refuse(StatusCode::BAD_REQUEST, "The header Sec-WebSocket-Version must be 13"));
     }
     let key = headers.get(SEC_WEBSOCKET_KEY).map(|key| key.as_bytes().trim_ascii());
-    let Some(key) = key.filter(|key| is_challenge(key)) else {
-        return Err(refuse(StatusCode::BAD_REQUEST));
-    };
-    let Ok(accept) = HeaderValue::from_str(&derive_accept_key(key)) else {
-        return Err(refuse(StatusCode::BAD_REQUEST));
+    let accept =
+        key.filter(|key| is_challenge(key)).and_then(|key| HeaderValue::from_str(&derive_accept_key(key)).ok());
+    let Some(accept) = accept else {
+        return Err(refuse(StatusCode::BAD_REQUEST, "The header Sec-WebSocket-Key must be 16 bytes in base64"));
     };
     let mut response = StatusCode::SWITCHING_PROTOCOLS.into_response();
     let headers = response.headers_mut();
@@ -44,9 +55,12 @@ pub(super) fn accept(method: &Method, headers: &HeaderMap) -> Result<Response, B
     Ok(response)
 }
 
-fn refuse(status: StatusCode) -> Box<Response> {
+fn refuse(status: StatusCode, cause: &str) -> Box<Response> {
+    if let Some(suppressed) = REFUSED_HANDSHAKES.allow() {
+        tracing::warn!(cause, suppressed, "tail refused");
+    }
     let reason = status.canonical_reason().unwrap_or("Bad Request");
-    let mut response = ApiError::new(status, reason).with_newline().into_response();
+    let mut response = ApiError::new(status, format!("{reason}. {cause}")).with_newline().into_response();
     response.headers_mut().insert(SEC_WEBSOCKET_VERSION, HeaderValue::from_static("13"));
     Box::new(response)
 }

@@ -1,9 +1,15 @@
 //! Live tails: `/loki/api/v1/tail` and `/api/prom/tail`. A request is validated completely before
 //! the response with status 101. Later errors are reported in a close frame.
+//!
+//! The session is open before that response, so all lines that are pushed after it are live.
 
+mod bookmarks;
+mod client;
 mod codec;
+mod delay;
 mod drain_notice;
 mod end;
+mod explore;
 mod handshake;
 mod list;
 mod metric;
@@ -14,47 +20,73 @@ mod socket;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use hyper::upgrade::Parts;
 use hyper_util::rt::TokioIo;
-use tailwater_querier::{Error, Ledger, MetricSession, Session, SessionEvent};
+use tailwater_querier::{Ledger, MetricSession, Session, SessionEvent};
+use tailwater_wire::frame::TailEncoding;
 use tracing::Instrument as _;
 
+pub(crate) use self::bookmarks::Bookmarks;
+use self::client::TailClient;
+use self::delay::Delayed;
 use self::drain_notice::WithDrainNotice;
 use self::end::TailEnd;
+use self::explore::ExploreTail;
 pub(crate) use self::list::list;
 use self::request::{SessionRequest, TailRequest};
-use self::socket::{FrameSource, Socket};
+use self::socket::{ClientOptions, FrameSource, Socket};
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::connection::Connection;
-use crate::server::ConnectionGuard;
-
-/// Close reason for tails of metric queries without `metrics=1`. The text is Loki's.
-const LOG_QUERIES_ONLY: &str = "only log selector is supported";
+use crate::listener::ConnectionGuard;
+use crate::origin;
 
 /// An open session of the querier.
 enum TailSession {
     Logs(Box<Session>),
-    Metric(MetricSession),
+    Explore(Box<ExploreTail>),
+    Canary(Box<Delayed<Session>>),
+    Metric(Box<MetricSession>),
+}
+
+/// A tail whose handshake has been answered.
+struct AcceptedTail {
+    session: Result<TailSession, TailEnd>,
+    client: TailClient,
+    options: ClientOptions,
+    encoding: TailEncoding,
+    wants_notices: bool,
 }
 
 /// Answers a request for a tail.
 pub(crate) async fn tail(State(app): State<Arc<App>>, mut request: Request) -> Response {
+    if let Err(error) = origin::check_tail(&app.config.server.allowed_origins, request.headers()) {
+        return error.into_response();
+    }
     if let Some(refusal) = drain_notice::refuse_new_tail(&app, &request) {
         return refusal;
     }
-    let tail = match request::parse(&app, &request) {
+    let (client, encoding) = (TailClient::detect(request.headers(), &[]), request::frame_encoding(&request));
+    let handshake = handshake::accept(request.method(), request.headers());
+    let TailRequest { session, options } = match request::parse(&app, &request) {
         Ok(tail) => tail,
+        // Browsers hide the text of a refused handshake.
+        Err(error) if client == TailClient::Grafana && error.status == StatusCode::BAD_REQUEST && handshake.is_ok() => {
+            TailRequest { session: SessionRequest::Refused(error.text), options: client.options() }
+        }
         Err(error) => return error.into_response(),
     };
-    let response = match handshake::accept(request.method(), request.headers()) {
+    let response = match handshake {
         Ok(response) => response,
         Err(refusal) => return *refusal,
     };
     let upgrade = hyper::upgrade::on(&mut request);
     let guards = (app.tails.open(), request.extensions_mut().remove::<Arc<ConnectionGuard>>());
     drop(request);
+    let wants_notices = matches!(&session, SessionRequest::Logs(request) if request.notices);
+    let tail = AcceptedTail { session: Box::pin(open(&app, session)).await, client, options, encoding, wants_notices };
     let serve = async move {
         let _guards = guards;
         let Ok(upgraded) = upgrade.await else { return };
@@ -72,34 +104,18 @@ pub(crate) async fn tail(State(app): State<Arc<App>>, mut request: Request) -> R
     response
 }
 
-async fn run(app: &App, mut socket: Socket, early_bytes: &[u8], tail: TailRequest) {
-    let TailRequest { session, options } = tail;
+async fn run(app: &App, mut socket: Socket, early_bytes: &[u8], tail: AcceptedTail) {
+    let AcceptedTail { session, client, options, encoding, wants_notices } = tail;
     app.metrics.tail_sockets.inc();
-    let notice_encoding = match &session {
-        Some(SessionRequest::Logs(request)) if request.notices => Some(request.encoding.clone()),
-        _ => None,
-    };
-    let session = match session {
-        None => Err(TailEnd::Refused(LOG_QUERIES_ONLY.to_owned())),
-        Some(request) => Box::pin(open(app, request)).await.map_err(|error| {
-            let ApiError { status, text, .. } = error.into();
-            TailEnd::Refused(format!("rpc error: code = Code({}) desc = {text}", status.as_u16()))
-        }),
-    };
     let end = match session {
-        Err(end) => {
-            Box::pin(socket.close(&end, options)).await;
-            end
-        }
+        Err(end) => end,
         Ok(mut session) => {
-            let drain_notice = notice_encoding.map(|encoding| (app.tails.draining(), encoding));
+            let drain_notice = wants_notices.then(|| (app.tails.draining(), encoding.clone()));
             let mut frames = WithDrainNotice::new(&mut session, drain_notice);
             let end = Box::pin(socket.run(early_bytes, &mut frames, options, app.tails.shutdown())).await;
-            let (id, ledger) = (session.id(), session.ledger());
             // The session counts towards the tenant's limit of tails. It must not do so while the
             // socket closes.
-            drop(session);
-            Box::pin(socket.close(&end, options)).await;
+            let (id, ledger) = session.finish(&end);
             tracing::debug!(
                 tail = id,
                 reason = end.label(),
@@ -112,30 +128,56 @@ async fn run(app: &App, mut socket: Socket, early_bytes: &[u8], tail: TailReques
             end
         }
     };
+    if let (TailClient::Grafana, Some(reason)) = (client, end.failure()) {
+        let text =
+            format!("Live tailing has stopped: {}", reason.split_once(" desc = ").map_or(reason, |(_, text)| text));
+        Box::pin(socket.send_last(explore::notice_frame(&encoding, app.clock.now(), &text))).await;
+    }
+    Box::pin(socket.close(&end, options)).await;
     app.metrics.tail_closed(end.label());
     app.metrics.tail_sockets.dec();
 }
 
-async fn open(app: &App, request: SessionRequest) -> Result<TailSession, Error> {
-    Ok(match request {
-        SessionRequest::Logs(request) => TailSession::Logs(Box::new(app.querier.tail(request).await?)),
-        SessionRequest::Metric(request) => TailSession::Metric(app.querier.tail_metric(request).await?),
+async fn open(app: &App, request: SessionRequest) -> Result<TailSession, TailEnd> {
+    // Clients reconnect at once after a restart, and many give up after one refusal.
+    app.distributor.wait_for_recovery().await;
+    let querier = &app.querier;
+    let session = match request {
+        SessionRequest::Logs(request) => querier.tail(request).await.map(|s| TailSession::Logs(s.into())),
+        SessionRequest::Explore(request, viewer) => {
+            ExploreTail::open(app, request, viewer).await.map(|s| TailSession::Explore(s.into()))
+        }
+        SessionRequest::Canary(request) => {
+            querier.tail(request).await.map(|s| TailSession::Canary(Delayed::new(s).into()))
+        }
+        SessionRequest::Metric(request) => querier.tail_metric(request).await.map(|s| TailSession::Metric(s.into())),
+        SessionRequest::Refused(reason) => return Err(TailEnd::Refused(reason)),
+    };
+    session.map_err(|error| {
+        let ApiError { status, text, .. } = error.into();
+        TailEnd::Refused(format!("rpc error: code = Code({}) desc = {text}", status.as_u16()))
     })
 }
 
 impl TailSession {
-    fn id(&self) -> u64 {
+    /// Ends the session. Returns its ID and ledger.
+    fn finish(self, end: &TailEnd) -> (u64, Ledger) {
         match self {
-            Self::Logs(session) => session.id(),
-            Self::Metric(session) => session.id(),
+            Self::Logs(session) => (session.id(), session.ledger()),
+            Self::Canary(delayed) => (delayed.frames.id(), delayed.frames.ledger()),
+            Self::Metric(session) => (session.id(), session.ledger()),
+            Self::Explore(tail) => {
+                let summary = (tail.session.id(), tail.session.ledger());
+                tail.finish(end);
+                summary
+            }
         }
     }
+}
 
-    fn ledger(&self) -> Ledger {
-        match self {
-            Self::Logs(session) => session.ledger(),
-            Self::Metric(session) => session.ledger(),
-        }
+impl FrameSource for Session {
+    fn next(&mut self) -> impl Future<Output = SessionEvent> {
+        Self::next(self)
     }
 }
 
@@ -143,6 +185,8 @@ impl FrameSource for TailSession {
     async fn next(&mut self) -> SessionEvent {
         match self {
             Self::Logs(session) => session.next().await,
+            Self::Explore(tail) => tail.next().await,
+            Self::Canary(delayed) => delayed.next().await,
             Self::Metric(session) => session.next().await,
         }
     }

@@ -3,38 +3,39 @@
 use std::sync::Arc;
 
 use axum::extract::Request;
-use axum::http::header::USER_AGENT;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::Expr;
 use tailwater_logql::syntax;
 use tailwater_querier::{MetricTailRequest, OnSlow, ResumeMode, run_blocking};
 use tailwater_wire::frame::TailEncoding;
 
-use super::socket::ClientOptions;
-use super::{metric, resume};
+use super::client::TailClient;
+use super::socket::{ClientOptions, Heartbeat};
+use super::{explore, metric, resume};
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::form::Form;
 use crate::params::TailParams;
 use crate::read::{encoding, is_legacy, query_string};
 
-/// Start of the user agent of Grafana Explore and its proxy. Explore reconnects only after the
-/// connection ends without a close frame, and shows the last lines only when another message
-/// follows.
-const GRAFANA: &str = "Grafana/";
+/// Close reason for tails of metric queries without `metrics=1`. The text is Loki's.
+const LOG_QUERIES_ONLY: &str = "only log selector is supported";
 
 /// A valid request for a tail.
 pub(super) struct TailRequest {
-    /// `None` for a metric query without `metrics=1`. Loki refuses such a tail only after the
-    /// handshake.
-    pub(super) session: Option<SessionRequest>,
+    pub(super) session: SessionRequest,
     pub(super) options: ClientOptions,
 }
 
 /// The session to open at the querier.
 pub(super) enum SessionRequest {
     Logs(tailwater_querier::TailRequest),
+    /// A tail of Grafana Explore, with its [`explore::viewer_key`].
+    Explore(tailwater_querier::TailRequest, String),
+    Canary(tailwater_querier::TailRequest),
     Metric(MetricTailRequest),
+    /// A tail that is refused after the handshake, for this reason.
+    Refused(String),
 }
 
 /// Validates everything but the handshake.
@@ -44,7 +45,8 @@ pub(super) enum SessionRequest {
 pub(super) fn parse(app: &App, request: &Request) -> Result<TailRequest, ApiError> {
     let headers = request.headers();
     let claim = app.tenancy.claim(headers)?;
-    let form = Form::parse(b"", &query_string(request.uri(), headers)).map_err(ApiError::bad_request)?;
+    let query_string = query_string(request.uri(), headers);
+    let form = Form::parse(b"", &query_string).map_err(ApiError::bad_request)?;
     let (log_query, metric_query) = match run_blocking(|| syntax::parse(form.get("query")))? {
         Expr::Log(expr) => {
             let compiled = run_blocking(|| LogQuery::compile(&expr))?;
@@ -60,35 +62,51 @@ pub(super) fn parse(app: &App, request: &Request) -> Result<TailRequest, ApiErro
         "drop" => OnSlow::Drop,
         other => return Err(ApiError::bad_request(format!("invalid on_slow '{other}', expected wait or drop"))),
     };
-    let is_grafana = headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(GRAFANA.as_bytes()));
-    let heartbeat = flag(&form, "heartbeat", "0 or 1")?.unwrap_or(is_grafana);
+    let client = TailClient::detect(headers, log_query.as_ref().map_or(&[], |(expr, _)| &expr.selector));
+    let mut options = client.options();
+    if let Some(heartbeat) = flag(&form, "heartbeat", "0 or 1")? {
+        options.heartbeat = if heartbeat { Heartbeat::Periodic } else { Heartbeat::Never };
+    }
     let notices = flag(&form, "notices", "true or false")?.unwrap_or(false);
     let resume = resume::from_request(&form, headers);
     if flag(&form, "metrics", "0 or 1")?.unwrap_or(false) {
         resume.check_metric()?;
         let request = metric::parse(app, request.uri(), &form, &params, on_slow, metric_query, claim)?;
         // A metric tail sends a frame at every step, so it needs no heartbeats.
-        let options = ClientOptions { heartbeat: false, drop_to_resume: is_grafana };
-        return Ok(TailRequest { session: Some(SessionRequest::Metric(request)), options });
+        options.heartbeat = Heartbeat::Never;
+        return Ok(TailRequest { session: SessionRequest::Metric(request), options });
     }
     let tenants = app.tenancy.tail_tenants(claim)?;
-    let encoding = if is_legacy(request.uri()) { TailEncoding::Legacy } else { encoding(headers) };
-    let session = log_query.map(|(expr, query)| {
-        let request = tailwater_querier::TailRequest {
-            tenants,
-            expr,
-            query,
-            limit: params.limit as usize,
-            start: params.start,
-            delay_for: params.delay_for,
-            encoding,
-            on_slow,
-            resume: ResumeMode::Disabled,
-            notices,
-        };
-        resume.apply(app, &form, request).map(SessionRequest::Logs)
-    });
-    Ok(TailRequest { session: session.transpose()?, options: ClientOptions { heartbeat, drop_to_resume: is_grafana } })
+    let Some((expr, query)) = log_query else {
+        return Ok(TailRequest { session: SessionRequest::Refused(LOG_QUERIES_ONLY.to_owned()), options });
+    };
+    let request = tailwater_querier::TailRequest {
+        tenants,
+        expr,
+        query,
+        limit: params.limit as usize,
+        start: params.start,
+        delay_for: params.delay_for,
+        encoding: frame_encoding(request),
+        on_slow,
+        resume: ResumeMode::Disabled,
+        notices,
+    };
+    // Other programs behind Grafana's proxy have its user agent too.
+    let uses_extensions = notices || on_slow == OnSlow::Drop || resume != resume::ResumeParam::Off;
+    let request = resume.apply(app, &form, request)?;
+    let session = match client {
+        TailClient::Grafana if !uses_extensions => {
+            SessionRequest::Explore(request, explore::viewer_key(&query_string, headers))
+        }
+        TailClient::Canary if !uses_extensions => SessionRequest::Canary(request),
+        _ => SessionRequest::Logs(request),
+    };
+    Ok(TailRequest { session, options })
+}
+
+pub(super) fn frame_encoding(request: &Request) -> TailEncoding {
+    if is_legacy(request.uri()) { TailEncoding::Legacy } else { encoding(request.headers()) }
 }
 
 /// A boolean parameter. `None` if it is missing or empty.

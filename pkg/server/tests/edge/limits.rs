@@ -24,7 +24,7 @@ async fn slow_request_heads_and_bodies_time_out() {
     stopper.write_all(head).await.unwrap();
     assert_eq!(rest(&mut dribbler).await, "");
     let answer = rest(&mut stopper).await;
-    assert!(answer.starts_with("HTTP/1.1 408 "), "{answer}");
+    assert!(answer.starts_with("HTTP/1.1 503 "), "{answer}");
     assert_eq!(server.get("/ready").await.status, 200);
 }
 

@@ -31,7 +31,7 @@ async fn legacy_and_otlp_pushes_are_stored() {
         "scopeLogs": [{"logRecords": [{"timeUnixNano": now().to_string(), "body": {"stringValue": "sold"}}]}],
     }]});
     let answer = server.send("POST", "/otlp/v1/logs", &JSON, otlp.to_string().as_bytes()).await;
-    assert_eq!((answer.status, answer.text().as_str()), (204, ""));
+    assert_eq!((answer.status, answer.text().as_str()), (200, "{}"));
     for (query, line) in [(r#"{app="l"}"#, "old"), (r#"{service_name="shop"}"#, "sold")] {
         let found = server.ask("/loki/api/v1/query_range", &[("query", query)]).await.json();
         assert_eq!(found["data"]["result"][0]["values"][0][1], line);
@@ -50,18 +50,11 @@ async fn push_errors_have_lokis_texts() {
     push(&with("a/b"), &body("x")).await.fails(400, "tenant ID 'a/b' contains unsupported character '/'\n");
     let none = "error at least one valid stream is required for ingestion\n";
     push(&with("t"), r#"{"streams":[]}"#).await.fails(422, none);
-    push(&[("X-Scope-OrgID", "t")], "x").await.fails(400, "mime: no media type\n");
-    push(&[("X-Scope-OrgID", "t"), ("Content-Type", "application/x-protobuf")], "x")
+    push(&[("X-Scope-OrgID", "t")], "\x01").await.fails(400, "mime: no media type\n");
+    push(&[("X-Scope-OrgID", "t"), ("Content-Type", "application/x-protobuf")], "\x01")
         .await
         .fails(400, "snappy: corrupt input\n");
     assert_eq!(push(&with("t"), &body("x")).await.status, 204);
-    // OTLP exporters expect a protobuf status message: field 2, length, text.
-    let answer =
-        server.send("POST", "/otlp/v1/logs", &[("X-Scope-OrgID", "t"), ("Content-Type", "text/html")], b"x").await;
-    let text = "content type: text/html is not supported";
-    assert_eq!((answer.status, &answer.body[2..]), (400, text.as_bytes()));
-    assert_eq!(answer.body[..2], [0x12, u8::try_from(text.len()).unwrap()]);
-    assert_eq!(answer.header("content-type"), Some("application/octet-stream"));
 }
 
 #[tokio::test]

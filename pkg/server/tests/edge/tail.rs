@@ -65,7 +65,11 @@ async fn tail_errors_precede_the_upgrade() {
     refused(&server, &[], &[("X-Scope-OrgID", "a/b")]).await.fails(400, "parse error : syntax error: unexpected $end");
     let target = format!("/loki/api/v1/tail?{}", form(&[good]));
     let plain = server.send("GET", &target, &tenant, b"").await;
-    plain.fails(400, "Bad Request\n");
+    plain.fails(
+        400,
+        "Bad Request. The header Connection: Upgrade is missing: a tail is a WebSocket, and a proxy must pass on the \
+         headers Upgrade and Connection over HTTP/1.1\n",
+    );
     assert_eq!(plain.header("sec-websocket-version"), Some("13"));
     let regexp = refused(&server, &[good, ("regexp", "[")], &tenant).await;
     assert_eq!(regexp.status, 400);

@@ -20,7 +20,7 @@ use tailwater_wire::compress::BodyLimits;
 use tailwater_wire::frame::{TailEncoding, decode_tail};
 use tailwater_wire::log::{LogError, LogFuture, LogReader};
 use tailwater_wire::peer::{ForwardedPush, PeerService, PushResponse, ReplicaSink, ReplicationStart};
-use tailwater_wire::push::{PushEndpoint, PushEntry, decode_request, encode_request};
+use tailwater_wire::push::{PushEntry, decode_snappy, encode_request};
 use tokio::sync::watch;
 use turmoil::net::{TcpListener, TcpStream};
 
@@ -233,7 +233,14 @@ async fn run_ingester(
         Some((next, incoming))
     });
     let host: Arc<dyn PeerService> = Arc::new(LocalPeer(Some(Arc::clone(&ingester))));
-    tokio::spawn(rpc::serve(incoming, host, CLUSTER.to_owned(), ServeMetrics::default(), std::future::pending()));
+    tokio::spawn(rpc::serve(
+        incoming,
+        host,
+        CLUSTER.to_owned(),
+        rpc::Routes::default(),
+        ServeMetrics::default(),
+        std::future::pending(),
+    ));
     join(&members, &host_config, ingester.log_id());
     push(&ingester, host_config.number, &record, &pushing, &clock).await;
     std::future::pending().await
@@ -286,9 +293,7 @@ async fn push(
         let entries = lines.iter().map(|line| PushEntry { timestamp, line: line.as_bytes(), metadata: &[] });
         let labels = format!("{{app=\"sim\", from=\"{number}\"}}");
         let body = encode_request([(labels.as_str(), entries)]).unwrap();
-        let push =
-            decode_request(PushEndpoint::V1, Some("application/x-protobuf"), None, &body, &BodyLimits::default())
-                .unwrap();
+        let push = decode_snappy(&body, &BodyLimits::default()).unwrap();
         match ingester.push(&tenant, push, Some(&body)).await {
             Ok(_) => record.lock().acknowledged[number].extend(numbers),
             Err(error) => record.lock().unexpected.push(format!("refused: {error}")),

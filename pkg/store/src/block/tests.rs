@@ -382,7 +382,7 @@ proptest! {
         if let Ok(entries) = page(&liar, &footer, &info) {
             let run = &entries.runs[0];
             for e in entries.entries(run) {
-                let _ = (entries.line(e), entries.metadata(e), entries.content_key(e, 0));
+                let _ = (entries.line(e), entries.metadata(e), entries.entry_key(e, 0));
             }
             prop_assert_eq!(entries.entries(run).len(), run.len as usize);
         }

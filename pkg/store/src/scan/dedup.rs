@@ -1,8 +1,7 @@
-//! Detection of duplicate entries.
-
-use std::collections::HashSet;
+//! Detection of duplicates: entries that repeat one of another batch. [`Occurrences`] has the rule.
 
 use parking_lot::Mutex;
+use tailwater_model::Occurrences;
 use tailwater_wire::push::EntrySpan;
 
 use crate::entries::{Entries, Run};
@@ -10,54 +9,54 @@ use crate::entries::{Entries, Run};
 /// Maximum number of entries with one timestamp whose lengths are compared.
 const MAX_COMPARED_TIES: usize = 64;
 
+/// Memory per count in [`SeenEntries`], including spare capacity of the table.
+const SEEN_ENTRY_BYTES: usize = 56;
+
 /// Number of shards, each with its own lock.
 const SHARDS: usize = 16;
 
 /// Hashes of scanned entries that may have a duplicate.
 #[derive(Default)]
-pub(super) struct SeenEntries([Mutex<HashSet<u128>>; SHARDS]);
+pub(super) struct SeenEntries([Mutex<Occurrences<u128, u64>>; SHARDS]);
 
 impl SeenEntries {
-    /// Adds an entry. Returns false for a duplicate.
-    pub(super) fn insert(&self, batch: &Entries, run: &Run, entry: &EntrySpan, seed: u64) -> bool {
-        let mut hash = xxhash_rust::xxh3::Xxh3::with_seed(seed);
-        hash.update(&run.stream.hash.to_le_bytes());
-        hash.update(&entry.timestamp.to_le_bytes());
-        hash.update(&batch.content_key(entry, seed).to_le_bytes());
-        let key = hash.digest128();
-        self.0[key as usize % SHARDS].lock().insert(key)
+    /// Adds the entry with index `i` in its run. Returns false for a duplicate, and the memory that
+    /// the entry takes in bytes.
+    pub(super) fn insert(
+        &self,
+        batch: &Entries,
+        run: &Run,
+        (i, entry): (usize, &EntrySpan),
+        seed: u64,
+    ) -> (bool, usize) {
+        let key = batch.entry_key(entry, seed) ^ u128::from(run.stream.hash);
+        let batch_key = batch.batch_key(run.first + i as u32);
+        let mut seen = self.0[key as usize % SHARDS].lock();
+        let before = seen.counts();
+        (seen.insert(key, batch_key), (seen.counts() - before) * SEEN_ENTRY_BYTES)
     }
 }
 
-/// Finds duplicates within a run.
-#[derive(Default)]
-pub(super) struct DuplicateFinder {
-    /// Index in the run of each entry that equals an earlier one.
-    pub(super) found: Vec<u32>,
-    seen: HashSet<(i64, u128)>,
-}
-
-impl DuplicateFinder {
-    /// Finds the entries of a run that equal an earlier entry of the run. Entries with a unique
-    /// timestamp are not hashed.
-    pub(super) fn find(&mut self, batch: &Entries, entries: &[EntrySpan], seed: u64) {
-        self.found.clear();
-        if entries.is_sorted_by(|a, b| a.timestamp < b.timestamp) {
-            return;
-        }
-        self.seen.clear();
-        let sorted = entries.is_sorted_by_key(|entry| entry.timestamp);
-        let tied = |i: usize| {
-            let same =
-                |j: Option<usize>| j.and_then(|j| entries.get(j)).is_some_and(|e| e.timestamp == entries[i].timestamp);
-            !sorted || same(i.checked_sub(1)) || same(Some(i + 1))
-        };
-        for (i, entry) in entries.iter().enumerate().filter(|(i, _)| tied(*i)) {
-            if !self.seen.insert((entry.timestamp, batch.content_key(entry, seed))) {
-                self.found.push(u32::try_from(i).unwrap_or(u32::MAX));
-            }
-        }
+/// Returns the indexes of the entries of a run that are duplicates within the run. Only entries
+/// whose timestamp occurs in several batches are hashed.
+pub(super) fn find_duplicates(batch: &Entries, run: &Run, seed: u64) -> Vec<usize> {
+    let mut found = Vec::new();
+    if batch.is_one_batch() {
+        return found;
     }
+    // Runs with entries of several batches are pages, which are sorted by time and batch.
+    let batch_key = |i: usize| batch.batch_key(run.first + i as u32);
+    let mut first = 0;
+    for ties in batch.entries(run).chunk_by(|a, b| a.timestamp == b.timestamp) {
+        if ties.len() > 1 && batch_key(first) != batch_key(first + ties.len() - 1) {
+            let mut seen = Occurrences::default();
+            let duplicates =
+                (first..).zip(ties).filter(|(i, entry)| !seen.insert(batch.entry_key(entry, seed), batch_key(*i)));
+            found.extend(duplicates.map(|(i, _)| i));
+        }
+        first += ties.len();
+    }
+    found
 }
 
 /// Returns true if two entries may be equal, that is, have the same time and length. `times` must

@@ -1,11 +1,10 @@
 //! Partial aggregates of a range aggregation per series and pane, computed by several workers.
 //!
 //! Invariants:
-//! * The result equals that of a sequential scan of every line. Entries with equal stream,
-//!   timestamp, line and metadata count once. Their values are equal, so any of them may be
-//!   counted.
-//! * Only entries that may have a duplicate are compared: within a run those with a repeated or
-//!   decreasing timestamp, between runs those in time spans where runs of the stream overlap.
+//! * The result equals that of a sequential scan of every line. Duplicates ([`super::dedup`]) count
+//!   once. Their values are equal, so any of them may be counted.
+//! * Only entries that may have a duplicate are compared: within a page those with a repeated
+//!   timestamp, between runs those in time spans where runs of the stream overlap.
 //!   Streams in order have no such spans.
 //! * A request that continues after a position returns the samples of later batches, and the number
 //!   of lines that are late for the steps already sent. Earlier batches are read only to detect
@@ -27,7 +26,7 @@ use tailwater_wire::log::{
 };
 use tailwater_wire::push::EntrySpan;
 
-use super::dedup::{DuplicateFinder, SeenEntries, may_have_duplicates};
+use super::dedup::{SeenEntries, find_duplicates, may_have_duplicates};
 use super::overlaps::{OverlapSpans, StreamRuns};
 use super::page_scheduler::{PageScheduler, PageVisit, ScanPlan, Visit};
 use super::queue::ScanOrder;
@@ -50,9 +49,6 @@ const SERIES_OVERHEAD: usize = 256;
 
 /// Memory of a label besides its text, in bytes.
 const LABEL_OVERHEAD: usize = 64;
-
-/// Memory per entry in [`SeenEntries`], in bytes: the hash and spare capacity of the table.
-const SEEN_ENTRY_COST: usize = 48;
 
 /// Bytes of lines between checks for cancellation.
 const BYTES_PER_CANCEL_CHECK: u32 = 256 << 10;
@@ -257,7 +253,6 @@ struct SampleWorker<'a> {
     charged_series: u32,
     memory: usize,
     pane: Pane,
-    duplicates: DuplicateFinder,
     late: LateLines,
     scanned: ScanStats,
     unchecked_bytes: u32,
@@ -282,10 +277,9 @@ impl SampleScan<'_> {
     fn remember_batch(&self, batch: &Entries, matching: &mut StreamSelection<'_>) -> Result<(), Stopped> {
         for run in batch.runs.iter().filter(|run| matching.selects(run)) {
             let Some(spans) = self.spans.get(&run.stream.hash) else { continue };
-            for entry in batch.entries(run).iter().filter(|entry| spans.contains(entry.timestamp)) {
-                if self.seen.insert(batch, run, entry, self.seed) {
-                    self.reserve_exact(SEEN_ENTRY_COST)?;
-                }
+            for entry in batch.entries(run).iter().enumerate().filter(|(_, entry)| spans.contains(entry.timestamp)) {
+                let (_, memory) = self.seen.insert(batch, run, entry, self.seed);
+                self.reserve_exact(memory)?;
             }
         }
         Ok(())
@@ -300,7 +294,6 @@ impl SampleScan<'_> {
             memory: 0,
             // Empty pane, so that the first entry selects its own.
             pane: Pane { number: 0, first: i64::MAX, last: i64::MIN },
-            duplicates: DuplicateFinder::default(),
             late: LateLines::default(),
             scanned: ScanStats::default(),
             unchecked_bytes: 0,
@@ -339,11 +332,10 @@ impl SampleScan<'_> {
             }
             worker.runner.set_stream(&run.stream.labels);
             let spans = self.spans.get(&run.stream.hash).filter(|spans| spans.overlaps(run.min, run.max));
-            let entries = batch.entries(run);
-            worker.duplicates.find(batch, entries, self.seed);
-            match worker.runner.series_of_stream().filter(|_| spans.is_none() && worker.duplicates.found.is_empty()) {
+            let duplicates = find_duplicates(batch, run, self.seed);
+            match worker.runner.series_of_stream().filter(|_| spans.is_none() && duplicates.is_empty()) {
                 Some(number) => self.count_run(batch, run, number, worker)?,
-                None => self.visit_run(batch, run, spans, worker)?,
+                None => self.visit_run(batch, run, spans, &duplicates, worker)?,
             }
         }
         Ok(())
@@ -429,20 +421,21 @@ impl SampleScan<'_> {
         batch: &Entries,
         run: &Run,
         spans: Option<&OverlapSpans>,
+        duplicates: &[usize],
         worker: &mut SampleWorker<'_>,
     ) -> Result<(), Stopped> {
-        let mut duplicates = std::mem::take(&mut worker.duplicates.found).into_iter().peekable();
+        let mut duplicates = duplicates.iter().peekable();
         for (i, entry) in batch.entries(run).iter().enumerate() {
-            if duplicates.next_if(|repeat| *repeat as usize == i).is_some() {
-                continue;
-            }
+            let mut counts = duplicates.next_if_eq(&&i).is_none();
             if spans.is_some_and(|spans| spans.contains(entry.timestamp)) {
-                if !self.seen.insert(batch, run, entry, self.seed) {
-                    continue;
-                }
-                self.charge(worker, SEEN_ENTRY_COST)?;
+                // The batch of the entry may continue in another run, so this run does not decide.
+                let memory;
+                (counts, memory) = self.seen.insert(batch, run, (i, entry), self.seed);
+                self.charge(worker, memory)?;
             }
-            self.visit_line(batch, run, i, entry, worker)?;
+            if counts {
+                self.visit_line(batch, run, i, entry, worker)?;
+            }
         }
         Ok(())
     }

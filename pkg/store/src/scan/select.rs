@@ -2,21 +2,20 @@
 //!
 //! Invariants:
 //! * The result equals that of a sequential scan: sort by timestamp in the direction, then by
-//!   ascending stream hash, then by position in the direction. Entries with equal stream,
-//!   timestamp, line and metadata count once, at their first position. Then take `limit`.
+//!   ascending stream hash, then by position in the direction. Duplicates ([`super::dedup`])
+//!   count once, at their first position. Then take `limit`.
 //! * Units are scanned in the order of their best timestamp. After `limit` matches, the worst of
 //!   them is a bound for all workers. Units, runs and entries beyond it are skipped.
-//! * Memory: about twice `limit` lines per worker, and up to [`MAX_TIES`] lines with the timestamp
-//!   of the worst match.
+//! * Memory: per worker about twice the sum of `limit` lines, their duplicates, and up to
+//!   [`MAX_TIES`] lines with the timestamp of the worst match.
 
 use std::cmp;
-use std::collections::HashSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
-use tailwater_model::{LabelSet, Labels, Seq, SeqRange, Timestamp};
+use tailwater_model::{LabelSet, Labels, Occurrences, Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{Direction, LogError, MatchedLine, ScanStats, SelectRequest, SelectedLines};
 use tailwater_wire::push::EntrySpan;
 
@@ -46,10 +45,22 @@ struct Candidate {
     stream_hash: u64,
     stream_labels: Labels,
     position: EntryPosition,
-    /// Hash of the original line and metadata.
-    content: u128,
+    /// Hash of the original entry.
+    entry_key: u128,
+    batch_key: u64,
+    /// Set by [`SelectScan::sort`]. More entries of the same batch can change it, so duplicates
+    /// stay among the candidates.
+    is_duplicate: bool,
     line: Box<[u8]>,
     labels: LabelSet,
+}
+
+/// Candidates of one worker.
+#[derive(Default)]
+struct Candidates {
+    lines: Vec<Candidate>,
+    /// Number of lines that were left after the last pruning.
+    pruned_len: usize,
 }
 
 /// State shared by the workers.
@@ -107,7 +118,7 @@ pub fn select(
 impl SelectScan<'_> {
     fn work(&self) -> Vec<Candidate> {
         let mut evaluator = Evaluator::new(Arc::clone(&self.request.query), self.request.detect_level);
-        let mut found = Vec::new();
+        let mut found = Candidates::default();
         let mut unchecked_lines = 0;
         self.scheduler.run(&|best| self.is_beyond(best), &mut |visit| {
             if let Visit::Entries(entries) = visit {
@@ -115,14 +126,14 @@ impl SelectScan<'_> {
             }
             ControlFlow::Continue(())
         });
-        found
+        found.lines
     }
 
     fn visit_entries(
         &self,
         batch: &Entries,
         evaluator: &mut Evaluator,
-        found: &mut Vec<Candidate>,
+        found: &mut Candidates,
         unchecked_lines: &mut u32,
     ) {
         let (start, end) = (self.request.start.nanos(), self.request.end.nanos());
@@ -165,7 +176,7 @@ impl SelectScan<'_> {
                 if let Some(hit) = evaluator.run(&run.stream.labels, batch, entry) {
                     scanned.matched += 1;
                     let (line, labels) = (hit.line.into(), hit.labels);
-                    found.push(self.candidate(batch, run, i, entry, line, labels));
+                    found.lines.push(self.candidate(batch, run, i, entry, line, labels));
                     self.prune_if_full(found);
                 }
             }
@@ -182,13 +193,15 @@ impl SelectScan<'_> {
         line: Box<[u8]>,
         labels: LabelSet,
     ) -> Candidate {
-        let position = batch.position(run.first + u32::try_from(i).unwrap_or(u32::MAX));
+        let number = run.first + u32::try_from(i).unwrap_or(u32::MAX);
         Candidate {
             timestamp: entry.timestamp,
             stream_hash: run.stream.hash,
             stream_labels: run.stream.labels.clone(),
-            position,
-            content: batch.content_key(entry, self.seed),
+            position: batch.position(number),
+            entry_key: batch.entry_key(entry, self.seed),
+            batch_key: batch.batch_key(number),
+            is_duplicate: false,
             line,
             labels,
         }
@@ -202,36 +215,37 @@ impl SelectScan<'_> {
         }
     }
 
-    fn prune_if_full(&self, found: &mut Vec<Candidate>) {
+    fn prune_if_full(&self, Candidates { lines, pruned_len }: &mut Candidates) {
         let limit = self.request.limit;
-        if found.len() < limit.saturating_mul(2).saturating_add(PRUNE_MARGIN) {
+        if lines.len() < limit.max(*pruned_len).saturating_mul(2).saturating_add(PRUNE_MARGIN) {
             return;
         }
-        self.sort(found);
-        let worst = found.get(limit - 1).map(|c| (c.timestamp, c.stream_hash));
-        let Some(worst) = worst else { return };
-        let ties = found[limit..].iter().take(MAX_TIES).take_while(|c| (c.timestamp, c.stream_hash) == worst).count();
-        found.truncate(limit + ties);
+        self.sort(lines);
+        *pruned_len = lines.len();
+        let Some((end, worst)) = (1..).zip(lines.iter()).filter(|(_, c)| !c.is_duplicate).nth(limit - 1) else {
+            return;
+        };
+        let worst = (worst.timestamp, worst.stream_hash);
+        let ties = lines[end..].iter().take(MAX_TIES).take_while(|c| (c.timestamp, c.stream_hash) == worst).count();
+        *pruned_len = end + ties;
+        lines.truncate(*pruned_len);
         match self.request.direction {
             Direction::Forward => self.bound.fetch_min(worst.0, Ordering::Relaxed),
             Direction::Backward => self.bound.fetch_max(worst.0, Ordering::Relaxed),
         };
     }
 
-    /// Sorts the matches in the order of the result and removes duplicates.
-    fn sort(&self, found: &mut Vec<Candidate>) {
+    /// Sorts the matches in the order of the result and marks duplicates.
+    fn sort(&self, found: &mut [Candidate]) {
         // Ascending positions first, so that the first of several duplicates is kept.
         found.sort_unstable_by(|a, b| self.compare_time(a, b).then_with(|| a.position.cmp(&b.position)));
-        let mut seen = HashSet::new();
-        let mut group: Option<(i64, Labels)> = None;
-        found.retain(|c| {
-            if group.as_ref().is_none_or(|(timestamp, labels)| *timestamp != c.timestamp || *labels != c.stream_labels)
-            {
-                group = Some((c.timestamp, c.stream_labels.clone()));
-                seen.clear();
+        for ties in found.chunk_by_mut(|a, b| self.compare_time(a, b).is_eq()) {
+            let is_one_batch = ties.windows(2).all(|pair| pair[0].batch_key == pair[1].batch_key);
+            let mut seen = Occurrences::default();
+            for candidate in ties {
+                candidate.is_duplicate = !is_one_batch && !seen.insert(candidate.entry_key, candidate.batch_key);
             }
-            seen.insert(c.content)
-        });
+        }
         if self.request.direction == Direction::Backward {
             found.sort_unstable_by(|a, b| self.compare_time(a, b).then_with(|| b.position.cmp(&a.position)));
         }
@@ -247,6 +261,7 @@ impl SelectScan<'_> {
 
     fn into_response(self, mut found: Vec<Candidate>) -> Result<SelectedLines, LogError> {
         self.sort(&mut found);
+        found.retain(|c| !c.is_duplicate);
         found.truncate(self.request.limit);
         let mut text = Vec::with_capacity(found.iter().map(|c| c.line.len()).sum());
         found.iter().for_each(|c| text.extend_from_slice(&c.line));

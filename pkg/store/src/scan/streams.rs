@@ -1,5 +1,5 @@
 //! Streams in a time range, and their sizes. Results are exact: where page tables do not suffice,
-//! entries are read.
+//! entries are read. Only statistics of many entries include stored duplicates.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::ControlFlow;
@@ -9,6 +9,7 @@ use tailwater_logql::matchers::Matchers;
 use tailwater_model::{Labels, Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{LabelsRequest, LogError, Partial, SeriesRequest, Stats};
 
+use super::dedup::SeenEntries;
 use super::page_scheduler::{PageScheduler, PageVisit, ScanPlan, Visit};
 use super::predicates::{StreamDetail, StreamPredicate};
 use super::queue::ScanOrder;
@@ -17,6 +18,11 @@ use super::{Cancel, EntrySource};
 use crate::Stream;
 use crate::deletes::Deletion;
 use crate::entries::{Entries, Run};
+
+/// Most entries and bytes of which statistics leave out the duplicates. Finding them means reading
+/// the lines, and clients ask for statistics to learn whether that is expensive.
+const MAX_COMPARED_ENTRIES: u64 = 100_000;
+const MAX_COMPARED_BYTES: u64 = 32 << 20;
 
 /// Run of a selected stream.
 pub(super) enum MatchedRun<'a> {
@@ -179,5 +185,29 @@ pub fn stats(source: &dyn EntrySource, request: &SeriesRequest, cancel: &Cancel)
         }
     })?;
     stats.streams = streams.into_values().collect::<BTreeSet<_>>().len() as u64;
+    if (2..=MAX_COMPARED_ENTRIES).contains(&stats.entries) && stats.bytes <= MAX_COMPARED_BYTES {
+        subtract_duplicates(source, request, cancel, &mut stats)?;
+    }
     Ok(Partial { value: stats, warnings })
+}
+
+fn subtract_duplicates(
+    source: &dyn EntrySource,
+    request: &SeriesRequest,
+    cancel: &Cancel,
+    stats: &mut Stats,
+) -> Result<(), LogError> {
+    let (seen, seed) = (SeenEntries::default(), fastrand::u64(..));
+    let times = request.start.nanos()..=request.end.nanos();
+    let options = (StreamDetail::Lines, Arc::default(), false);
+    for_each_run(source, &request.matchers, (request.start, request.end), options, cancel, |matched| {
+        let MatchedRun::Run(batch, run) = matched else { return };
+        for (i, entry) in batch.entries(run).iter().enumerate() {
+            if times.contains(&entry.timestamp) && !seen.insert(batch, run, (i, entry), seed).0 {
+                stats.entries = stats.entries.saturating_sub(1);
+                stats.bytes = stats.bytes.saturating_sub(entry.line_len.into());
+            }
+        }
+    })?;
+    Ok(())
 }

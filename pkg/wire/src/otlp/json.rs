@@ -1,349 +1,336 @@
 //! Decoder for OTLP in JSON. Keys are in lowerCamelCase or snake_case, 64-bit integers are numbers
-//! or strings, IDs are in hexadecimal, unknown keys are ignored.
+//! or strings, IDs are in hexadecimal, `null` is an absent field, unknown keys are ignored.
 //!
-//! Lists of resources, scopes and records are kept as spans of the text, so that only one record is
-//! decoded at a time.
+//! A value of the wrong type is kept as text: in its place if any value may stand there, otherwise
+//! as an attribute `invalid_FIELD`.
+
+use std::str::FromStr;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
-use serde::de::{DeserializeOwned, IgnoredAny, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer};
-use serde_json::value::RawValue;
 
-use super::{RecordWriter, check_record};
+use super::{MAX_RECORD_BYTES, MAX_VALUE_DEPTH, RecordWriter, check_record};
 use crate::Error;
-use crate::proto::opentelemetry::proto::common::v1 as common;
-use crate::proto::opentelemetry::proto::logs::v1 as logs;
-use crate::push::MAX_RECORDS;
+use crate::json_reader::{JsonError, JsonReader, unexpected, without_bom};
+use crate::proto::opentelemetry::proto::common::v1::any_value::Value;
+use crate::proto::opentelemetry::proto::common::v1::{
+    AnyValue, ArrayValue, InstrumentationScope, KeyValue, KeyValueList,
+};
+use crate::proto::opentelemetry::proto::logs::v1::LogRecord;
+use crate::push::Flaw;
 
-/// Decodes a request body.
-pub(super) fn decode(body: &[u8], records: &mut RecordWriter<'_>) -> Result<(), Error> {
-    let body = String::from_utf8_lossy(body);
-    for resource_logs in elements(parse::<LogsData<'_>>(&body)?.resource_logs)? {
-        let ResourceLogs { resource, scope_logs } = parse(resource_logs.get())?;
-        let resource: Resource = parse_record(resource)?;
-        let attributes: Vec<_> = resource.attributes.into_iter().flatten().map(common::KeyValue::from).collect();
-        records.begin_resource(&attributes)?;
-        for scope_logs in elements(scope_logs)? {
-            let ScopeLogs { scope, log_records } = parse(scope_logs.get())?;
-            let scope: Scope = parse_record(scope)?;
-            records.begin_scope(&scope.into())?;
-            for record in elements(log_records)? {
-                let record: LogRecord = parse_record(Some(record))?;
-                records.add_record(&record.into())?;
-            }
+/// Longer than all known keys.
+const MAX_KEY_BYTES: usize = 32;
+
+/// Decodes a request body: one document, or several as the Collector's file exporter writes them.
+pub(super) fn decode(body: &Bytes, records: &mut RecordWriter<'_>) -> Result<(), Error> {
+    let mut decoder = DocumentDecoder { body, reader: JsonReader::new(without_bom(body)), records };
+    loop {
+        decoder.document().map_err(|error| decoder.reader.locate("invalid OTLP JSON: ", error))?;
+        if decoder.reader.peek() == 0 {
+            break;
         }
-        records.end_resource()?;
     }
+    let DocumentDecoder { reader, records, .. } = decoder;
+    records.report.add(Flaw::UnpairedSurrogate, reader.unpaired_surrogates);
+    records.report.add(Flaw::InvalidField, reader.invalid_string.into());
     Ok(())
 }
 
-/// The elements of a list.
-///
-/// # Errors
-/// [`Error::TooLarge`] above [`MAX_RECORDS`].
-fn elements(list: Option<Vec<&RawValue>>) -> Result<Vec<&RawValue>, Error> {
-    let list = list.unwrap_or_default();
-    if list.len() > MAX_RECORDS {
-        return Err(Error::TooLarge(format!("more than {MAX_RECORDS} records").into()));
-    }
-    Ok(list)
+struct DocumentDecoder<'a, 'w> {
+    body: &'a Bytes,
+    reader: JsonReader<'a>,
+    records: &'a mut RecordWriter<'w>,
 }
 
-/// Parses an object. Lists are rejected first, since serde accepts them as the fields in order.
-fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, Error> {
-    if text.trim_ascii_start().starts_with('[') {
-        return Err(Error::malformed("expected an object, found a list"));
-    }
-    serde_json::from_str(text).map_err(|e| Error::malformed(e.to_string()))
-}
+type Read<T> = Result<T, JsonError>;
 
-/// Parses a resource, a scope or a record, whose size is limited. Absent ones are empty.
-fn parse_record<T: DeserializeOwned + Default>(text: Option<&RawValue>) -> Result<T, Error> {
-    let Some(text) = text else { return Ok(T::default()) };
-    check_record(text.get().len())?;
-    parse(text.get())
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct LogsData<'a> {
-    #[serde(borrow, default, alias = "resource_logs", deserialize_with = "raw_list")]
-    resource_logs: Option<Vec<&'a RawValue>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct ResourceLogs<'a> {
-    #[serde(borrow)]
-    resource: Option<&'a RawValue>,
-    #[serde(borrow, default, alias = "scope_logs", deserialize_with = "raw_list")]
-    scope_logs: Option<Vec<&'a RawValue>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct ScopeLogs<'a> {
-    #[serde(borrow)]
-    scope: Option<&'a RawValue>,
-    #[serde(borrow, default, alias = "log_records", deserialize_with = "raw_list")]
-    log_records: Option<Vec<&'a RawValue>>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Resource {
-    attributes: Option<Vec<KeyValue>>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Scope {
-    name: Option<String>,
-    version: Option<String>,
-    attributes: Option<Vec<KeyValue>>,
-    #[serde(alias = "dropped_attributes_count", deserialize_with = "number")]
-    dropped_attributes_count: u64,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct LogRecord {
-    #[serde(alias = "time_unix_nano", deserialize_with = "number")]
-    time_unix_nano: u64,
-    #[serde(alias = "observed_time_unix_nano", deserialize_with = "number")]
-    observed_time_unix_nano: u64,
-    #[serde(alias = "severity_number", deserialize_with = "severity")]
-    severity_number: i32,
-    #[serde(alias = "severity_text")]
-    severity_text: Option<String>,
-    body: Option<AnyValue>,
-    attributes: Option<Vec<KeyValue>>,
-    #[serde(alias = "dropped_attributes_count", deserialize_with = "number")]
-    dropped_attributes_count: u64,
-    #[serde(deserialize_with = "number")]
-    flags: u64,
-    #[serde(alias = "trace_id", deserialize_with = "hex")]
-    trace_id: Vec<u8>,
-    #[serde(alias = "span_id", deserialize_with = "hex")]
-    span_id: Vec<u8>,
-    #[serde(alias = "event_name")]
-    event_name: Option<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct KeyValue {
-    key: Option<String>,
-    value: Option<AnyValue>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct AnyValue {
-    #[serde(alias = "string_value")]
-    string_value: Option<String>,
-    #[serde(alias = "bool_value")]
-    bool_value: Option<bool>,
-    #[serde(alias = "int_value", deserialize_with = "integer")]
-    int_value: Option<i64>,
-    #[serde(alias = "double_value", deserialize_with = "double")]
-    double_value: Option<f64>,
-    #[serde(alias = "array_value")]
-    array_value: Option<ArrayValue>,
-    #[serde(alias = "kvlist_value")]
-    kvlist_value: Option<KeyValueList>,
-    #[serde(alias = "bytes_value", deserialize_with = "base64")]
-    bytes_value: Option<Vec<u8>>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct ArrayValue {
-    values: Option<Vec<AnyValue>>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct KeyValueList {
-    values: Option<Vec<KeyValue>>,
-}
-
-/// Deserializes a list as spans of the text. Keeps at most one element more than [`MAX_RECORDS`],
-/// which is enough to detect an excessive list. A body of tiny elements would otherwise take many
-/// times its size.
-fn raw_list<'de: 'a, 'a, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<&'a RawValue>>, D::Error> {
-    struct ListVisitor;
-    impl<'de> Visitor<'de> for ListVisitor {
-        type Value = Vec<&'de RawValue>;
-
-        fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-            f.write_str("a sequence")
-        }
-
-        fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
-            let mut elements = Vec::new();
-            while elements.len() <= MAX_RECORDS
-                && let Some(element) = list.next_element()?
-            {
-                elements.push(element);
+impl DocumentDecoder<'_, '_> {
+    fn document(&mut self) -> Read<()> {
+        let (mut has_logs, mut has_others) = (false, false);
+        self.object(|this, key| {
+            if key != b"resourcelogs" {
+                has_others = true;
+                return this.reader.skip();
             }
-            while list.next_element::<IgnoredAny>()?.is_some() {}
-            Ok(elements)
+            has_logs = true;
+            this.list(Self::resource_logs)
+        })?;
+        if has_others && !has_logs {
+            Err(Error::malformed(r#"the request has no "resourceLogs""#).into())
+        } else {
+            Ok(())
         }
     }
-    struct OptionVisitor;
-    impl<'de> Visitor<'de> for OptionVisitor {
-        type Value = Option<Vec<&'de RawValue>>;
 
-        fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-            f.write_str("a sequence")
-        }
-
-        fn visit_unit<E>(self) -> Result<Self::Value, E> {
-            Ok(None)
-        }
-
-        fn visit_none<E>(self) -> Result<Self::Value, E> {
-            Ok(None)
-        }
-
-        fn visit_some<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
-            from.deserialize_seq(ListVisitor).map(Some)
-        }
+    fn resource_logs(&mut self) -> Read<()> {
+        let attributes = self.header(b"resource")?.map(|resource| resource.attributes);
+        self.records.begin_resource(attributes);
+        self.children("scopeLogs", |this| {
+            let scope = this.header(b"scope")?;
+            this.records.begin_scope(scope);
+            this.children("logRecords", |this| {
+                let record = this.bounded(Self::record)?;
+                Ok(this.records.add_record(record)?)
+            })
+        })?;
+        Ok(self.records.end_resource()?)
     }
-    from.deserialize_option(OptionVisitor)
-}
 
-/// A number, also as a string.
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Number<'a> {
-    Unsigned(u64),
-    Signed(i64),
-    Float(f64),
-    Text(#[serde(borrow)] std::borrow::Cow<'a, str>),
-}
+    /// Reads the resource or scope of the next object, which may follow the records. The reader
+    /// stays before the object.
+    fn header(&mut self, name: &[u8]) -> Read<Result<InstrumentationScope, Error>> {
+        let (start, mut header) = (self.reader.pos, Ok(InstrumentationScope::default()));
+        self.object(|this, key| {
+            if key == name { this.bounded(Self::scope).map(|read| header = read) } else { this.reader.skip() }
+        })?;
+        self.reader.pos = start;
+        Ok(header)
+    }
 
-fn number<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
-    match Option::<Number<'_>>::deserialize(from)? {
-        None => Ok(0),
-        Some(Number::Unsigned(n)) => Ok(n),
-        Some(Number::Text(text)) => text.parse().map_err(serde::de::Error::custom),
-        Some(_) => Err(serde::de::Error::custom("expected an unsigned integer")),
+    /// Reads the elements of the list `name` in the next object. Another list in its place is
+    /// reported, because it probably has the records.
+    fn children(&mut self, name: &str, mut child: impl FnMut(&mut Self) -> Read<()>) -> Read<()> {
+        let (mut is_found, mut has_other_list) = (false, false);
+        self.object(|this, key| {
+            if key.eq_ignore_ascii_case(name.as_bytes()) {
+                is_found = true;
+                return this.list(&mut child);
+            }
+            has_other_list |= this.reader.peek() == b'[';
+            this.reader.skip()
+        })?;
+        if has_other_list && !is_found {
+            self.records
+                .report
+                .refuse(Flaw::MalformedEntry, || format!("a list with an unknown key stands where {name:?} belongs"));
+        }
+        Ok(())
+    }
+
+    /// Reads a resource, scope or record. The inner error refuses only that, for its form or size.
+    fn bounded<T>(&mut self, read: fn(&mut Self) -> Read<T>) -> Read<Result<T, Error>> {
+        let (all, start) = (self.reader.buf, self.reader.pos);
+        self.reader.buf = &all[..all.len().min(start + MAX_RECORD_BYTES)];
+        let result = read(self).map_err(|error| self.reader.locate("", error));
+        self.reader.buf = all;
+        if result.is_err() {
+            self.reader.pos = start;
+            self.reader.skip()?;
+        }
+        Ok(check_record(self.reader.pos - start).and(result))
+    }
+
+    fn scope(&mut self) -> Read<InstrumentationScope> {
+        let mut scope = InstrumentationScope::default();
+        self.object(|this, key| {
+            let attributes = &mut scope.attributes;
+            match key {
+                b"name" => scope.name = this.text()?,
+                b"version" => scope.version = this.text()?,
+                b"attributes" => this.pairs(attributes, 0)?,
+                b"droppedattributescount" => {
+                    scope.dropped_attributes_count = this.field("dropped_attributes_count", attributes, parse)?
+                }
+                _ => this.reader.skip()?,
+            }
+            Ok(())
+        })?;
+        Ok(scope)
+    }
+
+    fn record(&mut self) -> Read<LogRecord> {
+        let mut record = LogRecord::default();
+        self.object(|this, key| {
+            let attributes = &mut record.attributes;
+            match key {
+                b"timeunixnano" => record.time_unix_nano = this.field("time_unix_nano", attributes, time)?,
+                b"observedtimeunixnano" => {
+                    record.observed_time_unix_nano = this.field("observed_time_unix_nano", attributes, time)?
+                }
+                b"severitynumber" => record.severity_number = this.field("severity_number", attributes, severity)?,
+                b"severitytext" => record.severity_text = this.text()?,
+                b"body" => record.body = Some(this.value(0)?),
+                b"attributes" => this.pairs(attributes, 0)?,
+                b"droppedattributescount" => {
+                    record.dropped_attributes_count = this.field("dropped_attributes_count", attributes, parse)?
+                }
+                b"flags" => record.flags = this.field("flags", attributes, parse)?,
+                b"traceid" => record.trace_id = this.field("trace_id", attributes, hex)?,
+                b"spanid" => record.span_id = this.field("span_id", attributes, hex)?,
+                b"eventname" => record.event_name = this.text()?,
+                _ => this.reader.skip()?,
+            }
+            Ok(())
+        })?;
+        Ok(record)
+    }
+
+    /// Reads a scalar field. An invalid value is moved to the attributes.
+    fn field<T: Default>(
+        &mut self,
+        name: &str,
+        attributes: &mut Vec<KeyValue>,
+        parse: fn(&[u8]) -> Option<T>,
+    ) -> Read<T> {
+        let text = self.text()?;
+        Ok(parse(&text).unwrap_or_else(|| {
+            self.records.report.add(if name.ends_with("_id") { Flaw::TraceId } else { Flaw::InvalidField }, 1);
+            attributes.push(invalid_attribute(name, text));
+            T::default()
+        }))
+    }
+
+    fn pairs(&mut self, pairs: &mut Vec<KeyValue>, depth: usize) -> Read<()> {
+        if self.reader.peek() != b'[' {
+            pairs.push(invalid_attribute("attributes", self.undecoded(Flaw::InvalidField)?));
+            return Ok(());
+        }
+        self.list(|this| {
+            if this.reader.peek() != b'{' {
+                pairs.push(invalid_attribute("attribute", this.undecoded(Flaw::InvalidField)?));
+                return Ok(());
+            }
+            let mut pair = KeyValue::default();
+            this.object(|this, key| match key {
+                b"key" => this.text().map(|key| pair.key = key),
+                b"value" => this.value(depth).map(|value| pair.value = Some(value)),
+                _ => this.reader.skip(),
+            })?;
+            pairs.push(pair);
+            Ok(())
+        })
+    }
+
+    fn value(&mut self, depth: usize) -> Read<AnyValue> {
+        if depth > MAX_VALUE_DEPTH {
+            return self.undecoded(Flaw::DeepNesting).map(string);
+        }
+        let (start, mut value) = (self.reader.pos, None);
+        let mut is_unknown = self.reader.peek() != b'{';
+        if !is_unknown {
+            self.object(|this, key| {
+                let read = this.typed_value(key, depth)?;
+                is_unknown |= read.is_none();
+                value = value.take().or(read);
+                Ok(())
+            })?;
+        }
+        if is_unknown && value.is_none() {
+            self.reader.pos = start;
+            return self.undecoded(Flaw::InvalidField).map(string);
+        }
+        Ok(AnyValue { value })
+    }
+
+    /// Reads the member of an `AnyValue`. `None` for an unknown key.
+    fn typed_value(&mut self, key: &[u8], depth: usize) -> Read<Option<Value>> {
+        if matches!(key, b"arrayvalue" | b"kvlistvalue") && self.reader.peek() == b'{' {
+            let (mut list, mut map) = (ArrayValue::default(), KeyValueList::default());
+            self.object(|this, inner| match (key, inner) {
+                (b"arrayvalue", b"values") => this.list(|this| this.value(depth + 1).map(|v| list.values.push(v))),
+                (_, b"values") => this.pairs(&mut map.values, depth + 1),
+                _ => this.reader.skip(),
+            })?;
+            return Ok(Some(if key == b"arrayvalue" { Value::ArrayValue(list) } else { Value::KvlistValue(map) }));
+        }
+        let text = self.text()?;
+        let value = match key {
+            b"stringvalue" => return Ok(Some(Value::StringValue(text))),
+            b"boolvalue" => parse(&text).map(Value::BoolValue),
+            b"intvalue" => parse(&text).map(Value::IntValue),
+            b"doublevalue" => parse(&text).map(Value::DoubleValue),
+            b"bytesvalue" => STANDARD
+                .decode(&text)
+                .or_else(|_| URL_SAFE_NO_PAD.decode(&text))
+                .ok()
+                .map(|b| Value::BytesValue(b.into())),
+            _ => return Ok(None),
+        };
+        self.records.report.add(Flaw::InvalidField, value.is_none().into());
+        Ok(value.or(Some(Value::StringValue(text))))
+    }
+
+    fn undecoded(&mut self, flaw: Flaw) -> Read<Bytes> {
+        self.records.report.add(flaw, 1);
+        self.text()
+    }
+
+    /// Reads any value as text. Only strings with escapes are copied.
+    fn text(&mut self) -> Read<Bytes> {
+        let mut unescaped = Vec::new();
+        let text = self.reader.read_text(&mut unescaped)?;
+        Ok(if unescaped.is_empty() { self.body.slice_ref(text.bytes(self.reader.buf, &[])) } else { unescaped.into() })
+    }
+
+    /// Reads an object. `member` gets each key in lower case without underscores, and reads its
+    /// value.
+    fn object(&mut self, mut member: impl FnMut(&mut Self, &[u8]) -> Read<()>) -> Read<()> {
+        match self.reader.next_token() {
+            b'{' => {}
+            c => return Err(unexpected("ReadObject", "expect {, but found ", c)),
+        }
+        let mut more = self.reader.first_member()?;
+        while more {
+            let (mut unescaped, mut key, mut len) = (Vec::new(), [0; MAX_KEY_BYTES], 0);
+            let sent = self.reader.read_key(&mut unescaped)?.bytes(self.reader.buf, &unescaped);
+            for (to, from) in key.iter_mut().zip(sent.iter().filter(|b| **b != b'_')) {
+                *to = from.to_ascii_lowercase();
+                len += 1;
+            }
+            if self.reader.peek() == b'n' { self.reader.skip() } else { member(self, &key[..len]) }?;
+            more = self.reader.next_member()?;
+        }
+        Ok(())
+    }
+
+    fn list(&mut self, mut element: impl FnMut(&mut Self) -> Read<()>) -> Read<()> {
+        match self.reader.next_token() {
+            b'[' => {}
+            c => return Err(unexpected("ReadArray", "expect [, but found ", c)),
+        }
+        let mut more = self.reader.first_element();
+        while more {
+            element(self)?;
+            more = self.reader.next_element()?;
+        }
+        Ok(())
     }
 }
 
-fn integer<'de, D: Deserializer<'de>>(from: D) -> Result<Option<i64>, D::Error> {
-    match Option::<Number<'_>>::deserialize(from)? {
-        None => Ok(None),
-        Some(Number::Signed(n)) => Ok(Some(n)),
-        Some(Number::Unsigned(n)) => i64::try_from(n).map(Some).map_err(serde::de::Error::custom),
-        Some(Number::Text(text)) => text.parse().map(Some).map_err(serde::de::Error::custom),
-        Some(Number::Float(_)) => Err(serde::de::Error::custom("expected an integer")),
-    }
+fn string(text: Bytes) -> AnyValue {
+    AnyValue { value: Some(Value::StringValue(text)) }
 }
 
-fn double<'de, D: Deserializer<'de>>(from: D) -> Result<Option<f64>, D::Error> {
-    match Option::<Number<'_>>::deserialize(from)? {
-        None => Ok(None),
-        Some(Number::Signed(n)) => Ok(Some(n as f64)),
-        Some(Number::Unsigned(n)) => Ok(Some(n as f64)),
-        Some(Number::Float(n)) => Ok(Some(n)),
-        Some(Number::Text(text)) => text.parse().map(Some).map_err(serde::de::Error::custom),
-    }
+fn invalid_attribute(name: &str, text: Bytes) -> KeyValue {
+    KeyValue { key: format!("invalid_{name}").into(), value: Some(string(text)) }
 }
 
-/// Deserializes a severity from its number or name (`SEVERITY_NUMBER_INFO2`).
-fn severity<'de, D: Deserializer<'de>>(from: D) -> Result<i32, D::Error> {
+fn parse<T: FromStr>(text: &[u8]) -> Option<T> {
+    std::str::from_utf8(text).ok()?.parse().ok()
+}
+
+/// Parses nanoseconds, also as JavaScript writes large numbers, or RFC 3339.
+fn time(text: &[u8]) -> Option<u64> {
+    let float = || parse::<f64>(text).filter(|nanos| (0.0..u64::MAX as f64).contains(nanos)).map(|nanos| nanos as u64);
+    parse(text).or_else(float).or_else(|| parse::<jiff::Timestamp>(text)?.as_nanosecond().try_into().ok())
+}
+
+/// Parses a severity from its number or name (`SEVERITY_NUMBER_INFO2`).
+fn severity(text: &[u8]) -> Option<i32> {
     const NAMES: [&str; 6] = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"];
-    let by_name = |text: &str| {
-        let name = text.strip_prefix("SEVERITY_NUMBER_")?;
-        if name == "UNSPECIFIED" {
-            return Some(0);
-        }
-        let (group, rest) = NAMES.iter().enumerate().find_map(|(i, n)| Some((i as i32, name.strip_prefix(n)?)))?;
-        let step = ["", "2", "3", "4"].iter().position(|s| *s == rest)? as i32;
-        Some(group * 4 + step + 1)
+    let name = text.strip_prefix(b"SEVERITY_NUMBER_").unwrap_or(text);
+    let by_name = || {
+        let (group, rest) = (0..).zip(NAMES).find_map(|(i, known)| Some((i, name.strip_prefix(known.as_bytes())?)))?;
+        let step = ["", "2", "3", "4"].iter().position(|step| step.as_bytes() == rest)?;
+        Some(group * 4 + step as i32 + 1)
     };
-    match Option::<Number<'_>>::deserialize(from)? {
-        None => Ok(0),
-        Some(Number::Unsigned(n)) => i32::try_from(n).map_err(serde::de::Error::custom),
-        Some(Number::Signed(n)) => i32::try_from(n).map_err(serde::de::Error::custom),
-        Some(Number::Text(text)) => by_name(&text).ok_or_else(|| serde::de::Error::custom("unknown severity")),
-        Some(Number::Float(_)) => Err(serde::de::Error::custom("expected an integer")),
-    }
+    parse(text).or_else(by_name).or((name == b"UNSPECIFIED").then_some(0))
 }
 
-fn hex<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
-    let text = Option::<String>::deserialize(from)?.unwrap_or_default();
+fn hex(text: &[u8]) -> Option<Bytes> {
     let digit = |b: u8| char::from(b).to_digit(16).map(|d| d as u8);
-    let (pairs, rest) = text.as_bytes().as_chunks::<2>();
-    let bytes = pairs.iter().map(|[high, low]| Some(digit(*high)? << 4 | digit(*low)?)).collect::<Option<_>>();
-    bytes.filter(|_| rest.is_empty()).ok_or_else(|| serde::de::Error::custom("an id is not in hex"))
-}
-
-fn base64<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<u8>>, D::Error> {
-    let text = Option::<String>::deserialize(from)?;
-    text.map(|text| STANDARD.decode(text).map_err(serde::de::Error::custom)).transpose()
-}
-
-fn bytes(text: Option<String>) -> Bytes {
-    Bytes::from(text.unwrap_or_default())
-}
-
-impl From<Scope> for common::InstrumentationScope {
-    fn from(scope: Scope) -> Self {
-        Self {
-            name: bytes(scope.name),
-            version: bytes(scope.version),
-            attributes: scope.attributes.into_iter().flatten().map(Into::into).collect(),
-            dropped_attributes_count: u32::try_from(scope.dropped_attributes_count).unwrap_or(u32::MAX),
-        }
-    }
-}
-
-impl From<LogRecord> for logs::LogRecord {
-    fn from(record: LogRecord) -> Self {
-        Self {
-            time_unix_nano: record.time_unix_nano,
-            observed_time_unix_nano: record.observed_time_unix_nano,
-            severity_number: record.severity_number,
-            severity_text: bytes(record.severity_text),
-            body: record.body.map(Into::into),
-            attributes: record.attributes.into_iter().flatten().map(Into::into).collect(),
-            dropped_attributes_count: u32::try_from(record.dropped_attributes_count).unwrap_or(u32::MAX),
-            flags: u32::try_from(record.flags).unwrap_or(u32::MAX),
-            trace_id: record.trace_id.into(),
-            span_id: record.span_id.into(),
-            event_name: bytes(record.event_name),
-        }
-    }
-}
-
-impl From<KeyValue> for common::KeyValue {
-    fn from(pair: KeyValue) -> Self {
-        Self { key: bytes(pair.key), value: pair.value.map(Into::into) }
-    }
-}
-
-impl From<AnyValue> for common::AnyValue {
-    fn from(value: AnyValue) -> Self {
-        use common::any_value::Value;
-        let list = |list: ArrayValue| common::ArrayValue {
-            values: list.values.into_iter().flatten().map(Into::into).collect(),
-        };
-        let map = |map: KeyValueList| common::KeyValueList {
-            values: map.values.into_iter().flatten().map(Into::into).collect(),
-        };
-        let value = (value.string_value.map(|text| Value::StringValue(text.into())))
-            .or(value.bool_value.map(Value::BoolValue))
-            .or(value.int_value.map(Value::IntValue))
-            .or(value.double_value.map(Value::DoubleValue))
-            .or(value.array_value.map(list).map(Value::ArrayValue))
-            .or(value.kvlist_value.map(map).map(Value::KvlistValue))
-            .or(value.bytes_value.map(|bytes| Value::BytesValue(bytes.into())));
-        Self { value }
-    }
+    let (pairs, []) = text.as_chunks::<2>() else { return None };
+    pairs.iter().map(|[high, low]| Some(digit(*high)? << 4 | digit(*low)?)).collect()
 }

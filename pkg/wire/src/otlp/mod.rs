@@ -10,20 +10,23 @@
 //!   in the order sent.
 //! * Names of metadata stay as sent. The ingester normalizes them for all push formats.
 //! * A resource without records creates no stream.
+//! * An invalid record costs only itself, an invalid resource or scope only its records.
 
 mod json;
+mod protobuf;
+mod response;
 mod value;
 
 use bytes::Bytes;
 use tailwater_model::Timestamp;
 
-use crate::compress::{self, BodyLimits};
+pub use self::response::OtlpEncoding;
+use crate::compress::{BodyLimits, Encoding};
 use crate::proto::opentelemetry::proto::common::v1::any_value::Value;
 use crate::proto::opentelemetry::proto::common::v1::{AnyValue, InstrumentationScope, KeyValue};
 use crate::proto::opentelemetry::proto::logs::v1::LogRecord;
-use crate::proto::opentelemetry::proto::resource::v1::Resource;
-use crate::protobuf::{BYTES, MAX_DEPTH, ProtobufReader, wrong_wire_type};
-use crate::push::{Push, PushBuilder};
+use crate::push::{DecodedPush, Flaw, PushBuilder, PushReport};
+use crate::sniff::{self, BodyKind};
 use crate::{Error, labels};
 
 /// Most bytes of a record, a resource and a scope, each.
@@ -31,6 +34,9 @@ pub const MAX_RECORD_BYTES: usize = 4 << 20;
 
 /// Most bytes of the protobuf form of a push, in which each entry has all its metadata.
 pub const MAX_EXPANDED_BYTES: usize = 512 << 20;
+
+/// Most levels of arrays and maps that are decoded. Deeper ones are kept in their encoding.
+const MAX_VALUE_DEPTH: usize = 100;
 
 /// Resource attributes that become labels unless configured otherwise. These are Loki's defaults.
 pub const DEFAULT_INDEX_ATTRIBUTES: [&str; 18] = [
@@ -57,8 +63,8 @@ pub const DEFAULT_INDEX_ATTRIBUTES: [&str; 18] = [
 /// Decodes the body of a request to `/otlp/v1/logs`. Records without a time get `now`.
 ///
 /// # Errors
-/// [`Error::Malformed`] for an unsupported content type or encoding, which must match exactly, and
-/// for an invalid body; [`Error::TooLarge`] above the limits.
+/// [`Error::Malformed`] for an unsupported content type or encoding and for an invalid body;
+/// [`Error::TooLarge`] above the limits.
 pub fn decode_request(
     content_type: Option<&str>,
     content_encoding: Option<&str>,
@@ -66,106 +72,24 @@ pub fn decode_request(
     limits: &BodyLimits,
     now: Timestamp,
     index_attributes: &[impl AsRef<str>],
-) -> Result<Push, Error> {
-    limits.check_body(body.len())?;
-    let body = match content_encoding.unwrap_or_default() {
-        "" => Bytes::copy_from_slice(body),
-        "gzip" => compress::gzip(body, limits)?.into(),
-        "zstd" => compress::zstd(body, limits)?.into(),
-        "lz4" => compress::lz4(body, limits)?.into(),
-        other => {
-            let text = format!("unsupported content encoding {other}: only gzip, lz4 and zstd are supported");
-            return Err(Error::malformed(text));
-        }
-    };
-    if u32::try_from(body.len()).is_err() {
-        let text = format!("message size too large than max ({} vs {})", body.len(), u32::MAX);
-        return Err(Error::TooLarge(text.into()));
-    }
+) -> Result<DecodedPush, Error> {
+    let (content_type, name) = (content_type.unwrap_or_default(), content_encoding.unwrap_or_default());
+    let encoding = Encoding::parse(name).ok_or_else(|| {
+        Error::malformed(format!(
+            "unsupported content encoding {name}: only gzip, deflate, snappy, lz4 and zstd are supported"
+        ))
+    })?;
+    let body = encoding.decode(body, limits).map_err(|error| error.with_hint(|| Some(sniff::wrong_encoding(name))))?;
+    let body = Bytes::from(body.into_owned());
     let index = |key: &[u8]| index_attributes.iter().any(|name| name.as_ref().as_bytes() == key);
     let mut records = RecordWriter::new(now, &index);
-    match content_type.unwrap_or_default() {
-        "application/x-protobuf" => decode_protobuf(&body, &mut records)?,
-        "application/json" => json::decode(&body, &mut records)?,
-        other => return Err(Error::malformed(format!("content type: {other} is not supported"))),
-    }
-    Ok(records.push.finish())
-}
-
-/// The body of an error response: `google.rpc.Status` with only its message (field 2).
-#[must_use]
-pub fn status_body(message: &str) -> Vec<u8> {
-    let mut out = Vec::with_capacity(message.len() + 6);
-    prost::encoding::string::encode(2, &message.to_owned(), &mut out);
-    out
-}
-
-fn decode_protobuf(body: &Bytes, records: &mut RecordWriter<'_>) -> Result<(), Error> {
-    let mut reader = ProtobufReader::new(body);
-    while !reader.is_at_end() {
-        match reader.read_key("LogsData")? {
-            (1, BYTES) => decode_resource_logs(body, reader.read_message()?, records)?,
-            (1, wire) => return Err(wrong_wire_type(wire, "ResourceLogs")),
-            (tag, wire) => reader.skip(tag, wire, MAX_DEPTH)?,
-        }
-    }
-    Ok(())
-}
-
-/// Reads the message twice, because the resource may follow its records.
-fn decode_resource_logs(body: &Bytes, reader: ProtobufReader<'_>, records: &mut RecordWriter<'_>) -> Result<(), Error> {
-    let mut resource = Resource::default();
-    let (mut first, mut second) = (reader, reader);
-    while !first.is_at_end() {
-        match first.read_key("ResourceLogs")? {
-            (1, BYTES) => merge(&mut resource, body, &mut first)?,
-            (2, BYTES) => drop(first.read_bytes()?),
-            (1, wire) => return Err(wrong_wire_type(wire, "Resource")),
-            (2, wire) => return Err(wrong_wire_type(wire, "ScopeLogs")),
-            (tag, wire) => first.skip(tag, wire, MAX_DEPTH - 1)?,
-        }
-    }
-    records.begin_resource(&resource.attributes)?;
-    while !second.is_at_end() {
-        match second.read_key("ResourceLogs")? {
-            (2, BYTES) => decode_scope_logs(body, second.read_message()?, records)?,
-            (tag, wire) => second.skip(tag, wire, MAX_DEPTH - 1)?,
-        }
-    }
-    records.end_resource()
-}
-
-fn decode_scope_logs(body: &Bytes, reader: ProtobufReader<'_>, records: &mut RecordWriter<'_>) -> Result<(), Error> {
-    let mut scope = InstrumentationScope::default();
-    let (mut first, mut second) = (reader, reader);
-    while !first.is_at_end() {
-        match first.read_key("ScopeLogs")? {
-            (1, BYTES) => merge(&mut scope, body, &mut first)?,
-            (2, BYTES) => drop(first.read_bytes()?),
-            (1, wire) => return Err(wrong_wire_type(wire, "Scope")),
-            (2, wire) => return Err(wrong_wire_type(wire, "LogRecords")),
-            (tag, wire) => first.skip(tag, wire, MAX_DEPTH - 2)?,
-        }
-    }
-    records.begin_scope(&scope)?;
-    while !second.is_at_end() {
-        match second.read_key("ScopeLogs")? {
-            (2, BYTES) => {
-                let mut record = LogRecord::default();
-                merge(&mut record, body, &mut second)?;
-                records.add_record(&record)?;
-            }
-            (tag, wire) => second.skip(tag, wire, MAX_DEPTH - 2)?,
-        }
-    }
-    Ok(())
-}
-
-fn merge(message: &mut impl prost::Message, body: &Bytes, reader: &mut ProtobufReader<'_>) -> Result<(), Error> {
-    let (start, len) = reader.read_bytes()?;
-    check_record(len as usize)?;
-    let bytes = body.slice(start as usize..start as usize + len as usize);
-    message.merge(bytes).map_err(|e| Error::malformed(format!("proto: {e}")))
+    let (read_as, decoded) = match OtlpEncoding::from_content_type(content_type) {
+        Some(OtlpEncoding::Protobuf) => (Some(BodyKind::OtlpProtobuf), protobuf::decode(&body, &mut records)),
+        Some(OtlpEncoding::Json) => (Some(BodyKind::OtlpJson), json::decode(&body, &mut records)),
+        None => (None, Err(Error::malformed(format!("content type: {content_type} is not supported")))),
+    };
+    decoded.map_err(|error| error.with_hint(|| sniff::hint(&body, read_as)))?;
+    Ok(records.report.finish(records.push.finish()))
 }
 
 fn check_record(len: usize) -> Result<(), Error> {
@@ -185,8 +109,9 @@ struct RecordWriter<'a> {
     now: Timestamp,
     is_index_attribute: &'a dyn Fn(&[u8]) -> bool,
     labels: Vec<u8>,
-    resource: Pairs,
-    scope: Pairs,
+    resource: Result<Pairs, Error>,
+    scope: Result<Pairs, Error>,
+    report: PushReport,
     /// Entries of the current resource.
     entries: usize,
 }
@@ -194,17 +119,28 @@ struct RecordWriter<'a> {
 impl<'a> RecordWriter<'a> {
     fn new(now: Timestamp, is_index_attribute: &'a dyn Fn(&[u8]) -> bool) -> Self {
         let push = PushBuilder::with_limit(MAX_EXPANDED_BYTES);
-        Self { push, now, is_index_attribute, labels: Vec::new(), resource: Vec::new(), scope: Vec::new(), entries: 0 }
+        Self {
+            push,
+            now,
+            is_index_attribute,
+            labels: Vec::new(),
+            resource: Ok(Vec::new()),
+            scope: Ok(Vec::new()),
+            report: PushReport::default(),
+            entries: 0,
+        }
     }
 
-    fn begin_resource(&mut self, attributes: &[KeyValue]) -> Result<(), Error> {
+    fn begin_resource(&mut self, attributes: Result<Vec<KeyValue>, Error>) {
         self.push.begin_stream();
-        self.resource.clear();
-        self.scope.clear();
         self.entries = 0;
-        let mut labels = Vec::new();
-        let (mut indexed, mut rest) =
-            (AttributeFlattener::new(&mut labels), AttributeFlattener::new(&mut self.resource));
+        self.resource = attributes.and_then(|attributes| self.set_labels(&attributes));
+    }
+
+    /// Sets the labels of the stream. Returns the other attributes.
+    fn set_labels(&mut self, attributes: &[KeyValue]) -> Result<Pairs, Error> {
+        let (mut labels, mut others) = (Vec::new(), Vec::new());
+        let (mut indexed, mut rest) = (AttributeFlattener::new(&mut labels), AttributeFlattener::new(&mut others));
         for attribute in attributes {
             let pairs = if (self.is_index_attribute)(&attribute.key) { &mut indexed } else { &mut rest };
             pairs.add(&attribute.key, attribute.value.as_ref())?;
@@ -217,21 +153,48 @@ impl<'a> RecordWriter<'a> {
         labels.dedup_by(|removed, kept| removed.0 == kept.0);
         labels.reverse();
         self.labels.clear();
-        labels::write(&mut self.labels, labels.iter().map(|(name, value)| (name.as_bytes(), &value[..])));
+        let replaced =
+            labels::write(&mut self.labels, labels.iter().map(|(name, value)| (name.as_bytes(), &value[..])));
+        self.report.add(Flaw::InvalidUtf8, replaced);
+        Ok(others)
+    }
+
+    fn begin_scope(&mut self, scope: Result<InstrumentationScope, Error>) {
+        self.scope = scope.and_then(|scope| {
+            let mut pairs = Vec::new();
+            AttributeFlattener::new(&mut pairs).add_all(&scope.attributes)?;
+            push_text(&mut pairs, "scope_name", &scope.name);
+            push_text(&mut pairs, "scope_version", &scope.version);
+            push_number(&mut pairs, "scope_dropped_attributes_count", scope.dropped_attributes_count.into());
+            Ok(pairs)
+        });
+    }
+
+    /// Adds a record, or reports why it is left out.
+    ///
+    /// # Errors
+    /// The push is too large.
+    fn add_record(&mut self, record: Result<LogRecord, Error>) -> Result<(), Error> {
+        let record = record.and_then(|record| Ok((self.record_pairs(&record)?, record)));
+        match (&record, &self.resource, &self.scope) {
+            (Ok((pairs, record)), Ok(resource), Ok(scope)) => {
+                let timestamp = match (record.time_unix_nano, record.observed_time_unix_nano) {
+                    (0, 0) => self.now.nanos(),
+                    (0, nanos) | (nanos, _) => i64::try_from(nanos).unwrap_or(i64::MAX),
+                };
+                let metadata = pairs.iter().chain(resource).chain(scope).map(|(n, v)| (&n[..], &v[..]));
+                self.push.add_entry(timestamp, &value::to_text(record.body.as_ref()), metadata)?;
+                self.entries += 1;
+            }
+            (Err(error), ..) | (_, Err(error), _) | (.., Err(error)) => {
+                self.report.refuse(Flaw::MalformedEntry, || error.to_string())
+            }
+        }
         Ok(())
     }
 
-    fn begin_scope(&mut self, scope: &InstrumentationScope) -> Result<(), Error> {
-        let pairs = &mut self.scope;
-        pairs.clear();
-        AttributeFlattener::new(pairs).add_all(&scope.attributes)?;
-        push_text(pairs, "scope_name", &scope.name);
-        push_text(pairs, "scope_version", &scope.version);
-        push_number(pairs, "scope_dropped_attributes_count", scope.dropped_attributes_count.into());
-        Ok(())
-    }
-
-    fn add_record(&mut self, record: &LogRecord) -> Result<(), Error> {
+    /// The structured metadata from the record itself.
+    fn record_pairs(&mut self, record: &LogRecord) -> Result<Pairs, Error> {
         let mut pairs = Vec::with_capacity(record.attributes.len() + 8);
         AttributeFlattener::new(&mut pairs).add_all(&record.attributes)?;
         if record.time_unix_nano != 0 {
@@ -243,18 +206,17 @@ impl<'a> RecordWriter<'a> {
         push_text(&mut pairs, "severity_text", &record.severity_text);
         push_number(&mut pairs, "dropped_attributes_count", record.dropped_attributes_count.into());
         push_number(&mut pairs, "flags", record.flags.into());
-        push_id(&mut pairs, "trace_id", "TraceID", 16, &record.trace_id)?;
-        push_id(&mut pairs, "span_id", "SpanID", 8, &record.span_id)?;
+        for (name, len, id) in [("trace_id", 16, &record.trace_id), ("span_id", 8, &record.span_id)] {
+            if id.iter().any(|b| *b != 0) {
+                // A record with an invalid ID belongs to no trace.
+                let name = if id.len() == len { name.to_owned() } else { format!("invalid_{name}") };
+                self.report.add(Flaw::TraceId, (id.len() != len).into());
+                let hex = id.iter().flat_map(|b| [b >> 4, b & 15]).map(|n| b"0123456789abcdef"[n as usize]);
+                pairs.push((name.into_bytes(), hex.collect()));
+            }
+        }
         push_text(&mut pairs, "event_name", &record.event_name);
-        let timestamp = match (record.time_unix_nano, record.observed_time_unix_nano) {
-            (0, 0) => self.now.nanos(),
-            (0, nanos) | (nanos, _) => i64::try_from(nanos).unwrap_or(i64::MAX),
-        };
-        let line = value::to_text(record.body.as_ref());
-        let metadata = pairs.iter().chain(&self.resource).chain(&self.scope);
-        self.push.add_entry(timestamp, &line, metadata.map(|(n, v)| (&n[..], &v[..])))?;
-        self.entries += 1;
-        Ok(())
+        Ok(pairs)
     }
 
     fn end_resource(&mut self) -> Result<(), Error> {
@@ -311,17 +273,6 @@ fn push_number(pairs: &mut Pairs, name: &str, value: u64) {
     if value != 0 {
         pairs.push((name.as_bytes().to_vec(), value.to_string().into_bytes()));
     }
-}
-
-fn push_id(pairs: &mut Pairs, name: &str, type_name: &str, len: usize, id: &[u8]) -> Result<(), Error> {
-    if !id.is_empty() && id.len() != len {
-        return Err(Error::malformed(format!("invalid length for {type_name}")));
-    }
-    if id.iter().any(|b| *b != 0) {
-        let hex = id.iter().flat_map(|b| [b >> 4, b & 15]).map(|n| b"0123456789abcdef"[n as usize]);
-        pairs.push((name.as_bytes().to_vec(), hex.collect()));
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -7,12 +7,20 @@ use crate::proto::opentelemetry::proto::collector::logs::v1::{
     ExportLogsServiceRequest as LogsData, ResourceLogs, ScopeLogs,
 };
 use crate::proto::opentelemetry::proto::common::v1::{ArrayValue, KeyValueList};
+use crate::proto::opentelemetry::proto::resource::v1::Resource;
+use crate::push::Push;
 
 const NOW: Timestamp = Timestamp(42);
 const JSON: Option<&str> = Some("application/json");
 const PROTOBUF: Option<&str> = Some("application/x-protobuf");
 
 fn decode(content_type: Option<&str>, body: &[u8]) -> Result<Push, Error> {
+    let DecodedPush { push, report } = decode_with_report(content_type, body)?;
+    assert_eq!(report, PushReport::default());
+    Ok(push)
+}
+
+fn decode_with_report(content_type: Option<&str>, body: &[u8]) -> Result<DecodedPush, Error> {
     decode_request(content_type, None, body, &BodyLimits::default(), NOW, &DEFAULT_INDEX_ATTRIBUTES)
 }
 
@@ -177,90 +185,91 @@ fn otlp_errors_name_their_cause() {
             .unwrap_err()
             .to_string()
     };
-    let charset = Some("application/json; charset=utf-8");
-    assert_eq!(text(charset, None, b"{}"), "content type: application/json; charset=utf-8 is not supported");
-    assert_eq!(text(None, None, b"{}"), "content type:  is not supported");
-    let want = "unsupported content encoding deflate: only gzip, lz4 and zstd are supported";
-    assert_eq!(text(JSON, Some("deflate"), b"{}"), want);
-    for bad in ["{nope", "", "[]", r#"{"resourceLogs":[{"scopeLogs":[{"logRecords":[{"traceId":"zz"}]}]}]}"#] {
+    assert!(decode(Some("Application/JSON; charset=utf-8"), b"{}").is_ok());
+    assert!(text(None, None, b"{}").starts_with("content type:  is not supported"));
+    assert!(text(JSON, Some("br"), b"{}").starts_with("unsupported content encoding br: only gzip"));
+    assert!(text(JSON, None, br#"{"streams":[]}"#).contains("/loki/api/v1/push"));
+    assert!(text(JSON, None, br#"{"resourceSpans":[]}"#).contains("only logs"));
+    for bad in ["{nope", "", "[]", r#"{"resourceLogs":7}"#, r#"{"resourceLogs":[{"scopeLogs":[{"logRecords":[{]}]}]}"#]
+    {
         assert!(decode(JSON, bad.as_bytes()).is_err(), "{bad}");
     }
-    for bad in [&b"\x0a\x05"[..], b"\x08\x01", b"\x0a\x02\x12\x05", b"\x0a\x06\x12\x04\x12\x02\x4a\x01"] {
+    for bad in [&b"\x0a\x05"[..], b"\x08\x01", b"\x0a\x02\x12\x05"] {
         assert_eq!(decode(PROTOBUF, bad).unwrap_err().kind(), ErrorKind::BadRequest, "{bad:?}");
     }
-    let short = LogRecord { trace_id: vec![1].into(), ..LogRecord::default() };
-    let data = LogsData {
-        resource_logs: vec![ResourceLogs {
-            resource: None,
-            scope_logs: vec![ScopeLogs { scope: None, log_records: vec![short] }],
-        }],
-    };
-    assert_eq!(decode(PROTOBUF, &data.encode_to_vec()).unwrap_err().to_string(), "invalid length for TraceID");
 }
 
 #[test]
 fn index_attributes_are_configurable() {
     let data = everything().encode_to_vec();
-    let push = decode_request(PROTOBUF, None, &data, &BodyLimits::default(), NOW, &["host.name", "r.map"]).unwrap();
+    let push =
+        decode_request(PROTOBUF, None, &data, &BodyLimits::default(), NOW, &["host.name", "r.map"]).unwrap().push;
     assert_eq!(show(&push)[0].0, r#"{host_name="h", r_map_in="x", r_map_n="1"}"#);
 }
 
 #[test]
 fn repeated_attributes_are_bounded() {
-    // A map whose name has a megabyte, with ten thousand members.
-    let members = (0..10_000).map(|_| pair("", any(Value::IntValue(1)))).collect();
-    let map = any(Value::KvlistValue(KeyValueList { values: members }));
-    let record = LogRecord { attributes: vec![pair(&"n".repeat(1 << 20), map)], ..LogRecord::default() };
-    let scope = ScopeLogs { scope: None, log_records: vec![record] };
-    let data = LogsData { resource_logs: vec![ResourceLogs { resource: None, scope_logs: vec![scope] }] };
-    assert_eq!(decode(PROTOBUF, &data.encode_to_vec()).unwrap_err().kind(), ErrorKind::TooLarge);
     // A resource of three megabytes with a thousand records of two bytes.
     let resource = Resource { attributes: vec![pair("r", string(&"x".repeat(3 << 20)))] };
     let scope = ScopeLogs { scope: None, log_records: vec![LogRecord::default(); 1000] };
     let logs = ResourceLogs { resource: Some(resource), scope_logs: vec![scope] };
     let data = LogsData { resource_logs: vec![logs] };
     assert_eq!(decode(PROTOBUF, &data.encode_to_vec()).unwrap_err().kind(), ErrorKind::TooLarge);
-    // A record above the limit.
-    let record = LogRecord { body: Some(string(&"x".repeat(MAX_RECORD_BYTES))), ..LogRecord::default() };
-    let scope = ScopeLogs { scope: None, log_records: vec![record] };
-    let data = LogsData { resource_logs: vec![ResourceLogs { resource: None, scope_logs: vec![scope] }] };
-    assert_eq!(decode(PROTOBUF, &data.encode_to_vec()).unwrap_err().kind(), ErrorKind::TooLarge);
 }
 
 #[test]
-fn json_lists_are_bounded() {
-    let long = "{},".repeat(crate::push::MAX_RECORDS + 1);
-    for body in [
-        format!(r#"{{"resourceLogs":[{long}{{}}]}}"#),
-        format!(r#"{{"resource_logs":[{{"scope_logs":[{long}{{}}]}}]}}"#),
-        format!(r#"{{"resourceLogs":[{{"scopeLogs":[{{"logRecords":[{long}{{}}]}}]}}]}}"#),
+fn invalid_protobuf_record_costs_at_most_itself() {
+    // A map whose name has a megabyte, with ten thousand members.
+    let map = any(Value::KvlistValue(KeyValueList { values: vec![pair("", any(Value::IntValue(1))); 10_000] }));
+    let deep = (0..300).fold(string("x"), |value, _| any(Value::ArrayValue(ArrayValue { values: vec![value] })));
+    let empty = LogRecord::default;
+    for (record, kept, flaw) in [
+        (LogRecord { trace_id: vec![1].into(), ..empty() }, 3, Flaw::TraceId),
+        (LogRecord { body: Some(deep), ..empty() }, 3, Flaw::DeepNesting),
+        (LogRecord { attributes: vec![pair(&"n".repeat(1 << 20), map)], ..empty() }, 2, Flaw::MalformedEntry),
+        (LogRecord { body: Some(string(&"x".repeat(MAX_RECORD_BYTES))), ..empty() }, 2, Flaw::MalformedEntry),
     ] {
-        let error = decode(JSON, body.as_bytes()).unwrap_err();
-        assert_eq!(error.to_string(), "request body too large: more than 4194304 records");
+        let scope = ScopeLogs { scope: None, log_records: vec![empty(), record, empty()] };
+        let data = LogsData { resource_logs: vec![ResourceLogs { resource: None, scope_logs: vec![scope] }] };
+        let DecodedPush { push, report } = decode_with_report(PROTOBUF, &data.encode_to_vec()).unwrap();
+        assert_eq!((push.entries.len(), report.flaws().collect::<Vec<_>>()), (kept, vec![(flaw, 1)]));
     }
-    assert!(decode(JSON, br#"{"resourceLogs":null}"#).is_ok());
-    assert!(decode(JSON, br#"{"resourceLogs":7}"#).is_err());
 }
 
 #[test]
-fn deeply_nested_values_are_rejected() {
-    let mut value = string("x");
-    for _ in 0..1000 {
-        value = any(Value::ArrayValue(ArrayValue { values: vec![value] }));
-    }
-    let record = LogRecord { body: Some(value), ..LogRecord::default() };
-    let scope = ScopeLogs { scope: None, log_records: vec![record] };
-    let data = LogsData { resource_logs: vec![ResourceLogs { resource: None, scope_logs: vec![scope] }] };
-    assert!(decode(PROTOBUF, &data.encode_to_vec()).is_err());
+fn invalid_json_record_costs_at_most_itself() {
     let deep = format!(
-        r#"{{"resourceLogs":[{{"scopeLogs":[{{"logRecords":[{{"body":{}1{}}}]}}]}}]}}"#,
-        r#"{"arrayValue":{"values":["#.repeat(5000),
-        "]}}".repeat(5000)
+        r#"{{"body":{}"core"{}}}"#,
+        r#"{"kvlistValue":{"values":[{"key":"k","value":"#.repeat(5000),
+        "}]}}".repeat(5000)
     );
-    assert!(decode(JSON, deep.as_bytes()).is_err());
+    let large = format!(r#"{{"body":{{"stringValue":"{}"}}}}"#, "x".repeat(MAX_RECORD_BYTES));
+    for (record, kept, flaw) in [
+        (r#"{"body":{"stringValue":"a\ud83d"}}"#, Some("a\u{fffd}"), Flaw::UnpairedSurrogate),
+        (r#"{"traceId":"12-34"}"#, Some("invalid_trace_id=12-34"), Flaw::TraceId),
+        (r#"{"spanId":"0102"}"#, Some("invalid_span_id=0102"), Flaw::TraceId),
+        (r#"{"attributes":[{"key":"n","value":{"intValue":3e+30}}]}"#, Some("n=3e+30"), Flaw::InvalidField),
+        (r#"{"attributes":{"a":1}}"#, Some(r#"invalid_attributes={"a":1}"#), Flaw::InvalidField),
+        (r#"{"body":"plain"}"#, Some("plain"), Flaw::InvalidField),
+        (r#"{"body":{"text":"t"}}"#, Some(r#"{"text":"t"}"#), Flaw::InvalidField),
+        (r#"{"timeUnixNano":"-1"}"#, Some("invalid_time_unix_nano=-1"), Flaw::InvalidField),
+        (r#"{"severityNumber":"LOUD"}"#, Some("invalid_severity_number=LOUD"), Flaw::InvalidField),
+        (&deep, Some("core"), Flaw::DeepNesting),
+        ("7", None, Flaw::MalformedEntry),
+        (&large, None, Flaw::MalformedEntry),
+    ] {
+        let body = format!(r#"{{"resourceLogs":[{{"scopeLogs":[{{"logRecords":[{{}},{record},{{}}]}}]}}]}}"#);
+        let DecodedPush { push, report } = decode_with_report(JSON, body.as_bytes()).unwrap();
+        assert_eq!(report.flaws().collect::<Vec<_>>(), [(flaw, 1)], "{record:.80}");
+        assert_eq!(push.entries.len(), 2 + usize::from(kept.is_some()), "{record:.80}");
+        let (_, line, pairs) = &show(&push)[0].1[1];
+        assert!(kept.is_none_or(|kept| line.contains(kept) || pairs == &[kept]), "{line:.80} {pairs:?}");
+    }
 }
 
 #[test]
-fn status_body_has_only_the_message() {
-    assert_eq!(status_body("no"), b"\x12\x02no");
+fn responses_have_the_fields_of_the_specification() {
+    assert_eq!(OtlpEncoding::Protobuf.status(3, "no"), b"\x08\x03\x12\x02no");
+    assert_eq!(OtlpEncoding::Protobuf.response(5, "no"), b"\x0a\x06\x08\x05\x12\x02no");
+    assert_eq!(OtlpEncoding::Protobuf.response(0, ""), b"");
 }

@@ -25,20 +25,24 @@ pub(super) fn to_text(value: Option<&AnyValue>) -> Cow<'_, [u8]> {
         Value::BytesValue(bytes) => Cow::Owned(STANDARD.encode(bytes).into_bytes()),
         Value::ArrayValue(_) | Value::KvlistValue(_) => {
             let mut out = Vec::new();
-            // Values that JSON cannot represent (NaN, infinities) make the whole text empty.
-            Cow::Owned(write_json(Some(value), &mut out).map(|()| out).unwrap_or_default())
+            write_json(Some(value), &mut out);
+            Cow::Owned(out)
         }
     }
 }
 
-/// Appends a value as JSON. prost and serde_json bound the depth of the recursion.
-fn write_json(value: Option<&Value>, out: &mut Vec<u8>) -> Option<()> {
+/// Appends a value as JSON. The decoders bound the depth of the recursion.
+fn write_json(value: Option<&Value>, out: &mut Vec<u8>) {
     match value {
         None => out.extend_from_slice(b"null"),
         Some(Value::StringValue(text)) => write_string(text, out),
         Some(Value::BoolValue(b)) => out.extend_from_slice(b.to_string().as_bytes()),
         Some(Value::IntValue(n)) => out.extend_from_slice(n.to_string().as_bytes()),
-        Some(Value::DoubleValue(n)) => out.extend_from_slice(format_number(*n)?.as_bytes()),
+        Some(Value::DoubleValue(n)) => match format_number(*n) {
+            Some(text) => out.extend_from_slice(text.as_bytes()),
+            // JSON has neither NaN nor infinities.
+            None => write_string(format_f(*n).as_bytes(), out),
+        },
         Some(Value::BytesValue(bytes)) => write_string(STANDARD.encode(bytes).as_bytes(), out),
         Some(Value::ArrayValue(array)) => {
             out.push(b'[');
@@ -46,7 +50,7 @@ fn write_json(value: Option<&Value>, out: &mut Vec<u8>) -> Option<()> {
                 if i > 0 {
                     out.push(b',');
                 }
-                write_json(element.value.as_ref(), out)?;
+                write_json(element.value.as_ref(), out);
             }
             out.push(b']');
         }
@@ -59,12 +63,11 @@ fn write_json(value: Option<&Value>, out: &mut Vec<u8>) -> Option<()> {
                 }
                 write_string(name, out);
                 out.push(b':');
-                write_json(value, out)?;
+                write_json(value, out);
             }
             out.push(b'}');
         }
     }
-    Some(())
 }
 
 /// Formats a number like JavaScript. `None` for infinities and NaN.
@@ -146,6 +149,6 @@ mod tests {
         };
         assert_eq!(show(Value::KvlistValue(map)), r#"{"a":0.5,"bÿ":["\u003c\u0001\n"],"z":"/w=="}"#);
         let nan = ArrayValue { values: vec![any(Value::DoubleValue(f64::NAN))] };
-        assert_eq!(show(Value::ArrayValue(nan)), "");
+        assert_eq!(show(Value::ArrayValue(nan)), r#"["NaN"]"#);
     }
 }

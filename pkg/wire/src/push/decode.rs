@@ -12,7 +12,10 @@
 
 use bytes::Bytes;
 
-use super::{EntrySpan, MAX_LABELS_BYTES, MAX_RECORDS, NO_TIMESTAMP, PairSpan, Push, StreamSpan};
+use super::{
+    DecodedPush, EntrySpan, Flaw, MAX_LABELS_BYTES, MAX_RECORDS, NO_TIMESTAMP, PairSpan, Push, PushReport, StreamSpan,
+    extract,
+};
 use crate::Error;
 use crate::protobuf::{BYTES, MAX_DEPTH, ProtobufReader, VARINT, wrong_wire_type};
 
@@ -27,23 +30,46 @@ const NANOS_PER_SECOND: i64 = 1_000_000_000;
 /// [`Error::Malformed`] for an invalid message; [`Error::TooLarge`] above 4 GiB, [`MAX_RECORDS`] or
 /// [`MAX_LABELS_BYTES`].
 pub fn decode_protobuf(body: impl Into<Bytes>) -> Result<Push, Error> {
-    let body = body.into();
+    decode_body(body.into(), &mut Err)
+}
+
+/// Decodes a push from a client. Invalid entries are left out and reported.
+pub(super) fn decode_leniently(body: Vec<u8>) -> Result<DecodedPush, Error> {
+    let mut report = PushReport::default();
+    let mut push = decode_body(body.into(), &mut |error| match error {
+        Error::Malformed(text) => {
+            report.refuse(Flaw::MalformedEntry, || text.into());
+            Ok(())
+        }
+        other => Err(other),
+    })?;
+    if report.error().is_some() {
+        // The body is stored, and must not contain the invalid entries.
+        push = extract(&push, push.streams.iter().map(|stream| (push.labels(stream), push.entries(stream))))?;
+    }
+    Ok(report.finish(push))
+}
+
+/// Handler of an invalid entry. Decoding continues if it returns no error.
+type OnInvalid<'a> = dyn FnMut(Error) -> Result<(), Error> + 'a;
+
+fn decode_body(body: Bytes, on_invalid: &mut OnInvalid<'_>) -> Result<Push, Error> {
     if u32::try_from(body.len()).is_err() {
         return Err(too_large("message size too large than max", body.len(), u32::MAX as usize));
     }
     let mut push = Push::default();
-    decode_push(&body, &mut push)?;
+    decode_push(&body, &mut push, on_invalid)?;
     push.body = body;
     Ok(push)
 }
 
-fn decode_push(body: &[u8], push: &mut Push) -> Result<(), Error> {
+fn decode_push(body: &[u8], push: &mut Push, on_invalid: &mut OnInvalid<'_>) -> Result<(), Error> {
     let mut reader = ProtobufReader::new(body);
     while !reader.is_at_end() {
         match reader.read_key("PushRequest")? {
             (1, BYTES) => {
                 let stream = reader.read_message()?;
-                decode_stream(stream, push)?;
+                decode_stream(stream, push, on_invalid)?;
             }
             (2, BYTES) => {
                 reader.read_bytes()?;
@@ -56,14 +82,14 @@ fn decode_push(body: &[u8], push: &mut Push) -> Result<(), Error> {
     Ok(())
 }
 
-fn decode_stream(mut reader: ProtobufReader<'_>, push: &mut Push) -> Result<(), Error> {
+fn decode_stream(mut reader: ProtobufReader<'_>, push: &mut Push, on_invalid: &mut OnInvalid<'_>) -> Result<(), Error> {
     let entries_start = push.entries.len();
     let (mut labels_offset, mut labels_len) = (0, 0);
     while !reader.is_at_end() {
         match reader.read_key("StreamAdapter")? {
             (2, BYTES) => {
                 let entry = reader.read_message()?;
-                decode_entry(entry, push)?;
+                decode_entry(entry, push).or_else(&mut *on_invalid)?;
             }
             (1, BYTES) => (labels_offset, labels_len) = reader.read_bytes()?,
             (3, VARINT) => {

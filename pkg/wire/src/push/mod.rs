@@ -10,7 +10,7 @@
 mod decode;
 mod encode;
 mod json;
-mod legacy;
+mod report;
 mod request;
 
 use bytes::Bytes;
@@ -18,7 +18,8 @@ use bytes::Bytes;
 pub use self::decode::decode_protobuf;
 pub(crate) use self::encode::PushBuilder;
 pub use self::encode::{PushEntry, encode_request, encode_snappy, extract};
-pub use self::request::{PushEndpoint, decode_request, decode_snappy, is_snappy_protobuf};
+pub use self::report::{DecodedPush, Flaw, PushReport};
+pub use self::request::{PushEndpoint, decode_message, decode_request, decode_snappy, is_snappy_protobuf};
 
 /// Most streams, entries and pairs of metadata of a push, each. Within the size limits only a push
 /// of empty records exceeds this.
@@ -30,6 +31,9 @@ pub const MAX_LABELS_BYTES: usize = 16 << 20;
 /// Timestamp of entries without one and of entries before the year 1678. It is
 /// older than any age limit accepts.
 pub const NO_TIMESTAMP: i64 = i64::MIN;
+
+/// Loki's text for a push without streams.
+pub const NO_STREAMS: &str = "error at least one valid stream is required for ingestion";
 
 /// A decoded push: streams in the order sent, entries in the order sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -3,10 +3,10 @@
 //! Invariants: protobuf is always compressed with snappy, whatever `Content-Encoding` says; gzip
 //! and deflate are applied on top of that. JSON is never compressed with snappy.
 
-use std::borrow::Cow;
-
-use super::{Push, decode_protobuf, json, legacy};
-use crate::compress::{self, BodyLimits};
+use super::decode::decode_leniently;
+use super::{DecodedPush, Push, decode_protobuf, json};
+use crate::compress::{self, BodyLimits, Encoding};
+use crate::sniff::{self, BodyKind};
 use crate::{Error, media};
 
 /// The push endpoint of Loki's API that received a body.
@@ -29,24 +29,28 @@ pub fn decode_request(
     content_encoding: Option<&str>,
     body: &[u8],
     limits: &BodyLimits,
-) -> Result<Push, Error> {
-    limits.check_body(body.len())?;
-    let media_type = media::parse(content_type.unwrap_or_default())?;
-    let body = match content_encoding.unwrap_or_default() {
-        "" | "snappy" => Cow::Borrowed(body),
-        "gzip" => Cow::Owned(compress::gzip(body, limits)?),
-        "deflate" => Cow::Owned(compress::deflate(body, limits)?),
-        other => return Err(Error::malformed(format!("Content-Encoding {other:?} not supported"))),
+) -> Result<DecodedPush, Error> {
+    let name = content_encoding.unwrap_or_default();
+    let encoding = match Encoding::parse(name) {
+        Some(Encoding::Identity | Encoding::Snappy) => Encoding::Identity,
+        Some(encoding @ (Encoding::Gzip | Encoding::Deflate)) => encoding,
+        _ => return Err(Error::malformed(format!("Content-Encoding {name:?} not supported"))),
     };
-    if u32::try_from(body.len()).is_err() {
-        let text = format!("message size too large than max ({} vs {})", body.len(), u32::MAX);
-        return Err(Error::TooLarge(text.into()));
-    }
-    match (media_type.as_str(), endpoint) {
-        ("application/json", PushEndpoint::V1) => json::decode(&body),
-        ("application/json", PushEndpoint::Legacy) => legacy::decode(&body),
-        _ => decode_snappy(&body, limits),
-    }
+    let body = encoding.decode(body, limits).map_err(|error| error.with_hint(|| Some(sniff::wrong_encoding(name))))?;
+    let (read_as, decoded) = match media::parse(content_type.unwrap_or_default()) {
+        Ok(media_type) if media_type == "application/json" => (Some(BodyKind::LokiJson), json::decode(endpoint, &body)),
+        Ok(_) => (Some(BodyKind::LokiSnappy), compress::snappy(&body, limits).and_then(decode_leniently)),
+        Err(error) => (None, Err(error)),
+    };
+    decoded.map_err(|error| error.with_hint(|| sniff::hint(&body, read_as)))
+}
+
+/// Decodes the message of a gRPC call to `logproto.Pusher`.
+///
+/// # Errors
+/// [`Error::Malformed`] for an invalid message; [`Error::TooLarge`] above the limits.
+pub fn decode_message(encoding: Encoding, message: &[u8], limits: &BodyLimits) -> Result<DecodedPush, Error> {
+    decode_leniently(encoding.decode(message, limits)?.into_owned())
 }
 
 /// Returns true if a valid body with these headers has the format of [`super::encode_snappy`]:

@@ -182,7 +182,7 @@ proptest! {
             (&labels[..], entries)
         });
         let body = encode_request(outgoing).unwrap();
-        let push = decode_request(PushEndpoint::V1, PROTOBUF, None, &body, &BodyLimits::default()).unwrap();
+        let push = decode_request(PushEndpoint::V1, PROTOBUF, None, &body, &BodyLimits::default()).unwrap().push;
         let theirs = by_prost(&push.body);
         // Years before 1678 are not told apart from no time at all, everything else survives.
         prop_assert_eq!(as_prost(&push), nanos_of(theirs.unwrap()));
@@ -210,7 +210,7 @@ proptest! {
             serde_json::json!({ "stream": labels, "values": values })
         }).collect::<Vec<_>>() });
         for text in [serde_json::to_vec(&body).unwrap(), serde_json::to_vec_pretty(&body).unwrap(), escaped(&body)] {
-            let push = decode_request(PushEndpoint::V1, JSON, None, &text, &BodyLimits::default()).unwrap();
+            let push = decode_request(PushEndpoint::V1, JSON, None, &text, &BodyLimits::default()).unwrap().push;
             prop_assert_eq!(&decode_protobuf(push.body.clone()).unwrap(), &push);
             prop_assert_eq!(push.streams().len(), streams.len());
             for (span, (labels, entries)) in push.streams().iter().zip(&streams) {
@@ -230,7 +230,7 @@ proptest! {
     }
 
     #[test]
-    fn json_that_serde_refuses_is_refused(
+    fn invalid_json_is_refused_or_reported(
         streams in json_streams(), at in any::<prop::sample::Index>(), byte in any::<u8>(), cut in any::<bool>(),
     ) {
         let values = |entries: &[Entry]| entries.iter().map(|(t, l, _)| (t.to_string(), l.clone())).collect::<Vec<_>>();
@@ -240,10 +240,12 @@ proptest! {
         if cut { text.truncate(at) } else { text[at] = byte }
         let valid = serde_json::from_slice::<serde_json::Value>(&text).is_ok();
         let ours = decode_request(PushEndpoint::V1, JSON, None, &text, &BodyLimits::default());
-        // Not refused although serde does: what is not UTF-8, what follows the object, and half
-        // surrogates nowhere used.
-        let lenient = std::str::from_utf8(&text).is_err() || text.get(at) == Some(&b'}') || at == 0;
-        prop_assert!(valid || lenient || ours.is_err(), "{:?}", String::from_utf8_lossy(&text));
+        // Labels and unknown keys may have control characters and unknown escapes.
+        let is_in_string = serde_json::from_slice::<serde_json::Value>(&text).is_err_and(|error| {
+            ["control character", "invalid escape"].iter().any(|cause| error.to_string().starts_with(cause))
+        });
+        let lenient = is_in_string || std::str::from_utf8(&text).is_err();
+        prop_assert!(valid || lenient || !ours.is_ok_and(|ours| ours.report == PushReport::default()), "{:?}", String::from_utf8_lossy(&text));
     }
 
     #[test]
@@ -300,7 +302,13 @@ fn escaped(value: &serde_json::Value) -> Vec<u8> {
     out.into_bytes()
 }
 
+/// The push, or the first error of any of its parts.
 fn v1(body: &str) -> Result<Push, Error> {
+    let DecodedPush { push, report } = decode_json(body)?;
+    report.error().map_or(Ok(push), |text| Err(Error::malformed(text)))
+}
+
+fn decode_json(body: &str) -> Result<DecodedPush, Error> {
     decode_request(PushEndpoint::V1, JSON, None, body.as_bytes(), &BodyLimits::default())
 }
 
@@ -322,12 +330,12 @@ fn json_is_lenient_where_loki_is() {
         (r#"{"streams":[{"stream":{"n":5,"t":true,"z":null,"o":{"q":[1, 2]}},"values":[]}]}"#, {
             one(r#"{n="5", o="{\"q\":[1, 2]}", t="true", z="null"}"#, &[])
         }),
-        (r#"{"Streams":[{"stream":{"a":"q\"\\\n"}}],"more":[{}]} tail"#, one(r#"{a="q\"\\\n"}"#, &[])),
-        (r#"{"streams":[{"values":[["1"],[],["2","x",{},5,null],["3","y"]]}]}"#, {
-            one("{}", &[(1, ""), (NO_TIMESTAMP, ""), (2, "x"), (3, "y")])
+        (r#"{"Streams":[{"stream":{"a":"q\"\\\n"},"values":[]}],"more":[{}]} tail"#, one(r#"{a="q\"\\\n"}"#, &[])),
+        (r#"{"streams":[{"values":[["1"],["2","x",{},5,null],["3","y"]]}]}"#, {
+            one("{}", &[(1, ""), (2, "x"), (3, "y")])
         }),
         (r#"{"streams":[{"values":null,"x":1.5e-3}]}"#, one("{}", &[])),
-        (r#"{"streams":[{"values":[["1","a"]],"values":[["2","b"]]}]}"#, one("{}", &[(2, "b")])),
+        (r#"{"streams":[{"values":[["1","a"]],"values":[["2","b"]]}]}"#, one("{}", &[(1, "a"), (2, "b")])),
         (r#"{"streams":null}"#, vec![]),
         ("null", vec![]),
         ("{}", vec![]),
@@ -348,11 +356,9 @@ fn json_faults_are_told_in_lokis_words() {
         (r#"["","x"]"#, scalar),
         (r#"["+1","x"]"#, scalar),
         (r#"["9223372036854775808","x"]"#, scalar),
-        (r#"["1","\udc00"]"#, scalar),
         (r#"[1,"x"]"#, string),
         (r#"["1",null]"#, string),
         (r#"["1","x",null]"#, object),
-        (r#"["1","x",{"k":5}]"#, string),
         ("5", "Malformed JSON error"),
     ] {
         let text = v1(&stream(entry)).unwrap_err().to_string();
@@ -378,7 +384,7 @@ fn json_faults_are_told_in_lokis_words() {
         if body.contains("streams") {
             assert!(text.starts_with(&want[..110]), "{text}");
         } else {
-            assert_eq!(text, want);
+            assert_eq!(text.split(". The body").next(), Some(want));
         }
     }
     // A fault of syntax anywhere in the stream comes before one of value.
@@ -394,34 +400,29 @@ fn json_faults_are_told_in_lokis_words() {
 #[test]
 fn deep_json_costs_a_byte_per_level_and_ends() {
     let deep = |n: usize| format!(r#"{{"x":{}{},"streams":[]}}"#, "[".repeat(n), "]".repeat(n));
-    assert!(v1(&deep(9_999)).is_ok());
-    assert!(v1(&deep(1_000_000)).unwrap_err().to_string().contains("exceeded max depth"));
+    assert!(v1(&deep(1_000_000)).is_ok());
     assert!(v1(&format!(r#"{{"x":{}"#, "{\"a\":".repeat(500_000))).is_err());
 }
 
 #[test]
 fn legacy_json_has_text_labels_and_rfc3339() {
-    let legacy = |body: &str| decode_request(PushEndpoint::Legacy, JSON, None, body.as_bytes(), &BodyLimits::default());
     let body = r#"{"streams":[{"labels":"{app=\"x\"}","entries":[
         {"ts":"2026-11-01T12:00:01.000000002Z","line":"o\u006ee"},
-        {"line":"two","ts":"2026-11-01T13:00:02+01:00","structuredMetadata":{"k":"v"},"more":[]}, {"ts":null}]}]}"#;
-    let push = legacy(body).unwrap();
-    let entries = [(1_793_534_401_000_000_002, "one"), (1_793_534_402_000_000_000, "two"), (NO_TIMESTAMP, "")];
+        {"line":"two","ts":"2026-11-01T13:00:02+01:00","structuredMetadata":{"k":"v"},"more":[]}]}]}"#;
+    let push = v1(body).unwrap();
+    let entries = [(1_793_534_401_000_000_002, "one"), (1_793_534_402_000_000_000, "two")];
     assert_eq!(show(&push), one(r#"{app="x"}"#, &entries));
     assert_eq!(push.metadata(&push.entries[1]).collect::<Vec<_>>(), [(&b"k"[..], &b"v"[..])]);
     assert_eq!(decode_protobuf(push.body.clone()).unwrap(), push);
-    // The v1 form holds no entries here.
-    let push = legacy(r#"{"streams":[{"stream":{"a":"b"},"values":[["1","x"]]}]}"#).unwrap();
-    assert_eq!(show(&push), one("", &[]));
     for bad in
         [r#"{"streams":[{"labels":5}]}"#, r#"{"streams":[{"entries":[{"ts":"yesterday"}]}]}"#, r#"{"streams":["x"]}"#]
     {
-        assert!(legacy(bad).is_err(), "{bad}");
+        assert!(v1(bad).is_err(), "{bad}");
     }
 }
 
 #[test]
-fn content_types_and_codings_follow_the_contract() {
+fn content_types_and_codings_select_the_decoder() {
     use std::io::Write as _;
     let json = br#"{"streams":[{"stream":{"a":"b"},"values":[["1","x"]]}]}"#;
     let snappy = |body: &[u8]| snap::raw::Encoder::new().compress_vec(body).unwrap();
@@ -437,20 +438,25 @@ fn content_types_and_codings_follow_the_contract() {
     };
     let protobuf = v1(std::str::from_utf8(json).unwrap()).unwrap().body;
     let want = decode_protobuf(protobuf.clone()).unwrap();
-    let take = |kind, coding, body: &[u8]| decode_request(PushEndpoint::V1, kind, coding, body, &BodyLimits::default());
-    for coding in [None, Some(""), Some("snappy")] {
+    let take = |kind, coding, body: &[u8]| {
+        decode_request(PushEndpoint::V1, kind, coding, body, &BodyLimits::default()).map(|decoded| decoded.push)
+    };
+    for coding in [None, Some(""), Some("snappy"), Some("Identity")] {
         assert_eq!(take(Some("application/json; charset=utf-8"), coding, json), Ok(want.clone()));
         assert_eq!(take(PROTOBUF, coding, &snappy(&protobuf)), Ok(want.clone()));
         assert_eq!(take(Some("text/plain"), coding, &snappy(&protobuf)), Ok(want.clone()));
     }
     assert_eq!(take(JSON, Some("gzip"), &gzip(json)), Ok(want.clone()));
+    assert_eq!(take(JSON, Some("X-GZIP"), &gzip(json)), Ok(want.clone()));
+    let mut zlib = flate2::write::ZlibEncoder::new(Vec::new(), flate2::Compression::fast());
+    zlib.write_all(json).unwrap();
+    assert_eq!(take(JSON, Some("deflate"), &zlib.finish().unwrap()), Ok(want.clone()));
     assert_eq!(take(JSON, Some("deflate"), &deflate(json)), Ok(want.clone()));
     assert_eq!(take(PROTOBUF, Some("gzip"), &gzip(&snappy(&protobuf))), Ok(want.clone()));
     assert_eq!(take(PROTOBUF, Some("deflate"), &deflate(&snappy(&protobuf))), Ok(want));
     for (kind, coding, body, text) in [
         (None, None, &json[..], "mime: no media type"),
         (JSON, Some("br"), json, "Content-Encoding \"br\" not supported"),
-        (JSON, Some("GZIP"), json, "Content-Encoding \"GZIP\" not supported"),
         (JSON, Some("gzip"), json, "gzip: invalid header"),
         (PROTOBUF, None, json, "snappy: corrupt input"),
         (PROTOBUF, None, b"", "snappy: corrupt input"),
@@ -458,7 +464,24 @@ fn content_types_and_codings_follow_the_contract() {
         (PROTOBUF, None, &snappy(b"\x0f"), "proto: illegal wireType 7"),
         (PROTOBUF, None, &snappy(b"\x08\x01"), "proto: wrong wireType = 0 for field Streams"),
     ] {
-        assert_eq!(take(kind, coding, body).unwrap_err().to_string(), text);
+        assert_eq!(take(kind, coding, body).unwrap_err().to_string().split(". ").next(), Some(text));
+    }
+    let lines = b"{\"ray\":1}\n{\"ray\":2}\n";
+    for (kind, coding, body, hint) in [
+        (None, None, &json[..], "Content-Type: application/json"),
+        (JSON, None, &snappy(&protobuf), "Content-Type: application/x-protobuf"),
+        (PROTOBUF, None, &protobuf, "compress it with snappy"),
+        (JSON, None, &gzip(json), "add Content-Encoding: gzip"),
+        (Some("text/plain"), Some("gzip"), &gzip(lines), "JSON lines"),
+        (None, None, &gzip(lines), "JSON lines"),
+        (JSON, None, lines, "JSON lines"),
+        (JSON, None, br#"{"resourceLogs":[]}"#, "/otlp/v1/logs"),
+        (PROTOBUF, None, b"\x0a\x06\x0a\x00\x12\x02\x12\x00", "/otlp/v1/logs"),
+        (JSON, None, b"\xff\xfe{\0", "UTF-16"),
+        (Some("text/plain"), None, b"disk full\n", "plain text"),
+    ] {
+        let text = take(kind, coding, body).unwrap_err().to_string();
+        assert!(text.contains(hint), "{hint}: {text}");
     }
 }
 
@@ -503,4 +526,52 @@ fn spans_of_another_push_give_nothing_instead_of_a_panic() {
     let none = Push::default();
     assert!(none.labels(&push.streams[0]).is_empty() && none.entries(&push.streams[0]).is_empty());
     assert!(none.line(&push.entries[0]).is_empty() && none.metadata(&push.entries[0]).len() == 0);
+}
+
+#[test]
+fn invalid_json_entry_costs_only_itself() {
+    for (entry, kept, flaw, cause) in [
+        (r#"["2","a\ud83d\u0041\udc00\ud83d\ude00"]"#, Some("a\u{fffd}A\u{fffd}😀"), Flaw::UnpairedSurrogate, None),
+        (r#"["2","x",{"n":1.5,"o":{"a":[null]}}]"#, Some("x"), Flaw::MetadataValue, None),
+        (r#"["2","x",{"имя":"v"}]"#, Some("x"), Flaw::MetadataName, None),
+        (r#"["2","x",{},"more"]"#, Some("x"), Flaw::IgnoredData, None),
+        (r#"["2","x",["k"]]"#, Some("x"), Flaw::MalformedMetadata, Some("must be an object")),
+        (r#"[2,"x"]"#, None, Flaw::MalformedEntry, Some("string of nanoseconds")),
+        (r#"["2",{"msg":"x"}]"#, None, Flaw::MalformedEntry, Some("line must be a string")),
+        (r#"["2","C:\users"]"#, None, Flaw::MalformedEntry, Some("backslash")),
+        ("[\"2\",\"a\tb\"]", None, Flaw::MalformedEntry, Some("control character")),
+        (r#"{"time":"2024-01-31T12:00:00Z","line":"x"}"#, None, Flaw::MalformedEntry, Some(r#"no "ts""#)),
+        (r#"{"ts":"2024-01-31T12:00:00Z","msg":"x"}"#, None, Flaw::MalformedEntry, Some(r#"no "line""#)),
+    ] {
+        let body = format!(r#"{{"streams":[{{"values":[["1","first"],{entry},["3","last"]]}}]}}"#);
+        let DecodedPush { push, report } = decode_json(&body).unwrap();
+        let lines: Vec<_> =
+            [Some((1, "first")), kept.map(|line| (2, line)), Some((3, "last"))].into_iter().flatten().collect();
+        assert_eq!(show(&push), one("{}", &lines), "{entry}");
+        assert_eq!(report.flaws().map(|(flaw, _)| flaw).collect::<Vec<_>>(), [flaw], "{entry}");
+        assert_eq!(report.error().is_some(), cause.is_some(), "{entry}");
+        assert!(report.error().unwrap_or_default().contains(cause.unwrap_or_default()), "{report:?}");
+    }
+}
+
+#[test]
+fn json_streams_are_kept_or_reported() {
+    let body = "\u{feff}".to_owned()
+        + r#"{"streams":[{"stream":{"a":"typo"},"lines":[["1","x"]]},{"Labels":{"a":"1"},"Values":[["1","x"]]}]}
+             {"streams":[{"values":[["9","y"]],"stream":7},{"labels":"{a=\"2\"}","values":[["2","z"]]}]}"#;
+    let DecodedPush { push, report } = decode_json(&body).unwrap();
+    assert_eq!(show(&push), [one(r#"{a="1"}"#, &[(1, "x")]), one(r#"{a="2"}"#, &[(2, "z")])].concat());
+    assert_eq!(report.summary(), "streams left out: 2");
+    assert!(report.error().unwrap().starts_with(r#"stream '{a="typo"}' has neither "values" nor "entries""#));
+}
+
+#[test]
+fn invalid_protobuf_entry_costs_only_itself() {
+    let entry =
+        |nanos| oracle::Entry { timestamp: Some(oracle::Time { seconds: 0, nanos }), ..oracle::Entry::default() };
+    let stream = oracle::Stream { entries: vec![entry(1), entry(-1), entry(3)], ..oracle::Stream::default() };
+    let message = oracle::PushRequest { streams: vec![stream], ..oracle::PushRequest::default() }.encode_to_vec();
+    let DecodedPush { push, report } = decode::decode_leniently(message).unwrap();
+    assert_eq!(show(&decode_protobuf(push.body).unwrap()), one("", &[(1, ""), (3, "")]));
+    assert!(report.error().unwrap().contains("nanos not in range"));
 }

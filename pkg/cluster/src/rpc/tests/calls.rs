@@ -182,6 +182,7 @@ async fn broken_connection_is_replaced() {
             incoming,
             Arc::clone(&peer_service) as _,
             "c".into(),
+            crate::rpc::Routes::default(),
             ServeMetrics::default(),
             std::future::pending(),
         ));
@@ -264,7 +265,7 @@ async fn pushes_are_forwarded() {
     let test_server = test_server();
     let push = |bytes: usize| ForwardedPush { tenant: tenant(), body: vec![7; bytes].into() };
     let answer = with_timeout(test_server.peer.push(push(5 << 20))).await.unwrap();
-    assert_eq!(answer, PushResponse { status: 429, message: format!("one {}", 5 << 20) });
+    assert_eq!(answer, PushResponse { status: 429, refused_lines: 0, message: format!("one {}", 5 << 20) });
     with_timeout(test_server.peer.push(push(MAX_PUSH_BYTES))).await.unwrap();
     let error = with_timeout(test_server.peer.push(push(MAX_PUSH_BYTES + 1))).await.unwrap_err();
     assert!(error.to_string().contains("too large"), "{error}");

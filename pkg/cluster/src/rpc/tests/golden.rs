@@ -411,7 +411,7 @@ impl PeerService for FixedPeer {
 
     fn push(&self, push: ForwardedPush) -> LogFuture<PushResponse> {
         *self.0.last_push.lock() = Some(push);
-        Box::pin(async { Ok(PushResponse { status: 429, message: "slower".to_owned() }) })
+        Box::pin(async { Ok(PushResponse { status: 429, refused_lines: 0, message: "slower".to_owned() }) })
     }
 
     fn replicate(&self, begin: ReplicationStart) -> LogFuture<Arc<dyn ReplicaSink>> {
@@ -432,6 +432,7 @@ fn tapped() -> (Arc<Peer>, Arc<FixedLog>, Tap) {
         incoming,
         peer_service,
         "shop-logs".to_owned(),
+        crate::rpc::Routes::default(),
         ServeMetrics::default(),
         std::future::pending(),
     ));
@@ -544,7 +545,7 @@ async fn calls_match_the_release() {
 
     let push = ForwardedPush { tenant, body: Bytes::from_static(b"\x00\xffsnappy") };
     let response = with_timeout(peer.push(push.clone())).await.unwrap();
-    assert_eq!(response, PushResponse { status: 429, message: "slower".to_owned() });
+    assert_eq!(response, PushResponse { status: 429, refused_lines: 0, message: "slower".to_owned() });
     assert_eq!(debug_text(&*fixed.last_push.lock()), debug_text(&Some(push)));
     let info = with_timeout(peer.info()).await.unwrap();
     assert_eq!((info.name.as_str(), info.logs), ("ingester-0", vec![LOG, LogId::from_u128(8 << 64)]));

@@ -235,7 +235,7 @@ impl PeerService for TestPeerService {
     }
 
     fn push(&self, push: ForwardedPush) -> LogFuture<PushResponse> {
-        ready(PushResponse { status: 429, message: format!("{} {}", push.tenant, push.body.len()) })
+        ready(PushResponse { status: 429, refused_lines: 0, message: format!("{} {}", push.tenant, push.body.len()) })
     }
 
     fn replicate(&self, begin: ReplicationStart) -> LogFuture<Arc<dyn ReplicaSink>> {
@@ -289,6 +289,7 @@ pub(super) fn test_server_of(theirs: &str, ours: &str) -> TestServer {
         ReceiverStream::new(incoming),
         Arc::clone(&peer_service) as _,
         theirs.into(),
+        crate::rpc::Routes::default(),
         serve_metrics.clone(),
         async move {
             let _ = stopped.await;

@@ -34,7 +34,15 @@ fn follow_recovers_from_a_network_partition() {
                 let accepted = listener.accept().await.map(|(io, _)| Box::new(io) as Io);
                 Some((accepted, listener))
             });
-            serve(incoming, server, "c".into(), ServeMetrics::default(), std::future::pending()).await;
+            serve(
+                incoming,
+                server,
+                "c".into(),
+                crate::rpc::Routes::default(),
+                ServeMetrics::default(),
+                std::future::pending(),
+            )
+            .await;
             Ok(())
         }
     });

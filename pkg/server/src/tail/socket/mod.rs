@@ -65,12 +65,21 @@ pub(super) trait FrameSource: Send {
 /// Differences between clients.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ClientOptions {
-    /// Send JSON heartbeats when there are no lines: once after the last lines, then with each
-    /// ping.
-    pub(super) heartbeat: bool,
+    pub(super) heartbeat: Heartbeat,
     /// End resumable tails and stalled clients without a close frame, because this client
     /// reconnects only then.
     pub(super) drop_to_resume: bool,
+}
+
+/// The times at which a frame without lines is sent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Heartbeat {
+    #[default]
+    Never,
+    /// Once in a pause. Each further frame would make Explore hide the next line for up to 500 ms.
+    AfterLines,
+    /// Also with each ping of a pause.
+    Periodic,
 }
 
 /// An upgraded connection.
@@ -147,7 +156,7 @@ impl Socket {
         ping.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut last_progress = Instant::now();
         let mut last_frame = Instant::now();
-        let mut needs_heartbeat = false;
+        let mut needs_heartbeat = options.heartbeat == Heartbeat::AfterLines;
         if let Err(end) = self.handle_input(early_bytes) {
             return end;
         }
@@ -174,7 +183,7 @@ impl Socket {
                         self.out.push_text(frame);
                         last_frame = Instant::now();
                         last_progress = last_frame;
-                        needs_heartbeat = options.heartbeat;
+                        needs_heartbeat = options.heartbeat != Heartbeat::Never;
                         self.write().err().map(|_broken| TailEnd::Disconnected)
                     }
                     SessionEvent::End(reason) => Some(TailEnd::Session(reason)),
@@ -182,7 +191,7 @@ impl Socket {
                 _ = ping.tick() => {
                     if self.out.is_empty() {
                         codec::ping(&mut self.out.head);
-                        if options.heartbeat && last_frame.elapsed() >= HEARTBEAT_DELAY {
+                        if options.heartbeat == Heartbeat::Periodic && last_frame.elapsed() >= HEARTBEAT_DELAY {
                             self.out.push_text(Bytes::from_static(HEARTBEAT_JSON.as_bytes()));
                             needs_heartbeat = false;
                         }
@@ -255,6 +264,27 @@ impl Socket {
         Ok(total)
     }
 
+    async fn flush(&mut self) -> io::Result<()> {
+        self.write()?;
+        while !self.out.is_empty() {
+            self.stream.writable().await?;
+            self.write()?;
+        }
+        Ok(())
+    }
+
+    /// Sends a last frame, and the heartbeat after which Explore shows it. No frame may be pending.
+    pub(super) async fn send_last(&mut self, frame: Bytes) {
+        let send = async {
+            self.out.push_text(frame);
+            self.flush().await?;
+            tokio::time::sleep(HEARTBEAT_DELAY).await;
+            self.out.push_text(Bytes::from_static(HEARTBEAT_JSON.as_bytes()));
+            self.flush().await
+        };
+        let _sent = tokio::time::timeout(HEARTBEAT_DELAY + CLOSE_TIMEOUT, send).await;
+    }
+
     /// Sends the close frame for `end`, if it has one, and closes the connection within
     /// [`CLOSE_TIMEOUT`].
     pub(super) async fn close(mut self, end: &TailEnd, options: ClientOptions) {
@@ -288,11 +318,7 @@ impl Socket {
         if self.out.is_empty() {
             self.out.head.append(&mut self.out.pong);
         }
-        self.write()?;
-        while !self.out.is_empty() {
-            self.stream.writable().await?;
-            self.write()?;
-        }
+        self.flush().await?;
         self.stream.shutdown().await?;
         loop {
             self.stream.readable().await?;

@@ -136,7 +136,7 @@ async fn pings_are_sent_every_second() {
 #[tokio::test(start_paused = true)]
 async fn heartbeats_follow_lines_and_pings() {
     let begin = Instant::now();
-    let options = ClientOptions { heartbeat: true, ..ClientOptions::default() };
+    let options = ClientOptions { heartbeat: Heartbeat::Periodic, ..ClientOptions::default() };
     let (mut client, _task, _shutdown) = open(vec![Bytes::from_static(b"{}")], None, options).await;
     let heartbeat = Some((0x81, HEARTBEAT_JSON.as_bytes().to_vec()));
     assert_eq!(frame(&mut client).await, Some((0x81, b"{}".to_vec())));

@@ -125,6 +125,8 @@ pub(super) fn batches() -> impl Strategy<Value = Vec<Batch>> {
             {
                 lines.extend_from_slice(&before.lines);
             }
+            // Some batches have equal lines, of which earlier batches have fewer or as many.
+            lines.extend_from_within(lines.len().saturating_sub(back)..);
             lines.sort_by_key(|line| line.stream);
             batches.push(Batch { log, log_seq: Seq::new(log_seq), accepted_at: 1000 + number as i64, lines });
         }

@@ -91,7 +91,8 @@ fn naive(batches: &[Batch], request: &SelectRequest, deletions: &[Deletion]) -> 
         for (line, index) in batch.lines.iter().zip(0..) {
             let labels = labels(line.stream);
             let (text, metadata, time) = (LINES[line.line].as_bytes(), METADATA[line.metadata], line.time);
-            if !(request.start.nanos()..request.end.nanos()).contains(&time) || !met.insert(*line) {
+            let occurrence = batch.lines[..index as usize].iter().filter(|earlier| *earlier == line).count();
+            if !(request.start.nanos()..request.end.nanos()).contains(&time) || !met.insert((*line, occurrence)) {
                 continue;
             }
             let deleted = erasers.iter_mut().any(|(deletion, runner)| {

@@ -4,6 +4,8 @@
 //! * A push is stored here if possible. It is forwarded to another member if this process has no
 //!   ingester, is recovering its log, or is leaving the cluster. A forwarded push is never
 //!   forwarded again.
+//! * A push that no other member can take waits for the recovery. Its body counts towards
+//!   [`BodyMemory`] meanwhile.
 //! * Large pushes are decoded on a blocking thread, within the [`DecodeBudget`]. Small pushes are
 //!   decoded in place: a push of a thousand lines takes some hundred microseconds, which costs less
 //!   than handing it to another thread.
@@ -18,17 +20,21 @@ use tailwater_ingester::{Ingester, PushAck};
 use tailwater_model::{Clock, TenantId};
 use tailwater_wire::compress::BodyLimits;
 use tailwater_wire::peer::{ForwardedPush, PushResponse};
-use tailwater_wire::push;
+use tailwater_wire::push::{self, DecodedPush};
 
+use super::outcome::PushOutcome;
 use crate::Config;
 use crate::api_error::ApiError;
 use crate::body::{BodyMemory, DecodeBudget, MAX_INLINE_DECODE_BYTES, RequestBody};
 use crate::cluster::forward::PushForwarder;
-use crate::push_decoder::{DecodeOptions, PushDecoder, PushFormat};
+use crate::push::decoder::{DecodeOptions, PushDecoder, PushFormat};
 
 /// The status with which a member refuses a forwarded push before storing any of it. Clients never
 /// see it.
 pub(crate) const NOT_ACCEPTING: StatusCode = StatusCode::MISDIRECTED_REQUEST;
+
+/// Longest time that a request waits for the recovery of the log. Most senders give up after 10 s.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(crate) struct Distributor {
     ingester: Option<Arc<Ingester>>,
@@ -48,6 +54,8 @@ enum Destination {
     Local(PushAck),
     /// To be sent to another member, in the encoding of the arrival log.
     Remote(Bytes),
+    /// There is nothing to store.
+    Nowhere,
 }
 
 impl Distributor {
@@ -105,24 +113,38 @@ impl Distributor {
         (!must_forward).then_some(ingester)
     }
 
+    /// Waits up to [`RECOVERY_TIMEOUT`] while the log is recovered and no other member is ready.
+    pub(crate) async fn wait_for_recovery(&self) {
+        if let Some(ingester) = &self.ingester
+            && ingester.recovering().is_some()
+            && !self.forwarder.get().is_some_and(PushForwarder::has_target)
+        {
+            let _in_time = tokio::time::timeout(RECOVERY_TIMEOUT, ingester.recovered()).await;
+        }
+    }
+
     /// Decodes a push and stores it, here or in another member. Returns once the push is durable.
     ///
     /// # Errors
-    /// The error for the client. Part of the push may have been stored.
-    pub(crate) async fn push(
+    /// The push cannot be decoded, and nothing is stored.
+    pub(super) async fn push(
         self: &Arc<Self>,
         tenant: &TenantId,
         decoder: PushDecoder,
         body: RequestBody,
-    ) -> Result<(), ApiError> {
+    ) -> Result<PushOutcome, ApiError> {
+        self.wait_for_recovery().await;
         let forwarder = self.forwarder.get().filter(|_| !decoder.is_forwarded());
-        match (self.decode(tenant, decoder, body, forwarder.is_some()).await?, forwarder) {
+        let (destination, outcome) = self.decode(tenant, decoder, body, forwarder.is_some()).await?;
+        let stored = match (destination, forwarder) {
+            (Destination::Nowhere, _) => Ok(()),
             (Destination::Local(receipt), _) => receipt.await.map(drop).map_err(ApiError::from),
             (Destination::Remote(body), Some(forwarder)) => {
                 forwarder.send(ForwardedPush { tenant: tenant.clone(), body }).await
             }
             (Destination::Remote(_), None) => Err(not_accepting()),
-        }
+        };
+        Ok(PushOutcome { stored, ..outcome })
     }
 
     /// Stores a push that another member has forwarded.
@@ -134,11 +156,15 @@ impl Distributor {
             let ForwardedPush { tenant, body } = push;
             let request_body = RequestBody::from_bytes(body.to_vec(), &self.body_memory)?;
             drop(body);
-            self.push(&tenant, PushDecoder::new(PushFormat::Forwarded, HeaderMap::new()), request_body).await
+            self.push(&tenant, PushDecoder::new(PushFormat::Forwarded, HeaderMap::new()), request_body).await?.stored
         };
         match result.await {
-            Ok(()) => PushResponse { status: StatusCode::NO_CONTENT.as_u16(), message: String::new() },
-            Err(ApiError { status, text, .. }) => PushResponse { status: status.as_u16(), message: text },
+            Ok(()) => {
+                PushResponse { status: StatusCode::NO_CONTENT.as_u16(), message: String::new(), refused_lines: 0 }
+            }
+            Err(ApiError { status, text, refused_lines, .. }) => {
+                PushResponse { status: status.as_u16(), message: text, refused_lines }
+            }
         }
     }
 
@@ -149,23 +175,27 @@ impl Distributor {
         decoder: PushDecoder,
         body: RequestBody,
         may_forward: bool,
-    ) -> Result<Destination, ApiError> {
+    ) -> Result<(Destination, PushOutcome), ApiError> {
         let max_size = decoder.max_expanded_size(&body, &self.decode_options.caps);
         let (distributor, tenant) = (Arc::clone(self), tenant.clone());
-        let work = move || -> Result<Destination, ApiError> {
-            let push = decoder.decode(&body, &distributor.decode_options)?;
-            let original_body = decoder.original_body(body);
-            match distributor.accepting_ingester() {
-                Some(ingester) => Ok(Destination::Local(ingester.push(&tenant, push, original_body.as_deref()))),
+        let work = move || {
+            let DecodedPush { push, report } = decoder.decode(&body, &distributor.decode_options)?;
+            let is_whole = report.error().is_none();
+            let outcome = PushOutcome { entries: push.entries.len() as u64, report, stored: Ok(()) };
+            let original_body = decoder.original_body(body).filter(|_| is_whole);
+            let destination = match distributor.accepting_ingester() {
+                _ if push.streams.is_empty() && (decoder.allows_empty() || !is_whole) => Destination::Nowhere,
+                Some(ingester) => Destination::Local(ingester.push(&tenant, push, original_body.as_deref())),
                 None if may_forward => {
                     let body = match original_body {
                         Some(body) => body,
                         None => RequestBody::from_bytes(push::encode_snappy(&push)?, &distributor.body_memory)?,
                     };
-                    Ok(Destination::Remote(Bytes::from_owner(body)))
+                    Destination::Remote(Bytes::from_owner(body))
                 }
-                None => Err(not_accepting()),
-            }
+                None => return Err(not_accepting()),
+            };
+            Ok((destination, outcome))
         };
         // While the disk delays appends, they must not block the threads that serve tails and
         // queries.

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderName};
 use tailwater_model::Clock;
-use tailwater_wire::compress::{self, BodyLimits};
-use tailwater_wire::push::{self, Push, PushEndpoint};
-use tailwater_wire::{Error, otlp};
+use tailwater_wire::Error;
+use tailwater_wire::compress::{self, BodyLimits, Encoding};
+use tailwater_wire::otlp::{self, OtlpEncoding};
+use tailwater_wire::push::{self, DecodedPush, PushEndpoint, PushReport};
 
 use crate::body::RequestBody;
 
@@ -21,6 +22,10 @@ pub(crate) enum PushFormat {
     LokiLegacy,
     /// `/otlp/v1/logs`
     Otlp,
+    /// `logproto.Pusher/Push`
+    LokiGrpc,
+    /// `LogsService/Export`
+    OtlpGrpc,
     /// A push forwarded by another member, in the encoding of the arrival log. It has no headers.
     Forwarded,
 }
@@ -50,38 +55,64 @@ impl PushDecoder {
         self.format == PushFormat::Forwarded
     }
 
+    /// Returns true if the protocol allows requests without streams.
+    pub(crate) fn allows_empty(&self) -> bool {
+        matches!(self.format, PushFormat::Otlp | PushFormat::OtlpGrpc)
+    }
+
+    /// The name of the compression, and the compressed bytes of a body.
+    fn payload<'b>(&self, body: &'b [u8]) -> Result<(&str, &'b [u8]), Error> {
+        if !matches!(self.format, PushFormat::LokiGrpc | PushFormat::OtlpGrpc) {
+            return Ok((self.header(&CONTENT_ENCODING).unwrap_or_default(), body));
+        }
+        match body.split_first_chunk::<5>() {
+            Some(([is_compressed @ (0 | 1), len @ ..], message))
+                if u32::from_be_bytes(*len) as usize == message.len() =>
+            {
+                let coding = self.header(&HeaderName::from_static("grpc-encoding")).filter(|_| *is_compressed == 1);
+                Ok((coding.unwrap_or_default(), message))
+            }
+            _ => Err(Error::Malformed("the request is not one gRPC message".into())),
+        }
+    }
+
     /// Decodes the body.
     ///
     /// # Errors
     /// The body does not match the format or its headers, or is larger than allowed.
-    pub(crate) fn decode(&self, body: &[u8], options: &DecodeOptions) -> Result<Push, Error> {
-        let (content_type, coding) = (self.header(&CONTENT_TYPE), self.header(&CONTENT_ENCODING));
-        let caps = &options.caps;
+    pub(crate) fn decode(&self, body: &[u8], options: &DecodeOptions) -> Result<DecodedPush, Error> {
+        let DecodeOptions { caps, clock, otlp_index_attributes } = options;
+        let (content_type, (coding, body)) = (self.header(&CONTENT_TYPE), self.payload(body)?);
+        let loki = |endpoint| push::decode_request(endpoint, content_type, Some(coding), body, caps);
+        let otlp = |content_type| {
+            otlp::decode_request(content_type, Some(coding), body, caps, clock.now(), otlp_index_attributes)
+        };
         match self.format {
-            PushFormat::LokiV1 => push::decode_request(PushEndpoint::V1, content_type, coding, body, caps),
-            PushFormat::LokiLegacy => push::decode_request(PushEndpoint::Legacy, content_type, coding, body, caps),
-            PushFormat::Otlp => otlp::decode_request(
-                content_type,
-                coding,
-                body,
-                caps,
-                options.clock.now(),
-                &options.otlp_index_attributes,
-            ),
-            PushFormat::Forwarded => push::decode_snappy(body, caps),
+            PushFormat::LokiV1 => loki(PushEndpoint::V1),
+            PushFormat::LokiLegacy => loki(PushEndpoint::Legacy),
+            PushFormat::LokiGrpc => {
+                let unknown = || Error::Malformed(format!("grpc-encoding {coding:?} not supported").into());
+                push::decode_message(Encoding::parse(coding).ok_or_else(unknown)?, body, caps)
+            }
+            PushFormat::Otlp => otlp(content_type),
+            PushFormat::OtlpGrpc => otlp(Some(OtlpEncoding::Protobuf.content_type())),
+            PushFormat::Forwarded => {
+                Ok(DecodedPush { push: push::decode_snappy(body, caps)?, report: PushReport::default() })
+            }
         }
     }
 
     /// Upper bound for the size of the decoded body in bytes, estimated from the headers and the
     /// first bytes.
     pub(crate) fn max_expanded_size(&self, body: &[u8], caps: &BodyLimits) -> usize {
-        let coding = self.header(&CONTENT_ENCODING).unwrap_or_default();
+        let (coding, body) = self.payload(body).unwrap_or_default();
         let max = compress::max_decompressed_size(coding, body, caps);
         // Loki's protobuf is compressed with snappy, also inside another coding. The inner size is
         // unknown here.
         let is_loki = matches!(self.format, PushFormat::LokiV1 | PushFormat::LokiLegacy);
         let is_json = self.header(&CONTENT_TYPE).is_some_and(|value| value.starts_with("application/json"));
-        let is_compressed_twice = is_loki && !is_json && max > body.len() && !matches!(coding, "" | "snappy");
+        let is_compressed_twice =
+            is_loki && !is_json && matches!(Encoding::parse(coding), Some(Encoding::Gzip | Encoding::Deflate));
         if is_compressed_twice { caps.max_decompressed } else { max }
     }
 
@@ -92,7 +123,7 @@ impl PushDecoder {
             PushFormat::LokiV1 | PushFormat::LokiLegacy => {
                 push::is_snappy_protobuf(self.header(&CONTENT_TYPE), self.header(&CONTENT_ENCODING))
             }
-            PushFormat::Otlp => false,
+            PushFormat::Otlp | PushFormat::LokiGrpc | PushFormat::OtlpGrpc => false,
             PushFormat::Forwarded => true,
         };
         is_log_encoding.then_some(body)

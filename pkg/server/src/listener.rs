@@ -1,0 +1,212 @@
+//! Listeners for clients: they accept connections within a limit, and serve HTTP/1 or gRPC on them.
+
+use std::net::SocketAddr;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use hyper::server::conn::{http1, http2};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use prometheus_client::metrics::gauge::Gauge;
+use rustls::ServerConfig;
+use socket2::SockRef;
+use tailwater_model::LogLimiter;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio_rustls::TlsAcceptor;
+
+use crate::app::App;
+use crate::connection::{Connection, MAX_HEAD_BYTES, Timeouts};
+use crate::exchange::Exchange;
+use crate::stream::Stream;
+use crate::tls::{self, Certificates, Reloadable};
+use crate::{Error, ServerTlsConfig};
+
+const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Delay after a failure to accept a connection, for example because no file descriptors are left.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
+
+/// Unsent bytes that the kernel may buffer. With megabytes, a slow reader would seem to make no
+/// progress for longer than the write timeout.
+const MAX_UNSENT_BYTES: u32 = 128 << 10;
+
+/// Time for the calls of a gRPC connection at shutdown. Idle clients may never confirm the end.
+const GRPC_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+static ACCEPT_ERRORS: LogLimiter = LogLimiter::new(Duration::from_secs(1));
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Protocol {
+    Http,
+    Grpc,
+}
+
+pub(crate) struct Listener {
+    socket: TcpListener,
+    pub(crate) addr: SocketAddr,
+    tls: Option<Arc<Reloadable<ServerConfig>>>,
+    protocol: Protocol,
+}
+
+/// Binds an address. An empty host means all interfaces, port 0 any free port.
+///
+/// # Errors
+/// The address is invalid, in use or not permitted.
+pub(crate) async fn bind(host: &str, port: u16) -> Result<TcpListener, Error> {
+    let host = match host {
+        "" => "0.0.0.0",
+        host => host.trim_start_matches('[').trim_end_matches(']'),
+    };
+    let bound = TcpListener::bind((host, port)).await;
+    bound.map_err(|source| Error::Bind { address: format!("{host}:{port}"), source })
+}
+
+impl Listener {
+    /// Binds an address, and adds the listener's certificate to those that are reloaded.
+    ///
+    /// # Errors
+    /// The address cannot be bound, or the certificate is invalid.
+    pub(crate) async fn open(
+        protocol: Protocol,
+        (host, port): (&str, u16),
+        tls: &ServerTlsConfig,
+        certificates: &Certificates,
+    ) -> Result<Self, Error> {
+        let socket = bind(host, port).await?;
+        let addr = socket.local_addr().map_err(|source| Error::Bind { address: format!("{host}:{port}"), source })?;
+        let tls = match protocol {
+            Protocol::Http => tls::load_server("HTTP", tls, tls::ALPN_HTTP1),
+            Protocol::Grpc => tls::load_server("gRPC", tls, tls::ALPN_GRPC),
+        };
+        let tls = tls.map_err(Error::tls)?;
+        certificates.add(tls.as_ref());
+        Ok(Self { socket, addr, tls, protocol })
+    }
+
+    /// Accepts connections until the future is dropped. They end after `finish` changes.
+    pub(crate) async fn serve(self, router: Router, app: &App, finish: &watch::Sender<bool>) {
+        let config = &app.config.server;
+        let limit = config.http_listen_conn_limit;
+        let permits = Arc::new(Semaphore::new(if limit == 0 { Semaphore::MAX_PERMITS } else { limit }));
+        let timeouts = Timeouts {
+            read: config.http_server_read_timeout,
+            write: config.http_server_write_timeout,
+            idle: config.http_server_idle_timeout,
+        };
+        // The semaphore is never closed.
+        while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
+            let tcp = match self.socket.accept().await {
+                Ok((tcp, _)) => tcp,
+                Err(error) => {
+                    if let Some(suppressed) = ACCEPT_ERRORS.allow() {
+                        tracing::warn!(%error, suppressed, "cannot accept a connection");
+                    }
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
+                    continue;
+                }
+            };
+            // Responses and frames are written as a whole, so Nagle's algorithm only adds delay.
+            let _supported = tcp.set_nodelay(true);
+            let _supported = SockRef::from(&tcp).set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
+            let guard = Arc::new(ConnectionGuard::new(permit, app.metrics.connections.clone()));
+            let server = ConnectionServer {
+                router: TowerToHyperService::new(router.clone()),
+                timeouts,
+                guard,
+                finish: finish.subscribe(),
+            };
+            tokio::spawn(server.run(tcp, self.tls.as_ref().map(|tls| tls.current().into()), self.protocol));
+        }
+    }
+}
+
+/// Serves the requests of one connection.
+struct ConnectionServer {
+    router: TowerToHyperService<Router>,
+    timeouts: Timeouts,
+    guard: Arc<ConnectionGuard>,
+    finish: watch::Receiver<bool>,
+}
+
+impl ConnectionServer {
+    async fn run(mut self, tcp: TcpStream, tls: Option<TlsAcceptor>, protocol: Protocol) {
+        let stream: Stream = match tls {
+            None => tcp.into(),
+            Some(tls) => {
+                match self.until_finish(pin!(tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, tls.accept(tcp)))).await {
+                    Some(Ok(Ok(stream))) => stream.into(),
+                    Some(Ok(Err(error))) => return tracing::debug!(%error, "TLS handshake failed"),
+                    Some(Err(_elapsed)) => return tracing::debug!("TLS handshake took too long"),
+                    None => return,
+                }
+            }
+        };
+        let result = match protocol {
+            Protocol::Http => self.serve_http(stream).await,
+            Protocol::Grpc => Box::pin(self.serve_grpc(stream)).await,
+        };
+        if let Err(error) = result {
+            tracing::debug!(%error, "connection failed");
+        }
+    }
+
+    /// Returns the output of `work`, or `None` once connections must finish.
+    async fn until_finish<F: Future>(&mut self, work: Pin<&mut F>) -> Option<F::Output> {
+        tokio::select! {
+            output = work => Some(output),
+            _changed = self.finish.changed() => None,
+        }
+    }
+
+    async fn serve_http(&mut self, stream: Stream) -> hyper::Result<()> {
+        let (exchange, router, guard) = (Arc::<Exchange>::default(), self.router.clone(), Arc::clone(&self.guard));
+        let connection = Connection::new(stream, self.timeouts, Arc::clone(&exchange));
+        let service = hyper::service::service_fn(move |mut request: hyper::Request<_>| {
+            // A tail keeps the guard after the upgrade, so that it still counts as a connection.
+            request.extensions_mut().insert(Arc::clone(&guard));
+            exchange.serve(&router, request)
+        });
+        let mut http = http1::Builder::new();
+        // `Connection` has its own timeouts.
+        http.header_read_timeout(None).max_buf_size(MAX_HEAD_BYTES);
+        let mut serving = pin!(http.serve_connection(TokioIo::new(connection), service).with_upgrades());
+        if let Some(result) = self.until_finish(serving.as_mut()).await {
+            return result;
+        }
+        serving.as_mut().graceful_shutdown();
+        serving.await
+    }
+
+    async fn serve_grpc(&mut self, stream: Stream) -> hyper::Result<()> {
+        let mut http = http2::Builder::new(TokioExecutor::new());
+        http.timer(TokioTimer::new()).keep_alive_interval(self.timeouts.idle).keep_alive_timeout(self.timeouts.read);
+        let mut serving = pin!(http.serve_connection(TokioIo::new(stream), self.router.clone()));
+        if let Some(result) = self.until_finish(serving.as_mut()).await {
+            return result;
+        }
+        serving.as_mut().graceful_shutdown();
+        tokio::time::timeout(GRPC_CLOSE_TIMEOUT, serving).await.unwrap_or(Ok(()))
+    }
+}
+
+/// Counts a connection as open, and towards `http_listen_conn_limit`, until it is dropped.
+pub(crate) struct ConnectionGuard {
+    _permit: OwnedSemaphorePermit,
+    open: Gauge,
+}
+
+impl ConnectionGuard {
+    fn new(permit: OwnedSemaphorePermit, open: Gauge) -> Self {
+        open.inc();
+        Self { _permit: permit, open }
+    }
+}
+
+impl Drop for ConnectionGuard {
+    fn drop(&mut self) {
+        self.open.dec();
+    }
+}

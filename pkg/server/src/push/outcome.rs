@@ -1,0 +1,63 @@
+//! The outcome of a push, in the terms of Loki's API and of OTLP.
+
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use tailwater_wire::otlp::OtlpEncoding;
+use tailwater_wire::push::{Flaw, PushReport};
+
+use super::WARNING_HEADER;
+use crate::api_error::ApiError;
+
+pub(crate) struct PushOutcome {
+    /// Number of decoded entries.
+    pub(super) entries: u64,
+    /// The values that the decoder changed or left out.
+    pub(super) report: PushReport,
+    /// The result for the decoded entries.
+    pub(super) stored: Result<(), ApiError>,
+}
+
+impl From<ApiError> for PushOutcome {
+    fn from(error: ApiError) -> Self {
+        Self { entries: 0, report: PushReport::default(), stored: Err(error) }
+    }
+}
+
+impl PushOutcome {
+    /// The errors of decoder and ingester as one. `None` if everything is stored.
+    pub(super) fn error(&self) -> Option<ApiError> {
+        let Some(cause) = self.report.error() else { return self.stored.clone().err() };
+        let summary = self.report.summary();
+        Some(match self.stored.clone() {
+            Ok(()) => ApiError::bad_request(format!("{cause} (entries stored: {}; {summary})", self.entries)),
+            Err(mut error) => {
+                error.text = format!("{}; {cause} ({summary})", error.text);
+                error
+            }
+        })
+    }
+
+    /// The headers of a successful response in Loki's protocols.
+    pub(super) fn into_loki(self) -> Result<HeaderMap, ApiError> {
+        self.error().map_or(Ok(()), Err)?;
+        let mut headers = HeaderMap::new();
+        if let Some(warning) = HeaderValue::try_from(self.report.summary()).ok().filter(|text| !text.is_empty()) {
+            headers.insert(WARNING_HEADER, warning);
+        }
+        Ok(headers)
+    }
+
+    /// The response message of OTLP. A partial success forbids a retry, so it is used only if the
+    /// missing records can never be stored.
+    pub(super) fn into_otlp(self, encoding: OtlpEncoding) -> Result<Vec<u8>, ApiError> {
+        let Some(mut error) = self.error() else { return Ok(encoding.response(0, &self.report.summary())) };
+        let is_counted = self.stored.is_ok() || error.refused_lines > 0;
+        if error.status == StatusCode::BAD_REQUEST && is_counted && error.refused_lines < self.entries {
+            return Ok(encoding.response(error.refused_lines + self.report.count(Flaw::MalformedEntry), &error.text));
+        }
+        // Exporters drop the data on 500 and retry on 503.
+        if error.status == StatusCode::INTERNAL_SERVER_ERROR {
+            error.status = StatusCode::SERVICE_UNAVAILABLE;
+        }
+        Err(error)
+    }
+}
