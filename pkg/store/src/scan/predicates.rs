@@ -164,7 +164,7 @@ impl BlockPredicate for StreamPredicate {
             StreamDetail::Size => within,
             StreamDetail::Volume(_) | StreamDetail::Lines if page.has_metadata => return Some(Projection::Lines),
             StreamDetail::Volume(step) => {
-                within && end_of_step(page.min, end, step) == end_of_step(page.max, end, step)
+                within && end_of_step(page.min, self.times, step) == end_of_step(page.max, self.times, step)
             }
             StreamDetail::Lines => return Some(Projection::Lines),
         };

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use tailwater_logql::metric::Steps;
 use tailwater_model::{Labels, Timestamp};
 use tailwater_wire::log::{LogError, Partial, StreamVolume, VolumeRequest};
 
@@ -11,13 +12,12 @@ use super::predicates::StreamDetail;
 use super::streams::{MatchedRun, for_each_run};
 use super::{Cancel, EntrySource};
 
-/// Returns the end of the step that contains `time`. `end` is the end of the range.
-pub(super) fn end_of_step(time: i64, end: i64, step: Option<i64>) -> i64 {
+/// Returns the end of the step that contains `time`. The range has inclusive ends.
+pub(super) fn end_of_step(time: i64, (start, end): (i64, i64), step: Option<i64>) -> i64 {
     match step {
         // The last step includes the end of the range, even if that is a multiple of the step.
         Some(step) if time < end => {
-            let next = time.div_euclid(step.max(1)).saturating_add(1).saturating_mul(step.max(1));
-            next.min(end)
+            Steps::floor(Timestamp(time), Timestamp(start), step).nanos().saturating_add(step.max(1)).min(end)
         }
         _ => end,
     }
@@ -48,7 +48,7 @@ pub fn volume(
             if !(start..=end).contains(&timestamp) {
                 return;
             }
-            let step = end_of_step(timestamp, end, request.step);
+            let step = end_of_step(timestamp, (start, end), request.step);
             match &mut current {
                 Some((of, sum)) if *of == step => *sum += bytes,
                 _ => {
@@ -94,11 +94,13 @@ mod tests {
     #[test]
     fn steps_end_at_multiples_or_range_end() {
         for (time, end) in [(-11, -10), (-10, 0), (0, 10), (9, 10), (10, 20), (29, 30), (30, 31), (31, 31)] {
-            assert_eq!(end_of_step(time, 31, Some(10)), end, "{time}");
+            assert_eq!(end_of_step(time, (0, 31), Some(10)), end, "{time}");
         }
-        assert_eq!(end_of_step(30, 30, Some(10)), 30, "no step of its own for the end");
-        assert_eq!(end_of_step(5, 31, None), 31);
-        assert_eq!(end_of_step(i64::MAX - 1, i64::MAX, Some(i64::MAX)), i64::MAX);
-        assert_eq!(end_of_step(i64::MIN, i64::MAX, Some(3)) % 3, 0);
+        assert_eq!(end_of_step(30, (0, 30), Some(10)), 30, "no step of its own for the end");
+        assert_eq!(end_of_step(5, (0, 31), None), 31);
+        assert_eq!(end_of_step(i64::MAX - 1, (0, i64::MAX), Some(i64::MAX)), i64::MAX);
+        assert!(end_of_step(i64::MIN, (i64::MIN, 0), Some(3)) <= i64::MIN + 3);
+        let day = 86_400_000_000_000;
+        assert_eq!(end_of_step(day, (5, 3 * day), Some(day)), day + 5, "days are counted from the start");
     }
 }
