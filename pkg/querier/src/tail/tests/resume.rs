@@ -464,7 +464,8 @@ proptest! {
             let mut token: Option<String> = None;
             for (operation, n, skew) in operations {
                 match operation {
-                    0..=4 => push(usize::from(operation) % 3, n, skew).await,
+                    // The tail is resumed at every frame, which is quadratic in the lines.
+                    0..=4 => push(usize::from(operation) % 3, n.div_ceil(3), skew).await,
                     5 | 6 => {
                         let (querier, log) = (usize::from(operation - 5), 1 + n as usize % 2);
                         if !orders[querier].contains(&log) {
