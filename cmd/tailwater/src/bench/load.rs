@@ -35,7 +35,7 @@ const JSON_CONTENT_TYPE: &str = "application/json";
 const RATE_LIMIT_BACKOFF: Duration = Duration::from_millis(20);
 /// Consecutive failed pushes per node that end the run.
 const MAX_BROKEN_PUSHES: usize = 5;
-/// How long after the run its remaining pushes may still be sent.
+/// Time after the run in which its remaining pushes may still be sent.
 const LATE_PUSH_MARGIN: Duration = Duration::from_secs(5);
 /// Number of different refusals that are reported.
 const MAX_REASONS: usize = 8;

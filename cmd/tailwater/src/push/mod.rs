@@ -52,7 +52,7 @@ const MAX_BATCH_LINES: usize = 10_000;
 const MAX_LINE_BYTES: usize = 64 << 20;
 /// The longest line that servers accept by default.
 const DEFAULT_LINE_LIMIT: usize = 256 << 10;
-/// How long and how far a pipe that looks like Windows-1252 is read ahead. One that ends within
+/// Bounds for reading ahead in a pipe that looks like Windows-1252. One that ends within
 /// these bounds is treated as a file; others are being followed.
 const LOOKAHEAD_TIME: Duration = Duration::from_millis(500);
 const LOOKAHEAD_BYTES: usize = 16 << 20;

@@ -17,7 +17,7 @@ const PUSH_PATH: &str = "/loki/api/v1/push";
 const LIMITS_PATH: &str = "/config/tenant/v1/limits";
 pub(crate) const PROTOBUF_CONTENT_TYPE: &str = "application/x-protobuf";
 
-/// How often and how fast a batch is retried.
+/// Number and delays of the retries of a batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RetryPolicy {
     pub(crate) backoff: Backoff,

@@ -58,7 +58,7 @@ enum Continuity {
     Proven,
 }
 
-/// What to do with a received line.
+/// The decision about a received line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PrintDecision {
     Print,

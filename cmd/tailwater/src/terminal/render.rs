@@ -28,7 +28,7 @@ const TENANT_LABEL: &str = "__tenant_id__";
 /// Labels that the level column already shows.
 const LEVEL_LABELS: [&str; 2] = ["level", "detected_level"];
 
-/// How much of a time is printed.
+/// The parts of a time that are printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TimeFormat {
     /// Hours to milliseconds, for live lines.

@@ -14,7 +14,7 @@ use tailwater_ingester::ReplicaStore;
 
 use super::Config;
 
-/// What exists at the locations of a configuration.
+/// The data at the locations of a configuration.
 #[derive(Clone, Copy, Default)]
 pub(super) struct StoredData {
     log: bool,

@@ -88,7 +88,7 @@ pub(crate) struct TailOptions {
     pub(crate) resume_file: Option<PathBuf>,
 }
 
-/// How a connection ended.
+/// The end of a connection.
 enum ConnectionEnd {
     Stopped,
     /// The server is shutting down and has named other nodes.
