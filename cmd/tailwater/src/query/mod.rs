@@ -96,7 +96,8 @@ pub(crate) async fn run(args: QueryArgs) -> Result<(), Error> {
         let mut query = LogQueryRun { http, screen, out: &mut out, args: &args, warnings };
         query.run(start, end).await?;
     } else {
-        let result = run_metric_query(http, &args, start, end, &mut warnings).await?;
+        let mut result = run_metric_query(http, &args, start, end, &mut warnings).await?;
+        series::rank(&mut result, &args.query, args.output.output);
         let count = series::write_result(&result, args.output.output, screen.out, &zone, &mut out)?;
         if count == 0 && !args.quiet {
             print_status(&screen.err.dim("no series").to_string());

@@ -10,6 +10,18 @@ use crate::terminal::render::LabelsAsJson;
 use crate::terminal::style::Palette;
 use crate::terminal::{OutputFormat, escape};
 
+/// Sorts the table of a `topk` or `bottomk` by value, as its reader expects. Servers sort by
+/// labels, and output for programs keeps that order.
+pub(crate) fn rank(result: &mut QueryResult, query: &str, output: OutputFormat) {
+    let (QueryResult::Vector(series), OutputFormat::Default) = (result, output) else { return };
+    let value = |series: &MetricSeries| series.samples.first().and_then(|s| s.value.parse().ok()).unwrap_or(f64::NAN);
+    match query.trim_start().split(|c: char| !c.is_alphabetic()).next() {
+        Some("topk") => series.sort_by(|a, b| value(b).total_cmp(&value(a))),
+        Some("bottomk") => series.sort_by(|a, b| value(a).total_cmp(&value(b))),
+        _ => {}
+    }
+}
+
 /// Writes the result of a metric query. Returns the number of series.
 ///
 /// # Errors
@@ -108,6 +120,23 @@ mod tests {
         let mut out = Vec::new();
         write_result(&answer, output, Palette::new(false), &jiff::tz::TimeZone::UTC, &mut out).unwrap();
         String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn tables_of_topk_are_ranked() {
+        let series = |value: &str| MetricSeries {
+            labels: tailwater_model::LabelSet::from_pairs(Vec::new()),
+            samples: vec![MetricSample { seconds: 0.0, value: value.to_owned() }],
+        };
+        for (query, output, expected) in [
+            ("topk (3, …)", OutputFormat::Default, ["100", "20", "3"]),
+            ("bottomk(3, …)", OutputFormat::Default, ["3", "20", "100"]),
+            ("topk(3, …)", OutputFormat::Raw, ["20", "100", "3"]),
+        ] {
+            let mut result = QueryResult::Vector(["20", "100", "3"].map(series).into());
+            rank(&mut result, query, output);
+            assert!(matches!(result, QueryResult::Vector(all) if all.iter().map(|s| &s.samples[0].value).eq(expected)));
+        }
     }
 
     #[test]
