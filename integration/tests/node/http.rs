@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tailwater_integration::read::warnings;
 use tailwater_integration::server::WIDE_LIMITS;
-use tailwater_integration::{Batch, Server, ServerConfig, Tail, now_ns, within};
+use tailwater_integration::{Batch, Client, Server, ServerConfig, Tail, eventually, now_ns, within};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -142,4 +142,17 @@ async fn empty_answers_point_to_the_tenant_header() {
             );
         }
     }
+}
+
+#[tokio::test]
+async fn senders_at_the_wrong_port_are_advised() {
+    let server = ServerConfig::new("").arg("--grpc-listen=127.0.0.1:0").start().await;
+    let reply = Client::new(server.listening().grpc.unwrap()).send("POST", "/v1/logs", &[], "").await;
+    assert!(reply.status == 400 && reply.text().contains("--http-listen"), "{}", reply.text());
+    // The log has one such message per second.
+    eventually("advice in the log", async || {
+        send(&server, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await;
+        server.log().contains("--otlp-grpc-listen")
+    })
+    .await;
 }

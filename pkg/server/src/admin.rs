@@ -235,6 +235,7 @@ pub(crate) async fn not_found(request: Request) -> Response {
     if !request.method().is_safe()
         && let Some(hint) = crate::push::http::address_hint(request.uri().path())
     {
+        crate::push::http::log_misdirected(hint);
         error.text = format!("{}. {hint}", error.text);
     }
     error.into_response()

@@ -20,6 +20,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::app::App;
 use crate::connection::{Connection, MAX_HEAD_BYTES, Timeouts};
 use crate::exchange::Exchange;
+use crate::push::http::log_misdirected;
 use crate::stream::Stream;
 use crate::tls::{self, Certificates, Reloadable};
 use crate::{Error, ServerTlsConfig};
@@ -132,9 +133,15 @@ struct ConnectionServer {
 }
 
 impl ConnectionServer {
-    async fn run(mut self, tcp: TcpStream, tls: Option<TlsAcceptor>, protocol: Protocol) {
+    async fn run(mut self, tcp: TcpStream, tls: Option<TlsAcceptor>, mut protocol: Protocol) {
         let stream: Stream = match tls {
-            None => tcp.into(),
+            None => {
+                if let Protocol::Grpc = protocol {
+                    let Some(spoken) = self.detect_protocol(&tcp).await else { return };
+                    protocol = spoken;
+                }
+                tcp.into()
+            }
             Some(tls) => {
                 match self.until_finish(pin!(tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, tls.accept(tcp)))).await {
                     Some(Ok(Ok(stream))) => stream.into(),
@@ -148,9 +155,21 @@ impl ConnectionServer {
             Protocol::Http => self.serve_http(stream).await,
             Protocol::Grpc => Box::pin(self.serve_grpc(stream)).await,
         };
-        if let Err(error) = result {
-            tracing::debug!(%error, "connection failed");
+        match result {
+            Err(error) if error.is_parse_version_h2() => log_misdirected(
+                "This port serves HTTP/1.1; gRPC goes to the port of --otlp-grpc-listen (OTLP) or --grpc-listen (Loki)",
+            ),
+            Err(error) => tracing::debug!(%error, "connection failed"),
+            Ok(()) => {}
         }
+    }
+
+    /// Looks at the first bytes, so that an HTTP/1 client at a gRPC port gets an answer. `None` if
+    /// the client sends nothing.
+    async fn detect_protocol(&mut self, tcp: &TcpStream) -> Option<Protocol> {
+        let (mut first, timeout) = ([0; 3], self.timeouts.idle);
+        let len = self.until_finish(pin!(tokio::time::timeout(timeout, tcp.peek(&mut first)))).await?.ok()?.ok()?;
+        Some(if b"PRI".starts_with(&first[..len]) { Protocol::Grpc } else { Protocol::Http })
     }
 
     /// Returns the output of `work`, or `None` once connections must finish.

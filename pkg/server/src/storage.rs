@@ -98,7 +98,12 @@ impl Storage {
             open_storage_read_only(config)?
         };
         if ingester.is_some() {
-            tracing::info!(wal = %config.wal_dir().display(), store = objects.url(), "lines are kept");
+            let age = tailwater_golang::duration::format_prometheus(config.ingester.max_block_age);
+            tracing::info!(
+                wal = %config.wal_dir().display(),
+                store = objects.url(),
+                "lines are kept in the write-ahead log at once, and in the store after {age} or POST /flush"
+            );
         } else {
             tracing::info!(store = objects.url(), "lines are read");
         }

@@ -336,7 +336,7 @@ impl<'a> JsonReader<'a> {
         Error::malformed(match error {
             JsonError::Other(error) => return error,
             JsonError::Syntax(operation, message) => format!("{path}{operation}: {message}, {place}"),
-            JsonError::Value(Some(message), cause) => format!("{path}unmarshalerDecoder: {message}, {place} {cause}"),
+            JsonError::Value(Some(message), cause) => format!("{path}unmarshalerDecoder: {message}, {place}\n{cause}"),
             JsonError::Value(None, cause) => format!("{cause}, near ...|{far}|..."),
         })
     }

@@ -10,7 +10,7 @@ use std::time::Instant;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, Version};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use bytes::Bytes;
@@ -22,6 +22,7 @@ use tracing::Instrument as _;
 
 use super::PushReceiver;
 use super::decoder::PushFormat;
+use super::http::log_misdirected;
 use crate::api_error::ApiError;
 use crate::request_id::{REQUEST_ID, RequestId};
 
@@ -70,12 +71,20 @@ async fn call(receiver: &PushReceiver, request: Request, path: &str, format: Pus
     response
 }
 
-async fn unknown_method(uri: Uri) -> Response {
+async fn unknown_method(version: Version, uri: Uri) -> Response {
+    if version < Version::HTTP_2 {
+        let advice = "This port serves gRPC; HTTP goes to the port of --http-listen, with the path /otlp/v1/logs or /loki/api/v1/push";
+        log_misdirected(advice);
+        return ApiError::bad_request(advice).with_newline().into_response();
+    }
     let text = match uri.path() {
         OTLP => "OTLP is served on the port of --otlp-grpc-listen, usually 4317".to_owned(),
         PUSHER => "logproto.Pusher is served on the port of --grpc-listen, usually 9095".to_owned(),
         path => format!("unknown method {path}: this port accepts only logs"),
     };
+    if matches!(uri.path(), OTLP | PUSHER) {
+        log_misdirected(&text);
+    }
     failure(&ApiError::new(StatusCode::NOT_FOUND, text))
 }
 

@@ -1,11 +1,13 @@
 //! The push endpoints of the HTTP listener.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
+use tailwater_model::LogLimiter;
 use tailwater_wire::otlp::OtlpEncoding;
 
 use super::decoder::PushFormat;
@@ -44,6 +46,14 @@ pub(crate) async fn otlp(State(receiver): State<Arc<PushReceiver>>, request: Req
             response.headers_mut().extend(error.retry_after.map(|seconds| (RETRY_AFTER, HeaderValue::from(seconds))));
             response
         }
+    }
+}
+
+/// Logs advice for a sender that uses a wrong path or port. Many senders hide the response.
+pub(crate) fn log_misdirected(advice: &str) {
+    static MISDIRECTED: LogLimiter = LogLimiter::new(Duration::from_secs(1));
+    if let Some(suppressed) = MISDIRECTED.allow() {
+        tracing::warn!(advice, suppressed, "a sender uses a wrong address");
     }
 }
 
