@@ -72,7 +72,8 @@ async fn kill_again_and_again(sync: &str, seed: u64, rounds: u64) {
         let shape = LoadOptions { pushers: 2 + numbers.below(4) as usize, ..LoadOptions::default() };
         let load = ServerLoad::start(&server.client(), &ledger, &shape, numbers.next());
         let disturber = run_requests_until_death(&server, TestRng::new(numbers.next()));
-        tokio::time::sleep(Duration::from_millis(100 + numbers.below(900))).await;
+        crate::wait_for_acknowledged(&ledger, 150).await;
+        tokio::time::sleep(Duration::from_millis(numbers.below(400))).await;
         server.kill().await;
         load.stop().await;
         newest = newest.max(disturber.await.unwrap());
