@@ -44,6 +44,7 @@ pub(super) trait Cell: Clone + Default {
 pub(super) struct Count(pub(super) u64);
 
 impl Cell for Count {
+    #[inline]
     fn add(&mut self, _: f64, _: SampleKey) -> usize {
         self.0 += 1;
         0
@@ -67,6 +68,7 @@ pub(super) struct Sum {
 }
 
 impl Cell for Sum {
+    #[inline]
     fn add(&mut self, value: f64, _: SampleKey) -> usize {
         self.count += 1;
         self.sum += value;
@@ -93,6 +95,7 @@ pub(super) struct Moments {
 }
 
 impl Cell for Moments {
+    #[inline]
     fn add(&mut self, value: f64, _: SampleKey) -> usize {
         self.count += 1;
         if self.count == 1 {
@@ -152,6 +155,7 @@ pub(super) struct Min(pub(super) Option<f64>);
 pub(super) struct Max(pub(super) Option<f64>);
 
 impl Cell for Min {
+    #[inline]
     fn add(&mut self, value: f64, _: SampleKey) -> usize {
         self.0 =
             Some(self.0.filter(|current| !current.is_nan() && (value.is_nan() || *current <= value)).unwrap_or(value));
@@ -168,6 +172,7 @@ impl Cell for Min {
 }
 
 impl Cell for Max {
+    #[inline]
     fn add(&mut self, value: f64, _: SampleKey) -> usize {
         self.0 =
             Some(self.0.filter(|current| !current.is_nan() && (value.is_nan() || *current >= value)).unwrap_or(value));
@@ -192,6 +197,7 @@ pub(super) struct First(pub(super) Option<(SampleKey, f64)>);
 pub(super) struct Last(pub(super) Option<(SampleKey, f64)>);
 
 impl Cell for First {
+    #[inline]
     fn add(&mut self, value: f64, key: SampleKey) -> usize {
         if self.0.is_none_or(|(current, _)| key < current) {
             self.0 = Some((key, value));
@@ -209,6 +215,7 @@ impl Cell for First {
 }
 
 impl Cell for Last {
+    #[inline]
     fn add(&mut self, value: f64, key: SampleKey) -> usize {
         if self.0.is_none_or(|(current, _)| key >= current) {
             self.0 = Some((key, value));
@@ -252,6 +259,7 @@ impl Cell for OrderedSamples {
         self.0.capacity() * size_of::<(SampleKey, f64)>()
     }
 
+    #[inline]
     fn add(&mut self, value: f64, key: SampleKey) -> usize {
         push(&mut self.0, (key, value))
     }
@@ -287,6 +295,7 @@ impl<T: Cell> Cells<T> {
     }
 
     /// Returns the cell of a pane and grows up to it. The caller has reserved the memory.
+    #[inline]
     fn cell_mut(&mut self, pane: u64) -> &mut T {
         if self.cells.is_empty() {
             self.base = pane;
@@ -397,6 +406,7 @@ impl Column {
     /// Adds a sample to a pane. `budget` is the memory that may still be allocated, in bytes.
     ///
     /// # Errors Returns an error if the budget is exceeded.
+    #[inline]
     pub fn add(&mut self, pane: u64, value: f64, key: SampleKey, budget: &mut usize) -> Result<(), ColumnFull> {
         each!(&mut self.0, cells => {
             reserve(budget, cells.growth(pane))?;
@@ -410,6 +420,7 @@ impl Column {
     /// count or add up.
     ///
     /// # Errors Same as [`Column::add`].
+    #[inline]
     pub fn add_many(&mut self, pane: u64, count: u64, sum: f64, budget: &mut usize) -> Result<(), ColumnFull> {
         match &mut self.0 {
             ColumnCells::Count(cells) => {

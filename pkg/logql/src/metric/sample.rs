@@ -238,18 +238,21 @@ impl SampleRunner {
     /// Returns the series of all lines of the current stream without structured metadata, if it
     /// does not depend on the line. Each line then has the value [`SampleRunner::line_value`].
     #[must_use]
+    #[inline]
     pub fn series_of_stream(&self) -> Option<SeriesNumber> {
         self.stream_series.filter(|_| self.query.pipeline.head.is_empty())
     }
 
     /// Returns the value of a line of this length in bytes, for queries that do not read the line.
     #[must_use]
+    #[inline]
     pub fn line_value(&self, bytes: u32) -> f64 {
         if matches!(self.query.extractor, Extractor::Bytes) { f64::from(bytes) } else { 1.0 }
     }
 
     /// Processes a line of the current stream. Returns its series and value, or `None` if it is not
     /// counted.
+    #[inline]
     pub fn run(&mut self, timestamp: Timestamp, line: &[u8], metadata: &[(&str, &str)]) -> Option<(SeriesNumber, f64)> {
         let Self { query, pipeline_runner, series_index, stream_series, detect_level_of_errors } = self;
         if !query.pipeline.passes_head(line) {
@@ -364,6 +367,7 @@ struct SeriesIndex {
 
 impl SeriesIndex {
     /// Returns the series of a line grouped by `names`.
+    #[inline]
     fn group(&mut self, labels: &LineLabels, names: &[NameId]) -> SeriesNumber {
         self.key.clear();
         labels.write_group(names, &mut self.key);

@@ -117,12 +117,33 @@ impl PushReport {
 
     /// Adds the flaws that all formats can have.
     pub(crate) fn finish(mut self, push: Push) -> DecodedPush {
-        let is_invalid = |text: &[u8]| !text.is_ascii() && std::str::from_utf8(text).is_err();
+        let is_invalid = |text: &[u8]| !is_ascii(text) && std::str::from_utf8(text).is_err();
         self.add(Flaw::InvalidUtf8, push.entries.iter().filter(|entry| is_invalid(push.line(entry))).count() as u64);
         for (name, value) in push.metadata.iter().map(|pair| push.pair(pair)) {
             self.add(Flaw::InvalidUtf8, is_invalid(value).into());
             self.add(Flaw::MetadataName, (!name.is_ascii() || !name.iter().any(u8::is_ascii_alphanumeric)).into());
         }
         DecodedPush { push, report: self }
+    }
+}
+
+/// Like [`slice::is_ascii`], which checks the end of a text byte by byte. This runs for every line.
+fn is_ascii(text: &[u8]) -> bool {
+    let Some(last) = text.last_chunk() else { return text.is_ascii() };
+    let bits =
+        text.as_chunks().0.iter().fold(u128::from_ne_bytes(*last), |bits, chunk| bits | u128::from_ne_bytes(*chunk));
+    bits & u128::from_ne_bytes([0x80; 16]) == 0
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn ascii_check_sees_every_byte() {
+        for len in 0..50 {
+            for at in 0..=len {
+                let text: Vec<u8> = (0..len).map(|i| if i == at { 0x80 } else { 0x7f }).collect();
+                assert_eq!(super::is_ascii(&text), at == len, "{at} of {len}");
+            }
+        }
     }
 }

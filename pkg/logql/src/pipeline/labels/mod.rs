@@ -171,6 +171,7 @@ impl LineLabels {
 
     /// Starts a line with the stream's labels, the metadata of the line and, if requested, a
     /// detected level.
+    #[inline]
     pub(crate) fn begin(&mut self, metadata: &[(&str, &str)], detect_level_of: Option<&[u8]>) {
         if self.names.is_full() {
             let stream = self.streams.get(self.current).map(|s| s.labels.clone());
@@ -278,6 +279,7 @@ impl LineLabels {
         &self.text[span.start as usize..span.end as usize]
     }
 
+    #[inline]
     fn touch(&mut self, id: NameId) -> &mut NameState {
         self.only_level = None;
         let index = id as usize;
@@ -407,6 +409,7 @@ impl LineLabels {
 
     /// Sets a parsed label. U+FFFD and invalid UTF-8 are replaced by spaces, as in Loki, unless
     /// U+FFFD marks a truncated character.
+    #[inline]
     pub(crate) fn set_unescaped(&mut self, id: NameId, value: &[u8], escapes: Escapes) {
         if escapes == Escapes::LoneSurrogate {
             return self.set_lossy(id, value);
