@@ -59,7 +59,7 @@ pub(crate) struct ServeArgs {
     /// port 7946]
     #[arg(long, value_name = "ADDR", value_parser = parse_listen_addr)]
     gossip_listen: Option<ListenAddr>,
-    /// Gossip address of a member to join, HOST[:PORT]; names are resolved repeatedly (repeatable)
+    /// Member to join by gossip, HOST or HOST:PORT; names are resolved repeatedly (repeatable)
     #[arg(long, value_name = "ADDR", value_delimiter = ',')]
     join: Vec<String>,
     /// Folder for data that must survive a restart [default: ./data]
