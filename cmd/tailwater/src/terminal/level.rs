@@ -56,14 +56,20 @@ impl Level {
         }
     }
 
-    /// Finds the first word near the start of the line that names a level.
+    /// Finds the first word near the start of the line that names a level. The name of a field,
+    /// as in `"err":null` or `error=nil`, is not a level.
     fn from_line(line: &str) -> Self {
-        let end = line.floor_char_boundary(MAX_SCANNED_BYTES);
-        line[..end]
-            .split(|c: char| !c.is_ascii_alphanumeric())
-            .map(Self::from_name)
-            .find(|level| *level != Self::Unknown)
-            .unwrap_or(Self::Unknown)
+        let bytes = line.as_bytes();
+        let mut start = 0;
+        for word in bytes[..bytes.len().min(MAX_SCANNED_BYTES)].split(|b| !b.is_ascii_alphanumeric()) {
+            let end = start + word.len();
+            let level = line.get(start..end).map_or(Self::Unknown, Self::from_name);
+            if level != Self::Unknown && !matches!(bytes[end..], [b'=', ..] | [b'"', b':', ..]) {
+                return level;
+            }
+            start = end + 1;
+        }
+        Self::Unknown
     }
 }
 
@@ -83,6 +89,14 @@ mod tests {
         assert_eq!(level(&[("level", "WARN")], "error"), Level::Warn);
         assert_eq!(level(&[("detected_level", "unknown")], "2026 [ERROR] x"), Level::Error);
         assert_eq!(level(&[("detected_level", "critical")], ""), Level::Fatal);
+    }
+
+    #[test]
+    fn field_names_are_not_levels() {
+        assert_eq!(level(&[("detected_level", "unknown")], r#"{"msg":"ok","err":null}"#), Level::Unknown);
+        assert_eq!(level(&[], "msg=grün error=nil"), Level::Unknown);
+        assert_eq!(level(&[], "err=nil level=info"), Level::Info);
+        assert_eq!(level(&[], "größe error: too large"), Level::Error);
     }
 
     #[test]
