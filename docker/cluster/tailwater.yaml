@@ -48,4 +48,3 @@ querier:
 limits_config:
   ingestion_rate_mb: 16
   ingestion_burst_size_mb: 32
-  max_concurrent_tail_requests: 50

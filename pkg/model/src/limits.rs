@@ -68,7 +68,8 @@ pub struct Limits {
     pub query_timeout: Duration,
     /// Most matchers of a query.
     pub max_streams_matchers_per_query: usize,
-    /// Most concurrent tails of the tenant; 0 = unlimited.
+    /// Most concurrent tails of the tenant; 0 = unlimited. The default is above Loki's 10, because
+    /// each open web page has a tail.
     pub max_concurrent_tail_requests: u32,
     /// Enable the volume endpoints.
     pub volume_enabled: bool,
@@ -195,7 +196,7 @@ impl Default for Limits {
             max_query_parallelism: 32,
             query_timeout: Duration::from_secs(60),
             max_streams_matchers_per_query: 1000,
-            max_concurrent_tail_requests: 10,
+            max_concurrent_tail_requests: 100,
             volume_enabled: true,
             volume_max_series: 1000,
             retention_period: Duration::ZERO,
