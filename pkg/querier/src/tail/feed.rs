@@ -399,8 +399,9 @@ impl FeedTask {
         } else {
             Vec::new()
         };
+        let accepted_at = lines.iter().map(|pending| pending.line().accepted_at).min();
         let lines = u32::try_from(lines.len()).unwrap_or(u32::MAX);
-        Frame { bytes, lines, checkpoint, entries, trimmed, unavailable: self.unavailable.clone(), token }
+        Frame { bytes, lines, accepted_at, checkpoint, entries, trimmed, unavailable: self.unavailable.clone(), token }
     }
 
     /// Returns the resume token of a frame, which is the same for all sessions.

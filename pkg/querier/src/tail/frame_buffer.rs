@@ -32,6 +32,8 @@ pub(crate) struct Frame {
     /// JSON text.
     pub(crate) bytes: Bytes,
     pub(crate) lines: u32,
+    /// Earliest acceptance time of the lines.
+    pub(crate) accepted_at: Option<Timestamp>,
     /// Lines emitted up to and including this frame.
     pub(crate) checkpoint: Checkpoint,
     /// Times and labels of the lines. Empty unless a session drops lines.
@@ -189,6 +191,11 @@ impl FrameBuffer {
         }
     }
 
+    /// Returns a frame and all later ones, or `None` if it has been evicted.
+    pub(crate) fn frames_from(&self, number: u64) -> Option<impl Iterator<Item = &Frame>> {
+        Some(self.frames.iter().skip(number.checked_sub(self.first)? as usize))
+    }
+
     /// Skips to the oldest frame, for sessions that drop lines. Returns its number, the number of
     /// lines skipped since `lines_taken`, the newest of them, and the logs unavailable before the
     /// frame.
@@ -243,6 +250,7 @@ mod tests {
             bytes: Bytes::from(vec![b'x'; 1000]),
             lines,
             checkpoint,
+            accepted_at: None,
             entries: Vec::new(),
             trimmed: 0,
             unavailable: UnavailableLogs::default(),

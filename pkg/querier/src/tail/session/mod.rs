@@ -26,6 +26,7 @@
 //! * [`Session::next`] is cancel-safe: pending operations are stored in the session.
 
 mod account;
+mod progress;
 mod resume;
 mod tokens;
 
@@ -43,6 +44,7 @@ use tokio::time::{Instant, Sleep};
 
 pub(crate) use self::account::TailAccount;
 pub use self::account::{Ledger, TailInfo};
+pub use self::progress::Progress;
 use self::resume::ResumeState;
 use crate::metrics::Metrics;
 use crate::querier::Admission;
@@ -121,6 +123,9 @@ pub struct Session {
     lines_before_next: u64,
     /// Lines that the feed emitted before `next`.
     checkpoint: Checkpoint,
+    /// Estimate for the acceptance time of the next line while that is not in memory: that of the
+    /// last lines sent, or a later time at which none was waiting.
+    unsent_since: Timestamp,
     /// Time at which the tail began.
     origin: Timestamp,
     resume_state: Option<ResumeState>,
@@ -184,6 +189,7 @@ impl Session {
             next: snapshot.next,
             lines_before_next: snapshot.lines,
             checkpoint: snapshot.checkpoint.clone(),
+            unsent_since: options.clock.now(),
             origin: feed.opened(),
             resume_state: None,
             resumed: None,
@@ -347,6 +353,7 @@ impl Session {
         self.next += 1;
         self.lines_before_next += u64::from(frame.lines);
         self.checkpoint = frame.checkpoint;
+        self.unsent_since = frame.accepted_at.unwrap_or(self.unsent_since);
         self.unavailable = frame.unavailable;
         self.cursor.store(self.next, Ordering::Relaxed);
         self.count_matched(u64::from(frame.lines));
@@ -512,6 +519,8 @@ impl Session {
             encoder.push(line.timestamp, &text, &line.labels);
             if let AfterReplay::History(history) = after {
                 history.on_sent(&line);
+            } else {
+                self.unsent_since = line.accepted_at;
             }
             last = Some(line);
             if encoder.lines() >= MAX_FRAME_LINES || encoder.len_bytes() >= MAX_FRAME_BYTES {

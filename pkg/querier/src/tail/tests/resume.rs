@@ -530,3 +530,62 @@ fn test_logs_age_by_the_manual_clock() {
     assert_eq!((state.head.get(), state.aged_through.get()), (10, 7));
     assert_eq!(w.clock.now(), Timestamp(1000 * SECOND + SECOND / 5));
 }
+
+#[tokio::test(start_paused = true)]
+async fn progress_token_passes_lines_of_others() {
+    let (w, request) = (ResumeFixture::new(1, 1 << 20), tail("t", 0));
+    let mut session = w.querier(&[0], false).tail(request.clone()).await.unwrap();
+    (0..10).for_each(|_| w.push(0, "other", 0, "no match"));
+    assert!(remaining_lines(&mut session).await.is_empty());
+    let token = session.take_progress().unwrap().token.unwrap();
+    w.logs[0].trim(Seq::new(10));
+    push(&w, 0, 0..3);
+    let mut resumed = resume(&w.querier(&[0], false), &request, &token).await;
+    assert_eq!(remaining_lines(&mut resumed).await, numbers(0..3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn progress_tokens_cover_exactly_the_sent_lines() {
+    // The small buffer evicts the frames, so that the session catches up.
+    for buffer_bytes in [1 << 20, 2000] {
+        let (w, request) = (ResumeFixture::new(1, buffer_bytes), tail("t", 0));
+        push(&w, 0, 0..150);
+        let mut session = w.querier(&[0], false).tail(request.clone()).await.unwrap();
+        push(&w, 0, 150..500);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        loop {
+            let progress = session.take_progress().unwrap();
+            if let Some(token) = progress.token {
+                let mut resumed = resume(&w.querier(&[0], false), &request, &token).await;
+                assert_eq!(remaining_lines(&mut resumed).await, numbers(progress.ledger.delivered as u32..500));
+            }
+            if next(&mut session, Duration::from_secs(5)).await.is_none() {
+                break;
+            }
+        }
+        let token = session.take_progress().unwrap().token.unwrap();
+        push(&w, 0, 500..503);
+        let mut resumed = resume(&w.querier(&[0], false), &request, &token).await;
+        assert_eq!(remaining_lines(&mut resumed).await, numbers(500..503));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn progress_measures_lag_by_acceptance_time() {
+    for buffer_bytes in [1 << 20, 2000] {
+        let w = ResumeFixture::new(1, buffer_bytes);
+        let mut session = w.querier(&[0], false).tail(tail("t", 0)).await.unwrap();
+        let behind = |session: &mut Session| session.take_progress().unwrap().behind.as_secs();
+        w.clock.advance(Duration::from_secs(3600));
+        assert_eq!(behind(&mut session), 0);
+        // The pushes take 6.5 seconds, and their timestamps are much older.
+        numbers(0..325).iter().for_each(|text| w.push(0, "t", -500, text));
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(behind(&mut session), 6);
+        let sent = next(&mut session, Duration::from_secs(5)).await.unwrap().lines.len() as u64;
+        assert_eq!(behind(&mut session), (324 - sent) / 50);
+        remaining_lines(&mut session).await;
+        w.clock.advance(Duration::from_secs(60));
+        assert_eq!(behind(&mut session), 0);
+    }
+}

@@ -1,0 +1,75 @@
+//! The progress of a session between two frames, for clients that display it.
+//!
+//! Invariants:
+//! * Counts and token cover exactly the frames returned so far.
+//! * The lag follows from acceptance times, never from timestamps, which senders choose.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tailwater_model::Timestamp;
+
+use super::{AfterReplay, Ledger, Session, SessionState};
+
+/// See [`Session::take_progress`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Progress {
+    /// Counts of lines so far.
+    pub ledger: Ledger,
+    /// Time since the acceptance of the oldest live line that waits to be sent. Zero if none does.
+    pub behind: Duration,
+    /// Time of the measurement.
+    pub now: Timestamp,
+    /// Whether the tail was resumed without losses, if no frame has reported it.
+    pub resumed: Option<bool>,
+    /// Resume token. `None` while lines are replayed; their frames have tokens.
+    pub token: Option<Arc<str>>,
+}
+
+impl Session {
+    /// Measures the progress. The caller must pass [`Progress::resumed`] on to the client. Returns
+    /// `None` if a frame that is already counted has to be sent first.
+    pub fn take_progress(&mut self) -> Option<Progress> {
+        if self.pending_frame.is_some() {
+            return None;
+        }
+        let now = self.clock.now();
+        let oldest = self.oldest_unsent();
+        self.unsent_since = oldest.unwrap_or(now);
+        let (resumed, token) = match self.state {
+            SessionState::History(_) => (None, self.initial_token()),
+            SessionState::Live => {
+                self.advance_checkpoint();
+                (self.resumed.take(), self.signed_token(&self.resume_point()))
+            }
+            _ => (None, None),
+        };
+        Some(Progress { ledger: self.ledger(), behind: now.since(self.unsent_since), now, resumed, token })
+    }
+
+    /// Returns the acceptance time of the oldest line among those that are sent next.
+    fn oldest_unsent(&self) -> Option<Timestamp> {
+        match &self.state {
+            SessionState::Replaying(lines, AfterReplay::CatchUp(_)) => {
+                lines.iter().map(|(line, _)| line.accepted_at).min().or(Some(self.unsent_since))
+            }
+            SessionState::CatchUp(_) | SessionState::Joining => Some(self.unsent_since),
+            SessionState::Lagging | SessionState::Done(_) => None,
+            SessionState::History(_) | SessionState::Replaying(..) | SessionState::Live => {
+                match self.feed.buffer.lock().frames_from(self.next) {
+                    Some(mut frames) => frames.find_map(|frame| frame.accepted_at),
+                    None => Some(self.unsent_since),
+                }
+            }
+        }
+    }
+
+    /// Moves past batches without matching lines. A quiet tail would otherwise be resumed at its
+    /// last line, which the log may have trimmed long ago.
+    fn advance_checkpoint(&mut self) {
+        let snapshot = self.feed.buffer.lock().snapshot();
+        if snapshot.next == self.next && !self.has_missing_sources(&snapshot.checkpoint) {
+            self.checkpoint = snapshot.checkpoint;
+        }
+    }
+}
