@@ -17,10 +17,12 @@ const MAX_FILE_LINES: usize = 600;
 /// * {model, golang} ← logql ← wire ← {cluster, store ← ingester, querier} ← server ← the binary.
 /// * wire depends on logql because the trait between queriers and ingesters uses compiled queries
 ///   (docs/adr/0002-log-reader-trait.md).
+/// * ui holds only the files of the web page, which server serves.
 /// * The integration tests depend on no crate, so they use the product like a client.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 11] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 12] = [
     ("tailwater-model", &[]),
     ("tailwater-golang", &[]),
+    ("tailwater-ui", &[]),
     ("tailwater-logql", &["tailwater-golang", "tailwater-model"]),
     ("tailwater-wire", &["tailwater-golang", "tailwater-logql", "tailwater-model"]),
     ("tailwater-cluster", &["tailwater-logql", "tailwater-model", "tailwater-wire"]),
@@ -40,6 +42,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 11] = [
             "tailwater-model",
             "tailwater-querier",
             "tailwater-store",
+            "tailwater-ui",
             "tailwater-wire",
         ],
     ),
@@ -48,7 +51,8 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 11] = [
 ];
 
 /// All crates of the product except `tailwater-cluster`.
-const ALL_BUT_CLUSTER: [&str; 9] = [
+const ALL_BUT_CLUSTER: [&str; 10] = [
+    "tailwater-ui",
     "tailwater-model",
     "tailwater-golang",
     "tailwater-logql",

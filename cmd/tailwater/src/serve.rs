@@ -152,6 +152,7 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), Error> {
         }
     });
     print_status(&format!("listening {}", server.addrs()));
+    print_status(&format!("web page: {}", server.page_url()));
     server.run_until(async move { stop.wait().await }).await;
     Ok(())
 }

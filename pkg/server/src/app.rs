@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, watch};
 use crate::Config;
 use crate::cluster::Cluster;
 use crate::metrics::Metrics;
+use crate::pass::Passes;
 use crate::push::distributor::Distributor;
 use crate::read::queue::QueryQueue;
 use crate::storage::Storage;
@@ -31,6 +32,7 @@ pub(crate) struct App {
     pub(crate) cluster: Option<Cluster>,
     pub(crate) storage: Storage,
     pub(crate) querier: Arc<Querier>,
+    pub(crate) passes: Passes,
     pub(crate) metrics: Metrics,
     pub(crate) registry: Registry,
     pub(crate) tails: OpenTails,
@@ -51,6 +53,7 @@ impl App {
         cluster: Option<Cluster>,
         storage: Storage,
         querier: Arc<Querier>,
+        passes: Passes,
         metrics: Metrics,
         registry: Registry,
     ) -> Self {
@@ -64,6 +67,7 @@ impl App {
             cluster,
             storage,
             querier,
+            passes,
             metrics,
             registry,
             tails: OpenTails::new(),

@@ -3,7 +3,7 @@
 //! clients. In a cluster, [`cluster`] connects it with the other members.
 //!
 //! Path of a request: [`connection`] (timeouts) → `routes` (request id, metrics) → `push`, `read`,
-//! `tail` or `admin`. Errors of all crates become HTTP responses in [`api_error`].
+//! `tail`, `ui` or `admin`. Errors of all crates become HTTP responses in [`api_error`].
 
 mod admin;
 mod api_error;
@@ -15,11 +15,13 @@ mod connection;
 mod delete;
 mod exchange;
 mod form;
+mod host;
 mod listener;
 pub mod logging;
 mod metrics;
 mod origin;
 mod params;
+mod pass;
 mod push;
 mod read;
 mod request_id;
@@ -32,6 +34,7 @@ mod stream;
 mod tail;
 mod tenancy;
 mod tls;
+mod ui;
 
 pub use config::{
     ClientAuth, ClientTlsConfig, ClusterConfig, CommonConfig, CompactorConfig, Config, ConfigError, ConfigErrors,

@@ -1,5 +1,5 @@
-//! All routes, and what applies to every request: its id, its span, its metrics, and CORS. A known
-//! path with another method is answered with 405, any other path with 404.
+//! All routes, and what applies to every request: its id, its span, its metrics, the check of its
+//! host, and CORS. A known path with another method is answered with 405, any other path with 404.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use axum::Router;
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::Method;
 use axum::middleware::{Next, from_fn_with_state};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use tailwater_model::LogLimiter;
 use tracing::Instrument as _;
@@ -19,7 +19,7 @@ use crate::cluster::members_page;
 use crate::push::PushReceiver;
 use crate::read::{self, endpoint};
 use crate::request_id::{REQUEST_ID, RequestId};
-use crate::{admin, delete, origin, push, tail};
+use crate::{admin, delete, host, origin, push, tail, ui};
 
 static FAILED_REQUESTS: LogLimiter = LogLimiter::new(Duration::from_secs(1));
 
@@ -66,15 +66,28 @@ pub(crate) fn router(app: Arc<App>, receiver: Arc<PushReceiver>) -> Router {
         .route("/ring", get(members_page::members))
         .route("/memberlist", get(members_page::members))
         .route("/log_level", get(admin::log_level).post(admin::log_level))
-        .fallback(admin::not_found)
+        .route("/ui", get(ui::redirect))
+        .route("/ui/", get(ui::file))
+        .route("/ui/{*file}", get(ui::file))
+        .route(ui::PASS_PATH, get(ui::pass))
+        .fallback(fallback)
         .layer(from_fn_with_state(Arc::clone(&app), observe))
         .with_state(app)
+}
+
+/// `/` is no route, because clients other than browsers get 404 for every method.
+async fn fallback(request: Request) -> Response {
+    if ui::is_browser_at_root(request.method(), request.uri(), request.headers()) {
+        let (head, _) = request.into_parts();
+        return ui::redirect(head.uri, head.headers).await;
+    }
+    admin::not_found(request).await
 }
 
 /// The name of a route in log messages: the last fixed segment of its path, except that all ways to
 /// push or to query share a name.
 fn route_name(path: &str) -> &str {
-    match path.rsplit('/').find(|segment| !segment.starts_with('{')).unwrap_or_default() {
+    match path.rsplit('/').find(|segment| !segment.is_empty() && !segment.starts_with('{')).unwrap_or_default() {
         "logs" => "push",
         "query_range" => "query",
         name => name,
@@ -122,7 +135,13 @@ async fn observe(State(app): State<Arc<App>>, path: Option<MatchedPath>, request
             _ => "other",
         };
         let mut measurement = RequestMeasurement { app, method, path, started_at: Instant::now(), status: CLIENT_GONE };
-        let response = origin::with_cors(&measurement.app.config.server.allowed_origins, request, next).await;
+        let config = &measurement.app.config.server;
+        let response = match host::check(config.allowed_hosts.as_deref(), request.headers()) {
+            Err(error) => error.into_response(),
+            // No other origin may read a pass.
+            Ok(()) if request.uri().path() == ui::PASS_PATH => next.run(request).await,
+            Ok(()) => origin::with_cors(&config.allowed_origins, request, next).await,
+        };
         measurement.status = response.status().as_u16();
         response
     };

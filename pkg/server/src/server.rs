@@ -8,7 +8,7 @@
 
 use std::fmt;
 use std::future::Future;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +27,7 @@ use crate::cluster::peer_service::LocalPeer;
 use crate::cluster::{self, Cluster, JoinFn, JoinOptions};
 use crate::listener::{Listener, Protocol};
 use crate::metrics::Metrics;
+use crate::pass::Passes;
 use crate::push::distributor::Distributor;
 use crate::push::{PushReceiver, grpc};
 use crate::resume_secret;
@@ -126,6 +127,7 @@ impl Server {
             (None, storage.log_set())
         };
         let resume_secret = resume_secret::load(&config, secret.as_deref(), storage.objects()).await;
+        let passes = Passes::new(resume_secret.as_deref());
         let querier =
             Querier::new(querier_config(&config, resume_secret), nodes, Arc::clone(&limits), Arc::clone(&clock));
         querier.register_metrics(&mut registry);
@@ -136,7 +138,8 @@ impl Server {
             gossip: local.map(|local| local.gossip),
             otlp_grpc: otlp.as_ref().map(|otlp| otlp.addr),
         };
-        let app = App::new(config, tenancy, limits, clock, distributor, cluster, storage, querier, metrics, registry);
+        let app =
+            App::new(config, tenancy, limits, clock, distributor, cluster, storage, querier, passes, metrics, registry);
         let app = Arc::new(app);
         let mut listeners = vec![(listener, router(Arc::clone(&app), Arc::clone(&receiver)))];
         listeners.extend(pusher.map(|listener| (listener, grpc::pusher(&receiver))));
@@ -154,6 +157,18 @@ impl Server {
     #[must_use]
     pub fn addrs(&self) -> Addrs {
         self.addrs
+    }
+
+    /// The URL of the web page, for a browser on this machine.
+    #[must_use]
+    pub fn page_url(&self) -> String {
+        let mut address = self.addrs.http;
+        // Browsers refuse the wildcard address.
+        if address.ip().is_unspecified() {
+            address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
+        }
+        let scheme = if self.app.config.server.http_tls.is_on() { "https" } else { "http" };
+        format!("{scheme}://{address}/ui/")
     }
 
     /// Serves requests until `shutdown` resolves, then shuts down in order.

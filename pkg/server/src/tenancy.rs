@@ -42,6 +42,15 @@ impl Tenancy {
         }
     }
 
+    /// Applies the parameter `tenant` of a tail, which exists because browsers cannot set headers
+    /// of a WebSocket. It never replaces a header or a required one, which a proxy may control.
+    pub(crate) fn with_parameter(&self, claim: Claim, tenant: &str) -> Claim {
+        match claim {
+            Claim::Default(_) if self.auth_enabled.is_none() && !tenant.is_empty() => Claim::Header(tenant.to_owned()),
+            claim => claim,
+        }
+    }
+
     /// The tenant of requests without a header, if the header is honoured but not required.
     pub(crate) fn optional_default(&self) -> Option<&TenantId> {
         self.auth_enabled.is_none().then_some(&self.default_tenant)
@@ -89,7 +98,7 @@ pub(crate) enum Claim {
     /// No tenant is named, or authentication is off. The request belongs to
     /// [`Config::no_auth_tenant`].
     Default(TenantId),
-    /// The value of the tenant header.
+    /// The value of the tenant header, or of the parameter that stands for it.
     Header(String),
 }
 

@@ -10,6 +10,7 @@ use super::formats::{
     Choice, FilePath, Flag, GrpcPort, Integer, Keyword, LogLevel, Mebibytes, OptionalFlag, OptionalPort, Size, Text,
     TextList, TimeSpan, ValueFormat,
 };
+use super::hosts::Hosts;
 use super::origins::Origins;
 use super::retention::RetentionRules;
 use super::storage::Secret;
@@ -56,6 +57,7 @@ pub(super) const CONFIG_KEYS: &[Key<Config>] = keys! { Config;
     "server.otlp_grpc_listen_address" => server.otlp_grpc_listen_address: Text,
     "server.otlp_grpc_listen_port" => server.otlp_grpc_listen_port: OptionalPort,
     "server.allowed_origins" => server.allowed_origins: Origins,
+    "server.allowed_hosts" => server.allowed_hosts: Hosts,
     "server.http_listen_conn_limit" => server.http_listen_conn_limit: Integer<usize>,
     "server.http_server_read_timeout" => server.http_server_read_timeout: TimeSpan,
     "server.http_server_write_timeout" => server.http_server_write_timeout: TimeSpan,

@@ -10,6 +10,7 @@ mod cluster;
 mod document;
 mod file;
 mod formats;
+mod hosts;
 mod keys;
 mod loader;
 mod loki;
@@ -111,6 +112,9 @@ pub struct ServerConfig {
     /// Origins of web pages that may use the API: `*`, or `scheme://host[:port]` in lower case and
     /// without a default port.
     pub allowed_origins: Vec<String>,
+    /// Names that the header `Host` may have besides loopback names and IP addresses, in lower
+    /// case. `None` allows all.
+    pub allowed_hosts: Option<Vec<String>>,
     /// Largest number of open HTTP connections. 0 means no limit.
     pub http_listen_conn_limit: usize,
     /// Time limit for receiving a request.
@@ -214,6 +218,7 @@ impl Default for Config {
                 otlp_grpc_listen_address: String::new(),
                 otlp_grpc_listen_port: None,
                 allowed_origins: Vec::new(),
+                allowed_hosts: None,
                 http_listen_conn_limit: 0,
                 http_server_read_timeout: Duration::from_secs(30),
                 http_server_write_timeout: Duration::from_secs(30),

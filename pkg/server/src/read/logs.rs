@@ -11,6 +11,7 @@ use tailwater_querier::{Error, LogsRequest, MetaRequest, check_range, run_blocki
 use tailwater_wire::frame::TailEncoding;
 use tailwater_wire::response::{self, QueryStats, ResultEntry};
 
+use super::cursor::Paging;
 use super::{QueryContext, encoding, is_legacy, metric};
 use crate::api_error::ApiError;
 use crate::app::App;
@@ -18,7 +19,7 @@ use crate::form::Form;
 use crate::params::{InstantParams, RangeParams};
 
 /// Largest value of `skip`. The skipped lines are in memory during the query.
-const MAX_SKIP: usize = 1_000_000;
+pub(super) const MAX_SKIP: usize = 1_000_000;
 
 /// `/loki/api/v1/query_range`
 pub(crate) async fn range(app: Arc<App>, context: QueryContext) -> Result<Vec<u8>, ApiError> {
@@ -68,7 +69,14 @@ async fn logs(
     check_limits(context, &expr, params.limit)?;
     let mut stats = QueryStats { queued: context.queued, ..QueryStats::default() };
     let (mut lines, mut warnings) = (Vec::new(), Vec::new());
-    if let Some((start, end)) = allowed_range(context, params.start, params.end)? {
+    let paging = Paging::parse(&context.form, params)?;
+    let range = match &paging {
+        Some(paging) => paging.remaining(params.start, params.end),
+        None => Some((params.start, params.end)),
+    };
+    if let Some((start, end)) = range
+        && let Some((start, end)) = allowed_range(context, start, end)?
+    {
         check_bytes(app, context, vec![expr.selector.clone()], start, end).await?;
         let request = LogsRequest {
             tenants: TenantIds::clone(&context.tenants),
@@ -79,7 +87,11 @@ async fn logs(
             direction: params.direction,
             interval: params.interval,
         };
-        let found = app.querier.select_logs_after(request, skip(&context.form)?.unwrap_or(0)).await?;
+        let skip = match &paging {
+            Some(paging) => paging.skip(start),
+            None => skip(&context.form)?.unwrap_or(0),
+        };
+        let found = app.querier.select_logs_after(request, skip).await?;
         stats.bytes = found.scanned.bytes;
         stats.lines = found.scanned.lines;
         stats.matched = found.scanned.matched;
@@ -92,7 +104,13 @@ async fn logs(
     stats.took = context.started_at.elapsed();
     let entries =
         lines.iter().map(|(line, text)| ResultEntry { timestamp: line.timestamp, line: text, labels: &line.labels });
-    Ok(response::streams(entries, &encoding, &warnings, &stats))
+    let mut body = response::streams(entries, &encoding, &warnings, &stats);
+    if let Some(paging) = paging
+        && lines.len() >= params.limit as usize
+    {
+        paging.add_cursor(lines.iter().map(|(line, _)| line.timestamp), &mut body);
+    }
+    Ok(body)
 }
 
 /// The parameter `skip`, for paging through more lines of one timestamp than `limit` allows.

@@ -1,6 +1,7 @@
 //! The read endpoints, and what they have in common: parameters, limits, the query queue, and
 //! compression.
 
+mod cursor;
 mod detected;
 mod logs;
 mod meta;

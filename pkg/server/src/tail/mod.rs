@@ -11,6 +11,7 @@ mod drain_notice;
 mod end;
 mod explore;
 mod handshake;
+mod ledger;
 mod list;
 mod metric;
 mod request;
@@ -34,6 +35,7 @@ use self::delay::Delayed;
 use self::drain_notice::WithDrainNotice;
 use self::end::TailEnd;
 use self::explore::ExploreTail;
+use self::ledger::WithLedger;
 pub(crate) use self::list::list;
 use self::request::{SessionRequest, TailRequest};
 use self::socket::{ClientOptions, FrameSource, Socket};
@@ -41,11 +43,11 @@ use crate::api_error::ApiError;
 use crate::app::App;
 use crate::connection::Connection;
 use crate::listener::ConnectionGuard;
-use crate::origin;
 
 /// An open session of the querier.
 enum TailSession {
     Logs(Box<Session>),
+    WithLedger(Box<WithLedger>),
     Explore(Box<ExploreTail>),
     Canary(Box<Delayed<Session>>),
     Metric(Box<MetricSession>),
@@ -62,7 +64,7 @@ struct AcceptedTail {
 
 /// Answers a request for a tail.
 pub(crate) async fn tail(State(app): State<Arc<App>>, mut request: Request) -> Response {
-    if let Err(error) = origin::check_tail(&app.config.server.allowed_origins, request.headers()) {
+    if let Err(error) = request::check_origin(&app, &request) {
         return error.into_response();
     }
     if let Some(refusal) = drain_notice::refuse_new_tail(&app, &request) {
@@ -85,7 +87,8 @@ pub(crate) async fn tail(State(app): State<Arc<App>>, mut request: Request) -> R
     let upgrade = hyper::upgrade::on(&mut request);
     let guards = (app.tails.open(), request.extensions_mut().remove::<Arc<ConnectionGuard>>());
     drop(request);
-    let wants_notices = matches!(&session, SessionRequest::Logs(request) if request.notices);
+    let wants_notices =
+        matches!(&session, SessionRequest::Logs(request) | SessionRequest::WithLedger(request) if request.notices);
     let tail = AcceptedTail { session: Box::pin(open(&app, session)).await, client, options, encoding, wants_notices };
     let serve = async move {
         let _guards = guards;
@@ -144,6 +147,9 @@ async fn open(app: &App, request: SessionRequest) -> Result<TailSession, TailEnd
     let querier = &app.querier;
     let session = match request {
         SessionRequest::Logs(request) => querier.tail(request).await.map(|s| TailSession::Logs(s.into())),
+        SessionRequest::WithLedger(request) => {
+            querier.tail(request).await.map(|s| TailSession::WithLedger(WithLedger::new(s).into()))
+        }
         SessionRequest::Explore(request, viewer) => {
             ExploreTail::open(app, request, viewer).await.map(|s| TailSession::Explore(s.into()))
         }
@@ -164,6 +170,7 @@ impl TailSession {
     fn finish(self, end: &TailEnd) -> (u64, Ledger) {
         match self {
             Self::Logs(session) => (session.id(), session.ledger()),
+            Self::WithLedger(tail) => (tail.session.id(), tail.session.ledger()),
             Self::Canary(delayed) => (delayed.frames.id(), delayed.frames.ledger()),
             Self::Metric(session) => (session.id(), session.ledger()),
             Self::Explore(tail) => {
@@ -185,6 +192,7 @@ impl FrameSource for TailSession {
     async fn next(&mut self) -> SessionEvent {
         match self {
             Self::Logs(session) => session.next().await,
+            Self::WithLedger(tail) => tail.next().await,
             Self::Explore(tail) => tail.next().await,
             Self::Canary(delayed) => delayed.next().await,
             Self::Metric(session) => session.next().await,

@@ -15,6 +15,7 @@ use super::{explore, metric, resume};
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::form::Form;
+use crate::origin;
 use crate::params::TailParams;
 use crate::read::{encoding, is_legacy, query_string};
 
@@ -30,6 +31,8 @@ pub(super) struct TailRequest {
 /// The session to open at the querier.
 pub(super) enum SessionRequest {
     Logs(tailwater_querier::TailRequest),
+    /// A tail with `ledger=true`.
+    WithLedger(tailwater_querier::TailRequest),
     /// A tail of Grafana Explore, with its [`explore::viewer_key`].
     Explore(tailwater_querier::TailRequest, String),
     Canary(tailwater_querier::TailRequest),
@@ -47,6 +50,7 @@ pub(super) fn parse(app: &App, request: &Request) -> Result<TailRequest, ApiErro
     let claim = app.tenancy.claim(headers)?;
     let query_string = query_string(request.uri(), headers);
     let form = Form::parse(b"", &query_string).map_err(ApiError::bad_request)?;
+    let claim = app.tenancy.with_parameter(claim, form.get("tenant"));
     let (log_query, metric_query) = match run_blocking(|| syntax::parse(form.get("query")))? {
         Expr::Log(expr) => {
             let compiled = run_blocking(|| LogQuery::compile(&expr))?;
@@ -68,6 +72,7 @@ pub(super) fn parse(app: &App, request: &Request) -> Result<TailRequest, ApiErro
         options.heartbeat = if heartbeat { Heartbeat::Periodic } else { Heartbeat::Never };
     }
     let notices = flag(&form, "notices", "true or false")?.unwrap_or(false);
+    let ledger = flag(&form, "ledger", "true or false")?.unwrap_or(false);
     let resume = resume::from_request(&form, headers);
     if flag(&form, "metrics", "0 or 1")?.unwrap_or(false) {
         resume.check_metric()?;
@@ -96,6 +101,7 @@ pub(super) fn parse(app: &App, request: &Request) -> Result<TailRequest, ApiErro
     let uses_extensions = notices || on_slow == OnSlow::Drop || resume != resume::ResumeParam::Off;
     let request = resume.apply(app, &form, request)?;
     let session = match client {
+        _ if ledger => SessionRequest::WithLedger(request),
         TailClient::Grafana if !uses_extensions => {
             SessionRequest::Explore(request, explore::viewer_key(&query_string, headers))
         }
@@ -105,8 +111,35 @@ pub(super) fn parse(app: &App, request: &Request) -> Result<TailRequest, ApiErro
     Ok(TailRequest { session, options })
 }
 
+/// Checks that the request has an allowed origin or a valid pass.
+///
+/// # Errors
+/// 403 otherwise.
+pub(super) fn check_origin(app: &App, request: &Request) -> Result<(), ApiError> {
+    origin::check_tail(&app.config.server.allowed_origins, request.headers()).or_else(|mut refusal| {
+        match parameters(request).get("pass") {
+            "" => Err(refusal),
+            pass if app.passes.is_valid(pass, app.clock.now()) => Ok(()),
+            _ => {
+                refusal.text = format!("the pass is invalid or has expired, and {}", refusal.text);
+                Err(refusal)
+            }
+        }
+    })
+}
+
+/// The parameter `flags` stands for the header, which browsers cannot set for a WebSocket.
 pub(super) fn frame_encoding(request: &Request) -> TailEncoding {
-    if is_legacy(request.uri()) { TailEncoding::Legacy } else { encoding(request.headers()) }
+    match encoding(request.headers()) {
+        _ if is_legacy(request.uri()) => TailEncoding::Legacy,
+        TailEncoding::V1 { flags, .. } if flags.is_empty() => TailEncoding::v1(parameters(request).all("flags")),
+        of_header => of_header,
+    }
+}
+
+/// Empty if the query string is invalid, which [`parse`] reports.
+fn parameters(request: &Request) -> Form {
+    Form::parse(b"", &query_string(request.uri(), request.headers())).unwrap_or_default()
 }
 
 /// A boolean parameter. `None` if it is missing or empty.

@@ -4,10 +4,13 @@
 
 mod admin;
 mod client;
+mod cursor;
 mod drilldown;
+mod ledger;
 mod limits;
 mod metric;
 mod push;
 mod read;
 mod tail;
 mod tail_of_tenants;
+mod ui;

@@ -1,0 +1,32 @@
+//! The setting `server.allowed_hosts`, for which an empty list differs from no value.
+
+use serde_json::Value;
+
+use super::formats::{TextList, ValueFormat};
+use super::yaml::YamlNode;
+
+/// Value format of an optional list of host names.
+pub(super) struct Hosts;
+
+impl ValueFormat for Hosts {
+    type Value = Option<Vec<String>>;
+
+    fn parse(node: &YamlNode) -> Result<Self::Value, String> {
+        if *node == YamlNode::Null {
+            return Ok(None);
+        }
+        TextList::parse(node)?.iter().map(|text| normalise(text)).collect::<Result<_, _>>().map(Some)
+    }
+
+    fn to_json(value: &Self::Value) -> Value {
+        value.as_ref().map_or(Value::Null, TextList::to_json)
+    }
+}
+
+fn normalise(text: &str) -> Result<String, String> {
+    let name = text.trim().trim_end_matches('.').to_ascii_lowercase();
+    if name.is_empty() || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b)) {
+        return Err(format!("{text:?} is no host name; allowed: names in ASCII, without a scheme, port or wildcard"));
+    }
+    Ok(name)
+}

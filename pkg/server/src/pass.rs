@@ -1,0 +1,74 @@
+//! Passes: signed times with which the web page opens tails behind a proxy that rewrites `Host`.
+//!
+//! Invariants:
+//! * `/ui/pass` never has CORS headers, so only scripts of the server's own origin can read a pass.
+//! * A pass replaces the check of `Origin` and nothing else. It is no authentication.
+//! * Members of different versions accept each other's passes (docs/formats/pass-and-cursor.md).
+
+use std::ops::RangeInclusive;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::hmac::{self, HMAC_SHA256, Key};
+use ring::rand::SystemRandom;
+use tailwater_model::Timestamp;
+
+const SECOND: i64 = 1_000_000_000;
+
+/// Age of a valid pass, in nanoseconds. It is negative if the issuer's clock is ahead.
+const VALID_AGE: RangeInclusive<i64> = -60 * SECOND..=60 * SECOND;
+
+/// Keeps signatures of passes and of resume tokens from being valid for each other.
+const KEY_CONTEXT: &[u8] = b"tailwater passes 1";
+
+pub(crate) struct Passes {
+    key: Key,
+}
+
+impl Passes {
+    /// Without a secret, passes are valid only in this process.
+    pub(crate) fn new(resume_secret: Option<&[u8]>) -> Self {
+        let key = match resume_secret {
+            Some(secret) => Key::new(HMAC_SHA256, hmac::sign(&Key::new(HMAC_SHA256, secret), KEY_CONTEXT).as_ref()),
+            None => Key::generate(HMAC_SHA256, &SystemRandom::new()).expect("supported systems provide random bytes"),
+        };
+        Self { key }
+    }
+
+    pub(crate) fn issue(&self, now: Timestamp) -> String {
+        let time = now.nanos().to_be_bytes();
+        URL_SAFE_NO_PAD.encode([&time, hmac::sign(&self.key, &time).as_ref()].concat())
+    }
+
+    pub(crate) fn is_valid(&self, pass: &str, now: Timestamp) -> bool {
+        let bytes = URL_SAFE_NO_PAD.decode(pass).unwrap_or_default();
+        bytes.split_first_chunk().is_some_and(|(time, signature)| {
+            VALID_AGE.contains(&now.nanos().saturating_sub(i64::from_be_bytes(*time)))
+                && hmac::verify(&self.key, time, signature).is_ok()
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pass_lasts_a_minute_on_every_member() {
+        let pass = Passes::new(Some(b"s")).issue(Timestamp(1000 * SECOND));
+        for (now, is_valid) in [(939, false), (950, true), (1000, true), (1060, true), (1061, false)] {
+            assert_eq!(Passes::new(Some(b"s")).is_valid(&pass, Timestamp(now * SECOND)), is_valid, "{now}");
+        }
+    }
+
+    #[test]
+    fn foreign_and_altered_passes_are_invalid() {
+        let (passes, now) = (Passes::new(None), Timestamp(0));
+        let pass = passes.issue(now);
+        assert!(passes.is_valid(&pass, now));
+        let other_time = format!("{}B{}", &pass[..9], &pass[10..]);
+        for bad in ["", "é", &pass[..12], &other_time, &Passes::new(None).issue(now)] {
+            assert!(!passes.is_valid(bad, now), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! The files of the web page. `build.rs` links and compresses the sources in `web/`.
+//!
+//! | path | files |
+//! |---|---|
+//! | empty, `start.js` | `index.html` and the loader; they change with each version |
+//! | `a/<hash>/NAME` | all others; the content of such a path never changes |
+
+#[cfg(test)]
+mod link;
+
+use std::borrow::Cow;
+use std::io::Read as _;
+use std::path::Path;
+
+use flate2::read::GzDecoder;
+
+/// Hash of all embedded files.
+pub const HASH: &str = env!("UI_HASH");
+
+/// Names and gzip-compressed contents.
+static FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
+
+const INDEX: &str = "index.html";
+const LOADER: &str = "start.js";
+
+/// The place from which files are read.
+#[derive(Clone, Copy, Debug)]
+pub enum Files<'a> {
+    /// The linked files in the binary.
+    Embedded,
+    /// Unlinked sources, read for each request.
+    Folder(&'a Path),
+}
+
+/// The way in which a client may reuse a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Caching {
+    /// The content of the path never changes.
+    Immutable,
+    /// The content is the same while [`HASH`] is.
+    Revalidate,
+    /// The file may be edited at any time.
+    Never,
+}
+
+/// A file of the page.
+#[derive(Clone, Debug)]
+pub struct File {
+    /// Media type, with the character set.
+    pub content_type: &'static str,
+    /// The way in which a client may reuse it.
+    pub caching: Caching,
+    /// `content` is compressed.
+    pub is_gzip: bool,
+    /// Body of the response.
+    pub content: Cow<'static, [u8]>,
+}
+
+impl Files<'_> {
+    /// Returns the source folder in a debug build, so that an edit needs only a reload. Returns the
+    /// embedded files in other builds, and if the folder is gone.
+    #[must_use]
+    pub fn of_build() -> Self {
+        let folder = Path::new(env!("UI_SOURCE_FOLDER"));
+        if cfg!(debug_assertions) && folder.is_dir() { Self::Folder(folder) } else { Self::Embedded }
+    }
+
+    /// Returns the file at a path relative to the page.
+    #[must_use]
+    pub fn get(self, path: &str, accepts_gzip: bool) -> Option<File> {
+        let (name, caching) = match path {
+            "" | INDEX => (INDEX, Caching::Revalidate),
+            LOADER => (LOADER, Caching::Revalidate),
+            _ => (hashed_name(path)?, Caching::Immutable),
+        };
+        let content_type = content_type(name)?;
+        if let Self::Folder(folder) = self {
+            let text = std::fs::read_to_string(folder.join(name)).ok()?;
+            let text = if name == INDEX { text.replace("a/HASH/", &format!("a/{HASH}/")) } else { text };
+            let content = text.into_bytes().into();
+            return Some(File { content_type, caching: Caching::Never, is_gzip: false, content });
+        }
+        let (_, gzip) = *FILES.iter().find(|(known, _)| *known == name)?;
+        let content = if accepts_gzip { gzip.into() } else { decompress(gzip)?.into() };
+        Some(File { content_type, caching, is_gzip: accepts_gzip, content })
+    }
+}
+
+/// Returns the part of a path after `a/<hash>/`, unless it could lead out of the source folder.
+fn hashed_name(path: &str) -> Option<&str> {
+    let name = path.strip_prefix("a/")?.strip_prefix(HASH)?.strip_prefix('/')?;
+    let is_plain = |segment: &str| {
+        segment.starts_with(|c| c != '.') && segment.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
+    };
+    (name.split('/').all(is_plain) && name != INDEX && name != LOADER).then_some(name)
+}
+
+fn content_type(name: &str) -> Option<&'static str> {
+    match name.rsplit_once('.')?.1 {
+        "html" => Some("text/html; charset=utf-8"),
+        "js" => Some("text/javascript; charset=utf-8"),
+        "css" => Some("text/css; charset=utf-8"),
+        "svg" => Some("image/svg+xml"),
+        _ => None,
+    }
+}
+
+fn decompress(gzip: &[u8]) -> Option<Vec<u8>> {
+    let mut plain = Vec::new();
+    GzDecoder::new(gzip).read_to_end(&mut plain).ok()?;
+    Some(plain)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sources() -> Files<'static> {
+        Files::Folder(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/web")))
+    }
+
+    #[test]
+    fn index_names_only_existing_files() {
+        for files in [Files::Embedded, sources()] {
+            let index = String::from_utf8(files.get("", false).unwrap().content.into_owned()).unwrap();
+            let paths: Vec<_> = index.split('"').filter(|text| text.starts_with("a/") || *text == LOADER).collect();
+            assert!(paths.len() >= 4, "{index}");
+            for path in paths {
+                assert!(files.get(path, true).is_some(), "{path}");
+            }
+        }
+    }
+
+    #[test]
+    fn embedded_files_are_decompressed_on_request() {
+        let [gzip, plain] = [true, false].map(|gzip| Files::Embedded.get(LOADER, gzip).unwrap());
+        assert!(gzip.is_gzip && !plain.is_gzip);
+        assert_eq!(decompress(&gzip.content).unwrap(), *plain.content);
+    }
+
+    #[test]
+    fn paths_cannot_leave_the_source_folder() {
+        assert_eq!(sources().get(&format!("a/{HASH}/main.js"), true).unwrap().caching, Caching::Never);
+        let absolute = concat!(env!("CARGO_MANIFEST_DIR"), "/web/main.js");
+        for name in ["../web/main.js", "style/../main.js", "..\\web\\main.js", "%2e%2e/web/main.js", absolute, ""] {
+            assert!(sources().get(&format!("a/{HASH}/{name}"), true).is_none(), "{name}");
+        }
+    }
+}
