@@ -265,6 +265,19 @@ async fn demo_runs_and_stops() {
         let line = within("a line of the demo", shown.next_line()).await.unwrap();
         assert!(line.is_some_and(|line| !line.contains('\u{1b}')), "plain when not a terminal");
     }
+    let mut welcome = BufReader::new(demo.stderr.take().unwrap()).lines();
+    let address = loop {
+        let line = within("the address of the page", welcome.next_line()).await.unwrap().unwrap();
+        if let Some(url) = line.split_whitespace().find_map(|word| word.strip_suffix("/ui/")) {
+            break url.to_owned();
+        }
+    };
+    for (query, from, to) in
+        [(r#"{namespace="shop"}"#, "now-1h", "now-55m"), (r#"{app="checkout"} |= "refused""#, "now-3m", "now-1m")]
+    {
+        let history = command(["query", "--addr", &address, "--from", from, "--to", to, query]).output().await.unwrap();
+        assert!(history.status.success() && !history.stdout.is_empty(), "{query}: {history:?}");
+    }
     signal(demo.id().unwrap(), "INT").await;
     let drain = async { while matches!(shown.next_line().await, Ok(Some(_))) {} };
     let (status, ()) = within("the demo to stop", async { tokio::join!(demo.wait(), drain) }).await;

@@ -1,24 +1,22 @@
 //! `tailwater demo`: runs a server, a source of logs and a tail in one terminal.
 
+mod request;
 mod shop;
+mod source;
 
-use std::collections::BTreeMap;
 use std::io::{self, BufWriter};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use bytes::Bytes;
 use clap::Args;
-use tailwater_model::{Backoff, Labels, Timestamp};
+use tailwater_model::Timestamp;
 use tailwater_server::{Config, Server};
-use tailwater_wire::push::{PushEntry, encode_request};
-use tokio::time::sleep_until;
 
-use self::shop::{DemoLine, DemoShop};
-use crate::client::{Endpoint, HttpClient, ServerArgs};
+use self::shop::DemoShop;
+use self::source::DemoSource;
+use crate::client::ServerArgs;
 use crate::error::Error;
-use crate::push::sender::{PushOutcome, PushSender, RetryPolicy};
 use crate::serve::{ListenAddr, parse_listen_addr};
 use crate::signals::StopSignal;
 use crate::tail::event::TailEvent;
@@ -35,7 +33,8 @@ Examples:
   tailwater demo --rate 2000 --seed 7         much more, and the same lines every time
 
 The server listens on 127.0.0.1:3100, or on a free port if that is taken, and keeps no data after
-the end. While it runs, any client of Loki's API can push to it, tail it and query it.";
+the end. It starts with an hour of history, which its web page shows. While it runs, any client of
+Loki's API can push to it, tail it and query it.";
 
 const DEFAULT_PORT: u16 = 3100;
 /// About the limit of a terminal and of the server's default limits.
@@ -43,9 +42,8 @@ const MAX_RATE: f64 = 20_000.0;
 const HISTORY_LIMIT: u32 = 100;
 /// Short, because the demo has no data to keep.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-const MAX_PUSH_LINES: usize = 1000;
-const RETRY_POLICY: RetryPolicy =
-    RetryPolicy { backoff: Backoff::new(Duration::from_millis(50), Duration::from_secs(1)), max_retries: 5 };
+/// Admits the history, which is pushed at once.
+const BURST_MB: f64 = 32.0;
 
 /// Try Tailwater: run a server, a source of logs and a tail
 #[derive(Args, Debug)]
@@ -75,21 +73,26 @@ pub(crate) struct DemoArgs {
 /// # Errors
 /// The server cannot listen, the query is refused, or the output cannot be written.
 pub(crate) async fn run(args: DemoArgs) -> Result<(), Error> {
-    let stop = with_time_limit(StopSignal::listen()?, args.duration);
+    let stop = StopSignal::listen()?;
     let screen = Screen::detect(args.output.no_color);
     let (server, port_taken) = start_server(args.http_listen.as_ref()).await?;
-    let address = server.addrs().http;
+    let (address, page) = (server.addrs().http, server.page_url());
     let (stop_server, mut server_stop) = StopSignal::manual();
     let serving = tokio::spawn(server.run_until(async move { server_stop.wait().await }));
 
     let endpoint = Arc::new(ServerArgs::local(address).endpoint()?);
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000));
-    print_status(&welcome(screen.err, address, port_taken, seed, &args));
-    let pushing = tokio::spawn(push_lines(Arc::clone(&endpoint), DemoShop::new(seed, args.rate), stop.clone()));
+    let mut source = DemoSource::new(Arc::clone(&endpoint), DemoShop::new(seed, args.rate), stop.clone());
+    source.push_history().await;
+    // The tail starts after the history, which would flood the terminal.
+    let start = Timestamp::now();
+    let stop = with_time_limit(stop, args.duration);
+    print_status(&welcome(screen.err, address, &page, port_taken, seed, &args));
+    let pushing = tokio::spawn(source.push_live(stop.clone()));
 
     let options = TailOptions {
         query: args.query,
-        start: Timestamp::now(),
+        start,
         limit: HISTORY_LIMIT,
         delay_for: 0,
         reconnect: true,
@@ -133,6 +136,7 @@ async fn start_server(listen: Option<&ListenAddr>) -> Result<(Server, bool), Err
     let mut config = Config::default();
     // The demo keeps no data.
     config.ingester.wal.enabled = false;
+    config.limits.ingestion_burst_size_mb = BURST_MB;
     config.server.http_listen_address = listen.map_or_else(|| "127.0.0.1".to_owned(), |l| l.host.clone());
     config.server.http_listen_port = listen.map_or(DEFAULT_PORT, |l| l.port);
     match Server::start(config.clone()).await {
@@ -146,60 +150,18 @@ async fn start_server(listen: Option<&ListenAddr>) -> Result<(Server, bool), Err
     }
 }
 
-/// Pushes the generated lines at their times.
-async fn push_lines(endpoint: Arc<Endpoint>, mut shop: DemoShop, mut stop: StopSignal) {
-    let mut sender = PushSender::new(HttpClient::new(endpoint), RETRY_POLICY, stop.clone());
-    let mut due = Instant::now();
-    let mut last = Timestamp::MIN;
-    loop {
-        let mut lines = Vec::new();
-        // At high rates several events are due per tick of the timer, which is a millisecond.
-        while due <= Instant::now() && lines.len() < MAX_PUSH_LINES {
-            let event = shop.next();
-            lines.extend(event.lines);
-            due += event.delay;
-        }
-        if let Ok(body) = encode_push(&lines, &mut last)
-            && !lines.is_empty()
-        {
-            let mut notice = |reason: String| print_status(&reason);
-            match sender.send(body, &mut notice).await {
-                PushOutcome::Accepted => {}
-                PushOutcome::Refused(reason) | PushOutcome::GivenUp(reason) => print_status(&reason),
-            }
-        }
-        tokio::select! {
-            () = stop.wait() => return,
-            () = sleep_until(due.into()) => {}
-        }
-    }
-}
-
-/// Encodes a push body with the lines grouped by stream. Timestamps increase from line to line.
-fn encode_push(lines: &[DemoLine], last: &mut Timestamp) -> Result<Bytes, tailwater_wire::Error> {
-    let mut streams: BTreeMap<String, Vec<PushEntry<'_>>> = BTreeMap::new();
-    for line in lines {
-        let at = Timestamp::now().max(Timestamp(last.nanos().saturating_add(1)));
-        *last = at;
-        let pairs = [("app", line.app), ("env", "demo"), ("pod", &line.pod)];
-        let labels = Labels::from_pairs(pairs.iter().map(|(n, v)| ((*n).into(), (*v).into())).collect());
-        let entry = PushEntry { timestamp: at, line: line.text.as_bytes(), metadata: &[] };
-        streams.entry(labels.to_string()).or_default().push(entry);
-    }
-    encode_request(streams.iter().map(|(labels, entries)| (labels.as_str(), entries.iter().copied()))).map(Bytes::from)
-}
-
-fn welcome(palette: Palette, address: SocketAddr, port_taken: bool, seed: u64, args: &DemoArgs) -> String {
+fn welcome(palette: Palette, address: SocketAddr, page: &str, port_taken: bool, seed: u64, args: &DemoArgs) -> String {
     let reason = if port_taken { format!("  (port {DEFAULT_PORT} is taken)") } else { String::new() };
     format!(
         "{title}\n  \
-         server  {url}{reason}\n  \
-         source  7 services of a small shop, about {rate} lines/s, --seed {seed}\n  \
+         page    {page}\n  \
+         server  http://{address}{reason}\n  \
+         source  8 services of a small shop, about {rate} lines/s, --seed {seed}\n  \
          tail    {query}\n\n\
          {while_it_runs}\n{hints}\n\n\
          {end}",
         title = palette.bold("tailwater demo"),
-        url = palette.good(format!("http://{address}")),
+        page = palette.good(page),
         rate = args.rate,
         query = args.query,
         while_it_runs = palette.dim("While it runs, in another terminal:"),
@@ -241,19 +203,6 @@ fn parse_rate(text: &str) -> Result<f64, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::lines_of_body;
-
-    #[test]
-    fn demo_lines_keep_order_across_streams() {
-        let line = |app, text: &str| DemoLine { app, pod: format!("{app}-1"), text: text.to_owned() };
-        let mut last = Timestamp::MIN;
-        let body = encode_push(&[line("b", "1"), line("a", "2"), line("b", "3")], &mut last).unwrap();
-        let got = lines_of_body(&body);
-        let text: Vec<_> = got.iter().map(|(l, _, t)| (l.as_str(), t.as_slice())).collect();
-        let (a, b) = ("{app=\"a\", env=\"demo\", pod=\"a-1\"}", "{app=\"b\", env=\"demo\", pod=\"b-1\"}");
-        assert_eq!(text, [(a, &b"2"[..]), (b, b"1"), (b, b"3")]);
-        assert!(got[1].1 < got[0].1 && got[0].1 < got[2].1);
-    }
 
     #[test]
     fn hints_name_the_running_server() {

@@ -1,149 +1,116 @@
 //! A generator of logs: the services of a small shop.
 //!
-//! Requests leave lines in several services. There are also background noise, bursts and occasional
-//! errors. The same seed generates the same lines.
+//! Requests leave lines in several services. There are also background noise, bursts and rare
+//! errors. Shortly before the end of the history, the card service begins to time out; from then
+//! on it recovers and fails in turns. The same seed generates the same lines.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fastrand::Rng;
 
+use super::request::{USERS, request_lines};
+
+/// Time that has passed in the shop when the demo starts.
+pub(super) const HISTORY: Duration = Duration::from_secs(3600);
+/// Lines per second. It bounds the time that the demo needs to start.
+const MAX_HISTORY_RATE: f64 = 20.0;
+
+const FIRST_INCIDENT: Duration = HISTORY.saturating_sub(Duration::from_secs(120));
+const INCIDENT_SECONDS: u64 = 7 * 60;
+/// Time from the start of an incident to the start of the next.
+const INCIDENT_PERIOD_SECONDS: u64 = 11 * 60;
+
+/// Keeps times in range at tiny rates.
+const MAX_DELAY_SECONDS: f64 = 86_400.0;
+
 /// A line and the labels of its stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct DemoLine {
-    pub(crate) app: &'static str,
-    pub(crate) pod: String,
-    pub(crate) text: String,
+pub(super) struct DemoLine {
+    pub(super) app: &'static str,
+    pub(super) pod: String,
+    pub(super) text: String,
 }
 
-/// Lines with the same time, and the delay until the next event.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct DemoEvent {
-    pub(crate) lines: Vec<DemoLine>,
-    pub(crate) delay: Duration,
+impl DemoLine {
+    /// Creates a line of a random pod.
+    pub(super) fn new(random: &mut Rng, app: &'static str, text: String) -> Self {
+        Self { app, pod: format!("{app}-{}", pick(random, &["x7k2p", "m4qzd", "9fwhj"])), text }
+    }
+
+    pub(super) fn namespace(&self) -> &'static str {
+        if matches!(self.app, "gateway" | "auth" | "cache" | "postgres") { "platform" } else { "shop" }
+    }
 }
 
-pub(crate) struct DemoShop {
+pub(super) fn pick(random: &mut Rng, from: &[&'static str]) -> &'static str {
+    from[random.usize(..from.len())]
+}
+
+/// An endless iterator over lines in time order. Times count from the start of the history.
+pub(super) struct DemoShop {
     random: Rng,
     rate: f64,
-    /// Remaining lines of the current burst.
-    burst_lines: u32,
-    burst_kind: u32,
+    next_event: Duration,
+    /// Lines of events that have begun, by time.
+    scheduled: BTreeMap<Duration, DemoLine>,
 }
 
-const PATHS: [&str; 8] = [
-    "/",
-    "/api/v1/products",
-    "/api/v1/products/4711",
-    "/api/v1/cart",
-    "/api/v1/checkout",
-    "/api/v1/orders",
-    "/login",
-    "/static/app.js",
-];
-const USERS: [&str; 6] = ["ada", "grace", "linus", "margaret", "dennis", "barbara"];
-/// Lines of a burst per event.
-const BURST_EVENT_LINES: u32 = 4;
+impl Iterator for DemoShop {
+    type Item = (Duration, DemoLine);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        while self.scheduled.first_key_value().is_none_or(|(at, _)| *at >= self.next_event) {
+            self.schedule_event();
+        }
+        self.scheduled.pop_first()
+    }
+}
 
 impl DemoShop {
     /// Creates a shop that writes about `rate` lines per second.
-    pub(crate) fn new(seed: u64, rate: f64) -> Self {
-        Self { random: Rng::with_seed(seed), rate, burst_lines: 0, burst_kind: 0 }
+    pub(super) fn new(seed: u64, rate: f64) -> Self {
+        Self { random: Rng::with_seed(seed), rate, next_event: Duration::ZERO, scheduled: BTreeMap::new() }
     }
 
-    pub(crate) fn next(&mut self) -> DemoEvent {
-        if self.burst_lines > 0 {
-            let lines: Vec<DemoLine> =
-                (0..BURST_EVENT_LINES.min(self.burst_lines)).map(|_| self.burst_line()).collect();
-            self.burst_lines -= lines.len() as u32;
-            return DemoEvent { delay: self.delay(lines.len()) / 8, lines };
-        }
+    fn schedule_event(&mut self) {
+        let start = self.next_event;
+        let since_first = start.checked_sub(FIRST_INCIDENT);
+        let is_incident = since_first.is_some_and(|time| time.as_secs() % INCIDENT_PERIOD_SECONDS < INCIDENT_SECONDS);
+        let single = |line| vec![(Duration::ZERO, line)];
         let lines = match self.random.u32(..1000) {
-            0..560 => self.request_lines(),
-            560..680 => vec![self.worker_line()],
-            680..790 => vec![self.database_line()],
-            790..880 => vec![self.login_line()],
-            880..950 => vec![self.cache_line()],
-            950..985 => vec![self.error_line()],
-            985..992 => vec![self.crash_line()],
-            _ => {
-                self.burst_lines = self.random.u32(20..60);
-                self.burst_kind = self.random.u32(..2);
-                vec![self.burst_line()]
-            }
+            0..560 => request_lines(&mut self.random, is_incident),
+            560..780 => single(self.worker_line()),
+            780..850 => single(self.database_line()),
+            850..940 => single(self.login_line()),
+            940..942 => single(self.error_line()),
+            942..945 if is_incident => single(self.crash_line()),
+            945 => self.burst(),
+            _ => single(self.cache_line()),
         };
-        DemoEvent { delay: self.delay(lines.len()), lines }
+        self.next_event = start + self.delay(lines.len());
+        for (offset, line) in lines {
+            let mut at = start + offset;
+            while self.scheduled.contains_key(&at) {
+                at += Duration::from_nanos(1);
+            }
+            self.scheduled.insert(at, line);
+        }
     }
 
     /// Returns a random delay. Its average keeps the rate.
     fn delay(&mut self, lines: usize) -> Duration {
-        let mean = lines as f64 / self.rate;
+        let rate = if self.next_event < HISTORY { self.rate.min(MAX_HISTORY_RATE) } else { self.rate };
         let random = -(1.0 - self.random.f64()).ln();
-        Duration::from_secs_f64(mean * random.min(4.0))
-    }
-
-    fn pod(&mut self, app: &'static str) -> String {
-        let suffixes = ["x7k2p", "m4qzd", "9fwhj"];
-        format!("{app}-{}", suffixes[self.random.usize(..suffixes.len())])
+        Duration::from_secs_f64((lines as f64 / rate * random.min(4.0)).min(MAX_DELAY_SECONDS))
     }
 
     fn line(&mut self, app: &'static str, text: String) -> DemoLine {
-        DemoLine { app, pod: self.pod(app), text }
+        DemoLine::new(&mut self.random, app, text)
     }
 
     fn pick(&mut self, from: &[&'static str]) -> &'static str {
-        from[self.random.usize(..from.len())]
-    }
-
-    /// Identifies the lines of one request.
-    fn request_id(&mut self) -> String {
-        format!("{:08x}", self.random.u32(..))
-    }
-
-    /// The lines of a request: text of the gateway, JSON of the API and sometimes logfmt of the
-    /// checkout.
-    fn request_lines(&mut self) -> Vec<DemoLine> {
-        let (rid, path) = (self.request_id(), self.pick(&PATHS));
-        let ms = 3 + self.random.u32(..40) * self.random.u32(1..8);
-        let status = match self.random.u32(..100) {
-            0..88 => 200,
-            88..93 => 304,
-            93..97 => 404,
-            97..99 => 429,
-            _ => 503,
-        };
-        let method = if path.ends_with("checkout") || path.ends_with("login") { "POST" } else { "GET" };
-        let client = format!("203.0.113.{}", self.random.u8(1..255));
-        let size = self.random.u32(200..40_000);
-        let mut lines = vec![
-            self.line("gateway", format!("{client} \"{method} {path} HTTP/1.1\" {status} {size} {ms}ms rid={rid}")),
-        ];
-        if path.starts_with("/api") {
-            let level = match status {
-                503 => "error",
-                429 => "warn",
-                _ => "info",
-            };
-            let text = format!(
-                "{{\"level\":\"{level}\",\"msg\":\"{}\",\"method\":\"{method}\",\"path\":\"{path}\",\"status\":{status},\"ms\":{ms},\"rid\":\"{rid}\"}}",
-                match status {
-                    404 => "nothing there",
-                    400.. => "request failed",
-                    _ => "request served",
-                },
-            );
-            lines.push(self.line("api", text));
-        }
-        if path.ends_with("checkout") && status == 200 {
-            let (user, total) = (self.pick(&USERS), self.random.u32(500..30_000));
-            let text = format!(
-                "level=info msg=\"order placed\" user={user} items={} total={}.{:02} rid={rid}",
-                self.random.u32(1..9),
-                total / 100,
-                total % 100
-            );
-            lines.push(self.line("checkout", text));
-        }
-        lines
+        pick(&mut self.random, from)
     }
 
     fn worker_line(&mut self) -> DemoLine {
@@ -184,47 +151,37 @@ impl DemoShop {
         self.line("cache", format!("level=debug msg=stats hit_ratio=0.{hit} keys={keys} evicted={evicted}"))
     }
 
-    /// Returns an error, in some cases with a stack trace.
+    /// Returns an error that has nothing to do with the incident.
     fn error_line(&mut self) -> DemoLine {
-        let rid = self.request_id();
-        match self.random.u32(..3) {
-            0 => {
-                let order = self.random.u32(10_000..99_999);
-                let text = format!(
-                    "ERROR [send-mail] job {order} failed: ConnectionResetError: [Errno 104] Connection reset by peer\n\
-                     Traceback (most recent call last):\n  File \"/app/worker/mail.py\", line 88, in deliver\n    \
-                     smtp.send_message(message)\n  File \"/usr/lib/python3.13/smtplib.py\", line 986, in send_message\n\
-                     ConnectionResetError: [Errno 104] Connection reset by peer"
-                );
-                self.line("worker", text)
-            }
-            1 => {
-                let text = format!(
-                    "{{\"level\":\"error\",\"msg\":\"payment provider timed out\",\"provider\":\"acme-pay\",\"timeout_ms\":3000,\"attempt\":{},\"rid\":\"{rid}\"}}",
-                    self.random.u32(1..4)
-                );
-                self.line("api", text)
-            }
-            _ => {
-                let user = self.pick(&USERS);
-                let text = format!(
-                    "level=error msg=\"stock reservation failed\" err=\"deadlock detected\" user={user} rid={rid}"
-                );
-                self.line("checkout", text)
-            }
+        let id = self.random.u32(10_000..99_999);
+        if self.random.u32(..3) == 0 {
+            let text = format!("level=error msg=\"stock reservation failed\" err=\"deadlock detected\" order={id}");
+            return self.line("checkout", text);
         }
+        let text = format!(
+            "ERROR [send-mail] job {id} failed: ConnectionResetError: [Errno 104] Connection reset by peer\n\
+             Traceback (most recent call last):\n  File \"/app/worker/mail.py\", line 88, in deliver\n    \
+             smtp.send_message(message)\n  File \"/usr/lib/python3.13/smtplib.py\", line 986, in send_message\n\
+             ConnectionResetError: [Errno 104] Connection reset by peer"
+        );
+        self.line("worker", text)
     }
 
     fn crash_line(&mut self) -> DemoLine {
         let text = format!(
-            "level=fatal msg=\"out of memory, restarting\" heap_mb={} limit_mb=512 goroutine=\"main.(*Cart).merge\"",
+            "level=fatal msg=\"out of memory, restarting\" heap_mb={} limit_mb=512 thread=payment-retry",
             self.random.u32(505..530)
         );
         self.line("checkout", text)
     }
 
-    fn burst_line(&mut self) -> DemoLine {
-        if self.burst_kind == 0 {
+    fn burst(&mut self) -> Vec<(Duration, DemoLine)> {
+        let (count, is_login) = (self.random.u32(20..60), self.random.bool());
+        (0..count).map(|_| (Duration::from_micros(self.random.u64(..1_500_000)), self.burst_line(is_login))).collect()
+    }
+
+    fn burst_line(&mut self, is_login: bool) -> DemoLine {
+        if is_login {
             let text = format!(
                 "level=warn msg=\"login failed\" user=admin reason=bad_password ip=198.51.100.{} attempt={}",
                 self.random.u8(1..20),
@@ -232,9 +189,8 @@ impl DemoShop {
             );
             self.line("auth", text)
         } else {
-            let rid = self.request_id();
             let text = format!(
-                "{{\"level\":\"warn\",\"msg\":\"rate limited\",\"path\":\"/api/v1/products\",\"status\":429,\"client\":\"192.0.2.{}\",\"rid\":\"{rid}\"}}",
+                "{{\"level\":\"warn\",\"msg\":\"rate limited\",\"path\":\"/api/v1/products\",\"status\":429,\"client\":\"192.0.2.{}\"}}",
                 self.random.u8(1..9)
             );
             self.line("api", text)
@@ -247,29 +203,30 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
-    fn events(seed: u64) -> Vec<DemoEvent> {
-        let mut shop = DemoShop::new(seed, 20.0);
-        (0..20_000).map(|_| shop.next()).collect()
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    /// The history and the 12 minutes after it.
+    fn lines(seed: u64) -> Vec<(Duration, DemoLine)> {
+        DemoShop::new(seed, 20.0).take_while(|(at, _)| *at < HISTORY + 12 * MINUTE).collect()
     }
 
     #[test]
     fn seed_determines_the_lines() {
-        assert_eq!(events(1), events(1));
-        assert_ne!(events(1), events(2));
+        let first = |seed| DemoShop::new(seed, 20.0).take(5000);
+        assert!(first(1).eq(first(1)) && first(1).ne(first(2)));
     }
 
     #[test]
     fn shop_logs_in_every_format() {
-        let lines: Vec<DemoLine> = events(3).into_iter().flat_map(|h| h.lines).collect();
-        let apps: BTreeSet<_> = lines.iter().map(|l| l.app).collect();
-        assert!(apps.len() >= 7, "{apps:?}");
+        let lines: Vec<DemoLine> = lines(3).into_iter().map(|(_, line)| line).collect();
+        assert_eq!(lines.iter().map(|l| l.app).collect::<BTreeSet<_>>().len(), 8);
+        assert_eq!(lines.iter().map(DemoLine::namespace).collect::<BTreeSet<_>>().len(), 2);
         let json: Vec<_> = lines.iter().filter(|l| l.text.starts_with('{')).collect();
         assert!(json.len() > 1000);
         for line in json {
             serde_json::from_str::<serde_json::Value>(&line.text).unwrap();
         }
-        for part in
-            ["level=info", "level=debug", "level=warn", "level=error", "level=fatal", "Traceback", "LOG:  duration"]
+        for part in ["=info", "=debug", "=warn", "=error", "=fatal", "Traceback", "\n\tat ", "LOG:  duration", "\x1b["]
         {
             assert!(lines.iter().any(|l| l.text.contains(part)), "{part}");
         }
@@ -277,10 +234,19 @@ mod tests {
 
     #[test]
     fn shop_keeps_the_requested_rate() {
-        let events = events(4);
-        let lines: usize = events.iter().map(|h| h.lines.len()).sum();
-        let seconds: f64 = events.iter().map(|h| h.delay.as_secs_f64()).sum();
-        let rate = lines as f64 / seconds;
-        assert!((18.0..30.0).contains(&rate), "{rate}");
+        let times: Vec<_> = DemoShop::new(4, 500.0).map(|(at, _)| at).take_while(|at| *at < HISTORY + MINUTE).collect();
+        assert!(times.is_sorted_by(|a, b| a < b));
+        let history = times.partition_point(|at| *at < HISTORY);
+        assert!((18..23).contains(&(history / 3600)), "{history}");
+        assert!((450..560).contains(&((times.len() - history) / 60)), "{}", times.len());
+        assert_eq!(DemoShop::new(4, f64::MIN_POSITIVE).take(100).count(), 100);
+    }
+
+    #[test]
+    fn incident_precedes_the_start_and_recurs() {
+        let refusals = lines(5).into_iter().filter(|(_, line)| line.text.contains("payment refused"));
+        let minutes: BTreeSet<_> = refusals.map(|(at, _)| at.as_secs() / 60).collect();
+        assert_eq!(minutes.first(), Some(&58));
+        assert_eq!([60, 64, 66, 68, 70].map(|minute| minutes.contains(&minute)), [true, true, false, false, true]);
     }
 }

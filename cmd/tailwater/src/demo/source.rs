@@ -1,0 +1,93 @@
+//! Pushes the lines of the shop: its history at once, later lines when their time has come.
+
+use std::collections::BTreeMap;
+use std::iter::Peekable;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tailwater_model::{Backoff, Timestamp};
+use tailwater_wire::push::{PushEntry, encode_request};
+use tokio::time::{Instant, sleep_until};
+
+use super::shop::{DemoLine, DemoShop, HISTORY};
+use crate::client::{Endpoint, HttpClient};
+use crate::push::sender::{PushOutcome, PushSender, RetryPolicy};
+use crate::signals::StopSignal;
+use crate::terminal::print_status;
+
+const MAX_PUSH_LINES: usize = 1000;
+const RETRY_POLICY: RetryPolicy =
+    RetryPolicy { backoff: Backoff::new(Duration::from_millis(50), Duration::from_secs(1)), max_retries: 5 };
+
+pub(super) struct DemoSource {
+    lines: Peekable<DemoShop>,
+    sender: PushSender,
+}
+
+impl DemoSource {
+    pub(super) fn new(endpoint: Arc<Endpoint>, shop: DemoShop, stop: StopSignal) -> Self {
+        Self { lines: shop.peekable(), sender: PushSender::new(HttpClient::new(endpoint), RETRY_POLICY, stop) }
+    }
+
+    pub(super) async fn push_history(&mut self) {
+        let now = Timestamp::now();
+        while self.push_due(HISTORY, now).await {}
+    }
+
+    pub(super) async fn push_live(mut self, mut stop: StopSignal) {
+        let start = Instant::now();
+        while let Some(due) = self.lines.peek().map(|(at, _)| start + at.saturating_sub(HISTORY)) {
+            tokio::select! {
+                () = stop.wait() => return,
+                () = sleep_until(due) => {}
+            }
+            // The wall clock is read each time, because it jumps when the machine was suspended.
+            self.push_due(HISTORY + start.elapsed(), Timestamp::now()).await;
+        }
+    }
+
+    /// Sends one push of lines up to `shop_time`, which is `now` on the wall clock. Returns true if
+    /// lines were accepted.
+    async fn push_due(&mut self, shop_time: Duration, now: Timestamp) -> bool {
+        let due = std::iter::from_fn(|| self.lines.next_if(|(at, _)| *at <= shop_time)).take(MAX_PUSH_LINES);
+        let lines: Vec<_> = due.map(|(at, line)| (now.saturating_sub(shop_time - at), line)).collect();
+        let Some(body) = encode_push(&lines).ok().filter(|_| !lines.is_empty()) else { return false };
+        match self.sender.send(body, &mut |reason: String| print_status(&reason)).await {
+            PushOutcome::Accepted => true,
+            PushOutcome::Refused(reason) | PushOutcome::GivenUp(reason) => {
+                print_status(&reason);
+                false
+            }
+        }
+    }
+}
+
+/// Encodes a push body with the lines grouped by stream.
+fn encode_push(lines: &[(Timestamp, DemoLine)]) -> Result<Bytes, tailwater_wire::Error> {
+    let mut streams: BTreeMap<String, Vec<PushEntry<'_>>> = BTreeMap::new();
+    for (timestamp, line) in lines {
+        let (app, namespace, pod) = (line.app, line.namespace(), &line.pod);
+        let labels = format!(r#"{{app="{app}", env="demo", namespace="{namespace}", pod="{pod}"}}"#);
+        let entry = PushEntry { timestamp: *timestamp, line: line.text.as_bytes(), metadata: &[] };
+        streams.entry(labels).or_default().push(entry);
+    }
+    encode_request(streams.iter().map(|(labels, entries)| (labels.as_str(), entries.iter().copied()))).map(Bytes::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::lines_of_body;
+
+    #[test]
+    fn demo_lines_keep_order_across_streams() {
+        let line = |app, n: i64| (Timestamp(n), DemoLine { app, pod: format!("{app}-1"), text: n.to_string() });
+        let got = lines_of_body(&encode_push(&[line("cache", 1), line("api", 2), line("cache", 3)]).unwrap());
+        let text: Vec<_> = got.iter().map(|(l, _, t)| (l.as_str(), t.as_slice())).collect();
+        let api = r#"{app="api", env="demo", namespace="shop", pod="api-1"}"#;
+        let cache = r#"{app="cache", env="demo", namespace="platform", pod="cache-1"}"#;
+        assert_eq!(text, [(api, &b"2"[..]), (cache, b"1"), (cache, b"3")]);
+        assert!(got[1].1 < got[0].1 && got[0].1 < got[2].1);
+    }
+}
