@@ -1,0 +1,195 @@
+// Requests to the server. Addresses are relative to the page, so any prefix of a proxy works.
+
+import { byTime, decodeLines } from './line.js';
+import { adjustClock, toMs } from './time.js';
+
+/** @import { Labels, Line } from './line.js' */
+/** @import { Ts } from './time.js' */
+
+/** @typedef {Record<string, string | number>} Params */
+/** @typedef {{ labels: Labels, count: number }} Count */
+/** @typedef {{ query: string, start: Ts, end: Ts, limit: number, direction: 'forward' | 'backward' }} LinesRequest */
+
+/** Proxies refuse longer addresses, so longer queries are posted. */
+const MAX_GET_LENGTH = 4000;
+const MAX_WARNINGS = 3;
+
+/** A failed request. The status is 0 if there was no response. */
+export class ApiError extends Error {
+  /**
+   * @param {number} status
+   * @param {string} message
+   */
+  constructor(status, message) {
+    super(message);
+    this.status = status;
+  }
+}
+
+/** @typedef {{ kind: 'lost' | 'no-tenant' | 'signed-out' | 'refused', text: string }} Failure */
+
+/**
+ * @param {unknown} error
+ * @returns {Failure}
+ */
+export function failureOf(error) {
+  const text = error instanceof Error ? error.message : String(error);
+  const status = error instanceof ApiError ? error.status : 500;
+  if (status === 0 || status === 502) return { kind: 'lost', text };
+  if (status === 401 && text.startsWith('no org id')) return { kind: 'no-tenant', text };
+  return { kind: status === 401 || status === 403 ? 'signed-out' : 'refused', text };
+}
+
+export class Api {
+  #abort = new AbortController();
+  #maxLimit = 5000;
+  /**
+   * What the server said about incomplete responses.
+   * @type {Set<string>}
+   */
+  warnings = new Set();
+
+  /**
+   * @param {string} page address of the page
+   * @param {string} tenant
+   */
+  constructor(page, tenant) {
+    this.page = page;
+    this.tenant = tenant;
+  }
+
+  /** Cancels the requests in flight, and all later ones. */
+  close() {
+    this.#abort.abort();
+  }
+
+  get closed() {
+    return this.#abort.signal.aborted;
+  }
+
+  /**
+   * @param {string} endpoint
+   * @param {Params} params
+   */
+  url(endpoint, params) {
+    const url = new URL(`../loki/api/v1/${endpoint}`, this.page);
+    for (const [name, value] of Object.entries(params)) url.searchParams.set(name, String(value));
+    return url;
+  }
+
+  /**
+   * The body of a successful response.
+   * @param {URL} url
+   * @param {RequestInit} [init]
+   */
+  async text(url, init) {
+    const sentAt = Date.now();
+    const lost = () => Promise.reject(new ApiError(0, 'The server does not answer'));
+    const signal = this.#abort.signal;
+    const response = await fetch(url, { cache: 'no-store', redirect: 'manual', signal, ...init }).catch(lost);
+    adjustClock(Date.parse(response.headers.get('Date') ?? ''), sentAt);
+    const body = await response.text().catch(lost);
+    const isPage = response.headers.get('Content-Type')?.startsWith('text/html');
+    // Sign-in proxies answer with a redirect or with their form.
+    if (response.type === 'opaqueredirect' || (response.ok && isPage)) throw new ApiError(401, 'You are signed out');
+    if (response.ok) return body;
+    const reason = isPage ? '' : body.trim().slice(0, 1000);
+    throw new ApiError(response.status, reason || `${response.status} ${response.statusText}`);
+  }
+
+  /**
+   * @param {string} endpoint
+   * @param {Params} params
+   */
+  async json(endpoint, params) {
+    const url = this.url(endpoint, params);
+    const headers = {
+      'X-Loki-Response-Encoding-Flags': 'categorize-labels',
+      ...(this.tenant && { 'X-Scope-OrgID': this.tenant }),
+    };
+    const body = JSON.parse(
+      await (url.search.length > MAX_GET_LENGTH
+        ? this.text(this.url(endpoint, {}), { headers, method: 'POST', body: url.searchParams })
+        : this.text(url, { headers })),
+    );
+    for (const warning of body.warnings ?? []) if (this.warnings.size < MAX_WARNINGS) this.warnings.add(warning);
+    return body;
+  }
+
+  /**
+   * One page of lines, oldest first. It has a cursor if more may follow.
+   * @param {LinesRequest} request
+   * @returns {Promise<{ lines: Line[], cursor?: string }>}
+   */
+  async lines(request, cursor = 'true') {
+    const limit = Math.min(request.limit, this.#maxLimit);
+    try {
+      const body = await this.json('query_range', { ...request, limit, cursor });
+      const lines = decodeLines(body.data.result);
+      if (request.direction === 'backward') lines.reverse();
+      return { lines: lines.sort(byTime), cursor: body.cursor };
+    } catch (error) {
+      const allowed = Number(/max_entries_limit\w* \(\d+ > (\d+)\)/.exec(String(error))?.[1]);
+      if (!(allowed < limit)) throw error;
+      this.#maxLimit = allowed;
+      return this.lines(request, cursor);
+    }
+  }
+
+  /**
+   * All lines from `start` to before `end`, in pages.
+   * @param {string} query
+   * @param {Ts} start
+   * @param {Ts} end
+   */
+  async *pages(query, start, end) {
+    /** @type {string | undefined} */
+    let cursor;
+    do {
+      const page = await this.lines({ query, start, end, limit: this.#maxLimit, direction: 'forward' }, cursor);
+      yield page.lines;
+      cursor = page.cursor;
+    } while (cursor);
+  }
+
+  /**
+   * Numbers of lines from `start` to before `end`, by the values of some labels. Both are whole
+   * milliseconds, as ranges of LogQL are.
+   * @param {string} query
+   * @param {string[]} by
+   * @param {Ts} start
+   * @param {Ts} end
+   * @returns {Promise<Count[]>}
+   */
+  async countBy(query, by, start, end) {
+    if (start >= end) return [];
+    const body = await this.json('query', {
+      query: countQuery(query, by, `${toMs(end) - toMs(start)}ms`),
+      time: end,
+    });
+    /** @type {{ metric: Labels, value: [number, string] }[]} */
+    const series = body.data.result;
+    return series.map(({ metric, value }) => ({ labels: metric, count: Number(value[1]) }));
+  }
+
+  /**
+   * @param {string} query
+   * @param {Ts} start
+   * @param {Ts} end
+   */
+  async count(query, start, end) {
+    return (await this.countBy(query, [], start, end))[0]?.count ?? 0;
+  }
+}
+
+/**
+ * The metric query that counts what a log query returns. A range of LogQL includes its end and not
+ * its start; the offset reverses that. The line break ends a comment in the query.
+ * @param {string} query
+ * @param {string[]} by
+ * @param {string} range
+ */
+export function countQuery(query, by, range) {
+  const stages = /\|\s*\w/.test(query) ? '| drop __error__, __error_details__ ' : '';
+  return `sum${by.length ? ` by (${by})` : ''} (count_over_time(${query}\n${stages}[${range}] offset 1ns))`;
+}

@@ -1,0 +1,120 @@
+// Log lines as the API sends them, and their identity.
+
+/** @import { Ts } from './time.js' */
+
+/** @typedef {Record<string, string>} Labels */
+/** @typedef {{ labels: Labels, key: string }} Stream */
+/** @typedef {[ts: string, text: string, labels?: { structuredMetadata?: Labels, parsed?: Labels }]} ApiValue */
+/** @typedef {{ stream: Labels, values: ApiValue[] }} ApiStream */
+
+const MAX_SHARED_STREAMS = 10_000;
+
+/** @type {Map<string, Stream>} */
+const sharedStreams = new Map();
+
+export class Line {
+  /** Orders the lines of one timestamp. The store assigns it. */
+  id = 0;
+  /** Number of the last tail that delivered the line, 0 if none has. */
+  tail = 0;
+  /** Number of the last search that tested the line, negative if it does not match. */
+  match = 0;
+  /** Milliseconds from the timestamp to the arrival here. Only live lines have it. */
+  delay = /** @type {number | null} */ (null);
+
+  /**
+   * @param {Ts} ts
+   * @param {string} text
+   * @param {Stream} stream
+   * @param {string} level
+   * @param {Labels | null} metadata
+   */
+  constructor(ts, text, stream, level, metadata) {
+    this.ts = ts;
+    this.text = text;
+    this.stream = stream;
+    this.level = level;
+    this.metadata = metadata;
+  }
+}
+
+/** @param {Labels} labels */
+const keyOf = (labels) =>
+  Object.keys(labels)
+    .sort()
+    .map((name) => `${name}\0${labels[name]}\0`)
+    .join('');
+
+/** @param {Labels} labels */
+function shareStream(labels) {
+  const json = JSON.stringify(labels);
+  let stream = sharedStreams.get(json);
+  if (!stream) {
+    if (sharedStreams.size >= MAX_SHARED_STREAMS) sharedStreams.clear();
+    stream = { labels, key: keyOf(labels) };
+    sharedStreams.set(json, stream);
+  }
+  return stream;
+}
+
+/**
+ * Most lines have no metadata but their level, and then need no object.
+ * @param {Labels | undefined} metadata
+ */
+function withoutLevel(metadata) {
+  /** @type {Labels | null} */
+  let rest = null;
+  for (const name in metadata) {
+    if (name === 'detected_level') continue;
+    rest ??= {};
+    rest[name] = metadata[name];
+  }
+  return rest;
+}
+
+/** @param {ApiStream[]} streams */
+export function decodeLines(streams) {
+  /** @type {Line[]} */
+  const lines = [];
+  for (const { stream: labels, values } of streams) {
+    const stream = shareStream(labels);
+    for (const value of values) {
+      const metadata = value[2]?.structuredMetadata;
+      const level = metadata?.detected_level ?? labels.detected_level ?? 'unknown';
+      lines.push(new Line(value[0].padStart(19, '0'), value[1], stream, level, withoutLevel(metadata)));
+    }
+  }
+  return lines;
+}
+
+/**
+ * @param {{ ts: Ts }} a
+ * @param {{ ts: Ts }} b
+ */
+export const byTime = (a, b) => (a.ts > b.ts ? 1 : a.ts < b.ts ? -1 : 0);
+
+/**
+ * Characters that a line keeps in memory.
+ * @param {Line} line
+ */
+export function sizeOf({ text, metadata }) {
+  let size = text.length;
+  for (const name in metadata) size += metadata[name].length;
+  return size;
+}
+
+/**
+ * Equal for equal lines of one timestamp.
+ * @param {Line} line
+ */
+export const identityOf = (line) => `${line.stream.key}\0${line.metadata ? keyOf(line.metadata) : ''}\0${line.text}`;
+
+/**
+ * The hash in links: FNV-1a of labels and text. Links are kept, so it must not change.
+ * @param {Line} line
+ */
+export function hashOf(line) {
+  let hash = 0x811c9dc5;
+  for (const byte of new TextEncoder().encode(line.stream.key + line.text)) hash = Math.imul(hash ^ byte, 0x01000193);
+  return (hash >>> 0).toString(16).padStart(8, '0');
+}

@@ -1,0 +1,189 @@
+// The displayed text of a line as runs: pieces of text with one style each.
+
+import { findIds, jsonFields, LEVEL_NAMES, logfmtFields, MESSAGE_NAMES } from './fields.js';
+import { levelWord } from './levels.js';
+import { SECOND, toMs } from './time.js';
+
+/** @import { Field } from './fields.js' */
+/** @import { Line } from './line.js' */
+
+/** @typedef {{ text: string, style: string, url?: string, id?: string, found?: boolean }} Run */
+/** @typedef {[start: number, end: number]} Span */
+
+/** Each run is an element, so a line has a limited number of each kind. */
+const MAX_STYLED_RUNS = 16;
+const MAX_LINKS = 4;
+
+const CONTROL = /[\0-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]/g;
+const SPECIAL = new RegExp(String.raw`\x1b\[([\d;:]*)m|${CONTROL.source}`, 'g');
+const URL_PATTERN = /\bhttps?:\/\/[^\s"'<>\\]*[^\s"'<>\\.,;:!?)\]}]/g;
+const TIME_NAMES = /^(time|ts|t|@?timestamp)$/;
+const LEADING_LEVEL = /^(?:\x1b\[[\d;]*m ?([A-Z]+) ?\x1b\[(?:0|39)?m|\[(\w+)\]|([A-Z]+):? ) */;
+const COLOURS = ['dim', 'red', 'green', 'yellow', 'blue', 'magenta', 'cyan', ''];
+
+/**
+ * Writes control characters and bidirectional marks as codes, as `tailwater tail` does.
+ * @param {string} text
+ */
+export const escapeControls = (text) =>
+  text.replace(CONTROL, (control) => {
+    const code = control.charCodeAt(0);
+    return code < 0x80 ? `\\x${code.toString(16).padStart(2, '0')}` : `\\u{${code.toString(16)}}`;
+  });
+
+/**
+ * The nearest of the eight basic colours.
+ * @param {number[]} rgb
+ */
+function nearestColour(rgb) {
+  const middle = Math.max(...rgb) * 0.6;
+  return COLOURS[rgb.reduce((index, part, bit) => index + (part > middle ? 1 << bit : 0), 0)];
+}
+
+/**
+ * Takes the arguments of code 38 or 48 from `codes`.
+ * @param {number[]} codes
+ */
+function extendedColour(codes) {
+  if (codes.shift() === 2) return nearestColour(codes.splice(0, 3));
+  const index = codes.shift() ?? 0;
+  if (index < 16) return COLOURS[index % 8];
+  return index > 231 ? 'dim' : nearestColour([36, 6, 1].map((weight) => Math.floor((index - 16) / weight) % 6));
+}
+
+/**
+ * Backgrounds and concealing are ignored, so all text stays legible.
+ * @param {{ colour: string, weight: string }} pen
+ * @param {string} sequence
+ */
+function applyColourCodes(pen, sequence) {
+  const codes = sequence.split(/;|:+/, 32).map(Number);
+  for (let code = codes.shift(); code !== undefined; code = codes.shift()) {
+    if (code === 0 || code === 22) pen.weight = '';
+    if (code === 0 || code === 39) pen.colour = '';
+    else if (code === 1 || code === 2) pen.weight = code === 1 ? 'bold' : 'dim';
+    else if (code === 38) pen.colour = extendedColour(codes);
+    else if (code === 48) extendedColour(codes);
+    else if ((code >= 30 && code < 38) || (code >= 90 && code < 98)) pen.colour = COLOURS[code % 10];
+  }
+}
+
+/**
+ * @param {Run[]} runs
+ * @param {string} source
+ * @param {string} baseStyle
+ */
+function appendStyled(runs, source, baseStyle) {
+  const pen = { colour: '', weight: '' };
+  let [end, current] = [0, baseStyle];
+  /**
+   * @param {string} text
+   * @param {string} wanted
+   */
+  const append = (text, wanted) => {
+    const style = runs.length < MAX_STYLED_RUNS ? wanted : baseStyle;
+    const last = runs.at(-1);
+    if (last?.style === style) last.text += text;
+    else if (text) runs.push({ text, style });
+  };
+  for (const match of source.matchAll(SPECIAL)) {
+    append(source.slice(end, match.index), current);
+    end = match.index + match[0].length;
+    if (match[1] === undefined) append(escapeControls(match[0]), 'code');
+    else applyColourCodes(pen, match[1]);
+    current = [pen.weight, pen.colour].flatMap((name) => (name ? `ansi-${name}` : [])).join(' ') || baseStyle;
+  }
+  append(source.slice(end), current);
+}
+
+/** @param {Run[]} runs */
+export const textOf = (runs) => runs.map((run) => run.text).join('');
+
+/**
+ * Sets properties on a span of the text.
+ * @param {Run[]} runs
+ * @param {Span} span
+ * @param {Partial<Run>} properties
+ */
+export function overlay(runs, [start, end], properties) {
+  let offset = 0;
+  return runs.flatMap((run) => {
+    const [from, to] = [Math.max(0, start - offset), end - offset];
+    offset += run.text.length;
+    if (to <= 0 || from >= run.text.length) return run;
+    return [
+      { ...run, text: run.text.slice(0, from) },
+      { ...run, ...properties, text: run.text.slice(from, to) },
+      { ...run, text: run.text.slice(to) },
+    ].filter((piece) => piece.text);
+  });
+}
+
+/** @param {Field} field */
+const writeField = ([name, value]) => `${name}=${/^$|^[^[{].*\s/.test(value) ? JSON.stringify(value) : value}`;
+
+/**
+ * Puts the message first, the other fields after it and stack traces below. Level and time are left
+ * out if the columns say the same.
+ * @param {Line} line
+ * @param {string} text
+ * @returns {[message: string, rest: string]}
+ */
+function layOut(line, text) {
+  const word = levelWord(line.level);
+  let fields = jsonFields(text);
+  let below = '';
+  if (!fields) {
+    const [first] = text.split('\n', 1);
+    const pairs = logfmtFields(first);
+    if (pairs.start > 0) {
+      const [lead = '', ...names] = LEADING_LEVEL.exec(text) ?? [];
+      const repeatsLevel = word && [word, `${word}ING`].includes(names.join('').toUpperCase());
+      return [text.slice(repeatsLevel ? lead.length : 0, pairs.start), text.slice(pairs.start)];
+    }
+    [fields, below] = [pairs.fields, text.slice(first.length)];
+  }
+  const message = fields.find(([name, value]) => value && MESSAGE_NAMES.test(name));
+  const others = fields.filter(
+    (field) =>
+      field !== message &&
+      !(LEVEL_NAMES.test(field[0]) && word && field[1].toUpperCase().startsWith(word)) &&
+      !(TIME_NAMES.test(field[0]) && Math.abs(Date.parse(field[1]) - toMs(line.ts)) < SECOND),
+  );
+  const inline = others
+    .filter(([, value]) => !value.includes('\n'))
+    .map(writeField)
+    .join(' ');
+  const blocks =
+    others.map(([name, value]) => (value.includes('\n') ? `\n${name}: ${value.trimEnd()}` : '')).join('') + below;
+  if (!message) return inline ? [inline, blocks] : [text, ''];
+  const [title] = message[1].split(/\r?\n/, 1);
+  return [title, (inline && ` ${inline}`) + message[1].slice(title.length).trimEnd() + blocks];
+}
+
+/**
+ * The runs of an entry, and how much of it they leave out.
+ * @param {Line[]} entry a line and those that continue it
+ * @param {{ layout: boolean, maxLines: number, maxLength: number }} options
+ */
+export function present([line, ...following], { layout, maxLines, maxLength }) {
+  const source = line.text.replace(/\r?\n$|\r$/, '');
+  const [message, rest] = layout ? layOut(line, source) : [source, ''];
+  const lines = [message + rest, ...following.map((next) => next.text.trimEnd())].join('\n').split(/\r?\n/);
+  // The button that unfolds takes a row, so a single further line is shown instead.
+  const hiddenLines = lines.length > maxLines + 1 ? lines.length - maxLines : 0;
+  const whole = lines.slice(0, lines.length - hiddenLines).join('\n');
+  const shown = whole.slice(0, maxLength);
+
+  /** @type {Run[]} */
+  let runs = [];
+  appendStyled(runs, shown.slice(0, message.length), '');
+  appendStyled(runs, shown.slice(message.length), 'rest');
+  const text = textOf(runs);
+  for (const { 0: url, index } of [...text.matchAll(URL_PATTERN)].slice(0, MAX_LINKS)) {
+    runs = overlay(runs, [index, index + url.length], { url });
+  }
+  for (const span of findIds(text).slice(0, MAX_LINKS).reverse())
+    runs = overlay(runs, span, { id: text.slice(...span) });
+  return { runs, hiddenLines, hiddenLength: whole.length - shown.length };
+}

@@ -1,0 +1,145 @@
+// The top of the overview: how many errors, since when, what they say, and the mix of levels.
+
+import { fieldTerm, minimumLevel } from '../common/filter.js';
+import { ERROR, LEVELS } from '../common/levels.js';
+import { groupByShape, shapeTitle } from '../common/shapes.js';
+import { errorsOf, sum } from '../common/steps.js';
+import { toMs } from '../common/time.js';
+import { Axis, Bars, levelTotals, timeTicks } from '../page/chart.js';
+import { button, fill, h, setText, svg, update } from '../page/dom.js';
+import { counted, moment, number } from '../page/format.js';
+import { MAX_SOURCE_LENGTH, shorten, sourceStyle } from '../page/line-view.js';
+import { go, hrefOf } from '../page/route.js';
+
+/** @import { Line } from '../common/line.js' */
+/** @import { Chart } from '../common/steps.js' */
+
+const TOP_SHAPES = 5;
+
+export class Errors {
+  #heading = h('h1', '', 'Counting …');
+  #since = h('p');
+  #bars = new Bars();
+  #axis = new Axis();
+  #caption = h('h2', '', 'What they say');
+  #list = h('ol');
+  #shapes = h(
+    'div',
+    { class: 'shapes', hidden: true },
+    h(
+      'header',
+      '',
+      this.#caption,
+      h('a', { class: 'button main', href: hrefOf({ terms: [minimumLevel(ERROR)] }) }, 'Open errors'),
+    ),
+    this.#list,
+  );
+  element = h(
+    'section',
+    { class: 'errors', 'aria-label': 'Errors' },
+    h('div', 'trend', this.#heading, this.#since, this.#bars.element, this.#axis.element),
+    this.#shapes,
+  );
+
+  /**
+   * Returns the number of errors.
+   * @param {Chart} chart
+   */
+  drawCounts({ counts }) {
+    const errors = sum(counts.map(errorsOf));
+    setText(this.#heading, errors ? counted(errors, 'error') : 'No errors');
+    this.#bars.frame(counts.length, 64, 63);
+    this.#bars.stack(counts, [ERROR, 0], 63, -62);
+    this.#shapes.hidden = !errors;
+    this.element.classList.toggle('none', !errors);
+    return errors;
+  }
+
+  /**
+   * @param {Chart} chart
+   * @param {Line | undefined} first of the rise
+   * @param {Line | undefined} last
+   * @param {string} label
+   */
+  drawRise(chart, first, last, label) {
+    const at = first ? (toMs(first.ts) - chart.start) / (chart.size * chart.counts.length) : 2;
+    const ticks = timeTicks(chart).filter((tick) => Math.abs(tick.at - at) > (at > 0.9 ? 0.3 : 0.16));
+    this.#axis.draw(first ? [...ticks, { at, text: moment(toMs(first.ts)), style: 'since' }] : ticks);
+    const line = first ?? last;
+    if (this.#since.matches(':focus-within')) return;
+    if (!line) return void fill(this.#since, 'in this range');
+    const name = line.stream.labels[label];
+    const link = name && h('a', { href: hrefOf({ terms: [fieldTerm(label, [name])], line: line.ts }) }, name);
+    fill(
+      this.#since,
+      first ? 'a rise since ' : 'the last at ',
+      h('b', '', moment(toMs(line.ts))),
+      link && (first ? ', first in ' : ', in '),
+      link,
+    );
+  }
+
+  /**
+   * @param {Line[]} lines the newest errors
+   * @param {boolean} isSample
+   * @param {string} label
+   */
+  drawShapes(lines, isSample, label) {
+    if (this.#list.matches(':focus-within')) return;
+    setText(this.#caption, isSample ? `What the newest ${number(lines.length)} say` : 'What they say');
+    let width = 0;
+    const items = groupByShape(lines)
+      .slice(0, TOP_SHAPES)
+      .map(([shape, group]) => {
+        const [name, ...others] = new Set(group.map((line) => line.stream.labels[label] ?? ''));
+        const source = shorten(name, MAX_SOURCE_LENGTH) + (others.length ? ` +${others.length}` : '');
+        width = Math.max(width, source.length);
+        const href = hrefOf({ terms: [minimumLevel(ERROR), { kind: 'like', value: shape, not: false }] });
+        return h(
+          'li',
+          '',
+          h(
+            'a',
+            { href },
+            h('b', '', number(group.length)),
+            h('i', sourceStyle(name), source),
+            h('span', '', shapeTitle(shape)),
+          ),
+        );
+      });
+    fill(this.#list, ...items).style.setProperty('--source', `${width}ch`);
+    this.#list.style.setProperty('--count', `${number(lines.length).length}ch`);
+  }
+}
+
+export class LevelMix {
+  #counts = LEVELS.map(() => h('b'));
+  #parts = LEVELS.map((level) => svg('rect', { class: level, height: '100%' }));
+  #total = h('p');
+  element = h(
+    'section',
+    { class: 'mix', 'aria-label': 'Level mix' },
+    h(
+      'div',
+      'levels',
+      ...LEVELS.map((level, rank) =>
+        button(level, () => go({ terms: [{ kind: 'level', ranks: [rank] }] }), `${level} `, this.#counts[rank]),
+      ),
+    ),
+    this.#total,
+    svg('svg', { 'aria-hidden': 'true' }, ...this.#parts),
+  );
+
+  /** @param {Chart} chart */
+  draw({ counts }) {
+    const totals = levelTotals(counts);
+    setText(this.#total, counted(sum(totals), 'line'));
+    let x = 0;
+    totals.forEach((count, rank) => {
+      const width = count && Math.max(0.3, (count / sum(totals)) * 100);
+      setText(this.#counts[rank], number(count));
+      update(this.#parts[rank], { x: `${x}%`, width: `${width}%` });
+      x += width;
+    });
+  }
+}

@@ -1,0 +1,245 @@
+// The first screen: what is wrong, where and since when, without a query.
+
+import { failureOf } from '../common/api.js';
+import { minimumLevel, parseFilter } from '../common/filter.js';
+import { ERROR } from '../common/levels.js';
+import { loadSchema, SERVICE_NAME } from '../common/logql.js';
+import { boundsOf, spanOf } from '../common/range.js';
+import { present } from '../common/runs.js';
+import { MINUTE, now, SECOND, sleep, toMs } from '../common/time.js';
+import { bindKeys, withCommonCommands } from '../page/commands.js';
+import { arrange, button, fill, form, h, icon, setText, textInput } from '../page/dom.js';
+import { clock, counted, duration, moment, rangeName, zoneName } from '../page/format.js';
+import { LineView, levelStyle, MAX_SOURCE_LENGTH } from '../page/line-view.js';
+import { explainNoLogs } from '../page/no-logs.js';
+import { openTenant, signIn } from '../page/pickers.js';
+import { go, hrefOf } from '../page/route.js';
+import { settings, settingsEvents } from '../page/settings.js';
+import { Errors, LevelMix } from './errors.js';
+import { Services } from './services.js';
+import { Survey } from './survey.js';
+
+/** @import { Failure } from '../common/api.js' */
+/** @import { Screen } from '../main.js' */
+
+const DEFAULT_SINCE = 15 * MINUTE;
+const COUNT_INTERVAL = 15 * SECOND;
+const NEWEST_LINES = 12;
+const ERROR_SAMPLE = 1000;
+
+export class Overview {
+  #errors = new Errors();
+  #mix = new LevelMix();
+  #lines = h('ol', 'log');
+  #views = Array.from({ length: NEWEST_LINES }, () => new LineView());
+  #empty = h('section', 'empty');
+  #notice = h('span');
+  #remedy = button('', () => (this.#failure?.kind === 'no-tenant' ? openTenant() : signIn()));
+  #banner = h('p', { class: 'banner', role: 'status', hidden: true }, this.#notice, this.#remedy);
+  #main = h('main');
+  /** @type {Survey | null} */
+  #survey = null;
+  /** @type {Failure | null} */
+  #failure = null;
+  #countedAt = 0;
+  #nextCountAt = 0;
+  /**
+   * Names of the groups that the last count found.
+   * @type {Set<string>}
+   */
+  #names = new Set();
+  /**
+   * Groups of the newest lines. Lines of the future are in no count.
+   * @type {string[]}
+   */
+  #sources = [];
+
+  /** @param {Screen} screen */
+  constructor(screen) {
+    const { route, api, alerts, signal } = screen;
+    this.screen = screen;
+    this.range = { since: route.since ?? DEFAULT_SINCE, from: route.from, to: route.to };
+    const input = textInput({
+      type: 'search',
+      placeholder: 'Search all logs, or pick below',
+      'aria-label': 'Search all logs',
+    });
+    const commands = withCommonCommands(
+      {
+        search: { name: 'Search all logs', keys: ['/'], run: () => input.focus() },
+        open: { name: 'Open; at first the worst errors', keys: ['Enter'], run: () => this.services.enter() },
+        down: { name: 'Next service', keys: ['j', '↓'], run: () => this.services.move(1) },
+        up: { name: 'Previous service', keys: ['k', '↑'], run: () => this.services.move(-1) },
+        select: { name: 'Select a service', keys: ['Space'], run: () => this.services.select() },
+        errors: { name: 'Open all errors', keys: ['e', '1'], run: () => go({ terms: [minimumLevel(ERROR)] }) },
+        everything: { name: 'Follow everything', keys: ['G'], run: () => go({ terms: [] }) },
+      },
+      api,
+      this.range,
+    );
+    bindKeys(Object.values(commands), signal);
+    /** @type {Services} */
+    this.services = new Services(duration(spanOf(this.range)), commands.resources.run);
+
+    const query = form(
+      () => go({ terms: parseFilter(input.value.replace(/^=/, '')) }),
+      icon('search'),
+      input,
+      h('kbd', 'optional', '/'),
+    );
+    query.className = 'query';
+    input.addEventListener('keydown', ({ key }) => key === 'Escape' && input.blur());
+    const zone = button('button', commands.display.run, zoneName(), icon('down'));
+    zone.classList.add('optional');
+    const tools = h(
+      'div',
+      'tools',
+      alerts.element,
+      route.tenant && button('button', openTenant, route.tenant, icon('down')),
+      button('button', commands.range.run, rangeName(this.range), icon('down')),
+      zone,
+      button({ class: 'button', 'aria-label': 'Keys and filters' }, commands.help.run, '?'),
+    );
+    const [title, action] = route.to ? ['Last lines', 'Show everything'] : ['Live, everything', 'Follow everything'];
+    const newest = h(
+      'section',
+      { class: 'newest-lines', 'aria-label': title },
+      h('header', '', h('h2', '', title), h('a', { class: 'button edged', href: hrefOf({ terms: [] }) }, action)),
+      this.#lines,
+    );
+    this.sections = [this.#errors.element, this.#mix.element, this.services.element, newest];
+    arrange(this.#main, [this.#banner, ...this.sections]);
+    this.element = h(
+      'div',
+      'first',
+      h('header', 'toolbar', h('span', 'brand', icon('mark'), 'Tailwater'), query, tools),
+      this.#main,
+    );
+
+    settingsEvents.addEventListener(
+      'change',
+      () => {
+        setText(zone, zoneName());
+        this.#nextCountAt = 0;
+      },
+      { signal },
+    );
+    alerts.setTitle('overview');
+  }
+
+  async start() {
+    const { signal } = this.screen;
+    for (let isFirst = true; !signal.aborted; isFirst = false) {
+      const begin = performance.now();
+      if (isFirst || !document.hidden) await this.#refresh().catch((error) => this.#fail(error));
+      await sleep(Math.max(this.#failure ? 3 * SECOND : SECOND, 2 * (performance.now() - begin)));
+    }
+  }
+
+  async #refresh() {
+    const { api, route } = this.screen;
+    const isDue = now() >= this.#nextCountAt;
+    if (isDue || !this.#survey) {
+      const { start, end } = boundsOf(this.range);
+      api.warnings.clear();
+      const schema = await loadSchema(api, start, end, []);
+      const label = route.by ?? schema.service;
+      if (this.#survey?.label === label) this.#survey.schema = schema;
+      else this.#survey = new Survey(api, this.range, schema, label);
+    }
+    const drawing = (isDue || !route.to) && this.#drawNewest(this.#survey);
+    // Counting may take long, and the newest lines go on meanwhile.
+    if (isDue) this.#count(this.#survey).catch((error) => this.#fail(error));
+    await drawing;
+  }
+
+  /** @param {Survey} survey */
+  async #drawNewest(survey) {
+    const lines = await survey.newest([], NEWEST_LINES);
+    const sources = lines.map((line) => line.stream.labels[survey.label] ?? '');
+    // A new service appears at once.
+    if (
+      this.#nextCountAt < Infinity &&
+      sources.some((source) => !this.#names.has(source) && !this.#sources.includes(source))
+    ) {
+      this.#nextCountAt = 0;
+    }
+    if (this.#nextCountAt < Infinity) this.#sources = sources;
+    // The lines hold still while they are read.
+    const isRead = this.#lines.matches(':hover') && matchMedia('(hover)').matches;
+    if (isRead || (getSelection()?.type === 'Range' && getSelection()?.containsNode(this.#lines, true))) return;
+    const width = Math.max(...[...this.#names, ...sources].map((source) => source.length));
+    this.#lines.style.setProperty('--source', `${Math.min(MAX_SOURCE_LENGTH, width)}ch`);
+    arrange(
+      this.#lines,
+      lines.map((line, index) => {
+        const view = this.#views[index];
+        const { runs } = present([line], { layout: settings.layout, maxLines: 1, maxLength: 300 });
+        view.element.className = `line ${levelStyle(line.level)}`;
+        setText(view.time, clock(toMs(line.ts), 12));
+        view.draw({ level: line.level, source: sources[index], runs });
+        return view.element;
+      }),
+    );
+  }
+
+  /** @param {Survey} survey */
+  async #count(survey) {
+    const { api, alerts, route } = this.screen;
+    const begin = now();
+    this.#nextCountAt = Infinity;
+    const { chart, groups } = await survey.count();
+    this.#names = new Set(groups.map((group) => group.name));
+    if (!groups.length && !this.#empty.isConnected)
+      fill(this.#empty, h('h1', 'unseen', 'Overview'), ...(await explainNoLogs(api)));
+    arrange(this.#main, [this.#banner, ...(groups.length ? this.sections : [this.#empty])]);
+    const errors = this.#errors.drawCounts(chart);
+    if (!api.closed) alerts.setTitle(errors ? counted(errors, 'error') : 'no errors');
+    this.#mix.draw(chart);
+    const drawErrors = async () => {
+      const [first, lines] = await Promise.all([
+        survey.firstOfRise(chart, groups),
+        errors ? survey.newest([minimumLevel(ERROR)], ERROR_SAMPLE) : [],
+      ]);
+      this.#errors.drawRise(chart, first, lines.at(-1), survey.label);
+      this.#errors.drawShapes(lines, lines.length < errors, survey.label);
+    };
+    await Promise.all([drawErrors(), this.services.draw(survey, groups)]);
+    [this.#failure, this.#countedAt] = [null, begin];
+    if (!route.to && this.#nextCountAt) this.#nextCountAt = now() + Math.max(COUNT_INTERVAL, 4 * (now() - begin));
+    this.#drawBanner();
+  }
+
+  /** @param {unknown} error */
+  #fail(error) {
+    [this.#failure, this.#nextCountAt] = [failureOf(error), 0];
+    if (!this.#countedAt) arrange(this.#main, [this.#banner]);
+    this.#drawBanner();
+  }
+
+  #drawBanner() {
+    const failure = this.#failure;
+    const service = this.#survey?.schema.service ?? SERVICE_NAME;
+    const causes = {
+      lost: 'The server does not answer; trying again.',
+      refused: `The server says: ${failure?.text}.`,
+      'signed-out': 'You are signed out.',
+      'no-tenant': 'This server needs the name of a tenant.',
+    };
+    const text = [
+      this.screen.problem,
+      failure && causes[failure.kind],
+      failure && this.#countedAt && `The figures are of ${moment(this.#countedAt)}.`,
+      this.#survey?.lacksLevels && 'Errors are not counted, because discover_log_levels is off.',
+      service !== SERVICE_NAME && `Only streams with the label ${service} are shown.`,
+      ...[...this.screen.api.warnings].map((warning) => `The server says: ${warning}`),
+    ]
+      .filter(Boolean)
+      .join(' ');
+    setText(this.#notice, text);
+    this.#banner.hidden = !text;
+    this.#banner.classList.toggle('error', failure !== null);
+    this.#remedy.hidden = failure?.kind !== 'signed-out' && failure?.kind !== 'no-tenant';
+    setText(this.#remedy, failure?.kind === 'no-tenant' ? 'Choose a tenant' : 'Sign in');
+  }
+}

@@ -1,0 +1,116 @@
+// The alert of this tab: a notification, or a sound where there are none, and a count in the title.
+
+import { writeFilter } from '../common/filter.js';
+import { toLogql } from '../common/logql.js';
+import { openMenu } from './dialog.js';
+import { button, h, icon, setText, update } from './dom.js';
+import { counted, number } from './format.js';
+import { go, lastRange } from './route.js';
+
+/** @import { Api } from '../common/api.js' */
+/** @import { Term } from '../common/filter.js' */
+/** @import { Schema } from '../common/logql.js' */
+/** @import { AlertEvent } from '../window/alert.js' */
+/** @import { WorkerClient } from './worker-client.js' */
+
+function beep() {
+  const audio = new AudioContext();
+  const tone = new OscillatorNode(audio, { frequency: 880 });
+  tone.connect(new GainNode(audio, { gain: 0.1 })).connect(audio.destination);
+  tone.onended = () => audio.close();
+  tone.start();
+  tone.stop(0.2);
+}
+
+export class Alerts {
+  /** @type {{ api: Api, terms: Term[], name: string, lines: number, working: boolean } | null} */
+  #alert = null;
+  #title = 'Tailwater';
+  #label = h('span');
+  element = button(
+    { class: 'button', 'aria-haspopup': 'menu', hidden: true },
+    (anchor) =>
+      openMenu(anchor, [
+        [
+          { name: `Show ${this.#alert?.name}`, run: () => this.#show() },
+          { name: 'End the alert', run: () => this.#end() },
+        ],
+      ]),
+    icon('bell'),
+    this.#label,
+  );
+
+  /** @param {WorkerClient} worker */
+  constructor(worker) {
+    this.worker = worker;
+  }
+
+  /** @param {string} subject */
+  setTitle(subject) {
+    this.#title = `Tailwater: ${subject}`;
+    this.#draw();
+  }
+
+  /**
+   * Sets the alert, or ends it if it has these terms. Returns whether it is on.
+   * @param {Api} api
+   * @param {Term[]} terms
+   * @param {Schema} schema
+   * @param {string} name
+   */
+  toggle(api, terms, schema, name) {
+    if (this.#alert && writeFilter(this.#alert.terms) === writeFilter(terms)) {
+      this.#end();
+      return false;
+    }
+    globalThis.Notification?.requestPermission();
+    this.#alert = { api, terms, name, lines: 0, working: true };
+    this.worker.setAlert(api, toLogql(terms, schema), (event) => this.#report(event));
+    this.#draw();
+    return true;
+  }
+
+  #end() {
+    if (this.#alert) this.worker.setAlert(this.#alert.api, '', () => {});
+    this.#alert = null;
+    this.#draw();
+  }
+
+  #show() {
+    if (!this.#alert) return;
+    this.#alert.lines = 0;
+    focus();
+    go({ terms: this.#alert.terms, tenant: this.#alert.api.tenant, ...lastRange(undefined) });
+  }
+
+  /** @param {AlertEvent} event */
+  #report(event) {
+    const alert = this.#alert;
+    if (!alert) return;
+    if ('working' in event) alert.working = event.working;
+    else {
+      alert.lines += event.lines;
+      try {
+        const notification = new Notification(`${counted(event.lines, 'new line')}: ${alert.name}`, {
+          body: event.text,
+        });
+        notification.onclick = () => this.#show();
+        notification.onerror = beep;
+      } catch {
+        beep();
+      }
+    }
+    this.#draw();
+  }
+
+  #draw() {
+    const alert = this.#alert;
+    document.title = (alert?.lines ? `(${number(alert.lines)}) ` : '') + this.#title;
+    update(this.element, { hidden: !alert, title: alert?.name });
+    update(this.#label, { class: (alert?.lines || !alert?.working) && 'bad' });
+    setText(
+      this.#label,
+      !alert?.working ? 'Alert not connected' : alert.lines ? `${number(alert.lines)} new` : 'Alert on',
+    );
+  }
+}

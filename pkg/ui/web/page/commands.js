@@ -1,0 +1,152 @@
+// Commands: one list per screen serves its keys, its menus, the palette and the list of keys.
+
+import { itemButton, openDialog } from './dialog.js';
+import { button, closest, fill, form, h, textInput } from './dom.js';
+import { openDisplay, openRange, openTenant } from './pickers.js';
+import { openResources } from './resources.js';
+import { settings } from './settings.js';
+
+/** @import { Api } from '../common/api.js' */
+/** @import { TimeRange } from '../common/range.js' */
+
+/**
+ * @typedef {object} Command
+ * @property {string} name
+ * @property {string[]} [keys]
+ * @property {boolean} [takesLetter] the next key is its argument
+ * @property {(letter?: string) => unknown} run
+ */
+
+/** @type {Record<string, string>} */
+const KEY_NAMES = {
+  ' ': 'Space',
+  Escape: 'Esc',
+  ArrowDown: '↓',
+  ArrowUp: '↑',
+  ArrowLeft: '←',
+  ArrowRight: '→',
+  PageDown: 'PgDn',
+  PageUp: 'PgUp',
+};
+
+/** @param {KeyboardEvent} event */
+function keyName(event) {
+  const { key, ctrlKey, metaKey, altKey, shiftKey } = event;
+  // Many layouts need AltGr for signs, and Windows reports it as Ctrl and Alt.
+  if (event.getModifierState('AltGraph')) return key;
+  if (altKey) return '';
+  if (ctrlKey || metaKey) return shiftKey ? '' : `Ctrl-${key.toUpperCase()}`;
+  return (shiftKey && key.startsWith('Arrow') ? 'Shift-' : '') + (KEY_NAMES[key] ?? key);
+}
+
+/**
+ * @param {Command[]} commands
+ * @param {AbortSignal} signal
+ */
+export function bindKeys(commands, signal) {
+  /** @param {string} key */
+  const find = (key) => commands.find((command) => command.keys?.includes(key));
+  let previous = '';
+  /** @param {KeyboardEvent} event */
+  const onKey = (event) => {
+    const key = keyName(event);
+    if (event.defaultPrevented || key === 'Shift' || document.querySelector('dialog[open]')) return;
+    // In the query field, Ctrl-F is the browser's again.
+    if (key !== 'Ctrl-K' && closest(event, 'input:not([type=checkbox]), select')) return;
+    if (key === 'Space' && closest(event, 'button, summary, input')) return;
+    if (key === 'Enter' && closest(event, 'button, summary, a:not([data-cursor])')) return;
+    if (!settings.keys && /^[!-~]$/.test(key)) return;
+    const waiting = find(previous);
+    const command = waiting?.takesLetter ? waiting : (find(previous + key) ?? find(key));
+    const isPrefix = command ? command.takesLetter && command !== waiting : true;
+    previous = isPrefix ? key : '';
+    if (command) event.preventDefault();
+    if (!isPrefix) command?.run(key);
+  };
+  document.addEventListener('keydown', onKey, { signal });
+}
+
+/** @param {Command[]} commands */
+function openPalette(commands) {
+  const input = textInput({
+    class: 'input',
+    'aria-label': 'Command',
+    placeholder: 'Type a command',
+    autofocus: true,
+    'data-stop': true,
+  });
+  const list = h('div', 'options');
+  const draw = () => {
+    const words = input.value.toLowerCase().split(' ');
+    const matching = commands.filter(
+      ({ name, takesLetter }) => !takesLetter && words.every((word) => name.toLowerCase().includes(word)),
+    );
+    matching.sort((a, b) => a.name.toLowerCase().indexOf(words[0]) - b.name.toLowerCase().indexOf(words[0]));
+    fill(
+      list,
+      ...matching.map((command) => itemButton(command)),
+      !matching.length && h('p', 'hint', 'No command has this name.'),
+    );
+  };
+  input.addEventListener('input', draw);
+  draw();
+  openDialog(
+    'Commands',
+    'medium',
+    form(() => list.querySelector('button')?.click(), input),
+    list,
+  );
+}
+
+const FILTER_EXAMPLES = [
+  ['timeout', 'Find, in any case'],
+  ['"Exact text"', 'Find exactly'],
+  ['/5\\d\\d/', 'Find a regular expression'],
+  ['=word', 'Only lines with it'],
+  ['-word', 'Hide lines with it'],
+  ['level>=warn', 'Warnings and worse'],
+  ['app=api,db', 'A label or field'],
+  ['status>=500', 'A number or duration'],
+  ['id:d2c0499a', 'One request'],
+  ['{app="api"}', 'LogQL'],
+];
+
+/** @param {Command[]} commands */
+function openHelp(commands) {
+  /** @param {string[][]} pairs */
+  const table = (pairs) =>
+    h('dl', 'keys', ...pairs.map(([key, text]) => h('div', '', h('dt', '', h('kbd', '', key)), h('dd', '', text))));
+  const keys = commands.flatMap(({ keys, name, takesLetter }) =>
+    keys ? [[keys.join(' ') + (takesLetter ? ' a…z' : ''), name]] : [],
+  );
+  const footer = h(
+    'footer',
+    '',
+    settings.keys ? '' : 'Keys of one character are switched off.',
+    button('button edged', openDisplay, 'Display settings'),
+  );
+  openDialog('Keys', 'wide', table(keys), h('h3', '', 'In the query field'), table(FILTER_EXAMPLES), footer);
+}
+
+/**
+ * Adds the commands that every screen has.
+ * @template {Record<string, Command>} T
+ * @param {T} own
+ * @param {Api} api
+ * @param {TimeRange} range
+ */
+export function withCommonCommands(own, api, range) {
+  /** @type {Command[]} */
+  const all = [];
+  const commands = {
+    ...own,
+    resources: { name: 'Choose services and pods', keys: ['l'], run: () => openResources(api, range) },
+    range: { name: 'Time range', run: () => openRange(range) },
+    display: { name: 'Display: theme, time zone', run: openDisplay },
+    tenant: { name: 'Tenant', run: openTenant },
+    palette: { name: 'All commands', keys: [':', 'Ctrl-K'], run: () => openPalette(all) },
+    help: { name: 'Keys and filters', keys: ['?'], run: () => openHelp(all) },
+  };
+  all.push(...Object.values(commands));
+  return commands;
+}

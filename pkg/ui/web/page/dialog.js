@@ -1,0 +1,94 @@
+// Dialogs and menus.
+
+import { button, h, iconButton } from './dom.js';
+
+/** @import { Child } from './dom.js' */
+
+/** @typedef {{ name: string, keys?: string[], run: () => unknown }} MenuItem */
+
+/** @param {HTMLDialogElement} dialog */
+function show(dialog) {
+  closeDialog();
+  dialog.addEventListener('close', () => dialog.remove());
+  let pressedOutside = false;
+  dialog.addEventListener('pointerdown', ({ target, clientX: x, clientY: y }) => {
+    const { left, right, top, bottom } = dialog.getBoundingClientRect();
+    pressedOutside = target === dialog && (x < left || x > right || y < top || y > bottom);
+  });
+  dialog.addEventListener('click', () => pressedOutside && dialog.close());
+  dialog.addEventListener('keydown', (event) => {
+    const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
+    const stops = [.../** @type {NodeListOf<HTMLElement>} */ (dialog.querySelectorAll('[data-stop]'))];
+    if (!step || !stops.length) return;
+    event.preventDefault();
+    stops.at((stops.findIndex((stop) => stop.matches(':focus')) + step) % stops.length)?.focus();
+  });
+  document.body.append(dialog);
+  dialog.showModal();
+  return dialog;
+}
+
+export function closeDialog() {
+  for (const dialog of document.querySelectorAll('dialog')) dialog.close();
+}
+
+/**
+ * The arrow keys move between elements with `data-stop`.
+ * @param {string} title
+ * @param {string} style
+ * @param {Child[]} children
+ */
+export function openDialog(title, style, ...children) {
+  const header = h('header', '', h('h2', '', title), iconButton('button', 'close', 'Close', closeDialog));
+  return show(h('dialog', { class: `dialog ${style}`, 'aria-label': title }, header, ...children));
+}
+
+/**
+ * @param {MenuItem} item
+ * @param {string} [role]
+ */
+export function itemButton({ name, keys, run }, role) {
+  const choose = () => {
+    closeDialog();
+    run();
+  };
+  return button(
+    { class: 'item', role, 'data-stop': true },
+    choose,
+    h('span', '', name),
+    keys && h('kbd', { 'aria-hidden': 'true' }, keys[0]),
+  );
+}
+
+/**
+ * Opens a menu below an element, or as near as it fits.
+ * @param {HTMLElement} anchor
+ * @param {MenuItem[][]} groups
+ */
+export function openMenu(anchor, groups) {
+  const { bottom, right } = anchor.getBoundingClientRect();
+  const items = groups.flatMap((group, index) => [
+    index > 0 && h('hr'),
+    ...group.map((item) => itemButton(item, 'menuitem')),
+  ]);
+  const menu = show(h('dialog', { class: 'menu', 'aria-label': 'Menu' }, h('div', { role: 'menu' }, ...items)));
+  menu.style.top = `${Math.max(4, Math.min(bottom, innerHeight - menu.offsetHeight - 4))}px`;
+  menu.style.left = `${Math.max(4, right - menu.offsetWidth)}px`;
+  return menu;
+}
+
+/**
+ * A group of radio buttons.
+ * @param {string} legend
+ * @param {Record<string, string>} labels by value
+ * @param {string} chosen
+ * @param {(value: string) => void} onChange
+ */
+export function radioGroup(legend, labels, chosen, onChange) {
+  const options = Object.entries(labels).map(([value, label]) => {
+    const input = h('input', { type: 'radio', name: legend, checked: value === chosen });
+    input.addEventListener('change', () => onChange(value));
+    return h('label', '', input, label);
+  });
+  return h('fieldset', '', h('legend', '', legend), ...options);
+}

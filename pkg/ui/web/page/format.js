@@ -1,0 +1,164 @@
+// Numbers and times as people read and write them. Times are in the chosen zone.
+
+import { DAY, HOUR, MINUTE, now, parseDuration, SECOND } from '../common/time.js';
+import { settings } from './settings.js';
+
+/** @import { TimeRange } from '../common/range.js' */
+
+const MONTHS = 'January February March April May June July August September October November December'.split(' ');
+const WRITTEN_TIME =
+  /^(?:(\d{4})[-/](\d\d)[-/](\d\d))?[T ]*(?:(\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d+))?)?)? ?(Z|UTC|[-+ ]\d\d(?::?\d\d)?)?$/i;
+/** Nanoseconds in 63 bits end in 2262. */
+const MAX_TIME = 9e12;
+
+/**
+ * `Intl` is slow, so an offset is computed once per zone and quarter of an hour.
+ * @type {Map<string, number>}
+ */
+const offsets = new Map();
+
+/** @param {number} n */
+export const number = (n) => String(Math.round(n)).replace(/\B(?=(\d{3})+$)/g, ',');
+
+/**
+ * @param {number} n
+ * @param {string} noun
+ */
+export const counted = (n, noun) => `${number(n)} ${noun}${n === 1 ? '' : 's'}`;
+
+/** @param {number} n */
+export const rate = (n) => (n >= 9.95 || n === 0 ? number(n) : n < 0.05 ? '<0.1' : n.toFixed(1));
+
+/** @param {number} n */
+export function bytes(n) {
+  const power = Math.min(3, Math.floor(Math.log10(Math.max(n, 1)) / 3));
+  return `${rate(n / 1000 ** power)} ${['B', 'KB', 'MB', 'GB'][power]}`;
+}
+
+/**
+ * @param {number} part
+ * @param {number} whole
+ */
+export const percent = (part, whole) => (part * 200 < whole ? '<1' : number((part / whole) * 100));
+
+/** @param {number} ms */
+export function duration(ms) {
+  if (ms >= 2 * DAY) return `${Math.floor(ms / DAY)} d`;
+  if (ms >= 2 * HOUR || ms === HOUR) return `${Math.floor(ms / HOUR)} h`;
+  if (ms >= MINUTE) return `${Math.floor(ms / MINUTE)} min`;
+  return ms >= SECOND ? `${Math.floor(ms / SECOND)} s` : `${Math.round(ms)} ms`;
+}
+
+/** @param {number} ms */
+export const seconds = (ms) => `${(ms / SECOND).toFixed(3)} s`;
+
+/**
+ * Milliseconds of `+01:00`, also within a text; 0 without one.
+ * @param {string} text
+ */
+function parseOffset(text) {
+  const [, sign, hours = 0, minutes = 0] = /([-+ ])(\d\d):?(\d\d)?$/.exec(text) ?? [];
+  return (sign === '-' ? -1 : 1) * (Number(hours) * HOUR + Number(minutes) * MINUTE);
+}
+
+/** @param {number} ms */
+export function zoneOffset(ms) {
+  if (!settings.zone) return -new Date(ms).getTimezoneOffset() * MINUTE;
+  const key = `${settings.zone} ${Math.floor(ms / (HOUR / 4))}`;
+  let offset = offsets.get(key);
+  if (offset === undefined) {
+    if (offsets.size > 10_000) offsets.clear();
+    offset = parseOffset(
+      new Intl.DateTimeFormat('en', { timeZone: settings.zone, timeZoneName: 'longOffset' }).format(ms),
+    );
+    offsets.set(key, offset);
+  }
+  return offset;
+}
+
+/**
+ * A date whose UTC fields are those of the chosen zone.
+ * @param {number} ms
+ */
+const wallClock = (ms) => new Date(ms + zoneOffset(ms));
+
+export const zoneName = () => settings.zone || 'Local time';
+
+/**
+ * `12:03:11.405`, cut to a length.
+ * @param {number} ms
+ */
+export const clock = (ms, length = 8) =>
+  wallClock(ms)
+    .toISOString()
+    .slice(11, 11 + length);
+
+/** @param {number} ms */
+export const dateTime = (ms) =>
+  wallClock(ms)
+    .toISOString()
+    .slice(0, ms % SECOND ? 23 : 19)
+    .replace('T', ' ');
+
+/** @param {number} ms */
+export const dayOf = (ms) => Math.floor((ms + zoneOffset(ms)) / DAY);
+
+/** @param {number} ms */
+export const dayName = (ms, letters = 9) =>
+  `${wallClock(ms).getUTCDate()} ${MONTHS[wallClock(ms).getUTCMonth()].slice(0, letters)}`;
+
+/**
+ * A time, with its day if that is not the day of `reference`.
+ * @param {number} ms
+ */
+export const moment = (ms, reference = now(), length = 8) =>
+  (dayOf(ms) === dayOf(reference) ? '' : `${dayName(ms, 3)} `) + clock(ms, length);
+
+/**
+ * @param {number} from
+ * @param {number} to
+ */
+export function period(from, to) {
+  const length = to - from < 2 * SECOND ? 12 : from % MINUTE || to % MINUTE ? 8 : 5;
+  return `${moment(from, now(), length)} to ${moment(to, from, length)}`;
+}
+
+/** @param {TimeRange} range */
+export function rangeName({ since, from, to }) {
+  if (to !== undefined) return period(from ?? to - since, to);
+  return from === undefined ? `Last ${duration(since)}` : `Since ${moment(from)}`;
+}
+
+/**
+ * @param {string} text
+ * @param {number} reference
+ */
+function readTime(text, reference) {
+  if (text === 'now') return now();
+  if (/^(now)?-/.test(text)) return now() - parseDuration(text.replace(/^(now)?-/, ''));
+  if (/^\d{10}(\d{3}){0,3}$/.test(text)) return Number(text.padEnd(13, '0').slice(0, 13));
+  const [, year, month, day, hour, minute = '00', second = '00', fraction = '', zone] = WRITTEN_TIME.exec(text) ?? [];
+  if (!year && !hour) return Number.NaN;
+  const date = year ? `${year}-${month}-${day}` : dateTime(reference).slice(0, 10);
+  const wall = Date.parse(
+    `${date}T${(hour ?? '').padStart(2, '0')}:${minute}:${second}.${fraction.padEnd(3, '0').slice(0, 3)}Z`,
+  );
+  // Date.parse takes 30 February for a day of March.
+  if (Number.isNaN(wall) || !new Date(wall).toISOString().startsWith(date)) return Number.NaN;
+  /** @param {number} time */
+  const toUtc = (time) => time - (zone ? parseOffset(zone) : zoneOffset(time - zoneOffset(time)));
+  return toUtc(!year && toUtc(wall) > now() + HOUR ? wall - DAY : wall);
+}
+
+/**
+ * Reads `now`, `-10m`, `14:32`, a date with or without time and zone, or Unix time.
+ * @param {string} text
+ * @param {number} reference gives its day to a time without one
+ */
+export function parseTime(text, reference = now()) {
+  const ms = readTime(text.trim(), reference);
+  return ms >= 0 && ms < MAX_TIME ? ms : undefined;
+}
+
+/** @param {string} text */
+export const notATime = (text) => `“${text}” is no time. Write 14:32, -10m or 2026-01-31 14:32:00.`;

@@ -1,0 +1,53 @@
+// What a screen says when its range has no lines at all.
+
+import { loadSchema, toLogql } from '../common/logql.js';
+import { DAY, HOUR, now, SECOND, toMs, toTs } from '../common/time.js';
+import { button, h } from './dom.js';
+import { moment } from './format.js';
+import { openTenant } from './pickers.js';
+import { go } from './route.js';
+
+/** @import { Api } from '../common/api.js' */
+
+/** Within the server's default `max_query_length`. */
+const LOOKBACK = 29 * DAY;
+const DEFAULT_SERVER = /^http:\/\/(127\.0\.0\.1|localhost):3100$/;
+
+/** @param {Api} api */
+async function newestTime(api) {
+  const [start, end] = [toTs(now() - LOOKBACK), toTs(now() + HOUR)];
+  const query = toLogql([], await loadSchema(api, start, end, []));
+  const [line] = (await api.lines({ query, start, end, limit: 1, direction: 'backward' })).lines;
+  return line ? toMs(line.ts) : 0;
+}
+
+/**
+ * Leads to the newest stored line, or tells how to send some.
+ * @param {Api} api
+ */
+export async function explainNoLogs(api) {
+  const newest = await newestTime(api).catch(() => null);
+  if (newest === null) return [h('h2', '', 'No lines in this range')];
+  if (newest) {
+    const to = (Math.floor(newest / SECOND) + 1) * SECOND;
+    return [
+      h('h2', '', 'No lines in this range'),
+      h('p', '', `The newest line is of ${moment(newest)}.`),
+      button('', () => go({ from: to - HOUR, to }), 'Show the hour before it'),
+    ];
+  }
+  const server = new URL('..', api.page).href.slice(0, -1);
+  // People paste the command, so a link must not be able to add to it.
+  /**
+   * @param {string} name
+   * @param {string} value
+   */
+  const flag = (name, value) => (value ? ` --${name} ${/^[\w.:/-]+$/.test(value) ? value : name.toUpperCase()}` : '');
+  const flags = flag('addr', DEFAULT_SERVER.test(server) ? '' : server) + flag('org-id', api.tenant);
+  return [
+    h('h2', '', 'No logs have arrived yet'),
+    h('p', '', 'Send a file, or point Promtail, Alloy or Vector at ', h('code', '', `${server}/loki/api/v1/push`)),
+    h('pre', '', `tailwater push${flags} --label app=shop FILE`),
+    button('', openTenant, 'Choose another tenant'),
+  ];
+}

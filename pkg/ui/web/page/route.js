@@ -1,0 +1,116 @@
+// The address of the page. It holds all that a colleague needs to see the same lines.
+
+import { labelName } from '../common/fields.js';
+import { fieldTerm, parseFilter, writeFilter } from '../common/filter.js';
+import { now, parseDuration, writeDuration } from '../common/time.js';
+import { notATime, parseTime } from './format.js';
+
+/** @import { Term } from '../common/filter.js' */
+
+/**
+ * @typedef {object} Route
+ * @property {Term[] | null} terms null for the overview
+ * @property {number} [since]
+ * @property {number} [from]
+ * @property {number} [to]
+ * @property {string} [line] `<ns>.<hash>.<n>`, or a time alone
+ * @property {string} [by] the label by which the overview groups
+ * @property {string} tenant
+ */
+
+const OWN_PARAMETERS = /^(q|since|from|to|line|by|tenant|utm_.*)$/;
+
+/** Dispatches `leave` before, and `change` after a navigation. */
+export const routeEvents = new EventTarget();
+
+/**
+ * The route, and what was wrong with the address. Unknown parameters are labels.
+ * @param {string} search
+ */
+export function parseRoute(search) {
+  const params = new URLSearchParams(search);
+  let problem = '';
+  /** @param {string} name */
+  const time = (name) => {
+    const text = params.get(name) || 'now';
+    if (text === 'now') return undefined;
+    if (parseTime(text) === undefined) problem = notATime(text);
+    return parseTime(text);
+  };
+  const names = [...new Set(params.keys())].filter((name) => !OWN_PARAMETERS.test(name));
+  const labels = names.map((name) =>
+    fieldTerm(
+      labelName(name),
+      params.getAll(name).flatMap((value) => value.split(',')),
+    ),
+  );
+  /** @type {Route} */
+  const route = {
+    terms: params.has('q') || labels.length ? [...labels, ...parseFilter(params.get('q') ?? '')] : null,
+    since: parseDuration(params.get('since') ?? '') || undefined,
+    from: time('from'),
+    to: time('to'),
+    line: /^\d{1,19}(\.[\da-f]{8}\.\d+)?$/.exec(params.get('line') ?? '')?.[0],
+    by: params.get('by') ? labelName(params.get('by') ?? '') : undefined,
+    tenant: params.get('tenant') ?? '',
+  };
+  if (params.get('since') && !route.since) problem = 'Write since as 30m, 6h or 7d.';
+  if (params.get('line') && !route.line) problem = 'Its reference to a line is cut off or damaged.';
+  if (route.from !== undefined && route.to !== undefined && route.from >= route.to) {
+    [route.from, problem] = [undefined, 'Its range ends before it begins.'];
+  }
+  return { route, problem: problem && `A part of this link is ignored. ${problem}` };
+}
+
+export const currentRoute = () => parseRoute(location.search).route;
+
+/**
+ * The address of the current route with some changes. The line is not carried over.
+ * @param {Partial<Route>} changes
+ */
+export function hrefOf(changes) {
+  const { terms, since, from, to, line, by, tenant } = { ...currentRoute(), line: undefined, ...changes };
+  const params = new URLSearchParams();
+  if (terms) params.set('q', writeFilter(terms));
+  else if (by) params.set('by', by);
+  if (from !== undefined) params.set('from', new Date(from).toISOString());
+  else if (since) params.set('since', writeDuration(since));
+  if (to !== undefined) params.set('to', new Date(to).toISOString());
+  if (line) params.set('line', line);
+  if (tenant) params.set('tenant', tenant);
+  const search = `${params}`.replace(/%3A|%2C|%3D/g, decodeURIComponent);
+  return new URL(search ? `?${search}` : '.', location.href).href;
+}
+
+/** @param {string} href */
+export function visit(href) {
+  routeEvents.dispatchEvent(new Event('leave'));
+  if (href !== location.href) history.pushState({ canGoBack: true }, '', href);
+  routeEvents.dispatchEvent(new Event('change'));
+}
+
+/** @param {Partial<Route>} changes */
+export const go = (changes) => visit(hrefOf(changes));
+
+/** Takes back the last step. In a link that was just opened, this removes the last filter. */
+export function goBack() {
+  if (history.state?.canGoBack) return history.back();
+  const { terms } = currentRoute();
+  history.replaceState(null, '', hrefOf({ terms: terms?.length ? terms.slice(0, -1) : null }));
+  routeEvents.dispatchEvent(new Event('change'));
+}
+
+/**
+ * The range of the last `since` milliseconds.
+ * @param {number | undefined} since
+ */
+export const lastRange = (since) => ({ since, from: undefined, to: undefined });
+
+/**
+ * A fixed range, widened on both sides. Others stay as they are.
+ * @param {number} margin
+ */
+export function widenedRange(margin) {
+  const { from, to } = currentRoute();
+  return { from: from && from - margin, to: to && Math.max(to, Math.min(to + margin, now())) };
+}

@@ -1,0 +1,92 @@
+// Notices above the log. They hold for all lines below them.
+
+import { ranksOf } from '../common/filter.js';
+import { WARN } from '../common/levels.js';
+import { SECOND } from '../common/time.js';
+import { arrange, button, h, setText, update } from '../page/dom.js';
+import { percent, rate } from '../page/format.js';
+
+/** @import { Status } from '../window/log-window.js' */
+/** @import { Viewer } from './viewer.js' */
+
+const FLOOD = { rate: 1000, after: 3 * SECOND };
+const SLOW_LINK_AFTER = 30 * SECOND;
+
+export class Banners {
+  element = h('div', 'banners');
+  /**
+   * Notices that stay.
+   * @type {HTMLElement[]}
+   */
+  #fixed = [];
+  #server = h('p', { class: 'banner warn', role: 'status' });
+  #calmAt = Date.now();
+  #currentAt = Date.now();
+  #loudest = { shape: '', at: 0 };
+
+  /** @param {Viewer} viewer */
+  constructor(viewer) {
+    this.viewer = viewer;
+    this.errors = button('', viewer.commands.errorsOnly.run);
+    this.hide = button(
+      '',
+      () => viewer.addFilter([{ kind: 'like', value: this.#loudest.shape, not: true }]),
+      'Hide the loudest shape',
+    );
+    this.flood = h(
+      'p',
+      'banner',
+      'Too fast to read.',
+      this.errors,
+      this.hide,
+      button('', () => viewer.pause(), 'Pause'),
+    );
+    this.slow = h(
+      'p',
+      'banner',
+      'The connection is too slow for all lines.',
+      button('', () => viewer.call('jumpToNow', true), 'Show counts and the newest 100 lines each second'),
+    );
+  }
+
+  /** @param {string} text */
+  add(text) {
+    this.#fixed.push(this.element.appendChild(h('p', { class: 'banner', role: 'status' }, text)));
+  }
+
+  /** @param {Status} status */
+  draw({ feed, warnings }) {
+    const { viewer } = this;
+    const time = Date.now();
+    if (!feed || feed.rates.lines < FLOOD.rate || viewer.paused) this.#calmAt = time;
+    if (!feed?.behind) this.#currentAt = time;
+    const away = feed?.away ?? 0;
+    const notices = warnings.map((warning) => `Lines may be absent: ${warning}.`);
+    if (away)
+      notices.push(
+        away === 1
+          ? 'One log node does not answer; its lines come later'
+          : `${away} log nodes do not answer; their lines come later`,
+      );
+    setText(this.#server, notices.join(' '));
+
+    const shown = [...this.#fixed];
+    if (notices.length) shown.push(this.#server);
+    if (time - this.#currentAt > SLOW_LINK_AFTER) shown.push(this.slow);
+    else if (feed && time - this.#calmAt > FLOOD.after) {
+      shown.push(this.flood);
+      setText(this.errors, `Errors only (${rate(feed.rates.errors)}/s)`);
+      update(this.errors, { hidden: ranksOf(viewer.terms).every((rank) => rank < WARN) });
+      if (time - this.#loudest.at > 10 * SECOND) this.#findLoudest();
+    }
+    arrange(this.element, shown);
+  }
+
+  async #findLoudest() {
+    this.#loudest.at = Date.now();
+    const { lines, shapes } = await this.viewer.call('summarizeShapes');
+    if (!shapes.length) return;
+    this.#loudest.shape = shapes[0].shape;
+    setText(this.hide, `Hide the loudest shape (${percent(shapes[0].lines, lines)} %)`);
+  }
+}

@@ -1,0 +1,285 @@
+// The commands of the viewer, and its menus.
+
+import { addTerms, minimumLevel, searchOf, writeFilter } from '../common/filter.js';
+import { ERROR, INFO, WARN } from '../common/levels.js';
+import { MINUTE, SECOND, toMs } from '../common/time.js';
+import { withCommonCommands } from '../page/commands.js';
+import { openMenu } from '../page/dialog.js';
+import { counted } from '../page/format.js';
+import { requestHref } from '../page/line-view.js';
+import { go, goBack, hrefOf, visit, widenedRange } from '../page/route.js';
+import { changeSettings, settings } from '../page/settings.js';
+import { filterTitle } from './chips.js';
+import { placeOf } from './cursor.js';
+import { openGoTo, openLogql, openSave } from './dialogs.js';
+import { openChartTable, openReader, openShapes } from './reports.js';
+
+/** @import { Term } from '../common/filter.js' */
+/** @import { Details } from '../window/navigation.js' */
+/** @import { Viewer } from './viewer.js' */
+
+const UNDO_TIME = 5 * SECOND;
+const TIME_MODES = [
+  { name: 'Local time', changes: { time: 'clock', zone: '' } },
+  { name: 'UTC', changes: { time: 'clock', zone: 'UTC' } },
+  { name: 'Time ago', changes: { time: 'ago' } },
+  { name: 'Time since the last line', changes: { time: 'delta' } },
+];
+
+/**
+ * References of marked lines, by letter.
+ * @type {Map<string, string>}
+ */
+const marks = new Map();
+
+/**
+ * @param {Details} line
+ * @param {boolean} not
+ * @returns {Term}
+ */
+const alike = (line, not) => ({ kind: 'like', value: line.shape, not });
+
+/**
+ * Runs an action on the line that the user means.
+ * @param {Viewer} viewer
+ * @param {(line: Details) => unknown} action
+ */
+async function withLine(viewer, action) {
+  await viewer.settled;
+  const place = placeOf(viewer.cursor.target());
+  const line = place && (await viewer.call('describe', place));
+  if (line) action(line);
+  else viewer.statusLine.say('There is no line to act on');
+}
+
+/**
+ * A reference for another view. LogQL may have changed the text, so then it has only the time.
+ * @param {Viewer} viewer
+ * @param {Details} line
+ */
+const portable = (viewer, line) => (viewer.terms.some((term) => term.kind === 'logql') ? line.ts : line.reference);
+
+/**
+ * @param {Viewer} viewer
+ * @param {Details} line
+ */
+function showContext(viewer, line) {
+  const isAgain = writeFilter(viewer.terms) === writeFilter(line.stream);
+  go({ terms: isAgain ? [] : line.stream, line: portable(viewer, line), ...widenedRange(5 * MINUTE) });
+}
+
+/**
+ * @param {Viewer} viewer
+ * @param {Details} line
+ */
+function copyLineLink(viewer, { ts, reference }) {
+  const { from, to } = viewer.fixedRange();
+  viewer.copy(
+    hrefOf({ from: Math.min(from, toMs(ts)), to: Math.max(to, toMs(ts) + 1), line: reference }),
+    'a link to this line',
+  );
+}
+
+/**
+ * @param {Viewer} viewer
+ * @param {boolean} all
+ */
+async function copyLines(viewer, all) {
+  const { cursor } = viewer;
+  const place = cursor.origin ? cursor.place : placeOf(cursor.target());
+  const { text, lines } = await viewer.call('copyLines', all || !place ? null : [cursor.origin ?? place, place]);
+  cursor.choose(cursor.place);
+  viewer.copy(text, counted(lines, 'line'));
+}
+
+/**
+ * @param {Viewer} viewer
+ * @param {Term | null} added
+ */
+async function toggleAlert(viewer, added) {
+  const { alerts, api } = viewer.screen;
+  const terms = addTerms(viewer.terms, added ? [added] : []);
+  const isOn = alerts.toggle(api, terms, await viewer.schema, filterTitle(terms));
+  viewer.statusLine.say(isOn ? 'You are told of new lines while this tab is open' : 'The alert is off');
+}
+
+/** @param {Viewer} viewer */
+function cycleTime(viewer) {
+  const current =
+    settings.time === 'clock'
+      ? Number(settings.zone === 'UTC')
+      : TIME_MODES.findIndex((mode) => mode.changes.time === settings.time);
+  const { name, changes } = TIME_MODES[(current + 1) % TIME_MODES.length];
+  changeSettings(changes);
+  viewer.statusLine.say(name);
+}
+
+/**
+ * Closes the top thing, or takes back the last step.
+ * @param {Viewer} viewer
+ */
+function dismiss({ cursor, entries, toolbar, scroller }) {
+  if (cursor.origin) cursor.choose(cursor.place);
+  else if (entries.size) entries.clear();
+  else if (toolbar.input.value) toolbar.clear();
+  else goBack();
+  scroller.element.focus();
+  scroller.refresh();
+}
+
+/**
+ * @param {Viewer} viewer
+ * @param {Details} line
+ */
+function openLineMenu(viewer, line) {
+  const { commands: all, cursor } = viewer;
+  const target = cursor.target();
+  if (!target) return;
+  if (!cursor.origin) cursor.choose(placeOf(target));
+  openMenu(target.element.querySelector('button.more') ?? target.element, [
+    [all.open, all.copy, all.link],
+    [all.context, ...(line.id ? [{ ...all.follow, name: `Follow ${line.id}` }] : [])],
+    [all.hideAlike, all.onlyAlike, all.alertAlike],
+  ]);
+}
+
+/**
+ * @param {Viewer} viewer
+ * @param {HTMLElement} anchor
+ */
+export function openMainMenu({ commands: all, isLive, toolbar, scroller }, anchor) {
+  const isNarrow = toolbar.folded.offsetWidth > 0;
+  // The focus returns to the log, where Space pauses.
+  scroller.element.focus();
+  openMenu(anchor, [
+    [...(isNarrow ? [all.range, all.logql] : []), all.errorsOnly, all.fields, all.shapes, all.goTo],
+    [all.viewLink, all.copyAll, all.save],
+    [all.alert, ...(isLive ? [all.clear, all.stop] : [])],
+    [all.wrap, all.display, all.palette, all.help],
+  ]);
+}
+
+/** @param {Viewer} viewer */
+export function viewerCommands(viewer) {
+  /**
+   * @param {string} name
+   * @param {string} keys
+   * @param {() => unknown} run
+   */
+  const command = (name, keys, run) => ({ name, keys: keys ? keys.split(' ') : undefined, run });
+  /**
+   * @param {string} name
+   * @param {string} keys
+   * @param {(line: Details) => unknown} action
+   */
+  const onLine = (name, keys, action) => command(name, keys, () => withLine(viewer, action));
+  /**
+   * @param {string} name
+   * @param {string} keys
+   * @param {number} rank
+   */
+  const level = (name, keys, rank) => command(name, keys, () => viewer.addFilter([minimumLevel(rank)]));
+  /**
+   * @param {string} text
+   * @returns {void}
+   */
+  const say = (text) => viewer.statusLine.say(text);
+  /**
+   * @param {number} down
+   * @param {number} right in screens
+   */
+  const scroll = (down, right) => {
+    const { element } = viewer.scroller;
+    element.scrollBy(right * element.clientWidth, down * element.clientHeight);
+  };
+  let clearedAt = 0;
+  const clear = () => {
+    if (!viewer.isLive) return say('Only a live view can be cleared');
+    const isUndo = viewer.status?.cleared && Date.now() - clearedAt < UNDO_TIME;
+    clearedAt = Date.now();
+    viewer.setCleared(!isUndo);
+    viewer.statusLine.offer('Undo', isUndo ? 0 : UNDO_TIME, () => viewer.setCleared(false));
+  };
+  /** @type {(letter?: string) => unknown} */
+  const setMark = (letter = '') =>
+    letter.length === 1 &&
+    withLine(viewer, (line) => {
+      marks.set(letter, portable(viewer, line));
+      say(`Mark ${letter} is set; '${letter} goes there`);
+    });
+  /** @type {(letter?: string) => unknown} */
+  const goToMark = (letter = '') =>
+    marks.has(letter) ? viewer.goToAnyTime(marks.get(letter) ?? '') : say(`There is no mark ${letter}`);
+
+  return withCommonCommands(
+    {
+      pause: command('Pause, resume', 'Space f', () =>
+        !viewer.isLive ? scroll(0.9, 0) : viewer.paused ? viewer.resume() : viewer.pause(),
+      ),
+      stop: command('Stop, start again', 'S', () => (viewer.status?.feed?.stoppedAt ? viewer.resume() : viewer.stop())),
+      clear: command('Clear', 'C', clear),
+      down: command('Next line', 'j ↓', () => viewer.cursor.move(1)),
+      up: command('Previous line', 'k ↑', () => viewer.cursor.move(-1)),
+      halfDown: command('Half a page down', 'd', () => scroll(0.5, 0)),
+      halfUp: command('Half a page up', 'u', () => scroll(-0.5, 0)),
+      pageDown: command('Page down', 'PgDn', () => scroll(0.9, 0)),
+      pageUp: command('Page up', 'PgUp', () => scroll(-0.9, 0)),
+      left: command('Half a screen left', '←', () => scroll(0, -0.5)),
+      right: command('Half a screen right', '→', () => scroll(0, 0.5)),
+      end: command('Newest line', 'G End', () => viewer.resume()),
+      start: command('Start of the range', 'gg Home', () => viewer.goTo('')),
+      goTo: command('Go to a time', 't', () => openGoTo(viewer)),
+      late: command(
+        'Go to the last late line',
+        '',
+        () => viewer.status?.late.lines && viewer.goTo(viewer.status.late.ts),
+      ),
+      mark: { name: 'Set a mark', keys: ['m'], takesLetter: true, run: setMark },
+      goToMark: { name: 'Go to a mark', keys: ["'"], takesLetter: true, run: goToMark },
+      find: command('Find or filter', '/ Ctrl-F', () => viewer.toolbar.focus()),
+      nextMatch: command('Next match', 'n', () => viewer.seek('match', 1)),
+      previousMatch: command('Previous match', 'N', () => viewer.seek('match', -1)),
+      nextError: command('Next error', 'e', () => viewer.seek('error', 1)),
+      previousError: command('Previous error', 'E', () => viewer.seek('error', -1)),
+      errorsOnly: level('Errors only', '1', ERROR),
+      warnings: level('Warnings and worse', '2', WARN),
+      info: level('Info and worse', '3', INFO),
+      allLevels: level('All levels', '4', INFO + 1),
+      open: onLine('Open, close the line', 'Enter', () => viewer.toggleEntry(placeOf(viewer.cursor.target()))),
+      lineMenu: onLine('Menu of the line', '.', (line) => openLineMenu(viewer, line)),
+      context: onLine('Lines around it', 'c', (line) => showContext(viewer, line)),
+      follow: onLine('Follow its id', 'r', (line) =>
+        line.id ? visit(requestHref(line.id)) : say('This line has no request id'),
+      ),
+      hideAlike: onLine('Hide lines alike', 'x', (line) => viewer.addFilter([alike(line, true)])),
+      onlyAlike: onLine('Only lines alike', '', (line) => viewer.addFilter([alike(line, false)])),
+      shapes: command('Group lines alike', 'z', () => openShapes(viewer)),
+      select: command('Select lines', 'V', () =>
+        viewer.cursor.choose(placeOf(viewer.cursor.target()), !viewer.cursor.origin),
+      ),
+      selectDown: command('Select downwards', 'Shift-↓', () => viewer.cursor.move(1, true)),
+      selectUp: command('Select upwards', 'Shift-↑', () => viewer.cursor.move(-1, true)),
+      copy: onLine('Copy line or selection', 'y', () => copyLines(viewer, false)),
+      link: onLine('Copy link to the line', 'Y', (line) => copyLineLink(viewer, line)),
+      viewLink: command('Copy link to this view', '', () =>
+        viewer.copy(hrefOf(viewer.fixedRange()), 'a link to this view'),
+      ),
+      copyAll: command('Copy all loaded lines', '', () => copyLines(viewer, true)),
+      save: command('Save as a file', 's', () => openSave(viewer)),
+      alert: command('Tell me about new lines', 'A', () => toggleAlert(viewer, searchOf(viewer.toolbar.input.value))),
+      alertAlike: onLine('Tell me about lines alike', '', (line) => toggleAlert(viewer, alike(line, false))),
+      wrap: command('Wrap on, off', 'w', () => changeSettings({ wrap: !settings.wrap })),
+      layout: command('Lay out JSON and logfmt', 'p', () => changeSettings({ layout: !settings.layout })),
+      time: command('Local, UTC, ago, since last', 'T', () => cycleTime(viewer)),
+      fields: command('Field list, columns', 'F', () => changeSettings({ fields: !settings.fields })),
+      histogram: command('Into the histogram', 'h', () => viewer.chart.focus()),
+      table: command('Histogram as a table', '', () => openChartTable(viewer)),
+      read: command('Read the newest 100 lines', '', () => openReader(viewer)),
+      logql: command('LogQL', '', () => openLogql(viewer)),
+      back: command('Close, or take back a step', 'Esc', () => dismiss(viewer)),
+      overview: command('All services', 'q', () => go({ terms: null })),
+    },
+    viewer.screen.api,
+    viewer.range,
+  );
+}

@@ -1,0 +1,146 @@
+// The field list: which fields the lines have, and their most frequent values.
+
+import { fieldTerm, parseFilter } from '../common/filter.js';
+import { SECOND } from '../common/time.js';
+import { arrange, button, h, iconButton, setText, svg, update } from '../page/dom.js';
+import { counted, percent } from '../page/format.js';
+import { changeSettings, settings, toggleColumn } from '../page/settings.js';
+import { openCountBy } from './reports.js';
+
+/** @import { Status } from '../window/log-window.js' */
+/** @import { summarizeFields } from '../window/summaries.js' */
+/** @import { Viewer } from './viewer.js' */
+
+/** @typedef {ReturnType<typeof summarizeFields>['fields'][number]} FieldSummary */
+
+const REFRESH_INTERVAL = 2 * SECOND;
+
+/** Fields stay open when the filter changes. */
+const opened = new Set(['level', 'service_name']);
+
+class ValueView {
+  value = '';
+  text = h('i');
+  bar = svg('rect', { height: '100%' });
+  share = h('span');
+
+  /** @param {(value: string, op: string) => void} filter */
+  constructor(filter) {
+    this.only = button(
+      '',
+      () => filter(this.value, '='),
+      this.text,
+      svg('svg', { 'aria-hidden': 'true' }, this.bar),
+      this.share,
+    );
+    this.not = button('not', () => filter(this.value, '!='), '−');
+    this.element = h('li', '', this.only, this.not);
+  }
+}
+
+class Facet {
+  share = h('span');
+  /** @type {ValueView[]} */
+  #values = [];
+  /** @type {HTMLElement | null} */
+  #list = null;
+
+  /**
+   * @param {Viewer} viewer
+   * @param {FieldSummary} field
+   */
+  constructor(viewer, field) {
+    const { name } = field;
+    this.viewer = viewer;
+    this.field = field;
+    this.element = h(
+      'details',
+      { open: opened.has(name) },
+      h('summary', { title: name }, h('i', '', name), this.share),
+    );
+    this.element.addEventListener('toggle', () => {
+      opened[this.element.open ? 'add' : 'delete'](name);
+      this.drawValues();
+    });
+  }
+
+  drawValues() {
+    const { viewer, element } = this;
+    const { name, values, lines } = this.field;
+    if (!element.open) return;
+    if (!this.#list) {
+      this.#list = element.appendChild(h('ul'));
+      const offers = [
+        button('link', () => openCountBy(viewer, name), 'count by'),
+        button('link', () => toggleColumn(name), 'column'),
+      ];
+      if (name !== 'level') element.append(h('p', 'offers', ...offers));
+    }
+    arrange(
+      this.#list,
+      values.map(([value, count], index) => {
+        this.#values[index] ??= new ValueView((chosen, op) =>
+          viewer.addFilter(name === 'level' ? parseFilter(name + op + chosen) : [fieldTerm(name, [chosen], op)]),
+        );
+        const [view, short] = [this.#values[index], value.slice(0, 200)];
+        view.value = value;
+        setText(view.text, short);
+        setText(view.share, percent(count, lines));
+        update(view.bar, { width: `${(count / lines) * 100}%` });
+        update(view.only, { class: name === 'level' && value, title: `Only ${short}` });
+        update(view.not, { 'aria-label': `Not ${short}`, title: `Not ${short}` });
+        return view.element;
+      }),
+    );
+  }
+}
+
+export class Facets {
+  #basis = h('p', 'hint');
+  #list = h('div');
+  element = h(
+    'section',
+    { class: 'facets', 'aria-label': 'Fields' },
+    h(
+      'header',
+      '',
+      h('h2', '', 'Fields'),
+      this.#basis,
+      iconButton('button', 'close', 'Close the field list', () => changeSettings({ fields: false })),
+    ),
+    this.#list,
+  );
+  /** @type {Map<string, Facet>} */
+  #facets = new Map();
+  #drawn = { revision: -1, at: 0 };
+
+  /** @param {Viewer} viewer */
+  constructor(viewer) {
+    this.viewer = viewer;
+  }
+
+  /** @param {Status} status */
+  async draw({ revision }) {
+    // Values do not change places under the pointer.
+    const rests = Date.now() - this.#drawn.at < REFRESH_INTERVAL || this.element.matches(':hover, :focus-within');
+    if (!settings.fields || revision === this.#drawn.revision || (rests && this.#facets.size)) return;
+    this.#drawn = { revision, at: Date.now() };
+    const { lines, fields } = await this.viewer.call('summarizeFields');
+    setText(this.#basis, `% of ${counted(lines, 'line')}`);
+    const known = [...this.#facets.keys()].reverse();
+    fields.sort((a, b) => known.indexOf(b.name) - known.indexOf(a.name));
+    this.#facets = new Map(
+      fields.map((field) => {
+        const facet = this.#facets.get(field.name) ?? new Facet(this.viewer, field);
+        facet.field = field;
+        setText(facet.share, percent(field.lines, lines));
+        facet.drawValues();
+        return [field.name, facet];
+      }),
+    );
+    arrange(
+      this.#list,
+      [...this.#facets.values()].map((facet) => facet.element),
+    );
+  }
+}

@@ -1,0 +1,59 @@
+// What the viewer says when no line matches: why, and what would bring some.
+
+import { toLogql } from '../common/logql.js';
+import { boundsOf, spanOf } from '../common/range.js';
+import { DAY, HOUR } from '../common/time.js';
+import { button, fill, h, setText } from '../page/dom.js';
+import { duration, number } from '../page/format.js';
+import { explainNoLogs } from '../page/no-logs.js';
+import { go, lastRange } from '../page/route.js';
+import { termTitle } from './chips.js';
+
+/** @import { Viewer } from './viewer.js' */
+
+const MAX_COUNTED_FILTERS = 4;
+
+/**
+ * @param {Viewer} viewer
+ * @param {HTMLElement} element
+ */
+export async function explainNoMatch(viewer, element) {
+  const { terms, range, isLive } = viewer;
+  const { api } = viewer.screen;
+  if (!terms.length) return fill(element, ...(await explainNoLogs(api)));
+  const schema = await viewer.schema;
+  const { start, end } = boundsOf({ ...range, ...viewer.fixedRange() });
+  const options = terms.slice(-MAX_COUNTED_FILTERS).map((term) => {
+    const rest = terms.filter((other) => other !== term);
+    const count = h('span');
+    api
+      .count(toLogql(rest, schema), start, end)
+      .then(number, () => '')
+      .then((text) => setText(count, text));
+    return h(
+      'li',
+      '',
+      button('', () => go({ terms: rest }), `without ${termTitle(term)}`),
+      count,
+    );
+  });
+  const wider = [DAY, 7 * DAY].find((since) => since > spanOf(range));
+  const period =
+    !isLive || range.from ? 'this range' : `the last ${range.since === HOUR ? 'hour' : duration(range.since)}`;
+  return fill(
+    element,
+    h('h2', '', `No line of ${period} matches`),
+    isLive && h('p', '', 'The next one will appear here.'),
+    h(
+      'ul',
+      '',
+      ...options,
+      wider !== undefined &&
+        h(
+          'li',
+          '',
+          button('', () => go(lastRange(wider)), `Search ${duration(wider)}`),
+        ),
+    ),
+  );
+}

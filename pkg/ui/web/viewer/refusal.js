@@ -1,0 +1,31 @@
+// Checking a filter with the server, so that the lines of the last good one can stay.
+
+import { ApiError } from '../common/api.js';
+import { toLogql } from '../common/logql.js';
+import { nextTs, now, toTs } from '../common/time.js';
+import { h } from '../page/dom.js';
+
+/** @import { Term } from '../common/filter.js' */
+/** @import { Viewer } from './viewer.js' */
+
+/**
+ * Why the server refuses a filter, with the place underlined, or null if it accepts it.
+ * @param {Viewer} viewer
+ * @param {Term[]} terms
+ */
+export async function explainRefusal(viewer, terms) {
+  const query = toLogql(terms, await viewer.schema);
+  const start = toTs(now());
+  const error = await viewer.screen.api
+    .lines({ query, start, end: nextTs(start), limit: 1, direction: 'forward' })
+    .catch((cause) => cause);
+  if (!(error instanceof ApiError) || error.status !== 400) return null;
+  const [, line, column] = /line (\d+), col (\d+)/.exec(error.message) ?? [];
+  const text = query.split('\n')[Number(line) - 1] ?? '';
+  const at = Math.max(0, Math.min(Number(column), text.length) - 1);
+  const word = /^(\w+|.?)/.exec(text.slice(at))?.[0] ?? '';
+  return [
+    text && h('code', '', text.slice(0, at), h('u', '', word), text.slice(at + word.length)),
+    ` The server says: ${error.message}`,
+  ];
+}

@@ -1,0 +1,265 @@
+// The elements of the rows: lines, and the seams between them.
+
+import { now, SECOND, toMs } from '../common/time.js';
+import { button, fill, h, setText, update } from '../page/dom.js';
+import { clock, counted, dayName, dayOf, duration, moment, seconds } from '../page/format.js';
+import { LineView, levelStyle, MAX_SOURCE_LENGTH, shorten } from '../page/line-view.js';
+import { settings, toggleColumn } from '../page/settings.js';
+
+/** @import { LineRow, Row } from '../window/rows.js' */
+/** @import { DrawnLine, Frame } from './scroller.js' */
+/** @import { Viewer } from './viewer.js' */
+
+/** @typedef {{ style?: string, text: string, action?: [label: string, run: () => unknown] }} Seam */
+
+const MAX_CELL_LENGTH = 28;
+
+/** @type {Record<string, string>} */
+const LOSS_REASONS = {
+  log_trimmed: 'trimmed before they could be read',
+  log_away: 'their log node did not answer',
+  log_gone: 'their log is gone',
+};
+
+class RowView extends LineView {
+  /** What is drawn. */
+  key = '';
+  /** @type {HTMLElement | null} */
+  cells = null;
+  /** @type {HTMLElement | null} */
+  unfold = null;
+  /** @type {HTMLElement | undefined} */
+  entry;
+}
+
+/**
+ * Views that show no line. The screens share them.
+ * @type {RowView[]}
+ */
+const spare = [];
+
+/** @param {LineRow} row */
+function foldText({ hiddenLines, hiddenLength, hiddenMatch }) {
+  const hidden = hiddenLines
+    ? counted(hiddenLines, 'more line')
+    : hiddenLength
+      ? counted(hiddenLength, 'more character')
+      : '';
+  return hidden && hiddenMatch ? `${hidden}, with a match` : hidden;
+}
+
+export class RowPainter {
+  /** Names of the columns. */
+  heading = h('div', { class: 'line heading', hidden: true });
+  /** @type {Map<number, RowView>} */
+  #views = new Map();
+  /** @type {Map<string, HTMLElement>} */
+  #seams = new Map();
+  /**
+   * Widths only grow, so that the text does not move to and fro.
+   * @type {Map<string, number>}
+   */
+  #widths = new Map();
+  #columns = '';
+
+  /** @param {Viewer} viewer */
+  constructor(viewer) {
+    this.viewer = viewer;
+    viewer.screen.signal.addEventListener('abort', () => {
+      for (const view of this.#views.values()) view.element.remove();
+      spare.push(...this.#views.values());
+    });
+  }
+
+  /** @param {Frame} frame */
+  draw({ rows, lines: count, end, items }) {
+    const lineRows = rows.filter((row) => row.kind === 'line');
+    const ids = new Set(lineRows.map((row) => row.id));
+    // Reversed, so that a new screen of lines takes the elements in their order.
+    for (const [id, view] of [...this.#views].reverse()) {
+      if (ids.has(id)) continue;
+      this.#views.delete(id);
+      spare.push(view);
+    }
+    // An element that changes its place leaves first, or all others would be moved around it.
+    if (this.#views.size) for (const view of spare) view.element.remove();
+    const widths = this.#fitColumns(lineRows);
+
+    const [oldSeams, { request }] = [this.#seams, this.viewer];
+    this.#seams = new Map();
+    /** @type {HTMLElement[]} */
+    const elements = [];
+    /** @type {DrawnLine[]} */
+    const lines = [];
+    /**
+     * @param {number} id
+     * @param {Seam} seam
+     */
+    const addSeam = (id, { style = '', text, action }) => {
+      const element =
+        oldSeams.get(id + text) ?? h('li', `seam ${style}`, text, action && button('link', action[1], action[0]));
+      this.#seams.set(id + text, element);
+      elements.push(element);
+    };
+    for (const row of rows) {
+      const seam = this.#seamOf(row);
+      if (seam) addSeam(row.id, seam);
+      if (row.kind !== 'line') continue;
+      const element = this.#drawLine(row, count, widths);
+      elements.push(element);
+      lines.push({ row, element });
+    }
+    if (request && end === items && !request.partial) {
+      addSeam(0, {
+        text: `${counted(request.lines, 'line')}, ${seconds(request.duration)}${this.viewer.isLive ? '. New ones appear here' : ''}`,
+      });
+    }
+    this.decorate(lines);
+    return { elements, lines };
+  }
+
+  /**
+   * Draws what changes without a new row: time, cursor, selection.
+   * @param {DrawnLine[]} lines
+   */
+  decorate(lines) {
+    const { cursor, entries } = this.viewer;
+    for (const { row, element } of lines) {
+      const isCurrent = cursor.place?.id === row.id;
+      const style = `line ${levelStyle(row.level)}${cursor.covers(row) ? ' chosen' : ''}${entries.has(row.id) ? ' open' : ''}`;
+      update(element, { class: style, 'aria-current': isCurrent && 'true' });
+      setText(element.children[0], this.#timeOf(row));
+    }
+  }
+
+  /** @param {LineRow} row */
+  #timeOf({ ts, previous }) {
+    const [ms, { request }] = [toMs(ts), this.viewer];
+    if (settings.time === 'hidden') return '';
+    if (settings.time === 'ago')
+      return Math.abs(now() - ms) < SECOND
+        ? 'now'
+        : ms < now()
+          ? `${duration(now() - ms)} ago`
+          : `in ${duration(ms - now())}`;
+    if (settings.time === 'delta' && previous) return `+${seconds(ms - toMs(previous))}`;
+    return request && ms >= request.start ? `+${seconds(ms - request.start)}` : clock(ms, 12);
+  }
+
+  /** @param {LineRow[]} rows */
+  #fitColumns(rows) {
+    /**
+     * @param {string} name
+     * @param {string[]} values
+     * @param {number} limit
+     */
+    const fit = (name, values, limit) => {
+      const width = Math.min(
+        limit,
+        Math.max(this.#widths.get(name) ?? name.length, ...values.map((value) => value.length)),
+      );
+      this.#widths.set(name, width);
+      return width;
+    };
+    const source = fit(
+      '',
+      rows.map((row) => row.source),
+      MAX_SOURCE_LENGTH,
+    );
+    const widths = settings.columns.map((name, index) =>
+      fit(
+        name,
+        rows.map((row) => row.cells[index] ?? ''),
+        MAX_CELL_LENGTH,
+      ),
+    );
+    const columns = `${[source, settings.columns, widths]}`;
+    if (columns !== this.#columns) {
+      this.#columns = columns;
+      this.viewer.element.style.setProperty('--source', `${source}ch`);
+      const names = settings.columns.map((name, index) =>
+        button(
+          { title: 'Remove this column' },
+          () => toggleColumn(name),
+          shorten(name, MAX_CELL_LENGTH).padEnd(widths[index] + 2),
+        ),
+      );
+      fill(this.heading, h('span', 'cells', ...names)).hidden = !names.length;
+    }
+    return widths;
+  }
+
+  /**
+   * @param {LineRow} row
+   * @param {number} count
+   * @param {number[]} widths
+   */
+  #drawLine(row, count, widths) {
+    const view = this.#views.get(row.id) ?? spare.pop() ?? new RowView();
+    const { element } = view;
+    this.#views.set(row.id, view);
+    update(element, { 'aria-posinset': row.position, 'aria-setsize': count });
+    const key = `${row.id} ${row.revision} ${widths}`;
+    if (view.key !== key) {
+      view.key = key;
+      view.draw(row);
+      const cells = row.cells
+        .map((cell, index) => shorten(cell.replace(/\s/g, ' '), MAX_CELL_LENGTH).padEnd(widths[index] + 2))
+        .join('');
+      if (cells) view.cells ??= element.insertBefore(h('span', 'cells'), element.children[3]);
+      if (view.cells) setText(view.cells, cells);
+      const folded = foldText(row);
+      if (folded) view.unfold ??= element.appendChild(h('button', { class: 'unfold', tabindex: -1 }));
+      if (view.unfold) {
+        setText(view.unfold, folded);
+        view.unfold.hidden = !folded;
+      }
+    }
+    const entry = this.viewer.entries.get(row.id);
+    if (view.entry !== entry) {
+      if (view.entry?.parentNode === element) view.entry.remove();
+      view.entry = entry;
+    }
+    if (entry && entry.parentNode !== element) element.append(entry);
+    return element;
+  }
+
+  /**
+   * The seam that a row is, or that stands before it.
+   * @param {Row} row
+   * @returns {Seam | null}
+   */
+  #seamOf(row) {
+    const { viewer } = this;
+    const { status, request } = viewer;
+    switch (row.kind) {
+      case 'paused':
+        return {
+          style: 'here',
+          text: `You paused here${row.lines ? `. ${counted(row.lines, 'line')} came meanwhile` : ''}`,
+        };
+      case 'cleared':
+        return {
+          style: 'here',
+          text: 'Cleared. The server keeps the lines',
+          action: ['Undo', () => viewer.setCleared(false)],
+        };
+      case 'missing': {
+        const subject = row.lines === 1 ? '1 line is' : row.lines ? `${counted(row.lines, 'line')} are` : 'Lines are';
+        return { style: 'missing', text: `${subject} missing: ${LOSS_REASONS[row.reason] ?? 'dropped by the server'}` };
+      }
+      case 'gap': {
+        const elsewhere = status ? status.shown + (status.feed?.waiting ?? 0) + (status.feed?.backlog ?? 0) : 0;
+        const lines = status?.gaps === 1 && !status.cleared ? (status.total ?? 0) - elsewhere : 0;
+        const subject = lines > 0 ? counted(lines, 'line') : `Lines from ${moment(toMs(row.ts))} on`;
+        return { text: `${subject} not loaded`, action: ['Load', () => viewer.call('loadBefore', row.end)] };
+      }
+      default: {
+        const [ms, before] = [toMs(row.ts), row.previous ? toMs(row.previous) : now()];
+        if (dayOf(ms) !== dayOf(before)) return { text: (row.previous ? 'New day, ' : '') + dayName(ms) };
+        const isSilence = request && row.previous && ms - before >= Math.max(100, request.duration / 4);
+        return isSilence ? { text: `${seconds(ms - before)} without a line` } : null;
+      }
+    }
+  }
+}

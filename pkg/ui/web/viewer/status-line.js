@@ -1,0 +1,155 @@
+// The status line, and what screen readers hear.
+
+import { SECOND } from '../common/time.js';
+import { button, fill, h, icon, setText, update } from '../page/dom.js';
+import { bytes, counted, number } from '../page/format.js';
+import { openTenant, signIn } from '../page/pickers.js';
+import { openProxyHelp } from './dialogs.js';
+import { stateOf } from './states.js';
+
+/** @import { Status } from '../window/log-window.js' */
+/** @import { Action, State } from './states.js' */
+/** @import { Viewer } from './viewer.js' */
+
+const MESSAGE_TIME = 3 * SECOND;
+const SUMMARY_INTERVAL = 10 * SECOND;
+
+export class StatusLine {
+  #title = h('b');
+  #detail = h('span');
+  #shown = h('dd');
+  #missing = h('dd');
+  #voice = h('p', { class: 'unseen', role: 'status' });
+  /** @type {State} */
+  #state = { style: '', title: '', detail: '' };
+  #message = { text: '', until: 0 };
+  /** @type {{ until: number, run?: () => unknown }} */
+  #offered = { until: 0 };
+  #summarized = { at: Date.now(), lines: 0, errors: 0 };
+  #offer = button({ class: 'button link', hidden: true }, () => {
+    this.#offered.until = 0;
+    this.#offered.run?.();
+    this.viewer.scroller.element.focus();
+  });
+
+  /** @param {Viewer} viewer */
+  constructor(viewer) {
+    this.viewer = viewer;
+    const reconnect = () => viewer.call('reconnect');
+    /** @type {Record<Action, () => unknown>} */
+    const actions = {
+      Pause: () => viewer.pause(),
+      Resume: () => viewer.resume(),
+      Start: () => viewer.resume(),
+      'Try now': reconnect,
+      'Try again': reconnect,
+      'Jump to now': () => viewer.call('jumpToNow', false),
+      'Every line': () => viewer.call('jumpToNow', false),
+      'Follow live': () => viewer.followLive(),
+      'How to change that': () => openProxyHelp(viewer),
+      'Sign in': signIn,
+      'Choose a tenant': openTenant,
+    };
+    this.action = button({ hidden: true }, () => this.#state.action && actions[this.#state.action]());
+    this.stop = button({ class: 'button optional', hidden: true }, viewer.commands.stop.run, icon('stop'), 'Stop');
+    this.late = button(
+      { title: 'Lines that came after younger ones. Go to the last of them' },
+      viewer.commands.late.run,
+    );
+    /**
+     * @param {string} name
+     * @param {HTMLElement} value
+     */
+    const count = (name, value) => h('div', '', h('dt', '', name), value);
+    this.counts = h(
+      'dl',
+      { class: 'counts', hidden: true },
+      count('shown', this.#shown),
+      viewer.isLive && count('late', h('dd', '', this.late)),
+      viewer.isLive && count('missing', this.#missing),
+    );
+    this.element = h(
+      'footer',
+      'status',
+      h('p', 'state', this.#title, ' ', this.#detail),
+      this.counts,
+      h('div', 'tools', this.#offer, this.action, this.stop),
+      this.#voice,
+    );
+  }
+
+  get isBlank() {
+    return !this.#state.title;
+  }
+
+  /**
+   * Shows a passing message in place of the state.
+   * @param {string} text
+   */
+  say(text) {
+    this.#message = { text, until: Date.now() + MESSAGE_TIME + 30 * text.length };
+    this.announce(text);
+    this.drawState(this.#state);
+  }
+
+  /**
+   * Offers a second button for a while.
+   * @param {string} label
+   * @param {number} ms
+   * @param {() => unknown} run
+   */
+  offer(label, ms, run) {
+    this.#offered = { until: Date.now() + ms, run };
+    setText(this.#offer, label);
+    this.drawState(this.#state);
+  }
+
+  /** @param {string} text */
+  announce(text) {
+    setText(this.#voice, text);
+  }
+
+  /** @param {State} state */
+  drawState(state) {
+    const { style, title, detail, action } = state;
+    if (action !== this.#state.action) {
+      const symbol = action === 'Pause' ? icon('pause') : (action === 'Resume' || action === 'Start') && icon('play');
+      update(fill(this.action, symbol, action), {
+        hidden: !action,
+        class: `button ${action === 'Resume' ? 'main' : 'edged'}`,
+      });
+      this.#message.until = 0;
+      this.announce(`${title} ${detail}`);
+    }
+    this.#state = state;
+    const message = Date.now() < this.#message.until && this.#message.text;
+    update(this.element, { class: `status ${style}` });
+    setText(this.#title, message || title);
+    setText(this.#detail, message ? '' : detail);
+    update(this.#offer, { hidden: Date.now() >= this.#offered.until });
+  }
+
+  /** @param {Status} status */
+  draw(status) {
+    const { shown, total, late, missing, feed, received } = status;
+    this.drawState(stateOf(status, this.viewer.range, this.viewer.paused));
+    update(this.#detail, { title: feed ? `${bytes(feed.rates.bytes)}/s` : undefined });
+    update(this.stop, { hidden: !feed || feed.stoppedAt > 0 });
+    update(this.counts, { hidden: false });
+    setText(this.#shown, number(shown) + (total === null ? '' : ` of ${number(total)}`));
+    setText(this.late, number(late.lines));
+    update(this.late, { disabled: !late.lines });
+    setText(
+      this.#missing,
+      !missing.uncounted ? number(missing.lines) : missing.lines ? `over ${number(missing.lines)}` : 'some',
+    );
+    update(this.#missing, { class: (missing.lines > 0 || missing.uncounted) && 'bad' });
+
+    const last = this.#summarized;
+    if (Date.now() - last.at < SUMMARY_INTERVAL || received.lines === last.lines) return;
+    this.announce(
+      `${counted(received.errors - last.errors, 'new error')}, ${counted(received.lines - last.lines, 'new line')}`,
+    );
+    this.#summarized = { at: Date.now(), ...received };
+  }
+}

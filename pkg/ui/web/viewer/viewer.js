@@ -1,0 +1,372 @@
+// The screen with the lines of one filter and range. It connects its parts with the worker.
+
+import { failureOf } from '../common/api.js';
+import { addTerms } from '../common/filter.js';
+import { followedId, loadSchema } from '../common/logql.js';
+import { alignedStart, boundsOf, startOf } from '../common/range.js';
+import { HISTOGRAM_STEPS, stepSize } from '../common/steps.js';
+import { HOUR, now, SECOND, sleep, toMs } from '../common/time.js';
+import { copyText } from '../page/clipboard.js';
+import { bindKeys } from '../page/commands.js';
+import { h } from '../page/dom.js';
+import { go, hrefOf, lastRange, routeEvents } from '../page/route.js';
+import { settings, settingsEvents } from '../page/settings.js';
+import { Banners } from './banners.js';
+import { filterTitle } from './chips.js';
+import { viewerCommands } from './commands.js';
+import { Cursor, placeOf } from './cursor.js';
+import { entryElement } from './entry.js';
+import { Facets } from './facets.js';
+import { Histogram } from './histogram.js';
+import { Lanes } from './lanes.js';
+import { explainNoMatch } from './no-match.js';
+import { RowPainter } from './row-painter.js';
+import { Scroller } from './scroller.js';
+import { CONNECT_GRACE, CONNECTING, failureState } from './states.js';
+import { StatusLine } from './status-line.js';
+import { Toolbar } from './toolbar.js';
+
+/** @import { Term } from '../common/filter.js' */
+/** @import { Schema } from '../common/logql.js' */
+/** @import { TimeRange } from '../common/range.js' */
+/** @import { Screen } from '../main.js' */
+/** @import { Status } from '../window/log-window.js' */
+/** @import { Place } from '../window/store.js' */
+/** @import { summarizeRequest } from '../window/summaries.js' */
+
+const DEFAULT_SINCE = HOUR;
+const MAX_OPEN_ENTRIES = 3;
+const BACK_OFFER_TIME = 10 * SECOND;
+
+/**
+ * A range that includes a time.
+ * @param {TimeRange} range
+ * @param {number} ms
+ * @returns {TimeRange}
+ */
+function including(range, ms) {
+  if (ms >= startOf(range) && ms < (range.to ?? Infinity)) return range;
+  const middle = Math.floor(ms / SECOND) * SECOND;
+  return { ...range, from: middle - HOUR / 2, to: middle + HOUR / 2 < now() ? middle + HOUR / 2 : undefined };
+}
+
+export class Viewer {
+  /** @type {Status | null} */
+  status = null;
+  /**
+   * The followed request.
+   * @type {Awaited<ReturnType<typeof summarizeRequest>>}
+   */
+  request = null;
+  /**
+   * Opened entries by the id of their line.
+   * @type {Map<number, HTMLElement>}
+   */
+  entries = new Map();
+  /** Resolves when the last jump has arrived, so that a quick next key acts on its line. */
+  settled = Promise.resolve();
+  /** A pause that began with scrolling ends with scrolling to the end. */
+  #pausedByScroll = false;
+  #empty = h('div', { class: 'empty', hidden: true });
+
+  /** @param {Screen} screen */
+  constructor(screen) {
+    const { route, api, worker, signal } = screen;
+    const range = { since: route.since ?? DEFAULT_SINCE, from: route.from, to: route.to };
+    this.screen = screen;
+    this.terms = route.terms ?? [];
+    this.range = route.line ? including(range, toMs(route.line.split('.')[0].padStart(19, '0'))) : range;
+    this.isLive = this.range.to === undefined;
+    if (this.range !== range) history.replaceState(history.state, '', hrefOf({ ...this.range, line: route.line }));
+    this.schema = this.#loadSchema();
+    const phone = matchMedia('(pointer: coarse)').matches;
+    const options = this.schema.then((schema) => ({ terms: this.terms, schema, range: this.range, phone }));
+    this.call = worker.open(api, options, (status) => this.#onStatus(status));
+
+    this.commands = viewerCommands(this);
+    this.painter = new RowPainter(this);
+    this.scroller = new Scroller(
+      {
+        fetch: (extent) =>
+          this.call('rows', {
+            ...extent,
+            layout: settings.layout,
+            columns: settings.columns,
+            open: [...this.entries.keys()],
+          }),
+        draw: (frame) => this.painter.draw(frame),
+        onLeaveEnd: () => this.pause(true),
+        onReachEnd: () => this.#pausedByScroll && this.resume(),
+      },
+      signal,
+    );
+    this.cursor = new Cursor(this);
+    this.toolbar = new Toolbar(this);
+    this.chart = followedId(this.terms) ? new Lanes(this, followedId(this.terms)) : new Histogram(this);
+    this.banners = new Banners(this);
+    this.facets = new Facets(this);
+    this.statusLine = new StatusLine(this);
+    const lines = h('div', 'lines', this.banners.element, this.painter.heading, this.#empty, this.scroller.element);
+    this.element = h(
+      'div',
+      'view',
+      this.toolbar.element,
+      h(
+        'main',
+        '',
+        h('h1', 'unseen', `Lines of ${filterTitle(this.terms)}`),
+        this.chart.element,
+        this.facets.element,
+        lines,
+      ),
+      this.statusLine.element,
+    );
+  }
+
+  get paused() {
+    return !this.scroller.atEnd;
+  }
+
+  start() {
+    const { route, problem, alerts, signal } = this.screen;
+    alerts.setTitle(filterTitle(this.terms));
+    if (problem) this.banners.add(problem);
+    bindKeys(Object.values(this.commands), signal);
+    settingsEvents.addEventListener('change', () => this.#applySettings(), { signal });
+    document.addEventListener('visibilitychange', () => this.#onVisibility(), { signal });
+    // Going back returns to this place.
+    routeEvents.addEventListener(
+      'leave',
+      () => history.replaceState({ ...history.state, line: this.#viewedTime() }, ''),
+      { signal },
+    );
+    setTimeout(() => this.statusLine.isBlank && this.statusLine.drawState(CONNECTING), CONNECT_GRACE);
+
+    const line = history.state?.line ?? route.line;
+    if (line || !this.isLive) this.goTo(line ?? '', line === route.line);
+    this.#applySettings();
+    this.#onVisibility();
+    this.scroller.element.focus();
+  }
+
+  /** @returns {Promise<Schema>} */
+  async #loadSchema() {
+    const { api } = this.screen;
+    const since = now();
+    for (let delay = SECOND; !api.closed; delay = Math.min(2 * delay, 5 * SECOND)) {
+      try {
+        const { start, end } = boundsOf(this.range);
+        return await loadSchema(api, start, end, this.terms);
+      } catch (error) {
+        this.statusLine.drawState(failureState(failureOf(error), since) ?? CONNECTING);
+        await Promise.race([
+          sleep(delay),
+          new Promise((retry) => this.statusLine.action.addEventListener('click', retry, { once: true })),
+        ]);
+      }
+    }
+    return new Promise(() => {});
+  }
+
+  #applySettings() {
+    const { classList } = this.element;
+    classList.toggle('no-wrap', !settings.wrap);
+    classList.toggle('no-time', settings.time === 'hidden');
+    classList.toggle('no-source', !settings.source);
+    classList.toggle('with-fields', settings.fields);
+    this.#draw();
+    this.scroller.relayout();
+  }
+
+  #onVisibility() {
+    this.call('setHidden', document.hidden);
+    if (document.hidden) return;
+    if (this.status?.feed?.connection.kind === 'signed-out') this.call('reconnect');
+    this.#draw();
+  }
+
+  /** @param {Status} status */
+  #onStatus(status) {
+    if (status.revision !== this.status?.revision) this.scroller.refresh();
+    this.status = status;
+    if (!document.hidden) this.#draw();
+  }
+
+  #draw() {
+    const { status } = this;
+    if (!status) return;
+    for (const part of [this.statusLine, this.toolbar, this.chart, this.banners, this.facets]) part.draw(status);
+    if (settings.time === 'ago') this.painter.decorate(this.scroller.lines);
+    const isEmpty = !status.shown && !status.gaps && !status.cleared;
+    if (isEmpty !== this.#empty.hidden) return;
+    this.#empty.hidden = !isEmpty;
+    if (isEmpty) explainNoMatch(this, this.#empty);
+  }
+
+  /** The time that the user reads, or nothing at the end of a live view. */
+  #viewedTime() {
+    const visible = this.paused || !this.isLive ? this.scroller.visibleLines() : [];
+    return (visible.find(({ row }) => row.id === this.cursor.place?.id) ?? visible[visible.length >> 1])?.row.ts;
+  }
+
+  /** The range with absolute ends, as links need it. */
+  fixedRange() {
+    const from = alignedStart(this.range, stepSize(this.range.since, HISTOGRAM_STEPS));
+    return { from, to: this.range.to ?? (Math.floor(now() / SECOND) + 1) * SECOND };
+  }
+
+  /**
+   * A paused view stays at its time.
+   * @param {Term[]} terms
+   */
+  setFilter(terms) {
+    go({ terms, line: followedId(terms) ? undefined : this.#viewedTime() });
+  }
+
+  /** @param {Term[]} terms */
+  addFilter(terms) {
+    this.setFilter(addTerms(this.terms, terms));
+  }
+
+  followLive() {
+    go(lastRange(this.screen.route.since));
+  }
+
+  pause(byScroll = false) {
+    this.#pausedByScroll = byScroll && this.isLive;
+    if (this.paused) return;
+    this.scroller.atEnd = false;
+    this.call('pause', placeOf(this.scroller.lines.at(-1)));
+    this.scroller.refresh();
+    this.#draw();
+  }
+
+  /** Goes to the newest line, and follows. */
+  async resume() {
+    this.#pausedByScroll = false;
+    this.entries.clear();
+    this.cursor.choose(null);
+    if (this.scroller.element.contains(getSelection()?.anchorNode ?? null)) getSelection()?.removeAllRanges();
+    if (this.isLive && (history.state?.line || location.search.includes('line='))) {
+      history.replaceState({ ...history.state, line: undefined }, '', hrefOf({}));
+    }
+    const resumed = this.call('resume');
+    this.scroller.atEnd = true;
+    this.scroller.refresh();
+    this.#draw();
+    const place = await resumed;
+    if (place) this.statusLine.offer('Back to the pause', BACK_OFFER_TIME, () => this.goTo(place.ts));
+  }
+
+  stop() {
+    this.pause();
+    this.call('stop');
+    this.scroller.element.focus();
+  }
+
+  /** @param {boolean} cleared */
+  setCleared(cleared) {
+    const wasStopped = this.status?.feed?.stoppedAt;
+    if (wasStopped) this.scroller.atEnd = true;
+    this.call('setCleared', cleared);
+    if (!wasStopped) this.resume();
+  }
+
+  /**
+   * Runs jumps one after the other.
+   * @param {() => Promise<unknown>} jump
+   */
+  #queue(jump) {
+    this.settled = this.settled.then(jump).then(
+      () => {},
+      (error) => this.statusLine.say(failureOf(error).text),
+    );
+  }
+
+  /** @param {Place} place */
+  async #show(place) {
+    this.cursor.choose(place);
+    await this.scroller.centre(place);
+    this.cursor.choose(place);
+  }
+
+  /**
+   * Goes to a line or a time of the range, or with '' to its start.
+   * @param {string} reference
+   * @param {boolean} [isLink]
+   */
+  goTo(reference, isLink) {
+    this.pause();
+    this.#queue(async () => {
+      const { place, gone } = await this.call('locate', reference);
+      if (gone && isLink) this.banners.add('This line is no longer stored. The view is at its time.');
+      if (!place) await this.resume();
+      else if (reference) await this.#show(place);
+      else await this.scroller.centre(place);
+    });
+  }
+
+  /**
+   * Like `goTo`, but moves the range if necessary.
+   * @param {string} reference
+   */
+  goToAnyTime(reference) {
+    if (including(this.range, toMs(reference)) === this.range) this.goTo(reference);
+    else go({ line: reference });
+  }
+
+  /**
+   * Goes to the next or previous match or error of the whole range.
+   * @param {'match' | 'error'} wanted
+   * @param {1 | -1} step
+   */
+  seek(wanted, step) {
+    if (wanted === 'match' && !this.toolbar.search) return this.toolbar.focus();
+    const wasFollowing = !this.paused;
+    this.pause();
+    this.#queue(async () => {
+      const visible = this.scroller.visibleLines();
+      const chosen = placeOf(visible.find(({ row }) => row.id === this.cursor.place?.id));
+      // Without a chosen line, the visible ones are candidates too.
+      const from = wasFollowing ? null : (chosen ?? placeOf(visible.at(step > 0 ? 0 : -1)));
+      const slow = setTimeout(() => this.statusLine.say('Searching the server …'), CONNECT_GRACE);
+      const next = await this.call('seek', wanted, from, from ? step : -1, !chosen);
+      const place =
+        next ??
+        (from && (await this.call('seek', wanted, chosen ? null : from, chosen ? step : step > 0 ? -1 : 1, false)));
+      clearTimeout(slow);
+      if (!place) {
+        if (wasFollowing) this.resume();
+        return this.statusLine.say(this.status?.search?.failure ? '' : `No ${wanted} in this range`);
+      }
+      await this.#show(place);
+      this.statusLine.say(next || !chosen ? '' : `Continued at the ${step > 0 ? 'start' : 'end'} of the range`);
+    });
+  }
+
+  /** @param {Place | null} place */
+  async toggleEntry(place) {
+    if (!place) return;
+    const { entries, scroller } = this;
+    this.cursor.choose(place);
+    const details = entries.delete(place.id) ? null : await this.call('describe', place);
+    if (details) {
+      if (entries.size === MAX_OPEN_ENTRIES) entries.delete([...entries.keys()][0]);
+      entries.set(place.id, entryElement(this, details));
+      this.call('completeEntry', place).catch(() =>
+        this.statusLine.say('Further lines of this entry could not be loaded'),
+      );
+    }
+    await scroller.refresh();
+    const line = scroller.lines.find(({ row }) => row.id === place.id);
+    if (line) scroller.reveal(line.element);
+  }
+
+  /**
+   * @param {string} text
+   * @param {string} what
+   */
+  async copy(text, what) {
+    this.statusLine.say((await copyText(text)) ? `Copied ${what}` : 'The browser does not allow copying');
+  }
+}

@@ -1,0 +1,140 @@
+// Lines as text, JSON lines or CSV, for the clipboard and for files.
+
+import { failureOf } from '../common/api.js';
+import { fieldsOf, stripColours } from '../common/fields.js';
+import { levelWord } from '../common/levels.js';
+import { escapeControls } from '../common/runs.js';
+import { earlier, later, nextTs, now, toMs, toTs } from '../common/time.js';
+import { entryAt, entryStartTest } from './entries.js';
+import { Gap } from './store.js';
+
+/** @import { Line } from '../common/line.js' */
+/** @import { LogWindow } from './log-window.js' */
+/** @import { Place } from './store.js' */
+
+/** @typedef {'txt' | 'jsonl' | 'csv'} Format */
+
+const MAX_SAVED = { lines: 1_000_000, bytes: 1 << 30 };
+const PAGE_LINES = 5000;
+
+/**
+ * RFC 3339 with nanoseconds.
+ * @param {Line} line
+ */
+const timeOf = ({ ts }) => `${new Date(toMs(ts)).toISOString().slice(0, -1)}${ts.slice(13)}Z`;
+
+/**
+ * Spreadsheets run a cell that begins like a formula. An apostrophe makes it text.
+ * @param {string} value
+ */
+export const csvCell = (value) =>
+  `"${/^([\t\r]|\s*[=+\-@＝＋－＠])/.test(value) ? "'" : ''}${value.replaceAll('"', '""')}"`;
+
+/** @param {string[]} cells */
+const csvRow = (cells) => `${cells.map(csvCell)}\r\n`;
+
+/**
+ * Text ends up in terminals, so it has no control characters.
+ * @param {LogWindow} log
+ * @param {Line} line
+ */
+function asText(log, line) {
+  const text = stripColours(line.text).replace(/\r?\n$|\r(?=\n|$)/g, '');
+  return escapeControls(
+    `${timeOf(line).slice(0, 23)}Z ${levelWord(line.level).padEnd(5)} ${log.sourceOf(line)} ${text}\n`,
+  );
+}
+
+/** @type {Record<Format, (log: LogWindow, line: Line, columns: string[]) => string>} */
+const WRITERS = {
+  txt: asText,
+  jsonl: (_log, line) =>
+    `${JSON.stringify({ labels: { ...line.stream.labels, ...line.metadata }, line: line.text, timestamp: timeOf(line) })}\n`,
+  csv(log, line, columns) {
+    const fields = columns.length ? fieldsOf(line) : null;
+    const labels = JSON.stringify({ ...line.stream.labels, ...line.metadata });
+    return csvRow([
+      timeOf(line),
+      line.level,
+      log.sourceOf(line),
+      ...columns.map((name) => fields?.get(name) ?? ''),
+      line.text,
+      labels,
+    ]);
+  },
+};
+
+/**
+ * The entries from one place to another, or all loaded ones. A gap between them is a line of its
+ * own.
+ * @param {LogWindow} log
+ * @param {[Place, Place] | null} selection
+ */
+export function copyLines(log, selection) {
+  const { store } = log;
+  const { items } = store;
+  const [first, last] = selection?.map(({ ts, id }) => store.indexOf(ts, id)).sort((a, b) => a - b) ?? [
+    0,
+    items.length - 1,
+  ];
+  const startsEntry = entryStartTest(items);
+  let [text, lines] = ['', 0];
+  for (let index = first; index <= last; index++) {
+    const item = items[index];
+    if (item instanceof Gap) {
+      if (index > first && index < last) text += '[lines that were not loaded]\n';
+    } else if (item && (!selection || startsEntry(index))) {
+      const entry = selection ? (log.wholeEntries.get(item) ?? entryAt(items, index)) : [item];
+      text += entry.map((line) => asText(log, line)).join('');
+      lines += entry.length;
+    }
+  }
+  return { text, lines };
+}
+
+/**
+ * The newest lines as text.
+ * @param {LogWindow} log
+ * @param {number} count
+ */
+export const newestLines = (log, count) => log.store.lines(-count).map((line) => asText(log, line).slice(0, 2000));
+
+/** @param {Line[]} lines */
+async function* inPages(lines) {
+  for (let start = 0; start < lines.length; start += PAGE_LINES) yield lines.slice(start, start + PAGE_LINES);
+}
+
+/**
+ * Writes a file in parts. The last part says why the file is incomplete, if it is.
+ * @param {LogWindow} log
+ * @param {{ format: Format, whole: boolean, columns: string[] }} options
+ * @returns {AsyncGenerator<{ part: Blob, lines: number, incomplete?: string }, void>}
+ */
+export async function* exportLines(log, { format, whole, columns }) {
+  const { start, end } = log.bounds();
+  const { items } = log.store;
+  const newest = later(toTs(now() + 1), nextTs(items.at(-1)?.ts ?? start));
+  const pages = whole
+    ? log.api.pages(log.query, earlier(start, items[0]?.ts ?? start), earlier(end, newest))
+    : inPages(log.store.lines());
+  let [lines, bytes] = [0, 0];
+  // Without the byte order mark, Excel does not read UTF-8.
+  if (format === 'csv')
+    yield { part: new Blob(['\ufeff', csvRow(['time', 'level', 'source', ...columns, 'line', 'labels'])]), lines };
+  let incomplete;
+  try {
+    for await (const page of pages) {
+      if (page.length && (lines >= MAX_SAVED.lines || bytes >= MAX_SAVED.bytes)) {
+        incomplete = 'a file holds a million lines or 1 GB; tailwater query --limit 0 saves more';
+        break;
+      }
+      const part = new Blob([page.map((line) => WRITERS[format](log, line, columns)).join('')]);
+      lines += page.length;
+      bytes += part.size;
+      yield { part, lines };
+    }
+  } catch (error) {
+    incomplete = failureOf(error).text;
+  }
+  yield { part: new Blob(), lines, incomplete: incomplete ?? [...log.api.warnings][0] };
+}

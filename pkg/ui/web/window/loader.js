@@ -1,0 +1,111 @@
+// Loading the lines of gaps, one page at a time.
+
+import { failureOf } from '../common/api.js';
+import { sizeOf } from '../common/line.js';
+import { sum } from '../common/steps.js';
+import { nextTs, SECOND } from '../common/time.js';
+
+/** @import { Api, Failure } from '../common/api.js' */
+/** @import { Line } from '../common/line.js' */
+/** @import { Ts } from '../common/time.js' */
+/** @import { Gap, Store } from './store.js' */
+
+const PAGE_LINES = 1000;
+/** The first page is short, so that it appears soon. */
+const FIRST_PAGE_LINES = 300;
+const RETRY_DELAY = 3 * SECOND;
+
+export class Loader {
+  /**
+   * Why the last page failed.
+   * @type {Failure | null}
+   */
+  failure = null;
+  #queue = Promise.resolve();
+  #pending = 0;
+  #retryAt = 0;
+
+  /**
+   * @param {Api} api
+   * @param {string} query
+   * @param {Store} store
+   * @param {() => void} onChange
+   */
+  constructor(api, query, store, onChange) {
+    this.api = api;
+    this.query = query;
+    this.store = store;
+    this.onChange = onChange;
+  }
+
+  get idle() {
+    return !this.#pending && Date.now() >= this.#retryAt;
+  }
+
+  /**
+   * Loads the page that begins at a time, or backward the one that ends before it.
+   * @param {Ts} ts
+   * @param {'forward' | 'backward'} direction
+   */
+  load(ts, direction) {
+    this.#pending++;
+    this.#queue = this.#queue.then(async () => {
+      const gap =
+        direction === 'forward' ? this.store.gapAt(ts) : this.store.gaps.find((g) => g.ts < ts && ts <= g.end);
+      if (gap) {
+        gap.arrivals = [];
+        try {
+          await this.#fill(gap, ts, direction);
+          this.failure = null;
+        } catch (error) {
+          this.failure = failureOf(error);
+          this.#retryAt = Date.now() + RETRY_DELAY;
+        }
+        gap.arrivals = null;
+      }
+      this.#pending--;
+      this.onChange();
+    });
+    return this.#queue;
+  }
+
+  /**
+   * @param {Gap} gap
+   * @param {Ts} ts
+   * @param {'forward' | 'backward'} direction
+   */
+  async #fill(gap, ts, direction) {
+    const { api, query, store } = this;
+    const forward = direction === 'forward';
+    const [start, end] = forward ? [ts, gap.end] : [gap.ts, ts];
+    // Long lines get short pages, so that a page does not evict the one before it.
+    const fitting = Math.ceil((store.capacity.size / 8 / (store.size + 1)) * store.count);
+    const limit = store.count ? Math.min(PAGE_LINES, fitting) : FIRST_PAGE_LINES;
+    const { lines, cursor } = await api.lines({ query, start, end, limit, direction });
+    const edge = lines.at(forward ? -1 : 0)?.ts;
+    if (!cursor || !edge) return store.fill(gap, start, end, lines);
+    // The last timestamp of a full page may have more lines, so it stays in the gap.
+    const whole = lines.filter((line) => line.ts !== edge);
+    if (whole.length) return store.fill(gap, forward ? start : nextTs(edge), forward ? edge : end, whole);
+    store.fill(gap, forward ? start : edge, forward ? nextTs(edge) : end, await this.#linesAt(edge));
+  }
+
+  /** @param {Ts} ts */
+  async #linesAt(ts) {
+    const { capacity } = this.store;
+    /** @type {Line[]} */
+    const lines = [];
+    let size = 0;
+    for await (const page of this.api.pages(this.query, ts, nextTs(ts))) {
+      size += sum(page.map(sizeOf));
+      if (lines.length + page.length > capacity.lines / 2 || size > capacity.size / 2) {
+        this.api.warnings.add(
+          `one timestamp has more lines than fit here; ${lines.length} are shown. Filter or save them`,
+        );
+        break;
+      }
+      lines.push(...page);
+    }
+    return lines;
+  }
+}

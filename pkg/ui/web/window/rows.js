@@ -1,0 +1,185 @@
+// The rows around a place: all that the main thread knows of the lines.
+
+import { fieldsOf } from '../common/fields.js';
+import { Line } from '../common/line.js';
+import { overlay, present, textOf } from '../common/runs.js';
+import { entryAt, entryStart, entryStartTest } from './entries.js';
+import { Gap } from './store.js';
+
+/** @import { Run } from '../common/runs.js' */
+/** @import { Ts } from '../common/time.js' */
+/** @import { LogWindow, Marker } from './log-window.js' */
+/** @import { Place } from './store.js' */
+
+/**
+ * @typedef {object} RowsRequest
+ * @property {'end' | Place | number} at the anchor; a number is the index of an item
+ * @property {number} above text rows to fill above the anchor
+ * @property {number} below text rows to fill from the anchor on
+ * @property {number} width characters per text row
+ * @property {boolean} layout
+ * @property {string[]} columns
+ * @property {number[]} open ids of unfolded entries
+ */
+
+/**
+ * @typedef {object} LineRow
+ * @property {'line'} kind
+ * @property {number} id
+ * @property {Ts} ts
+ * @property {Ts} previous time of the entry before it, or ''
+ * @property {number} position among the loaded lines, from 1
+ * @property {string} level
+ * @property {string} source
+ * @property {string[]} cells values of the columns
+ * @property {Run[]} runs
+ * @property {number} hiddenLines
+ * @property {number} hiddenLength
+ * @property {boolean} hiddenMatch the search matches only what is not displayed
+ * @property {string} revision changes when the content does
+ */
+
+/** @typedef {LineRow | Marker | { kind: 'gap', id: number, ts: Ts, end: Ts }} Row */
+
+/** Pages are loaded this many lines before a gap comes into view. */
+const PREFETCH_LINES = 100;
+const FOLDED = { maxLines: 2, maxLength: 2000 };
+const UNFOLDED = { maxLines: Infinity, maxLength: 1 << 20 };
+
+/**
+ * Rows of the previous request, most of which the next one needs again.
+ * @type {Map<number, LineRow>}
+ */
+let cache = new Map();
+
+/**
+ * A lower bound of the text rows that a row takes.
+ * @param {Row} row
+ * @param {number} width
+ */
+function heightOf(row, width) {
+  if (row.kind !== 'line') return 1;
+  const lines = textOf(row.runs)
+    .replace(/[^\n -~]/g, '')
+    .split('\n');
+  return lines.reduce((height, line) => height + (Math.ceil(line.length / width) || 1), 0);
+}
+
+/**
+ * @param {LogWindow} log
+ * @param {RowsRequest['at']} at
+ */
+function anchorIndex({ store }, at) {
+  const { items } = store;
+  const wanted = at === 'end' ? Infinity : typeof at === 'number' ? at : store.indexOf(at.ts, at.id);
+  const index = Math.max(0, Math.min(wanted, items.length - 1));
+  if (at === 'end') return index;
+  return entryStart(items, [index, index + 1, index - 1].find((near) => items[near] instanceof Line) ?? index);
+}
+
+/**
+ * @param {LogWindow} log
+ * @param {RowsRequest} request
+ * @param {number} index
+ * @returns {Row}
+ */
+function rowAt(log, { layout, columns, open }, index) {
+  const { store, search } = log;
+  const line = store.items[index];
+  if (line instanceof Gap) return { kind: 'gap', id: line.id, ts: line.ts, end: line.end };
+  const isOpen = open.includes(line.id);
+  const entry = (isOpen && log.wholeEntries.get(line)) || entryAt(store.items, index);
+  const matches = entry.some((part) => search?.matches(part));
+  const revision = `${[entry.length, layout, isOpen, search?.number, matches, columns]}`;
+  const before = store.items[index - 1];
+  const previous = before instanceof Line ? before.ts : '';
+  const position = index + 1 - store.gaps.filter((gap) => gap.ts < line.ts).length;
+  const cached = cache.get(line.id);
+  if (cached?.revision === revision) return Object.assign(cached, { previous, position });
+  const fields = columns.length ? fieldsOf(line) : null;
+  return {
+    kind: 'line',
+    id: line.id,
+    ts: line.ts,
+    previous,
+    position,
+    level: line.level,
+    source: log.sourceOf(line),
+    cells: columns.map((name) => fields?.get(name)?.slice(0, 100) ?? ''),
+    ...present(entry, { layout, ...(isOpen ? UNFOLDED : FOLDED) }),
+    hiddenMatch: matches,
+    revision,
+  };
+}
+
+/**
+ * @param {LogWindow} log
+ * @param {LineRow[]} rows
+ */
+async function highlight({ search }, rows) {
+  const fresh = rows.filter((row) => cache.get(row.id) !== row);
+  cache = new Map(rows.map((row) => [row.id, row]));
+  const found = (await search?.highlight(fresh.map((row) => textOf(row.runs)))) ?? [];
+  fresh.forEach((row, index) => {
+    for (const span of found[index] ?? []) {
+      row.runs = overlay(row.runs, span, { found: true });
+      row.hiddenMatch = false;
+    }
+  });
+}
+
+/**
+ * Returns the rows around the anchor, and starts to load a gap near them.
+ * @param {LogWindow} log
+ * @param {RowsRequest} request
+ */
+export async function rowsAround(log, request) {
+  const { store, loader } = log;
+  const { items } = store;
+  const anchor = anchorIndex(log, request.at);
+  const startsEntry = entryStartTest(items);
+  /**
+   * @param {number} from
+   * @param {1 | -1} step
+   * @param {number} height
+   */
+  const collect = (from, step, height) => {
+    /** @type {Row[]} */
+    const rows = [];
+    let [index, filled] = [from, 0];
+    for (; index >= 0 && index < items.length; index += step) {
+      if (!startsEntry(index)) continue;
+      if (filled >= height && rows.length > 1) break;
+      const row = rowAt(log, request, index);
+      rows.push(row);
+      filled += heightOf(row, request.width);
+    }
+    return { rows, index, unfilled: Math.max(0, height - filled) };
+  };
+  // At either end of the log, the other side fills the screen.
+  const below = collect(anchor, 1, request.below + Math.max(0, request.above - anchor));
+  const above = collect(anchor - 1, -1, request.above + below.unfilled);
+  const [first, end] = [above.index + 1, below.index];
+
+  const reach = request.at === 'end' ? 0 : PREFETCH_LINES;
+  const gap = items.slice(Math.max(0, first - reach), end + reach).find((item) => item instanceof Gap);
+  if (gap && loader.idle) {
+    if (request.at === 'end' || gap.ts <= items[anchor].ts) loader.load(gap.end, 'backward');
+    else loader.load(gap.ts, 'forward');
+  }
+  log.viewed = items[anchor]?.ts ?? '';
+
+  const rows = [...above.rows.reverse(), ...below.rows];
+  for (const marker of log.markers) {
+    const index = store.indexOf(marker.ts, marker.after + 1);
+    if (index < first || index > end) continue;
+    const next = rows.findIndex((row) => !('after' in row) && store.indexOf(row.ts, row.id) >= index);
+    rows.splice(next < 0 ? rows.length : next, 0, marker);
+  }
+  const result = { rows, first, end, items: items.length, lines: store.count, anchor: items[anchor]?.id ?? 0 };
+  await highlight(
+    log,
+    rows.filter((row) => row.kind === 'line'),
+  );
+  return result;
+}

@@ -1,0 +1,92 @@
+// Summaries of the loaded lines: fields, shapes, and the lanes of a request.
+
+import { fieldsOf, LEVEL_NAMES } from '../common/fields.js';
+import { ERROR, LEVELS, rankOf } from '../common/levels.js';
+import { groupByShape } from '../common/shapes.js';
+import { toMs } from '../common/time.js';
+
+/** @import { LogWindow } from './log-window.js' */
+
+/** Summaries cover this many of the lines near those in view. */
+const SAMPLE_LINES = 2000;
+const MAX_FIELDS = 50;
+const TOP_VALUES = 5;
+const MAX_SHAPES = 30;
+const MAX_LANES = 12;
+const MAX_REQUEST_LINES = 10_000;
+
+/** @param {LogWindow} log */
+function sample({ store, viewed }) {
+  const start = Math.max(0, Math.min(store.indexOf(viewed) - SAMPLE_LINES / 2, store.items.length - SAMPLE_LINES));
+  return store.lines(start, start + SAMPLE_LINES);
+}
+
+/** @param {LogWindow} log */
+export function summarizeFields(log) {
+  const lines = sample(log);
+  /** @type {Map<string, { lines: number, values: Map<string, number> }>} */
+  const fields = new Map();
+  /**
+   * @param {string} name
+   * @param {string} value
+   */
+  const count = (name, value) => {
+    const field = fields.get(name) ?? { lines: 0, values: new Map() };
+    fields.set(name, field);
+    field.lines++;
+    field.values.set(value, (field.values.get(value) ?? 0) + 1);
+  };
+  for (const line of lines) {
+    count('level', LEVELS[rankOf(line.level)]);
+    for (const [name, value] of fieldsOf(line)) if (value && !LEVEL_NAMES.test(name)) count(name, value);
+  }
+  const common = [...fields].sort((a, b) => b[1].lines - a[1].lines).slice(0, MAX_FIELDS);
+  return {
+    lines: lines.length,
+    fields: common.map(([name, field]) => ({
+      name,
+      lines: field.lines,
+      values: [...field.values].sort((a, b) => b[1] - a[1]).slice(0, TOP_VALUES),
+    })),
+  };
+}
+
+/** @param {LogWindow} log */
+export function summarizeShapes(log) {
+  const lines = sample(log);
+  const shapes = groupByShape(lines).slice(0, MAX_SHAPES);
+  return {
+    lines: lines.length,
+    shapes: shapes.map(([shape, group]) => ({ shape, lines: group.length, level: group[0].level })),
+  };
+}
+
+/**
+ * The lines of a request per service, at thousandths of its duration.
+ * @param {LogWindow} log
+ */
+export async function summarizeRequest(log) {
+  const { store, loader } = log;
+  const gap = store.gaps.at(-1);
+  if (gap && loader.idle && store.count < MAX_REQUEST_LINES) await loader.load(gap.end, 'backward');
+  const lines = store.lines(0, 2 * MAX_REQUEST_LINES);
+  if (!lines.length) return null;
+  const start = toMs(lines[0].ts);
+  const duration = toMs(lines[lines.length - 1].ts) - start;
+  /** @type {Map<string, Set<number>[]>} */
+  const lanes = new Map();
+  for (const line of lines) {
+    const lane = lanes.get(log.sourceOf(line)) ?? LEVELS.map(() => new Set());
+    lanes.set(log.sourceOf(line), lane);
+    lane[rankOf(line.level)].add(Math.round(((toMs(line.ts) - start) / (duration || 1)) * 1000));
+  }
+  return {
+    start,
+    duration,
+    lines: lines.length,
+    errors: lines.filter((line) => rankOf(line.level) <= ERROR).length,
+    partial: lines.length < store.items.length,
+    services: lanes.size,
+    lanes: [...lanes].slice(0, MAX_LANES),
+  };
+}
