@@ -1,0 +1,149 @@
+// Broken connections, proxies and limits: no line is lost, and the page says what is.
+
+import assert from 'node:assert/strict';
+import { after, test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { eventually, LONG, launch, Tab } from '../support/browser.js';
+import { ReverseProxy } from '../support/proxy.js';
+import { assertSequence, nanos, numbered, numbersIn, Server } from '../support/server.js';
+
+/** @import { TestContext } from 'node:test' */
+
+const browser = await launch();
+after(() => browser.close());
+
+/**
+ * A server with ten lines, behind a proxy.
+ * @param {TestContext} t
+ * @param {ConstructorParameters<typeof Server>[0]} [options]
+ */
+async function setUp(t, options) {
+  const server = await new Server(options).start();
+  const proxy = await new ReverseProxy(server).start();
+  t.after(() => Promise.all([proxy.close(), server.close()]));
+  if (!options?.config) await server.pushNumbered('a', 0, 10);
+  return { server, proxy, tab: await Tab.create(browser, t) };
+}
+
+/**
+ * @param {Tab} tab
+ * @param {number} count
+ */
+async function hasAll(tab, count) {
+  await tab.shows(count);
+  assertSequence(numbersIn(await tab.save(/loaded/)), 0, count);
+}
+
+test('W9 a socket that is cut again and again loses and repeats nothing', async (t) => {
+  const { server, proxy, tab } = await setUp(t);
+  await tab.follow(proxy, '');
+  const stop = server.flood('a', 5000, 10);
+  const outages = [];
+  for (let cut = 0; cut < (LONG ? 100 : 15); cut++) {
+    await sleep(60 + (cut % 5) * 20);
+    const begin = performance.now();
+    proxy.cut();
+    await eventually(() => assert.equal(proxy.sockets.size, 1));
+    outages.push(performance.now() - begin);
+  }
+  await hasAll(tab, await stop());
+  outages.sort((a, b) => b - a);
+  t.diagnostic(`W9 longest of ${outages.length} outages: ${outages[0].toFixed()} ms`);
+  assert(outages[LONG ? 0 : outages.length >> 1] <= 1000);
+});
+
+test('W18 the page works below a prefix, and keeps its lines while signed out', async (t) => {
+  const { server, proxy, tab } = await setUp(t);
+  await tab.page.goto(`${proxy.url}/?app=a`);
+  await tab.shows(10);
+  await eventually(() => assert.equal(proxy.sockets.size, 1));
+  proxy.fault = 'signed-out';
+  proxy.cut();
+  await tab.sees('.status', /^You are signed out\. The lines here stay.*Sign in/);
+  await server.pushNumbered('a', 10, 351);
+  assertSequence(numbersIn(await tab.text('.log')), 0, 10);
+  proxy.fault = 'none';
+  await tab.sees('.state', /^Back\. The 341 lines of the meantime are here/);
+  await hasAll(tab, 351);
+});
+
+test('W18 without WebSockets the page polls, says so, and finds late lines', async (t) => {
+  const { server, proxy, tab } = await setUp(t);
+  proxy.fault = 'no-upgrade';
+  await tab.follow(proxy, '');
+  await tab.sees('.state', /^Live through polling every 2 s: the proxy does not pass WebSockets/);
+  const late = Date.now();
+  await sleep(5);
+  await server.pushNumbered('a', 11, 50);
+  await tab.shows(49);
+  await server.pushTexts('a', [numbered(10)], late);
+  await hasAll(tab, 50);
+  await server.pushNumbered('a', 50, 3000);
+  await tab.sees('.log', /n=2999 /);
+  await tab.sees('.counts', / of 3,000/);
+});
+
+test('a restart of the server leaves no gap', async (t) => {
+  const { server, proxy, tab } = await setUp(t);
+  await tab.follow(proxy, '');
+  proxy.fault = 'down';
+  await server.stop();
+  await tab.sees('.state', /^Connection lost \d+ s ago/);
+  await server.start();
+  await server.pushNumbered('a', 10, 900);
+  proxy.fault = 'none';
+  await hasAll(tab, 900);
+});
+
+test('a slow link is shown as behind, and a jump to now keeps the count', async (t) => {
+  const { server, proxy, tab } = await setUp(t);
+  await tab.follow(proxy, '');
+  proxy.bandwidth = 500_000;
+  await server.pushNumbered('a', 10, 60_000);
+  await tab.sees('.state', /^\d+ s behind [\d,]+ lines to come; none is lost/);
+  await tab.click('Jump to now');
+  await tab.sees('.log', /n=59999 /);
+  await tab.sees('.status', /^Live.* of 60,000/);
+});
+
+test('missing lines and silent nodes are shown, also after clearing', async (t) => {
+  const { proxy, tab } = await setUp(t);
+  await tab.follow(proxy, '');
+  await eventually(() => assert.equal(proxy.sockets.size, 1));
+  const dropped = { timestamp: nanos(Date.now()), labels: { dropped_lines: '1310', reason: 'log_trimmed' } };
+  proxy.inject({ streams: [], dropped_entries: [dropped], notices: [{ type: 'away', what: 'log' }] });
+  await tab.sees('.banner', /One log node does not answer/);
+  await tab.sees('.counts', /missing1,310/);
+  await tab.press('C');
+  await tab.sees('.seam', /Cleared/);
+  await tab.sees('.seam', /1,310 lines are missing: trimmed before they could be read/);
+});
+
+test('the limits of a tenant are named or worked around', async (t) => {
+  const limits = { max_concurrent_tail_requests: 1, max_entries_limit_per_query: 4 };
+  const { server, tab } = await setUp(t, { limits });
+  await hasAll(await tab.follow(server, ''), 10);
+  const second = await Tab.create(browser, t);
+  await second.page.goto(tab.page.url());
+  await second.sees('.state', /^1 live view is open, the limit of this tenant/);
+  await tab.press('S');
+  await second.sees('.state', /^Live/);
+});
+
+for (const [config, state] of /** @type {const} */ ([
+  [{}, /^Live (?!through)/],
+  [{ auth_enabled: true }, /cannot name the tenant/],
+])) {
+  test(`a tenant can be chosen with ${JSON.stringify(config)}`, async (t) => {
+    const { server, tab } = await setUp(t, { config });
+    await server.push('a', [[nanos(Date.now()), 'first']], 'blue');
+    await tab.page.goto(`${server.url}/ui/`);
+    await tab.click(/^Choose .* tenant/);
+    await tab.enter('End', 'blue');
+    await tab.press('G');
+    await tab.shows(1);
+    await server.push('a', [[nanos(Date.now()), 'second']], 'blue');
+    await tab.shows(2);
+    await tab.sees('.state', state);
+  });
+}

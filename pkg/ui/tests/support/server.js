@@ -1,0 +1,168 @@
+// The binary under test, and lines for it.
+
+import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { fileURLToPath } from 'node:url';
+
+/** @typedef {[ts: string, text: string, metadata?: Record<string, string>]} Value */
+
+const BINARY =
+  process.env.TAILWATER_BIN ?? fileURLToPath(new URL('../../../../target/release/tailwater', import.meta.url));
+const NO_LIMITS = {
+  ingestion_rate_mb: 1000,
+  ingestion_burst_size_mb: 1000,
+  per_stream_rate_limit: '1000MB',
+  per_stream_rate_limit_burst: '1000MB',
+  max_line_size: '2MB',
+};
+
+/**
+ * @param {number} ms
+ * @param {number} extra nanoseconds
+ */
+export const nanos = (ms, extra = 0) => String(BigInt(Math.floor(ms)) * 1_000_000n + BigInt(extra));
+
+/**
+ * A line of 220 bytes with a number. One in a hundred is an error.
+ * @param {number} n
+ */
+export const numbered = (n) =>
+  `level=${n % 100 ? 'info' : 'error'} msg="request served" n=${n} rid=${(n + 0x10000000).toString(16)} path=/`.padEnd(
+    220,
+    'orders/items/',
+  );
+
+/** @param {string} text */
+export const numbersIn = (text) => [...text.matchAll(/\bn=(\d+)/g)].map((match) => Number(match[1]));
+
+/**
+ * Asserts that no number is missing, repeated or out of order.
+ * @param {number[]} numbers
+ * @param {number} first
+ * @param {number} end
+ */
+export function assertSequence(numbers, first, end) {
+  const wrong = numbers.findIndex((n, index) => n !== first + index);
+  assert.equal(wrong, -1, `line ${numbers[wrong]} stands in place of ${first + wrong}`);
+  assert.equal(numbers.length, end - first);
+}
+
+export class Server {
+  url = '';
+  #folder = mkdtempSync(join(tmpdir(), 'tailwater-ui-'));
+  /** @type {import('node:child_process').ChildProcess | undefined} */
+  #process;
+  #args;
+
+  /** @param {{ demo?: boolean, limits?: object, config?: object }} options */
+  constructor({ demo, limits, config } = {}) {
+    const file = join(this.#folder, 'config.yaml');
+    writeFileSync(file, JSON.stringify({ limits_config: { ...NO_LIMITS, ...limits }, ...config }));
+    this.#args = demo ? ['demo', '--seed', '7'] : ['serve', '--config', file, '--data-dir', join(this.#folder, 'data')];
+    process.once('exit', () => this.#process?.kill());
+  }
+
+  async start() {
+    const child = spawn(BINARY, [...this.#args, '--http-listen', '127.0.0.1:0'], {
+      stdio: ['ignore', 'ignore', 'pipe'],
+    });
+    this.#process = child;
+    let log = '';
+    this.url = await new Promise((resolve, reject) => {
+      child.on('error', reject).on('exit', () => reject(new Error(log)));
+      child.stderr.on('data', (data) => {
+        log += data;
+        const url = /(http:\S+)\/ui\//.exec(log)?.[1];
+        if (url) resolve(url);
+      });
+    });
+    return this;
+  }
+
+  /** Ends the process and keeps its data. */
+  async stop() {
+    if (this.#process?.kill()) await once(this.#process, 'exit');
+  }
+
+  async close() {
+    await this.stop();
+    rmSync(this.#folder, { recursive: true });
+  }
+
+  /**
+   * @param {string | Record<string, string>} labels a string is the app
+   * @param {Value[]} values
+   */
+  async push(labels, values, tenant = '') {
+    const stream = typeof labels === 'string' ? { app: labels } : labels;
+    const response = await fetch(`${this.url}/loki/api/v1/push`, {
+      method: 'POST',
+      headers: { 'Content-Type': 'application/json', ...(tenant && { 'X-Scope-OrgID': tenant }) },
+      body: JSON.stringify({ streams: [{ stream, values }] }),
+    });
+    assert.equal(response.status, 204, await response.text());
+  }
+
+  /**
+   * Pushes texts a nanosecond apart.
+   * @param {string | Record<string, string>} labels
+   * @param {string[]} texts
+   */
+  pushTexts(labels, texts, ms = Date.now()) {
+    return this.push(
+      labels,
+      texts.map((text, index) => [nanos(ms, index), text]),
+    );
+  }
+
+  /**
+   * @param {string} app
+   * @param {number} first
+   * @param {number} end
+   */
+  async pushNumbered(app, first, end) {
+    for (let start = first; start < end; start += 5000) {
+      await this.pushTexts(
+        app,
+        Array.from({ length: Math.min(5000, end - start) }, (_, index) => numbered(start + index)),
+      );
+      await sleep(2);
+    }
+  }
+
+  /**
+   * Pushes numbered lines at a rate. The result stops that, and returns the next number.
+   * @param {string} app
+   * @param {number} rate
+   */
+  flood(app, rate, first = 0) {
+    const begin = performance.now();
+    let [next, running] = [first, true];
+    const done = (async () => {
+      while (running && !this.#process?.killed) {
+        const due = Math.min(first + Math.floor(((performance.now() - begin) * rate) / 1000), next + rate);
+        await this.pushNumbered(app, next, due);
+        next = due;
+        await sleep(20);
+      }
+    })();
+    return async () => {
+      running = false;
+      await done;
+      return next;
+    };
+  }
+
+  /**
+   * Queries of the open tails.
+   * @returns {Promise<string>}
+   */
+  async tails() {
+    return (await fetch(`${this.url}/api/v1/tails`)).text();
+  }
+}

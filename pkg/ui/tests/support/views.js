@@ -1,0 +1,56 @@
+// The views of the page with the demo's data, for screenshots and for the checks of accessibility.
+
+/** @import { Tab } from './browser.js' */
+
+/**
+ * @param {string} key
+ * @param {string} [command]
+ */
+const dialog = (key, command) => async (/** @type {Tab} */ tab) => {
+  if (await tab.text('dialog[open]')) await tab.press('Escape');
+  await (command ? tab.enter(key, command) : tab.press(key));
+  await tab.sees('dialog[open]', key === 'l' ? /postgres/ : /\w/);
+};
+
+/**
+ * Each view is reached from the one before it.
+ * @type {Record<string, (tab: Tab, server: { url: string }) => Promise<unknown>>}
+ */
+export const VIEWS = {
+  overview: (tab, server) => tab.overview(server),
+  live: (tab, server) => tab.follow(server, 'service_name=checkout,api,gateway,inventory'),
+  async entry(tab) {
+    await tab.enter('/', 'timeout');
+    await tab.press('Enter');
+    await tab.sees('.entry', /only this/);
+  },
+  async fields(tab) {
+    await tab.press('Escape', 'F');
+    await tab.sees('.facets', /count by/);
+  },
+  async menu(tab) {
+    await tab.press('F', '.');
+    await tab.sees('.menu', /Hide lines alike/);
+  },
+  keys: dialog('?'),
+  commands: dialog(':'),
+  resources: dialog('l'),
+  shapes: dialog('z'),
+  save: dialog('s'),
+  range: dialog(':', 'time range'),
+  display: dialog(':', 'display'),
+  async request(tab) {
+    await tab.press('Escape');
+    await tab.enter('/', 'payment refused');
+    await tab.press('r');
+    await tab.sees('.seam', /New ones appear/);
+  },
+  async empty(tab, server) {
+    await tab.follow(server, 'service_name=cache level>=error');
+    await tab.sees('.empty', /without cache\d/);
+  },
+  async refused(tab) {
+    await tab.enter('/', '{app="checkout"} |= timeout');
+    await tab.sees('.why', /The server says/);
+  },
+};

@@ -1,0 +1,64 @@
+// The filter language, links and times.
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { fieldTerm, filterOf, parseFilter, searchOf, writeFilter } from '../../web/common/filter.js';
+import { toLogql } from '../../web/common/logql.js';
+import { clock, parseTime } from '../../web/page/format.js';
+import { parseRoute } from '../../web/page/route.js';
+import { settings } from '../../web/page/settings.js';
+import { FILTER_CASES } from '../support/filter-cases.js';
+import { randomText, seeded } from '../support/random.js';
+
+const PIECES = [...'"\\/ -!=<>~,{}:i5ü\n', 'app', 'level', 'warn', 'id:', 'like:'];
+
+test('filters translate to LogQL', () => {
+  for (const { input, logql } of FILTER_CASES.cases)
+    assert.equal(toLogql(parseFilter(input), FILTER_CASES.schema), logql, input);
+});
+
+test('a written filter reads back the same', () => {
+  const random = seeded(1);
+  for (let round = 0; round < 20_000; round++) {
+    const text = randomText(random, PIECES);
+    const terms = [...parseFilter(text), fieldTerm('app', [text])];
+    assert.deepEqual(parseFilter(writeFilter(terms)), terms, JSON.stringify(text));
+  }
+});
+
+test('the field searches for words, and filters by everything else', () => {
+  for (const text of ['timeout', 'card service', '"a=b"', '/a+/']) assert(searchOf(text), text);
+  for (const text of ['', '-a', '!a', '=a', 'a=b', 'id:abc', '{a="b"}']) assert.equal(searchOf(text), null, text);
+  assert.equal(writeFilter(filterOf('=card service')), '"card service"i');
+  assert.equal(writeFilter(filterOf('!card service')), '-"card service"i');
+});
+
+test('labels of a link become filters, and faults are named', () => {
+  assert.equal(
+    writeFilter(parseRoute('?namespace=shop&pod=a,b&pod=c&q=slow').route.terms ?? []),
+    'namespace=shop pod=a,b,c slow',
+  );
+  assert.equal(parseRoute('?utm_source=chat').route.terms, null);
+  for (const search of ['?from=soon', '?since=long', '?line=12.ab', '?from=-1m&to=-2m'])
+    assert.match(parseRoute(search).problem, /ignored/);
+});
+
+test('times are read and written in the chosen zone', () => {
+  settings.zone = 'Europe/Berlin';
+  const summer = Date.parse('2020-07-01T10:30:00Z');
+  for (const text of [
+    '2020-07-01 12:30',
+    '2020/07/01 12:30:00,000',
+    '2020-07-01T16:15:00+05:45',
+    '2020-07-01T11:30:00 01:00',
+    '12:30',
+    `${summer}000000`,
+  ]) {
+    assert.equal(parseTime(text, summer), summer, text);
+  }
+  for (const text of ['', '2020-02-30', '25:00', '01/02/2020', '-']) assert.equal(parseTime(text), undefined, text);
+  assert.deepEqual(
+    ['00:59:59', '01:00:00'].map((time) => clock(Date.parse(`2020-03-29T${time}Z`))),
+    ['01:59:59', '03:00:00'],
+  );
+});

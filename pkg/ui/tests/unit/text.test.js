@@ -1,0 +1,93 @@
+// What is read from the text of a line.
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { correlationId } from '../../web/common/fields.js';
+import { decodeLines, hashOf } from '../../web/common/line.js';
+import { present, textOf } from '../../web/common/runs.js';
+import { shapeOf, shapeTitle } from '../../web/common/shapes.js';
+import { findRise } from '../../web/common/steps.js';
+import { csvCell } from '../../web/window/export.js';
+import { randomText, seeded } from '../support/random.js';
+
+/** @param {string} text */
+const lineOf = (text) =>
+  decodeLines([
+    { stream: { pod: 'b', app: 'a' }, values: [['1', text, { structuredMetadata: { detected_level: 'info' } }]] },
+  ])[0];
+
+/** @param {string} text */
+const runsOf = (text) => present([lineOf(text)], { layout: true, maxLines: 9, maxLength: 999 }).runs;
+
+test('the layout puts the message first and changes no value', () => {
+  for (const [text, shown] of [
+    [
+      '{"level":"info","id":12345678901234567890,"msg":"done","a":{"b":[1,{"c":2}],"d":{}}}',
+      'done id=12345678901234567890 a.b=[1,{"c":2}] a.d={}',
+    ],
+    ['{"msg":"failed","stack":"one\\ntwo","time":"2020-01-01"}', 'failed time=2020-01-01\nstack: one\ntwo'],
+    ['level=info user="a b" msg="logged in"\r', 'logged in user="a b"'],
+    ['[info] started port=80', 'started port=80'],
+    ['a=1 and more', 'a=1 and more'],
+    ['{"cut":', '{"cut":'],
+  ])
+    assert.equal(textOf(runsOf(text)), shown);
+});
+
+test('colours become styles, and other sequences codes', () => {
+  assert.deepEqual(
+    runsOf('\x1b[1;31ma\x1b[0mb\x1b[38;5;46mc\x1b[m\x1b[2J').map(({ text, style }) => `${text}|${style}`),
+    ['a|ansi-bold ansi-red', 'b|', 'c|ansi-green', '\\x1b|code', '[2J|'],
+  );
+});
+
+test('ids are found in the order of their names', () => {
+  const uuid = '123e4567-e89b-12d3-a456-426614174000';
+  for (const [text, id] of [
+    ['{"trace_id":"trace-1","request_id":"req-123"}', 'req-123'],
+    ['done, requestId: abc123.', 'abc123'],
+    [`traceparent=00-${'a1'.repeat(16)}-${'b'.repeat(16)}-01`, 'a1'.repeat(16)],
+    ['[req-abc-123] done', 'req-abc-123'],
+    [`user ${uuid}`, uuid],
+    ['rid: missing', ''],
+    ['[2020-01-01] done', ''],
+  ])
+    assert.equal(correlationId(lineOf(text)), id, text);
+});
+
+test('lines that differ in numbers and values have one shape', () => {
+  assert.equal(shapeOf('payment 8123 refused user=ada'), 'payment <_> refused user=<_>');
+  assert.equal(shapeOf('Jan  3 10:00:00 host sshd[1]: bye'), shapeOf('Feb 14 11:00:00 host sshd[22]: bye'));
+  assert.notEqual(shapeOf('10.0.0.1 "GET /healthz HTTP/1.1" 200'), shapeOf('10.0.0.1 "GET /cart HTTP/1.1" 200'));
+  assert.equal(shapeTitle(shapeOf('{"msg":"job 7 failed","err":"timeout","n":3}')), 'job … failed: timeout');
+});
+
+test('a shape is a valid pattern that matches its line', () => {
+  const random = seeded(2);
+  for (let round = 0; round < 20_000; round++) {
+    const text = randomText(random, [...'" =,/<>_-\n1😀', 'ab', 'msg', '<_>', 'Jan ', 'x'.repeat(199)]);
+    const shape = shapeOf(text);
+    assert.doesNotMatch(shape, /<_><_>|<(?!_>)[A-Za-z_]\w*>|\p{Cs}/u, text);
+    let end = 0;
+    for (const [index, literal] of shape.split('<_>').entries()) {
+      const at = text.indexOf(literal, end);
+      assert(!literal || at >= end + Math.min(index, 1), `${shape} on ${text}`);
+      end = at + literal.length;
+    }
+    assert.equal(end < text.length, shape.endsWith('<_>'), `${shape} on ${text}`);
+  }
+});
+
+test('the hash in links stays the same', () => assert.equal(hashOf(lineOf('größe')), 'e7ff458b'));
+
+test('cells that a spreadsheet would run are text', () => {
+  for (const value of ['=1', '+1', '-1', '@a', '\t=1', ' =1']) assert.equal(csvCell(value), `"'${value}"`);
+  assert.equal(csvCell('a="b"'), '"a=""b"""');
+});
+
+test('a rise begins where errors leave their usual level', () => {
+  assert.equal(findRise([0, 1, 0, 0, 0, 2, 0, 0, 9, 12, 0, 11]), 8);
+  assert.equal(findRise([30, 30, 30, 30, 0, 0, 1, 0, 0, 0, 0, 25, 30]), 11);
+  assert.equal(findRise([10, 12, 9, 14, 8, 11, 13, 10]), -1);
+  assert.equal(findRise([0, 0, 1, 0, 0, 2, 0, 0]), -1);
+});
