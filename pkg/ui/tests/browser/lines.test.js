@@ -274,3 +274,21 @@ test('the server accepts the LogQL of every filter case', async () => {
     assert.equal(response.status, 200, `${logql}: ${await response.text()}`);
   }
 });
+
+test('a rise begins with its first error, not with a stray one or a step', async (t) => {
+  const step = Math.floor(Date.now() / 15_000) * 15_000 - 60_000;
+  await server.push(
+    'stray',
+    [-20_000, -9000].map((ms) => [nanos(step + ms), 'ERROR disk slow']),
+    'rise',
+  );
+  await server.push('cause', [[nanos(step - 5000), 'ERROR call 0 failed']], 'rise');
+  await server.push(
+    'effect',
+    Array.from({ length: 60 }, (_, n) => [nanos(step + n * 500), `ERROR call ${n} failed`]),
+    'rise',
+  );
+  const tab = await Tab.create(browser, t);
+  await tab.page.goto(`${server.url}/ui/?tenant=rise`);
+  await tab.sees('.trend p', new RegExp(`since ${new Date(step - 5000).toISOString().slice(11, 19)}, first in cause`));
+});

@@ -19,7 +19,7 @@ const CALENDAR = /\b((Mon|Tue|Wed|Thu|Fri|Sat|Sun),? )?(Jan|Feb|Mar|Apr|May|Jun|
 const blankNumbers = (text) =>
   text
     .replace(CALENDAR, '')
-    .replace(/(\x1b\[[\d;]*m|HTTP\/[\d.]+|v\d(?=\/))|<\w+>|-?\w+(?:[.:+@-]+\w+)*/g, (word, kept) =>
+    .replace(/(\x1b\[[\d;]*m|HTTP\/[\d.]+(?:" \d{3}\b)?|v\d(?=\/))|<\w+>|-?\w+(?:[.:+@-]+\w+)*/g, (word, kept) =>
       !kept && /[\d<@]|^[a-f]{8,}$/.test(word) ? BLANK : word,
     );
 

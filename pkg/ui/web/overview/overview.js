@@ -6,14 +6,14 @@ import { ERROR } from '../common/levels.js';
 import { loadSchema, SERVICE_NAME } from '../common/logql.js';
 import { boundsOf, spanOf } from '../common/range.js';
 import { present } from '../common/runs.js';
-import { MINUTE, now, SECOND, sleep, toMs } from '../common/time.js';
+import { now, SECOND, sleep, toMs } from '../common/time.js';
 import { bindKeys, withCommonCommands } from '../page/commands.js';
 import { arrange, button, fill, form, h, icon, setText, textInput } from '../page/dom.js';
 import { clock, counted, duration, moment, rangeName, zoneName } from '../page/format.js';
 import { LineView, levelStyle, MAX_SOURCE_LENGTH } from '../page/line-view.js';
 import { explainNoLogs } from '../page/no-logs.js';
 import { openTenant, signIn } from '../page/pickers.js';
-import { go, hrefOf } from '../page/route.js';
+import { go, hrefOf, OVERVIEW_SINCE } from '../page/route.js';
 import { settings, settingsEvents } from '../page/settings.js';
 import { Errors, LevelMix } from './errors.js';
 import { Services } from './services.js';
@@ -22,7 +22,6 @@ import { Survey } from './survey.js';
 /** @import { Failure } from '../common/api.js' */
 /** @import { Screen } from '../main.js' */
 
-const DEFAULT_SINCE = 15 * MINUTE;
 const COUNT_INTERVAL = 15 * SECOND;
 const NEWEST_LINES = 12;
 const ERROR_SAMPLE = 1000;
@@ -58,7 +57,7 @@ export class Overview {
   constructor(screen) {
     const { route, api, alerts, signal } = screen;
     this.screen = screen;
-    this.range = { since: route.since ?? DEFAULT_SINCE, from: route.from, to: route.to };
+    this.range = { since: route.since ?? OVERVIEW_SINCE, from: route.from, to: route.to };
     const input = textInput({
       type: 'search',
       placeholder: 'Search all logs, or pick below',
@@ -198,8 +197,8 @@ export class Overview {
     this.#mix.draw(chart);
     const drawErrors = async () => {
       const [first, lines] = await Promise.all([
-        survey.firstOfRise(chart, groups),
-        errors ? survey.newest([minimumLevel(ERROR)], ERROR_SAMPLE) : [],
+        survey.firstOfRise(chart),
+        errors ? survey.countedErrors(ERROR_SAMPLE) : [],
       ]);
       this.#errors.drawRise(chart, first, lines.at(-1), survey.label);
       this.#errors.drawShapes(lines, lines.length < errors, survey.label);

@@ -232,7 +232,7 @@ export class Services {
     );
     this.element.style.setProperty(
       '--name',
-      `${Math.min(32, Math.max(8, ...this.#rows.map((row) => row.link.text.length)))}ch`,
+      `${Math.min(38, Math.max(8, ...this.#rows.map((row) => Math.ceil(row.link.text.length * 1.15))))}ch`,
     );
     this.#drawSelection();
     const others = groups.filter((group) => !shown.includes(group));

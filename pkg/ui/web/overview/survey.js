@@ -3,9 +3,10 @@
 import { fieldTerm, minimumLevel } from '../common/filter.js';
 import { ERROR, LEVELS, rankOf } from '../common/levels.js';
 import { toLogql } from '../common/logql.js';
-import { boundsOf, spanOf, startOf } from '../common/range.js';
+import { alignedStart, boundsOf, spanOf, startOf } from '../common/range.js';
+import { groupByShape, shapeOf } from '../common/shapes.js';
 import { countSteps, errorsOf, findRise, stepSize, sum } from '../common/steps.js';
-import { MINUTE, now, SECOND, toTs } from '../common/time.js';
+import { MINUTE, now, SECOND, toMs, toTs } from '../common/time.js';
 
 /** @import { Api, Count } from '../common/api.js' */
 /** @import { Term } from '../common/filter.js' */
@@ -22,6 +23,9 @@ import { MINUTE, now, SECOND, toTs } from '../common/time.js';
 const STEPS = 60;
 /** Lines may arrive with any old timestamp, so every so often all steps are counted. */
 const FULL_COUNT_INTERVAL = 2 * MINUTE;
+/** A rise may begin this many steps before its counts stand out. */
+const LEAD_STEPS = 3;
+const RISE_SAMPLE = 300;
 const GROUPS_PER_QUERY = 50;
 const MAX_GROUPS = 2000;
 
@@ -30,6 +34,7 @@ export class Survey {
   #counts = [];
   #last = { size: 0, at: 0, fullAt: 0 };
   #from = 0;
+  #newestTime = 0;
   /** The period of the rates: the last minute or so, or all of a past range. */
   #recent = { from: 0, to: 0 };
 
@@ -57,9 +62,15 @@ export class Survey {
   async newest(terms, limit) {
     const { start, end } = boundsOf(this.range);
     const query = toLogql(terms, this.schema);
-    return (
-      await this.api.lines({ query, start: this.#from ? toTs(this.#from) : start, end, limit, direction: 'backward' })
-    ).lines;
+    const { lines } = await this.api.lines({
+      query,
+      start: this.#from ? toTs(this.#from) : start,
+      end,
+      limit,
+      direction: 'backward',
+    });
+    this.#newestTime = Math.max(this.#newestTime, ...lines.map((line) => toMs(line.ts)));
+    return lines;
   }
 
   /** @param {{ from: number, to: number, size: number }} range */
@@ -86,11 +97,12 @@ export class Survey {
    */
   async count() {
     const { range, label } = this;
-    const time = range.to ?? now();
+    // The clock of a sender may be a little ahead.
+    const time = range.to ?? Math.max(now(), Math.min(this.#newestTime, now() + MINUTE)) + 1;
     const size = stepSize(spanOf(range), STEPS);
-    const to = range.to ?? (Math.floor(time / size) + 1) * size;
-    const first = Math.floor(startOf(range) / size);
-    const from = range.from ?? first * size;
+    const to = Math.max(time, startOf(range) + 1);
+    const from = alignedStart(range, size);
+    const first = Math.floor(from / size);
     const isFull = size !== this.#last.size || time - this.#last.fullAt >= FULL_COUNT_INTERVAL || !this.#counts.length;
     const stale = isFull ? first : Math.floor((this.#last.at - MINUTE) / size);
     const fresh = await this.#countSteps({ from: Math.max(from, stale * size), to, size });
@@ -134,21 +146,44 @@ export class Survey {
   }
 
   /**
-   * The first error of the rise, if there is one.
-   * @param {Chart} chart
-   * @param {Group[]} groups
+   * The newest of the errors that were counted, so that both agree.
+   * @param {number} limit
    */
-  async firstOfRise({ start, size, counts }, groups) {
+  countedErrors(limit) {
+    return this.#errors(this.#from, this.#recent.to, limit, 'backward');
+  }
+
+  /**
+   * @param {number} from
+   * @param {number} to
+   * @param {number} limit
+   * @param {'forward' | 'backward'} direction
+   */
+  async #errors(from, to, limit, direction) {
+    const query = toLogql([minimumLevel(ERROR)], this.schema);
+    return (await this.api.lines({ query, start: toTs(from), end: toTs(to), limit, direction })).lines;
+  }
+
+  /**
+   * The first error of the rise, if there is one. Stray errors of other shapes do not count.
+   * @param {Chart} chart
+   */
+  async firstOfRise({ start, size, counts }) {
     const step = findRise(counts.map(errorsOf));
     if (step < 0) return undefined;
-    /** @param {number[][]} steps */
-    const inRise = (steps) => sum(steps.slice(step, step + 4).map(errorsOf));
-    // A stray error of another service is not where the rise began.
-    const names = groups.filter((group) => inRise(group.counts) * 5 >= inRise(counts)).map((group) => group.name);
-    const query = toLogql([minimumLevel(ERROR), ...(names.length ? [fieldTerm(this.label, names)] : [])], this.schema);
-    // The rise may have begun at the end of the step before.
-    const startsEarlier = errorsOf(counts[step - 1]) > 0 && (step < 2 || errorsOf(counts[step - 2]) === 0);
-    const bounds = { start: toTs(start + (step - Number(startsEarlier)) * size), end: boundsOf(this.range).end };
-    return (await this.api.lines({ query, ...bounds, limit: 1, direction: 'forward' })).lines[0];
+    const begin = start + step * size;
+    const [before, during] = await Promise.all([
+      this.#errors(begin - 2 * LEAD_STEPS * size, begin, RISE_SAMPLE, 'backward'),
+      this.#errors(begin, begin + LEAD_STEPS * size, RISE_SAMPLE, 'forward'),
+    ]);
+    const shapes = new Set(
+      groupByShape(during).flatMap(([shape, lines]) => (lines.length * 10 >= during.length ? shape : [])),
+    );
+    // A shape that occurred well before the rise does not tell when that began.
+    for (const line of before) if (line.ts < toTs(begin - LEAD_STEPS * size)) shapes.delete(shapeOf(line.text));
+    return (
+      [...(before.length < RISE_SAMPLE ? before : []), ...during].find((line) => shapes.has(shapeOf(line.text))) ??
+      during[0]
+    );
   }
 }

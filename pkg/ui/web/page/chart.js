@@ -63,7 +63,11 @@ export class Axis {
   draw(ticks) {
     this.#labels.forEach((label, index) => {
       const { at, text, style } = ticks[index] ?? { at: 0, text: '' };
-      update(label, { x: `${(at * 100).toFixed(2)}%`, class: style, 'text-anchor': at > 0.9 ? 'end' : undefined });
+      update(label, {
+        x: `${(at * 100).toFixed(2)}%`,
+        class: style,
+        'text-anchor': at > 0.94 ? 'end' : at > 0.04 && 'middle',
+      });
       setText(label, text);
     });
   }
@@ -78,7 +82,7 @@ export function timeTicks({ start, size, counts }) {
   const every = stepSize(span, MAX_TICKS);
   const offset = zoneOffset(start);
   const ticks = [];
-  for (let wall = Math.ceil((start + offset) / every) * every; wall - offset < start + span * 0.9; wall += every) {
+  for (let wall = Math.ceil((start + offset) / every) * every; wall - offset < start + span; wall += every) {
     const time = wall - zoneOffset(wall - offset);
     const text = wall % DAY === 0 ? dayName(time, 3) : clock(time, every < SECOND ? 12 : every < MINUTE ? 8 : 5);
     ticks.push({ at: (time - start) / span, text });

@@ -72,7 +72,12 @@ export function openRange(range) {
 }
 
 export function openDisplay() {
-  const zone = textInput({ class: 'input', value: settings.zone, placeholder: 'Local time', list: 'zones' });
+  const zone = textInput({
+    class: 'input',
+    value: settings.zone,
+    placeholder: 'Local time, or type a city',
+    list: 'zones',
+  });
   const names = ['UTC', ...Intl.supportedValuesOf('timeZone')];
   const why = h('p', { class: 'why', role: 'alert' });
   zone.addEventListener('change', () => {
@@ -88,6 +93,19 @@ export function openDisplay() {
     }
   });
   /**
+   * @param {string} label
+   * @param {string} value
+   */
+  const preset = (label, value) =>
+    button(
+      'button link',
+      () => {
+        zone.value = value;
+        zone.dispatchEvent(new Event('change'));
+      },
+      label,
+    );
+  /**
    * @param {'wrap' | 'layout' | 'source' | 'keys'} name
    * @param {string} label
    */
@@ -99,6 +117,7 @@ export function openDisplay() {
   openDialog(
     'Display',
     'medium inline',
+    h('div', 'choices', preset('Local time', ''), preset('UTC', 'UTC')),
     field('Time zone', zone),
     h('datalist', { id: 'zones' }, ...names.map((value) => h('option', { value }))),
     why,

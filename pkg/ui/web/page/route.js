@@ -2,7 +2,7 @@
 
 import { labelName } from '../common/fields.js';
 import { fieldTerm, parseFilter, writeFilter } from '../common/filter.js';
-import { now, parseDuration, writeDuration } from '../common/time.js';
+import { MINUTE, now, parseDuration, writeDuration } from '../common/time.js';
 import { notATime, parseTime } from './format.js';
 
 /** @import { Term } from '../common/filter.js' */
@@ -18,6 +18,7 @@ import { notATime, parseTime } from './format.js';
  * @property {string} tenant
  */
 
+export const OVERVIEW_SINCE = 15 * MINUTE;
 const OWN_PARAMETERS = /^(q|since|from|to|line|by|tenant|utm_.*)$/;
 
 /** Dispatches `leave` before, and `change` after a navigation. */
@@ -69,7 +70,10 @@ export const currentRoute = () => parseRoute(location.search).route;
  * @param {Partial<Route>} changes
  */
 export function hrefOf(changes) {
-  const { terms, since, from, to, line, by, tenant } = { ...currentRoute(), line: undefined, ...changes };
+  const current = currentRoute();
+  // A view that is opened from the overview has its range, so that the counts agree.
+  if (!current.terms && changes.terms) current.since ??= OVERVIEW_SINCE;
+  const { terms, since, from, to, line, by, tenant } = { ...current, line: undefined, ...changes };
   const params = new URLSearchParams();
   if (terms) params.set('q', writeFilter(terms));
   else if (by) params.set('by', by);
@@ -82,10 +86,13 @@ export function hrefOf(changes) {
   return new URL(search ? `?${search}` : '.', location.href).href;
 }
 
-/** @param {string} href */
-export function visit(href) {
+/**
+ * @param {string} href
+ * @param {string} [context] tells why these lines are shown
+ */
+export function visit(href, context) {
   routeEvents.dispatchEvent(new Event('leave'));
-  if (href !== location.href) history.pushState({ canGoBack: true }, '', href);
+  if (href !== location.href) history.pushState({ canGoBack: true, context }, '', href);
   routeEvents.dispatchEvent(new Event('change'));
 }
 
@@ -107,10 +114,14 @@ export function goBack() {
 export const lastRange = (since) => ({ since, from: undefined, to: undefined });
 
 /**
- * A fixed range, widened on both sides. Others stay as they are.
+ * The range with a margin on both sides. A relative one is only made at least four margins long.
  * @param {number} margin
  */
 export function widenedRange(margin) {
-  const { from, to } = currentRoute();
-  return { from: from && from - margin, to: to && Math.max(to, Math.min(to + margin, now())) };
+  const { since, from, to } = currentRoute();
+  return {
+    since: since && Math.max(since, 4 * margin),
+    from: from && from - margin,
+    to: to && Math.max(to, Math.min(to + margin, now())),
+  };
 }

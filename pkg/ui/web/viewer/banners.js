@@ -15,7 +15,7 @@ const SLOW_LINK_AFTER = 30 * SECOND;
 export class Banners {
   element = h('div', 'banners');
   /**
-   * Notices that stay.
+   * Notices about the place at which the view was opened.
    * @type {HTMLElement[]}
    */
   #fixed = [];
@@ -49,9 +49,16 @@ export class Banners {
     );
   }
 
-  /** @param {string} text */
-  add(text) {
-    this.#fixed.push(this.element.appendChild(h('p', { class: 'banner', role: 'status' }, text)));
+  clear() {
+    this.#fixed = [];
+  }
+
+  /**
+   * @param {string} text
+   * @param {HTMLElement | false} [action]
+   */
+  add(text, action) {
+    this.#fixed.push(this.element.appendChild(h('p', { class: 'banner', role: 'status' }, text, action)));
   }
 
   /** @param {Status} status */

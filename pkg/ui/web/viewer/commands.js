@@ -5,7 +5,7 @@ import { ERROR, INFO, WARN } from '../common/levels.js';
 import { MINUTE, SECOND, toMs } from '../common/time.js';
 import { withCommonCommands } from '../page/commands.js';
 import { openMenu } from '../page/dialog.js';
-import { counted } from '../page/format.js';
+import { counted, moment } from '../page/format.js';
 import { requestHref } from '../page/line-view.js';
 import { go, goBack, hrefOf, visit, widenedRange } from '../page/route.js';
 import { changeSettings, settings } from '../page/settings.js';
@@ -65,7 +65,8 @@ const portable = (viewer, line) => (viewer.terms.some((term) => term.kind === 'l
  */
 function showContext(viewer, line) {
   const isAgain = writeFilter(viewer.terms) === writeFilter(line.stream);
-  go({ terms: isAgain ? [] : line.stream, line: portable(viewer, line), ...widenedRange(5 * MINUTE) });
+  const href = hrefOf({ terms: isAgain ? [] : line.stream, line: portable(viewer, line), ...widenedRange(3 * MINUTE) });
+  visit(href, `Around the line of ${moment(toMs(line.ts))}, in ${isAgain ? 'all streams' : 'its stream'}.`);
 }
 
 /**
@@ -198,7 +199,7 @@ export function viewerCommands(viewer) {
     const isUndo = viewer.status?.cleared && Date.now() - clearedAt < UNDO_TIME;
     clearedAt = Date.now();
     viewer.setCleared(!isUndo);
-    viewer.statusLine.offer('Undo', isUndo ? 0 : UNDO_TIME, () => viewer.setCleared(false));
+    if (!isUndo) viewer.statusLine.offer('Undo', UNDO_TIME, () => viewer.setCleared(false));
   };
   /** @type {(letter?: string) => unknown} */
   const setMark = (letter = '') =>

@@ -73,7 +73,11 @@ export class Histogram {
       { class: 'histogram', 'aria-label': 'Lines by time and level' },
       h('div', { class: 'levels', role: 'group', 'aria-label': 'Levels' }, ...legend, this.#readout),
       this.#plot,
-      h('p', 'scale', ...this.#scale),
+      h(
+        'p',
+        { class: 'scale', title: 'The highest bars: warnings and errors above the line, other lines below it' },
+        ...this.#scale,
+      ),
       this.#errors,
     );
 

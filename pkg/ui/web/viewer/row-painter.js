@@ -84,6 +84,7 @@ export class RowPainter {
     // An element that changes its place leaves first, or all others would be moved around it.
     if (this.#views.size) for (const view of spare) view.element.remove();
     const widths = this.#fitColumns(lineRows);
+    this.viewer.element.classList.toggle('with-entry', this.viewer.entries.size > 0);
 
     const [oldSeams, { request }] = [this.#seams, this.viewer];
     this.#seams = new Map();

@@ -27,7 +27,7 @@ export class StatusLine {
   #offered = { until: 0 };
   #summarized = { at: Date.now(), lines: 0, errors: 0 };
   #offer = button({ class: 'button link', hidden: true }, () => {
-    this.#offered.until = 0;
+    this.withdrawOffer();
     this.#offered.run?.();
     this.viewer.scroller.element.focus();
   });
@@ -102,6 +102,10 @@ export class StatusLine {
     this.#offered = { until: Date.now() + ms, run };
     setText(this.#offer, label);
     this.drawState(this.#state);
+  }
+
+  withdrawOffer() {
+    this.#offered.until = 0;
   }
 
   /** @param {string} text */

@@ -1,9 +1,10 @@
 // The toolbar of the viewer. Its one field finds text as it is typed, and adds filters on Enter.
 
 import { addTerms, filterOf, searchOf } from '../common/filter.js';
+import { followedId } from '../common/logql.js';
 import { button, fill, h, icon, iconButton, setText, textInput, update } from '../page/dom.js';
-import { number, rangeName } from '../page/format.js';
-import { hrefOf } from '../page/route.js';
+import { number, rangeName, zoneName } from '../page/format.js';
+import { goBack } from '../page/route.js';
 import { settingsEvents } from '../page/settings.js';
 import { chipsOf, filterTitle } from './chips.js';
 import { openMainMenu } from './commands.js';
@@ -56,15 +57,16 @@ export class Toolbar {
       h('span', '', filterTitle(terms)),
       icon('down'),
     );
+    // A request and the lines around a line lead back to where they were opened.
+    const isDetour = history.state?.canGoBack && (followedId(terms) || history.state.context);
+    const zoneButton = button('button optional', commands.display.run, zoneName(), icon('down'));
     const rangeButton = button('button optional', commands.range.run, rangeName(range), icon('down'));
     this.element = h(
       'header',
       'toolbar',
-      h(
-        'a',
-        { class: 'button', href: hrefOf({ terms: null }), 'aria-label': 'All services', title: 'All services' },
-        icon('back'),
-      ),
+      isDetour
+        ? iconButton('button', 'back', 'Back', goBack)
+        : iconButton('button', 'back', 'All services', commands.overview.run),
       this.folded,
       this.query,
       h(
@@ -74,11 +76,19 @@ export class Toolbar {
         screen.route.tenant && button('button optional', commands.tenant.run, screen.route.tenant, icon('down')),
         button('button optional', commands.logql.run, 'LogQL'),
         rangeButton,
+        zoneButton,
         iconButton('button', 'more', 'More', (anchor) => openMainMenu(viewer, anchor)),
       ),
       this.#why,
     );
-    settingsEvents.addEventListener('change', () => setText(rangeButton, rangeName(range)), { signal: screen.signal });
+    settingsEvents.addEventListener(
+      'change',
+      () => {
+        setText(rangeButton, rangeName(range));
+        setText(zoneButton, zoneName());
+      },
+      { signal: screen.signal },
+    );
     this.input.addEventListener('input', () => this.#onInput());
     this.input.addEventListener('keydown', (event) => this.#onKey(event));
     this.#onInput();

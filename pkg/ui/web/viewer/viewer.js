@@ -8,7 +8,7 @@ import { HISTOGRAM_STEPS, stepSize } from '../common/steps.js';
 import { HOUR, now, SECOND, sleep, toMs } from '../common/time.js';
 import { copyText } from '../page/clipboard.js';
 import { bindKeys } from '../page/commands.js';
-import { h } from '../page/dom.js';
+import { button, h } from '../page/dom.js';
 import { go, hrefOf, lastRange, routeEvents } from '../page/route.js';
 import { settings, settingsEvents } from '../page/settings.js';
 import { Banners } from './banners.js';
@@ -131,19 +131,30 @@ export class Viewer {
     const { route, problem, alerts, signal } = this.screen;
     alerts.setTitle(filterTitle(this.terms));
     if (problem) this.banners.add(problem);
+    if (history.state?.context) {
+      this.banners.add(
+        history.state.context,
+        this.terms.length > 0 && button('', this.commands.context.run, 'All streams'),
+      );
+    }
     bindKeys(Object.values(this.commands), signal);
     settingsEvents.addEventListener('change', () => this.#applySettings(), { signal });
     document.addEventListener('visibilitychange', () => this.#onVisibility(), { signal });
     // Going back returns to this place.
     routeEvents.addEventListener(
       'leave',
-      () => history.replaceState({ ...history.state, line: this.#viewedTime() }, ''),
+      () =>
+        history.replaceState(
+          { ...history.state, line: this.#viewedTime(), isOpen: this.entries.has(this.cursor.place?.id ?? 0) },
+          '',
+        ),
       { signal },
     );
     setTimeout(() => this.statusLine.isBlank && this.statusLine.drawState(CONNECTING), CONNECT_GRACE);
 
     const line = history.state?.line ?? route.line;
     if (line || !this.isLive) this.goTo(line ?? '', line === route.line);
+    if (line && history.state?.isOpen) this.#queue(() => this.toggleEntry(this.cursor.place));
     this.#applySettings();
     this.#onVisibility();
     this.scroller.element.focus();
@@ -245,10 +256,11 @@ export class Viewer {
   async resume() {
     this.#pausedByScroll = false;
     this.entries.clear();
+    if (this.cursor.place) this.banners.clear();
     this.cursor.choose(null);
     if (this.scroller.element.contains(getSelection()?.anchorNode ?? null)) getSelection()?.removeAllRanges();
     if (this.isLive && (history.state?.line || location.search.includes('line='))) {
-      history.replaceState({ ...history.state, line: undefined }, '', hrefOf({}));
+      history.replaceState({ canGoBack: history.state?.canGoBack }, '', hrefOf({}));
     }
     const resumed = this.call('resume');
     this.scroller.atEnd = true;
@@ -266,6 +278,7 @@ export class Viewer {
 
   /** @param {boolean} cleared */
   setCleared(cleared) {
+    this.statusLine.withdrawOffer();
     const wasStopped = this.status?.feed?.stoppedAt;
     if (wasStopped) this.scroller.atEnd = true;
     this.call('setCleared', cleared);
@@ -357,6 +370,8 @@ export class Viewer {
         this.statusLine.say('Further lines of this entry could not be loaded'),
       );
     }
+    await scroller.refresh();
+    // On a narrow page the view has grown, which the next frame takes into account.
     await scroller.refresh();
     const line = scroller.lines.find(({ row }) => row.id === place.id);
     if (line) scroller.reveal(line.element);

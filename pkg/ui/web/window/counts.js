@@ -43,6 +43,7 @@ export class Counts {
   #firstTailedStep = Infinity;
   #firstStaleStep = 0;
   #queriedAt = 0;
+  #answeredAt = Infinity;
   #nextQueryAt = 0;
 
   /**
@@ -81,6 +82,8 @@ export class Counts {
     const step = Math.floor(ms / this.size);
     if (step >= this.#firstTailedStep) increment(this.#tailed, step, level, 1);
     else if (step < this.#firstStaleStep && ms >= this.from) this.#firstStaleStep = step;
+    // Until the next query, lines that are younger than its last answer add to it.
+    if (step < this.#firstTailedStep && ms > this.#answeredAt) increment(this.#queried, step, level, 1);
   }
 
   /**
@@ -110,7 +113,7 @@ export class Counts {
       const counts = await countSteps(this.api, this.query, ['detected_level'], { from, to, size });
       for (const step of this.#queried.keys()) if (step >= first) this.#queried.delete(step);
       for (const { step, labels, count } of counts) increment(this.#queried, step, labels.detected_level, count);
-      [this.#queriedAt, this.failure] = [begin, ''];
+      [this.#queriedAt, this.#answeredAt, this.failure] = [begin, now(), ''];
     } catch (error) {
       this.#firstStaleStep = Math.min(this.#firstStaleStep, first);
       this.failure = failureOf(error).text;
