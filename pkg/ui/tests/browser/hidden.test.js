@@ -33,6 +33,8 @@ test('W20 a hidden tab closes its tail, keeps its alert, and returns without a g
   await server.pushNumbered('viewed', 10, 500);
   await server.pushTexts('watched', ['one', 'two']);
   await tab.sees('title', /^\(2\) /);
+  await server.pushTexts('watched', ['three']);
+  await tab.sees('title', /^\(3\) /);
   await tab.page.evaluate(setHidden, false);
   await tab.shows(500);
   assertSequence(numbersIn(await tab.save(/loaded/)), 0, 500);

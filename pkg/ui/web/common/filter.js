@@ -155,7 +155,7 @@ export function searchOf(text) {
   const [first] = terms;
   if (!first || /^\s*=/.test(text) || !('anyCase' in first) || first.not) return null;
   if (terms.length === 1) return first.value ? first : null;
-  const isPhrase = terms.every((term) => term.kind === 'text' && !term.not);
+  const isPhrase = terms.every((term) => term.kind === 'text' && term.anyCase && !term.not);
   return isPhrase ? { kind: 'text', value: text.trim(), anyCase: true, not: false } : null;
 }
 

@@ -1,7 +1,7 @@
 // The top of the overview: how many errors, since when, what they say, and the mix of levels.
 
 import { fieldTerm, minimumLevel } from '../common/filter.js';
-import { ERROR, LEVELS } from '../common/levels.js';
+import { ERROR, LEVELS, rankOf } from '../common/levels.js';
 import { groupByShape, shapeTitle } from '../common/shapes.js';
 import { errorsOf, sum } from '../common/steps.js';
 import { toMs } from '../common/time.js';
@@ -15,6 +15,7 @@ import { go, hrefOf } from '../page/route.js';
 /** @import { Chart } from '../common/steps.js' */
 
 const TOP_SHAPES = 5;
+const FATAL_SHAPES = 2;
 
 export class Errors {
   #heading = h('h1', '', 'Counting …');
@@ -23,6 +24,7 @@ export class Errors {
   #axis = new Axis();
   #caption = h('h2', '', 'What they say');
   #list = h('ol');
+  #others = h('p', 'hint');
   #shapes = h(
     'div',
     { class: 'shapes', hidden: true },
@@ -33,6 +35,7 @@ export class Errors {
       h('a', { class: 'button main', href: hrefOf({ terms: [minimumLevel(ERROR)] }) }, 'Open errors'),
     ),
     this.#list,
+    this.#others,
   );
   element = h(
     'section',
@@ -88,11 +91,20 @@ export class Errors {
     if (this.#list.matches(':focus-within')) return;
     setText(this.#caption, isSample ? `What the newest ${number(lines.length)} say` : 'What they say');
     let width = 0;
-    const items = groupByShape(lines)
-      .slice(0, TOP_SHAPES)
+    const groups = groupByShape(lines);
+    /** @param {Line[]} group */
+    const isFatal = (group) => rankOf(group[0].level) < ERROR;
+    // Fatal lines are rare and matter most, so they are listed whatever their number.
+    const listed = [
+      ...new Set([...groups.filter(([, group]) => isFatal(group)).slice(0, FATAL_SHAPES), ...groups]),
+    ].slice(0, TOP_SHAPES);
+    const others = lines.length - sum(listed.map(([, group]) => group.length));
+    setText(this.#others, others ? `and ${counted(others, 'other error')}` : '');
+    const items = listed
+      .sort((a, b) => b[1].length - a[1].length)
       .map(([shape, group]) => {
-        const [name, ...others] = new Set(group.map((line) => line.stream.labels[label] ?? ''));
-        const source = shorten(name, MAX_SOURCE_LENGTH) + (others.length ? ` +${others.length}` : '');
+        const [name, ...more] = new Set(group.map((line) => line.stream.labels[label] ?? ''));
+        const source = shorten(name, MAX_SOURCE_LENGTH) + (more.length ? ` +${more.length}` : '');
         width = Math.max(width, source.length);
         const href = hrefOf({ terms: [minimumLevel(ERROR), { kind: 'like', value: shape, not: false }] });
         return h(
@@ -103,7 +115,7 @@ export class Errors {
             { href },
             h('b', '', number(group.length)),
             h('i', sourceStyle(name), source),
-            h('span', '', shapeTitle(shape)),
+            h('span', isFatal(group) ? 'fatal' : '', isFatal(group) && h('b', 'level', 'FATAL'), shapeTitle(shape)),
           ),
         );
       });

@@ -1,7 +1,7 @@
 // The first screen: what is wrong, where and since when, without a query.
 
 import { failureOf } from '../common/api.js';
-import { minimumLevel, parseFilter } from '../common/filter.js';
+import { filterOf, minimumLevel } from '../common/filter.js';
 import { ERROR } from '../common/levels.js';
 import { loadSchema, SERVICE_NAME } from '../common/logql.js';
 import { boundsOf, spanOf } from '../common/range.js';
@@ -23,7 +23,7 @@ import { Survey } from './survey.js';
 /** @import { Screen } from '../main.js' */
 
 const COUNT_INTERVAL = 15 * SECOND;
-const NEWEST_LINES = 12;
+const NEWEST_LINES = 11;
 const ERROR_SAMPLE = 1000;
 
 export class Overview {
@@ -80,12 +80,7 @@ export class Overview {
     /** @type {Services} */
     this.services = new Services(duration(spanOf(this.range)), commands.resources.run);
 
-    const query = form(
-      () => go({ terms: parseFilter(input.value.replace(/^=/, '')) }),
-      icon('search'),
-      input,
-      h('kbd', 'optional', '/'),
-    );
+    const query = form(() => go({ terms: filterOf(input.value) }), icon('search'), input, h('kbd', 'optional', '/'));
     query.className = 'query';
     input.addEventListener('keydown', ({ key }) => key === 'Escape' && input.blur());
     const zone = button('button', commands.display.run, zoneName(), icon('down'));

@@ -217,8 +217,12 @@ export class Services {
 
     const known = new Map(this.#rows.map((row) => [row.group.name, row]));
     // Rows do not change places under the pointer or the cursor.
-    const order = this.#body.matches(':hover, :focus-within') ? [...known.keys()].reverse() : [];
-    const ordered = [...groups].sort((a, b) => order.indexOf(b.name) - order.indexOf(a.name));
+    const isHeld = this.#body.matches(':hover, :focus-within');
+    const order = [...known.keys()].reverse();
+    // Nor do they for a small difference.
+    const weight = (/** @type {Group} */ { name, errorRate }) =>
+      isHeld ? order.indexOf(name) : errorRate * (1 + 1 / (order.length - order.indexOf(name)));
+    const ordered = [...groups].sort((a, b) => weight(b) - weight(a));
     const shown = ordered.filter((group, index) => index < this.#limit || known.get(group.name)?.box.checked);
     const peak = Math.max(1, ...shown.flatMap((group) => group.counts.map(errorsOf)));
     this.#rows = shown.map((group) => {

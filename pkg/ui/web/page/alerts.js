@@ -2,6 +2,7 @@
 
 import { writeFilter } from '../common/filter.js';
 import { toLogql } from '../common/logql.js';
+import { MINUTE } from '../common/time.js';
 import { openMenu } from './dialog.js';
 import { button, h, icon, setText, update } from './dom.js';
 import { counted, number } from './format.js';
@@ -25,6 +26,9 @@ function beep() {
 export class Alerts {
   /** @type {{ api: Api, terms: Term[], name: string, lines: number, working: boolean } | null} */
   #alert = null;
+  #unnotified = { lines: 0, text: '' };
+  /** @type {ReturnType<typeof setTimeout> | undefined} */
+  #rest;
   #title = 'Tailwater';
   #label = h('span');
   element = button(
@@ -52,7 +56,7 @@ export class Alerts {
   }
 
   /**
-   * Sets the alert, or ends it if it has these terms. Returns whether it is on.
+   * Sets the alert, or ends it if it has these terms. Returns what it did.
    * @param {Api} api
    * @param {Term[]} terms
    * @param {Schema} schema
@@ -61,13 +65,15 @@ export class Alerts {
   toggle(api, terms, schema, name) {
     if (this.#alert && writeFilter(this.#alert.terms) === writeFilter(terms)) {
       this.#end();
-      return false;
+      return 'The alert is off';
     }
     globalThis.Notification?.requestPermission();
+    const replaced = this.#alert ? `, instead of ${this.#alert.name}` : '';
+    this.#reset();
     this.#alert = { api, terms, name, lines: 0, working: true };
     this.worker.setAlert(api, toLogql(terms, schema), (event) => this.#report(event));
     this.#draw();
-    return true;
+    return `Alert on ${name}${replaced}, while this tab is open`;
   }
 
   #end() {
@@ -90,17 +96,32 @@ export class Alerts {
     if ('working' in event) alert.working = event.working;
     else {
       alert.lines += event.lines;
-      try {
-        const notification = new Notification(`${counted(event.lines, 'new line')}: ${alert.name}`, {
-          body: event.text,
-        });
-        notification.onclick = () => this.#show();
-        notification.onerror = beep;
-      } catch {
-        beep();
-      }
+      this.#unnotified = { lines: this.#unnotified.lines + event.lines, text: event.text };
+      if (!this.#rest) this.#notify();
     }
     this.#draw();
+  }
+
+  /** Notifies at most once a minute. */
+  #notify() {
+    const [alert, { lines, text }] = [this.#alert, this.#unnotified];
+    this.#reset();
+    if (!alert || !lines) return;
+    this.#rest = setTimeout(() => this.#notify(), MINUTE);
+    try {
+      const notification = new Notification(`${counted(lines, 'new line')}: ${alert.name}`, {
+        body: text,
+      });
+      notification.onclick = () => this.#show();
+      notification.onerror = beep;
+    } catch {
+      beep();
+    }
+  }
+
+  #reset() {
+    clearTimeout(this.#rest);
+    [this.#rest, this.#unnotified] = [undefined, { lines: 0, text: '' }];
   }
 
   #draw() {

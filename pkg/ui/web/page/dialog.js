@@ -1,6 +1,6 @@
 // Dialogs and menus.
 
-import { button, h, iconButton } from './dom.js';
+import { button, h, iconButton, moveFocus } from './dom.js';
 
 /** @import { Child } from './dom.js' */
 
@@ -18,10 +18,9 @@ function show(dialog) {
   dialog.addEventListener('click', () => pressedOutside && dialog.close());
   dialog.addEventListener('keydown', (event) => {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
-    const stops = [.../** @type {NodeListOf<HTMLElement>} */ (dialog.querySelectorAll('[data-stop]'))];
-    if (!step || !stops.length) return;
+    if (!step || !dialog.querySelector('[data-stop]')) return;
     event.preventDefault();
-    stops.at((stops.findIndex((stop) => stop.matches(':focus')) + step) % stops.length)?.focus();
+    moveFocus(dialog, '[data-stop]', step);
   });
   document.body.append(dialog);
   dialog.showModal();

@@ -148,3 +148,14 @@ export const textInput = (attributes) =>
  * @returns {HTMLElement | null}
  */
 export const closest = ({ target }, selector) => (target instanceof Element ? target.closest(selector) : null);
+
+/**
+ * Focuses the next or previous of some elements.
+ * @param {Element} parent
+ * @param {string} selector
+ * @param {number} step
+ */
+export function moveFocus(parent, selector, step) {
+  const stops = [...parent.querySelectorAll(selector)].filter((stop) => stop instanceof HTMLElement);
+  stops.at(Math.max(-1, stops.findIndex((stop) => stop.matches(':focus')) + step) % stops.length)?.focus();
+}

@@ -100,8 +100,7 @@ async function copyLines(viewer, all) {
 async function toggleAlert(viewer, added) {
   const { alerts, api } = viewer.screen;
   const terms = addTerms(viewer.terms, added ? [added] : []);
-  const isOn = alerts.toggle(api, terms, await viewer.schema, filterTitle(terms));
-  viewer.statusLine.say(isOn ? 'You are told of new lines while this tab is open' : 'The alert is off');
+  viewer.statusLine.say(alerts.toggle(api, terms, await viewer.schema, filterTitle(terms)));
 }
 
 /** @param {Viewer} viewer */
@@ -267,12 +266,12 @@ export function viewerCommands(viewer) {
       ),
       copyAll: command('Copy all loaded lines', '', () => copyLines(viewer, true)),
       save: command('Save as a file', 's', () => openSave(viewer)),
-      alert: command('Tell me about new lines', 'A', () => toggleAlert(viewer, searchOf(viewer.toolbar.input.value))),
-      alertAlike: onLine('Tell me about lines alike', '', (line) => toggleAlert(viewer, alike(line, false))),
+      alert: command('Alert on this filter', 'A', () => toggleAlert(viewer, searchOf(viewer.toolbar.input.value))),
+      alertAlike: onLine('Alert on lines alike', '', (line) => toggleAlert(viewer, alike(line, false))),
       wrap: command('Wrap on, off', 'w', () => changeSettings({ wrap: !settings.wrap })),
       layout: command('Lay out JSON and logfmt', 'p', () => changeSettings({ layout: !settings.layout })),
       time: command('Local, UTC, ago, since last', 'T', () => cycleTime(viewer)),
-      fields: command('Field list, columns', 'F', () => changeSettings({ fields: !settings.fields })),
+      fields: command('Field list, columns', 'F', () => viewer.facets.toggle()),
       histogram: command('Into the histogram', 'h', () => viewer.chart.focus()),
       table: command('Histogram as a table', '', () => openChartTable(viewer)),
       read: command('Read the newest 100 lines', '', () => openReader(viewer)),

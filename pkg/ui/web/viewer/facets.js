@@ -2,7 +2,7 @@
 
 import { fieldTerm, parseFilter } from '../common/filter.js';
 import { SECOND } from '../common/time.js';
-import { arrange, button, h, iconButton, setText, svg, update } from '../page/dom.js';
+import { arrange, button, h, iconButton, moveFocus, setText, svg, update } from '../page/dom.js';
 import { counted, percent } from '../page/format.js';
 import { changeSettings, settings, toggleColumn } from '../page/settings.js';
 import { openCountBy } from './reports.js';
@@ -85,7 +85,7 @@ class Facet {
         const [view, short] = [this.#values[index], value.slice(0, 200)];
         view.value = value;
         setText(view.text, short);
-        setText(view.share, percent(count, lines));
+        setText(view.share, `${percent(count, lines)}%`);
         update(view.bar, { width: `${(count / lines) * 100}%` });
         update(view.only, { class: name === 'level' && value, title: `Only ${short}` });
         update(view.not, { 'aria-label': `Not ${short}`, title: `Not ${short}` });
@@ -100,13 +100,13 @@ export class Facets {
   #list = h('div');
   element = h(
     'section',
-    { class: 'facets', 'aria-label': 'Fields' },
+    { class: 'facets', 'aria-label': 'Fields', tabindex: -1 },
     h(
       'header',
       '',
       h('h2', '', 'Fields'),
       this.#basis,
-      iconButton('button', 'close', 'Close the field list', () => changeSettings({ fields: false })),
+      iconButton('button', 'close', 'Close the field list', () => this.toggle()),
     ),
     this.#list,
   );
@@ -117,23 +117,35 @@ export class Facets {
   /** @param {Viewer} viewer */
   constructor(viewer) {
     this.viewer = viewer;
+    this.element.addEventListener('keydown', (event) => {
+      const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
+      if (step) moveFocus(this.element, 'summary, [open] button:not(.not)', step);
+      else if (event.key === 'Escape') this.toggle();
+      else return;
+      event.preventDefault();
+    });
+  }
+
+  toggle() {
+    changeSettings({ fields: !settings.fields });
+    (settings.fields ? this : this.viewer.scroller).element.focus();
   }
 
   /** @param {Status} status */
   async draw({ revision }) {
     // Values do not change places under the pointer.
-    const rests = Date.now() - this.#drawn.at < REFRESH_INTERVAL || this.element.matches(':hover, :focus-within');
+    const rests = Date.now() - this.#drawn.at < REFRESH_INTERVAL || this.#list.matches(':hover, :focus-within');
     if (!settings.fields || revision === this.#drawn.revision || (rests && this.#facets.size)) return;
     this.#drawn = { revision, at: Date.now() };
     const { lines, fields } = await this.viewer.call('summarizeFields');
-    setText(this.#basis, `% of ${counted(lines, 'line')}`);
+    setText(this.#basis, `of ${counted(lines, 'line')}`);
     const known = [...this.#facets.keys()].reverse();
     fields.sort((a, b) => known.indexOf(b.name) - known.indexOf(a.name));
     this.#facets = new Map(
       fields.map((field) => {
         const facet = this.#facets.get(field.name) ?? new Facet(this.viewer, field);
         facet.field = field;
-        setText(facet.share, percent(field.lines, lines));
+        setText(facet.share, `${percent(field.lines, lines)}%`);
         facet.drawValues();
         return [field.name, facet];
       }),

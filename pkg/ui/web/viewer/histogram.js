@@ -117,7 +117,7 @@ export class Histogram {
     this.#bars.frame(counts.length, HEIGHT, BASE);
     setText(this.#scale[0], compact(this.#bars.stack(counts, [ERROR, 0, WARN], BASE, 1 - BASE)));
     setText(this.#scale[1], compact(this.#bars.stack(counts, [INFO, INFO + 1], BASE + 1, HEIGHT - BASE - 1)));
-    setText(this.#scale[2], `in ${duration(size)}`);
+    setText(this.#scale[2], `/ ${duration(size)}`);
     this.#axis.draw(timeTicks(chart));
     setText(this.#errors, counted(sum(counts.map(errorsOf)), 'error'));
     for (const [rank, total] of levelTotals(counts).entries()) setText(this.#totals[rank], number(total));

@@ -37,6 +37,7 @@ export async function explainNoMatch(viewer, element) {
       count,
     );
   });
+  const field = terms.filter((term) => term.kind === 'field').find(({ name }) => !schema.labels.includes(name));
   const wider = [DAY, 7 * DAY].find((since) => since > spanOf(range));
   const period =
     !isLive || range.from ? 'this range' : `the last ${range.since === HOUR ? 'hour' : duration(range.since)}`;
@@ -44,6 +45,12 @@ export async function explainNoMatch(viewer, element) {
     element,
     h('h2', '', `No line of ${period} matches`),
     isLive && h('p', '', 'The next one will appear here.'),
+    field &&
+      h(
+        'p',
+        'hint',
+        `${field.name} is read from labels, metadata, JSON and logfmt. In plain text, search for the value.`,
+      ),
     h(
       'ul',
       '',

@@ -2,7 +2,7 @@
 
 import { decodeLines } from '../common/line.js';
 import { present, textOf } from '../common/runs.js';
-import { MINUTE } from '../common/time.js';
+import { SECOND } from '../common/time.js';
 import { Tail } from './tail.js';
 
 /** @import { Api } from '../common/api.js' */
@@ -48,12 +48,12 @@ export class Alert {
     if (!this.#rest) this.#flush();
   }
 
-  /** Reports at most once a minute. */
+  /** Reports at most once a second. */
   #flush() {
     this.#rest = undefined;
     if (!this.#unreported.lines) return;
     this.report(this.#unreported);
     this.#unreported = { lines: 0, text: '' };
-    this.#rest = setTimeout(() => this.#flush(), MINUTE);
+    this.#rest = setTimeout(() => this.#flush(), SECOND);
   }
 }
