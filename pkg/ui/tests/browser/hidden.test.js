@@ -25,6 +25,8 @@ test('W20 a hidden tab closes its tail, keeps its alert, and returns without a g
   await tab.sees('.toolbar', /Alert on/);
   await tab.enter('/', 'app=viewed');
   await tab.shows(10);
+  await tab.page.reload();
+  await tab.shows(10);
   await tab.page.evaluate(setHidden, true);
   assert.match(await server.tails(), /viewed/);
   await sleep(60_000);

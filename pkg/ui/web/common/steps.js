@@ -19,7 +19,9 @@ const CALM_STEPS = 6;
 
 const SIZES = [
   ...[10, 20, 50, 100, 200, 500],
-  ...[SECOND, MINUTE].flatMap((unit) => [1, 2, 5, 10, 15, 30].map((n) => n * unit)),
+  // Without 10 s, overview and viewer have the same steps for 15 minutes, and so the same counts.
+  ...[1, 2, 5, 15, 30].map((n) => n * SECOND),
+  ...[1, 2, 5, 10, 15, 30].map((n) => n * MINUTE),
   ...[1, 2, 3, 6, 12].map((n) => n * HOUR),
 ];
 

@@ -8,11 +8,36 @@ import { button, h, icon, setText, update } from './dom.js';
 import { counted, number } from './format.js';
 import { go, lastRange } from './route.js';
 
-/** @import { Api } from '../common/api.js' */
+/** @import { Server } from '../worker.js' */
 /** @import { Term } from '../common/filter.js' */
 /** @import { Schema } from '../common/logql.js' */
 /** @import { AlertEvent } from '../window/alert.js' */
 /** @import { WorkerClient } from './worker-client.js' */
+
+/** @typedef {{ server: Server, terms: Term[], query: string, name: string }} Definition */
+
+const STORAGE_KEY = 'tailwater.alert';
+
+/**
+ * Keeps the alert across a reload of the tab.
+ * @param {Definition | null} definition
+ */
+function store(definition) {
+  try {
+    sessionStorage.setItem(STORAGE_KEY, JSON.stringify(definition));
+  } catch {
+    // The storage is disabled, so the alert ends with a reload.
+  }
+}
+
+/** @returns {Definition | null} */
+function stored() {
+  try {
+    return JSON.parse(sessionStorage.getItem(STORAGE_KEY) ?? 'null');
+  } catch {
+    return null;
+  }
+}
 
 function beep() {
   const audio = new AudioContext();
@@ -24,7 +49,7 @@ function beep() {
 }
 
 export class Alerts {
-  /** @type {{ api: Api, terms: Term[], name: string, lines: number, working: boolean } | null} */
+  /** @type {Definition & { lines: number, working: boolean } | null} */
   #alert = null;
   #unnotified = { lines: 0, text: '' };
   /** @type {ReturnType<typeof setTimeout> | undefined} */
@@ -47,6 +72,8 @@ export class Alerts {
   /** @param {WorkerClient} worker */
   constructor(worker) {
     this.worker = worker;
+    const definition = stored();
+    if (definition) this.#start(definition);
   }
 
   /** @param {string} subject */
@@ -57,27 +84,34 @@ export class Alerts {
 
   /**
    * Sets the alert, or ends it if it has these terms. Returns what it did.
-   * @param {Api} api
+   * @param {Server} server
    * @param {Term[]} terms
    * @param {Schema} schema
    * @param {string} name
    */
-  toggle(api, terms, schema, name) {
+  toggle({ page, tenant }, terms, schema, name) {
     if (this.#alert && writeFilter(this.#alert.terms) === writeFilter(terms)) {
       this.#end();
       return 'The alert is off';
     }
     globalThis.Notification?.requestPermission();
     const replaced = this.#alert ? `, instead of ${this.#alert.name}` : '';
-    this.#reset();
-    this.#alert = { api, terms, name, lines: 0, working: true };
-    this.worker.setAlert(api, toLogql(terms, schema), (event) => this.#report(event));
-    this.#draw();
+    this.#start({ server: { page, tenant }, terms, query: toLogql(terms, schema), name });
     return `Alert on ${name}${replaced}, while this tab is open`;
   }
 
+  /** @param {Definition} definition */
+  #start(definition) {
+    store(definition);
+    this.#reset();
+    this.#alert = { ...definition, lines: 0, working: true };
+    this.worker.setAlert(definition.server, definition.query, (event) => this.#report(event));
+    this.#draw();
+  }
+
   #end() {
-    if (this.#alert) this.worker.setAlert(this.#alert.api, '', () => {});
+    store(null);
+    if (this.#alert) this.worker.setAlert(this.#alert.server, '', () => {});
     this.#alert = null;
     this.#draw();
   }
@@ -86,7 +120,7 @@ export class Alerts {
     if (!this.#alert) return;
     this.#alert.lines = 0;
     focus();
-    go({ terms: this.#alert.terms, tenant: this.#alert.api.tenant, ...lastRange(undefined) });
+    go({ terms: this.#alert.terms, tenant: this.#alert.server.tenant, ...lastRange(undefined) });
   }
 
   /** @param {AlertEvent} event */

@@ -10,9 +10,6 @@ import { hrefOf, widenedRange } from './route.js';
 export const MAX_SOURCE_LENGTH = 16;
 const SOURCE_HUES = 8;
 
-/** @type {Map<string, string>} */
-const sourceStyles = new Map();
-
 /**
  * Elements of runs that are not in use, by tag.
  * @type {Record<string, Element[]>}
@@ -20,14 +17,13 @@ const sourceStyles = new Map();
 const spare = { span: [], a: [], mark: [] };
 
 /**
- * Sources get their hues in the order in which they appear.
+ * The hue follows from the name, so it is the same after a reload and for a colleague.
  * @param {string} source
  */
 export function sourceStyle(source) {
-  if (sourceStyles.size > 10_000) sourceStyles.clear();
-  const style = sourceStyles.get(source) ?? `source-${(sourceStyles.size % SOURCE_HUES) + 1}`;
-  sourceStyles.set(source, style);
-  return style;
+  let hash = 0x811c9dc5;
+  for (let index = 0; index < source.length; index++) hash = Math.imul(hash ^ source.charCodeAt(index), 0x01000193);
+  return `source-${((hash >>> 16) % SOURCE_HUES) + 1}`;
 }
 
 /**

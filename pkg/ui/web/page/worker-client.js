@@ -3,10 +3,9 @@
 import { spawn } from '../common/spawn.js';
 import { now } from '../common/time.js';
 
-/** @import { Api } from '../common/api.js' */
 /** @import { AlertEvent } from '../window/alert.js' */
 /** @import { Status, WindowOptions } from '../window/log-window.js' */
-/** @import { Message, Methods, Request } from '../worker.js' */
+/** @import { Message, Methods, Request, Server } from '../worker.js' */
 
 /**
  * Calls a method of the open window. If the window is closed meanwhile, the call never returns.
@@ -51,7 +50,7 @@ export class WorkerClient {
 
   /**
    * Opens a window as soon as its options are known.
-   * @param {Api} api
+   * @param {Server} server
    * @param {Promise<WindowOptions>} options
    * @param {(status: Status) => void} onStatus
    * @returns {Call}
@@ -82,7 +81,7 @@ export class WorkerClient {
 
   /**
    * An empty query ends the alert.
-   * @param {Api} api
+   * @param {Server} server
    * @param {string} query
    * @param {(event: AlertEvent) => void} onAlert
    */

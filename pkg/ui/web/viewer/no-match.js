@@ -55,6 +55,7 @@ export async function explainNoMatch(viewer, element) {
       'ul',
       '',
       ...options,
+      isLive && h('li', '', button('', viewer.commands.alert.run, viewer.commands.alert.name)),
       wider !== undefined &&
         h(
           'li',

@@ -43,8 +43,12 @@ export class Alert {
   onFrame(frame) {
     const lines = decodeLines(frame.streams ?? []);
     if (!lines.length) return;
+    const service = lines[lines.length - 1].stream.labels.service_name;
     const { runs } = present(lines.slice(-1), { layout: true, maxLines: 1, maxLength: 200 });
-    this.#unreported = { lines: this.#unreported.lines + lines.length, text: textOf(runs) };
+    this.#unreported = {
+      lines: this.#unreported.lines + lines.length,
+      text: (service ? `${service}: ` : '') + textOf(runs),
+    };
     if (!this.#rest) this.#flush();
   }
 
