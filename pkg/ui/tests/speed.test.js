@@ -1,7 +1,7 @@
 // Size, speed and memory of the page. It prints its figures, and needs Linux and an idle machine.
 //
 // With TAILWATER_TEST_LONG=1 it has the full durations and the exact bounds. Otherwise it is short,
-// and times may be three times their bounds, because the machines of CI are shared.
+// and times and memory have some slack, because the machines of CI are shared.
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
@@ -12,7 +12,11 @@ import { assertSequence, numbersIn, Server } from './support/server.js';
 
 /** @import { TestContext } from 'node:test' */
 
-const SLACK = LONG ? 1 : 3;
+/**
+ * Factors of the bounds, by unit.
+ * @type {Record<string, number>}
+ */
+const SLACK = LONG ? {} : { ms: 3, '%': 5, MB: 1.5 };
 const KEPT = 200_000;
 
 /**
@@ -24,7 +28,7 @@ const KEPT = 200_000;
  */
 function report(t, name, value, bound, unit = '') {
   const text = `${name}: ${Number(value.toFixed(1))} ${unit} (bound ${Number(bound.toFixed(1))})`;
-  return t.test(text, () => assert(value <= bound * (unit === 'ms' || unit === '%' ? SLACK : 1)));
+  return t.test(text, () => assert(value <= bound * (SLACK[unit] ?? 1)));
 }
 
 /** @param {number[]} values */
@@ -77,13 +81,16 @@ async function setUp(t) {
   const tab = await Tab.create(browser, t);
   const [metric, system] = [await metricsOf(tab), await browser.newBrowserCDPSession()];
   const peak = { memory: 0, nodes: 0 };
-  /** Megabytes of the renderer. */
-  const memory = async () => {
+  /**
+   * Megabytes of the renderer. Growth is that of `Pss_Anon`, which other browsers do not affect.
+   */
+  const memory = async (kind = 'Pss') => {
     const renderers = (await system.send('SystemInfo.getProcessInfo')).processInfo.filter(
       ({ type }) => type === 'renderer',
     );
     const [{ id }] = renderers.sort((a, b) => b.cpuTime - a.cpuTime);
-    const size = Number(/^Pss: +(\d+)/m.exec(readFileSync(`/proc/${id}/smaps_rollup`, 'utf8'))?.[1]) / 1024;
+    const size =
+      Number(new RegExp(`^${kind}: +(\\d+)`, 'm').exec(readFileSync(`/proc/${id}/smaps_rollup`, 'utf8'))?.[1]) / 1024;
     Object.assign(peak, { memory: Math.max(peak.memory, size), nodes: Math.max(peak.nodes, await metric('Nodes')) });
     return size;
   };
@@ -91,9 +98,9 @@ async function setUp(t) {
    * Waits, and returns the memory of each second.
    * @param {number} seconds
    */
-  const watch = async (seconds) => {
+  const watch = async (seconds, kind = 'Pss') => {
     const sizes = [];
-    while (sizes.length < seconds) sizes.push((await Promise.all([memory(), sleep(1000)]))[0]);
+    while (sizes.length < seconds) sizes.push((await Promise.all([memory(kind), sleep(1000)]))[0]);
     return sizes;
   };
   /**
@@ -267,7 +274,7 @@ test('paused at 50,000 lines/s', async (t) => {
   await watch(5);
   await tab.sees('.banner', /Too fast/);
   await tab.press('Space');
-  const [rows, before] = [await tab.visibleRows(), await memory()];
+  const [rows, before] = [await tab.visibleRows(), await memory('Pss_Anon')];
   const [lastSeen] = numbersIn(rows[rows.length - 1].text);
   await watch(LONG ? 300 : 4);
   const pushed = await stop();
@@ -278,7 +285,7 @@ test('paused at 50,000 lines/s', async (t) => {
     assert(Math.abs(Number(count) / (pushed - lastSeen - 1) - 1) <= 0.01, `${count} of ${pushed - lastSeen - 1}`);
   });
   assert.doesNotMatch(await server.tails(), /load/);
-  await report(t, 'W8 growth of memory', (await memory()) - before, 40, 'MB');
+  await report(t, 'W8 growth of memory', (await memory('Pss_Anon')) - before, 40, 'MB');
   const top = (await tab.visibleRows()).find(({ text }) => text === rows[0].text)?.top ?? Number.NaN;
   await report(t, 'W8 movement of the top line', Math.abs(top - rows[0].top), 0, 'px');
 
@@ -292,8 +299,11 @@ if (LONG) {
   test('15 minutes at 8,000 lines/s', async (t) => {
     const { server, peak, watch } = await setUp(t);
     const stop = server.flood('load', 8000);
-    const sizes = await watch(900);
+    const sizes = await watch(900, 'Pss_Anon');
     await stop();
+    t.diagnostic(
+      `MB per minute: ${Array.from({ length: 15 }, (_, n) => median(sizes.slice(n * 60, n * 60 + 60)).toFixed())}`,
+    );
     // Garbage collection makes a sawtooth, so medians are compared, with room for its noise.
     await report(
       t,

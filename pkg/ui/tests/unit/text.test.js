@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { correlationId } from '../../web/common/fields.js';
-import { decodeLines, hashOf } from '../../web/common/line.js';
+import { decodeLines, hashOf, Line } from '../../web/common/line.js';
 import { present, textOf } from '../../web/common/runs.js';
 import { shapeOf, shapeTitle } from '../../web/common/shapes.js';
 import { findRise } from '../../web/common/steps.js';
@@ -90,4 +90,16 @@ test('a rise begins where errors leave their usual level', () => {
   assert.equal(findRise([30, 30, 30, 30, 0, 0, 1, 0, 0, 0, 0, 25, 30]), 11);
   assert.equal(findRise([10, 12, 9, 14, 8, 11, 13, 10]), -1);
   assert.equal(findRise([0, 0, 1, 0, 0, 2, 0, 0]), -1);
+});
+
+test('packed lines keep their text', () => {
+  const random = seeded(3);
+  const texts = Array.from({ length: 2000 }, () => randomText(random, ['\ufeff', '\0', 'ü', '😀', '語'.repeat(1000)]));
+  const lines = texts.map(lineOf);
+  for (const line of lines) line.pack();
+  assert.deepEqual(Line.textsOf(lines), texts);
+  assert.deepEqual(
+    lines.map((line) => line.text),
+    texts,
+  );
 });

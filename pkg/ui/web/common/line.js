@@ -12,7 +12,20 @@ const MAX_SHARED_STREAMS = 10_000;
 /** @type {Map<string, Stream>} */
 const sharedStreams = new Map();
 
+const SLAB_BYTES = 1 << 17;
+const MAX_PACKED_LENGTH = 4096;
+const encoder = new TextEncoder();
+const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
+let slab = new Uint8Array(0);
+let slabEnd = 0;
+let slabCharacters = 0;
+
 export class Line {
+  /** @type {string | Uint8Array} */
+  #text;
+  #start = 0;
+  #end = 0;
+  #firstCharacter = 0;
   /** Orders the lines of one timestamp. The store assigns it. */
   id = 0;
   /** Number of the last tail that delivered the line, 0 if none has. */
@@ -31,10 +44,46 @@ export class Line {
    */
   constructor(ts, text, stream, level, metadata) {
     this.ts = ts;
-    this.text = text;
+    this.#text = text;
+    this.length = text.length;
     this.stream = stream;
     this.level = level;
     this.metadata = metadata;
+  }
+
+  get text() {
+    return typeof this.#text === 'string' ? this.#text : decoder.decode(this.#text.subarray(this.#start, this.#end));
+  }
+
+  /**
+   * Moves the text into a slab of bytes, which lives as long as any of its lines. The garbage
+   * collector lets the heap grow to several times its live size, and slabs are outside of it.
+   */
+  pack() {
+    if (typeof this.#text !== 'string' || this.length > MAX_PACKED_LENGTH) return;
+    if (slabEnd + 3 * this.length > slab.length) [slab, slabEnd, slabCharacters] = [new Uint8Array(SLAB_BYTES), 0, 0];
+    this.#start = slabEnd;
+    slabEnd += encoder.encodeInto(this.#text, slab.subarray(slabEnd)).written;
+    this.#end = slabEnd;
+    this.#firstCharacter = slabCharacters;
+    slabCharacters += this.length;
+    this.#text = slab;
+  }
+
+  /**
+   * The texts of many lines, with each slab decoded once. They must not be kept, since each holds
+   * all of its slab.
+   * @param {Line[]} lines
+   */
+  static textsOf(lines) {
+    /** @type {Map<Uint8Array, string>} */
+    const decoded = new Map();
+    return lines.map((line) => {
+      if (typeof line.#text === 'string') return line.#text;
+      const all = decoded.get(line.#text) ?? decoder.decode(line.#text);
+      decoded.set(line.#text, all);
+      return all.slice(line.#firstCharacter, line.#firstCharacter + line.length);
+    });
   }
 }
 
@@ -97,8 +146,8 @@ export const byTime = (a, b) => (a.ts > b.ts ? 1 : a.ts < b.ts ? -1 : 0);
  * Characters that a line keeps in memory.
  * @param {Line} line
  */
-export function sizeOf({ text, metadata }) {
-  let size = text.length;
+export function sizeOf({ length, metadata }) {
+  let size = length;
   for (const name in metadata) size += metadata[name].length;
   return size;
 }
@@ -115,6 +164,6 @@ export const identityOf = (line) => `${line.stream.key}\0${line.metadata ? keyOf
  */
 export function hashOf(line) {
   let hash = 0x811c9dc5;
-  for (const byte of new TextEncoder().encode(line.stream.key + line.text)) hash = Math.imul(hash ^ byte, 0x01000193);
+  for (const byte of encoder.encode(line.stream.key + line.text)) hash = Math.imul(hash ^ byte, 0x01000193);
   return (hash >>> 0).toString(16).padStart(8, '0');
 }

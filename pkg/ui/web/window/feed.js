@@ -200,6 +200,8 @@ export class Feed {
       if (line.ts > this.#newest) this.#newest = line.ts;
       this.log.counts.add(ms, line.level);
       this.#waitingSize += sizeOf(line);
+      // A line of the future would outlive its neighbours, and keep their slab.
+      if (ms < time + SECOND) line.pack();
       this.#waiting.push(line);
     }
     this.rates.add(lines);

@@ -30,7 +30,7 @@ export class Rates {
     const weight = count / lines.length;
     sample.lines += count;
     for (const line of lines) {
-      sample.bytes += line.text.length * weight;
+      sample.bytes += line.length * weight;
       if (rankOf(line.level) <= ERROR) sample.errors += weight;
     }
   }

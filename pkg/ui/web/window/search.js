@@ -107,10 +107,7 @@ export class Search {
         .splice(-BATCH_LINES)
         .filter((item) => item instanceof Line)
         .filter((line) => Math.abs(line.match) !== this.number);
-      const found = await this.#match(
-        lines.map((line) => line.text),
-        0,
-      );
+      const found = await this.#match(Line.textsOf(lines), 0);
       if (!this.#pattern) break;
       for (let index = 0; index < lines.length; index++) lines[index].match = found[index] ? this.number : -this.number;
       if (performance.now() < sliceEnd) continue;
