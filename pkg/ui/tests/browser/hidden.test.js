@@ -40,4 +40,6 @@ test('W20 a hidden tab closes its tail, keeps its alert, and returns without a g
   await tab.page.evaluate(setHidden, false);
   await tab.shows(500);
   assertSequence(numbersIn(await tab.save(/loaded/)), 0, 500);
+  await tab.page.reload();
+  await tab.sees('title', /^\(3\) /);
 });

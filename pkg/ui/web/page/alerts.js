@@ -14,7 +14,7 @@ import { go, lastRange } from './route.js';
 /** @import { AlertEvent } from '../window/alert.js' */
 /** @import { WorkerClient } from './worker-client.js' */
 
-/** @typedef {{ server: Server, terms: Term[], query: string, name: string }} Definition */
+/** @typedef {{ server: Server, terms: Term[], query: string, name: string, lines?: number }} Definition */
 
 const STORAGE_KEY = 'tailwater.alert';
 
@@ -102,15 +102,13 @@ export class Alerts {
 
   /** @param {Definition} definition */
   #start(definition) {
-    store(definition);
     this.#reset();
-    this.#alert = { ...definition, lines: 0, working: true };
+    this.#alert = { lines: 0, ...definition, working: true };
     this.worker.setAlert(definition.server, definition.query, (event) => this.#report(event));
     this.#draw();
   }
 
   #end() {
-    store(null);
     if (this.#alert) this.worker.setAlert(this.#alert.server, '', () => {});
     this.#alert = null;
     this.#draw();
@@ -160,6 +158,7 @@ export class Alerts {
 
   #draw() {
     const alert = this.#alert;
+    store(alert);
     document.title = (alert?.lines ? `(${number(alert.lines)}) ` : '') + this.#title;
     update(this.element, { hidden: !alert, title: alert?.name });
     update(this.#label, { class: (alert?.lines || !alert?.working) && 'bad' });

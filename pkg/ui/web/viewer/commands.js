@@ -71,18 +71,6 @@ function showContext(viewer, line) {
 
 /**
  * @param {Viewer} viewer
- * @param {Details} line
- */
-function copyLineLink(viewer, { ts, reference }) {
-  const { from, to } = viewer.fixedRange();
-  viewer.copy(
-    hrefOf({ from: Math.min(from, toMs(ts)), to: Math.max(to, toMs(ts) + 1), line: reference }),
-    'a link to this line',
-  );
-}
-
-/**
- * @param {Viewer} viewer
  * @param {boolean} all
  */
 async function copyLines(viewer, all) {
@@ -260,7 +248,7 @@ export function viewerCommands(viewer) {
       selectDown: command('Select downwards', 'Shift-↓', () => viewer.cursor.move(1, true)),
       selectUp: command('Select upwards', 'Shift-↑', () => viewer.cursor.move(-1, true)),
       copy: onLine('Copy line or selection', 'y', () => copyLines(viewer, false)),
-      link: onLine('Copy link to the line', 'Y', (line) => copyLineLink(viewer, line)),
+      link: onLine('Copy link to the line', 'Y', (line) => viewer.copyLink(line.ts, line.reference)),
       viewLink: command('Copy link to this view', '', () =>
         viewer.copy(hrefOf(viewer.fixedRange()), 'a link to this view'),
       ),

@@ -24,7 +24,7 @@ const cut = (text, length) => (text.length > length ? `${text.slice(0, length)}â
  * @param {Viewer} viewer
  * @param {Details} details
  */
-export function entryElement(viewer, { ts, text, fields, delay, id }) {
+export function entryElement(viewer, { ts, text, fields, delay, id, reference }) {
   // One set of buttons moves to the row in use.
   let [name, value] = ['', ''];
   const offers = h(
@@ -55,6 +55,12 @@ export function entryElement(viewer, { ts, text, fields, delay, id }) {
     h('summary', '', 'Raw text'),
     h('pre', '', cut(text, MAX_RAW_LENGTH)),
   );
+  const link = button('link', () => viewer.copyLink(ts, reference), 'Copy link');
   const copy = button('link', () => viewer.copy(text, 'the raw text'), 'Copy raw text');
-  return h('div', 'entry', h('table', 'fields', h('tbody', '', ...rows)), h('div', 'raw', h('p', '', time), raw, copy));
+  return h(
+    'div',
+    'entry',
+    h('table', 'fields', h('tbody', '', ...rows)),
+    h('div', 'raw', h('p', '', time), raw, h('div', 'offers', copy, link)),
+  );
 }

@@ -239,6 +239,18 @@ export class Viewer {
     this.setFilter(addTerms(this.terms, terms));
   }
 
+  /**
+   * @param {string} ts
+   * @param {string} reference
+   */
+  copyLink(ts, reference) {
+    const { from, to } = this.fixedRange();
+    this.copy(
+      hrefOf({ from: Math.min(from, toMs(ts)), to: Math.max(to, toMs(ts) + 1), line: reference }),
+      'a link to this line',
+    );
+  }
+
   followLive() {
     go(lastRange(this.screen.route.since));
   }
