@@ -98,7 +98,9 @@ impl DemoRequest<'_> {
     /// Writes with ANSI colours. The blanks around the level let the server detect it.
     fn inventory(&mut self, what: &str) {
         self.wait(2..15);
-        let (sku, count) = (self.random.u32(1000..9999), self.random.u32(1..9));
+        // The article follows from the request, so that it releases what it has reserved.
+        let id = u32::from_str_radix(&self.rid, 16).unwrap_or_default();
+        let (sku, count) = (1000 + id % 9000, 1 + id % 7);
         self.log("inventory", &format!("\x1b[32m INFO \x1b[0m\x1b[36mSKU-{sku}\x1b[0m \x1b[1m{count} {what}\x1b[0m"));
     }
 
