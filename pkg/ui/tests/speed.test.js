@@ -184,9 +184,9 @@ test('first load', async (t) => {
     while (times.length < (LONG ? 7 : 3)) {
       const { page } = await Tab.create(browser, t);
       await page.addInitScript(instrument);
-      // The renderer has started, as in a browser that is in use.
+      // The start of a new profile slows the first second, so the measurement waits for it.
       await page.goto(`${server.url}/ready`);
-      await sleep(300);
+      await sleep(1500);
       page.on('request', (request) => request.url().includes('/ui/') && files.add(request.url()));
       await page.goto(`${server.url}/ui/${search}`);
       await sleep(300);
