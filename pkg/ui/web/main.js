@@ -15,7 +15,8 @@ import { Viewer } from './viewer/viewer.js';
 /** @import { Route } from './page/route.js' */
 
 /**
- * What a screen gets. Every navigation makes a new screen, and aborts the signal of the old one.
+ * The context of a screen. Every navigation makes a new screen, and aborts the signal of the old
+ * one.
  * @typedef {{ route: Route, problem: string, api: Api, worker: WorkerClient, alerts: Alerts, signal: AbortSignal }} Screen
  */
 

@@ -147,3 +147,13 @@ for (const [config, state] of /** @type {const} */ ([
     await tab.sees('.state', state);
   });
 }
+
+test('a view that opens during an outage recovers', async (t) => {
+  const { proxy, tab } = await setUp(t);
+  await tab.overview(proxy);
+  proxy.fault = 'down';
+  await tab.press('G');
+  await tab.sees('.state', /^Connection lost/);
+  proxy.fault = 'none';
+  await hasAll(tab, 10);
+});

@@ -1,4 +1,4 @@
-// What the viewer shows of lines, and what can be done with them.
+// Display of lines in the viewer, and the actions on them.
 
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';

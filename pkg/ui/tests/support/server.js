@@ -64,7 +64,6 @@ export class Server {
     const file = join(this.#folder, 'config.yaml');
     writeFileSync(file, JSON.stringify({ limits_config: { ...NO_LIMITS, ...limits }, ...config }));
     this.#args = demo ? ['demo', '--seed', '7'] : ['serve', '--config', file, '--data-dir', join(this.#folder, 'data')];
-    process.once('exit', () => this.#process?.kill());
   }
 
   async start() {
@@ -72,6 +71,9 @@ export class Server {
       stdio: ['ignore', 'ignore', 'pipe'],
     });
     this.#process = child;
+    const kill = () => child.kill();
+    process.once('exit', kill);
+    child.once('exit', () => process.off('exit', kill));
     let log = '';
     this.url = await new Promise((resolve, reject) => {
       child.on('error', reject).on('exit', () => reject(new Error(log)));

@@ -1,4 +1,4 @@
-// What is read from the text of a line.
+// Layout, colours, ids and shapes of lines.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -44,7 +44,7 @@ export class Api {
   #abort = new AbortController();
   #maxLimit = 5000;
   /**
-   * What the server said about incomplete responses.
+   * The server's warnings about incomplete responses.
    * @type {Set<string>}
    */
   warnings = new Set();

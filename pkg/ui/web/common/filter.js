@@ -146,7 +146,7 @@ export function addTerms(terms, added) {
 }
 
 /**
- * What a text of the query field searches for, or null if it is a filter.
+ * The search term of a text in the query field, or null if it is a filter.
  * @param {string} text
  * @returns {TextTerm | null}
  */

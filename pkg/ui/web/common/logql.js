@@ -9,7 +9,7 @@ import { DETECTED_LEVELS, INFO, LEVELS } from './levels.js';
 /** @import { Ts } from './time.js' */
 
 /**
- * What the translation needs to know about the stored lines.
+ * Properties of the stored lines that the translation depends on.
  * @typedef {object} Schema
  * @property {string[]} labels names of stream labels
  * @property {string} service the label that names a service

@@ -1,4 +1,4 @@
-// What a screen says when its range has no lines at all.
+// The empty state of a range without any lines.
 
 import { loadSchema, toLogql } from '../common/logql.js';
 import { DAY, HOUR, now, SECOND, toMs, toTs } from '../common/time.js';

@@ -1,4 +1,4 @@
-// What a user has chosen about the display. It is kept in the browser, and is no part of links.
+// Display settings. They are kept in the browser, and are no part of links.
 
 const STORAGE_KEY = 'tailwater.settings';
 

@@ -27,7 +27,7 @@ export class Cursor {
    */
   origin = null;
   /**
-   * Where a drag over the text began.
+   * The start of a drag over the text.
    * @type {Place | null}
    */
   #pressed = null;

@@ -1,4 +1,4 @@
-// What the viewer says when no line matches: why, and what would bring some.
+// The empty state of a filter, with the changes that would find lines.
 
 import { toLogql } from '../common/logql.js';
 import { boundsOf, spanOf } from '../common/range.js';

@@ -9,7 +9,7 @@ import { h } from '../page/dom.js';
 /** @import { Viewer } from './viewer.js' */
 
 /**
- * Why the server refuses a filter, with the place underlined, or null if it accepts it.
+ * The server's error for a filter, with the place underlined, or null for a valid filter.
  * @param {Viewer} viewer
  * @param {Term[]} terms
  */

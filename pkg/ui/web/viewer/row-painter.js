@@ -22,7 +22,7 @@ const LOSS_REASONS = {
 };
 
 class RowView extends LineView {
-  /** What is drawn. */
+  /** Identifies the drawn content, so that an unchanged row is skipped. */
   key = '';
   /** @type {HTMLElement | null} */
   cells = null;

@@ -95,7 +95,7 @@ export class Toolbar {
   }
 
   /**
-   * What is highlighted: the search, or else the text that the filter asks for.
+   * The highlighted term: the search, or else the text that the filter asks for.
    * @returns {TextTerm | null}
    */
   get search() {

@@ -5,7 +5,7 @@ import { addTerms } from '../common/filter.js';
 import { followedId, loadSchema } from '../common/logql.js';
 import { alignedStart, boundsOf, startOf } from '../common/range.js';
 import { HISTOGRAM_STEPS, stepSize } from '../common/steps.js';
-import { HOUR, now, SECOND, sleep, toMs } from '../common/time.js';
+import { HOUR, now, SECOND, toMs } from '../common/time.js';
 import { copyText } from '../page/clipboard.js';
 import { bindKeys } from '../page/commands.js';
 import { button, h } from '../page/dom.js';
@@ -170,10 +170,10 @@ export class Viewer {
         return await loadSchema(api, start, end, this.terms);
       } catch (error) {
         this.statusLine.drawState(failureState(failureOf(error), since) ?? CONNECTING);
-        await Promise.race([
-          sleep(delay),
-          new Promise((retry) => this.statusLine.action.addEventListener('click', retry, { once: true })),
-        ]);
+        await new Promise((retry) => {
+          setTimeout(retry, delay);
+          this.statusLine.action.onclick = retry;
+        });
       }
     }
     return new Promise(() => {});

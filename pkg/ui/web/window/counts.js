@@ -34,7 +34,7 @@ function increment(steps, step, level, count) {
 }
 
 export class Counts {
-  /** Why there are no counts. */
+  /** Error of the last query. */
   failure = '';
   /** @type {Map<number, number[]>} */
   #queried = new Map();

@@ -82,7 +82,7 @@ export class Feed {
     return this.stoppedAt > 0 || (this.hiddenAt > 0 && now() - this.hiddenAt >= HIDDEN_TIMEOUT);
   }
 
-  /** Whether all new lines pass through here in time. */
+  /** True if all new lines pass through here in time. */
   get isCurrent() {
     return this.tail.state.kind === 'open' && this.tail.behind < BEHIND;
   }

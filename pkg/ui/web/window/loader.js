@@ -17,7 +17,7 @@ const RETRY_DELAY = 3 * SECOND;
 
 export class Loader {
   /**
-   * Why the last page failed.
+   * Error of the last page.
    * @type {Failure | null}
    */
   failure = null;

@@ -18,7 +18,7 @@ let lastNumber = 0;
 
 export class Search {
   number = ++lastNumber;
-  /** Why the search was given up. */
+  /** Error that ended the search. */
   failure = '';
   /** @type {RegExp | null} */
   #pattern = null;

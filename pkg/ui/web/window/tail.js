@@ -39,7 +39,7 @@ export class Tail {
   token = '';
   /** @type {TailState} */
   state = { kind: 'closed', text: '' };
-  /** When the connection ended, or the first attempt began. */
+  /** Time at which the connection ended, or the first attempt began. */
   downSince = 0;
   #lag = { ms: 0, at: 0 };
   /** The least difference between this clock and that of a frame: skew, and no queueing. */

@@ -20,7 +20,7 @@ pub struct Progress {
     pub behind: Duration,
     /// Time of the measurement.
     pub now: Timestamp,
-    /// Whether the tail was resumed without losses, if no frame has reported it.
+    /// True if the tail was resumed without losses. `None` once a frame has reported it.
     pub resumed: Option<bool>,
     /// Resume token. `None` while lines are replayed; their frames have tokens.
     pub token: Option<Arc<str>>,
