@@ -17,6 +17,7 @@ pub mod client;
 pub mod cluster;
 pub mod cluster_checks;
 pub mod cluster_load;
+pub mod collector;
 pub mod fixtures;
 pub mod ledger;
 pub mod lines;
