@@ -55,6 +55,7 @@ test('W9 a socket that is cut again and again loses and repeats nothing', async 
 test('W18 the page works below a prefix, and keeps its lines while signed out', async (t) => {
   const { server, proxy, tab } = await setUp(t);
   await tab.page.goto(`${proxy.url}/?app=a`);
+  await tab.sees('.status', /^Live.* of /);
   await tab.shows(10);
   await eventually(() => assert.equal(proxy.sockets.size, 1));
   proxy.fault = 'signed-out';
@@ -145,6 +146,28 @@ for (const [config, state] of /** @type {const} */ ([
     await server.push('a', [[nanos(Date.now()), 'second']], 'blue');
     await tab.shows(2);
     await tab.sees('.state', state);
+  });
+}
+
+for (const [button, next] of [
+  ['Pause', 'Resume'],
+  ['Stop', 'Start'],
+]) {
+  test(`${button} before the first page still shows the newest lines`, async (t) => {
+    const { server, proxy, tab } = await setUp(t);
+    await server.pushNumbered('a', 10, 200);
+    const release = proxy.holdQueries();
+    await tab.page.goto(`${proxy.url}/ui/?q=`);
+    await eventually(() => assert.equal(proxy.sockets.size, 1));
+    await tab.click(button);
+    assert.equal(await tab.text('.log .line'), '');
+    release();
+    await eventually(async () => assert.match((await tab.visibleRows()).at(-1)?.text ?? '', /n=199 /));
+    await server.pushNumbered('a', 200, 205);
+    await tab.sees('.state', button === 'Pause' ? /^Paused 5 new lines wait/ : /^Stopped/);
+    assert.doesNotMatch(await tab.text('.log'), /n=200 /);
+    await tab.click(next);
+    await hasAll(tab, 205);
   });
 }
 

@@ -16,6 +16,8 @@ export class ReverseProxy {
   fault = 'none';
   /** Bytes per second of each WebSocket. */
   bandwidth = Infinity;
+  /** Queries wait for this. */
+  #released = Promise.resolve();
   /**
    * WebSockets that have received data.
    * @type {Set<Duplex>}
@@ -42,6 +44,15 @@ export class ReverseProxy {
     this.#listener.close().closeAllConnections();
   }
 
+  /** Holds range queries back until the result is called. */
+  holdQueries() {
+    let release = () => {};
+    this.#released = new Promise((resolve) => {
+      release = resolve;
+    });
+    return release;
+  }
+
   /** Breaks all WebSockets, wherever they are in a frame. */
   cut() {
     for (const socket of this.sockets) socket.destroy();
@@ -62,8 +73,9 @@ export class ReverseProxy {
    * @param {IncomingMessage} incoming
    * @param {ServerResponse} outgoing
    */
-  #forward(incoming, outgoing) {
+  async #forward(incoming, outgoing) {
     const { url = '', method, headers } = incoming;
+    if (url.includes('/query_range')) await this.#released;
     if (this.fault === 'down') return void outgoing.writeHead(502).end();
     if (this.fault === 'signed-out') return void outgoing.writeHead(401).end('Sign in first');
     if (!url.startsWith(`${PREFIX}/`)) return void outgoing.writeHead(404).end();

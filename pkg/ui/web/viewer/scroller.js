@@ -39,6 +39,8 @@ export class Scroller {
   );
   /** The view stays at the newest line. */
   atEnd = true;
+  /** A jump is looking for its line. Until then an empty view stays empty. */
+  expectsTarget = false;
   /** @type {DrawnLine[]} */
   lines = [];
   /** @type {Frame | null} */
@@ -96,6 +98,11 @@ export class Scroller {
     const observer = new ResizeObserver(() => this.relayout());
     observer.observe(element);
     signal.addEventListener('abort', () => observer.disconnect());
+  }
+
+  /** A view that was paused before its first lines has no place to keep. */
+  get #needsEnd() {
+    return this.atEnd || !(this.lines.length || this.#target || this.expectsTarget);
   }
 
   get #showsEnd() {
@@ -188,14 +195,14 @@ export class Scroller {
   }
 
   async #update() {
-    const { atEnd } = this;
     const [target, scrollTop] = [this.#target, this.element.scrollTop];
     const extent = this.#extent();
     if (!extent) return;
+    const atEnd = extent.at === 'end';
     const frame = await this.source.fetch(extent);
     this.#onScroll();
     if (this.atEnd && this.#pressed) return;
-    if (atEnd !== this.atEnd || target !== this.#target) {
+    if (atEnd !== this.#needsEnd || target !== this.#target) {
       this.#stale = true;
       return;
     }
@@ -230,7 +237,7 @@ export class Scroller {
       below: at === 'end' ? 0 : (height * (1 + OVERSCAN) - offset) / this.#metrics.row,
       width: settings.wrap ? Math.max(1, clientWidth / this.#metrics.letter) : Infinity,
     });
-    if (this.atEnd) return around('end', height * (1.1 - OVERSCAN));
+    if (this.#needsEnd) return around('end', height * (1.1 - OVERSCAN));
     if (this.#target) return around(this.#target.place, height / 2);
     const [frame, line] = [this.#frame, this.#topOf(this.lines)];
     if (!frame) return null;

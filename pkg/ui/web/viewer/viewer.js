@@ -321,9 +321,12 @@ export class Viewer {
    * @param {boolean} [isLink]
    */
   goTo(reference, isLink) {
+    this.scroller.expectsTarget = true;
     this.pause();
     this.#queue(async () => {
-      const { place, gone } = await this.call('locate', reference);
+      const { place, gone } = await this.call('locate', reference).finally(() => {
+        this.scroller.expectsTarget = false;
+      });
       if (gone && isLink) this.banners.add('This line is no longer stored. The view is at its time.');
       if (!place) await this.resume();
       else if (reference) await this.#show(place);
