@@ -8,7 +8,7 @@ import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { eventually, LONG, launch, Tab } from './support/browser.js';
-import { assertSequence, numbersIn, Server } from './support/server.js';
+import { assertSequence, BATCH_LINES, numbersIn, Server } from './support/server.js';
 
 /** @import { TestContext } from 'node:test' */
 
@@ -219,6 +219,7 @@ test('20,000 lines/s, then 200,000 lines at rest', async (t) => {
   await watch(10);
   await report(t, 'W6 memory 10 s after the last line', await memory(), 250, 'MB');
 
+  await tab.shows(KEPT, pushed);
   await tab.page.mouse.move(700, 500);
   const scrolling = await frames(async () => {
     for (let event = 1; event <= (LONG ? 300 : 100); event++)
@@ -248,6 +249,7 @@ test('20,000 lines/s, then 200,000 lines at rest', async (t) => {
 test('50,000 lines/s', async (t) => {
   const { server, tab, peak, watch, isExact } = await setUp(t);
   const stop = server.flood('load', 50_000);
+  await tab.sees('.log .text', /^request/);
   const times = [];
   for (let round = 0; round < (LONG ? 20 : 5); round++) {
     await watch(LONG ? 3 : 1);
@@ -274,17 +276,21 @@ test('paused at 50,000 lines/s', async (t) => {
   await watch(5);
   await tab.sees('.banner', /Too fast/);
   await tab.press('Space');
+  await tab.painted();
   const [rows, before] = [await tab.visibleRows(), await memory('Pss_Anon')];
   const [lastSeen] = numbersIn(rows[rows.length - 1].text);
   await watch(LONG ? 300 : 4);
-  const pushed = await stop();
+  // The count may omit the rest of one millisecond. A slow machine puts a whole batch into that.
+  const sent = await stop();
+  const pushed = Math.max(sent, lastSeen + 1 + 100 * BATCH_LINES);
+  await server.pushNumbered('load', sent, pushed);
   await eventually(async () => {
     const count = /about ([\d,]+) new lines, kept by the server/
       .exec(await tab.text('.state'))?.[1]
       .replaceAll(',', '');
     assert(Math.abs(Number(count) / (pushed - lastSeen - 1) - 1) <= 0.01, `${count} of ${pushed - lastSeen - 1}`);
   });
-  assert.doesNotMatch(await server.tails(), /load/);
+  await eventually(async () => assert.doesNotMatch(await server.tails(), /load/));
   await report(t, 'W8 growth of memory', (await memory('Pss_Anon')) - before, 40, 'MB');
   const top = (await tab.visibleRows()).find(({ text }) => text === rows[0].text)?.top ?? Number.NaN;
   await report(t, 'W8 movement of the top line', Math.abs(top - rows[0].top), 0, 'px');

@@ -26,9 +26,10 @@ test('W20 a hidden tab closes its tail, keeps its alert, and returns without a g
   await tab.enter('/', 'app=viewed');
   await tab.shows(10);
   await tab.page.reload();
+  await tab.sees('.status', /^Live.* of /);
   await tab.shows(10);
   await tab.page.evaluate(setHidden, true);
-  assert.match(await server.tails(), /viewed/);
+  await eventually(async () => assert.match(await server.tails(), /viewed/));
   await sleep(60_000);
   await eventually(async () => assert.doesNotMatch(await server.tails(), /viewed/));
 

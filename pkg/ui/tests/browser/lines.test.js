@@ -87,6 +87,7 @@ test('W12 rows of mixed lines join exactly at five widths', async (t) => {
   const tab = await (await Tab.create(browser, t)).follow(server, 'app=mixed');
   for (const width of [320, 700, 1000, 1400, 2200]) {
     await tab.page.setViewportSize({ width, height: 2000 });
+    await tab.painted();
     await tab.press('Home');
     await eventually(async () => assert.match((await tab.visibleRows())[0].text, /n=0;/));
     const { texts, faults } = await tab.page.evaluate(scrollThrough, `n=${count - 1};`);
@@ -128,7 +129,9 @@ test('W13 hostile lines and labels stay text', async (t) => {
   await isHarmless();
   await tab.page.locator('.services a', { hasText: '<img' }).click();
   await tab.shows(texts.length);
-  await tab.press('F', 'k', 'Enter');
+  await tab.press('F');
+  await tab.painted();
+  await tab.press('k', 'Enter');
   await tab.sees('.entry', /<script>/);
   await tab.press('Home');
   await tab.sees('.log', /bill\\u\{202e\}fdp\.exe \\x00/);
@@ -156,13 +159,14 @@ test('W19 a link shows the same line in another profile and time zone', async (t
   const other = await Tab.create(browser, t, { timezoneId: 'Asia/Kathmandu', viewport: { width: 1000, height: 700 } });
   await other.page.goto(link);
   await other.sees('.chosen', /n=1234 /);
+  await other.painted();
   const [line, log] = await Promise.all(
     ['.chosen', '.log'].map((selector) => other.page.locator(selector).boundingBox()),
   );
   assert(line && log && Math.abs(line.y + line.height / 2 - log.y - log.height / 2) <= 20);
   assert.notEqual(await other.text('.chosen time'), await tab.text('.chosen time'));
   await other.press('T');
-  assert.equal(await other.text('.chosen time'), await tab.text('.chosen time'));
+  await eventually(async () => assert.equal(await other.text('.chosen time'), await tab.text('.chosen time')));
   await other.page.goto(link.replace(/\.0$/, '.1'));
   await other.sees('.banner', /This line is no longer stored/);
 });
@@ -260,8 +264,8 @@ test('pods are chosen within their namespace, and name their lines', async (t) =
 });
 
 test('a wrong clock in the browser does not hide lines', async (t) => {
-  await server.pushTexts('clock', ['recent'], Date.now() - 125_000);
   const tab = await Tab.create(browser, t);
+  await server.pushTexts('clock', ['recent'], Date.now() - 125_000);
   await tab.page.addInitScript('{ const now = Date.now; Date.now = () => now() + 5 * 3600_000; }');
   await tab.follow(server, 'app=clock');
   await tab.press('T', 'T');

@@ -10,12 +10,15 @@ import { nanos, Server } from '../support/server.js';
  * @typedef {(tab: Tab) => Promise<unknown>} Step
  */
 
-const [server, browser] = await Promise.all([new Server().start(), launch()]);
-after(() => Promise.all([browser.close(), server.close()]));
+const HISTOGRAM_STEP = 30_000;
 
-// Ten calm minutes, then payments fail.
-const rise = Math.floor(Date.now() / 30_000) * 30_000 - 120_000;
-const riseText = new Date(rise).toISOString().slice(11, 19);
+const browser = await launch();
+after(() => browser.close());
+
+/** @type {Server} */
+let server;
+let [rise, riseText] = [0, ''];
+
 /**
  * @param {string} app
  * @param {number} from second
@@ -30,9 +33,16 @@ const everySecond = (app, from, offset, text) =>
       text(1000 + from + index),
     ]),
   );
-await everySecond('checkout', 0, 5, (n) => `ERROR payment ${n} refused: card service timeout rid=req-${n}`);
-await everySecond('checkout', -600, 1, (n) => `INFO order ${n} received rid=req-${n}`);
-await everySecond('frontend', -600, 9, (n) => `INFO GET /cart took ${n % 50} ms rid=req-${n}`);
+
+/** Ten calm minutes, then payments fail. The overview judges by age, so each test has new lines. */
+async function startIncident() {
+  server = await new Server().start();
+  rise = Math.floor(Date.now() / HISTOGRAM_STEP) * HISTOGRAM_STEP - 120_000;
+  riseText = new Date(rise).toISOString().slice(11, 19);
+  await everySecond('checkout', 0, 5, (n) => `ERROR payment ${n} refused: card service timeout rid=req-${n}`);
+  await everySecond('checkout', -600, 1, (n) => `INFO order ${n} received rid=req-${n}`);
+  await everySecond('frontend', -600, 9, (n) => `INFO GET /cart took ${n % 50} ms rid=req-${n}`);
+}
 
 /**
  * @param {string} name
@@ -59,6 +69,8 @@ const thenALineArrives = (step) => async (tab) => {
 };
 /** @param {Tab} tab */
 const dragOverRise = async ({ page }) => {
+  // The bars move when a step begins, which must not happen between aiming and releasing.
+  await eventually(() => assert((Date.now() + 4000) % HISTOGRAM_STEP > 7000));
   const bars = await page.locator('.histogram path.error').evaluate((path) => path.getBoundingClientRect().toJSON());
   await page.mouse.move(bars.x, bars.y + 2);
   await page.mouse.down();
@@ -167,6 +179,8 @@ const TASKS = [
 for (const [index, device] of /** @type {const} */ (['mouse', 'keys']).entries()) {
   test(`W14 tasks by ${device}`, async (t) => {
     const tab = await Tab.create(browser, t);
+    await startIncident();
+    t.after(() => server.close());
     for (const task of TASKS) {
       await t.test(`${task.name}: ${task[device].length} of ${task.limits[index]} steps`, async () => {
         assert(task[device].length <= task.limits[index]);

@@ -81,14 +81,25 @@ export class Tab {
   }
 
   /**
-   * Opens a filter and waits until it is live and counted.
+   * Opens a filter and waits until it is live, counted and drawn.
    * @param {{ url: string }} server
    * @param {string} filter
    */
   async follow({ url }, filter) {
     await this.page.goto(`${url}/ui/?q=${encodeURIComponent(filter)}`);
     await this.sees('.status', /^Live.* of /);
+    await this.#drawn();
     return this;
+  }
+
+  /** The counts arrive before the rows, and keys act on rows. */
+  #drawn() {
+    return this.sees('.log .line, .empty:not([hidden])', /./);
+  }
+
+  /** Waits until the page has reacted to changed sizes, which it does before it paints. */
+  painted() {
+    return this.page.evaluate(() => new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done))));
   }
 
   /** @param {{ url: string }} server */
@@ -120,12 +131,13 @@ export class Tab {
   }
 
   /**
-   * Waits for the counts of the status line.
+   * Waits for the counts of the status line, and for the first rows.
    * @param {number} shown
    * @param {number} total
    */
-  shows(shown, total = shown) {
-    return this.sees('.counts dd', new RegExp(`^${shown.toLocaleString('en')} of ${total.toLocaleString('en')}$`, 'm'));
+  async shows(shown, total = shown) {
+    await this.sees('.counts dd', new RegExp(`^${shown.toLocaleString('en')} of ${total.toLocaleString('en')}$`, 'm'));
+    if (shown) await this.#drawn();
   }
 
   /** @param {string[]} keys */

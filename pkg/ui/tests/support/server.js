@@ -13,6 +13,8 @@ import { fileURLToPath } from 'node:url';
 
 const BINARY =
   process.env.TAILWATER_BIN ?? fileURLToPath(new URL('../../../../target/release/tailwater', import.meta.url));
+/** At most this many numbered lines share a push and a millisecond. */
+export const BATCH_LINES = 5000;
 const NO_LIMITS = {
   ingestion_rate_mb: 1000,
   ingestion_burst_size_mb: 1000,
@@ -83,6 +85,7 @@ export class Server {
         if (url) resolve(url);
       });
     });
+    while (!(await fetch(`${this.url}/ready`)).ok) await sleep(25);
     return this;
   }
 
@@ -128,10 +131,10 @@ export class Server {
    * @param {number} end
    */
   async pushNumbered(app, first, end) {
-    for (let start = first; start < end; start += 5000) {
+    for (let start = first; start < end; start += BATCH_LINES) {
       await this.pushTexts(
         app,
-        Array.from({ length: Math.min(5000, end - start) }, (_, index) => numbered(start + index)),
+        Array.from({ length: Math.min(BATCH_LINES, end - start) }, (_, index) => numbered(start + index)),
       );
       await sleep(2);
     }

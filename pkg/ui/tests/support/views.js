@@ -29,7 +29,9 @@ export const VIEWS = {
     await tab.sees('.facets', /count by/);
   },
   async menu(tab) {
-    await tab.press('F', '.');
+    await tab.press('F');
+    await tab.painted();
+    await tab.press('.');
     await tab.sees('.menu', /Hide lines alike/);
   },
   keys: dialog('?'),
