@@ -17,9 +17,10 @@ const MAX_FILE_LINES: usize = 600;
 /// * {model, golang} ← logql ← wire ← {cluster, store ← ingester, querier} ← server ← the binary.
 /// * wire depends on logql because the trait between queriers and ingesters uses compiled queries
 ///   (docs/adr/0002-log-reader-trait.md).
+/// * model ← source ← agent ← the binary. Neither knows the server.
 /// * ui holds only the files of the web page, which server serves.
 /// * The integration tests depend on no crate, so they use the product like a client.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 12] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 14] = [
     ("tailwater-model", &[]),
     ("tailwater-golang", &[]),
     ("tailwater-ui", &[]),
@@ -46,12 +47,26 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 12] = [
             "tailwater-wire",
         ],
     ),
-    ("tailwater", &["tailwater-model", "tailwater-server", "tailwater-store", "tailwater-wire"]),
+    ("tailwater-source", &["tailwater-model"]),
+    ("tailwater-agent", &["tailwater-logql", "tailwater-model", "tailwater-source", "tailwater-wire"]),
+    (
+        "tailwater",
+        &[
+            "tailwater-agent",
+            "tailwater-model",
+            "tailwater-server",
+            "tailwater-source",
+            "tailwater-store",
+            "tailwater-wire",
+        ],
+    ),
     ("tailwater-integration", &[]),
 ];
 
 /// All crates of the product except `tailwater-cluster`.
-const ALL_BUT_CLUSTER: [&str; 10] = [
+const ALL_BUT_CLUSTER: [&str; 12] = [
+    "tailwater-agent",
+    "tailwater-source",
     "tailwater-ui",
     "tailwater-model",
     "tailwater-golang",

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use clap::Args;
 use serde::Deserialize;
+use tailwater_model::format::format_count;
 
 use crate::client::{ClientError, HttpClient, ServerArgs};
 use crate::error::Error;
-use crate::terminal::format::format_count;
 use crate::terminal::style::Palette;
 use crate::terminal::{Screen, escape, print_status};
 

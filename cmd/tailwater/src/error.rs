@@ -15,6 +15,9 @@ pub(crate) enum Error {
     /// As [`Error::Failed`], but the reason has already been printed.
     #[error("failed")]
     AlreadyReported,
+    /// The exit code of the user's program, or of a signal.
+    #[error("exit code {0}")]
+    Exit(u8),
     /// Standard output cannot be written. A closed pipe (`| head`) counts as success.
     #[error("cannot write to standard output: {0}")]
     Output(#[from] io::Error),
@@ -23,9 +26,19 @@ pub(crate) enum Error {
     Client(#[from] crate::client::ClientError),
 }
 
+impl From<tailwater_source::Error> for Error {
+    fn from(error: tailwater_source::Error) -> Self {
+        match error {
+            tailwater_source::Error::Usage(text) => Self::Usage(text),
+            other => Self::Failed(other.to_string()),
+        }
+    }
+}
+
 impl Error {
     pub(crate) fn exit_code(&self) -> ExitCode {
         match self {
+            Self::Exit(code) => ExitCode::from(*code),
             Self::Usage(_) => ExitCode::from(2),
             Self::Output(e) if e.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
             _ => ExitCode::FAILURE,
@@ -35,7 +48,7 @@ impl Error {
     /// Text for standard error. `None` if there is nothing to print.
     pub(crate) fn message(&self) -> Option<String> {
         match self {
-            Self::AlreadyReported => None,
+            Self::AlreadyReported | Self::Exit(_) => None,
             Self::Output(e) if e.kind() == io::ErrorKind::BrokenPipe => None,
             other => Some(other.to_string()),
         }

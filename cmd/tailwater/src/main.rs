@@ -1,17 +1,21 @@
 //! The binary `tailwater`: the server, and clients for it and for any other server that speaks
 //! Loki's API.
 
+mod agent;
 mod bench;
 mod client;
 mod cluster;
+mod collect;
 mod demo;
 mod error;
-mod lines;
+mod project;
 mod push;
 mod query;
+mod request;
 mod serve;
 mod signals;
 mod storage;
+mod stream;
 mod tail;
 mod terminal;
 #[cfg(test)]
@@ -21,7 +25,7 @@ mod timer;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::error::Error;
 use crate::terminal::{Screen, print_status};
@@ -32,6 +36,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const EXAMPLES: &str = "\
 Examples:
   tailwater demo                                     try it, with nothing else to set up
+  tailwater stream                                   the logs of this compose project
+  tailwater stream logs/ -- npm run dev              or of files and a program
+  tailwater agent journal --addr http://logs:3100    send the logs of this machine
   tailwater serve                                    a server on 127.0.0.1:3100
   tailwater tail '{app=\"web\"} |= \"error\"'            lines with a word, as they arrive
   tailwater query --since 24h '{app=\"web\"}'          lines of the past
@@ -52,6 +59,9 @@ struct Cli {
 enum Command {
     Serve(serve::ServeArgs),
     Demo(demo::DemoArgs),
+    Stream(Box<stream::StreamArgs>),
+    Agent(Box<agent::AgentArgs>),
+    Request(request::RequestArgs),
     Tail(tail::TailArgs),
     Query(query::QueryArgs),
     Push(push::PushArgs),
@@ -61,7 +71,9 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let matches = Cli::command().get_matches();
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let given = matches.subcommand().map_or(&matches, |(_, given)| given);
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(e) => {
@@ -70,16 +82,24 @@ fn main() -> ExitCode {
         }
     };
     let outcome = runtime.block_on(async {
-        match cli.command {
+        let mut project = None;
+        let outcome = match cli.command {
+            Command::Stream(args) => Box::pin(stream::run(*args, given, &mut project)).await,
+            Command::Agent(args) => Box::pin(agent::run(*args, given)).await,
+            Command::Request(args) => request::run(args, &mut project).await,
             Command::Serve(args) => serve::run(args).await,
             Command::Demo(args) => demo::run(args).await,
-            Command::Tail(args) => tail::run(args).await,
-            Command::Query(args) => query::run(args).await,
+            Command::Tail(args) => tail::run(args, &mut project).await,
+            Command::Query(args) => query::run(args, &mut project).await,
             Command::Push(args) => push::run(args).await,
             Command::Bench(args) => bench::run(args).await,
             Command::Storage(args) => storage::run(args).await,
             Command::Cluster(args) => cluster::run(args).await,
+        };
+        if let Some(server) = project {
+            server.leave().await;
         }
+        outcome
     });
     // Background tasks have no more output.
     runtime.shutdown_background();

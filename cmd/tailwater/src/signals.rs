@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use crate::error::Error;
 
 /// Exit code after the second signal (128 + SIGINT).
-const INTERRUPTED_EXIT_CODE: i32 = 130;
+pub(crate) const INTERRUPTED_EXIT_CODE: u8 = 130;
 
 /// Set once the user asks the command to stop. Cheap to clone.
 #[derive(Clone)]
@@ -27,7 +27,7 @@ impl StopSignal {
                     _ = terminate.recv() => {}
                 }
                 if count > 1 {
-                    std::process::exit(INTERRUPTED_EXIT_CODE);
+                    std::process::exit(INTERRUPTED_EXIT_CODE.into());
                 }
                 sender.send_replace(true);
             }

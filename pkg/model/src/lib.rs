@@ -6,6 +6,7 @@
 
 mod backoff;
 mod clock;
+pub mod format;
 mod labels;
 mod limits;
 mod log_id;

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use hyper::StatusCode;
+use tailwater_model::format::format_count;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -26,7 +27,6 @@ use self::tails::{BenchTail, BenchTailOptions, ReadPace, RunPhase, TailOutcome, 
 use crate::client::{ClientError, Endpoint, ServerArgs, hint};
 use crate::error::Error;
 use crate::signals::StopSignal;
-use crate::terminal::format::format_count;
 use crate::terminal::{Screen, escape, print_status};
 use crate::time_args::parse_duration;
 
@@ -137,7 +137,7 @@ pub(crate) async fn run(args: BenchArgs) -> Result<(), Error> {
     let endpoint = Arc::new(args.server.endpoint()?);
     let stop = StopSignal::listen()?;
     let screen = Screen::detect(false);
-    let to = |addr: &String| ServerArgs { addr: addr.clone(), ..args.server.clone() }.endpoint().map(Arc::new);
+    let to = |addr: &String| ServerArgs { addr: Some(addr.clone()), ..args.server.clone() }.endpoint().map(Arc::new);
     let mut nodes = args.push_addr.iter().map(to).collect::<Result<Vec<_>, _>>()?;
     if nodes.is_empty() {
         nodes.push(Arc::clone(&endpoint));
@@ -173,7 +173,7 @@ pub(crate) async fn run(args: BenchArgs) -> Result<(), Error> {
 
     let load = args.load(&tag);
     let (server_before, own_before) = (server_usage()?, own_usage()?);
-    print_progress(&format!("pushing for {}", crate::terminal::format::format_duration(args.duration)));
+    print_progress(&format!("pushing for {}", tailwater_model::format::format_duration(args.duration)));
     let load_result =
         if args.duration.is_zero() { LoadResult::empty(args.streams) } else { load::run(&nodes, &load, &stop).await? };
     phase.send_replace(RunPhase::Settling);
@@ -183,7 +183,7 @@ pub(crate) async fn run(args: BenchArgs) -> Result<(), Error> {
     phase.send_replace(RunPhase::Over);
 
     let report = Report {
-        addr: args.server.addr.clone(),
+        addr: args.server.url().to_owned(),
         load: args.load_report(&load),
         push: push_report(&load_result, args.size),
         tails: tails_report(tails, &load_result.sent).await,

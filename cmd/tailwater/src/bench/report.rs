@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
+use tailwater_model::format::{format_bytes, format_count, format_duration, format_number};
 
 use crate::terminal::escape;
-use crate::terminal::format::{format_bytes, format_count, format_duration, format_number};
 use crate::terminal::style::Palette;
 
 /// The whole report. Field names are part of the JSON format. Their suffixes name the units.

@@ -10,6 +10,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use super::address_file::AddressFile;
 use super::tls::{MaybeTlsStream, Tls, TlsArgs, handshake_failure};
 use super::{CONNECT_TIMEOUT, ClientError};
 use crate::error::Error;
@@ -23,9 +24,9 @@ const DEFAULT_HTTPS_PORT: u16 = 443;
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Server")]
 pub(crate) struct ServerArgs {
-    /// URL of a Loki-compatible server; it may have a path
-    #[arg(long, alias = "url", value_name = "URL", env = "LOKI_ADDR", default_value = "http://127.0.0.1:3100")]
-    pub(crate) addr: String,
+    /// URL of a Loki-compatible server; it may have a path [default: http://127.0.0.1:3100]
+    #[arg(long, alias = "url", value_name = "URL", env = "LOKI_ADDR")]
+    pub(crate) addr: Option<String>,
     /// Tenant, sent as X-Scope-OrgID; 'a|b' reads several tenants together
     #[arg(long, value_name = "TENANT", env = "LOKI_ORG_ID")]
     pub(crate) org_id: Option<String>,
@@ -52,7 +53,7 @@ impl ServerArgs {
     /// Arguments for a server on this machine, without authentication.
     pub(crate) fn local(address: std::net::SocketAddr) -> Self {
         Self {
-            addr: format!("http://{address}"),
+            addr: Some(format!("http://{address}")),
             org_id: None,
             username: None,
             password: None,
@@ -61,6 +62,10 @@ impl ServerArgs {
             headers: Vec::new(),
             tls: TlsArgs::default(),
         }
+    }
+
+    pub(crate) fn url(&self) -> &str {
+        self.addr.as_deref().unwrap_or("http://127.0.0.1:3100")
     }
 
     /// Validates the arguments.
@@ -89,7 +94,7 @@ impl ServerArgs {
             })?;
             headers.append(name, value("--header", text.trim())?);
         }
-        Endpoint::parse(&self.addr, headers, &self.tls)
+        Endpoint::parse(self.url(), headers, &self.tls)
     }
 
     fn authorization(&self) -> Result<Option<HeaderValue>, Error> {
@@ -143,6 +148,8 @@ pub(crate) struct Endpoint {
     tls: Option<Tls>,
     /// TLS settings for [`Self::with_addr`].
     tls_args: TlsArgs,
+    /// Overrides host and port for each connection.
+    address_file: Option<AddressFile>,
 }
 
 impl Endpoint {
@@ -150,6 +157,11 @@ impl Endpoint {
     /// not a valid URL.
     pub(crate) fn with_addr(&self, addr: &str) -> Option<Self> {
         Self::parse(addr, self.headers.clone(), &self.tls_args).ok()
+    }
+
+    /// This endpoint for a server that moves between processes.
+    pub(crate) fn following(self, address_file: AddressFile) -> Self {
+        Self { address_file: Some(address_file), ..self }
     }
 
     /// This endpoint with the tenant of servers without authentication, unless it has one.
@@ -184,6 +196,7 @@ impl Endpoint {
             prefix: uri.path().trim_end_matches('/').to_owned(),
             headers,
             tls_args: tls.clone(),
+            address_file: None,
         })
     }
 
@@ -217,7 +230,10 @@ impl Endpoint {
         let connect_error = |reason: String| ClientError::Connect { address: self.address(), reason };
         let host = self.host.trim_start_matches('[').trim_end_matches(']');
         let connecting = async {
-            let tcp = TcpStream::connect((host, self.port)).await?;
+            let tcp = match &self.address_file {
+                Some(file) => file.connect().await,
+                None => TcpStream::connect((host, self.port)).await?,
+            };
             tcp.set_nodelay(true)?;
             match &self.tls {
                 None => Ok(MaybeTlsStream::Plain(tcp)),
@@ -239,7 +255,7 @@ mod tests {
     use super::*;
 
     fn args(addr: &str) -> ServerArgs {
-        ServerArgs { addr: addr.to_owned(), ..ServerArgs::local("127.0.0.1:1".parse().unwrap()) }
+        ServerArgs { addr: Some(addr.to_owned()), ..ServerArgs::local("127.0.0.1:1".parse().unwrap()) }
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Client of any Loki-compatible server: endpoint, requests, WebSockets and decoded responses.
 
+pub(crate) mod address_file;
 pub(crate) mod endpoint;
 pub(crate) mod http;
 pub(crate) mod response;

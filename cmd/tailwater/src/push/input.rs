@@ -5,9 +5,8 @@ use std::io::{self, Read as _, Seek as _};
 use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 
+use tailwater_source::lines::{EncodingChoice, Windows1252Evidence};
 use tokio::sync::mpsc;
-
-use crate::lines::{EncodingChoice, Windows1252Evidence};
 
 const CHUNK_BYTES: usize = 64 << 10;
 /// Bounds how far the reader may be ahead of the sender.

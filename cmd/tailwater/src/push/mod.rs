@@ -12,7 +12,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use clap::Args;
 use encoding_rs::WINDOWS_1252;
+use tailwater_model::format::{format_bytes, format_count, format_duration, format_number};
 use tailwater_model::{Backoff, Labels, Timestamp};
+use tailwater_source::lines::{EncodingChoice, Line, LineReader, Windows1252Evidence};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -21,9 +23,8 @@ use self::input::Input;
 use self::sender::{PushOutcome, PushSender, RetryPolicy};
 use crate::client::{HttpClient, ServerArgs};
 use crate::error::Error;
-use crate::lines::{EncodingChoice, Line, LineReader, Windows1252Evidence};
+use crate::project;
 use crate::signals::StopSignal;
-use crate::terminal::format::{format_bytes, format_count, format_duration, format_number};
 use crate::terminal::{Screen, escape, print_status};
 use crate::time_args::parse_duration;
 use crate::timer::wait_until;
@@ -115,7 +116,7 @@ impl PushTotals {
 /// delivered.
 pub(crate) async fn run(args: PushArgs) -> Result<(), Error> {
     let labels = stream_labels(&args.labels)?;
-    let endpoint = Arc::new(args.server.endpoint()?);
+    let endpoint = Arc::new(project::endpoint_for_push(&args.server)?);
     let stop = StopSignal::listen()?;
     let screen = Screen::detect(false);
     let retry_policy = RetryPolicy { backoff: Backoff::new(FIRST_BACKOFF, MAX_BACKOFF), max_retries: args.retries };

@@ -13,7 +13,7 @@ use crate::client::{ClientError, HttpClient, HttpResponse, hint, is_temporary};
 use crate::signals::StopSignal;
 use crate::terminal::escape;
 
-const PUSH_PATH: &str = "/loki/api/v1/push";
+pub(crate) const PUSH_PATH: &str = "/loki/api/v1/push";
 const LIMITS_PATH: &str = "/config/tenant/v1/limits";
 pub(crate) const PROTOBUF_CONTENT_TYPE: &str = "application/x-protobuf";
 

@@ -1,21 +1,23 @@
 //! `tailwater query`: prints lines of the past or the result of a metric query.
 
-mod batches;
+pub(crate) mod batches;
+pub(crate) mod pages;
 mod series;
 
 use std::io::{self, BufWriter, Write};
-use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
 use tailwater_model::Timestamp;
+use tailwater_model::format::format_count;
 
-use self::batches::{Batch, BatchRequest, Direction, QueryBatches};
-use crate::client::response::{LogEntry, QueryResult, decode_query_response};
-use crate::client::{ClientError, HttpClient, ServerArgs};
+use self::batches::{Direction, QueryBatches};
+use self::pages::{Pages, QUERY_RANGE_PATH, Warnings, decode_response};
+use crate::client::response::QueryResult;
+use crate::client::{HttpClient, ServerArgs};
 use crate::error::Error;
-use crate::terminal::format::format_count;
-use crate::terminal::render::{EntryRenderer, TimeFormat, common_labels};
+use crate::project::{self, ProjectServer};
+use crate::terminal::render::{EntryRenderer, EntryWriter as _, TimeFormat, common_labels};
 use crate::terminal::{OutputArgs, Screen, escape, print_status};
 use crate::time_args::{parse_duration, parse_instant};
 
@@ -31,11 +33,7 @@ Examples:
 Lines are printed newest first unless --forward is given. Labels that all lines share are printed
 once, to standard error.";
 
-const QUERY_RANGE_PATH: &str = "/loki/api/v1/query_range";
 const QUERY_PATH: &str = "/loki/api/v1/query";
-/// Header by which a server confirms the parameter `skip`.
-const SKIP_HEADER: &str = "x-tailwater-skip";
-const MAX_REMEMBERED_WARNINGS: usize = 100;
 
 /// Print lines of the past, or the result of a metric query
 #[derive(Args, Debug)]
@@ -78,8 +76,8 @@ pub(crate) struct QueryArgs {
 ///
 /// # Errors
 /// The arguments are invalid, the server refuses the query, or the output cannot be written.
-pub(crate) async fn run(args: QueryArgs) -> Result<(), Error> {
-    let http = HttpClient::new(Arc::new(args.server.endpoint()?));
+pub(crate) async fn run(args: QueryArgs, server: &mut Option<ProjectServer>) -> Result<(), Error> {
+    let http = HttpClient::new(project::endpoint_for_reading(&args.server, args.quiet, server).await?);
     let zone = args.output.zone();
     let now = Timestamp::now();
     let parse_time =
@@ -91,12 +89,12 @@ pub(crate) async fn run(args: QueryArgs) -> Result<(), Error> {
     }
     let screen = Screen::detect(args.output.no_color);
     let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
-    let mut warnings = Warnings { screen, printed: Vec::new() };
     if is_log_query(&args.query) {
-        let mut query = LogQueryRun { http, screen, out: &mut out, args: &args, warnings };
-        query.run(start, end).await?;
+        let direction = if args.forward { Direction::Forward } else { Direction::Backward };
+        let batches = QueryBatches::new(start, end, args.limit, args.batch, direction);
+        print_lines(Pages::new(http, &args.query, batches, screen), &args, screen, &mut out).await?;
     } else {
-        let mut result = run_metric_query(http, &args, start, end, &mut warnings).await?;
+        let mut result = run_metric_query(http, &args, start, end, &mut Warnings::new(screen)).await?;
         series::rank(&mut result, &args.query, args.output.output);
         let count = series::write_result(&result, args.output.output, screen.out, &zone, &mut out)?;
         if count == 0 && !args.quiet {
@@ -107,110 +105,35 @@ pub(crate) async fn run(args: QueryArgs) -> Result<(), Error> {
     Ok(())
 }
 
-struct LogQueryRun<'a, W> {
-    http: HttpClient,
+async fn print_lines(
+    mut pages: Pages<'_>,
+    args: &QueryArgs,
     screen: Screen,
-    out: &'a mut W,
-    args: &'a QueryArgs,
-    warnings: Warnings,
-}
-
-impl<W: Write> LogQueryRun<'_, W> {
-    async fn run(&mut self, start: Timestamp, end: Timestamp) -> Result<(), Error> {
-        let args = self.args;
-        let direction = if args.forward { Direction::Forward } else { Direction::Backward };
-        let mut batches = QueryBatches::new(start, end, args.limit, args.batch, direction);
-        let mut renderer = EntryRenderer::new(&args.output, self.screen, TimeFormat::DateAndTime);
-        let (mut printed, mut is_complete) = (0_u64, true);
-        while let Some(request) = batches.next_request() {
-            let (entries, has_skipped) = match self.request_batch(request).await {
-                Err(Error::Client(error)) if reduce(&mut batches, request, &error) => continue,
-                response => response?,
-            };
-            let Batch { entries, incomplete } = batches.accept_response(request, entries, has_skipped);
-            if let Some(at) = incomplete {
-                is_complete = false;
-                self.warnings.print(format!(
-                    "lines may be missing: {} or more have the timestamp {}, and this server cannot page within one \
-                     timestamp; narrow the query, or raise its limits_config.max_entries_limit_per_query",
-                    request.limit,
-                    at.nanos()
-                ));
+    out: &mut impl Write,
+) -> Result<(), Error> {
+    let (mut renderer, mut printed) = (EntryRenderer::new(&args.output, screen, TimeFormat::DateAndTime), 0_u64);
+    while let Some(entries) = pages.next().await? {
+        if printed == 0 && !entries.is_empty() {
+            let common = common_labels(&entries);
+            if !args.quiet && !args.output.no_labels && !args.output.include_common_labels && !common.pairs().is_empty()
+            {
+                let text = escape::message(&format!("common labels: {common}"));
+                print_status(&screen.err.dim(text).to_string());
             }
-            if printed == 0 && !entries.is_empty() {
-                let common = common_labels(&entries);
-                if !args.quiet
-                    && !args.output.no_labels
-                    && !args.output.include_common_labels
-                    && !common.pairs().is_empty()
-                {
-                    let text = escape::message(&format!("common labels: {common}"));
-                    print_status(&self.screen.err.dim(text).to_string());
-                }
-                renderer.hide_common(common);
-            }
-            renderer.widen_source_column(&entries);
-            for entry in &entries {
-                renderer.write(self.out, entry)?;
-            }
-            printed += entries.len() as u64;
+            renderer.hide_common(common);
         }
-        self.out.flush()?;
-        if !args.quiet {
-            let more = if args.limit > 0 && printed == args.limit { " (--limit reached; 0 prints all)" } else { "" };
-            print_status(&self.screen.err.dim(format!("{}{more}", format_count(printed, "line"))).to_string());
+        renderer.widen_source_column(&entries);
+        for entry in &entries {
+            renderer.write(out, entry)?;
         }
-        if is_complete { Ok(()) } else { Err(Error::AlreadyReported) }
+        printed += entries.len() as u64;
     }
-
-    /// Returns the entries, and whether the server has applied `skip`.
-    async fn request_batch(&mut self, request: BatchRequest) -> Result<(Vec<LogEntry>, bool), Error> {
-        let skip = request.skip.to_string();
-        let parameters = [
-            ("query", self.args.query.as_str()),
-            ("start", &request.start.nanos().to_string()),
-            ("end", &request.end.nanos().to_string()),
-            ("limit", &request.limit.to_string()),
-            ("direction", request.direction.name()),
-        ];
-        let parameters: Vec<_> = parameters.into_iter().chain((request.skip > 0).then_some(("skip", &*skip))).collect();
-        let response = self.http.get_response(QUERY_RANGE_PATH, &parameters).await?;
-        let has_skipped = response.headers.get(SKIP_HEADER).is_some_and(|applied| *applied == skip);
-        match decode_response(&self.http, &response.success_body()?, &mut self.warnings)? {
-            QueryResult::Streams(entries) => Ok((entries, has_skipped)),
-            _ => Err(Error::Failed("the server answered a log query with metrics instead of lines".to_owned())),
-        }
+    out.flush()?;
+    if !args.quiet {
+        let more = if args.limit > 0 && printed == args.limit { " (--limit reached; 0 prints all)" } else { "" };
+        print_status(&screen.err.dim(format!("{}{more}", format_count(printed, "line"))).to_string());
     }
-}
-
-/// Makes later requests smaller if `error` says that `request` was too large. Returns false if that
-/// does not help.
-fn reduce(batches: &mut QueryBatches, request: BatchRequest, error: &ClientError) -> bool {
-    match error {
-        ClientError::Refused { text, .. } if text.contains("max entries limit per query exceeded") => {
-            // The text contains `(5001 > 5000)`.
-            batches.reduce(request, text.split(" > ").find_map(|part| part.split_once(')')?.0.parse().ok()))
-        }
-        ClientError::TooLarge => batches.reduce(request, None),
-        _ => false,
-    }
-}
-
-/// Prints each warning once. `--quiet` does not hide them, because they report missing lines.
-struct Warnings {
-    screen: Screen,
-    printed: Vec<String>,
-}
-
-impl Warnings {
-    fn print(&mut self, text: String) {
-        if !self.printed.contains(&text) {
-            print_status(&format!("{} {}", self.screen.err.warning("warning:"), escape::message(&text)));
-            if self.printed.len() < MAX_REMEMBERED_WARNINGS {
-                self.printed.push(text);
-            }
-        }
-    }
+    if pages.is_complete { Ok(()) } else { Err(Error::AlreadyReported) }
 }
 
 async fn run_metric_query(
@@ -228,13 +151,6 @@ async fn run_metric_query(
         http.get(QUERY_PATH, &[("query", &args.query), ("time", &end)]).await?
     };
     decode_response(&http, &body, warnings)
-}
-
-fn decode_response(http: &HttpClient, body: &[u8], warnings: &mut Warnings) -> Result<QueryResult, Error> {
-    let (result, texts) = decode_query_response(body)
-        .map_err(|reason| ClientError::InvalidResponse { address: http.endpoint().address(), reason })?;
-    texts.into_iter().for_each(|text| warnings.print(text));
-    Ok(result)
 }
 
 /// Returns true if a query returns lines.

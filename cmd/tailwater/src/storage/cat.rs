@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use clap::Args;
 use tailwater_model::TenantId;
+use tailwater_model::format::format_count;
 use tailwater_store::catalog::Day;
 use tailwater_store::inspect::{self, BlockLine};
 
 use super::StoreArgs;
 use crate::client::response::LogEntry;
 use crate::error::Error;
-use crate::terminal::format::format_count;
-use crate::terminal::render::{EntryRenderer, TimeFormat};
+use crate::terminal::render::{EntryRenderer, EntryWriter as _, TimeFormat};
 use crate::terminal::{OutputArgs, Screen, escape, print_status};
 
 #[derive(Args, Debug)]

@@ -7,13 +7,13 @@ use std::time::Instant;
 use clap::Args;
 use futures_util::TryStreamExt as _;
 use tailwater_model::TenantId;
+use tailwater_model::format::{format_bytes, format_count, format_number};
 use tailwater_store::catalog::Catalog;
 use tailwater_store::catalog::names::{BlockName, tenant_folder};
 use tailwater_store::inspect;
 
 use super::StoreArgs;
 use crate::error::Error;
-use crate::terminal::format::{format_bytes, format_count, format_number};
 use crate::terminal::{Screen, escape, print_status};
 
 #[derive(Args, Debug)]

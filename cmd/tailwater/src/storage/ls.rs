@@ -6,12 +6,12 @@ use std::sync::Arc;
 use clap::Args;
 use jiff::tz::TimeZone;
 use tailwater_model::TenantId;
+use tailwater_model::format::{format_bytes, format_number};
 use tailwater_store::catalog::{BlockMeta, Catalog};
 
 use super::StoreArgs;
 use super::table::{Align, TextTable};
 use crate::error::Error;
-use crate::terminal::format::{format_bytes, format_number};
 use crate::terminal::{Screen, print_status};
 
 #[derive(Args, Debug)]

@@ -1,10 +1,10 @@
 //! Events of a tail that are not lines, and their texts for standard error.
 
+use tailwater_model::format::format_count;
 use tailwater_wire::frame::Notice;
 
 use crate::client::response::DroppedLines;
 use crate::terminal::escape;
-use crate::terminal::format::format_count;
 use crate::terminal::style::Palette;
 
 /// Something that the user should know about a tail.

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use crate::terminal::format::{format_bytes, format_count, format_duration, format_number};
+use tailwater_model::format::{format_bytes, format_count, format_duration, format_number};
+
 use crate::terminal::style::Palette;
 
 /// Counters since the start of a tail.

@@ -8,7 +8,6 @@ pub(crate) mod resume_file;
 
 use std::io::{self, BufWriter};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
@@ -18,6 +17,7 @@ use self::event::TailEvent;
 use self::reconnect::{ReconnectingTail, TailOptions};
 use crate::client::ServerArgs;
 use crate::error::Error;
+use crate::project::{self, ProjectServer};
 use crate::signals::StopSignal;
 use crate::terminal::render::{EntryRenderer, TimeFormat};
 use crate::terminal::{OutputArgs, Screen, print_status};
@@ -82,8 +82,8 @@ pub(crate) struct TailArgs {
 /// # Errors
 /// The arguments are invalid, the server refuses the tail, or the connection breaks with
 /// `--no-reconnect`.
-pub(crate) async fn run(args: TailArgs) -> Result<(), Error> {
-    let endpoint = Arc::new(args.server.endpoint()?);
+pub(crate) async fn run(args: TailArgs, server: &mut Option<ProjectServer>) -> Result<(), Error> {
+    let endpoint = project::endpoint_for_reading(&args.server, args.quiet, server).await?;
     let stop = StopSignal::listen()?;
     let now = Timestamp::now();
     let start = match &args.from {

@@ -39,6 +39,13 @@ pub(crate) fn strict(text: &str, out: &mut String) {
     }
 }
 
+/// Like [`strict`], as a new text.
+pub(crate) fn one_line(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    strict(text, &mut out);
+    out
+}
+
 /// Escapes the control characters of a server's message for standard error. Line breaks stay.
 pub(crate) fn message(text: &str) -> String {
     let mut out = String::with_capacity(text.len());

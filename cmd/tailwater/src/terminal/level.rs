@@ -21,7 +21,7 @@ impl Level {
     pub(crate) fn detect(labels: &LabelSet, line: &str) -> Self {
         let from_labels = LEVEL_LABELS.iter().filter_map(|name| labels.get(name)).map(Self::from_name);
         let from_label = from_labels.into_iter().find(|level| *level != Self::Unknown);
-        from_label.unwrap_or_else(|| Self::from_line(line))
+        from_label.unwrap_or_else(|| Self::from_line(line, labels.get("detected_level").is_some()))
     }
 
     /// Name of at most five characters.
@@ -37,7 +37,7 @@ impl Level {
         }
     }
 
-    fn from_name(name: &str) -> Self {
+    pub(crate) fn from_name(name: &str) -> Self {
         let is = |names: &[&str]| names.iter().any(|n| name.eq_ignore_ascii_case(n));
         if is(&["trace", "trc"]) {
             Self::Trace
@@ -57,14 +57,16 @@ impl Level {
     }
 
     /// Finds the first word near the start of the line that names a level. The name of a field,
-    /// as in `"err":null` or `error=nil`, is not a level.
-    fn from_line(line: &str) -> Self {
+    /// as in `"err":null` or `error=nil`, is not a level. Where the server has found none, only
+    /// capitals count, so that `no error` is none.
+    fn from_line(line: &str, needs_capitals: bool) -> Self {
         let bytes = line.as_bytes();
         let mut start = 0;
         for word in bytes[..bytes.len().min(MAX_SCANNED_BYTES)].split(|b| !b.is_ascii_alphanumeric()) {
             let end = start + word.len();
             let level = line.get(start..end).map_or(Self::Unknown, Self::from_name);
-            if level != Self::Unknown && !matches!(bytes[end..], [b'=', ..] | [b'"', b':', ..]) {
+            let is_prose = needs_capitals && word.iter().any(u8::is_ascii_lowercase);
+            if level != Self::Unknown && !is_prose && !matches!(bytes[end..], [b'=', ..] | [b'"', b':', ..]) {
                 return level;
             }
             start = end + 1;

@@ -2,7 +2,6 @@
 //! characters escaped.
 
 pub(crate) mod escape;
-pub(crate) mod format;
 pub(crate) mod level;
 pub(crate) mod render;
 pub(crate) mod style;

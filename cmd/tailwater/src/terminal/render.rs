@@ -10,7 +10,7 @@ use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
 use super::escape;
 use super::level::Level;
-use super::style::{Palette, SourceColours};
+use super::style::{Palette, SourceColour, SourceColours};
 use super::{OutputArgs, OutputFormat, Screen};
 use crate::client::response::LogEntry;
 
@@ -47,6 +47,26 @@ enum LabelDisplay {
     All,
 }
 
+/// A layout of log entries.
+pub(crate) trait EntryWriter {
+    /// Widens the source column for all `entries`, so that it does not grow between them.
+    fn widen_source_column(&mut self, entries: &[LogEntry]);
+
+    fn write(&mut self, out: &mut impl Write, entry: &LogEntry) -> io::Result<()>;
+}
+
+impl EntryWriter for EntryRenderer {
+    fn widen_source_column(&mut self, entries: &[LogEntry]) {
+        for entry in entries {
+            self.widen_to(&source_name(&entry.labels));
+        }
+    }
+
+    fn write(&mut self, out: &mut impl Write, entry: &LogEntry) -> io::Result<()> {
+        self.write_as(out, entry, None, None)
+    }
+}
+
 /// Writes log entries and adapts the column widths to them.
 pub(crate) struct EntryRenderer {
     output: OutputFormat,
@@ -54,8 +74,9 @@ pub(crate) struct EntryRenderer {
     labels_in_json: bool,
     palette: Palette,
     to_terminal: bool,
-    times: TimeFormatter,
-    source_cells: usize,
+    pub(crate) times: TimeFormatter,
+    pub(crate) shows_time: bool,
+    pub(crate) source_cells: usize,
     source_colours: SourceColours,
     text: String,
     scratch: String,
@@ -75,6 +96,7 @@ impl EntryRenderer {
             palette: screen.out,
             to_terminal: screen.out_is_terminal,
             times: TimeFormatter::new(args.zone(), clock),
+            shows_time: true,
             source_cells: MIN_SOURCE_CELLS,
             source_colours: SourceColours::default(),
             text: String::new(),
@@ -89,21 +111,23 @@ impl EntryRenderer {
         }
     }
 
-    /// Widens the source column for all `entries`, so that it does not grow between them.
-    pub(crate) fn widen_source_column(&mut self, entries: &[LogEntry]) {
-        for entry in entries {
-            self.widen_to(&source_name(&entry.labels));
-        }
+    /// Shows or hides the column of sources.
+    pub(crate) fn toggle_sources(&mut self) {
+        self.label_display =
+            if matches!(self.label_display, LabelDisplay::None) { LabelDisplay::Source } else { LabelDisplay::None };
     }
 
-    /// Writes an entry.
-    ///
-    /// # Errors
-    /// `out` cannot be written.
-    pub(crate) fn write(&mut self, out: &mut impl Write, entry: &LogEntry) -> io::Result<()> {
+    /// Writes an entry. In columns, `name` replaces the source in its labels, and `id` follows it.
+    pub(crate) fn write_as(
+        &mut self,
+        out: &mut impl Write,
+        entry: &LogEntry,
+        name: Option<&str>,
+        id: Option<&str>,
+    ) -> io::Result<()> {
         self.text.clear();
         match self.output {
-            OutputFormat::Default => self.columns(entry),
+            OutputFormat::Default => self.columns(entry, name, id),
             OutputFormat::Raw if !self.to_terminal => {
                 // Raw output in a pipe is exact, so nothing is escaped.
                 out.write_all(entry.line.strip_suffix('\n').unwrap_or(&entry.line).as_bytes())?;
@@ -116,25 +140,26 @@ impl EntryRenderer {
         out.write_all(self.text.as_bytes())
     }
 
-    fn columns(&mut self, entry: &LogEntry) {
+    fn columns(&mut self, entry: &LogEntry, name: Option<&str>, id: Option<&str>) {
         let palette = self.palette;
         let level = Level::detect(&entry.labels, &entry.line);
-        let time = self.times.short(entry.timestamp);
+        let (time, gap) = if self.shows_time { (self.times.short(entry.timestamp), " ") } else { (String::new(), "") };
         let tag = level.tag();
-        let mut indent = time.len() + 1 + LEVEL_CELLS + 1;
+        let mut indent = time.len() + gap.len() + LEVEL_CELLS + 1;
         let text = &mut self.text;
         let _infallible = write!(
             text,
-            "{} {}{:pad$} ",
+            "{}{gap}{}{:pad$} ",
             palette.dim(time),
             palette.level(level, tag),
             "",
             pad = LEVEL_CELLS - tag.len()
         );
         if matches!(self.label_display, LabelDisplay::Source | LabelDisplay::SourceAndVarying(_)) {
-            let name = source_name(&entry.labels);
+            let shorten = if name.is_some() { cut_middle } else { cut_to_cells };
+            let name = name.map_or_else(|| source_name(&entry.labels), escape::one_line);
             self.widen_to(&name);
-            let cut = cut_to_cells(&name, self.source_cells);
+            let cut = shorten(&name, self.source_cells);
             let pad = self.source_cells.saturating_sub(cut.width());
             let _infallible =
                 write!(self.text, "{}{:pad$} ", self.palette.source(self.source_colours.colour_of(&name), &cut), "");
@@ -153,6 +178,9 @@ impl EntryRenderer {
         self.scratch.clear();
         escape::display(entry.line.trim_end(), indent, &mut self.scratch);
         let _infallible = write!(self.text, "{}", self.palette.line(level, &self.scratch));
+        if let Some(id) = id {
+            let _infallible = write!(self.text, "  {}", palette.source(SourceColour::of(id), escape::one_line(id)));
+        }
     }
 
     fn json(&mut self, entry: &LogEntry) -> io::Result<()> {
@@ -162,7 +190,7 @@ impl EntryRenderer {
         Ok(())
     }
 
-    fn widen_to(&mut self, name: &str) {
+    pub(crate) fn widen_to(&mut self, name: &str) {
         self.source_cells = self.source_cells.max(name.width()).min(MAX_SOURCE_CELLS);
     }
 }
@@ -185,7 +213,7 @@ impl Serialize for LabelsAsJson<'_> {
 }
 
 /// Name of a line's source, escaped for display.
-fn source_name(labels: &LabelSet) -> String {
+pub(crate) fn source_name(labels: &LabelSet) -> String {
     let named = SOURCE_LABELS.iter().filter_map(|name| labels.get(name)).find(|v| !v.is_empty() && *v != NO_SERVICE);
     let first = || {
         labels
@@ -231,7 +259,7 @@ pub(crate) fn common_labels(entries: &[LogEntry]) -> LabelSet {
 }
 
 /// Shortens `text` to `cells` cells, with an ellipsis at the end.
-fn cut_to_cells(text: &str, cells: usize) -> String {
+pub(crate) fn cut_to_cells(text: &str, cells: usize) -> String {
     if text.width() <= cells {
         return text.to_owned();
     }
@@ -248,8 +276,18 @@ fn cut_to_cells(text: &str, cells: usize) -> String {
     cut
 }
 
+/// Shortens `text` in the middle, because the names of pods and files differ at their ends.
+fn cut_middle(text: &str, cells: usize) -> String {
+    if text.width() <= cells {
+        return text.to_owned();
+    }
+    let ends = text.char_indices().rev().map(|(at, _)| &text[at..]);
+    let end = ends.take_while(|end| end.width() <= cells * 2 / 3).last().unwrap_or_default();
+    cut_to_cells(text, cells - end.width()) + end
+}
+
 /// Formats times. The text of the last second is cached, because lines are mostly in order of time.
-struct TimeFormatter {
+pub(crate) struct TimeFormatter {
     zone: TimeZone,
     clock: TimeFormat,
     second: Option<i64>,
@@ -262,7 +300,7 @@ impl TimeFormatter {
     }
 
     /// `12:34:56.789`, after the date if the format has one.
-    fn short(&mut self, at: Timestamp) -> String {
+    pub(crate) fn short(&mut self, at: Timestamp) -> String {
         let second = at.nanos().div_euclid(1_000_000_000);
         if self.second != Some(second) {
             let format = match self.clock {

@@ -33,6 +33,13 @@ pub(crate) struct Palette {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SourceColour(AnsiColor);
 
+impl SourceColour {
+    /// The colour of a name that may share it with others.
+    pub(crate) fn of(name: &str) -> Self {
+        Self(SOURCE_COLOURS[(xxh3_64(name.as_bytes()) % SOURCE_COLOURS.len() as u64) as usize])
+    }
+}
+
 /// Assigns colours to sources. A name prefers the same colour in every run. Different names get
 /// different colours while there are unused ones.
 #[derive(Debug, Default)]
@@ -108,6 +115,10 @@ impl Palette {
 
     pub(crate) fn bold<T: fmt::Display>(self, text: T) -> Styled<T> {
         self.styled(Style::new().bold(), text)
+    }
+
+    pub(crate) fn inverse<T: fmt::Display>(self, text: T) -> Styled<T> {
+        self.styled(Style::new().invert(), text)
     }
 
     pub(crate) fn good<T: fmt::Display>(self, text: T) -> Styled<T> {

@@ -16,7 +16,7 @@ static SEQUENCE: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 /// Writes the line without its sequences to `out`. Returns false if it has none.
-pub(crate) fn run(line: &[u8], out: &mut Vec<u8>) -> bool {
+pub fn run(line: &[u8], out: &mut Vec<u8>) -> bool {
     // Escape, or the last byte of U+009B.
     if memchr::memchr2(0x1b, 0x9b, line).is_none() {
         return false;

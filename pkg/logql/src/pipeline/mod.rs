@@ -35,6 +35,7 @@ use tailwater_model::{LabelSet, Labels, Timestamp};
 
 use self::compile::CompiledStage;
 pub(crate) use self::compile::Pipeline;
+pub use self::decolorize::run as decolorize;
 use self::format::TemplateTime;
 pub(crate) use self::labels::{LineLabels, Projection};
 use self::names::NameId;

@@ -15,6 +15,9 @@ use super::outcome::PushOutcome;
 use super::{PushReceiver, grpc};
 use crate::response;
 
+/// The number of lines that a response with status 400 has not stored.
+const REFUSED_LINES_HEADER: &str = "x-tailwater-refused-lines";
+
 /// `/loki/api/v1/push`
 pub(crate) async fn v1(State(receiver): State<Arc<PushReceiver>>, request: Request) -> Response {
     loki_response(receiver.receive(request, PushFormat::LokiV1).await)
@@ -26,8 +29,13 @@ pub(crate) async fn legacy(State(receiver): State<Arc<PushReceiver>>, request: R
 }
 
 fn loki_response(outcome: PushOutcome) -> Response {
+    // Unreadable parts of a push have no number of lines.
+    let is_counted = outcome.report.error().is_none();
     match outcome.into_loki() {
         Ok(headers) => (StatusCode::NO_CONTENT, headers).into_response(),
+        Err(error) if is_counted && error.status == StatusCode::BAD_REQUEST && error.refused_lines > 0 => {
+            ([(REFUSED_LINES_HEADER, error.refused_lines)], error.with_newline()).into_response()
+        }
         Err(error) => error.with_newline().into_response(),
     }
 }

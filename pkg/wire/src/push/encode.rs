@@ -199,6 +199,54 @@ where
     encode_snappy(&push.finish())
 }
 
+/// Builds a request body like [`encode_request`], from entries whose streams alternate.
+#[derive(Debug, Default)]
+pub struct RequestBuilder {
+    streams: Vec<(String, PushBuilder)>,
+}
+
+impl RequestBuilder {
+    /// Adds a stream with this label text, and returns its number.
+    pub fn add_stream(&mut self, labels: String) -> usize {
+        self.streams.push((labels, PushBuilder::default()));
+        self.streams.len() - 1
+    }
+
+    /// Adds an entry to the stream with this number.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`] for more than a push can hold.
+    pub fn add_entry<'a>(
+        &mut self,
+        stream: usize,
+        timestamp: Timestamp,
+        line: &[u8],
+        metadata: impl Iterator<Item = (&'a str, &'a str)> + Clone,
+    ) -> Result<(), Error> {
+        let (_, builder) = &mut self.streams[stream];
+        // Only the bytes are needed, not their spans.
+        builder.push.entries.clear();
+        builder.push.metadata.clear();
+        builder.add_entry(timestamp.nanos(), line, metadata.map(|(name, value)| (name.as_bytes(), value.as_bytes())))
+    }
+
+    /// Returns the body.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`] for more than a push can hold.
+    pub fn finish(self) -> Result<Vec<u8>, Error> {
+        let length = |(labels, builder): &(String, PushBuilder)| bytes_len(labels.len()) + builder.pending.len();
+        let mut body = Vec::with_capacity(self.streams.iter().map(length).map(bytes_len).sum());
+        for stream @ (labels, builder) in &self.streams {
+            write_header(&mut body, 0x0a, length(stream));
+            write_header(&mut body, 0x0a, labels.len());
+            body.extend_from_slice(labels.as_bytes());
+            body.extend_from_slice(&builder.pending);
+        }
+        encode_snappy(&Push { body: body.into(), ..Push::default() })
+    }
+}
+
 /// Compresses the protobuf form of a push, which makes it a request body of the type
 /// `application/x-protobuf`.
 ///

@@ -260,7 +260,7 @@ mod tests {
 
         let endpoint = |addr: String, tls_ca: Option<PathBuf>| {
             let tls = TlsArgs { tls_ca, ..TlsArgs::default() };
-            crate::client::ServerArgs { addr, tls, ..crate::client::ServerArgs::local(address) }
+            crate::client::ServerArgs { addr: Some(addr), tls, ..crate::client::ServerArgs::local(address) }
                 .endpoint()
                 .map(Arc::new)
         };

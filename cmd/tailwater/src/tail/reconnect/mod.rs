@@ -41,7 +41,7 @@ use crate::client::{ClientError, Endpoint, hint};
 use crate::error::Error;
 use crate::signals::StopSignal;
 use crate::terminal::escape;
-use crate::terminal::render::EntryRenderer;
+use crate::terminal::render::EntryWriter;
 use crate::timer::wait_until;
 
 const TAIL_PATH: &str = "/loki/api/v1/tail";
@@ -99,11 +99,11 @@ enum ConnectionEnd {
 }
 
 /// See the module documentation.
-pub(crate) struct ReconnectingTail {
+pub(crate) struct ReconnectingTail<R> {
     endpoint: Arc<Endpoint>,
     options: TailOptions,
     stop: StopSignal,
-    renderer: EntryRenderer,
+    renderer: R,
     printed: PrintedLines,
     ledger: Ledger,
     first_connected: Option<Instant>,
@@ -116,14 +116,9 @@ pub(crate) struct ReconnectingTail {
     other_nodes: VecDeque<Arc<Endpoint>>,
 }
 
-impl ReconnectingTail {
+impl<R: EntryWriter> ReconnectingTail<R> {
     /// Creates a tail. It connects in [`Self::run`].
-    pub(crate) fn new(
-        endpoint: Arc<Endpoint>,
-        options: TailOptions,
-        stop: StopSignal,
-        renderer: EntryRenderer,
-    ) -> Self {
+    pub(crate) fn new(endpoint: Arc<Endpoint>, options: TailOptions, stop: StopSignal, renderer: R) -> Self {
         Self {
             endpoint,
             options,

@@ -1,5 +1,5 @@
 use super::*;
-use crate::terminal::render::TimeFormat;
+use crate::terminal::render::{EntryRenderer, TimeFormat};
 use crate::terminal::style::Palette;
 use crate::terminal::{OutputArgs, OutputFormat, Screen};
 use crate::testing::{FakeLoki, RefusingPort, TailScript, frame};

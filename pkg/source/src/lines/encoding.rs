@@ -11,7 +11,8 @@ pub(super) const START_BYTES: usize = 4;
 
 /// Value of `--encoding`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum EncodingChoice {
+pub enum EncodingChoice {
+    /// UTF-8, unless the first bytes show UTF-16.
     Auto,
     /// Every byte but `\n` belongs to a line.
     Raw,
@@ -20,7 +21,8 @@ pub(crate) enum EncodingChoice {
 }
 
 impl EncodingChoice {
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    /// Parses `auto`, `raw` or the name of an encoding.
+    pub fn parse(text: &str) -> Result<Self, String> {
         let label = text.to_ascii_lowercase();
         let compact = label.replace(['-', '_'], "").replace("utf16", "utf-16");
         match label.as_str() {
@@ -43,7 +45,7 @@ pub(super) fn is_short_line(start: &[u8]) -> bool {
 }
 
 /// The encoding of an input with this beginning, and the length of its byte-order mark.
-pub(super) fn of_start(
+pub(crate) fn of_start(
     start: &[u8],
     choice: EncodingChoice,
 ) -> Result<(&'static Encoding, usize), UnsupportedEncoding> {
@@ -60,7 +62,7 @@ pub(super) fn of_start(
 /// Evidence that an input is Windows-1252: it has invalid UTF-8, no valid character of several
 /// bytes, and no control characters. Only a complete input allows this conclusion.
 #[derive(Default)]
-pub(crate) struct Windows1252Evidence {
+pub struct Windows1252Evidence {
     has_high_bytes: bool,
     is_refuted: bool,
     /// The last bytes, the newest in the lowest bits.
@@ -69,7 +71,7 @@ pub(crate) struct Windows1252Evidence {
 
 impl Windows1252Evidence {
     /// Reads an input as far as it matters.
-    pub(crate) fn of(mut input: impl Read) -> io::Result<Self> {
+    pub fn of(mut input: impl Read) -> io::Result<Self> {
         let (mut evidence, mut chunk) = (Self::default(), Vec::new());
         while !evidence.is_refuted && input.by_ref().take(64 << 10).read_to_end(&mut chunk)? > 0 {
             evidence.add(&chunk);
@@ -78,7 +80,15 @@ impl Windows1252Evidence {
         Ok(evidence)
     }
 
-    pub(crate) fn add(&mut self, bytes: &[u8]) {
+    /// Examines the next bytes.
+    pub fn add(&mut self, bytes: &[u8]) {
+        // Without branches, so that the usual case is vectorised.
+        let is_plain = |byte: u8| (byte.wrapping_sub(b' ') < 95) | (byte == b'\t') | (byte == b'\n') | (byte == b'\r');
+        if let Some(last) = bytes.last_chunk()
+            && bytes.iter().fold(true, |all, byte| all & is_plain(*byte))
+        {
+            return self.recent = u32::from_be_bytes(*last);
+        }
         self.is_refuted = self.is_refuted || bytes.iter().any(|byte| self.refutes(*byte));
     }
 
@@ -96,7 +106,7 @@ impl Windows1252Evidence {
     }
 
     /// Returns true if the input is Windows-1252, provided that it ends here.
-    pub(crate) fn holds(&self) -> bool {
+    pub fn holds(&self) -> bool {
         self.has_high_bytes && !self.is_refuted
     }
 }

@@ -7,7 +7,7 @@
 //! * Lines are split before they are decoded, so [`Line::source`] is an exact place to resume at.
 //! * A line occupies a bounded amount of memory, however long it is.
 
-mod encoding;
+pub(crate) mod encoding;
 #[cfg(test)]
 mod tests;
 
@@ -17,33 +17,66 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use memchr::memchr;
 
-pub(crate) use self::encoding::{EncodingChoice, Windows1252Evidence};
+pub use self::encoding::{EncodingChoice, Windows1252Evidence};
 
 /// A line without its line ending.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Line {
-    pub(crate) text: Bytes,
+pub struct Line {
+    /// The line in UTF-8.
+    pub text: Bytes,
     /// Offsets in the input, including the line ending.
-    pub(crate) source: Range<u64>,
+    pub source: Range<u64>,
     /// True if `text` is only the beginning of the line.
-    pub(crate) is_partial: bool,
+    pub is_partial: bool,
 }
 
 impl Line {
-    /// The beginning of the line with a mark that gives its size, in at most `max_bytes`.
-    pub(crate) fn cut(&self, max_bytes: usize) -> Bytes {
-        let mark = format!(" … [cut, {:.1} MB]", (self.source.end - self.source.start) as f64 / 1e6);
-        let end = max_bytes.saturating_sub(mark.len()).min(self.text.len());
-        let starts_character = |at: &usize| self.text.get(*at).is_none_or(|byte| byte & 0xc0 != 0x80);
-        let end = (end.saturating_sub(3)..=end).rev().find(starts_character).unwrap_or(end);
-        [&self.text[..end], mark.as_bytes()].concat().into()
+    /// Size of the whole line. It exceeds that of `text` if the line is partial.
+    pub(crate) fn size(&self) -> u64 {
+        let kept = self.text.len() as u64;
+        if self.is_partial { (self.source.end - self.source.start).max(kept + 1) } else { kept }
     }
+
+    /// The beginning of the line with a mark that gives its size, in at most `max_bytes`.
+    pub fn cut(&self, max_bytes: usize) -> Bytes {
+        cut(&self.text, self.source.end - self.source.start, max_bytes).into()
+    }
+}
+
+/// The beginning of a line of `size` bytes with a mark that gives this size, in `max_bytes`.
+pub(crate) fn cut(text: &[u8], size: u64, max_bytes: usize) -> Vec<u8> {
+    let mark = match size {
+        ..100_000 => format!(" … [cut, {:.1} kB]", size as f64 / 1e3),
+        _ => format!(" … [cut, {:.1} MB]", size as f64 / 1e6),
+    };
+    let end = max_bytes.saturating_sub(mark.len()).min(text.len());
+    let starts_character = |at: &usize| text.get(*at).is_none_or(|byte| byte & 0xc0 != 0x80);
+    let end = (end.saturating_sub(3)..=end).rev().find(starts_character).unwrap_or(end);
+    [&text[..end], mark.as_bytes()].concat()
+}
+
+/// The bytes of CR LF.
+fn line_ending(encoding: &'static Encoding) -> &'static [u8] {
+    match encoding {
+        _ if encoding == UTF_16LE => b"\r\0\n\0",
+        _ if encoding == UTF_16BE => b"\0\r\0\n",
+        _ => b"\r\n",
+    }
+}
+
+/// The bytes of a newline in an input with this beginning.
+pub(crate) fn newline_of(start: &[u8], choice: EncodingChoice) -> &'static [u8] {
+    let detected = encoding::of_start(start, choice).ok().filter(|_| choice != EncodingChoice::Raw);
+    let crlf = line_ending(detected.map_or(UTF_8, |(encoding, _)| encoding));
+    &crlf[crlf.len() / 2..]
 }
 
 /// Something that the user should know about an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Notice {
+pub enum Notice {
+    /// The input began with a byte-order mark.
     MarkRemoved,
+    /// Lines end in CR LF.
     ReturnsRemoved,
     /// The encoding was detected, not chosen by the user.
     Converted(&'static Encoding),
@@ -55,11 +88,12 @@ pub(crate) enum Notice {
 
 impl Notice {
     /// Returns true if lines may differ from what their author wrote.
-    pub(crate) fn is_warning(self) -> bool {
+    pub fn is_warning(self) -> bool {
         matches!(self, Self::Invalid(_) | Self::OnlyReturns)
     }
 
-    pub(crate) fn text(self) -> String {
+    /// The message for the user.
+    pub fn text(self) -> String {
         let name = |encoding: &'static Encoding| encoding.name().replace("windows", "Windows");
         match self {
             Self::MarkRemoved => "removed the UTF-8 byte-order mark (BOM); --encoding raw keeps it".to_owned(),
@@ -81,10 +115,10 @@ impl Notice {
 /// The input is in an encoding that cannot be converted.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("UTF-32 is not supported; convert it with iconv -f UTF-32 -t UTF-8")]
-pub(crate) struct UnsupportedEncoding;
+pub struct UnsupportedEncoding;
 
 /// The state of one input.
-pub(crate) struct LineReader {
+pub struct LineReader {
     choice: EncodingChoice,
     /// `None` until the first bytes have been examined.
     encoding: Option<&'static Encoding>,
@@ -106,7 +140,7 @@ pub(crate) struct LineReader {
 
 impl LineReader {
     /// Creates a reader that keeps `max_line_bytes` of each line of the input.
-    pub(crate) fn new(choice: EncodingChoice, max_line_bytes: usize) -> Self {
+    pub fn new(choice: EncodingChoice, max_line_bytes: usize) -> Self {
         Self {
             choice,
             encoding: (choice == EncodingChoice::Raw).then_some(UTF_8),
@@ -124,38 +158,59 @@ impl LineReader {
         }
     }
 
-    pub(crate) fn push_bytes(&mut self, bytes: &[u8]) {
+    /// Continues with the line at `offset` of an input that begins with `start`.
+    pub(crate) fn seek(&mut self, start: &[u8], offset: u64) {
+        if offset > 0 && self.encoding.is_none() {
+            self.encoding = Some(encoding::of_start(start, self.choice).map_or(UTF_8, |(encoding, _)| encoding));
+        }
+        self.pending.clear();
+        (self.offset, self.searched, self.dropped, self.has_ended) = (offset, 0, 0, false);
+    }
+
+    /// Offset of the next line in the input.
+    pub(crate) fn offset(&self) -> u64 {
+        self.offset
+    }
+
+    /// The bytes after the last complete line.
+    pub(crate) fn unfinished(&self) -> &[u8] {
+        &self.pending
+    }
+
+    /// Frees the buffers, so that thousands of idle inputs take little memory.
+    pub(crate) fn shrink(&mut self) {
+        (self.pending, self.converted) = (BytesMut::from(&self.pending[..]), BytesMut::new());
+    }
+
+    /// Adds the next bytes of the input.
+    pub fn push_bytes(&mut self, bytes: &[u8]) {
         self.pending.extend_from_slice(bytes);
     }
 
     /// Declares that no bytes follow, which completes a last line without a newline.
-    pub(crate) fn end(&mut self) {
+    pub fn end(&mut self) {
         self.has_ended = true;
     }
 
     /// Converts the remaining lines from an encoding that the caller has detected.
-    pub(crate) fn assume(&mut self, encoding: &'static Encoding) {
+    pub fn assume(&mut self, encoding: &'static Encoding) {
         self.encoding = Some(encoding);
         self.note(Notice::Converted(encoding));
     }
 
     /// The notices since the last call. Each is returned once per input.
-    pub(crate) fn take_notices(&mut self) -> &[Notice] {
+    pub fn take_notices(&mut self) -> &[Notice] {
         let from = std::mem::replace(&mut self.notices_taken, self.notices.len());
         &self.notices[from..]
     }
 
     /// Removes the next complete line.
-    pub(crate) fn next_line(&mut self) -> Result<Option<Line>, UnsupportedEncoding> {
+    pub fn next_line(&mut self) -> Result<Option<Line>, UnsupportedEncoding> {
         if self.encoding.is_none() {
             self.examine_start()?;
         }
         let Some(encoding) = self.encoding else { return Ok(None) };
-        let crlf: &[u8] = match encoding {
-            _ if encoding == UTF_16LE => b"\r\0\n\0",
-            _ if encoding == UTF_16BE => b"\0\r\0\n",
-            _ => b"\r\n",
-        };
+        let crlf = line_ending(encoding);
         let (carriage_return, newline) = crlf.split_at(crlf.len() / 2);
         let (length, ending) = match self.find(newline) {
             Some(length) => (length, newline.len()),

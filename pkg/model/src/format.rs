@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 /// `1234567` as `1,234,567`. Numbers of up to four digits are not grouped.
-pub(crate) fn format_number(number: u64) -> String {
+#[must_use]
+pub fn format_number(number: u64) -> String {
     let digits = number.to_string();
     if number < 10_000 {
         return digits;
@@ -19,7 +20,8 @@ pub(crate) fn format_number(number: u64) -> String {
 }
 
 /// `1 line`, `12,345 lines`.
-pub(crate) fn format_count(number: u64, what: &str) -> String {
+#[must_use]
+pub fn format_count(number: u64, what: &str) -> String {
     let plural = if number == 1 {
         ""
     } else if what.ends_with("ch") {
@@ -31,7 +33,8 @@ pub(crate) fn format_count(number: u64, what: &str) -> String {
 }
 
 /// `512 B`, `1.5 MiB`.
-pub(crate) fn format_bytes(bytes: u64) -> String {
+#[must_use]
+pub fn format_bytes(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
     if bytes < 1024 {
         return format!("{bytes} B");
@@ -46,7 +49,8 @@ pub(crate) fn format_bytes(bytes: u64) -> String {
 }
 
 /// `1.2 s`, `350 ms`, `2m 5s`: about three significant digits.
-pub(crate) fn format_duration(length: Duration) -> String {
+#[must_use]
+pub fn format_duration(length: Duration) -> String {
     let seconds = length.as_secs_f64();
     match seconds {
         s if s < 0.001 => format!("{:.0} µs", s * 1e6),

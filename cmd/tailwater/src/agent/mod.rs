@@ -1,0 +1,189 @@
+//! `tailwater agent`: sends the lines of sources to a server.
+
+mod config;
+mod metrics;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::{ArgMatches, Args};
+use tailwater_agent::{DiskBuffer, Enricher, Processing, Shipper, Stages};
+use tailwater_model::format::format_number;
+use tailwater_source::{Event, Options, Sink, Sources};
+use tokio::runtime::Handle;
+
+use crate::client::ServerArgs;
+use crate::collect::args::{CollectArgs, SOURCES_HELP, SourceArgs, parse_size};
+use crate::collect::report::notice_line;
+use crate::collect::{Collection, PATIENCE, conclude, default_state, open_sink};
+use crate::error::Error;
+use crate::project::state_folder;
+use crate::serve::{ListenAddr, parse_listen_addr};
+use crate::terminal::render::{EntryRenderer, TimeFormat};
+use crate::terminal::{OutputArgs, Screen, print_status};
+use crate::time_args::parse_duration;
+
+const EXAMPLES: &str = "\
+Examples:
+  tailwater agent journal docker --addr http://logs:3100
+  tailwater agent '/var/log/shop/*.log' --from-start --label env=prod --addr http://logs:3100
+  tailwater agent syslog --disk-buffer 1GiB --addr http://logs:3100
+  tailwater agent app.log --stages '!= \"GET /health\"' --addr http://logs:3100
+  tailwater agent --config /etc/tailwater/agent.yaml
+
+The keys of --config are the long flags. Each of its `sources` may have flags of its own:
+  addr: http://logs:3100
+  labels: {env: prod}
+  sources:
+    - journal
+    - {source: /var/log/shop/, multiline: true, labels: {team: shop}}
+
+A restart continues after the last line that the server has acknowledged. --tail, --since and
+--from-start apply only to the first start.";
+
+const DEFAULT_DISK_BYTES: usize = 1 << 30;
+
+/// Send the logs of this machine to a server
+#[derive(Args, Debug)]
+#[command(after_help = format!("{SOURCES_HELP}\n\n{EXAMPLES}"))]
+#[command(mut_arg("addr", |addr| addr.help("URL of a Loki-compatible server; it may have a path")))]
+pub(crate) struct AgentArgs {
+    /// Configuration file (YAML); the command line wins
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Keep lines on disk while the server is away: SIZE (beside the state file), DIR (1GiB) or
+    /// DIR,SIZE
+    #[arg(long, value_name = "SIZE", value_parser = parse_disk_buffer)]
+    disk_buffer: Option<(Option<PathBuf>, usize)>,
+    /// Shortest time between pushes that are not full
+    #[arg(long, value_name = "DURATION", default_value = "100ms", value_parser = parse_duration)]
+    batch_wait: Duration,
+    /// Serve /metrics and /ready on this address
+    #[arg(long, value_name = "ADDR", value_parser = parse_listen_addr)]
+    metrics_listen: Option<ListenAddr>,
+    #[command(flatten)]
+    group: GroupArgs,
+    #[command(flatten)]
+    collect: CollectArgs,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+/// The flags that an item of `sources` may have.
+#[derive(Args, Debug)]
+struct GroupArgs {
+    /// LogQL stages that drop, rewrite or relabel lines (repeatable)
+    #[arg(long, alias = "query", value_name = "LOGQL", value_parser = check_stages)]
+    stages: Vec<String>,
+    #[command(flatten)]
+    source: SourceArgs,
+}
+
+/// Runs the agent until it is stopped or its sources end.
+///
+/// # Errors
+/// The arguments are invalid, the state cannot be opened, or lines were lost.
+pub(crate) async fn run(args: AgentArgs, given: &ArgMatches) -> Result<(), Error> {
+    let (args, configured) = config::apply(args, given)?;
+    if args.server.addr.is_none() {
+        return Err(Error::Usage("name the server with --addr URL; `tailwater stream` needs none".to_owned()));
+    }
+    let endpoint = Arc::new(args.server.endpoint()?);
+    let (mut sources, mut groups, mut program) = (Sources::default(), Vec::new(), None);
+    let own = if configured.is_empty() {
+        args.group.source.with_implied(&args.collect.sources)
+    } else {
+        args.collect.sources.clone()
+    };
+    for (texts, group) in
+        std::iter::once((&own, &args.group)).chain(configured.iter().map(|(texts, group)| (texts, group)))
+    {
+        let options = Arc::new(Options { group: groups.len(), ..group.source.options(&args.collect, false) });
+        for text in texts {
+            sources.add(text, &options).await?;
+        }
+        program = program.or_else(|| Some((args.collect.program()?, options)));
+        let stages = (!group.stages.is_empty()).then(|| Stages::parse(&group.stages.join("\n"), false)).transpose();
+        let stages = stages.map_err(|error| Error::Usage(format!("--stages: {error}")))?;
+        groups.push(Processing { enricher: Enricher::new(group.source.id_pattern.clone()), stages });
+    }
+    if sources.is_empty() && program.is_none() {
+        return Err(Error::Usage(format!(
+            "name a source, on the command line or in the `sources` of --config\n\n{SOURCES_HELP}"
+        )));
+    }
+
+    let state = || state_path(&args, &sources);
+    let mut own_paths =
+        Vec::from_iter((args.collect.state.is_some() || !sources.keys().is_empty()).then(state).transpose()?);
+    let sink = open_sink(own_paths.first().map(PathBuf::as_path), &args.collect, false)?;
+    let mut disk = None;
+    if let Some((folder, bytes)) = &args.disk_buffer {
+        let folder = folder.clone().map_or_else(|| state().map(|state| state.with_added_extension("buffer")), Ok)?;
+        own_paths.push(folder.clone());
+        disk = Some(DiskBuffer::open(folder, *bytes as u64).map_err(|error| Error::Failed(error.to_string()))?);
+    }
+    let shipper = Shipper {
+        sink: Arc::clone(&sink),
+        groups,
+        disk,
+        batch_wait: args.batch_wait,
+        patience: PATIENCE,
+        leaves_backlog: !args.collect.no_follow,
+        delivery: Arc::default(),
+    };
+    let (quiet, screen) = (args.collect.quiet, Screen::detect(false));
+    if let Some(listen) = &args.metrics_listen {
+        print_status(&format!("metrics: http://{}/metrics", metrics::serve(listen, &shipper).await?));
+    }
+    if !quiet {
+        let state = own_paths.first().map(|path| format!(", state in {}", path.display())).unwrap_or_default();
+        print_status(&format!("sending to {}{state}", args.server.url()));
+    }
+    let printing = tokio::task::spawn_blocking(move || print_notices(&sink, quiet, screen));
+    let (outcome, _) = Collection { sources, program, shipper, endpoint, own_paths }.run(printing).await?;
+    conclude(&outcome, &[format!("{} sent", format_number(outcome.delivery.sent))], &args.collect, screen)
+}
+
+fn state_path(args: &AgentArgs, sources: &Sources) -> Result<PathBuf, Error> {
+    if let Some(state) = &args.collect.state {
+        return Ok(state.clone());
+    }
+    // Positions survive edits of a configuration file, and a move of the server.
+    let identity: Vec<_> = match args.config.as_ref().and_then(|file| std::path::absolute(file).ok()) {
+        Some(file) => vec![file.display().to_string()],
+        None if sources.keys().is_empty() => {
+            args.collect.sources.iter().cloned().chain(args.collect.program().map(|p| p.name())).collect()
+        }
+        None => sources.keys().into_iter().collect(),
+    };
+    Ok(default_state(&state_folder()?, identity))
+}
+
+fn print_notices(sink: &Sink, quiet: bool, screen: Screen) {
+    let mut times = EntryRenderer::new(&OutputArgs::default(), screen, TimeFormat::DateAndTime).times;
+    while Handle::current().block_on(sink.to_terminal.ready(1)) {
+        for event in sink.to_terminal.take(usize::MAX) {
+            if let Event::Notice(time, notice) = event
+                && let Some(line) = notice_line(&times.short(time), &notice, quiet, screen.err)
+            {
+                print_status(&line);
+            }
+        }
+    }
+}
+
+fn check_stages(text: &str) -> Result<String, tailwater_agent::Error> {
+    Stages::parse(text, false).map(|_| text.to_owned())
+}
+
+fn parse_disk_buffer(text: &str) -> Result<(Option<PathBuf>, usize), String> {
+    match text.rsplit_once(',') {
+        Some((folder, size)) => Ok((Some(folder.into()), parse_size(size)?)),
+        None if text.starts_with(|c: char| c.is_ascii_digit()) || ["", "true", "false"].contains(&text) => {
+            Ok((None, parse_size(text)?))
+        }
+        None => Ok((Some(text.into()), DEFAULT_DISK_BYTES)),
+    }
+}

@@ -1,0 +1,246 @@
+//! The flags that `stream` and `agent` share.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use regex::bytes::Regex;
+use tailwater_model::Timestamp;
+use tailwater_source::lines::EncodingChoice;
+use tailwater_source::{DockerOptions, FileFormat, KubernetesOptions, Multiline, Options, Program, Start};
+
+use crate::push::parse_label;
+use crate::time_args::parse_duration;
+
+pub(crate) const SOURCES_HELP: &str = "\
+Sources:
+  app.log  logs/  'logs/**/*.log'  -           files, folders, patterns, standard input
+  docker  docker:api  docker:label=env=dev     containers
+  compose  compose:api,worker                  services of a compose file
+  k8s:  k8s:deploy/web  k8s:app=web            pods
+  journal  journal:nginx                       systemd's journal
+  syslog  syslog:udp://0.0.0.0:1514            messages of syslog senders
+  -- PROGRAM ARGS…                             both outputs of a program";
+
+const DEFAULT_TAIL: u64 = 10;
+const MIN_SIZE: u64 = 1 << 10;
+const MAX_LINE_BYTES: usize = 64 << 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum WhenFull {
+    Drop,
+    Block,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum FileFormatArg {
+    Auto,
+    Text,
+    Container,
+}
+
+/// The sources, and the flags that hold for all of them.
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Collecting")]
+pub(crate) struct CollectArgs {
+    /// Files, containers, pods and others; see below
+    #[arg(value_name = "SOURCE", help_heading = None)]
+    pub(crate) sources: Vec<String>,
+    /// A program to run, with its arguments
+    #[arg(value_name = "PROGRAM", last = true, help_heading = None)]
+    pub(crate) program: Vec<OsString>,
+    /// Read the present lines and exit
+    #[arg(long, alias = "once")]
+    pub(crate) no_follow: bool,
+    /// File for the positions of the sources [default: in the user's state folder]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) state: Option<PathBuf>,
+    /// Memory for lines that wait for the server
+    #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = parse_size)]
+    pub(crate) buffer: usize,
+    /// Give the program a pseudo-terminal, so that it does not hold its output back
+    #[arg(long)]
+    pty: bool,
+    /// Start the program again whenever it ends
+    #[arg(long)]
+    restart: bool,
+    /// Print only errors and losses to standard error
+    #[arg(short, long)]
+    pub(crate) quiet: bool,
+}
+
+impl CollectArgs {
+    pub(crate) fn program(&self) -> Option<Program> {
+        let (path, arguments) = self.program.split_first()?;
+        Some(Program { path: path.clone(), arguments: arguments.to_vec(), pty: self.pty, restart: self.restart })
+    }
+}
+
+/// The flags that each source of an agent may have of its own.
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Collecting")]
+pub(crate) struct SourceArgs {
+    /// Begin with this many lines of each input [default: 10]
+    #[arg(long, value_name = "N")]
+    tail: Option<u64>,
+    /// Begin with the lines of this period
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    since: Option<Duration>,
+    /// Begin with the first line of each input
+    #[arg(long, overrides_with_all = ["tail", "since"])]
+    from_start: bool,
+    /// Set a label; NAME= removes it (repeatable)
+    #[arg(long = "label", alias = "labels", value_name = "NAME=VALUE", value_parser = parse_label_change)]
+    labels: Vec<(String, String)>,
+    /// Copy this label of containers and pods (repeatable)
+    #[arg(long, value_name = "KEY")]
+    keep_label: Vec<String>,
+    /// Join the lines of stack traces; the default of stream
+    #[arg(long)]
+    multiline: bool,
+    /// Keep each line an entry of its own; the default of agent
+    #[arg(long, overrides_with_all = ["multiline", "multiline_start"])]
+    no_multiline: bool,
+    /// Join each line that does not match to the one before
+    #[arg(long, value_name = "REGEX")]
+    multiline_start: Option<Regex>,
+    /// A pattern whose first group is a correlation ID (repeatable)
+    #[arg(long, value_name = "REGEX")]
+    pub(crate) id_pattern: Vec<Regex>,
+    /// Cut longer lines
+    #[arg(long, value_name = "SIZE", default_value = "256KiB", value_parser = parse_line_size)]
+    max_line_size: usize,
+    /// With a full buffer, drop the oldest lines of programs and syslog, or make them wait
+    #[arg(long, value_enum, value_name = "ACTION", default_value = "drop")]
+    when_full: WhenFull,
+    /// Most containers to read at a time
+    #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..))]
+    max_streams: u32,
+    /// Leave out files and folders that match (repeatable)
+    #[arg(long, value_name = "PATTERN", help_heading = "Files")]
+    exclude: Vec<String>,
+    /// Encoding: auto, raw (every byte as it is), or a name such as windows-1252
+    #[arg(long, value_name = "NAME", default_value = "auto", value_parser = EncodingChoice::parse, help_heading = "Files")]
+    encoding: EncodingChoice,
+    /// Plain text, or the records of a container runtime
+    #[arg(long, value_enum, value_name = "FORMAT", default_value = "auto", help_heading = "Files")]
+    file_format: FileFormatArg,
+    /// Read the journal in this folder
+    #[arg(long, value_name = "DIR", help_heading = "Files")]
+    journal_directory: Option<PathBuf>,
+    /// Compose file (repeatable) [default: the one in this folder or above]
+    #[arg(short, long, value_name = "FILE", help_heading = "Docker")]
+    pub(crate) file: Vec<PathBuf>,
+    /// Name of the compose project
+    #[arg(long, value_name = "NAME", help_heading = "Docker")]
+    project: Option<String>,
+    /// Include the containers of `docker compose run`
+    #[arg(long, help_heading = "Docker")]
+    oneoff: bool,
+    /// Address of the engine [default: as for the docker command]
+    #[arg(long, value_name = "URL", help_heading = "Docker")]
+    docker_host: Option<String>,
+    /// Namespace [default: that of the context]
+    #[arg(short, long, value_name = "NAME", help_heading = "Kubernetes")]
+    namespace: Option<String>,
+    /// Read the pods of all namespaces
+    #[arg(short = 'A', long, overrides_with = "namespace", help_heading = "Kubernetes")]
+    all_namespaces: bool,
+    /// Read only this container of each pod (repeatable)
+    #[arg(short, long, value_name = "NAME", value_delimiter = ',', help_heading = "Kubernetes")]
+    container: Vec<String>,
+    /// Read only the new pods of a rollout
+    #[arg(long, help_heading = "Kubernetes")]
+    new: bool,
+    /// Leave out init containers
+    #[arg(long, help_heading = "Kubernetes")]
+    no_init: bool,
+    /// Send the name of the pod as structured metadata instead of a label
+    #[arg(long, help_heading = "Kubernetes")]
+    pod_as_metadata: bool,
+    /// Context of the kubeconfig
+    #[arg(long, value_name = "NAME", help_heading = "Kubernetes")]
+    context: Option<String>,
+    /// File with clusters and credentials [default: as for kubectl]
+    #[arg(long, value_name = "FILE", help_heading = "Kubernetes")]
+    kubeconfig: Option<PathBuf>,
+}
+
+impl SourceArgs {
+    /// Returns true if the user has said where to begin.
+    pub(crate) fn has_start(&self) -> bool {
+        self.tail.is_some() || self.since.is_some() || self.from_start
+    }
+
+    /// `sources`, and `compose` if flags name a project that they lack.
+    pub(crate) fn with_implied(&self, sources: &[String]) -> Vec<String> {
+        let has_compose = sources.iter().any(|source| source.split(':').next() == Some("compose"));
+        let is_implied = !has_compose && (!self.file.is_empty() || self.project.is_some());
+        sources.iter().cloned().chain(is_implied.then(|| "compose".to_owned())).collect()
+    }
+
+    pub(crate) fn options(&self, collect: &CollectArgs, joins_by_default: bool) -> Options {
+        Options {
+            group: 0,
+            start: Start {
+                tail: self.tail.or((!self.has_start() && !collect.no_follow).then_some(DEFAULT_TAIL)),
+                since: self.since.map(|period| Timestamp::now().saturating_sub(period)),
+            },
+            repeats_history: false,
+            follow: !collect.no_follow,
+            labels: self.labels.clone(),
+            keep_labels: self.keep_label.clone(),
+            multiline: match &self.multiline_start {
+                Some(start) => Multiline::StartsWith(start.clone()),
+                None if self.multiline || (joins_by_default && !self.no_multiline) => Multiline::StackTraces,
+                None => Multiline::Off,
+            },
+            max_line_bytes: self.max_line_size,
+            encoding: self.encoding,
+            blocks_when_full: self.when_full == WhenFull::Block,
+            max_streams: self.max_streams as usize,
+            excludes: self.exclude.clone(),
+            file_format: match self.file_format {
+                FileFormatArg::Auto => FileFormat::Auto,
+                FileFormatArg::Text => FileFormat::Text,
+                FileFormatArg::Container => FileFormat::Container,
+            },
+            journal_directory: self.journal_directory.clone(),
+            docker: DockerOptions {
+                host: self.docker_host.clone(),
+                compose_files: self.file.clone(),
+                project: self.project.clone(),
+                oneoff: self.oneoff,
+            },
+            kubernetes: KubernetesOptions {
+                kubeconfig: self.kubeconfig.clone(),
+                context: self.context.clone(),
+                namespace: self.namespace.clone(),
+                all_namespaces: self.all_namespaces,
+                containers: self.container.clone(),
+                only_new: self.new,
+                no_init: self.no_init,
+                pod_as_metadata: self.pod_as_metadata,
+            },
+        }
+    }
+}
+
+pub(crate) fn parse_size(text: &str) -> Result<usize, String> {
+    let size =
+        tailwater_server::parse_size(text).filter(|size| *size >= MIN_SIZE).and_then(|size| size.try_into().ok());
+    size.ok_or_else(|| "write a size of at least 1KiB, for example 64MiB or 2GiB".to_owned())
+}
+
+fn parse_line_size(text: &str) -> Result<usize, String> {
+    Some(parse_size(text)?).filter(|size| *size <= MAX_LINE_BYTES).ok_or_else(|| "the most is 64MiB".to_owned())
+}
+
+/// Like [`parse_label`], but the value may be empty.
+fn parse_label_change(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((name, "")) => parse_label(&format!("{name}=-")).map(|(name, _)| (name, String::new())),
+        _ => parse_label(text),
+    }
+}

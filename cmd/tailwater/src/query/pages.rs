@@ -1,0 +1,109 @@
+//! Requests the lines of a log query page by page, and prints the server's warnings.
+
+use super::batches::{Batch, BatchRequest, QueryBatches};
+use crate::client::response::{LogEntry, QueryResult, decode_query_response};
+use crate::client::{ClientError, HttpClient};
+use crate::error::Error;
+use crate::terminal::{Screen, escape, print_status};
+
+pub(super) const QUERY_RANGE_PATH: &str = "/loki/api/v1/query_range";
+/// Header by which a server confirms the parameter `skip`.
+const SKIP_HEADER: &str = "x-tailwater-skip";
+const MAX_REMEMBERED_WARNINGS: usize = 100;
+
+pub(crate) struct Pages<'a> {
+    http: HttpClient,
+    query: &'a str,
+    batches: QueryBatches,
+    warnings: Warnings,
+    /// False if the server could not return some lines.
+    pub(crate) is_complete: bool,
+}
+
+impl<'a> Pages<'a> {
+    pub(crate) fn new(http: HttpClient, query: &'a str, batches: QueryBatches, screen: Screen) -> Self {
+        Self { http, query, batches, warnings: Warnings::new(screen), is_complete: true }
+    }
+
+    /// The next entries, or `None` after the last.
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<LogEntry>>, Error> {
+        while let Some(request) = self.batches.next_request() {
+            let (entries, has_skipped) = match self.request_batch(request).await {
+                Err(Error::Client(error)) if reduce(&mut self.batches, request, &error) => continue,
+                response => response?,
+            };
+            let Batch { entries, incomplete } = self.batches.accept_response(request, entries, has_skipped);
+            if let Some(at) = incomplete {
+                self.is_complete = false;
+                self.warnings.print(format!(
+                    "lines may be missing: {} or more have the timestamp {}, and this server cannot page within one \
+                     timestamp; narrow the query, or raise its limits_config.max_entries_limit_per_query",
+                    request.limit,
+                    at.nanos()
+                ));
+            }
+            return Ok(Some(entries));
+        }
+        Ok(None)
+    }
+
+    /// Returns the entries, and whether the server has applied `skip`.
+    async fn request_batch(&mut self, request: BatchRequest) -> Result<(Vec<LogEntry>, bool), Error> {
+        let skip = request.skip.to_string();
+        let parameters = [
+            ("query", self.query),
+            ("start", &request.start.nanos().to_string()),
+            ("end", &request.end.nanos().to_string()),
+            ("limit", &request.limit.to_string()),
+            ("direction", request.direction.name()),
+        ];
+        let parameters: Vec<_> = parameters.into_iter().chain((request.skip > 0).then_some(("skip", &*skip))).collect();
+        let response = self.http.get_response(QUERY_RANGE_PATH, &parameters).await?;
+        let has_skipped = response.headers.get(SKIP_HEADER).is_some_and(|applied| *applied == skip);
+        match decode_response(&self.http, &response.success_body()?, &mut self.warnings)? {
+            QueryResult::Streams(entries) => Ok((entries, has_skipped)),
+            _ => Err(Error::Failed("the server answered a log query with metrics instead of lines".to_owned())),
+        }
+    }
+}
+
+/// Makes later requests smaller if `error` says that `request` was too large. Returns false if that
+/// does not help.
+fn reduce(batches: &mut QueryBatches, request: BatchRequest, error: &ClientError) -> bool {
+    match error {
+        ClientError::Refused { text, .. } if text.contains("max entries limit per query exceeded") => {
+            // The text contains `(5001 > 5000)`.
+            batches.reduce(request, text.split(" > ").find_map(|part| part.split_once(')')?.0.parse().ok()))
+        }
+        ClientError::TooLarge => batches.reduce(request, None),
+        _ => false,
+    }
+}
+
+/// Prints each warning once. `--quiet` does not hide them, because they report missing lines.
+pub(super) struct Warnings {
+    screen: Screen,
+    printed: Vec<String>,
+}
+
+impl Warnings {
+    pub(super) fn new(screen: Screen) -> Self {
+        Self { screen, printed: Vec::new() }
+    }
+
+    fn print(&mut self, text: String) {
+        if !self.printed.contains(&text) {
+            print_status(&format!("{} {}", self.screen.err.warning("warning:"), escape::message(&text)));
+            if self.printed.len() < MAX_REMEMBERED_WARNINGS {
+                self.printed.push(text);
+            }
+        }
+    }
+}
+
+pub(super) fn decode_response(http: &HttpClient, body: &[u8], warnings: &mut Warnings) -> Result<QueryResult, Error> {
+    let (result, texts) = decode_query_response(body)
+        .map_err(|reason| ClientError::InvalidResponse { address: http.endpoint().address(), reason })?;
+    texts.into_iter().for_each(|text| warnings.print(text));
+    Ok(result)
+}

@@ -1,0 +1,92 @@
+//! The lines of a request with their times since the first.
+
+use std::collections::HashSet;
+use std::io::{self, Write};
+use std::time::Duration;
+
+use tailwater_model::Timestamp;
+use tailwater_model::format::{format_count, format_duration};
+use unicode_width::UnicodeWidthStr as _;
+
+use crate::client::response::LogEntry;
+use crate::terminal::escape;
+use crate::terminal::level::Level;
+use crate::terminal::render::{EntryWriter, cut_to_cells, source_name};
+use crate::terminal::style::{Palette, SourceColours};
+
+const OFFSET_CELLS: usize = 8;
+const MAX_SOURCE_CELLS: usize = 32;
+const LEVEL_CELLS: usize = 5;
+
+pub(super) struct Timeline {
+    palette: Palette,
+    colours: SourceColours,
+    source_cells: usize,
+    first: Option<Timestamp>,
+    /// The time of the line after the longest pause, and that pause.
+    slowest: Option<(Timestamp, Duration)>,
+}
+
+fn length(duration: Duration) -> String {
+    if duration.as_secs() < 10 { format!("{} ms", duration.as_millis()) } else { format_duration(duration) }
+}
+
+impl Timeline {
+    pub(super) fn new(palette: Palette) -> Self {
+        Self { palette, colours: SourceColours::default(), source_cells: 0, first: None, slowest: None }
+    }
+
+    /// Writes the summary of `entries`, which are sorted by time, and finds their slowest step.
+    pub(super) fn write_heading(&mut self, out: &mut impl Write, id: &str, entries: &[LogEntry]) -> io::Result<()> {
+        let steps = entries.windows(2).map(|pair| (pair[1].timestamp, pair[1].timestamp.since(pair[0].timestamp)));
+        self.slowest = steps
+            .clone()
+            .max_by_key(|(_, pause)| *pause)
+            .filter(|(_, pause)| entries.len() > 2 && pause.as_millis() > 0);
+        let services: HashSet<_> = entries.iter().map(|entry| source_name(&entry.labels)).collect();
+        let errors = entries.iter().filter(|entry| Level::detect(&entry.labels, &entry.line) >= Level::Error).count();
+        let mut parts = vec![
+            format_count(entries.len() as u64, "line"),
+            format_count(services.len() as u64, "service"),
+            length(steps.map(|(_, pause)| pause).sum()),
+        ];
+        parts.extend((errors > 0).then(|| self.palette.failure(format_count(errors as u64, "error")).to_string()));
+        writeln!(out, "request {}   {}\n", self.palette.bold(escape::one_line(id)), parts.join(", "))
+    }
+}
+
+impl EntryWriter for Timeline {
+    fn widen_source_column(&mut self, entries: &[LogEntry]) {
+        let widths = entries.iter().map(|entry| source_name(&entry.labels).width());
+        self.source_cells = widths.fold(self.source_cells, usize::max).min(MAX_SOURCE_CELLS);
+    }
+
+    fn write(&mut self, out: &mut impl Write, entry: &LogEntry) -> io::Result<()> {
+        let (palette, time, first) = (self.palette, entry.timestamp, *self.first.get_or_insert(entry.timestamp));
+        let offset = if time < first {
+            format!("-{}", length(first.since(time)))
+        } else {
+            format!("+{}", length(time.since(first)))
+        };
+        let (name, level) =
+            (cut_to_cells(&source_name(&entry.labels), MAX_SOURCE_CELLS), Level::detect(&entry.labels, &entry.line));
+        let mut text = String::new();
+        escape::display(entry.line.trim_end(), OFFSET_CELLS + self.source_cells + LEVEL_CELLS + 6, &mut text);
+        let (line, rest) = text.split_at(text.find('\n').unwrap_or(text.len()));
+        let slowest = self.slowest.take_if(|(at, _)| *at == time);
+        let note = slowest.map(|(_, pause)| {
+            palette.warning(format!("  ← slowest step: {} before this line", length(pause))).to_string()
+        });
+        writeln!(
+            out,
+            " {} {}{}  {}  {}{}{}",
+            palette.dim(format!("{offset:OFFSET_CELLS$}")),
+            palette.source(self.colours.colour_of(&name), &name),
+            " ".repeat(self.source_cells.saturating_sub(name.width())),
+            palette.level(level, format!("{:LEVEL_CELLS$}", level.tag())),
+            palette.line(level, line),
+            note.unwrap_or_default(),
+            palette.line(level, rest),
+        )
+    }
+}

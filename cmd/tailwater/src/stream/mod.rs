@@ -1,0 +1,217 @@
+//! `tailwater stream`: prints the lines of sources, and keeps them in the project's server.
+//!
+//! Lines are printed as they are read, not through a tail. So they appear while a server is away,
+//! and two commands in one project each print their own.
+
+mod filter;
+mod keys;
+mod preset;
+mod printer;
+mod status;
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::{ArgMatches, Args};
+use tailwater_agent::{Enricher, Processing, Shipper};
+use tailwater_model::Timestamp;
+use tailwater_model::format::format_number;
+use tailwater_source::{COMPOSE_FILES, Options, Sink, Sources};
+
+use self::filter::{Filter, FilterArgs};
+use self::keys::Keyboard;
+use self::printer::Printer;
+use self::status::StatusLine;
+use crate::client::ServerArgs;
+use crate::collect::args::{CollectArgs, SOURCES_HELP, SourceArgs};
+use crate::collect::{Collection, PATIENCE, conclude, default_state, open_sink};
+use crate::error::Error;
+use crate::project::{Project, ProjectServer, Role, state_folder};
+use crate::serve::{ListenAddr, parse_listen_addr};
+use crate::terminal::render::{EntryRenderer, TimeFormat};
+use crate::terminal::{OutputArgs, OutputFormat, Screen, print_status};
+
+const EXAMPLES: &str = "\
+Examples:
+  tailwater stream                             the services of the compose file in this folder
+  tailwater stream -s api,worker -l warn       the warnings and errors of two of them
+  tailwater stream --preset dev --since 5m     without debug lines and health checks
+  tailwater stream logs/ -- npm run dev        files and a program
+  tailwater stream k8s:deploy/web -n shop      all pods of a deployment
+  tailwater stream --no-follow -o jsonl > out  the present lines, for programs
+
+All lines are kept for 24 hours. In the same project, also after the end:
+  tailwater request req-abc-123                one request through all services
+  tailwater query '{service_name=\"api\"}'       any query
+
+Keys: Space pauses, C clears, Enter marks, T and S hide times and sources, Q quits.";
+
+const BATCH_WAIT: Duration = Duration::from_millis(20);
+/// The project's server is never away for long, but may be busy with a backlog.
+const OWN_SERVER_PATIENCE: Duration = Duration::from_secs(30);
+
+/// Print the logs of a compose project, files, containers, pods or a program
+#[derive(Args, Debug)]
+#[command(after_help = format!("{SOURCES_HELP}\n\n{EXAMPLES}"))]
+// With LOKI_ADDR, the logs of a desk would reach production by accident.
+#[command(mut_arg("addr", |addr| addr.env(None).help("Send the lines to this server instead of the project's own")))]
+pub(crate) struct StreamArgs {
+    #[command(flatten)]
+    filter: FilterArgs,
+    /// Flags by name: dev, debug, or one below `presets:` in .tailwater.yaml
+    #[arg(long, value_name = "NAME")]
+    preset: Option<String>,
+    #[command(flatten)]
+    output: OutputArgs,
+    /// Print the correlation ID at the end of each line
+    #[arg(long)]
+    ids: bool,
+    /// Omit the times
+    #[arg(long)]
+    no_time: bool,
+    #[command(flatten)]
+    source: SourceArgs,
+    #[command(flatten)]
+    collect: CollectArgs,
+    /// Address of the project's server [default: 127.0.0.1:3100, or a free port if that is taken]
+    #[arg(long, value_name = "ADDR", value_parser = parse_listen_addr, conflicts_with = "addr", help_heading = "Server")]
+    http_listen: Option<ListenAddr>,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+/// Runs the command until the user stops it, or its sources or its program end.
+///
+/// # Errors
+/// The arguments are invalid, the server cannot start, the program fails, or lines were lost.
+pub(crate) async fn run(args: StreamArgs, given: &ArgMatches, joined: &mut Option<ProjectServer>) -> Result<(), Error> {
+    let (args, started) = (preset::apply(args, given)?, Timestamp::now());
+    let (screen, collect) = (Screen::detect(args.output.no_color), &args.collect);
+    let repeats_history =
+        collect.state.is_none() && (args.source.has_start() || collect.no_follow || screen.out_is_terminal);
+    let options = Arc::new(Options { repeats_history, ..args.source.options(collect, true) });
+    let enricher = || Enricher::new(args.source.id_pattern.clone());
+    let filter = Filter::new(args.filter.clone(), options.start.since, enricher())?;
+    let sources = find_sources(&args, &options).await?;
+
+    let (endpoint, folder) = if args.server.addr.is_some() {
+        (Arc::new(args.server.endpoint()?), state_folder()?)
+    } else {
+        let project = Project::current(false)?;
+        let server = Box::pin(ProjectServer::join(project.clone(), Role::Stream(args.http_listen.clone()))).await?;
+        (Arc::clone(&joined.insert(server).endpoint), project.folder)
+    };
+    let identity = sources.keys().into_iter().chain(args.server.addr.clone());
+    let sink = open_state(&args, &sources, default_state(&folder, identity))?;
+    let page = joined.as_ref().map(|server| format!("http://{}/ui/", server.address));
+    if !collect.quiet && !collect.no_follow {
+        welcome(page.as_deref(), &args, screen);
+    }
+
+    let shipper = Shipper {
+        sink: Arc::clone(&sink),
+        groups: vec![Processing { enricher: enricher(), stages: None }],
+        disk: None,
+        batch_wait: BATCH_WAIT,
+        patience: if joined.is_some() { OWN_SERVER_PATIENCE } else { PATIENCE },
+        leaves_backlog: false,
+        delivery: Arc::default(),
+    };
+    let is_interactive = screen.out_is_terminal
+        && !collect.no_follow
+        && keys::is_foreground(io::stdout())
+        && std::env::var_os("TERM").is_none_or(|terminal| terminal != "dumb");
+    let owns_input = collect.program.is_empty() && !collect.sources.iter().any(|source| source == "-");
+    let (keyboard, keys) = (is_interactive && owns_input).then(Keyboard::open).flatten().unzip();
+    let key_hints = keyboard.iter().flat_map(|_| ["Space pauses", "? lists keys"].map(str::to_owned));
+    let status = StatusLine {
+        is_enabled: is_interactive && args.output.output != OutputFormat::Jsonl,
+        palette: screen.out,
+        delivery: Arc::clone(&shipper.delivery),
+        filters: args.filter.summary(),
+        hints: page.into_iter().chain(key_hints).collect(),
+        prompt: None,
+        state: status::State::default(),
+    };
+    let mut renderer = EntryRenderer::new(&args.output, screen, TimeFormat::TimeOnly);
+    renderer.shows_time = !args.no_time;
+    let printer = Printer {
+        sink: Arc::clone(&sink),
+        filter,
+        renderer,
+        status,
+        screen,
+        keys,
+        shows_ids: args.ids,
+        quiet: collect.quiet,
+        started,
+    };
+    let printing = tokio::task::spawn_blocking(move || printer.run());
+
+    let (program, own_paths) = (collect.program().zip(Some(options)), Vec::from_iter(collect.state.clone()));
+    let (outcome, printed) = Collection { sources, program, shipper, endpoint, own_paths }.run(printing).await?;
+    drop(keyboard);
+    let printed = printed.transpose().map_err(io::Error::from)?.transpose()?;
+    let figures = printed.iter().flat_map(|printed| [(printed.lines, "printed"), (printed.late, "late")]);
+    let figures = figures.chain(Some((sink.unprinted(), "skipped by the slow output")).filter(|(lines, _)| *lines > 0));
+    let figures: Vec<_> = figures.map(|(lines, name)| format!("{} {name}", format_number(lines))).collect();
+    conclude(&outcome, &figures, collect, screen)
+}
+
+/// The user's sources, or else the compose project. Checks the names of `--services`.
+async fn find_sources(args: &StreamArgs, options: &Arc<Options>) -> Result<Sources, Error> {
+    let (mut texts, program) = (args.source.with_implied(&args.collect.sources), args.collect.program());
+    if texts.is_empty() && program.is_none() {
+        let here = std::env::current_dir().unwrap_or_default();
+        let has_file = here.ancestors().any(|folder| COMPOSE_FILES.iter().any(|name| folder.join(name).is_file()));
+        if !has_file && std::env::var_os("COMPOSE_FILE").is_none() {
+            return Err(Error::Usage(format!(
+                "there is no compose file in this folder or above, so name a source\n\n\
+                 Usage: tailwater stream [OPTIONS] [SOURCE]... [-- <PROGRAM>...]\n\n{SOURCES_HELP}\n\n{EXAMPLES}"
+            )));
+        }
+        texts.push("compose".to_owned());
+    }
+    let mut sources = Sources::default();
+    for text in &texts {
+        sources.add(text, options).await?;
+    }
+    if !args.filter.services.is_empty()
+        && let Some(mut known) = sources.services().await
+    {
+        known.extend(program.map(|program| program.name()));
+        known.extend(options.labels.iter().filter(|(name, _)| name == "service_name").map(|(_, value)| value.clone()));
+        args.filter.check_services(&known)?;
+    }
+    Ok(sources)
+}
+
+fn open_state(args: &StreamArgs, sources: &Sources, default: PathBuf) -> Result<Arc<Sink>, Error> {
+    let path = args.collect.state.clone().or((!sources.keys().is_empty()).then_some(default));
+    match open_sink(path.as_deref(), &args.collect, true) {
+        Err(tailwater_source::Error::StateInUse(path)) if args.collect.state.is_none() && sources.has_files() => {
+            Err(Error::Failed(format!(
+                "another tailwater stream reads these files and uses their state file {}\n  \
+                 for a second view of its lines: tailwater tail '{{service_name=~\".+\"}}'",
+                path.display()
+            )))
+        }
+        // Lines with times of their own count once, however many commands send them.
+        Err(tailwater_source::Error::StateInUse(_)) if args.collect.state.is_none() => {
+            Ok(open_sink(None, &args.collect, true)?)
+        }
+        result => Ok(result?),
+    }
+}
+
+fn welcome(page: Option<&str>, args: &StreamArgs, screen: Screen) {
+    let Some(page) = page else { return print_status(&format!("sending to {}", args.server.url())) };
+    print_status(&format!("web page: {}", screen.err.good(page)));
+    let hint = match std::env::var_os("LOKI_ADDR") {
+        Some(_) => "LOKI_ADDR is ignored here; unset it so that `tailwater request` and `query` read these lines",
+        None => "in this folder, also afterwards: tailwater request ID · tailwater query '{service_name=\"NAME\"}'",
+    };
+    print_status(&screen.err.dim(hint).to_string());
+}

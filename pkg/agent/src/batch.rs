@@ -1,0 +1,128 @@
+//! Turns chunks into the body of a push.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use tailwater_model::{Category, LabelPair, Labels};
+use tailwater_source::{Entry, Event, Progress};
+use tailwater_wire::compress::BodyLimits;
+use tailwater_wire::push::{RequestBuilder, decode_snappy, encode_snappy, extract};
+
+use crate::{Enricher, Stages};
+
+/// The treatment of the lines of a source.
+pub struct Processing {
+    /// Adds metadata.
+    pub enricher: Enricher,
+    /// Drop, rewrite and relabel lines.
+    pub stages: Option<Stages>,
+}
+
+/// The body of a push.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Body {
+    pub(crate) bytes: Bytes,
+    pub(crate) lines: u64,
+}
+
+impl Body {
+    /// The first and the second half of the lines. `None` for a single line.
+    pub(crate) fn split(&self) -> Option<[Self; 2]> {
+        let push = decode_snappy(&self.bytes, &BodyLimits::default()).ok().filter(|push| push.entries.len() > 1)?;
+        let middle = push.entries.len() / 2;
+        let half = |index: usize| {
+            let streams = push.streams().iter().map(|stream| {
+                let entries = push.entries(stream);
+                let at = middle.saturating_sub(stream.entries_start as usize).min(entries.len());
+                (push.labels(stream), [&entries[..at], &entries[at..]][index])
+            });
+            let half = extract(&push, streams.filter(|(_, entries)| !entries.is_empty())).ok()?;
+            Some(Self { bytes: encode_snappy(&half).ok()?.into(), lines: half.entries.len() as u64 })
+        };
+        Some([half(0)?, half(1)?])
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Batch {
+    pub(crate) body: Body,
+    pub(crate) progress: Vec<Progress>,
+    /// The lines of the body that their source cannot read again.
+    pub(crate) volatile: u64,
+    /// Lines that stages have dropped.
+    pub(crate) filtered: u64,
+    /// Lines that stages have grown beyond the size of any push.
+    pub(crate) oversized: u64,
+}
+
+/// The streams of a request.
+#[derive(Default)]
+struct Streams {
+    request: RequestBuilder,
+    numbers: HashMap<Labels, usize>,
+    /// The streams of the last lines, which spare the next one the map.
+    recent: Vec<(Labels, usize)>,
+}
+
+impl Streams {
+    const MAX_RECENT: usize = 8;
+
+    fn number(&mut self, is_same: impl Fn(&Labels) -> bool, labels: impl FnOnce() -> Labels) -> usize {
+        if let Some((_, number)) = self.recent.iter().find(|(labels, _)| is_same(labels)) {
+            return *number;
+        }
+        let labels = labels();
+        let number = *self.numbers.entry(labels.clone()).or_insert_with(|| self.request.add_stream(labels.to_string()));
+        self.recent.truncate(Self::MAX_RECENT - 1);
+        self.recent.insert(0, (labels, number));
+        number
+    }
+
+    /// Returns `None` if stages drop the entry.
+    fn add(&mut self, entry: Entry<'_>, processing: &mut Processing) -> Option<Result<(), tailwater_wire::Error>> {
+        fn text(pair: &LabelPair) -> (&str, &str) {
+            (&pair.name, &pair.value)
+        }
+        let found = processing.enricher.enrich(entry);
+        let Some(stages) = &mut processing.stages else {
+            let number = self.number(|labels| labels.ptr_eq(&entry.stream.labels), || entry.stream.labels.clone());
+            return Some(self.request.add_entry(number, entry.time, entry.line, found.metadata()));
+        };
+        let (matched, is_label) = stages.run_for_push(entry, &found)?;
+        let pairs = matched.labels.pairs().iter().filter(|pair| !pair.value.is_empty());
+        let label_pairs = pairs.clone().filter(|pair| is_label(pair));
+        let number = self.number(
+            |labels| labels.iter().eq(label_pairs.clone().map(|pair| (&*pair.name, &*pair.value))),
+            || Labels::from_pairs(label_pairs.clone().map(|pair| (pair.name.clone(), pair.value.clone())).collect()),
+        );
+        let metadata = pairs.filter(|pair| pair.category == Category::Metadata && !is_label(pair)).map(text);
+        Some(self.request.add_entry(number, entry.time, matched.line, metadata))
+    }
+}
+
+impl Batch {
+    /// `groups` has an item for each group of sources.
+    pub(crate) fn encode(events: &[Event], groups: &mut [Processing]) -> Self {
+        let (mut batch, mut streams) = (Self::default(), Streams::default());
+        for event in events {
+            let Event::Lines(chunk) = event else { continue };
+            let before = batch.body.lines;
+            for entry in chunk.entries().filter(|entry| !entry.is_stored) {
+                match streams.add(entry, &mut groups[entry.stream.group]) {
+                    Some(Ok(())) => batch.body.lines += 1,
+                    Some(Err(_)) => batch.oversized += 1,
+                    None => batch.filtered += 1,
+                }
+            }
+            match &chunk.progress {
+                Some(progress) => batch.progress.push(progress.clone()),
+                None => batch.volatile += batch.body.lines - before,
+            }
+        }
+        match streams.request.finish() {
+            Ok(bytes) => batch.body.bytes = bytes.into(),
+            Err(_) => (batch.oversized, batch.body.lines, batch.volatile) = (batch.oversized + batch.body.lines, 0, 0),
+        }
+        batch
+    }
+}

@@ -1,0 +1,36 @@
+//! Delivers the lines of sources to a server.
+//!
+//! Path of a line: the sink's queue → `batch` (with `enrich` and `stages`) → `disk_buffer` if the
+//! server is away → `shipper` → a [`Destination`]. Positions are acknowledged in this order.
+
+mod batch;
+mod correlation;
+mod disk_buffer;
+mod enrich;
+mod metrics;
+mod shipper;
+mod stages;
+
+pub use batch::Processing;
+pub use correlation::{CORRELATION_ID, is_id_byte};
+pub use disk_buffer::DiskBuffer;
+pub use enrich::{Enricher, Enrichment};
+pub use metrics::{Delivery, metrics_text};
+pub use shipper::{Destination, Response, Shipper};
+pub use stages::Stages;
+
+/// Reason why delivery cannot start. Later failures are notices.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The text is not a pipeline of LogQL.
+    #[error("{0}\n  write stages of LogQL, for example '|= \"order\" | json | status >= 500'")]
+    Stages(String),
+    /// The folder of the disk buffer cannot be used.
+    #[error("cannot use the disk buffer {}: {source}", folder.display())]
+    DiskBuffer {
+        /// The folder.
+        folder: std::path::PathBuf,
+        /// The error of the operating system.
+        source: std::io::Error,
+    },
+}

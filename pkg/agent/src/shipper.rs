@@ -1,0 +1,276 @@
+//! Sends batches one after the other, and retries each until the server has decided on it.
+//!
+//! Invariants:
+//! * The disk buffer holds the oldest lines, then follows the pending batch, then the queue.
+//! * A batch is acknowledged once the server has stored or refused it, or once it is on disk.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tailwater_model::format::format_count;
+use tailwater_model::{Backoff, LogLimiter};
+use tailwater_source::{NoticeKind, Sink};
+use tokio::task::block_in_place;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::batch::{Batch, Body};
+use crate::{Delivery, DiskBuffer, Processing};
+
+const NAME: &str = "server";
+const BATCH_BYTES: usize = 1 << 20;
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
+/// The longest backoff under a rate limit, whose allowance would go unused, and at the end.
+const SHORT_BACKOFF: Duration = Duration::from_millis(500);
+/// A push that is throttled this often in a row may exceed the burst size, and is split.
+const THROTTLED_TRIES: u32 = 6;
+/// A batch moves to disk after this time, and later lines gather for as long.
+const SPILL_DELAY: Duration = Duration::from_secs(1);
+const NOTICE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The result of a push. The texts are the reasons.
+#[derive(Clone, Debug)]
+pub enum Response {
+    /// All lines are stored.
+    Stored,
+    /// Some lines can never be stored, and their number if the server gives it.
+    Refused(String, Option<u64>),
+    /// The body is too large.
+    TooLarge(String),
+    /// A limit is reached, with the delay that the server asks for.
+    Throttled(String, Option<Duration>),
+    /// The push may succeed later.
+    Failed(String),
+}
+
+/// A server.
+pub trait Destination: Send {
+    /// Sends a body of snappy-compressed protobuf once.
+    fn push(&mut self, body: Bytes) -> impl Future<Output = Response> + Send;
+}
+
+/// See the module documentation.
+pub struct Shipper {
+    /// The origin of the lines.
+    pub sink: Arc<Sink>,
+    /// The treatment of each group of sources.
+    pub groups: Vec<Processing>,
+    /// The buffer for outages.
+    pub disk: Option<DiskBuffer>,
+    /// The shortest time between pushes that are not full.
+    pub batch_wait: Duration,
+    /// The time for which the server may store nothing after the sources have stopped.
+    pub patience: Duration,
+    /// Leave the disk buffer to the next run instead of emptying it at the end.
+    pub leaves_backlog: bool,
+    /// The counters.
+    pub delivery: Arc<Mutex<Delivery>>,
+}
+
+impl Shipper {
+    /// Delivers until the queue has ended. Requires a runtime with several threads.
+    pub async fn run(mut self, destination: impl Destination) {
+        let (sink, delivery) = (Arc::clone(&self.sink), Arc::clone(&self.delivery));
+        let mut sender = Sender {
+            destination,
+            sink: &sink,
+            delivery: &delivery,
+            max_bytes: usize::MAX,
+            failures: LogLimiter::new(NOTICE_INTERVAL),
+            limits: LogLimiter::new(NOTICE_INTERVAL),
+            refusals: LogLimiter::new(NOTICE_INTERVAL),
+        };
+        let (mut pending, has_deadline) = (None, self.leaves_backlog && self.disk.is_some());
+        let patience = self.patience;
+        let give_up = async {
+            sink.stopped().await;
+            let decided = |counts: &Delivery| counts.sent + counts.refused + counts.filtered;
+            loop {
+                let before = decided(&delivery.lock());
+                sleep(patience).await;
+                if has_deadline || decided(&delivery.lock()) == before {
+                    break;
+                }
+            }
+        };
+        tokio::select! {
+            () = self.deliver(&mut sender, &mut pending) => {}
+            () = give_up => {}
+        }
+        let mut has_room = true;
+        while pending.is_some() || sink.to_server.ready(BATCH_BYTES).await {
+            let batch = pending.take().unwrap_or_else(|| self.take_batch());
+            has_room = has_room && self.spill(&batch);
+            if !has_room {
+                let counts = &mut *delivery.lock();
+                (counts.lost, counts.postponed) =
+                    (counts.lost + batch.volatile, counts.postponed + batch.body.lines - batch.volatile);
+            }
+        }
+        delivery.lock().postponed += self.disk.as_ref().map_or(0, DiskBuffer::lines);
+    }
+
+    async fn deliver(&mut self, sender: &mut Sender<'_, impl Destination>, pending: &mut Option<Batch>) {
+        let mut next_push = Instant::now();
+        loop {
+            let oldest = self.oldest_on_disk();
+            if oldest.is_none() && pending.is_none() {
+                let _elapsed = timeout_at(next_push, self.sink.to_server.ready(BATCH_BYTES)).await;
+                if !self.sink.to_server.ready(1).await {
+                    return;
+                }
+                (*pending, next_push) = (Some(self.take_batch()), Instant::now() + self.batch_wait);
+            }
+            let delay = if oldest.is_some() { Duration::ZERO } else { SPILL_DELAY };
+            let body = oldest.or_else(|| Some(pending.as_ref()?.body.clone())).unwrap_or_default();
+            tokio::select! {
+                biased;
+                () = sender.send(body) => {}
+                never = self.keep_spilling(pending, delay) => match never {},
+            }
+            // The pending batch may have moved to disk while it was sent.
+            match self.disk.as_mut().filter(|disk| disk.bytes() > 0) {
+                Some(disk) => disk.pop(false),
+                None => self.sink.checkpoints.acknowledge(&pending.take().unwrap_or_default().progress),
+            }
+        }
+    }
+
+    fn take_batch(&mut self) -> Batch {
+        let batch = Batch::encode(&self.sink.to_server.take(BATCH_BYTES), &mut self.groups);
+        self.sink.checkpoints.before_send(&batch.progress);
+        self.delivery.lock().filtered += batch.filtered;
+        if batch.oversized > 0 {
+            self.sink.report_dropped("stages", batch.oversized, "the result is too large for a push");
+        }
+        batch
+    }
+
+    fn oldest_on_disk(&mut self) -> Option<Body> {
+        let disk = self.disk.as_mut()?;
+        loop {
+            self.delivery.lock().disk_bytes = disk.bytes();
+            match disk.oldest()? {
+                (lines, Ok(bytes)) => return Some(Body { bytes, lines }),
+                (lines, Err(error)) => {
+                    self.sink.report_dropped("disk buffer", lines, &format!("a batch cannot be read: {error}"))
+                }
+            }
+            disk.pop(true);
+        }
+    }
+
+    /// Moves the lines in memory to disk, for as long as a push takes. Cancel-safe.
+    async fn keep_spilling(&mut self, pending: &mut Option<Batch>, delay: Duration) -> Infallible {
+        if self.disk.is_none() {
+            return std::future::pending().await;
+        }
+        sleep(delay).await;
+        loop {
+            pending.take_if(|batch| self.spill(batch));
+            let queue = &self.sink.to_server;
+            if pending.is_some() || timeout(SPILL_DELAY, queue.ready(BATCH_BYTES)).await == Ok(false) {
+                sleep(SPILL_DELAY).await;
+            } else if queue.bytes() > 0 {
+                *pending = Some(self.take_batch());
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    /// Returns false if the batch has to stay in memory.
+    fn spill(&mut self, batch: &Batch) -> bool {
+        let Some(disk) = &mut self.disk else { return false };
+        if batch.body.lines > 0
+            && let Err(error) = block_in_place(|| disk.push(&batch.body))
+        {
+            self.sink.notify(NoticeKind::Warning, "disk buffer", format!("lines wait in memory: {error}"));
+            return false;
+        }
+        self.delivery.lock().disk_bytes = disk.bytes();
+        self.sink.checkpoints.acknowledge(&batch.progress);
+        true
+    }
+}
+
+struct Sender<'a, D> {
+    destination: D,
+    sink: &'a Sink,
+    delivery: &'a Mutex<Delivery>,
+    /// Larger bodies have been refused for their size.
+    max_bytes: usize,
+    /// The texts of servers differ each time, so the sink cannot merge these notices.
+    failures: LogLimiter,
+    limits: LogLimiter,
+    refusals: LogLimiter,
+}
+
+impl<D: Destination> Sender<'_, D> {
+    /// Returns once the server has stored or refused each line.
+    async fn send(&mut self, body: Body) {
+        let (mut parts, mut backoff, mut throttled, mut has_failed) = (vec![body], BACKOFF, 0, false);
+        while let Some(body) = parts.pop().filter(|body| body.lines > 0) {
+            let is_too_large = body.bytes.len() > self.max_bytes || throttled >= THROTTLED_TRIES;
+            if is_too_large && let Some([first, second]) = body.split() {
+                parts.extend([second, first]);
+                throttled = 0;
+                continue;
+            }
+            let response = self.destination.push(body.bytes.clone()).await;
+            self.delivery.lock().pushes += 1;
+            let delay = match response {
+                Response::Stored => self.count(&body, None),
+                Response::TooLarge(_) if !is_too_large => {
+                    self.max_bytes = body.bytes.len() / 4 * 3;
+                    Some(Duration::ZERO)
+                }
+                Response::TooLarge(text) => self.count(&body, Some((text, Some(body.lines)))),
+                Response::Refused(text, lines) => self.count(&body, Some((text, lines))),
+                Response::Throttled(text, delay) => {
+                    throttled += 1;
+                    self.notify(&self.limits, format!("{text}; retrying"));
+                    delay.or(Some(backoff.next_delay().min(SHORT_BACKOFF)))
+                }
+                Response::Failed(text) => {
+                    has_failed |= self.notify(&self.failures, format!("{text}; retrying, lines wait"));
+                    Some(backoff.next_delay())
+                }
+            };
+            let Some(delay) = delay else {
+                (backoff, throttled) = (BACKOFF, 0);
+                continue;
+            };
+            self.delivery.lock().retries += 1;
+            parts.push(body);
+            if timeout(delay, self.sink.stopped()).await.is_ok() {
+                sleep(delay.min(SHORT_BACKOFF)).await;
+            }
+        }
+        if has_failed {
+            self.sink.notify(NoticeKind::Info, NAME, "accepts lines again");
+            self.failures = LogLimiter::new(NOTICE_INTERVAL);
+        }
+    }
+
+    /// Counts the lines of a push that needs no retry, and so no delay.
+    fn count(&self, body: &Body, refusal: Option<(String, Option<u64>)>) -> Option<Duration> {
+        let refused = refusal.map_or(0, |(text, lines)| {
+            let (refused, bound) = lines.map_or((body.lines, "up to "), |lines| (lines.min(body.lines), ""));
+            self.notify(&self.refusals, format!("{bound}{} refused: {text}", format_count(refused, "line")));
+            refused
+        });
+        let counts = &mut *self.delivery.lock();
+        (counts.sent, counts.refused) = (counts.sent + body.lines - refused, counts.refused + refused);
+        None
+    }
+
+    /// Returns false if a similar notice was printed recently.
+    fn notify(&self, limiter: &LogLimiter, text: String) -> bool {
+        let Some(repeats) = limiter.allow() else { return false };
+        let text = if repeats > 0 { format!("{text} ({})", format_count(repeats, "more time")) } else { text };
+        self.sink.notify(NoticeKind::Warning, NAME, text);
+        true
+    }
+}

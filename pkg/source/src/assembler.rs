@@ -1,0 +1,301 @@
+//! Turns the lines of one input into entries: cuts long lines, joins stack traces, and makes times
+//! unique.
+//!
+//! Each line comes with a *mark*, the source's record of where it was. A mark is returned with the
+//! chunk that contains its line, so a position never covers a line that is still held.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tailwater_model::format::{format_bytes, format_duration};
+use tailwater_model::{Labels, Timestamp};
+use tokio::time::Instant;
+
+use crate::context::Context;
+use crate::multiline::{self, Section};
+use crate::{Chunk, NoticeKind, Stream, lines};
+
+const MAX_BEHIND: Duration = Duration::from_secs(3600);
+const MAX_AHEAD: Duration = Duration::from_secs(60);
+
+/// Numbers the lines of a stream that have the same time, because servers take equal entries for
+/// one. A line that is read again gets the same number.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct UniqueTimes {
+    /// The last distinct times with their counts, newest first.
+    recent: [(Timestamp, i64); 4],
+}
+
+impl UniqueTimes {
+    pub(crate) fn next(&mut self, time: Timestamp) -> Timestamp {
+        if let Some((_, count)) = self.recent.iter_mut().find(|(known, _)| *known == time) {
+            *count += 1;
+            return Timestamp(time.0.saturating_add(*count));
+        }
+        self.recent.rotate_right(1);
+        self.recent[0] = (time, 0);
+        time
+    }
+}
+
+/// [`UniqueTimes`] for a source whose every line names its stream.
+#[derive(Default)]
+pub(crate) struct UniqueTimesByStream {
+    current: HashMap<u64, UniqueTimes>,
+    /// The map before it was full. Streams that are still active move back.
+    previous: HashMap<u64, UniqueTimes>,
+}
+
+impl UniqueTimesByStream {
+    const MAX_STREAMS: usize = 50_000;
+
+    pub(crate) fn next(&mut self, labels: &Labels, time: Timestamp) -> Timestamp {
+        if self.current.len() >= Self::MAX_STREAMS {
+            self.previous = std::mem::take(&mut self.current);
+        }
+        let hash = labels.loki_hash();
+        self.current.entry(hash).or_insert_with(|| self.previous.remove(&hash).unwrap_or_default()).next(time)
+    }
+}
+
+/// Reports once that the times of a source are implausible.
+#[derive(Default)]
+pub(crate) struct ClockCheck {
+    /// The greatest time that is known not to be ahead. It saves reading the clock for each line.
+    limit: Timestamp,
+    has_reported: bool,
+}
+
+impl ClockCheck {
+    /// Compares `time` with our clock, and with the time that it is expected to follow.
+    pub(crate) fn check(&mut self, context: &Context, name: &str, time: Timestamp, expected: Timestamp) {
+        if self.has_reported {
+            return;
+        }
+        if time > self.limit {
+            self.limit = Timestamp::now().saturating_add(MAX_AHEAD);
+        }
+        let difference = match expected.since(time) {
+            _ if time > self.limit => format!("{} ahead", format_duration(time.since(Timestamp::now()))),
+            behind if behind > MAX_BEHIND => format!("{} behind", format_duration(behind)),
+            _ => return,
+        };
+        self.has_reported = true;
+        let text = format!("the time of a line is {difference}, so a clock is wrong; times are sent as they are");
+        context.sink.notify(NoticeKind::Warning, name, text);
+    }
+}
+
+/// The text to send for a line of `size` bytes, of which `text` is all or the beginning.
+pub(crate) fn fit<'a>(context: &Context, name: &str, text: &'a [u8], size: u64) -> Cow<'a, [u8]> {
+    let limit = context.options.max_line_bytes;
+    if text.len() <= limit && size <= text.len() as u64 {
+        return text.into();
+    }
+    context.sink.count(name, |counts| counts.cut += 1);
+    let notice = format!("a line is cut to {}; --max-line-size raises this", format_bytes(limit as u64));
+    context.sink.notify(NoticeKind::Warning, name, notice);
+    lines::cut(text, size, limit).into()
+}
+
+/// One output of the input, with the entry that waits for further lines.
+struct Output<M> {
+    stream: Arc<Stream>,
+    text: Vec<u8>,
+    /// Marks of the held lines. Empty if no entry is held.
+    marks: Vec<M>,
+    first_time: Timestamp,
+    last_time: Timestamp,
+    section: Section,
+    /// `None` until it is asked for after the last line.
+    deadline: Option<Instant>,
+}
+
+pub(crate) struct Assembler<M> {
+    context: Arc<Context>,
+    outputs: Vec<Output<M>>,
+    pub(crate) chunk: Chunk,
+    marks: Vec<M>,
+}
+
+impl<M: Copy> Assembler<M> {
+    pub(crate) fn new(context: &Arc<Context>) -> Self {
+        Self { context: Arc::clone(context), outputs: Vec::new(), chunk: Chunk::default(), marks: Vec::new() }
+    }
+
+    /// Sets the stream of each output for the following lines.
+    pub(crate) fn set_streams(&mut self, streams: &[Arc<Stream>]) {
+        if self.outputs.iter().map(|output| &output.stream).eq(streams) {
+            return;
+        }
+        self.release_all();
+        self.outputs.clear();
+        self.outputs.extend(streams.iter().map(|stream| Output {
+            stream: Arc::clone(stream),
+            text: Vec::new(),
+            marks: Vec::new(),
+            first_time: Timestamp::MIN,
+            last_time: Timestamp::MIN,
+            section: Section::Text,
+            deadline: None,
+        }));
+    }
+
+    /// Adds a line to an output that [`Self::set_streams`] has created. See [`fit`] for `size`.
+    pub(crate) fn push(&mut self, output: usize, time: Timestamp, text: &[u8], size: u64, mark: M) {
+        let (options, output) = (&self.context.options, &mut self.outputs[output]);
+        let text = fit(&self.context, &output.stream.name, text, size);
+        let has_room = (1..multiline::MAX_LINES).contains(&output.marks.len())
+            && output.text.len() + text.len() < options.max_line_bytes;
+        if has_room && let Some(section) = options.multiline.follow(output.section, &text) {
+            output.section = section;
+            output.text.push(b'\n');
+        } else {
+            output.release(&mut self.chunk, &mut self.marks);
+            (output.section, output.first_time) = (options.multiline.begin(&text), time);
+            if output.section == Section::Complete {
+                self.marks.push(mark);
+                return self.chunk.push(&output.stream, time, &text);
+            }
+        }
+        output.text.extend_from_slice(&text);
+        output.marks.push(mark);
+        (output.last_time, output.deadline) = (time, None);
+        if output.section == Section::Complete {
+            output.release(&mut self.chunk, &mut self.marks);
+        }
+    }
+
+    /// The moment for the next [`Self::release_due`]. `None` if no entry is held.
+    pub(crate) fn deadline(&mut self) -> Option<Instant> {
+        let rule = &self.context.options.multiline;
+        let held = self.outputs.iter_mut().filter(|output| !output.marks.is_empty());
+        held.map(|Output { deadline, section, text, marks, .. }| {
+            *deadline.get_or_insert_with(|| Instant::now() + rule.wait(*section, text, marks.len()))
+        })
+        .min()
+    }
+
+    /// Completes the entries that have waited long enough.
+    pub(crate) fn release_due(&mut self) {
+        self.release_if(|output| output.deadline.is_some_and(|deadline| deadline <= Instant::now()));
+    }
+
+    /// Completes the entries whose wait had ended when the source wrote a line at `time`. So
+    /// history is joined as live lines are.
+    pub(crate) fn release_before(&mut self, time: Timestamp) {
+        let has_whole_seconds = time.0 % 1_000_000_000 == 0;
+        let wait = if has_whole_seconds { Duration::from_secs(1) } else { multiline::WAIT };
+        self.release_if(|output| time.since(output.last_time) > wait);
+    }
+
+    pub(crate) fn release_all(&mut self) {
+        self.release_if(|_| true);
+    }
+
+    fn release_if(&mut self, is_due: impl Fn(&Output<M>) -> bool) {
+        for output in self.outputs.iter_mut().filter(|output| !output.marks.is_empty() && is_due(output)) {
+            output.release(&mut self.chunk, &mut self.marks);
+        }
+    }
+
+    /// The mark of the first line of each held entry.
+    pub(crate) fn held(&self) -> impl Iterator<Item = M> {
+        self.outputs.iter().filter_map(|output| output.marks.first().copied())
+    }
+
+    /// Removes the complete entries and the marks of their lines.
+    pub(crate) fn take(&mut self) -> (Chunk, Vec<M>) {
+        if self.outputs.len() > 1 {
+            self.chunk.sort_by_time();
+        }
+        (std::mem::take(&mut self.chunk), std::mem::take(&mut self.marks))
+    }
+}
+
+impl<M> Output<M> {
+    fn release(&mut self, chunk: &mut Chunk, marks: &mut Vec<M>) {
+        /// Capacity that an idle input keeps.
+        const KEPT_BYTES: usize = 4 << 10;
+        if !self.marks.is_empty() {
+            chunk.push(&self.stream, self.first_time, &self.text);
+            marks.append(&mut self.marks);
+            self.text.clear();
+            self.text.shrink_to(KEPT_BYTES);
+        }
+    }
+}
+
+/// The pieces of a line that a container runtime has split, in bounded memory.
+#[derive(Default)]
+pub(crate) struct Pieces {
+    /// The time of the first piece. `None` if there is none.
+    pub(crate) time: Option<Timestamp>,
+    pub(crate) text: Vec<u8>,
+    pub(crate) size: u64,
+}
+
+impl Pieces {
+    pub(crate) fn add(&mut self, time: Timestamp, piece: &[u8], max_bytes: usize) {
+        self.time.get_or_insert(time);
+        self.text.extend_from_slice(&piece[..piece.len().min(max_bytes.saturating_sub(self.text.len()))]);
+        self.size += piece.len() as u64;
+    }
+}
+
+/// Returns at `deadline`, and never without one. Cancel-safe.
+pub(crate) async fn wait_until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Multiline, testing};
+
+    fn joined(multiline: Multiline, text: &str) -> Vec<String> {
+        let context = testing::context(|options| options.multiline = multiline);
+        let mut assembler = Assembler::new(&context);
+        assembler.set_streams(&[context.stream("a", &[], &[])]);
+        text.split('\n').for_each(|line| assembler.push(0, Timestamp(1), line.as_bytes(), 0, ()));
+        assembler.deadline();
+        assembler.release_all();
+        assembler.take().0.entries().map(|entry| String::from_utf8_lossy(entry.line).into_owned()).collect()
+    }
+
+    #[test]
+    fn stack_traces_become_one_entry() {
+        let python = "Traceback (most recent call last):\n  File \"a.py\"\nKeyError: 1";
+        let entries = [
+            "java.lang.Error: a\n\tat A.b(A.java:1)\nCaused by: b\n... 3 more",
+            &format!("{python}\n\nDuring handling of the above exception, another occurred:\n\n{python}"),
+            "Starting",
+            "panic: a\n\ngoroutine 1 [running]:\nmain.main()\n\t/a.go:1",
+            "2026/01/02 15:04:05 order {\n  id: 1\n}",
+            "{\"a\":1}",
+            "  indented after JSON",
+            "",
+            "last",
+        ];
+        assert_eq!(joined(Multiline::StackTraces, &entries.join("\n")), entries);
+    }
+
+    #[test]
+    fn a_start_pattern_replaces_the_rules_and_entries_are_bounded() {
+        let start = || Multiline::StartsWith(regex::bytes::Regex::new(r"^\d").unwrap());
+        assert_eq!(joined(start(), "1\na\n\nb\n2"), ["1\na\n\nb", "2"]);
+        let lengths: Vec<_> = joined(start(), &["a"; 600].join("\n")).iter().map(|e| e.lines().count()).collect();
+        assert_eq!(lengths, [500, 100]);
+    }
+
+    #[test]
+    fn equal_times_are_numbered_also_if_others_lie_between() {
+        let mut times = UniqueTimes::default();
+        assert_eq!([100, 100, 200, 100, 200].map(|time| times.next(Timestamp(time)).0), [100, 101, 200, 102, 201]);
+    }
+}

@@ -1,0 +1,190 @@
+//! Positions that survive a restart.
+//!
+//! Invariants:
+//! * A position covers only lines that are stored.
+//! * The times of the lines of a file are on disk before these lines are sent.
+
+mod position;
+mod state_file;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+pub(crate) use self::position::{FilePosition, JournalPosition, Position, SeenLine, TimePosition, TimedRange};
+use self::state_file::StateFile;
+use crate::{Chunk, Error};
+
+type Positions = BTreeMap<Arc<str>, Position>;
+
+/// The change of an input's position by a chunk.
+#[derive(Clone, Debug)]
+pub struct Progress {
+    key: Arc<str>,
+    /// The position after the chunk. Its lists hold only the chunk's own lines. `None` removes it.
+    position: Option<Position>,
+}
+
+impl Progress {
+    pub(crate) fn to(key: &Arc<str>, position: Position) -> Option<Self> {
+        Some(Self { key: Arc::clone(key), position: Some(position) })
+    }
+
+    /// A chunk that removes a position, after the lines before it are stored.
+    pub(crate) fn removal(key: &Arc<str>) -> Chunk {
+        let mut chunk = Chunk::default();
+        chunk.progress = Some(Self { key: Arc::clone(key), position: None });
+        chunk
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        match &self.position {
+            Some(Position::Time(position)) => position.name.len() + position.recent.capacity() * size_of::<SeenLine>(),
+            Some(Position::File(position)) => position.path.len() + position.sent.capacity() * size_of::<TimedRange>(),
+            Some(Position::Journal(position)) => position.cursor.len(),
+            _ => 0,
+        }
+    }
+}
+
+#[derive(Default)]
+struct State {
+    positions: Positions,
+    changed: BTreeSet<Arc<str>>,
+    file: Option<StateFile>,
+}
+
+/// The positions of all inputs. The default keeps them in memory only.
+#[derive(Default)]
+pub struct Checkpoints(Mutex<State>);
+
+impl Checkpoints {
+    /// Locks and reads a state file. Also returns a warning if the file was damaged.
+    pub fn open(path: &Path) -> Result<(Self, Option<String>), Error> {
+        let (file, positions, warning) = StateFile::open(path)?;
+        Ok((Self(Mutex::new(State { positions, changed: BTreeSet::new(), file: Some(file) })), warning))
+    }
+
+    /// Returns true if no source has been started with this state.
+    pub fn is_empty(&self) -> bool {
+        self.0.lock().positions.is_empty()
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Option<Position> {
+        self.0.lock().positions.get(key).cloned()
+    }
+
+    pub(crate) fn with_prefix(&self, prefix: &str) -> Vec<(Arc<str>, Position)> {
+        let state = self.0.lock();
+        let found = state.positions.iter().filter(|(key, _)| key.starts_with(prefix));
+        found.map(|(key, position)| (Arc::clone(key), position.clone())).collect()
+    }
+
+    /// Saves the first position of an input.
+    pub(crate) fn insert(&self, key: &str, position: Position) {
+        let (mut state, key) = (self.0.lock(), Arc::from(key));
+        state.positions.insert(Arc::clone(&key), position);
+        state.append(&BTreeSet::from([key]));
+    }
+
+    /// Saves the times of lines that have none of their own. After a crash they get the same times
+    /// again, so the server counts them once.
+    pub fn before_send<'a>(&self, batch: impl IntoIterator<Item = &'a Progress>) {
+        let (mut state, mut keys) = (self.0.lock(), BTreeSet::new());
+        for Progress { key, position } in batch {
+            if let (Some(Position::File(saved)), Some(Position::File(next))) = (state.positions.get_mut(key), position)
+            {
+                saved.head = next.head;
+                for range in &next.sent {
+                    if saved.sent.last().is_none_or(|last| range.end > last.end) {
+                        saved.sent.push(*range);
+                    }
+                }
+                keys.insert(Arc::clone(key));
+            }
+        }
+        state.append(&keys);
+    }
+
+    /// Moves positions past stored lines. Batches must be acknowledged in order.
+    pub fn acknowledge<'a>(&self, batch: impl IntoIterator<Item = &'a Progress>) {
+        let mut state = self.0.lock();
+        for Progress { key, position } in batch {
+            let next = match (state.positions.remove(key), position) {
+                (Some(Position::File(mut saved)), Some(Position::File(next))) => {
+                    saved.sent.retain(|range| range.end > next.offset);
+                    Some(Position::File(FilePosition { sent: saved.sent, path: saved.path, ..*next }))
+                }
+                (Some(Position::Time(mut saved)), Some(Position::Time(next))) => {
+                    saved.recent.extend(&next.recent);
+                    let mut merged = next.with_recent(saved.recent);
+                    merged.trim();
+                    Some(Position::Time(merged))
+                }
+                (_, next) => next.clone(),
+            };
+            state.positions.extend(next.map(|next| (Arc::clone(key), next)));
+            state.changed.insert(Arc::clone(key));
+        }
+    }
+
+    /// Writes the changed positions.
+    pub(crate) fn save(&self, is_last: bool) -> Result<(), Error> {
+        let state = &mut *self.0.lock();
+        let changed = std::mem::take(&mut state.changed);
+        state.append(&changed);
+        match &mut state.file {
+            Some(file) if is_last || file.needs_rewrite() => file.rewrite(&state.positions),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl State {
+    fn append(&mut self, keys: &BTreeSet<Arc<str>>) {
+        if let Some(file) = &mut self.file {
+            file.append(keys.iter().map(|key| (&**key, self.positions.get(key))));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Version 1 must stay readable.
+    const VERSION_1: &str = r#"{"tailwater_state":1,"records":3}
+["docker",{"source":{"since":5}}]
+["docker#1f",{"time":{"name":"api","first":0,"latest":9,"from":7,"recent":[[9,42]],"run":null,"ended":false}}]
+["journal#cursor",{"journal":{"cursor":"s=1","time":9,"count":1,"first":2}}]
+["file#1",{"file":{"path":"/a.log","inode":[1,2,3],"head":[4,5],"found":6,"first":0,"offset":4,"mark":7,"ended":false,"sent":[{"start":4,"end":8,"time":9,"ends_entry":true}]}}]
+["docker",null]
+"#;
+
+    fn open(text: &str) -> (Vec<String>, Option<String>, usize) {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("state");
+        std::fs::write(&path, text).unwrap();
+        let (checkpoints, warning) = Checkpoints::open(&path).unwrap();
+        assert!(matches!(Checkpoints::open(&path), Err(Error::StateInUse(_))));
+        let keys = checkpoints.with_prefix("").iter().map(|(key, _)| key.to_string()).collect();
+        (keys, warning, std::fs::read_dir(folder.path()).unwrap().count())
+    }
+
+    #[test]
+    fn later_records_win_and_a_torn_append_is_ignored() {
+        let (keys, warning, _) = open(&format!("{VERSION_1}[\"file#1\",{{\"fi"));
+        assert_eq!((keys, warning), (["docker#1f", "file#1", "journal#cursor"].map(String::from).to_vec(), None));
+    }
+
+    #[test]
+    fn damaged_and_unknown_files_are_kept_aside() {
+        for text in [&VERSION_1[..100], "positions: {}", &VERSION_1.replace("state\":1", "state\":2")] {
+            let (keys, warning, files) = open(text);
+            assert!(keys.is_empty() && warning.is_some(), "{text}");
+            assert_eq!(files, 3, "the state, its lock and the copy");
+        }
+    }
+}

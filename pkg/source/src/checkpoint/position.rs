@@ -1,0 +1,112 @@
+//! The positions of inputs, as docs/formats/source-state.md describes them. Times are nanoseconds.
+
+use std::collections::VecDeque;
+
+use serde::{Deserialize, Serialize};
+
+/// Lines arrive out of order by less than this, because the outputs are stamped independently.
+const OVERLAP_NANOS: i64 = 100_000_000;
+/// Further lines within the overlap are sent again on a resume, and the server counts them once.
+const MAX_RECENT: usize = 250_000;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Position {
+    /// A source has been started. Inputs without a position are read from `since` on.
+    Source {
+        since: Option<i64>,
+    },
+    File(FilePosition),
+    Time(TimePosition),
+    Journal(JournalPosition),
+}
+
+/// The identity of a file, and the end of its last stored line.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FilePosition {
+    /// The path before any rotation.
+    pub(crate) path: String,
+    /// Device, inode, and the time of creation or 0.
+    pub(crate) inode: (u64, u64, i64),
+    /// Length and hash of the first bytes.
+    pub(crate) head: (usize, u64),
+    /// The time at which the file was found.
+    pub(crate) found: i64,
+    /// Offset of the first line that was read.
+    pub(crate) first: u64,
+    pub(crate) offset: u64,
+    /// Hash of the bytes before `offset`.
+    pub(crate) mark: u64,
+    /// True if the file was rotated and read to its end.
+    pub(crate) ended: bool,
+    /// The times of lines after `offset` that the server may have.
+    pub(crate) sent: Vec<TimedRange>,
+}
+
+/// Lines of a file that were read together. A line at `start + n` has the time `time + n`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TimedRange {
+    pub(crate) start: u64,
+    pub(crate) end: u64,
+    pub(crate) time: i64,
+    /// True if the next line did not continue the last entry.
+    pub(crate) ends_entry: bool,
+}
+
+/// The time of a line, and a hash of its output and text.
+pub(crate) type SeenLine = (i64, u64);
+
+/// The position in a log that can only be asked for by time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TimePosition {
+    /// Name of the input for notices.
+    pub(crate) name: String,
+    /// Earlier lines were never wanted.
+    pub(crate) first: i64,
+    /// The greatest time seen.
+    pub(crate) latest: i64,
+    /// All earlier lines are known.
+    pub(crate) from: i64,
+    /// The known lines since `from`.
+    pub(crate) recent: VecDeque<SeenLine>,
+    /// The number of restarts before the run that was read last.
+    pub(crate) run: Option<u64>,
+    /// The same for the run of the newest line.
+    pub(crate) known_run: Option<u64>,
+    /// True if `run` has ended and was read to its end.
+    pub(crate) ended: bool,
+}
+
+impl TimePosition {
+    /// A copy that has `recent` as its known lines.
+    pub(crate) fn with_recent(&self, recent: VecDeque<SeenLine>) -> Self {
+        Self { name: self.name.clone(), recent, ..*self }
+    }
+
+    /// Moves `from` forward, but not past the oldest line that is still incomplete.
+    pub(crate) fn advance(&mut self, incomplete: Option<i64>) {
+        self.from = self.from.max(self.latest.saturating_sub(OVERLAP_NANOS).min(incomplete.unwrap_or(i64::MAX)));
+        self.trim();
+    }
+
+    pub(super) fn trim(&mut self) {
+        let wanted = self.from..=self.latest;
+        while self.recent.len() > MAX_RECENT || self.recent.front().is_some_and(|(time, _)| !wanted.contains(time)) {
+            self.recent.pop_front();
+        }
+        if self.recent.capacity() > 1024 + 4 * self.recent.len() {
+            self.recent.shrink_to_fit();
+        }
+    }
+}
+
+/// The last stored entry of the journal.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct JournalPosition {
+    pub(crate) cursor: String,
+    pub(crate) time: i64,
+    /// The number of entries up to the cursor that have this time.
+    pub(crate) count: i64,
+    /// The time of the first entry that was read.
+    pub(crate) first: i64,
+}

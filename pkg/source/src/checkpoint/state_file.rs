@@ -1,0 +1,118 @@
+//! The state file: a snapshot that is replaced by a rename, followed by appended changes. So the
+//! cost of saving depends on the inputs that changed, not on all.
+
+use std::fs::{self, File, TryLockError};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use tailwater_model::Timestamp;
+
+use super::{Position, Positions};
+use crate::Error;
+
+const VERSION: u32 = 1;
+/// Changes beyond this size and that of the snapshot are merged into it.
+const MAX_APPENDED_BYTES: usize = 4 << 20;
+const MAX_HEADER_BYTES: u64 = 1024;
+
+#[derive(Serialize, Deserialize)]
+struct Header {
+    tailwater_state: u32,
+    /// Number of records in the snapshot.
+    records: usize,
+}
+
+pub(super) struct StateFile {
+    path: PathBuf,
+    /// `None` after a failed write, until a rewrite succeeds.
+    file: Option<File>,
+    snapshot_bytes: usize,
+    appended_bytes: usize,
+    _lock: File,
+}
+
+impl StateFile {
+    pub(super) fn open(path: &Path) -> Result<(Self, Positions, Option<String>), Error> {
+        let failed = |source| Error::State { path: path.to_owned(), source };
+        // A device such as /dev/null must not be replaced.
+        if fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
+            return Err(failed(io::Error::other("it is not a regular file")));
+        }
+        path.parent().map_or(Ok(()), fs::create_dir_all).map_err(failed)?;
+        let lock = File::create(path.with_added_extension("lock")).map_err(failed)?;
+        lock.try_lock().map_err(|error| match error {
+            TryLockError::WouldBlock => Error::StateInUse(path.to_owned()),
+            TryLockError::Error(error) => failed(error),
+        })?;
+        let (positions, warning) = match File::open(path).and_then(read) {
+            Ok(positions) => (positions, None),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => (Positions::new(), None),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                let aside = path.with_added_extension(format!("damaged-{}", Timestamp::now().0 / 1_000_000));
+                fs::rename(path, &aside).map_err(failed)?;
+                let (path, aside) = (path.display(), aside.display());
+                (Positions::new(), Some(format!("{path} {error}; it is kept as {aside}, and all sources begin as new")))
+            }
+            Err(error) => return Err(failed(error)),
+        };
+        let mut file = Self { path: path.to_owned(), file: None, snapshot_bytes: 0, appended_bytes: 0, _lock: lock };
+        file.rewrite(&positions)?;
+        Ok((file, positions, warning))
+    }
+
+    /// Appends changes. After a failure, [`Self::rewrite`] is due and reports the error.
+    pub(super) fn append<'a>(&mut self, records: impl Iterator<Item = (&'a str, Option<&'a Position>)>) {
+        let mut text = Vec::new();
+        records.for_each(|record| write_line(&mut text, &record));
+        self.appended_bytes += text.len();
+        self.file.take_if(|file| file.write_all(&text).is_err());
+    }
+
+    pub(super) fn needs_rewrite(&self) -> bool {
+        self.file.is_none() || self.appended_bytes > MAX_APPENDED_BYTES.max(self.snapshot_bytes)
+    }
+
+    pub(super) fn rewrite(&mut self, positions: &Positions) -> Result<(), Error> {
+        let mut text = Vec::new();
+        write_line(&mut text, &Header { tailwater_state: VERSION, records: positions.len() });
+        positions.iter().for_each(|(key, position)| write_line(&mut text, &(&**key, position)));
+        let temporary = self.path.with_added_extension("tmp");
+        let replaced = File::create(&temporary).and_then(|mut file| {
+            file.write_all(&text)?;
+            file.sync_data()?;
+            fs::rename(&temporary, &self.path).map(|()| file)
+        });
+        self.file = Some(replaced.map_err(|source| Error::State { path: self.path.clone(), source })?);
+        (self.snapshot_bytes, self.appended_bytes) = (text.len(), 0);
+        Ok(())
+    }
+}
+
+fn write_line(text: &mut Vec<u8>, value: &impl Serialize) {
+    let _infallible = serde_json::to_writer(&mut *text, value);
+    text.push(b'\n');
+}
+
+fn read(file: File) -> io::Result<Positions> {
+    let invalid = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what);
+    let (mut file, mut header, mut positions) = (BufReader::new(file), Vec::new(), Positions::new());
+    if file.by_ref().take(MAX_HEADER_BYTES).read_until(b'\n', &mut header)? == 0 {
+        return Ok(positions);
+    }
+    let header: Header = serde_json::from_slice(&header).map_err(|_| invalid("is damaged or not a state file"))?;
+    if header.tailwater_state != VERSION {
+        return Err(invalid(&format!("has the unknown version {}", header.tailwater_state)));
+    }
+    let mut records = 0;
+    for line in file.split(b'\n') {
+        match serde_json::from_slice::<(String, Option<Position>)>(&line?) {
+            Ok((key, Some(position))) => positions.insert(key.into(), position),
+            Ok((key, None)) => positions.remove(key.as_str()),
+            // A crash may tear appended records. The positions before them are older, and so safe.
+            Err(_) => break,
+        };
+        records += 1;
+    }
+    if records < header.records { Err(invalid("is damaged")) } else { Ok(positions) }
+}

@@ -1,0 +1,327 @@
+//! Reads one container through all its runs. The end of a response does not mean the end of the
+//! container, so its state decides what follows.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tailwater_model::Timestamp;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::compose;
+use super::decoder::Decoder;
+use super::engine::{Details, Engine, LabelMap, label};
+use super::rotation::{RotationGuard, Verdict};
+use crate::NoticeKind;
+use crate::context::{BACKOFF, Context, Failure, first_of};
+use crate::notice::ordinal;
+use crate::timed::{End, TimedInput, parse_time};
+
+/// Time for the event with the exit code of a container that has been removed.
+const EVENT_DELAY: Duration = Duration::from_millis(500);
+
+/// The supervisor's knowledge of a container. Each change wakes its reader.
+#[derive(Clone)]
+pub(super) struct News {
+    pub(super) engine: Arc<Engine>,
+    pub(super) name: String,
+    /// True if its compose service has several containers.
+    pub(super) is_scaled: bool,
+    /// The exit code of the last run.
+    pub(super) exit_code: Option<String>,
+    /// True if an event has reported a start.
+    pub(super) has_started: bool,
+}
+
+pub(super) fn service_name<'a>(name: &'a str, labels: &'a LabelMap) -> &'a str {
+    let known = ["service_name", compose::SERVICE, "com.docker.swarm.service.name"].map(|key| label(labels, key));
+    first_of(&[first_of(&known), name])
+}
+
+enum Step {
+    /// The container has ended or not yet started, and everything is read.
+    Wait,
+    Continue,
+    Pause,
+    Stop,
+}
+
+pub(super) struct ContainerReader {
+    context: Arc<Context>,
+    id: String,
+    input: TimedInput,
+    news: watch::Receiver<News>,
+    /// True if the container is named after its compose service.
+    is_service: bool,
+    existed: bool,
+    guard: RotationGuard,
+    details: Details,
+    /// The start of the last run that was announced, and whether its end was.
+    run: Option<(String, bool)>,
+    restarts: u64,
+    /// The end of the last response, if a run may have unread lines.
+    last_end: Option<End>,
+}
+
+impl ContainerReader {
+    pub(super) fn new(
+        context: &Arc<Context>,
+        id: &str,
+        news: watch::Receiver<News>,
+        is_service: bool,
+        existed: bool,
+    ) -> Self {
+        let mut input = TimedInput::new(context, id, existed);
+        input.position.name.clone_from(&news.borrow().name);
+        Self {
+            context: Arc::clone(context),
+            id: id.to_owned(),
+            input,
+            news,
+            is_service,
+            existed,
+            guard: RotationGuard::default(),
+            details: Details::default(),
+            run: None,
+            restarts: 0,
+            last_end: None,
+        }
+    }
+
+    /// Leaves out the earlier runs of a container that has ended, and waits for its next one.
+    pub(super) async fn skip_history(&mut self) {
+        let position = &mut self.input.position;
+        if self.input.tail.take().is_some() {
+            (position.first, position.from) = (self.context.started.0, self.context.started.0);
+        }
+        (self.input.repeats_history, self.existed) = (false, self.context.is_resumed);
+        if !self.context.is_resumed && self.context.options.follow {
+            self.context.sink.until_stopped(self.news.changed()).await;
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        let (context, mut backoff, mut permit) = (Arc::clone(&self.context), BACKOFF, None);
+        while !context.sink.is_stopped() {
+            if permit.is_none() {
+                permit = context.stream_permit(&self.input.position.name).await;
+            }
+            let step = self.step().await;
+            if std::mem::take(&mut self.input.new_lines) > 0 {
+                backoff.reset();
+            }
+            let delay = match step {
+                Ok(Step::Continue) => continue,
+                Ok(Step::Stop) => return,
+                Ok(Step::Pause) => backoff.next_delay(),
+                Ok(Step::Wait) => {
+                    permit = None;
+                    Duration::MAX
+                }
+                Err(Failure { status: Some(404 | 409), .. }) => return self.report_removal().await,
+                Err(Failure { status: Some(501), .. }) => {
+                    let driver = &self.details.host_config.log_config.driver;
+                    let text =
+                        format!("cannot be read: its logging driver is {driver:?}. Start it with --log-driver local.");
+                    return self.input.notify(NoticeKind::Error, text);
+                }
+                Err(failure) => {
+                    // A failure of the engine is the same for all containers.
+                    let name = if failure.status.is_some() { &self.input.position.name } else { &context.name };
+                    context.sink.notify(NoticeKind::Error, name, failure.text);
+                    failure.delay.unwrap_or_else(|| backoff.next_delay())
+                }
+            };
+            if !context.options.follow {
+                return;
+            }
+            if let Some(Ok(Err(_removed))) =
+                context.sink.until_stopped(tokio::time::timeout(delay, self.news.changed())).await
+            {
+                return self.report_removal().await;
+            }
+        }
+    }
+
+    /// Looks at the container and reads one response.
+    async fn step(&mut self) -> Result<Step, Failure> {
+        let (news, context) = (self.news.borrow_and_update().clone(), Arc::clone(&self.context));
+        let Some(details) = context.sink.until_stopped(news.engine.inspect(&self.id)).await else {
+            return Ok(Step::Stop);
+        };
+        self.details = details?;
+        let state = &self.details.state;
+        let is_active = state.running || state.restarting || state.paused;
+        if state.status == "created" {
+            (self.existed, self.input.tail) = (false, None);
+            return Ok(Step::Wait);
+        }
+        self.input.note_creation(parse_time(self.details.created.as_bytes()));
+        self.set_streams();
+        self.announce_run(&news, is_active);
+        let is_history = self.input.repeats_history;
+        let follow = is_active && context.options.follow && !is_history;
+        let (history_end, requested) = (news.engine.now(), Instant::now());
+        let Some(body) = context.sink.until_stopped(news.engine.logs(&self.id, self.input.request(), follow)).await
+        else {
+            return Ok(Step::Stop);
+        };
+        let body = match body {
+            // Old engines send the head of the response only with the first line.
+            Err(_) if follow && requested.elapsed() >= crate::http::TIMEOUT => return Ok(Step::Continue),
+            body => body?,
+        };
+        self.guard.begin(if follow { history_end } else { Timestamp::MAX });
+        let end = self.read(body, &news.engine, is_active).await;
+        self.input.position.ended |= end == End::Closed && !is_active && !is_history;
+        self.input.finish();
+        self.last_end = Some(end);
+        Ok(match end {
+            End::Stopped => Step::Stop,
+            End::Reopen => Step::Continue,
+            _ if is_history => Step::Continue,
+            End::Broken if !context.options.follow => return Err(Failure::temporary("connection lost")),
+            End::Broken => {
+                self.input.report_lost_connection();
+                Step::Pause
+            }
+            End::Closed if follow && self.input.new_lines == 0 => Step::Pause,
+            End::Closed if follow => Step::Continue,
+            End::Closed => {
+                if !is_active {
+                    self.announce_end(&self.details.state.exit_code.to_string());
+                }
+                Step::Wait
+            }
+        })
+    }
+
+    async fn read(&mut self, mut body: crate::http::Body, engine: &Engine, is_active: bool) -> End {
+        let has_ended_before = parse_time(self.details.state.finished_at.as_bytes()).is_some();
+        let mut decoder = Decoder {
+            has_terminal: self.details.config.tty,
+            is_podman: engine.is_podman,
+            max_line_bytes: self.context.options.max_line_bytes,
+            ..Decoder::default()
+        };
+        self.guard.file_bytes = self.details.host_config.log_config.rotation_bytes();
+        self.guard.drops_repeats = engine.repeats_lines;
+        self.input.begin(true);
+        while !decoder.has_ended {
+            match self.input.receive(&mut body, Instant::now() + self.guard.idle_limit()).await {
+                Ok(bytes) => decoder.buffer.extend_from_slice(&bytes),
+                // The container may be removed before its unfinished last line can be asked for.
+                Err(End::Closed) if !is_active || (decoder.has_terminal && decoder.incomplete().is_none()) => {
+                    decoder.has_ended = true;
+                }
+                Err(end) => {
+                    self.guard.note_silence();
+                    return end;
+                }
+            }
+            if self.news.has_changed().unwrap_or(false) {
+                self.details.name.clone_from(&self.news.borrow_and_update().name);
+                self.set_streams();
+            }
+            decoder.restarted_before = has_ended_before.then(|| engine.now());
+            let end = self.push_lines(&mut decoder, engine);
+            self.input.incomplete = decoder.incomplete();
+            if let Some(end) = end {
+                return end;
+            }
+        }
+        End::Closed
+    }
+
+    /// Passes the complete lines on. Returns a reason if the response must be left.
+    fn push_lines(&mut self, decoder: &mut Decoder, engine: &Engine) -> Option<End> {
+        loop {
+            let line = match decoder.next() {
+                Ok(line) => line?,
+                Err(text) => {
+                    self.input.notify(NoticeKind::Error, text);
+                    return Some(End::Broken);
+                }
+            };
+            match self.guard.check(&line, self.input.was_paused, || engine.now()) {
+                Verdict::Reopen => return Some(End::Reopen),
+                Verdict::Repeat => continue,
+                Verdict::ClockSetBack => self.input.rewind(line.time, engine.now()),
+                Verdict::Accept => {}
+            }
+            self.input.push(line.output, line.time, line.text, line.size);
+        }
+    }
+
+    fn set_streams(&mut self) {
+        let (name, all) = (self.details.name.trim_start_matches('/'), &self.details.config.labels);
+        let (service, number) = (label(all, compose::SERVICE), label(all, compose::NUMBER));
+        let shown = match self.is_service && !compose::is_oneoff(all) {
+            true if self.news.borrow().is_scaled => format!("{service}-{number}"),
+            true => service.to_owned(),
+            false => name.to_owned(),
+        };
+        let metadata =
+            [("container_id", self.id.as_str()), ("image", &self.details.config.image), ("container_number", number)];
+        self.input.set_streams(&["stdout", "stderr"].map(|output| {
+            let mut labels = self.context.kept_labels(all);
+            labels.extend([
+                ("service_name", service_name(name, all)),
+                ("job", "docker"),
+                ("container", name),
+                ("container_name", name),
+                ("stream", output),
+                ("source", output),
+                ("compose_project", label(all, compose::PROJECT)),
+                ("compose_service", service),
+                ("swarm_stack", label(all, "com.docker.stack.namespace")),
+                ("swarm_service", label(all, "com.docker.swarm.service.name")),
+            ]);
+            self.context.stream(&shown, &labels, &metadata)
+        }));
+    }
+
+    fn announce_run(&mut self, news: &News, is_active: bool) {
+        let started = &self.details.state.started_at;
+        // The end of an earlier run matters only if its lines are shown as history.
+        let mut is_old = false;
+        match &self.run {
+            Some((known, _)) if known == started => return,
+            Some(_) => {
+                self.restarts = self.details.restart_count.max(self.restarts + 1);
+                let code = news.exit_code.as_ref().map(|code| format!(" (exit code {code})")).unwrap_or_default();
+                self.input.notify(NoticeKind::Info, format!("restarted{code}, {} time", ordinal(self.restarts)));
+            }
+            None if self.existed => is_old = !is_active && self.context.is_resumed && !self.input.repeats_history,
+            None => self.input.notify(NoticeKind::Started, "container started"),
+        }
+        self.input.position.ended &= !is_active;
+        self.run = Some((started.clone(), is_old));
+    }
+
+    fn announce_end(&mut self, code: &str) {
+        if self.run.as_mut().is_some_and(|(_, is_announced)| !std::mem::replace(is_announced, true)) {
+            let reason = if self.details.state.oom_killed { " (out of memory)" } else { "" };
+            self.input.notify(NoticeKind::Ended, format!("container ended with exit code {code}{reason}"));
+        }
+    }
+
+    async fn report_removal(&mut self) {
+        let _late =
+            tokio::time::timeout(EVENT_DELAY, self.news.wait_for(|news| news.exit_code.is_some())).await.is_err();
+        let News { exit_code, has_started, .. } = self.news.borrow().clone();
+        if self
+            .last_end
+            .map_or(has_started && !self.existed, |end| end != End::Closed || self.input.incomplete.is_some())
+        {
+            self.input.notify(
+                NoticeKind::Gap,
+                "lines may be missing: the container was removed before it was read to its end",
+            );
+        }
+        if let Some(code) = exit_code {
+            self.announce_end(&code);
+        }
+        self.input.forget();
+    }
+}

@@ -1,0 +1,168 @@
+//! Turns the body of a log response into lines.
+//!
+//! Without a terminal the body consists of frames, with one it is plain text. In both, the engine
+//! cuts long lines into pieces that each begin with a timestamp.
+
+use std::sync::LazyLock;
+
+use bytes::{Buf as _, BytesMut};
+use regex::bytes::Regex;
+use tailwater_model::Timestamp;
+
+use crate::assembler::Pieces;
+use crate::timed::split_time;
+
+const HEADER_BYTES: usize = 8;
+const MAX_FRAME_BYTES: usize = 1 << 20;
+const PIECE_BYTES: usize = 16_384;
+/// The timestamp with nine digits, and its space.
+const TIME_BYTES: usize = 31;
+
+static TIME: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"(?-u)\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{9}Z ")
+        .expect("the expression is a constant that the tests compile")
+});
+
+pub(super) struct Line<'a> {
+    /// 0 for standard output, 1 for standard error.
+    pub(super) output: usize,
+    pub(super) time: Timestamp,
+    pub(super) text: &'a [u8],
+    /// The size of the whole line, of which `text` may be the beginning.
+    pub(super) size: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Decoder {
+    pub(super) has_terminal: bool,
+    /// Podman's pieces have any size.
+    pub(super) is_podman: bool,
+    /// The present time, if the log may have several runs. With a terminal, only its timestamp
+    /// separates the first line of a run from an unfinished line before it.
+    pub(super) restarted_before: Option<Timestamp>,
+    pub(super) max_line_bytes: usize,
+    pub(super) buffer: BytesMut,
+    /// True once no bytes follow and the last lines are complete.
+    pub(super) has_ended: bool,
+    pub(super) pieces: [Pieces; 2],
+}
+
+impl Decoder {
+    /// The time of the oldest line that is not complete.
+    pub(super) fn incomplete(&self) -> Option<Timestamp> {
+        self.pieces.iter().filter_map(|pieces| pieces.time).min()
+    }
+
+    /// Removes the next complete line. An error is a message of the engine, or garbage.
+    pub(super) fn next(&mut self) -> Result<Option<Line<'_>>, String> {
+        for pieces in self.pieces.iter_mut().filter(|pieces| pieces.time.is_none()) {
+            pieces.text.clear();
+            pieces.size = 0;
+        }
+        let output = if self.has_terminal { self.read_text()? } else { self.read_frames()? };
+        let last = || self.pieces.iter().position(|pieces| self.has_ended && pieces.time.is_some());
+        let Some(output) = output.or_else(last) else { return Ok(None) };
+        let Pieces { time, text, size } = &mut self.pieces[output];
+        Ok(time.take().map(|time| Line { output, time, text, size: *size }))
+    }
+
+    /// Reads until a line is complete, and returns its output.
+    fn read_frames(&mut self) -> Result<Option<usize>, String> {
+        while let Some(&[kind, a, b, c, ref length @ ..]) = self.buffer.first_chunk::<HEADER_BYTES>() {
+            let length = u32::from_be_bytes(*length) as usize;
+            if kind > 3 || [a, b, c] != [0; 3] || length > MAX_FRAME_BYTES {
+                return Err("the engine sends an invalid frame".to_owned());
+            }
+            let Some(frame) = self.buffer.get(HEADER_BYTES..HEADER_BYTES + length) else { break };
+            let mut complete = None;
+            if kind == 3 {
+                return Err(format!("the engine reports: {}", String::from_utf8_lossy(frame).trim()));
+            } else if kind > 0 && length > 0 {
+                let (output, (time, piece)) =
+                    (usize::from(kind) - 1, split_time(frame).ok_or_else(|| without_time(frame))?);
+                let (text, pieces) = (piece.strip_suffix(b"\n"), &mut self.pieces[output]);
+                pieces.add(time, text.unwrap_or(piece), self.max_line_bytes);
+                // Shorter text without a newline is the last line of a run.
+                let is_piece =
+                    if self.is_podman { pieces.size >= PIECE_BYTES as u64 / 2 } else { piece.len() == PIECE_BYTES };
+                complete = (text.is_some() || !is_piece).then_some(output);
+            }
+            self.buffer.advance(HEADER_BYTES + length);
+            if complete.is_some() {
+                return Ok(complete);
+            }
+        }
+        Ok(None)
+    }
+
+    fn read_text(&mut self) -> Result<Option<usize>, String> {
+        while !self.buffer.is_empty() {
+            let (window, pieces) =
+                (&self.buffer[..self.buffer.len().min(TIME_BYTES + PIECE_BYTES)], &mut self.pieces[0]);
+            let newline = memchr::memchr(b'\n', window);
+            if newline.is_none() && window.len() < TIME_BYTES + PIECE_BYTES && !self.has_ended {
+                break;
+            }
+            let piece = &window[..newline.unwrap_or(window.len())];
+            let (time, text) = match (pieces.time, split_time(piece)) {
+                (Some(first), Some((time, text))) if time == first => (time, text),
+                (Some(first), _) => (first, piece),
+                (None, found) => found.ok_or_else(|| without_time(piece))?,
+            };
+            let next_run = self.restarted_before.and_then(|now| {
+                let is_later =
+                    |at: &usize| split_time(&text[*at..]).is_some_and(|(next, _)| time < next && next <= now);
+                TIME.find_iter(text).map(|found| found.start()).find(is_later)
+            });
+            pieces.add(time, &text[..next_run.unwrap_or(text.len())], self.max_line_bytes);
+            let used =
+                next_run.map_or(piece.len() + usize::from(newline.is_some()), |at| piece.len() - text.len() + at);
+            self.buffer.advance(used);
+            if newline.or(next_run).is_some() {
+                return Ok(Some(0));
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn without_time(text: &[u8]) -> String {
+    format!("the engine sends text without a time: {}", String::from_utf8_lossy(&text[..text.len().min(200)]).trim())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FIRST: &str = "2026-01-02T15:04:05.000000001Z ";
+    const SECOND: &str = "2026-01-02T15:04:06.000000000Z ";
+
+    fn assert_lines(has_terminal: bool, body: &[u8], expected: &[&str]) {
+        for size in [7, 4096, body.len()] {
+            let restarted_before = Some(Timestamp::MAX);
+            let mut decoder = Decoder { has_terminal, restarted_before, max_line_bytes: 1 << 20, ..Decoder::default() };
+            let mut lines = Vec::new();
+            for bytes in body.chunks(size).chain([&[][..]]) {
+                decoder.buffer.extend_from_slice(bytes);
+                decoder.has_ended = bytes.is_empty();
+                while let Some(line) = decoder.next().unwrap() {
+                    lines.push(String::from_utf8(line.text.to_vec()).unwrap());
+                }
+            }
+            assert_eq!(lines, expected);
+        }
+    }
+
+    #[test]
+    fn pieces_are_joined_per_output_and_runs_stay_apart() {
+        let piece = "x".repeat(PIECE_BYTES);
+        let frames =
+            [(1, piece.as_str()), (2, "error\n"), (1, "y\n"), (1, "last"), (1, "first\n")].map(|(kind, text)| {
+                [&[kind, 0, 0, 0], &((TIME_BYTES + text.len()) as u32).to_be_bytes(), FIRST.as_bytes(), text.as_bytes()]
+                    .concat()
+            });
+        assert_lines(false, &frames.concat(), &["error", &format!("{piece}y"), "last", "first"]);
+        let text = format!("{FIRST}{piece}{FIRST}y\n{FIRST}last{SECOND}at {FIRST}\n{SECOND}end");
+        assert_lines(true, text.as_bytes(), &[&format!("{piece}y"), "last", &format!("at {FIRST}"), "end"]);
+    }
+}

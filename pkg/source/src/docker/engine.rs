@@ -1,0 +1,248 @@
+//! The five requests to the engine's API, and the parts of their responses that are used.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::Empty;
+use hyper::header::{DATE, HOST};
+use hyper::{Request, Response};
+use hyper_util::rt::TokioIo;
+use serde::Deserialize;
+use tailwater_model::Timestamp;
+
+use super::address::{Address, variable};
+use crate::context::Failure;
+use crate::http::{self, Body, JsonLines, nullable, root_cause, target};
+use crate::{Options, Start};
+
+/// The oldest version that Docker 29 accepts.
+const PREFERRED_VERSION: (u32, u32) = (1, 44);
+/// Docker 23 has reworked the following of rotated logs.
+const REWORKED_VERSION: (u32, u32) = (1, 42);
+/// Margin for the header `Date`, which has whole seconds.
+const DATE_MARGIN: Duration = Duration::from_secs(2);
+const EVENT_FILTERS: &str = r#"{"type":["container"],"event":["start","die","destroy","rename"]}"#;
+
+pub(super) type LabelMap = BTreeMap<String, String>;
+
+/// The value of a label, empty if it is absent.
+pub(super) fn label<'a>(labels: &'a LabelMap, name: &str) -> &'a str {
+    labels.get(name).map_or("", String::as_str)
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Version {
+    api_version: String,
+    #[serde(rename = "MinAPIVersion")]
+    min_api_version: String,
+    #[serde(deserialize_with = "nullable")]
+    components: Vec<serde_json::Value>,
+}
+
+/// An item of the list of containers.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Summary {
+    pub(super) id: String,
+    #[serde(deserialize_with = "nullable")]
+    names: Vec<String>,
+    #[serde(deserialize_with = "nullable")]
+    pub(super) labels: LabelMap,
+    state: String,
+}
+
+impl Summary {
+    /// The container's own name. The others are those of links, such as `/web/db`.
+    pub(super) fn name(&self) -> &str {
+        self.names.iter().map(|name| name.trim_start_matches('/')).find(|name| !name.contains('/')).unwrap_or(&self.id)
+    }
+
+    pub(super) fn is_active(&self) -> bool {
+        matches!(self.state.as_str(), "running" | "restarting" | "paused")
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Details {
+    pub(super) name: String,
+    pub(super) created: String,
+    pub(super) config: Config,
+    pub(super) state: State,
+    pub(super) host_config: HostConfig,
+    pub(super) restart_count: u64,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Config {
+    pub(super) tty: bool,
+    pub(super) image: String,
+    #[serde(deserialize_with = "nullable")]
+    pub(super) labels: LabelMap,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct State {
+    pub(super) status: String,
+    pub(super) running: bool,
+    pub(super) paused: bool,
+    pub(super) restarting: bool,
+    #[serde(rename = "OOMKilled")]
+    pub(super) oom_killed: bool,
+    pub(super) exit_code: i64,
+    pub(super) started_at: String,
+    pub(super) finished_at: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct HostConfig {
+    #[serde(deserialize_with = "nullable")]
+    pub(super) log_config: LogConfig,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct LogConfig {
+    #[serde(rename = "Type")]
+    pub(super) driver: String,
+    #[serde(deserialize_with = "nullable")]
+    config: LabelMap,
+}
+
+impl LogConfig {
+    /// The size at which the engine rotates the log.
+    pub(super) fn rotation_bytes(&self) -> Option<f64> {
+        let default = if matches!(self.driver.as_str(), "json-file" | "journald" | "k8s-file") { "" } else { "20m" };
+        let size = self.config.get("max-size").map_or(default, String::as_str).to_ascii_lowercase();
+        let (number, unit) = size.split_at(size.find(char::is_alphabetic).unwrap_or(size.len()));
+        let exponent =
+            ['k', 'm', 'g'].iter().position(|prefix| unit.starts_with(*prefix)).map_or(0, |at| at as i32 + 1);
+        Some(number.trim().parse::<f64>().ok()? * 1000_f64.powi(exponent)).filter(|bytes| *bytes > 0.0)
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Event {
+    pub(super) action: String,
+    pub(super) actor: Actor,
+    #[serde(rename = "timeNano")]
+    pub(super) time: i64,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Actor {
+    #[serde(rename = "ID")]
+    pub(super) id: String,
+    /// The container's labels, `name`, and `exitCode`.
+    #[serde(deserialize_with = "nullable")]
+    pub(super) attributes: LabelMap,
+}
+
+pub(super) struct Engine {
+    address: Address,
+    /// The prefix of all paths, such as `/v1.44`.
+    prefix: String,
+    pub(super) is_podman: bool,
+    /// True if the engine may send a line twice in a row at a rotation.
+    pub(super) repeats_lines: bool,
+    /// The nanoseconds by which the engine's clock is clearly ahead of ours.
+    clock_offset: i64,
+}
+
+fn seconds(time: Timestamp) -> String {
+    format!("{}.{:09}", time.0.max(0) / 1_000_000_000, time.0.max(0) % 1_000_000_000)
+}
+
+impl Engine {
+    /// Finds the engine and agrees on a version of the API.
+    pub(super) async fn connect(options: &Options) -> Result<Self, Failure> {
+        let address = Address::find(options.docker.host.as_deref())?;
+        let mut engine =
+            Self { address, prefix: String::new(), is_podman: false, repeats_lines: false, clock_offset: 0 };
+        let (head, body) = engine.get("/version").await?.into_parts();
+        let date = head.headers.get(DATE).and_then(|date| jiff::fmt::rfc2822::parse(date.to_str().ok()?).ok());
+        let offset = date.map(|date| date.timestamp().duration_since(jiff::Timestamp::now()));
+        engine.clock_offset =
+            offset.filter(|offset| offset.unsigned_abs() > DATE_MARGIN).map_or(0, |o| o.as_nanos() as i64);
+        let version: Version = body.json().await?;
+        let parse = |text: &str| {
+            text.split_once('.').and_then(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?)))
+        };
+        let newest = parse(&version.api_version).unwrap_or(PREFERRED_VERSION);
+        let (major, minor) = PREFERRED_VERSION.min(newest).max(parse(&version.min_api_version).unwrap_or_default());
+        let chosen = variable("DOCKER_API_VERSION").unwrap_or(format!("{major}.{minor}"));
+        engine.prefix = format!("/v{}", http::escape(chosen.trim_start_matches('v')));
+        engine.is_podman = version.components.iter().any(|component| component["Name"] == "Podman Engine");
+        engine.repeats_lines = newest < REWORKED_VERSION && !engine.is_podman;
+        Ok(engine)
+    }
+
+    /// The time of the engine's clock.
+    pub(super) fn now(&self) -> Timestamp {
+        Timestamp(Timestamp::now().0.saturating_add(self.clock_offset))
+    }
+
+    pub(super) async fn list(&self) -> Result<Vec<Summary>, Failure> {
+        self.get("/containers/json?all=1").await?.into_body().json().await
+    }
+
+    pub(super) async fn inspect(&self, id: &str) -> Result<Details, Failure> {
+        self.get(&format!("/containers/{}/json", http::escape(id))).await?.into_body().json().await
+    }
+
+    /// The events from a moment ago on.
+    pub(super) async fn events(&self) -> Result<JsonLines, Failure> {
+        let since = seconds(self.now().saturating_sub(DATE_MARGIN));
+        Ok(JsonLines::new(
+            self.get(&target("/events", &[("since", &since), ("filters", EVENT_FILTERS)])).await?.into_body(),
+        ))
+    }
+
+    pub(super) async fn logs(&self, id: &str, start: Start, follow: bool) -> Result<Body, Failure> {
+        let parameters = [
+            ("stdout", "1"),
+            ("stderr", "1"),
+            ("timestamps", "1"),
+            ("follow", if follow { "1" } else { "" }),
+            ("since", &start.since.map(seconds).unwrap_or_default()),
+            ("tail", &start.tail.map(|lines| lines.to_string()).unwrap_or_default()),
+        ];
+        Ok(self.get(&target(&format!("/containers/{}/logs", http::escape(id)), &parameters)).await?.into_body())
+    }
+
+    /// Sends a request on a connection of its own.
+    async fn get(&self, path: &str) -> Result<Response<Body>, Failure> {
+        let url = &self.address.url;
+        let failed = |error: &dyn std::error::Error| {
+            Failure::temporary(format!("the Docker engine at {url} does not answer: {}", root_cause(error)))
+        };
+        let exchange = async {
+            let socket = TokioIo::new(self.address.connect().await?);
+            let (mut sender, connection) =
+                hyper::client::conn::http1::handshake(socket).await.map_err(|e| failed(&e))?;
+            // It ends with the response, which also reports its errors.
+            tokio::spawn(connection);
+            let request = Request::get(format!("{}{path}", self.prefix)).header(HOST, "docker");
+            let request = request.body(Empty::<Bytes>::new()).map_err(|error| failed(&error))?;
+            sender.send_request(request).await.map_err(|error| failed(&error))
+        };
+        let response = tokio::time::timeout(http::TIMEOUT, exchange).await.map_err(|e| failed(&e))??.map(Body::new);
+        let status = response.status();
+        if status.is_success() {
+            return Ok(response);
+        }
+        let mut text = format!("the Docker engine answers {status}: {}", response.into_body().message().await);
+        if text.contains("client version") && variable("DOCKER_API_VERSION").is_some() {
+            text.push_str("; unset DOCKER_API_VERSION");
+        }
+        let failure = if status.is_client_error() { Failure::lasting(text) } else { Failure::temporary(text) };
+        Err(Failure { status: Some(status.as_u16()), ..failure })
+    }
+}

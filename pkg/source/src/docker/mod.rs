@@ -1,0 +1,298 @@
+//! Finds the containers of a Docker or Podman engine, and starts a reader for each.
+//!
+//! The events are opened before the list is read, so a container that starts in between is not
+//! missed. The list is read again regularly, because events do get lost.
+
+mod address;
+pub(crate) mod compose;
+mod container;
+mod decoder;
+mod engine;
+mod rotation;
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tailwater_model::format::format_count;
+use tailwater_model::{Backoff, Timestamp};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use self::compose::Project;
+use self::container::{ContainerReader, News, service_name};
+use self::engine::{Engine, Event, LabelMap, Summary, label};
+use crate::context::{BACKOFF, Context, Failure};
+use crate::sink::Claim;
+use crate::timed::forget_missing;
+use crate::{Error, NoticeKind, Options};
+
+const LIST_INTERVAL: Duration = Duration::from_secs(30);
+const MIN_ID_DIGITS: usize = 4;
+const MAX_LISTED_NAMES: usize = 20;
+
+pub(crate) enum Selection {
+    /// Containers with any of the names, if there are some, and with all of the labels.
+    Containers {
+        names: Vec<String>,
+        labels: Vec<String>,
+    },
+    Compose(Project),
+}
+
+fn split_list(text: &str) -> Vec<String> {
+    text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
+}
+
+fn has_name(id: &str, name: &str, wanted: &str) -> bool {
+    name == wanted || (wanted.len() >= MIN_ID_DIGITS && id.starts_with(wanted))
+}
+
+async fn list(options: &Options) -> Option<Vec<Summary>> {
+    Engine::connect(options).await.ok()?.list().await.ok()
+}
+
+impl Selection {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let (labels, names): (Vec<_>, _) = split_list(text).into_iter().partition(|part| part.contains('='));
+        let label = |part: &String| part.strip_prefix("label=").filter(|label| !label.is_empty()).map(str::to_owned);
+        let labels = labels.iter().map(label).collect::<Option<_>>();
+        Ok(Self::Containers {
+            names,
+            labels: labels.ok_or("write docker:NAME, docker:label=KEY or docker:label=KEY=VALUE")?,
+        })
+    }
+
+    pub(crate) async fn compose(services: &str, options: &Options) -> Result<Self, Error> {
+        let project = Project::find(split_list(services), &options.docker)?;
+        if let Some(mut known) =
+            project.declared.clone().filter(|known| project.selected.iter().any(|s| !known.contains(s)))
+        {
+            // Files that we were not told of may add services.
+            let running = list(options).await.into_iter().flatten().filter(|found| project.contains(&found.labels));
+            known.extend(running.map(|found| label(&found.labels, compose::SERVICE).to_owned()));
+            if let Some(unknown) = project.selected.iter().find(|service| !known.contains(*service)) {
+                let known = Vec::from_iter(known).join(", ");
+                return Err(Error::Usage(format!("unknown service {unknown:?}; {} has: {known}", project.name)));
+            }
+        }
+        Ok(Self::Compose(project))
+    }
+
+    pub(crate) fn project(&self) -> Option<&str> {
+        if let Self::Compose(project) = self { Some(&project.name) } else { None }
+    }
+
+    fn matches(&self, id: &str, name: &str, found: &LabelMap) -> bool {
+        match self {
+            Self::Containers { names, labels } => {
+                let has_label = |wanted: &String| match wanted.split_once('=') {
+                    Some((key, value)) => found.get(key).is_some_and(|found| found == value),
+                    None => found.contains_key(wanted),
+                };
+                (names.is_empty() || names.iter().any(|wanted| has_name(id, name, wanted)))
+                    && labels.iter().all(has_label)
+            }
+            Self::Compose(project) => {
+                let is_selected = project.selected.iter().any(|service| service == label(found, compose::SERVICE));
+                (project.selected.is_empty() || is_selected) && project.contains(found)
+            }
+        }
+    }
+
+    /// The names of the services and containers. `None` if they cannot be known.
+    pub(crate) async fn services(&self, options: &Options) -> Option<BTreeSet<String>> {
+        let mut known: BTreeSet<_> = match self {
+            Self::Containers { names, .. } => names.iter().cloned().collect(),
+            Self::Compose(project) if project.selected.is_empty() => project.declared.clone()?,
+            Self::Compose(project) => project.selected.iter().cloned().collect(),
+        };
+        for found in list(options).await.iter().flatten().filter(|c| self.matches(&c.id, c.name(), &c.labels)) {
+            known.insert(service_name(found.name(), &found.labels).to_owned());
+            match (self, label(&found.labels, compose::SERVICE), label(&found.labels, compose::NUMBER)) {
+                (Self::Containers { .. }, ..) => known.extend([found.name().to_owned()]),
+                (_, _, "" | "1") => {}
+                (_, service, number) => known.extend(["1", number].map(|number| format!("{service}-{number}"))),
+            }
+        }
+        Some(known)
+    }
+}
+
+/// A container that has a reader.
+struct Known {
+    news: watch::Sender<News>,
+    /// Its compose service and number.
+    replica: (String, String),
+    _claim: Claim,
+}
+
+struct Supervisor {
+    context: Arc<Context>,
+    selection: Selection,
+    known: HashMap<String, Known>,
+    readers: JoinSet<()>,
+    /// The engine's time at the first list. `None` before that.
+    first_listed: Option<Timestamp>,
+    backoff: Backoff,
+}
+
+pub(crate) async fn run(context: Arc<Context>, selection: Selection) {
+    context.mark_started();
+    let (known, readers) = (HashMap::new(), JoinSet::new());
+    let mut supervisor =
+        Supervisor { context: Arc::clone(&context), selection, known, readers, first_listed: None, backoff: BACKOFF };
+    let mut is_retry = false;
+    while let Some(Err(failure)) = context.sink.until_stopped(supervisor.watch(is_retry)).await
+        && context.retry(&context.name, failure, &mut supervisor.backoff).await
+    {
+        is_retry = true;
+    }
+    while supervisor.readers.join_next().await.is_some() {}
+}
+
+impl Supervisor {
+    /// Follows the engine until the connection fails.
+    async fn watch(&mut self, is_retry: bool) -> Result<(), Failure> {
+        let engine = Arc::new(Engine::connect(&self.context.options).await?);
+        if !self.context.options.follow {
+            return self.compare_list(&engine).await;
+        }
+        let mut events = engine.events().await?;
+        if is_retry {
+            self.context.sink.notify(NoticeKind::Info, &self.context.name, "connected to the engine");
+            self.known.values().for_each(|known| known.news.send_modify(|news| news.engine = Arc::clone(&engine)));
+        }
+        self.compare_list(&engine).await?;
+        let mut lists = tokio::time::interval_at(tokio::time::Instant::now() + LIST_INTERVAL, LIST_INTERVAL);
+        lists.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                _ = lists.tick() => {
+                    self.compare_list(&engine).await?;
+                    self.backoff.reset();
+                }
+                Some(_) = self.readers.join_next() => {}
+                event = events.next() => match event {
+                    Ok(Some(event)) => self.handle(&engine, &event),
+                    _ => return Err(Failure::temporary("connection to the engine lost, retrying")),
+                },
+            }
+        }
+    }
+
+    async fn compare_list(&mut self, engine: &Arc<Engine>) -> Result<(), Failure> {
+        let (now, all, is_first) = (engine.now(), engine.list().await?, self.first_listed.is_none());
+        let ids: HashSet<_> = all.iter().map(|found| found.id.as_str()).collect();
+        self.known.retain(|id, _| ids.contains(id.as_str()));
+        if is_first && let Selection::Compose(project) = &mut self.selection {
+            // Under the default name, a project from another folder may run.
+            let own = all.iter().find(|found| project.is_from_file(&found.labels));
+            project.name = own.map_or(project.name.as_str(), |own| label(&own.labels, compose::PROJECT)).to_owned();
+        }
+        let selected: Vec<_> =
+            all.iter().filter(|found| self.selection.matches(&found.id, found.name(), &found.labels)).collect();
+        if is_first {
+            forget_missing(&self.context, |id| ids.contains(id));
+            self.announce(&all, selected.iter().filter(|found| found.is_active()).count());
+        }
+        // A machine has many containers that ended long ago.
+        let is_any =
+            matches!(&self.selection, Selection::Containers { names, labels } if names.is_empty() && labels.is_empty());
+        let skips_ended = is_first && is_any && self.context.options.start.tail.is_some();
+        let mut new = Vec::new();
+        for found in selected {
+            match self.known.get(&found.id) {
+                Some(known) if found.is_active() => {
+                    known.news.send_modify(|news| found.name().clone_into(&mut news.name))
+                }
+                Some(_) => {}
+                None => new.extend(
+                    self.add(engine, &found.id, found.name(), &found.labels).map(|reader| (reader, found.is_active())),
+                ),
+            }
+        }
+        for (mut reader, is_active) in new {
+            self.readers.spawn(async move {
+                if skips_ended && !is_active {
+                    reader.skip_history().await;
+                }
+                reader.run().await;
+            });
+        }
+        self.first_listed.get_or_insert(now);
+        Ok(())
+    }
+
+    fn announce(&self, all: &[Summary], running: usize) {
+        let (sink, follow) = (&self.context.sink, self.context.options.follow);
+        let name = self.selection.project().unwrap_or(&self.context.name);
+        if let Selection::Containers { names, .. } = &self.selection {
+            for wanted in
+                names.iter().filter(|wanted| !all.iter().any(|found| has_name(&found.id, found.name(), wanted)))
+            {
+                let known: Vec<_> = all.iter().take(MAX_LISTED_NAMES).map(Summary::name).collect();
+                let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+                let (kind, next) =
+                    if follow { (NoticeKind::Warning, " yet, waiting") } else { (NoticeKind::Error, "") };
+                sink.notify(kind, wanted, format!("no container has this name{next}; there are: {known}"));
+            }
+        }
+        let command = if self.selection.project().is_some() { "docker compose up" } else { "docker run" };
+        match running {
+            _ if !follow => {}
+            0 => sink.notify(NoticeKind::Info, name, format!("no containers yet, waiting ({command} starts them)")),
+            _ => sink.notify(
+                NoticeKind::Started,
+                name,
+                format!("following {}", format_count(running as u64, "container")),
+            ),
+        }
+    }
+
+    fn handle(&mut self, engine: &Arc<Engine>, Event { action, actor, time }: &Event) {
+        let (id, name) = (&actor.id, label(&actor.attributes, "name").trim_start_matches('/'));
+        // The list has covered the events that the engine replays.
+        if (1..self.first_listed.map_or(0, Timestamp::nanos)).contains(time) && self.known.contains_key(id) {
+            return;
+        }
+        let is_new = matches!(action.as_str(), "start" | "rename") && !self.known.contains_key(id);
+        let reader = (is_new && self.selection.matches(id, name, &actor.attributes))
+            .then(|| self.add(engine, id, name, &actor.attributes));
+        if let Some(known) = self.known.get(id) {
+            known.news.send_modify(|news| {
+                name.clone_into(&mut news.name);
+                news.has_started |= action == "start" && Some(Timestamp(*time)) >= self.first_listed;
+                if action == "die" {
+                    news.exit_code = actor.attributes.get("exitCode").cloned();
+                }
+            });
+        }
+        if let Some(reader) = reader.flatten() {
+            self.readers.spawn(reader.run());
+        }
+        if action == "destroy" {
+            self.known.remove(id);
+        }
+    }
+
+    /// Creates the reader of a container, unless another source reads it.
+    fn add(&mut self, engine: &Arc<Engine>, id: &str, name: &str, labels: &LabelMap) -> Option<ContainerReader> {
+        let claim = self.context.sink.claim(id)?;
+        let (service, number) = (label(labels, compose::SERVICE), label(labels, compose::NUMBER));
+        let (is_service, mut is_scaled) = (self.selection.project().is_some(), false);
+        for Known { news, replica, .. } in self.known.values().filter(|_| is_service && !number.is_empty()) {
+            if replica.0 == service && ![number, ""].contains(&replica.1.as_str()) {
+                news.send_modify(|news| news.is_scaled = true);
+                is_scaled = true;
+            }
+        }
+        let is_scaled = is_scaled || !matches!(number, "" | "1");
+        let news =
+            News { engine: Arc::clone(engine), name: name.to_owned(), is_scaled, exit_code: None, has_started: false };
+        let (news, receiver) = watch::channel(news);
+        self.known
+            .insert(id.to_owned(), Known { news, replica: (service.to_owned(), number.to_owned()), _claim: claim });
+        Some(ContainerReader::new(&self.context, id, receiver, is_service, self.first_listed.is_none()))
+    }
+}

@@ -1,0 +1,191 @@
+//! Follows files by polling, on one thread. Notifications of the kernel end at a rotation, miss new
+//! folders, and do not exist on network file systems.
+//!
+//! Invariants:
+//! * An inode has at most one reader, however many patterns and links lead to it.
+//! * A file is read only while its older rotations have nothing to read.
+//! * Files are found and opened also while the server is away, so rotation cannot take them away.
+
+mod container;
+mod identity;
+mod pattern;
+mod reader;
+mod scan;
+mod tracked;
+
+use std::collections::{HashMap, HashSet};
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+use self::identity::{Inode, Version};
+pub(crate) use self::pattern::Pattern;
+use self::reader::Shared;
+use self::tracked::{Status, Tracked};
+use crate::checkpoint::Position;
+use crate::context::Context;
+use crate::{NoticeKind, Progress, Sink};
+
+const KEY_PREFIX: &str = "file#";
+/// All files are looked at on the same ticks, so that the thread wakes rarely.
+const TICK: Duration = Duration::from_millis(50);
+const MIN_SCAN_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_SCAN_INTERVAL: Duration = Duration::from_secs(1);
+/// Between those limits, scans take this fraction of the time.
+const SCAN_SHARE: u32 = 500;
+const ERROR_DELAY: Duration = Duration::from_secs(1);
+
+pub(crate) struct Files {
+    sink: Arc<Sink>,
+    sources: Vec<(Pattern, Arc<Context>)>,
+    /// Beginnings of the paths that this process writes.
+    own_paths: Vec<PathBuf>,
+    max_open: usize,
+    /// In the order in which they were found.
+    tracked: Vec<Tracked>,
+    /// Files that are not text, with the state in which they were examined.
+    skipped: HashMap<Inode, Version>,
+    /// Paths whose problem has been reported, with the last time it occurred.
+    reported: HashMap<PathBuf, Instant>,
+    shared: Shared,
+    scans: u64,
+}
+
+impl Files {
+    pub(crate) fn new(
+        sink: Arc<Sink>,
+        sources: Vec<(Pattern, Arc<Context>)>,
+        own_paths: Vec<PathBuf>,
+        max_open: usize,
+    ) -> Self {
+        let mut tracked = Vec::new();
+        for (key, position) in sink.checkpoints.with_prefix(KEY_PREFIX) {
+            let Position::File(position) = position else { continue };
+            match sources.iter().find(|(pattern, _)| pattern.matches(Path::new(&position.path))) {
+                Some(source) => tracked.push(Tracked::new(source, key, position)),
+                None if !Path::new(&position.path).exists() => sink.send(Progress::removal(&key)),
+                None => {}
+            }
+        }
+        tracked.sort_by_key(|file| file.position.found);
+        let (skipped, reported) = (HashMap::new(), HashMap::new());
+        Self { sink, sources, own_paths, max_open, tracked, skipped, reported, shared: Shared::new(), scans: 0 }
+    }
+
+    /// Reads until the sink is stopped, or all files are read once. It blocks.
+    pub(crate) fn run(mut self) {
+        let follows = self.sources.iter().any(|(_, context)| context.options.follow);
+        self.scan();
+        self.sources.iter().for_each(|(_, context)| context.mark_started());
+        for file in &mut self.tracked {
+            let is_resumed = file.position.found < file.context.started.0;
+            if is_resumed && file.context.options.repeats_history && !file.is_rotated() {
+                let _reported_by_the_next_look = file.repeat_history(&mut self.shared);
+            }
+        }
+        let mut next_scan = Instant::now() + MIN_SCAN_INTERVAL;
+        loop {
+            let (now, is_last) = (Instant::now(), self.sink.is_stopped());
+            if self.has_replaced() || (follows && (is_last || now >= next_scan)) {
+                self.scan();
+                // A huge tree must leave time for reading.
+                let interval = (now.elapsed() * SCAN_SHARE).clamp(MIN_SCAN_INTERVAL, MAX_SCAN_INTERVAL);
+                next_scan = now + interval.max(now.elapsed() * 4);
+            }
+            if is_last {
+                self.tracked.iter_mut().for_each(|file| file.next_look = now);
+            }
+            let has_more = self.look() || self.has_replaced();
+            if is_last || (!follows && !has_more) {
+                return self.tracked.iter_mut().for_each(Tracked::close);
+            }
+            let pause = async { if has_more { self.sink.room().await } else { self.sink.stopped().await } };
+            let _elapsed = Handle::current().block_on(async { tokio::time::timeout(TICK, pause).await });
+        }
+    }
+
+    fn has_replaced(&self) -> bool {
+        self.tracked.iter().any(|file| file.status == Status::Replaced)
+    }
+
+    fn open_files(&self) -> usize {
+        self.tracked.iter().filter(|file| file.reader.is_some()).count()
+    }
+
+    /// Reads once from each file that is due. Returns true if there is more to read.
+    fn look(&mut self) -> bool {
+        let (now, mut open) = (Instant::now(), self.open_files());
+        let is_crowded = open >= self.max_open;
+        let mut due: Vec<_> =
+            self.tracked.iter_mut().filter(|file| file.is_readable() && file.next_look <= now).collect();
+        let (mut behind, mut errors) = (HashSet::new(), Vec::new());
+        if due.iter().any(|file| file.version.is_none()) {
+            // Families take turns when there is not room for all. The sort keeps the order in each.
+            let turn = fastrand::u64(..);
+            due.sort_by_cached_key(|file| {
+                xxhash_rust::xxh3::xxh3_64_with_seed(file.family.as_os_str().as_encoded_bytes(), turn)
+            });
+        }
+        let mut has_room = true;
+        for file in due {
+            has_room = self.sink.has_room();
+            if !has_room {
+                break;
+            }
+            let mut result = Ok(());
+            if file.reader.is_none() && (open < self.max_open || behind.is_empty()) {
+                (result, open) = (file.open(), open + 1);
+            }
+            if behind.is_empty() || !behind.contains(&file.family) {
+                result = result.and_then(|()| file.look(&mut self.shared, now));
+            }
+            if let Err(error) = result {
+                file.close();
+                (file.version, file.next_look) = (None, now + ERROR_DELAY);
+                errors.push((file.location.clone(), error));
+            } else if file.version.is_none() {
+                behind.insert(Arc::clone(&file.family));
+            } else if is_crowded {
+                file.close();
+            }
+        }
+        errors.into_iter().for_each(|(path, error)| self.report_error(path, &error));
+        !has_room || !behind.is_empty()
+    }
+
+    /// Reports a problem once, for as long as it lasts.
+    fn report_error(&mut self, path: PathBuf, error: &io::Error) {
+        if error.kind() == io::ErrorKind::NotFound || self.reported.insert(path.clone(), Instant::now()).is_some() {
+            return;
+        }
+        let text = match error.kind() {
+            io::ErrorKind::PermissionDenied => format!("cannot be read: no permission. {}", permission_advice(&path)),
+            _ => format!("cannot be read: {error}"),
+        };
+        self.sink.notify(NoticeKind::Error, &path.into_os_string().to_string_lossy(), text);
+    }
+}
+
+/// Names the group or user that may read a path, or the folder that hides it.
+fn permission_advice(path: &Path) -> String {
+    const GROUP_MAY_READ: u32 = 0o040;
+    let name = |table: &str, id: u32| {
+        let (table, id) = (std::fs::read_to_string(table).unwrap_or_default(), id.to_string());
+        let row = table.lines().find(|row| row.split(':').nth(2) == Some(&id));
+        row.and_then(|row| row.split(':').next()).unwrap_or(&id).to_owned()
+    };
+    match path.ancestors().find_map(|path| Some((path, path.metadata().ok()?))) {
+        Some((_, metadata)) if metadata.mode() & GROUP_MAY_READ != 0 && metadata.gid() != 0 => {
+            format!("Join its group: sudo usermod -aG {} $USER, then log in again", name("/etc/group", metadata.gid()))
+        }
+        Some((path, metadata)) => {
+            format!("Only the user {} may read {}", name("/etc/passwd", metadata.uid()), path.display())
+        }
+        None => String::new(),
+    }
+}

@@ -1,0 +1,159 @@
+//! The files that a path, a folder or a pattern selects, and the names that rotation gives them.
+
+use std::collections::{BTreeSet, HashSet};
+use std::fs::{self, Metadata};
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use globset::{GlobBuilder, GlobMatcher};
+
+use super::container::PodFile;
+
+const MAX_DEPTH: usize = 64;
+/// Most entries of folders that one pattern may visit.
+const MAX_ENTRIES: usize = 1_000_000;
+
+pub(crate) struct Pattern {
+    /// The user's text as an absolute path.
+    pub(crate) path: PathBuf,
+    /// The part of `path` before the first wildcard.
+    root: PathBuf,
+    /// Matches paths relative to `root`.
+    glob: Option<GlobMatcher>,
+    depth: usize,
+    includes_hidden: bool,
+    excludes: Vec<GlobMatcher>,
+}
+
+#[derive(Default)]
+pub(super) struct Listing {
+    pub(super) files: Vec<(PathBuf, Metadata)>,
+    pub(super) errors: Vec<(PathBuf, io::Error)>,
+    /// Visited folders, because links may form a cycle.
+    folders: HashSet<(u64, u64)>,
+    entries: usize,
+}
+
+fn glob(text: &str) -> Result<GlobMatcher, String> {
+    Ok(GlobBuilder::new(text).literal_separator(true).build().map_err(|error| error.to_string())?.compile_matcher())
+}
+
+impl Pattern {
+    pub(crate) fn parse(text: &str, excludes: &[String]) -> Result<Self, String> {
+        let wildcard = text.find(['*', '?', '{', '[']).filter(|_| !Path::new(text).exists());
+        let (root, rest) =
+            text.split_at(wildcard.map_or(text.len(), |at| text[..at].rfind('/').map_or(0, |at| at + 1)));
+        // A shell does not expand the tilde of a quoted pattern.
+        let in_home = root.strip_prefix("~/").and_then(|root| Some(std::env::home_dir()?.join(root)));
+        let root = std::path::absolute(in_home.unwrap_or_else(|| Path::new(".").join(root)));
+        let root: PathBuf = root.map_err(|error| error.to_string())?.components().collect();
+        let exclude = |text: &String| {
+            let anywhere = if text.starts_with('/') { "" } else { "**/" };
+            glob(&format!("{anywhere}{}", text.trim_start_matches("./").trim_end_matches('/')))
+        };
+        Ok(Self {
+            path: root.join(rest).components().collect(),
+            root,
+            glob: wildcard.map(|_| glob(rest.trim_end_matches('/'))).transpose()?,
+            depth: if rest.contains("**") { MAX_DEPTH } else { rest.split('/').count() },
+            includes_hidden: rest.split('/').any(|part| part.starts_with('.')),
+            excludes: excludes.iter().map(exclude).collect::<Result<_, _>>()?,
+        })
+    }
+
+    pub(super) fn is_excluded(&self, path: &Path) -> bool {
+        self.excludes.iter().any(|exclude| exclude.is_match(path))
+    }
+
+    /// Returns true if the path or a folder above it is selected.
+    pub(super) fn matches(&self, path: &Path) -> bool {
+        let Ok(relative) = path.strip_prefix(&self.root) else { return false };
+        let mut parts = relative.ancestors().filter(|part| !part.as_os_str().is_empty());
+        self.glob.as_ref().is_none_or(|glob| parts.any(|part| glob.is_match(part))) && !self.is_excluded(path)
+    }
+
+    /// The name of a selected file for people.
+    pub(super) fn name_of(&self, path: &Path) -> String {
+        let relative = path.strip_prefix(&self.root).ok().filter(|relative| !relative.as_os_str().is_empty());
+        relative.map(Path::as_os_str).or(path.file_name()).unwrap_or_default().to_string_lossy().into_owned()
+    }
+
+    pub(super) fn list(&self) -> Listing {
+        let mut listing = Listing::default();
+        self.visit(self.root.clone(), self.glob.is_none(), 0, &mut listing);
+        listing.files.sort_unstable_by(|a, b| a.0.as_os_str().cmp(b.0.as_os_str()));
+        listing
+    }
+
+    fn visit(&self, path: PathBuf, is_selected: bool, depth: usize, listing: &mut Listing) {
+        let result = match fs::metadata(&path) {
+            _ if self.is_excluded(&path) => Ok(()),
+            Ok(metadata) if metadata.is_file() && is_selected => return listing.files.push((path, metadata)),
+            Ok(metadata) if metadata.is_dir() => {
+                let is_new = depth < MAX_DEPTH && listing.folders.insert((metadata.dev(), metadata.ino()));
+                if is_new { self.visit_folder(&path, is_selected, depth + 1, listing) } else { Ok(()) }
+            }
+            Ok(_) if depth == 0 => Err(io::Error::other("it is not a file or folder")),
+            other => other.map(drop),
+        };
+        listing.errors.extend(result.err().filter(|error| error.kind() != io::ErrorKind::NotFound).map(|e| (path, e)));
+    }
+
+    fn visit_folder(&self, folder: &Path, is_selected: bool, depth: usize, listing: &mut Listing) -> io::Result<()> {
+        for entry in fs::read_dir(folder)? {
+            listing.entries += 1;
+            if listing.entries > MAX_ENTRIES {
+                return Err(io::Error::other("the pattern visits more than a million files; narrow it"));
+            }
+            let entry = entry?;
+            if entry.file_name().as_encoded_bytes().starts_with(b".") && !self.includes_hidden {
+                continue;
+            }
+            let path = entry.path();
+            let is_match = |glob: &GlobMatcher| glob.is_match(path.strip_prefix(&self.root).unwrap_or(&path));
+            let is_selected = is_selected || self.glob.as_ref().is_some_and(is_match);
+            if is_selected || (depth < self.depth && entry.file_type().is_ok_and(|kind| !kind.is_file())) {
+                self.visit(path, is_selected, depth, listing);
+            }
+        }
+        Ok(())
+    }
+
+    /// The names of the present files, and of their services.
+    pub(crate) fn services(&self) -> BTreeSet<String> {
+        let names = |(path, _): (PathBuf, _)| match PodFile::of(&path) {
+            Some(pod) => [pod.app().to_owned(), pod.name()],
+            None => [service_name(&path), self.name_of(&path)],
+        };
+        self.list().files.into_iter().flat_map(names).collect()
+    }
+}
+
+/// Returns true for additions such as `.1`, `-20260102`, `.2026-01-02T15` and `.old`.
+fn is_rotation_suffix(suffix: &[u8]) -> bool {
+    match suffix {
+        b".old" | b".bak" => true,
+        [b'.' | b'-' | b'_', b'0'..=b'9', rest @ ..] => {
+            rest.iter().all(|b| b.is_ascii_digit() || b".-_:TZ".contains(b))
+        }
+        _ => false,
+    }
+}
+
+pub(super) fn is_rotation_of(path: &Path, original: &Path) -> bool {
+    let [path, original] = [path, original].map(|path| path.as_os_str().as_encoded_bytes());
+    path.strip_prefix(original).is_some_and(is_rotation_suffix)
+}
+
+/// The path that a file and all its rotations have in common.
+pub(super) fn without_rotation(path: &Path) -> PathBuf {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let end = (1..name.len()).find(|at| is_rotation_suffix(&name.as_bytes()[*at..]));
+    end.map_or_else(|| path.to_owned(), |end| path.with_file_name(&name[..end]))
+}
+
+/// The name of a file without its extension and rotation.
+pub(super) fn service_name(path: &Path) -> String {
+    without_rotation(path).file_stem().unwrap_or_default().to_string_lossy().into_owned()
+}

@@ -1,0 +1,271 @@
+//! Reads one open file from a position on.
+//!
+//! Invariants:
+//! * Each read also fetches the bytes before it and compares them, so a truncation is noticed even
+//!   if the file has grown past the offset since.
+//! * A line that an earlier run may have sent gets the time, and ends the entry, as it did then.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use encoding_rs::WINDOWS_1252;
+use tailwater_model::Timestamp;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::container::{PodFile, Record};
+use super::identity::{self, HEAD_BYTES, MARK_BYTES};
+use super::pattern::service_name;
+use crate::assembler::{Assembler, Pieces, UniqueTimes};
+use crate::checkpoint::{FilePosition, TimedRange};
+use crate::context::Context;
+use crate::lines::{self, EncodingChoice, Line, LineReader, Windows1252Evidence};
+use crate::pipe::{line_reader, report_encoding};
+use crate::{Chunk, FileFormat};
+
+/// Fewer zeros at the start may be UTF-16.
+const HOLE: &[u8] = &[0; 4];
+/// Times advance by a nanosecond per byte, but a huge line must not move them into the future.
+const MAX_TIME_STEP: u64 = 1 << 16;
+
+/// The resources that all files share.
+pub(super) struct Shared {
+    buffer: Vec<u8>,
+    /// The time after the last line. It keeps the order from a rotated file to the next.
+    pub(super) next_time: i64,
+}
+
+impl Shared {
+    pub(super) fn new() -> Self {
+        Self { buffer: vec![0; MARK_BYTES + Chunk::TARGET_BYTES], next_time: 0 }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Read {
+    More,
+    End,
+    /// The file does not have the bytes that were read before.
+    Replaced,
+}
+
+/// The state for the records of a container runtime.
+#[derive(Default)]
+struct Records {
+    /// For each output, an incomplete line with its offset.
+    pieces: [(Pieces, u64); 2],
+    times: [UniqueTimes; 2],
+    /// The last time, and the offset of the first record that has it.
+    latest: (Timestamp, u64),
+}
+
+pub(super) struct FileReader {
+    pub(super) file: File,
+    pub(super) head: Vec<u8>,
+    /// Offset of the next read.
+    pub(super) offset: u64,
+    pub(super) assembler: Assembler<TimedRange>,
+    context: Arc<Context>,
+    name: String,
+    /// The bytes before `offset`.
+    last_bytes: Vec<u8>,
+    lines: LineReader,
+    sent: VecDeque<TimedRange>,
+    records: Option<Records>,
+    is_at_end: bool,
+}
+
+/// Returns true if the lines of a file have times of their own.
+pub(super) fn has_records(context: &Context, path: &Path) -> bool {
+    match context.options.file_format {
+        FileFormat::Auto => PodFile::of(path).is_some(),
+        format => format == FileFormat::Container,
+    }
+}
+
+impl FileReader {
+    pub(super) fn new(context: &Arc<Context>, name: &str, file: File, position: &FilePosition) -> io::Result<Self> {
+        let (path, options) = (Path::new(&position.path), &context.options);
+        let records = has_records(context, path).then(Records::default);
+        let (pod, service) = (records.as_ref().and_then(|_| PodFile::of(path)), service_name(path));
+        let stream = |output: &&str| match &pod {
+            Some(pod) => pod.stream(context, &position.path, output),
+            None => context.stream(
+                name,
+                &[("service_name", &service), ("job", "files"), ("filename", &position.path), ("stream", output)],
+                &[],
+            ),
+        };
+        let outputs: &[&str] = if records.is_some() { &["stdout", "stderr"] } else { &[""] };
+        let mut assembler = Assembler::new(context);
+        assembler.set_streams(&outputs.iter().map(stream).collect::<Vec<_>>());
+        let (mut lines, head) = (line_reader(context), identity::head(&file)?);
+        if !options.follow && options.encoding == EncodingChoice::Auto && Windows1252Evidence::of(&file)?.holds() {
+            lines.assume(WINDOWS_1252);
+        }
+        lines.seek(&head, position.offset);
+        Ok(Self {
+            last_bytes: identity::before(&file, position.offset)?,
+            file,
+            head,
+            offset: position.offset,
+            assembler,
+            context: Arc::clone(context),
+            name: name.to_owned(),
+            lines,
+            sent: position.sent.iter().copied().collect(),
+            records,
+            is_at_end: true,
+        })
+    }
+
+    /// Reads once, at most up to the offset `end`, and moves `position` past the complete entries.
+    pub(super) fn read(&mut self, shared: &mut Shared, end: u64, position: &mut FilePosition) -> io::Result<Read> {
+        let known = self.last_bytes.len();
+        let start = self.offset - known as u64;
+        let wanted = known + end.saturating_sub(self.offset).min(Chunk::TARGET_BYTES as u64) as usize;
+        let length = self.file.read_at(&mut shared.buffer[..wanted], start)?;
+        let head = identity::head(&self.file)?;
+        let is_same_head =
+            head.starts_with(&self.head) && head.len() as u64 >= (start + length as u64).min(HEAD_BYTES as u64);
+        if !is_same_head || !shared.buffer[..length].starts_with(&self.last_bytes) {
+            return Ok(Read::Replaced);
+        }
+        (position.head, self.head) = ((head.len(), xxh3_64(&head)), head);
+        let used = known + self.push_bytes(&shared.buffer[known..length]);
+        self.offset = start + used as u64;
+        shared.buffer[used.saturating_sub(MARK_BYTES)..used].clone_into(&mut self.last_bytes);
+        self.is_at_end = self.offset >= end || length == known;
+        self.push_lines(shared);
+        self.advance(position, &shared.buffer[..used]);
+        if self.is_at_end {
+            self.lines.shrink();
+        }
+        Ok(if self.is_at_end { Read::End } else { Read::More })
+    }
+
+    /// Passes bytes to the line reader, except the zeros that a writer leaves before its lines
+    /// after a truncation. Returns how many are used.
+    fn push_bytes(&mut self, mut bytes: &[u8]) -> usize {
+        let choice = self.context.options.encoding;
+        if choice != EncodingChoice::Raw && lines::newline_of(&self.head, choice).len() == 1 {
+            let zeros = bytes.iter().take_while(|byte| **byte == 0).count();
+            if zeros > 0 && self.lines.unfinished().is_empty() && (self.offset > 0 || bytes.starts_with(HOLE)) {
+                self.lines.seek(&self.head, self.offset + zeros as u64);
+                return zeros;
+            }
+            bytes = memchr::memmem::find(bytes, b"\n\0").map_or(bytes, |at| &bytes[..=at]);
+        }
+        self.assembler.chunk.reserve(bytes.len() + self.lines.unfinished().len());
+        self.lines.push_bytes(bytes);
+        bytes.len()
+    }
+
+    fn push_lines(&mut self, shared: &mut Shared) {
+        shared.next_time = shared.next_time.max(Timestamp::now().0);
+        while let Ok(Some(line)) = self.lines.next_line() {
+            let (start, end) = (line.source.start, line.source.end);
+            if self.push_record(&line).is_some() {
+                continue;
+            }
+            while self.sent.pop_front_if(|range| range.end <= start).is_some() {}
+            let sent = self.sent.front().filter(|range| range.start <= start);
+            let time = sent.map_or(shared.next_time, |range| range.time.saturating_add_unsigned(start - range.start));
+            shared.next_time += (end - start).min(MAX_TIME_STEP) as i64;
+            let mark = TimedRange { start, end, time, ends_entry: false };
+            self.assembler.push(0, Timestamp(time), &line.text, line.size(), mark);
+            if sent.is_some_and(|range| range.ends_entry && range.end == end) {
+                self.assembler.release_all();
+            }
+        }
+        report_encoding(&self.context, &self.name, &mut self.lines);
+    }
+
+    /// Returns `None` if the line is plain text.
+    fn push_record(&mut self, line: &Line) -> Option<()> {
+        let records = self.records.as_mut()?;
+        let Record { time, output, text, is_last_piece } = Record::parse(&line.text)?;
+        if records.latest.0 != time {
+            records.latest = (time, line.source.start);
+        }
+        let (pieces, start) = &mut records.pieces[output];
+        if pieces.time.is_none() {
+            *start = line.source.start;
+        }
+        pieces.add(time, &text, self.context.options.max_line_bytes);
+        if is_last_piece {
+            self.complete_record(output);
+        }
+        Some(())
+    }
+
+    fn complete_record(&mut self, output: usize) {
+        let Some(records) = &mut self.records else { return };
+        let (pieces, start) = &mut records.pieces[output];
+        let since = self.context.start.since.filter(|_| !self.context.is_resumed);
+        if let Some(time) = pieces.time.take().filter(|time| Some(*time) >= since) {
+            // The range is empty, because a record's own time need not be saved.
+            let mark = TimedRange { start: *start, end: *start, time: 0, ends_entry: false };
+            self.assembler.release_before(time);
+            self.assembler.push(output, records.times[output].next(time), &pieces.text, pieces.size, mark);
+        }
+        pieces.text.clear();
+        pieces.size = 0;
+    }
+
+    /// Returns true if bytes were read that are not in a complete entry.
+    pub(super) fn has_unfinished(&self) -> bool {
+        self.complete_offset() < self.offset
+    }
+
+    /// Completes the last line, although it has no newline.
+    pub(super) fn finish(&mut self, shared: &mut Shared) {
+        self.lines.end();
+        self.push_lines(shared);
+        self.lines.seek(&self.head, self.offset);
+        (0..2).for_each(|output| self.complete_record(output));
+        self.assembler.release_all();
+    }
+
+    /// The offset before which all lines are in complete entries.
+    fn complete_offset(&self) -> u64 {
+        let records = self.records.iter().flat_map(|records| {
+            let incomplete = records.pieces.iter().filter_map(|(pieces, start)| pieces.time.map(|_| *start));
+            // Equal times are numbered from the first of them on.
+            incomplete.chain((!self.is_at_end).then_some(records.latest.1))
+        });
+        self.assembler.held().map(|mark| mark.start).chain(records).fold(self.lines.offset(), u64::min)
+    }
+
+    /// Moves the position. `recent` are the bytes before the next read.
+    fn advance(&self, position: &mut FilePosition, recent: &[u8]) {
+        let offset = self.complete_offset();
+        if offset > position.offset {
+            let end = recent.len().checked_sub((self.offset - offset) as usize);
+            let range = end.and_then(|end| Some(end.checked_sub(offset.min(MARK_BYTES as u64) as usize)?..end));
+            let from_file = || xxh3_64(&identity::before(&self.file, offset).unwrap_or_default());
+            (position.offset, position.mark) = (offset, range.map_or_else(from_file, |range| xxh3_64(&recent[range])));
+        }
+    }
+
+    /// Removes the complete entries, and returns them with their times. Moves `position` past them.
+    pub(super) fn take(&mut self, position: &mut FilePosition) -> (Chunk, Vec<TimedRange>) {
+        self.advance(position, &self.last_bytes);
+        let (chunk, mut ranges) = self.assembler.take();
+        ranges.retain(|range| range.start < range.end);
+        ranges.dedup_by(|next, range| {
+            let continues =
+                next.time.wrapping_sub_unsigned(next.start) == range.time.wrapping_sub_unsigned(range.start);
+            range.end = if continues { next.end } else { range.end };
+            continues
+        });
+        ranges.shrink_to_fit();
+        if let Some(last) = ranges.last_mut() {
+            last.ends_entry = true;
+        }
+        (chunk, ranges)
+    }
+}

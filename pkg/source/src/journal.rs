@@ -1,0 +1,345 @@
+//! Reads systemd's journal through `journalctl`, which knows every file format and permission.
+
+use std::borrow::Cow;
+use std::process::Stdio;
+use std::sync::Arc;
+
+use serde::Deserialize;
+use tailwater_model::Timestamp;
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::process::Command;
+
+use crate::assembler::{Assembler, ClockCheck, UniqueTimesByStream, wait_until};
+use crate::checkpoint::{JournalPosition, Position};
+use crate::context::{BACKOFF, Context, Failure, first_of};
+use crate::lines::{EncodingChoice, LineReader};
+use crate::notice::{clock_time, gap_text};
+use crate::pipe::READ_BYTES;
+use crate::{NoticeKind, Progress, Start, syslog};
+
+/// Longest entry as JSON, in which a byte may take four.
+const MAX_ENTRY_BYTES: usize = 64 << 20;
+const MAX_ERROR_BYTES: u64 = 4 << 10;
+const FIELDS: &str = "--output-fields=MESSAGE,PRIORITY,SYSLOG_IDENTIFIER,UNIT,_SYSTEMD_UNIT,_SYSTEMD_USER_UNIT,\
+                      _COMM,_PID,_TRANSPORT,_HOSTNAME";
+/// Groups that may read the whole journal.
+const READERS: [&str; 4] = ["root", "systemd-journal", "adm", "wheel"];
+
+/// Arguments of `journalctl` that select entries.
+pub(crate) struct Filter(Vec<String>);
+
+impl Filter {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let argument = |part: &str| match part.split_once('=').unwrap_or(("unit", part)) {
+            (key @ ("unit" | "user-unit" | "identifier" | "priority" | "directory"), value) => {
+                Ok(format!("--{key}={value}"))
+            }
+            (key, _) => Err(format!("{key:?} is no filter; write a unit, or identifier=, priority= or user-unit=")),
+        };
+        text.split(',').filter(|part| !part.is_empty()).map(argument).collect::<Result<_, _>>().map(Self)
+    }
+}
+
+/// The value of a field.
+#[derive(Default, Deserialize, PartialEq)]
+#[serde(untagged)]
+enum Value {
+    Text(String),
+    /// Text with control characters, or not in UTF-8.
+    Bytes(Vec<u8>),
+    Repeated(Vec<Value>),
+    #[default]
+    Missing,
+}
+
+impl Value {
+    /// The first value, if it is text.
+    fn text(&self) -> &str {
+        match self {
+            Self::Text(text) => text,
+            Self::Bytes(bytes) => str::from_utf8(bytes).unwrap_or_default(),
+            Self::Repeated(values) => values.first().map_or("", Self::text),
+            Self::Missing => "",
+        }
+    }
+
+    /// All values, one per line.
+    fn bytes(&self) -> Cow<'_, [u8]> {
+        match self {
+            Self::Bytes(bytes) => bytes.into(),
+            Self::Repeated(values) => values.iter().map(Self::bytes).collect::<Vec<_>>().join(&b'\n').into(),
+            _ => self.text().as_bytes().into(),
+        }
+    }
+}
+
+#[derive(Deserialize)]
+struct Record {
+    #[serde(rename = "__CURSOR")]
+    cursor: String,
+    #[serde(rename = "__REALTIME_TIMESTAMP")]
+    microseconds: String,
+    #[serde(rename = "MESSAGE", default)]
+    message: Value,
+    #[serde(flatten)]
+    origin: Origin,
+}
+
+/// The fields that determine the stream.
+#[derive(Default, Deserialize, PartialEq)]
+#[serde(default, rename_all = "SCREAMING_SNAKE_CASE")]
+struct Origin {
+    priority: Value,
+    syslog_identifier: Value,
+    /// The unit that a message of systemd itself is about.
+    #[serde(rename = "UNIT")]
+    subject: Value,
+    #[serde(rename = "_SYSTEMD_UNIT")]
+    unit: Value,
+    #[serde(rename = "_SYSTEMD_USER_UNIT")]
+    user_unit: Value,
+    #[serde(rename = "_COMM")]
+    command: Value,
+    #[serde(rename = "_PID")]
+    pid: Value,
+    #[serde(rename = "_TRANSPORT")]
+    transport: Value,
+    #[serde(rename = "_BOOT_ID")]
+    boot_id: Value,
+    #[serde(rename = "_HOSTNAME")]
+    host: Value,
+}
+
+impl Origin {
+    fn stream(&self, context: &Context) -> Arc<crate::Stream> {
+        let (pid, identifier) = (self.pid.text(), self.syslog_identifier.text());
+        let unit =
+            first_of(&[if pid == "1" { self.subject.text() } else { "" }, self.user_unit.text(), self.unit.text()]);
+        let service = first_of(&[unit.trim_end_matches(".service"), identifier, self.command.text(), "journal"]);
+        let labels = [
+            ("service_name", service),
+            ("job", "systemd-journal"),
+            ("unit", unit),
+            ("syslog_identifier", identifier),
+            ("host", self.host.text()),
+        ];
+        let level = self.priority.text().parse().map_or("", syslog::level);
+        let metadata =
+            [("level", level), ("pid", pid), ("transport", self.transport.text()), ("boot_id", self.boot_id.text())];
+        context.stream(service, &labels, &metadata)
+    }
+}
+
+/// The way in which a run of `journalctl` begins.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    /// The history before the position, for printing.
+    History,
+    /// At the cursor, whose own entry must come first. `--after-cursor` can drop an entry.
+    Cursor,
+    /// At the time of a cursor that `journalctl` does not accept.
+    Time,
+    New,
+}
+
+struct Journal {
+    context: Arc<Context>,
+    filter: Filter,
+    key: Arc<str>,
+    mode: Mode,
+    /// The position after the last entry that was read.
+    position: JournalPosition,
+    /// The positions after each entry that has not been sent.
+    unsent: Vec<JournalPosition>,
+    /// The time and count of the saved position, at which the numbering of equal times continues.
+    resumed_at: (i64, i64),
+    origin: Option<(Origin, Arc<crate::Stream>)>,
+    assembler: Assembler<()>,
+    times: UniqueTimesByStream,
+    clock: ClockCheck,
+}
+
+pub(crate) async fn run(context: Arc<Context>, filter: Filter) {
+    context.mark_started();
+    check_groups(&context).await;
+    let key: Arc<str> = format!("{}#cursor", context.key).into();
+    let position = match context.sink.checkpoints.get(&key) {
+        Some(Position::Journal(position)) => position,
+        _ => JournalPosition::default(),
+    };
+    let mut journal = Journal {
+        context: Arc::clone(&context),
+        filter,
+        key,
+        mode: Mode::History,
+        resumed_at: (position.time, position.count),
+        position,
+        unsent: Vec::new(),
+        origin: None,
+        assembler: Assembler::new(&context),
+        times: UniqueTimesByStream::default(),
+        clock: ClockCheck::default(),
+    };
+    if context.options.repeats_history && !journal.position.cursor.is_empty() {
+        let _reported_by_the_next_run = journal.read().await;
+        journal.times = UniqueTimesByStream::default();
+    }
+    let mut backoff = BACKOFF;
+    loop {
+        let before = journal.position.cursor.clone();
+        if journal.mode != Mode::Time {
+            journal.mode = if before.is_empty() { Mode::New } else { Mode::Cursor };
+        }
+        let Err(failure) = journal.read().await else { return };
+        if journal.position.cursor != before {
+            backoff.reset();
+        }
+        if journal.mode == Mode::Cursor && failure.text.contains("cursor") {
+            let time = clock_time(Timestamp(journal.position.time));
+            let text = format!("the journal does not know the saved cursor; going on by time at {time}");
+            context.sink.notify(NoticeKind::Warning, &context.name, text);
+            journal.mode = Mode::Time;
+        } else if !context.retry(&context.name, failure, &mut backoff).await {
+            return;
+        }
+    }
+}
+
+/// Warns users who see only their own entries. `journalctl --quiet` does not.
+async fn check_groups(context: &Context) {
+    if context.options.journal_directory.is_none()
+        && !rustix::process::geteuid().is_root()
+        && let Ok(groups) = Command::new("id").arg("-Gn").output().await
+        && !String::from_utf8_lossy(&groups.stdout).split_whitespace().any(|group| READERS.contains(&group))
+    {
+        let text = "only your own entries can be read. For all, join the group systemd-journal or adm: \
+                    sudo usermod -aG systemd-journal $USER, then log in again";
+        context.sink.notify(NoticeKind::Warning, &context.name, text);
+    }
+}
+
+impl Journal {
+    fn command(&self, follow: bool) -> Command {
+        let options = &self.context.options;
+        let mut command = Command::new("journalctl");
+        // Without --merge, --follow leaves out earlier boots.
+        command.args(["--output=json", "--all", "--quiet", "--no-pager", "--merge", FIELDS]).args(&self.filter.0);
+        if let Some(directory) = &options.journal_directory {
+            command.arg("--directory").arg(directory);
+        }
+        let start = match self.mode {
+            Mode::History => options.start,
+            Mode::Cursor => Start::default(),
+            Mode::Time => Start { tail: None, since: Some(Timestamp(self.position.time)) },
+            Mode::New if self.context.start.tail == Some(0) => Start { tail: None, since: Some(self.context.started) },
+            Mode::New => self.context.start,
+        };
+        let microseconds = start.since.map(|since| since.0.max(0) / 1000);
+        command
+            .arg(start.tail.map_or("--no-tail".to_owned(), |lines| format!("--lines={}", lines.min(i32::MAX as u64))))
+            .args(microseconds.map(|time| format!("--since=@{}.{:06}", time / 1_000_000, time % 1_000_000)))
+            .args((self.mode == Mode::Cursor).then(|| format!("--cursor={}", self.position.cursor)))
+            .args(follow.then_some("--follow"));
+        // Its own process group keeps Ctrl-C from ending it first.
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0).kill_on_drop(true);
+        command
+    }
+
+    /// Runs `journalctl` once. Returns an error if it is to be run again.
+    async fn read(&mut self) -> Result<(), Failure> {
+        let follow = self.context.options.follow && self.mode != Mode::History;
+        let mut child = self.command(follow).spawn().map_err(|error| {
+            Failure::lasting(format!("cannot run journalctl: {error}; it is part of the package systemd"))
+        })?;
+        let (Some(out), Some(mut err)) = (child.stdout.take(), child.stderr.take()) else { return Ok(()) };
+        let errors = tokio::spawn(async move {
+            let mut text = Vec::new();
+            let _partial = (&mut err).take(MAX_ERROR_BYTES).read_to_end(&mut text).await;
+            let _discarded = tokio::io::copy(&mut err, &mut tokio::io::sink()).await;
+            String::from_utf8_lossy(&text).trim().to_owned()
+        });
+        self.read_output(out).await;
+        match self.context.sink.until_stopped(child.wait()).await {
+            None => Ok(()),
+            Some(Ok(status)) if status.success() && !follow => Ok(()),
+            Some(_) => {
+                let errors = errors.await.unwrap_or_default();
+                Err(Failure::temporary(format!("journalctl has ended: {}", first_of(&[&errors, "no reason given"]))))
+            }
+        }
+    }
+
+    async fn read_output(&mut self, mut out: impl AsyncRead + Unpin) {
+        let sink = Arc::clone(&self.context.sink);
+        let (mut reader, mut buffer) = (LineReader::new(EncodingChoice::Raw, MAX_ENTRY_BYTES), vec![0; READ_BYTES]);
+        loop {
+            tokio::select! {
+                biased;
+                () = sink.stopped() => break,
+                length = out.read(&mut buffer) => match length {
+                    Ok(length @ 1..) => reader.push_bytes(&buffer[..length]),
+                    _ => break,
+                },
+                () = wait_until(self.assembler.deadline()) => self.assembler.release_due(),
+            }
+            while let Ok(Some(line)) = reader.next_line() {
+                match serde_json::from_slice(&line.text) {
+                    Ok(record) => self.push(record),
+                    Err(_) => sink.report_dropped(&self.context.name, 1, "an entry is damaged or larger than 64 MiB"),
+                }
+            }
+            self.send();
+            sink.room().await;
+        }
+        self.assembler.release_all();
+        self.send();
+    }
+
+    fn push(&mut self, Record { cursor, microseconds, message, origin }: Record) {
+        let context = &self.context;
+        let time = microseconds.parse().map_or_else(|_| Timestamp::now(), |us: i64| Timestamp(us.saturating_mul(1000)));
+        let previous = Timestamp(self.position.time);
+        match self.mode {
+            Mode::History if time > previous => return,
+            Mode::Time if time <= previous => return,
+            Mode::Cursor if cursor == self.position.cursor => return self.mode = Mode::New,
+            Mode::Cursor => {
+                let text = gap_text(previous, time, "the journal has deleted entries");
+                context.sink.notify(NoticeKind::Gap, &context.name, text);
+            }
+            _ => {}
+        }
+        self.origin.take_if(|(known, _)| *known != origin);
+        let (_, stream) = self.origin.get_or_insert_with(|| {
+            let stream = origin.stream(context);
+            self.assembler.set_streams(std::slice::from_ref(&stream));
+            self.assembler.chunk.stream_bytes += syslog::STREAM_BYTES;
+            (origin, stream)
+        });
+        let mut unique = self.times.next(&stream.labels, time);
+        if self.mode != Mode::History {
+            self.mode = Mode::New;
+            self.clock.check(context, &context.name, time, previous);
+            if time.0 == self.resumed_at.0 {
+                unique.0 = unique.0.saturating_add(self.resumed_at.1);
+            }
+            let count = if time == previous { self.position.count + 1 } else { 1 };
+            let first = if self.position.cursor.is_empty() { time.0 } else { self.position.first };
+            self.position = JournalPosition { cursor, time: time.0, count, first };
+            self.unsent.push(self.position.clone());
+        }
+        let text = message.bytes();
+        self.assembler.release_before(time);
+        self.assembler.push(0, unique, &text, text.len() as u64, ());
+    }
+
+    fn send(&mut self) {
+        let (mut chunk, marks) = self.assembler.take();
+        if self.mode == Mode::History {
+            chunk.stored_from = Some(Timestamp(self.position.first));
+        } else if let Some(position) = self.unsent.drain(..marks.len()).next_back() {
+            chunk.progress = Progress::to(&self.key, Position::Journal(position));
+        }
+        self.context.sink.send(chunk);
+    }
+}

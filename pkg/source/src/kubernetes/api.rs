@@ -1,0 +1,177 @@
+//! Requests to the API server. The crate `kube` finds the cluster and logs in.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use hyper::Request;
+use hyper::header::RETRY_AFTER;
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::{Client, Config};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use super::objects::PodList;
+use crate::KubernetesOptions;
+use crate::context::Failure;
+use crate::http::{self, Body, escape, root_cause, target};
+
+/// Most requests that wait for the head of their response.
+const MAX_OPENING: usize = 10;
+const MAX_RETRY_AFTER: u64 = 300;
+const PAGE_SIZE: &str = "500";
+
+pub(super) struct Api {
+    /// `None` if the next request has to log in.
+    client: Mutex<Option<Client>>,
+    options: KubernetesOptions,
+    url: String,
+    /// Empty for all namespaces.
+    pub(super) namespace: String,
+    /// True before version 1.29, whose kubelets go silent when they rotate a log.
+    pub(super) misses_rotations: bool,
+    opening: Semaphore,
+}
+
+/// The path of a kind of object in a namespace, or in all.
+pub(super) fn path(group: &str, namespace: &str, plural: &str) -> String {
+    let root = if group.is_empty() { "/api/v1".to_owned() } else { format!("/apis/{group}/v1") };
+    if namespace.is_empty() {
+        format!("{root}/{plural}")
+    } else {
+        format!("{root}/namespaces/{}/{plural}", escape(namespace))
+    }
+}
+
+async fn load(options: &KubernetesOptions) -> Result<Config, Failure> {
+    let listed = std::env::var_os("KUBECONFIG").filter(|list| !list.is_empty());
+    let files: Vec<PathBuf> = match (&options.kubeconfig, listed) {
+        (Some(file), _) => vec![file.clone()],
+        (None, Some(list)) => std::env::split_paths(&list).collect(),
+        (None, None) => vec![std::env::home_dir().unwrap_or_default().join(".kube/config")],
+    };
+    let names = files.iter().map(|file| file.display().to_string()).collect::<Vec<_>>().join(", ");
+    if options.kubeconfig.is_none() && !files.iter().any(|file| file.exists()) {
+        return Config::incluster().map_err(|error| {
+            Failure::lasting(format!(
+                "no kubeconfig at {names}, and not in a cluster ({error}); --kubeconfig names a file"
+            ))
+        });
+    }
+    // The lines after the first quote the file, which holds secrets.
+    let invalid = |error: String| {
+        Failure::lasting(format!("the kubeconfig {names}: {}", error.lines().next().unwrap_or_default()))
+    };
+    let mut merged = Kubeconfig::default();
+    for file in files.iter().filter(|file| options.kubeconfig.is_some() || file.exists()) {
+        merged = Kubeconfig::read_from(file).and_then(|next| merged.merge(next)).map_err(|e| invalid(e.to_string()))?;
+    }
+    let contexts: Vec<_> = merged.contexts.iter().map(|context| context.name.as_str()).collect();
+    let wanted = options.context.as_deref().or(merged.current_context.as_deref()).unwrap_or_default();
+    if !contexts.contains(&wanted) {
+        return Err(invalid(format!("it has no context {wanted:?}; --context takes: {}", contexts.join(", "))));
+    }
+    let choice = KubeConfigOptions { context: options.context.clone(), ..KubeConfigOptions::default() };
+    Config::from_custom_kubeconfig(merged, &choice).await.map_err(|error| invalid(error.to_string()))
+}
+
+async fn log_in(mut config: Config) -> Result<Client, Failure> {
+    let _already_installed = rustls::crypto::ring::default_provider().install_default();
+    // Retries are reported, so they are ours.
+    config.default_retry = false;
+    let means = match (&config.auth_info.exec, &config.auth_info.auth_provider) {
+        (Some(exec), _) => format!(" with the program {:?}", exec.command.as_deref().unwrap_or_default()),
+        (_, Some(provider)) => {
+            format!(" with the auth-provider {:?} (oidc and oauth need an exec plugin)", provider.name)
+        }
+        _ => String::new(),
+    };
+    let failed = |error: String| Failure::lasting(format!("cannot log in to the cluster{means}: {error}"));
+    let client = tokio::task::spawn_blocking(|| Client::try_from(config).map_err(|error| error.to_string())).await;
+    client.map_err(|error| error.to_string()).flatten().map_err(failed)
+}
+
+impl Api {
+    pub(super) async fn connect(options: &KubernetesOptions) -> Result<Self, Failure> {
+        let config = load(options).await?;
+        let namespace = options.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
+        let mut api = Self {
+            options: options.clone(),
+            url: config.cluster_url.to_string(),
+            namespace: if options.all_namespaces { String::new() } else { namespace },
+            client: Mutex::new(Some(log_in(config).await?)),
+            misses_rotations: false,
+            opening: Semaphore::new(MAX_OPENING),
+        };
+        match api.get("/version", "", "").await {
+            Ok(body) => {
+                let version: serde_json::Value = body.json().await.unwrap_or_default();
+                let minor = version["minor"].as_str().and_then(|minor| minor.trim_end_matches('+').parse::<u32>().ok());
+                api.misses_rotations = minor.is_some_and(|minor| minor < 29);
+            }
+            Err(failure) if failure.status.is_none() => return Err(failure),
+            Err(_) => {}
+        }
+        Ok(api)
+    }
+
+    /// The client, with new credentials if the old ones were refused or have expired.
+    async fn client(&self) -> Result<Client, Failure> {
+        let known = self.client.lock().clone();
+        if let Some(client) = known.filter(|client| client.valid_until().is_none_or(|end| end > jiff::Timestamp::now()))
+        {
+            return Ok(client);
+        }
+        let config = load(&self.options).await?;
+        if config.cluster_url.to_string() != self.url {
+            return Err(Failure::lasting("the current context has moved to another cluster; name one with --context"));
+        }
+        let client = log_in(config).await?;
+        Ok(self.client.lock().insert(client).clone())
+    }
+
+    /// Sends a request that needs a `right`, such as `get pods/log`, in a namespace.
+    pub(super) async fn get(&self, target: &str, right: &str, namespace: &str) -> Result<Body, Failure> {
+        let failed = |error: &dyn std::error::Error| {
+            Failure::temporary(format!("cannot reach the cluster at {}: {}", self.url, root_cause(error)))
+        };
+        let _permit = self.opening.acquire().await;
+        let request = Request::get(target).body(kube::client::Body::empty()).map_err(|error| failed(&error))?;
+        let response = tokio::time::timeout(http::TIMEOUT, self.client().await?.send(request)).await;
+        let (head, body) = response.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?.into_parts();
+        if head.status.is_success() {
+            return Ok(Body::new(body));
+        }
+        let message = Body::new(body).message().await;
+        let failure = match head.status.as_u16() {
+            401 => {
+                *self.client.lock() = None;
+                Failure::lasting(format!("the cluster refuses the credentials ({message}); log in again"))
+            }
+            403 => {
+                let scope = if namespace.is_empty() { "-A".to_owned() } else { format!("-n {namespace}") };
+                Failure::lasting(format!("{message}. Check with: kubectl auth can-i {right} {scope}"))
+            }
+            _ => {
+                let seconds = head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+                let delay = seconds.map(|seconds| Duration::from_secs(seconds.clamp(1, MAX_RETRY_AFTER)));
+                Failure { delay, ..Failure::temporary(format!("the cluster answers {}: {message}", head.status)) }
+            }
+        };
+        Err(Failure { status: Some(head.status.as_u16()), ..failure })
+    }
+
+    /// All pages of the pods that have the labels.
+    pub(super) async fn list_pods(&self, selector: &str) -> Result<PodList, Failure> {
+        let mut all = PodList::default();
+        loop {
+            let parameters = [("labelSelector", selector), ("limit", PAGE_SIZE), ("continue", &all.metadata.next_page)];
+            let target = target(&path("", &self.namespace, "pods"), &parameters);
+            let page: PodList = self.get(&target, "list pods", &self.namespace).await?.json().await?;
+            all.metadata = page.metadata;
+            all.items.extend(page.items);
+            if all.metadata.next_page.is_empty() {
+                return Ok(all);
+            }
+        }
+    }
+}

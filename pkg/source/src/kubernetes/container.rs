@@ -1,0 +1,397 @@
+//! Reads one container of a pod through all its runs.
+//!
+//! The API returns the current run and the one before. The end of a response says nothing about the
+//! container, so its status decides what follows. That status may lag behind a restart.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tailwater_model::format::format_count;
+use tailwater_model::{Timestamp, with_jitter};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::api::{Api, path};
+use super::objects::{ContainerStatus, Pod, StateDetails};
+use crate::NoticeKind;
+use crate::context::{BACKOFF, Context, Failure};
+use crate::http::{Body, escape, target};
+use crate::lines::{EncodingChoice, LineReader};
+use crate::notice::ordinal;
+use crate::timed::{End, TimedInput, parse_time, split_time};
+
+/// A run that ended within this time before the first look is read too.
+const RECENT_CRASH: Duration = Duration::from_secs(600);
+/// Connections die without a sign, so each is replaced within this time.
+const CONNECTION_LIFE: Duration = Duration::from_secs(3600);
+/// The shortest silence that suggests a missed rotation.
+const MIN_SILENCE: Duration = Duration::from_secs(5);
+const DEFAULT_GRACE_SECONDS: u32 = 30;
+const GRACE_MARGIN: Duration = Duration::from_secs(5);
+/// Room for the timestamp before a line.
+const TIME_BYTES: usize = 64;
+
+/// The log that a request asks for.
+#[derive(Clone, Copy)]
+struct Run {
+    /// The number of restarts before it.
+    number: u64,
+    is_previous: bool,
+    /// True if its last line is complete without a newline.
+    has_ended: bool,
+    /// Leave the response if it lacks the known lines, because it may be that of a later run.
+    may_be_later: bool,
+}
+
+pub(super) struct ContainerReader {
+    context: Arc<Context>,
+    api: Arc<Api>,
+    updates: watch::Receiver<Arc<Pod>>,
+    pod: Arc<Pod>,
+    name: String,
+    input: TimedInput,
+    existed: bool,
+    /// The run and container ID at the last look.
+    announced: Option<(u64, String)>,
+    /// The last notice about a waiting container.
+    waiting_notice: String,
+    /// True if the last response ended normally, or there is no log.
+    is_caught_up: bool,
+    /// The average time between lines.
+    usual_pause: Duration,
+}
+
+impl ContainerReader {
+    pub(super) fn new(
+        context: &Arc<Context>,
+        api: &Arc<Api>,
+        updates: watch::Receiver<Arc<Pod>>,
+        name: &str,
+        existed: bool,
+    ) -> Self {
+        let pod = Arc::clone(&updates.borrow());
+        let mut input = TimedInput::new(context, &format!("{}/{name}", pod.metadata.uid), existed);
+        input.position.name = format!("{}/{name}", pod.metadata.name);
+        input.note_creation(parse_time(pod.metadata.creation_timestamp.as_bytes()));
+        Self {
+            context: Arc::clone(context),
+            api: Arc::clone(api),
+            updates,
+            pod,
+            name: name.to_owned(),
+            input,
+            existed,
+            announced: None,
+            waiting_notice: String::new(),
+            is_caught_up: true,
+            usual_pause: Duration::ZERO,
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        let (context, mut updates) = (Arc::clone(&self.context), self.updates.clone());
+        let grace = self.pod.spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS);
+        let expiry = async {
+            while updates.changed().await.is_ok() {}
+            sleep(Duration::from_secs(grace.into()) + GRACE_MARGIN).await;
+            // Lines that wait for a slow server cannot be asked for again.
+            while !context.sink.has_room() && context.pause(GRACE_MARGIN).await {}
+        };
+        tokio::select! {
+            () = Box::pin(self.follow()) => {}
+            () = expiry => self.is_caught_up = !self.input.was_paused,
+            () = context.sink.stopped() => {}
+        }
+        self.input.finish();
+        if self.is_deleted() && !context.sink.is_stopped() {
+            if !self.is_caught_up {
+                self.input
+                    .notify(NoticeKind::Gap, "lines may be missing: the pod was deleted before it was read to its end");
+            } else if !self.input.position.ended && self.announced.is_some() {
+                self.input.notify(NoticeKind::Ended, "pod deleted");
+            }
+            self.input.forget();
+        }
+    }
+
+    fn is_deleted(&self) -> bool {
+        self.updates.has_changed().is_err()
+    }
+
+    async fn follow(&mut self) {
+        let (context, mut backoff, mut permit) = (Arc::clone(&self.context), BACKOFF, None);
+        loop {
+            let is_last = self.is_deleted() || !context.options.follow;
+            let pod = Arc::clone(&self.updates.borrow_and_update());
+            self.pod = Arc::clone(&pod);
+            let (status, latest, mut delay) = (pod.status_of(&self.name), self.input.position.latest, Duration::MAX);
+            if let Some(status) = status.filter(|status| self.has_unread_lines(status)) {
+                if permit.is_none() {
+                    self.is_caught_up = false;
+                    permit = context.stream_permit(&self.input.position.name).await;
+                    continue;
+                }
+                let result = self.read_runs(status).await;
+                if self.input.position.latest > latest {
+                    backoff.reset();
+                }
+                delay = backoff.next_delay();
+                match result {
+                    Ok(End::Reopen) => continue,
+                    Ok(End::Broken) if !context.options.follow => {
+                        self.input.notify(NoticeKind::Error, "connection lost")
+                    }
+                    Ok(End::Broken) => self.input.report_lost_connection(),
+                    Ok(_) => {}
+                    // The watch is about to report another state, or the deletion.
+                    Err(Failure { status: Some(400), text, .. }) if text.contains(" in pod ") => {}
+                    Err(Failure { status: Some(404), text, .. })
+                        if text.contains(&format!("{:?}", pod.metadata.name)) => {}
+                    Err(failure) => {
+                        let name = if failure.status.is_some() { &self.input.position.name } else { &context.name };
+                        context.sink.notify(NoticeKind::Error, name, failure.text);
+                        if let Some(pause) = failure.delay.filter(|_| !is_last || failure.status == Some(429)) {
+                            sleep(pause).await;
+                            continue;
+                        }
+                    }
+                }
+            } else if self.input.position.run.is_none() {
+                // Its first run begins after our start.
+                (self.existed, self.input.tail, self.input.repeats_history) = (false, None, false);
+            }
+            if !status.is_some_and(|status| self.has_unread_lines(status)) {
+                permit = None;
+            }
+            status.inspect(|status| self.report_waiting(status));
+            if is_last {
+                return;
+            }
+            let _either = timeout(delay, self.updates.changed()).await;
+        }
+    }
+
+    fn has_unread_lines(&self, ContainerStatus { state, last_state, restart_count, .. }: &ContainerStatus) -> bool {
+        let position = &self.input.position;
+        let is_read = position.ended && position.run >= Some(*restart_count) && !self.input.repeats_history;
+        match state.running {
+            Some(_) => !(is_read && self.has_pod_ended()),
+            None => !is_read && (state.terminated.is_some() || last_state.terminated.is_some()),
+        }
+    }
+
+    fn has_pod_ended(&self) -> bool {
+        matches!(self.pod.status.phase.as_str(), "Succeeded" | "Failed")
+    }
+
+    /// Reads the rest of the previous run if there is one, and then the current run.
+    async fn read_runs(&mut self, status: &ContainerStatus) -> Result<End, Failure> {
+        if self.announced.is_some() || self.is_deleted() {
+            self.check_identity().await?;
+        }
+        let (count, is_waiting) = (status.restart_count, status.state.waiting.is_some());
+        let is_recent = |end: &&StateDetails| {
+            parse_time(end.finished_at.as_bytes()).is_none_or(|time| Timestamp::now().since(time) < RECENT_CRASH)
+        };
+        let has_crashed = status.last_state.terminated.as_ref().filter(is_recent).is_some();
+        let previous = Run { number: count.saturating_sub(1), is_previous: true, has_ended: true, may_be_later: false };
+        let has_ended = status.state.running.is_none() || self.has_pod_ended();
+        let mut current = Run { number: count, is_previous: false, has_ended, may_be_later: true };
+        if self.input.repeats_history {
+            if has_crashed && !is_waiting && self.read(previous).await.is_ok() {
+                self.input.repeats_history = true;
+            }
+            self.read(current).await?;
+        }
+        if has_crashed || status.state.terminated.as_ref().filter(is_recent).is_some_and(|end| end.exit_code != 0) {
+            self.input.tail = None;
+        }
+        if self.announced.is_none() && !self.existed {
+            self.input.notify(NoticeKind::Started, "container started");
+        }
+        let (announced, id) = self.announced.get_or_insert_with(|| (count, status.container_id.clone())).clone();
+        // While a container waits, both requests return the same run.
+        let oldest_readable = if is_waiting { count } else { previous.number };
+        let position = &self.input.position;
+        let oldest_unread = position.run.map(|run| run + u64::from(position.ended)).or((!self.existed).then_some(0));
+        if let Some(missed @ 1..) = oldest_unread.map(|unread| oldest_readable.saturating_sub(unread)) {
+            let text = format!(
+                "{} could not be read: it restarted more than once between two looks",
+                format_count(missed, "run")
+            );
+            self.input.notify(NoticeKind::Gap, text);
+            (self.input.position.run, self.input.position.ended) = (Some(oldest_readable), false);
+        }
+        if oldest_readable < count
+            && oldest_unread.map_or(has_crashed || self.context.is_resumed, |unread| unread < count)
+        {
+            match self.read(previous).await {
+                Ok(Some(End::Closed) | None) => {}
+                Ok(Some(end)) => return Ok(end),
+                Err(Failure { status: Some(200 | 400), text, .. }) => {
+                    self.input.notify(NoticeKind::Gap, format!("lines of the previous run may be missing: {text}"));
+                }
+                Err(failure) => return Err(failure),
+            }
+        }
+        if announced < count || (has_crashed && !is_waiting && oldest_unread.is_none_or(|unread| unread < count)) {
+            let reason = status.last_state.terminated.as_ref().map(|end| format!(" ({})", end.exit_text()));
+            self.input
+                .notify(NoticeKind::Info, format!("restarted{}, {} time", reason.unwrap_or_default(), ordinal(count)));
+        } else if id != status.container_id {
+            self.input.position.known_run = None;
+        }
+        self.announced = Some((count, status.container_id.clone()));
+        current.number = count.max(self.input.position.run.unwrap_or(0));
+        current.has_ended &= current.number == count;
+        let end = self.read_current(current).await?;
+        if let Some(ended) = status.state.terminated.as_ref().filter(|_| self.input.position.ended) {
+            self.input.notify(NoticeKind::Ended, format!("container ended with {}", ended.exit_text()));
+        }
+        Ok(end)
+    }
+
+    /// Reads the current run, which may be the one after that of the status.
+    async fn read_current(&mut self, mut run: Run) -> Result<End, Failure> {
+        if let Some(end) = self.read(run).await? {
+            return Ok(end);
+        }
+        // If the previous run has the known lines, this was a restart and not a rotation.
+        match self.read(Run { is_previous: true, has_ended: true, ..run }).await {
+            Ok(Some(End::Closed)) if self.input.has_overlapped => (run.number, run.has_ended) = (run.number + 1, false),
+            Ok(Some(End::Broken)) => return Ok(End::Broken),
+            _ => {}
+        }
+        Ok(self.read(Run { may_be_later: false, ..run }).await?.unwrap_or(End::Reopen))
+    }
+
+    fn pod_path(&self) -> String {
+        format!("{}/{}", path("", &self.pod.metadata.namespace, "pods"), escape(&self.pod.metadata.name))
+    }
+
+    /// Fails if another pod has taken the name, or the pod is gone.
+    async fn check_identity(&self) -> Result<(), Failure> {
+        let metadata = &self.pod.metadata;
+        let present: Pod = match self.api.get(&self.pod_path(), "get pods", &metadata.namespace).await {
+            Err(Failure { status: Some(403), .. }) if !self.is_deleted() => return Ok(()),
+            body => body?.json().await?,
+        };
+        let replaced =
+            Failure { status: Some(404), ..Failure::temporary(format!("{:?} is another pod", metadata.name)) };
+        if present.metadata.uid == metadata.uid { Ok(()) } else { Err(replaced) }
+    }
+
+    /// Reads one response. Returns `None` if it was left because of [`Run::may_be_later`].
+    async fn read(&mut self, run: Run) -> Result<Option<End>, Failure> {
+        let (start, is_history) = (self.input.request(), self.input.repeats_history);
+        let follow = self.context.options.follow && !run.has_ended && !is_history && !self.is_deleted();
+        let since = start.since.and_then(|since| jiff::Timestamp::from_second(since.0 / 1_000_000_000).ok());
+        let parameters = [
+            ("container", self.name.as_str()),
+            ("timestamps", "true"),
+            ("follow", if follow { "true" } else { "" }),
+            ("previous", if run.is_previous { "true" } else { "" }),
+            ("sinceTime", &since.map(|since| since.to_string()).unwrap_or_default()),
+            ("tailLines", &start.tail.map(|lines| lines.to_string()).unwrap_or_default()),
+        ];
+        let target = target(&format!("{}/log", self.pod_path()), &parameters);
+        let body = self.api.get(&target, "get pods/log", &self.pod.metadata.namespace).await?;
+        self.set_stream(run.number);
+        self.input.begin(self.input.position.known_run == Some(run.number));
+        if !is_history {
+            (self.input.position.run, self.input.position.ended) = (Some(run.number), false);
+        }
+        let result = self.read_lines(body, run, follow).await;
+        self.is_caught_up = matches!(result, Ok(Some(End::Closed)));
+        // An error in the body means that the node has deleted this log.
+        self.input.position.ended |= !is_history && run.has_ended && (self.is_caught_up || result.is_err());
+        self.input.finish();
+        result
+    }
+
+    async fn read_lines(&mut self, mut body: Body, run: Run, follow: bool) -> Result<Option<End>, Failure> {
+        let mut lines = LineReader::new(EncodingChoice::Raw, self.context.options.max_line_bytes + TIME_BYTES);
+        let (replace_at, mut is_closed, mut error) = (Instant::now() + with_jitter(CONNECTION_LIFE), false, None);
+        let mut previous = None;
+        while !is_closed {
+            let is_at_risk = follow && self.api.misses_rotations && self.input.position.latest > 0;
+            let silent_at = Instant::now() + (3 * self.usual_pause).max(MIN_SILENCE);
+            match self.input.receive(&mut body, if is_at_risk { replace_at.min(silent_at) } else { replace_at }).await {
+                Ok(bytes) => lines.push_bytes(&bytes),
+                Err(End::Closed) => {
+                    is_closed = true;
+                    // A load balancer may end a response normally in the middle of a line.
+                    if run.has_ended || self.is_deleted() || split_time(lines.unfinished()).is_none() {
+                        lines.end();
+                    }
+                }
+                Err(end) => {
+                    self.usual_pause = (2 * self.usual_pause).clamp(MIN_SILENCE / 2, CONNECTION_LIFE);
+                    return Ok(Some(end));
+                }
+            }
+            while let Ok(Some(line)) = lines.next_line() {
+                // The kubelet's own errors come last and lack the newline. Other text without a
+                // time is the rest of a long line that the other output has interrupted.
+                let rest = previous.filter(|_| !is_closed).map(|time| (time, &line.text[..]));
+                let Some((time, text)) = split_time(&line.text).or(rest) else {
+                    error = Some(String::from_utf8_lossy(&line.text).into_owned()).filter(|text| text.contains(' '));
+                    continue;
+                };
+                if run.may_be_later && self.input.is_after_gap(time) {
+                    return Ok(None);
+                }
+                if let Some(previous) = previous.replace(time).filter(|_| self.input.new_lines > 0) {
+                    self.usual_pause = (7 * self.usual_pause + time.since(previous).min(CONNECTION_LIFE)) / 8;
+                }
+                self.input.push(0, time, text, line.size() - (line.text.len() - text.len()) as u64);
+            }
+        }
+        let failure =
+            error.map(|text| Failure { status: Some(200), ..Failure::temporary(format!("the node reports: {text}")) });
+        failure.map_or(Ok(Some(End::Closed)), Err)
+    }
+
+    fn set_stream(&mut self, restarts: u64) {
+        let (pod, restarts) = (&self.pod, restarts.to_string());
+        let job = format!("{}/{}", pod.metadata.namespace, self.name);
+        let mut labels = self.context.kept_labels(&pod.metadata.labels);
+        labels.extend([
+            ("service_name", pod.service_name()),
+            ("job", &job),
+            ("namespace", &pod.metadata.namespace),
+            ("container", &self.name),
+            ("app", pod.app()),
+            ("node_name", &pod.spec.node_name),
+            // The reader's own host changes with each pod of an agent.
+            ("host", &pod.spec.node_name),
+        ]);
+        let mut metadata = vec![("pod_uid", pod.metadata.uid.as_str()), ("restart", &restarts)];
+        let per_pod = if self.context.options.kubernetes.pod_as_metadata { &mut metadata } else { &mut labels };
+        per_pod.push(("pod", &pod.metadata.name));
+        self.input.set_streams(&[self.context.stream(&self.input.position.name, &labels, &metadata)]);
+    }
+
+    /// Explains once per change why a container does not run.
+    fn report_waiting(&mut self, status: &ContainerStatus) {
+        let Some(StateDetails { reason, message, .. }) = &status.state.waiting else { return };
+        let text = match (reason.as_str(), &status.last_state.terminated) {
+            ("" | "ContainerCreating" | "PodInitializing", _) => return,
+            ("CrashLoopBackOff", Some(end)) => {
+                // The message is `back-off 1m20s restarting failed container…`.
+                let delay = message.split(' ').find_map(|word| word.parse::<jiff::SignedDuration>().ok());
+                let next = delay.map(|delay| format!(", next try in about {} s", delay.as_secs())).unwrap_or_default();
+                format!(
+                    "restarts again and again ({}, last {}{next})",
+                    format_count(status.restart_count, "time"),
+                    end.exit_text()
+                )
+            }
+            _ => format!("cannot start: {reason}: {message}").trim_end_matches([':', ' ']).to_owned(),
+        };
+        if text != self.waiting_notice {
+            self.input.notify(NoticeKind::Warning, &text);
+            self.waiting_notice = text;
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Sources of log lines: files, programs, Docker, Compose, Kubernetes, the journal and syslog.
+//!
+//! [`Sources`] run side by side and put [`Chunk`]s and [`Notice`]s into the queues of a [`Sink`].
+//! A chunk carries the position after its lines, which the consumer reports to [`Checkpoints`] once
+//! they are stored.
+//!
+//! The rules that sources share are written once: `assembler` (times, long lines), `multiline`,
+//! `timed` (resuming by time), `sink` (full queues) and `context` (labels, retries).
+
+mod assembler;
+mod checkpoint;
+mod chunk;
+mod context;
+mod docker;
+mod file;
+mod http;
+mod journal;
+#[cfg(feature = "kubernetes")]
+mod kubernetes;
+mod ledger;
+pub mod lines;
+mod multiline;
+mod notice;
+mod options;
+mod pipe;
+mod process;
+mod queue;
+mod sink;
+mod sources;
+mod syslog;
+#[cfg(test)]
+mod testing;
+mod text_file;
+mod timed;
+
+pub use checkpoint::{Checkpoints, Progress};
+pub use chunk::{Chunk, Entry, Stream};
+pub use docker::compose::COMPOSE_FILES;
+pub use ledger::{Counts, Ledger};
+pub use notice::{Notice, NoticeKind};
+pub use options::{DockerOptions, FileFormat, KubernetesOptions, Multiline, Options, Start};
+pub use process::Program;
+pub use queue::{Event, Queue};
+pub use sink::Sink;
+pub use sources::Sources;
+pub use text_file::{read_text, read_yaml};
+
+/// Reason why sources cannot start. Later failures are notices.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A source, an option or a file that the user named is invalid.
+    #[error("{0}")]
+    Usage(String),
+    /// Another process holds the state file.
+    #[error(
+        "another tailwater command uses the state file {}\n  end it, or give this one its own with --state FILE",
+        .0.display()
+    )]
+    StateInUse(std::path::PathBuf),
+    /// The state file cannot be read or written.
+    #[error("cannot use the state file {}: {source}\n  --state FILE names another", path.display())]
+    State {
+        /// The state file.
+        path: std::path::PathBuf,
+        /// The error of the operating system.
+        source: std::io::Error,
+    },
+}

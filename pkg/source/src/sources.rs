@@ -1,0 +1,170 @@
+//! The sources of a command: their syntax, the names of their services, and running them together.
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::FileTypeExt as _;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustix::process::{Resource, getrlimit, setrlimit};
+use tokio::task::JoinSet;
+
+use crate::context::Context;
+#[cfg(feature = "kubernetes")]
+use crate::kubernetes;
+use crate::{Error, NoticeKind, Options, Sink, docker, file, journal, pipe, syslog};
+
+/// Time for an engine or a cluster to name its services.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+enum Kind {
+    Files(file::Pattern),
+    /// A named pipe, or standard input.
+    Pipe(Option<PathBuf>),
+    Docker(docker::Selection),
+    #[cfg(feature = "kubernetes")]
+    Kubernetes(kubernetes::Selection),
+    Journal(journal::Filter),
+    Syslog(Vec<syslog::Address>),
+}
+
+struct Source {
+    text: String,
+    kind: Kind,
+    options: Arc<Options>,
+}
+
+impl Source {
+    /// The identity of the source in the state file. `None` if it has no positions.
+    fn key(&self) -> Option<String> {
+        let (text, options) = (&self.text, &self.options);
+        let path = |path: &Option<PathBuf>| {
+            path.as_ref().and_then(|path| std::path::absolute(path).ok()).map(|path| path.display().to_string())
+        };
+        let scope = match &self.kind {
+            Kind::Pipe(_) | Kind::Syslog(_) => return None,
+            Kind::Files(pattern) => return Some(format!("files {}", pattern.path.display())),
+            Kind::Docker(selection) => vec![options.docker.host.clone(), selection.project().map(str::to_owned)],
+            #[cfg(feature = "kubernetes")]
+            Kind::Kubernetes(_) => {
+                let cluster = &options.kubernetes;
+                let namespace = if cluster.all_namespaces { Some("*".to_owned()) } else { cluster.namespace.clone() };
+                vec![path(&cluster.kubeconfig), cluster.context.clone(), namespace]
+            }
+            Kind::Journal(_) => vec![path(&options.journal_directory)],
+        };
+        Some(scope.into_iter().flatten().fold(text.clone(), |key, part| format!("{key} {part}")))
+    }
+
+    /// The names of the present services and inputs. `None` if they cannot be known.
+    async fn services(&self) -> Option<BTreeSet<String>> {
+        let names = match &self.kind {
+            Kind::Files(pattern) => pattern.services(),
+            Kind::Docker(selection) => selection.services(&self.options).await?,
+            #[cfg(feature = "kubernetes")]
+            Kind::Kubernetes(selection) => kubernetes::services(selection, &self.options).await?,
+            Kind::Pipe(_) | Kind::Journal(_) | Kind::Syslog(_) => return None,
+        };
+        (!names.is_empty()).then_some(names)
+    }
+}
+
+/// See the module documentation.
+#[derive(Default)]
+pub struct Sources(Vec<Source>);
+
+impl Sources {
+    /// Adds a source as the user writes it, such as `docker:api` or `logs/*.log`.
+    pub async fn add(&mut self, text: &str, options: &Arc<Options>) -> Result<(), Error> {
+        let invalid = |what: String| Error::Usage(format!("{text}: {what}"));
+        let kind = match text.split_once(':').unwrap_or((text, "")) {
+            ("", "") => return Err(Error::Usage("a source is empty".to_owned())),
+            ("-" | "/dev/stdin", "") => Kind::Pipe(None),
+            ("docker", rest) => Kind::Docker(docker::Selection::parse(rest).map_err(invalid)?),
+            ("compose", rest) => Kind::Docker(docker::Selection::compose(rest, options).await?),
+            #[cfg(feature = "kubernetes")]
+            ("k8s", rest) => Kind::Kubernetes(kubernetes::Selection::parse(rest).map_err(invalid)?),
+            #[cfg(not(feature = "kubernetes"))]
+            ("k8s", _) => return Err(invalid("this build lacks the feature `kubernetes`".to_owned())),
+            ("journal", rest) => Kind::Journal(journal::Filter::parse(rest).map_err(invalid)?),
+            ("syslog", rest) => Kind::Syslog(syslog::Address::parse(rest).map_err(invalid)?),
+            (kind, _) => match std::fs::metadata(text) {
+                Ok(metadata) if metadata.file_type().is_fifo() => Kind::Pipe(Some(text.into())),
+                Err(_) if kind != text && kind.bytes().all(|byte| byte.is_ascii_alphanumeric()) => {
+                    let known = "docker, compose, k8s, journal and syslog";
+                    return Err(invalid(format!("unknown kind of source; there are {known}. A file is ./{text}")));
+                }
+                _ => Kind::Files(file::Pattern::parse(text, &options.excludes).map_err(invalid)?),
+            },
+        };
+        let source = Source { text: text.to_owned(), kind, options: Arc::clone(options) };
+        if !self.0.iter().any(|known| known.text == text && known.key() == source.key()) {
+            self.0.push(source);
+        }
+        Ok(())
+    }
+
+    /// Returns true if there are no sources.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns true if files are read. Two readers would give their lines different times.
+    pub fn has_files(&self) -> bool {
+        self.0.iter().any(|source| matches!(source.kind, Kind::Files(_)))
+    }
+
+    /// The identities of the sources that have positions.
+    pub fn keys(&self) -> BTreeSet<String> {
+        self.0.iter().filter_map(Source::key).collect()
+    }
+
+    /// The names of all present services and inputs. `None` if they cannot be known.
+    pub async fn services(&self) -> Option<BTreeSet<String>> {
+        let mut all = BTreeSet::new();
+        for source in &self.0 {
+            all.extend(tokio::time::timeout(LOOKUP_TIMEOUT, source.services()).await.ok()??);
+        }
+        Some(all)
+    }
+
+    /// Reads all sources until they end or the sink is stopped. Files below `own_paths` are never
+    /// read, because reading makes them grow.
+    pub async fn run(self, sink: Arc<Sink>, own_paths: Vec<PathBuf>) {
+        let (mut tasks, mut patterns) = (JoinSet::new(), Vec::new());
+        let max_open_files = if self.is_empty() { 0 } else { raise_file_limit() / 2 };
+        for source in self.0 {
+            let key = source.key().unwrap_or_default();
+            let context = Context::new(Arc::clone(&sink), source.options, source.text, key);
+            match source.kind {
+                Kind::Files(pattern) => patterns.push((pattern, context)),
+                Kind::Pipe(path) => drop(tasks.spawn(pipe::run(context, path))),
+                Kind::Docker(selection) => drop(tasks.spawn(docker::run(context, selection))),
+                #[cfg(feature = "kubernetes")]
+                Kind::Kubernetes(selection) => drop(tasks.spawn(kubernetes::run(context, selection))),
+                Kind::Journal(filter) => drop(tasks.spawn(journal::run(context, filter))),
+                Kind::Syslog(addresses) => drop(tasks.spawn(syslog::run(context, addresses))),
+            }
+        }
+        if !patterns.is_empty() {
+            let files = file::Files::new(Arc::clone(&sink), patterns, own_paths, max_open_files);
+            tasks.spawn_blocking(move || files.run());
+        }
+        while let Some(result) = tasks.join_next().await {
+            if let Err(error) = result {
+                sink.notify(NoticeKind::Error, "tailwater", format!("a source has ended early: {error}"));
+            }
+        }
+    }
+}
+
+/// Raises the limit of open files as far as it is allowed and useful, and returns it.
+fn raise_file_limit() -> usize {
+    // The second is the most that macOS allows.
+    for wanted in [65_536, 10_240] {
+        let mut limit = getrlimit(Resource::Nofile);
+        limit.current = limit.current.map(|current| current.max(limit.maximum.map_or(wanted, |max| max.min(wanted))));
+        let _refused = setrlimit(Resource::Nofile, limit);
+    }
+    getrlimit(Resource::Nofile).current.and_then(|limit| limit.try_into().ok()).unwrap_or(usize::MAX)
+}

@@ -1,0 +1,58 @@
+//! Splits a TCP connection into messages. Each is either counted (`5 <1>ab`) or ends at a newline.
+
+use bytes::{Buf as _, BytesMut};
+
+const MAX_FRAME_BYTES: usize = 1 << 20;
+const MAX_DIGITS: usize = 8;
+
+#[derive(Default)]
+pub(super) struct Frames {
+    pub(super) buffer: BytesMut,
+    /// Length of the start of `buffer` that holds no newline.
+    searched: usize,
+}
+
+impl Frames {
+    /// Removes the next complete message. After an error, the connection cannot be read further.
+    pub(super) fn next(&mut self) -> Result<Option<BytesMut>, &'static str> {
+        let separators = self.buffer.iter().take_while(|byte| matches!(byte, b'\n' | b'\r' | 0)).count();
+        self.buffer.advance(separators);
+        let digits = self.buffer.iter().take(MAX_DIGITS).take_while(|byte| byte.is_ascii_digit()).count();
+        if digits == 0 {
+            let Some(found) = memchr::memchr(b'\n', &self.buffer[self.searched..]) else {
+                self.searched = self.buffer.len();
+                return if self.searched > MAX_FRAME_BYTES { Err("a message is longer than 1 MiB") } else { Ok(None) };
+            };
+            return Ok(Some(self.buffer.split_to(std::mem::take(&mut self.searched) + found)));
+        }
+        let length = self.buffer[..digits].iter().fold(0, |length, digit| length * 10 + usize::from(digit - b'0'));
+        match self.buffer.get(digits) {
+            _ if length > MAX_FRAME_BYTES => Err("the length of a frame is over 1 MiB"),
+            Some(b' ') if self.buffer.len() > digits + length => {
+                self.buffer.advance(digits + 1);
+                Ok(Some(self.buffer.split_to(length)))
+            }
+            Some(b' ') | None => Ok(None),
+            Some(_) => Err("no space follows the length of a frame"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_do_not_depend_on_the_reads() {
+        let input = b"6 <1>a\nb<2>c\n5 <3>d\n\nplain\n9 <4>";
+        for size in 1..input.len() {
+            let (mut frames, mut messages) = (Frames::default(), Vec::new());
+            for bytes in input.chunks(size) {
+                frames.buffer.extend_from_slice(bytes);
+                messages.extend(std::iter::from_fn(|| frames.next().unwrap()));
+            }
+            assert_eq!(messages, ["<1>a\nb", "<2>c", "<3>d\n", "plain"]);
+            assert_eq!(frames.buffer, "9 <4>");
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! Parses RFC 5424, RFC 3164 and the forms between them. A part that cannot be parsed remains in the
+//! text, whose bytes are never changed.
+
+use jiff::Zoned;
+use jiff::civil::{Date, Time};
+use tailwater_model::Timestamp;
+
+use crate::timed::{parse_time, split_time};
+
+/// Facility `user`, severity `notice`.
+const DEFAULT_PRIORITY: u8 = 13;
+const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+const FACILITIES: [&str; 24] = [
+    "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp", "ntp",
+    "security", "console", "clock", "local0", "local1", "local2", "local3", "local4", "local5", "local6", "local7",
+];
+const MAX_WORD_BYTES: usize = 255;
+/// Servers refuse entries with much more metadata. Larger structured data remains in the text.
+const MAX_PARAMETERS: usize = 100;
+const MAX_DATA_BYTES: usize = 16 << 10;
+
+/// The fields that determine the stream and its metadata. Absent ones are empty.
+#[derive(Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Header<'a> {
+    pub(super) priority: u8,
+    pub(super) host: &'a str,
+    pub(super) app: &'a str,
+    pub(super) pid: &'a str,
+    pub(super) id: &'a str,
+    /// Structured data as `ID_NAME` and value.
+    pub(super) data: Vec<(String, String)>,
+}
+
+impl Header<'_> {
+    pub(super) fn facility(&self) -> &'static str {
+        FACILITIES[usize::from(self.priority / 8)]
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Message<'a> {
+    pub(super) header: Header<'a>,
+    pub(super) time: Option<Timestamp>,
+    pub(super) text: &'a [u8],
+}
+
+impl<'a> Message<'a> {
+    /// `now` gives the zone and the year of times that have none.
+    pub(super) fn parse(bytes: &'a [u8], now: &Zoned) -> Self {
+        let end = bytes.iter().rposition(|byte| !matches!(byte, b'\n' | b'\r' | 0)).map_or(0, |last| last + 1);
+        let Some((priority, rest)) = priority(&bytes[..end]) else {
+            let header = Header { priority: DEFAULT_PRIORITY, ..Header::default() };
+            return Self { header, time: None, text: &bytes[..end] };
+        };
+        rfc5424(priority, rest).unwrap_or_else(|| rfc3164(priority, rest, now))
+    }
+}
+
+fn priority(bytes: &[u8]) -> Option<(u8, &[u8])> {
+    let rest = bytes.strip_prefix(b"<")?;
+    let end = rest.iter().take(4).position(|byte| *byte == b'>')?;
+    let priority: u8 = str::from_utf8(&rest[..end]).ok()?.parse().ok()?;
+    (usize::from(priority / 8) < FACILITIES.len()).then_some((priority, &rest[end + 1..]))
+}
+
+/// Splits at the first space.
+fn word(bytes: &[u8]) -> Option<(&str, &[u8])> {
+    let end = memchr::memchr(b' ', bytes).unwrap_or(bytes.len());
+    let word = str::from_utf8(&bytes[..end]).ok().filter(|word| (1..=MAX_WORD_BYTES).contains(&word.len()))?;
+    Some((word, bytes.get(end + 1..).unwrap_or_default()))
+}
+
+fn rfc5424(priority: u8, bytes: &[u8]) -> Option<Message<'_>> {
+    let (mut rest, mut fields) = (bytes.strip_prefix(b"1 ")?, [""; 5]);
+    for field in &mut fields {
+        (*field, rest) = word(rest)?;
+    }
+    let [time, host, app, pid, id] = fields.map(|field| if field == "-" { "" } else { field });
+    let time = if time.is_empty() { None } else { Some(parse_time(time.as_bytes())?) };
+    let (data, mut text) = structured_data(rest).unwrap_or((Vec::new(), rest));
+    // The separator, the space that rsyslog adds, and the byte-order mark.
+    for prefix in [" ", " ", "\u{feff}"] {
+        text = text.strip_prefix(prefix.as_bytes()).unwrap_or(text);
+    }
+    Some(Message { header: Header { priority, host, app, pid, id, data }, time, text })
+}
+
+type Parameters = Vec<(String, String)>;
+
+fn structured_data(bytes: &[u8]) -> Option<(Parameters, &[u8])> {
+    let (mut data, mut size, mut rest) = (Parameters::new(), 0, bytes);
+    if let [b'-'] | [b'-', b' ', ..] = bytes {
+        return Some((data, &bytes[1..]));
+    }
+    while let Some(element) = rest.strip_prefix(b"[") {
+        let id;
+        (id, rest) = element.split_at(memchr::memchr2(b' ', b']', element)?);
+        while let Some(parameter) = rest.strip_prefix(b" ") {
+            let (name, quoted) = parameter.split_at(memchr::memchr(b'=', parameter)?);
+            let value;
+            (value, rest) = unescape(quoted.strip_prefix(b"=\"")?)?;
+            let name = format!("{}_{}", str::from_utf8(id).ok()?, str::from_utf8(name).ok()?);
+            size += name.len() + value.len();
+            match data.iter_mut().find(|(known, _)| *known == name) {
+                Some((_, values)) => values.extend([",", &value]),
+                None => data.push((name, value)),
+            }
+            if data.len() > MAX_PARAMETERS || size > MAX_DATA_BYTES {
+                return None;
+            }
+        }
+        rest = rest.strip_prefix(b"]")?;
+    }
+    Some((data, rest))
+}
+
+/// Reads a value up to its closing quote.
+fn unescape(mut rest: &[u8]) -> Option<(String, &[u8])> {
+    let mut value = Vec::new();
+    loop {
+        match rest {
+            [] => return None,
+            [b'"', after @ ..] => return Some((String::from_utf8(value).ok()?, after)),
+            [b'\\', byte @ (b'"' | b'\\' | b']'), after @ ..] | [byte, after @ ..] => {
+                value.push(*byte);
+                rest = after;
+            }
+        }
+    }
+}
+
+fn rfc3164<'a>(priority: u8, bytes: &'a [u8], now: &Zoned) -> Message<'a> {
+    let mut header = Header { priority, ..Header::default() };
+    let (time, rest) = local_time(bytes, now).or_else(|| split_time(bytes)).unzip();
+    let mut text = rest.unwrap_or(bytes);
+    // Local senders leave the host out.
+    if time.is_some()
+        && let Some((host, rest @ [_, ..])) = word(text)
+        && tag(host).is_none()
+    {
+        (header.host, text) = (host, rest);
+    }
+    if let Some((first, rest)) = word(text)
+        && let Some((app, pid)) = tag(first)
+    {
+        (header.app, header.pid, text) = (app, pid, rest);
+    }
+    Message { header, time, text }
+}
+
+/// Splits `app:`, `app[pid]:` or `app[pid]`.
+fn tag(word: &str) -> Option<(&str, &str)> {
+    let with_pid = word.trim_end_matches(':').strip_suffix(']').and_then(|word| word.split_once('['));
+    let is_name = |app: &str| !app.is_empty() && app.chars().all(|c| c.is_alphanumeric() || "-_./()@".contains(c));
+    with_pid.or_else(|| Some((word.strip_suffix(':')?, ""))).filter(|(app, _)| is_name(app))
+}
+
+/// Reads `Jan  2 15:04:05` in the year that brings it nearest to `now`.
+fn local_time<'a>(bytes: &'a [u8], now: &Zoned) -> Option<(Timestamp, &'a [u8])> {
+    let (month, rest) = word(bytes)?;
+    let month = MONTHS.iter().position(|name| name.eq_ignore_ascii_case(month))? as i8 + 1;
+    let (day, rest) = word(rest.trim_ascii_start())?;
+    let (clock, rest) = word(rest).filter(|(clock, _)| clock.contains(':'))?;
+    let (day, clock): (i8, Time) = (day.parse().ok()?, clock.trim_end_matches(':').parse().ok()?);
+    let dates = (now.year() - 1..=now.year() + 1).filter_map(|year| Date::new(year, month, day).ok());
+    let candidates = dates.flat_map(|date| {
+        // An hour occurs twice at the end of summer time.
+        let time = now.time_zone().to_ambiguous_timestamp(date.to_datetime(clock));
+        [time.earlier(), time.later()].into_iter().flatten()
+    });
+    let nearest = candidates.min_by_key(|time| time.duration_since(now.timestamp()).abs())?;
+    Some((Timestamp(nearest.as_nanosecond().try_into().ok()?), rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CASES: [(&str, &str); 8] = [
+        (
+            "<131>1 2026-01-02T15:04:05.8+01:00 vm shop 42 m -  \u{feff}a\n",
+            "local0|vm|shop|42|2026-01-02T14:04:05.8Z|a",
+        ),
+        ("<14>1 - - - - - [broken a", "user|||||[broken a"),
+        ("<131>Jan  2 15:04:05 vm shop[42]: a: b", "local0|vm|shop|42|2026-01-02T14:04:05Z|a: b"),
+        ("<30>Dec 31 23:59:59 cron: a", "daemon||cron||2025-12-31T22:59:59Z|a"),
+        ("<12>2026-01-02T15:04:05+00:00 vm app: a#012b", "user|vm|app||2026-01-02T15:04:05Z|a#012b"),
+        ("<14>1 of 3 jobs has failed today\0", "user|||||1 of 3 jobs has failed today"),
+        ("<14>{\"a\": 1}", "user|||||{\"a\": 1}"),
+        ("<192>app: a", "user|||||<192>app: a"),
+    ];
+
+    fn now() -> Zoned {
+        "2026-01-01T00:00:10[Europe/Berlin]".parse().unwrap()
+    }
+
+    #[test]
+    fn all_forms_are_parsed() {
+        for (input, expected) in CASES {
+            let Message { header, time, text } = Message::parse(input.as_bytes(), &now());
+            let time = time.map(|time| jiff::Timestamp::from_nanosecond(time.0.into()).unwrap().to_string());
+            let (time, text) = (time.unwrap_or_default(), str::from_utf8(text).unwrap());
+            assert_eq!([header.facility(), header.host, header.app, header.pid, &time, text].join("|"), expected);
+        }
+    }
+
+    #[test]
+    fn structured_data_is_unescaped() {
+        let message = Message::parse(br#"<14>1 - h a - - [x@1 u="a\"b\]\n" u="c"][y][z v=""] text"#, &now());
+        assert_eq!(message.header.data, [("x@1_u".into(), r#"a"b]\n,c"#.into()), ("z_v".into(), String::new())]);
+        assert_eq!(message.text, b"text");
+    }
+
+    #[test]
+    fn the_text_of_a_damaged_message_is_its_end() {
+        let (mut random, now) = (fastrand::Rng::with_seed(1), now());
+        for (input, _) in CASES.iter().cycle().take(5000) {
+            let mut bytes = input.as_bytes()[..random.usize(1..input.len())].to_vec();
+            bytes.insert(random.usize(..bytes.len()), random.u8(b' '..));
+            let message = Message::parse(&bytes, &now);
+            assert!(bytes.ends_with(message.text) && !message.header.facility().is_empty());
+        }
+    }
+}

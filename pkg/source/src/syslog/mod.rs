@@ -1,0 +1,300 @@
+//! Receives syslog over UDP, TCP and Unix datagram sockets.
+
+mod frames;
+mod message;
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher as _, RandomState};
+use std::net::IpAddr;
+use std::os::unix::fs::FileTypeExt as _;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, io};
+
+use jiff::Zoned;
+use parking_lot::Mutex;
+use socket2::{SockRef, TcpKeepalive};
+use tailwater_model::Timestamp;
+use tokio::io::AsyncReadExt as _;
+use tokio::net::{TcpListener, TcpStream, UdpSocket, UnixDatagram};
+use tokio::task::JoinSet;
+
+use self::frames::Frames;
+use self::message::{Header, Message};
+use crate::assembler::{ClockCheck, UniqueTimesByStream, fit};
+use crate::context::{BACKOFF, Context, Failure, first_of};
+use crate::{Chunk, NoticeKind, Stream};
+
+const NAME: &str = "syslog";
+const DEFAULT_HOST: &str = "127.0.0.1";
+const DEFAULT_PORT: &str = "1514";
+const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
+/// Above the 64 KiB of UDP, for Unix sockets.
+const MAX_DATAGRAM_BYTES: usize = 1 << 20;
+const TCP_READ_BYTES: usize = 16 << 10;
+/// Further connections wait until one ends.
+const MAX_CONNECTIONS: usize = 4096;
+const KEEPALIVE: Duration = Duration::from_secs(120);
+const MAX_CACHED_STREAMS: usize = 1024;
+/// A time that is further from ours is replaced.
+const MAX_CLOCK_ERROR: Duration = Duration::from_secs(24 * 3600);
+/// Approximate memory of a stream with its labels.
+pub(crate) const STREAM_BYTES: usize = 600;
+
+/// The level of a priority of syslog or the journal.
+pub(crate) fn level(priority: u8) -> &'static str {
+    ["fatal", "fatal", "fatal", "error", "warn", "info", "info", "debug"][usize::from(priority % 8)]
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Address {
+    Udp(String),
+    Tcp(String),
+    Unix(String),
+}
+
+impl Address {
+    /// Parses a URL. Without a scheme it stands for UDP and TCP.
+    pub(crate) fn parse(text: &str) -> Result<Vec<Self>, String> {
+        let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
+        let (host, port) = match rest.rsplit_once(':') {
+            Some(parts) if !rest.ends_with(']') => parts,
+            _ if rest.bytes().all(|byte| byte.is_ascii_digit()) => ("", rest),
+            _ => (rest, ""),
+        };
+        let port = first_of(&[port, DEFAULT_PORT]).parse::<u16>();
+        match (scheme, port.map(|port| format!("{}:{port}", first_of(&[host, DEFAULT_HOST])))) {
+            ("unix", _) if !rest.is_empty() => Ok(vec![Self::Unix(rest.to_owned())]),
+            ("udp", Ok(address)) => Ok(vec![Self::Udp(address)]),
+            ("tcp", Ok(address)) => Ok(vec![Self::Tcp(address)]),
+            ("", Ok(address)) => Ok(vec![Self::Udp(address.clone()), Self::Tcp(address)]),
+            _ => Err("write syslog:udp://HOST:PORT, syslog:tcp://HOST:PORT or syslog:unix:///PATH".to_owned()),
+        }
+    }
+
+    fn failure(&self, error: &io::Error) -> Failure {
+        let (scheme, address) = match self {
+            Self::Udp(address) => ("udp", address),
+            Self::Tcp(address) => ("tcp", address),
+            Self::Unix(path) => ("unix", path),
+        };
+        let text = format!("cannot listen on {scheme}://{address}: {error}");
+        if error.kind() == io::ErrorKind::PermissionDenied && scheme != "unix" {
+            return Failure::lasting(format!("{text}. Ports below 1024 need root; use {DEFAULT_PORT}"));
+        }
+        Failure::temporary(text)
+    }
+}
+
+pub(crate) async fn run(context: Arc<Context>, addresses: Vec<Address>) {
+    if !context.options.follow {
+        return context.sink.notify(NoticeKind::Error, NAME, "has no earlier lines for --no-follow to read");
+    }
+    let receiver = &Arc::new(Receiver { context, decoder: Mutex::default() });
+    futures_util::future::join_all(addresses.iter().map(|address| async move {
+        let mut backoff = BACKOFF;
+        while let Err(error) = receiver.listen(address).await
+            && receiver.context.retry(NAME, address.failure(&error), &mut backoff).await
+        {}
+    }))
+    .await;
+}
+
+/// The state that all connections share, because a sender may open one for each message.
+#[derive(Default)]
+struct Decoder {
+    hasher: RandomState,
+    streams: HashMap<u64, Arc<Stream>>,
+    times: UniqueTimesByStream,
+    clock: ClockCheck,
+}
+
+impl Decoder {
+    fn push(&mut self, context: &Context, chunk: &mut Chunk, bytes: &[u8], sender: Option<IpAddr>, now: &Zoned) {
+        let Message { mut header, time, text } = Message::parse(bytes, now);
+        let ours = Timestamp::now();
+        let mut time = time.unwrap_or(ours);
+        if time.since(ours).max(ours.since(time)) > MAX_CLOCK_ERROR {
+            let theirs = jiff::Timestamp::from_nanosecond(time.0.into()).unwrap_or_default();
+            header.data.push(("sender_time".to_owned(), theirs.to_string()));
+            time = ours;
+        }
+        if self.streams.len() >= MAX_CACHED_STREAMS {
+            self.streams.clear();
+        }
+        let stream = self.streams.entry(self.hasher.hash_one((&header, sender))).or_insert_with(|| {
+            chunk.stream_bytes += STREAM_BYTES + bytes.len() - text.len();
+            stream(context, &header, sender)
+        });
+        self.clock.check(context, &stream.name, time, ours);
+        chunk.push(stream, self.times.next(&stream.labels, time), &fit(context, &stream.name, text, text.len() as u64));
+    }
+}
+
+fn stream(context: &Context, header: &Header<'_>, sender: Option<IpAddr>) -> Arc<Stream> {
+    let sender = sender.map(|address| address.to_canonical().to_string()).unwrap_or_default();
+    let service = first_of(&[header.app, NAME]);
+    let labels = [
+        ("service_name", service),
+        ("job", NAME),
+        ("host", first_of(&[header.host, &sender])),
+        ("app", header.app),
+        ("facility", header.facility()),
+    ];
+    let mut metadata = vec![("level", level(header.priority)), ("pid", header.pid), ("msgid", header.id)];
+    metadata.extend(header.data.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+    context.stream(service, &labels, &metadata)
+}
+
+struct Receiver {
+    context: Arc<Context>,
+    decoder: Mutex<Decoder>,
+}
+
+impl Receiver {
+    async fn listen(self: &Arc<Self>, address: &Address) -> io::Result<()> {
+        let sink = &self.context.sink;
+        let announce = |url: String| sink.notify(NoticeKind::Started, NAME, format!("listening on {url}"));
+        let mut buffer = vec![0; MAX_DATAGRAM_BYTES];
+        match address {
+            Address::Tcp(address) => {
+                let listener = TcpListener::bind(address).await?;
+                announce(format!("tcp://{}", listener.local_addr()?));
+                self.accept(&listener).await;
+            }
+            Address::Udp(address) => {
+                let socket = UdpSocket::bind(address).await?;
+                let _limited = SockRef::from(&socket).set_recv_buffer_size(RECEIVE_BUFFER_BYTES);
+                announce(format!("udp://{}", socket.local_addr()?));
+                let receive = |buffer: &mut [u8]| socket.try_recv_from(buffer).map(|(n, from)| (n, Some(from.ip())));
+                let reading = async {
+                    while sink.until_stopped(socket.readable()).await.is_some() {
+                        self.read_datagrams(&mut buffer, receive).await;
+                    }
+                    self.read_datagrams(&mut buffer, receive).await;
+                };
+                tokio::join!(reading, self.report_system_drops(&socket));
+            }
+            Address::Unix(path) => {
+                let is_socket = fs::symlink_metadata(path).is_ok_and(|metadata| metadata.file_type().is_socket());
+                let is_refused = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
+                if is_socket && UnixDatagram::unbound()?.connect(path).is_err_and(is_refused) {
+                    fs::remove_file(path)?;
+                }
+                let socket = UnixDatagram::bind(path)?;
+                announce(format!("unix://{path}"));
+                let receive = |buffer: &mut [u8]| socket.try_recv(buffer).map(|length| (length, None));
+                while sink.until_stopped(socket.readable()).await.is_some() {
+                    self.read_datagrams(&mut buffer, receive).await;
+                }
+                let _already_removed = fs::remove_file(path);
+                self.read_datagrams(&mut buffer, receive).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the waiting datagrams, at most about one receive buffer of them.
+    async fn read_datagrams(
+        &self,
+        buffer: &mut [u8],
+        receive: impl Fn(&mut [u8]) -> io::Result<(usize, Option<IpAddr>)>,
+    ) {
+        for _ in 0..2 * RECEIVE_BUFFER_BYTES / Chunk::TARGET_BYTES {
+            let (mut chunk, now) = (Chunk::default(), Zoned::now());
+            {
+                let mut decoder = self.decoder.lock();
+                while !chunk.is_full()
+                    && let Ok((length, sender)) = receive(buffer)
+                {
+                    decoder.push(&self.context, &mut chunk, &buffer[..length], sender, &now);
+                }
+            }
+            if chunk.is_empty() {
+                return;
+            }
+            self.send(chunk).await;
+        }
+        tokio::task::yield_now().await;
+    }
+
+    async fn report_system_drops(&self, socket: &UdpSocket) {
+        let (mut reported, mut is_running) = (0, true);
+        while is_running {
+            is_running = self.context.pause(Duration::from_secs(1)).await;
+            if let Some(drops) = system_drops(socket).filter(|drops| *drops > reported) {
+                let reason = "the receive buffer of UDP was full; raise net.core.rmem_max, or send over TCP";
+                self.context.sink.report_dropped(NAME, drops - std::mem::replace(&mut reported, drops), reason);
+            }
+        }
+    }
+
+    async fn accept(self: &Arc<Self>, listener: &TcpListener) {
+        let (sink, mut connections, mut backoff) = (&self.context.sink, JoinSet::new(), BACKOFF);
+        loop {
+            let has_room = connections.len() < MAX_CONNECTIONS;
+            if !has_room {
+                sink.notify(NoticeKind::Warning, NAME, format!("{MAX_CONNECTIONS} connections are open, others wait"));
+            }
+            tokio::select! {
+                () = sink.stopped() => break,
+                Some(_) = connections.join_next() => {}
+                accepted = listener.accept(), if has_room => match accepted {
+                    Ok((socket, from)) => drop(connections.spawn(Arc::clone(self).read_connection(socket, from.ip()))),
+                    Err(error) => {
+                        let failure = Failure::temporary(format!("cannot accept a connection: {error}"));
+                        self.context.retry(NAME, failure, &mut backoff).await;
+                    }
+                },
+            }
+        }
+        while connections.join_next().await.is_some() {}
+    }
+
+    async fn read_connection(self: Arc<Self>, mut socket: TcpStream, sender: IpAddr) {
+        let (sink, mut frames) = (&self.context.sink, Frames::default());
+        let _unsupported = SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE));
+        // After a stop, the bytes that have arrived are still read.
+        let mut last_reads = 0..RECEIVE_BUFFER_BYTES / TCP_READ_BYTES;
+        let mut reason = None;
+        while reason.is_none() {
+            frames.buffer.reserve(TCP_READ_BYTES);
+            let read = sink.until_stopped(socket.read_buf(&mut frames.buffer)).await;
+            let Some(Ok(1..)) = read.or_else(|| last_reads.next().map(|_| socket.try_read_buf(&mut frames.buffer)))
+            else {
+                break;
+            };
+            let (mut chunk, now) = (Chunk::default(), Zoned::now());
+            {
+                let mut decoder = self.decoder.lock();
+                while let Ok(Some(frame)) = frames.next().inspect_err(|error| reason = Some(*error)) {
+                    decoder.push(&self.context, &mut chunk, &frame, Some(sender), &now);
+                }
+            }
+            self.send(chunk).await;
+        }
+        if !frames.buffer.is_empty() {
+            let reason = reason.unwrap_or("its last message is unfinished");
+            sink.report_dropped(NAME, 1, &format!("the connection from {sender} is closed: {reason}"));
+        }
+    }
+
+    async fn send(&self, chunk: Chunk) {
+        if self.context.options.blocks_when_full {
+            self.context.sink.send(chunk);
+            self.context.sink.room().await;
+        } else {
+            self.context.sink.send_evictable(chunk).await;
+        }
+    }
+}
+
+/// The number of datagrams that Linux has dropped for a socket.
+fn system_drops(socket: &UdpSocket) -> Option<u64> {
+    const INODE_COLUMN: usize = 9;
+    let inode = rustix::fs::fstat(socket).ok()?.st_ino.to_string();
+    let table = if socket.local_addr().ok()?.is_ipv4() { "/proc/net/udp" } else { "/proc/net/udp6" };
+    let table = fs::read_to_string(table).ok()?;
+    let row = table.lines().find(|row| row.split_whitespace().nth(INODE_COLUMN) == Some(&inode))?;
+    row.split_whitespace().last()?.parse().ok()
+}

@@ -1,0 +1,38 @@
+//! Small files that people edit, in the encodings in which editors save them.
+
+use std::io::Read as _;
+use std::path::Path;
+
+use encoding_rs::{UTF_8, WINDOWS_1252};
+use serde::de::DeserializeOwned;
+
+use crate::Error;
+use crate::lines::{EncodingChoice, encoding};
+
+const MAX_BYTES: u64 = 4 << 20;
+
+/// Reads a file in UTF-8, UTF-16 or Windows-1252. All line endings become `\n`.
+pub fn read_text(path: &Path) -> Result<String, Error> {
+    let invalid = |what: &dyn std::fmt::Display| Error::Usage(format!("{}: {what}", path.display()));
+    let mut bytes = Vec::new();
+    let read = std::fs::File::open(path).and_then(|file| file.take(MAX_BYTES + 1).read_to_end(&mut bytes));
+    if read.map_err(|error| invalid(&error))? as u64 > MAX_BYTES {
+        return Err(invalid(&format!("the file is larger than {} MiB", MAX_BYTES >> 20)));
+    }
+    let (detected, mark) = encoding::of_start(&bytes, EncodingChoice::Auto).map_err(|error| invalid(&error))?;
+    let encoding = if detected == UTF_8 && str::from_utf8(&bytes).is_err() { WINDOWS_1252 } else { detected };
+    Ok(encoding.decode_without_bom_handling(&bytes[mark..]).0.replace("\r\n", "\n").replace('\r', "\n"))
+}
+
+/// Reads a YAML file. An empty one gives the default.
+pub fn read_yaml<T: DeserializeOwned + Default>(path: &Path) -> Result<T, Error> {
+    let text = read_text(path)?;
+    // Otherwise the label value `no` would become `false`.
+    let options = serde_saphyr::options! { strict_booleans: true };
+    serde_saphyr::from_str_with_options::<Option<T>>(&text, options).map(Option::unwrap_or_default).map_err(|error| {
+        // Text from web pages has these, and the parser fails at a later place.
+        let invisible = text.lines().position(|line| line.contains('\u{a0}'));
+        let hint = invisible.map_or(String::new(), |index| format!("; line {} has a no-break space", index + 1));
+        Error::Usage(format!("{}: {}{hint}", path.display(), error.without_snippet()))
+    })
+}

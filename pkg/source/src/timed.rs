@@ -1,0 +1,354 @@
+//! Reads a log that can only be asked for by time, without a gap or a repeat.
+//!
+//! Each request begins a little before the newest line, and the lines that are known are dropped.
+//! At least one known line must come back. Otherwise the source has deleted lines, which is
+//! reported.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tailwater_model::Timestamp;
+use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::assembler::{Assembler, ClockCheck, UniqueTimes};
+use crate::checkpoint::{Position, SeenLine, TimePosition};
+use crate::context::Context;
+use crate::http::Body;
+use crate::notice::{clock_time, gap_text};
+use crate::{NoticeKind, Progress, Start, Stream};
+
+/// Time for which lines are gathered into one chunk. Engines send them one by one.
+const LINGER: Duration = Duration::from_millis(3);
+
+/// Parses RFC 3339 with any offset and precision.
+pub(crate) fn parse_time(text: &[u8]) -> Option<Timestamp> {
+    static PARSER: jiff::fmt::temporal::DateTimeParser = jiff::fmt::temporal::DateTimeParser::new();
+    PARSER.parse_timestamp(text).ok()?.as_nanosecond().try_into().ok().map(Timestamp)
+}
+
+/// Splits `TIME text`.
+pub(crate) fn split_time(line: &[u8]) -> Option<(Timestamp, &[u8])> {
+    const MAX_TIME_BYTES: usize = 40;
+    let space = line.iter().take(MAX_TIME_BYTES).position(|byte| *byte == b' ')?;
+    Some((parse_time(&line[..space])?, &line[space + 1..]))
+}
+
+/// The reason why a response yields no more bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum End {
+    Closed,
+    Broken,
+    /// The reader has left, and opens another connection at once.
+    Reopen,
+    Stopped,
+}
+
+/// The state of one response.
+#[derive(Default)]
+struct Connection {
+    /// Earlier lines are known.
+    from: i64,
+    /// The known lines that have not come back yet.
+    known: HashMap<SeenLine, u32>,
+    times: [UniqueTimes; 2],
+    /// The time of the newest known line, as long as none has come back.
+    awaits_overlap: Option<i64>,
+    /// True if the first line is where the user wants to begin.
+    sets_first: bool,
+}
+
+pub(crate) struct TimedInput {
+    context: Arc<Context>,
+    key: Arc<str>,
+    /// The position after all lines that were read, including held ones.
+    pub(crate) position: TimePosition,
+    /// The number of lines to begin with, until the first request succeeds.
+    pub(crate) tail: Option<u64>,
+    /// True until the history has been read again for printing.
+    pub(crate) repeats_history: bool,
+    /// The time of the oldest line of which only some pieces have arrived.
+    pub(crate) incomplete: Option<Timestamp>,
+    /// New lines of this response.
+    pub(crate) new_lines: u64,
+    /// True if this response had to wait for the server.
+    pub(crate) was_paused: bool,
+    /// True if this response had one of the most recent known lines.
+    pub(crate) has_overlapped: bool,
+    connection: Connection,
+    assembler: Assembler<SeenLine>,
+    clock: ClockCheck,
+    send_at: Option<Instant>,
+}
+
+impl TimedInput {
+    /// Continues at the saved position. Without one, only an input that existed at the start of
+    /// the source may begin after its first line.
+    pub(crate) fn new(context: &Arc<Context>, id: &str, existed: bool) -> Self {
+        let key: Arc<str> = format!("{}#{id}", context.key).into();
+        let start = if existed { context.start } else { Start::default() };
+        let first =
+            if start.tail == Some(0) { context.started.0 } else { start.since.map_or(0, |since| since.0.max(0)) };
+        let (position, tail) = match context.sink.checkpoints.get(&key) {
+            Some(Position::Time(position)) => (position, None),
+            _ => (TimePosition { first, from: first, ..TimePosition::default() }, start.tail.filter(|tail| *tail > 0)),
+        };
+        Self {
+            context: Arc::clone(context),
+            key,
+            repeats_history: existed && context.is_resumed && context.options.repeats_history && position.from > 0,
+            position,
+            tail,
+            incomplete: None,
+            new_lines: 0,
+            was_paused: false,
+            has_overlapped: false,
+            connection: Connection::default(),
+            assembler: Assembler::new(context),
+            clock: ClockCheck::default(),
+            send_at: None,
+        }
+    }
+
+    /// Reads the input from its beginning if it was created after the source had started.
+    pub(crate) fn note_creation(&mut self, created: Option<Timestamp>) {
+        self.tail.take_if(|_| created > Some(self.context.started));
+    }
+
+    /// Sets the stream of each output.
+    pub(crate) fn set_streams(&mut self, streams: &[Arc<Stream>]) {
+        self.position.name = streams.first().map(|stream| stream.name.to_string()).unwrap_or_default();
+        self.assembler.set_streams(streams);
+    }
+
+    pub(crate) fn notify(&self, kind: NoticeKind, text: impl Into<String>) {
+        self.context.sink.notify(kind, &self.position.name, text);
+    }
+
+    pub(crate) fn report_lost_connection(&self) {
+        let time = Some(self.position.latest).filter(|latest| *latest > 0).map_or(self.context.started, Timestamp);
+        self.notify(NoticeKind::Info, format!("connection lost, going on at {}", clock_time(time)));
+    }
+
+    /// The lines to ask for next.
+    pub(crate) fn request(&self) -> Start {
+        if self.repeats_history {
+            return self.context.options.start;
+        }
+        Start { tail: self.tail, since: (self.position.from > 0).then_some(Timestamp(self.position.from)) }
+    }
+
+    /// Prepares for the response to [`Self::request`]. `must_overlap` is false if it comes from
+    /// another log than the known lines.
+    pub(crate) fn begin(&mut self, must_overlap: bool) {
+        let mut known = HashMap::new();
+        self.position.recent.iter().for_each(|line| *known.entry(*line).or_default() += 1);
+        let newest = known.keys().map(|(time, _)| *time).filter(|time| *time >= self.position.from).max();
+        self.connection = Connection {
+            from: self.position.from,
+            awaits_overlap: newest.filter(|_| must_overlap && !self.repeats_history),
+            known,
+            times: Default::default(),
+            sets_first: self.tail.take().is_some(),
+        };
+        (self.new_lines, self.was_paused, self.has_overlapped) = (0, false, false);
+    }
+
+    /// Returns true if a line at `time` would show that known lines have been deleted.
+    pub(crate) fn is_after_gap(&self, time: Timestamp) -> bool {
+        self.connection.awaits_overlap.is_some_and(|newest| time.0 > newest)
+    }
+
+    /// Moves the position back to `time` if the source's clock has been set back before it.
+    pub(crate) fn rewind(&mut self, time: Timestamp, now: Timestamp) {
+        if self.repeats_history || self.position.latest <= now.0 {
+            return;
+        }
+        self.clock.check(&self.context, &self.position.name, time, Timestamp(self.position.latest));
+        self.position.recent.retain(|(known, _)| *known <= time.0);
+        (self.position.latest, self.position.from) = (time.0, self.position.from.min(time.0));
+        self.connection.from = self.connection.from.min(time.0);
+    }
+
+    /// Takes a line of the response. `size` exceeds the length of `text` if that is a part.
+    pub(crate) fn push(&mut self, output: usize, time: Timestamp, text: &[u8], size: u64) {
+        if self.is_after_gap(time) {
+            self.connection.awaits_overlap = None;
+            self.notify(NoticeKind::Gap, gap_text(Timestamp(self.position.latest), time, "its log was rotated"));
+        }
+        let (connection, position) = (&mut self.connection, &mut self.position);
+        let unique = connection.times[output].next(time);
+        let seen = (time.0, xxh3_64_with_seed(text, output as u64));
+        let count = connection.known.get_mut(&seen).filter(|count| **count > 0);
+        self.has_overlapped |= count.is_some();
+        let is_known = count.map(|count| *count -= 1).is_some() || time.0 < connection.from;
+        if is_known {
+            connection.awaits_overlap = None;
+        }
+        if is_known != self.repeats_history {
+            return;
+        }
+        if !is_known {
+            if std::mem::take(&mut connection.sets_first) {
+                (position.first, position.from) = (time.0, time.0);
+            }
+            // Known lines come first. An older line after this one is new, from a clock set back.
+            if time.since(Timestamp(connection.from)) > Duration::from_secs(1) && time.0 > position.latest {
+                connection.from = i64::MIN;
+            }
+            self.clock.check(&self.context, &position.name, time, Timestamp(position.latest));
+            (position.latest, position.ended) = (position.latest.max(time.0), false);
+            position.recent.push_back(seen);
+            position.known_run = position.run;
+            self.new_lines += 1;
+        }
+        let shown = text.strip_suffix(b"\r").unwrap_or(text);
+        self.assembler.release_before(time);
+        self.assembler.push(output, unique, shown, size - (text.len() - shown.len()) as u64, seen);
+    }
+
+    /// Waits for the next bytes of a response until `deadline`, and sends lines meanwhile.
+    /// Cancel-safe.
+    pub(crate) async fn receive(&mut self, body: &mut Body, mut deadline: Instant) -> Result<Bytes, End> {
+        loop {
+            let now = Instant::now();
+            let chunk = &self.assembler.chunk;
+            if !chunk.is_empty() && (chunk.is_full() || *self.send_at.get_or_insert(now + LINGER) <= now) {
+                self.send();
+                if !self.context.sink.has_room() {
+                    self.was_paused = true;
+                    self.context.sink.room().await;
+                    deadline += now.elapsed();
+                }
+            }
+            if self.context.sink.is_stopped() {
+                return Err(End::Stopped);
+            }
+            let wake = self.send_at.or_else(|| self.assembler.deadline()).unwrap_or(deadline);
+            tokio::select! {
+                biased;
+                bytes = body.next() => return bytes.map_err(|_| End::Broken)?.ok_or(End::Closed),
+                () = self.context.sink.stopped() => {}
+                () = tokio::time::sleep_until(wake) => {
+                    if wake == deadline {
+                        return Err(End::Reopen);
+                    }
+                    self.assembler.release_due();
+                }
+            }
+        }
+    }
+
+    /// Sends all lines and the position at the end of a response.
+    pub(crate) fn finish(&mut self) {
+        self.assembler.release_all();
+        self.send();
+        self.repeats_history = false;
+        self.connection = Connection::default();
+    }
+
+    fn send(&mut self) {
+        let (mut chunk, mut seen) = self.assembler.take();
+        if self.repeats_history {
+            chunk.stored_from = Some(Timestamp(self.position.first));
+        } else {
+            let held = self.assembler.held().map(|(time, _)| time);
+            self.position.advance(held.chain(self.incomplete.map(Timestamp::nanos)).min());
+            seen.retain(|(time, _)| *time >= self.position.from);
+            chunk.progress = Progress::to(&self.key, Position::Time(self.position.with_recent(seen.into())));
+        }
+        self.send_at = None;
+        // Empty responses must not fill the queue while the server is away.
+        if !chunk.is_empty() || self.context.sink.has_room() {
+            self.context.sink.send(chunk);
+        }
+    }
+
+    /// Removes the position of an input that is gone.
+    pub(crate) fn forget(&self) {
+        self.context.sink.send(Progress::removal(&self.key));
+    }
+}
+
+/// Removes the positions of inputs that disappeared between two runs.
+pub(crate) fn forget_missing(context: &Context, exists: impl Fn(&str) -> bool) {
+    let prefix = format!("{}#", context.key);
+    for (key, position) in context.sink.checkpoints.with_prefix(&prefix) {
+        if let Position::Time(position) = position
+            && !exists(&key[prefix.len()..])
+        {
+            if !position.ended {
+                // A developer does not expect the lines between two runs.
+                let kind = if context.options.repeats_history { NoticeKind::Info } else { NoticeKind::Gap };
+                let text = "its container was removed since the last run, so its last lines may be missing";
+                context.sink.notify(kind, &position.name, text);
+            }
+            context.sink.send(Progress::removal(&key));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::{Multiline, testing};
+
+    const SECOND: i64 = 1_000_000_000;
+
+    fn input(context: &Arc<Context>) -> TimedInput {
+        let mut input = TimedInput::new(context, "1", true);
+        input.set_streams(&["out", "err"].map(|name| context.stream("a", &[("stream", name)], &[])));
+        input
+    }
+
+    #[test]
+    fn each_line_arrives_once_through_reconnects_and_crashes() {
+        for seed in 0..100 {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let (precision, mut now) = ([1000, SECOND][seed as usize % 2], 1000 * SECOND);
+            // Equal texts and times, and one output that is stamped a little earlier.
+            let log = [(); 300].map(|()| {
+                now += random.i64(0..4) * 20_000_000;
+                let output = random.usize(..2);
+                (output, now / precision * precision - output as i64 * 30_000_000, format!("{output}"))
+            });
+            let context = testing::context(|options| options.multiline = Multiline::StackTraces);
+            let (mut reader, mut stored) = (input(&context), Vec::new());
+            for end in (0..=log.len()).filter(|end| *end == log.len() || random.u8(..10) == 0) {
+                let since = reader.request().since.map_or(0, |since| since.0 / SECOND * SECOND);
+                reader.begin(true);
+                for (output, time, text) in log[..end].iter().filter(|(_, time, _)| *time >= since) {
+                    reader.push(*output, Timestamp(*time), text.as_bytes(), 1);
+                }
+                let crashes = end % 2 == 1;
+                if crashes {
+                    reader.send()
+                } else {
+                    reader.finish()
+                }
+                stored.extend(testing::deliver(&context.sink, true));
+                if crashes {
+                    reader = input(&context);
+                }
+            }
+            assert_eq!((stored.len(), BTreeSet::from_iter(&stored).len()), (300, 300), "seed {seed}");
+            assert_eq!(context.sink.ledger().sum(|counts| counts.gaps), 0, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn a_response_without_a_known_line_is_one_gap() {
+        let context = testing::context(|_| {});
+        let mut reader = input(&context);
+        for seconds in [[1, 2], [5, 6]] {
+            reader.begin(true);
+            seconds.into_iter().for_each(|second| reader.push(0, Timestamp(second * SECOND), b"a", 1));
+            reader.finish();
+        }
+        assert_eq!(context.sink.ledger().sum(|counts| counts.gaps), 1);
+    }
+}
