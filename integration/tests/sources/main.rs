@@ -1,0 +1,14 @@
+//! `stream`, `agent` and `request` as users run them. One module per source or command.
+
+#![expect(clippy::unwrap_used, reason = "in a test a panic is the failure")]
+
+mod agent;
+mod compose;
+mod docker;
+mod files;
+mod journal;
+mod process;
+mod request;
+mod stream;
+mod support;
+mod syslog;
