@@ -1,0 +1,262 @@
+//! Connections, routes, rights, discovery and the forms of responses.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::io;
+use std::str::FromStr;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::stream;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper_util::rt::TokioIo;
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use super::{End, NAMESPACE, RETRY_AFTER, Refusal, State, logs, pods};
+
+pub(super) const JSON: &str = "application/json";
+pub(super) const TEXT: &str = "text/plain";
+
+/// Interval at which an idle stream checks its timeout.
+const TICK: Duration = Duration::from_secs(1);
+
+type Body = UnsyncBoxBody<Bytes, io::Error>;
+
+/// The next action of a streamed response.
+pub(super) enum Step {
+    Wait,
+    Send(Vec<u8>),
+    /// The end, in place of the pending line.
+    End(End, String),
+}
+
+type Steps = Box<dyn FnMut(&State) -> Step + Send>;
+
+pub(super) enum Reply {
+    Json(Value),
+    Text(u16, &'static str),
+    /// A content type and the source of chunks.
+    Stream(&'static str, Steps),
+}
+
+/// An error with its code and message.
+pub(super) struct Status(pub(super) u16, pub(super) String);
+
+impl Status {
+    pub(super) fn not_found(resource: &str, name: &str) -> Self {
+        Self(404, format!("{resource} {name:?} not found"))
+    }
+
+    pub(super) fn expired() -> Self {
+        Self(410, "too old resource version".to_owned())
+    }
+
+    pub(super) fn object(&self) -> Value {
+        let mut object = json!({
+            "apiVersion": "v1", "kind": "Status", "metadata": {}, "status": "Failure", "code": self.0, "message": self.1,
+        });
+        object["reason"] = json!(match self.0 {
+            400 => "BadRequest",
+            403 => "Forbidden",
+            404 => "NotFound",
+            405 => "MethodNotAllowed",
+            406 => "NotAcceptable",
+            410 => "Expired",
+            422 => "Invalid",
+            _ => return object,
+        });
+        object
+    }
+}
+
+/// A request for a resource. Absent parts are empty.
+pub(super) struct Request {
+    group: String,
+    resource: String,
+    pub(super) namespace: String,
+    pub(super) name: String,
+    params: HashMap<String, String>,
+}
+
+impl Request {
+    fn new(uri: &hyper::Uri) -> Option<Self> {
+        let path: Vec<_> = uri.path().split('/').skip(1).collect();
+        let (group, path) = match &path[..] {
+            ["api", "v1", rest @ ..] => ("", rest),
+            ["apis", group @ ("apps" | "batch"), "v1", rest @ ..] => (*group, rest),
+            _ => return None,
+        };
+        let (namespace, resource, name) = match *path {
+            [resource] => ("", resource, ""),
+            ["namespaces", namespace, resource] => (namespace, resource, ""),
+            ["namespaces", namespace, resource, name] => (namespace, resource, name),
+            ["namespaces", namespace, "pods", name, "log"] => (namespace, "pods/log", name),
+            _ => return None,
+        };
+        let decode =
+            |text: &str| percent_encoding::percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into();
+        let pairs = uri.query().unwrap_or_default().split('&').filter_map(|pair| pair.split_once('='));
+        let params = pairs.map(|(key, value)| (decode(key), decode(value))).collect();
+        Some(Self {
+            group: group.into(),
+            resource: resource.into(),
+            namespace: namespace.into(),
+            name: name.into(),
+            params,
+        })
+    }
+
+    pub(super) fn param(&self, key: &str) -> Option<&str> {
+        self.params.get(key).map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    pub(super) fn flag(&self, key: &str) -> bool {
+        matches!(self.param(key), Some("true" | "1"))
+    }
+
+    pub(super) fn parse<T: FromStr>(&self, key: &str) -> Result<Option<T>, Status> {
+        self.param(key)
+            .map(|text| text.parse().map_err(|_| Status(400, format!("invalid {key}: {text:?}"))))
+            .transpose()
+    }
+
+    /// The resource as messages name it, such as `jobs.batch`.
+    fn qualified_resource(&self) -> String {
+        format!("{}.{}", self.resource.trim_end_matches("/log"), self.group).trim_end_matches('.').to_owned()
+    }
+
+    fn forbidden(&self, verb: &str) -> Status {
+        let Self { group, resource, namespace, name, .. } = self;
+        let name = if name.is_empty() { String::new() } else { format!(" {name:?}") };
+        let scope =
+            if namespace.is_empty() { "at the cluster scope" } else { &format!("in the namespace {namespace:?}") };
+        let action = format!("{verb} resource {resource:?} in API group {group:?} {scope}");
+        Status(403, format!("{}{name} is forbidden: User \"tester\" cannot {action}", self.qualified_resource()))
+    }
+}
+
+pub(super) async fn serve(listener: tokio::net::TcpListener, state: watch::Sender<State>) {
+    let mut connections = tokio::task::JoinSet::new();
+    while let Ok((socket, _)) = listener.accept().await {
+        // A failure only delays small chunks.
+        let _ = socket.set_nodelay(true);
+        let state = state.clone();
+        let service = hyper::service::service_fn(move |request| {
+            std::future::ready(Ok::<_, Infallible>(respond(&state, &request)))
+        });
+        connections.spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(socket), service));
+    }
+}
+
+fn respond(state: &watch::Sender<State>, request: &hyper::Request<Incoming>) -> hyper::Response<Body> {
+    let mut reply = None;
+    state.send_modify(|state| reply = Some(route(state, request)));
+    let full = |text: String| Full::from(text).map_err(io::Error::other).boxed_unsync();
+    let (code, content_type, body) = match reply.expect("send_modify calls its argument") {
+        Ok(Reply::Json(object)) => (200, JSON, full(format!("{object}\n"))),
+        Ok(Reply::Text(code, text)) => (code, TEXT, full(text.to_owned())),
+        Ok(Reply::Stream(content_type, steps)) => (200, content_type, chunks(state.subscribe(), steps)),
+        Err(status) => (status.0, JSON, full(format!("{}\n", status.object()))),
+    };
+    let mut response = hyper::Response::builder().status(code).header("content-type", content_type);
+    if code == 429 {
+        response = response.header("retry-after", RETRY_AFTER.as_secs());
+    }
+    response.body(body).expect("constant headers are valid")
+}
+
+fn chunks(state: watch::Receiver<State>, steps: Steps) -> Body {
+    let frames = stream::unfold(Some((state, steps)), async |open| {
+        // hyper flushes the previous chunk while the body is pending.
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        let Some((mut state, mut steps)) = open else {
+            return Some((Err(io::ErrorKind::ConnectionAborted.into()), None));
+        };
+        loop {
+            let step = steps(&state.borrow_and_update());
+            match step {
+                Step::Wait => drop(tokio::time::timeout(TICK, state.changed()).await),
+                Step::Send(chunk) => return Some((Ok(Frame::data(chunk.into())), Some((state, steps)))),
+                Step::End(End::Normal, _) => return None,
+                Step::End(End::Cut, line) => {
+                    let length = line.len().saturating_sub(3);
+                    return Some((Ok(Frame::data(Bytes::from(line).slice(..length))), None));
+                }
+            }
+        }
+    });
+    StreamBody::new(frames).boxed_unsync()
+}
+
+fn route(state: &mut State, http: &hyper::Request<Incoming>) -> Result<Reply, Status> {
+    if http.method() != hyper::Method::GET {
+        return Err(Status(405, "this server is read-only".to_owned()));
+    }
+    let accept = http.headers().get("accept").and_then(|value| value.to_str().ok()).unwrap_or(JSON);
+    if !accept.contains(JSON) && !accept.contains("*/*") {
+        return Err(Status(406, format!("only {JSON} is accepted")));
+    }
+    let Some(request) = Request::new(http.uri()) else {
+        return Ok(discovery(state, http.uri().path()).map_or(Reply::Text(404, "404 page not found\n"), Reply::Json));
+    };
+    let verb = match request.name.as_str() {
+        "" if request.flag("watch") => "watch",
+        "" => "list",
+        _ => "get",
+    };
+    let right = format!("{verb} {}", request.resource);
+    let summary = format!("{right} {}?{}", request.name, http.uri().query().unwrap_or_default());
+    let refusal = state.refusals.iter().position(|(part, _)| summary.contains(part));
+    state.requests.push((summary, Instant::now()));
+    match (refusal.map(|index| state.refusals.remove(index).1), right.as_str()) {
+        (Some(Refusal::Busy), _) => Ok(Reply::Text(429, "Too many requests\n")),
+        (Some(Refusal::Expired), _) => Err(Status::expired()),
+        _ if state.forbidden.contains(&right) => Err(request.forbidden(verb)),
+        (_, "get pods") => pods::get(state, &request),
+        (_, "list pods") => pods::list(state, &request),
+        (_, "watch pods") => pods::watch(state, &request),
+        (_, "get pods/log") => logs::get(state, &request),
+        _ if verb == "get" => workload(state, &request),
+        // The documented rights include nothing else.
+        _ => Err(request.forbidden(verb)),
+    }
+}
+
+fn workload(state: &State, request: &Request) -> Result<Reply, Status> {
+    let object = state.workloads.get(&(request.resource.clone(), request.name.clone()));
+    let object = object
+        .filter(|object| request.namespace == NAMESPACE && object["apiVersion"] == format!("{}/v1", request.group));
+    object.cloned().map(Reply::Json).ok_or_else(|| Status::not_found(&request.qualified_resource(), &request.name))
+}
+
+pub(super) fn plural(kind: &str) -> String {
+    format!("{}s", kind.to_lowercase())
+}
+
+fn discovery(state: &State, path: &str) -> Option<Value> {
+    let group = |name| {
+        let version = json!({"groupVersion": format!("{name}/v1"), "version": "v1"});
+        json!({"name": name, "versions": [version], "preferredVersion": version})
+    };
+    let resource = |kind: &&str| {
+        let verbs = ["get", "list", "watch"];
+        json!({"kind": kind, "name": plural(kind), "singularName": kind.to_lowercase(), "namespaced": true, "verbs": verbs})
+    };
+    let resources = |version, kinds: &[&str]| {
+        let resources: Vec<_> = kinds.iter().map(resource).collect();
+        json!({"kind": "APIResourceList", "groupVersion": version, "resources": resources})
+    };
+    let minor = state.minor_version.to_string();
+    Some(match path.trim_end_matches('/') {
+        "/version" => json!({"major": "1", "minor": minor, "gitVersion": format!("v1.{minor}.0")}),
+        "/api" => json!({"kind": "APIVersions", "versions": ["v1"]}),
+        "/apis" => json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": [group("apps"), group("batch")]}),
+        "/api/v1" => resources("v1", &["Pod"]),
+        "/apis/apps/v1" => resources("apps/v1", &["DaemonSet", "Deployment", "ReplicaSet", "StatefulSet"]),
+        "/apis/batch/v1" => resources("batch/v1", &["CronJob", "Job"]),
+        _ => return None,
+    })
+}
