@@ -122,8 +122,6 @@ fn print_error(error: &Error) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory as _;
-
     #[test]
     fn command_line_is_consistent() {
         Cli::command().debug_assert();

@@ -113,6 +113,7 @@ mod tests {
 
     #[test]
     fn ids_are_found_in_order_of_preference() {
+        let patterns = [Regex::new(r"#(\d+)").unwrap()];
         let trace = "4bf92f3577b34da6a3ce929d0e0e4736";
         for (line, id) in [
             (r#"{"trace_id":"trace-1","msg":"rid: text-11","requestId" : "req-001"}"#, "req-001"),
@@ -125,7 +126,7 @@ mod tests {
             ("[2026-01-02] grid=abc1234 request_id: missing rid=a1 trace_id=00000000", ""),
             (r#"request_id= user123 req_id="" user123 parent_request_id=abc123"#, ""),
         ] {
-            assert_eq!(find(line.as_bytes(), &[Regex::new(r"#(\d+)").unwrap()]).unwrap_or_default(), id, "{line}");
+            assert_eq!(find(line.as_bytes(), &patterns).unwrap_or_default(), id, "{line}");
         }
     }
 }

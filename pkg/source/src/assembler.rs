@@ -97,7 +97,7 @@ pub(crate) fn fit<'a>(context: &Context, name: &str, text: &'a [u8], size: u64) 
     context.sink.count(name, |counts| counts.cut += 1);
     let notice = format!("a line is cut to {}; --max-line-size raises this", format_bytes(limit as u64));
     context.sink.notify(NoticeKind::Warning, name, notice);
-    lines::cut(text, size, limit).into()
+    lines::cut(text, size.max(text.len() as u64), limit).into()
 }
 
 /// One output of the input, with the entry that waits for further lines.

@@ -31,6 +31,8 @@ pub struct Entry<'a> {
     pub line: &'a [u8],
     /// True if an earlier run has sent the entry, so that it is only printed.
     pub is_stored: bool,
+    /// True if it is from between two runs, and older than the history that the user asked for.
+    pub is_backlog: bool,
 }
 
 #[derive(Debug)]
@@ -49,6 +51,8 @@ pub struct Chunk {
     spans: Vec<Span>,
     /// An earlier run has sent the entries from this time on.
     pub(crate) stored_from: Option<Timestamp>,
+    /// Earlier entries are backlog.
+    pub(crate) backlog_until: Option<Timestamp>,
     /// Memory of streams that no other chunk shares.
     pub(crate) stream_bytes: usize,
     /// The change of position once the entries are stored. `None` if they cannot be read again.
@@ -78,6 +82,7 @@ impl Chunk {
             stream: &self.streams[span.stream as usize],
             time: span.time,
             line: &self.text[span.text.start as usize..span.text.end as usize],
+            is_backlog: Some(span.time) < self.backlog_until,
             is_stored: self.stored_from.is_some_and(|from| span.time >= from),
         })
     }

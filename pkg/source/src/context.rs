@@ -34,6 +34,14 @@ impl Failure {
         Self { text: text.into(), status: None, delay: None }
     }
 
+    pub(crate) fn is_throttled(&self) -> bool {
+        self.status == Some(429)
+    }
+
+    pub(crate) fn kind(&self) -> NoticeKind {
+        if self.is_throttled() { NoticeKind::Warning } else { NoticeKind::Error }
+    }
+
     /// A failure that somebody must repair.
     pub(crate) fn lasting(text: impl Into<String>) -> Self {
         Self { delay: Some(REFUSAL_DELAY), ..Self::temporary(text) }
@@ -99,8 +107,9 @@ impl Context {
 
     /// Reports a failure and waits for the next attempt. Returns false if there is to be none.
     pub(crate) async fn retry(&self, name: &str, failure: Failure, backoff: &mut Backoff) -> bool {
-        self.sink.notify(NoticeKind::Error, name, failure.text);
-        self.options.follow && self.pause(failure.delay.unwrap_or_else(|| backoff.next_delay())).await
+        self.sink.notify(failure.kind(), name, &failure.text);
+        (self.options.follow || failure.is_throttled())
+            && self.pause(failure.delay.unwrap_or_else(|| backoff.next_delay())).await
     }
 
     /// Waits. Returns false if the source must stop.

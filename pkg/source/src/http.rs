@@ -32,7 +32,7 @@ pub(crate) fn target(path: &str, parameters: &[(&str, &str)]) -> String {
 
 /// The innermost cause of an error. The outer ones name layers of libraries.
 pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
-    error.source().map_or_else(|| error.to_string(), |cause| root_cause(cause))
+    error.source().map_or_else(|| error.to_string(), root_cause)
 }
 
 /// Reads `null`, which Go writes for empty lists and maps, as the default.

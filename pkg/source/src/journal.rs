@@ -153,6 +153,8 @@ struct Journal {
     unsent: Vec<JournalPosition>,
     /// The time and count of the saved position, at which the numbering of equal times continues.
     resumed_at: (i64, i64),
+    /// The start of the history that the user asked for, once it has been read again.
+    backlog_until: Option<Timestamp>,
     origin: Option<(Origin, Arc<crate::Stream>)>,
     assembler: Assembler<()>,
     times: UniqueTimesByStream,
@@ -175,12 +177,14 @@ pub(crate) async fn run(context: Arc<Context>, filter: Filter) {
         resumed_at: (position.time, position.count),
         position,
         unsent: Vec::new(),
+        backlog_until: None,
         origin: None,
         assembler: Assembler::new(&context),
         times: UniqueTimesByStream::default(),
         clock: ClockCheck::default(),
     };
     if context.options.repeats_history && !journal.position.cursor.is_empty() {
+        journal.backlog_until = Some(context.started);
         let _reported_by_the_next_run = journal.read().await;
         journal.times = UniqueTimesByStream::default();
     }
@@ -299,6 +303,9 @@ impl Journal {
         let context = &self.context;
         let time = microseconds.parse().map_or_else(|_| Timestamp::now(), |us: i64| Timestamp(us.saturating_mul(1000)));
         let previous = Timestamp(self.position.time);
+        if self.mode == Mode::History {
+            self.backlog_until = self.backlog_until.min(Some(time));
+        }
         match self.mode {
             Mode::History if time > previous => return,
             Mode::Time if time <= previous => return,
@@ -338,6 +345,7 @@ impl Journal {
         if self.mode == Mode::History {
             chunk.stored_from = Some(Timestamp(self.position.first));
         } else if let Some(position) = self.unsent.drain(..marks.len()).next_back() {
+            chunk.backlog_until = self.backlog_until;
             chunk.progress = Progress::to(&self.key, Position::Journal(position));
         }
         self.context.sink.send(chunk);

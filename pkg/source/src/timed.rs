@@ -77,6 +77,8 @@ pub(crate) struct TimedInput {
     pub(crate) was_paused: bool,
     /// True if this response had one of the most recent known lines.
     pub(crate) has_overlapped: bool,
+    /// The start of the history that the user asked for, once it has been read again.
+    backlog_until: Option<Timestamp>,
     connection: Connection,
     assembler: Assembler<SeenLine>,
     clock: ClockCheck,
@@ -98,13 +100,14 @@ impl TimedInput {
         Self {
             context: Arc::clone(context),
             key,
-            repeats_history: existed && context.is_resumed && context.options.repeats_history && position.from > 0,
+            repeats_history: existed && context.is_resumed && context.options.repeats_history,
             position,
             tail,
             incomplete: None,
             new_lines: 0,
             was_paused: false,
             has_overlapped: false,
+            backlog_until: None,
             connection: Connection::default(),
             assembler: Assembler::new(context),
             clock: ClockCheck::default(),
@@ -143,9 +146,12 @@ impl TimedInput {
     /// Prepares for the response to [`Self::request`]. `must_overlap` is false if it comes from
     /// another log than the known lines.
     pub(crate) fn begin(&mut self, must_overlap: bool) {
+        if self.repeats_history {
+            self.backlog_until.get_or_insert(self.context.started);
+        }
         let mut known = HashMap::new();
         self.position.recent.iter().for_each(|line| *known.entry(*line).or_default() += 1);
-        let newest = known.keys().map(|(time, _)| *time).filter(|time| *time >= self.position.from).max();
+        let newest = known.keys().any(|(time, _)| *time >= self.position.from).then_some(self.position.latest);
         self.connection = Connection {
             from: self.position.from,
             awaits_overlap: newest.filter(|_| must_overlap && !self.repeats_history),
@@ -186,6 +192,9 @@ impl TimedInput {
         let is_known = count.map(|count| *count -= 1).is_some() || time.0 < connection.from;
         if is_known {
             connection.awaits_overlap = None;
+        }
+        if self.repeats_history {
+            self.backlog_until = self.backlog_until.min(Some(time));
         }
         if is_known != self.repeats_history {
             return;
@@ -254,6 +263,7 @@ impl TimedInput {
         if self.repeats_history {
             chunk.stored_from = Some(Timestamp(self.position.first));
         } else {
+            chunk.backlog_until = self.backlog_until;
             let held = self.assembler.held().map(|(time, _)| time);
             self.position.advance(held.chain(self.incomplete.map(Timestamp::nanos)).min());
             seen.retain(|(time, _)| *time >= self.position.from);

@@ -193,7 +193,8 @@ impl Endpoint {
             tls: is_https.then(|| tls.for_host(authority.host())).transpose()?,
             host: authority.host().to_owned(),
             port: authority.port_u16().unwrap_or(port),
-            prefix: uri.path().trim_end_matches('/').to_owned(),
+            // The configurations of other agents have the whole URL of pushes.
+            prefix: uri.path().trim_end_matches('/').trim_end_matches("/loki/api/v1/push").to_owned(),
             headers,
             tls_args: tls.clone(),
             address_file: None,

@@ -81,7 +81,7 @@ impl CollectArgs {
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Collecting")]
 pub(crate) struct SourceArgs {
-    /// Begin with this many lines of each input [default: 10]
+    /// Begin with this many lines of each input [default: 10; all with --no-follow]
     #[arg(long, value_name = "N")]
     tail: Option<u64>,
     /// Begin with the lines of this period

@@ -37,7 +37,9 @@ pub(crate) fn texts(value: &Value) -> Result<Vec<String>, String> {
         Value::Null => Ok(String::new()),
         Value::String(text) => Ok(text.clone()),
         // 1.10 would become 1.1.
-        Value::Number(number) if number.is_f64() => Err(format!("put the value {number} in quotes")),
+        Value::Number(number) if number.is_f64() => {
+            Err("put numbers with a point or a leading zero in quotes".to_owned())
+        }
         Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
         _ => Err(format!("{value} is not text; put it in quotes")),
     };

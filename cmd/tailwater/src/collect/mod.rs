@@ -6,6 +6,7 @@ mod destination;
 pub(crate) mod flags;
 pub(crate) mod report;
 
+use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,7 +15,7 @@ use tailwater_agent::Shipper;
 use tailwater_source::{Checkpoints, NoticeKind, Options, Program, Sink, Sources};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::block_in_place;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::args::CollectArgs;
@@ -30,6 +31,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for the other sources to see the last lines of a program.
 const SETTLE_TIME: Duration = Duration::from_millis(300);
+const ECHO_TIME: Duration = Duration::from_millis(100);
 
 /// The default state file for the sources and the server that `identity` describes.
 pub(crate) fn default_state(folder: &Path, identity: impl IntoIterator<Item = String>) -> PathBuf {
@@ -67,13 +69,16 @@ impl Collection {
     pub(crate) async fn run<T>(self, printing: impl Future<Output = T>) -> Result<(Outcome, Option<T>), Error> {
         let Self { sources, program, shipper, endpoint, own_paths } = self;
         let (sink, delivery, started) = (Arc::clone(&shipper.sink), Arc::clone(&shipper.delivery), Instant::now());
-        let [interrupt, terminate, hangup] = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()]
-            .map(|kind| signal(kind).map_err(|error| Error::Failed(format!("cannot listen for signals: {error}"))));
-        let (mut interrupt, mut terminate, mut hangup) = (interrupt?, terminate?, hangup?);
+        let [interrupt, terminate, quit, hangup] =
+            [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::quit(), SignalKind::hangup()]
+                .map(|kind| signal(kind).map_err(|error| Error::Failed(format!("cannot listen for signals: {error}"))));
+        let (mut interrupt, mut terminate, mut quit, mut hangup) = (interrupt?, terminate?, quit?, hangup?);
+        // Under `nohup` neither output is a terminal.
+        let has_terminal = io::stdout().is_terminal() || io::stderr().is_terminal();
         let own_paths = own_paths.iter().flat_map(|path| [path.clone(), path.with_added_extension("tmp")]);
         let own_paths = own_paths.chain(state_folder()).flat_map(std::path::absolute).collect();
-        let settle_time = if sources.is_empty() { Duration::ZERO } else { SETTLE_TIME };
-        let shipping = tokio::spawn(shipper.run(HttpClient::new(endpoint)));
+        let settle_time = if sources.is_empty() { SETTLE_TIME / 10 } else { SETTLE_TIME };
+        let mut shipping = tokio::spawn(shipper.run(HttpClient::new(endpoint)));
         let reading = tokio::spawn(sources.run(Arc::clone(&sink), own_paths));
         let work = async {
             let mut exit_code = 0;
@@ -85,25 +90,36 @@ impl Collection {
             let read = reading.await;
             sink.stop();
             sink.to_server.close();
-            read.and(shipping.await).map_err(|error| Error::Failed(format!("collecting has ended early: {error}")))?;
+            let shipped = match timeout(MAINTENANCE_INTERVAL, &mut shipping).await {
+                Ok(shipped) => shipped,
+                Err(_) => {
+                    sink.notify(NoticeKind::Info, "tailwater", "sending the remaining lines; Ctrl-C gives up");
+                    shipping.await
+                }
+            };
+            read.and(shipped).map_err(|error| Error::Failed(format!("collecting has ended early: {error}")))?;
             block_in_place(|| sink.maintain(true));
             sink.to_terminal.close();
             Ok::<_, Error>((exit_code, Some(printing.await)))
         };
-        let (mut work, mut first_signal) = (Box::pin(work), None);
+        let (mut work, mut last_signal) = (Box::pin(work), None);
         let (exit_code, printed) = loop {
+            // Signals come first: one that has ended the program must not count as a later one.
             tokio::select! {
-                result = &mut work => break result?,
+                biased;
                 () = sleep(MAINTENANCE_INTERVAL) => {
                     block_in_place(|| sink.maintain(false));
                     continue;
                 }
                 _ = interrupt.recv() => {}
                 _ = terminate.recv() => {}
-                _ = hangup.recv() => {}
+                _ = quit.recv() => {}
+                _ = hangup.recv(), if has_terminal => {}
+                result = &mut work => break result?,
             }
             // `timeout` and shells send one signal both to the process and to its group.
-            if first_signal.get_or_insert_with(Instant::now).elapsed() > SETTLE_TIME && sink.is_stopped() {
+            let is_echo = last_signal.replace(Instant::now()).is_some_and(|at: Instant| at.elapsed() < ECHO_TIME);
+            if !is_echo && sink.is_stopped() {
                 block_in_place(|| sink.maintain(true));
                 print_status(
                     "\ninterrupted; unsent lines of programs and syslog are lost, the next run sends the others",

@@ -135,7 +135,7 @@ pub(crate) async fn run(args: StreamArgs, given: &ArgMatches, joined: &mut Optio
         prompt: None,
         state: status::State::default(),
     };
-    let mut renderer = EntryRenderer::new(&args.output, screen, TimeFormat::TimeOnly);
+    let mut renderer = EntryRenderer::new(&args.output, screen, TimeFormat::DateUnlessToday);
     renderer.shows_time = !args.no_time;
     let printer = Printer {
         sink: Arc::clone(&sink),
@@ -145,6 +145,7 @@ pub(crate) async fn run(args: StreamArgs, given: &ArgMatches, joined: &mut Optio
         screen,
         keys,
         shows_ids: args.ids,
+        shows_backlog: !screen.out_is_terminal && !collect.no_follow,
         quiet: collect.quiet,
         started,
     };

@@ -52,6 +52,8 @@ pub(super) struct Printer {
     pub(super) screen: Screen,
     pub(super) keys: Option<mpsc::Receiver<u8>>,
     pub(super) shows_ids: bool,
+    /// A pipe continues without a gap, but a person wants the present lines, not the night's.
+    pub(super) shows_backlog: bool,
     pub(super) quiet: bool,
     /// Earlier lines are history.
     pub(super) started: Timestamp,
@@ -199,7 +201,7 @@ impl Printer {
 
     fn print_entry(&mut self, output: &mut Output, entry: Entry<'_>) -> io::Result<()> {
         self.status.prompt.take_if(|_| entry.stream.metadata.iter().any(|(name, _)| name == "pid"));
-        if !self.filter.apply(entry, &mut output.entry) {
+        if (entry.is_backlog && !self.shows_backlog) || !self.filter.apply(entry, &mut output.entry) {
             return Ok(());
         }
         output.printed.lines += 1;

@@ -35,6 +35,8 @@ pub(crate) enum TimeFormat {
     TimeOnly,
     /// Date and time, for lines of the past.
     DateAndTime,
+    /// For live lines after a history of any age.
+    DateUnlessToday,
 }
 
 /// Labels in front of the line.
@@ -305,7 +307,10 @@ impl TimeFormatter {
         if self.second != Some(second) {
             let format = match self.clock {
                 TimeFormat::TimeOnly => "%H:%M:%S",
-                TimeFormat::DateAndTime => "%Y-%m-%d %H:%M:%S",
+                TimeFormat::DateUnlessToday if self.zoned(at).date() == self.zoned(Timestamp::now()).date() => {
+                    "%H:%M:%S"
+                }
+                TimeFormat::DateAndTime | TimeFormat::DateUnlessToday => "%Y-%m-%d %H:%M:%S",
             };
             self.second_text = self.zoned(at).strftime(format).to_string();
             self.second = Some(second);

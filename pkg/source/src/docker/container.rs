@@ -119,7 +119,10 @@ impl ContainerReader {
                     Duration::MAX
                 }
                 Err(Failure { status: Some(404 | 409), .. }) => return self.report_removal().await,
-                Err(Failure { status: Some(501), .. }) => {
+                // Podman answers 500.
+                Err(Failure { status: Some(status), .. })
+                    if status == 501 || self.details.host_config.log_config.driver == "none" =>
+                {
                     let driver = &self.details.host_config.log_config.driver;
                     let text =
                         format!("cannot be read: its logging driver is {driver:?}. Start it with --log-driver local.");

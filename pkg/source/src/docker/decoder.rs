@@ -19,7 +19,7 @@ const PIECE_BYTES: usize = 16_384;
 const TIME_BYTES: usize = 31;
 
 static TIME: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"(?-u)\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{9}Z ")
+    Regex::new(r"(?-u)\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{9})?(?:Z|[+-]\d\d:\d\d) ")
         .expect("the expression is a constant that the tests compile")
 });
 
@@ -63,6 +63,9 @@ impl Decoder {
         let last = || self.pieces.iter().position(|pieces| self.has_ended && pieces.time.is_some());
         let Some(output) = output.or_else(last) else { return Ok(None) };
         let Pieces { time, text, size } = &mut self.pieces[output];
+        if let Some(time) = time.filter(|_| self.is_podman && self.has_terminal) {
+            *size -= remove_piece_times(text, time) as u64;
+        }
         Ok(time.take().map(|time| Line { output, time, text, size: *size }))
     }
 
@@ -112,7 +115,7 @@ impl Decoder {
             let next_run = self.restarted_before.and_then(|now| {
                 let is_later =
                     |at: &usize| split_time(&text[*at..]).is_some_and(|(next, _)| time < next && next <= now);
-                TIME.find_iter(text).map(|found| found.start()).find(is_later)
+                TIME.find_iter(text).filter(|found| found.len() == TIME_BYTES).map(|found| found.start()).find(is_later)
             });
             pieces.add(time, &text[..next_run.unwrap_or(text.len())], self.max_line_bytes);
             let used =
@@ -124,6 +127,21 @@ impl Decoder {
         }
         Ok(None)
     }
+}
+
+/// Removes the times that Podman puts before each read of a terminal, and returns their size.
+fn remove_piece_times(text: &mut Vec<u8>, line_time: Timestamp) -> usize {
+    /// Near the start of a line, an equal time is more likely the program's own.
+    const KEPT_BYTES: usize = 1024;
+    let (size, mut at) = (text.len(), KEPT_BYTES.min(text.len()));
+    while let Some(found) = TIME.find_at(text, at).map(|found| found.range()) {
+        let is_piece = |(time, _): (Timestamp, _)| time >= line_time && time.since(line_time).as_secs() <= 1;
+        at = found.end;
+        if split_time(&text[found.start..]).is_some_and(is_piece) {
+            at -= text.drain(found).len();
+        }
+    }
+    size - text.len()
 }
 
 fn without_time(text: &[u8]) -> String {

@@ -10,6 +10,7 @@ mod container;
 mod identity;
 mod pattern;
 mod reader;
+mod rotation;
 mod scan;
 mod tracked;
 
@@ -20,6 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tailwater_model::format::format_bytes;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
@@ -83,8 +85,7 @@ impl Files {
         self.scan();
         self.sources.iter().for_each(|(_, context)| context.mark_started());
         for file in &mut self.tracked {
-            let is_resumed = file.position.found < file.context.started.0;
-            if is_resumed && file.context.options.repeats_history && !file.is_rotated() {
+            if file.context.is_resumed && file.context.options.repeats_history && file.is_readable() {
                 let _reported_by_the_next_look = file.repeat_history(&mut self.shared);
             }
         }
@@ -102,10 +103,18 @@ impl Files {
             }
             let has_more = self.look() || self.has_replaced();
             if is_last || (!follows && !has_more) {
-                return self.tracked.iter_mut().for_each(Tracked::close);
+                return self.close();
             }
             let pause = async { if has_more { self.sink.room().await } else { self.sink.stopped().await } };
             let _elapsed = Handle::current().block_on(async { tokio::time::timeout(TICK, pause).await });
+        }
+    }
+
+    fn close(&mut self) {
+        self.tracked.iter_mut().for_each(Tracked::close);
+        let behind = self.tracked.iter().filter(|file| file.is_readable());
+        if let unread @ 1.. = behind.map(|file| file.size.saturating_sub(file.position.offset)).sum() {
+            self.sink.notify(NoticeKind::Info, "files", format!("{} are left for the next run", format_bytes(unread)));
         }
     }
 

@@ -36,7 +36,11 @@ pub(super) struct Listing {
 }
 
 fn glob(text: &str) -> Result<GlobMatcher, String> {
-    Ok(GlobBuilder::new(text).literal_separator(true).build().map_err(|error| error.to_string())?.compile_matcher())
+    Ok(GlobBuilder::new(text)
+        .literal_separator(true)
+        .build()
+        .map_err(|error| error.kind().to_string())?
+        .compile_matcher())
 }
 
 impl Pattern {
@@ -51,6 +55,7 @@ impl Pattern {
         let exclude = |text: &String| {
             let anywhere = if text.starts_with('/') { "" } else { "**/" };
             glob(&format!("{anywhere}{}", text.trim_start_matches("./").trim_end_matches('/')))
+                .map_err(|what| format!("--exclude {text}: {what}"))
         };
         Ok(Self {
             path: root.join(rest).components().collect(),

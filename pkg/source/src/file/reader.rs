@@ -202,6 +202,11 @@ impl FileReader {
         Some(())
     }
 
+    /// Completes the lines whose last piece is missing, as at the end of a container.
+    pub(super) fn complete_records(&mut self) {
+        (0..2).for_each(|output| self.complete_record(output));
+    }
+
     fn complete_record(&mut self, output: usize) {
         let Some(records) = &mut self.records else { return };
         let (pieces, start) = &mut records.pieces[output];
@@ -226,7 +231,7 @@ impl FileReader {
         self.lines.end();
         self.push_lines(shared);
         self.lines.seek(&self.head, self.offset);
-        (0..2).for_each(|output| self.complete_record(output));
+        self.complete_records();
         self.assembler.release_all();
     }
 

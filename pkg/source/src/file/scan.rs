@@ -1,23 +1,22 @@
 //! Compares the known files with those that exist: finds new ones, and those that have been
 //! rotated, copied or replaced.
 
-use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
-use std::fs::{self, File, Metadata};
+use std::fs::{File, Metadata};
 use std::io;
 use std::os::fd::AsFd as _;
-use std::os::unix::fs::DirEntryExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tailwater_model::Timestamp;
-use tailwater_model::format::{format_bytes, format_count};
+use tailwater_model::format::format_count;
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use super::identity::{self, Inode, inode, modified, version};
 use super::pattern::{is_rotation_of, without_rotation};
-use super::reader::Shared;
+use super::rotation::{CLOCK_SLACK_NANOS, Folders, age_order};
 use super::tracked::{Status, Tracked, start_offset};
 use super::{Files, KEY_PREFIX};
 use crate::checkpoint::{FilePosition, Position};
@@ -28,8 +27,9 @@ const MANY_FILES: usize = 1000;
 const SEARCH_EVERY: u64 = 100;
 /// A problem that has not occurred for this time is reported again.
 const PROBLEM_LIFE: Duration = Duration::from_secs(30);
-/// The times of files come from a coarse clock.
-const CLOCK_SLACK_NANOS: i64 = 4_000_000;
+/// A scan waits this long for a rotation to end, but not for ever in a busy folder.
+const SETTLE_TIME: Duration = Duration::from_millis(12);
+const MAX_ATTEMPTS: u32 = 10;
 
 /// An existing file.
 struct Candidate {
@@ -40,60 +40,50 @@ struct Candidate {
     source: usize,
 }
 
-/// The entries of the folders that a scan has read.
-#[derive(Default)]
-struct Folders {
-    read: HashSet<PathBuf>,
-    by_family: HashMap<PathBuf, Vec<PathBuf>>,
-    by_inode: HashMap<u64, PathBuf>,
-}
-
-impl Folders {
-    /// The file at `origin` and its rotations, oldest first.
-    fn rotations(&mut self, origin: &Path) -> Vec<(PathBuf, Metadata)> {
-        if let Some(folder) = origin.parent().filter(|folder| self.read.insert(folder.to_path_buf())) {
-            for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-                self.by_inode.insert(entry.ino(), entry.path());
-                self.by_family.entry(without_rotation(&entry.path())).or_default().push(entry.path());
-            }
-        }
-        let family = self.by_family.get(&without_rotation(origin)).into_iter().flatten();
-        let paths = family.filter(|path| *path == origin || is_rotation_of(path, origin));
-        let mut files: Vec<_> = paths.filter_map(|path| with_metadata(path)).collect();
-        files.sort_by_cached_key(|(path, metadata)| age_order(path, metadata));
-        files
-    }
-}
-
-fn with_metadata(path: &Path) -> Option<(PathBuf, Metadata)> {
-    Some((path.to_owned(), fs::metadata(path).ok().filter(Metadata::is_file)?))
-}
-
-/// Orders rotations by their last change. At equal times `app.log.2` precedes `app.log.1`.
-fn age_order(path: &Path, metadata: &Metadata) -> impl Ord + use<> {
-    let number = path.extension().and_then(|number| number.to_str()?.parse::<u16>().ok());
-    (without_rotation(path) == path, modified(metadata), Reverse(number), path.to_owned())
-}
-
 impl Files {
     pub(super) fn scan(&mut self) {
-        let (mut listed, mut folders) = (self.list(), Folders::default());
         self.tracked.retain(|file| file.status != Status::Forgotten);
         self.reported.retain(|_, at| at.elapsed() < PROBLEM_LIFE);
+        let mut attempt = 1;
+        while !self.try_scan(attempt) {
+            Handle::current().block_on(async { tokio::time::sleep(SETTLE_TIME).await });
+            attempt += 1;
+        }
+        self.scans += 1;
+    }
+
+    /// Returns false if a rotation is in progress, whose renames may have hidden files.
+    fn try_scan(&mut self, attempt: u32) -> bool {
+        let (mut listed, mut folders) = (self.list(), Folders::default());
         self.skipped.retain(|inode, _| listed.contains_key(inode));
         listed.retain(|inode, file| self.skipped.get(inode) != Some(&version(&file.metadata)));
-        let missing = self.update_tracked(&mut listed);
+        let mut missing = self.update_tracked(&mut listed, attempt > 1 || self.scans.is_multiple_of(SEARCH_EVERY));
         // An empty file may have been filled, copied and truncated between two runs.
         let was_empty = |file: &&Tracked| self.scans == 0 && file.position.offset == 0;
         let mut renewed: Vec<_> = self.tracked.iter().filter(was_empty).map(|file| file.origin().to_owned()).collect();
-        if !missing.is_empty() || !listed.is_empty() || !renewed.is_empty() {
-            let mut taken = self.relocate(&missing, &mut folders);
-            let mut new: Vec<_> = listed.into_values().filter(|file| taken.insert(inode(&file.metadata))).collect();
-            renewed.extend(new.iter().map(|file| file.path.clone()));
-            new.extend(self.missed_rotations(&renewed, &mut folders, &mut taken));
-            self.adopt_all(new);
+        if missing.is_empty() && listed.is_empty() && renewed.is_empty() {
+            return true;
         }
-        self.scans += 1;
+        let present = self.tracked.iter().filter(|file| file.status != Status::Replaced);
+        let mut taken: HashSet<_> = present.map(|file| file.position.inode).collect();
+        missing.retain(|index| !self.tracked[*index].relocate(&mut folders, &mut taken, &mut self.shared));
+        let mut new: Vec<_> = listed.into_values().filter(|file| taken.insert(inode(&file.metadata))).collect();
+        renewed.extend(new.iter().map(|file| file.path.clone()));
+        new.extend(self.missed_rotations(&renewed, &mut folders, &mut taken));
+        if (folders.has_rotations || !missing.is_empty()) && attempt < MAX_ATTEMPTS && !folders.are_settled() {
+            return false;
+        }
+        for index in missing {
+            let file = &mut self.tracked[index];
+            // A folder that cannot be read may still have the file.
+            if file.status == Status::Replaced || file.origin().try_exists().is_ok() {
+                file.report_disappearance();
+                file.abandon(&mut self.shared);
+                file.forget();
+            }
+        }
+        self.adopt_all(new);
+        true
     }
 
     fn list(&mut self) -> HashMap<Inode, Candidate> {
@@ -127,14 +117,15 @@ impl Files {
         }
         errors.into_iter().for_each(|(path, error)| self.report_error(path, &error));
         // Reading our own output would never end.
-        if let Ok(output) = io::stdout().as_fd().try_clone_to_owned().and_then(|output| File::from(output).metadata()) {
+        let outputs = [io::stdout().as_fd().try_clone_to_owned(), io::stderr().as_fd().try_clone_to_owned()];
+        for output in outputs.into_iter().flatten().flat_map(|output| File::from(output).metadata()) {
             listed.remove(&inode(&output));
         }
         listed
     }
 
     /// Removes the known files from `listed`. Returns those that have to be searched for.
-    fn update_tracked(&mut self, listed: &mut HashMap<Inode, Candidate>) -> Vec<usize> {
+    fn update_tracked(&mut self, listed: &mut HashMap<Inode, Candidate>, searches_all: bool) -> Vec<usize> {
         let (mut missing, mut open, now) = (Vec::new(), self.open_files(), Instant::now());
         let is_paused = !self.sink.has_room();
         for (index, file) in self.tracked.iter_mut().enumerate() {
@@ -160,7 +151,7 @@ impl Files {
                 None if was_listed => (file.status, file.next_look, file.changed_at) = (Status::Unlisted, now, now),
                 None => {}
             }
-            let is_due = was_listed || file.version.is_none() || self.scans.is_multiple_of(SEARCH_EVERY);
+            let is_due = was_listed || file.version.is_none() || searches_all;
             match file.status {
                 Status::Listed => drop(listed.remove(&file.position.inode)),
                 Status::Unlisted if file.reader.is_some() || !is_due => {}
@@ -168,34 +159,6 @@ impl Files {
             }
         }
         missing
-    }
-
-    /// Searches for missing files, and forgets those that are gone. Returns the known inodes.
-    fn relocate(&mut self, missing: &[usize], folders: &mut Folders) -> HashSet<Inode> {
-        let present = self.tracked.iter().filter(|file| file.status != Status::Replaced);
-        let mut taken: HashSet<_> = present.map(|file| file.position.inode).collect();
-        for index in missing {
-            let file = &mut self.tracked[*index];
-            let mut rotations = folders.rotations(file.origin());
-            let renamed = folders.by_inode.get(&file.position.inode.1).and_then(|path| with_metadata(path));
-            let is_same = |(_, metadata): &(_, Metadata)| inode(metadata) == file.position.inode;
-            let renamed = renamed.into_iter().chain(rotations.iter().cloned()).find(is_same);
-            rotations.retain(|file| !taken.contains(&inode(&file.1)) && !is_same(file));
-            if let Some((path, metadata)) = renamed.filter(|_| file.status != Status::Replaced) {
-                file.location = path;
-                file.version.take_if(|known| *known != version(&metadata));
-            } else if rotations
-                .iter()
-                .any(|(path, metadata)| file.continue_in(path, metadata, &mut self.shared).unwrap_or(false))
-            {
-                taken.insert(file.position.inode);
-            } else if file.status == Status::Replaced || file.origin().try_exists().is_ok() {
-                file.report_disappearance();
-                file.abandon(&mut self.shared);
-                file.forget();
-            }
-        }
-        taken
     }
 
     /// Files that had one of the `renewed` paths only between two scans or runs.
@@ -277,65 +240,5 @@ impl Files {
         let mut tracked = Tracked::new(source, key.into(), position);
         (tracked.location, tracked.size) = (path.clone(), metadata.len());
         Ok(Some(tracked))
-    }
-}
-
-impl Tracked {
-    /// Marks the file as replaced if its content has changed before the position.
-    fn check_content(&mut self) {
-        if self.reader.as_ref().is_some_and(|reader| self.position.is_in(&reader.file).is_ok_and(|is_in| !is_in)) {
-            self.status = Status::Replaced;
-        }
-    }
-
-    /// Returns true if `path` is a copy of this file, or if the next scan has to decide that.
-    fn may_have_copy(&mut self, path: &Path, size: u64) -> bool {
-        let is_copy = File::open(path).and_then(|copy| identity::is_copy(&copy, size, &File::open(&self.location)?));
-        self.check_content();
-        is_copy.unwrap_or(false) || self.status == Status::Replaced
-    }
-
-    /// Moves on to `path` if it is a copy of what has been read.
-    fn continue_in(&mut self, path: &Path, metadata: &Metadata, shared: &mut Shared) -> io::Result<bool> {
-        let (copy, size, position) = (File::open(path)?, metadata.len(), &self.position);
-        let (head, is_origin) = (identity::head(&copy)?, path == self.origin());
-        // Older rotations may begin with the same lines.
-        let is_recent = is_origin || modified(metadata) >= position.found.saturating_sub(CLOCK_SLACK_NANOS);
-        let has_head =
-            position.has_head(&head) || self.reader.as_ref().is_some_and(|known| known.head.starts_with(&head));
-        if is_origin && position.ended {
-            return Ok(false);
-        }
-        if size < self.reader.as_ref().map_or(position.offset, |reader| reader.offset) {
-            // Lines were read between the copy and the truncation.
-            if is_origin || !is_recent || !has_head || size == 0 {
-                return Ok(false);
-            }
-            self.abandon(shared);
-            self.position.move_to(&copy, size)?;
-        } else if !(is_recent || size == position.offset) || !position.is_in(&copy)? {
-            return Ok(false);
-        }
-        self.status = if is_origin { Status::Listed } else { Status::Unlisted };
-        (self.location, self.position.inode, self.next_look) = (path.to_owned(), inode(metadata), Instant::now());
-        (self.reader, self.version) = (None, None);
-        let _reported_by_the_next_look = self.open();
-        Ok(true)
-    }
-
-    fn report_disappearance(&self) {
-        // A developer does not expect the lines between two runs.
-        let unwatched = if self.context.options.repeats_history { NoticeKind::Info } else { NoticeKind::Gap };
-        let (kind, text) = match self.reader.as_ref().map(|reader| self.size.saturating_sub(reader.offset)) {
-            Some(0) => (NoticeKind::Info, "was truncated, reading from its start".to_owned()),
-            Some(unread) => {
-                (NoticeKind::Gap, format!("lines are missing: it was truncated with {} unread", format_bytes(unread)))
-            }
-            None if self.position.ended || self.version.is_some() => return,
-            None => {
-                (unwatched, "lines may be missing: it was deleted, compressed or replaced since it was read".to_owned())
-            }
-        };
-        self.context.sink.notify(kind, &self.name, text);
     }
 }

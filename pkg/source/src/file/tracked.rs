@@ -52,6 +52,8 @@ pub(super) struct Tracked {
     pub(super) size: u64,
     /// The state in which the file was read to its end. `None` if there is more.
     pub(super) version: Option<Version>,
+    /// Lines before this offset are older than the history that the user asked for.
+    backlog_end: u64,
     pub(super) changed_at: Instant,
     pub(super) next_look: Instant,
 }
@@ -90,6 +92,7 @@ impl Tracked {
             reader: None,
             size: 0,
             version: None,
+            backlog_end: 0,
             changed_at: now,
             next_look: now,
         }
@@ -139,7 +142,14 @@ impl Tracked {
                 self.forget();
                 return Ok(());
             }
-            self.version = match reader.read(shared, metadata.len(), &mut self.position)? {
+            let end =
+                if reader.offset < self.backlog_end { self.backlog_end.min(metadata.len()) } else { metadata.len() };
+            let read = reader.read(shared, end, &mut self.position)?;
+            if reader.offset == self.backlog_end {
+                reader.assembler.release_all();
+            }
+            self.version = match read {
+                Read::End if reader.offset == end && end < metadata.len() => None,
                 Read::More => None,
                 Read::End => version,
                 Read::Replaced => {
@@ -156,6 +166,8 @@ impl Tracked {
             reader.finish(shared);
         } else if has_just_ended {
             reader.assembler.release_all();
+        } else if is_at_end && quiet >= QUIET {
+            reader.complete_records();
         }
         let interval = match quiet.as_secs() {
             _ if !is_at_end => 0,
@@ -180,6 +192,7 @@ impl Tracked {
         if let Some(reader) = self.reader.as_mut().filter(|reader| even_if_empty || !reader.assembler.chunk.is_empty())
         {
             let (mut chunk, sent) = reader.take(&mut self.position);
+            chunk.backlog_until = (self.backlog_end > 0 && reader.offset <= self.backlog_end).then_some(Timestamp::MAX);
             let position = FilePosition { sent, path: self.position.path.clone(), ..self.position };
             chunk.progress = Progress::to(&self.key, Position::File(position));
             self.context.sink.send(chunk);
@@ -211,6 +224,10 @@ impl Tracked {
     pub(super) fn repeat_history(&mut self, shared: &mut Shared) -> io::Result<()> {
         let (context, file) = (&self.context, File::open(&self.location)?);
         let start = start_offset(context, &self.name, self.origin(), &file, context.options.start)?;
+        self.backlog_end = start;
+        if self.is_rotated() {
+            return Ok(());
+        }
         let mut position = FilePosition { offset: start, ..self.position.clone() };
         let mut reader = FileReader::new(context, &self.name, file, &position)?;
         for (end, stored_from) in [(self.position.first, None), (self.position.offset, Some(Timestamp::MIN))] {

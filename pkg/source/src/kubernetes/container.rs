@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::api::{Api, path};
 use super::objects::{ContainerStatus, Pod, StateDetails};
 use crate::NoticeKind;
+use crate::checkpoint::TimePosition;
 use crate::context::{BACKOFF, Context, Failure};
 use crate::http::{Body, escape, target};
 use crate::lines::{EncodingChoice, LineReader};
@@ -30,6 +31,8 @@ const DEFAULT_GRACE_SECONDS: u32 = 30;
 const GRACE_MARGIN: Duration = Duration::from_secs(5);
 /// Room for the timestamp before a line.
 const TIME_BYTES: usize = 64;
+
+pub(super) type Handover = Arc<tokio::sync::Mutex<Option<TimePosition>>>;
 
 /// The log that a request asks for.
 #[derive(Clone, Copy)]
@@ -57,6 +60,8 @@ pub(super) struct ContainerReader {
     waiting_notice: String,
     /// True if the last response ended normally, or there is no log.
     is_caught_up: bool,
+    /// The end of the last response, if it had no newline. Another request shows if that is all.
+    unfinished: Vec<u8>,
     /// The average time between lines.
     usual_pause: Duration,
 }
@@ -84,11 +89,17 @@ impl ContainerReader {
             announced: None,
             waiting_notice: String::new(),
             is_caught_up: true,
+            unfinished: Vec::new(),
             usual_pause: Duration::ZERO,
         }
     }
 
-    pub(super) async fn run(mut self) {
+    /// A pod whose labels change may be selected again. `handover` passes the position on then.
+    pub(super) async fn run(mut self, handover: Handover) {
+        let mut handover = handover.lock().await;
+        if let Some(position) = handover.take() {
+            (self.input.position, self.existed) = (position, true);
+        }
         let (context, mut updates) = (Arc::clone(&self.context), self.updates.clone());
         let grace = self.pod.spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS);
         let expiry = async {
@@ -104,6 +115,7 @@ impl ContainerReader {
         }
         self.input.finish();
         if self.is_deleted() && !context.sink.is_stopped() {
+            self.push_unfinished();
             if !self.is_caught_up {
                 self.input
                     .notify(NoticeKind::Gap, "lines may be missing: the pod was deleted before it was read to its end");
@@ -111,6 +123,16 @@ impl ContainerReader {
                 self.input.notify(NoticeKind::Ended, "pod deleted");
             }
             self.input.forget();
+            *handover = Some(self.input.position);
+        }
+    }
+
+    fn push_unfinished(&mut self) {
+        if let Some((time, text)) = split_time(&std::mem::take(&mut self.unfinished)) {
+            let has_ended = self.input.position.ended;
+            self.input.push(0, time, text, text.len() as u64);
+            self.input.position.ended = has_ended;
+            self.input.finish();
         }
     }
 
@@ -149,8 +171,9 @@ impl ContainerReader {
                         if text.contains(&format!("{:?}", pod.metadata.name)) => {}
                     Err(failure) => {
                         let name = if failure.status.is_some() { &self.input.position.name } else { &context.name };
-                        context.sink.notify(NoticeKind::Error, name, failure.text);
-                        if let Some(pause) = failure.delay.filter(|_| !is_last || failure.status == Some(429)) {
+                        context.sink.notify(failure.kind(), name, &failure.text);
+                        self.is_caught_up = false;
+                        if let Some(pause) = failure.delay.filter(|_| !is_last || failure.is_throttled()) {
                             sleep(pause).await;
                             continue;
                         }
@@ -298,10 +321,16 @@ impl ContainerReader {
         let body = self.api.get(&target, "get pods/log", &self.pod.metadata.namespace).await?;
         self.set_stream(run.number);
         self.input.begin(self.input.position.known_run == Some(run.number));
+        let was_complete = self.is_caught_up && self.input.position.run == Some(run.number);
         if !is_history {
             (self.input.position.run, self.input.position.ended) = (Some(run.number), false);
         }
-        let result = self.read_lines(body, run, follow).await;
+        let mut result = self.read_lines(body, run, follow).await;
+        // The node removes the containers of a terminating pod at once.
+        if result.is_err() && was_complete {
+            self.push_unfinished();
+            result = Ok(Some(End::Closed));
+        }
         self.is_caught_up = matches!(result, Ok(Some(End::Closed)));
         // An error in the body means that the node has deleted this log.
         self.input.position.ended |= !is_history && run.has_ended && (self.is_caught_up || result.is_err());
@@ -323,6 +352,8 @@ impl ContainerReader {
                     // A load balancer may end a response normally in the middle of a line.
                     if run.has_ended || self.is_deleted() || split_time(lines.unfinished()).is_none() {
                         lines.end();
+                    } else {
+                        self.unfinished = lines.unfinished().to_vec();
                     }
                 }
                 Err(end) => {
@@ -344,6 +375,7 @@ impl ContainerReader {
                 if let Some(previous) = previous.replace(time).filter(|_| self.input.new_lines > 0) {
                     self.usual_pause = (7 * self.usual_pause + time.since(previous).min(CONNECTION_LIFE)) / 8;
                 }
+                self.unfinished.clear();
                 self.input.push(0, time, text, line.size() - (line.text.len() - text.len()) as u64);
             }
         }

@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::api::{Api, path};
-use self::container::ContainerReader;
+use self::container::{ContainerReader, Handover};
 use self::objects::Pod;
 pub(crate) use self::selection::Selection;
 use crate::context::{BACKOFF, Context, Failure};
@@ -34,6 +34,8 @@ const WATCH_TIME: Duration = Duration::from_secs(290);
 const WATCH_MARGIN: Duration = Duration::from_secs(30);
 /// Interval of lists without the right to watch. A watch that lasts this long counts as a success.
 const LIST_INTERVAL: Duration = Duration::from_secs(5);
+/// A pod that returns later is sent again, and its lines count once.
+const MAX_IDLE_HANDOVERS: usize = 256;
 const GONE: u16 = 410;
 
 #[derive(Deserialize)]
@@ -62,6 +64,8 @@ struct Supervisor {
     api: Option<Arc<Api>>,
     /// By UID. `None` for pods that are not selected.
     pods: HashMap<String, Option<Known>>,
+    /// By pod and container, also for some that are no longer selected.
+    handovers: HashMap<String, Handover>,
     readers: JoinSet<()>,
     has_listed: bool,
     may_watch: bool,
@@ -86,6 +90,7 @@ pub(crate) async fn run(context: Arc<Context>, selection: Selection) {
         selection,
         api: None,
         pods: HashMap::new(),
+        handovers: HashMap::new(),
         readers: JoinSet::new(),
         has_listed: false,
         may_watch: true,
@@ -211,6 +216,9 @@ impl Supervisor {
     /// Passes the state of a pod to its readers, and starts those that it lacks.
     async fn apply(&mut self, api: &Arc<Api>, pod: Pod) -> Result<(), Failure> {
         while self.readers.try_join_next().is_some() {}
+        if self.handovers.len() > self.readers.len() + MAX_IDLE_HANDOVERS {
+            self.handovers.retain(|_, handover| Arc::strong_count(handover) > 1);
+        }
         let (pod, options) = (Arc::new(pod), &self.context.options.kubernetes);
         let (uid, spec) = (&pod.metadata.uid, &pod.spec);
         if !self.pods.contains_key(uid) {
@@ -227,9 +235,11 @@ impl Supervisor {
             if (options.containers.is_empty() || options.containers.contains(name))
                 && let Some(claim) = self.context.sink.claim(&format!("{uid}/{name}"))
             {
+                let handover = Arc::clone(self.handovers.entry(format!("{uid}/{name}")).or_default());
                 known.containers.insert(name.clone(), claim);
                 self.readers.spawn(
-                    ContainerReader::new(&self.context, api, known.pod.subscribe(), name, !self.has_listed).run(),
+                    ContainerReader::new(&self.context, api, known.pod.subscribe(), name, !self.has_listed)
+                        .run(handover),
                 );
             }
         }
