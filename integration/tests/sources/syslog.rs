@@ -1,0 +1,181 @@
+//! Syslog from `logger`, rsyslog and plain sockets.
+
+use tailwater_integration::collector::{ALL, Process, Project, texts, wait_for_entries};
+use tailwater_integration::docker::{requires, sh, system_project};
+use tailwater_integration::{eventually, now_ns, within};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+
+use crate::docker::{assert_numbers, finish, stream};
+
+const LISTEN: &str = "syslog:udp://127.0.0.1:0 syslog:tcp://127.0.0.1:0";
+const HEAD: &str = "<14>1 - vm shop - - - ";
+
+async fn port(stream: &Process, scheme: &str) -> u16 {
+    let prefix = format!("listening on {scheme}://127.0.0.1:");
+    let port = || stream.stderr().split_once(&prefix)?.1.split_once(|c: char| !c.is_ascii_digit())?.0.parse().ok();
+    stream.wait_until(&prefix, |_| port().is_some()).await;
+    port().unwrap()
+}
+
+async fn send_tcp(stream: &Process, text: &str) -> TcpStream {
+    let mut connection = TcpStream::connect(("127.0.0.1", port(stream, "tcp").await)).await.unwrap();
+    connection.write_all(text.as_bytes()).await.unwrap();
+    connection
+}
+
+async fn send_udp(stream: &Process, text: &str) {
+    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    socket.send_to(text.as_bytes(), ("127.0.0.1", port(stream, "udp").await)).await.unwrap();
+}
+
+fn counted(text: &str) -> String {
+    format!("{} {HEAD}{text}", HEAD.len() + text.len())
+}
+
+#[tokio::test]
+async fn counted_and_plain_frames_share_a_connection() {
+    let project = Project::new();
+    let stream = stream(&project, LISTEN);
+    let frames =
+        [counted("one"), format!("{HEAD}two\n"), counted("three\n"), counted("für\nfour"), counted("five")].concat();
+    // The first part ends inside the length of the last frame.
+    let (first, rest) = frames.split_at(frames.len() - counted("five").len() + 1);
+    let mut connection = send_tcp(&stream, first).await;
+    stream.wait_for_stdout("four").await;
+    connection.write_all(rest.as_bytes()).await.unwrap();
+    let found = wait_for_entries(&stream.server().await, ALL, 5).await;
+    assert_eq!(texts(&found), ["one", "two", "three", "für\nfour", "five"]);
+}
+
+#[tokio::test]
+async fn half_a_frame_is_dropped_and_counted() {
+    let project = Project::new();
+    let mut stream = stream(&project, LISTEN);
+    drop(send_tcp(&stream, &format!("{}99 {HEAD}half", counted("whole"))).await);
+    stream.wait_for_stderr("dropped").await;
+    stream.wait_for_stdout("whole").await;
+    assert_eq!(stream.stop("INT").await, 1);
+    assert_eq!(stream.lines(), ["whole"]);
+}
+
+#[tokio::test]
+async fn bad_length_closes_only_its_connection() {
+    let project = Project::new();
+    let stream = stream(&project, LISTEN);
+    let mut good = send_tcp(&stream, &counted("1")).await;
+    for length in ["2000000 ", "99999999999999999999999 ", "12"] {
+        let mut bad = send_tcp(&stream, &format!("{length}{HEAD}bad\n")).await;
+        assert_eq!(within("the connection to close", bad.read(&mut [0])).await.unwrap_or(0), 0);
+    }
+    stream.wait_for_stderr("length").await;
+    good.write_all(counted("2").as_bytes()).await.unwrap();
+    stream.wait_for_stdout("2\n").await;
+    assert_numbers(&stream.lines(), 1..=2);
+}
+
+#[tokio::test]
+async fn header_becomes_labels_and_metadata() {
+    let project = Project::new();
+    let stream = stream(&project, LISTEN);
+    let (server, before) = (stream.server().await, now_ns());
+    send_udp(&stream, "<131>1 2001-01-02T15:04:05Z vm shop 42 ORDER [demo@32473 user=\"a\\\"b\"] \u{feff}a#012b").await;
+    let entry = wait_for_entries(&server, ALL, 1).await.remove(0);
+    assert_eq!(entry.line, "a#012b");
+    let labels =
+        serde_json::json!({"job": "syslog", "host": "vm", "service_name": "shop", "app": "shop", "facility": "local0"});
+    assert_eq!(serde_json::json!(entry.labels), labels);
+    assert_eq!(
+        ["level", "pid", "msgid", "demo_32473_user"].map(|name| entry.meta(name)),
+        ["error", "42", "ORDER", "a\"b"]
+    );
+    assert!(entry.timestamp >= before && entry.meta("sender_time").starts_with("2001-01-02T15:04:05"), "{entry:?}");
+
+    let bare = format!("no header: {}", "x".repeat(9_000));
+    send_udp(&stream, &bare).await;
+    let entry = wait_for_entries(&server, r#"{facility="user"}"#, 1).await.remove(0);
+    assert_eq!((&entry.line, entry.meta("level")), (&bare, "info"));
+}
+
+#[tokio::test]
+async fn rfc_3164_time_is_local_in_nearest_year() {
+    let project = Project::new().env("TZ", "JST-9");
+    if !requires(&project, "GNU date", "date -d '1 day ago'").await {
+        return;
+    }
+    let stream = stream(&project, LISTEN);
+    // One of the distant dates is in another year, like December's message in January.
+    for (app, date, text) in
+        [("near", "1 minute ago", "%s"), ("far", "12:00 180 days ago", "%F"), ("far", "12:00 180 days", "%F")]
+    {
+        let message = sh(&project, &format!("date -d '{date}' '+<14>%b %e %T vm {app}[7]: {text}'")).await;
+        send_udp(&stream, &message).await;
+    }
+    for entry in wait_for_entries(&stream.server().await, ALL, 3).await {
+        match entry.label("app") {
+            "near" => assert_eq!(entry.timestamp.to_string(), format!("{}000000000", entry.line)),
+            _ => assert!(entry.meta("sender_time").starts_with(&entry.line), "{entry:?}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn logger_is_understood_in_every_form() {
+    let project = system_project();
+    if !requires(&project, "logger of util-linux", "logger --version").await {
+        return;
+    }
+    let stream = stream(&project, &format!("{LISTEN} syslog:unix://{}", project.path("log.sock").display()));
+    stream.wait_for_stderr("listening on unix://").await;
+    let udp = format!("-n 127.0.0.1 --udp -P {}", port(&stream, "udp").await);
+    let tcp = format!("-n 127.0.0.1 --tcp -P {}", port(&stream, "tcp").await);
+    let mut forms = vec!["-u log.sock".to_owned()];
+    for transport in [format!("{tcp} --octet-count"), tcp, udp] {
+        forms.extend(["--rfc3164", "--rfc5424"].map(|format| format!("{transport} {format}")));
+    }
+    for (number, form) in forms.iter().enumerate() {
+        // Equal messages with the same time are separate entries.
+        sh(&project, &format!(r"printf 'a: b\na: b\n' | logger {form} -t app{number} -i -p mail.warning")).await;
+        let query = format!(r#"{{app="app{number}", facility="mail"}} | level="warn" | pid > 0"#);
+        assert_eq!(texts(&wait_for_entries(&stream.server().await, &query, 2).await), ["a: b"; 2], "{form}");
+    }
+}
+
+#[tokio::test]
+async fn rsyslog_is_understood_in_every_form() {
+    for (scheme, options) in [
+        ("udp", ""),
+        ("tcp", r#"template="RSYSLOG_ForwardFormat""#),
+        ("tcp", r#"template="RSYSLOG_SyslogProtocol23Format" TCP_Framing="octet-counted""#),
+    ] {
+        let project = system_project();
+        // AppArmor may keep rsyslog from reading the folder.
+        project.write("rsyslog.conf", "*.* /dev/null\n");
+        if !requires(&project, "rsyslogd and logger", "rsyslogd -N1 -f rsyslog.conf && logger --version").await {
+            return;
+        }
+        let mut stream = stream(&project, LISTEN);
+        let (socket, port) = (project.path("log.sock"), port(&stream, scheme).await);
+        let config = format!(
+            r#"global(localHostname="vm" processInternalMessages="on" net.enableDNS="off")
+            module(load="imuxsock" SysSock.Name={socket:?})
+            user.* action(type="omfwd" target="127.0.0.1" port="{port}" protocol="{scheme}" {options})"#
+        );
+        project.write("rsyslog.conf", config);
+        let _rsyslog = Process::spawn(project.program("rsyslogd").args(["-n", "-iNONE", "-f", "rsyslog.conf"]));
+        eventually("rsyslog to listen", async || socket.exists()).await;
+        sh(&project, "seq 100 | logger -u log.sock -t shop -p user.err").await;
+        wait_for_entries(&stream.server().await, r#"{app="shop", host="vm"} | level="error""#, 100).await;
+        assert_numbers(&finish(&mut stream, 100).await, 1..=100);
+    }
+}
+
+#[tokio::test]
+async fn taken_port_is_reported_and_ends_nothing() {
+    let project = Project::new();
+    let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let stream = stream(&project, &format!("syslog:tcp://{} syslog:udp://127.0.0.1:0", taken.local_addr().unwrap()));
+    stream.wait_for_stderr("in use").await;
+    send_udp(&stream, "still here").await;
+    stream.wait_for_stdout("still here").await;
+}
