@@ -56,7 +56,8 @@ impl Status {
 
     pub(super) fn object(&self) -> Value {
         let mut object = json!({
-            "apiVersion": "v1", "kind": "Status", "metadata": {}, "status": "Failure", "code": self.0, "message": self.1,
+            "apiVersion": "v1", "kind": "Status", "metadata": {}, "status": "Failure",
+            "code": self.0, "message": self.1,
         });
         object["reason"] = json!(match self.0 {
             400 => "BadRequest",
@@ -243,7 +244,10 @@ fn discovery(state: &State, path: &str) -> Option<Value> {
     };
     let resource = |kind: &&str| {
         let verbs = ["get", "list", "watch"];
-        json!({"kind": kind, "name": plural(kind), "singularName": kind.to_lowercase(), "namespaced": true, "verbs": verbs})
+        json!({
+            "kind": kind, "name": plural(kind), "singularName": kind.to_lowercase(),
+            "namespaced": true, "verbs": verbs,
+        })
     };
     let resources = |version, kinds: &[&str]| {
         let resources: Vec<_> = kinds.iter().map(resource).collect();
