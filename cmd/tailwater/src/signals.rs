@@ -1,6 +1,9 @@
 //! Signals. The first SIGINT or SIGTERM asks the command to stop, the second one ends the process.
 //! SIGHUP reloads files.
 
+use std::io::{self, IsTerminal as _};
+use std::time::{Duration, Instant};
+
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
@@ -49,6 +52,44 @@ impl StopSignal {
     pub(crate) async fn wait(&mut self) {
         if self.0.wait_for(|requested| *requested).await.is_err() {
             std::future::pending::<()>().await;
+        }
+    }
+}
+
+/// Each request to end, for commands that must restore the terminal and save their state.
+pub(crate) struct EndSignals {
+    signals: [Signal; 4],
+    /// Under `nohup` neither output is a terminal, and SIGHUP is ignored.
+    has_terminal: bool,
+    last: Option<Instant>,
+}
+
+impl EndSignals {
+    /// `timeout` and shells send one signal both to the process and to its group.
+    const ECHO_TIME: Duration = Duration::from_millis(100);
+
+    /// Installs the signal handlers. Requires a runtime.
+    pub(crate) fn listen() -> Result<Self, Error> {
+        let [interrupt, terminate, quit, hangup] =
+            [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::quit(), SignalKind::hangup()]
+                .map(|kind| signal(kind).map_err(|e| Error::Failed(format!("cannot listen for signals: {e}"))));
+        let has_terminal = io::stdout().is_terminal() || io::stderr().is_terminal();
+        Ok(Self { signals: [interrupt?, terminate?, quit?, hangup?], has_terminal, last: None })
+    }
+
+    /// Waits for the next request. Cancel-safe.
+    pub(crate) async fn next(&mut self) {
+        let [interrupt, terminate, quit, hangup] = &mut self.signals;
+        loop {
+            tokio::select! {
+                _ = interrupt.recv() => {}
+                _ = terminate.recv() => {}
+                _ = quit.recv() => {}
+                _ = hangup.recv(), if self.has_terminal => {}
+            }
+            if self.last.replace(Instant::now()).is_none_or(|last| last.elapsed() > Self::ECHO_TIME) {
+                return;
+            }
         }
     }
 }

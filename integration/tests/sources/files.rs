@@ -451,3 +451,27 @@ async fn node_files_of_docker_survive_rotation() {
         setup.stored().await.iter().all(|entry| entry.label("stream") == "stderr" && entry.label("pod") == "web-0")
     );
 }
+
+#[tokio::test]
+async fn later_run_stores_the_backlog_and_prints_only_the_asked_history() {
+    let setup = Setup::new().await;
+    for (written, printed) in [(0..3, 0..3), (3..4, 1..4), (4..50, 47..50)] {
+        setup.project.append("app.log", numbered(written));
+        let stream = ends(setup.stream(&["app.log", "--no-follow", "--tail", "3"]), 0).await;
+        assert_numbered(&stream.lines(), printed);
+    }
+    assert_numbered(&texts(&setup.stored().await), 0..50);
+}
+
+#[tokio::test]
+async fn own_output_is_not_read() {
+    let setup = Setup::new().await;
+    setup.project.write("logs/app.log", numbered(0..3));
+    let (binary, flags) =
+        (tailwater_integration::binary::path().display(), "--http-listen 127.0.0.1:0 --no-follow -o raw");
+    let script = format!(
+        "echo old | tee logs/out >logs/err; '{binary}' stream logs {flags} --state logs/state >>logs/out 2>>logs/err"
+    );
+    shell(&setup.project, &script).await;
+    assert_eq!(std::fs::read_to_string(setup.project.path("logs/out")).unwrap(), format!("old\n{}", numbered(0..3)));
+}

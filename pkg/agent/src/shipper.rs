@@ -70,8 +70,9 @@ pub struct Shipper {
 }
 
 impl Shipper {
-    /// Delivers until the queue has ended. Requires a runtime with several threads.
-    pub async fn run(mut self, destination: impl Destination) {
+    /// Delivers until the queue has ended, or until `abort`, and accounts for the rest. Requires a
+    /// runtime with several threads.
+    pub async fn run(mut self, destination: impl Destination, abort: impl Future) {
         let (sink, delivery) = (Arc::clone(&self.sink), Arc::clone(&self.delivery));
         let mut sender = Sender {
             destination,
@@ -98,6 +99,7 @@ impl Shipper {
         tokio::select! {
             () = self.deliver(&mut sender, &mut pending) => {}
             () = give_up => {}
+            _ = abort => {}
         }
         let mut has_room = true;
         while pending.is_some() || sink.to_server.ready(BATCH_BYTES).await {

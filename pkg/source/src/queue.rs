@@ -102,6 +102,11 @@ impl Queue {
         self.filled.notify_waiters();
     }
 
+    /// Evicts the lines that exceed the read-ahead.
+    pub fn skip_backlog(&self) {
+        self.state.lock().evict(self.read_ahead);
+    }
+
     /// The lines that were evicted since the last call, as `dropped`.
     pub(crate) fn take_evicted(&self) -> Ledger {
         std::mem::take(&mut self.state.lock().evicted)

@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 
 use tailwater_agent::Shipper;
 use tailwater_source::{Checkpoints, NoticeKind, Options, Program, Sink, Sources};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64;
@@ -23,7 +22,7 @@ use self::report::Outcome;
 use crate::client::{Endpoint, HttpClient};
 use crate::error::Error;
 use crate::project::state_folder;
-use crate::signals::INTERRUPTED_EXIT_CODE;
+use crate::signals::{EndSignals, INTERRUPTED_EXIT_CODE, StopSignal};
 use crate::terminal::{Screen, print_status};
 
 /// Time for which a server may store nothing at the end.
@@ -31,7 +30,6 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for the other sources to see the last lines of a program.
 const SETTLE_TIME: Duration = Duration::from_millis(300);
-const ECHO_TIME: Duration = Duration::from_millis(100);
 
 /// The default state file for the sources and the server that `identity` describes.
 pub(crate) fn default_state(folder: &Path, identity: impl IntoIterator<Item = String>) -> PathBuf {
@@ -65,74 +63,75 @@ pub(crate) struct Collection {
 
 impl Collection {
     /// Collects until the sources or the program end, or until a signal. `printing` consumes the
-    /// terminal's queue; its result is `None` after a second signal.
+    /// terminal's queue; its result is `None` if it was not waited for.
     pub(crate) async fn run<T>(self, printing: impl Future<Output = T>) -> Result<(Outcome, Option<T>), Error> {
-        let Self { sources, program, shipper, endpoint, own_paths } = self;
-        let (sink, delivery, started) = (Arc::clone(&shipper.sink), Arc::clone(&shipper.delivery), Instant::now());
-        let [interrupt, terminate, quit, hangup] =
-            [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::quit(), SignalKind::hangup()]
-                .map(|kind| signal(kind).map_err(|error| Error::Failed(format!("cannot listen for signals: {error}"))));
-        let (mut interrupt, mut terminate, mut quit, mut hangup) = (interrupt?, terminate?, quit?, hangup?);
-        // Under `nohup` neither output is a terminal.
-        let has_terminal = io::stdout().is_terminal() || io::stderr().is_terminal();
-        let own_paths = own_paths.iter().flat_map(|path| [path.clone(), path.with_added_extension("tmp")]);
-        let own_paths = own_paths.chain(state_folder()).flat_map(std::path::absolute).collect();
-        let settle_time = if sources.is_empty() { SETTLE_TIME / 10 } else { SETTLE_TIME };
-        let mut shipping = tokio::spawn(shipper.run(HttpClient::new(endpoint)));
-        let reading = tokio::spawn(sources.run(Arc::clone(&sink), own_paths));
-        let work = async {
-            let mut exit_code = 0;
-            if let Some((program, options)) = &program {
-                exit_code = program.run(Arc::clone(&sink), Arc::clone(options)).await;
-                sleep(settle_time).await;
-                sink.stop();
-            }
-            let read = reading.await;
-            sink.stop();
-            sink.to_server.close();
-            let shipped = match timeout(MAINTENANCE_INTERVAL, &mut shipping).await {
-                Ok(shipped) => shipped,
-                Err(_) => {
-                    sink.notify(NoticeKind::Info, "tailwater", "sending the remaining lines; Ctrl-C gives up");
-                    shipping.await
-                }
-            };
-            read.and(shipped).map_err(|error| Error::Failed(format!("collecting has ended early: {error}")))?;
-            block_in_place(|| sink.maintain(true));
-            sink.to_terminal.close();
-            Ok::<_, Error>((exit_code, Some(printing.await)))
-        };
-        let (mut work, mut last_signal) = (Box::pin(work), None);
+        let (sink, delivery, started) =
+            (Arc::clone(&self.shipper.sink), Arc::clone(&self.shipper.delivery), Instant::now());
+        let (mut signals, has_program) = (EndSignals::listen()?, self.program.is_some());
+        let (abort, aborted) = StopSignal::manual();
+        let mut work = Box::pin(async { Ok::<_, Error>((self.collect(aborted).await?, Some(printing.await))) });
+        let mut is_interrupted = false;
         let (exit_code, printed) = loop {
-            // Signals come first: one that has ended the program must not count as a later one.
             tokio::select! {
                 biased;
-                () = sleep(MAINTENANCE_INTERVAL) => {
-                    block_in_place(|| sink.maintain(false));
-                    continue;
+                () = signals.next() => {
+                    if sink.is_stopped() {
+                        abort.send_replace(true);
+                        sink.to_terminal.skip_backlog();
+                        let printed = timeout(PATIENCE, &mut work).await.ok().transpose()?.and_then(|(_, printed)| printed);
+                        break (INTERRUPTED_EXIT_CODE, printed);
+                    }
+                    is_interrupted = true;
+                    // A program gets the signals instead, and its end stops the rest.
+                    if !has_program {
+                        sink.stop();
+                    }
                 }
-                _ = interrupt.recv() => {}
-                _ = terminate.recv() => {}
-                _ = quit.recv() => {}
-                _ = hangup.recv(), if has_terminal => {}
                 result = &mut work => break result?,
-            }
-            // `timeout` and shells send one signal both to the process and to its group.
-            let is_echo = last_signal.replace(Instant::now()).is_some_and(|at: Instant| at.elapsed() < ECHO_TIME);
-            if !is_echo && sink.is_stopped() {
-                block_in_place(|| sink.maintain(true));
-                print_status(
-                    "\ninterrupted; unsent lines of programs and syslog are lost, the next run sends the others",
-                );
-                break (INTERRUPTED_EXIT_CODE, None);
-            }
-            // A program gets the signals instead, and its end stops the rest.
-            if program.is_none() {
-                sink.stop();
+                () = sleep(MAINTENANCE_INTERVAL) => {
+                    // After Ctrl-C nobody wants to watch a flood scroll by.
+                    if is_interrupted && io::stdout().is_terminal() {
+                        sink.to_terminal.skip_backlog();
+                    }
+                    block_in_place(|| sink.maintain(false));
+                }
             }
         };
+        block_in_place(|| sink.maintain(false));
         let delivery = *delivery.lock();
         Ok((Outcome { ledger: sink.ledger(), delivery, duration: started.elapsed(), exit_code }, printed))
+    }
+
+    /// Reads and delivers everything. Returns the exit code of the program.
+    async fn collect(self, mut aborted: StopSignal) -> Result<u8, Error> {
+        let Self { sources, program, shipper, endpoint, own_paths } = self;
+        let sink = Arc::clone(&shipper.sink);
+        let own_paths = own_paths.iter().flat_map(|path| [path.clone(), path.with_added_extension("tmp")]);
+        let own_paths = own_paths.chain(state_folder()).flat_map(std::path::absolute).collect();
+        // Even alone, the signal that has ended a program must arrive before the stop.
+        let settle_time = if sources.is_empty() { SETTLE_TIME / 10 } else { SETTLE_TIME };
+        let mut shipping = tokio::spawn(shipper.run(HttpClient::new(endpoint), async move { aborted.wait().await }));
+        let (reading, mut exit_code) = (tokio::spawn(sources.run(Arc::clone(&sink), own_paths)), 0);
+        if let Some((program, options)) = program {
+            exit_code = program.run(Arc::clone(&sink), options).await;
+            sleep(settle_time).await;
+            sink.stop();
+        }
+        let read = reading.await;
+        sink.stop();
+        sink.to_server.close();
+        let shipped = match timeout(MAINTENANCE_INTERVAL, &mut shipping).await {
+            Ok(shipped) => shipped,
+            Err(_) => {
+                sink.notify(NoticeKind::Info, "tailwater", "sending the remaining lines; Ctrl-C gives up");
+                shipping.await
+            }
+        };
+        block_in_place(|| sink.maintain(true));
+        sink.to_terminal.close();
+        read.and(shipped)
+            .map(|()| exit_code)
+            .map_err(|error| Error::Failed(format!("collecting has ended early: {error}")))
     }
 }
 

@@ -74,7 +74,7 @@ impl Outcome {
         let losses = [
             (dropped, "dropped"),
             (delivery.refused, "refused by the server"),
-            (delivery.lost, "lost, because the server was away"),
+            (delivery.lost, "lost, because the server did not take them in time"),
             (gaps, gaps_name(gaps)),
         ];
         parts.extend(non_zero(&losses).iter().map(|loss| palette.failure(loss).to_string()));

@@ -22,7 +22,8 @@ const PREFERRED_VERSION: (u32, u32) = (1, 44);
 const REWORKED_VERSION: (u32, u32) = (1, 42);
 /// Margin for the header `Date`, which has whole seconds.
 const DATE_MARGIN: Duration = Duration::from_secs(2);
-const EVENT_FILTERS: &str = r#"{"type":["container"],"event":["start","die","destroy","rename"]}"#;
+/// The last two are Podman's names for `die` and `destroy`.
+const EVENT_FILTERS: &str = r#"{"type":["container"],"event":["start","die","destroy","rename","died","remove"]}"#;
 
 pub(super) type LabelMap = BTreeMap<String, String>;
 

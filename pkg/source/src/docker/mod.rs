@@ -271,7 +271,7 @@ impl Supervisor {
         if let Some(reader) = reader.flatten() {
             self.readers.spawn(reader.run());
         }
-        if action == "destroy" {
+        if action == "destroy" || action == "remove" {
             self.known.remove(id);
         }
     }

@@ -130,6 +130,7 @@ impl ContainerReader {
     fn push_unfinished(&mut self) {
         if let Some((time, text)) = split_time(&std::mem::take(&mut self.unfinished)) {
             let has_ended = self.input.position.ended;
+            self.input.begin(false);
             self.input.push(0, time, text, text.len() as u64);
             self.input.position.ended = has_ended;
             self.input.finish();
