@@ -475,3 +475,40 @@ async fn own_output_is_not_read() {
     shell(&setup.project, &script).await;
     assert_eq!(std::fs::read_to_string(setup.project.path("logs/out")).unwrap(), format!("old\n{}", numbered(0..3)));
 }
+
+#[tokio::test]
+async fn pattern_passes_through_a_link_beside_its_target() {
+    let setup = Setup::new().await;
+    change(&setup, "for n in 0 1 2 3 4 5; do mkdir -p $n/v$n; ln -s v$n $n/current; lines $n $n >$n/v$n/a.log; done")
+        .await;
+    setup.send_once(&["*/current/*.log"]).await;
+    assert_eq!(setup.stored().await.len(), 6);
+}
+
+#[tokio::test]
+async fn positions_outlive_another_set_of_sources_and_a_missing_folder() {
+    let setup = Setup::new().await;
+    setup.project.write("empty.log", "");
+    for (number, sources) in [&["logs"][..], &["logs/app.log", "empty.log"], &["logs"]].into_iter().enumerate() {
+        setup.project.append("logs/app.log", numbered(number..number + 1));
+        setup.send_once(sources).await;
+    }
+    change(&setup, "mv logs unmounted").await;
+    let agent = setup.agent(&["logs"]);
+    agent.wait_for_stderr("does not exist yet").await;
+    change(&setup, "lines 3 3 >>unmounted/app.log; mv unmounted logs").await;
+    setup.finish(agent, 0..4).await;
+}
+
+#[tokio::test]
+async fn interrupted_history_is_sent_by_the_next_run() {
+    let setup = Setup::new().await;
+    setup.project.write("app.log", crate::support::bulky(0..4000));
+    let stream = format!(
+        "'{}' stream app.log --no-follow --addr {}",
+        tailwater_integration::binary::path().display(),
+        setup.url
+    );
+    shell(&setup.project, &format!("({stream} --tail 1; {stream} | head -1; {stream}) >/dev/null")).await;
+    assert_eq!(std::collections::BTreeSet::from_iter(texts(&setup.stored().await)).len(), 4000);
+}

@@ -68,7 +68,8 @@ impl DiskBuffer {
         self.bytes
     }
 
-    pub(crate) fn lines(&self) -> u64 {
+    /// The number of lines that wait.
+    pub fn lines(&self) -> u64 {
         self.batches.iter().map(|batch| batch.lines).sum()
     }
 

@@ -63,8 +63,9 @@ pub struct Shipper {
     pub batch_wait: Duration,
     /// The time for which the server may store nothing after the sources have stopped.
     pub patience: Duration,
-    /// Leave the disk buffer to the next run instead of emptying it at the end.
-    pub leaves_backlog: bool,
+    /// False if the sources end by themselves. Then the disk buffer is emptied at the end, and
+    /// `patience` also applies before it.
+    pub follows: bool,
     /// The counters.
     pub delivery: Arc<Mutex<Delivery>>,
 }
@@ -83,16 +84,21 @@ impl Shipper {
             limits: LogLimiter::new(NOTICE_INTERVAL),
             refusals: LogLimiter::new(NOTICE_INTERVAL),
         };
-        let (mut pending, has_deadline) = (None, self.leaves_backlog && self.disk.is_some());
-        let patience = self.patience;
+        let (mut pending, has_deadline) = (None, self.follows && self.disk.is_some());
+        let (patience, follows) = (self.patience, self.follows);
         let give_up = async {
-            sink.stopped().await;
+            if follows {
+                sink.stopped().await;
+            }
             let decided = |counts: &Delivery| counts.sent + counts.refused + counts.filtered;
             loop {
-                let before = decided(&delivery.lock());
+                let (before, was_stopped) = (*delivery.lock(), sink.is_stopped());
                 sleep(patience).await;
-                if has_deadline || decided(&delivery.lock()) == before {
-                    break;
+                let after = *delivery.lock();
+                if has_deadline
+                    || (decided(&after) == decided(&before) && (was_stopped || after.retries > before.retries))
+                {
+                    return sink.stop();
                 }
             }
         };

@@ -40,23 +40,25 @@ impl UniqueTimes {
     }
 }
 
-/// [`UniqueTimes`] for a source whose every line names its stream.
+/// [`UniqueTimes`] for a source whose every line names its stream, and whose times have any order.
 #[derive(Default)]
 pub(crate) struct UniqueTimesByStream {
-    current: HashMap<u64, UniqueTimes>,
-    /// The map before it was full. Streams that are still active move back.
-    previous: HashMap<u64, UniqueTimes>,
+    current: HashMap<(u64, Timestamp), i64>,
+    /// The map before it was full. Counts that are still in use move back.
+    previous: HashMap<(u64, Timestamp), i64>,
 }
 
 impl UniqueTimesByStream {
-    const MAX_STREAMS: usize = 50_000;
+    const MAX_COUNTS: usize = 50_000;
 
     pub(crate) fn next(&mut self, labels: &Labels, time: Timestamp) -> Timestamp {
-        if self.current.len() >= Self::MAX_STREAMS {
+        if self.current.len() >= Self::MAX_COUNTS {
             self.previous = std::mem::take(&mut self.current);
         }
-        let hash = labels.loki_hash();
-        self.current.entry(hash).or_insert_with(|| self.previous.remove(&hash).unwrap_or_default()).next(time)
+        let key = (labels.loki_hash(), time);
+        let count = self.current.entry(key).or_insert_with(|| self.previous.remove(&key).unwrap_or(0));
+        *count += 1;
+        Timestamp(time.0.saturating_add(*count - 1))
     }
 }
 
@@ -187,8 +189,13 @@ impl<M: Copy> Assembler<M> {
     /// history is joined as live lines are.
     pub(crate) fn release_before(&mut self, time: Timestamp) {
         let has_whole_seconds = time.0 % 1_000_000_000 == 0;
-        let wait = if has_whole_seconds { Duration::from_secs(1) } else { multiline::WAIT };
-        self.release_if(|output| time.since(output.last_time) > wait);
+        let shortest = if has_whole_seconds { Duration::from_secs(1) } else { multiline::SHORT_WAIT };
+        for output in self.outputs.iter_mut().filter(|output| !output.marks.is_empty()) {
+            let (pause, rule) = (time.since(output.last_time), &self.context.options.multiline);
+            if pause > shortest && pause > rule.wait(output.section, &output.text, output.marks.len()) {
+                output.release(&mut self.chunk, &mut self.marks);
+            }
+        }
     }
 
     pub(crate) fn release_all(&mut self) {

@@ -9,10 +9,10 @@ use crate::Multiline;
 
 pub(crate) const MAX_LINES: usize = 500;
 /// Time for which an entry waits for its next line.
-pub(crate) const WAIT: Duration = Duration::from_millis(200);
+const WAIT: Duration = Duration::from_millis(200);
 /// The same for a single line that does not look like the start of a stack trace. Otherwise every
 /// line would be printed noticeably late.
-const SHORT_WAIT: Duration = Duration::from_millis(30);
+pub(crate) const SHORT_WAIT: Duration = Duration::from_millis(30);
 
 const PYTHON_START: &[u8] = b"Traceback (most recent call last):";
 const PYTHON_CHAINS: [&[u8]; 2] =

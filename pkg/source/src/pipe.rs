@@ -106,13 +106,21 @@ pub(crate) fn last_overwrite(text: &[u8]) -> &[u8] {
 /// Reads a named pipe or standard input to its end. The writer waits if the server is slow, as in
 /// any pipeline.
 pub(crate) async fn run(context: Arc<Context>, path: Option<PathBuf>) {
-    let name = path.as_ref().and_then(|path| path.file_name()).map_or("stdin".into(), |name| name.to_string_lossy());
+    let name = path
+        .as_ref()
+        .and_then(|path| path.file_name())
+        .map_or("stdin".into(), |name| name.to_string_lossy().into_owned());
     let stream = context.stream(&name, &[("service_name", &name), ("job", "stdin")], &[]);
     let (mut lines, sink) = (PipeLines::new(&context, &[stream]), &context.sink);
     let (sender, mut reads) = mpsc::channel(MAX_QUEUED_READS);
+    // With a writer of our own, a named pipe outlasts the others. That of `<(command)` must end.
+    let stays_open =
+        context.options.follow && path.as_ref().is_some_and(|path| !path.is_symlink() && !path.starts_with("/dev"));
+    let open =
+        move |path: PathBuf| File::options().read(true).write(stays_open).open(&path).or_else(|_| File::open(path));
     // Opening and reading block, and cannot be cancelled.
     let reading = tokio::task::spawn_blocking(move || -> io::Result<()> {
-        let mut file = path.map_or_else(|| io::stdin().as_fd().try_clone_to_owned().map(File::from), File::open)?;
+        let mut file = path.map_or_else(|| io::stdin().as_fd().try_clone_to_owned().map(File::from), open)?;
         let mut buffer = vec![0; READ_BYTES];
         while let length @ 1.. = file.read(&mut buffer)?
             && sender.blocking_send(buffer[..length].to_vec()).is_ok()
@@ -139,4 +147,7 @@ pub(crate) async fn run(context: Arc<Context>, path: Option<PathBuf>) {
         sink.notify(NoticeKind::Error, &lines.name, format!("cannot be read: {error}"));
     }
     sink.send(lines.finish());
+    if !sink.is_stopped() {
+        sink.notify(NoticeKind::Ended, &name, "end of input");
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::FileTypeExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -112,6 +112,10 @@ impl Sources {
     /// Returns true if files are read. Two readers would give their lines different times.
     pub fn has_files(&self) -> bool {
         self.0.iter().any(|source| matches!(source.kind, Kind::Files(_)))
+    }
+
+    pub(crate) fn selects(&self, file: &Path) -> bool {
+        self.0.iter().any(|source| matches!(&source.kind, Kind::Files(pattern) if pattern.matches(file)))
     }
 
     /// The identities of the sources that have positions.

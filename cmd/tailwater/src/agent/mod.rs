@@ -3,14 +3,14 @@
 mod config;
 mod metrics;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{ArgMatches, Args};
 use tailwater_agent::{DiskBuffer, Enricher, Processing, Shipper, Stages};
-use tailwater_model::format::format_number;
-use tailwater_source::{Event, Options, Sink, Sources};
+use tailwater_model::format::{format_count, format_number};
+use tailwater_source::{Event, NoticeKind, Options, Sink, Sources};
 use tokio::runtime::Handle;
 
 use crate::client::ServerArgs;
@@ -117,12 +117,17 @@ pub(crate) async fn run(args: AgentArgs, given: &ArgMatches) -> Result<(), Error
     let state = || state_path(&args, &sources);
     let mut own_paths =
         Vec::from_iter((args.collect.state.is_some() || !sources.keys().is_empty()).then(state).transpose()?);
-    let sink = open_sink(own_paths.first().map(PathBuf::as_path), &args.collect, false)?;
+    let sink = open_sink(own_paths.first().map(PathBuf::as_path), &sources, &args.collect, false)?;
     let mut disk = None;
     if let Some((folder, bytes)) = &args.disk_buffer {
         let folder = folder.clone().map_or_else(|| state().map(|state| state.with_added_extension("buffer")), Ok)?;
         own_paths.push(folder.clone());
         disk = Some(DiskBuffer::open(folder, *bytes as u64).map_err(|error| Error::Failed(error.to_string()))?);
+    }
+    if args.collect.state.is_none()
+        && let Ok(state) = state()
+    {
+        report_unused_buffers(&sink, &state);
     }
     let shipper = Shipper {
         sink: Arc::clone(&sink),
@@ -130,7 +135,7 @@ pub(crate) async fn run(args: AgentArgs, given: &ArgMatches) -> Result<(), Error
         disk,
         batch_wait: args.batch_wait,
         patience: PATIENCE,
-        leaves_backlog: !args.collect.no_follow,
+        follows: !args.collect.no_follow,
         delivery: Arc::default(),
     };
     let (quiet, screen) = (args.collect.quiet, Screen::detect(false));
@@ -158,7 +163,24 @@ fn state_path(args: &AgentArgs, sources: &Sources) -> Result<PathBuf, Error> {
         }
         None => sources.keys().into_iter().collect(),
     };
-    Ok(default_state(&state_folder()?, identity))
+    Ok(default_state(&state_folder()?.join("agent"), identity))
+}
+
+/// Warns of lines that an agent with other sources or flags has left beside the state file.
+fn report_unused_buffers(sink: &Sink, state: &Path) {
+    for entry in state.parent().into_iter().flat_map(std::fs::read_dir).flatten().flatten() {
+        let folder = entry.path();
+        if folder.is_dir()
+            && let Ok(lines @ 1..) = DiskBuffer::open(folder.clone(), 0).map(|buffer| buffer.lines())
+        {
+            let text = format!(
+                "an earlier run has left {}; --disk-buffer {} sends them",
+                format_count(lines, "line"),
+                folder.display()
+            );
+            sink.notify(NoticeKind::Warning, "disk buffer", text);
+        }
+    }
 }
 
 fn print_notices(sink: &Sink, quiet: bool, screen: Screen) {

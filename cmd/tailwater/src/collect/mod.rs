@@ -31,18 +31,22 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for the other sources to see the last lines of a program.
 const SETTLE_TIME: Duration = Duration::from_millis(300);
 
-/// The default state file for the sources and the server that `identity` describes.
+/// The default state file for the sources that `identity` describes.
 pub(crate) fn default_state(folder: &Path, identity: impl IntoIterator<Item = String>) -> PathBuf {
-    folder.join(format!("positions/{:016x}.state", xxh3_64(Vec::from_iter(identity).join("\n").as_bytes())))
+    folder.join(format!("{:016x}.state", xxh3_64(Vec::from_iter(identity).join("\n").as_bytes())))
 }
 
 /// Creates the sink with the positions of a state file.
 pub(crate) fn open_sink(
     state: Option<&Path>,
+    sources: &Sources,
     args: &CollectArgs,
     prints_lines: bool,
 ) -> Result<Arc<Sink>, tailwater_source::Error> {
-    let (checkpoints, warning) = state.map(Checkpoints::open).transpose()?.unwrap_or_default();
+    let open = |path| {
+        if args.state.is_some() { Checkpoints::open(path) } else { Checkpoints::open_among_others(path, sources) }
+    };
+    let (checkpoints, warning) = state.map(open).transpose()?.unwrap_or_default();
     let sink = Sink::new(checkpoints, args.buffer, prints_lines);
     if let Some(text) = warning {
         sink.notify(NoticeKind::Warning, "state", text);

@@ -22,6 +22,7 @@ use crate::terminal::print_status;
 
 /// Time for a server to start and to recover its log.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const READY_INTERVAL: Duration = Duration::from_millis(5);
 const MARK_INTERVAL: Duration = Duration::from_secs(60);
 /// Blocks and the write-ahead log together stay below 1 GB.
@@ -78,9 +79,15 @@ impl ProjectServer {
         let (endpoint, (stop, stopped)) = (Arc::new(project.endpoint(address)?), StopSignal::manual());
         let task = tokio::spawn(attend(project.clone(), hosted, address, is_stream, stopped));
         let mut http = HttpClient::new(Arc::clone(&endpoint));
-        while http.get("/ready", &[]).await.is_err() {
+        let mut is_reported = false;
+        while let result @ (Err(_) | Ok(Err(_))) = timeout(ANSWER_TIMEOUT, http.get("/ready", &[])).await {
+            if result.is_err() && !std::mem::replace(&mut is_reported, true) {
+                print_status(
+                    "waiting for the project's server; if its tailwater command is suspended, resume it with `fg`",
+                );
+            }
             if Instant::now() > deadline {
-                return Err(late());
+                return Err(if result.is_err() { Error::Failed(format!("{address} does not answer")) } else { late() });
             }
             sleep(READY_INTERVAL).await;
         }

@@ -19,6 +19,7 @@ use tailwater_agent::{Enricher, Processing, Shipper};
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_number;
 use tailwater_source::{COMPOSE_FILES, Options, Sink, Sources};
+use xxhash_rust::xxh3::xxh3_64;
 
 use self::filter::{Filter, FilterArgs};
 use self::keys::Keyboard;
@@ -97,14 +98,16 @@ pub(crate) async fn run(args: StreamArgs, given: &ArgMatches, joined: &mut Optio
     let sources = find_sources(&args, &options).await?;
 
     let (endpoint, folder) = if args.server.addr.is_some() {
-        (Arc::new(args.server.endpoint()?), state_folder()?)
+        (
+            Arc::new(args.server.endpoint()?),
+            state_folder()?.join(format!("stream/{:016x}", xxh3_64(args.server.url().as_bytes()))),
+        )
     } else {
         let project = Project::current(false)?;
         let server = Box::pin(ProjectServer::join(project.clone(), Role::Stream(args.http_listen.clone()))).await?;
-        (Arc::clone(&joined.insert(server).endpoint), project.folder)
+        (Arc::clone(&joined.insert(server).endpoint), project.folder.join("positions"))
     };
-    let identity = sources.keys().into_iter().chain(args.server.addr.clone());
-    let sink = open_state(&args, &sources, default_state(&folder, identity))?;
+    let sink = open_state(&args, &sources, default_state(&folder, sources.keys()))?;
     let page = joined.as_ref().map(|server| format!("http://{}/ui/", server.address));
     if !collect.quiet && !collect.no_follow {
         welcome(page.as_deref(), &args, screen);
@@ -116,7 +119,7 @@ pub(crate) async fn run(args: StreamArgs, given: &ArgMatches, joined: &mut Optio
         disk: None,
         batch_wait: BATCH_WAIT,
         patience: if joined.is_some() { OWN_SERVER_PATIENCE } else { PATIENCE },
-        leaves_backlog: false,
+        follows: !collect.no_follow,
         delivery: Arc::default(),
     };
     let is_interactive = screen.out_is_terminal
@@ -154,7 +157,11 @@ pub(crate) async fn run(args: StreamArgs, given: &ArgMatches, joined: &mut Optio
     let (program, own_paths) = (collect.program().zip(Some(options)), Vec::from_iter(collect.state.clone()));
     let (outcome, printed) = Collection { sources, program, shipper, endpoint, own_paths }.run(printing).await?;
     drop(keyboard);
-    let printed = printed.transpose().map_err(io::Error::from)?.transpose()?;
+    let printed = match printed.transpose().map_err(io::Error::from)?.transpose() {
+        // A closed pipe is a normal end, unless it would hide a loss.
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe && outcome.has_losses() => None,
+        printed => printed?,
+    };
     let figures = printed.iter().flat_map(|printed| [(printed.lines, "printed"), (printed.late, "late")]);
     let figures = figures.chain(Some((sink.unprinted(), "skipped by the slow output")).filter(|(lines, _)| *lines > 0));
     let figures: Vec<_> = figures.map(|(lines, name)| format!("{} {name}", format_number(lines))).collect();
@@ -191,7 +198,7 @@ async fn find_sources(args: &StreamArgs, options: &Arc<Options>) -> Result<Sourc
 
 fn open_state(args: &StreamArgs, sources: &Sources, default: PathBuf) -> Result<Arc<Sink>, Error> {
     let path = args.collect.state.clone().or((!sources.keys().is_empty()).then_some(default));
-    match open_sink(path.as_deref(), &args.collect, true) {
+    match open_sink(path.as_deref(), sources, &args.collect, true) {
         Err(tailwater_source::Error::StateInUse(path)) if args.collect.state.is_none() && sources.has_files() => {
             Err(Error::Failed(format!(
                 "another tailwater stream reads these files and uses their state file {}\n  \
@@ -201,7 +208,7 @@ fn open_state(args: &StreamArgs, sources: &Sources, default: PathBuf) -> Result<
         }
         // Lines with times of their own count once, however many commands send them.
         Err(tailwater_source::Error::StateInUse(_)) if args.collect.state.is_none() => {
-            Ok(open_sink(None, &args.collect, true)?)
+            Ok(open_sink(None, sources, &args.collect, true)?)
         }
         result => Ok(result?),
     }

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 pub(crate) use self::position::{FilePosition, JournalPosition, Position, SeenLine, TimePosition, TimedRange};
 use self::state_file::StateFile;
-use crate::{Chunk, Error};
+use crate::{Chunk, Error, Sources};
 
 type Positions = BTreeMap<Arc<str>, Position>;
 
@@ -65,6 +65,27 @@ impl Checkpoints {
     pub fn open(path: &Path) -> Result<(Self, Option<String>), Error> {
         let (file, positions, warning) = StateFile::open(path)?;
         Ok((Self(Mutex::new(State { positions, changed: BTreeSet::new(), file: Some(file) })), warning))
+    }
+
+    /// Like [`Self::open`], for a folder with one file per set of sources. An input continues where
+    /// the last command with any other set has left it.
+    pub fn open_among_others(path: &Path, sources: &Sources) -> Result<(Self, Option<String>), Error> {
+        let (siblings, keys) = (state_file::newer_siblings(path), sources.keys());
+        let (mut checkpoints, warning) = Self::open(path)?;
+        let path_of =
+            |position: &Position| if let Position::File(file) = position { Some(file.path.clone()) } else { None };
+        for mut other in siblings {
+            other.retain(|key, position| match position {
+                Position::File(file) => sources.selects(Path::new(&file.path)),
+                _ => keys.contains(&**key) || key.rsplit_once('#').is_some_and(|(source, _)| keys.contains(source)),
+            });
+            let (own, paths) =
+                (&mut checkpoints.0.get_mut().positions, BTreeSet::from_iter(other.values().filter_map(path_of)));
+            own.retain(|_, position| path_of(position).is_none_or(|path| !paths.contains(&path)));
+            own.append(&mut other);
+        }
+        checkpoints.save(true)?;
+        Ok((checkpoints, warning))
     }
 
     /// Returns true if no source has been started with this state.

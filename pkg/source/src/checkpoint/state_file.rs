@@ -94,6 +94,18 @@ fn write_line(text: &mut Vec<u8>, value: &impl Serialize) {
     text.push(b'\n');
 }
 
+/// The positions in the other state files of a folder that are newer and not in use, oldest first.
+pub(super) fn newer_siblings(path: &Path) -> impl Iterator<Item = Positions> {
+    let modified = |path: &Path| fs::metadata(path).and_then(|metadata| metadata.modified()).ok();
+    let (own, entries) = (modified(path), path.parent().into_iter().flat_map(fs::read_dir).flatten().flatten());
+    let mut siblings: Vec<_> = entries.map(|entry| (modified(&entry.path()), entry.path())).collect();
+    siblings.retain(|(time, sibling)| *time > own && sibling.extension() == path.extension());
+    siblings.sort();
+    let is_free =
+        |path: &Path| File::open(path.with_added_extension("lock")).is_ok_and(|lock| lock.try_lock_shared().is_ok());
+    siblings.into_iter().filter(move |(_, path)| is_free(path)).flat_map(|(_, path)| File::open(path).and_then(read))
+}
+
 fn read(file: File) -> io::Result<Positions> {
     let invalid = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what);
     let (mut file, mut header, mut positions) = (BufReader::new(file), Vec::new(), Positions::new());

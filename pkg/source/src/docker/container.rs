@@ -29,7 +29,7 @@ pub(super) struct News {
     pub(super) is_scaled: bool,
     /// The exit code of the last run.
     pub(super) exit_code: Option<String>,
-    /// True if an event has reported a start.
+    /// True if it has run since the source started.
     pub(super) has_started: bool,
 }
 
@@ -313,10 +313,7 @@ impl ContainerReader {
         let _late =
             tokio::time::timeout(EVENT_DELAY, self.news.wait_for(|news| news.exit_code.is_some())).await.is_err();
         let News { exit_code, has_started, .. } = self.news.borrow().clone();
-        if self
-            .last_end
-            .map_or(has_started && !self.existed, |end| end != End::Closed || self.input.incomplete.is_some())
-        {
+        if self.last_end.map_or(has_started, |end| end != End::Closed || self.input.incomplete.is_some()) {
             self.input.notify(
                 NoticeKind::Gap,
                 "lines may be missing: the container was removed before it was read to its end",

@@ -211,6 +211,9 @@ impl Supervisor {
                     self.add(engine, &found.id, found.name(), &found.labels).map(|reader| (reader, found.is_active())),
                 ),
             }
+            if let Some(known) = self.known.get(&found.id).filter(|_| found.is_active()) {
+                known.news.send_modify(|news| news.has_started = true);
+            }
         }
         for (mut reader, is_active) in new {
             self.readers.spawn(async move {

@@ -1,11 +1,12 @@
-//! Follows files by polling, on one thread. Notifications of the kernel end at a rotation, miss new
-//! folders, and do not exist on network file systems.
+//! Follows files by polling, on one thread. Notifications of the kernel are only hints: they end at
+//! a rotation, miss new folders, and do not exist on network file systems.
 //!
 //! Invariants:
 //! * An inode has at most one reader, however many patterns and links lead to it.
 //! * A file is read only while its older rotations have nothing to read.
 //! * Files are found and opened also while the server is away, so rotation cannot take them away.
 
+mod changes;
 mod container;
 mod identity;
 mod pattern;
@@ -50,7 +51,7 @@ pub(crate) struct Files {
     max_open: usize,
     /// In the order in which they were found.
     tracked: Vec<Tracked>,
-    /// Files that are not text, with the state in which they were examined.
+    /// Files that are not text or only copies, with the state in which they were examined.
     skipped: HashMap<Inode, Version>,
     /// Paths whose problem has been reported, with the last time it occurred.
     reported: HashMap<PathBuf, Instant>,
@@ -85,7 +86,8 @@ impl Files {
         self.scan();
         self.sources.iter().for_each(|(_, context)| context.mark_started());
         for file in &mut self.tracked {
-            if file.context.is_resumed && file.context.options.repeats_history && file.is_readable() {
+            let is_resumed = file.context.is_resumed || file.position.found < file.context.started.0;
+            if is_resumed && file.context.options.repeats_history && file.is_readable() {
                 let _reported_by_the_next_look = file.repeat_history(&mut self.shared);
             }
         }
@@ -129,6 +131,8 @@ impl Files {
     /// Reads once from each file that is due. Returns true if there is more to read.
     fn look(&mut self) -> bool {
         let (now, mut open) = (Instant::now(), self.open_files());
+        self.shared.changes.update();
+        self.tracked.iter_mut().for_each(|file| file.take_hint(&self.shared.changes, now));
         let is_crowded = open >= self.max_open;
         let mut due: Vec<_> =
             self.tracked.iter_mut().filter(|file| file.is_readable() && file.next_look <= now).collect();

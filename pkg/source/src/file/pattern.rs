@@ -1,6 +1,6 @@
 //! The files that a path, a folder or a pattern selects, and the names that rotation gives them.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -30,8 +30,8 @@ pub(crate) struct Pattern {
 pub(super) struct Listing {
     pub(super) files: Vec<(PathBuf, Metadata)>,
     pub(super) errors: Vec<(PathBuf, io::Error)>,
-    /// Visited folders, because links may form a cycle.
-    folders: HashSet<(u64, u64)>,
+    /// The folders above the current entry, because links may form a cycle.
+    ancestors: Vec<(u64, u64)>,
     entries: usize,
 }
 
@@ -72,10 +72,15 @@ impl Pattern {
     }
 
     /// Returns true if the path or a folder above it is selected.
-    pub(super) fn matches(&self, path: &Path) -> bool {
+    pub(crate) fn matches(&self, path: &Path) -> bool {
         let Ok(relative) = path.strip_prefix(&self.root) else { return false };
         let mut parts = relative.ancestors().filter(|part| !part.as_os_str().is_empty());
         self.glob.as_ref().is_none_or(|glob| parts.any(|part| glob.is_match(part))) && !self.is_excluded(path)
+    }
+
+    /// Returns true if the folder that the user named is missing, as before a late mount.
+    pub(super) fn is_unavailable(&self, file: &Path) -> bool {
+        self.matches(file) && !file.parent().filter(|_| file == self.root).unwrap_or(&self.root).exists()
     }
 
     /// The name of a selected file for people.
@@ -96,7 +101,9 @@ impl Pattern {
             _ if self.is_excluded(&path) => Ok(()),
             Ok(metadata) if metadata.is_file() && is_selected => return listing.files.push((path, metadata)),
             Ok(metadata) if metadata.is_dir() => {
-                let is_new = depth < MAX_DEPTH && listing.folders.insert((metadata.dev(), metadata.ino()));
+                listing.ancestors.truncate(depth);
+                let is_new = depth < MAX_DEPTH && !listing.ancestors.contains(&(metadata.dev(), metadata.ino()));
+                listing.ancestors.push((metadata.dev(), metadata.ino()));
                 if is_new { self.visit_folder(&path, is_selected, depth + 1, listing) } else { Ok(()) }
             }
             Ok(_) if depth == 0 => Err(io::Error::other("it is not a file or folder")),

@@ -16,6 +16,7 @@ use encoding_rs::WINDOWS_1252;
 use tailwater_model::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::changes::{Changes, Watch};
 use super::container::{PodFile, Record};
 use super::identity::{self, HEAD_BYTES, MARK_BYTES};
 use super::pattern::service_name;
@@ -34,13 +35,14 @@ const MAX_TIME_STEP: u64 = 1 << 16;
 /// The resources that all files share.
 pub(super) struct Shared {
     buffer: Vec<u8>,
+    pub(super) changes: Changes,
     /// The time after the last line. It keeps the order from a rotated file to the next.
     pub(super) next_time: i64,
 }
 
 impl Shared {
     pub(super) fn new() -> Self {
-        Self { buffer: vec![0; MARK_BYTES + Chunk::TARGET_BYTES], next_time: 0 }
+        Self { buffer: vec![0; MARK_BYTES + Chunk::TARGET_BYTES], changes: Changes::new(), next_time: 0 }
     }
 }
 
@@ -64,6 +66,8 @@ struct Records {
 
 pub(super) struct FileReader {
     pub(super) file: File,
+    /// `None` until it has been asked for.
+    pub(super) watch: Option<Option<Watch>>,
     pub(super) head: Vec<u8>,
     /// Offset of the next read.
     pub(super) offset: u64,
@@ -110,6 +114,7 @@ impl FileReader {
         Ok(Self {
             last_bytes: identity::before(&file, position.offset)?,
             file,
+            watch: None,
             head,
             offset: position.offset,
             assembler,

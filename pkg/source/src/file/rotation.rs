@@ -37,8 +37,7 @@ impl Folders {
         !self.read.iter().flat_map(fs::metadata).any(|folder| (since..=Timestamp::now().0).contains(&modified(&folder)))
     }
 
-    /// The file at `origin` and its rotations, oldest first.
-    pub(super) fn rotations(&mut self, origin: &Path) -> Vec<(PathBuf, Metadata)> {
+    fn read_parent(&mut self, origin: &Path) {
         if let Some(folder) = origin.parent().filter(|folder| self.read.insert(folder.to_path_buf())) {
             self.first_read.get_or_insert_with(Timestamp::now);
             for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
@@ -46,6 +45,11 @@ impl Folders {
                 self.by_family.entry(without_rotation(&entry.path())).or_default().push(entry.path());
             }
         }
+    }
+
+    /// The file at `origin` and its rotations, oldest first.
+    pub(super) fn rotations(&mut self, origin: &Path) -> Vec<(PathBuf, Metadata)> {
+        self.read_parent(origin);
         let family = self.by_family.get(&without_rotation(origin)).into_iter().flatten();
         let paths = family.filter(|path| *path == origin || is_rotation_of(path, origin));
         self.has_rotations |= paths.clone().any(|path| path != origin);
@@ -68,8 +72,13 @@ pub(super) fn age_order(path: &Path, metadata: &Metadata) -> impl Ord + use<> {
 impl Tracked {
     /// Searches for the file, or for a copy that is not `taken`. Returns false if there is neither.
     pub(super) fn relocate(&mut self, folders: &mut Folders, taken: &mut HashSet<Inode>, shared: &mut Shared) -> bool {
-        let (rotations, known) = (folders.rotations(self.origin()), self.position.inode);
+        let known = self.position.inode;
+        folders.read_parent(self.origin());
         let renamed = folders.by_inode.get(&known.1).and_then(|path| with_metadata(path));
+        // Some file systems list other numbers than their files have.
+        let is_found =
+            self.status != Status::Replaced && renamed.as_ref().is_some_and(|(_, metadata)| inode(metadata) == known);
+        let rotations = if is_found { Vec::new() } else { folders.rotations(self.origin()) };
         let renamed = renamed.iter().chain(&rotations).find(|(_, metadata)| inode(metadata) == known);
         if let Some((path, metadata)) = renamed.filter(|_| self.status != Status::Replaced) {
             self.location.clone_from(path);

@@ -75,8 +75,9 @@ impl Files {
         }
         for index in missing {
             let file = &mut self.tracked[index];
-            // A folder that cannot be read may still have the file.
-            if file.status == Status::Replaced || file.origin().try_exists().is_ok() {
+            let may_return = file.origin().try_exists().is_err()
+                || self.sources.iter().any(|(pattern, _)| pattern.is_unavailable(file.origin()));
+            if file.status == Status::Replaced || !may_return {
                 file.report_disappearance();
                 file.abandon(&mut self.shared);
                 file.forget();
@@ -177,7 +178,10 @@ impl Files {
             let started = context.start.since.filter(|_| context.is_resumed).unwrap_or(context.started);
             let since = found.get(origin.as_path()).unwrap_or(&started.0).saturating_sub(CLOCK_SLACK_NANOS);
             for (path, metadata) in folders.rotations(origin) {
-                if modified(&metadata) >= since && !pattern.is_excluded(&path) && taken.insert(inode(&metadata)) {
+                let is_unwanted = pattern.is_excluded(&path)
+                    || path.extension().is_some_and(|end| end == "bak")
+                    || self.skipped.contains_key(&inode(&metadata));
+                if modified(&metadata) >= since && !is_unwanted && taken.insert(inode(&metadata)) {
                     missed.push(Candidate { path, origin: origin.clone(), metadata, source });
                 }
             }
@@ -200,6 +204,11 @@ impl Files {
                     candidate.origin = original.origin().to_owned();
                 } else if original.may_have_copy(&candidate.path, candidate.metadata.len()) {
                     // Only its end becomes new, when the original is truncated.
+                    if original.status == Status::Listed
+                        && (1..=original.position.offset).contains(&candidate.metadata.len())
+                    {
+                        self.skipped.insert(inode(&candidate.metadata), version(&candidate.metadata));
+                    }
                     continue;
                 }
             }

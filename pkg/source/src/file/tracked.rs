@@ -11,6 +11,7 @@ use tailwater_model::Timestamp;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
+use super::changes::Changes;
 use super::identity::{self, Version};
 use super::pattern::{Pattern, without_rotation};
 use super::reader::{FileReader, Read, Shared, has_records};
@@ -54,6 +55,11 @@ pub(super) struct Tracked {
     pub(super) version: Option<Version>,
     /// Lines before this offset are older than the history that the user asked for.
     backlog_end: u64,
+    /// True if the file has grown after its rotation.
+    is_still_written: bool,
+    has_hint: bool,
+    /// True if the last change came with a hint.
+    trusts_hints: bool,
     pub(super) changed_at: Instant,
     pub(super) next_look: Instant,
 }
@@ -93,6 +99,9 @@ impl Tracked {
             size: 0,
             version: None,
             backlog_end: 0,
+            is_still_written: false,
+            has_hint: false,
+            trusts_hints: false,
             changed_at: now,
             next_look: now,
         }
@@ -126,10 +135,20 @@ impl Tracked {
         Ok(())
     }
 
+    /// Makes a look due if the kernel has reported a write.
+    pub(super) fn take_hint(&mut self, changes: &Changes, now: Instant) {
+        if let Some(FileReader { watch: Some(Some(watch)), .. }) = &self.reader
+            && changes.includes(watch)
+        {
+            (self.has_hint, self.next_look) = (true, now);
+        }
+    }
+
     /// Reads once if the file has changed, and plans the next look.
     pub(super) fn look(&mut self, shared: &mut Shared, now: Instant) -> io::Result<()> {
         let (is_rotated, options) = (self.is_rotated(), &self.context.options);
         let Some(reader) = &mut self.reader else { return Ok(()) };
+        reader.watch.get_or_insert_with(|| shared.changes.watch(&reader.file));
         let metadata = reader.file.metadata()?;
         let version = Some(identity::version(&metadata));
         if version == self.version {
@@ -144,7 +163,7 @@ impl Tracked {
             }
             let end =
                 if reader.offset < self.backlog_end { self.backlog_end.min(metadata.len()) } else { metadata.len() };
-            let read = reader.read(shared, end, &mut self.position)?;
+            let (offset, read) = (reader.offset, reader.read(shared, end, &mut self.position)?);
             if reader.offset == self.backlog_end {
                 reader.assembler.release_all();
             }
@@ -157,11 +176,13 @@ impl Tracked {
                     return Ok(());
                 }
             };
+            self.is_still_written |= self.position.ended && reader.offset > offset;
+            self.trusts_hints = std::mem::take(&mut self.has_hint);
             (self.size, self.changed_at) = (metadata.len(), now);
         }
         let (quiet, is_at_end) = (now - self.changed_at, self.version.is_some());
-        let has_just_ended = is_rotated && is_at_end && !std::mem::replace(&mut self.position.ended, true);
-        self.position.ended &= is_rotated;
+        let has_ended = is_rotated && is_at_end && (!self.is_still_written || quiet >= ROTATED_LIFE);
+        let has_just_ended = !std::mem::replace(&mut self.position.ended, has_ended) && has_ended;
         if is_at_end && (!options.follow || (is_rotated && quiet >= QUIET)) && reader.has_unfinished() {
             reader.finish(shared);
         } else if has_just_ended {
@@ -169,14 +190,15 @@ impl Tracked {
         } else if is_at_end && quiet >= QUIET {
             reader.complete_records();
         }
+        let holds_entry = reader.assembler.deadline().is_some();
         let interval = match quiet.as_secs() {
             _ if !is_at_end => 0,
+            _ if self.trusts_hints && !holds_entry && !is_rotated => 2000,
             ..10 => 50,
             10..600 => 250,
             _ => 1000,
         };
         self.next_look = now + Duration::from_millis(interval);
-        reader.assembler.deadline();
         let is_done = is_at_end && (!options.follow || (is_rotated && quiet >= ROTATED_LIFE));
         self.send(has_just_ended);
         if is_rotated && metadata.nlink() == 0 && quiet >= QUIET {
@@ -225,7 +247,7 @@ impl Tracked {
         let (context, file) = (&self.context, File::open(&self.location)?);
         let start = start_offset(context, &self.name, self.origin(), &file, context.options.start)?;
         self.backlog_end = start;
-        if self.is_rotated() {
+        if self.status != Status::Listed {
             return Ok(());
         }
         let mut position = FilePosition { offset: start, ..self.position.clone() };
@@ -245,7 +267,10 @@ impl Tracked {
                 }
             }
         }
-        self.position.first = self.position.first.min(start);
+        // After an interruption, the next run has to send the earlier lines.
+        if reader.offset >= self.position.first {
+            self.position.first = self.position.first.min(start);
+        }
         self.send(true);
         Ok(())
     }

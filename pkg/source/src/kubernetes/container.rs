@@ -60,6 +60,8 @@ pub(super) struct ContainerReader {
     waiting_notice: String,
     /// True if the last response ended normally, or there is no log.
     is_caught_up: bool,
+    /// True while a response is open.
+    is_reading: bool,
     /// The end of the last response, if it had no newline. Another request shows if that is all.
     unfinished: Vec<u8>,
     /// The average time between lines.
@@ -89,6 +91,7 @@ impl ContainerReader {
             announced: None,
             waiting_notice: String::new(),
             is_caught_up: true,
+            is_reading: false,
             unfinished: Vec::new(),
             usual_pause: Duration::ZERO,
         }
@@ -110,7 +113,7 @@ impl ContainerReader {
         };
         tokio::select! {
             () = Box::pin(self.follow()) => {}
-            () = expiry => self.is_caught_up = !self.input.was_paused,
+            () = expiry => self.is_caught_up = self.is_reading && !self.input.was_paused,
             () = context.sink.stopped() => {}
         }
         self.input.finish();
@@ -326,7 +329,9 @@ impl ContainerReader {
         if !is_history {
             (self.input.position.run, self.input.position.ended) = (Some(run.number), false);
         }
+        self.is_reading = true;
         let mut result = self.read_lines(body, run, follow).await;
+        self.is_reading = false;
         // The node removes the containers of a terminating pod at once.
         if result.is_err() && was_complete {
             self.push_unfinished();

@@ -19,7 +19,10 @@ impl Frames {
         self.buffer.advance(separators);
         let digits = self.buffer.iter().take(MAX_DIGITS).take_while(|byte| byte.is_ascii_digit()).count();
         if digits == 0 {
-            let Some(found) = memchr::memchr(b'\n', &self.buffer[self.searched..]) else {
+            // Python and glibc end their messages with a zero instead.
+            let rest = &self.buffer[self.searched..];
+            let is_end = |at: &usize| matches!(rest[*at..], [b'\n', ..] | [0] | [0, b'<', ..]);
+            let Some(found) = memchr::memchr2_iter(b'\n', 0, rest).find(is_end) else {
                 self.searched = self.buffer.len();
                 return if self.searched > MAX_FRAME_BYTES { Err("a message is longer than 1 MiB") } else { Ok(None) };
             };
@@ -44,14 +47,14 @@ mod tests {
 
     #[test]
     fn messages_do_not_depend_on_the_reads() {
-        let input = b"6 <1>a\nb<2>c\n5 <3>d\n\nplain\n9 <4>";
+        let input = b"6 <1>a\nb<2>c\n5 <3>d\n\nplain\0<5>e\n9 <4>";
         for size in 1..input.len() {
             let (mut frames, mut messages) = (Frames::default(), Vec::new());
             for bytes in input.chunks(size) {
                 frames.buffer.extend_from_slice(bytes);
                 messages.extend(std::iter::from_fn(|| frames.next().unwrap()));
             }
-            assert_eq!(messages, ["<1>a\nb", "<2>c", "<3>d\n", "plain"]);
+            assert_eq!(messages, ["<1>a\nb", "<2>c", "<3>d\n", "plain", "<5>e"]);
             assert_eq!(frames.buffer, "9 <4>");
         }
     }

@@ -274,7 +274,10 @@ impl Receiver {
             self.send(chunk).await;
         }
         if !frames.buffer.is_empty() {
-            let reason = reason.unwrap_or("its last message is unfinished");
+            let reason = reason.map_or("its last message is unfinished".to_owned(), |error| {
+                sink.count(NAME, |counts| counts.gaps += 1);
+                format!("{error}; later messages on it are lost too")
+            });
             sink.report_dropped(NAME, 1, &format!("the connection from {sender} is closed: {reason}"));
         }
     }
