@@ -8,6 +8,7 @@ use tailwater_source::{Entry, Event, Progress};
 use tailwater_wire::compress::BodyLimits;
 use tailwater_wire::push::{RequestBuilder, decode_snappy, encode_snappy, extract};
 
+use crate::enrich::Metadata;
 use crate::{Enricher, Stages};
 
 /// The treatment of the lines of a source.
@@ -55,6 +56,13 @@ pub(crate) struct Batch {
     pub(crate) oversized: u64,
 }
 
+/// Builds one batch after the other.
+pub struct BatchEncoder {
+    /// The treatment of each group of sources.
+    groups: Vec<Processing>,
+    streams: Streams,
+}
+
 /// The streams of a request.
 #[derive(Default)]
 struct Streams {
@@ -72,21 +80,23 @@ impl Streams {
             return *number;
         }
         let labels = labels();
-        let number = *self.numbers.entry(labels.clone()).or_insert_with(|| self.request.add_stream(labels.to_string()));
+        let number =
+            *self.numbers.entry(labels.clone()).or_insert_with(|| self.request.add_stream(&labels.to_string()));
         self.recent.truncate(Self::MAX_RECENT - 1);
         self.recent.insert(0, (labels, number));
         number
     }
 
     /// Returns `None` if stages drop the entry.
-    fn add(&mut self, entry: Entry<'_>, processing: &mut Processing) -> Option<Result<(), tailwater_wire::Error>> {
+    fn add(&mut self, entry: Entry<'_>, processing: &mut Processing) -> Option<()> {
         fn text(pair: &LabelPair) -> (&str, &str) {
             (&pair.name, &pair.value)
         }
         let found = processing.enricher.enrich(entry);
         let Some(stages) = &mut processing.stages else {
             let number = self.number(|labels| labels.ptr_eq(&entry.stream.labels), || entry.stream.labels.clone());
-            return Some(self.request.add_entry(number, entry.time, entry.line, found.metadata()));
+            self.request.add_entry(number, entry.time, entry.line, &found.metadata());
+            return Some(());
         };
         let (matched, is_label) = stages.run_for_push(entry, &found)?;
         let pairs = matched.labels.pairs().iter().filter(|pair| !pair.value.is_empty());
@@ -96,21 +106,27 @@ impl Streams {
             || Labels::from_pairs(label_pairs.clone().map(|pair| (pair.name.clone(), pair.value.clone())).collect()),
         );
         let metadata = pairs.filter(|pair| pair.category == Category::Metadata && !is_label(pair)).map(text);
-        Some(self.request.add_entry(number, entry.time, matched.line, metadata))
+        self.request.add_entry(number, entry.time, matched.line, &metadata.collect::<Metadata<'_>>());
+        Some(())
     }
 }
 
-impl Batch {
+impl BatchEncoder {
     /// `groups` has an item for each group of sources.
-    pub(crate) fn encode(events: &[Event], groups: &mut [Processing]) -> Self {
-        let (mut batch, mut streams) = (Self::default(), Streams::default());
+    pub fn new(groups: Vec<Processing>) -> Self {
+        Self { groups, streams: Streams::default() }
+    }
+
+    pub(crate) fn encode(&mut self, events: &[Event]) -> Batch {
+        let (mut batch, Self { groups, streams }) = (Batch::default(), self);
+        streams.numbers.clear();
+        streams.recent.clear();
         for event in events {
             let Event::Lines(chunk) = event else { continue };
             let before = batch.body.lines;
             for entry in chunk.entries().filter(|entry| !entry.is_stored) {
                 match streams.add(entry, &mut groups[entry.stream.group]) {
-                    Some(Ok(())) => batch.body.lines += 1,
-                    Some(Err(_)) => batch.oversized += 1,
+                    Some(()) => batch.body.lines += 1,
                     None => batch.filtered += 1,
                 }
             }
@@ -120,8 +136,8 @@ impl Batch {
             }
         }
         match streams.request.finish() {
-            Ok(bytes) => batch.body.bytes = bytes.into(),
-            Err(_) => (batch.oversized, batch.body.lines, batch.volatile) = (batch.oversized + batch.body.lines, 0, 0),
+            Ok(bytes) => batch.body.bytes = Bytes::copy_from_slice(bytes),
+            Err(_) => (batch.oversized, batch.body.lines, batch.volatile) = (batch.body.lines, 0, 0),
         }
         batch
     }

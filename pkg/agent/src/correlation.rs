@@ -19,15 +19,26 @@ const MAX_NAME_BYTES: usize = 16;
 /// A time and a level fit before an ID in brackets.
 const MAX_BRACKET_OFFSET: usize = 64;
 
-/// Endings of the names, and the version with which a `traceparent` begins.
+/// Endings of the names, and the version with which a `traceparent` begins. With three bytes each,
+/// the search has few false candidates.
 static ENDINGS: LazyLock<AhoCorasick> = LazyLock::new(|| {
-    let endings = ["t_id", "q_id", "n_id", "e_id", "t-id", "n-id", "e-id", "rid", "Id", "ID", "00-"];
+    let endings =
+        ["_id", "-id", "rid", "00-", "tId", "qId", "nId", "eId", "-Id", "tID", "qID", "nID", "eID", "-ID", "_ID"];
     AhoCorasick::builder().match_kind(MatchKind::LeftmostFirst).build(endings).expect("the patterns are few and short")
 });
 
 /// Returns true for the characters of IDs.
 pub fn is_id_byte(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.')
+    // A table, because branches on the random characters of IDs are mispredicted.
+    static TABLE: [bool; 256] = {
+        let (mut table, mut byte) = ([false; 256], 0_u8);
+        while byte < 128 {
+            table[byte as usize] = byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
+            byte += 1;
+        }
+        table
+    };
+    TABLE[usize::from(byte)]
 }
 
 /// The ID of a line. The user's patterns come first.
@@ -64,6 +75,13 @@ fn field<'a>(before: &[u8], after: &'a [u8]) -> Option<(usize, &'a [u8])> {
         [b' ', b'=' | b':', value @ ..] | [b':' | b' ', value @ ..] => (false, value),
         _ => return None,
     };
+    let rank = rank_of(before)?;
+    let quotes = value.iter().take(4).take_while(|byte| b" \\\"'[".contains(byte)).count();
+    let is_empty = value[..quotes].iter().filter(|byte| b"\"'".contains(byte)).count() > 1;
+    Some((if is_field { rank } else { TRACEPARENT + 1 + rank }, id_at(&value[quotes..]).filter(|_| !is_empty)?))
+}
+
+fn rank_of(before: &[u8]) -> Option<usize> {
     let (mut name, mut start) = ([0; MAX_NAME_BYTES], MAX_NAME_BYTES);
     for byte in before.iter().rev().take(MAX_NAME_BYTES).take_while(|byte| **byte != b'.' && is_id_byte(**byte)) {
         if byte.is_ascii_alphanumeric() {
@@ -71,18 +89,17 @@ fn field<'a>(before: &[u8], after: &'a [u8]) -> Option<(usize, &'a [u8])> {
             name[start] = byte.to_ascii_lowercase();
         }
     }
-    let rank = NAMES.iter().position(|known| *known == &name[start..])?;
-    let quotes = value.iter().take(4).take_while(|byte| b" \\\"'[".contains(byte)).count();
-    let is_empty = value[..quotes].iter().filter(|byte| b"\"'".contains(byte)).count() > 1;
-    Some((if is_field { rank } else { TRACEPARENT + 1 + rank }, id_at(&value[quotes..]).filter(|_| !is_empty)?))
+    NAMES.iter().position(|known| *known == &name[start..])
 }
 
 fn id_at(text: &[u8]) -> Option<&[u8]> {
     let word = &text[..text.iter().take(ID_BYTES.end() + 2).take_while(|byte| is_id_byte(**byte)).count()];
     // A full stop ends the sentence. Tracers write zeros where there is no trace.
     let id = word.strip_suffix(b".").unwrap_or(word);
-    (ID_BYTES.contains(&id.len()) && id.iter().any(u8::is_ascii_digit) && id.iter().any(|byte| *byte != b'0'))
-        .then_some(id)
+    (ID_BYTES.contains(&id.len())
+        && id.iter().fold(false, |any, byte| any | byte.is_ascii_digit())
+        && id.iter().any(|byte| *byte != b'0'))
+    .then_some(id)
 }
 
 /// Returns true if `text` is groups of hexadecimal digits of these lengths, with `-` between them.

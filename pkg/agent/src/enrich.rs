@@ -1,11 +1,14 @@
 //! Derives structured metadata from the text of a line.
 
 use regex::bytes::Regex;
+use smallvec::SmallVec;
 use tailwater_logql::level;
 use tailwater_logql::pipeline::decolorize;
 use tailwater_source::Entry;
 
 use crate::correlation::{self, CORRELATION_ID};
+
+pub(crate) type Metadata<'a> = SmallVec<[(&'a str, &'a str); 6]>;
 
 /// See the module documentation.
 pub struct Enricher {
@@ -43,8 +46,12 @@ impl Enricher {
 
 impl<'a> Enrichment<'a> {
     /// All structured metadata of the entry.
-    pub(crate) fn metadata(&self) -> impl Iterator<Item = (&'a str, &'a str)> + Clone + use<'a> {
-        let own = self.own.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        own.chain(self.level.map(|level| ("level", level))).chain(self.id.map(|id| (CORRELATION_ID, id)))
+    #[inline]
+    pub(crate) fn metadata(&self) -> Metadata<'a> {
+        let mut all = Metadata::new();
+        self.own.iter().for_each(|(name, value)| all.push((name, value)));
+        self.level.into_iter().for_each(|level| all.push(("level", level)));
+        self.id.into_iter().for_each(|id| all.push((CORRELATION_ID, id)));
+        all
     }
 }

@@ -11,7 +11,7 @@ mod metrics;
 mod shipper;
 mod stages;
 
-pub use batch::Processing;
+pub use batch::{BatchEncoder, Processing};
 pub use correlation::{CORRELATION_ID, is_id_byte};
 pub use disk_buffer::DiskBuffer;
 pub use enrich::{Enricher, Enrichment};

@@ -17,7 +17,7 @@ use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::batch::{Batch, Body};
-use crate::{Delivery, DiskBuffer, Processing};
+use crate::{BatchEncoder, Delivery, DiskBuffer};
 
 const NAME: &str = "server";
 const BATCH_BYTES: usize = 1 << 20;
@@ -55,8 +55,8 @@ pub trait Destination: Send {
 pub struct Shipper {
     /// The origin of the lines.
     pub sink: Arc<Sink>,
-    /// The treatment of each group of sources.
-    pub groups: Vec<Processing>,
+    /// The treatment of the lines.
+    pub encoder: BatchEncoder,
     /// The buffer for outages.
     pub disk: Option<DiskBuffer>,
     /// The shortest time between pushes that are not full.
@@ -147,7 +147,7 @@ impl Shipper {
     }
 
     fn take_batch(&mut self) -> Batch {
-        let batch = Batch::encode(&self.sink.to_server.take(BATCH_BYTES), &mut self.groups);
+        let batch = self.encoder.encode(&self.sink.to_server.take(BATCH_BYTES));
         self.sink.checkpoints.before_send(&batch.progress);
         self.delivery.lock().filtered += batch.filtered;
         if batch.oversized > 0 {

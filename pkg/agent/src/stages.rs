@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use smallvec::SmallVec;
 use tailwater_logql::ast::Stage;
 use tailwater_logql::{LogQuery, MatchedLine, Runner};
 use tailwater_model::{Category, LabelPair};
@@ -64,7 +63,7 @@ impl Stages {
             return None;
         }
         self.runner.set_stream(&entry.stream.labels);
-        let (metadata, assigned) = (found.metadata().collect::<SmallVec<[_; 8]>>(), &self.assigned);
+        let (metadata, assigned) = (found.metadata(), &self.assigned);
         let is_label =
             |pair: &LabelPair| pair.category == Category::Stream || assigned.iter().any(|name| **name == *pair.name);
         Some((self.runner.run(entry.time, entry.line, &metadata)?, is_label))

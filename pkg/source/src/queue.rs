@@ -41,6 +41,8 @@ struct State {
     items: VecDeque<Item>,
     bytes: usize,
     evicted: Ledger,
+    /// The size at which the consumer wants to be woken.
+    wanted: usize,
     is_stalled: bool,
     is_closed: bool,
 }
@@ -98,8 +100,10 @@ impl Queue {
         }
         state.bytes += bytes;
         state.items.push_back(Item { event, bytes, is_evictable });
-        drop(state);
-        self.filled.notify_waiters();
+        if state.bytes >= state.wanted {
+            drop(state);
+            self.filled.notify_waiters();
+        }
     }
 
     /// Evicts the lines that exceed the read-ahead.
@@ -121,7 +125,8 @@ impl Queue {
     /// Waits for events of `bytes` in all, a full queue, or its end. Returns false if it has ended
     /// and is empty. Cancel-safe.
     pub async fn ready(&self, bytes: usize) -> bool {
-        self.wait(&self.filled, |state| state.is_closed || state.bytes >= bytes.min(self.read_ahead)).await;
+        self.state.lock().wanted = bytes.min(self.read_ahead);
+        self.wait(&self.filled, |state| state.is_closed || state.bytes >= state.wanted).await;
         self.bytes() > 0
     }
 

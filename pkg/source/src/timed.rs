@@ -20,7 +20,7 @@ use crate::http::Body;
 use crate::notice::{clock_time, gap_text};
 use crate::{NoticeKind, Progress, Start, Stream};
 
-/// Time for which lines are gathered into one chunk. Engines send them one by one.
+/// The shortest time between two chunks. Engines send lines one by one.
 const LINGER: Duration = Duration::from_millis(3);
 
 /// Parses RFC 3339 with any offset and precision.
@@ -82,7 +82,7 @@ pub(crate) struct TimedInput {
     connection: Connection,
     assembler: Assembler<SeenLine>,
     clock: ClockCheck,
-    send_at: Option<Instant>,
+    send_at: Instant,
 }
 
 impl TimedInput {
@@ -111,7 +111,7 @@ impl TimedInput {
             connection: Connection::default(),
             assembler: Assembler::new(context),
             clock: ClockCheck::default(),
-            send_at: None,
+            send_at: Instant::now(),
         }
     }
 
@@ -224,7 +224,7 @@ impl TimedInput {
         loop {
             let now = Instant::now();
             let chunk = &self.assembler.chunk;
-            if !chunk.is_empty() && (chunk.is_full() || *self.send_at.get_or_insert(now + LINGER) <= now) {
+            if !chunk.is_empty() && (chunk.is_full() || self.send_at <= now) {
                 self.send();
                 if !self.context.sink.has_room() {
                     self.was_paused = true;
@@ -235,7 +235,11 @@ impl TimedInput {
             if self.context.sink.is_stopped() {
                 return Err(End::Stopped);
             }
-            let wake = self.send_at.or_else(|| self.assembler.deadline()).unwrap_or(deadline);
+            let wake = if self.assembler.chunk.is_empty() {
+                self.assembler.deadline().unwrap_or(deadline)
+            } else {
+                self.send_at
+            };
             tokio::select! {
                 biased;
                 bytes = body.next() => return bytes.map_err(|_| End::Broken)?.ok_or(End::Closed),
@@ -269,7 +273,7 @@ impl TimedInput {
             seen.retain(|(time, _)| *time >= self.position.from);
             chunk.progress = Progress::to(&self.key, Position::Time(self.position.with_recent(seen.into())));
         }
-        self.send_at = None;
+        self.send_at = Instant::now() + LINGER;
         // Empty responses must not fill the queue while the server is away.
         if !chunk.is_empty() || self.context.sink.has_room() {
             self.context.sink.send(chunk);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{ArgMatches, Args};
-use tailwater_agent::{DiskBuffer, Enricher, Processing, Shipper, Stages};
+use tailwater_agent::{BatchEncoder, DiskBuffer, Enricher, Processing, Shipper, Stages};
 use tailwater_model::format::{format_count, format_number};
 use tailwater_source::{Event, NoticeKind, Options, Sink, Sources};
 use tokio::runtime::Handle;
@@ -131,7 +131,7 @@ pub(crate) async fn run(args: AgentArgs, given: &ArgMatches) -> Result<(), Error
     }
     let shipper = Shipper {
         sink: Arc::clone(&sink),
-        groups,
+        encoder: BatchEncoder::new(groups),
         disk,
         batch_wait: args.batch_wait,
         patience: PATIENCE,

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{ArgMatches, Args};
-use tailwater_agent::{Enricher, Processing, Shipper};
+use tailwater_agent::{BatchEncoder, Enricher, Processing, Shipper};
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_number;
 use tailwater_source::{COMPOSE_FILES, Options, Sink, Sources};
@@ -115,7 +115,7 @@ pub(crate) async fn run(args: StreamArgs, given: &ArgMatches, joined: &mut Optio
 
     let shipper = Shipper {
         sink: Arc::clone(&sink),
-        groups: vec![Processing { enricher: enricher(), stages: None }],
+        encoder: BatchEncoder::new(vec![Processing { enricher: enricher(), stages: None }]),
         disk: None,
         batch_wait: BATCH_WAIT,
         patience: if joined.is_some() { OWN_SERVER_PATIENCE } else { PATIENCE },

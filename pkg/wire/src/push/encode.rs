@@ -7,7 +7,7 @@ use super::decode::too_many_records;
 use super::{EntrySpan, MAX_LABELS_BYTES, MAX_RECORDS, NO_TIMESTAMP, PairSpan, Push, StreamSpan};
 use crate::Error;
 
-const NANOS_PER_SECOND: i64 = 1_000_000_000;
+pub(super) const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
 /// Builds a [`Push`] stream by stream. The labels of a stream precede its entries in the output but
 /// may be known last, so its entries are buffered until it ends.
@@ -199,54 +199,6 @@ where
     encode_snappy(&push.finish())
 }
 
-/// Builds a request body like [`encode_request`], from entries whose streams alternate.
-#[derive(Debug, Default)]
-pub struct RequestBuilder {
-    streams: Vec<(String, PushBuilder)>,
-}
-
-impl RequestBuilder {
-    /// Adds a stream with this label text, and returns its number.
-    pub fn add_stream(&mut self, labels: String) -> usize {
-        self.streams.push((labels, PushBuilder::default()));
-        self.streams.len() - 1
-    }
-
-    /// Adds an entry to the stream with this number.
-    ///
-    /// # Errors
-    /// [`Error::TooLarge`] for more than a push can hold.
-    pub fn add_entry<'a>(
-        &mut self,
-        stream: usize,
-        timestamp: Timestamp,
-        line: &[u8],
-        metadata: impl Iterator<Item = (&'a str, &'a str)> + Clone,
-    ) -> Result<(), Error> {
-        let (_, builder) = &mut self.streams[stream];
-        // Only the bytes are needed, not their spans.
-        builder.push.entries.clear();
-        builder.push.metadata.clear();
-        builder.add_entry(timestamp.nanos(), line, metadata.map(|(name, value)| (name.as_bytes(), value.as_bytes())))
-    }
-
-    /// Returns the body.
-    ///
-    /// # Errors
-    /// [`Error::TooLarge`] for more than a push can hold.
-    pub fn finish(self) -> Result<Vec<u8>, Error> {
-        let length = |(labels, builder): &(String, PushBuilder)| bytes_len(labels.len()) + builder.pending.len();
-        let mut body = Vec::with_capacity(self.streams.iter().map(length).map(bytes_len).sum());
-        for stream @ (labels, builder) in &self.streams {
-            write_header(&mut body, 0x0a, length(stream));
-            write_header(&mut body, 0x0a, labels.len());
-            body.extend_from_slice(labels.as_bytes());
-            body.extend_from_slice(&builder.pending);
-        }
-        encode_snappy(&Push { body: body.into(), ..Push::default() })
-    }
-}
-
 /// Compresses the protobuf form of a push, which makes it a request body of the type
 /// `application/x-protobuf`.
 ///
@@ -273,13 +225,15 @@ pub fn extract<'a>(push: &Push, streams: impl IntoIterator<Item = (&'a [u8], &'a
 }
 
 /// Writes the key and length of a length-delimited field.
-fn write_header(out: &mut Vec<u8>, key: u8, len: usize) {
+#[inline]
+pub(super) fn write_header(out: &mut Vec<u8>, key: u8, len: usize) {
     out.push(key);
     varint::write(out, len as u64);
 }
 
 /// Writes an integer field. Proto3 omits zeros.
-fn write_integer(out: &mut Vec<u8>, key: u8, value: u64) {
+#[inline]
+pub(super) fn write_integer(out: &mut Vec<u8>, key: u8, value: u64) {
     if value != 0 {
         out.push(key);
         varint::write(out, value);
@@ -287,11 +241,13 @@ fn write_integer(out: &mut Vec<u8>, key: u8, value: u64) {
 }
 
 /// Size of an integer field, key included.
-fn integer_len(value: u64) -> usize {
+#[inline]
+pub(super) fn integer_len(value: u64) -> usize {
     if value == 0 { 0 } else { 1 + varint::len(value) }
 }
 
 /// Size of a length-delimited field of `len` bytes, key included.
-fn bytes_len(len: usize) -> usize {
+#[inline]
+pub(super) fn bytes_len(len: usize) -> usize {
     1 + varint::len(len as u64) + len
 }

@@ -12,14 +12,16 @@ mod encode;
 mod json;
 mod report;
 mod request;
+mod request_builder;
 
 use bytes::Bytes;
 
 pub use self::decode::decode_protobuf;
 pub(crate) use self::encode::PushBuilder;
-pub use self::encode::{PushEntry, RequestBuilder, encode_request, encode_snappy, extract};
+pub use self::encode::{PushEntry, encode_request, encode_snappy, extract};
 pub use self::report::{DecodedPush, Flaw, PushReport};
 pub use self::request::{PushEndpoint, decode_message, decode_request, decode_snappy, is_snappy_protobuf};
+pub use self::request_builder::RequestBuilder;
 
 /// Most streams, entries and pairs of metadata of a push, each. Within the size limits only a push
 /// of empty records exceeds this.
