@@ -193,3 +193,11 @@ async fn metrics_account_for_every_line() {
         ["dropped_lines_total{source=", "gaps_total{source=", "refused_lines_total 0", "_buffer_bytes gauge"];
     assert_contains(&client.get("/metrics").await.text(), &expected);
 }
+
+#[tokio::test]
+async fn level_drops_lower_lines_before_the_stages() {
+    let setup = Setup::new().await;
+    setup.project.write("app.log", "DEBUG a\nplain\nWARN b\nWARN c\n");
+    setup.send_once(&["app.log", "--level", "info", "--stages", r#"!= "c" | keep service_name"#]).await;
+    assert_eq!(setup.stored_of("app").await, ["plain", "WARN b"]);
+}

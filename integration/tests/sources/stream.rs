@@ -265,7 +265,7 @@ async fn terminal_has_status_line_and_keys() {
     terminal.wait_for_stdout("second").await;
     let screen = terminal.stdout();
     let row = |text| screen.split(['\r', '\n']).find(|row| row.contains(text)).unwrap();
-    assert_contains(row("first"), &[":", "app", "\x1b[0m"]);
+    assert_contains(row("first"), &["earlier", "app", "\x1b[0m"]);
     assert!(!row("second").contains(':') && !row("second").contains("app"), "{:?}", row("second"));
     press(&mut terminal, "\x03", "late").await;
     assert_eq!(terminal.exit_code().await, 0);

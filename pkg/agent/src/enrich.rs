@@ -1,5 +1,7 @@
 //! Derives structured metadata from the text of a line.
 
+use std::sync::LazyLock;
+
 use regex::bytes::Regex;
 use smallvec::SmallVec;
 use tailwater_logql::level;
@@ -7,6 +9,14 @@ use tailwater_logql::pipeline::decolorize;
 use tailwater_source::Entry;
 
 use crate::correlation::{self, CORRELATION_ID};
+
+const ESCAPE: u8 = 0x1b;
+
+/// A crash names no level, and must not vanish under a filter for errors.
+static STACK_TRACE: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"(?-u)^(?:Traceback |panic: |.*(?:Error|Exception)\b).*\n")
+        .expect("the expression is a constant that the tests compile")
+});
 
 pub(crate) type Metadata<'a> = SmallVec<[(&'a str, &'a str); 6]>;
 
@@ -22,7 +32,7 @@ pub struct Enrichment<'a> {
     pub plain: &'a [u8],
     /// Its correlation ID.
     pub id: Option<&'a str>,
-    /// Its level, if colour codes hide it from servers.
+    /// Its level, if servers would not find it.
     level: Option<&'a str>,
     own: &'a [(String, String)],
 }
@@ -35,12 +45,15 @@ impl Enricher {
 
     /// Examines an entry.
     pub fn enrich<'a>(&'a mut self, entry: Entry<'a>) -> Enrichment<'a> {
-        let is_coloured = decolorize(entry.line, &mut self.plain);
+        let is_usual = memchr::memchr2(ESCAPE, b'\n', entry.line).is_none();
+        let is_coloured = !is_usual && decolorize(entry.line, &mut self.plain);
         let (plain, own) = (if is_coloured { &self.plain } else { entry.line }, &entry.stream.metadata);
-        let lacks = |name: &str| own.iter().all(|(known, _)| known != name) && entry.stream.labels.get(name).is_none();
-        let level = (is_coloured && lacks("level")).then(|| level::detect(&entry.stream.labels, &[], plain));
-        let id = correlation::find(plain, &self.id_patterns);
-        Enrichment { plain, id, level: level.filter(|level| *level != "unknown"), own }
+        let has_level = || own.iter().any(|(name, _)| name == "level") || entry.stream.labels.get("level").is_some();
+        let level = match (!is_usual && !has_level()).then(|| level::detect(&entry.stream.labels, &[], plain)) {
+            Some("unknown") => STACK_TRACE.is_match(plain).then_some("error"),
+            level => level.filter(|_| is_coloured),
+        };
+        Enrichment { plain, id: correlation::find(plain, &self.id_patterns), level, own }
     }
 }
 
@@ -53,5 +66,42 @@ impl<'a> Enrichment<'a> {
         self.level.into_iter().for_each(|level| all.push(("level", level)));
         self.id.into_iter().for_each(|id| all.push((CORRELATION_ID, id)));
         all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tailwater_model::{Labels, Timestamp};
+    use tailwater_source::Stream;
+
+    use super::*;
+
+    #[test]
+    fn a_level_is_added_only_where_servers_find_none() {
+        let stream = &Arc::new(Stream {
+            name: "a".into(),
+            labels: Labels::from_pairs(Vec::new()),
+            metadata: Vec::new(),
+            group: 0,
+        });
+        for (line, level) in [
+            ("\x1b[33mWARN\x1b[0m slow", Some("warn")),
+            ("Traceback (most recent call last):\n  a\nKeyError: 7", Some("error")),
+            ("java.io.IOException: a\n\tat A.b", Some("error")),
+            ("WARN retrying after IOException\n\tat A.b", None),
+            ("order {\n  lastError: 1\n}", None),
+        ] {
+            let entry = Entry {
+                stream,
+                time: Timestamp(1),
+                line: line.as_bytes(),
+                is_stored: false,
+                is_backlog: false,
+                is_undated: false,
+            };
+            assert_eq!(Enricher::new(Vec::new()).enrich(entry).level, level, "{line}");
+        }
     }
 }

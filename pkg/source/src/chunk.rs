@@ -33,6 +33,8 @@ pub struct Entry<'a> {
     pub is_stored: bool,
     /// True if it is from between two runs, and older than the history that the user asked for.
     pub is_backlog: bool,
+    /// True if it was in a file before the start, so that `time` says nothing about its age.
+    pub is_undated: bool,
 }
 
 #[derive(Debug)]
@@ -53,6 +55,7 @@ pub struct Chunk {
     pub(crate) stored_from: Option<Timestamp>,
     /// Earlier entries are backlog.
     pub(crate) backlog_until: Option<Timestamp>,
+    pub(crate) is_undated: bool,
     /// Memory of streams that no other chunk shares.
     pub(crate) stream_bytes: usize,
     /// The change of position once the entries are stored. `None` if they cannot be read again.
@@ -83,6 +86,7 @@ impl Chunk {
             time: span.time,
             line: &self.text[span.text.start as usize..span.text.end as usize],
             is_backlog: Some(span.time) < self.backlog_until,
+            is_undated: self.is_undated,
             is_stored: self.stored_from.is_some_and(|from| span.time >= from),
         })
     }

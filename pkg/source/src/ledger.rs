@@ -36,6 +36,15 @@ impl Ledger {
         change(self.0.entry(name.to_owned()).or_default());
     }
 
+    /// Moves the counters of an input to its new name, unless that has some.
+    pub(crate) fn rename(&mut self, old: &str, new: &str) {
+        if !self.0.contains_key(new)
+            && let Some(counts) = self.0.remove(old)
+        {
+            self.0.insert(new.to_owned(), counts);
+        }
+    }
+
     /// Names and counters, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Counts)> {
         self.0.iter().map(|(name, counts)| (name.as_str(), counts))

@@ -152,6 +152,10 @@ impl Sink {
         self.ledger.lock().update(source, change);
     }
 
+    pub(crate) fn rename(&self, old: &str, new: &str) {
+        self.ledger.lock().rename(old, new);
+    }
+
     /// A copy of the counters.
     pub fn ledger(&self) -> Ledger {
         self.ledger.lock().clone()

@@ -1,5 +1,5 @@
-//! The configuration file of the agent. Order of settings: the file < the command line < the keys of
-//! a source.
+//! The configuration file of the agent. Order of settings: the file < the command line < the keys
+//! of a source.
 
 use clap::ArgMatches;
 use serde_json::Value;

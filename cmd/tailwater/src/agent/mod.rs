@@ -20,6 +20,7 @@ use crate::collect::{Collection, PATIENCE, conclude, default_state, open_sink};
 use crate::error::Error;
 use crate::project::state_folder;
 use crate::serve::{ListenAddr, parse_listen_addr};
+use crate::terminal::level::Level;
 use crate::terminal::render::{EntryRenderer, TimeFormat};
 use crate::terminal::{OutputArgs, Screen, print_status};
 use crate::time_args::parse_duration;
@@ -73,11 +74,30 @@ pub(crate) struct AgentArgs {
 /// The flags that an item of `sources` may have.
 #[derive(Args, Debug)]
 struct GroupArgs {
+    /// Send only this level and above; lines without a level count as info
+    #[arg(long, value_name = "LEVEL", value_parser = Level::parse)]
+    level: Option<Level>,
     /// LogQL stages that drop, rewrite or relabel lines (repeatable)
     #[arg(long, alias = "query", value_name = "LOGQL", value_parser = check_stages)]
     stages: Vec<String>,
     #[command(flatten)]
     source: SourceArgs,
+}
+
+impl GroupArgs {
+    fn compile(&self) -> Result<Option<Stages>, tailwater_agent::Error> {
+        let level = self.level.and_then(|level| match level {
+            Level::Unknown | Level::Trace => None,
+            Level::Debug => Some(r#"| detected_level != "trace""#),
+            Level::Info => Some(r#"| detected_level !~ "trace|debug""#),
+            Level::Warn => Some(r#"| detected_level =~ "warn|error|critical|fatal""#),
+            Level::Error => Some(r#"| detected_level =~ "error|critical|fatal""#),
+            Level::Fatal => Some(r#"| detected_level =~ "critical|fatal""#),
+        });
+        // It comes first, because `keep` would remove the level.
+        let stages: Vec<_> = level.into_iter().chain(self.stages.iter().map(String::as_str)).collect();
+        (!stages.is_empty()).then(|| Stages::parse(&stages.join("\n"), false)).transpose()
+    }
 }
 
 /// Runs the agent until it is stopped or its sources end.
@@ -104,8 +124,7 @@ pub(crate) async fn run(args: AgentArgs, given: &ArgMatches) -> Result<(), Error
             sources.add(text, &options).await?;
         }
         program = program.or_else(|| Some((args.collect.program()?, options)));
-        let stages = (!group.stages.is_empty()).then(|| Stages::parse(&group.stages.join("\n"), false)).transpose();
-        let stages = stages.map_err(|error| Error::Usage(format!("--stages: {error}")))?;
+        let stages = group.compile().map_err(|error| Error::Usage(format!("--stages: {error}")))?;
         groups.push(Processing { enricher: Enricher::new(group.source.id_pattern.clone()), stages });
     }
     if sources.is_empty() && program.is_none() {

@@ -3,6 +3,7 @@
 
 use std::ffi::{OsStr, OsString};
 
+use clap::error::ContextKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command};
 use serde_json::{Map, Value};
@@ -76,9 +77,12 @@ impl Flags {
             let found = known()
                 .find(|(arg, long)| *long == name || arg.get_all_aliases().is_some_and(|all| all.contains(&&*name)));
             let Some((arg, long)) = found else {
+                let refusal = command.clone().try_get_matches_from([argument(&name, None)]).err();
+                let similar = refusal.and_then(|error| Some(error.get(ContextKind::SuggestedArg)?.to_string()));
+                let hint =
+                    similar.map(|flag| format!("; did you mean {}?", flag.trim_start_matches('-'))).unwrap_or_default();
                 return Err(invalid(format!(
-                    "unknown key; there are: {}",
-                    known().map(|(_, long)| long).collect::<Vec<_>>().join(", ")
+                    "unknown key, or not allowed here{hint}\n  the keys are `sources` and the long flags of --help"
                 )));
             };
             let opposite = known().map(|(_, other)| other).find(|other| other.strip_prefix("no-") == Some(long));

@@ -146,14 +146,20 @@ impl Search<'_> {
         let found: Vec<_> = entries.iter().filter_map(|entry| id_around(entry, part)).collect();
         // Recognised IDs beat words that happen to contain the part.
         let (has_recognised, mut ids) = (found.iter().any(|(is_recognised, _)| *is_recognised), BTreeMap::new());
-        for (_, id) in found.into_iter().filter(|(is_recognised, _)| *is_recognised == has_recognised) {
-            *ids.entry(id).or_insert(0) += 1;
+        for (index, (_, id)) in
+            found.into_iter().filter(|(is_recognised, _)| *is_recognised == has_recognised).enumerate()
+        {
+            ids.entry(id).or_insert((index, 0)).1 += 1;
         }
         if ids.len() <= 1 || ids.contains_key(part) {
             return Ok(ids.into_keys().min_by_key(String::len));
         }
-        let rows =
-            ids.iter().take(MAX_LISTED_IDS).map(|(id, lines)| format!("\n  {id}   {}", format_count(*lines, "line")));
+        let mut ids = Vec::from_iter(ids);
+        ids.sort_by_key(|(_, (index, _))| std::cmp::Reverse(*index));
+        let rows = ids
+            .iter()
+            .take(MAX_LISTED_IDS)
+            .map(|(id, (_, lines))| format!("\n  {id}   {}", format_count(*lines, "line")));
         let rows: String = rows.chain((ids.len() > MAX_LISTED_IDS).then(|| "\n  …".to_owned())).collect();
         let bound = if entries.len() as u64 == MAX_LINES { "at least " } else { "" };
         Err(Error::Failed(format!("{bound}{} IDs match {part:?}; name one of them:{rows}", ids.len())))

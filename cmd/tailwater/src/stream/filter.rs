@@ -21,7 +21,7 @@ pub(super) struct FilterArgs {
     #[arg(short, long, alias = "service", value_name = "NAMES", value_delimiter = ',')]
     pub(super) services: Vec<String>,
     /// Print this level and above: trace, debug, info, warn, error, fatal
-    #[arg(short, long, value_name = "LEVEL", value_parser = parse_level)]
+    #[arg(short, long, value_name = "LEVEL", value_parser = Level::parse)]
     level: Option<Level>,
     /// Print lines that match; case matters if the pattern has capitals (repeatable)
     #[arg(short, long, value_name = "REGEX", value_parser = parse_pattern)]
@@ -120,12 +120,6 @@ impl Filter {
         shown.line.push_str(&String::from_utf8_lossy(result.line));
         true
     }
-}
-
-fn parse_level(text: &str) -> Result<Level, &'static str> {
-    Some(Level::from_name(text))
-        .filter(|level| *level != Level::Unknown)
-        .ok_or("write trace, debug, info, warn, error or fatal")
 }
 
 fn parse_pattern(text: &str) -> Result<Regex, regex::Error> {

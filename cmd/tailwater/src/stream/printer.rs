@@ -17,7 +17,7 @@ use super::filter::Filter;
 use super::status::{REFRESH_INTERVAL, StatusLine, columns};
 use crate::client::response::LogEntry;
 use crate::collect::report::notice_line;
-use crate::terminal::render::EntryRenderer;
+use crate::terminal::render::{Annotations, EntryRenderer};
 use crate::terminal::{Screen, escape, print_status};
 
 /// Lines that are printed between two looks at the keys.
@@ -207,14 +207,17 @@ impl Printer {
         output.printed.lines += 1;
         output.printed.late += u64::from(entry.time >= self.started && output.latest.since(entry.time) > LATE);
         output.latest = output.latest.max(entry.time);
-        let (name, id) =
-            (Some(&*entry.stream.name), self.shows_ids.then(|| output.entry.labels.get(CORRELATION_ID)).flatten());
+        let notes = Annotations {
+            name: Some(&entry.stream.name),
+            id: self.shows_ids.then(|| output.entry.labels.get(CORRELATION_ID)).flatten(),
+            is_undated: entry.is_undated,
+        };
         if let Some(paused) = &mut output.paused {
             paused.lines += 1;
-            return self.renderer.write_as(&mut paused.file, &output.entry, name, id);
+            return self.renderer.write_as(&mut paused.file, &output.entry, notes);
         }
         self.status.erase(&mut output.out)?;
-        self.renderer.write_as(&mut output.out, &output.entry, name, id)
+        self.renderer.write_as(&mut output.out, &output.entry, notes)
     }
 
     fn press(&mut self, output: &mut Output, key: u8) -> io::Result<()> {

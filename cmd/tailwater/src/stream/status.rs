@@ -66,7 +66,7 @@ impl StatusLine {
     }
 
     fn text(&mut self, sink: &Sink, waiting: Option<u64>, cells: usize) -> String {
-        if self.state.measured.is_none_or(|(at, _)| at.elapsed() >= REFRESH_INTERVAL) {
+        if self.state.measured.is_none_or(|(at, lines)| lines == 0 || at.elapsed() >= REFRESH_INTERVAL) {
             self.measure(sink);
         }
         let pause = waiting.map(|lines| format!("PAUSED, {} waiting · ", format_count(lines, "line")));
@@ -85,7 +85,7 @@ impl StatusLine {
         let ledger = sink.ledger();
         let (lines, gaps) = (ledger.sum(|counts| counts.lines), ledger.sum(|counts| counts.gaps));
         let before = self.state.measured.replace((Instant::now(), lines));
-        let rate = before.map_or(0.0, |(at, before)| (lines - before) as f64 / at.elapsed().as_secs_f64());
+        let rate = before.map_or(0.0, |(at, before)| (lines - before) as f64 / at.elapsed().max(REFRESH_INTERVAL).as_secs_f64());
         let mut parts = vec![
             format_count(ledger.sum(|counts| (counts.lines > 0).into()), "source"),
             format!("{} lines/s", format_number(rate.round() as u64)),

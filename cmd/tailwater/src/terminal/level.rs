@@ -37,7 +37,14 @@ impl Level {
         }
     }
 
-    pub(crate) fn from_name(name: &str) -> Self {
+    /// Parses the value of a flag.
+    pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
+        Some(Self::from_name(text))
+            .filter(|level| *level != Self::Unknown)
+            .ok_or("write trace, debug, info, warn, error or fatal")
+    }
+
+    fn from_name(name: &str) -> Self {
         let is = |names: &[&str]| names.iter().any(|n| name.eq_ignore_ascii_case(n));
         if is(&["trace", "trc"]) {
             Self::Trace

@@ -17,6 +17,8 @@ use crate::client::response::LogEntry;
 /// Maximum width. The column grows up to this with the longest name seen.
 const MAX_SOURCE_CELLS: usize = 24;
 const MIN_SOURCE_CELLS: usize = 10;
+/// As wide as a time of day.
+const UNDATED: &str = "     earlier";
 const LEVEL_CELLS: usize = 5;
 /// Labels that may name the source, in order of preference.
 const SOURCE_LABELS: [&str; 9] =
@@ -49,6 +51,17 @@ enum LabelDisplay {
     All,
 }
 
+/// Knowledge of a collected entry beyond its labels.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Annotations<'a> {
+    /// Replaces the name of the source.
+    pub(crate) name: Option<&'a str>,
+    /// Follows the line.
+    pub(crate) id: Option<&'a str>,
+    /// True if the time would make an old line look new.
+    pub(crate) is_undated: bool,
+}
+
 /// A layout of log entries.
 pub(crate) trait EntryWriter {
     /// Widens the source column for all `entries`, so that it does not grow between them.
@@ -65,7 +78,7 @@ impl EntryWriter for EntryRenderer {
     }
 
     fn write(&mut self, out: &mut impl Write, entry: &LogEntry) -> io::Result<()> {
-        self.write_as(out, entry, None, None)
+        self.write_as(out, entry, Annotations::default())
     }
 }
 
@@ -119,17 +132,16 @@ impl EntryRenderer {
             if matches!(self.label_display, LabelDisplay::None) { LabelDisplay::Source } else { LabelDisplay::None };
     }
 
-    /// Writes an entry. In columns, `name` replaces the source in its labels, and `id` follows it.
+    /// Writes an entry. Only the format with columns shows the annotations.
     pub(crate) fn write_as(
         &mut self,
         out: &mut impl Write,
         entry: &LogEntry,
-        name: Option<&str>,
-        id: Option<&str>,
+        notes: Annotations<'_>,
     ) -> io::Result<()> {
         self.text.clear();
         match self.output {
-            OutputFormat::Default => self.columns(entry, name, id),
+            OutputFormat::Default => self.columns(entry, notes),
             OutputFormat::Raw if !self.to_terminal => {
                 // Raw output in a pipe is exact, so nothing is escaped.
                 out.write_all(entry.line.strip_suffix('\n').unwrap_or(&entry.line).as_bytes())?;
@@ -142,10 +154,14 @@ impl EntryRenderer {
         out.write_all(self.text.as_bytes())
     }
 
-    fn columns(&mut self, entry: &LogEntry, name: Option<&str>, id: Option<&str>) {
+    fn columns(&mut self, entry: &LogEntry, notes: Annotations<'_>) {
         let palette = self.palette;
         let level = Level::detect(&entry.labels, &entry.line);
-        let (time, gap) = if self.shows_time { (self.times.short(entry.timestamp), " ") } else { (String::new(), "") };
+        let (time, gap) = match (self.shows_time, notes.is_undated && self.to_terminal) {
+            (true, false) => (self.times.short(entry.timestamp), " "),
+            (true, true) => (UNDATED.to_owned(), " "),
+            (false, _) => (String::new(), ""),
+        };
         let tag = level.tag();
         let mut indent = time.len() + gap.len() + LEVEL_CELLS + 1;
         let text = &mut self.text;
@@ -158,8 +174,8 @@ impl EntryRenderer {
             pad = LEVEL_CELLS - tag.len()
         );
         if matches!(self.label_display, LabelDisplay::Source | LabelDisplay::SourceAndVarying(_)) {
-            let shorten = if name.is_some() { cut_middle } else { cut_to_cells };
-            let name = name.map_or_else(|| source_name(&entry.labels), escape::one_line);
+            let shorten = if notes.name.is_some() { cut_middle } else { cut_to_cells };
+            let name = notes.name.map_or_else(|| source_name(&entry.labels), escape::one_line);
             self.widen_to(&name);
             let cut = shorten(&name, self.source_cells);
             let pad = self.source_cells.saturating_sub(cut.width());
@@ -180,7 +196,7 @@ impl EntryRenderer {
         self.scratch.clear();
         escape::display(entry.line.trim_end(), indent, &mut self.scratch);
         let _infallible = write!(self.text, "{}", self.palette.line(level, &self.scratch));
-        if let Some(id) = id {
+        if let Some(id) = notes.id {
             let _infallible = write!(self.text, "  {}", palette.source(SourceColour::of(id), escape::one_line(id)));
         }
     }

@@ -264,6 +264,7 @@ impl ContainerReader {
             true => service.to_owned(),
             false => name.to_owned(),
         };
+        self.context.sink.rename(&self.input.position.name, &shown);
         let metadata =
             [("container_id", self.id.as_str()), ("image", &self.details.config.image), ("container_number", number)];
         self.input.set_streams(&["stdout", "stderr"].map(|output| {

@@ -86,6 +86,9 @@ impl Files {
         self.scan();
         self.sources.iter().for_each(|(_, context)| context.mark_started());
         for file in &mut self.tracked {
+            if let Some(reader) = &mut file.reader {
+                reader.old_end = reader.file.metadata().map_or(0, |metadata| metadata.len());
+            }
             let is_resumed = file.context.is_resumed || file.position.found < file.context.started.0;
             if is_resumed && file.context.options.repeats_history && file.is_readable() {
                 let _reported_by_the_next_look = file.repeat_history(&mut self.shared);

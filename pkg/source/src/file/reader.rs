@@ -71,6 +71,8 @@ pub(super) struct FileReader {
     pub(super) head: Vec<u8>,
     /// Offset of the next read.
     pub(super) offset: u64,
+    /// Earlier lines were written before the start.
+    pub(super) old_end: u64,
     pub(super) assembler: Assembler<TimedRange>,
     context: Arc<Context>,
     name: String,
@@ -115,6 +117,7 @@ impl FileReader {
             last_bytes: identity::before(&file, position.offset)?,
             file,
             watch: None,
+            old_end: 0,
             head,
             offset: position.offset,
             assembler,
@@ -264,7 +267,7 @@ impl FileReader {
     /// Removes the complete entries, and returns them with their times. Moves `position` past them.
     pub(super) fn take(&mut self, position: &mut FilePosition) -> (Chunk, Vec<TimedRange>) {
         self.advance(position, &self.last_bytes);
-        let (chunk, mut ranges) = self.assembler.take();
+        let (mut chunk, mut ranges) = self.assembler.take();
         ranges.retain(|range| range.start < range.end);
         ranges.dedup_by(|next, range| {
             let continues =
@@ -274,7 +277,7 @@ impl FileReader {
         });
         ranges.shrink_to_fit();
         if let Some(last) = ranges.last_mut() {
-            last.ends_entry = true;
+            (last.ends_entry, chunk.is_undated) = (true, last.end <= self.old_end);
         }
         (chunk, ranges)
     }

@@ -252,6 +252,7 @@ impl Tracked {
         }
         let mut position = FilePosition { offset: start, ..self.position.clone() };
         let mut reader = FileReader::new(context, &self.name, file, &position)?;
+        reader.old_end = u64::MAX;
         for (end, stored_from) in [(self.position.first, None), (self.position.offset, Some(Timestamp::MIN))] {
             while reader.offset < end && !context.sink.is_stopped() {
                 let read = reader.read(shared, end, &mut position)?;

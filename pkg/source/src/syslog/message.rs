@@ -1,5 +1,5 @@
-//! Parses RFC 5424, RFC 3164 and the forms between them. A part that cannot be parsed remains in the
-//! text, whose bytes are never changed.
+//! Parses RFC 5424, RFC 3164 and the forms between them. A part that cannot be parsed remains in
+//! the text, whose bytes are never changed.
 
 use jiff::Zoned;
 use jiff::civil::{Date, Time};
