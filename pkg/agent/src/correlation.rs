@@ -82,6 +82,10 @@ fn field<'a>(before: &[u8], after: &'a [u8]) -> Option<(usize, &'a [u8])> {
 }
 
 fn rank_of(before: &[u8]) -> Option<usize> {
+    // The usual spelling needs no normalising.
+    if matches!(before.strip_suffix(b"request_id"), Some([.., b' ' | b'"'])) {
+        return Some(0);
+    }
     let (mut name, mut start) = ([0; MAX_NAME_BYTES], MAX_NAME_BYTES);
     for byte in before.iter().rev().take(MAX_NAME_BYTES).take_while(|byte| **byte != b'.' && is_id_byte(**byte)) {
         if byte.is_ascii_alphanumeric() {
@@ -93,13 +97,15 @@ fn rank_of(before: &[u8]) -> Option<usize> {
 }
 
 fn id_at(text: &[u8]) -> Option<&[u8]> {
-    let word = &text[..text.iter().take(ID_BYTES.end() + 2).take_while(|byte| is_id_byte(**byte)).count()];
+    let (text, mut has_digit) = (&text[..text.len().min(ID_BYTES.end() + 2)], false);
+    let end = text.iter().position(|byte| {
+        has_digit |= byte.is_ascii_digit();
+        !is_id_byte(*byte)
+    });
+    let word = &text[..end.unwrap_or(text.len())];
     // A full stop ends the sentence. Tracers write zeros where there is no trace.
     let id = word.strip_suffix(b".").unwrap_or(word);
-    (ID_BYTES.contains(&id.len())
-        && id.iter().fold(false, |any, byte| any | byte.is_ascii_digit())
-        && id.iter().any(|byte| *byte != b'0'))
-    .then_some(id)
+    (ID_BYTES.contains(&id.len()) && has_digit && id.iter().any(|byte| *byte != b'0')).then_some(id)
 }
 
 /// Returns true if `text` is groups of hexadecimal digits of these lengths, with `-` between them.

@@ -112,10 +112,10 @@ impl Search<'_> {
         self.now.saturating_sub(self.args.since)
     }
 
-    /// The first entries that pass one of two disjoint pipelines, sorted by time.
-    async fn entries(&self, pipelines: [String; 2]) -> Result<Vec<LogEntry>, Error> {
+    /// The first entries that pass one of several disjoint pipelines, sorted by time.
+    async fn entries(&self, pipelines: &[String]) -> Result<Vec<LogEntry>, Error> {
         let mut entries = Vec::new();
-        for query in pipelines.map(|stages| format!("{} {stages}", self.args.selector)) {
+        for query in pipelines.iter().map(|stages| format!("{} {stages}", self.args.selector)) {
             let batches = QueryBatches::new(
                 self.start(),
                 self.now.saturating_add(CLOCK_MARGIN),
@@ -135,14 +135,23 @@ impl Search<'_> {
 
     async fn lines_of(&self, id: &str) -> Result<Vec<LogEntry>, Error> {
         let word = quoted(&whole_word(id));
-        self.entries([format!("|= {} |~ {word}", quoted(id)), format!("| {} !~ {word}", in_metadata("=", id))]).await
+        // Without `or`, servers skip the pages that lack the metadata.
+        let (id, [first, second]) = (quoted(id), ID_LABELS);
+        self.entries(&[
+            format!("|= {id} |~ {word}"),
+            format!("| {first}={id} !~ {word}"),
+            format!("| {second}={id} | {first}!={id} !~ {word}"),
+        ])
+        .await
     }
 
     /// The only ID that contains `part`. `None` if there is none.
     async fn complete(&self, part: &str) -> Result<Option<String>, Error> {
         let (text, pattern) = (quoted(part), format!(".*{}.*", regex::escape(part)));
-        let entries =
-            self.entries([format!("|= {text}"), format!("!= {text} | {}", in_metadata("=~", &pattern))]).await?;
+        let mut entries = self.entries(&[format!("|= {text}")]).await?;
+        if entries.is_empty() {
+            entries = self.entries(&[format!("| {}", in_metadata("=~", &pattern))]).await?;
+        }
         let found: Vec<_> = entries.iter().filter_map(|entry| id_around(entry, part)).collect();
         // Recognised IDs beat words that happen to contain the part.
         let (has_recognised, mut ids) = (found.iter().any(|(is_recognised, _)| *is_recognised), BTreeMap::new());

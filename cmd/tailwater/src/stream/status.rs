@@ -85,7 +85,8 @@ impl StatusLine {
         let ledger = sink.ledger();
         let (lines, gaps) = (ledger.sum(|counts| counts.lines), ledger.sum(|counts| counts.gaps));
         let before = self.state.measured.replace((Instant::now(), lines));
-        let rate = before.map_or(0.0, |(at, before)| (lines - before) as f64 / at.elapsed().max(REFRESH_INTERVAL).as_secs_f64());
+        let rate = before
+            .map_or(0.0, |(at, before)| (lines - before) as f64 / at.elapsed().max(REFRESH_INTERVAL).as_secs_f64());
         let mut parts = vec![
             format_count(ledger.sum(|counts| (counts.lines > 0).into()), "source"),
             format!("{} lines/s", format_number(rate.round() as u64)),
