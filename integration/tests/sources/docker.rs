@@ -358,3 +358,20 @@ async fn engine_is_found_by_flag_environment_and_context() {
         assert!(stream.stderr().contains(message) && stream.stdout().is_empty());
     }
 }
+
+#[tokio::test]
+async fn terminal_prints_ten_lines_of_history_and_stores_more() {
+    let Some(engine) = Engine::start_docker("times with nanoseconds").await else { return };
+    engine.run("--name old", "seq 1001 1050").await;
+    engine.sh("docker wait old").await;
+    let line = format!("exec '{}' stream docker:old -o raw --http-listen 127.0.0.1:0", binary::path().display());
+    let mut script = engine.project.program("script");
+    script.args(["--quiet", "--return", "--flush", "--command", &line, "/dev/null"]).env("TERM", "dumb");
+    let mut terminal = Process::spawn(script.stdin(std::process::Stdio::piped()));
+    terminal.wait_for_stdout("container ended").await;
+    terminal.input("\x03").await;
+    assert_eq!(terminal.exit_code().await, 0);
+    assert_numbers(&Vec::from_iter(terminal.stdout().lines().filter(|line| line.parse::<u32>().is_ok())), 1041..=1050);
+    let query = engine.project.run(&["query", "--limit=0", "--forward", "-o", "raw", ALL], 0).await;
+    assert_numbers(&query.lines(), 1001..=1050);
+}

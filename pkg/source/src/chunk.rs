@@ -31,7 +31,7 @@ pub struct Entry<'a> {
     pub line: &'a [u8],
     /// True if an earlier run has sent the entry, so that it is only printed.
     pub is_stored: bool,
-    /// True if it is from between two runs, and older than the history that the user asked for.
+    /// True if it is older than the history that the user asked for.
     pub is_backlog: bool,
     /// True if it was in a file before the start, so that `time` says nothing about its age.
     pub is_undated: bool,

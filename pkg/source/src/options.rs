@@ -49,6 +49,8 @@ pub struct DockerOptions {
     pub project: Option<String>,
     /// Include the containers of `compose run`.
     pub oneoff: bool,
+    /// Read this many lines at the first start. Those before [`Options::start`] are backlog.
+    pub stored_tail: Option<u64>,
 }
 
 /// Settings for Kubernetes.

@@ -157,7 +157,7 @@ impl TimedInput {
             awaits_overlap: newest.filter(|_| must_overlap && !self.repeats_history),
             known,
             times: Default::default(),
-            sets_first: self.tail.take().is_some(),
+            sets_first: !self.repeats_history && self.tail.take().is_some(),
         };
         (self.new_lines, self.was_paused, self.has_overlapped) = (0, false, false);
     }

@@ -212,6 +212,7 @@ impl SourceArgs {
                 compose_files: self.file.clone(),
                 project: self.project.clone(),
                 oneoff: self.oneoff,
+                stored_tail: None,
             },
             kubernetes: KubernetesOptions {
                 kubeconfig: self.kubeconfig.clone(),

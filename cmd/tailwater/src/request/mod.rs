@@ -255,9 +255,10 @@ pub(crate) async fn run(args: RequestArgs, server: &mut Option<ProjectServer>) -
         (entries, id) = (search.lines_of(&whole).await?, whole);
     }
     if entries.is_empty() && !args.follow {
+        let hint = if server.is_some() { ", and `tailwater stream --since 1h` collects older lines" } else { "" };
         let period = jiff::SignedDuration::try_from(args.since).unwrap_or_default();
         return Err(Error::Failed(format!(
-            "no lines found for {id:?} in the last {period:#}; --since looks further back"
+            "no lines found for {id:?} in the last {period:#}; --since looks further back{hint}"
         )));
     }
     let mut out = BufWriter::new(io::stdout().lock());

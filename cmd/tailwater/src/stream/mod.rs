@@ -49,6 +49,9 @@ All lines are kept for 24 hours. In the same project, also after the end:
 
 Keys: Space pauses, C clears, Enter marks, T and S hide times and sources, Q quits.";
 
+/// More lines of each container are stored than printed, so that the requests on the first screen
+/// have their whole timelines.
+const STORED_TAIL: u64 = 1000;
 const BATCH_WAIT: Duration = Duration::from_millis(20);
 /// The project's server is never away for long, but may be busy with a backlog.
 const OWN_SERVER_PATIENCE: Duration = Duration::from_secs(30);
@@ -92,7 +95,10 @@ pub(crate) async fn run(args: StreamArgs, given: &ArgMatches, joined: &mut Optio
     let (screen, collect) = (Screen::detect(args.output.no_color), &args.collect);
     let repeats_history =
         collect.state.is_none() && (args.source.has_start() || collect.no_follow || screen.out_is_terminal);
-    let options = Arc::new(Options { repeats_history, ..args.source.options(collect, true) });
+    let mut options = Options { repeats_history, ..args.source.options(collect, true) };
+    options.docker.stored_tail =
+        (screen.out_is_terminal && !args.source.has_start() && args.server.addr.is_none()).then_some(STORED_TAIL);
+    let options = Arc::new(options);
     let enricher = || Enricher::new(args.source.id_pattern.clone());
     let filter = Filter::new(args.filter.clone(), options.start.since, enricher())?;
     let sources = find_sources(&args, &options).await?;
@@ -219,7 +225,7 @@ fn welcome(page: Option<&str>, args: &StreamArgs, screen: Screen) {
     print_status(&format!("web page: {}", screen.err.good(page)));
     let hint = match std::env::var_os("LOKI_ADDR") {
         Some(_) => "LOKI_ADDR is ignored here; unset it so that `tailwater request` and `query` read these lines",
-        None => "in this folder, also afterwards: tailwater request ID · tailwater query '{service_name=\"NAME\"}'",
+        None => "in this folder, also afterwards: tailwater request ID · tailwater query '{service_name=~\".+\"}'",
     };
     print_status(&screen.err.dim(hint).to_string());
 }

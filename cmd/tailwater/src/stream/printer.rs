@@ -23,8 +23,8 @@ use crate::terminal::{Screen, escape, print_status};
 /// Lines that are printed between two looks at the keys.
 const STEP_BYTES: usize = 256 << 10;
 /// The histories of all inputs are merged until none has arrived for this time, within the limits
-/// below.
-const HISTORY_SILENCE: Duration = Duration::from_millis(120);
+/// below. It exceeds the wait of an entry for its next line.
+const HISTORY_SILENCE: Duration = Duration::from_millis(240);
 const MAX_HISTORY_TIME: Duration = Duration::from_secs(2);
 const MAX_HISTORY_BYTES: usize = 32 << 20;
 /// A pause ends by itself when its file has this size.

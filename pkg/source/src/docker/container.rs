@@ -72,6 +72,9 @@ impl ContainerReader {
         existed: bool,
     ) -> Self {
         let mut input = TimedInput::new(context, id, existed);
+        if let Some(lines) = input.tail.and(context.options.docker.stored_tail) {
+            (input.tail, input.repeats_history) = (Some(lines), true);
+        }
         input.position.name.clone_from(&news.borrow().name);
         Self {
             context: Arc::clone(context),

@@ -242,13 +242,17 @@ impl Supervisor {
             }
         }
         let command = if self.selection.project().is_some() { "docker compose up" } else { "docker run" };
+        let start = self.context.start.tail.map(|lines| {
+            let lines = format_count(self.context.options.docker.stored_tail.unwrap_or(lines), "line");
+            format!(", storing up to {lines} of history each (--since for more)")
+        });
         match running {
             _ if !follow => {}
             0 => sink.notify(NoticeKind::Info, name, format!("no containers yet, waiting ({command} starts them)")),
             _ => sink.notify(
                 NoticeKind::Started,
                 name,
-                format!("following {}", format_count(running as u64, "container")),
+                format!("following {}{}", format_count(running as u64, "container"), start.unwrap_or_default()),
             ),
         }
     }
