@@ -375,3 +375,14 @@ async fn terminal_prints_ten_lines_of_history_and_stores_more() {
     let query = engine.project.run(&["query", "--limit=0", "--forward", "-o", "raw", ALL], 0).await;
     assert_numbers(&query.lines(), 1001..=1050);
 }
+
+#[tokio::test]
+async fn log_that_is_rotated_before_the_first_read_is_a_gap() {
+    let Some(engine) = Engine::start_docker("max-file").await else { return };
+    let stream = stream_all(&engine).await;
+    stream.signal("STOP").await;
+    engine.run("--name fast --log-opt max-size=20k --log-opt max-file=3", "seq 5000").await;
+    engine.sh("docker wait fast").await;
+    stream.signal("CONT").await;
+    stream.wait_for_stderr("first lines may be missing").await;
+}

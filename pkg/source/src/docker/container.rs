@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::compose;
 use super::decoder::Decoder;
 use super::engine::{Details, Engine, LabelMap, label};
-use super::rotation::{RotationGuard, Verdict};
+use super::rotation::{FirstRead, RotationGuard, Verdict};
 use crate::NoticeKind;
 use crate::context::{BACKOFF, Context, Failure, first_of};
 use crate::notice::ordinal;
@@ -55,6 +55,7 @@ pub(super) struct ContainerReader {
     is_service: bool,
     existed: bool,
     guard: RotationGuard,
+    first_read: Option<FirstRead>,
     details: Details,
     /// The start of the last run that was announced, and whether its end was.
     run: Option<(String, bool)>,
@@ -84,6 +85,7 @@ impl ContainerReader {
             is_service,
             existed,
             guard: RotationGuard::default(),
+            first_read: None,
             details: Details::default(),
             run: None,
             restarts: 0,
@@ -212,6 +214,11 @@ impl ContainerReader {
         };
         self.guard.file_bytes = self.details.host_config.log_config.rotation_bytes();
         self.guard.drops_repeats = engine.repeats_lines;
+        let is_first = self.input.position.latest == 0
+            && (!self.existed || self.context.is_resumed)
+            && !self.input.repeats_history;
+        let full_bytes = self.details.host_config.log_config.full_bytes().filter(|_| is_first);
+        self.first_read = full_bytes.map(|bytes| FirstRead::new(bytes, engine.now()));
         self.input.begin(true);
         while !decoder.has_ended {
             match self.input.receive(&mut body, Instant::now() + self.guard.idle_limit()).await {
@@ -254,6 +261,10 @@ impl ContainerReader {
                 Verdict::Repeat => continue,
                 Verdict::ClockSetBack => self.input.rewind(line.time, engine.now()),
                 Verdict::Accept => {}
+            }
+            if self.first_read.take_if(|first| first.is_full_with(&line)).is_some() {
+                self.input
+                    .notify(NoticeKind::Gap, "its first lines may be missing (its log was full before it was read)");
             }
             self.input.push(line.output, line.time, line.text, line.size);
         }

@@ -116,6 +116,13 @@ pub(super) struct LogConfig {
 }
 
 impl LogConfig {
+    /// The size that a log has at least once its first file is deleted. `None` if that is 0.
+    pub(super) fn full_bytes(&self) -> Option<f64> {
+        let default = if self.driver == "json-file" { 1.0 } else { 5.0 };
+        let files = self.config.get("max-file").and_then(|files| files.parse().ok()).unwrap_or(default);
+        Some(self.rotation_bytes()? * (files - 1.0)).filter(|bytes| *bytes > 0.0)
+    }
+
     /// The size at which the engine rotates the log.
     pub(super) fn rotation_bytes(&self) -> Option<f64> {
         let default = if matches!(self.driver.as_str(), "json-file" | "journald" | "k8s-file") { "" } else { "20m" };

@@ -102,6 +102,25 @@ impl RotationGuard {
     }
 }
 
+/// Notices that a log was full at the first request. No known line can show what it has lost then.
+pub(super) struct FirstRead {
+    /// Bytes of history up to a full log.
+    remaining: f64,
+    history_end: Timestamp,
+}
+
+impl FirstRead {
+    pub(super) fn new(full_bytes: f64, history_end: Timestamp) -> Self {
+        // The size of a stored line is an estimate.
+        Self { remaining: 0.9 * full_bytes, history_end }
+    }
+
+    pub(super) fn is_full_with(&mut self, line: &Line<'_>) -> bool {
+        self.remaining -= line.size as f64 + LINE_OVERHEAD;
+        self.remaining <= 0.0 && line.time <= self.history_end
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
