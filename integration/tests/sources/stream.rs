@@ -270,3 +270,15 @@ async fn terminal_has_status_line_and_keys() {
     press(&mut terminal, "\x03", "late").await;
     assert_eq!(terminal.exit_code().await, 0);
 }
+
+#[tokio::test]
+async fn query_finds_stored_errors_by_level_and_names_the_services() {
+    let project = Project::new();
+    project.write("app.log", "INFO a\nERROR b\n\x1b[31mERROR\x1b[0m c\nTypeError: d\n  at e\nno error\n");
+    let printed = project.run(&["stream", "app.log", "--no-follow", "-l", "error", "-o", "raw"], 0).await.lines();
+    assert_eq!(printed.len(), 4);
+    let query = project.run(&["query", "-l", "error", "--forward", "-o", "raw", r#"{job="files"}"#], 0).await;
+    assert_eq!(query.lines(), printed);
+    let empty = project.run(&["query", r#"{service_name="app.log"}"#], 0).await;
+    assert_contains(&empty.stderr(), &["values of service_name: app"]);
+}

@@ -63,7 +63,7 @@ impl<'a> Enrichment<'a> {
     pub(crate) fn metadata(&self) -> Metadata<'a> {
         let mut all = Metadata::new();
         self.own.iter().for_each(|(name, value)| all.push((name, value)));
-        self.level.into_iter().for_each(|level| all.push(("level", level)));
+        self.level.into_iter().for_each(|level| all.push((level::LABEL, level)));
         self.id.into_iter().for_each(|id| all.push((CORRELATION_ID, id)));
         all
     }

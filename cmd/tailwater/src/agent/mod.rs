@@ -86,14 +86,7 @@ struct GroupArgs {
 
 impl GroupArgs {
     fn compile(&self) -> Result<Option<Stages>, tailwater_agent::Error> {
-        let level = self.level.and_then(|level| match level {
-            Level::Unknown | Level::Trace => None,
-            Level::Debug => Some(r#"| detected_level != "trace""#),
-            Level::Info => Some(r#"| detected_level !~ "trace|debug""#),
-            Level::Warn => Some(r#"| detected_level =~ "warn|error|critical|fatal""#),
-            Level::Error => Some(r#"| detected_level =~ "error|critical|fatal""#),
-            Level::Fatal => Some(r#"| detected_level =~ "critical|fatal""#),
-        });
+        let level = self.level.and_then(Level::filter_stage);
         // It comes first, because `keep` would remove the level.
         let stages: Vec<_> = level.into_iter().chain(self.stages.iter().map(String::as_str)).collect();
         (!stages.is_empty()).then(|| Stages::parse(&stages.join("\n"), false)).transpose()

@@ -17,6 +17,7 @@ use crate::client::response::QueryResult;
 use crate::client::{HttpClient, ServerArgs};
 use crate::error::Error;
 use crate::project::{self, ProjectServer};
+use crate::terminal::level::Level;
 use crate::terminal::render::{EntryRenderer, EntryWriter as _, TimeFormat, common_labels};
 use crate::terminal::{OutputArgs, Screen, escape, print_status};
 use crate::time_args::{parse_duration, parse_instant};
@@ -42,6 +43,9 @@ pub(crate) struct QueryArgs {
     /// Log query or metric query
     #[arg(value_name = "QUERY")]
     query: String,
+    /// Print this level and above, by the label detected_level; lines without one count as info
+    #[arg(short, long, value_name = "LEVEL", value_parser = Level::parse)]
+    level: Option<Level>,
     /// Length of the range before its end
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
     since: Duration,
@@ -92,7 +96,16 @@ pub(crate) async fn run(args: QueryArgs, server: &mut Option<ProjectServer>) -> 
     if is_log_query(&args.query) {
         let direction = if args.forward { Direction::Forward } else { Direction::Backward };
         let batches = QueryBatches::new(start, end, args.limit, args.batch, direction);
-        print_lines(Pages::new(http, &args.query, batches, screen), &args, screen, &mut out).await?;
+        let query = args
+            .level
+            .and_then(Level::filter_stage)
+            .map_or(args.query.clone(), |stage| format!("{}\n{stage}", args.query));
+        let printed = print_lines(Pages::new(http, &query, batches, screen), &args, screen, &mut out).await?;
+        if let Some(server) = server.as_ref().filter(|_| printed == 0 && !args.quiet) {
+            print_services(HttpClient::new(server.endpoint.clone()), start, screen).await;
+        }
+    } else if args.level.is_some() {
+        return Err(Error::Usage("--level needs a log query, such as '{service_name=~\".+\"}'".to_owned()));
     } else {
         let mut result = run_metric_query(http, &args, start, end, &mut Warnings::new(screen)).await?;
         series::rank(&mut result, &args.query, args.output.output);
@@ -105,12 +118,26 @@ pub(crate) async fn run(args: QueryArgs, server: &mut Option<ProjectServer>) -> 
     Ok(())
 }
 
+/// Names the services of a project, because `stream` shows the names of files and containers.
+async fn print_services(mut http: HttpClient, start: Timestamp, screen: Screen) {
+    const MAX_SERVICES: usize = 30;
+    let body = http.get("/loki/api/v1/label/service_name/values", &[("start", &start.nanos().to_string())]).await;
+    let response: serde_json::Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
+    let names: Vec<_> = response["data"].as_array().into_iter().flatten().filter_map(|name| name.as_str()).collect();
+    if (1..=MAX_SERVICES).contains(&names.len()) {
+        print_status(
+            &screen.err.dim(escape::one_line(&format!("values of service_name: {}", names.join(", ")))).to_string(),
+        );
+    }
+}
+
+/// Returns the number of lines.
 async fn print_lines(
     mut pages: Pages<'_>,
     args: &QueryArgs,
     screen: Screen,
     out: &mut impl Write,
-) -> Result<(), Error> {
+) -> Result<u64, Error> {
     let (mut renderer, mut printed) = (EntryRenderer::new(&args.output, screen, TimeFormat::DateAndTime), 0_u64);
     while let Some(entries) = pages.next().await? {
         if printed == 0 && !entries.is_empty() {
@@ -133,7 +160,7 @@ async fn print_lines(
         let more = if args.limit > 0 && printed == args.limit { " (--limit reached; 0 prints all)" } else { "" };
         print_status(&screen.err.dim(format!("{}{more}", format_count(printed, "line"))).to_string());
     }
-    if pages.is_complete { Ok(()) } else { Err(Error::AlreadyReported) }
+    if pages.is_complete { Ok(printed) } else { Err(Error::AlreadyReported) }
 }
 
 async fn run_metric_query(

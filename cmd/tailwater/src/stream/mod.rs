@@ -46,6 +46,7 @@ Examples:
 All lines are kept for 24 hours. In the same project, also after the end:
   tailwater request req-abc-123                one request through all services
   tailwater query '{service_name=\"api\"}'       any query
+  tailwater query -l error --limit 0 --forward '{service_name=~\".+\"}' > errors.txt
 
 Keys: Space pauses, C clears, Enter marks, T and S hide times and sources, Q quits.";
 
@@ -213,8 +214,10 @@ fn open_state(args: &StreamArgs, sources: &Sources, default: PathBuf) -> Result<
             )))
         }
         // Lines with times of their own count once, however many commands send them.
-        Err(tailwater_source::Error::StateInUse(_)) if args.collect.state.is_none() => {
-            Ok(open_sink(None, sources, &args.collect, true)?)
+        Err(tailwater_source::Error::StateInUse(path)) if args.collect.state.is_none() => {
+            let sink = open_sink(None, sources, &args.collect, true)?;
+            sink.checkpoints.take_over_later(path);
+            Ok(sink)
         }
         result => Ok(result?),
     }

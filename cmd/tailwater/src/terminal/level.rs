@@ -37,6 +37,18 @@ impl Level {
         }
     }
 
+    /// The LogQL stage for this level and above. Lines without a level count as info.
+    pub(crate) fn filter_stage(self) -> Option<&'static str> {
+        match self {
+            Self::Unknown | Self::Trace => None,
+            Self::Debug => Some(r#"| detected_level != "trace""#),
+            Self::Info => Some(r#"| detected_level !~ "trace|debug""#),
+            Self::Warn => Some(r#"| detected_level =~ "warn|error|critical|fatal""#),
+            Self::Error => Some(r#"| detected_level =~ "error|critical|fatal""#),
+            Self::Fatal => Some(r#"| detected_level =~ "critical|fatal""#),
+        }
+    }
+
     /// Parses the value of a flag.
     pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
         Some(Self::from_name(text))

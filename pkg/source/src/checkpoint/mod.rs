@@ -8,7 +8,7 @@ mod position;
 mod state_file;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -54,6 +54,8 @@ struct State {
     positions: Positions,
     changed: BTreeSet<Arc<str>>,
     file: Option<StateFile>,
+    /// A state file that another process holds.
+    awaited: Option<PathBuf>,
 }
 
 /// The positions of all inputs. The default keeps them in memory only.
@@ -64,7 +66,7 @@ impl Checkpoints {
     /// Locks and reads a state file. Also returns a warning if the file was damaged.
     pub fn open(path: &Path) -> Result<(Self, Option<String>), Error> {
         let (file, positions, warning) = StateFile::open(path)?;
-        Ok((Self(Mutex::new(State { positions, changed: BTreeSet::new(), file: Some(file) })), warning))
+        Ok((Self(Mutex::new(State { positions, file: Some(file), ..State::default() })), warning))
     }
 
     /// Like [`Self::open`], for a folder with one file per set of sources. An input continues where
@@ -86,6 +88,11 @@ impl Checkpoints {
         }
         checkpoints.save(true)?;
         Ok((checkpoints, warning))
+    }
+
+    /// Saves the positions in a file once the process that holds it has ended.
+    pub fn take_over_later(&self, path: PathBuf) {
+        self.0.lock().awaited = Some(path);
     }
 
     /// Returns true if no source has been started with this state.
@@ -154,6 +161,10 @@ impl Checkpoints {
     /// Writes the changed positions.
     pub(crate) fn save(&self, is_last: bool) -> Result<(), Error> {
         let state = &mut *self.0.lock();
+        if let Some(Ok((file, ..))) = state.awaited.as_deref().map(StateFile::open) {
+            state.awaited = None;
+            return state.file.insert(file).rewrite(&state.positions);
+        }
         let changed = std::mem::take(&mut state.changed);
         state.append(&changed);
         match &mut state.file {

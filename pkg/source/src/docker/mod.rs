@@ -194,6 +194,10 @@ impl Supervisor {
             all.iter().filter(|found| self.selection.matches(&found.id, found.name(), &found.labels)).collect();
         if is_first {
             forget_missing(&self.context, |id| ids.contains(id));
+            if selected.is_empty() && !self.context.options.follow {
+                let text = "has no containers; `tailwater query` prints the lines that were stored earlier";
+                self.context.sink.notify(NoticeKind::Warning, &self.context.name, text);
+            }
             self.announce(&all, selected.iter().filter(|found| found.is_active()).count());
         }
         // A machine has many containers that ended long ago.
