@@ -85,7 +85,7 @@ pub fn system_project() -> Project {
     Project::new().env("PATH", format!("/usr/sbin:/usr/bin:{}", std::env::var("PATH").unwrap_or_default()))
 }
 
-/// Whether the engine under test is Podman.
+/// Returns true if the engine under test is Podman.
 #[must_use]
 pub fn is_podman() -> bool {
     std::env::var("TAILWATER_TEST_ENGINE").is_ok_and(|name| name == "podman")

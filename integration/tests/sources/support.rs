@@ -17,7 +17,7 @@ use tailwater_integration::server::WIDE_LIMITS;
 use tailwater_integration::{Client, Server, binary, eventually};
 use tokio::net::TcpListener;
 
-/// What the proxy does with pushes.
+/// The proxy's treatment of pushes.
 #[derive(Clone, Copy, Default, PartialEq)]
 pub(crate) enum Fault {
     #[default]

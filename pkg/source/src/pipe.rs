@@ -40,7 +40,7 @@ pub(crate) struct PipeLines {
     name: Arc<str>,
     pub(crate) readers: Vec<LineReader>,
     pub(crate) assembler: Assembler<()>,
-    /// Of text that carriage returns overwrite, only the last is kept.
+    /// Drop the text that carriage returns overwrite.
     pub(crate) is_terminal: bool,
     last_time: Timestamp,
 }

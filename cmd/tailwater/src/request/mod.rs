@@ -148,10 +148,8 @@ impl Search<'_> {
     /// The only ID that contains `part`. `None` if there is none.
     async fn complete(&self, part: &str) -> Result<Option<String>, Error> {
         let (text, pattern) = (quoted(part), format!(".*{}.*", regex::escape(part)));
-        let mut entries = self.entries(&[format!("|= {text}")]).await?;
-        if entries.is_empty() {
-            entries = self.entries(&[format!("| {}", in_metadata("=~", &pattern))]).await?;
-        }
+        let entries =
+            self.entries(&[format!("|= {text}"), format!("!= {text} | {}", in_metadata("=~", &pattern))]).await?;
         let found: Vec<_> = entries.iter().filter_map(|entry| id_around(entry, part)).collect();
         // Recognised IDs beat words that happen to contain the part.
         let (has_recognised, mut ids) = (found.iter().any(|(is_recognised, _)| *is_recognised), BTreeMap::new());
