@@ -61,6 +61,8 @@ where
             Err(reason) => reasons.push(reason),
         }
     }
+    // A silent owner takes seconds, in which gossip may have reported its newest replica.
+    let routes = log_routes.routes();
     // A response as of a position that the replica has is complete.
     let may_be_partial = T::HAS_WARNINGS && required == Seq::BEGINNING;
     // The owner is tried again with the replicas. After a restart it responds before gossip reports

@@ -554,6 +554,23 @@ async fn hanging_owner_is_replaced_by_a_replica() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn replica_that_is_announced_while_the_owner_hangs_is_asked() {
+    let (mut cluster, directory) = FakeCluster::new(&["owner", "old", "new"]);
+    cluster.push(&["old"], Seq::new(2));
+    cluster.push(&["owner", "new"], Seq::new(5));
+    cluster.holders["owner"].hangs.send_replace(true);
+    let announced = cluster.members[2].clone();
+    cluster.change("new", |member| member.logs.clear());
+    sleep(Duration::from_millis(100)).await;
+    let reader = reader(&directory);
+    let call = tokio::spawn(async move { answering_member(&reader).await });
+    sleep(Duration::from_millis(100)).await;
+    cluster.change("new", |member| *member = announced);
+    cluster.change("owner", |member| member.alive = false);
+    assert_eq!(call.await.unwrap().unwrap(), "new");
+}
+
+#[tokio::test(start_paused = true)]
 async fn pushes_go_to_the_member_with_fewer_pending() {
     let mut all: Vec<_> = ["a", "b", "me"].iter().map(|name| member(name, Role::All, None, &[])).collect();
     for (name, change) in [("dead", 0), ("leaving", 1), ("querier", 2)] {
