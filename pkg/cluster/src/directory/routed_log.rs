@@ -62,12 +62,14 @@ where
         }
     }
     // A silent owner takes seconds, in which gossip may have reported its newest replica.
-    let routes = log_routes.routes();
+    let current = log_routes.routes();
+    let departed = routes.list.iter().filter(|old| current.list.iter().all(|route| route.name != old.name));
+    let holders: Vec<_> = current.list.iter().chain(departed).cloned().collect();
     // A response as of a position that the replica has is complete.
     let may_be_partial = T::HAS_WARNINGS && required == Seq::BEGINNING;
     // The owner is tried again with the replicas. After a restart it responds before gossip reports
     // it, and it may have more than any replica.
-    let Heads { list, mut silent } = log_routes.heads(routes.list.iter(), required == Seq::BEGINNING).await;
+    let Heads { list, mut silent } = log_routes.heads(holders.iter(), required == Seq::BEGINNING).await;
     for (head, route) in list {
         if route.owner {
             match call_route(log_routes, &route, request.clone(), method, false).await {
