@@ -91,7 +91,7 @@ pub(crate) struct EntryRenderer {
     to_terminal: bool,
     pub(crate) times: TimeFormatter,
     pub(crate) shows_time: bool,
-    pub(crate) source_cells: usize,
+    source_cells: usize,
     source_colours: SourceColours,
     text: String,
     scratch: String,
