@@ -1,9 +1,9 @@
-//! `tailwater cluster`: the members of a cluster, as one of them sees them.
+//! `tailwater cluster`: the members of a cluster, as one of them sees them, and giving one up.
 
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 
-use clap::Args;
+use clap::{Args, Subcommand};
 use serde::Deserialize;
 use tailwater_model::format::format_count;
 
@@ -18,15 +18,23 @@ Examples:
   tailwater cluster --addr http://10.0.0.7:3100       as seen by another member
   tailwater cluster --json | jq '.members[].name'     for programs
   tailwater cluster | awk '$2 != \"active\"'            in a pipe: tab-separated, no header
+  tailwater cluster forget ingester-2                 give up a member that is gone for good
 
 Columns: name, state, role, zone, version, HTTP, gRPC, gossip, logs.";
 
+const FORGET_HELP: &str = "\
+An ingester that has died, or has left without a flush, may have lines that are nowhere else. Queries
+name it in their warnings, strict ones fail, and delete requests wait, until it is back. This command
+ends that. It deletes nothing: if the member starts again with its data folder, its lines are back.";
+
 const RING_PATH: &str = "/ring";
 
-/// Show the members of a cluster
+/// Show the members of a cluster, or give one up
 #[derive(Args, Debug)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true, disable_help_subcommand = true)]
 pub(crate) struct ClusterArgs {
+    #[command(subcommand)]
+    command: Option<ClusterCommand>,
     /// Print the server's answer unchanged, as JSON
     #[arg(long)]
     json: bool,
@@ -37,12 +45,66 @@ pub(crate) struct ClusterArgs {
     server: ServerArgs,
 }
 
+#[derive(Debug, Subcommand)]
+enum ClusterCommand {
+    /// Give up a member that is gone for good, and accept the loss of the lines that only it had
+    #[command(after_help = FORGET_HELP)]
+    Forget {
+        /// Name of the member, as in warnings and in `tailwater cluster`
+        member: String,
+        #[command(flatten)]
+        server: Box<ServerArgs>,
+    },
+}
+
+#[derive(Debug, Deserialize)]
+struct ForgetResponse {
+    logs: Vec<ForgottenLog>,
+}
+
+#[derive(Debug, Deserialize)]
+struct ForgottenLog {
+    log: String,
+    abandoned: bool,
+}
+
+/// A log whose owner does not answer.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct AwayLog {
+    log: String,
+    away: Vec<String>,
+    running: Vec<String>,
+}
+
 /// Response of the server. Missing fields are empty, because the server may have another version.
 #[derive(Debug, Deserialize)]
 struct RingResponse {
     cluster: Option<ClusterInfo>,
     #[serde(default)]
     members: Vec<RingMember>,
+    #[serde(default)]
+    away_logs: Vec<AwayLog>,
+}
+
+impl RingResponse {
+    /// Adds the members that gossip has forgotten and whose logs are still waited for.
+    fn add_missing_members(&mut self) {
+        let known = self.members.len();
+        for AwayLog { log, away, .. } in &self.away_logs {
+            for name in away {
+                match self.members.iter().position(|member| member.name == *name) {
+                    Some(index) if index < known => {}
+                    Some(index) => self.members[index].logs.push(log.clone()),
+                    None => self.members.push(RingMember {
+                        name: name.clone(),
+                        logs: vec![log.clone()],
+                        ..RingMember::default()
+                    }),
+                }
+            }
+        }
+    }
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -78,6 +140,9 @@ const STATE_COLUMN: usize = 1;
 /// # Errors
 /// The server cannot be reached or is not Tailwater, or the output cannot be written.
 pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
+    if let Some(ClusterCommand::Forget { member, server }) = &args.command {
+        return forget(member, server).await;
+    }
     let mut http = HttpClient::new(Arc::new(args.server.endpoint()?));
     let body = http.get(RING_PATH, &[("format", "json")]).await?;
     let mut out = BufWriter::new(io::stdout().lock());
@@ -87,10 +152,11 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
         out.flush()?;
         return Ok(());
     }
-    let response: RingResponse = serde_json::from_slice(&body).map_err(|error| ClientError::InvalidResponse {
+    let mut response: RingResponse = serde_json::from_slice(&body).map_err(|error| ClientError::InvalidResponse {
         address: http.endpoint().address(),
         reason: format!("it does not list members: {error}"),
     })?;
+    response.add_missing_members();
     let screen = Screen::detect(args.no_color);
     let Some(cluster) = &response.cluster else {
         print_status("this server is not a member of a cluster");
@@ -102,7 +168,38 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
         write_tab_separated(&mut out, &response.members)?;
     }
     out.flush()?;
+    response.away_logs.iter().filter_map(AwayLog::advice).for_each(|advice| print_status(&escape::message(&advice)));
     Ok(())
+}
+
+async fn forget(member: &str, server: &ServerArgs) -> Result<(), Error> {
+    let mut http = HttpClient::new(Arc::new(server.endpoint()?));
+    let body = http.delete(RING_PATH, &[("member", member)]).await?;
+    let response: ForgetResponse = serde_json::from_slice(&body).map_err(|error| ClientError::InvalidResponse {
+        address: http.endpoint().address(),
+        reason: format!("it does not list logs: {error}"),
+    })?;
+    print_status(&escape::message(&format!("{member} is given up; all members know it within seconds")));
+    for ForgottenLog { log, abandoned } in response.logs {
+        let fate = if abandoned { "its lines that are not in blocks are lost" } else { "other members have a copy" };
+        print_status(&escape::message(&format!("log {log}: {fate}")));
+    }
+    Ok(())
+}
+
+impl AwayLog {
+    /// Returns what an operator can do, or `None` if the log's owner is only starting.
+    fn advice(&self) -> Option<String> {
+        let (log, first, away) = (&self.log, self.away.first()?, self.away.join(", "));
+        Some(if self.running.is_empty() {
+            format!(
+                "warning: log {log} may have lines that are not in blocks, and is only on {away}; start that with its \
+                 data folder, or give it up: tailwater cluster forget {first}"
+            )
+        } else {
+            format!("log {log} is read from its copy on {} while {away} is away", self.running.join(", "))
+        })
+    }
 }
 
 impl RingMember {
@@ -193,9 +290,20 @@ mod tests {
     }
 
     #[test]
+    fn member_that_only_the_roster_knows_is_listed() {
+        let mut response = response();
+        let away_log = |log: &str| AwayLog { log: log.to_owned(), away: vec!["c".to_owned()], running: Vec::new() };
+        response.away_logs = vec![away_log("01C"), away_log("01D")];
+        response.add_missing_members();
+        let rows: Vec<_> = response.members.iter().skip(2).map(|member| member.cells().join("|")).collect();
+        assert_eq!(rows, ["c|away|||||||01C,01D"]);
+        assert!(response.away_logs[0].advice().unwrap().ends_with("tailwater cluster forget c"));
+    }
+
+    #[test]
     fn members_table_omits_empty_columns() {
         let mut out = Vec::new();
-        let RingResponse { cluster, members } = response();
+        let RingResponse { cluster, members, .. } = response();
         write_table(&mut out, Palette::new(false), &cluster.unwrap(), &members[..1]).unwrap();
         let text = String::from_utf8(out).unwrap();
         assert_eq!(

@@ -15,6 +15,8 @@ mod network;
 mod power;
 mod replicas;
 mod resume;
+mod roster;
+mod sizes;
 mod stores;
 
 use std::time::Duration;

@@ -158,3 +158,23 @@ async fn tail_command_accepts_several_tenants() {
     assert_eq!(refused.status.code(), Some(1), "{stderr}");
     assert!(stderr.contains("multiple org IDs present") && stderr.contains("multi_tenant_queries_enabled"), "{stderr}");
 }
+
+#[tokio::test]
+async fn tail_without_room_is_refused_with_429() {
+    let server = Server::with_config(&format!("{SETTINGS}ingester: {{wal: {{enabled: false}}}}\n")).await;
+    let tenants = (0..256).map(|tenant| format!("t{tenant}")).collect::<Vec<_>>().join("|");
+    let (wide, mut open) = (server.tenant(&tenants), Vec::new());
+    let refusal = loop {
+        match wide.try_tail(&[("query", &format!("{{app=\"{}\"}}", open.len()))]).await {
+            Ok(tail) => open.push(tail),
+            Err(refusal) => break refusal,
+        }
+    };
+    assert_eq!((open.len(), refusal.status), (32, 429));
+    assert!(refusal.text().contains("tail fewer tenants"), "{}", refusal.text());
+    // Equal tails share a feed, and single tenants have room of their own.
+    wide.tail(&[("query", r#"{app="0"}"#)]).await;
+    let mut tail = server.tenant("bob").tail(&[("query", r#"{app="t"}"#)]).await;
+    server.tenant("bob").push_ok(&Batch::one(r#"{app="t"}"#, "hello")).await;
+    assert_eq!(tail.lines(1).await[0].line, "hello");
+}

@@ -5,11 +5,12 @@ mod error;
 mod member;
 mod membership;
 mod replicate;
+mod roster;
 pub mod rpc;
 #[cfg(test)]
 mod testing;
 
-pub use directory::{Directory, DirectoryMetrics, LogTransport, Logs, PickedMember};
+pub use directory::{AwayLog, Directory, DirectoryMetrics, LogTransport, Logs, PickedMember, SharedStorage};
 pub use error::Error;
 pub use member::{Member, MemberState, Members, Role};
 pub use membership::{Membership, MembershipConfig, MembershipMetrics, Secret, generation};
@@ -17,3 +18,8 @@ pub use replicate::{
     AckStream, RecordSink, ReplicaConnection, ReplicaStatus, ReplicaTransport, Replication, Replicator,
     ReplicatorMetrics,
 };
+pub use roster::{LogStatus, Roster, RosterEntry};
+
+/// Newest version of the messages between members that this release understands
+/// (`docs/formats/cluster.md`).
+pub const PROTOCOL_VERSION: u32 = 1;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use serde::Serialize;
-use tailwater_model::LogId;
+use tailwater_model::{LogId, Seq};
 
 /// Role of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
@@ -54,6 +54,8 @@ pub struct Member {
     pub zone: Option<String>,
     /// Version of the program.
     pub version: String,
+    /// Newest version of the messages between members that the node understands.
+    pub protocol: u32,
     /// URL of the HTTP API as other nodes reach it: `http://10.0.0.7:3100`.
     pub http: String,
     /// Address of the gRPC services as other nodes reach it.
@@ -63,6 +65,9 @@ pub struct Member {
     /// Every log that the node can read: its own first, then its replicas.
     #[serde(serialize_with = "serialize_ids")]
     pub logs: Vec<LogId>,
+    /// Last batch of the node's own log, once that is closed and all of it is in blocks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub flushed: Option<Seq>,
     /// True if gossip has heard of the node lately. This is a hint: a silent node may be up, and
     /// one that is listed as alive may be down.
     pub alive: bool,

@@ -16,10 +16,12 @@ pub(crate) fn member(name: &str, role: Role, zone: Option<&str>, logs: &[u128]) 
         state: MemberState::Active,
         zone: zone.map(str::to_owned),
         version: "0.1.0".to_owned(),
+        protocol: crate::PROTOCOL_VERSION,
         http: format!("http://127.0.0.1:{port}"),
         grpc: ([127, 0, 0, 2], port).into(),
         gossip: ([127, 0, 0, 3], port).into(),
         logs: logs.iter().copied().map(LogId::from_u128).collect(),
+        flushed: None,
         alive: true,
     }
 }

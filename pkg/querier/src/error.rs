@@ -9,6 +9,8 @@ use tailwater_wire::log::LogError;
 pub enum ErrorKind {
     /// The request is invalid or exceeds a limit (HTTP 400).
     BadRequest,
+    /// The querier has no room for the request (HTTP 429).
+    Overloaded,
     /// An ingester is unavailable (HTTP 500, as in Loki).
     Unavailable,
     /// The query cannot be evaluated, for which Loki reports a server error (HTTP 500).
@@ -40,6 +42,19 @@ pub enum Error {
     #[error("a tail follows at most {limit} logs, each once for every tenant")]
     TooManySources {
         /// Maximum number of sources.
+        limit: usize,
+    },
+    /// The feeds of the querier follow too many tenants.
+    #[error(
+        "this server follows {count} tenants for distinct tails, and has no room for {more} more (limit: {limit}); close \
+         tails, tail fewer tenants at once, or add a querier"
+    )]
+    TooManyFollows {
+        /// Number of tenants of all feeds together.
+        count: usize,
+        /// Number of tenants of the refused tail.
+        more: usize,
+        /// Maximum for such a tail.
         limit: usize,
     },
     /// The time range is too long.
@@ -109,6 +124,9 @@ pub enum Error {
     /// No ingester is available.
     #[error("no active ingester found")]
     NoIngester,
+    /// Logs may exist that the querier does not know.
+    #[error("ingesters that are away may be unknown, because the roster cannot be read: {0}")]
+    UnknownLogs(String),
     /// A log cannot be read.
     #[error(transparent)]
     Log(#[from] LogError),
@@ -126,7 +144,8 @@ impl Error {
         match self {
             Self::Evaluation(error) if error.kind() == EvaluationErrorKind::Internal => ErrorKind::Internal,
             Self::Log(LogError::TooLarge { .. }) => ErrorKind::BadRequest,
-            Self::NoIngester | Self::Log(_) => ErrorKind::Unavailable,
+            Self::TooManyFollows { .. } | Self::TooManySources { .. } => ErrorKind::Overloaded,
+            Self::NoIngester | Self::UnknownLogs(_) | Self::Log(_) => ErrorKind::Unavailable,
             Self::Timeout => ErrorKind::Timeout,
             _ => ErrorKind::BadRequest,
         }

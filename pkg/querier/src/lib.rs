@@ -26,7 +26,7 @@ mod testing;
 pub use blocking::run_blocking;
 pub use config::Config;
 pub use error::{Error, ErrorKind};
-pub use log_set::{LogSet, StaticLogSet};
+pub use log_set::{LogCoverage, LogSet, StaticLogSet};
 pub use metric_tail::{MetricSession, MetricTailRequest};
 pub use querier::Querier;
 pub use query::detected::DetectedLabel;

@@ -9,12 +9,28 @@ use tokio::sync::watch;
 /// Current logs, see [`LogSet::logs`].
 pub(crate) type LogSetWatch = watch::Receiver<Arc<[Arc<dyn LogReader>]>>;
 
+/// Certainty that a [`LogSet`] lists every log with lines that are not in blocks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LogCoverage {
+    /// All such logs are listed, even if the list is empty.
+    Complete,
+    /// The logs of running nodes are listed. An empty list may mean that none has been found yet.
+    Unverified,
+    /// Logs may be missing, for this reason.
+    Unknown(String),
+}
+
 /// The logs of a cluster or process, with one [`LogReader`] each.
 pub trait LogSet: Send + Sync + 'static {
     /// Returns the current logs and notifies of changes. A log keeps its reader while it is listed,
     /// and is removed once it has ended for good. If the sender is dropped, the set is final: tails
     /// end once all their logs have ended.
     fn logs(&self) -> watch::Receiver<Arc<[Arc<dyn LogReader>]>>;
+
+    /// Returns whether [`LogSet::logs`] is complete. Must be called before that.
+    fn coverage(&self) -> LogCoverage {
+        LogCoverage::Unverified
+    }
 
     /// Returns the blocks, if the querier reads them itself. Otherwise each log also returns the
     /// lines in its blocks.

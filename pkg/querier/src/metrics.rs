@@ -24,6 +24,7 @@ pub(crate) struct Metrics {
     pub(crate) unread_lines: Counter,
     pub(crate) histories_incomplete: Counter,
     pub(crate) resumed: Counter,
+    pub(crate) refused_tails: Counter,
     pub(crate) resume_gaps: Counter,
     pub(crate) missing_tokens: Counter,
     pub(crate) ledger_violations: Counter,
@@ -70,6 +71,11 @@ impl Metrics {
             self.forced_lines.clone(),
         );
         r.register("tail_catch_ups", "Times a slow tail read again from the logs", self.catch_ups.clone());
+        r.register(
+            "tail_refused",
+            "Tails refused because the feeds follow too many tenants",
+            self.refused_tails.clone(),
+        );
         r.register("tail_resumed", "Tails that went on with a resume token", self.resumed.clone());
         r.register(
             "tail_resume_gaps",

@@ -22,8 +22,9 @@ use crate::query::range::{check_range, past_lookback};
 use crate::query::read_plan::FlushedPositions;
 use crate::resume::{TokenError, TokenSecret};
 use crate::tail::feed::{Feed, FeedKey, FeedOptions, FeedTenant, Feeds};
+use crate::tail::follow_budget::FollowBudget;
 use crate::tail::session::{Session, SessionOptions, TailAccount, TailInfo};
-use crate::{Config, Error, LogSet, ResumeMode, TailRequest, VerifiedToken};
+use crate::{Config, Error, LogCoverage, LogSet, ResumeMode, TailRequest, VerifiedToken};
 
 /// Maximum number of tenants of a tail. Each is followed on every log.
 pub(crate) const MAX_TAIL_TENANTS: usize = 256;
@@ -39,6 +40,7 @@ pub struct Querier {
     clock: Arc<dyn Clock>,
     metrics: Metrics,
     feeds: Arc<Feeds>,
+    follows: FollowBudget,
     tails: Arc<Tails>,
     metric_tails: MetricTails,
     flushed_positions: FlushedPositions,
@@ -92,6 +94,7 @@ impl Querier {
             clock,
             metrics: Metrics::default(),
             feeds: Arc::default(),
+            follows: FollowBudget::default(),
             tails: Arc::default(),
             metric_tails: MetricTails::default(),
             flushed_positions: FlushedPositions::default(),
@@ -211,9 +214,9 @@ impl Querier {
         all
     }
 
-    /// Returns the current logs, possibly none.
-    pub(crate) fn current_logs(&self) -> Vec<Arc<dyn LogReader>> {
-        self.log_set.logs().borrow().to_vec()
+    /// Returns the current logs, possibly none, and whether they are all.
+    pub(crate) fn current_logs(&self) -> (LogCoverage, Arc<[Arc<dyn LogReader>]>) {
+        (self.log_set.coverage(), Arc::clone(&self.log_set.logs().borrow()))
     }
 
     /// Returns the blocks, if the querier reads them itself.
@@ -293,6 +296,7 @@ impl Querier {
             return Ok(feed);
         }
         let options = FeedOptions {
+            follows: self.follows.reserve(key.tenants.len()).inspect_err(|_| _ = self.metrics.refused_tails.inc())?,
             log_set: self.wait_for_logs().await?,
             closing: self.closing.subscribe(),
             query,

@@ -35,7 +35,7 @@ pub(crate) async fn ready(State(app): State<Arc<App>>) -> Response {
         let text = "Ingester not ready: ingester not ready: Starting";
         return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text).with_newline().into_response();
     }
-    if app.cluster.is_some() && !app.is_active() {
+    if app.cluster.is_some() && !app.distributor.has_started() {
         let text = "Ingester not ready: ingester not ready: joining the cluster";
         return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text).with_newline().into_response();
     }

@@ -125,6 +125,7 @@ impl From<tailwater_querier::Error> for ApiError {
     fn from(error: tailwater_querier::Error) -> Self {
         let status = match error.kind() {
             tailwater_querier::ErrorKind::BadRequest => StatusCode::BAD_REQUEST,
+            tailwater_querier::ErrorKind::Overloaded => StatusCode::TOO_MANY_REQUESTS,
             tailwater_querier::ErrorKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
             tailwater_querier::ErrorKind::Internal => StatusCode::INTERNAL_SERVER_ERROR,
             tailwater_querier::ErrorKind::Timeout => StatusCode::GATEWAY_TIMEOUT,

@@ -38,7 +38,6 @@ pub(crate) struct App {
     pub(crate) tails: OpenTails,
     pub(crate) bookmarks: Arc<Bookmarks>,
     pub(crate) query_queue: Arc<QueryQueue>,
-    active: AtomicBool,
     stopping: AtomicBool,
 }
 
@@ -72,7 +71,6 @@ impl App {
             registry,
             tails: OpenTails::new(),
             query_queue: Arc::default(),
-            active: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
         }
     }
@@ -86,18 +84,16 @@ impl App {
         self.stopping.load(Ordering::SeqCst)
     }
 
-    /// Returns true if the other members know that this process is ready.
-    pub(crate) fn is_active(&self) -> bool {
-        self.active.load(Ordering::Relaxed)
-    }
-
-    /// Announces to the other members that this process is ready, unless it is stopping already.
-    pub(crate) fn activate(&self) {
-        let Some(cluster) = &self.cluster else { return };
+    /// Accepts pushes, and announces that to the other members, unless this process is stopping
+    /// already. Must be called once the log is recovered.
+    pub(crate) async fn activate(&self) {
+        let Some(cluster) = &self.cluster else { return self.distributor.start() };
+        cluster.enter(!self.config.memberlist.join_members.is_empty()).await;
         cluster.set_state(MemberState::Active);
-        self.active.store(true, Ordering::Relaxed);
+        self.distributor.start();
         if self.is_stopping() {
             cluster.set_state(MemberState::Leaving);
+            self.distributor.leave();
         }
     }
 

@@ -73,6 +73,13 @@ pub(crate) fn accepts_gzip(headers: &HeaderMap) -> bool {
     any
 }
 
+/// Adds the field `warnings` to a JSON object, unless there are none.
+pub(crate) fn add_warnings(body: &mut Vec<u8>, warnings: &[String]) {
+    let Some(end) = body.iter().rposition(|byte| *byte == b'}').filter(|_| !warnings.is_empty()) else { return };
+    let comma = if body[..end].trim_ascii_end().ends_with(b"{") { "" } else { "," };
+    body.splice(end..end, format!(r#"{comma}"warnings":{}"#, serde_json::json!(warnings)).into_bytes());
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

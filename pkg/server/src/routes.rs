@@ -63,7 +63,7 @@ pub(crate) fn router(app: Arc<App>, receiver: Arc<PushReceiver>) -> Router {
         .route("/config", get(admin::config))
         .route("/config/tenant/v1/limits", get(admin::tenant_limits))
         .route("/services", get(admin::services))
-        .route("/ring", get(members_page::members))
+        .route("/ring", get(members_page::members).delete(members_page::forget))
         .route("/memberlist", get(members_page::members))
         .route("/log_level", get(admin::log_level).post(admin::log_level))
         .route("/ui", get(ui::redirect))

@@ -112,16 +112,14 @@ impl Server {
         });
         let mut secret = None;
         let (cluster, nodes) = if config.is_clustered() {
-            let (ingester, history) = (storage.ingester.clone(), storage.history.clone());
             let (options, local) =
-                JoinOptions::from_config(&config, http, &certificates, ingester, history, grpc::pusher(&receiver))
-                    .await?;
+                JoinOptions::from_config(&config, http, &certificates, &storage, grpc::pusher(&receiver)).await?;
             secret = options.secret.as_ref().map(|secret| secret.reveal().to_owned());
             let peer_service = LocalPeer::new(Arc::clone(&distributor), storage.replicas.clone());
             let (cluster, nodes, pick_target) = Cluster::new(local, join(options, peer_service).await?, &mut registry);
             distributor.set_forwarder(PushForwarder::new(pick_target, metrics.clone()));
             let orphans = storage.orphan_adoption(config.ingester.orphan_after);
-            maintenance.start(cluster.members.clone(), cluster.local.name.clone(), Arc::clone(&nodes), orphans);
+            maintenance.start(&cluster, Arc::clone(&nodes), orphans, config.compactor.compaction_interval);
             (Some(cluster), nodes)
         } else {
             (None, storage.log_set())
@@ -176,13 +174,13 @@ impl Server {
         let Self { app, listeners, certificates, addrs } = self;
         tracing::info!(%addrs, "listening");
         let recovered = Arc::clone(&app);
-        app.storage.recover(move || recovered.activate());
+        app.storage.recover(async move { recovered.activate().await });
         let watching = tokio::spawn(async move { certificates.watch().await });
         let saving = tokio::spawn(Arc::clone(&app.bookmarks).save_continuously());
         // Turns true when connections must finish. Every connection has a receiver, so `closed()`
         // resolves when the last one has ended.
         let (finish, _) = watch::channel(false);
-        let deadline = {
+        let (deadline, flush) = {
             let accept =
                 join_all(listeners.into_iter().map(|(listener, router)| listener.serve(router, &app, &finish)));
             tokio::pin!(accept);
@@ -193,13 +191,18 @@ impl Server {
             let deadline = Instant::now() + app.config.server.graceful_shutdown_timeout;
             tracing::info!("going down");
             app.stop();
+            // The flush runs beside the drain, which a slow client can extend to the deadline.
+            let flush = flush_deadline(&app, deadline).map(|until| {
+                let app = Arc::clone(&app);
+                (until, tokio::spawn(async move { app.storage.flush_until(until).await }))
+            });
             // `/ready` must keep responding during the drain, so that load balancers see the
             // shutdown.
             tokio::select! {
                 () = drain_tails(&app, deadline) => {}
                 _ = &mut accept => {}
             }
-            deadline
+            (deadline, flush)
         };
         watching.abort();
         saving.abort();
@@ -208,14 +211,28 @@ impl Server {
         if tokio::time::timeout_at(deadline, finish.closed()).await.is_err() {
             tracing::warn!("requests are still being answered; they are cut off");
         }
-        // Outside a cluster no other process has the lines, so the flush is not cut short.
-        let flush_deadline =
-            if app.cluster.is_some() { deadline - cluster::LEAVE_TIMEOUT } else { Instant::now() + FLUSH_TIMEOUT };
-        app.storage.close(app.config.ingester.wal.flush_on_shutdown.then_some(flush_deadline)).await;
+        if let Some((until, flush)) = flush
+            && flush.await.unwrap_or(false)
+        {
+            // Pushes that were in progress may have added lines.
+            app.storage.flush_until(until).await;
+        }
+        app.storage.close().await;
         if let Some(cluster) = &app.cluster {
             cluster.leave().await;
         }
     }
+}
+
+/// Returns the time until which the shutdown flushes, or `None` if it does not.
+fn flush_deadline(app: &App, deadline: Instant) -> Option<Instant> {
+    let config = &app.config;
+    let is_shared = app.cluster.is_some() && !config.is_storage_local();
+    config.ingester.wal.flush_on_shutdown.unwrap_or(is_shared).then(|| match app.cluster {
+        Some(_) => deadline - cluster::LEAVE_TIMEOUT.min(config.server.graceful_shutdown_timeout / 4),
+        // No other process has the lines, so the flush is not cut short.
+        None => Instant::now() + FLUSH_TIMEOUT,
+    })
 }
 
 /// Opens the listeners for Loki's push service and for OTLP, if they are configured. Members of a

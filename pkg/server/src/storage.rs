@@ -219,10 +219,12 @@ impl Storage {
         })
     }
 
-    /// Recovers the log in the background and starts the flusher and the compactor. Calls `ready`
-    /// once the ingester accepts pushes; until then the server reports that it is starting.
-    pub(crate) fn recover(&self, ready: impl FnOnce() + Send + 'static) {
-        let Some(OpenStores { catalog, flusher_config, compactor }) = &self.stores else { return ready() };
+    /// Recovers the log in the background and starts the flusher and the compactor. Spawns
+    /// `ready` once the ingester can accept pushes.
+    pub(crate) fn recover(&self, ready: impl Future<Output = ()> + Send + 'static) {
+        let Some(OpenStores { catalog, flusher_config, compactor }) = &self.stores else {
+            return drop(tokio::spawn(ready));
+        };
         let (ingester, catalog, flusher_config) = (self.ingester.clone(), Arc::clone(catalog), *flusher_config);
         let compactor = compactor.clone();
         tokio::spawn(async move {
@@ -237,7 +239,7 @@ impl Storage {
                 }
                 ingester.start_flusher(Arc::clone(&catalog), flusher_config);
             }
-            ready();
+            tokio::spawn(ready);
             match catalog.load().await {
                 Ok(found) => {
                     let (tenants, days) = (found.tenants, found.days);
@@ -267,17 +269,20 @@ impl Storage {
         ingester.flush().await.map_err(|error| error.to_string())
     }
 
-    /// Stops the background tasks and closes the log. Must be called after the last push. With
-    /// `flush`, all lines are flushed to blocks first, as far as possible until that time.
-    pub(crate) async fn close(&self, flush: Option<Instant>) {
-        let Some((ingester, stores)) = self.ingester.as_ref().zip(self.stores.as_ref()) else { return };
-        if let Some(until) = flush {
-            let late = |_elapsed| Err("there was no more time".to_owned());
-            let flushed = tokio::time::timeout_at(until, self.flush()).await.unwrap_or_else(late);
-            if let Err(error) = flushed {
-                tracing::warn!(error, "not everything could be put into blocks; it stays in the write-ahead log");
-            }
+    /// Flushes all accepted lines for a shutdown, as far as possible until a deadline. Returns true
+    /// if it has succeeded.
+    pub(crate) async fn flush_until(&self, deadline: Instant) -> bool {
+        let late = |_elapsed| Err("there was no more time".to_owned());
+        let flushed = tokio::time::timeout_at(deadline, self.flush()).await.unwrap_or_else(late);
+        if let Err(error) = &flushed {
+            tracing::warn!(error, "not everything could be put into blocks; it stays in the write-ahead log");
         }
+        flushed.is_ok()
+    }
+
+    /// Stops the background tasks and closes the log. Must be called after the last push.
+    pub(crate) async fn close(&self) {
+        let Some((ingester, stores)) = self.ingester.as_ref().zip(self.stores.as_ref()) else { return };
         let stop = async {
             ingester.stop_flusher().await;
             if let Some(compactor) = &stores.compactor {

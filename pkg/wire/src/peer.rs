@@ -32,6 +32,11 @@ pub trait PeerService: Send + Sync + 'static {
     /// Every log that this node can read, its own first.
     fn logs(&self) -> Vec<LogId>;
 
+    /// Maximum size of [`ForwardedPush::body`] in bytes.
+    fn max_push_bytes(&self) -> usize {
+        64 << 20
+    }
+
     /// Stores a push that another node received.
     fn push(&self, push: ForwardedPush) -> LogFuture<PushResponse>;
 

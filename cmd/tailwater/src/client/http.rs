@@ -81,6 +81,16 @@ impl HttpClient {
         self.send(request).await
     }
 
+    /// Sends a `DELETE` request.
+    ///
+    /// # Errors
+    /// [`ClientError`], also if the server refuses the request.
+    pub(crate) async fn delete(&mut self, path: &str, parameters: &[(&str, &str)]) -> Result<Bytes, ClientError> {
+        let target = self.endpoint.target(path, parameters);
+        let request = self.request(Method::DELETE, &target, Bytes::new(), |r| r)?;
+        self.send(request).await?.success_body()
+    }
+
     /// Sends a `POST` request. A refusal is a response, not an error.
     ///
     /// # Errors

@@ -170,7 +170,10 @@ impl RoutedFollow {
     }
 
     fn open(&mut self, route: &Arc<Route>) -> bool {
-        let Some(reader) = route.reader(self.log_routes.log) else { return false };
+        let Some(reader) = route.reader(self.log_routes.log) else {
+            self.reason = route.absence().into();
+            return false;
+        };
         let events = reader.follow(self.request.clone());
         self.stream = Some(HolderStream { route: Arc::clone(route), events, works_since: None });
         self.is_uncertain = false;
@@ -185,6 +188,11 @@ impl RoutedFollow {
         let stream = self.stream.as_mut()?;
         let on_replica = !stream.route.owner;
         let routes = Arc::clone(&self.changes.borrow_and_update());
+        if stream.route.is_blocks() && !routes.is_flushed() {
+            // The owner has started again.
+            self.stream = None;
+            return None;
+        }
         let usable = routes.list.iter().any(|route| route.name == stream.route.name && route.usable);
         let silence_timeout = if usable { SILENCE_TIMEOUT } else { DEAD_MEMBER_SILENCE_TIMEOUT };
         let deadline = Instant::now() + silence_timeout;
@@ -250,7 +258,7 @@ impl RoutedFollow {
         let current = self.stream.as_ref().map(|stream| stream.route.name.clone());
         Box::pin(async move {
             let routes = log_routes.routes();
-            let Heads { list, silent } = log_routes.heads(routes.list.iter(), false).await;
+            let Heads { list, silent, .. } = log_routes.heads(routes.list.iter(), false).await;
             if let Some(owner) = list.iter().find(|(head, route)| route.owner && *head >= position) {
                 owner.1.mark_healthy();
                 return ProbeResult { better: Some(owner.clone()), uncertainty: None };

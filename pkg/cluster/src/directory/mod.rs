@@ -7,51 +7,74 @@
 //! * Logs of this node are read in process.
 //! * Gossip is a hint that decides which node is tried first. Responses to calls and live streams
 //!   decide which node is used.
+//! * With shared storage, a log ends when the roster says so. Without it, lines are in memory only
+//!   and end with the last member that gossip knows.
 
 mod balance;
+mod flushed_log;
 mod follow;
 mod metrics;
 mod partial;
+mod plan;
 mod registry;
 mod routed_log;
 mod routes;
 mod transport;
+mod updater;
 
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use serde::Serialize;
 use tailwater_model::LogId;
-use tailwater_wire::log::LogReader;
+use tailwater_wire::log::{BlockStore, LogReader};
 use tailwater_wire::peer::PeerService;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use self::balance::P2cBalancer;
 pub use self::balance::PickedMember;
 pub use self::metrics::DirectoryMetrics;
-use self::registry::{LogHolder, LogRegistry};
-use self::routed_log::RoutedLog;
-use self::routes::{Endpoint, LogRoutes, PeerHealth, Route, Routes};
+use self::routes::{LogRoutes, MemberAccess};
 pub use self::transport::LogTransport;
+use self::updater::DirectoryUpdater;
 use crate::member::Members;
-
-/// Interval at which local logs are listed and ended logs are removed.
-const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
+use crate::roster::{LogStatus, Roster};
 
 /// Readers of all logs of the cluster.
 pub type Logs = Arc<[Arc<dyn LogReader>]>;
 
+/// The parts of the object store that outlast members.
+#[derive(Clone)]
+pub struct SharedStorage {
+    /// This node's copy of the roster. The directory reads and edits it.
+    pub roster: watch::Sender<Roster>,
+    /// Blocks, from which flushed logs are read.
+    pub blocks: Arc<dyn BlockStore>,
+}
+
+/// A log that may have lines outside blocks, and whose owner does not answer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct AwayLog {
+    /// ID of the log.
+    pub log: String,
+    /// Members that have the log and do not run.
+    pub away: Vec<String>,
+    /// Members that have the log and run.
+    pub running: Vec<String>,
+}
+
 /// Map from logs to the nodes that can answer for them. Its readers end when it is dropped.
 pub struct Directory {
     logs: watch::Receiver<Logs>,
-    members: watch::Receiver<Arc<Members>>,
-    me: String,
+    routes: watch::Receiver<Vec<Arc<LogRoutes>>>,
+    updater: Arc<Mutex<DirectoryUpdater>>,
+    access: Arc<MemberAccess>,
+    roster: Option<watch::Sender<Roster>>,
     balancer: P2cBalancer,
     task: JoinHandle<()>,
 }
@@ -66,22 +89,16 @@ impl Directory {
         require_complete: bool,
         local: Arc<dyn PeerService>,
         transport: Arc<dyn LogTransport>,
+        storage: Option<SharedStorage>,
         metrics: DirectoryMetrics,
     ) -> Arc<Self> {
-        let (published, logs) = watch::channel(Logs::default());
-        let mut updater = DirectoryUpdater {
-            me: me.clone(),
-            require_complete,
-            local,
-            transport,
-            metrics,
-            registry: LogRegistry::default(),
-            logs: BTreeMap::new(),
-            published,
-        };
-        updater.update(&members.borrow().clone());
-        let task = tokio::spawn(updater.run(members.clone()));
-        Arc::new(Self { logs, members, me, balancer: P2cBalancer::default(), task })
+        let access = Arc::new(MemberAccess { me, members, local, transport });
+        let roster = storage.as_ref().map(|storage| storage.roster.clone());
+        let updater = DirectoryUpdater::new(Arc::clone(&access), require_complete, storage, metrics);
+        let (logs, routes) = updater.subscribe();
+        let updater = Arc::new(Mutex::new(updater));
+        let task = tokio::spawn(DirectoryUpdater::run(Arc::clone(&updater)));
+        Arc::new(Self { logs, routes, updater, access, roster, balancer: P2cBalancer::default(), task })
     }
 
     /// Returns one reader per log, including unreachable logs that may return, and notifies of
@@ -91,159 +108,84 @@ impl Directory {
         self.logs.clone()
     }
 
+    /// Applies the current members and roster at once.
+    pub fn refresh(&self) {
+        self.updater.lock().update();
+    }
+
     /// Selects a member for a push: of two random ones, the one with fewer pending pushes of this
     /// node. Never returns this node, a member that is leaving or dead, or one of `tried`.
     #[must_use]
     pub fn pick(&self, tried: &[String]) -> Option<PickedMember> {
-        self.balancer.pick(&self.members.borrow(), &self.me, tried)
+        self.balancer.pick(&self.access.members.borrow(), &self.access.me, tried)
+    }
+
+    /// Returns the logs that may have lines outside blocks and whose owners do not answer.
+    #[must_use]
+    pub fn away_logs(&self) -> Vec<AwayLog> {
+        let away_log = |log_routes: &Arc<LogRoutes>| {
+            let routes = Some(log_routes.routes()).filter(|routes| routes.is_orphaned())?;
+            let names =
+                |away| routes.list.iter().filter(|route| route.away == away).map(|route| route.name.clone()).collect();
+            Some(AwayLog { log: log_routes.log.to_string(), away: names(true), running: names(false) })
+        };
+        self.routes.borrow().iter().filter_map(away_log).collect()
+    }
+
+    /// Gives up a member that is away: responses stop waiting for it. Returns the logs that it had.
+    /// Those without another holder end.
+    #[must_use]
+    pub fn forget(&self, name: &str) -> Vec<LogId> {
+        let Some(roster) = &self.roster else { return Vec::new() };
+        let mut logs = Vec::new();
+        for log_routes in self.routes.borrow().clone() {
+            let routes = log_routes.routes();
+            if routes.is_flushed() || !routes.list.iter().any(|route| route.name == name && route.away) {
+                continue;
+            }
+            logs.push(log_routes.log);
+            roster.send_if_modified(|roster| {
+                roster.edit(log_routes.log, |entry| {
+                    entry.forgotten.insert(name.to_owned());
+                    if routes.list.iter().all(|route| route.away && entry.forgotten.contains(&route.name)) {
+                        entry.status = LogStatus::Abandoned;
+                    }
+                })
+            });
+        }
+        self.refresh();
+        logs
+    }
+
+    /// Ends the orphaned logs whose replicas have all answered, and have flushed all their lines.
+    pub async fn end_flushed_orphans(&self) {
+        let Some(roster) = &self.roster else { return };
+        let all = self.routes.borrow().clone();
+        let end = |log_routes: Arc<LogRoutes>| async move {
+            let (log, routes) = (log_routes.log, log_routes.routes());
+            let is_readable = routes.list.iter().any(|route| route.usable);
+            if !routes.is_orphaned() || !is_readable || routes.owner().is_some_and(|owner| !owner.away) {
+                return;
+            }
+            let entry = roster.borrow().get(log).cloned();
+            let unannounced = log_routes.unannounced(&routes.list).await;
+            let heads = log_routes.heads(routes.list.iter().chain(&unannounced), true).await;
+            let is_flushed = heads.silent.is_empty()
+                && !heads.list.is_empty()
+                && heads.list.iter().all(|(head, route)| !route.owner && *head <= heads.flushed_through);
+            // The owner may have started again meanwhile.
+            roster.send_if_modified(|roster| {
+                is_flushed
+                    && roster.get(log) == entry.as_ref()
+                    && roster.edit(log, |entry| entry.status = LogStatus::Flushed(heads.flushed_through))
+            });
+        };
+        join_all(all.into_iter().map(end)).await;
     }
 }
 
 impl Drop for Directory {
     fn drop(&mut self) {
         self.task.abort();
-    }
-}
-
-/// A log with its reader and the endpoints of its holders, by member name.
-struct LogEntry {
-    log_routes: Arc<LogRoutes>,
-    reader: Arc<dyn LogReader>,
-    endpoints: BTreeMap<String, HolderEndpoint>,
-}
-
-/// Endpoint of a holder. It is replaced when the address, the generation or the ownership changes.
-struct HolderEndpoint {
-    address: SocketAddr,
-    generation: u64,
-    owner: bool,
-    endpoint: Arc<Endpoint>,
-    health: Arc<PeerHealth>,
-}
-
-impl HolderEndpoint {
-    fn new(holder: &LogHolder, endpoint: Endpoint) -> Self {
-        Self {
-            address: holder.member.grpc,
-            generation: holder.member.generation,
-            owner: holder.owner,
-            endpoint: Arc::new(endpoint),
-            health: Arc::default(),
-        }
-    }
-
-    fn is_current(&self, holder: &LogHolder) -> bool {
-        (self.address, self.generation, self.owner) == (holder.member.grpc, holder.member.generation, holder.owner)
-    }
-}
-
-/// Background task of a [`Directory`]: turns membership changes into routes.
-struct DirectoryUpdater {
-    me: String,
-    require_complete: bool,
-    local: Arc<dyn PeerService>,
-    transport: Arc<dyn LogTransport>,
-    metrics: DirectoryMetrics,
-    registry: LogRegistry,
-    logs: BTreeMap<LogId, LogEntry>,
-    published: watch::Sender<Logs>,
-}
-
-impl DirectoryUpdater {
-    async fn run(mut self, mut members: watch::Receiver<Arc<Members>>) {
-        let mut refresh = interval(REFRESH_INTERVAL);
-        refresh.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut has_sender = true;
-        loop {
-            tokio::select! {
-                // The members no longer change once their sender is dropped.
-                changed = members.changed(), if has_sender => has_sender = changed.is_ok(),
-                _ = refresh.tick() => {}
-            }
-            let members = members.borrow_and_update().clone();
-            self.update(&members);
-        }
-    }
-
-    fn update(&mut self, members: &Members) {
-        self.registry.update(Instant::now(), members, &self.me, &self.local.logs());
-        let mut previous = std::mem::take(&mut self.logs);
-        let mut changed = false;
-        let mut unreachable = 0;
-        let mut current = BTreeMap::new();
-        for (log, holders) in self.registry.logs() {
-            let mut entry = previous.remove(&log).unwrap_or_else(|| {
-                changed = true;
-                let (routes, metrics) = (watch::Sender::new(Arc::default()), self.metrics.clone());
-                let log_routes = Arc::new(LogRoutes { log, require_complete: self.require_complete, routes, metrics });
-                let reader = Arc::new(RoutedLog(Arc::clone(&log_routes)));
-                LogEntry { reader, log_routes, endpoints: BTreeMap::new() }
-            });
-            entry.endpoints.retain(|name, _| holders.iter().any(|holder| holder.member.name == *name));
-            let list: Vec<_> = holders.iter().map(|holder| self.route(log, &mut entry, holder)).collect();
-            unreachable += i64::from(!list.iter().any(|route| route.usable));
-            update_routes(&entry.log_routes, list);
-            current.insert(log, entry);
-        }
-        for entry in previous.values() {
-            changed = true;
-            entry.log_routes.end();
-        }
-        self.logs = current;
-        self.metrics.logs.set(self.logs.len() as i64);
-        self.metrics.unreachable.set(unreachable);
-        if changed {
-            self.published.send_replace(self.logs.values().map(|entry| Arc::clone(&entry.reader)).collect());
-        }
-    }
-
-    /// Returns the route to a holder. The endpoint and its health are kept while the holder is the
-    /// same process at the same address.
-    fn route(&self, log: LogId, entry: &mut LogEntry, holder: &LogHolder) -> Arc<Route> {
-        let name = &holder.member.name;
-        let holder_endpoint =
-            entry.endpoints.remove(name).filter(|current| current.is_current(holder)).unwrap_or_else(|| {
-                let endpoint = if *name == self.me {
-                    Endpoint::Local(Arc::clone(&self.local))
-                } else {
-                    Endpoint::Remote(self.transport.reader(log, &holder.member, holder.owner))
-                };
-                HolderEndpoint::new(holder, endpoint)
-            });
-        let route = Route {
-            name: name.clone(),
-            owner: holder.owner,
-            usable: holder.is_usable(),
-            endpoint: Arc::clone(&holder_endpoint.endpoint),
-            health: Arc::clone(&holder_endpoint.health),
-        };
-        entry.endpoints.insert(name.clone(), holder_endpoint);
-        Arc::new(route)
-    }
-}
-
-/// Publishes the routes of a log if they differ from the previous ones.
-fn update_routes(log_routes: &LogRoutes, list: Vec<Arc<Route>>) {
-    log_routes.routes.send_if_modified(|routes| {
-        let is_same = |(a, b): (&Arc<Route>, &Arc<Route>)| {
-            (&a.name, a.owner, a.usable) == (&b.name, b.owner, b.usable) && Arc::ptr_eq(&a.endpoint, &b.endpoint)
-        };
-        if routes.list.len() == list.len() && routes.list.iter().zip(&list).all(is_same) {
-            return false;
-        }
-        // A member that gossip reports as usable again is tried at once, whatever failed before.
-        for route in list.iter().filter(|route| route.usable) {
-            if routes.list.iter().any(|previous| previous.name == route.name && !previous.usable) {
-                route.mark_healthy();
-            }
-        }
-        *routes = Arc::new(Routes { list, ended: false });
-        true
-    });
-}
-
-impl Drop for DirectoryUpdater {
-    fn drop(&mut self) {
-        self.logs.values().for_each(|entry| entry.log_routes.end());
     }
 }

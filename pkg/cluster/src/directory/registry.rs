@@ -1,11 +1,11 @@
-//! Registry of the nodes that can answer for each log. It also decides when a log has ended for
-//! good. No I/O.
+//! Registry of the nodes that gossip has announced for each log. No I/O.
 //!
 //! Invariants:
 //! * A log is registered when a member that is not joining announces it.
 //! * A member holds a log until it has left in an orderly way, or has been silent for
 //!   [`GONE_MEMBER_TIMEOUT`]. A living member also disowns a log by no longer announcing it. Gossip
 //!   may forget the member long before. The log stays registered for as long as it has a holder.
+//!   Beyond that the roster decides whether it has ended ([`super::plan`]).
 //! * A member owns the log that it announces first, and no other. A member that announces a new log
 //!   first has given up its old one, even while it is joining.
 
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::member::{Member, MemberState, Members};
 
-/// Silence after which a member is considered gone for good.
+/// Silence after which a member is not called any more.
 pub(super) const GONE_MEMBER_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Silence after which a member that is leaving has left.
@@ -41,7 +41,7 @@ pub(super) struct LogHolder {
 
 impl LogHolder {
     /// Returns true if calls to the member are likely to succeed.
-    pub(super) fn is_usable(&self) -> bool {
+    fn is_usable(&self) -> bool {
         self.member.alive && self.member.state != MemberState::Joining
     }
 

@@ -6,9 +6,9 @@
 //! * A replica answers only up to its end. A call for a higher position goes to another holder.
 //! * Any of several replicas may be the one with all acknowledged lines. The owner changes its
 //!   replicas, and a replaced one keeps what it had.
-//! * So calls wait for all replicas on usable members. A replica's response is complete if all
-//!   other replicas have reported their heads; otherwise it has a warning that lines may be
-//!   missing.
+//! * So calls wait for all replicas on usable members, announced or not. A replica's response is
+//!   complete if all other replicas have reported their heads; otherwise it has a warning that
+//!   lines may be missing.
 
 use std::sync::Arc;
 
@@ -63,13 +63,18 @@ where
     }
     // A silent owner takes seconds, in which gossip may have reported its newest replica.
     let current = log_routes.routes();
-    let departed = routes.list.iter().filter(|old| current.list.iter().all(|route| route.name != old.name));
-    let holders: Vec<_> = current.list.iter().chain(departed).cloned().collect();
+    let is_departed = |old: &&Arc<Route>| {
+        !current.is_flushed() && !old.is_blocks() && current.list.iter().all(|route| route.name != old.name)
+    };
+    let mut holders: Vec<_> = current.list.iter().chain(routes.list.iter().filter(is_departed)).cloned().collect();
     // A response as of a position that the replica has is complete.
     let may_be_partial = T::HAS_WARNINGS && required == Seq::BEGINNING;
+    if may_be_partial && holders.iter().any(|route| !route.owner && !route.away && !route.is_blocks()) {
+        holders.extend(log_routes.unannounced(&holders).await);
+    }
     // The owner is tried again with the replicas. After a restart it responds before gossip reports
     // it, and it may have more than any replica.
-    let Heads { list, mut silent } = log_routes.heads(holders.iter(), required == Seq::BEGINNING).await;
+    let Heads { list, mut silent, .. } = log_routes.heads(holders.iter(), required == Seq::BEGINNING).await;
     for (head, route) in list {
         if route.owner {
             match call_route(log_routes, &route, request.clone(), method, false).await {
@@ -92,7 +97,7 @@ where
         }
         match call_route(log_routes, &route, request.clone(), method, false).await {
             Ok(response) => {
-                log_routes.metrics.failovers.inc();
+                log_routes.metrics.failovers.inc_by((!route.is_blocks()).into());
                 let is_partial = may_be_partial && !silent.is_empty();
                 return response.map(|response| {
                     if is_partial { with_warning(log_routes, response, &route, &silent) } else { response }
@@ -113,6 +118,9 @@ where
         }
     }
     log_routes.metrics.unavailable.inc();
+    if reasons.is_empty() {
+        reasons.extend(silent.iter().map(|name| format!("{name}, which has a copy, did not answer")));
+    }
     if reasons.is_empty() {
         reasons.push("no node that has it is known".to_owned());
     }
@@ -139,7 +147,7 @@ async fn call_route<R, T>(
     method: fn(&dyn LogReader, R) -> LogFuture<T>,
     has_alternative: bool,
 ) -> Result<Result<T, LogError>, String> {
-    let Some(reader) = route.reader(log_routes.log) else { return Err(format!("{} has it no more", route.name)) };
+    let Some(reader) = route.reader(log_routes.log) else { return Err(route.absence()) };
     let mut changes = log_routes.routes.subscribe();
     let dead = async {
         if !has_alternative {

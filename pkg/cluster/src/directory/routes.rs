@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use parking_lot::Mutex;
 use tailwater_model::{LogId, Seq};
@@ -12,6 +13,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::metrics::DirectoryMetrics;
+use super::transport::LogTransport;
+use crate::member::{Member, MemberState, Members};
 
 /// Timeout for the head of a replica.
 const HEAD_TIMEOUT: Duration = Duration::from_millis(300);
@@ -28,6 +31,38 @@ pub(super) enum Endpoint {
     Local(Arc<dyn PeerService>),
     /// Another node.
     Remote(Arc<dyn LogReader>),
+    /// A member that cannot be called, with the reason.
+    Absent(String),
+    /// The blocks of a flushed log.
+    Blocks(Arc<dyn LogReader>),
+}
+
+/// The means to reach any member, this node included.
+pub(super) struct MemberAccess {
+    pub(super) me: String,
+    pub(super) members: watch::Receiver<Arc<Members>>,
+    pub(super) local: Arc<dyn PeerService>,
+    pub(super) transport: Arc<dyn LogTransport>,
+}
+
+impl MemberAccess {
+    pub(super) fn endpoint(&self, log: LogId, member: &Member, owner: bool) -> Endpoint {
+        if member.name == self.me {
+            Endpoint::Local(Arc::clone(&self.local))
+        } else {
+            Endpoint::Remote(self.transport.reader(log, member, owner))
+        }
+    }
+
+    /// Returns whether a member has a log, or `None` if it does not answer.
+    async fn has_log(&self, member: &Member, log: LogId) -> Option<bool> {
+        let logs = if member.name == self.me {
+            self.local.logs()
+        } else {
+            timeout(COMPLETE_HEAD_TIMEOUT, self.transport.logs(member)).await.ok()?.ok()?
+        };
+        Some(logs.contains(&log))
+    }
 }
 
 /// Health of a member as observed by calls. Updates of gossip do not reset it.
@@ -44,6 +79,10 @@ pub(super) struct Route {
     pub(super) owner: bool,
     /// True if gossip reports the member as alive and ready.
     pub(super) usable: bool,
+    /// True if no running process has this copy of the log.
+    pub(super) away: bool,
+    /// True if the member may have acknowledged lines that no other has.
+    pub(super) needed: bool,
     pub(super) endpoint: Arc<Endpoint>,
     pub(super) health: Arc<PeerHealth>,
 }
@@ -53,8 +92,21 @@ impl Route {
     pub(super) fn reader(&self, log: LogId) -> Option<Arc<dyn LogReader>> {
         match &*self.endpoint {
             Endpoint::Local(service) => service.log(log),
-            Endpoint::Remote(reader) => Some(Arc::clone(reader)),
+            Endpoint::Remote(reader) | Endpoint::Blocks(reader) => Some(Arc::clone(reader)),
+            Endpoint::Absent(_) => None,
         }
+    }
+
+    /// Returns the reason why the route has no reader.
+    pub(super) fn absence(&self) -> String {
+        match &*self.endpoint {
+            Endpoint::Absent(reason) => reason.clone(),
+            _ => format!("{} has it no more", self.name),
+        }
+    }
+
+    pub(super) fn is_blocks(&self) -> bool {
+        matches!(*self.endpoint, Endpoint::Blocks(_))
     }
 
     /// Returns true if the member is usable and no call to it has failed lately.
@@ -84,6 +136,16 @@ impl Routes {
     pub(super) fn owner(&self) -> Option<&Arc<Route>> {
         self.list.first().filter(|route| route.owner)
     }
+
+    /// Returns true if the log is closed and all its lines are in blocks.
+    pub(super) fn is_flushed(&self) -> bool {
+        self.list.iter().any(|route| route.is_blocks())
+    }
+
+    /// Returns true if the log may have lines outside blocks, and its owner does not answer.
+    pub(super) fn is_orphaned(&self) -> bool {
+        !self.is_flushed() && !self.owner().is_some_and(|owner| owner.usable)
+    }
 }
 
 /// Last positions of several holders of a log.
@@ -91,8 +153,10 @@ impl Routes {
 pub(super) struct Heads {
     /// The owner first, then the replicas by their last position before any loss, highest first.
     pub(super) list: Vec<(Seq, Arc<Route>)>,
-    /// Replicas that did not respond in time. Any of them may have more than all others.
+    /// Holders that did not respond in time. Any of them may have more than all others.
     pub(super) silent: Vec<String>,
+    /// Highest flush checkpoint that any holder has reported.
+    pub(super) flushed_through: Seq,
 }
 
 /// Routes of a log as shared by all its calls and follows.
@@ -101,6 +165,7 @@ pub(super) struct LogRoutes {
     /// Turns responses that may be incomplete into errors (`querier.allow_partial: false`).
     pub(super) require_complete: bool,
     pub(super) routes: watch::Sender<Arc<Routes>>,
+    pub(super) access: Arc<MemberAccess>,
     pub(super) metrics: DirectoryMetrics,
 }
 
@@ -112,6 +177,26 @@ impl LogRoutes {
     /// Marks the log as ended for good.
     pub(super) fn end(&self) {
         self.routes.send_replace(Arc::new(Routes { list: Vec::new(), ended: true }));
+    }
+
+    /// Asks the other running ingesters for replicas that gossip has not announced yet. An owner
+    /// uses a new replica at once. Members that do not answer are returned as absent.
+    pub(super) async fn unannounced(&self, known: &[Arc<Route>]) -> Vec<Arc<Route>> {
+        let members = Arc::clone(&self.access.members.borrow());
+        let may_have_it = |member: &&Member| {
+            let is_running = member.alive && member.state != MemberState::Joining;
+            is_running && member.role.ingests() && known.iter().all(|route| route.name != member.name)
+        };
+        let routes = members.members.iter().filter(may_have_it).map(|member| async move {
+            let endpoint = match self.access.has_log(member, self.log).await {
+                Some(false) => return None,
+                Some(true) => self.access.endpoint(self.log, member, false),
+                None => Endpoint::Absent(format!("{} does not answer", member.name)),
+            };
+            let (name, endpoint, health) = (member.name.clone(), Arc::new(endpoint), Arc::default());
+            Some(Arc::new(Route { name, owner: false, usable: true, away: false, needed: true, endpoint, health }))
+        });
+        join_all(routes).await.into_iter().flatten().collect()
     }
 
     /// Requests the last positions of the log from these holders. With `wait_longer`, replicas on
@@ -128,25 +213,25 @@ impl LogRoutes {
                         Some(reader) => timeout(head_timeout, reader.state(StateRequest::default())).await.ok(),
                         None => None,
                     };
-                    match state {
-                        Some(Ok(state)) => (Some((state.complete_through, state.head)), route),
-                        _ => (None, route),
-                    }
+                    (state.and_then(Result::ok), route)
                 }
             })
             .collect();
-        let (mut heads, mut silent) = (Vec::new(), Vec::new());
-        for (head, route) in requests.collect::<Vec<_>>().await {
-            match head {
-                Some(head) => heads.push((head, route)),
-                None if route.owner => {}
-                None => silent.push(route.name.clone()),
+        let (mut heads, mut silent, mut flushed_through) = (Vec::new(), Vec::new(), Seq::BEGINNING);
+        for (state, route) in requests.collect::<Vec<_>>().await {
+            match state {
+                Some(state) => {
+                    flushed_through = flushed_through.max(state.flushed_through);
+                    heads.push(((state.complete_through, state.head), route));
+                }
+                None if route.needed => silent.push(route.name.clone()),
+                None => {}
             }
         }
         heads.sort_by(|(a, route_a), (b, route_b)| {
             route_b.owner.cmp(&route_a.owner).then(b.cmp(a)).then_with(|| route_a.name.cmp(&route_b.name))
         });
         silent.sort();
-        Heads { list: heads.into_iter().map(|((_, head), route)| (head, route)).collect(), silent }
+        Heads { list: heads.into_iter().map(|((_, head), route)| (head, route)).collect(), silent, flushed_through }
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tailwater_model::LogId;
-use tailwater_wire::log::LogReader;
+use tailwater_wire::log::{LogFuture, LogReader};
 
 use crate::member::Member;
 use crate::rpc::Peers;
@@ -16,11 +16,19 @@ pub trait LogTransport: Send + Sync + 'static {
     /// [`Unavailable`](tailwater_wire::log::FollowEvent::Unavailable), when its stream breaks. With
     /// `owner`, the member refuses calls unless it owns the log.
     fn reader(&self, log: LogId, member: &Member, owner: bool) -> Arc<dyn LogReader>;
+
+    /// Asks a member which logs it has now.
+    fn logs(&self, member: &Member) -> LogFuture<Vec<LogId>>;
 }
 
 impl LogTransport for Peers {
     fn reader(&self, log: LogId, member: &Member, owner: bool) -> Arc<dyn LogReader> {
         let peer = self.peer(member.grpc);
         if owner { peer.owner_reader(log, &member.name) } else { peer.reader(log, &member.name) }
+    }
+
+    fn logs(&self, member: &Member) -> LogFuture<Vec<LogId>> {
+        let info = self.peer(member.grpc).info();
+        Box::pin(async move { Ok(info.await?.logs) })
     }
 }

@@ -8,7 +8,7 @@
 
 use std::net::SocketAddr;
 
-use tailwater_model::LogId;
+use tailwater_model::{LogId, Seq};
 
 use crate::member::{Member, MemberState, Role};
 
@@ -24,6 +24,8 @@ pub(super) const MAX_LOGS: usize = 1024;
 
 pub(super) const STATE: &str = "state";
 pub(super) const LOGS: &str = "logs";
+pub(super) const FLUSHED: &str = "flushed";
+const PROTOCOL: &str = "protocol";
 
 /// Returns the keys and values of a member in the order in which they must be written.
 pub(super) fn encode(member: &Member) -> Vec<(String, String)> {
@@ -31,6 +33,7 @@ pub(super) fn encode(member: &Member) -> Vec<(String, String)> {
         ("role", member.role.to_string()),
         ("zone", member.zone.clone().unwrap_or_default()),
         ("version", member.version.clone()),
+        (PROTOCOL, member.protocol.to_string()),
         ("http", member.http.clone()),
         ("grpc", member.grpc.to_string()),
         (LOGS, logs(&member.logs)),
@@ -72,10 +75,12 @@ pub(super) fn parse<'a>(
         },
         zone: Some(value("zone")?).filter(|zone| !zone.is_empty()).map(str::to_owned),
         version: value("version")?.to_owned(),
+        protocol: value(PROTOCOL).map_or(Some(1), |version| version.parse().ok())?,
         http: value("http").filter(|url| url.starts_with("http://") || url.starts_with("https://"))?.to_owned(),
         grpc: value("grpc")?.parse().ok()?,
         gossip,
         logs: logs.split(',').filter(|log| !log.is_empty()).map(|log| log.parse().ok()).collect::<Option<_>>()?,
+        flushed: value(FLUSHED).and_then(|head| head.parse().ok()).map(Seq::new),
         alive: false,
     })
 }
@@ -120,14 +125,20 @@ mod tests {
     fn member_with_a_missing_or_invalid_value_is_ignored() {
         let values: BTreeMap<_, _> = encode(&member("a", Role::All, None, &[1])).into_iter().collect();
         assert!(parse_values("a", &values).is_some());
-        for key in values.keys() {
+        for key in values.keys().filter(|key| *key != PROTOCOL) {
             let mut incomplete = values.clone();
             incomplete.remove(key);
             assert_eq!(parse_values("a", &incomplete), None, "without {key}");
         }
-        for (key, invalid) in
-            [("role", "boss"), ("state", ""), ("grpc", "host:1"), ("http", "ftp://x"), (LOGS, "x"), (LOGS, "a,,b")]
-        {
+        for (key, invalid) in [
+            ("role", "boss"),
+            ("state", ""),
+            (PROTOCOL, "x"),
+            ("grpc", "host:1"),
+            ("http", "ftp://x"),
+            (LOGS, "x"),
+            (LOGS, "a,,b"),
+        ] {
             let mut other = values.clone();
             other.insert(key.to_owned(), invalid.to_owned());
             assert_eq!(parse_values("a", &other), None, "{key}={invalid}");

@@ -4,7 +4,9 @@
 //! * A member is listed once all its values have arrived. Members with invalid values are not
 //!   listed, and no value causes a panic.
 //! * This node is always listed as alive, in the state that it last announced. Of several other
-//!   nodes with one name, the one that started last is listed.
+//!   nodes with one name, a living one is listed, and of those the one that started last.
+//! * A node that starts with a clock behind its last start takes a generation above the earlier
+//!   one as soon as it hears of that.
 //! * Liveness is a hint. A node without processor time may briefly appear dead, and a dead node
 //!   appears alive for about a second. Calls and streams decide which nodes are used; gossip only
 //!   decides which are tried first.
@@ -32,7 +34,7 @@ use chitchat::{
     Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, ProtocolVersion, spawn_chitchat,
 };
 use parking_lot::Mutex;
-use tailwater_model::{Backoff, LogId};
+use tailwater_model::{Backoff, LogId, Seq};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
@@ -60,6 +62,10 @@ const LEAVE_INTERVALS: u32 = 3;
 /// Time after which two running nodes with one name are reported. After a restart at another
 /// address, some seconds pass until the old node is known to be dead.
 const CONFLICT_LOG_DELAY: Duration = Duration::from_secs(10);
+
+/// Time after the start within which a node raises its generation above that of a namesake. Later
+/// the namesake is a newer node, which must win.
+const RAISE_GENERATION_WINDOW: Duration = Duration::from_secs(10);
 
 /// Phi at which the failure detector declares a node dead: silence as a multiple of the usual
 /// interval between heartbeats.
@@ -161,10 +167,12 @@ impl Membership {
             state: MemberState::Joining,
             zone: config.zone.clone(),
             version: config.version.clone(),
+            protocol: crate::PROTOCOL_VERSION,
             http: config.http.clone(),
             grpc: config.grpc,
             gossip: advertised,
             logs: Vec::new(),
+            flushed: None,
             alive: true,
         };
         let (published, members) = watch::channel(Arc::new(Members { members: vec![me.clone()] }));
@@ -181,6 +189,7 @@ impl Membership {
             stop: Arc::clone(&stop),
             conflicts: Vec::new(),
             reported: HashSet::new(),
+            may_raise_until: Some(Instant::now() + RAISE_GENERATION_WINDOW),
         };
         let handle = gossip.open(socket).await.map_err(failed)?;
         let task = tokio::spawn(async move { gossip.run(handle).await });
@@ -214,6 +223,11 @@ impl Membership {
             me.logs = logs;
             changed
         });
+    }
+
+    /// Announces that the log of this node is closed, and that all of it is in blocks.
+    pub fn set_flushed(&self, head: Seq) {
+        self.me.send_modify(|me| me.flushed = Some(head));
     }
 
     /// Returns the address on which gossip listens.
@@ -257,6 +271,16 @@ struct GossipTask {
     conflicts: Vec<(NameConflict, Instant)>,
     /// Conflicts that have been logged.
     reported: HashSet<NameConflict>,
+    /// `None` once the generation has been raised, so that two running namesakes do not compete.
+    may_raise_until: Option<Instant>,
+}
+
+/// Reason why gossip has ended.
+enum GossipEnd {
+    Stopped,
+    Failed,
+    /// An earlier start of this node had this higher generation.
+    Superseded(u64),
 }
 
 impl GossipTask {
@@ -292,19 +316,30 @@ impl GossipTask {
         let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
         loop {
             let started_at = Instant::now();
-            if self.serve(&handle).await {
-                // Errors of the gossip loop were logged when they occurred.
-                let _ = handle.shutdown().await;
-                return;
-            }
-            drop(handle);
+            let above = match self.serve(&handle).await {
+                GossipEnd::Stopped => {
+                    // Errors of the gossip loop were logged when they occurred.
+                    let _ = handle.shutdown().await;
+                    return;
+                }
+                GossipEnd::Failed => {
+                    self.metrics.restarts.inc();
+                    0
+                }
+                GossipEnd::Superseded(generation) => {
+                    tracing::warn!(
+                        "the clock is behind the last start of a node with this name; announcing a later start"
+                    );
+                    generation
+                }
+            };
+            let _ = handle.shutdown().await;
             if started_at.elapsed() > Duration::from_secs(60) {
                 backoff.reset();
             }
-            self.metrics.restarts.inc();
             handle = loop {
                 sleep(backoff.next_delay()).await;
-                self.me.send_modify(|me| me.generation = generation().max(me.generation + 1));
+                self.me.send_modify(|me| me.generation = generation().max(me.generation.max(above).saturating_add(1)));
                 let opened = match self.transport.open(self.gossip_addr).await {
                     Ok(socket) => self.open(socket).await,
                     Err(error) => Err(error),
@@ -317,8 +352,8 @@ impl GossipTask {
         }
     }
 
-    /// Runs until gossip ends. Returns true if it was stopped, false if it failed.
-    async fn serve(&mut self, handle: &ChitchatHandle) -> bool {
+    /// Runs until gossip ends.
+    async fn serve(&mut self, handle: &ChitchatHandle) -> GossipEnd {
         let mut live = handle.with_chitchat(|gossip| gossip.live_nodes_watcher()).await;
         let mut me = self.me.subscribe();
         let (isolated, is_isolated) = watch::channel(true);
@@ -335,11 +370,11 @@ impl GossipTask {
         me.mark_changed();
         loop {
             let targets = tokio::select! {
-                () = stop.notified() => return true,
+                () = stop.notified() => return GossipEnd::Stopped,
                 ended = &mut ended => {
                     let reason = ended.err().map_or_else(|| "it ended".to_owned(), |error| format!("{error:#}"));
                     tracing::error!(%reason, "gossip has broken down; beginning again");
-                    return false;
+                    return GossipEnd::Failed;
                 }
                 // The sender lives as long as `self`.
                 _ = me.changed() => {
@@ -361,8 +396,13 @@ impl GossipTask {
                 let _ = handle.gossip(to);
             }
             live.mark_unchanged();
-            let members = self.refresh_members(handle).await;
+            let (members, own_generation) = self.refresh_members(handle).await;
             isolated.send_replace(members < 2);
+            if own_generation > self.me.borrow().generation
+                && self.may_raise_until.take().is_some_and(|until| Instant::now() < until)
+            {
+                return GossipEnd::Superseded(own_generation);
+            }
         }
     }
 
@@ -372,6 +412,9 @@ impl GossipTask {
         let update = |gossip: &mut Chitchat| {
             gossip.self_node_state().set(keys::LOGS, keys::logs(&me.logs));
             gossip.self_node_state().set(keys::STATE, me.state);
+            if let Some(head) = me.flushed {
+                gossip.self_node_state().set(keys::FLUSHED, head.get());
+            }
             let own_id = gossip.self_chitchat_id();
             gossip.live_nodes().filter(|id| *id != own_id).map(|id| id.gossip_advertise_addr).collect::<Vec<_>>()
         };
@@ -381,8 +424,9 @@ impl GossipTask {
         targets
     }
 
-    /// Publishes the members that gossip lists. Returns the number of living ones.
-    async fn refresh_members(&mut self, handle: &ChitchatHandle) -> usize {
+    /// Publishes the members that gossip lists. Returns the number of living ones, and the highest
+    /// generation of this node's name.
+    async fn refresh_members(&mut self, handle: &ChitchatHandle) -> (usize, u64) {
         let me = self.me.borrow().clone();
         let view = handle
             .with_chitchat(|gossip| {
@@ -405,7 +449,7 @@ impl GossipTask {
         if changed {
             self.metrics.changes.inc();
         }
-        alive
+        (alive, view.own_generation)
     }
 
     fn log_conflicts(&mut self, conflicts: Vec<NameConflict>) {

@@ -14,6 +14,8 @@ pub(super) struct MembershipView {
     pub(super) unready: usize,
     /// Names that several living nodes have.
     pub(super) conflicts: Vec<NameConflict>,
+    /// Highest generation of any node with the name of this one.
+    pub(super) own_generation: u64,
 }
 
 /// A name that several living nodes have.
@@ -26,8 +28,8 @@ pub(super) struct NameConflict {
     pub(super) ignored: String,
 }
 
-/// Converts gossip state into members. Of several nodes with one name, the one that started last is
-/// listed. For the name of this node, this node is listed.
+/// Converts gossip state into members. Of several nodes with one name, a living one is listed, and
+/// of those the one that started last. For the name of this node, this node is listed.
 pub(super) fn view<'a>(
     states: impl Iterator<Item = (&'a ChitchatId, &'a NodeState)>,
     live: &HashSet<&ChitchatId>,
@@ -37,8 +39,12 @@ pub(super) fn view<'a>(
     by_name.insert(me.name.clone(), Member { alive: true, ..me.clone() });
     let mut unready = 0;
     let mut conflicts = Vec::new();
+    let mut own_generation = me.generation;
     for (id, state) in states {
         let is_own_name = *id.node_id == *me.name;
+        if is_own_name {
+            own_generation = own_generation.max(id.generation_id);
+        }
         if is_own_name && id.gossip_advertise_addr == me.gossip {
             // The entry is this node itself, now or before a restart.
             continue;
@@ -53,7 +59,7 @@ pub(super) fn view<'a>(
             by_name.insert(member.name.clone(), member);
             continue;
         };
-        let wins = !is_own_name && member.generation > other.generation;
+        let wins = !is_own_name && (alive, member.generation) > (other.alive, other.generation);
         if alive && other.alive && member.gossip != other.gossip {
             let (winner, loser) = if wins { (&member, other) } else { (other, &member) };
             conflicts.push(NameConflict {
@@ -67,5 +73,5 @@ pub(super) fn view<'a>(
         }
     }
     conflicts.sort();
-    MembershipView { members: Members { members: by_name.into_values().collect() }, unready, conflicts }
+    MembershipView { members: Members { members: by_name.into_values().collect() }, unready, conflicts, own_generation }
 }

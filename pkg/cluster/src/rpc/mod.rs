@@ -4,8 +4,8 @@
 //! Invariants:
 //! * A remote call returns exactly the response that the same call returns in process, or fails
 //!   with a [`LogError`](tailwater_wire::log::LogError) that names the peer.
-//! * Each peer has one HTTP/2 connection, opened on demand. Concurrent calls share one connection
-//!   attempt and its failure.
+//! * Each peer has one HTTP/2 connection, opened on demand, and another for every further
+//!   [`MAX_FOLLOWS`] follows. Concurrent calls share one connection attempt and its failure.
 //! * All calls to a peer fail once it has been silent for twice [`KEEPALIVE_TIMEOUT`].
 //! * Dropping a call cancels its work on the peer.
 //! * All input from peers is bounded before memory is allocated for it, and no input causes a
@@ -59,6 +59,9 @@ const RECONNECT_BACKOFF: Duration = Duration::from_millis(250);
 /// Metadata with the ID of the cluster, required in every call.
 const CLUSTER_HEADER: &str = "tailwater-cluster";
 
+/// Metadata with the version of a call's messages. Calls without it have version 1.
+const PROTOCOL_HEADER: &str = "tailwater-protocol";
+
 /// Metadata with the ID of a log that the called node must own. A node that keeps only a replica
 /// refuses the call.
 const OWNER_HEADER: &str = "tailwater-owner";
@@ -77,8 +80,8 @@ const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 /// Maximum number of unread bytes of a connection on the called node.
 const SERVER_CONNECTION_WINDOW_BYTES: u32 = 256 << 20;
 
-/// Maximum number of follows per peer. With [`STREAM_WINDOW_BYTES`] each, they leave room for other
-/// calls in [`CONNECTION_WINDOW_BYTES`].
+/// Maximum number of follows per connection. With [`STREAM_WINDOW_BYTES`] each, they leave room for
+/// other calls in [`CONNECTION_WINDOW_BYTES`]. The querier bounds the number of all follows.
 const MAX_FOLLOWS: usize = 1792;
 
 /// Maximum number of streams per connection.
@@ -98,9 +101,6 @@ const MAX_PIECE_BYTES: usize = 1 << 20;
 
 /// Maximum size of all messages except pushes.
 const MAX_MESSAGE_BYTES: usize = 8 << 20;
-
-/// Maximum size of the body of a forwarded push.
-pub const MAX_PUSH_BYTES: usize = 64 << 20;
 
 /// Maximum size of a response.
 const MAX_RESPONSE_BYTES: usize = 1 << 30;

@@ -5,7 +5,8 @@
 
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
 use hashbrown::HashMap;
@@ -17,7 +18,7 @@ use prometheus_client::metrics::counter::Counter;
 use tailwater_model::LogId;
 use tailwater_wire::log::{LogError, LogFuture, LogReader};
 use tailwater_wire::peer::{ForwardedPush, PushResponse, ReplicationStart};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tonic::body::Body;
 use tower_service::Service;
@@ -30,9 +31,12 @@ use super::replication::ReplicationCall;
 use super::requests::decode_log_id;
 use super::{
     CLUSTER_HEADER, CONNECT_TIMEOUT, CONNECTION_WINDOW_BYTES, Connect, KEEPALIVE_TIMEOUT, MAX_FOLLOWS, MAX_FRAME_BYTES,
-    MAX_MESSAGE_BYTES, MAX_PUSH_BYTES, MAX_RESET_STREAMS, MAX_SEND_BUFFER_BYTES, OWNER_HEADER, RECONNECT_BACKOFF,
+    MAX_MESSAGE_BYTES, MAX_RESET_STREAMS, MAX_SEND_BUFFER_BYTES, OWNER_HEADER, PROTOCOL_HEADER, RECONNECT_BACKOFF,
     REQUEST_ID_HEADER, RpcMetrics, STREAM_WINDOW_BYTES, cluster_header, errors, proto,
 };
+
+/// Value of [`PROTOCOL_HEADER`] in calls. All members understand this version.
+static SENT_PROTOCOL: HeaderValue = HeaderValue::from_static("1");
 
 /// Known peers by address. [`Peers::retain`] removes former members.
 pub struct Peers {
@@ -59,8 +63,8 @@ impl Peers {
                 connect: Arc::clone(&self.connect),
                 cluster: self.cluster.clone(),
                 metrics: self.metrics.clone(),
-                connection: Arc::new(Mutex::new(ConnectionState::None)),
-                follows: Arc::new(Semaphore::new(MAX_FOLLOWS)),
+                connection: Connection::new(),
+                further_connections: Mutex::default(),
             })
         });
         Arc::clone(peer)
@@ -79,8 +83,34 @@ pub struct Peer {
     connect: Arc<dyn Connect>,
     cluster: HeaderValue,
     pub(super) metrics: RpcMetrics,
-    connection: Arc<Mutex<ConnectionState>>,
-    pub(super) follows: Arc<Semaphore>,
+    connection: Arc<Connection>,
+    /// Connections for follows beyond [`MAX_FOLLOWS`]. Each closes with its last follow.
+    further_connections: Mutex<Vec<Weak<Connection>>>,
+}
+
+/// A connection to a peer, opened on demand.
+struct Connection {
+    state: Mutex<ConnectionState>,
+    follows: AtomicUsize,
+}
+
+impl Connection {
+    fn new() -> Arc<Self> {
+        Arc::new(Self { state: Mutex::new(ConnectionState::None), follows: AtomicUsize::new(0) })
+    }
+}
+
+/// Place of a follow on a connection, counted until it is dropped.
+pub(super) struct FollowSlot {
+    connection: Arc<Connection>,
+    metrics: RpcMetrics,
+}
+
+impl Drop for FollowSlot {
+    fn drop(&mut self) {
+        self.connection.follows.fetch_sub(1, Ordering::Relaxed);
+        self.metrics.follows.dec();
+    }
 }
 
 /// Result of a connection attempt, or `None` while it is in progress.
@@ -134,23 +164,31 @@ impl Peer {
         })
     }
 
-    /// Sends a push to be stored by the peer.
+    /// Sends a push to be stored by the peer. The response is 413 if it exceeds the peer's limit.
     ///
     /// # Errors
-    /// The peer may or may not have stored the push. A push above [`MAX_PUSH_BYTES`] is never sent.
+    /// The peer may or may not have stored the push.
     pub fn push(self: &Arc<Self>, push: ForwardedPush) -> LogFuture<PushResponse> {
         let peer = Arc::clone(self);
         Box::pin(async move {
             let description = peer.description();
-            if push.body.len() > MAX_PUSH_BYTES {
-                let reason = format!("{description}: a push of {} bytes is too large to forward", push.body.len());
-                return Err(LogError::Unavailable { log: NO_LOG, reason });
-            }
+            let bytes = push.body.len();
             let mut client =
                 peer.host_client().await.map_err(|reason| peer.unavailable(&description, NO_LOG, &reason))?;
             let push = proto::ForwardedPush { tenant: push.tenant.to_string(), body: push.body };
-            let response =
-                client.push(push).await.map_err(|status| peer.call_error(&status, NO_LOG, &description))?.into_inner();
+            let response = match client.push(push).await {
+                Ok(response) => response.into_inner(),
+                // The peer has read no more than the length of the message.
+                Err(status) if status.code() == tonic::Code::OutOfRange && status.details().is_empty() => {
+                    let message = format!(
+                        "the push has {bytes} bytes compressed, more than the {description} takes from another member, \
+                         and nothing of it is stored; send smaller pushes ({})",
+                        status.message()
+                    );
+                    return Ok(PushResponse { status: 413, message, refused_lines: 0 });
+                }
+                Err(status) => return Err(peer.call_error(&status, NO_LOG, &description)),
+            };
             let status = u16::try_from(response.status).unwrap_or(500);
             Ok(PushResponse { status, message: response.message, refused_lines: response.refused_lines })
         })
@@ -201,16 +239,36 @@ impl Peer {
     }
 
     pub(super) async fn host_client(&self) -> Result<HostClient<PeerChannel>, Arc<str>> {
-        let client = HostClient::with_origin(self.channel().await?, self.origin());
+        let client = HostClient::with_origin(self.channel(&self.connection).await?, self.origin());
         Ok(client.max_decoding_message_size(MAX_MESSAGE_BYTES))
     }
 
-    /// Returns a client for reads. With `owned_log`, the peer refuses calls unless it owns the log.
+    /// Reserves a place for a follow on the first connection that has one.
+    pub(super) fn follow_slot(&self) -> FollowSlot {
+        let mut further = self.further_connections.lock();
+        further.retain(|connection| connection.strong_count() > 0);
+        let has_room = |connection: &Arc<Connection>| connection.follows.load(Ordering::Relaxed) < MAX_FOLLOWS;
+        let mut open = std::iter::once(Arc::clone(&self.connection)).chain(further.iter().filter_map(Weak::upgrade));
+        let found = open.find(has_room);
+        let connection = found.unwrap_or_else(|| {
+            let connection = Connection::new();
+            further.push(Arc::downgrade(&connection));
+            connection
+        });
+        connection.follows.fetch_add(1, Ordering::Relaxed);
+        self.metrics.follows.inc();
+        FollowSlot { connection, metrics: self.metrics.clone() }
+    }
+
+    /// Returns a client for reads, or for the follow that has `slot`. With `owned_log`, the peer
+    /// refuses calls unless it owns the log.
     pub(super) async fn node_client(
         &self,
         owned_log: Option<HeaderValue>,
+        slot: Option<&FollowSlot>,
     ) -> Result<NodeClient<PeerChannel>, Arc<str>> {
-        let channel = PeerChannel { owned_log, ..self.channel().await? };
+        let connection = slot.map_or(&self.connection, |slot| &slot.connection);
+        let channel = PeerChannel { owned_log, ..self.channel(connection).await? };
         let client = NodeClient::with_origin(channel, self.origin());
         Ok(client.max_decoding_message_size(MAX_MESSAGE_BYTES))
     }
@@ -221,16 +279,16 @@ impl Peer {
     }
 
     /// Returns the open connection, or waits for a new one.
-    async fn channel(&self) -> Result<PeerChannel, Arc<str>> {
+    async fn channel(&self, connection: &Arc<Connection>) -> Result<PeerChannel, Arc<str>> {
         self.metrics.calls.inc();
-        let mut attempt = match self.channel_or_attempt()? {
+        let mut attempt = match self.channel_or_attempt(connection)? {
             Ok(channel) => return Ok(channel),
             Err(attempt) => attempt,
         };
         let result = match attempt.wait_for(Option::is_some).await.map(|result| (*result).clone()) {
             Ok(Some(result)) => result,
             _ => {
-                let mut connection = self.connection.lock();
+                let mut connection = connection.state.lock();
                 if matches!(&*connection, ConnectionState::Connecting(open) if open.same_channel(&attempt)) {
                     *connection = ConnectionState::None;
                 }
@@ -246,8 +304,11 @@ impl Peer {
 
     /// Returns the open connection or the connection attempt in progress. Fails if the last attempt
     /// has just failed.
-    fn channel_or_attempt(&self) -> Result<Result<PeerChannel, watch::Receiver<ConnectResult>>, Arc<str>> {
-        let mut connection = self.connection.lock();
+    fn channel_or_attempt(
+        &self,
+        shared: &Arc<Connection>,
+    ) -> Result<Result<PeerChannel, watch::Receiver<ConnectResult>>, Arc<str>> {
+        let mut connection = shared.state.lock();
         match &*connection {
             ConnectionState::Up { sender, .. } if !sender.is_closed() => {
                 return Ok(Ok(self.new_channel(sender.clone())));
@@ -266,7 +327,7 @@ impl Peer {
         *connection = ConnectionState::Connecting(attempt.clone());
         let (connect, address) = (Arc::clone(&self.connect), self.address);
         let (received, sent) = (self.metrics.received.clone(), self.metrics.sent.clone());
-        let weak_connection = Arc::downgrade(&self.connection);
+        let weak_connection = Arc::downgrade(shared);
         tokio::spawn(async move {
             let result = match timeout(CONNECT_TIMEOUT, open(&*connect, address, received, sent)).await {
                 Ok(result) => result.map_err(Arc::from),
@@ -274,7 +335,7 @@ impl Peer {
             };
             // The peer may have been removed in the meantime.
             if let Some(connection) = weak_connection.upgrade() {
-                *connection.lock() = match &result {
+                *connection.state.lock() = match &result {
                     Ok(sender) => ConnectionState::Up { sender: sender.clone(), since: Instant::now() },
                     Err(reason) => ConnectionState::Failed { reason: Arc::clone(reason), failed_at: Instant::now() },
                 };
@@ -339,6 +400,7 @@ impl Service<http::Request<Body>> for PeerChannel {
 
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
         request.headers_mut().insert(CLUSTER_HEADER, self.cluster.clone());
+        request.headers_mut().insert(PROTOCOL_HEADER, SENT_PROTOCOL.clone());
         if let Some(log) = &self.owned_log {
             request.headers_mut().insert(OWNER_HEADER, log.clone());
         }

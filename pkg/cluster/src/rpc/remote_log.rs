@@ -13,16 +13,15 @@ use tailwater_wire::log::{
     PatternsRequest, ReadChunk, ReadRequest, SampledSeries, SamplesRequest, SelectRequest, SelectedLines,
     SeriesRequest, StateRequest, Stats, StreamVolume, VolumeRequest,
 };
-use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Response, Status, Streaming};
 
 use super::chunks::{ChunkAssembler, ReassemblyError};
 use super::lines::LineReader;
-use super::peer::{Peer, PeerChannel};
+use super::peer::{FollowSlot, Peer, PeerChannel};
 use super::proto::node_client::NodeClient;
 use super::proto::record::What;
 use super::responses::{self, ResponseBuilder};
-use super::{DecodeError, MAX_EVENT_BYTES, MAX_FOLLOWS, MAX_RESPONSE_BYTES, RpcMetrics, errors, proto, requests};
+use super::{DecodeError, MAX_EVENT_BYTES, MAX_RESPONSE_BYTES, errors, proto, requests};
 
 /// Allowance for the encoding of samples, in addition to twice the requested limit.
 const SAMPLES_MARGIN_BYTES: usize = 16 << 20;
@@ -62,7 +61,7 @@ impl RemoteLog {
 
     async fn client(&self) -> Result<NodeClient<PeerChannel>, LogError> {
         self.peer
-            .node_client(self.owned_log.clone())
+            .node_client(self.owned_log.clone(), None)
             .await
             .map_err(|reason| self.peer.unavailable(&self.description, self.log, &reason))
     }
@@ -196,19 +195,7 @@ struct OpenFollow {
     reader: LineReader,
     /// Received parts of an incomplete event.
     parts: BytesMut,
-    _guard: FollowPermit,
-}
-
-/// Counts a follow against the maximum of its peer until dropped.
-struct FollowPermit {
-    metrics: RpcMetrics,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl Drop for FollowPermit {
-    fn drop(&mut self) {
-        self.metrics.follows.dec();
-    }
+    _slot: FollowSlot,
 }
 
 impl RemoteFollow {
@@ -233,20 +220,12 @@ impl RemoteFollow {
             remote.peer.metrics.errors.inc();
             format!("{}: {reason}", remote.description)
         };
-        let permit = Arc::clone(&remote.peer.follows).try_acquire_owned();
-        let permit = permit.map_err(|_| failed(&format!("more than {MAX_FOLLOWS} follows of one node")))?;
-        remote.peer.metrics.follows.inc();
-        let guard = FollowPermit { metrics: remote.peer.metrics.clone(), _permit: permit };
-        let mut client = remote.peer.node_client(remote.owned_log.clone()).await.map_err(|reason| failed(&reason))?;
+        let slot = remote.peer.follow_slot();
+        let client = remote.peer.node_client(remote.owned_log.clone(), Some(&slot)).await;
+        let mut client = client.map_err(|reason| failed(&reason))?;
         let response = client.follow(requests::encode_follow(remote.log, &request)).await;
         let events = response.map_err(|status| failed(&errors::status_reason(&status)))?.into_inner();
-        Ok(Box::new(OpenFollow {
-            remote,
-            events,
-            reader: LineReader::default(),
-            parts: BytesMut::new(),
-            _guard: guard,
-        }))
+        Ok(Box::new(OpenFollow { remote, events, reader: LineReader::default(), parts: BytesMut::new(), _slot: slot }))
     }
 }
 

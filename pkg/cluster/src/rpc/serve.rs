@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * At most [`MAX_CONNECTIONS`] connections are open.
-//! * Calls for other clusters are refused before they are decoded.
+//! * Calls for other clusters, and those of a newer protocol, are refused before they are decoded.
 //! * On shutdown, follows and replication end at once. Other calls have [`SHUTDOWN_TIMEOUT`] to
 //!   complete.
 
@@ -30,10 +30,11 @@ use super::proto::node_server::NodeServer;
 use super::queries::CompiledQueries;
 use super::service::{Services, shutdown_started};
 use super::{
-    CLUSTER_HEADER, Io, KEEPALIVE_TIMEOUT, MAX_FRAME_BYTES, MAX_MESSAGE_BYTES, MAX_PUSH_BYTES, MAX_RESET_STREAMS,
-    MAX_SEND_BUFFER_BYTES, MAX_STREAMS, OWNER_HEADER, SERVER_CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES,
-    cluster_header,
+    CLUSTER_HEADER, Io, KEEPALIVE_TIMEOUT, MAX_FRAME_BYTES, MAX_MESSAGE_BYTES, MAX_RESET_STREAMS,
+    MAX_SEND_BUFFER_BYTES, MAX_STREAMS, OWNER_HEADER, PROTOCOL_HEADER, SERVER_CONNECTION_WINDOW_BYTES,
+    STREAM_WINDOW_BYTES, cluster_header,
 };
+use crate::PROTOCOL_VERSION;
 
 /// Maximum number of open connections. Further ones are closed.
 const MAX_CONNECTIONS: usize = 1024;
@@ -93,12 +94,18 @@ fn routes(client_routes: Routes, services: Services, cluster_id: &str) -> Routes
     let ours = cluster_header(cluster_id);
     let check = move |request: Request<()>| {
         let theirs = request.metadata().as_ref().get(CLUSTER_HEADER).map(http::HeaderValue::as_bytes);
-        if theirs == Some(ours.as_bytes()) {
-            Ok(request)
-        } else {
-            Err(Status::failed_precondition("it is of another cluster"))
+        if theirs != Some(ours.as_bytes()) {
+            return Err(Status::failed_precondition("it is of another cluster"));
         }
+        let version = request.metadata().get(PROTOCOL_HEADER).map_or(Ok("1"), |version| version.to_str());
+        if !version.is_ok_and(|version| version.parse().is_ok_and(|version: u32| version <= PROTOCOL_VERSION)) {
+            let text =
+                format!("it understands protocol version {PROTOCOL_VERSION} and the call has a newer one; upgrade it");
+            return Err(Status::failed_precondition(text));
+        }
+        Ok(request)
     };
+    let max_push_bytes = services.host.max_push_bytes().saturating_add(MAX_PUSH_HEADER_BYTES);
     let host = Arc::clone(&services.host);
     let check_owner = {
         let check = check.clone();
@@ -110,7 +117,7 @@ fn routes(client_routes: Routes, services: Services, cluster_id: &str) -> Routes
         }
     };
     let node = NodeServer::new(services.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
-    let host = HostServer::new(services).max_decoding_message_size(MAX_PUSH_BYTES + MAX_PUSH_HEADER_BYTES);
+    let host = HostServer::new(services).max_decoding_message_size(max_push_bytes);
     let node = InterceptedService::new(node, check_owner);
     client_routes.add_service(node).add_service(InterceptedService::new(host, check)).prepare()
 }

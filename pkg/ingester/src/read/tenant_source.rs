@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use tailwater_model::{LogId, Seq, SeqRange};
+use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
 use tailwater_store::block_reader::BlockReader;
 use tailwater_store::deletes::Deletion;
 use tailwater_store::scan::{EntrySource, Unit};
@@ -71,6 +71,15 @@ impl EntrySource for TenantSource {
 
     fn deletions(&self) -> Result<Arc<[Deletion]>, LogError> {
         let Some(history) = &self.history else { return Ok(Arc::default()) };
-        history.deletions(&self.account.tenant, self.log.id())
+        let active = history.deletions(&self.account.tenant, self.log.id())?;
+        let Some(deletes) = history.deletes() else { return Ok(active) };
+        let unflushed_since = self.log.flushed_until();
+        // A caller with an outdated boundary also reads batches that have just been flushed.
+        let reads_flushed = matches!(self.scope, ReadScope::LogOnly { after } if after < self.log.flushed_through());
+        Ok(deletes.with_backlog(
+            &self.account.tenant,
+            active,
+            if reads_flushed { Timestamp::MIN } else { unflushed_since },
+        ))
     }
 }

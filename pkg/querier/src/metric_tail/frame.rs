@@ -71,7 +71,7 @@ pub(super) fn encode_step(
 fn error_type(error: &Error) -> &'static str {
     match error.kind() {
         ErrorKind::BadRequest => "execution",
-        ErrorKind::Unavailable => "unavailable",
+        ErrorKind::Unavailable | ErrorKind::Overloaded => "unavailable",
         ErrorKind::Internal => "internal",
         ErrorKind::Timeout => "timeout",
     }

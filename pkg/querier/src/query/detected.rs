@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tailwater_golang::number;
 use tailwater_logql::fields::{Field, FieldCollector, ValueCollector};
-use tailwater_wire::log::SeriesRequest;
+use tailwater_wire::log::{Partial, SeriesRequest};
 
 use crate::{Error, LogsRequest, MetaRequest, Querier, run_blocking};
 
@@ -29,7 +29,8 @@ impl Querier {
     ///
     /// # Errors
     /// As [`Querier::labels`].
-    pub async fn detected_labels(&self, request: &MetaRequest) -> Result<Vec<DetectedLabel>, Error> {
+    pub async fn detected_labels(&self, request: &MetaRequest) -> Result<Partial<Vec<DetectedLabel>>, Error> {
+        let mut warnings = Vec::new();
         let mut labels: BTreeMap<String, BTreeSet<Box<str>>> = BTreeMap::new();
         for (tenant, matchers) in self.selectors_by_tenant(request)? {
             let log_request = SeriesRequest {
@@ -39,9 +40,8 @@ impl Querier {
                 start: request.start,
                 end: request.end,
             };
-            // The response has no place for warnings, as in Loki.
             for (name, value) in
-                self.streams(&log_request, &mut Vec::new()).await?.iter().flat_map(|stream| stream.iter())
+                self.streams(&log_request, &mut warnings).await?.iter().flat_map(|stream| stream.iter())
             {
                 match labels.get_mut(name) {
                     Some(values) => drop(values.insert(value.into())),
@@ -51,37 +51,42 @@ impl Querier {
         }
         labels.retain(|name, values| is_useful_filter(name, values));
         let label = |(name, values): (String, BTreeSet<_>)| DetectedLabel { name, cardinality: values.len() as u64 };
-        Ok(labels.into_iter().map(label).collect())
+        Ok(Partial { value: labels.into_iter().map(label).collect(), warnings })
     }
 
     /// Returns at most `limit` fields of the lines of a query, sorted by name.
     ///
     /// # Errors
     /// As [`Querier::select_logs`].
-    pub async fn detected_fields(&self, request: LogsRequest, limit: usize) -> Result<Vec<Field>, Error> {
-        let lines = self.select_logs(request).await?.lines;
+    pub async fn detected_fields(&self, request: LogsRequest, limit: usize) -> Result<Partial<Vec<Field>>, Error> {
+        let found = self.select_logs(request).await?;
         let mut fields = FieldCollector::new(limit);
-        for slice in lines.chunks(LINES_PER_YIELD) {
+        for slice in found.lines.chunks(LINES_PER_YIELD) {
             run_blocking(|| slice.iter().for_each(|(line, text)| fields.add(&line.labels, text)));
             tokio::task::yield_now().await;
         }
-        Ok(fields.finish())
+        Ok(Partial { value: fields.finish(), warnings: found.warnings })
     }
 
     /// Returns at most `limit` values of a field in the lines of a query, sorted.
     ///
     /// # Errors
     /// As [`Querier::select_logs`].
-    pub async fn field_values(&self, request: LogsRequest, name: &str, limit: usize) -> Result<Vec<String>, Error> {
-        let lines = self.select_logs(request).await?.lines;
+    pub async fn field_values(
+        &self,
+        request: LogsRequest,
+        name: &str,
+        limit: usize,
+    ) -> Result<Partial<Vec<String>>, Error> {
+        let found = self.select_logs(request).await?;
         let mut values = ValueCollector::new(name, limit);
-        for slice in lines.chunks(LINES_PER_YIELD) {
+        for slice in found.lines.chunks(LINES_PER_YIELD) {
             if !run_blocking(|| slice.iter().all(|(line, text)| values.add(&line.labels, text))) {
                 break;
             }
             tokio::task::yield_now().await;
         }
-        Ok(values.finish())
+        Ok(Partial { value: values.finish(), warnings: found.warnings })
     }
 }
 

@@ -30,6 +30,7 @@ use crate::resume::TokenCodec;
 use crate::tail::catch_up::LostRange;
 use crate::tail::checkpoint::Checkpoint;
 use crate::tail::delivered::{PortableCheckpoint, SourceKey};
+use crate::tail::follow_budget::FollowReservation;
 use crate::tail::follower::{FollowerEvent, LogFollowers};
 use crate::tail::frame_buffer::{Frame, FrameBuffer};
 use crate::tail::merge::{MergeCounts, MergedBatch, Merger, PendingLine};
@@ -94,10 +95,12 @@ pub(crate) struct Feed {
     feeds: Weak<Feeds>,
     metrics: Metrics,
     next_session: AtomicU64,
+    _follows: FollowReservation,
 }
 
 /// Dependencies and limits of a feed.
 pub(crate) struct FeedOptions {
+    pub(crate) follows: FollowReservation,
     pub(crate) log_set: LogSetWatch,
     /// True once feeds should end.
     pub(crate) closing: watch::Receiver<bool>,
@@ -160,6 +163,7 @@ impl Feed {
             feeds,
             metrics: options.metrics,
             next_session: AtomicU64::new(1),
+            _follows: options.follows,
         }))
     }
 

@@ -4,6 +4,7 @@ pub(crate) mod catch_up;
 pub(crate) mod checkpoint;
 pub(crate) mod delivered;
 pub(crate) mod feed;
+pub(crate) mod follow_budget;
 pub(crate) mod follower;
 pub(crate) mod frame_buffer;
 pub(crate) mod history;

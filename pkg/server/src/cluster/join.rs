@@ -14,20 +14,21 @@ use serde_json::json;
 use tailwater_cluster::rpc::{self, Connect, Io, Peers, RpcMetrics, ServeMetrics};
 use tailwater_cluster::{
     Directory, DirectoryMetrics, Logs, Members, Membership, MembershipConfig, MembershipMetrics, Replicator,
-    ReplicatorMetrics, Secret, generation,
+    ReplicatorMetrics, Secret, SharedStorage, generation,
 };
-use tailwater_querier::LogSet;
+use tailwater_querier::{LogCoverage, LogSet};
 use tailwater_store::block_reader::BlockReader;
 use tailwater_wire::log::BlockStore;
 use tailwater_wire::peer::{PeerService, ReplicationSource};
 use tokio::sync::watch;
 
 use super::forward::{ForwardError, ForwardTarget};
+use super::roster_sync::{OwnLog, RosterSync};
 use super::{ClusterHandles, Dialer, JoinOptions};
 use crate::{Error, request_id};
 
-/// Interval at which the set of local logs is announced. Replicas are created and deleted at any
-/// time.
+/// Interval at which the set of local logs is announced, if there are replicas. They are created
+/// and deleted at any time.
 const LOGS_REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Joins the cluster with the state `Joining`. Later states are set with
@@ -58,7 +59,9 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     };
     let membership = Membership::start(config, gossip.clone()).await.map_err(unusable)?;
     membership.set_logs(host.logs());
-    tokio::spawn(publish_logs(Arc::downgrade(&membership), Arc::downgrade(&host)));
+    if options.replication_factor > 1 && options.ingester.is_some() {
+        tokio::spawn(publish_logs(Arc::downgrade(&membership), Arc::downgrade(&host)));
+    }
     let has_logs = Arc::downgrade(&host);
 
     let (closing, mut closed) = watch::channel(false);
@@ -76,11 +79,15 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         shutdown,
     ));
 
-    let peers = Peers::new(Arc::new(options.dialer), options.cluster_id, calls.clone());
+    let peers = Peers::new(Arc::new(options.dialer), options.cluster_id.clone(), calls.clone());
     let members = membership.members();
     let (log_transport, certain) = (Arc::clone(&peers) as _, !options.allow_partial);
-    let directory = Directory::new(members.clone(), me.name.clone(), certain, host, log_transport, logs.clone());
-    let replicator = options.ingester.filter(|_| options.replication_factor > 1).map(|ingester| {
+    let (history, objects) = options.blocks.unzip();
+    let storage =
+        history.clone().map(|blocks| SharedStorage { roster: watch::Sender::default(), blocks: Arc::new(blocks) });
+    let directory =
+        Directory::new(members.clone(), me.name.clone(), certain, host, log_transport, storage.clone(), logs.clone());
+    let replicator = options.ingester.clone().filter(|_| options.replication_factor > 1).map(|ingester| {
         let (replication_source, replica_transport) = (ingester as Arc<dyn ReplicationSource>, Arc::clone(&peers) as _);
         let (members, me) = (members.clone(), membership.me());
         Arc::new(Replicator::start(
@@ -95,8 +102,14 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
 
     tokio::spawn(forget_peers(members.clone(), Arc::downgrade(&peers)));
 
+    let roster = storage.zip(objects).map(|(storage, objects)| {
+        let own =
+            options.ingester.map(|ingester| OwnLog { ingester, replicator: replicator.as_ref().map(Arc::downgrade) });
+        let (directory, membership) = (Arc::clone(&directory), Arc::clone(&membership));
+        RosterSync::start(storage.roster, (objects, options.cluster_id), directory, membership, own)
+    });
     let nodes: Arc<dyn LogSet> =
-        Arc::new(ClusterLogSet { directory: Arc::clone(&directory), history: options.history });
+        Arc::new(ClusterLogSet { directory: Arc::clone(&directory), history, roster: roster.clone() });
     let pick_target = {
         let (directory, peers) = (directory, peers);
         Box::new(move || forward_target(&directory, &peers))
@@ -114,6 +127,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     Ok(ClusterHandles {
         members,
         nodes,
+        roster: roster.clone(),
         pick_target,
         set_state: Box::new(move |state| {
             // Once the state is `Active`, the other members treat the announced set of logs as
@@ -125,7 +139,11 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         }),
         leave: Box::new(move || {
             let (membership, closing, replicator) = (Arc::clone(&membership), closing.clone(), replicator.clone());
+            let roster = roster.clone();
             Box::pin(async move {
+                if let Some(roster) = roster {
+                    roster.leave().await;
+                }
                 membership.leave().await;
                 closing.send_replace(true);
                 drop(replicator);
@@ -171,11 +189,16 @@ async fn publish_logs(membership: Weak<Membership>, host: Weak<dyn PeerService>)
 struct ClusterLogSet {
     directory: Arc<Directory>,
     history: Option<BlockReader>,
+    roster: Option<Arc<RosterSync>>,
 }
 
 impl LogSet for ClusterLogSet {
     fn logs(&self) -> watch::Receiver<Logs> {
         self.directory.logs()
+    }
+
+    fn coverage(&self) -> LogCoverage {
+        self.roster.as_ref().map_or(LogCoverage::Unverified, |roster| roster.coverage())
     }
 
     fn blocks(&self) -> Option<Arc<dyn BlockStore>> {

@@ -8,7 +8,7 @@
 //! * All replicas of an orphaned log are flushed, one after the other, because each may have
 //!   records that the others lack.
 //! * Delete requests are processed only up to a time before which all accepted lines of all logs
-//!   are in blocks. If the state of one log is unknown, none are processed.
+//!   are in blocks. While a log is away or may be unknown, none are processed.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -17,11 +17,14 @@ use std::time::Duration;
 use tailwater_cluster::{MemberState, Members};
 use tailwater_ingester::{FlusherConfig, ReplicaStore};
 use tailwater_model::{LogId, Timestamp};
-use tailwater_querier::LogSet;
+use tailwater_querier::{LogCoverage, LogSet};
 use tailwater_store::catalog::Catalog;
 use tailwater_wire::log::{LogError, LogReader, StateRequest};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
+
+use super::Cluster;
+use super::roster_sync::RosterSync;
 
 /// Interval at which replicas are checked for missing owners.
 const ADOPTION_INTERVAL: Duration = Duration::from_secs(2);
@@ -86,16 +89,18 @@ impl MaintenanceLeader {
         Timestamp(self.flushed_until.load(Ordering::Relaxed))
     }
 
-    /// Starts the background tasks. They end when the `MaintenanceLeader` is dropped.
+    /// Starts the background tasks. They end when the `MaintenanceLeader` is dropped. Logs are
+    /// asked at least once per `round_interval` of the compactor.
     pub(crate) fn start(
         self: &Arc<Self>,
-        members: watch::Receiver<Arc<Members>>,
-        name: String,
+        cluster: &Cluster,
         nodes: Arc<dyn LogSet>,
         orphans: Option<OrphanAdoption>,
+        round_interval: Duration,
     ) {
-        self.view.get_or_init(|| ClusterView { members, name });
-        tokio::spawn(update_flushed_until(Arc::downgrade(self), Arc::clone(&nodes)));
+        self.view.get_or_init(|| ClusterView { members: cluster.members.clone(), name: cluster.local.name.clone() });
+        let interval = round_interval.clamp(ADOPTION_INTERVAL, STATE_POLL_INTERVAL);
+        tokio::spawn(update_flushed_until(Arc::downgrade(self), Arc::clone(&nodes), cluster.roster.clone(), interval));
         if let Some(orphans) = orphans {
             tokio::spawn(adopt_orphaned_logs(Arc::downgrade(self), nodes, orphans));
         }
@@ -103,11 +108,21 @@ impl MaintenanceLeader {
 }
 
 /// Updates [`MaintenanceLeader::flushed_until`] while this process is the leader.
-async fn update_flushed_until(maintenance: Weak<MaintenanceLeader>, nodes: Arc<dyn LogSet>) {
+async fn update_flushed_until(
+    maintenance: Weak<MaintenanceLeader>,
+    nodes: Arc<dyn LogSet>,
+    roster: Option<Arc<RosterSync>>,
+    interval: Duration,
+) {
+    // The replica that answers for an orphaned log may lack lines.
+    let is_certain = || {
+        !matches!(nodes.coverage(), LogCoverage::Unknown(_))
+            && roster.iter().all(|roster| roster.away_logs().is_empty())
+    };
     loop {
         let Some(is_leader) = maintenance.upgrade().map(|maintenance| maintenance.is_leader()) else { return };
         if is_leader {
-            let all = nodes.logs().borrow().to_vec();
+            let all = if is_certain() { nodes.logs().borrow().to_vec() } else { Vec::new() };
             let mut flushed_until = Timestamp::MAX;
             for node in all {
                 flushed_until = flushed_until.min(log_flushed_until(node.as_ref()).await.unwrap_or(Timestamp::MIN));
@@ -118,7 +133,7 @@ async fn update_flushed_until(maintenance: Weak<MaintenanceLeader>, nodes: Arc<d
                 Ordering::Relaxed,
             );
         }
-        tokio::time::sleep(STATE_POLL_INTERVAL).await;
+        tokio::time::sleep(interval).await;
     }
 }
 
@@ -218,10 +233,12 @@ mod tests {
             state,
             zone: None,
             version: String::new(),
+            protocol: 1,
             http: String::new(),
             grpc: at,
             gossip: at,
             logs: logs.iter().map(|log| LogId::from_u128(*log)).collect(),
+            flushed: None,
             alive,
         }
     }

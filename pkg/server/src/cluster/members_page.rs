@@ -1,5 +1,5 @@
 //! `/ring` and `/memberlist`: the members of the cluster as this process sees them, as JSON or as
-//! an HTML page.
+//! an HTML page. `DELETE /ring` gives up a member.
 //!
 //! Invariant: text from other members is always escaped in HTML.
 
@@ -11,9 +11,10 @@ use axum::http::header::ACCEPT;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
-use tailwater_cluster::{Member, MemberState};
+use tailwater_cluster::{AwayLog, Member, MemberState};
 
 use super::Cluster;
+use super::roster_sync::ForgetError;
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::form::Form;
@@ -50,6 +51,34 @@ pub(crate) async fn members(State(app): State<Arc<App>>, uri: Uri, headers: Head
     response
 }
 
+/// `DELETE /ring?member=NAME`: queries and delete requests stop waiting for a member that is away.
+pub(crate) async fn forget(State(app): State<Arc<App>>, uri: Uri, headers: HeaderMap) -> Response {
+    let result = async {
+        let form = Form::parse(b"", &query_string(&uri, &headers)).map_err(ApiError::bad_request)?;
+        let name = Some(form.get("member")).filter(|name| !name.is_empty());
+        let name = name.ok_or_else(|| ApiError::bad_request("the parameter member must name the member to give up"))?;
+        let roster = app.cluster.as_ref().and_then(|cluster| cluster.roster.as_ref());
+        let alone =
+            || ApiError::new(StatusCode::CONFLICT, "this server is not a member of a cluster that stores lines");
+        let logs = roster.ok_or_else(alone)?.forget(name).await.map_err(|error| {
+            let status = match error {
+                ForgetError::ReadOnly | ForgetError::Running(_) => StatusCode::CONFLICT,
+                ForgetError::Unknown(_) => StatusCode::NOT_FOUND,
+                ForgetError::NotStored(..) => StatusCode::SERVICE_UNAVAILABLE,
+            };
+            ApiError::new(status, error.to_string())
+        })?;
+        let logs: Vec<_> =
+            logs.iter().map(|(log, abandoned)| json!({"log": log.to_string(), "abandoned": abandoned})).collect();
+        Ok(response::ok("application/json", json!({"member": name, "logs": logs}).to_string()))
+    };
+    result.await.unwrap_or_else(|error: ApiError| error.with_newline().into_response())
+}
+
+fn away_logs(cluster: &Cluster) -> Vec<AwayLog> {
+    cluster.roster.as_ref().map(|roster| roster.away_logs()).unwrap_or_default()
+}
+
 /// Browsers accept both formats and get HTML.
 fn prefers_json(accept: &HeaderValue) -> bool {
     accept.to_str().is_ok_and(|accept| accept.contains("application/json") && !accept.contains("text/html"))
@@ -61,6 +90,7 @@ fn to_json(cluster: Option<&Cluster>) -> String {
     json!({
         "cluster": { "name": local.cluster_id, "me": local.name, "replication_factor": local.replication_factor },
         "members": cluster.members.borrow().members,
+        "away_logs": away_logs(cluster),
         "replication": cluster.replication_state.as_ref().map(|replication_state| replication_state()),
     })
     .to_string()
@@ -98,6 +128,19 @@ fn table(page: &mut String, cluster: &Cluster) {
     );
     for member in &members.members {
         row(page, member, member.name == local.name);
+    }
+    page.push_str("</table>");
+    let logs = away_logs(cluster);
+    if logs.is_empty() {
+        return;
+    }
+    page.push_str(
+        "<h2>Logs without their owner</h2><p>They may have lines that are not in blocks. Start the members that are away, \
+         or give them up: <code>tailwater cluster forget NAME</code></p><table><tr><th>log<th>away<th>running</tr>",
+    );
+    for AwayLog { log, away, running } in logs {
+        let (away, running) = (escape(&away.join(", ")), escape(&running.join(", ")));
+        let _written = write!(page, "<tr><td><code>{log}</code><td class=\"away\">{away}<td>{running}</tr>");
     }
     page.push_str("</table>");
 }

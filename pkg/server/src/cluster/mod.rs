@@ -11,6 +11,8 @@ mod join;
 pub(crate) mod maintenance;
 pub(crate) mod members_page;
 pub(crate) mod peer_service;
+mod roster_file;
+pub(crate) mod roster_sync;
 #[cfg(test)]
 mod tests;
 
@@ -26,6 +28,7 @@ use tailwater_ingester::Ingester;
 use tailwater_model::LogId;
 use tailwater_querier::LogSet;
 use tailwater_store::block_reader::BlockReader;
+use tailwater_store::objects::Objects;
 use tailwater_wire::log::LogReader as _;
 use tailwater_wire::peer::PeerService;
 use tokio::net::TcpListener;
@@ -33,8 +36,10 @@ use tokio::sync::watch;
 
 pub(crate) use self::connections::{Dialer, IncomingConnections};
 pub(crate) use self::join::join;
+use self::roster_sync::RosterSync;
 use crate::config::{Secret, Target};
 use crate::listener::bind;
+use crate::storage::Storage;
 use crate::tls::{self, Certificates};
 use crate::{Config, Error};
 
@@ -74,8 +79,8 @@ pub(crate) struct JoinOptions {
     pub(crate) allow_partial: bool,
     /// The ingester of this process, if it has one.
     pub(crate) ingester: Option<Arc<Ingester>>,
-    /// The reader of blocks.
-    pub(crate) history: Option<BlockReader>,
+    /// The reader of blocks, and their store. `None` if lines are in memory only.
+    pub(crate) blocks: Option<(BlockReader, Objects)>,
     /// Services for clients on the gRPC port.
     pub(crate) client_routes: axum::Router,
     /// Incoming gRPC connections.
@@ -90,6 +95,8 @@ pub(crate) struct ClusterHandles {
     pub(crate) members: watch::Receiver<Arc<Members>>,
     /// All logs of the cluster.
     pub(crate) nodes: Arc<dyn LogSet>,
+    /// `None` if lines are in memory only.
+    pub(crate) roster: Option<Arc<RosterSync>>,
     /// Selects the target of a forwarded push.
     pub(crate) pick_target: forward::PickTarget,
     /// Announces the state of this process.
@@ -122,6 +129,8 @@ pub(crate) struct Cluster {
     pub(crate) local: LocalMember,
     pub(crate) members: watch::Receiver<Arc<Members>>,
     pub(crate) replication_state: Option<Box<dyn Fn() -> Value + Send + Sync>>,
+    /// `None` if lines are in memory only.
+    pub(crate) roster: Option<Arc<RosterSync>>,
     set_state: Box<dyn Fn(MemberState) + Send + Sync>,
     leave: Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
 }
@@ -136,8 +145,7 @@ impl JoinOptions {
         config: &Config,
         http: SocketAddr,
         certificates: &Certificates,
-        ingester: Option<Arc<Ingester>>,
-        history: Option<BlockReader>,
+        storage: &Storage,
         client_routes: axum::Router,
     ) -> Result<(Self, LocalMember), Error> {
         let host = match config.server.grpc_listen_address.as_str() {
@@ -153,6 +161,7 @@ impl JoinOptions {
         certificates.add(tls.as_ref());
         certificates.add(calls.as_ref());
         let dialer = Dialer::new(calls, &config.cluster.tls.server_name).map_err(Error::tls)?;
+        let ingester = storage.ingester.clone();
         let own_log = ingester.as_ref().map(|ingester| ingester.log_id());
         let reached = addresses::AdvertisedAddresses::find(config, http, grpc).await?;
         let options = Self {
@@ -174,7 +183,7 @@ impl JoinOptions {
             replication_factor: config.common.replication_factor,
             allow_partial: config.querier.allow_partial,
             ingester,
-            history,
+            blocks: storage.history.clone().zip(storage.objects().cloned()),
             client_routes,
             incoming: IncomingConnections::new(listener, tls),
             dialer,
@@ -203,10 +212,12 @@ impl JoinOptions {
             state: MemberState::Joining,
             zone: self.zone.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            protocol: tailwater_cluster::PROTOCOL_VERSION,
             http: self.http.clone(),
             grpc: self.grpc,
             gossip: self.gossip_advertise,
             logs: self.own_log().into_iter().collect(),
+            flushed: None,
             alive: true,
         }
     }
@@ -220,15 +231,30 @@ impl Cluster {
         handles: ClusterHandles,
         registry: &mut Registry,
     ) -> (Self, Arc<dyn LogSet>, forward::PickTarget) {
-        let ClusterHandles { members, nodes, pick_target, set_state, leave, replication_state, register_metrics } =
-            handles;
+        let ClusterHandles {
+            members,
+            nodes,
+            roster,
+            pick_target,
+            set_state,
+            leave,
+            replication_state,
+            register_metrics,
+        } = handles;
         register_metrics(registry);
-        (Self { local, members, replication_state, set_state, leave }, nodes, pick_target)
+        (Self { local, members, replication_state, roster, set_state, leave }, nodes, pick_target)
     }
 
     /// Announces the state of this process.
     pub(crate) fn set_state(&self, state: MemberState) {
         (self.set_state)(state);
+    }
+
+    /// Prepares for the first push and query: see [`RosterSync::enter`].
+    pub(crate) async fn enter(&self, has_seeds: bool) {
+        if let Some(roster) = &self.roster {
+            roster.enter(has_seeds).await;
+        }
     }
 
     /// Leaves the cluster, within [`LEAVE_TIMEOUT`].

@@ -37,6 +37,10 @@ impl PeerService for LocalPeer {
         own.into_iter().chain(replicas).collect()
     }
 
+    fn max_push_bytes(&self) -> usize {
+        self.distributor.max_forwarded_size()
+    }
+
     fn push(&self, push: ForwardedPush) -> LogFuture<PushResponse> {
         let distributor = Arc::clone(&self.distributor);
         Box::pin(async move { Ok(distributor.push_forwarded(push).await) })

@@ -118,6 +118,7 @@ impl TestCluster {
         ClusterHandles {
             members: self.members.subscribe(),
             nodes: StaticLogSet::new(nodes),
+            roster: None,
             pick_target: Box::new(move || world.pick(&me)),
             set_state: Box::new(move |state| {
                 state_world.set(&state_name, |member| member.state = state);

@@ -80,7 +80,7 @@ pub(super) fn check_limit(limits: &Limits, name: &str) -> Result<(), String> {
 pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)> {
     let mut errors = Vec::new();
     let (ingester, wal, s3) = (&config.ingester, &config.ingester.wal, &config.storage.s3);
-    if !wal.enabled && wal.flush_on_shutdown {
+    if !wal.enabled && wal.flush_on_shutdown == Some(true) {
         let what = "without ingester.wal.enabled there are no blocks, so lines would be lost all the same; leave one of them out";
         errors.push(("ingester.wal.flush_on_shutdown", what.to_owned()));
     }

@@ -35,8 +35,8 @@ pub struct WalConfig {
     pub keep_mb: u32,
     /// Largest size of the log on disk in MiB. 0 means no limit.
     pub max_mb: u32,
-    /// Flush all lines to blocks during shutdown.
-    pub flush_on_shutdown: bool,
+    /// Flush all lines to blocks during shutdown. `None`: in a cluster with a shared store.
+    pub flush_on_shutdown: Option<bool>,
 }
 
 /// When written data is synced to disk, so that it survives a power failure. It always survives a
@@ -111,7 +111,7 @@ impl Default for WalConfig {
             segment_mb: 64,
             keep_mb: 512,
             max_mb: 0,
-            flush_on_shutdown: false,
+            flush_on_shutdown: None,
         }
     }
 }

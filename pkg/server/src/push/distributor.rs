@@ -2,9 +2,9 @@
 //!
 //! Invariants:
 //! * A push is stored here if possible. It is forwarded to another member if this process has no
-//!   ingester, is recovering its log, or is leaving the cluster. A forwarded push is never
+//!   ingester, is still starting, or is leaving the cluster. A forwarded push is never
 //!   forwarded again.
-//! * A push that no other member can take waits for the recovery. Its body counts towards
+//! * A push that no other member can take waits for the start. Its body counts towards
 //!   [`BodyMemory`] meanwhile.
 //! * Large pushes are decoded on a blocking thread, within the [`DecodeBudget`]. Small pushes are
 //!   decoded in place: a push of a thousand lines takes some hundred microseconds, which costs less
@@ -21,6 +21,7 @@ use tailwater_model::{Clock, TenantId};
 use tailwater_wire::compress::BodyLimits;
 use tailwater_wire::peer::{ForwardedPush, PushResponse};
 use tailwater_wire::push::{self, DecodedPush};
+use tokio::sync::watch;
 
 use super::outcome::PushOutcome;
 use crate::Config;
@@ -45,7 +46,10 @@ pub(crate) struct Distributor {
     body_memory: Arc<BodyMemory>,
     /// Set once this process has joined a cluster.
     forwarder: OnceLock<PushForwarder>,
-    leaving: AtomicBool,
+    /// True once the log is recovered, and other members can know of it.
+    started: watch::Sender<bool>,
+    /// True from then until the process leaves its cluster.
+    accepting: AtomicBool,
 }
 
 /// A decoded push on its way to an ingester.
@@ -74,7 +78,8 @@ impl Distributor {
             decode_budget: DecodeBudget::default(),
             body_memory: Arc::default(),
             forwarder: OnceLock::new(),
-            leaving: AtomicBool::new(false),
+            started: watch::Sender::new(false),
+            accepting: AtomicBool::new(false),
         })
     }
 
@@ -83,9 +88,20 @@ impl Distributor {
         self.forwarder.get_or_init(|| forwarder);
     }
 
+    /// Stores further pushes here.
+    pub(crate) fn start(&self) {
+        self.accepting.store(true, Ordering::SeqCst);
+        self.started.send_replace(true);
+    }
+
+    /// Returns true once [`Distributor::start`] has been called.
+    pub(crate) fn has_started(&self) -> bool {
+        self.accepting.load(Ordering::Relaxed) || *self.started.borrow()
+    }
+
     /// Forwards all further pushes, if this process is in a cluster.
     pub(crate) fn leave(&self) {
-        self.leaving.store(true, Ordering::Relaxed);
+        self.accepting.store(false, Ordering::SeqCst);
     }
 
     pub(crate) fn ingester(&self) -> Option<&Arc<Ingester>> {
@@ -95,6 +111,12 @@ impl Distributor {
     /// Largest body of a push as received, in bytes.
     pub(crate) fn max_body_size(&self) -> usize {
         self.decode_options.caps.max_body
+    }
+
+    /// Largest body of a forwarded push in bytes. Snappy enlarges random data by at most a sixth.
+    pub(crate) fn max_forwarded_size(&self) -> usize {
+        let decompressed = self.decode_options.caps.max_decompressed;
+        decompressed.saturating_add(decompressed / 6 + 32)
     }
 
     pub(crate) fn decode_budget(&self) -> &DecodeBudget {
@@ -108,18 +130,18 @@ impl Distributor {
     /// The ingester, unless pushes must be forwarded.
     fn accepting_ingester(&self) -> Option<&Arc<Ingester>> {
         let ingester = self.ingester.as_ref()?;
-        let must_forward =
-            self.forwarder.get().is_some() && (self.leaving.load(Ordering::Relaxed) || ingester.recovering().is_some());
+        let must_forward = self.forwarder.get().is_some() && !self.accepting.load(Ordering::Relaxed);
         (!must_forward).then_some(ingester)
     }
 
-    /// Waits up to [`RECOVERY_TIMEOUT`] while the log is recovered and no other member is ready.
+    /// Waits up to [`RECOVERY_TIMEOUT`] while the ingester starts and no other member is ready.
     pub(crate) async fn wait_for_recovery(&self) {
-        if let Some(ingester) = &self.ingester
-            && ingester.recovering().is_some()
+        if self.ingester.is_some()
+            && !self.has_started()
             && !self.forwarder.get().is_some_and(PushForwarder::has_target)
         {
-            let _in_time = tokio::time::timeout(RECOVERY_TIMEOUT, ingester.recovered()).await;
+            let mut started = self.started.subscribe();
+            drop(tokio::time::timeout(RECOVERY_TIMEOUT, started.wait_for(|is| *is)).await);
         }
     }
 

@@ -6,11 +6,11 @@ use std::time::Duration;
 use tailwater_logql::ast::Expr;
 use tailwater_logql::{parse_selector, syntax};
 use tailwater_querier::{LogsRequest, MetaRequest, run_blocking};
-use tailwater_wire::log::Direction;
+use tailwater_wire::log::{Direction, Partial};
 use tailwater_wire::response;
 
 use super::logs::{allowed_range, check_limits};
-use super::{QueryContext, label_in_path};
+use super::{QueryContext, label_in_path, with_warnings};
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::params::{FieldsParams, ordered_time_range, parse_step, time_range};
@@ -28,7 +28,9 @@ pub(crate) async fn detected_labels(app: Arc<App>, context: QueryContext) -> Res
     let Some((start, end)) = allowed_range(&context, start, end)? else { return Ok(response::detected_labels([])) };
     let request = MetaRequest { tenants: context.tenants.clone(), selectors, start, end };
     let found = app.querier.detected_labels(&request).await?;
-    Ok(response::detected_labels(found.iter().map(|label| (label.name.as_str(), label.cardinality))))
+    Ok(with_warnings(&found, |labels| {
+        response::detected_labels(labels.iter().map(|l| (l.name.as_str(), l.cardinality)))
+    }))
 }
 
 /// `/loki/api/v1/detected_fields`
@@ -36,9 +38,9 @@ pub(crate) async fn detected_fields(app: Arc<App>, context: QueryContext) -> Res
     let params = FieldsParams::parse(&context.form, context.now).map_err(ApiError::bad_request)?;
     let fields = match lines(&context, &params)? {
         Some(lines) => app.querier.detected_fields(lines, params.limit as usize).await?,
-        None => Vec::new(),
+        None => Partial::default(),
     };
-    Ok(response::detected_fields(&fields, params.limit))
+    Ok(with_warnings(&fields, |fields| response::detected_fields(fields, params.limit)))
 }
 
 /// `/loki/api/v1/detected_field/{name}/values`
@@ -47,9 +49,9 @@ pub(crate) async fn field_values(app: Arc<App>, context: QueryContext) -> Result
     let params = FieldsParams::parse(&context.form, context.now).map_err(ApiError::bad_request)?;
     let values = match lines(&context, &params)? {
         Some(lines) => app.querier.field_values(lines, &name, params.limit as usize).await?,
-        None => Vec::new(),
+        None => Partial::default(),
     };
-    Ok(response::field_values(&values, params.limit))
+    Ok(with_warnings(&values, |values| response::field_values(values, params.limit)))
 }
 
 /// The request for the lines to examine: the newest ones of the query.

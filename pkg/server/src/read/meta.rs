@@ -7,11 +7,11 @@ use tailwater_logql::ast::Matcher;
 use tailwater_logql::{parse_match, parse_selector};
 use tailwater_model::Timestamp;
 use tailwater_querier::{MetaRequest, run_blocking};
-use tailwater_wire::log::Stats;
+use tailwater_wire::log::{Partial, Stats};
 use tailwater_wire::response;
 
 use super::logs::allowed_range;
-use super::{QueryContext, label_in_path};
+use super::{QueryContext, label_in_path, with_warnings};
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::params::{ordered_time_range, time_range};
@@ -98,7 +98,7 @@ fn matches(context: &QueryContext) -> Result<Vec<Vec<Matcher>>, ApiError> {
 
 /// `/loki/api/v1/index/stats`
 pub(crate) async fn index_stats(app: Arc<App>, context: QueryContext) -> Result<Vec<u8>, ApiError> {
-    Ok(response::index_stats(&stats(&app, &context).await?))
+    Ok(with_warnings(&stats(&app, &context).await?, response::index_stats))
 }
 
 /// `/loki/api/v1/index/shards`: always one shard, whatever size is requested.
@@ -107,14 +107,13 @@ pub(crate) async fn index_shards(app: Arc<App>, context: QueryContext) -> Result
     if !bytes::parse_humanize(size).is_ok_and(|size| size > 0) {
         return Err(ApiError::bad_request("targetBytesPerShard must be a positive value"));
     }
-    Ok(response::index_shards(&stats(&app, &context).await?))
+    Ok(with_warnings(&stats(&app, &context).await?, response::index_shards))
 }
 
-async fn stats(app: &App, context: &QueryContext) -> Result<Stats, ApiError> {
+async fn stats(app: &App, context: &QueryContext) -> Result<Partial<Stats>, ApiError> {
     let (start, end) = ordered_time_range(&context.form, context.now).map_err(ApiError::bad_request)?;
     let selector = run_blocking(|| parse_selector(context.form.get("query")))?;
-    let Some((start, end)) = allowed_range(context, start, end)? else { return Ok(Stats::default()) };
+    let Some((start, end)) = allowed_range(context, start, end)? else { return Ok(Partial::default()) };
     let request = MetaRequest { tenants: context.tenants.clone(), selectors: vec![selector], start, end };
-    // The response format has no field for warnings.
-    Ok(app.querier.stats(&request).await?.value)
+    Ok(app.querier.stats(&request).await?)
 }

@@ -22,6 +22,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
 use tailwater_model::{Limits, TenantIds, Timestamp};
 use tailwater_wire::frame::TailEncoding;
+use tailwater_wire::log::Partial;
 
 use crate::api_error::ApiError;
 use crate::app::App;
@@ -166,6 +167,13 @@ pub(crate) fn query_string<'r>(uri: &'r Uri, headers: &'r HeaderMap) -> Cow<'r, 
         Some(long) => String::from_utf8_lossy(long.as_bytes()),
         None => uri.query().unwrap_or_default().into(),
     }
+}
+
+/// Encodes a result whose format has no field for warnings in Loki, and adds that field.
+fn with_warnings<T>(found: &Partial<T>, encode: impl FnOnce(&T) -> Vec<u8>) -> Vec<u8> {
+    let mut body = encode(&found.value);
+    response::add_warnings(&mut body, &found.warnings);
+    body
 }
 
 /// Returns true if the response has the format from before `/loki/api/v1`.

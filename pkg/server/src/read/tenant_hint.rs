@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use tailwater_model::{TenantId, TenantIds};
 
 use crate::app::App;
@@ -30,10 +30,8 @@ pub(super) async fn add(app: &App, tenants: &TenantIds, body: &mut Vec<u8>) {
     };
     let applies =
         async { !is_in_blocks(app, Some(tenant)).await && (is_in_log(app, other) || is_in_blocks(app, other).await) };
-    if tokio::time::timeout(STORE_TIMEOUT, applies).await == Ok(true)
-        && let Some(end) = body.iter().rposition(|b| *b == b'}')
-    {
-        body.splice(end..end, format!(r#","warnings":{}"#, json!([warning])).into_bytes());
+    if tokio::time::timeout(STORE_TIMEOUT, applies).await == Ok(true) {
+        crate::response::add_warnings(body, &[warning.to_owned()]);
     }
 }
 

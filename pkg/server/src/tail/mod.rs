@@ -1,5 +1,6 @@
 //! Live tails: `/loki/api/v1/tail` and `/api/prom/tail`. A request is validated completely before
-//! the response with status 101. Later errors are reported in a close frame.
+//! the response with status 101, and refused with 429 if the server has no room for it. Other
+//! errors are reported in a close frame.
 //!
 //! The session is open before that response, so all lines that are pushed after it are live.
 
@@ -86,10 +87,19 @@ pub(crate) async fn tail(State(app): State<Arc<App>>, mut request: Request) -> R
     };
     let upgrade = hyper::upgrade::on(&mut request);
     let guards = (app.tails.open(), request.extensions_mut().remove::<Arc<ConnectionGuard>>());
+    // Browsers hide the text of a refused handshake.
+    let shows_refusals = client != TailClient::Grafana && !request::is_from_browser(request.headers());
     drop(request);
     let wants_notices =
         matches!(&session, SessionRequest::Logs(request) | SessionRequest::WithLedger(request) if request.notices);
-    let tail = AcceptedTail { session: Box::pin(open(&app, session)).await, client, options, encoding, wants_notices };
+    let session = match Box::pin(open(&app, session)).await {
+        Ok(session) => session,
+        Err(error) if error.status == StatusCode::TOO_MANY_REQUESTS && shows_refusals => return error.into_response(),
+        Err(ApiError { status, text, .. }) => {
+            Err(TailEnd::Refused(format!("rpc error: code = Code({}) desc = {text}", status.as_u16())))
+        }
+    };
+    let tail = AcceptedTail { session, client, options, encoding, wants_notices };
     let serve = async move {
         let _guards = guards;
         let Ok(upgraded) = upgrade.await else { return };
@@ -141,7 +151,8 @@ async fn run(app: &App, mut socket: Socket, early_bytes: &[u8], tail: AcceptedTa
     app.metrics.tail_sockets.dec();
 }
 
-async fn open(app: &App, request: SessionRequest) -> Result<TailSession, TailEnd> {
+/// Opens the session. The inner error is the end of a tail that was refused before.
+async fn open(app: &App, request: SessionRequest) -> Result<Result<TailSession, TailEnd>, ApiError> {
     // Clients reconnect at once after a restart, and many give up after one refusal.
     app.distributor.wait_for_recovery().await;
     let querier = &app.querier;
@@ -157,12 +168,9 @@ async fn open(app: &App, request: SessionRequest) -> Result<TailSession, TailEnd
             querier.tail(request).await.map(|s| TailSession::Canary(Delayed::new(s).into()))
         }
         SessionRequest::Metric(request) => querier.tail_metric(request).await.map(|s| TailSession::Metric(s.into())),
-        SessionRequest::Refused(reason) => return Err(TailEnd::Refused(reason)),
+        SessionRequest::Refused(reason) => return Ok(Err(TailEnd::Refused(reason))),
     };
-    session.map_err(|error| {
-        let ApiError { status, text, .. } = error.into();
-        TailEnd::Refused(format!("rpc error: code = Code({}) desc = {text}", status.as_u16()))
-    })
+    Ok(Ok(session?))
 }
 
 impl TailSession {

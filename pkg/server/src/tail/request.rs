@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use axum::extract::Request;
+use axum::http::HeaderMap;
+use axum::http::header::{ORIGIN, USER_AGENT};
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::Expr;
 use tailwater_logql::syntax;
@@ -126,6 +128,12 @@ pub(super) fn check_origin(app: &App, request: &Request) -> Result<(), ApiError>
             }
         }
     })
+}
+
+/// Returns true for the handshake of a web page. Libraries send `Origin` too, but name themselves.
+pub(super) fn is_from_browser(headers: &HeaderMap) -> bool {
+    headers.contains_key(ORIGIN)
+        && headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"))
 }
 
 /// The parameter `flags` stands for the header, which browsers cannot set for a WebSocket.

@@ -256,10 +256,12 @@ fn join(members: &watch::Sender<Arc<Members>>, host_config: &SimulatedHost, log:
         state: MemberState::Active,
         zone: None,
         version: String::new(),
+        protocol: 1,
         http: String::new(),
         grpc,
         gossip: grpc,
         logs: vec![log],
+        flushed: None,
         alive: true,
     };
     members.send_modify(|members| {
@@ -306,7 +308,7 @@ async fn run_querier(members: watch::Receiver<Arc<Members>>, record: Arc<Mutex<S
     let clock = SimClock::started(0);
     let peers = Peers::new(Arc::new(SimulatedNetwork), CLUSTER.to_owned(), RpcMetrics::default());
     let host: Arc<dyn PeerService> = Arc::new(LocalPeer(None));
-    let directory = Directory::new(members, QUERIER.to_owned(), false, host, peers, DirectoryMetrics::default());
+    let directory = Directory::new(members, QUERIER.to_owned(), false, host, peers, None, DirectoryMetrics::default());
     // Lines before the start of the tail are history, which is read only from the logs that are
     // reachable at that time.
     directory.logs().wait_for(|nodes| nodes.len() == INGESTERS.len()).await?;

@@ -236,6 +236,12 @@ impl BlockReader {
         filter.map_err(|e| LogError::Unavailable { log: own_log, reason: e.to_string() })
     }
 
+    /// The delete requests. `None` if they are disabled.
+    #[must_use]
+    pub fn deletes(&self) -> Option<&Arc<Deletes>> {
+        self.0.deletes.as_ref()
+    }
+
     /// Returns true if lines of the tenant may have been deleted from blocks. Such lines must not
     /// be returned from other places either. The result is as recent as the last
     /// [`BlockReader::deletions`].

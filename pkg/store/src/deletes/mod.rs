@@ -13,6 +13,8 @@
 //! * The range is `[start, end]` in nanoseconds, both inclusive, and refers to the timestamps of
 //!   lines, not to their acceptance time. Lines that are accepted after a request was processed are
 //!   not deleted.
+//! * A log that an operator gave up may return with lines that a processed request names. Reads of
+//!   that log and its flushes omit those that were accepted before the request was processed.
 //! * The requests of a tenant are one object, which changes only by compare-and-swap. It contains
 //!   at most [`MAX_REQUESTS`].
 
@@ -103,6 +105,8 @@ pub struct Deletion {
     pub end: i64,
     /// Query that matches the deleted lines.
     pub query: Arc<LogQuery>,
+    /// If set, only batches of a log that were accepted before this time are affected.
+    pub accepted_before: Option<Timestamp>,
 }
 
 impl Deletion {
@@ -112,7 +116,19 @@ impl Deletion {
     /// The query is not a valid log query.
     pub fn new(request: &DeleteRequest) -> Result<Self, tailwater_logql::Error> {
         let query = Arc::new(LogQuery::parse(&request.query)?);
-        Ok(Self { id: request.request_id.clone(), start: request.start, end: request.end, query })
+        Ok(Self {
+            id: request.request_id.clone(),
+            start: request.start,
+            end: request.end,
+            query,
+            accepted_before: None,
+        })
+    }
+
+    /// Compiles a request for the lines that a log had when the request was processed. `None` if
+    /// the query is invalid, which is logged when the requests are read.
+    fn for_backlog(request: &DeleteRequest) -> Option<Self> {
+        Some(Self { accepted_before: request.processed_at.map(Timestamp), ..Self::new(request).ok()? })
     }
 
     /// Returns true if the range overlaps `[start, end]`.
@@ -158,7 +174,10 @@ impl DeleteFilter {
             if !run.overlaps(deletion.start, deletion.end) || !evaluator.selects(run) {
                 continue;
             }
-            if !deletion.query.has_pipeline() && run.within(deletion.start, deletion.end) {
+            if deletion.accepted_before.is_none()
+                && !deletion.query.has_pipeline()
+                && run.within(deletion.start, deletion.end)
+            {
                 self.matching.clear();
                 return DeletedLines::All;
             }
@@ -175,9 +194,24 @@ impl DeleteFilter {
             else {
                 return false;
             };
+            let is_earlier = |time| entries.is_one_batch() && entries.position(0).accepted_at < time;
             (deletion.start..=deletion.end).contains(&entry.timestamp)
+                && deletion.accepted_before.is_none_or(is_earlier)
                 && evaluator.run(&run.stream.labels, entries, entry).is_some()
         })
+    }
+
+    /// Returns for each entry whether it is kept, or `None` if all are.
+    pub fn kept(&mut self, entries: &Entries) -> Option<Vec<bool>> {
+        let mut keep = Vec::with_capacity(entries.lines() as usize);
+        for run in &entries.runs {
+            match self.start_run(run) {
+                DeletedLines::None => keep.resize(keep.len() + run.len as usize, true),
+                DeletedLines::All => keep.resize(keep.len() + run.len as usize, false),
+                DeletedLines::Some => keep.extend(entries.entries(run).iter().map(|e| !self.deletes(run, entries, e))),
+            }
+        }
+        keep.contains(&false).then_some(keep)
     }
 }
 
@@ -260,6 +294,17 @@ mod tests {
         assert_eq!(left(&batch, &[request(10, 20, r#"{app="a"}"#)]).0, DeletedLines::All);
         assert_eq!(left(&batch, &[request(11, 20, r#"{app="a"}"#)]).0, DeletedLines::Some);
         assert_eq!(left(&batch, &[]).0, DeletedLines::None);
+    }
+
+    #[test]
+    fn processed_request_deletes_only_earlier_batches() {
+        let processed = DeleteRequest { processed_at: Some(100), ..request(0, 30, r#"{app="a"}"#) };
+        let mut filter = DeleteFilter::new(Arc::new([Deletion::for_backlog(&processed).unwrap()]), true);
+        let mut batch = batch(&[(10, "a"), (40, "b")]);
+        for (accepted_at, kept) in [(99, Some(vec![false, true])), (100, None)] {
+            batch.set_position(tailwater_model::Seq::new(1), Timestamp(accepted_at));
+            assert_eq!(filter.kept(&batch), kept);
+        }
     }
 
     #[test]

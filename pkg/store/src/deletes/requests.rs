@@ -247,6 +247,31 @@ impl Deletes {
         Ok(cached.active)
     }
 
+    /// Adds to `active` the requests that were processed after `since`, as of the last
+    /// [`Deletes::filter`]. They apply to the batches that a log has accepted since then.
+    #[must_use]
+    pub fn with_backlog(&self, tenant: &TenantId, active: Arc<[Deletion]>, since: Timestamp) -> Arc<[Deletion]> {
+        let requests = self.cache.lock().get(tenant).map(|cached| Arc::clone(&cached.requests)).unwrap_or_default();
+        let is_missing = |request: &&DeleteRequest| {
+            request.processed_at.is_some_and(|at| at > since.nanos())
+                && active.iter().all(|d| d.id != request.request_id)
+        };
+        let more: Vec<_> = requests.iter().filter(is_missing).filter_map(Deletion::for_backlog).collect();
+        if more.is_empty() { active } else { active.iter().cloned().chain(more).collect() }
+    }
+
+    /// Returns the deletions that a flush must apply: the processed ones, and with `erases` those
+    /// that can no longer be cancelled. Never from the cache.
+    ///
+    /// # Errors
+    /// The requests cannot be read.
+    pub async fn irrevocable(&self, tenant: &TenantId, erases: bool) -> Result<Arc<[Deletion]>, Error> {
+        let (requests, now) = (self.list(tenant).await?, self.clock.now());
+        let applies =
+            |request: &&DeleteRequest| request.processed_at.is_some() || (erases && self.is_due(request, now));
+        Ok(requests.iter().filter(applies).filter_map(Deletion::for_backlog).collect())
+    }
+
     /// Returns true if the tenant has any requests, including processed ones, as of the last
     /// [`Deletes::filter`]. Flushed lines must then be read from blocks, because other copies have
     /// not been rewritten.

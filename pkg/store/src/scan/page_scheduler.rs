@@ -27,7 +27,7 @@ use super::warnings::Warnings;
 use super::{Cancel, Unit};
 use crate::block::{Columns, PageInfo};
 use crate::block_reader::{Block, BlockPredicate, BlockReader, OpenBlock, PageSelection, Projection, ScanCounters};
-use crate::deletes::{DeleteFilter, DeletedLines, Deletion};
+use crate::deletes::{DeleteFilter, Deletion};
 use crate::entries::Entries;
 use crate::{Error, Stream};
 
@@ -342,18 +342,9 @@ impl Drop for PageScheduler {
 
 /// Passes the entries that are not deleted to `visitor`.
 fn visit_entries(entries: &Entries, eraser: &mut Option<DeleteFilter>, visitor: &mut Visitor<'_>) -> ControlFlow<()> {
-    let Some(eraser) = eraser else { return visitor(Visit::Entries(entries)) };
-    let mut keep = Vec::with_capacity(entries.lines() as usize);
-    for run in &entries.runs {
-        match eraser.start_run(run) {
-            DeletedLines::None => keep.resize(keep.len() + run.len as usize, true),
-            DeletedLines::All => keep.resize(keep.len() + run.len as usize, false),
-            DeletedLines::Some => keep.extend(entries.entries(run).iter().map(|e| !eraser.deletes(run, entries, e))),
-        }
-    }
-    if keep.iter().all(|keep| *keep) {
+    let Some(keep) = eraser.as_mut().and_then(|eraser| eraser.kept(entries)) else {
         return visitor(Visit::Entries(entries));
-    }
+    };
     entries.keep(&keep).map_or(ControlFlow::Continue(()), |left| visitor(Visit::Entries(&left)))
 }
 

@@ -26,10 +26,12 @@ fn ingester() -> Member {
         state: MemberState::Leaving,
         zone: Some("zone-a".to_owned()),
         version: "0.1.0".to_owned(),
+        protocol: 1,
         http: "http://10.0.0.7:3100".to_owned(),
         grpc: ([10, 0, 0, 7], 9095).into(),
         gossip: ([127, 0, 0, 1], 7946).into(),
         logs: LOGS.iter().map(|log| log.parse().unwrap()).collect(),
+        flushed: None,
         alive: false,
     }
 }
@@ -46,7 +48,10 @@ fn gossip_keys_match_the_release() {
         ("state", "leaving"),
     ];
     let member = ingester();
-    assert_eq!(keys::encode(&member), released.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    let mut sent = keys::encode(&member);
+    // The release ignores keys that it does not know.
+    sent.retain(|(key, value)| (key.as_str(), value.as_str()) != ("protocol", "1"));
+    assert_eq!(sent, released.map(|(key, value)| (key.to_owned(), value.to_owned())));
     let get = |key: &str| released.iter().find(|(name, _)| *name == key).map(|(_, value)| *value);
     assert_eq!(keys::parse((&member.name, member.generation, member.gossip), get), Some(member));
     let roles = [(Role::All, "all"), (Role::Ingester, "ingester"), (Role::Querier, "querier")];

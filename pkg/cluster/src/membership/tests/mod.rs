@@ -128,6 +128,7 @@ async fn newest_node_with_a_name_is_listed() {
     let a = start(&net, config(0, &[])).await;
     let old = start(&net, config(1, &[0])).await;
     sees(&a, |members| state_of(members, 1).is_some()).await;
+    sleep(RAISE_GENERATION_WINDOW).await;
     let new = start(&net, MembershipConfig { gossip_listen: address(201), ..config(1, &[0]) }).await;
     sees(&a, |members| members.get("node-01").is_some_and(|member| member.gossip == address(201))).await;
     tokio::time::sleep(CONFLICT_LOG_DELAY * 2).await;
@@ -135,6 +136,25 @@ async fn newest_node_with_a_name_is_listed() {
         let members = observer.members().borrow().clone();
         assert_eq!(members.members.len(), 2);
         assert_eq!(members.get("node-01").unwrap().gossip, gossip);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn restart_with_an_earlier_clock_is_listed() {
+    for address_after in [address(1), address(201)] {
+        let net = network();
+        let a = start(&net, config(0, &[])).await;
+        let before = start(&net, MembershipConfig { generation: u64::MAX / 2, ..config(1, &[0]) }).await;
+        sees(&a, |members| state_of(members, 1) == Some((MemberState::Joining, true))).await;
+        drop(before);
+        sleep(Duration::from_millis(1)).await;
+        let after = start(&net, MembershipConfig { gossip_listen: address_after, ..config(1, &[0]) }).await;
+        after.set_state(MemberState::Active);
+        // Members of earlier releases list the highest generation, alive or not.
+        let is_newest = |member: &Member| member.alive && member.generation > u64::MAX / 2;
+        let took = sees(&a, |members| members.get("node-01").is_some_and(is_newest)).await;
+        assert!(took < Duration::from_secs(5), "{took:?}");
+        assert_eq!(state_of(&a.members().borrow(), 1), Some((MemberState::Active, true)));
     }
 }
 

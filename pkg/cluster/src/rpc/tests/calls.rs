@@ -266,9 +266,10 @@ async fn pushes_are_forwarded() {
     let push = |bytes: usize| ForwardedPush { tenant: tenant(), body: vec![7; bytes].into() };
     let answer = with_timeout(test_server.peer.push(push(5 << 20))).await.unwrap();
     assert_eq!(answer, PushResponse { status: 429, refused_lines: 0, message: format!("one {}", 5 << 20) });
-    with_timeout(test_server.peer.push(push(MAX_PUSH_BYTES))).await.unwrap();
-    let error = with_timeout(test_server.peer.push(push(MAX_PUSH_BYTES + 1))).await.unwrap_err();
-    assert!(error.to_string().contains("too large"), "{error}");
+    let limit = peer_service().max_push_bytes();
+    assert_eq!(with_timeout(test_server.peer.push(push(limit))).await.unwrap().status, 429);
+    let refusal = with_timeout(test_server.peer.push(push(limit + 2048))).await.unwrap();
+    assert!(refusal.status == 413 && refusal.message.contains("nothing of it is stored"), "{refusal:?}");
     let info = with_timeout(test_server.peer.info()).await.unwrap();
     assert_eq!(info, PeerInfo { name: "a".into(), logs: vec![LOG, LogId::from_u128(8)] });
 }
@@ -299,4 +300,32 @@ async fn owner_reader_reads_only_owned_logs() {
     assert_eq!(state(LOG).await.unwrap().head, Seq::new(9));
     let error = state(LogId::from_u128(8)).await.unwrap_err();
     assert!(matches!(&error, LogError::Unavailable { reason, .. } if reason.contains("not the owner")), "{error}");
+}
+
+#[tokio::test]
+async fn calls_of_a_newer_protocol_are_refused() {
+    let (to, incoming) = mpsc::channel(1);
+    let (routes, metrics) = (crate::rpc::Routes::default(), ServeMetrics::default());
+    tokio::spawn(serve(
+        ReceiverStream::new(incoming),
+        peer_service(),
+        "c".into(),
+        routes,
+        metrics,
+        std::future::pending(),
+    ));
+    let io = hyper_util::rt::TokioIo::new(InMemoryConnector(to).connect(address()).await.unwrap());
+    let (mut sender, connection) =
+        hyper::client::conn::http2::handshake(hyper_util::rt::TokioExecutor::new(), io).await.unwrap();
+    tokio::spawn(connection);
+    for (version, is_refused) in [(None, false), (Some("1"), false), (Some("2"), true), (Some("one"), true)] {
+        let mut request = http::Request::post("http://node/tailwater.v1.Host/Info").header(CLUSTER_HEADER, "c");
+        if let Some(version) = version {
+            request = request.header(PROTOCOL_HEADER, version);
+        }
+        let empty_message = tonic::body::Body::new(String::from("\0\0\0\0\0"));
+        let response = with_timeout(sender.send_request(request.body(empty_message).unwrap())).await.unwrap();
+        let refusal = tonic::Status::from_header_map(response.headers());
+        assert_eq!(refusal.as_ref().map(|status| status.message().contains("upgrade it")), is_refused.then_some(true));
+    }
 }

@@ -107,3 +107,16 @@ async fn unread_follows_do_not_block_other_calls() {
         }
     }
 }
+
+#[tokio::test]
+async fn further_follows_get_another_connection() {
+    let test_server = test_server();
+    let mut follows: Vec<_> = (0..=MAX_FOLLOWS).map(|_| test_server.remote().follow(request(Seq::new(1)))).collect();
+    for event in futures_util::future::join_all(follows.iter_mut().map(next)).await {
+        assert!(matches!(event, FollowEvent::Idle { .. }), "{event:?}");
+    }
+    assert_eq!(test_server.serve_metrics.connections.get(), 2);
+    drop(follows);
+    wait_until(|| test_server.serve_metrics.connections.get() == 1).await;
+    assert_eq!(test_server.metrics.follows.get(), 0);
+}

@@ -10,8 +10,9 @@
 //! * A boundary may be too low, never too high. Blocks are read with a catalog that is at least as
 //!   new as the boundaries. If the log has trimmed lines after its boundary, the query is retried
 //!   with a new one.
-//! * Boundaries are cached for [`REFRESH_INTERVAL`]. One query at a time refreshes them, with a
-//!   timeout of [`STATE_TIMEOUT`] per log.
+//! * Boundaries are cached for [`REFRESH_INTERVAL`], or until the set of logs changes: a log that
+//!   has ended has just added blocks. One query at a time refreshes them, with a timeout of
+//!   [`STATE_TIMEOUT`] per log.
 //! * Unavailable logs cause a warning, or an error if partial results are disabled. They may have
 //!   flushed lines just before, so the query is first retried without their boundary.
 
@@ -24,7 +25,10 @@ use parking_lot::Mutex;
 use tailwater_model::{LogId, Seq};
 use tailwater_wire::log::{LogError, LogFuture, LogReader, ReadScope, StateRequest, add_warnings};
 
-use crate::{Error, Querier};
+use crate::{Error, LogCoverage, Querier};
+
+/// The logs of a [`LogSet`](crate::LogSet). Every change of the set makes a new allocation.
+type Readers = Arc<[Arc<dyn LogReader>]>;
 
 /// Time for which flushed positions are cached.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -59,8 +63,10 @@ struct CachedLogState {
     unavailable: Option<LogError>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct CachedLogStates {
+    /// The logs at the last refresh.
+    readers: Readers,
     /// Current logs.
     logs: HashMap<LogId, CachedLogState>,
     /// Time of the last refresh. `None`: the next query refreshes.
@@ -68,7 +74,7 @@ struct CachedLogStates {
 }
 
 /// Cache of the flush checkpoints of all logs.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct FlushedPositions {
     state: Mutex<CachedLogStates>,
     /// Held by the query that refreshes the cache.
@@ -81,6 +87,8 @@ pub(crate) struct ReadPlan {
     pub(crate) reads: Vec<(Arc<dyn LogReader>, ReadScope)>,
     /// Errors of unavailable logs.
     unavailable: Vec<LogError>,
+    /// Warning about logs that may be unknown.
+    warning: Option<String>,
     /// The first read is of blocks.
     has_blocks: bool,
 }
@@ -98,15 +106,15 @@ pub(crate) struct Responses<T> {
 impl FlushedPositions {
     /// Returns the states of these logs, refreshed if necessary, and the time since which they are
     /// known.
-    async fn get(&self, readers: &[Arc<dyn LogReader>]) -> (HashMap<LogId, CachedLogState>, Instant) {
+    async fn get(&self, readers: &Readers) -> (HashMap<LogId, CachedLogState>, Instant) {
         if let Some(cached) = self.cached(readers, true) {
             return cached;
         }
         let guard = match self.refresh_lock.try_lock() {
             Ok(guard) => guard,
             Err(_refreshing) => {
-                // Another query is refreshing the cache. Older values suffice if they include all
-                // logs.
+                // Another query is refreshing the cache. Older values suffice if they are of the
+                // same logs.
                 if let Some(cached) = self.cached(readers, false) {
                     return cached;
                 }
@@ -122,24 +130,19 @@ impl FlushedPositions {
         (state.logs.clone(), state.fresh_since())
     }
 
-    /// Returns the cached states if they include all these logs. With `must_be_fresh`, they must
+    /// Returns the cached states if they are of these logs. With `must_be_fresh`, they must
     /// also be recent enough.
-    fn cached(
-        &self,
-        readers: &[Arc<dyn LogReader>],
-        must_be_fresh: bool,
-    ) -> Option<(HashMap<LogId, CachedLogState>, Instant)> {
+    fn cached(&self, readers: &Readers, must_be_fresh: bool) -> Option<(HashMap<LogId, CachedLogState>, Instant)> {
         let state = self.state.lock();
         let age = state.at?.elapsed();
-        let all =
-            |is: &dyn Fn(&CachedLogState) -> bool| readers.iter().all(|n| state.logs.get(&n.log_id()).is_some_and(is));
         let is_new = !must_be_fresh
             || age <= RETRY_INTERVAL
-            || (age <= REFRESH_INTERVAL && all(&|state| state.unavailable.is_none()));
-        (is_new && age <= MAX_POSITION_AGE && all(&|_| true)).then(|| (state.logs.clone(), state.fresh_since()))
+            || (age <= REFRESH_INTERVAL && state.logs.values().all(|state| state.unavailable.is_none()));
+        let is_valid = is_new && age <= MAX_POSITION_AGE && Arc::ptr_eq(&state.readers, readers);
+        is_valid.then(|| (state.logs.clone(), state.fresh_since()))
     }
 
-    async fn refresh(&self, readers: &[Arc<dyn LogReader>]) {
+    async fn refresh(&self, readers: &Readers) {
         let request = |reader: &Arc<dyn LogReader>| {
             let (log, state) = (reader.log_id(), reader.state(StateRequest::default()));
             async move {
@@ -171,7 +174,7 @@ impl FlushedPositions {
             };
             state.logs.insert(log, cached);
         }
-        state.at = Some(now);
+        (state.readers, state.at) = (Arc::clone(readers), Some(now));
     }
 
     /// Records that a log has trimmed all batches up to `through`, which are therefore in blocks.
@@ -203,7 +206,7 @@ impl CachedLogStates {
     /// Returns the minimum age of the catalog for these positions.
     fn fresh_since(&self) -> Instant {
         let latest = self.logs.values().filter_map(|cached| cached.position.as_ref()).map(|position| position.at).max();
-        latest.or(self.at).unwrap_or_else(Instant::now)
+        latest.max(self.at).unwrap_or_else(Instant::now)
     }
 }
 
@@ -213,20 +216,27 @@ impl Querier {
     /// # Errors
     /// [`Error::NoIngester`], or a log is unavailable and partial results are disabled.
     pub(crate) async fn read_plan(&self) -> Result<ReadPlan, Error> {
-        let readers = self.current_logs();
+        let (coverage, readers) = self.current_logs();
         let Some(blocks) = self.blocks() else {
             if readers.is_empty() {
                 return Err(Error::NoIngester);
             }
-            let reads = readers.into_iter().map(|reader| (reader, ReadScope::All)).collect();
-            return Ok(ReadPlan { reads, unavailable: Vec::new(), has_blocks: false });
+            let reads = readers.iter().map(|reader| (Arc::clone(reader), ReadScope::All)).collect();
+            return Ok(ReadPlan { reads, unavailable: Vec::new(), warning: None, has_blocks: false });
         };
-        if readers.is_empty() && !self.config().allow_partial {
-            return Err(Error::NoIngester);
-        }
+        let doubt = match coverage {
+            LogCoverage::Unknown(reason) => Some(Error::UnknownLogs(reason)),
+            LogCoverage::Unverified if readers.is_empty() => Some(Error::NoIngester),
+            LogCoverage::Unverified | LogCoverage::Complete => None,
+        };
+        let warning = match doubt {
+            Some(error) if !self.config().allow_partial => return Err(error),
+            Some(Error::NoIngester) => Some(NO_INGESTER_WARNING.to_owned()),
+            doubt => doubt.map(|error| format!("the answer may be partial: {error}")),
+        };
         let (cached, fresh_since) = self.flushed_positions().get(&readers).await;
         let (mut positions, mut logs, mut unavailable) = (Vec::new(), Vec::new(), Vec::new());
-        for reader in readers {
+        for reader in readers.iter().cloned() {
             let log = reader.log_id();
             match cached.get(&log) {
                 Some(CachedLogState { position: Some(FlushedPosition { through, .. }), .. }) => {
@@ -242,7 +252,7 @@ impl Querier {
         let log_id = positions.first().map_or(LogId::from_u128(0), |(log, _)| *log);
         let mut reads = vec![(blocks.through(positions.into(), log_id, fresh_since), ReadScope::All)];
         reads.extend(logs);
-        Ok(ReadPlan { reads, unavailable, has_blocks: true })
+        Ok(ReadPlan { reads, unavailable, warning, has_blocks: true })
     }
 
     /// Queries all logs and blocks concurrently. `request` creates the request for each.
@@ -256,7 +266,7 @@ impl Querier {
     ) -> Result<Responses<T>, Error> {
         let mut attempt = 1;
         loop {
-            let ReadPlan { reads, unavailable, has_blocks } = self.read_plan().await?;
+            let ReadPlan { reads, unavailable, warning, has_blocks } = self.read_plan().await?;
             let log_count = (reads.len() + unavailable.len()) as u64;
             let results = join_all(reads.iter().map(|(reader, scope)| request(&**reader, *scope))).await;
             if has_blocks && self.update_from_errors(&results, attempt) {
@@ -279,9 +289,7 @@ impl Querier {
                 }
                 return Ok(responses);
             }
-            if log_count == 1 && has_blocks {
-                add_warnings(&mut responses.warnings, [NO_INGESTER_WARNING.to_owned()]);
-            }
+            add_warnings(&mut responses.warnings, warning);
             add_warnings(&mut responses.warnings, missing.iter().map(|error| partial_warning(error, has_blocks)));
             return Ok(responses);
         }

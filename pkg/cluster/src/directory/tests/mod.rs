@@ -1,6 +1,9 @@
 //! Follows and reads of a log whose holders come and go. No network.
 
+mod roster;
+
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
@@ -14,7 +17,7 @@ use tailwater_wire::log::{
 };
 use tailwater_wire::peer::{ForwardedPush, PushResponse, ReplicaSink, ReplicationStart};
 use tailwater_wire::testing;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
 use crate::member::{Member, MemberState, Role};
@@ -31,12 +34,20 @@ struct FakeHolder {
     mute: watch::Sender<bool>,
     /// Calls and streams neither respond nor fail.
     hangs: watch::Sender<bool>,
+    flushed_through: watch::Sender<u64>,
 }
 
 impl FakeHolder {
     fn new(name: &str, head: u64) -> Arc<Self> {
         let [up, mute, hangs] = [true, false, false].map(watch::Sender::new);
-        Arc::new(Self { name: name.to_owned(), head: watch::Sender::new(head), up, mute, hangs })
+        Arc::new(Self {
+            name: name.to_owned(),
+            head: watch::Sender::new(head),
+            up,
+            mute,
+            hangs,
+            flushed_through: watch::Sender::new(0),
+        })
     }
 }
 
@@ -81,11 +92,12 @@ impl testing::FakeLog for HolderReader {
     }
 
     fn state(&self, _: StateRequest) -> LogFuture<LogState> {
-        self.respond(|head| LogState {
+        let flushed_through = Seq::new(*self.0.flushed_through.borrow());
+        self.respond(move |head| LogState {
             head: Seq::new(head),
             complete_through: Seq::new(head),
             aged_through: Seq::new(head),
-            flushed_through: Seq::BEGINNING,
+            flushed_through,
             watermark: Timestamp::MIN,
         })
     }
@@ -160,6 +172,10 @@ impl LogTransport for FakeTransport {
     fn reader(&self, _: LogId, member: &Member, _: bool) -> Arc<dyn LogReader> {
         Arc::new(HolderReader(Arc::clone(&self.0[&member.name])))
     }
+
+    fn logs(&self, member: &Member) -> LogFuture<Vec<LogId>> {
+        HolderReader(Arc::clone(&self.0[&member.name])).respond(|head| Vec::from_iter((head > 0).then_some(LOG)))
+    }
 }
 
 /// This node, with its copy of the log if it has one.
@@ -191,7 +207,7 @@ fn directory_of(
     holders: BTreeMap<String, Arc<FakeHolder>>,
 ) -> Arc<Directory> {
     let (local, transport) = (Arc::new(LocalNode(local)), Arc::new(FakeTransport(holders)));
-    Directory::new(members, "me".to_owned(), require_complete, local, transport, DirectoryMetrics::default())
+    Directory::new(members, "me".to_owned(), require_complete, local, transport, None, DirectoryMetrics::default())
 }
 
 impl FakeCluster {

@@ -1,0 +1,177 @@
+//! Members that are away stay named until their lines are in blocks or an operator gives them up,
+//! and deleted lines do not return with them.
+
+use tailwater_integration::cluster::{Cluster, Role, Settings, active_members};
+use tailwater_integration::read::{self, RangeQuery};
+use tailwater_integration::{Batch, Client, client, eventually, now_ns, server};
+
+use crate::{S3_SERVER, flush, pause};
+
+const STREAM: &str = r#"{app="t"}"#;
+
+/// Time after which gossip alone would have dropped a member that left, in milliseconds.
+const LEFT_MS: u64 = 2_500;
+
+fn without_final_flush() -> Settings {
+    Settings::new().set("ingester", "wal: {sync: os, segment_mb: 1, keep_mb: 64, flush_on_shutdown: false}")
+}
+
+/// Starts `i0`, `i1`, `q0`, and `strict`, which refuses partial answers. Each ingester has a line.
+async fn start(settings: Settings) -> Cluster {
+    let mut cluster = Cluster::new(tailwater_integration::s3::S3Server::start(S3_SERVER).await, settings);
+    cluster.define("strict", Role::Querier, &Settings::default().set("querier", "allow_partial: false"));
+    cluster.populate(2, 1).await;
+    for node in ["i0", "i1"] {
+        cluster.tenant(node, "a").push_ok(&Batch::one(STREAM, &format!("on {node}"))).await;
+    }
+    cluster
+}
+
+/// Returns the sorted lines and the warnings, or the status and text of a refusal.
+async fn query(cluster: &Cluster, node: &str) -> Result<(Vec<String>, String), (u16, String)> {
+    let answer = RangeQuery::all(STREAM).read(&cluster.tenant(node, "a")).await.map_err(|e| (e.status, e.text()))?;
+    let mut lines: Vec<_> = answer.lines.into_iter().map(|line| line.line).collect();
+    lines.sort();
+    Ok((lines, answer.warnings.concat()))
+}
+
+fn complete(lines: &[&str]) -> Result<(Vec<String>, String), (u16, String)> {
+    Ok((lines.iter().map(|line| (*line).to_owned()).collect(), String::new()))
+}
+
+async fn assert_named(cluster: &Cluster, name: &str) {
+    let named = format!("ingester {name} ");
+    let (lines, warnings) = query(cluster, "q0").await.unwrap();
+    assert!(lines == ["on i0"] && warnings.contains(&named), "{lines:?} {warnings}");
+    let (status, text) = query(cluster, "strict").await.unwrap_err();
+    assert!(status == 503 && text.contains(&named), "{status} {text}");
+    for path in ["labels", "index/stats", "detected_labels", "detected_fields", "detected_field/x/values"] {
+        let answer = cluster.tenant("q0", "a").get_with(&format!("/loki/api/v1/{path}"), &[("query", STREAM)]).await;
+        assert!(read::warnings(&answer.json()).concat().contains(&named), "{path}: {}", answer.text());
+    }
+}
+
+async fn wait_until_gone(cluster: &Cluster, name: &str) {
+    for (_, server) in cluster.running_nodes() {
+        eventually("gossip to miss it", async || !active_members(&server.client()).await.contains(name)).await;
+    }
+    pause(LEFT_MS).await;
+}
+
+/// Runs `tailwater cluster` at a node. Returns the exit code and all output.
+async fn command(cluster: &Cluster, node: &str, args: &[&str]) -> (i32, String) {
+    let url = cluster.server(node).url();
+    let output = server::command([&["cluster"], args, &["--addr", &url]].concat()).output().await.unwrap();
+    (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unflushed_member_is_named_until_given_up() {
+    let mut cluster = start(without_final_flush()).await;
+    let (code, text) = command(&cluster, "q0", &["forget", "i1"]).await;
+    assert!(code == 1 && text.contains("i1 is running"), "{text}");
+    cluster.terminate("i1").await;
+    wait_until_gone(&cluster, "i1").await;
+    assert_named(&cluster, "i1").await;
+
+    // No running process has ever heard of it.
+    cluster.kill_all().await;
+    for node in ["i0", "q0", "strict"] {
+        cluster.run(node).await;
+    }
+    cluster.converge().await;
+    assert_named(&cluster, "i1").await;
+    let (_, text) = command(&cluster, "q0", &[]).await;
+    assert!(text.contains("i1\taway\t") && text.contains("tailwater cluster forget i1"), "{text}");
+
+    let (code, text) = command(&cluster, "q0", &["forget", "i1"]).await;
+    assert!(code == 0 && text.contains("are lost"), "{text}");
+    assert_eq!(query(&cluster, "q0").await, complete(&["on i0"]));
+    eventually("all to know", async || query(&cluster, "strict").await == complete(&["on i0"])).await;
+
+    // Its lines are back with it, and it is missed again.
+    cluster.start_all().await;
+    assert_eq!(query(&cluster, "strict").await, complete(&["on i0", "on i1"]));
+    cluster.kill("i1").await;
+    assert_named(&cluster, "i1").await;
+    cluster.assert_healthy();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leaving_member_flushes_and_is_not_missed() {
+    let mut cluster = start(Settings::new()).await;
+    let all = complete(&["on i0", "on i1"]);
+    assert_eq!(query(&cluster, "strict").await, all);
+    let (_, log) = cluster.terminate("i1").await;
+    assert!(log.contains("its data folder may be deleted"), "{log}");
+    assert_eq!(query(&cluster, "strict").await, all);
+    wait_until_gone(&cluster, "i1").await;
+    assert_eq!(query(&cluster, "strict").await, all);
+
+    // A push is visible as soon as the restarted member has acknowledged it.
+    cluster.run("i1").await;
+    cluster.tenant("i1", "a").push_ok(&Batch::one(STREAM, "restarted")).await;
+    let all = complete(&["on i0", "on i1", "restarted"]);
+    assert_eq!(query(&cluster, "strict").await, all);
+
+    // Without any ingester, a new querier knows that nothing is missing.
+    for node in ["i0", "i1", "strict"] {
+        cluster.terminate(node).await;
+    }
+    cluster.run("strict").await;
+    cluster.server("strict").ready().await;
+    assert_eq!(query(&cluster, "strict").await, all);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn member_that_cannot_flush_is_named() {
+    let mut cluster = start(Settings::new().set("server", "graceful_shutdown_timeout: 3s")).await;
+    cluster.store().set_fault("errors 100 PUT").await;
+    let (status, log) = cluster.terminate("i1").await;
+    assert!(status.success() && log.contains("keep its data folder"), "{log}");
+    cluster.store().set_fault("ok").await;
+    wait_until_gone(&cluster, "i1").await;
+    assert_named(&cluster, "i1").await;
+}
+
+async fn request_status(client: &Client) -> String {
+    client::text(&client.get("/loki/api/v1/delete").await.json()[0]["status"])
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deleted_lines_do_not_return_with_a_member() {
+    let settings = without_final_flush()
+        .set("compactor", "retention_enabled: true")
+        .set("compactor", "delete_request_cancel_period: 1s")
+        .set("compactor", "compaction_interval: 1s");
+    let mut cluster = Cluster::start(S3_SERVER, settings, 2, 0).await;
+    // It applies no delete requests, so it shows what blocks contain.
+    cluster.define("raw", Role::Querier, &Settings::default().set("compactor", "retention_enabled: false"));
+    cluster.start_all().await;
+    let past = now_ns() - 60_000_000_000;
+    let batch = Batch::new().line(STREAM, past, "card=4711").line(STREAM, past + 1, "harmless");
+    cluster.tenant("i1", "a").push_ok(&batch).await;
+    cluster.terminate("i1").await;
+    let (start, end) = ((past / 1_000_000_000 - 60).to_string(), (now_ns() / 1_000_000_000).to_string());
+    let params = [("query", r#"{app="t"} |= "card=""#), ("start", &start), ("end", &end)];
+    let i0 = cluster.tenant("i0", "a");
+    assert_eq!(i0.send("POST", &client::target("/loki/api/v1/delete", &params), &[], "").await.status, 204);
+    // A tenant without blocks has no rounds of the compactor.
+    i0.push_ok(&Batch::one(STREAM, "on i0")).await;
+    flush(&i0).await;
+
+    wait_until_gone(&cluster, "i1").await;
+    let rounds = async || read::metric(&i0, "tailwater_housekeeping_rounds_total").await.unwrap();
+    let before = rounds().await;
+    eventually("rounds of the compactor", async || rounds().await >= before + 3.0).await;
+    assert_eq!(request_status(&i0).await, "received");
+    assert_eq!(command(&cluster, "i0", &["forget", "i1"]).await.0, 0);
+    eventually("the request to be processed", async || request_status(&i0).await == "processed").await;
+
+    cluster.start_all().await;
+    // The request does not concern lines that are accepted after it was processed.
+    cluster.tenant("i1", "a").push_ok(&Batch::new().line(STREAM, past + 2, "card=later")).await;
+    flush(&cluster.server("i1").client()).await;
+    cluster.terminate("i1").await;
+    assert_eq!(query(&cluster, "raw").await, complete(&["card=later", "harmless", "on i0"]));
+}

@@ -1,0 +1,129 @@
+//! Reader of a log that has ended with all its lines in blocks. It answers like a log that has
+//! trimmed every batch, so that queries and tails stay complete after its owner has left.
+
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures_util::stream::unfold;
+use tailwater_logql::patterns::Pattern;
+use tailwater_model::{Labels, LogId, Seq, SeqRange, Timestamp};
+use tailwater_wire::log::{
+    BlockStore, FollowEvent, FollowRequest, FollowStream, HEARTBEAT, LabelsRequest, LogError, LogFuture, LogReader,
+    LogState, Partial, PatternsRequest, ReadChunk, ReadRequest, ReadScope, SampledSeries, SamplesRequest,
+    SelectRequest, SelectedLines, SeriesRequest, StateRequest, Stats, StreamVolume, VolumeRequest,
+};
+
+/// Size of the lines that a follow reads from blocks at once, in bytes.
+const FOLLOW_CHUNK_BYTES: usize = 1 << 20;
+
+pub(super) struct FlushedLog {
+    log: LogId,
+    /// Last batch of the log.
+    head: Seq,
+    /// Time since which the end of the log is known.
+    since: Instant,
+    blocks: Arc<dyn LogReader>,
+}
+
+impl FlushedLog {
+    pub(super) fn new(log: LogId, head: Seq, store: &dyn BlockStore) -> Self {
+        let since = Instant::now();
+        Self { log, head, since, blocks: store.through(Arc::new([(log, head)]), log, since) }
+    }
+
+    /// Returns `empty` if no batch is in both `scope` and `range`. Otherwise the caller must read
+    /// the batches from blocks.
+    fn respond<T: Send + 'static>(&self, scope: ReadScope, range: SeqRange, empty: T) -> LogFuture<T> {
+        let after = match scope {
+            ReadScope::All => range.after,
+            ReadScope::LogOnly { after } => after.max(range.after),
+        };
+        let is_empty = after >= self.head.min(range.through);
+        Box::pin(ready(if is_empty { Ok(empty) } else { Err(LogError::Trimmed { log: self.log, through: self.head }) }))
+    }
+
+    fn respond_for_all<T: Default + Send + 'static>(&self, scope: ReadScope) -> LogFuture<T> {
+        self.respond(scope, SeqRange::new(Seq::BEGINNING, Seq::MAX), T::default())
+    }
+}
+
+impl LogReader for FlushedLog {
+    fn log_id(&self) -> LogId {
+        self.log
+    }
+
+    fn state(&self, request: StateRequest) -> LogFuture<LogState> {
+        if request.age.is_some_and(|age| age > self.since.elapsed()) {
+            let reason = "it has left, and only it knows when its lines were accepted".to_owned();
+            return Box::pin(ready(Err(LogError::Unavailable { log: self.log, reason })));
+        }
+        let (head, watermark) = (self.head, Timestamp::now());
+        Box::pin(ready(Ok(LogState {
+            head,
+            complete_through: head,
+            aged_through: head,
+            flushed_through: head,
+            watermark,
+        })))
+    }
+
+    fn follow(&self, request: FollowRequest) -> FollowStream {
+        let (blocks, head) = (Arc::clone(&self.blocks), self.head);
+        let FollowRequest { tenant, query, detect_level, after } = request;
+        Box::pin(unfold((after, false), move |(after, is_idle)| {
+            let (tenant, query, range) = (tenant.clone(), Arc::clone(&query), SeqRange::new(after, head.max(after)));
+            let request = ReadRequest { tenant, query, detect_level, range, max_bytes: FOLLOW_CHUNK_BYTES };
+            let chunk = (!range.is_empty()).then(|| blocks.read(request));
+            async move {
+                let Some(chunk) = chunk else {
+                    if is_idle {
+                        tokio::time::sleep(HEARTBEAT).await;
+                    }
+                    return Some((FollowEvent::Idle { through: after, watermark: Timestamp::now() }, (after, true)));
+                };
+                Some(match chunk.await {
+                    Err(error) => (FollowEvent::Unavailable { reason: error.to_string().into() }, (after, false)),
+                    Ok(ReadChunk { through, batch, .. }) if batch.lines.is_empty() => {
+                        (FollowEvent::Idle { through, watermark: Timestamp::MIN }, (through, false))
+                    }
+                    Ok(ReadChunk { through, batch, .. }) => (FollowEvent::Lines(Arc::new(batch)), (through, false)),
+                })
+            }
+        }))
+    }
+
+    fn read(&self, request: ReadRequest) -> LogFuture<ReadChunk> {
+        self.blocks.read(request)
+    }
+
+    fn select(&self, request: SelectRequest) -> LogFuture<SelectedLines> {
+        self.respond(request.scope, SeqRange::new(Seq::BEGINNING, request.as_of), SelectedLines::default())
+    }
+
+    fn samples(&self, request: SamplesRequest) -> LogFuture<SampledSeries> {
+        let through = request.range.through.min(self.head).max(request.range.after);
+        let empty = SampledSeries { through, watermark: Timestamp::now(), ..SampledSeries::default() };
+        self.respond(request.scope, request.range, empty)
+    }
+
+    fn labels(&self, request: LabelsRequest) -> LogFuture<Partial<Vec<String>>> {
+        self.respond_for_all(request.scope)
+    }
+
+    fn series(&self, request: SeriesRequest) -> LogFuture<Partial<Vec<Labels>>> {
+        self.respond_for_all(request.scope)
+    }
+
+    fn stats(&self, request: SeriesRequest) -> LogFuture<Partial<Stats>> {
+        self.respond_for_all(request.scope)
+    }
+
+    fn volume(&self, request: VolumeRequest) -> LogFuture<Partial<Vec<StreamVolume>>> {
+        self.respond_for_all(request.series.scope)
+    }
+
+    fn patterns(&self, request: PatternsRequest) -> LogFuture<Partial<Vec<Pattern>>> {
+        self.respond_for_all(request.series.scope)
+    }
+}

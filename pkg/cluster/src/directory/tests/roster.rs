@@ -1,0 +1,181 @@
+//! Logs outlast their members until they are flushed or given up.
+
+use tailwater_wire::log::{BlockStore, ReadScope};
+
+use super::*;
+use crate::directory::updater::FLUSHED_LOG_TIMEOUT;
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// Blocks that return one line per batch.
+struct FakeBlocks;
+
+impl BlockStore for FakeBlocks {
+    fn through(&self, _: Arc<[(LogId, Seq)]>, _: LogId, _: std::time::Instant) -> Arc<dyn LogReader> {
+        Arc::new(Self)
+    }
+}
+
+impl testing::FakeLog for FakeBlocks {
+    fn log_id(&self) -> LogId {
+        LOG
+    }
+
+    fn read(&self, request: ReadRequest) -> LogFuture<ReadChunk> {
+        let through = request.range.after.next();
+        Box::pin(async move { Ok(ReadChunk { through, gap: None, batch: batch(through) }) })
+    }
+}
+
+impl FakeCluster {
+    /// Starts another node, which has this roster.
+    fn observer(&self, roster: &watch::Sender<Roster>) -> Arc<Directory> {
+        let storage = SharedStorage { roster: roster.clone(), blocks: Arc::new(FakeBlocks) };
+        let (local, transport) = (Arc::new(LocalNode(None)), Arc::new(FakeTransport(self.holders.clone())));
+        let (members, metrics) = (self.published.subscribe(), DirectoryMetrics::default());
+        Directory::new(members, "me".to_owned(), false, local, transport, Some(storage), metrics)
+    }
+
+    /// Stops a member, and lets gossip forget it.
+    async fn remove(&mut self, name: &str, state: MemberState) {
+        self.up(name, false);
+        self.change(name, |member| (member.state, member.alive) = (state, false));
+        sleep(Duration::from_secs(1)).await;
+        self.members.retain(|member| member.name != name);
+        self.published.send_replace(members(&self.members));
+    }
+}
+
+fn set_holders(roster: &watch::Sender<Roster>, names: &[&str]) {
+    let holders = names.iter().map(|name| (*name).to_owned()).collect();
+    roster.send_if_modified(|roster| roster.edit(LOG, |entry| entry.holders = holders));
+}
+
+async fn warnings(directory: &Directory) -> Vec<String> {
+    reader(directory).labels(labels_request()).await.unwrap().warnings
+}
+
+#[tokio::test(start_paused = true)]
+async fn unflushed_log_is_named_until_it_is_given_up() {
+    for state in [MemberState::Active, MemberState::Leaving] {
+        let (mut cluster, _) = FakeCluster::new(&["owner"]);
+        let roster = watch::Sender::default();
+        let witness = cluster.observer(&roster);
+        assert!(witness.forget("owner").is_empty(), "it runs");
+        cluster.remove("owner", state).await;
+        tokio::time::advance(DAY).await;
+        sleep(Duration::from_secs(1)).await;
+        let latecomer = cluster.observer(&roster);
+        for directory in [&witness, &latecomer] {
+            let error = answering_member(&reader(directory)).await.unwrap_err().to_string();
+            assert!(error.contains("tailwater cluster forget owner"), "{error}");
+            assert_eq!(directory.away_logs()[0].away, ["owner"]);
+        }
+        assert!(latecomer.forget("another").is_empty());
+        assert_eq!(latecomer.forget("owner"), [LOG]);
+        sleep(Duration::from_millis(1)).await;
+        assert!(witness.logs().borrow().is_empty() && latecomer.logs().borrow().is_empty());
+
+        // The log is back with its owner.
+        cluster.up("owner", true);
+        cluster.published.send_replace(members(&[Member { generation: 2, ..member("owner", Role::All, None, &[1]) }]));
+        sleep(Duration::from_millis(1)).await;
+        assert_eq!(answering_member(&reader(&witness)).await.unwrap(), "owner");
+        assert_eq!(roster.borrow().get(LOG).unwrap().status, LogStatus::Open);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn flushed_log_is_read_from_blocks() {
+    let (mut cluster, _) = FakeCluster::new(&["owner", "stale"]);
+    let directory = cluster.observer(&watch::Sender::default());
+    let log = reader(&directory);
+    let mut tail = follow(&log, Seq::BEGINNING);
+    cluster.push(&["owner", "stale"], Seq::new(2));
+    lines(&mut tail, Seq::new(2)).await;
+    cluster.change("owner", |member| (member.state, member.flushed) = (MemberState::Leaving, Some(Seq::new(5))));
+    sleep(Duration::from_millis(1)).await;
+    cluster.remove("owner", MemberState::Leaving).await;
+    assert_eq!(lines(&mut tail, Seq::new(5)).await, (vec![3, 4, 5], 0));
+    let after =
+        |seq| log.labels(LabelsRequest { scope: ReadScope::LogOnly { after: Seq::new(seq) }, ..labels_request() });
+    assert!(matches!(after(2).await, Err(LogError::Trimmed { through, .. }) if through == Seq::new(5)));
+    assert_eq!(after(5).await.unwrap(), Partial::default());
+    assert!(directory.away_logs().is_empty());
+    sleep(FLUSHED_LOG_TIMEOUT).await;
+    assert!(directory.logs().borrow().is_empty());
+
+    // A restarted owner answers before gossip reports it as ready.
+    cluster.up("owner", true);
+    cluster.members.push(Member {
+        generation: 2,
+        state: MemberState::Joining,
+        ..member("owner", Role::All, None, &[1])
+    });
+    cluster.change("owner", |_| {});
+    sleep(Duration::from_millis(1)).await;
+    assert_eq!(answering_member(&reader(&directory)).await.unwrap(), "owner");
+}
+
+#[tokio::test(start_paused = true)]
+async fn replica_that_left_is_waited_for() {
+    let (mut cluster, _) = FakeCluster::new(&["owner", "stale", "fresh"]);
+    let roster = watch::Sender::default();
+    let directory = cluster.observer(&roster);
+    cluster.push(&["stale"], Seq::new(2));
+    cluster.holders["stale"].flushed_through.send_replace(2);
+    set_holders(&roster, &["fresh"]);
+    cluster.remove("owner", MemberState::Active).await;
+    cluster.remove("fresh", MemberState::Leaving).await;
+    sleep(Duration::from_secs(5)).await;
+    directory.end_flushed_orphans().await;
+    assert!(warnings(&directory).await[0].contains("fresh did not answer"));
+    assert_eq!(directory.forget("fresh"), [LOG]);
+    sleep(Duration::from_millis(1)).await;
+    assert!(warnings(&directory).await.is_empty());
+    directory.end_flushed_orphans().await;
+    assert_eq!(roster.borrow().get(LOG).unwrap().status, LogStatus::Flushed(Seq::new(2)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn orphan_ends_once_its_replicas_have_flushed() {
+    let (mut cluster, _) = FakeCluster::new(&["owner", "a", "b"]);
+    let roster = watch::Sender::default();
+    let directory = cluster.observer(&roster);
+    cluster.push(&["a"], Seq::new(2));
+    cluster.push(&["b"], Seq::new(7));
+    cluster.remove("owner", MemberState::Active).await;
+    for (name, through, status) in [("a", 2, LogStatus::Open), ("b", 7, LogStatus::Flushed(Seq::new(7)))] {
+        cluster.holders[name].flushed_through.send_replace(through);
+        directory.end_flushed_orphans().await;
+        assert_eq!(roster.borrow().get(LOG).unwrap().status, status);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leftover_replica_of_an_unreplicated_log_is_partial() {
+    let (mut cluster, _) = FakeCluster::new(&["owner", "leftover"]);
+    let roster = watch::Sender::default();
+    let directory = cluster.observer(&roster);
+    set_holders(&roster, &["owner"]);
+    cluster.remove("owner", MemberState::Leaving).await;
+    for wait in [Duration::ZERO, Duration::from_secs(5)] {
+        sleep(wait).await;
+        directory.end_flushed_orphans().await;
+        assert!(warnings(&directory).await[0].contains("owner did not answer"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn replica_is_found_before_gossip_announces_it() {
+    let (mut cluster, _) = FakeCluster::new(&["owner", "old", "new"]);
+    cluster.change("new", |member| (member.role, member.logs) = (Role::All, Vec::new()));
+    let directory = cluster.observer(&watch::Sender::default());
+    cluster.push(&["old"], Seq::new(2));
+    cluster.up("owner", false);
+    assert_eq!(reader(&directory).labels(labels_request()).await.unwrap(), Partial::complete(vec!["old".to_owned()]));
+    cluster.push(&["new"], Seq::new(5));
+    assert_eq!(answering_member(&reader(&directory)).await.unwrap(), "new");
+    cluster.up("new", false);
+    assert!(warnings(&directory).await[0].contains("new did not answer"));
+}

@@ -1,0 +1,273 @@
+//! Keeps this node's roster equal to the one in the object store, and maintains the entry of its
+//! own log.
+//!
+//! Invariants:
+//! * The own log is registered before it accepts a push, unless the store does not answer within
+//!   [`ENTER_TIMEOUT`]. Other members then register it from gossip.
+//! * Until the roster has been read, the set of logs counts as unknown.
+//! * The holders of the own log together have all its acknowledged lines. A former replica stays
+//!   among them until a current one has caught up.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tailwater_cluster::{AwayLog, Directory, LogStatus, Members, Membership, ReplicaStatus, Replicator, Roster};
+use tailwater_ingester::Ingester;
+use tailwater_model::{LogId, LogLimiter};
+use tailwater_querier::LogCoverage;
+use tailwater_store::objects::Objects;
+use tailwater_wire::log::{LogReader as _, StateRequest};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::roster_file::{RosterError, RosterFile};
+
+/// Longest delay of the start for the store and for the first gossip.
+const ENTER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Longest delay of the shutdown for the store.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Interval at which local changes are written, and at which the roster is read while members come
+/// and go.
+const TICK: Duration = Duration::from_secs(1);
+
+/// Interval at which the roster is read otherwise, and the time after a change of the members for
+/// which it is read at every tick.
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Maximum number of attempts to change an object that others change too.
+const MAX_ATTEMPTS: usize = 16;
+
+static FAILURES: LogLimiter = LogLimiter::new(Duration::from_secs(60));
+
+/// The log of this node.
+pub(super) struct OwnLog {
+    pub(super) ingester: Arc<Ingester>,
+    /// `None` without replication.
+    pub(super) replicator: Option<Weak<Replicator>>,
+}
+
+/// Reason why a member was not given up.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ForgetError {
+    #[error("this node only reads the store; send the request to an ingester")]
+    ReadOnly,
+    #[error("{0} is running; only a member that is away can be given up")]
+    Running(String),
+    #[error("no log waits for a member named {0}; `tailwater cluster` lists those that are away")]
+    Unknown(String),
+    #[error("{0} is given up on this node, and on the others once the store has recorded it: {1}")]
+    NotStored(String, RosterError),
+}
+
+pub(crate) struct RosterSync {
+    roster: watch::Sender<Roster>,
+    file: tokio::sync::Mutex<RosterFile>,
+    is_read_only: bool,
+    directory: Arc<Directory>,
+    membership: Arc<Membership>,
+    own: Option<OwnLog>,
+    /// True once the own log may accept pushes.
+    has_entered: AtomicBool,
+    /// Reason why the stored roster is unknown.
+    unknown: Mutex<Option<String>>,
+}
+
+impl RosterSync {
+    /// Starts the background task, which ends when the result is dropped.
+    pub(super) fn start(
+        roster: watch::Sender<Roster>,
+        (objects, cluster_id): (Objects, String),
+        directory: Arc<Directory>,
+        membership: Arc<Membership>,
+        own: Option<OwnLog>,
+    ) -> Arc<Self> {
+        let sync = Arc::new(Self {
+            roster,
+            is_read_only: objects.read_only(),
+            file: RosterFile::new(objects, cluster_id).into(),
+            directory,
+            membership,
+            own,
+            has_entered: AtomicBool::new(false),
+            unknown: Mutex::new(Some("the store has not answered yet".to_owned())),
+        });
+        tokio::spawn(run(Arc::downgrade(&sync)));
+        sync
+    }
+
+    /// Registers the own log, and waits until gossip has reached the owners of all open logs. With
+    /// `has_seeds`, it waits for at least one other member.
+    pub(super) async fn enter(&self, has_seeds: bool) {
+        self.has_entered.store(true, Ordering::Relaxed);
+        let entered = async {
+            self.sync_and_log().await;
+            let knows_all = |members: &Arc<Members>| {
+                let alive = || members.members.iter().filter(|member| member.alive);
+                let roster = self.roster.borrow();
+                let mut open = roster.iter().filter(|(_, entry)| entry.status == LogStatus::Open);
+                let is_announced = |log| alive().any(|member| member.logs.contains(&log));
+                (!has_seeds || alive().count() > 1) && open.all(|(log, _)| is_announced(log))
+            };
+            // The sender lives as long as the membership.
+            drop(self.membership.members().wait_for(knows_all).await);
+        };
+        let _in_time = timeout(ENTER_TIMEOUT, entered).await;
+    }
+
+    /// Records the last state of the own log. Must be called after the log is closed.
+    pub(super) async fn leave(&self) {
+        let Some(own) = &self.own else { return };
+        match own.ingester.state(StateRequest::default()).await {
+            Ok(state) if state.flushed_through >= state.head => {
+                tracing::info!("all lines of this node are in blocks; its data folder may be deleted");
+                self.membership.set_flushed(state.head);
+            }
+            _ => tracing::warn!(
+                "this node leaves with lines that are not in blocks; keep its data folder, queries name it until they are"
+            ),
+        }
+        let _in_time = timeout(LEAVE_TIMEOUT, self.sync_and_log()).await;
+    }
+
+    /// Returns how far the directory can be trusted to list all logs.
+    pub(crate) fn coverage(&self) -> LogCoverage {
+        match &*self.unknown.lock() {
+            Some(reason) => LogCoverage::Unknown(reason.clone()),
+            None if self.roster.borrow().iter().next().is_none() => LogCoverage::Unverified,
+            None => LogCoverage::Complete,
+        }
+    }
+
+    pub(crate) fn away_logs(&self) -> Vec<AwayLog> {
+        self.directory.away_logs()
+    }
+
+    /// Gives up a member that is away. Returns the logs that it had, each with true if it has ended
+    /// thereby.
+    pub(crate) async fn forget(&self, name: &str) -> Result<Vec<(LogId, bool)>, ForgetError> {
+        if self.is_read_only {
+            return Err(ForgetError::ReadOnly);
+        }
+        let not_stored = |error| ForgetError::NotStored(name.to_owned(), error);
+        let mut logs = BTreeSet::new();
+        for _ in 0..MAX_ATTEMPTS {
+            logs.extend(self.directory.forget(name));
+            if logs.is_empty() {
+                let is_alive = self.membership.members().borrow().get(name).is_some_and(|member| member.alive);
+                return Err(if is_alive { ForgetError::Running } else { ForgetError::Unknown }(name.to_owned()));
+            }
+            self.sync().await.map_err(not_stored)?;
+            let outcome = |log: &LogId| {
+                let entry = self.roster.borrow().get(*log).cloned()?;
+                let is_settled = entry.forgotten.contains(name) || entry.status != LogStatus::Open;
+                is_settled.then_some((*log, entry.status == LogStatus::Abandoned))
+            };
+            if let Some(outcomes) = logs.iter().map(outcome).collect() {
+                tracing::warn!(member = name, "a member is given up; queries do not wait for its lines");
+                return Ok(outcomes);
+            }
+            // A concurrent edit has replaced this one.
+        }
+        Err(not_stored(tailwater_store::Error::Conflict.into()))
+    }
+
+    /// Merges the stored roster into the local one, and stores the result.
+    async fn sync(&self) -> Result<(), RosterError> {
+        let mut file = self.file.lock().await;
+        for _ in 0..MAX_ATTEMPTS {
+            if let Err(error) = file.read().await {
+                let mut unknown = self.unknown.lock();
+                // A roster that was read before stays in use while the store is away.
+                if unknown.is_some() || !matches!(error, RosterError::Store(_)) {
+                    *unknown = Some(error.to_string());
+                }
+                return Err(error);
+            }
+            self.roster.send_if_modified(|roster| roster.merge(file.roster()));
+            // The directory must list the logs of the roster before it counts as complete.
+            self.directory.refresh();
+            *self.unknown.lock() = None;
+            self.update_own_entry().await;
+            let roster = self.roster.borrow().clone();
+            if self.is_read_only || roster == *file.roster() || file.write(roster).await? {
+                return Ok(());
+            }
+        }
+        Err(tailwater_store::Error::Conflict.into())
+    }
+
+    async fn sync_and_log(&self) -> bool {
+        let result = self.sync().await;
+        if let Err(error) = &result
+            && let Some(suppressed) = FAILURES.allow()
+        {
+            tracing::warn!(%error, suppressed, "the roster of logs cannot be updated; retrying");
+        }
+        result.is_ok()
+    }
+
+    async fn update_own_entry(&self) {
+        let Some(own) = self.own.as_ref().filter(|_| self.has_entered.load(Ordering::Relaxed)) else { return };
+        let state = own.ingester.state(StateRequest::default()).await;
+        let has_backlog = !state.is_ok_and(|state| state.flushed_through >= state.head);
+        let replicas = own.replicator.as_ref().and_then(Weak::upgrade).map(|replicator| replicator.state().replicas);
+        let (log, me) = (own.ingester.log_id(), self.membership.me());
+        self.roster.send_if_modified(|roster| {
+            let is_new = roster.register(log, &me);
+            let edited = roster.edit(log, |entry| {
+                entry.owner.clone_from(&me.name);
+                entry.status = me.flushed.map_or(LogStatus::Open, LogStatus::Flushed);
+                entry.holders = holders(&me.name, &entry.holders, replicas.as_deref(), has_backlog);
+                entry.forgotten.retain(|name| *name != me.name && !replicas.iter().flatten().any(|r| r.node == *name));
+            });
+            is_new || edited
+        });
+    }
+}
+
+/// Returns the members that together have all acknowledged lines of the own log. `replicas` is
+/// `None` without replication.
+fn holders(
+    me: &str,
+    previous: &BTreeSet<String>,
+    replicas: Option<&[ReplicaStatus]>,
+    has_backlog: bool,
+) -> BTreeSet<String> {
+    let Some(replicas) = replicas else { return [me.to_owned()].into() };
+    let mut holders: BTreeSet<_> = replicas.iter().map(|replica| replica.node.clone()).collect();
+    if has_backlog && !replicas.iter().any(|replica| replica.up_to_date) {
+        holders.extend(previous.iter().cloned());
+        holders.extend(previous.is_empty().then(|| me.to_owned()));
+    }
+    holders
+}
+
+async fn run(sync: Weak<RosterSync>) {
+    let Some((mut members, mut roster)) =
+        sync.upgrade().map(|sync| (sync.membership.members(), sync.roster.subscribe()))
+    else {
+        return;
+    };
+    let (mut busy_until, mut next_poll) = (Instant::now() + POLL_INTERVAL, Instant::now());
+    while let Some(sync) = sync.upgrade() {
+        if members.has_changed().unwrap_or(false) {
+            members.mark_unchanged();
+            busy_until = Instant::now() + POLL_INTERVAL;
+        }
+        sync.update_own_entry().await;
+        sync.directory.end_flushed_orphans().await;
+        let is_busy = Instant::now() < busy_until || !sync.directory.away_logs().is_empty();
+        if is_busy || Instant::now() >= next_poll || roster.has_changed().unwrap_or(false) {
+            roster.mark_unchanged();
+            let is_done = sync.sync_and_log().await || (sync.own.is_none() && sync.unknown.lock().is_none());
+            next_poll = Instant::now() + if is_done { POLL_INTERVAL } else { Duration::ZERO };
+        }
+        drop(sync);
+        sleep(TICK).await;
+    }
+}
