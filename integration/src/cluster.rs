@@ -48,15 +48,17 @@ impl Role {
 pub struct Settings(BTreeMap<String, Vec<String>>);
 
 impl Settings {
+    /// The defaults, but for [`WIDE_LIMITS`].
+    #[must_use]
+    pub fn with_wide_limits() -> Self {
+        WIDE_LIMITS.lines().skip(1).fold(Self::default(), |settings, line| settings.set("limits_config", line.trim()))
+    }
+
     /// Wide limits, and a write-ahead log that is not synced: no test of a cluster simulates a
     /// power failure.
     #[must_use]
     pub fn new() -> Self {
-        let mut settings = Self::default();
-        for line in WIDE_LIMITS.lines().skip(1) {
-            settings = settings.set("limits_config", line.trim());
-        }
-        settings
+        Self::with_wide_limits()
             .set("ingester", "wal: {sync: os, segment_mb: 1, keep_mb: 64}")
             .set("ingester", "log_memory_mb: 32")
             .set("querier", "resume_secret: tailwater-test-resume-secret-0123456789")

@@ -153,6 +153,9 @@ pub struct LogState {
     /// Flush checkpoint: every batch up to this one is in blocks, and every later read of the
     /// catalog finds them. [`Seq::BEGINNING`] if nothing is, or if there are no blocks.
     pub flushed_through: Seq,
+    /// Like `flushed_through`, but blocks that wait for a manifest count too. The store has every
+    /// batch up to this one.
+    pub stored_through: Seq,
     /// The log's clock: later batches are accepted at or after this time.
     pub watermark: Timestamp,
 }

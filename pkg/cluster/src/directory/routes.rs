@@ -221,7 +221,7 @@ impl LogRoutes {
         for (state, route) in requests.collect::<Vec<_>>().await {
             match state {
                 Some(state) => {
-                    flushed_through = flushed_through.max(state.flushed_through);
+                    flushed_through = flushed_through.max(state.stored_through);
                     heads.push(((state.complete_through, state.head), route));
                 }
                 None if route.needed => silent.push(route.name.clone()),

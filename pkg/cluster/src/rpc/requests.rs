@@ -60,16 +60,18 @@ pub(super) fn encode_log_state(state: LogState) -> proto::LogState {
         in_blocks: state.flushed_through.get(),
         watermark: state.watermark.0,
         whole: Some(state.complete_through.get()),
+        in_store: (state.stored_through != state.flushed_through).then_some(state.stored_through.get()),
     }
 }
 
 pub(super) fn decode_log_state(state: proto::LogState) -> LogState {
-    let proto::LogState { head, before, in_blocks, watermark, whole } = state;
+    let proto::LogState { head, before, in_blocks, watermark, whole, in_store } = state;
     LogState {
         head: Seq::new(head),
         complete_through: Seq::new(whole.unwrap_or(head).min(head)),
         aged_through: Seq::new(before),
         flushed_through: Seq::new(in_blocks),
+        stored_through: Seq::new(in_store.unwrap_or(in_blocks)),
         watermark: Timestamp(watermark),
     }
 }

@@ -137,15 +137,16 @@ async fn update_flushed_until(
     }
 }
 
-/// The time before which all accepted lines of a log are in blocks.
+/// The time before which all accepted lines of a log are in blocks. Held blocks count, because the
+/// compactor waits for them per tenant.
 async fn log_flushed_until(node: &dyn LogReader) -> Result<Timestamp, LogError> {
     let now = state(node, None).await?;
-    if now.flushed_through >= now.head {
+    if now.stored_through >= now.head {
         return Ok(now.watermark);
     }
     for age in STATE_AGES {
         let then = state(node, Some(age)).await?;
-        if then.flushed_through >= then.aged_through {
+        if then.stored_through >= then.aged_through {
             return Ok(then.watermark.saturating_sub(age));
         }
     }

@@ -123,7 +123,7 @@ impl RosterSync {
     pub(super) async fn leave(&self) {
         let Some(own) = &self.own else { return };
         match own.ingester.state(StateRequest::default()).await {
-            Ok(state) if state.flushed_through >= state.head => {
+            Ok(state) if state.stored_through >= state.head => {
                 tracing::info!("all lines of this node are in blocks; its data folder may be deleted");
                 self.membership.set_flushed(state.head);
             }
@@ -214,7 +214,7 @@ impl RosterSync {
     async fn update_own_entry(&self) {
         let Some(own) = self.own.as_ref().filter(|_| self.has_entered.load(Ordering::Relaxed)) else { return };
         let state = own.ingester.state(StateRequest::default()).await;
-        let has_backlog = !state.is_ok_and(|state| state.flushed_through >= state.head);
+        let has_backlog = !state.is_ok_and(|state| state.stored_through >= state.head);
         let replicas = own.replicator.as_ref().and_then(Weak::upgrade).map(|replicator| replicator.state().replicas);
         let (log, me) = (own.ingester.log_id(), self.membership.me());
         self.roster.send_if_modified(|roster| {
