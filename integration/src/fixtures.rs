@@ -226,7 +226,9 @@ fn with_current_boot(meta: &str) -> String {
     format!("{fields}crc {:08x}\n", crc32c(fields.as_bytes()))
 }
 
-fn crc32c(bytes: &[u8]) -> u32 {
+/// CRC-32C (Castagnoli).
+#[must_use]
+pub fn crc32c(bytes: &[u8]) -> u32 {
     let shift = |crc: u32, _| crc >> 1 ^ if crc & 1 == 1 { 0x82f6_3b78 } else { 0 };
     !bytes.iter().fold(!0, |crc, byte| (0..8).fold(crc ^ u32::from(*byte), shift))
 }

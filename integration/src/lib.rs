@@ -33,6 +33,7 @@ pub mod s3;
 pub mod seeds;
 pub mod server;
 pub mod tail;
+pub mod wal_files;
 
 pub use checker::Checker;
 pub use client::{Client, Pairs, Reply};

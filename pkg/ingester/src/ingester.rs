@@ -120,6 +120,7 @@ impl Ingester {
             return Ok(Self::new(config, limits, clock));
         };
         let metrics = wal::Metrics::default();
+        crate::log::check_checkpoint_version(&wal.dir)?;
         let wal_settings = (wal.dir.clone(), wal.sync);
         let opened = match &replicas {
             Some(replicas) => demote::open(wal, replicas, &disk, &metrics)?,

@@ -11,7 +11,7 @@ pub enum ErrorKind {
     Unavailable,
     /// The object does not exist.
     NotFound,
-    /// The data is corrupt.
+    /// The data is corrupt, or in an unknown format. A retry cannot succeed.
     Corrupt,
     /// The disk or quota is full.
     Full,
@@ -54,6 +54,14 @@ pub enum Error {
         /// Kind of damage.
         reason: String,
     },
+    /// An intact object or file has a format that this version does not know.
+    #[error("{what}: {reason}")]
+    UnknownFormat {
+        /// Name of the object or file.
+        what: String,
+        /// Its format.
+        reason: String,
+    },
     /// The disk or its quota is full.
     #[error("{what}: no space left")]
     Full {
@@ -71,7 +79,24 @@ pub enum Error {
     Conflict,
 }
 
+/// Payload of an I/O error about a file of a newer version: the part that is unknown.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct NewerFormat(pub(crate) String);
+
 impl Error {
+    /// Creates the error for data of a newer version. `unknown` names the part that shows it.
+    pub fn newer(what: impl Into<String>, unknown: impl std::fmt::Display) -> Self {
+        let reason = format!("a newer version wrote it ({unknown}); run that version of Tailwater to read it");
+        Self::UnknownFormat { what: what.into(), reason }
+    }
+
+    /// Returns true if the data is intact, but this version cannot read it.
+    #[must_use]
+    pub fn is_unknown_format(&self) -> bool {
+        matches!(self, Self::UnknownFormat { .. })
+    }
+
     /// Category of the error.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
@@ -79,7 +104,7 @@ impl Error {
             Self::Io { .. } => ErrorKind::Io,
             Self::Unavailable { .. } => ErrorKind::Unavailable,
             Self::NotFound { .. } => ErrorKind::NotFound,
-            Self::Corrupt { .. } => ErrorKind::Corrupt,
+            Self::Corrupt { .. } | Self::UnknownFormat { .. } => ErrorKind::Corrupt,
             Self::Full { .. } => ErrorKind::Full,
             Self::Config { .. } => ErrorKind::Config,
             Self::Conflict => ErrorKind::Conflict,
@@ -88,6 +113,9 @@ impl Error {
 
     /// Converts an I/O error. A full disk or quota becomes [`Error::Full`].
     pub(crate) fn io(what: impl Into<String>, source: io::Error) -> Self {
+        if let Some(newer) = source.get_ref().and_then(|inner| inner.downcast_ref::<NewerFormat>()) {
+            return Self::newer(what, newer);
+        }
         match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::Full { what: what.into() },
             _ => Self::Io { what: what.into(), source },

@@ -94,6 +94,7 @@ pub(super) fn decode_batch(
     account: &Arc<Account>,
     stream: impl FnMut(&[u8], Option<&str>) -> Result<Arc<Stream>, tailwater_wire::Error>,
 ) -> Result<Batch, Error> {
+    check_version(stored)?;
     let decoded = payload::decode(&stored.payload, stream).and_then(|(runs, push)| {
         let is_complete = push.entries.len() as u64 == u64::from(stored.lines);
         if is_complete { Ok((runs, push)) } else { Err("its lines are not all there".to_owned()) }
@@ -102,6 +103,12 @@ pub(super) fn decode_batch(
     let mut batch = Batch::new(Arc::clone(account), runs, push);
     batch.set_position(stored.seq, stored.accepted_at, stored.tenant_lines);
     Ok(batch)
+}
+
+/// Refuses a record whose payload has a newer version.
+pub(super) fn check_version(stored: &StoredRecord) -> Result<(), Error> {
+    let Some(version) = payload::newer_version(&stored.payload) else { return Ok(()) };
+    Err(Error::newer(format!("batch {} of the write-ahead log", stored.seq), format!("payload version {version}")))
 }
 
 /// Error for a record whose checksum is right but whose content cannot be decoded.
@@ -132,7 +139,7 @@ impl ArrivalLog {
         let Some(disk) = self.disk.as_ref().filter(|_| after < end) else {
             return Ok(Fetched::Batches { batches, through: after });
         };
-        let read = disk.wal.read(after, end, FETCH_BYTES, |tenant| *tenant == account.tenant)?;
+        let read = disk.wal.read_tenant(after, end, FETCH_BYTES, &account.tenant)?;
         if let Some(missing) = read.missing
             && missing.reason != GapReason::Failed
         {
@@ -257,7 +264,7 @@ impl ArrivalLog {
                 }
                 recent.first - 1
             };
-            let read = disk.wal.read(after, before_memory, 1, |tenant| *tenant == account.tenant)?;
+            let read = disk.wal.read_tenant(after, before_memory, 1, &account.tenant)?;
             if read.missing.is_some_and(|missing| missing.reason != GapReason::Failed) || read.through <= after {
                 return Ok(None);
             }

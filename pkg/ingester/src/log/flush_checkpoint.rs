@@ -2,13 +2,15 @@
 //!
 //! The file is text: a title, the log's ID, the sequence number and a checksum. It is replaced as a
 //! whole. Its loss is harmless, because the flusher also reads the manifests of the catalog.
-//! Therefore it is not synced, and an invalid file counts as missing.
+//! Therefore it is not synced, and an invalid file counts as missing. A log whose file has a newer
+//! version is refused.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 use tailwater_model::{AtomicSeq, LogId, Seq};
+use tailwater_store::{Error, wal};
 
 const FILE_NAME: &str = "covered";
 
@@ -54,6 +56,19 @@ impl FlushCheckpoint {
 /// Reads the flush checkpoint that is stored in a log's folder; [`Seq::BEGINNING`] if none is.
 pub(crate) fn stored_checkpoint(dir: &Path, log: LogId) -> Seq {
     FlushCheckpoint::open(dir.to_owned(), log, (Seq::BEGINNING, Seq::MAX)).get()
+}
+
+/// Refuses the folder of a log if a newer version wrote its flush checkpoint.
+pub(crate) fn check_checkpoint_version(dir: &Path) -> Result<(), Error> {
+    let path = dir.join(FILE_NAME);
+    let is_intact = |text: &str| {
+        let log = text.lines().nth(1).and_then(|line| line.strip_prefix("log ")?.parse().ok());
+        log.and_then(|log| parse(text, log)).is_some()
+    };
+    match wal::newer_version(&std::fs::read(&path).unwrap_or_default(), TITLE, is_intact) {
+        Some(version) => Err(Error::newer(path.display().to_string(), format!("version {version}"))),
+        None => Ok(()),
+    }
 }
 
 fn print(seq: Seq, log: LogId) -> String {

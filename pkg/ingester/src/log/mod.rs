@@ -50,7 +50,7 @@ use self::memory::{FETCH_BATCHES, RecentBatches};
 use crate::batch::Batch;
 
 pub(crate) use self::append::{AppendObserver, Appended, DurabilityReceiver};
-pub(crate) use self::flush_checkpoint::stored_checkpoint;
+pub(crate) use self::flush_checkpoint::{check_checkpoint_version, stored_checkpoint};
 #[cfg(test)]
 pub(crate) use self::payload::decode;
 pub(crate) use self::payload::encode_head;

@@ -35,6 +35,9 @@ const MAX_STREAMS: u64 = tailwater_wire::push::MAX_RECORDS as u64;
 /// Size limits for stored pushes: the largest that the format can represent.
 const BODY_LIMITS: BodyLimits = BodyLimits { max_body: u32::MAX as usize, max_decompressed: u32::MAX as usize };
 
+/// Approximate bytes of an entry in a push besides its line.
+const ENTRY_OVERHEAD: u64 = 18;
+
 /// Appends the part of a payload that precedes the push. `streams`: labels of the streams with
 /// entries.
 pub(crate) fn encode_head<'a>(out: &mut Vec<u8>, streams: impl ExactSizeIterator<Item = &'a Labels>) {
@@ -49,6 +52,22 @@ pub(crate) fn encode_head<'a>(out: &mut Vec<u8>, streams: impl ExactSizeIterator
             }
         }
     }
+}
+
+/// The version of a payload, if it is newer than this one.
+pub(super) fn newer_version(payload: &[u8]) -> Option<u8> {
+    payload.first().copied().filter(|version| *version > VERSION)
+}
+
+/// Estimates the bytes of a payload's lines from its beginning. `None` if that is too short.
+pub(super) fn estimate_line_bytes(head: &[u8], lines: u32) -> Option<u64> {
+    let mut input = head.get(1..)?;
+    for _ in 0..varint::read(&mut input).ok()? {
+        read_service(&mut input)?;
+    }
+    // A snappy block begins with its size after decompression.
+    let push_bytes = varint::read(&mut input).ok().filter(|bytes| *bytes <= BODY_LIMITS.max_decompressed as u64)?;
+    Some(push_bytes.saturating_sub(u64::from(lines) * ENTRY_OVERHEAD))
 }
 
 /// Decodes a payload. `stream` returns the stream for a label text and the stored value of its

@@ -3,6 +3,9 @@
 //! Invariants:
 //! * The records of the write-ahead log are read once, in order, one at a time. Memory then holds
 //!   the newest batches, as always. Nothing is appended meanwhile.
+//! * Old segments, which would be trimmed if they were flushed, only restore the counts of lines.
+//!   Their payloads are not decoded, so a long backlog restores no more streams than a short one.
+//! * A log with a payload of a newer version is refused, because a flush would drop its lines.
 //! * Where records are lost, no earlier batch stays in memory. Readers therefore pass the loss on
 //!   disk, where it is reported.
 
@@ -12,15 +15,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use tailwater_model::{Clock, Seq};
-use tailwater_store::wal::{self, GapReason, OpenSummary, OpenedWal, Origin, Progress, StoredRecord, Wal, WalItem};
+use tailwater_store::wal::{
+    self, GapReason, MissingRange, OpenSummary, OpenedWal, Origin, Progress, StoredRecord, Wal, WalItem,
+};
 use tailwater_store::{Error, Stream};
 
 use super::append::AppendObserver;
-use super::disk::{DiskLog, decode_batch, lines_before};
-use super::flush_checkpoint::FlushCheckpoint;
+use super::disk::{DiskLog, check_version, decode_batch, lines_before};
+use super::flush_checkpoint::{FlushCheckpoint, check_checkpoint_version};
 use super::memory::{Evicted, RecentBatches};
-use super::{Account, ArrivalLog};
+use super::{Account, ArrivalLog, payload};
 use crate::batch::Batch;
+
+/// Minimum of the newest bytes of the write-ahead log that are decoded.
+const MIN_REPLAY_BYTES: u64 = 16 << 20;
 
 /// Observer of replayed batches, for which no push waits.
 struct NoopObserver;
@@ -63,6 +71,7 @@ impl ArrivalLog {
         origin: Origin,
         clock: Arc<dyn Clock>,
     ) -> Result<(Arc<Self>, OpenSummary), Error> {
+        check_checkpoint_version(&config.dir)?;
         let dir_and_sync = (config.dir.clone(), config.sync);
         let opened = Wal::open_replica(config, disk, wal::Metrics::default(), origin)?;
         Ok(Self::from_opened(memory, dir_and_sync, opened, clock, true))
@@ -89,19 +98,25 @@ impl ArrivalLog {
     /// * `on_batch`: called for every decoded batch.
     ///
     /// # Errors
-    /// The disk failed.
+    /// The disk failed, or a newer version wrote a payload.
     pub(crate) fn recover<C>(
         &self,
         context: &mut C,
         mut account: impl FnMut(&mut C, &StoredRecord) -> Arc<Account>,
         mut stream: impl FnMut(&mut C, &[u8], Option<&str>) -> Result<Arc<Stream>, tailwater_wire::Error>,
         mut on_batch: impl FnMut(&mut C, &Batch),
-        progress: impl FnMut(Progress),
+        mut progress: impl FnMut(Progress),
     ) -> Result<(), Error> {
         let Some(disk) = &self.disk else { return Ok(()) };
+        self.skim(disk, |stored| account(context, stored), &mut progress)?;
+        let mut version = Ok(());
         let replay = |item| {
             match item {
                 WalItem::Record(stored) => {
+                    version = check_version(&stored);
+                    if version.is_err() {
+                        return ControlFlow::Break(());
+                    }
                     let account = account(context, &stored);
                     account.continue_from(&stored);
                     let batch =
@@ -111,18 +126,60 @@ impl ArrivalLog {
                     }
                     self.add_stored(&stored, &account, batch, &mut NoopObserver);
                 }
-                WalItem::Missing(missing) => {
-                    if missing.reason == GapReason::Corrupt {
-                        self.record_loss(missing.first, missing.last);
-                    }
-                    self.skip_through(missing.last, missing.reason, || ());
-                }
+                WalItem::Missing(missing) => self.add_missing(missing),
             }
             ControlFlow::Continue(())
         };
         disk.wal.recover(self.head(), replay, progress)?;
+        version?;
         self.skip_through(disk.wal.next().previous(), GapReason::Failed, || ());
         Ok(())
+    }
+
+    /// Restores the counts of lines from the old segments, as if their batches had been evicted.
+    fn skim(
+        &self,
+        disk: &DiskLog,
+        mut account: impl FnMut(&StoredRecord) -> Arc<Account>,
+        progress: impl FnMut(Progress),
+    ) -> Result<(), Error> {
+        let mut version = Ok(());
+        let count = |item, payload_len| {
+            match item {
+                WalItem::Record(head) => {
+                    if check_version(&head).is_err() {
+                        // Only the checksum of the whole payload tells a version from damage.
+                        let whole = disk.wal.read(head.seq.previous(), head.seq, 1, |_| true);
+                        version = whole.and_then(|whole| whole.records.iter().try_for_each(check_version));
+                    }
+                    let line_bytes = payload::estimate_line_bytes(&head.payload, head.lines);
+                    self.add_evicted(disk, &head, &account(&head), line_bytes.unwrap_or(payload_len as u64));
+                }
+                WalItem::Missing(missing) => self.add_missing(missing),
+            }
+            if version.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        };
+        disk.wal.skim(self.head(), MIN_REPLAY_BYTES.max(self.max_memory() as u64), count, progress)?;
+        version
+    }
+
+    /// Counts a record whose batch stays on disk. Memory must be empty.
+    fn add_evicted(&self, disk: &DiskLog, stored: &StoredRecord, account: &Account, line_bytes: u64) {
+        account.set_counts(stored.tenant_lines);
+        account.last.store(stored.seq, Ordering::Relaxed);
+        self.accept_clock.lock().advance(stored.accepted_at);
+        self.skip_through(stored.seq, GapReason::Trimmed, || ());
+        let mut recent = self.recent.write();
+        disk.backlog.lock().add(stored.seq, recent.line_bytes, stored.accepted_at);
+        recent.line_bytes = recent.line_bytes.saturating_add(line_bytes);
+        recent.forget_gaps();
+    }
+
+    fn add_missing(&self, missing: MissingRange) {
+        if missing.reason == GapReason::Corrupt {
+            self.record_loss(missing.first, missing.last);
+        }
+        self.skip_through(missing.last, missing.reason, || ());
     }
 
     /// Adds the batch of a record that is in the write-ahead log. The lines of a batch that could
@@ -187,10 +244,14 @@ impl Account {
     /// Initializes the counts from the tenant's first record, because earlier ones may be trimmed.
     pub(super) fn continue_from(&self, stored: &StoredRecord) {
         if self.written.load(Ordering::Relaxed) == 0 {
-            let before = lines_before(stored);
-            for lines in [&self.written, &self.total, &self.evicted, &self.unsampled] {
-                lines.store(before, Ordering::Relaxed);
-            }
+            self.set_counts(lines_before(stored));
+        }
+    }
+
+    /// Sets all counts to a number of lines, none of which are in memory.
+    fn set_counts(&self, lines: u64) {
+        for count in [&self.written, &self.total, &self.evicted, &self.unsampled] {
+            count.store(lines, Ordering::Relaxed);
         }
     }
 }

@@ -148,7 +148,7 @@ impl ReplicaStore {
         clock: Arc<dyn Clock>,
     ) -> Result<Self, Error> {
         let io = |source| Error::Io { what: format!("read the copies of logs in {}", dir.display()), source };
-        std::fs::create_dir_all(&dir).map_err(io)?;
+        disk.create_dir(&dir).map_err(io)?;
         let mut slots = BTreeMap::new();
         for entry in std::fs::read_dir(&dir).map_err(io)? {
             let entry = entry.map_err(io)?;

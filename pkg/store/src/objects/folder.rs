@@ -120,7 +120,7 @@ impl Folder {
 }
 
 /// Creates a folder and its parents so that they survive a power failure.
-fn make_durably(folder: &FilePath) -> io::Result<()> {
+pub(crate) fn make_durably(folder: &FilePath) -> io::Result<()> {
     let folder = std::path::absolute(folder)?;
     let missing: Vec<_> = folder.ancestors().take_while(|above| !above.exists()).collect();
     std::fs::create_dir_all(&folder)?;

@@ -48,6 +48,7 @@ pub(crate) mod tests;
 mod upload;
 mod url;
 
+pub(crate) use folder::make_durably;
 pub use open::{BackendOption, Options, Secret, Timing};
 pub use url::{folder_of, is_endpoint};
 

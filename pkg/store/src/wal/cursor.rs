@@ -5,6 +5,7 @@
 //! * Memory is limited to a window and one payload.
 //! * Unreadable bytes are reported as a gap, and never mistaken for the end while valid records
 //!   follow.
+//! * An intact record of an unknown kind is an error, never a corrupt range.
 //! * A record is valid if its header's checksum is right, it lies within the segment's bytes, and
 //!   its number is greater than the previous one and within the segment's range.
 
@@ -14,7 +15,9 @@ use memchr::memmem;
 use tailwater_model::{Seq, TenantId};
 
 use super::disk::{DiskFile, read_full};
+use super::file::SegmentFile;
 use super::format::{MAX_META_BYTES, ParsedHeader, RECORD_HEADER_BYTES, RECORD_MAGIC, RecordHeader, decode_header};
+use crate::error::NewerFormat;
 
 /// Bytes searched at once for the next valid record.
 const SEARCH_BYTES: usize = 256 << 10;
@@ -24,7 +27,7 @@ const SECTOR_BYTES: usize = 4096;
 
 /// A part of a file in memory.
 pub(super) struct Window<'a> {
-    file: &'a dyn DiskFile,
+    file: &'a SegmentFile,
     bytes: Vec<u8>,
     start: u64,
     /// Minimum number of bytes to read at once.
@@ -36,7 +39,7 @@ pub(super) struct Window<'a> {
 }
 
 impl<'a> Window<'a> {
-    pub(super) fn new(file: &'a dyn DiskFile, size: usize, skip_unreadable: bool) -> Self {
+    pub(super) fn new(file: &'a SegmentFile, size: usize, skip_unreadable: bool) -> Self {
         Self { file, bytes: Vec::new(), start: 0, size, skip_unreadable, unreadable: 0 }
     }
 
@@ -58,14 +61,19 @@ impl<'a> Window<'a> {
         Ok(self.bytes.get(skip..).unwrap_or_default())
     }
 
+    /// A file that cannot be opened is an error, even if unreadable sectors are skipped.
     fn read(&mut self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        match read_full(self.file, buffer, offset) {
+        self.file.read(|file| self.read_from(file, buffer, offset))
+    }
+
+    fn read_from(&mut self, file: &dyn DiskFile, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        match read_full(file, buffer, offset) {
             Err(_) if self.skip_unreadable => {}
             result => return result,
         }
         let mut read = 0;
         for sector in buffer.chunks_mut(SECTOR_BYTES) {
-            match read_full(self.file, sector, offset + read as u64) {
+            match read_full(file, sector, offset + read as u64) {
                 Ok(n) if n < sector.len() => return Ok(read + n),
                 Ok(_) => {}
                 Err(_) => {
@@ -171,6 +179,7 @@ impl<'a> Cursor<'a> {
             }
             ParsedHeader::Truncated => (true, "the last record is not all there"),
             ParsedHeader::Invalid(reason) => (false, reason),
+            ParsedHeader::UnknownKind(kind) => return Err(unknown_kind(kind)),
         };
         if let Some((at, header)) = self.search(offset + 1)? {
             let last = header.seq - 1;
@@ -221,7 +230,11 @@ impl<'a> Cursor<'a> {
             };
             let offset = from + at as u64;
             let bytes = self.window.bytes_at(offset, RECORD_HEADER_BYTES + MAX_META_BYTES, self.end)?;
-            if let ParsedHeader::Valid(header) = decode_header(bytes, self.seed, None)
+            let parsed = decode_header(bytes, self.seed, None);
+            if let ParsedHeader::UnknownKind(kind) = parsed {
+                return Err(unknown_kind(kind));
+            }
+            if let ParsedHeader::Valid(header) = parsed
                 && header.seq > self.last
                 && header.seq <= self.through
                 && self.end_of(offset, &header).is_some()
@@ -250,6 +263,13 @@ impl<'a> Cursor<'a> {
         Ok(crc == header.payload_crc)
     }
 
+    /// Reads at most `len` bytes from the start of a record's payload, without verifying them.
+    pub(super) fn payload_head(&mut self, offset: u64, header: &RecordHeader, len: usize) -> io::Result<&[u8]> {
+        let len = len.min(header.payload_len);
+        let bytes = self.window.bytes_at(offset + header.header_len as u64, len, self.end)?;
+        Ok(&bytes[..bytes.len().min(len)])
+    }
+
     /// Reads a record's payload; `None` if it is corrupt.
     pub(super) fn payload(&mut self, offset: u64, header: &RecordHeader) -> io::Result<Option<Vec<u8>>> {
         let at = offset + header.header_len as u64;
@@ -266,4 +286,8 @@ impl<'a> Cursor<'a> {
         let whole = payload.len() == header.payload_len && crc32c::crc32c(&payload) == header.payload_crc;
         Ok(whole.then_some(payload))
     }
+}
+
+fn unknown_kind(kind: u8) -> io::Error {
+    io::Error::other(NewerFormat(format!("a record of kind {kind}")))
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 /// A file system.
 pub trait Disk: Send + Sync + 'static {
-    /// Creates a folder and its parents if missing.
+    /// Creates a folder and its parents if missing, so that they survive a power failure.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
     /// Lists the file names in a folder, in any order. Names that are not UTF-8 are omitted.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
@@ -57,7 +57,7 @@ pub struct LocalDisk;
 
 impl Disk for LocalDisk {
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        std::fs::create_dir_all(path)
+        crate::objects::make_durably(path)
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {

@@ -57,6 +57,8 @@ pub(super) enum HeaderError {
     Corrupt,
     /// The segment has this unknown, newer format version.
     NewerVersion(u16),
+    /// The intact header has this unknown reason for skipped numbers.
+    UnknownReason(u8),
 }
 
 impl SegmentHeader {
@@ -78,7 +80,7 @@ impl SegmentHeader {
         let mut decode = || {
             (input.array()? == SEGMENT_MAGIC).then_some(())?;
             let version = u16::from_le_bytes(input.array()?);
-            let reason = GapReason::from_code(input.array::<1>()?[0]);
+            let [reason] = input.array()?;
             input.array::<5>()?;
             let log = LogId::from_u128(u128::from_le_bytes(input.array()?));
             let first = Seq::new(u64::from_le_bytes(input.array()?));
@@ -92,10 +94,9 @@ impl SegmentHeader {
         if version != VERSION {
             return Err(HeaderError::NewerVersion(version));
         }
-        match reason {
-            Some(reason) if from > Seq::BEGINNING && from <= first => Ok(Self { log, first, from, reason }),
-            _ => Err(HeaderError::Corrupt),
-        }
+        let reason = GapReason::from_code(reason).ok_or(HeaderError::UnknownReason(reason))?;
+        let is_valid = from > Seq::BEGINNING && from <= first;
+        is_valid.then_some(Self { log, first, from, reason }).ok_or(HeaderError::Corrupt)
     }
 }
 
@@ -128,6 +129,8 @@ pub(super) enum ParsedHeader {
     Truncated,
     /// The bytes are not a record, for this reason.
     Invalid(&'static str),
+    /// The header is intact, and a newer version has written a record of this kind.
+    UnknownKind(u8),
 }
 
 /// Encodes the header of a record into `out`. The payload must not exceed [`MAX_PAYLOAD_BYTES`].
@@ -187,7 +190,7 @@ pub(super) fn decode_header(bytes: &[u8], seed: u32, recent_tenant: Option<&Tena
         return ParsedHeader::Invalid("the checksum of a record's header is wrong");
     }
     if kind != KIND_BATCH {
-        return ParsedHeader::Invalid("a record is of an unknown kind");
+        return ParsedHeader::UnknownKind(kind);
     }
     let mut meta = || {
         let tenant_len = usize::try_from(input.varint()?).ok()?;

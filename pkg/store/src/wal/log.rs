@@ -4,9 +4,10 @@
 //! * Only the holder of [`WalWriter`] changes the end of the log.
 //! * Sequence numbers are appended without gaps, each once.
 //! * Nothing is appended after bytes that are not an acknowledged record.
-//! * The list of segments is replaced as a whole, so readers keep a consistent one.
+//! * At most [`MAX_UNSYNCED_RECORDS`] numbers follow the last one that a power failure leaves.
+//! * An append takes amortized constant time, however many segments the log has.
 //!
-//! Lock order: writer, trimming, syncs, segment list, state of a segment.
+//! Lock order: writer, trimming, syncs, segment list, state of a segment, its file.
 
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -19,15 +20,28 @@ use tailwater_model::{AtomicSeq, LogId, LogLimiter, Seq};
 
 use super::disk::{Disk, LockGuard, append_all};
 use super::format::{MAX_PAYLOAD_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader, crc_seed, encode_header};
+use super::index::Tenants;
+use super::list::SegmentList;
 use super::meta::Meta;
 use super::metrics::Metrics;
 use super::segment::Segment;
-use super::sync::{SyncState, SyncThread};
-use super::{Config, GapReason, Record, SyncPolicy};
+use super::sync::SyncState;
+use super::sync_thread::{SyncSignal, SyncThread};
+use super::{Config, GapReason, MAX_UNSYNCED_RECORDS, Record, SyncPolicy};
 use crate::Error;
 
 /// Number of payload parts that are written without an allocation.
 const INLINE_PARTS: usize = 16;
+
+/// Number of unsynced records that starts a sync, whatever the policy.
+const SYNC_AFTER_RECORDS: u64 = MAX_UNSYNCED_RECORDS / 4;
+
+/// Number of unsynced segments that starts a sync, whatever the policy. It bounds the work of the
+/// next sync, and thus the time to close the log or to open it after a kill.
+const SYNC_AFTER_SEGMENTS: usize = 64;
+
+/// Error numbers of a process and of a system without free file descriptors: `EMFILE`, `ENFILE`.
+const OUT_OF_FILES: [i32; 2] = [24, 23];
 
 /// An open [write-ahead log](super). Dropping it without [`Wal::close`] has the effect of a killed
 /// process.
@@ -35,9 +49,6 @@ pub struct Wal {
     pub(super) shared: Arc<WalShared>,
     pub(super) sync_thread: Mutex<Option<SyncThread>>,
 }
-
-/// Snapshot of the segments, oldest first. Never empty.
-pub(super) type Segments = Arc<Vec<Arc<Segment>>>;
 
 pub(super) struct WalShared {
     pub(super) config: Config,
@@ -47,10 +58,11 @@ pub(super) struct WalShared {
     pub(super) writer: Mutex<WalWriter>,
     /// Held while segments are deleted.
     pub(super) trimming: Mutex<()>,
-    pub(super) segment_list: RwLock<Segments>,
+    pub(super) segment_list: RwLock<SegmentList>,
     pub(super) syncs: Mutex<SyncState>,
     /// Signalled after each sync.
     pub(super) sync_done: Condvar,
+    pub(super) sync_signal: SyncSignal,
     /// Last sequence number that survives a power failure, with all records before it.
     pub(super) synced: AtomicSeq,
     /// Last sequence number up to which all records are in blocks.
@@ -108,8 +120,9 @@ impl Wal {
     ///
     /// # Errors
     /// [`Error::Full`] if the disk, a quota or `max_bytes` leaves no room. Other errors of the
-    /// disk. A wrong sequence number, or a payload above [`MAX_PAYLOAD_BYTES`]. The record is then
-    /// not in the log, its number stays free, and the next append may succeed.
+    /// disk. [`Error::Unavailable`] if [`MAX_UNSYNCED_RECORDS`] wait for a sync. A wrong sequence
+    /// number, or a payload above [`MAX_PAYLOAD_BYTES`]. The record is then not in the log, its
+    /// number stays free, and the next append may succeed.
     pub fn append(&self, record: &Record<'_>, payload: &[&[u8]]) -> Result<(), Error> {
         let mut writer = self.shared.writer.lock();
         let result = self.shared.append(&mut writer, record, payload);
@@ -135,13 +148,13 @@ impl Wal {
     /// referenced, even after its deletion.
     #[must_use]
     pub fn segments(&self) -> Arc<Vec<Arc<Segment>>> {
-        self.shared.segments()
+        self.shared.segment_list.read().snapshot()
     }
 
     /// Oldest sequence number that may still be in the log.
     #[must_use]
     pub fn first(&self) -> Seq {
-        self.shared.segments().first().map_or(Seq::BEGINNING.next(), |segment| segment.first())
+        self.shared.segment_list.read().as_slice().first().map_or(Seq::BEGINNING.next(), |segment| segment.first())
     }
 
     /// Size of all segments in bytes.
@@ -163,7 +176,8 @@ impl Wal {
         self.shared.persist_start(&mut writer)?;
         self.shared.persist_discarded(&mut writer)?;
         self.shared.truncate_torn(&mut writer)?;
-        let meta = Meta { log: self.shared.log, boot: self.shared.disk.boot_id(), clean: true, next: writer.next };
+        let (log, boot, next) = (self.shared.log, self.shared.disk.boot_id(), writer.next);
+        let meta = Meta { log, boot, clean: true, next, synced: next.previous() };
         let saved = meta.save(&*self.shared.disk, &self.shared.config.dir);
         saved.map_err(|error| Error::io("mark the write-ahead log as closed", error))
     }
@@ -191,6 +205,7 @@ impl WalShared {
         if record.seq != writer.next || record.seq == Seq::MAX {
             return refused(format!("record {} comes where {} is next", record.seq, writer.next));
         }
+        self.limit_unsynced(writer)?;
         let len: usize = payload.iter().map(|part| part.len()).sum();
         if len > MAX_PAYLOAD_BYTES {
             return refused(format!("a payload of {len} bytes, the most is {MAX_PAYLOAD_BYTES}"));
@@ -214,6 +229,22 @@ impl WalShared {
         result
     }
 
+    /// Starts a sync once many records are unsynced, and refuses more than the numbers that are
+    /// skipped after a power failure can cover. A replica assigns no numbers.
+    fn limit_unsynced(&self, writer: &WalWriter) -> Result<(), Error> {
+        // `meta` has the numbers up to `last_at_open`, even if their records are not synced.
+        let unsynced = writer.next.previous() - self.synced().max(self.last_at_open);
+        if unsynced < SYNC_AFTER_RECORDS || self.is_replica {
+            return Ok(());
+        }
+        self.sync_signal.request();
+        if unsynced < MAX_UNSYNCED_RECORDS {
+            return Ok(());
+        }
+        let reason = format!("{unsynced} records are not synced yet, because the disk fails or is too slow");
+        Err(Error::unavailable(self.what(), reason))
+    }
+
     fn write(
         &self,
         writer: &mut WalWriter,
@@ -231,17 +262,22 @@ impl WalShared {
             }
         }
         if roll {
-            self.roll_segment(writer)?;
+            match self.roll_segment(writer) {
+                // The segment grows beyond its size until a file can be opened.
+                Err(Error::Io { source, .. }) if !writer.roll && is_out_of_files(&source) => {}
+                result => result?,
+            }
         }
         let active = Arc::clone(&writer.active);
         let offset = active.bytes();
-        if let Err(error) = append_all(&*active.file, parts) {
+        if let Err(error) = active.file.open().and_then(|file| append_all(&*file, parts)) {
             writer.torn = true;
             // If this fails too, the next append retries it and is refused until it succeeds.
             let _ = self.truncate_torn(writer);
-            return Err(Error::io(format!("append to {}", active.path.display()), error));
+            return Err(active.error("append to", error));
         }
-        active.state.write().add(offset, offset + size, record.seq, (record.min, record.max));
+        let (tenants, stretch_bytes) = (Tenants::of(record.tenant), self.segment_list.read().stretch_bytes());
+        active.state.write().add(offset + size, record.seq, (record.min, record.max), tenants, stretch_bytes);
         writer.next = record.seq + 1;
         self.metrics.records.inc();
         self.metrics.appended_bytes.inc_by(size);
@@ -261,8 +297,8 @@ impl WalShared {
     /// Truncates the bytes that a failed append has left.
     pub(super) fn truncate_torn(&self, writer: &mut WalWriter) -> Result<(), Error> {
         if writer.torn {
-            let cut = writer.active.file.truncate(writer.active.bytes());
-            cut.map_err(|error| Error::io(format!("cut back {}", writer.active.path.display()), error))?;
+            let cut = writer.active.file.open().and_then(|file| file.truncate(writer.active.bytes()));
+            cut.map_err(|error| writer.active.error("cut back", error))?;
             writer.torn = false;
         }
         Ok(())
@@ -280,27 +316,34 @@ impl WalShared {
         // An empty segment that could not be synced is written again.
         let header = SegmentHeader { log: self.log, first: writer.next, from: writer.next, reason: GapReason::Trimmed };
         let header = if empty { active.header } else { header };
-        let made = Segment::create(&*self.disk, &self.config.dir, header, &self.metrics);
+        let made = Segment::create(&self.disk, &self.config.dir, header, &self.metrics);
         let segment = made.map_err(|error| Error::io("begin a segment of the write-ahead log", error))?;
-        self.update_segments(|list| {
-            list.retain(|segment| !(empty && Arc::ptr_eq(segment, &active)));
-            list.push(Arc::clone(&segment));
-        });
-        writer.active = segment;
-        writer.roll = false;
+        if empty {
+            // One change, because trimming the old segment would take the file of the new one.
+            self.change_list(|list| list.edit(|list| drop(list.splice(list.len() - 1.., [Arc::clone(&segment)]))));
+            (writer.active, writer.roll) = (segment, false);
+        } else {
+            self.activate(writer, segment);
+        }
         Ok(())
+    }
+
+    /// Adds a new segment, to which records are appended from now on.
+    pub(super) fn activate(&self, writer: &mut WalWriter, segment: Arc<Segment>) {
+        self.change_list(|list| list.push(Arc::clone(&segment)));
+        (writer.active, writer.roll) = (segment, false);
+        if self.segment_list.read().reaching(self.synced()).len() > SYNC_AFTER_SEGMENTS {
+            self.sync_signal.request();
+        }
     }
 
     /// Writes the changes that must precede the first append.
     pub(super) fn persist_start(&self, writer: &mut WalWriter) -> Result<(), Error> {
-        let Some(start) = &mut writer.start else { return Ok(()) };
-        if let Some(header) = start.skip {
-            let segment = self.create_synced(header)?;
-            self.update_segments(|list| list.push(Arc::clone(&segment)));
-            writer.active = segment;
-            writer.roll = false;
-            start.skip = None;
+        if let Some(header) = writer.start.as_ref().and_then(|start| start.skip) {
+            self.activate(writer, self.create_synced(header)?);
         }
+        let Some(start) = &mut writer.start else { return Ok(()) };
+        start.skip = None;
         let saved = start.meta.save(&*self.disk, &self.config.dir);
         saved.map_err(|error| Error::io("write the write-ahead log's meta", error))?;
         writer.start = None;
@@ -309,41 +352,23 @@ impl WalShared {
 
     /// Creates a segment that survives a power failure.
     pub(super) fn create_synced(&self, header: SegmentHeader) -> Result<Arc<Segment>, Error> {
-        let make = || {
-            let segment = Segment::create(&*self.disk, &self.config.dir, header, &self.metrics)?;
-            segment.file.sync()?;
-            self.disk.sync_dir(&self.config.dir)?;
-            let mut state = segment.state.write();
-            state.synced = state.end;
-            state.name_synced = true;
-            drop(state);
-            Ok(segment)
-        };
-        make().map_err(|error| Error::io("begin a segment of the write-ahead log", error))
+        let made = Segment::create_synced(&self.disk, &self.config.dir, header, &self.metrics);
+        made.map_err(|error| Error::io("begin a segment of the write-ahead log", error))
     }
 
-    pub(super) fn segments(&self) -> Segments {
-        Arc::clone(&self.segment_list.read())
-    }
-
-    /// Replaces the list of segments with an edited copy. It must not become empty.
-    pub(super) fn update_segments(&self, edit: impl FnOnce(&mut Vec<Arc<Segment>>)) {
-        let mut list = self.segment_list.write();
-        let mut new = Vec::clone(&list);
-        edit(&mut new);
-        *list = Arc::new(new);
-        drop(list);
+    pub(super) fn change_list(&self, change: impl FnOnce(&mut SegmentList)) {
+        change(&mut self.segment_list.write());
         self.update_gauges();
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        self.segment_list.read().iter().map(|segment| segment.bytes()).sum()
+        self.segment_list.read().bytes()
     }
 
     pub(super) fn update_gauges(&self) {
-        let segments = self.segments();
-        self.metrics.segments.set(segments.len() as i64);
-        self.metrics.bytes.set(i64::try_from(self.bytes()).unwrap_or(i64::MAX));
+        let list = self.segment_list.read();
+        self.metrics.segments.set(list.as_slice().len() as i64);
+        self.metrics.bytes.set(i64::try_from(list.bytes()).unwrap_or(i64::MAX));
     }
 
     pub(super) fn synced(&self) -> Seq {
@@ -358,4 +383,8 @@ impl WalShared {
     pub(super) fn what(&self) -> String {
         format!("the write-ahead log {}", self.config.dir.display())
     }
+}
+
+fn is_out_of_files(error: &io::Error) -> bool {
+    error.raw_os_error().is_some_and(|code| OUT_OF_FILES.contains(&code))
 }

@@ -2,7 +2,7 @@
 //!
 //! It is text, so that operators can read it. The last line is a checksum of the lines before. The
 //! file is always replaced as a whole. If it is missing or corrupt, the log opens from its segments
-//! and is treated as one that lost power.
+//! and is treated as one that lost power. A file of a newer version is refused.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -10,6 +10,7 @@ use std::path::Path;
 use tailwater_model::{LogId, Seq};
 
 use super::disk::{Disk, append_all, read_full};
+use crate::error::NewerFormat;
 
 const FILE_NAME: &str = "meta";
 
@@ -29,6 +30,20 @@ pub(super) struct Meta {
     pub(super) clean: bool,
     /// Sequence number of the next record at the time of writing.
     pub(super) next: Seq,
+    /// Sequence number up to which records were synced at the time of writing.
+    pub(super) synced: Seq,
+}
+
+/// Returns the version of a text file if it is above 1. `title` is the first line of version 1, and
+/// ends with that digit. `is_intact` verifies a file of version 1, so that one flipped bit is not
+/// mistaken for a version.
+pub fn newer_version(bytes: &[u8], title: &str, is_intact: impl FnOnce(&str) -> bool) -> Option<u32> {
+    let (first_line, rest) = bytes.split_at(memchr::memchr(b'\n', bytes).unwrap_or(bytes.len()));
+    let digits = std::str::from_utf8(first_line).ok()?.strip_prefix(title.strip_suffix('1')?)?;
+    let version = digits.parse().ok().filter(|version| *version > 1)?;
+    let is_flipped = matches!(digits.as_bytes(), [digit] if (digit ^ b'1').is_power_of_two())
+        && is_intact(&format!("{title}{}", String::from_utf8_lossy(rest)));
+    (!is_flipped).then_some(version)
 }
 
 impl Meta {
@@ -42,6 +57,9 @@ impl Meta {
         let mut bytes = vec![0; MAX_BYTES];
         let read = read_full(&*file, &mut bytes, 0)?;
         bytes.truncate(read);
+        if let Some(version) = newer_version(&bytes, FIRST_LINE, |text| Self::parse(text).is_some()) {
+            return Err(io::Error::other(NewerFormat(format!("version {version}"))));
+        }
         let meta = std::str::from_utf8(&bytes).ok().and_then(Self::parse);
         if meta.is_none() {
             tracing::error!(dir = %dir.display(), "the write-ahead log's file meta is corrupt; the log is taken for one that lost power");
@@ -66,9 +84,9 @@ impl Meta {
     }
 
     fn print(&self) -> String {
-        let Self { log, boot, clean, next } = self;
+        let Self { log, boot, clean, next, synced } = self;
         let boot = boot.as_deref().unwrap_or_default();
-        let text = format!("{FIRST_LINE}\nlog {log}\nboot {boot}\nclean {clean}\nnext {next}\n");
+        let text = format!("{FIRST_LINE}\nlog {log}\nboot {boot}\nclean {clean}\nnext {next}\nsynced {synced}\n");
         let crc = crc32c::crc32c(text.as_bytes());
         format!("{text}crc {crc:08x}\n")
     }
@@ -85,7 +103,9 @@ impl Meta {
         let boot = Some(field("boot")?).filter(|boot| !boot.is_empty()).map(str::to_owned);
         let clean = field("clean")?.parse().ok()?;
         let next = Seq::new(field("next")?.parse().ok()?);
-        Some(Self { log, boot, clean, next })
+        // Earlier releases neither write nor read this line.
+        let synced = field("synced").and_then(|synced| synced.parse().ok()).map_or(Seq::BEGINNING, Seq::new);
+        Some(Self { log, boot, clean, next, synced })
     }
 }
 
@@ -96,7 +116,7 @@ mod tests {
     #[test]
     fn meta_round_trips_and_corruption_is_detected() {
         for boot in [None, Some("76fc6ecd-461f".to_owned())] {
-            let meta = Meta { log: LogId::generate(), boot, clean: true, next: Seq::new(42) };
+            let meta = Meta { log: LogId::generate(), boot, clean: true, next: Seq::new(42), synced: Seq::new(40) };
             let text = meta.print();
             assert_eq!(Meta::parse(&text), Some(meta));
             for len in 0..text.len() {

@@ -16,6 +16,10 @@
 //! with unsynced data, oldest first. The folder follows if a segment is new. Only one sync runs at
 //! a time. It serves all callers that appended before it started.
 //!
+//! With any policy a thread syncs once many records or segments are unsynced. Appends are refused
+//! at [`MAX_UNSYNCED_RECORDS`], so a power failure never takes more numbers than are skipped after
+//! it.
+//!
 //! **After a failed `fdatasync` the kernel may mark the lost pages as clean, and the next call
 //! succeeds without them.** Therefore a later success is never trusted:
 //!
@@ -25,8 +29,8 @@
 //! * With other policies, and for records that were found when the log was opened, the records are
 //!   acknowledged and readers have seen them. They are copied, while they can still be read, into a
 //!   new segment, which is synced and renamed over the old one. Each sync retries this until it
-//!   succeeds. If the process dies before that, the next process cannot know about the failure and
-//!   trusts its own `fdatasync`.
+//!   succeeds, while appends continue in another segment. If the process dies before that, the next
+//!   process cannot know about the failure and trusts its own `fdatasync`.
 //!
 //! # Open
 //!
@@ -45,6 +49,9 @@
 //! segment is synced before `meta` gets the new boot ID, so no crash leads to the reuse of a
 //! position.
 //!
+//! An intact `meta`, segment or record of a newer version is no corruption. The log is refused, and
+//! no file is changed.
+//!
 //! # Corruption
 //!
 //! Invalid bytes anywhere but at the end of the newest segment are corruption. Scans continue at
@@ -56,6 +63,11 @@
 //! [`Wal::trim`] deletes flushed segments, oldest first, but keeps the newest `keep_bytes` for slow
 //! readers unless the disk is full. The newest segment always stays, because it determines the next
 //! number.
+//!
+//! # Long logs
+//!
+//! A log grows for as long as nothing is flushed. Its open files, the memory of its indexes and the
+//! work per append are bounded whatever its size. Each segment takes some hundred bytes of memory.
 //!
 //! # Replicas
 //!
@@ -70,15 +82,20 @@
 mod cursor;
 mod demote;
 mod disk;
+mod file;
 mod format;
+mod index;
+mod list;
 mod log;
 mod meta;
 mod metrics;
 mod open;
 mod read;
 mod replica;
+mod rescue;
 mod segment;
 mod sync;
+mod sync_thread;
 #[cfg(test)]
 mod tests;
 mod trim;
@@ -93,14 +110,18 @@ pub use demote::{OpenOutcome, UncleanLog};
 pub use disk::{Disk, DiskFile, LocalDisk, LockGuard};
 pub use format::MAX_PAYLOAD_BYTES;
 pub use log::Wal;
+pub use meta::newer_version;
 pub use metrics::Metrics;
 pub use read::WalRead;
 pub use replica::Origin;
 pub use segment::Segment;
 
-/// Sequence numbers skipped after a crash that may have lost records. More than can be assigned
-/// between two syncs.
-pub const SKIPPED_AFTER_CRASH: u64 = 1 << 20;
+/// Minimum of sequence numbers skipped after a crash that may have lost records. (Small in tests,
+/// so that they reach it.)
+pub const SKIPPED_AFTER_CRASH: u64 = if cfg!(test) { 1 << 15 } else { 1 << 20 };
+
+/// Maximum number of records that wait for a sync. Further appends are refused.
+pub const MAX_UNSYNCED_RECORDS: u64 = SKIPPED_AFTER_CRASH / 2;
 
 /// Settings of a log.
 #[derive(Clone, Debug)]
@@ -120,7 +141,7 @@ pub struct Config {
 /// Point at which records survive a power failure. They always survive the death of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyncPolicy {
-    /// Whenever the operating system writes them.
+    /// Whenever the operating system writes them, or once very many are unsynced.
     Os,
     /// At this interval. A power failure loses the records of the last interval.
     Interval(Duration),

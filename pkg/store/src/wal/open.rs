@@ -5,6 +5,7 @@
 //! * A number that readers may have seen is never assigned again.
 //! * Nothing that can still be read is deleted or truncated.
 //! * All missing records are reported.
+//! * No file is changed before all are scanned. A log of a newer version is refused unchanged.
 //! * The order of changes on disk is: truncate, record skipped numbers, write `meta`, sync. After a
 //!   crash in between, the next attempt finds the same condition.
 
@@ -15,14 +16,18 @@ use std::sync::Arc;
 use parking_lot::{Condvar, Mutex, RwLock};
 use tailwater_model::{AtomicSeq, LogId, LogLimiter, Seq};
 
-use super::disk::{Disk, DiskFile, LockGuard, read_full};
+use super::disk::{Disk, LockGuard, read_full};
+use super::file::SegmentFile;
 use super::format::{HeaderError, RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader};
+use super::index::stretch_bytes;
+use super::list::SegmentList;
 use super::log::{PendingStart, WalShared, WalWriter};
 use super::meta::Meta;
 use super::metrics::Metrics;
 use super::segment::{Segment, file_name, parse_file_name};
-use super::sync::{SYNC_ERROR_LOG_INTERVAL, SyncState, SyncThread};
-use super::{Config, GapReason, OpenSummary, OpenedWal, Origin, SKIPPED_AFTER_CRASH, SyncPolicy, Wal};
+use super::sync::{SYNC_ERROR_LOG_INTERVAL, SyncState};
+use super::sync_thread::{SyncSignal, SyncThread};
+use super::{Config, GapReason, MAX_UNSYNCED_RECORDS, OpenSummary, OpenedWal, Origin, SKIPPED_AFTER_CRASH, Wal};
 use crate::Error;
 
 /// Bytes read at once from segments of which only record headers are read.
@@ -30,23 +35,21 @@ const SCAN_WINDOW_BYTES: usize = 8 << 10;
 const CHECK_WINDOW_BYTES: usize = 1 << 20;
 
 /// A file that may be a segment.
-struct SegmentFile {
-    file: Arc<dyn DiskFile>,
+struct FoundFile {
     /// Sequence number in the file name.
     number: Seq,
     len: u64,
     header: Result<SegmentHeader, HeaderError>,
 }
 
-/// A file or range to remove once the log is open. Earlier removal would hide the condition of the
-/// log from the next attempt.
+/// A file or range to remove.
 enum Leftover {
     /// A file without records.
     Delete(PathBuf),
     /// A file without any valid record.
     SetAside(PathBuf),
     /// Invalid bytes after this offset.
-    Cut(Arc<dyn DiskFile>, u64),
+    Cut(PathBuf, u64),
 }
 
 /// Intermediate result of opening a log.
@@ -63,6 +66,12 @@ struct Opener {
     sealed: bool,
     /// Maximum number of records at its end that the disk cannot read at the moment.
     unreadable_records: u64,
+    /// Bytes after the last valid record.
+    invalid_bytes: u64,
+    /// Removed after the scan, because the log may need their place.
+    obstacles: Vec<Leftover>,
+    /// Removed once the log is open. Earlier removal would hide the condition of the log from the
+    /// next attempt.
     leftovers: Vec<Leftover>,
     /// Source log, if this is a replica.
     origin: Option<Origin>,
@@ -77,6 +86,8 @@ pub(super) struct LogScan {
     pub(super) is_identified: bool,
     boot: Option<String>,
     clean: bool,
+    /// Sequence number up to which an earlier process has synced the records.
+    synced: Seq,
     segments: Vec<Arc<Segment>>,
 }
 
@@ -85,9 +96,9 @@ impl Wal {
     /// payloads of the newest segment.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if another process has it open. [`Error::Corrupt`] if a newer version
-    /// wrote it. Errors of the disk. A corrupt log opens, see [`OpenedWal::summary`]. A full disk
-    /// is an error only for a new log; otherwise appends fail.
+    /// [`Error::Unavailable`] if another process has it open. [`Error::UnknownFormat`] if a newer
+    /// version wrote it. Errors of the disk. A corrupt log opens, see [`OpenedWal::summary`]. A
+    /// full disk is an error only for a new log; otherwise appends fail.
     pub fn open(config: Config, disk: Arc<dyn Disk>, metrics: Metrics) -> Result<OpenedWal, Error> {
         Self::open_as(config, disk, metrics, None)
     }
@@ -118,16 +129,20 @@ impl LogScan {
         let guard = disk.lock(&dir.join("lock")).map_err(|error| io("lock the write-ahead log", error))?;
         let what = || format!("the write-ahead log {}", dir.display());
         let guard = guard.ok_or_else(|| Error::unavailable(what(), "another process has it open"))?;
-        let files = list_segment_files(&*disk, dir).map_err(|error| io("read the write-ahead log", error))?;
         let meta = Meta::load(&*disk, dir).map_err(|error| io("read the write-ahead log's meta in", error))?;
-        if let Some(SegmentFile { number, .. }) =
-            files.iter().find(|file| matches!(file.header, Err(HeaderError::NewerVersion(_))))
-        {
-            return Err(Error::corrupt(dir.join(file_name(*number)).display().to_string(), "a newer version wrote it"));
+        let (files, temporary) = list_files(&*disk, dir).map_err(|error| io("read the write-ahead log", error))?;
+        for file in &files {
+            let unknown = match file.header {
+                Err(HeaderError::NewerVersion(version)) => format!("version {version}"),
+                Err(HeaderError::UnknownReason(code)) => format!("reason {code} for skipped numbers"),
+                Ok(_) | Err(HeaderError::Corrupt) => continue,
+            };
+            return Err(Error::newer(dir.join(file_name(file.number)).display().to_string(), unknown));
         }
 
         let boot = disk.boot_id();
         let clean = meta.as_ref().is_some_and(|meta| meta.clean);
+        let synced = meta.as_ref().map_or(Seq::BEGINNING, |meta| meta.synced);
         let meta_log = meta.as_ref().map(|meta| meta.log);
         let newest = files.iter().rev().find_map(|file| Some(file.header.ok()?.log));
         let mut opener = Opener {
@@ -141,6 +156,8 @@ impl LogScan {
                 || boot.is_some() && meta.is_some_and(|meta| meta.boot == boot)),
             sealed: false,
             unreadable_records: 0,
+            invalid_bytes: 0,
+            obstacles: temporary,
             leftovers: Vec::new(),
             origin,
         };
@@ -149,7 +166,10 @@ impl LogScan {
             return Err(Error::Config { reason: format!("{} is a copy of {log}, but it holds {other}", what()) });
         }
         let is_new = files.is_empty();
-        let segments = opener.segments(log, files).map_err(|error| io("read the write-ahead log", error))?;
+        let segments = opener.segments(log, files)?;
+        for obstacle in std::mem::take(&mut opener.obstacles) {
+            obstacle.remove(&*opener.disk).map_err(|error| io("clear the write-ahead log", error))?;
+        }
         if is_new && meta_log.is_some() && !clean && origin.is_none() {
             // The end of its sequence numbers is unknown, so the log cannot continue.
             tracing::error!(%log, dir = %dir.display(), "the write-ahead log's segments are gone; a new log begins");
@@ -157,7 +177,7 @@ impl LogScan {
             opener.min_next = Seq::new(1);
         }
         let is_identified = meta_log.or(newest).is_some();
-        Ok(Self { opener, guard, log, is_identified, boot, clean, segments })
+        Ok(Self { opener, guard, log, is_identified, boot, clean, synced, segments })
     }
 
     /// Returns true if records that readers have seen may be missing, so that numbers would be
@@ -169,23 +189,28 @@ impl LogScan {
 
     /// Opens the scanned log.
     pub(super) fn open(self) -> Result<OpenedWal, Error> {
-        let Self { mut opener, guard, log, boot, clean, mut segments, .. } = self;
+        let Self { mut opener, guard, log, boot, clean, synced, mut segments, .. } = self;
         let (next, skip) = opener.next(log, &segments)?;
-        if clean {
-            for segment in &segments {
-                let mut state = segment.state.write();
-                (state.synced, state.synced_last, state.name_synced) = (state.end, state.last, true);
-            }
-        }
+        // The newest segment may have been cut, and continued under the same numbers.
+        let sealed_segments = segments.split_last().map_or(&[][..], |(_, sealed)| sealed);
+        let known = if clean { segments.len() } else { sealed_segments.partition_point(|old| old.last() < synced) };
+        segments.iter().take(known).for_each(|segment| segment.state.write().set_synced());
+        let synced = match segments[..known].last() {
+            _ if clean => next.previous(),
+            last => last.map_or(Seq::BEGINNING, |segment| segment.last()),
+        };
 
         let mut summary = opener.summary;
         summary.segments = segments.len() as u64;
         summary.records = segments.iter().map(|segment| segment.state.read().records).sum();
         summary.bytes = segments.iter().map(|segment| segment.bytes()).sum();
         let (sealed, leftovers) = (opener.sealed, std::mem::take(&mut opener.leftovers));
-        let mut start = PendingStart { skip, meta: Meta { log, boot, clean: false, next } };
+        let mut start = PendingStart { skip, meta: Meta { log, boot, clean: false, next, synced } };
         let active = match segments.last() {
-            Some(last) => Arc::clone(last),
+            Some(last) => {
+                last.file.hold().map_err(|error| last.error("open", error))?;
+                Arc::clone(last)
+            }
             None => {
                 // A new log has nothing to read, so a full disk is an error.
                 let first = start.skip.take().unwrap_or(SegmentHeader {
@@ -195,7 +220,8 @@ impl LogScan {
                     reason: GapReason::Trimmed,
                 });
                 let what = || format!("begin the write-ahead log {}", opener.config.dir.display());
-                let segment = opener.create(first).map_err(|error| Error::io(what(), error))?;
+                let segment = Segment::create_synced(&opener.disk, &opener.config.dir, first, &opener.metrics);
+                let segment = segment.map_err(|error| Error::io(what(), error))?;
                 segments.push(Arc::clone(&segment));
                 segment
             }
@@ -204,10 +230,11 @@ impl LogScan {
         let shared = Arc::new(WalShared {
             writer: Mutex::new(WalWriter::new(active, next, sealed, Some(start))),
             trimming: Mutex::default(),
-            segment_list: RwLock::new(Arc::new(segments)),
+            segment_list: RwLock::new(SegmentList::new(segments)),
             syncs: Mutex::new(SyncState::default()),
             sync_done: Condvar::new(),
-            synced: AtomicSeq::new(if clean { next.previous() } else { Seq::BEGINNING }),
+            sync_signal: SyncSignal::default(),
+            synced: AtomicSeq::new(synced),
             flushed_through: AtomicSeq::new(Seq::BEGINNING),
             last_at_open: next.previous(),
             is_replica: origin.is_some(),
@@ -232,13 +259,8 @@ impl LogScan {
             let _ = shared.sync_now();
         }
         shared.update_gauges();
-        let sync_thread = match shared.config.sync {
-            SyncPolicy::Interval(every) => {
-                let sync_thread = SyncThread::start(Arc::clone(&shared), every);
-                Some(sync_thread.map_err(|error| Error::io("start the thread that syncs", error))?)
-            }
-            SyncPolicy::Os | SyncPolicy::Always => None,
-        };
+        let sync_thread = SyncThread::start(Arc::clone(&shared));
+        let sync_thread = Some(sync_thread.map_err(|error| Error::io("start the thread that syncs", error))?);
         Ok(OpenedWal { wal: Wal { shared, sync_thread: Mutex::new(sync_thread) }, log, next, summary })
     }
 }
@@ -246,15 +268,13 @@ impl LogScan {
 impl WalShared {
     /// Removes leftovers. Failures are harmless, and retried when the log is opened again.
     fn remove_leftovers(&self, leftovers: Vec<Leftover>) {
-        let segments = self.segments();
+        let segments = self.segment_list.read().snapshot();
         // A new segment may use the name of a leftover.
-        let is_taken = |path: &Path| segments.iter().any(|segment| segment.path == path);
+        let is_taken = |path: &Path| segments.iter().any(|segment| path.ends_with(segment.name()));
         for leftover in leftovers {
             let result = match leftover {
                 Leftover::Delete(path) if is_taken(&path) => Ok(()),
-                Leftover::Delete(path) => self.disk.remove(&path),
-                Leftover::SetAside(path) => set_aside(&*self.disk, &path),
-                Leftover::Cut(file, offset) => file.truncate(offset),
+                leftover => leftover.remove(&*self.disk),
             };
             if let Err(error) = result {
                 tracing::warn!(%error, dir = %self.config.dir.display(), "cannot clear what is not of the write-ahead log");
@@ -263,17 +283,28 @@ impl WalShared {
     }
 }
 
-fn set_aside(disk: &dyn Disk, path: &Path) -> io::Result<()> {
-    tracing::error!(segment = %path.display(), "a segment of the write-ahead log is set aside: it is another log's, or nothing in it is valid");
-    disk.rename(path, &path.with_extension("bad"))
+impl Leftover {
+    fn remove(self, disk: &dyn Disk) -> io::Result<()> {
+        match self {
+            Self::Delete(path) => match disk.remove(&path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                result => result,
+            },
+            Self::SetAside(path) => {
+                tracing::error!(segment = %path.display(), "a segment of the write-ahead log is set aside: it is another log's, or nothing in it is valid");
+                disk.rename(&path, &path.with_extension("bad"))
+            }
+            Self::Cut(path, offset) => disk.open(&path)?.truncate(offset),
+        }
+    }
 }
 
-/// Lists files that may be segments, by sequence number. Deletes temporary files.
-fn list_segment_files(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<SegmentFile>> {
-    let mut files = Vec::new();
+/// Lists files that may be segments, by sequence number, and temporary files.
+fn list_files(disk: &dyn Disk, dir: &Path) -> io::Result<(Vec<FoundFile>, Vec<Leftover>)> {
+    let (mut files, mut temporary) = (Vec::new(), Vec::new());
     for name in disk.list(dir)? {
         if name.ends_with(".tmp") {
-            disk.remove(&dir.join(&name))?;
+            temporary.push(Leftover::Delete(dir.join(&name)));
         }
         let Some(number) = parse_file_name(&name) else { continue };
         let file = disk.open(&dir.join(&name))?;
@@ -282,15 +313,16 @@ fn list_segment_files(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<SegmentFile
         // An unreadable header counts as corrupt.
         let read = read_full(&*file, &mut bytes, 0).unwrap_or(0);
         let header = SegmentHeader::decode(&bytes[..read]);
-        files.push(SegmentFile { file, number, len, header });
+        files.push(FoundFile { number, len, header });
     }
     files.sort_by_key(|file| file.number);
-    Ok(files)
+    Ok((files, temporary))
 }
 
 impl Opener {
     /// Scans the segments of the log and returns them, oldest first.
-    fn segments(&mut self, log: LogId, files: Vec<SegmentFile>) -> io::Result<Vec<Arc<Segment>>> {
+    fn segments(&mut self, log: LogId, files: Vec<FoundFile>) -> Result<Vec<Arc<Segment>>, Error> {
+        let stretch_bytes = stretch_bytes(files.iter().map(|file| file.len).sum());
         let mut segments = Vec::new();
         // A segment ends where the numbers of a later one begin.
         let mut through = Seq::MAX;
@@ -300,9 +332,8 @@ impl Opener {
             let path = self.config.dir.join(file_name(file.number));
             let header = match file.header {
                 Ok(header) if header.log != log || header.first != file.number => {
-                    // Renamed at once, because the log may need the file name.
                     self.summary.corrupt_segments += 1;
-                    set_aside(&*self.disk, &path)?;
+                    self.obstacles.push(Leftover::SetAside(path));
                     continue;
                 }
                 Ok(header) => header,
@@ -315,16 +346,18 @@ impl Opener {
                 self.leftovers.push(Leftover::Delete(path));
                 continue;
             }
-            let segment = Segment::new(file.file, path, header, self.metrics.clone());
+            let segment = Segment::new(SegmentFile::new(&self.disk, path.clone(), None), header, self.metrics.clone());
             let window = if newest { CHECK_WINDOW_BYTES } else { SCAN_WINDOW_BYTES };
-            let check = segment.check(file.len, through, window, newest)?;
+            let check = segment.check((file.len, through), window, newest, stretch_bytes);
+            let check = check.map_err(|error| segment.error("read", error))?;
             if file.header.is_err() && segment.state.read().records == 0 {
                 if file.len <= SEGMENT_HEADER_BYTES {
                     // A crash leaves such a file.
-                    self.leftovers.push(Leftover::Delete(segment.path));
+                    self.leftovers.push(Leftover::Delete(path));
                 } else {
                     self.summary.corrupt_segments += 1;
-                    self.leftovers.push(Leftover::SetAside(segment.path));
+                    self.leftovers.push(Leftover::SetAside(path));
+                    self.invalid_bytes += if newest { file.len } else { 0 };
                     // The number in its name may have been assigned, too.
                     self.may_lack_records = true;
                 }
@@ -346,13 +379,12 @@ impl Opener {
                     self.unreadable_records = file.len.saturating_sub(segment.bytes()) / RECORD_HEADER_BYTES as u64;
                 } else if let Some(garbage) = check.garbage {
                     self.summary.cut_bytes += file.len - garbage.offset;
+                    self.invalid_bytes += file.len - garbage.offset;
                     self.may_lack_records |= !garbage.torn;
                     // A replica continues right after its last valid record.
-                    if self.may_lack_records && self.origin.is_none() {
-                        self.leftovers.push(Leftover::Cut(Arc::clone(&segment.file), garbage.offset));
-                    } else {
-                        segment.file.truncate(garbage.offset)?;
-                    }
+                    let is_evidence = self.may_lack_records && self.origin.is_none();
+                    let list = if is_evidence { &mut self.leftovers } else { &mut self.obstacles };
+                    list.push(Leftover::Cut(path, garbage.offset));
                     let (offset, bytes) = (garbage.offset, file.len - garbage.offset);
                     tracing::warn!(
                         segment = segment.name(),
@@ -405,7 +437,9 @@ impl Opener {
         let follows = segments.last().map_or(Seq::BEGINNING.next(), |segment| segment.last().next());
         let mut next = follows.max(self.min_next);
         if self.may_lack_records {
-            next = next + SKIPPED_AFTER_CRASH;
+            // Bytes that cannot be read may have been synced records, which unsynced ones followed.
+            let hidden = self.unreadable_records + self.invalid_bytes / RECORD_HEADER_BYTES as u64;
+            next = next + SKIPPED_AFTER_CRASH.max(hidden + MAX_UNSYNCED_RECORDS);
         }
         if next == Seq::MAX {
             return Err(Error::corrupt(self.config.dir.display().to_string(), "all sequence numbers are taken"));
@@ -418,16 +452,5 @@ impl Opener {
         tracing::warn!(from = %follows, %next, "sequence numbers of the write-ahead log are skipped after a crash");
         let from = (follows + self.unreadable_records).min(next);
         Ok((next, Some(SegmentHeader { log, first: next, from, reason: GapReason::Crash })))
-    }
-
-    /// Creates a segment that survives a power failure.
-    fn create(&self, header: SegmentHeader) -> io::Result<Arc<Segment>> {
-        let segment = Segment::create(&*self.disk, &self.config.dir, header, &self.metrics)?;
-        segment.file.sync()?;
-        self.disk.sync_dir(&self.config.dir)?;
-        let mut state = segment.state.write();
-        (state.synced, state.name_synced) = (state.end, true);
-        drop(state);
-        Ok(segment)
     }
 }

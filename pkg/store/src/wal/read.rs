@@ -4,6 +4,7 @@
 //! * No lock of the writer is held during file reads.
 //! * Records come in order, each once.
 //! * Skipped numbers are reported as [`MissingRange`].
+//! * A read for one tenant skips the stretches in which the index has no record of it.
 //! * Memory is limited to one window and the returned payloads.
 
 use std::ops::ControlFlow;
@@ -14,8 +15,9 @@ use tailwater_model::{Seq, SeqRange, TenantId};
 
 use super::cursor::{Cursor, CursorItem};
 use super::format::RecordHeader;
+use super::index::Tenants;
 use super::log::WalShared;
-use super::segment::{BAD_PAYLOAD, Segment};
+use super::segment::{BAD_PAYLOAD, Segment, SegmentPart};
 use super::{GapReason, MissingRange, Progress, StoredRecord, Wal, WalItem};
 use crate::Error;
 
@@ -30,6 +32,12 @@ const SEGMENT_SCAN_WINDOW_BYTES: usize = 64 << 10;
 
 /// Maximum number of records that one [`Wal::read`] scans, selected or not.
 const MAX_RECORDS_PER_READ: usize = 8192;
+
+/// Maximum number of segments that one [`Wal::read`] scans.
+const MAX_SEGMENTS_PER_READ: usize = 64;
+
+/// Bytes of each payload that [`Wal::skim`] returns.
+const PAYLOAD_HEAD_BYTES: usize = 1 << 10;
 
 /// Bytes between two progress reports.
 const PROGRESS_BYTES: u64 = 16 << 20;
@@ -58,11 +66,15 @@ struct LogWalk<'a> {
     through: Seq,
     window: usize,
     skip_unreadable: bool,
+    /// Tenants whose stretches are read; the empty set for all.
+    tenants: Tenants,
 }
 
 enum HeaderItem {
     Record(RecordHeader),
     Missing(MissingRange),
+    /// Records of other tenants, up to this number.
+    Skipped(Seq),
 }
 
 impl Wal {
@@ -80,16 +92,39 @@ impl Wal {
         after: Seq,
         through: Seq,
         max_bytes: usize,
+        select: impl FnMut(&TenantId) -> bool,
+    ) -> Result<WalRead, Error> {
+        self.read_where(SeqRange::new(after, through), max_bytes, Tenants::default(), select)
+    }
+
+    /// Like [`Wal::read`] for one tenant. Most headers of other tenants are not read either.
+    ///
+    /// # Errors
+    /// Errors of the disk.
+    pub fn read_tenant(&self, after: Seq, through: Seq, max_bytes: usize, tenant: &TenantId) -> Result<WalRead, Error> {
+        self.read_where(SeqRange::new(after, through), max_bytes, Tenants::of(tenant), |other| other == tenant)
+    }
+
+    fn read_where(
+        &self,
+        range: SeqRange,
+        max_bytes: usize,
+        tenants: Tenants,
         mut select: impl FnMut(&TenantId) -> bool,
     ) -> Result<WalRead, Error> {
-        let segments = self.shared.segments();
-        let mut walk = LogWalk::new(&segments, SeqRange::new(after, through), SPARSE_WINDOW_BYTES, false);
+        let (segments, range) = self.shared.segments_of_read(range);
+        let after = range.after;
+        let mut walk = LogWalk { tenants, ..LogWalk::new(&segments, range, SPARSE_WINDOW_BYTES, false) };
         let mut read = WalRead { missing: None, records: Vec::new(), through: after };
         let mut bytes = 0;
         for _ in 0..MAX_RECORDS_PER_READ {
             let Some(next) = self.shared.next(&mut walk)? else { break };
             let missing = match next {
                 HeaderItem::Missing(missing) => missing,
+                HeaderItem::Skipped(last) => {
+                    read.through = last;
+                    continue;
+                }
                 HeaderItem::Record(header) => {
                     if !select(&header.tenant) {
                         read.through = header.seq;
@@ -130,32 +165,90 @@ impl Wal {
         mut progress: impl FnMut(Progress),
     ) -> Result<(), Error> {
         let through = self.next().previous();
-        let segments = self.shared.segments();
-        let mut walk = LogWalk::new(&segments, SeqRange::new(after, through), RECOVERY_WINDOW_BYTES, true);
-        let sizes: Vec<u64> = segments.iter().map(|segment| segment.bytes()).collect();
-        let skipped: u64 = sizes.iter().take(walk.at).sum();
-        let total = sizes.iter().sum::<u64>() - skipped;
-        let mut reported = 0;
-        while let Some(next) = self.shared.next(&mut walk)? {
-            let done = (sizes.iter().take(walk.at).sum::<u64>() + walk.offset).saturating_sub(skipped);
-            if done >= reported + PROGRESS_BYTES {
-                reported = done;
-                progress(Progress { done, total });
-            }
-            let item = match next {
-                HeaderItem::Record(header) => walk.payload(header)?,
-                HeaderItem::Missing(missing) => WalItem::Missing(missing),
-            };
-            if f(item).is_break() {
-                return Ok(());
-            }
+        let segments = self.segments();
+        let walk = LogWalk::new(&segments, SeqRange::new(after, through), RECOVERY_WINDOW_BYTES, true);
+        let visit = |walk: &mut LogWalk<'_>, item| match item {
+            HeaderItem::Record(header) => walk.payload(header).map(&mut f),
+            HeaderItem::Missing(missing) => Ok(f(WalItem::Missing(missing))),
+            HeaderItem::Skipped(_) => Ok(ControlFlow::Continue(())),
+        };
+        if self.shared.walk(walk, visit, &mut progress)?.is_continue() {
+            let total = segments.iter().map(|segment| segment.bytes()).sum();
+            progress(Progress { done: total, total });
         }
-        progress(Progress { done: total, total });
         Ok(())
+    }
+
+    /// Like [`Wal::recover`] for the old segments, without reading whole payloads. A segment is old
+    /// if at least `newer_bytes` and `keep_bytes` follow it. `f` receives records with an
+    /// unverified beginning of their payloads, and the lengths of the whole payloads.
+    ///
+    /// # Errors
+    /// Errors of the disk.
+    pub fn skim(
+        &self,
+        after: Seq,
+        newer_bytes: u64,
+        mut f: impl FnMut(WalItem, usize) -> ControlFlow<()>,
+        mut progress: impl FnMut(Progress),
+    ) -> Result<(), Error> {
+        let segments = self.segments();
+        let mut remaining = newer_bytes.max(self.shared.config.keep_bytes).max(1);
+        let is_old = |segment: &&Arc<Segment>| {
+            let is_old = remaining == 0;
+            remaining = remaining.saturating_sub(segment.bytes());
+            is_old
+        };
+        let Some(newest_old) = segments.iter().rev().find(is_old) else { return Ok(()) };
+        let walk = LogWalk::new(&segments, SeqRange::new(after, newest_old.last()), SPARSE_WINDOW_BYTES, true);
+        let visit = |walk: &mut LogWalk<'_>, item| match item {
+            HeaderItem::Record(header) => {
+                let len = header.payload_len;
+                walk.payload_head(header).map(|item| f(item, len))
+            }
+            HeaderItem::Missing(missing) => Ok(f(WalItem::Missing(missing), 0)),
+            HeaderItem::Skipped(_) => Ok(ControlFlow::Continue(())),
+        };
+        self.shared.walk(walk, visit, &mut progress).map(drop)
     }
 }
 
 impl WalShared {
+    /// Returns the segments that a read scans, and the part of its range that they account for.
+    fn segments_of_read(&self, range: SeqRange) -> (Vec<Arc<Segment>>, SeqRange) {
+        let list = self.segment_list.read();
+        let rest = &list.as_slice()[index_of(list.as_slice(), range.first())..];
+        match rest.get(..MAX_SEGMENTS_PER_READ).filter(|_| rest.len() > MAX_SEGMENTS_PER_READ) {
+            Some(some @ [.., last]) => (some.to_vec(), SeqRange::new(range.after, range.through.min(last.last()))),
+            _ => (rest.to_vec(), range),
+        }
+    }
+
+    /// Passes all items to `visit` until it returns `Break`, and reports the position in the log.
+    fn walk<'a>(
+        &self,
+        mut walk: LogWalk<'a>,
+        mut visit: impl FnMut(&mut LogWalk<'a>, HeaderItem) -> Result<ControlFlow<()>, Error>,
+        progress: &mut dyn FnMut(Progress),
+    ) -> Result<ControlFlow<()>, Error> {
+        let size = |segments: &[Arc<Segment>]| segments.iter().map(|segment| segment.bytes()).sum::<u64>();
+        let total = size(walk.segments);
+        let (mut at, mut before, mut reported) = (0, 0, 0);
+        while let Some(item) = self.next(&mut walk)? {
+            before += size(&walk.segments[at..walk.at]);
+            at = walk.at;
+            let done = before + walk.offset;
+            if done >= reported + PROGRESS_BYTES {
+                reported = done;
+                progress(Progress { done, total });
+            }
+            if visit(&mut walk, item)?.is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
     /// Returns the next item. Includes skipped numbers that are not yet recorded on disk.
     fn next(&self, walk: &mut LogWalk<'_>) -> Result<Option<HeaderItem>, Error> {
         if let Some(next) = walk.next()? {
@@ -186,12 +279,14 @@ impl Segment {
     ) -> Result<(), Error> {
         let after = range.after.max(self.header.from.previous());
         let range = SeqRange { after, ..range };
-        let mut walk = LogWalk::new(std::slice::from_ref(self), range, SEGMENT_SCAN_WINDOW_BYTES, false);
+        let walk = LogWalk::new(std::slice::from_ref(self), range, SEGMENT_SCAN_WINDOW_BYTES, false);
+        let mut walk = LogWalk { tenants: Tenants::of(tenant), ..walk };
         while let Some(next) = walk.next()? {
             let item = match next {
                 HeaderItem::Record(header) if header.min > max || header.max < min || header.tenant != *tenant => {
                     continue;
                 }
+                HeaderItem::Skipped(_) => continue,
                 HeaderItem::Record(header) => walk.payload(header)?,
                 HeaderItem::Missing(missing) => WalItem::Missing(missing),
             };
@@ -205,17 +300,16 @@ impl Segment {
 
 impl<'a> LogWalk<'a> {
     fn new(segments: &'a [Arc<Segment>], range: SeqRange, window: usize, skip_unreadable: bool) -> Self {
-        let first = range.first();
-        let at = segments.partition_point(|segment| segment.header.from <= first).saturating_sub(1);
         Self {
             segments,
-            at,
+            at: index_of(segments, range.first()),
             cursor: None,
             offset: 0,
             last: range.after,
             through: range.through,
             window,
             skip_unreadable,
+            tenants: Tenants::default(),
         }
     }
 
@@ -232,13 +326,18 @@ impl<'a> LogWalk<'a> {
                 if header.first > self.last.next() {
                     return Ok(Some(self.missing(header.first.previous(), header.reason)));
                 }
-                self.cursor = Some(segment.cursor(self.last, self.window, self.skip_unreadable));
+                match segment.part(self.last, self.tenants, self.window, self.skip_unreadable) {
+                    SegmentPart::Read(cursor) => self.cursor = Some(cursor),
+                    SegmentPart::Skip(last) => {
+                        self.last = last.min(self.through);
+                        return Ok(Some(HeaderItem::Skipped(self.last)));
+                    }
+                    SegmentPart::End => (self.at, self.offset) = (self.at + 1, 0),
+                }
                 continue;
             };
             let before = cursor.last;
-            let step =
-                cursor.advance().map_err(|error| Error::io(format!("read {}", segment.path.display()), error))?;
-            match step {
+            match cursor.advance().map_err(|error| segment.error("read", error))? {
                 CursorItem::Record(offset, header) if header.seq > self.last => {
                     if header.seq > self.through {
                         break;
@@ -261,8 +360,6 @@ impl<'a> LogWalk<'a> {
                 CursorItem::End => {
                     let last = cursor.through();
                     self.cursor = None;
-                    self.at += 1;
-                    self.offset = 0;
                     if last > self.last {
                         return Ok(Some(self.missing(last, GapReason::Corrupt)));
                     }
@@ -285,13 +382,31 @@ impl<'a> LogWalk<'a> {
             WalItem::Missing(MissingRange { first: header.seq, last: header.seq, reason: GapReason::Corrupt });
         let (Some(segment), Some(cursor)) = (self.segments.get(self.at), &mut self.cursor) else { return Ok(missing) };
         let payload = cursor.payload(self.offset, &header);
-        let payload = payload.map_err(|error| Error::io(format!("read {}", segment.path.display()), error))?;
+        let payload = payload.map_err(|error| segment.error("read", error))?;
         let Some(payload) = payload else {
             segment.report_loss(self.offset, 1, BAD_PAYLOAD);
             return Ok(missing);
         };
-        let RecordHeader { seq, accepted_at, tenant, tenant_lines, min, max, lines, .. } = header;
-        let payload = Bytes::from(payload);
-        Ok(WalItem::Record(StoredRecord { seq, accepted_at, tenant, tenant_lines, min, max, lines, payload }))
+        Ok(record(header, Bytes::from(payload)))
     }
+
+    /// Like [`Self::payload`] with only the beginning of the payload, which is not verified.
+    fn payload_head(&mut self, header: RecordHeader) -> Result<WalItem, Error> {
+        let (Some(segment), Some(cursor)) = (self.segments.get(self.at), &mut self.cursor) else {
+            return self.payload(header);
+        };
+        let head = cursor.payload_head(self.offset, &header, PAYLOAD_HEAD_BYTES);
+        let head = Bytes::copy_from_slice(head.map_err(|error| segment.error("read", error))?);
+        Ok(record(header, head))
+    }
+}
+
+/// Index of the segment that accounts for a sequence number; 0 if it is before all.
+fn index_of(segments: &[Arc<Segment>], seq: Seq) -> usize {
+    segments.partition_point(|segment| segment.header.from <= seq).saturating_sub(1)
+}
+
+fn record(header: RecordHeader, payload: Bytes) -> WalItem {
+    let RecordHeader { seq, accepted_at, tenant, tenant_lines, min, max, lines, .. } = header;
+    WalItem::Record(StoredRecord { seq, accepted_at, tenant, tenant_lines, min, max, lines, payload })
 }

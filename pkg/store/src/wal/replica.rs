@@ -61,11 +61,9 @@ impl Wal {
         // An existing segment without records is kept, because its own skipped range may have
         // another reason.
         let header = SegmentHeader { log: shared.log, first: last + 1, from: writer.next, reason };
-        let made = Segment::create(&*shared.disk, &shared.config.dir, header, &shared.metrics);
+        let made = Segment::create(&shared.disk, &shared.config.dir, header, &shared.metrics);
         let segment = made.map_err(|error| Error::io("begin a segment of the write-ahead log", error))?;
-        shared.update_segments(|list| list.push(Arc::clone(&segment)));
-        writer.active = segment;
-        writer.roll = false;
+        shared.activate(&mut writer, segment);
         writer.next = last + 1;
         Ok(())
     }

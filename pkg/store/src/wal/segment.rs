@@ -4,24 +4,23 @@
 //! * `end` is the end of the last acknowledged record, so everything before it was written
 //!   completely.
 //! * `end` only grows, except after a failed sync, which removes all unsynced records.
-//! * The index has an entry at least every [`INDEX_INTERVAL_BYTES`]. A search by sequence number
-//!   reads at most that much, and one record, in vain.
+//! * A search by sequence number reads at most one stretch of the index in vain.
 
 use std::fmt;
 use std::io::{self, IoSlice};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 use tailwater_model::Seq;
 
 use super::cursor::{Cursor, CursorItem, Garbage, Window};
-use super::disk::{Disk, DiskFile, append_all};
+use super::disk::{Disk, append_all};
+use super::file::SegmentFile;
 use super::format::{SEGMENT_HEADER_BYTES, SegmentHeader, crc_seed};
+use super::index::{Mark, SegmentIndex, Tenants};
 use super::metrics::Metrics;
-
-/// Bytes between two index entries.
-const INDEX_INTERVAL_BYTES: u64 = 64 << 10;
+use crate::Error;
 
 /// Maximum number of corrupt ranges per segment that are reported only once. Further ones are
 /// reported each time they are read.
@@ -32,11 +31,10 @@ pub(super) const BAD_PAYLOAD: &str = "a record's payload is not what was written
 
 /// A segment of the log.
 pub struct Segment {
-    pub(super) file: Arc<dyn DiskFile>,
-    pub(super) path: PathBuf,
+    pub(super) file: Arc<SegmentFile>,
     pub(super) header: SegmentHeader,
     pub(super) state: RwLock<SegmentState>,
-    pub(super) metrics: Metrics,
+    metrics: Metrics,
     /// Last record that an earlier process accepted; 0 if the segment is newer than this process.
     pub(super) last_at_open: Seq,
     reported: Mutex<Vec<u64>>,
@@ -54,7 +52,7 @@ pub(super) struct SegmentState {
     pub(super) min: i64,
     /// Latest timestamp, in nanoseconds.
     pub(super) max: i64,
-    index: Vec<IndexEntry>,
+    pub(super) index: SegmentIndex,
     /// Bytes that survive a power failure.
     pub(super) synced: u64,
     /// Last record that survives a power failure.
@@ -66,10 +64,14 @@ pub(super) struct SegmentState {
     pub(super) sync_failed: bool,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct IndexEntry {
-    seq: Seq,
-    offset: u64,
+/// Next part of a segment for a reader.
+pub(super) enum SegmentPart<'a> {
+    /// Records that may be of the reader's tenants.
+    Read(Cursor<'a>),
+    /// Records of other tenants, up to this sequence number.
+    Skip(Seq),
+    /// No further records.
+    End,
 }
 
 /// Damage found by [`Segment::check`].
@@ -93,7 +95,7 @@ impl SegmentState {
             records: 0,
             min: i64::MAX,
             max: i64::MIN,
-            index: Vec::new(),
+            index: SegmentIndex::default(),
             synced: 0,
             synced_last: first - 1,
             name_synced: false,
@@ -101,11 +103,10 @@ impl SegmentState {
         }
     }
 
-    /// Adds the record that follows the last one.
-    pub(super) fn add(&mut self, offset: u64, end: u64, seq: Seq, (min, max): (i64, i64)) {
-        if self.index.last().is_none_or(|mark| offset - mark.offset >= INDEX_INTERVAL_BYTES) {
-            self.index.push(IndexEntry { seq, offset });
-        }
+    /// Adds the next record, which ends at the offset `end`.
+    pub(super) fn add(&mut self, end: u64, seq: Seq, (min, max): (i64, i64), tenants: Tenants, stretch_bytes: u64) {
+        let tenants = if seq == self.last.next() { tenants } else { Tenants::ALL };
+        self.index.add(Mark { offset: self.end, after: self.last }, tenants, stretch_bytes);
         self.end = end;
         self.last = seq;
         self.records += 1;
@@ -117,15 +118,27 @@ impl SegmentState {
     pub(super) fn drop_unsynced(&mut self) {
         self.end = self.synced.max(SEGMENT_HEADER_BYTES);
         self.last = self.synced_last;
-        let (end, last) = (self.end, self.last);
-        self.index.retain(|mark| mark.offset < end && mark.seq <= last);
+        self.index.truncate(self.end);
+    }
+
+    /// Extends the segment by bytes in which the records up to `last` are lost.
+    pub(super) fn add_lost(&mut self, end: u64, last: Seq) {
+        if last > self.last {
+            self.index.add(Mark { offset: self.end, after: self.last }, Tenants::ALL, 0);
+        }
+        (self.end, self.last) = (end, last);
+    }
+
+    /// Marks everything as surviving a power failure.
+    pub(super) fn set_synced(&mut self) {
+        (self.synced, self.synced_last, self.name_synced) = (self.end, self.last, true);
     }
 }
 
 impl Segment {
     /// Creates a segment. Neither the file nor its name is synced.
     pub(super) fn create(
-        disk: &dyn Disk,
+        disk: &Arc<dyn Disk>,
         dir: &Path,
         header: SegmentHeader,
         metrics: &Metrics,
@@ -145,27 +158,48 @@ impl Segment {
             let _ = file.truncate(0);
             return Err(error);
         }
-        Ok(Arc::new(Self::new(file, path, header, metrics.clone())))
+        Ok(Arc::new(Self::new(SegmentFile::new(disk, path, Some(file)), header, metrics.clone())))
     }
 
-    pub(super) fn new(file: Arc<dyn DiskFile>, path: PathBuf, header: SegmentHeader, metrics: Metrics) -> Self {
+    /// Creates a segment that survives a power failure.
+    pub(super) fn create_synced(
+        disk: &Arc<dyn Disk>,
+        dir: &Path,
+        header: SegmentHeader,
+        metrics: &Metrics,
+    ) -> io::Result<Arc<Self>> {
+        let segment = Self::create(disk, dir, header, metrics)?;
+        segment.file.open()?.sync()?;
+        disk.sync_dir(dir)?;
+        segment.state.write().set_synced();
+        Ok(segment)
+    }
+
+    pub(super) fn new(file: Arc<SegmentFile>, header: SegmentHeader, metrics: Metrics) -> Self {
         let state = RwLock::new(SegmentState::empty(header.first));
-        Self { file, path, header, state, metrics, last_at_open: Seq::BEGINNING, reported: Mutex::default() }
+        Self { file, header, state, metrics, last_at_open: Seq::BEGINNING, reported: Mutex::default() }
     }
 
     /// Scans all records and builds the index. `through` is the last number that may be in the
     /// segment. `payloads`: also verifies payloads.
-    pub(super) fn check(&self, len: u64, through: Seq, window: usize, payloads: bool) -> io::Result<SegmentCheck> {
+    pub(super) fn check(
+        &self,
+        (len, through): (u64, Seq),
+        window: usize,
+        payloads: bool,
+        stretch_bytes: u64,
+    ) -> io::Result<SegmentCheck> {
         let mut check = SegmentCheck::default();
         let mut state = SegmentState::empty(self.header.first);
-        let window = Window::new(&*self.file, window, true);
+        let window = Window::new(&self.file, window, true);
         let start = (SEGMENT_HEADER_BYTES, self.header.first - 1);
         let mut cursor = Cursor::new(window, crc_seed(self.header.log), start, (len, through));
         loop {
             let (offset, records, reason) = match cursor.advance()? {
                 CursorItem::Record(offset, header) => {
                     let whole = !payloads || cursor.verify(offset, &header)?;
-                    state.add(offset, cursor.offset, header.seq, (header.min, header.max));
+                    let tenants = Tenants::of(&header.tenant);
+                    state.add(cursor.offset, header.seq, (header.min, header.max), tenants, stretch_bytes);
                     if whole {
                         continue;
                     }
@@ -183,19 +217,28 @@ impl Segment {
             self.report_loss(offset, records, reason);
         }
         check.unreadable = cursor.window.unreadable;
+        state.index.coarsen(stretch_bytes);
         *self.state.write() = state;
         Ok(check)
     }
 
-    /// Creates a cursor at the first record after `after`, or at an earlier one, that ends at the
-    /// current end.
-    pub(super) fn cursor(&self, after: Seq, window: usize, skip_unreadable: bool) -> Cursor<'_> {
+    /// Returns the part with the first record after `after`. Its cursor may start at an earlier
+    /// record. The empty set of `tenants` selects all records.
+    pub(super) fn part(&self, after: Seq, tenants: Tenants, window: usize, skip_unreadable: bool) -> SegmentPart<'_> {
         let state = self.state.read();
-        let mark = state.index.partition_point(|mark| mark.seq <= after.next());
-        let mark = mark.checked_sub(1).and_then(|i| state.index.get(i));
-        let start = mark.map_or((SEGMENT_HEADER_BYTES, self.header.first - 1), |mark| (mark.offset, mark.seq - 1));
-        let window = Window::new(&*self.file, window, skip_unreadable);
-        Cursor::new(window, crc_seed(self.header.log), start, (state.end, state.last))
+        let Some(run) = state.index.run(after, tenants).filter(|_| after < state.last) else { return SegmentPart::End };
+        let end = run.end.unwrap_or(Mark { offset: state.end, after: state.last });
+        if !run.is_match {
+            return SegmentPart::Skip(end.after);
+        }
+        let window = Window::new(&self.file, window, skip_unreadable);
+        let (start, end) = ((run.start.offset, run.start.after), (end.offset, end.after));
+        SegmentPart::Read(Cursor::new(window, crc_seed(self.header.log), start, end))
+    }
+
+    /// Describes a failed operation on the file.
+    pub(super) fn error(&self, operation: &str, error: io::Error) -> Error {
+        Error::io(format!("{operation} {}", self.file.path().display()), error)
     }
 
     /// Reports a corrupt range, once.
@@ -261,7 +304,10 @@ impl Segment {
 
 impl fmt::Debug for Segment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Segment").field("path", &self.path).field("extent", &*self.state.read()).finish_non_exhaustive()
+        f.debug_struct("Segment")
+            .field("path", &self.file.path())
+            .field("extent", &*self.state.read())
+            .finish_non_exhaustive()
     }
 }
 

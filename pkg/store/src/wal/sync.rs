@@ -6,21 +6,20 @@
 //! * After one failed sync, no later success is trusted for that segment. Its records are discarded
 //!   if they were not acknowledged ([`SyncPolicy::Always`]), and copied into a new file otherwise.
 //!   See [the module](super).
+//! * A sync takes time in proportion to the unsynced segments, not to all.
 
 use std::collections::VecDeque;
-use std::io::{self, IoSlice};
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::JoinHandle;
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex};
 use tailwater_model::Seq;
 
-use super::disk::{append_all, read_full};
-use super::format::{SEGMENT_HEADER_BYTES, SegmentHeader};
+use super::format::SegmentHeader;
 use super::log::{DiscardedRange, WalShared, WalWriter};
-use super::segment::{Segment, file_name};
+use super::meta::Meta;
+use super::segment::Segment;
 use super::{GapReason, SyncPolicy, Wal};
 use crate::Error;
 
@@ -28,19 +27,19 @@ use crate::Error;
 /// numbers between them.
 const MAX_FAILED_RANGES: usize = 256;
 
-/// Minimum interval of [`SyncPolicy::Interval`].
-const MIN_SYNC_INTERVAL: Duration = Duration::from_millis(1);
-
 /// Minimum time between two log messages about failed syncs.
 pub(super) const SYNC_ERROR_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Bytes copied at once.
-const COPY_BUFFER_BYTES: usize = 1 << 20;
+/// Number of synced segments after which `meta` records the progress. The next process syncs only
+/// later segments.
+const SEGMENTS_PER_META: u32 = 64;
 
 /// State of the running sync, and the discarded records.
 #[derive(Debug, Default)]
 pub(super) struct SyncState {
     running: bool,
+    /// Segments that were synced for the first time since `meta` was written.
+    new_segments: u32,
     /// First and last sequence number of each discarded range, in order.
     failed: VecDeque<(Seq, Seq)>,
 }
@@ -132,72 +131,106 @@ impl WalShared {
 
     /// Syncs all records appended so far. The caller must have set `running`.
     fn run_sync_round(&self) -> Result<(), Error> {
-        let (dirty, last) = {
+        let (dirty, last, is_started) = {
             let mut writer = self.writer.lock();
             self.persist_discarded(&mut writer)?;
-            let segments = self.segments();
-            let dirty = segments.iter().filter(|segment| segment.is_dirty());
-            let dirty: Vec<_> = dirty.map(|segment| (Arc::clone(segment), segment.bytes(), segment.last())).collect();
-            (dirty, writer.next - 1)
+            (self.dirty_segments(), writer.next - 1, writer.start.is_none())
         };
         if !dirty.is_empty() {
             self.metrics.syncs.inc();
             self.update_gauges();
         }
-        for (segment, end, last) in dirty {
-            if let Err(error) = self.sync_segment(&segment, end, last) {
-                self.metrics.sync_failures.inc();
-                if let Some(kept_back) = self.sync_error_limiter.allow() {
-                    tracing::error!(%error, segment = segment.name(), kept_back, "the write-ahead log cannot be synced");
-                }
-                let mut writer = self.writer.lock();
-                if self.config.sync == SyncPolicy::Always && !segment.must_preserve() && !self.is_replica {
-                    self.discard_unsynced(&mut writer);
-                    // If this fails, the next append retries it and is refused until it succeeds.
-                    let _ = self.persist_discarded(&mut writer);
-                    return Err(error);
-                }
-                self.copy_unsynced(&mut writer, &segment)?;
+        // One sync of the folder serves the names of all these segments.
+        let mut is_dir_synced = false;
+        for segment in dirty {
+            let is_new = !segment.state.read().name_synced;
+            let synced = self.sync_segment(&segment, &mut is_dir_synced);
+            let synced = synced.or_else(|error| self.handle_failure(&segment, error))?;
+            self.synced.fetch_max(synced, Ordering::AcqRel);
+            if is_new && is_started {
+                self.record_progress();
             }
-            self.synced.fetch_max(last, Ordering::AcqRel);
         }
         self.synced.fetch_max(last, Ordering::AcqRel);
         Ok(())
     }
 
-    fn sync_segment(&self, segment: &Segment, end: u64, last: Seq) -> Result<(), Error> {
-        let (sync_failed, name_synced) = {
+    /// Segments that would not wholly survive a power failure, oldest first.
+    fn dirty_segments(&self) -> Vec<Arc<Segment>> {
+        let list = self.segment_list.read();
+        list.reaching(self.synced()).iter().filter(|segment| segment.is_dirty()).cloned().collect()
+    }
+
+    /// Syncs a segment and returns the last number that this covers.
+    pub(super) fn sync_segment(&self, segment: &Segment, is_dir_synced: &mut bool) -> Result<Seq, Error> {
+        let (end, last, sync_failed, name_synced) = {
             let state = segment.state.read();
-            (state.sync_failed, state.name_synced)
+            (state.end, state.last, state.sync_failed, state.name_synced)
         };
-        let sync = || {
+        let mut sync = || {
             if sync_failed {
                 return Err(io::Error::other("an earlier sync has failed, so nothing is known of a later one"));
             }
-            segment.file.sync()?;
-            if name_synced { Ok(()) } else { self.disk.sync_dir(&self.config.dir) }
+            segment.file.open()?.sync()?;
+            if !name_synced && !*is_dir_synced {
+                self.disk.sync_dir(&self.config.dir)?;
+                *is_dir_synced = true;
+            }
+            Ok(())
         };
         let result = sync();
         let mut state = segment.state.write();
         if result.is_ok() {
-            state.name_synced = true;
-            state.synced = state.synced.max(end);
-            state.synced_last = state.synced_last.max(last);
+            (state.synced, state.synced_last, state.name_synced) = (end, last, true);
         } else {
             state.sync_failed = true;
         }
-        result.map_err(|error| Error::io(format!("sync {}", segment.path.display()), error))
+        drop(state);
+        result.map(|()| last).map_err(|error| segment.error("sync", error))
+    }
+
+    /// Discards or copies the records of a failed sync. Returns the last number that is synced
+    /// afterwards.
+    fn handle_failure(&self, segment: &Arc<Segment>, error: Error) -> Result<Seq, Error> {
+        self.metrics.sync_failures.inc();
+        if let Some(kept_back) = self.sync_error_limiter.allow() {
+            tracing::error!(%error, segment = segment.name(), kept_back, "the write-ahead log cannot be synced");
+        }
+        if self.config.sync != SyncPolicy::Always || segment.must_preserve() || self.is_replica {
+            return self.rescue(segment)?.ok_or(error);
+        }
+        let mut writer = self.writer.lock();
+        self.discard_unsynced(&mut writer);
+        // If this fails, the next append retries it and is refused until it succeeds.
+        let _ = self.persist_discarded(&mut writer);
+        Err(error)
+    }
+
+    /// Counts a synced segment, and writes `meta` after [`SEGMENTS_PER_META`].
+    fn record_progress(&self) {
+        let mut syncs = self.syncs.lock();
+        syncs.new_segments = (syncs.new_segments + 1) % SEGMENTS_PER_META;
+        if syncs.new_segments > 0 {
+            return;
+        }
+        drop(syncs);
+        let synced = self.synced();
+        let next = synced.max(self.last_at_open).next();
+        let meta = Meta { log: self.log, boot: self.disk.boot_id(), clean: false, next, synced };
+        if let Err(error) = meta.save(&*self.disk, &self.config.dir) {
+            tracing::debug!(%error, "cannot remember up to where the write-ahead log is synced");
+        }
     }
 
     /// Removes all unsynced records: immediately for readers and waiting callers, then on disk by
     /// [`Self::persist_discarded`].
     fn discard_unsynced(&self, writer: &mut WalWriter) {
         let from = self.synced().max(self.last_at_open) + 1;
-        let segments: Vec<_> =
-            self.segments().iter().filter(|segment| segment.is_dirty() && !segment.must_preserve()).cloned().collect();
-        for segment in &segments {
-            segment.state.write().drop_unsynced();
-        }
+        let mut segments = self.dirty_segments();
+        segments.retain(|segment| !segment.must_preserve());
+        self.change_list(|list| {
+            list.edit(|_| segments.iter().for_each(|segment| segment.state.write().drop_unsynced()))
+        });
         self.syncs.lock().fail(from, writer.next - 1);
         writer.discarded = Some(DiscardedRange { from, segments });
     }
@@ -212,21 +245,22 @@ impl WalShared {
         // A segment without synced bytes, not even its header, is deleted.
         let (deleted, truncated): (Vec<_>, Vec<_>) =
             segments.iter().partition(|segment| segment.state.read().synced == 0);
-        self.update_segments(|list| {
-            list.retain(|segment| !deleted.iter().any(|deleted| Arc::ptr_eq(deleted, segment)));
-            list.push(Arc::clone(&new));
+        self.change_list(|list| {
+            list.edit(|list| {
+                list.retain(|segment| !deleted.iter().any(|deleted| Arc::ptr_eq(deleted, segment)));
+                list.push(Arc::clone(&new));
+            });
         });
         // Records that cannot be deleted here are invalid nevertheless. They take space until the
         // log is opened again.
-        for segment in deleted.iter().filter(|segment| segment.path != new.path) {
-            if let Err(error) = self.disk.remove(&segment.path) {
+        for segment in deleted.iter().filter(|segment| segment.first() != new.first()) {
+            if let Err(error) = self.disk.remove(&segment.file.path()) {
                 tracing::warn!(%error, segment = segment.name(), "cannot delete a segment of records that are void");
             }
         }
         for segment in truncated {
-            let mut state = segment.state.write();
-            state.sync_failed = false;
-            if let Err(error) = segment.file.truncate(state.end) {
+            segment.state.write().sync_failed = false;
+            if let Err(error) = segment.file.open().and_then(|file| file.truncate(segment.bytes())) {
                 tracing::warn!(%error, segment = segment.name(), "cannot cut records off that are void");
             }
         }
@@ -234,118 +268,5 @@ impl WalShared {
         writer.roll = false;
         writer.torn = false;
         Ok(())
-    }
-
-    /// Copies acknowledged records that could not be synced into a new file.
-    fn copy_unsynced(&self, writer: &mut WalWriter, segment: &Arc<Segment>) -> Result<(), Error> {
-        let is_active = Arc::ptr_eq(&writer.active, segment);
-        // If this fails, at least nothing more is appended to the doubtful file.
-        writer.roll |= is_active;
-        let old = segment.state.read().clone();
-        let copy_all = old.synced <= SEGMENT_HEADER_BYTES;
-        let (header, copy_start) = if copy_all {
-            (segment.header, SEGMENT_HEADER_BYTES)
-        } else {
-            let first = old.synced_last + 1;
-            (SegmentHeader { log: self.log, first, from: first, reason: GapReason::Trimmed }, old.synced)
-        };
-        let dir = &self.config.dir;
-        let (path, temporary) = (dir.join(file_name(header.first)), dir.join("rescue.tmp"));
-        let copy = || {
-            match self.disk.remove(&temporary) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
-            let file = self.disk.create(&temporary)?;
-            append_all(&*file, &mut [IoSlice::new(&header.encode())])?;
-            let mut buffer = vec![0; COPY_BUFFER_BYTES];
-            let mut offset = copy_start;
-            while offset < old.end {
-                let len = usize::try_from(old.end - offset).unwrap_or(usize::MAX).min(COPY_BUFFER_BYTES);
-                let read = read_full(&*segment.file, &mut buffer[..len], offset)?;
-                if read == 0 {
-                    return Err(io::ErrorKind::UnexpectedEof.into());
-                }
-                append_all(&*file, &mut [IoSlice::new(&buffer[..read])])?;
-                offset += read as u64;
-            }
-            file.sync()?;
-            self.disk.rename(&temporary, &path)?;
-            self.disk.sync_dir(dir)?;
-            let mut new = Segment::new(file, path.clone(), header, self.metrics.clone());
-            new.last_at_open = segment.last_at_open;
-            let len = SEGMENT_HEADER_BYTES + (old.end - copy_start);
-            // Pages that the kernel has already dropped are detected and reported here.
-            new.check(len, old.last, COPY_BUFFER_BYTES, true)?;
-            let mut state = new.state.write();
-            (state.end, state.last) = (len, old.last);
-            (state.synced, state.synced_last, state.name_synced) = (len, old.last, true);
-            drop(state);
-            Ok(Arc::new(new))
-        };
-        let new = copy().map_err(|error| Error::io(format!("copy {}", segment.path.display()), error))?;
-        // Readers may still use the old segment, so it stays unchanged. New readers find records
-        // that are in both in the new one.
-        let remaining = (!copy_all).then(|| {
-            let mut remaining =
-                Segment::new(Arc::clone(&segment.file), segment.path.clone(), segment.header, self.metrics.clone());
-            remaining.last_at_open = segment.last_at_open.min(old.synced_last);
-            let mut state = old;
-            state.drop_unsynced();
-            state.sync_failed = false;
-            *remaining.state.write() = state;
-            Arc::new(remaining)
-        });
-        self.update_segments(|list| {
-            if let Some(index) = list.iter().position(|candidate| Arc::ptr_eq(candidate, segment)) {
-                list.splice(index..=index, remaining.into_iter().chain([Arc::clone(&new)]));
-            }
-        });
-        if is_active {
-            (writer.active, writer.roll, writer.torn) = (new, false, false);
-        }
-        Ok(())
-    }
-}
-
-/// Thread that syncs at an interval. Dropping this stops it.
-#[derive(Debug)]
-pub(super) struct SyncThread {
-    stop: Arc<(Mutex<bool>, Condvar)>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl SyncThread {
-    pub(super) fn start(shared: Arc<WalShared>, every: Duration) -> io::Result<Self> {
-        let stop = Arc::new((Mutex::new(false), Condvar::new()));
-        let stopped = Arc::clone(&stop);
-        let every = every.max(MIN_SYNC_INTERVAL);
-        let run = move || {
-            let (stopped, changed) = &*stopped;
-            loop {
-                let mut stopped = stopped.lock();
-                if !*stopped {
-                    changed.wait_for(&mut stopped, every);
-                }
-                if *stopped {
-                    return;
-                }
-                drop(stopped);
-                // Failures are logged and counted there.
-                let _ = shared.sync_now();
-            }
-        };
-        let thread = Some(std::thread::Builder::new().name("wal-sync".to_owned()).spawn(run)?);
-        Ok(Self { stop, thread })
-    }
-}
-
-impl Drop for SyncThread {
-    fn drop(&mut self) {
-        *self.stop.0.lock() = true;
-        self.stop.1.notify_all();
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join();
-        }
     }
 }

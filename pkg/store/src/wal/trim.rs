@@ -12,6 +12,10 @@ use tailwater_model::Seq;
 
 use super::Wal;
 use super::log::WalShared;
+use super::segment::Segment;
+
+/// Maximum number of segments that leave the list at once.
+const TRIM_BATCH: usize = 16;
 
 impl Wal {
     /// Advances the flush checkpoint. Deletes segments before it, but keeps the newest `keep_bytes`
@@ -30,29 +34,45 @@ impl WalShared {
     }
 
     fn trim(&self, keep: u64) -> bool {
-        let _alone = self.trimming.lock();
-        let flushed_through = self.flushed_through.load(Ordering::Acquire);
         let mut any = false;
         loop {
-            let segments = self.segments();
-            let [oldest, _, ..] = segments.as_slice() else { return any };
-            if oldest.last() > flushed_through || self.bytes().saturating_sub(oldest.bytes()) < keep {
+            let _alone = self.trimming.lock();
+            let due = self.due_segments(keep);
+            let deleted = due.iter().take_while(|segment| self.delete(segment)).count();
+            if deleted > 0 {
+                self.change_list(|list| list.remove_oldest(&due[..deleted]));
+                self.metrics.trimmed_segments.inc_by(deleted as u64);
+                any = true;
+            }
+            if deleted < TRIM_BATCH {
                 return any;
             }
-            // Each deletion is synced before the next. Otherwise a power failure might restore an
-            // older segment without a newer one.
-            let removed = match self.disk.remove(&oldest.path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-                _ if self.syncs_dir() => self.disk.sync_dir(&self.config.dir),
-                _ => Ok(()),
-            };
-            if let Err(error) = removed {
-                tracing::warn!(%error, segment = oldest.name(), "cannot delete a segment of the write-ahead log");
-                return any;
-            }
-            self.update_segments(|list| list.retain(|segment| !Arc::ptr_eq(segment, oldest)));
-            self.metrics.trimmed_segments.inc();
-            any = true;
         }
+    }
+
+    /// Returns the oldest segments that may be deleted.
+    fn due_segments(&self, keep: u64) -> Vec<Arc<Segment>> {
+        let flushed_through = self.flushed_through.load(Ordering::Acquire);
+        let list = self.segment_list.read();
+        let mut newer_bytes = list.bytes();
+        let sealed = list.as_slice().split_last().map_or(&[][..], |(_, sealed)| sealed);
+        let is_due = |segment: &&Arc<Segment>| {
+            newer_bytes = newer_bytes.saturating_sub(segment.bytes());
+            segment.last() <= flushed_through && newer_bytes >= keep
+        };
+        sealed.iter().take(TRIM_BATCH).take_while(is_due).cloned().collect()
+    }
+
+    /// Returns true if the segment was deleted.
+    fn delete(&self, segment: &Segment) -> bool {
+        // Each deletion is synced before the next. Otherwise a power failure might restore an older
+        // segment without a newer one.
+        let sync =
+            || -> io::Result<()> { if self.syncs_dir() { self.disk.sync_dir(&self.config.dir) } else { Ok(()) } };
+        let deleted = segment.file.trim().and_then(|()| sync());
+        if let Err(error) = &deleted {
+            tracing::warn!(%error, segment = segment.name(), "cannot delete a segment of the write-ahead log");
+        }
+        deleted.is_ok()
     }
 }

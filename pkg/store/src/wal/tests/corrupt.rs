@@ -262,17 +262,6 @@ fn log_without_segments_continues_only_if_clean() {
 }
 
 #[test]
-fn log_of_newer_version_is_refused() {
-    let (disk, _, firsts) = dead();
-    disk.edit(&segment_path(Seq::new(firsts[0])), |content| {
-        content[8] = 2;
-        let crc = crc32c::crc32c(&content[..60]);
-        content[60..64].copy_from_slice(&crc.to_le_bytes());
-    });
-    assert_eq!(open_as(&disk, config(SyncPolicy::Os)).unwrap_err().kind(), crate::ErrorKind::Corrupt);
-}
-
-#[test]
 fn unreadable_sectors_are_skipped_and_not_truncated() {
     let disk = FakeDisk::default();
     let large = Config { segment_bytes: 100_000, ..config(SyncPolicy::Os) };

@@ -46,6 +46,8 @@ pub(super) struct Faults {
     pub(super) cuts: u32,
     pub(super) creates: u32,
     pub(super) renames: u32,
+    /// True if no file descriptor is free.
+    pub(super) out_of_files: bool,
     /// File and byte range that cannot be read.
     pub(super) unreadable: Option<(PathBuf, u64, u64)>,
     /// Maximum number of bytes per append.
@@ -64,6 +66,21 @@ struct DiskState {
     syncs: u64,
     appends: u64,
     reads: u64,
+    /// Open handles now, and the most at any time.
+    open: (usize, usize),
+    sync_hook: SyncHook,
+}
+
+/// Runs before each sync of a file, with its name.
+#[derive(Clone, Default)]
+struct SyncHook(Option<Arc<SyncHookFn>>);
+
+type SyncHookFn = dyn Fn(&Path) + Send + Sync;
+
+impl std::fmt::Debug for SyncHook {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("SyncHook")
+    }
 }
 
 /// Simulated disk. Clones share their state.
@@ -109,7 +126,8 @@ fn name(names: &mut BTreeMap<PathBuf, usize>, naming: &Naming) {
         }
         Naming::Rename(from, to) => {
             // Folders exist only as prefixes of file names.
-            let moved: Vec<_> = names.keys().filter(|path| path.starts_with(from)).cloned().collect();
+            let moved = names.range(from.clone()..).map(|(path, _)| path).take_while(|path| path.starts_with(from));
+            let moved: Vec<_> = moved.cloned().collect();
             for path in moved {
                 if let (Some(inode), Ok(rest)) = (names.remove(&path), path.strip_prefix(from)) {
                     let to = if rest == Path::new("") { to.clone() } else { to.join(rest) };
@@ -196,7 +214,17 @@ impl FakeDisk {
         self.0.lock().reads
     }
 
-    fn file(&self, inode: usize) -> Arc<dyn DiskFile> {
+    /// Largest number of files that were open at once.
+    pub(super) fn most_open(&self) -> usize {
+        self.0.lock().open.1
+    }
+
+    pub(super) fn before_syncs(&self, hook: impl Fn(&Path) + Send + Sync + 'static) {
+        self.0.lock().sync_hook = SyncHook(Some(Arc::new(hook)));
+    }
+
+    fn file(&self, state: &mut DiskState, inode: usize) -> Arc<dyn DiskFile> {
+        state.open = (state.open.0 + 1, state.open.1.max(state.open.0 + 1));
         Arc::new(FakeFile { disk: self.clone(), inode })
     }
 }
@@ -211,6 +239,16 @@ fn once(faults: &mut u32) -> io::Result<()> {
     }
     *faults -= 1;
     Err(broken())
+}
+
+fn free_descriptor(state: &DiskState) -> io::Result<()> {
+    if state.faults.out_of_files { Err(io::Error::from_raw_os_error(24)) } else { Ok(()) }
+}
+
+impl Drop for FakeFile {
+    fn drop(&mut self) {
+        self.disk.0.lock().open.0 -= 1;
+    }
 }
 
 impl Disk for FakeDisk {
@@ -230,17 +268,20 @@ impl Disk for FakeDisk {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
         once(&mut state.faults.creates)?;
+        free_descriptor(state)?;
         let inode = state.inodes.len();
         state.inodes.push(Inode::default());
         let naming = Naming::Create(path.to_owned(), inode);
         name(&mut state.names, &naming);
         state.namings.push(naming);
-        Ok(self.file(inode))
+        Ok(self.file(state, inode))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let inode = self.0.lock().names.get(path).copied().ok_or(io::ErrorKind::NotFound)?;
-        Ok(self.file(inode))
+        let state = &mut *self.0.lock();
+        free_descriptor(state)?;
+        let inode = state.names.get(path).copied().ok_or(io::ErrorKind::NotFound)?;
+        Ok(self.file(state, inode))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -332,6 +373,11 @@ impl DiskFile for FakeFile {
     }
 
     fn sync(&self) -> io::Result<()> {
+        let hook = self.disk.0.lock().sync_hook.clone();
+        if let Some(hook) = hook.0 {
+            let path = self.disk.0.lock().names.iter().find(|(_, at)| **at == self.inode).map(|(path, _)| path.clone());
+            hook(&path.unwrap_or_default());
+        }
         let state = &mut *self.disk.0.lock();
         state.syncs += 1;
         let inode = &mut state.inodes[self.inode];

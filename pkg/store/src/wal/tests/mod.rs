@@ -5,9 +5,12 @@ mod demote;
 mod failures;
 mod fake;
 mod local;
+mod long;
 mod model;
 mod replica;
 mod rules;
+mod unsynced;
+mod versions;
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
