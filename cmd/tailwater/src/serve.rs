@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use tailwater_server::{Config, ErrorKind, LoadedConfig, Server, environment, logging};
+use tailwater_server::{Config, ErrorKind, LoadedConfig, Server, environment, logging, raise_open_file_limit};
 
 use crate::error::Error;
 use crate::signals::{Hangup, StopSignal};
@@ -125,6 +125,7 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), Error> {
         Config::load(args.config.as_deref(), environment(), &args.overrides())
             .map_err(|e| Error::Usage(e.to_string()))?;
     logging::init(&config);
+    raise_open_file_limit();
     for warning in warnings {
         tracing::warn!("{warning}");
     }

@@ -12,6 +12,8 @@ mod disk_full;
 mod history;
 mod kills;
 mod late_tail;
+mod long_outage;
+mod open_files;
 mod store_faults;
 mod store_kills;
 mod stores;

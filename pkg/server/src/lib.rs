@@ -19,11 +19,13 @@ mod host;
 mod listener;
 pub mod logging;
 mod metrics;
+mod open_files;
 mod origin;
 mod params;
 mod pass;
 mod push;
 mod read;
+mod refusal;
 mod request_id;
 mod response;
 mod resume_secret;
@@ -42,6 +44,7 @@ pub use config::{
     RuntimeConfig, S3Config, Secret, ServerConfig, ServerTlsConfig, StorageConfig, Target, WalConfig, WalSync,
     environment, parse_size,
 };
+pub use open_files::raise_open_file_limit;
 pub use server::{Addrs, Server};
 pub use storage::{open_storage, open_storage_read_only};
 pub use tls::{Certificates, tls_identity};

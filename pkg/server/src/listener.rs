@@ -1,4 +1,7 @@
 //! Listeners for clients: they accept connections within a limit, and serve HTTP/1 or gRPC on them.
+//!
+//! An HTTP connection with a reserved descriptor ([`open_files`]) serves one request that is not a
+//! tail, so pushes and probes go on. Other such connections are refused.
 
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
@@ -21,14 +24,18 @@ use crate::app::App;
 use crate::connection::{Connection, MAX_HEAD_BYTES, Timeouts};
 use crate::exchange::Exchange;
 use crate::push::http::log_misdirected;
+use crate::refusal::Refusals;
 use crate::stream::Stream;
 use crate::tls::{self, Certificates, Reloadable};
-use crate::{Error, ServerTlsConfig};
+use crate::{Error, ServerTlsConfig, open_files};
 
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Delay after a failure to accept a connection, for example because no file descriptors are left.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
+
+/// Time in which a connection with a reserved descriptor must begin its request.
+const SINGLE_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Unsent bytes that the kernel may buffer. With megabytes, a slow reader would seem to make no
 /// progress for longer than the write timeout.
@@ -97,11 +104,18 @@ impl Listener {
             write: config.http_server_write_timeout,
             idle: config.http_server_idle_timeout,
         };
+        let refusals = Refusals(app.metrics.connections_refused.clone());
+        let without_tails = refusals.without_tails(router.clone());
+        let single_requests = Arc::new(Semaphore::new(match self.protocol {
+            Protocol::Http => open_files::max_single_requests(),
+            Protocol::Grpc => 0,
+        }));
         // The semaphore is never closed.
         while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
             let tcp = match self.socket.accept().await {
                 Ok((tcp, _)) => tcp,
                 Err(error) => {
+                    app.metrics.accept_failures.inc();
                     if let Some(suppressed) = ACCEPT_ERRORS.allow() {
                         tracing::warn!(%error, suppressed, "cannot accept a connection");
                     }
@@ -109,12 +123,18 @@ impl Listener {
                     continue;
                 }
             };
+            let single = open_files::is_reserved(&tcp).then(|| Arc::clone(&single_requests).try_acquire_owned());
+            let Ok(single) = single.transpose() else {
+                refusals.close(tcp, self.tls.is_none().then_some(self.protocol));
+                continue;
+            };
             // Responses and frames are written as a whole, so Nagle's algorithm only adds delay.
             let _supported = tcp.set_nodelay(true);
             let _supported = SockRef::from(&tcp).set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
             let guard = Arc::new(ConnectionGuard::new(permit, app.metrics.connections.clone()));
             let server = ConnectionServer {
-                router: TowerToHyperService::new(router.clone()),
+                router: TowerToHyperService::new(if single.is_some() { &without_tails } else { &router }.clone()),
+                single_request: single.map(|permit| (permit, refusals.clone())),
                 timeouts,
                 guard,
                 finish: finish.subscribe(),
@@ -127,6 +147,8 @@ impl Listener {
 /// Serves the requests of one connection.
 struct ConnectionServer {
     router: TowerToHyperService<Router>,
+    /// Set if the connection has a reserved descriptor.
+    single_request: Option<(OwnedSemaphorePermit, Refusals)>,
     timeouts: Timeouts,
     guard: Arc<ConnectionGuard>,
     finish: watch::Receiver<bool>,
@@ -134,6 +156,11 @@ struct ConnectionServer {
 
 impl ConnectionServer {
     async fn run(mut self, tcp: TcpStream, tls: Option<TlsAcceptor>, mut protocol: Protocol) {
+        if let Some((_, refusals)) = &self.single_request
+            && tokio::time::timeout(SINGLE_REQUEST_TIMEOUT, tcp.peek(&mut [0])).await.is_err()
+        {
+            return refusals.close(tcp, tls.is_none().then_some(protocol));
+        }
         let stream: Stream = match tls {
             None => {
                 if let Protocol::Grpc = protocol {
@@ -190,7 +217,7 @@ impl ConnectionServer {
         });
         let mut http = http1::Builder::new();
         // `Connection` has its own timeouts.
-        http.header_read_timeout(None).max_buf_size(MAX_HEAD_BYTES);
+        http.header_read_timeout(None).max_buf_size(MAX_HEAD_BYTES).keep_alive(self.single_request.is_none());
         let mut serving = pin!(http.serve_connection(TokioIo::new(connection), service).with_upgrades());
         if let Some(result) = self.until_finish(serving.as_mut()).await {
             return result;

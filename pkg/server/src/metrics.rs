@@ -33,6 +33,8 @@ struct ReasonLabels {
 pub(crate) struct Metrics {
     requests: Family<RequestLabels, Histogram, fn() -> Histogram>,
     pub(crate) connections: Gauge,
+    pub(crate) connections_refused: Counter,
+    pub(crate) accept_failures: Counter,
     pub(crate) body_bytes: Gauge,
     pub(crate) expanded_bytes: Gauge,
     queries_waiting: Gauge,
@@ -56,6 +58,8 @@ impl Metrics {
         let metrics = Self {
             requests: Family::new_with_constructor(|| Histogram::new(DURATION_BUCKETS)),
             connections: Gauge::default(),
+            connections_refused: Counter::default(),
+            accept_failures: Counter::default(),
             body_bytes: Gauge::default(),
             expanded_bytes: Gauge::default(),
             queries_waiting: Gauge::default(),
@@ -68,6 +72,7 @@ impl Metrics {
             tail_bookmarks: Gauge::default(),
             forwarded: Family::default(),
         };
+        registry.register_collector(Box::new(crate::open_files::OpenFilesCollector));
         let mut add = registry.sub_registry_with_prefix("tailwater");
         let registry = &mut add;
         registry.register(
@@ -76,6 +81,12 @@ impl Metrics {
             metrics.requests.clone(),
         );
         registry.register("connections", "Open HTTP connections, tails included", metrics.connections.clone());
+        registry.register(
+            "connections_refused",
+            "Connections and tails refused because few open files were left",
+            metrics.connections_refused.clone(),
+        );
+        registry.register("accept_failures", "Failed attempts to accept a connection", metrics.accept_failures.clone());
         registry.register("request_body_bytes", "Bytes of request bodies in memory", metrics.body_bytes.clone());
         registry.register(
             "request_expanded_bytes",

@@ -133,6 +133,7 @@ fn with_time_limit(mut stop: StopSignal, duration: Option<Duration>) -> StopSign
 
 /// Starts the server. Returns true if it has another port because the default port was in use.
 async fn start_server(listen: Option<&ListenAddr>) -> Result<(Server, bool), Error> {
+    tailwater_server::raise_open_file_limit();
     let mut config = Config::default();
     // The demo keeps no data.
     config.ingester.wal.enabled = false;
