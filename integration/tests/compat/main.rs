@@ -6,6 +6,7 @@
 mod cluster;
 mod killed;
 mod moved;
+mod newer;
 mod stopped;
 
 use std::path::{Path, PathBuf};

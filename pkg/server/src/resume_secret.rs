@@ -5,17 +5,24 @@
 //! additional rights, because the store also holds the lines. If there is no store, or it does not
 //! respond in time, the secret is random and tokens are valid only for the lifetime of this
 //! process.
+//!
+//! The whole object is the secret, including its first line with the version. Objects of earlier
+//! releases lack that line. An object is never replaced.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tailwater_store::objects::Objects;
+use tailwater_store::wal;
 
 use crate::Config;
 
 /// Path of the object in the store.
 const SECRET_PATH: &str = ".resume-secret";
+
+/// First line of the object.
+const TITLE: &str = "tailwater resume secret 1";
 
 /// Length of a generated secret in bytes.
 const SECRET_BYTES: usize = 32;
@@ -55,19 +62,22 @@ pub(crate) async fn load(config: &Config, secret: Option<&str>, objects: Option<
 async fn load_or_create(objects: &Objects) -> Result<Vec<u8>, String> {
     let reason = |error: tailwater_store::Error| error.to_string();
     if let Some((secret, _)) = objects.get(SECRET_PATH).await.map_err(reason)? {
-        return check_length(&secret);
+        return check(&secret);
     }
     let mut fresh = [0; SECRET_BYTES];
     SystemRandom::new().fill(&mut fresh).map_err(|error| error.to_string())?;
     // Another process may create the object first. The stored value is the one that counts.
-    objects.put_if(SECRET_PATH, Bytes::copy_from_slice(&fresh), None).await.map_err(reason)?;
+    objects.put_if(SECRET_PATH, Bytes::from([TITLE.as_bytes(), b"\n", &fresh].concat()), None).await.map_err(reason)?;
     match objects.get(SECRET_PATH).await.map_err(reason)? {
-        Some((secret, _)) => check_length(&secret),
+        Some((secret, _)) => check(&secret),
         None => Err(format!("{SECRET_PATH} has gone from the store")),
     }
 }
 
-fn check_length(secret: &[u8]) -> Result<Vec<u8>, String> {
+fn check(secret: &[u8]) -> Result<Vec<u8>, String> {
+    if let Some(version) = wal::newer_version(secret, TITLE, |_| false) {
+        return Err(tailwater_store::Error::newer(SECRET_PATH, format!("version {version}")).to_string());
+    }
     if secret.len() >= SECRET_BYTES {
         Ok(secret.to_vec())
     } else {

@@ -98,7 +98,8 @@ pub async fn check(objects: &Objects, tenant: &TenantId, meta: &BlockMeta) -> Re
     if !index.is_empty() {
         checked.bytes += index.end - index.start;
         let opened = read_range(objects, &path, index).await.and_then(|section| Index::open(&section, &footer));
-        if let Err(error) = opened {
+        // An index of another version is intact, and queries do without it.
+        if let Some(error) = opened.err().filter(|error| !error.is_unknown_format()) {
             checked = checked.with_problem(error)?;
         }
     }

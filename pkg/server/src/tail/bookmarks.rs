@@ -89,8 +89,17 @@ impl Bookmarks {
     /// Reads the bookmarks of the previous process.
     pub(crate) fn load(config: &Config, clock: Arc<dyn Clock>, count: Gauge) -> Arc<Self> {
         let file = config.ingester.wal.enabled.then(|| config.data_dir.join(FILE_NAME));
-        let saved =
-            file.as_ref().and_then(|file| serde_json::from_slice::<BookmarkFile>(&std::fs::read(file).ok()?).ok());
+        let bytes = file.as_ref().and_then(|file| std::fs::read(file).ok()).unwrap_or_default();
+        let version =
+            serde_json::from_slice::<serde_json::Value>(&bytes).ok().and_then(|json| json["version"].as_u64());
+        let is_newer = version > Some(VERSION.into());
+        if is_newer {
+            tracing::warn!(
+                version,
+                "a newer version wrote {FILE_NAME} in data_dir; it stays, and Grafana's tails start anew after a restart"
+            );
+        }
+        let (file, saved) = (file.filter(|_| !is_newer), serde_json::from_slice::<BookmarkFile>(&bytes).ok());
         let ended = saved.filter(|saved| saved.version == VERSION).map(|saved| saved.bookmarks).unwrap_or_default();
         let table = Mutex::new(BookmarkTable { ended, ..BookmarkTable::default() });
         Arc::new(Self { file: file.map(Mutex::new), table, changed: Notify::new(), clock, count })

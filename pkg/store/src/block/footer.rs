@@ -36,6 +36,7 @@ const METADATA_INDEXED: u64 = 2;
 const LABELS_INDEXED: u64 = 4;
 /// Flag: [`Footer::names`] has all names of structured metadata.
 const NAMES_COMPLETE: u64 = 8;
+const KNOWN_FLAGS: u64 = METADATA_INDEXED | LABELS_INDEXED | NAMES_COMPLETE;
 /// Name of the footer in errors.
 const PART_NAME: &str = "footer of a block";
 
@@ -171,7 +172,8 @@ impl Footer {
     /// the range and repeats the call.
     ///
     /// # Errors
-    /// [`Error::Corrupt`]: the object is not a block, is incomplete, or has another version.
+    /// [`Error::Corrupt`]: the object is not a block, or is incomplete. [`Error::UnknownFormat`]: a
+    /// newer version wrote it.
     pub fn locate(tail: &[u8], object_len: u64) -> Result<FooterLookup, Error> {
         let corrupt = |reason: &str| Error::corrupt(PART_NAME, reason);
         if object_len < TRAILER_LEN as u64 || tail.len() as u64 > object_len {
@@ -180,6 +182,9 @@ impl Footer {
         let Some((before, trailer)) = tail.split_last_chunk::<TRAILER_LEN>() else {
             return Ok(FooterLookup::NeedBytes(object_len - TRAILER_LEN as u64..object_len));
         };
+        if let Some(version) = Trailer::newer_version(trailer) {
+            return Err(Error::newer(PART_NAME, format!("version {version}")));
+        }
         let trailer = Trailer::decode(trailer).map_err(|e| e.in_part(PART_NAME))?;
         if trailer.object_len != object_len {
             return Err(corrupt("the object has another length than was written"));
@@ -196,7 +201,13 @@ impl Footer {
         if trailer.crc(bytes) != trailer.crc {
             return Err(corrupt("its checksum is wrong"));
         }
+        if trailer.version != VERSION {
+            return Err(Error::newer(PART_NAME, format!("version {}", trailer.version)));
+        }
         let raw = frame::decompress(bytes, trailer.raw_len.into(), 0, PART_NAME)?;
+        if let Some(flags) = Decoder::new(&raw).varint().ok().filter(|flags| flags & !KNOWN_FLAGS != 0) {
+            return Err(Error::newer(PART_NAME, format!("flags {flags}")));
+        }
         let footer = Self::decode(Decoder::new(&raw), end - len, trailer.version).map_err(|e| e.in_part(PART_NAME))?;
         Ok(FooterLookup::Found(Box::new(footer)))
     }
@@ -303,9 +314,6 @@ impl Footer {
     /// Decodes the tables. Sections end at `end`, where the footer begins.
     fn decode(mut input: Decoder<'_>, end: u64, version: u32) -> Result<Self, DecodeError> {
         let flags = input.varint()?;
-        if flags & !(METADATA_INDEXED | LABELS_INDEXED | NAMES_COMPLETE) != 0 {
-            return Err(DecodeError("it has unknown flags"));
-        }
         let index_len = input.varint()?;
         let raw_len = input.varint()?;
         let index = end.checked_sub(index_len).ok_or(DecodeError("its index is too long"))?..end;
@@ -493,6 +501,13 @@ impl Trailer {
         crc32c::crc32c_append(crc32c::crc32c(footer), &self.checked_fields())
     }
 
+    /// Returns a newer version if the magic names it, and its field does too. Damage changes only
+    /// one of them.
+    fn newer_version(bytes: &[u8; TRAILER_LEN]) -> Option<u32> {
+        let version = u32::from_le_bytes(*bytes[16..].first_chunk()?);
+        (version > VERSION && bytes.ends_with(format!("TWBLK{version:03}").as_bytes())).then_some(version)
+    }
+
     fn decode(bytes: &[u8; TRAILER_LEN]) -> Result<Self, DecodeError> {
         let mut input = Decoder::new(bytes);
         let len = u32::from_le_bytes(input.array()?);
@@ -502,9 +517,6 @@ impl Trailer {
         let crc = u32::from_le_bytes(input.array()?);
         if input.array()? != MAGIC {
             return Err(DecodeError("it does not end as a block does"));
-        }
-        if version != VERSION {
-            return Err(DecodeError("its version is not known here"));
         }
         Ok(Self { len, raw_len, object_len, version, crc })
     }

@@ -26,4 +26,4 @@ pub use self::page::{MAX_PAGE_BYTES, MAX_PAGE_ENTRIES, decode_columns, decode_pa
 pub use self::writer::{BlockOptions, BlockSummary, BlockWriter, BuiltBlock, Entry, SectionSizes};
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -341,10 +341,39 @@ fn with_footer(block: &Bytes, change: impl FnOnce(&mut Vec<u8>)) -> Bytes {
     [&block[..start], &end].concat().into()
 }
 
+/// Gives the files of a block's index another format number of tantivy, which has one digit.
+pub(crate) fn with_index_format(block: &Bytes, format: u8) -> Bytes {
+    let range = footer(block).unwrap().index.range;
+    let changed = resealed(block, range.start as usize..range.end as usize, |raw| {
+        let name = br#""index_format_version":"#;
+        for at in memchr::memmem::find_iter(raw, name).collect::<Vec<_>>() {
+            assert_eq!(raw[at + name.len()], b'7', "docs/formats/block.md names the format");
+            raw[at + name.len()] = b'0' + format;
+        }
+    });
+    let len = range.end - range.start + changed.len() as u64 - block.len() as u64;
+    with_footer(&changed, |raw| {
+        let (mut rest, mut head) = (&raw[1..], vec![raw[0]]);
+        tailwater_model::varint::read(&mut rest).unwrap();
+        tailwater_model::varint::write(&mut head, len);
+        *raw = [&head, rest].concat();
+    })
+}
+
 #[test]
-fn reserved_footer_flag_is_refused() {
-    let block = with_footer(&MIXED, |raw| raw[0] |= 1);
-    assert_eq!(footer(&block).unwrap_err().kind(), ErrorKind::Corrupt);
+fn newer_block_is_told_from_a_damaged_one() {
+    let with_trailer = |version: u8, digit: u8| {
+        let mut block = MIXED.to_vec();
+        (block[MIXED.len() - 16], block[MIXED.len() - 1]) = (version, digit);
+        Bytes::from(block)
+    };
+    let resealed = with_footer(&with_trailer(2, b'1'), |_| ());
+    for newer in [with_trailer(2, b'2'), resealed, with_footer(&MIXED, |raw| raw[0] |= 1)] {
+        assert!(footer(&newer).unwrap_err().to_string().contains("a newer version wrote it"));
+    }
+    for damaged in [with_trailer(3, b'1'), with_trailer(1, b'3')] {
+        assert!(matches!(footer(&damaged), Err(Error::Corrupt { .. })));
+    }
 }
 
 #[test]

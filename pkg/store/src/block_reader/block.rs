@@ -152,7 +152,8 @@ impl Block {
         if let Some(matchers) = predicate.matchers().filter(|matchers| footer.index_selects(matchers))
             && let Some(index) = self.index(footer, counters)?
         {
-            by_index = index.select(footer, matchers).map_err(|error| self.damage(error)).ok();
+            by_index =
+                index.select(footer, matchers).map_err(|error| self.reader.unusable_index(&self.meta, error)).ok();
         }
         let mut selection = Vec::new();
         for (entry, number) in footer.streams.iter().zip(0..) {
@@ -188,12 +189,12 @@ impl Block {
         overlaps.then_some(page.min_seq > range.after && page.max_seq <= range.through)
     }
 
-    /// Returns the index, or `None` if it is damaged.
+    /// Returns the index, or `None` if it is damaged or has an unknown format.
     fn index(&self, footer: &Footer, counters: &ScanCounters) -> Result<Option<Arc<Index>>, Error> {
         match self.reader.runtime().block_on(self.reader.0.index(&self.meta, footer, counters)) {
             Ok(index) => Ok(Some(index)),
             Err(error) if error.kind() == ErrorKind::Corrupt => {
-                self.damage(error);
+                self.reader.unusable_index(&self.meta, error);
                 Ok(None)
             }
             Err(error) => Err(self.damage(error)),
@@ -247,7 +248,7 @@ impl OpenBlock {
             for (field, set) in fields.iter().zip(&mut sets).filter(|(field, _)| prunes(field)) {
                 match index.pages_with(&footer, &[*field]) {
                     Ok(pages) => *set = pages,
-                    Err(error) => drop(self.block.damage(error)),
+                    Err(error) => self.block.reader.unusable_index(&self.block.meta, error),
                 }
             }
             self.selected.retain(|selected| is_open(selected, &sets));

@@ -39,6 +39,7 @@ pub(super) struct ReaderMetrics {
     pruned: Family<ReasonLabels, Counter>,
     fetched_bytes: Counter,
     damaged: Family<ReasonLabels, Counter>,
+    unknown_formats: Family<PartLabels, Counter>,
 }
 
 impl PartKind {
@@ -86,6 +87,10 @@ impl ReaderMetrics {
         self.damaged.get_or_create(&ReasonLabels { reason }).inc();
     }
 
+    pub(super) fn unknown_format(&self, kind: PartKind) {
+        self.unknown_formats.get_or_create(&kind.labels()).inc();
+    }
+
     /// Adds the counts of a finished scan.
     pub(super) fn record_scan(&self, scanned: &BlockScanStats) {
         self.blocks.inc_by(scanned.blocks);
@@ -118,5 +123,7 @@ impl ReaderMetrics {
         r.register("fetched_bytes", "Bytes that queries fetched from the object store", self.fetched_bytes.clone());
         let damaged = "Parts of blocks that queries could not use: their checksum is wrong, or the object is gone";
         r.register("damaged_parts", damaged, self.damaged.clone());
+        let unknown = "Intact parts of blocks that queries could not use, because another version wrote them";
+        r.register("unknown_format_parts", unknown, self.unknown_formats.clone());
     }
 }

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use tailwater_model::{LogId, Seq, SeqRange, TenantId};
+use tailwater_model::{LogId, LogLimiter, Seq, SeqRange, TenantId};
 use tailwater_wire::log::{BlockScanStats, LogError};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -28,7 +28,7 @@ use tokio::sync::Semaphore;
 pub use self::block::Block;
 pub(crate) use self::block::{BlockPredicate, OpenBlock, PageSelection, Projection};
 use self::cache::PartCache;
-use self::metrics::ReaderMetrics;
+use self::metrics::{PartKind, ReaderMetrics};
 pub(crate) use self::parts::ScanCounters;
 use crate::catalog::{BatchRange, BlockMeta, Catalog};
 use crate::deletes::{Deletes, Deletion};
@@ -38,6 +38,9 @@ use crate::{Error, ErrorKind};
 
 /// Minimum time between two log messages about damage.
 const DAMAGE_LOG_INTERVAL: Duration = Duration::from_secs(1);
+
+static NEWER_BLOCKS: LogLimiter = LogLimiter::new(Duration::from_secs(10));
+static UNKNOWN_INDEXES: LogLimiter = LogLimiter::new(Duration::from_secs(3600));
 
 /// Maximum number of concurrent [`BlockStore`](tailwater_wire::log::BlockStore) reads per core.
 /// They run on threads for blocking work, and more would compete for the cores.
@@ -267,8 +270,29 @@ impl BlockReader {
         self.0.metrics.record_scan(scanned);
     }
 
-    /// Logs and counts damage of a block. Returns the error with the name of the block.
+    /// Logs and counts an index that cannot be used. Queries read the block without it.
+    fn unusable_index(&self, block: &BlockRef, error: Error) {
+        if !error.is_unknown_format() {
+            return drop(self.damage(block, error));
+        }
+        self.0.metrics.unknown_format(PartKind::Index);
+        if let Some(suppressed) = UNKNOWN_INDEXES.allow() {
+            let object = self.0.objects.url_of(&block.path);
+            tracing::info!(object, %error, suppressed, "a block is read without its index, which takes longer");
+        }
+    }
+
+    /// Logs and counts damage of a block, or its newer version. Returns the error with the name of
+    /// the block.
     fn damage(&self, block: &BlockRef, error: Error) -> Error {
+        if let Error::UnknownFormat { reason, .. } = error {
+            let error = Error::UnknownFormat { what: format!("block {}", block.path), reason };
+            self.0.metrics.unknown_format(PartKind::Footer);
+            if let Some(suppressed) = NEWER_BLOCKS.allow() {
+                tracing::warn!(%error, suppressed, "answers are partial until this process is upgraded");
+            }
+            return error;
+        }
         let reason = match error.kind() {
             ErrorKind::Corrupt => "corrupt",
             ErrorKind::NotFound => "missing",

@@ -508,7 +508,7 @@ impl CompactionWorker {
             cache.damaged.clear();
         }
         if cache.damaged.insert(block.id, ()).is_none() {
-            self.metrics.damaged_blocks.inc();
+            self.metrics.damaged_blocks.inc_by(u64::from(!error.is_unknown_format()));
             let (path, lines) = (block.path(tenant), block.lines);
             tracing::error!(path, lines, %error, "a block cannot be read; housekeeping leaves it alone");
         }

@@ -3,7 +3,8 @@
 //! `<tenant>/deletes.json` changes only by compare-and-swap, so concurrent requests are not lost.
 //! Cached requests are at most [`CACHE_TTL`] old. A request that was made through the same
 //! [`Deletes`] is visible at once. If the storage is unavailable, or slower than
-//! [`REFRESH_TIMEOUT`], the cached requests are used at any age, so deleted lines stay hidden.
+//! [`REFRESH_TIMEOUT`], the cached requests are used at any age, so deleted lines stay hidden. An
+//! object of a newer version is never replaced, and queries of its tenant fail.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -14,6 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use tailwater_logql::LogQuery;
 use tailwater_model::{Clock, TenantId, Timestamp};
 use ulid::Ulid;
@@ -22,6 +24,9 @@ use super::{DeleteRequest, Deletion, MAX_REQUESTS, RequestStatus};
 use crate::Error;
 use crate::catalog::names;
 use crate::objects::{Objects, PutOutcome, Version};
+
+/// Version of the format. An object without one has version 1.
+const VERSION: u64 = 1;
 
 /// Time after which cached requests are read again, since other processes may have changed them.
 const CACHE_TTL: Duration = Duration::from_secs(10);
@@ -86,10 +91,45 @@ pub enum CancelOutcome {
 /// Content of `deletes.json`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct RequestsFile {
+    #[serde(default)]
+    version: u64,
     /// ID of the last change. It makes every content unique, as [`Objects::put_if`] requires.
     #[serde(default)]
     change: String,
     requests: Vec<DeleteRequest>,
+}
+
+impl RequestsFile {
+    /// Refuses a newer version, and unknown content, which a change would drop.
+    fn parse(bytes: &[u8], path: &str) -> Result<Self, Error> {
+        let corrupt = |error: serde_json::Error| Error::corrupt(path, error.to_string());
+        let stored: Value = serde_json::from_slice(bytes).map_err(corrupt)?;
+        if let Some(version) = stored["version"].as_u64().filter(|version| *version > VERSION) {
+            return Err(Error::newer(path, format!("version {version}")));
+        }
+        let mut statuses = stored["requests"].as_array().into_iter().flatten().map(|request| &request["status"]);
+        if let Some(status) = statuses.find(|status| status.is_string() && RequestStatus::deserialize(*status).is_err())
+        {
+            return Err(Error::newer(path, format!("status {status}")));
+        }
+        let file = Self::deserialize(&stored).map_err(corrupt)?;
+        match dropped_field(&stored, &serde_json::to_value(&file).map_err(corrupt)?) {
+            Some(name) => Err(Error::newer(path, format!("field {name:?}"))),
+            None => Ok(file),
+        }
+    }
+}
+
+/// Returns the name of a field that has a value in `stored`, and that `known` lacks.
+fn dropped_field<'a>(stored: &'a Value, known: &Value) -> Option<&'a str> {
+    match stored {
+        Value::Array(items) => items.iter().enumerate().find_map(|(at, item)| dropped_field(item, &known[at])),
+        Value::Object(fields) => fields.iter().find_map(|(name, value)| match known.get(name) {
+            Some(known) => dropped_field(value, known),
+            None => (!value.is_null()).then_some(name.as_str()),
+        }),
+        _ => None,
+    }
 }
 
 /// Requests of a tenant, as last read.
@@ -214,7 +254,7 @@ impl Deletes {
     /// of blocks from the catalog.
     ///
     /// # Errors
-    /// The requests cannot be read, and none are cached.
+    /// The requests cannot be read, and none are cached. A newer version wrote them.
     pub async fn filter(self: &Arc<Self>, tenant: &TenantId) -> Result<Arc<[Deletion]>, Error> {
         let cached = self.cache.lock().get(tenant).cloned();
         let now = self.clock.now();
@@ -234,6 +274,7 @@ impl Deletes {
             tokio::spawn(async move { deletes.load(&of).await.map(|loaded| deletes.cache_file(&of, loaded)) });
         let error = match tokio::time::timeout(REFRESH_TIMEOUT, refresh).await {
             Ok(Ok(Ok(found))) => return Ok(found.active),
+            Ok(Ok(Err(error))) if error.is_unknown_format() => return Err(error),
             Ok(Ok(Err(error))) => error.to_string(),
             Ok(Err(error)) => error.to_string(),
             Err(_elapsed) => format!("no answer within {} s", REFRESH_TIMEOUT.as_secs()),
@@ -292,6 +333,7 @@ impl Deletes {
                 Edit::Write(answer) => answer,
                 Edit::Abort => return Ok(None),
             };
+            loaded.file.version = VERSION;
             loaded.file.change = Ulid::generate().to_string();
             let bytes = serde_json::to_vec(&loaded.file)
                 .map_err(|e| Error::Corrupt { what: path(tenant), reason: e.to_string() })?;
@@ -319,8 +361,12 @@ impl Deletes {
         let Some((bytes, version)) = self.objects.get(&path).await? else {
             return Ok(LoadedFile { file: RequestsFile::default(), version: None, changes });
         };
-        let file = serde_json::from_slice(&bytes);
-        let file = file.map_err(|e| Error::Corrupt { what: path, reason: e.to_string() })?;
+        let file = RequestsFile::parse(&bytes, &path);
+        if file.as_ref().is_err_and(Error::is_unknown_format) {
+            // The cached requests are known to be incomplete.
+            self.cache.lock().remove(tenant);
+        }
+        let file = file?;
         Ok(LoadedFile { file, version: Some(version), changes })
     }
 

@@ -103,7 +103,8 @@ impl Index {
     /// Opens an index from the bytes of [`Footer::index`].
     ///
     /// # Errors
-    /// [`Error::Corrupt`]: the index is damaged, or the block has none.
+    /// [`Error::Corrupt`]: the index is damaged, or the block has none. [`Error::UnknownFormat`]:
+    /// its checksum is right, but this version of tantivy cannot open it.
     pub fn open(section: &[u8], footer: &Footer) -> Result<Self, Error> {
         if section.len() as u64 != footer.index.range.end.saturating_sub(footer.index.range.start) {
             return Err(Error::corrupt(PART_NAME, "it has another length than the footer says"));
@@ -111,16 +112,16 @@ impl Index {
         let files = frame::read_part(section, footer.index.raw_len, 0, PART_NAME)?;
         let memory = files.len() + size_of::<Self>() + OPEN_BYTES;
         let directory = IndexFiles::unpack(files).map_err(|e| e.in_part(PART_NAME))?;
-        let index = tantivy::Index::open(directory).map_err(|e| corrupt(&e))?;
+        let index = tantivy::Index::open(directory).map_err(unknown_format)?;
         let (expected, fields) = schema();
         if index.schema() != expected {
-            return Err(Error::corrupt(PART_NAME, "its schema is another"));
+            return Err(unknown_format("its schema is another"));
         }
-        let segments = index.searchable_segments().map_err(|e| corrupt(&e))?;
+        let segments = index.searchable_segments().map_err(unknown_format)?;
         let [segment] = segments.as_slice() else {
             return Err(Error::corrupt(PART_NAME, "it does not have one segment"));
         };
-        let segment = SegmentReader::open(segment).map_err(|e| corrupt(&e))?;
+        let segment = SegmentReader::open(segment).map_err(unknown_format)?;
         let (pages, streams) = (footer.pages.len() as u64, footer.streams.len() as u64);
         let Indexed { metadata, streams: labels } = footer.indexed;
         let matching_documents = pages * u64::from(metadata) + streams * u64::from(labels);
@@ -210,8 +211,15 @@ fn matching_documents(index: &InvertedIndexReader, term: &Term, first: u32) -> R
     Ok(matching_documents)
 }
 
+fn unknown_format(reason: impl std::fmt::Display) -> Error {
+    Error::UnknownFormat { what: PART_NAME.into(), reason: format!("another version wrote it ({reason})") }
+}
+
 fn corrupt(error: &TantivyError) -> Error {
     let reason = match error {
+        TantivyError::IncompatibleIndex(_) | TantivyError::OpenReadError(OpenReadError::IncompatibleIndex(_)) => {
+            return unknown_format(error);
+        }
         TantivyError::OpenReadError(OpenReadError::FileDoesNotExist(path)) => format!("{} is missing", path.display()),
         _ => error.to_string(),
     };

@@ -110,6 +110,24 @@ async fn damaged_block_does_not_stop_compaction() {
 }
 
 #[tokio::test]
+async fn block_of_newer_version_is_left_alone() {
+    let store = TestStore::new(settings(), Limits::default());
+    let base = store.clock.now().nanos() / DAY * DAY;
+    five(&store, base).await;
+    let (tenant, day) = (tenant("t"), Day::from_nanos(base));
+    let newer = store.catalog.manifest(&tenant, day).await.unwrap().blocks[2].clone();
+    let mut object = store.objects.get(&newer.path(&tenant)).await.unwrap().unwrap().0.to_vec();
+    let len = object.len();
+    (object[len - 16], object[len - 1]) = (2, b'2');
+    store.objects.put(&newer.path(&tenant), vec![object.clone().into()]).await.unwrap();
+    store.round().await;
+    store.round().await;
+    let manifest = store.catalog.manifest(&tenant, day).await.unwrap();
+    assert!(manifest.blocks.len() == 2 && manifest.blocks.iter().any(|block| block.id == newer.id));
+    assert_eq!(store.objects.get(&newer.path(&tenant)).await.unwrap().unwrap().0, object);
+}
+
+#[tokio::test]
 async fn crash_at_any_step_keeps_lines_once() {
     for polls in 0.. {
         let store = TestStore::new(settings(), Limits::default());

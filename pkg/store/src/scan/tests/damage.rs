@@ -127,6 +127,29 @@ fn damaged_grams_exclude_no_pages() {
 }
 
 #[test]
+fn index_of_another_tantivy_is_no_damage() {
+    let (mut batches, mut fixture) = long(1);
+    fixture.blocks.clear();
+    batches[7].lines[0].metadata = 1;
+    fixture.write(&batches.iter().collect::<Vec<_>>(), |_| true, 256);
+    let path = Arc::clone(&fixture.blocks[0].path);
+    let (block, _) = RUNTIME.block_on(fixture.objects.get(&path)).unwrap().unwrap();
+    let request = select_request(r#"{app="a"} | trace="1""#);
+    for (format, is_read) in [(7, true), (9, false), (3, false)] {
+        let changed = crate::block::tests::with_index_format(&block, format);
+        RUNTIME.block_on(fixture.objects.put(&path, vec![changed])).unwrap();
+        fixture.reader = reader(&fixture.objects, 1 << 20);
+        let found = selected(&fixture, &request);
+        assert_eq!((answered(&found), found.lines.len(), found.warnings.len()), (naive(&batches, &request, &[]), 1, 0));
+        let (mut registry, mut metrics) = (prometheus_client::registry::Registry::default(), String::new());
+        fixture.reader.register(&mut registry);
+        prometheus_client::encoding::text::encode(&mut metrics, &registry).unwrap();
+        assert!(!metrics.contains("damaged_parts_total"), "{metrics}");
+        assert_eq!(metrics.contains(r#"unknown_format_parts_total{part="index"}"#), !is_read, "{metrics}");
+    }
+}
+
+#[test]
 fn missing_or_damaged_block_causes_warning() {
     let (batches, fixture) = long(3);
     damage(&fixture, 1, |len| len - 20..len - 10);
