@@ -1,4 +1,4 @@
-// Generated from proto/ 341abc071926884e by proto/generate.
+// Generated from proto/ 6b52eb04bc96202f by proto/generate.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateRequest {
     #[prost(bytes = "bytes", tag = "1")]
@@ -18,6 +18,8 @@ pub struct LogState {
     pub watermark: i64,
     #[prost(uint64, optional, tag = "5")]
     pub whole: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "6")]
+    pub in_store: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FollowRequest {
