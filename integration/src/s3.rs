@@ -148,14 +148,20 @@ impl S3Server {
     /// Configuration of servers that store their blocks here, below the prefix `here`.
     #[must_use]
     pub fn server_config(&self, yaml: &str) -> ServerConfig {
-        ServerConfig::new(yaml)
-            .arg("--storage-url")
-            .arg(format!("s3://{BUCKET}/here"))
-            .env("AWS_ACCESS_KEY_ID", ACCESS_KEY)
-            .env("AWS_SECRET_ACCESS_KEY", SECRET_KEY)
-            .env("AWS_REGION", "us-east-1")
-            .env("AWS_ENDPOINT_URL", &self.url)
-            .env("AWS_ALLOW_HTTP", "true")
+        let config = ServerConfig::new(yaml).arg("--storage-url").arg(format!("s3://{BUCKET}/here"));
+        self.environment().into_iter().fold(config, |config, (name, value)| config.env(name, value))
+    }
+
+    /// Environment variables with which clients reach this store.
+    #[must_use]
+    pub fn environment(&self) -> [(&str, &str); 5] {
+        [
+            ("AWS_ACCESS_KEY_ID", ACCESS_KEY),
+            ("AWS_SECRET_ACCESS_KEY", SECRET_KEY),
+            ("AWS_REGION", "us-east-1"),
+            ("AWS_ENDPOINT_URL", &self.url),
+            ("AWS_ALLOW_HTTP", "true"),
+        ]
     }
 
     /// Files of the objects whose names have this suffix.

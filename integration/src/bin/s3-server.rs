@@ -5,12 +5,18 @@
 //! are set, requests must be signed. `S3_LISTEN_IP` sets another address of this machine.
 //!
 //! A command is `FAULT [NUMBER] [METHOD] [PATTERN]` and is answered by `set COMMAND`. It holds
-//! until the next one, for requests with that method whose path contains the pattern:
+//! until the next one, for requests with that method whose path contains the pattern. For listings,
+//! the query counts as part of the path:
 //! * `ok`: no fault.
 //! * `slow MS`: requests are served after a delay, even if the client has disconnected by then.
 //! * `errors PERCENT`: this percentage of requests gets status 500 and is not served.
 //! * `reset`: the connection ends before the request is served.
 //! * `lost-answers`: the connection ends after the request is served.
+//! * `hang COUNT`: so many requests are neither served nor answered. A count of 0 stands for all.
+//! * `refuse`: requests get status 403.
+//! * `ignore-conditions`: writes succeed whatever their `If-Match` and `If-None-Match` say. This
+//!   needs signed requests.
+//! * `reject-conditions`: writes with one of these headers get status 501.
 //! * `down`: the port refuses connections, and open ones end.
 //!
 //! Every request that a fault applies to is printed as `! METHOD PATH` when it arrives.
@@ -25,17 +31,20 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use hyper::header::{IF_MATCH, IF_NONE_MATCH};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
+use percent_encoding::percent_decode_str;
 use s3s::access::S3Access;
 use s3s::auth::SimpleAuth;
-use s3s::dto::{GetObjectInput, Range};
+use s3s::dto::{GetObjectInput, PutObjectInput, Range};
 use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::{S3Request, S3Result};
 use tailwater_integration::lines::TestRng;
@@ -51,9 +60,6 @@ const COMMAND_QUEUE: usize = 16;
 /// Wait before a port in use is tried again.
 const REBIND_INTERVAL: Duration = Duration::from_millis(20);
 
-const INTERNAL_ERROR: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<Error><Code>InternalError</Code>\
-    <Message>We encountered an internal error. Please try again.</Message></Error>";
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     Ok,
@@ -62,6 +68,10 @@ enum Fault {
     Reset,
     LostAnswers,
     Down,
+    Hang(u64),
+    Refuse,
+    IgnoreConditions,
+    RejectConditions,
 }
 
 /// A fault and the requests that it applies to.
@@ -70,6 +80,8 @@ struct Command {
     fault: Fault,
     method: Option<Method>,
     pattern: String,
+    /// Number of requests that it has matched.
+    matched: Arc<AtomicU64>,
 }
 
 impl Command {
@@ -83,19 +95,31 @@ impl Command {
             "reset" => Fault::Reset,
             "lost-answers" => Fault::LostAnswers,
             "down" => Fault::Down,
+            "hang" => Fault::Hang(words.next()?.parse().ok()?),
+            "refuse" => Fault::Refuse,
+            "ignore-conditions" => Fault::IgnoreConditions,
+            "reject-conditions" => Fault::RejectConditions,
             _ => return None,
         };
         let method = match words.peek() {
             Some(word) if word.bytes().all(|b| b.is_ascii_uppercase()) => words.next()?.parse().ok(),
             _ => None,
         };
-        Some(Self { fault, method, pattern: words.next().unwrap_or_default().to_owned() })
+        Some(Self { fault, method, pattern: words.next().unwrap_or_default().to_owned(), matched: Arc::default() })
     }
 
     fn applies_to(&self, request: &Request<Incoming>) -> bool {
+        let query = percent_decode_str(request.uri().query().unwrap_or_default()).decode_utf8_lossy();
+        let is_conditional = request.method() == Method::PUT
+            && [IF_MATCH, IF_NONE_MATCH].iter().any(|name| request.headers().contains_key(name));
         self.fault != Fault::Ok
             && self.method.as_ref().is_none_or(|method| method == request.method())
-            && request.uri().path().contains(&self.pattern)
+            && (request.uri().path().contains(&self.pattern) || query.contains(&self.pattern))
+            && match self.fault {
+                Fault::Hang(count) => count == 0 || self.matched.fetch_add(1, Ordering::Relaxed) < count,
+                Fault::IgnoreConditions | Fault::RejectConditions => is_conditional,
+                _ => true,
+            }
     }
 }
 
@@ -130,15 +154,17 @@ impl StoreServer {
         match fault {
             Fault::Down | Fault::Reset => return Err(HangUp),
             Fault::Errors(percent) if self.numbers.lock().below(100) < percent => {
-                let mut response = Response::new(s3s::Body::from(Bytes::from_static(INTERNAL_ERROR.as_bytes())));
-                *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
-                return Ok(response);
+                return Ok(failure(StatusCode::INTERNAL_SERVER_ERROR, "InternalError"));
             }
-            Fault::Ok | Fault::Slow(_) | Fault::Errors(_) | Fault::LostAnswers => {}
+            Fault::Refuse => return Ok(failure(StatusCode::FORBIDDEN, "AccessDenied")),
+            Fault::RejectConditions => return Ok(failure(StatusCode::NOT_IMPLEMENTED, "NotImplemented")),
+            Fault::Hang(_) => return std::future::pending().await,
+            Fault::Ok | Fault::Slow(_) | Fault::Errors(_) | Fault::LostAnswers | Fault::IgnoreConditions => {}
         }
         // The body is read before the delay: the request is served even if its sender dies
         // meanwhile.
-        let (parts, body) = request.into_parts();
+        let (mut parts, body) = request.into_parts();
+        parts.extensions.insert(fault);
         let body = body.collect().await.map_err(|_| HangUp)?.to_bytes();
         if let Fault::Slow(ms) = fault {
             tokio::time::sleep(Duration::from_millis(ms)).await;
@@ -159,6 +185,13 @@ impl StoreServer {
         }
         self.service.call(request).await.map_err(|_| HangUp)
     }
+}
+
+fn failure(status: StatusCode, code: &str) -> Response<s3s::Body> {
+    let body = format!("<Error><Code>{code}</Code><Message>The test has asked for this.</Message></Error>");
+    let mut response = Response::new(s3s::Body::from(Bytes::from(body)));
+    *response.status_mut() = status;
+    response
 }
 
 fn print_line(line: &str) {
@@ -241,14 +274,29 @@ async fn accept(state: Arc<StoreServer>, listener: TcpListener, addr: SocketAddr
     }
 }
 
-/// Works around an error of the file system service: a suffix range longer than the object must
-/// return the whole object.
-struct Suffixes {
+/// Changes requests after their signature was verified.
+struct Adjustments {
     folder: PathBuf,
 }
 
-impl S3Access for Suffixes {
-    // The signature that the macro of the trait generates.
+impl S3Access for Adjustments {
+    fn put_object<'a, 'b, 'f>(
+        &'a self,
+        request: &'b mut S3Request<PutObjectInput>,
+    ) -> Pin<Box<dyn Future<Output = S3Result<()>> + Send + 'f>>
+    where
+        'a: 'f,
+        'b: 'f,
+        Self: 'f,
+    {
+        if request.extensions.get() == Some(&Fault::IgnoreConditions) {
+            (request.input.if_match, request.input.if_none_match) = (None, None);
+        }
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    // Works around an error of the file system service: a suffix range longer than the object must
+    // return the whole object.
     fn get_object<'a, 'b, 'f>(
         &'a self,
         request: &'b mut S3Request<GetObjectInput>,
@@ -271,7 +319,7 @@ fn service(folder: &str) -> Result<S3Service, String> {
     let mut builder = S3ServiceBuilder::new(files);
     if let (Ok(access), Ok(secret)) = (std::env::var("S3_ACCESS_KEY"), std::env::var("S3_SECRET_KEY")) {
         builder.set_auth(SimpleAuth::from_single(access, secret));
-        builder.set_access(Suffixes { folder: folder.into() });
+        builder.set_access(Adjustments { folder: folder.into() });
     }
     Ok(builder.build())
 }
@@ -279,7 +327,7 @@ fn service(folder: &str) -> Result<S3Service, String> {
 #[tokio::main]
 async fn main() -> Result<(), String> {
     let folder = std::env::args().nth(1).ok_or("usage: s3-server FOLDER")?;
-    let fine = Command { fault: Fault::Ok, method: None, pattern: String::new() };
+    let fine = Command { fault: Fault::Ok, method: None, pattern: String::new(), matched: Arc::default() };
     let (set, command) = watch::channel(fine);
     let state = Arc::new(StoreServer {
         service: service(&folder)?,
