@@ -97,6 +97,7 @@ impl Storage {
             // Only one process may write to a local folder, and that is the ingester.
             open_storage_read_only(config)?
         };
+        objects.check_conditions().await?;
         if ingester.is_some() {
             let age = tailwater_golang::duration::format_prometheus(config.ingester.max_block_age);
             tracing::info!(
@@ -238,6 +239,9 @@ impl Storage {
                 ingester.start_flusher(Arc::clone(&catalog), flusher_config);
             }
             ready();
+            if let Some(compactor) = compactor {
+                compactor.start();
+            }
             match catalog.load().await {
                 Ok(found) => {
                     let (tenants, days) = (found.tenants, found.days);
@@ -247,9 +251,6 @@ impl Storage {
                     }
                 }
                 Err(error) => tracing::warn!(%error, "the store cannot be reached yet"),
-            }
-            if let Some(compactor) = compactor {
-                compactor.start();
             }
         });
     }
@@ -370,7 +371,8 @@ fn options(config: &Config) -> objects::Options {
         secret_access_key: set(s3.secret_access_key.reveal()).map(objects::Secret),
         allow_http: s3.allow_http,
         path_style: s3.force_path_style,
-        timing: objects::Timing { attempt: config.storage.request_timeout, ..defaults.timing },
+        timing: objects::Timing::from_request_timeout(config.storage.request_timeout),
         concurrency: defaults.concurrency,
+        single_writer: !config.is_clustered(),
     }
 }

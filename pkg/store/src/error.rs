@@ -7,8 +7,10 @@ use std::io;
 pub enum ErrorKind {
     /// The local disk failed.
     Io,
-    /// The object storage is unreachable or denies access. A retry may succeed later.
+    /// The object storage is unreachable or overloaded. A retry may succeed later.
     Unavailable,
+    /// The object storage refuses the operation. Operations on other objects may succeed.
+    Refused,
     /// The object does not exist.
     NotFound,
     /// The data is corrupt.
@@ -32,12 +34,21 @@ pub enum Error {
         /// Error of the operating system.
         source: io::Error,
     },
-    /// The object storage does not respond, or refuses the request.
+    /// The object storage does not respond, or only with transient errors.
     #[error("{what}: {reason}")]
     Unavailable {
         /// Operation and URL.
         what: String,
         /// Response of the storage, or the lack of one, with a hint where possible.
+        reason: String,
+    },
+    /// The object storage refuses the request, or is not fit for writes. A retry fails until an
+    /// operator has removed the cause.
+    #[error("{what}: {reason}")]
+    Refused {
+        /// Operation and URL.
+        what: String,
+        /// Response of the storage, with a hint where possible.
         reason: String,
     },
     /// An object does not exist.
@@ -78,6 +89,7 @@ impl Error {
         match self {
             Self::Io { .. } => ErrorKind::Io,
             Self::Unavailable { .. } => ErrorKind::Unavailable,
+            Self::Refused { .. } => ErrorKind::Refused,
             Self::NotFound { .. } => ErrorKind::NotFound,
             Self::Corrupt { .. } => ErrorKind::Corrupt,
             Self::Full { .. } => ErrorKind::Full,

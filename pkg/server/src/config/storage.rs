@@ -63,7 +63,8 @@ pub struct StorageConfig {
     pub max_bytes: u64,
     /// Cache of queries for blocks, in MiB.
     pub cache_mb: u32,
-    /// Time limit of a request to the object store.
+    /// Longest time for which a request to the object store may make no progress. The time for
+    /// retries follows from it.
     pub request_timeout: Duration,
     /// Settings for `s3://`.
     pub s3: S3Config,

@@ -29,7 +29,9 @@ pub(super) enum ObjectError {
     OutOfRange(String),
     /// A transient error; a retry may succeed.
     Transient(String),
-    /// A permanent error.
+    /// The server does not understand the request (400, 405, 501).
+    Rejected(String),
+    /// A permanent error, or the end of the retries.
     Permanent(Error),
 }
 
@@ -41,6 +43,7 @@ impl ObjectError {
             Self::PreconditionFailed | Self::NotModified => Error::Conflict,
             Self::OutOfRange(reason) => Error::Corrupt { what: url.to_owned(), reason },
             Self::Transient(reason) => Error::Unavailable { what: what.to_owned(), reason },
+            Self::Rejected(reason) => Error::Refused { what: what.to_owned(), reason },
             Self::Permanent(error) => error,
         }
     }
@@ -52,8 +55,8 @@ impl ObjectError {
             Self::PreconditionFailed => "conflict",
             Self::NotModified => "unchanged",
             Self::OutOfRange(_) => "corrupt",
-            Self::Transient(_) => "unavailable",
-            Self::Permanent(_) => "refused",
+            Self::Transient(_) | Self::Permanent(Error::Unavailable { .. }) => "unavailable",
+            Self::Rejected(_) | Self::Permanent(_) => "refused",
         }
     }
 }
@@ -61,7 +64,7 @@ impl ObjectError {
 /// Classifies the error of an attempt. `what` is the operation and the URL.
 pub(super) fn classify(error: &object_store::Error, what: &str) -> ObjectError {
     use object_store::Error as Source;
-    let refuse = |reason: String| ObjectError::Permanent(Error::Unavailable { what: what.to_owned(), reason });
+    let refuse = |reason: String| ObjectError::Permanent(Error::Refused { what: what.to_owned(), reason });
     let response = ErrorResponse::from_error(error);
     if let Some(response) = response.as_ref().filter(|response| response.is_missing_bucket()) {
         return refuse(format!("{}: the bucket does not exist; it has to be made first", response.summary()));
@@ -81,6 +84,7 @@ pub(super) fn classify(error: &object_store::Error, what: &str) -> ObjectError {
         _ => match response {
             Some(response) if response.status == 416 => ObjectError::OutOfRange(response.summary()),
             Some(response) if response.is_transient() => ObjectError::Transient(response.summary()),
+            Some(response) if matches!(response.status, 400 | 405 | 501) => ObjectError::Rejected(response.summary()),
             Some(response) => refuse(response.summary()),
             None => classify_without_response(error, what),
         },
@@ -97,23 +101,28 @@ fn classify_without_response(error: &object_store::Error, what: &str) -> ObjectE
             _ => format!("the connection broke: {cause}"),
         });
     }
-    let permanent = |reason| ObjectError::Permanent(Error::Unavailable { what: what.to_owned(), reason });
+    let refuse = |reason| ObjectError::Permanent(Error::Refused { what: what.to_owned(), reason });
     if let Some(source) = causes(error).find_map(|e| e.downcast_ref::<io::Error>()) {
         return match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
                 ObjectError::Permanent(Error::Full { what: what.to_owned() })
             }
             io::ErrorKind::PermissionDenied => {
-                permanent(format!("{source}: check who owns the folder, and what its owner may do"))
+                refuse(format!("{source}: check who owns the folder, and what its owner may do"))
             }
-            _ => permanent(source.to_string()),
+            _ => ObjectError::Permanent(Error::unavailable(what, source.to_string())),
         };
     }
     let text = innermost(error);
     if text.contains("redirect") {
-        return permanent(format!("{text}: check the region and the endpoint"));
+        return refuse(format!("{text}: check the region and the endpoint"));
     }
     ObjectError::Transient(text)
+}
+
+/// Returns true if a retry may succeed after a response with this status.
+pub(super) fn is_transient(status: u16) -> bool {
+    matches!(status, 408 | 429 | 500 | 502..)
 }
 
 /// An unsuccessful HTTP response.
@@ -135,7 +144,8 @@ impl ErrorResponse {
 
     /// Returns true if a retry may succeed.
     fn is_transient(&self) -> bool {
-        self.status >= 500 || matches!(self.status, 408 | 429)
+        // S3 reports a stalled upload with status 400.
+        is_transient(self.status) || self.text.contains("<Code>RequestTimeout</Code>")
     }
 
     fn is_missing_bucket(&self) -> bool {
@@ -197,10 +207,7 @@ mod tests {
         }
         let long = generic(&format!("Server returned non-2xx status code: 400 Bad Request: {}", "ä".repeat(500)));
         match classify(&long, "get s3://b/x") {
-            ObjectError::Permanent(Error::Unavailable { what, reason }) => {
-                assert_eq!(what, "get s3://b/x");
-                assert!(reason.len() < 250, "{reason}");
-            }
+            ObjectError::Rejected(reason) => assert!(reason.len() < 250, "{reason}"),
             other => panic!("{other:?}"),
         }
     }
@@ -216,7 +223,7 @@ mod tests {
             store: "LocalFileSystem",
             source: Box::new(io::Error::from(io::ErrorKind::PermissionDenied)),
         };
-        assert!(matches!(classify(&denied, "put x"), ObjectError::Permanent(Error::Unavailable { .. })));
+        assert!(matches!(classify(&denied, "put x"), ObjectError::Permanent(Error::Refused { .. })));
         assert!(matches!(classify(&generic("what is this"), "put x"), ObjectError::Transient(_)));
     }
 }

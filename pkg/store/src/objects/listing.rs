@@ -6,6 +6,7 @@ use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore};
 use tailwater_model::Timestamp;
 
+use super::conditions::CHECK_PATH;
 use super::failure::ObjectError;
 use super::metrics::Operation;
 use super::retry::Retry;
@@ -44,11 +45,11 @@ pub(super) fn objects(objects: Objects, folder: &str) -> BoxStream<'static, Resu
 
 impl Listing {
     async fn next(&mut self) -> Option<Result<ListedObject, Error>> {
-        let objects = self.objects.clone();
+        let (objects, folder) = (self.objects.clone(), self.folder.clone());
         let inner = &*objects.0;
         // Only the end or failure of a listing is counted as an operation, not each object.
         loop {
-            let mut retry = Retry::new(inner, Operation::List, &self.folder);
+            let mut retry = Retry::new(inner, Operation::List, &folder);
             let meta = match self.attempt(&mut retry).await {
                 Ok(Some(meta)) => meta,
                 Ok(None) => {
@@ -60,11 +61,12 @@ impl Listing {
                 Err(failure) => return retry.finish_plain::<()>(Err(failure)).err().map(Err),
             };
             let path = inner.url.below(&meta.location);
-            if inner.folder.as_ref().is_some_and(|folder| folder.owns(path)) {
+            if path == CHECK_PATH || inner.folder.as_ref().is_some_and(|folder| folder.owns(path)) {
                 continue;
             }
             let modified = meta.last_modified.timestamp_nanos_opt().unwrap_or_default();
-            let listed = ListedObject { path: path.to_owned(), size: meta.size, modified: Timestamp(modified) };
+            let listed =
+                ListedObject { path: path.to_owned(), size: meta.size, modified: Timestamp(modified), tag: meta.e_tag };
             return Some(Ok(listed));
         }
     }

@@ -56,6 +56,11 @@ struct OperationLabels {
     operation: &'static str,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct StateLabels {
+    state: &'static str,
+}
+
 #[derive(Clone, Debug)]
 struct LatencyHistogram;
 
@@ -71,11 +76,12 @@ pub(super) struct ObjectMetrics {
     operations: Family<OutcomeLabels, Counter>,
     retries: Family<OperationLabels, Counter>,
     seconds: Family<OperationLabels, Histogram, LatencyHistogram>,
+    conditions: Family<StateLabels, Gauge>,
     /// Bytes written.
     pub(super) written: Counter,
     /// Bytes read.
     pub(super) read: Counter,
-    /// Operations that hold a permit.
+    /// Operations that hold a slot.
     pub(super) in_flight: Gauge,
 }
 
@@ -85,6 +91,7 @@ impl ObjectMetrics {
             operations: Family::default(),
             retries: Family::default(),
             seconds: Family::new_with_constructor(LatencyHistogram),
+            conditions: Family::default(),
             written: Counter::default(),
             read: Counter::default(),
             in_flight: Gauge::default(),
@@ -103,6 +110,13 @@ impl ObjectMetrics {
         self.retries.get_or_create_owned(&OperationLabels { operation: operation.word() }).inc();
     }
 
+    /// Records the result of the check of conditional writes.
+    pub(super) fn set_conditions(&self, current: &'static str) {
+        for state in ["unchecked", "supported", "emulated", "unsupported"] {
+            self.conditions.get_or_create_owned(&StateLabels { state }).set((state == current).into());
+        }
+    }
+
     #[cfg(test)]
     pub(super) fn retries(&self, operation: Operation) -> u64 {
         self.retries.get_or_create_owned(&OperationLabels { operation: operation.word() }).get()
@@ -119,5 +133,10 @@ impl ObjectMetrics {
         registry.register("tailwater_objects_written_bytes", "Bytes of objects written", self.written.clone());
         registry.register("tailwater_objects_read_bytes", "Bytes of objects read", self.read.clone());
         registry.register("tailwater_objects_in_flight", "Operations under way", self.in_flight.clone());
+        registry.register(
+            "tailwater_objects_conditional_writes",
+            "1 for the result of the check of conditional writes",
+            self.conditions.clone(),
+        );
     }
 }

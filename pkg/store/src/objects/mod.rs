@@ -3,9 +3,11 @@
 //!
 //! Invariants:
 //! * A write is durable when it returns. Readers see a complete object or none.
-//! * Every operation ends within its time budget (see [`Timing`]), whatever the server does.
-//!   Transient errors are retried with exponential backoff. Permanent errors are returned at once,
-//!   with operation and URL.
+//! * Every operation ends, whatever the server does (see [`Timing`]). Transient errors are retried
+//!   with exponential backoff, and silent requests are sent again on a new connection. Permanent
+//!   errors are returned at once, with operation and URL.
+//! * Nothing is written to a remote storage before its conditional writes were checked (see
+//!   [`Objects::check_conditions`]).
 //! * [`Objects::put_if`] is a compare-and-swap. If the response to a write was lost, the write is
 //!   recognised by reading the object back. Contents written with it must therefore differ from all
 //!   earlier ones; the catalog adds a change ID.
@@ -13,7 +15,8 @@
 //!   may still be under way. Conditional writes are safe, since they name the version that they
 //!   replace.
 //! * The number of concurrent operations is bounded, and so is the size of one read
-//!   ([`MAX_READ_BYTES`]).
+//!   ([`MAX_READ_BYTES`]). Operations below one top-level folder cannot take all slots.
+//! * Every operation that can fail with [`Error::Unavailable`] can fail with [`Error::Refused`].
 //!
 //! Paths are relative to the URL. Their segments are separated by `/`, and none is empty, `.` or
 //! `..`.
@@ -31,10 +34,12 @@ use object_store::{
 };
 use prometheus_client::registry::Registry;
 use tailwater_model::Timestamp;
-use tokio::sync::Semaphore;
 
 use crate::Error;
 
+mod addressing;
+mod conditions;
+mod emulation;
 mod failure;
 mod folder;
 mod listing;
@@ -43,19 +48,24 @@ mod open;
 mod outage;
 mod ranges;
 mod retry;
+mod slots;
 #[cfg(test)]
 pub(crate) mod tests;
+mod transport;
 mod upload;
 mod url;
 
 pub use open::{BackendOption, Options, Secret, Timing};
 pub use url::{folder_of, is_endpoint};
 
+use conditions::{Conditions, WriteGate};
+use emulation::WriteLocks;
 use failure::ObjectError;
 use folder::Folder;
 use metrics::{ObjectMetrics, Operation};
 use outage::OutageTracker;
 use retry::Retry;
+use slots::Slots;
 use url::{Scheme, StorageUrl};
 
 /// Maximum number of bytes that one call reads. Blocks are far smaller; a greater length comes from
@@ -74,8 +84,9 @@ struct ObjectsInner {
     /// The local folder, if that is the backend.
     folder: Option<Folder>,
     timing: Timing,
-    concurrency: usize,
-    permits: Semaphore,
+    slots: Slots,
+    gate: WriteGate,
+    write_locks: WriteLocks,
     outage: OutageTracker,
     metrics: ObjectMetrics,
     writable: bool,
@@ -121,13 +132,15 @@ pub struct ListedObject {
     pub size: u64,
     /// Time of the last write, by the storage's clock.
     pub modified: Timestamp,
+    /// Text that changes with the content, if the storage lists one.
+    pub tag: Option<String>,
 }
 
 impl Objects {
     /// Opens a storage URL for reading and writing: a folder, `file:///folder`,
     /// `s3://bucket/prefix`, `gs://bucket/prefix`, `az://container/prefix`, or `memory:`. A missing
     /// folder is created, and locked by this process until the last clone is dropped. Servers are
-    /// not contacted yet; see [`Objects::probe`].
+    /// not contacted yet; see [`Objects::probe`] and [`Objects::check_conditions`].
     ///
     /// # Errors
     /// [`Error::Config`]: the URL or the options are invalid, or another process uses the folder.
@@ -201,6 +214,7 @@ impl Objects {
     pub async fn put(&self, path: &str, content: Vec<Bytes>) -> Result<(), Error> {
         let inner = &*self.0;
         let location = inner.writable_path(path)?;
+        self.pass_gate().await?;
         let size = content.iter().map(Bytes::len).sum::<usize>();
         let mut retry = Retry::new(inner, Operation::Put, path);
         let written = match &inner.parts {
@@ -227,8 +241,14 @@ impl Objects {
     pub async fn put_if(&self, path: &str, content: Bytes, expected: Option<&Version>) -> Result<PutOutcome, Error> {
         let inner = &*self.0;
         let location = inner.writable_path(path)?;
+        let conditions = self.pass_gate().await?;
         let mut retry = Retry::new(inner, Operation::PutIf, path);
-        let put = Box::pin(self.put_if_with(&mut retry, path, &location, &content, expected)).await;
+        let put = match conditions {
+            Conditions::Supported => Box::pin(self.put_if_with(&mut retry, path, &location, &content, expected)).await,
+            Conditions::Emulated => {
+                Box::pin(self.put_if_emulated(&mut retry, path, &location, &content, expected)).await
+            }
+        };
         match retry.finish(put) {
             Ok(version) => {
                 inner.metrics.written.inc_by(content.len() as u64);
@@ -251,19 +271,15 @@ impl Objects {
         expected: Option<&Version>,
     ) -> Result<Version, ObjectError> {
         let inner = &*self.0;
-        let mut may_have_succeeded = false;
         loop {
             let reason = match retry.attempt(inner.put_conditionally(location, content, expected)).await {
                 Ok(version) => return Ok(version),
-                Err(ObjectError::Transient(reason)) => {
-                    may_have_succeeded = true;
-                    reason
-                }
+                Err(ObjectError::Transient(reason)) => reason,
                 Err(ObjectError::PreconditionFailed) => {
-                    // An earlier attempt of this call may have won, or nobody: servers also refuse
+                    // An earlier request of this call may have won, or nobody: servers also refuse
                     // concurrent writes.
                     match self.get(path).await.map_err(ObjectError::Permanent)? {
-                        Some((found, version)) if may_have_succeeded && found == *content => return Ok(version),
+                        Some((found, version)) if retry.is_repeated() && found == *content => return Ok(version),
                         found if found.as_ref().map(|(_, version)| version) == expected => {
                             "others write to it at the same time".to_owned()
                         }
@@ -331,6 +347,7 @@ impl Objects {
     pub async fn delete(&self, path: &str) -> Result<(), Error> {
         let inner = &*self.0;
         let location = inner.writable_path(path)?;
+        self.pass_gate().await?;
         let mut retry = Retry::new(inner, Operation::Delete, path);
         let deleted = match retry.run(|| inner.store.delete(&location)).await {
             Err(ObjectError::NotFound) => Ok(()),

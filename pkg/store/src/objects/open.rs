@@ -17,17 +17,27 @@ use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::memory::InMemory;
 use object_store::multipart::MultipartStore;
 use object_store::{BackoffConfig, Certificate, ClientConfigKey, ClientOptions, ObjectStore, RetryConfig};
-use tokio::sync::Semaphore;
 
+use super::addressing::Addressing;
+use super::conditions::WriteGate;
+use super::emulation::WriteLocks;
 use super::folder::Folder;
 use super::metrics::ObjectMetrics;
 use super::outage::OutageTracker;
+use super::slots::Slots;
+use super::transport::Connector;
 use super::url::{Scheme, StorageUrl};
 use super::{Objects, ObjectsInner};
 use crate::Error;
 
-/// Default limit of concurrent operations.
+/// Default of [`Options::concurrency`].
 const DEFAULT_CONCURRENCY: usize = 64;
+
+/// Bound of the timeout of a request, so that deadlines cannot overflow.
+const MAX_REQUEST_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// Shortest timeout of connecting. It allows for lost packets.
+const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Part of the TLS library's error if it finds no root certificates.
 const NO_ROOTS: &str = "No CA certificates";
@@ -51,8 +61,12 @@ pub struct Options {
     pub backend: BTreeMap<BackendOption, Secret>,
     /// Timeouts.
     pub timing: Timing,
-    /// Limit of concurrent operations, at least 1.
+    /// Limit of concurrent operations below one top-level folder, at least 1. All folders together
+    /// have three times as many.
     pub concurrency: usize,
+    /// True if no other process writes to the storage. A storage that ignores conditions is then
+    /// accepted.
+    pub single_writer: bool,
 }
 
 /// A setting of a backend.
@@ -120,14 +134,23 @@ impl Options {
 /// Timeouts of operations.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
-    /// Timeout of one attempt.
+    /// Longest time for which an attempt may neither send nor receive anything.
     pub attempt: Duration,
     /// Timeout of connecting.
     pub connect: Duration,
-    /// Time budget of a read with all its retries, since queries wait for it.
+    /// Time for which a failing read is retried. It is short because queries wait for it.
     pub reads: Duration,
-    /// Time budget of a write with all its retries, or of one part of a large object.
+    /// Time for which a failing write, or one part of a large object, is retried.
     pub writes: Duration,
+}
+
+impl Timing {
+    /// Derives all timeouts from that of a request.
+    #[must_use]
+    pub fn from_request_timeout(timeout: Duration) -> Self {
+        let timeout = timeout.min(MAX_REQUEST_TIMEOUT);
+        Self { attempt: timeout, connect: (timeout / 6).max(MIN_CONNECT_TIMEOUT), reads: timeout / 3, writes: timeout }
+    }
 }
 
 /// A string that is hidden in debug output.
@@ -152,18 +175,14 @@ impl Default for Options {
             backend: BTreeMap::new(),
             timing: Timing::default(),
             concurrency: DEFAULT_CONCURRENCY,
+            single_writer: false,
         }
     }
 }
 
 impl Default for Timing {
     fn default() -> Self {
-        Self {
-            attempt: Duration::from_secs(30),
-            connect: Duration::from_secs(5),
-            reads: Duration::from_secs(10),
-            writes: Duration::from_secs(30),
-        }
+        Self::from_request_timeout(Duration::from_secs(30))
     }
 }
 
@@ -189,17 +208,20 @@ pub(super) fn open(url: &str, options: &Options, write: bool) -> Result<Objects,
         }
         Scheme::S3 | Scheme::Google | Scheme::Azure => open_remote(&url, options)?,
     };
-    let concurrency = options.concurrency.clamp(1, Semaphore::MAX_PERMITS);
+    let metrics = ObjectMetrics::new();
+    let is_local = matches!(url.scheme, Scheme::Memory | Scheme::Folder);
+    metrics.set_conditions(if is_local { "supported" } else { "unchecked" });
     Ok(Objects(Arc::new(ObjectsInner {
         store: opened.store,
         parts: opened.parts,
         folder: opened.folder,
         url,
         timing: options.timing,
-        concurrency,
-        permits: Semaphore::new(concurrency),
+        slots: Slots::new(options.concurrency),
+        gate: WriteGate::new(options.single_writer),
+        write_locks: WriteLocks::default(),
         outage: OutageTracker::new(),
-        metrics: ObjectMetrics::new(),
+        metrics,
         writable: write,
     })))
 }
@@ -261,7 +283,6 @@ fn no_retries() -> RetryConfig {
 fn client_settings(options: &Options) -> Vec<(ClientConfigKey, String)> {
     let millis = |time: Duration| format!("{}ms", time.as_millis().max(1));
     let mut settings = vec![
-        (ClientConfigKey::Timeout, millis(options.timing.attempt)),
         (ClientConfigKey::ConnectTimeout, millis(options.timing.connect)),
         (ClientConfigKey::UserAgent, concat!("tailwater/", env!("CARGO_PKG_VERSION")).to_owned()),
     ];
@@ -269,6 +290,11 @@ fn client_settings(options: &Options) -> Vec<(ClientConfigKey, String)> {
         settings.push((ClientConfigKey::AllowHttp, allow.to_string()));
     }
     settings
+}
+
+/// Returns true for the texts that `object_store` reads as true.
+pub(super) fn is_true(text: &str) -> bool {
+    ["1", "true", "on", "yes", "y"].iter().any(|word| text.eq_ignore_ascii_case(word))
 }
 
 /// Refuses endpoints for which every request would fail.
@@ -293,12 +319,15 @@ fn s3(url: &StorageUrl, options: &Options) -> Result<Opened, Error> {
         .with_conditional_put(S3ConditionalPut::ETagMatch)
         .with_disable_bulk_delete(true)
         .with_retry(no_retries());
+    let mut connector = Connector::new(options.timing.connect);
     if let Some(Secret(file)) = options.backend.get(&BackendOption::S3CaFile) {
         let pem = std::fs::read(file).map_err(|error| Error::Config { reason: format!("CA file {file}: {error}") })?;
         let roots = Certificate::from_pem_bundle(&pem).map_err(|error| config(&error))?;
         builder = builder
             .with_client_options(roots.into_iter().fold(ClientOptions::new(), ClientOptions::with_root_certificate));
+        connector.roots = pem;
     }
+    builder = builder.with_http_connector(connector);
     for (key, value) in options.backend_settings() {
         builder = builder.with_config(key.parse().map_err(|error| config(&error))?, value);
     }
@@ -321,6 +350,13 @@ fn s3(url: &StorageUrl, options: &Options) -> Result<Opened, Error> {
     let endpoint = setting(AmazonS3ConfigKey::S3Endpoint).or_else(|| setting(AmazonS3ConfigKey::Endpoint));
     let allow_http = setting(AmazonS3ConfigKey::Client(ClientConfigKey::AllowHttp));
     check_endpoint(endpoint.as_deref(), allow_http.as_deref())?;
+    if setting(AmazonS3ConfigKey::VirtualHostedStyleRequest).is_some_and(|value| is_true(&value)) {
+        builder = match Addressing::prefer_host(endpoint.as_deref(), url.root.trim_start_matches("s3://")) {
+            Addressing::Path => builder.with_virtual_hosted_style_request(false),
+            Addressing::Host(None) => builder,
+            Addressing::Host(Some(endpoint)) => builder.with_config(AmazonS3ConfigKey::S3Endpoint, endpoint),
+        };
+    }
     let store = Arc::new(build(endpoint.as_deref(), |without_roots| {
         let roots = AmazonS3ConfigKey::Client(ClientConfigKey::NoSystemCertificates);
         let builder = builder.clone();
@@ -330,7 +366,10 @@ fn s3(url: &StorageUrl, options: &Options) -> Result<Opened, Error> {
 }
 
 fn google(url: &StorageUrl, options: &Options) -> Result<Opened, Error> {
-    let mut builder = GoogleCloudStorageBuilder::from_env().with_url(&url.root).with_retry(no_retries());
+    let mut builder = GoogleCloudStorageBuilder::from_env()
+        .with_url(&url.root)
+        .with_retry(no_retries())
+        .with_http_connector(Connector::new(options.timing.connect));
     for (key, value) in client_settings(options) {
         builder = builder.with_config(GoogleConfigKey::Client(key), value);
     }
@@ -352,7 +391,10 @@ fn google(url: &StorageUrl, options: &Options) -> Result<Opened, Error> {
 }
 
 fn azure(url: &StorageUrl, options: &Options) -> Result<Opened, Error> {
-    let mut builder = MicrosoftAzureBuilder::from_env().with_url(&url.root).with_retry(no_retries());
+    let mut builder = MicrosoftAzureBuilder::from_env()
+        .with_url(&url.root)
+        .with_retry(no_retries())
+        .with_http_connector(Connector::new(options.timing.connect));
     for (key, value) in client_settings(options) {
         builder = builder.with_config(AzureConfigKey::Client(key), value);
     }

@@ -1,19 +1,25 @@
 //! Retries of storage operations within a time budget.
 //!
-//! Every operation ends, whatever the server does. An attempt is cancelled when its timeout or the
-//! budget expires. Delays between attempts are bounded, and no attempt is made that would start
-//! after the budget. Waiting for a permit counts towards the budget.
+//! Every operation ends, whatever the server does. An attempt is cancelled when it has made no
+//! progress for [`Timing::attempt`](super::Timing::attempt), and so is the wait for a slot. Delays
+//! between attempts are bounded, and no attempt is made that would start after the budget. The time
+//! in which an attempt made progress does not count towards the budget.
+//!
+//! After a read has timed out, reads of that prefix wait no longer than their budget for a while.
+//! Queries that are queued behind it, or repeat it, then fail before their own timeout.
 
 use std::future::Future;
 use std::time::Duration;
 
 use tailwater_model::Backoff;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::ObjectsInner;
 use super::failure::{ObjectError, classify};
 use super::metrics::Operation;
 use super::outage::OutageProbe;
+use super::slots::prefix_of;
+use super::transport::Progress;
 use crate::Error;
 
 /// Longest delay before the second attempt.
@@ -29,16 +35,21 @@ pub(super) struct Retry<'a> {
     /// Operation and URL, for messages.
     what: String,
     url: String,
+    prefix: &'a str,
     started: Instant,
     deadline: Instant,
     attempts: u32,
+    /// False if a request must not be under way twice.
+    may_hedge: bool,
+    /// True if a request was sent more than once.
+    repeated: bool,
     backoff: Backoff,
     /// Outage tracking of reads; `None` for writes.
     outage_probe: Option<OutageProbe<'a>>,
 }
 
 impl<'a> Retry<'a> {
-    pub(super) fn new(inner: &'a ObjectsInner, operation: Operation, path: &str) -> Self {
+    pub(super) fn new(inner: &'a ObjectsInner, operation: Operation, path: &'a str) -> Self {
         let url = inner.url.url_of(path);
         let started = Instant::now();
         let timing = &inner.timing;
@@ -48,11 +59,14 @@ impl<'a> Retry<'a> {
             operation,
             what: format!("{} {url}", operation.word()),
             url,
+            prefix: prefix_of(path),
             started,
             deadline: started + budget,
             attempts: 0,
+            may_hedge: true,
+            repeated: false,
             backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
-            outage_probe: (!operation.writes()).then(|| inner.outage.begin_read()),
+            outage_probe: (!operation.writes()).then(|| inner.outage.begin_read(prefix_of(path))),
         }
     }
 
@@ -61,7 +75,18 @@ impl<'a> Retry<'a> {
         &self.what
     }
 
-    /// Makes one attempt, once a permit is available.
+    /// Makes silent requests wait for their timeout instead of being sent again.
+    pub(super) fn disable_hedging(&mut self) {
+        self.may_hedge = false;
+    }
+
+    /// Returns true if a request was sent more than once. A write may then have succeeded although
+    /// its last response says otherwise.
+    pub(super) fn is_repeated(&self) -> bool {
+        self.repeated
+    }
+
+    /// Makes one attempt, once a slot is available.
     ///
     /// # Errors
     /// The classified error. After [`ObjectError::Transient`] a write may have happened.
@@ -70,18 +95,32 @@ impl<'a> Retry<'a> {
         attempt: impl Future<Output = object_store::Result<T>>,
     ) -> Result<T, ObjectError> {
         self.attempts += 1;
-        let Ok(permit) = timeout_at(self.deadline, self.inner.permits.acquire()).await else {
-            return Err(ObjectError::Transient(format!("{} other operations are under way", self.inner.concurrency)));
+        let timing = &self.inner.timing;
+        let is_silent = self.outage_probe.as_ref().is_some_and(OutageProbe::is_silent);
+        let limit = if is_silent { timing.attempt.min(timing.reads) } else { timing.attempt };
+        let Ok(slot) = timeout(limit, self.inner.slots.acquire(self.prefix)).await else {
+            return Err(ObjectError::Transient("too many other operations are under way".to_owned()));
         };
-        let limit = self.deadline.min(Instant::now() + self.inner.timing.attempt);
         let metrics = &self.inner.metrics;
         let _gauge = InFlight::new(&metrics.in_flight);
-        let response = timeout_at(limit, attempt).await;
-        drop(permit);
+        let started = Instant::now();
+        let progress = Progress::new(limit, self.may_hedge);
+        let response = progress.watch(Box::pin(attempt)).await;
+        drop(slot);
+        self.deadline += progress.last().saturating_duration_since(started);
+        for _ in 0..progress.hedges() {
+            self.repeated = true;
+            metrics.retried(self.operation);
+        }
         let response = match response {
-            Ok(Ok(value)) => Ok(value),
-            Ok(Err(error)) => Err(classify(&error, &self.what)),
-            Err(_) => Err(ObjectError::Transient("no answer in time".to_owned())),
+            Some(Ok(value)) => Ok(value),
+            Some(Err(error)) => Err(classify(&error, &self.what)),
+            None => {
+                if let Some(outage_probe) = self.outage_probe.as_ref().filter(|_| !is_silent) {
+                    outage_probe.record_timeout(timing.attempt);
+                }
+                Err(ObjectError::Transient(format!("no answer in time ({limit:.1?}, see storage.request_timeout)")))
+            }
         };
         if let (
             Some(outage_probe),
@@ -107,6 +146,7 @@ impl<'a> Retry<'a> {
             return Err(ObjectError::Permanent(Error::Unavailable { what: self.what.clone(), reason }));
         }
         tracing::debug!(what = self.what, reason, "the object store does not answer as it should, trying again");
+        self.repeated = true;
         self.inner.metrics.retried(self.operation);
         sleep(delay).await;
         Ok(())

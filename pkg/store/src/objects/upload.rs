@@ -65,26 +65,19 @@ async fn complete(
 ) -> Result<(), ObjectError> {
     let mut retry = Retry::new(inner, Operation::Put, path);
     let size = chunks.iter().map(|chunk| chunk.len() as u64).sum::<u64>();
-    let mut may_have_succeeded = false;
-    loop {
-        match retry.attempt(store.complete_multipart(location, id, parts.to_vec())).await {
-            Ok(_) => return Ok(()),
-            Err(ObjectError::Transient(reason)) => {
-                may_have_succeeded = true;
-                retry.back_off(reason).await?;
-            }
-            // Servers differ in their response for an upload that is already complete.
-            Err(failure) if may_have_succeeded => {
-                let found = Retry::new(inner, Operation::Put, path).run(|| inner.store.head(location)).await;
-                return match found {
-                    Ok(meta) if meta.size == size => Ok(()),
-                    Err(unknown @ ObjectError::Permanent(_)) => Err(unknown),
-                    _ => Err(upload_error(failure, retry.what())),
-                };
-            }
-            Err(failure) => return Err(upload_error(failure, retry.what())),
+    let failure = match retry.run(|| store.complete_multipart(location, id, parts.to_vec())).await {
+        Ok(_) => return Ok(()),
+        Err(failure) => failure,
+    };
+    // Servers differ in their response for an upload that is already complete.
+    if retry.is_repeated() {
+        match Retry::new(inner, Operation::Put, path).run(|| inner.store.head(location)).await {
+            Ok(meta) if meta.size == size => return Ok(()),
+            Err(unknown @ ObjectError::Permanent(_)) => return Err(unknown),
+            _ => {}
         }
     }
+    Err(upload_error(failure, retry.what()))
 }
 
 /// Converts the error of an upload. A missing upload does not mean that the object is missing.

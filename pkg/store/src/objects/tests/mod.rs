@@ -12,7 +12,9 @@ use super::{Objects, Options, PutOutcome, ReadOutcome, Timing};
 use crate::Error;
 use s3::{Fault, Server};
 
+mod conditions;
 pub(crate) mod s3;
+mod transport;
 
 /// One storage of each kind, with the resources that must outlive it.
 async fn all() -> Vec<(Objects, Option<tempfile::TempDir>, Option<Server>)> {
@@ -30,9 +32,15 @@ fn bytes(text: &str) -> Bytes {
 }
 
 /// Storage with default timeouts, because large uploads are slow in debug builds.
-fn patient(server: &Server) -> Objects {
-    let options = Options { timing: Timing::default(), ..server.options() };
-    Objects::open("s3://logs", &options).unwrap()
+async fn patient(server: &Server) -> Objects {
+    checked("s3://logs", &Options { timing: Timing::default(), ..server.options() }).await
+}
+
+/// Storage that has passed its check, so that faults hit the operations under test.
+async fn checked(url: &str, options: &Options) -> Objects {
+    let objects = Objects::open(url, options).unwrap();
+    objects.pass_gate().await.unwrap();
+    objects
 }
 
 async fn paths(objects: &Objects, folder: &str) -> Vec<String> {
@@ -178,7 +186,7 @@ async fn missing_storage_folder_is_not_empty_storage() {
 #[tokio::test]
 async fn large_objects_are_uploaded_in_parts() {
     let server = Server::start().await;
-    let objects = patient(&server);
+    let objects = patient(&server).await;
     let content: Vec<_> = (0..33_u8).map(|n| Bytes::from(vec![n; 1 << 20])).collect();
     // The creation, the first part and later requests need retries.
     server.next([Fault::Status(503), Fault::None, Fault::Broken, Fault::Status(500), Fault::DoneBroken]);
@@ -194,7 +202,7 @@ async fn large_objects_are_uploaded_in_parts() {
 async fn upload_completes_despite_lost_response() {
     for lost in [Fault::DoneBroken, Fault::DoneStatus] {
         let server = Server::start().await;
-        let objects = patient(&server);
+        let objects = patient(&server).await;
         let content = vec![Bytes::from(vec![7; 17 << 20])];
         server.next([Fault::None, Fault::None, Fault::None, lost]);
         objects.put("t/big.blk", content).await.unwrap();
@@ -205,7 +213,7 @@ async fn upload_completes_despite_lost_response() {
 #[tokio::test]
 async fn transient_errors_are_hidden_by_retries() {
     let server = Server::start().await;
-    let objects = server.objects("s3://logs/p");
+    let objects = checked("s3://logs/p", &server.options()).await;
     let faults = [
         Fault::Status(500),
         Fault::Broken,
@@ -232,7 +240,7 @@ async fn transient_errors_are_hidden_by_retries() {
 #[tokio::test]
 async fn conditional_write_with_lost_response_is_recognised() {
     let server = Server::start().await;
-    let objects = server.objects("s3://logs");
+    let objects = checked("s3://logs", &server.options()).await;
     for lost in [Fault::DoneBroken, Fault::DoneStatus] {
         let path = format!("{lost:?}.json");
         server.next([lost]);
@@ -255,7 +263,7 @@ async fn conditional_write_with_lost_response_is_recognised() {
 #[tokio::test]
 async fn busy_server_is_not_a_conflict() {
     let server = Server::start().await;
-    let objects = server.objects("s3://logs");
+    let objects = checked("s3://logs", &server.options()).await;
     server.next([Fault::Status(409)]);
     let PutOutcome::Done(first) = objects.put_if("m.json", bytes("1"), None).await.unwrap() else { panic!() };
     server.next([Fault::Status(409)]);
@@ -264,12 +272,41 @@ async fn busy_server_is_not_a_conflict() {
 }
 
 #[tokio::test]
+async fn rate_limit_is_waited_out_with_few_requests() {
+    let server = Server::start().await;
+    let objects = patient(&server).await;
+    server.always(Fault::Status(429));
+    let requests = server.requests();
+    let (written, ()) = tokio::join!(objects.put_if("m.json", bytes("1"), None), async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        server.always(Fault::None);
+    });
+    assert!(matches!(written, Ok(PutOutcome::Done(_))), "{written:?}");
+    assert!(server.requests() - requests <= 6, "{}", server.requests() - requests);
+}
+
+#[tokio::test]
+async fn hedged_conditional_write_is_applied_once() {
+    let server = Server::start().await;
+    let objects = checked("s3://logs", &server.options()).await;
+    server.next([Fault::DoneSilent]);
+    let PutOutcome::Done(first) = objects.put_if("m.json", bytes("1"), None).await.unwrap() else { panic!() };
+    assert_eq!(objects.get("m.json").await.unwrap().unwrap(), (bytes("1"), first.clone()));
+    // The first copy arrives after the second one and after a later write.
+    server.next([Fault::Late(Duration::from_secs(1))]);
+    let PutOutcome::Done(second) = objects.put_if("m.json", bytes("2"), Some(&first)).await.unwrap() else { panic!() };
+    assert!(matches!(objects.put_if("m.json", bytes("3"), Some(&second)).await.unwrap(), PutOutcome::Done(_)));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(objects.get("m.json").await.unwrap().unwrap().0, "3");
+}
+
+#[tokio::test]
 async fn persistent_outage_fails_within_budget() {
     let server = Server::start().await;
     let mut options = server.options();
     (options.timing.reads, options.timing.writes) = (Duration::from_millis(1300), Duration::from_millis(1300));
     options.timing.attempt = Duration::from_millis(400);
-    let objects = Objects::open("s3://logs/p", &options).unwrap();
+    let objects = checked("s3://logs/p", &options).await;
     let gone = {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         options.endpoint = Some(format!("http://{}", listener.local_addr().unwrap()));
@@ -296,7 +333,10 @@ async fn persistent_outage_fails_within_budget() {
         for (error, operation) in errors.into_iter().zip(["get", "put", "put_if", "list"]) {
             let text = error.to_string();
             assert!(matches!(error, Error::Unavailable { .. }), "{text}");
-            assert!(text.starts_with(&format!("{operation} s3://logs/p/t")), "{text}");
+            let is_unchecked = matches!(fault, Fault::None) && operation.starts_with("put");
+            let start =
+                if is_unchecked { "nothing is written".to_owned() } else { format!("{operation} s3://logs/p/t") };
+            assert!(text.starts_with(&start), "{text}");
             assert!(text.contains(said) && text.contains("attempts"), "{fault:?}: {text}");
         }
     }
@@ -315,7 +355,7 @@ async fn permanent_errors_fail_at_once_with_hint() {
     for error in errors {
         let error = error.unwrap();
         assert!(
-            matches!(error, Error::Unavailable { .. }) && error.to_string().contains("bucket does not exist"),
+            matches!(error, Error::Refused { .. }) && error.to_string().contains("bucket does not exist"),
             "{error}"
         );
     }

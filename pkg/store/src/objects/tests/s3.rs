@@ -39,6 +39,10 @@ pub(crate) enum Fault {
     None,
     /// The request is processed after this delay.
     Slow(Duration),
+    /// The request is processed after this delay, even if the client has disconnected.
+    Late(Duration),
+    /// The request is processed, and gets no response.
+    DoneSilent,
     /// The request is not processed, and gets this status.
     Status(u16),
     /// The request is not processed; the response says that the bucket does not exist.
@@ -51,6 +55,22 @@ pub(crate) enum Fault {
     DoneBroken,
     /// The request is processed, and the connection closes halfway through the response body.
     DoneShort,
+}
+
+/// What the server does with the conditions of writes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ConditionHandling {
+    #[default]
+    Obeys,
+    Ignores,
+    IgnoresIfMatch,
+    IgnoresIfNoneMatch,
+    /// `If-Match` is ignored if the object is missing.
+    CreatesOnIfMatch,
+    /// `If-Match` never holds.
+    NeverMatches,
+    /// Writes with a condition get this status.
+    Rejects(u16),
 }
 
 /// A server with the bucket `logs`. It stops with the test's runtime.
@@ -66,6 +86,7 @@ struct ServerState {
     next: Mutex<VecDeque<Fault>>,
     always: Mutex<Fault>,
     requests: AtomicU32,
+    conditions: Arc<Mutex<ConditionHandling>>,
 }
 
 impl std::fmt::Debug for ServerState {
@@ -79,7 +100,14 @@ impl Server {
         let root = tempfile::tempdir().unwrap();
         std::fs::create_dir(root.path().join("logs")).unwrap();
         let files = s3s_fs::FileSystem::new(root.path()).unwrap();
-        let mut builder = S3ServiceBuilder::new(CompliantS3 { files, lock: tokio::sync::RwLock::default() });
+        let conditions = Arc::default();
+        let s3 = CompliantS3 {
+            root: root.path().to_owned(),
+            files,
+            lock: tokio::sync::RwLock::default(),
+            conditions: Arc::clone(&conditions),
+        };
+        let mut builder = S3ServiceBuilder::new(s3);
         builder.set_auth(SimpleAuth::from_single("key", "secret"));
         let state = Arc::new(ServerState {
             _root: root,
@@ -87,6 +115,7 @@ impl Server {
             next: Mutex::default(),
             always: Mutex::new(Fault::None),
             requests: AtomicU32::new(0),
+            conditions,
         });
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -107,6 +136,10 @@ impl Server {
     /// Sets the fault of all other requests.
     pub(crate) fn always(&self, fault: Fault) {
         *self.state.always.lock() = fault;
+    }
+
+    pub(crate) fn handle_conditions(&self, handling: ConditionHandling) {
+        *self.state.conditions.lock() = handling;
     }
 
     /// Number of requests so far.
@@ -155,6 +188,20 @@ impl ServerState {
                 tokio::time::sleep(time).await;
                 self.done(request).await
             }
+            Fault::Late(time) => {
+                let (head, body) = request.into_parts();
+                let body = Body::from(body.collect().await.map_err(io::Error::other)?.to_bytes());
+                let service = self.service.clone();
+                let late = tokio::spawn(async move {
+                    tokio::time::sleep(time).await;
+                    service.call(Request::from_parts(head, body)).await.unwrap().map(BodyExt::boxed_unsync)
+                });
+                Ok(late.await?)
+            }
+            Fault::DoneSilent => {
+                self.done(request).await?;
+                std::future::pending().await
+            }
             Fault::Status(status) => Ok(failed(status, "InternalError")),
             Fault::NoBucket => Ok(failed(404, "NoSuchBucket")),
             Fault::Broken => Err(io::Error::other("fault")),
@@ -185,8 +232,10 @@ fn failed(status: u16, code: &str) -> Response<AnyBody> {
 /// File-based storage with the semantics of S3.
 #[derive(Debug)]
 struct CompliantS3 {
+    root: std::path::PathBuf,
     files: s3s_fs::FileSystem,
     lock: tokio::sync::RwLock<()>,
+    conditions: Arc<Mutex<ConditionHandling>>,
 }
 
 type ResponseFuture<'a, T> = Pin<Box<dyn Future<Output = S3Result<S3Response<T>>> + Send + 'a>>;
@@ -213,7 +262,36 @@ impl S3 for CompliantS3 {
         read upload_part(UploadPartInput) -> UploadPartOutput;
         read abort_multipart_upload(AbortMultipartUploadInput) -> AbortMultipartUploadOutput;
         write complete_multipart_upload(CompleteMultipartUploadInput) -> CompleteMultipartUploadOutput;
-        write put_object(PutObjectInput) -> PutObjectOutput;
+    }
+
+    fn put_object<'a, 'b>(&'a self, mut request: S3Request<PutObjectInput>) -> ResponseFuture<'b, PutObjectOutput>
+    where
+        'a: 'b,
+    {
+        Box::pin(async move {
+            let _guard = self.lock.write().await;
+            let handling = *self.conditions.lock();
+            let (bucket, key) = (request.input.bucket.clone(), request.input.key.clone());
+            let input = &mut request.input;
+            match handling {
+                ConditionHandling::Ignores => (input.if_match, input.if_none_match) = (None, None),
+                ConditionHandling::IgnoresIfMatch => input.if_match = None,
+                ConditionHandling::IgnoresIfNoneMatch => input.if_none_match = None,
+                ConditionHandling::CreatesOnIfMatch if !self.root.join(bucket).join(key).exists() => {
+                    input.if_match = None
+                }
+                ConditionHandling::NeverMatches if input.if_match.is_some() => {
+                    return Err(S3ErrorCode::PreconditionFailed.into());
+                }
+                ConditionHandling::Rejects(status) if input.if_match.is_some() || input.if_none_match.is_some() => {
+                    let mut error = s3s::S3Error::new(S3ErrorCode::NotImplemented);
+                    error.set_status_code(status.try_into().unwrap());
+                    return Err(error);
+                }
+                _ => {}
+            }
+            self.files.put_object(request).await
+        })
     }
 
     fn get_object<'a, 'b>(&'a self, mut request: S3Request<GetObjectInput>) -> ResponseFuture<'b, GetObjectOutput>
