@@ -13,7 +13,7 @@ use super::retention::{DayRetention, Retention};
 use super::rewrite::RewriteFilter;
 use super::{BlockCheck, CompactionWorker, RoundBudget};
 use crate::Error;
-use crate::catalog::Day;
+use crate::catalog::{Day, Manifest};
 
 /// Minimum percentage of expired line bytes for a rewrite of a block.
 const MIN_EXPIRED_PERCENT: u64 = 10;
@@ -22,7 +22,30 @@ const MIN_EXPIRED_PERCENT: u64 = 10;
 /// positions were flushed, which is needed while a write-ahead log may still have them.
 const EMPTY_DAY_RETENTION: Duration = Duration::from_secs(14 * 24 * 3600);
 
+/// Returns true if the manifest of a day may be deleted once it is empty.
+pub(super) fn is_long_past(day: Day, now: Timestamp) -> bool {
+    now > Timestamp(*day.range().end()).saturating_add(EMPTY_DAY_RETENTION)
+}
+
+/// Returns true if something is left to remove of an expired day.
+pub(super) fn needs_expiry(manifest: &Manifest, day: Day, now: Timestamp) -> bool {
+    !manifest.blocks.is_empty() || (manifest.removed.is_empty() && is_long_past(day, now))
+}
+
+/// Identifies the rules that have expired. Limits can change at runtime, so the number of passed
+/// periods is not sufficient.
+fn fingerprint(retention: &Retention, passed: usize) -> u64 {
+    retention.fingerprint() ^ passed as u64
+}
+
 impl CompactionWorker {
+    /// Returns true if blocks may contain streams that have expired after `passed` periods.
+    pub(super) fn has_unchecked(&self, manifest: &Manifest, retention: &Retention, passed: usize) -> bool {
+        let fingerprint = fingerprint(retention, passed);
+        manifest.blocks.iter().any(|block| !self.is_checked(block, BlockCheck::Retention, fingerprint))
+    }
+
+    /// Removes expired streams from a day that also has retained ones.
     pub(super) async fn apply_retention(
         &self,
         tenant: &TenantId,
@@ -31,18 +54,13 @@ impl CompactionWorker {
         budget: &mut RoundBudget,
     ) -> Result<(), Error> {
         let now = self.clock.now();
-        let passed = match retention.day_retention(day, now) {
-            DayRetention::Everything => return Ok(()),
-            DayRetention::SomeStreams(passed) => passed as u64,
-            DayRetention::Nothing => return self.expire(tenant, day, now).await,
-        };
-        let manifest = self.catalog.manifest(tenant, day).await?;
+        let DayRetention::SomeStreams(passed) = retention.day_retention(day, now) else { return Ok(()) };
+        let fingerprint = fingerprint(retention, passed);
+        let manifest = self.read_manifest(tenant, day, None).await?;
         for block in &manifest.blocks {
-            if budget.is_done() {
+            if budget.is_done() || self.should_stop() {
                 return Ok(());
             }
-            // Limits can change at runtime, so the number of expired periods is not sufficient.
-            let fingerprint = retention.fingerprint() ^ passed;
             if self.is_checked(block, BlockCheck::Retention, fingerprint) {
                 continue;
             }
@@ -83,15 +101,12 @@ impl CompactionWorker {
     }
 
     /// Removes all blocks of an expired day, and later its manifest.
-    async fn expire(&self, tenant: &TenantId, day: Day, now: Timestamp) -> Result<(), Error> {
-        let manifest = self.catalog.manifest(tenant, day).await?;
+    pub(super) async fn expire(&self, tenant: &TenantId, day: Day) -> Result<(), Error> {
+        let manifest = self.read_manifest(tenant, day, None).await?;
         if !manifest.blocks.is_empty() {
             self.remove(tenant, day, &manifest.blocks, DropReason::Retention).await?;
-            return Ok(());
-        }
-        let long_past = now > Timestamp(*day.range().end()).saturating_add(EMPTY_DAY_RETENTION);
-        if manifest.removed.is_empty() && long_past {
-            self.catalog.drop_day(tenant, day).await?;
+        } else if needs_expiry(&manifest, day, self.clock.now()) {
+            self.requests.run(|| self.catalog.drop_day(tenant, day)).await?;
         }
         Ok(())
     }

@@ -1,5 +1,8 @@
 //! Metrics of the compactor.
 
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -28,7 +31,11 @@ struct DropLabels {
 #[derive(Clone, Debug, Default)]
 pub(super) struct CompactorMetrics {
     /// Completed rounds.
-    pub(super) rounds: Counter,
+    rounds: Counter,
+    /// Duration of the last round.
+    round_seconds: Gauge<f64, AtomicU64>,
+    /// Tenants with jobs that outlasted the last round.
+    pub(super) busy_tenants: Gauge,
     /// Failed operations.
     pub(super) failures: Counter,
     /// Blocks merged into others.
@@ -48,6 +55,12 @@ pub(super) struct CompactorMetrics {
 }
 
 impl CompactorMetrics {
+    pub(super) fn finish_round(&self, took: Duration, busy_tenants: usize) {
+        self.round_seconds.set(took.as_secs_f64());
+        self.busy_tenants.set(i64::try_from(busy_tenants).unwrap_or(i64::MAX));
+        self.rounds.inc();
+    }
+
     /// Counts lines dropped from blocks, and their bytes.
     pub(super) fn dropped(&self, reason: DropReason, lines: u64, bytes: u64) {
         if lines == 0 {
@@ -74,6 +87,16 @@ impl CompactorMetrics {
         counter("tailwater_housekeeping_deleted_blocks", "Removed blocks deleted", &self.deleted_blocks);
         counter("tailwater_housekeeping_damaged_blocks", "Blocks that cannot be read", &self.damaged_blocks);
         counter("tailwater_housekeeping_orphans", "Objects deleted that no manifest lists", &self.orphans);
+        registry.register(
+            "tailwater_housekeeping_last_round_seconds",
+            "Duration of the last round",
+            self.round_seconds.clone(),
+        );
+        registry.register(
+            "tailwater_housekeeping_unfinished_tenants",
+            "Tenants whose work outlasted the last round",
+            self.busy_tenants.clone(),
+        );
         registry.register("tailwater_stored_bytes", "Bytes of all blocks that are listed", self.stored_bytes.clone());
         registry.register(
             "tailwater_housekeeping_dropped_lines",

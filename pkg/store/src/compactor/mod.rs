@@ -1,6 +1,6 @@
 //! Compactor: background maintenance of blocks.
 //!
-//! A round processes each day of each tenant in this order:
+//! A round runs these jobs for many tenants and days at a time (see [`round`]):
 //!
 //! * **Removed blocks** are deleted after [`Settings::delete_delay`], because running queries may
 //!   still read them. The manifest lists them until then, so the delay survives a restart.
@@ -23,8 +23,10 @@
 //!   are deleted.
 //! * Objects are deleted only if no manifest lists them or has listed them within the delay.
 //! * Damaged blocks stay unchanged, are logged once, and do not block other work.
-//! * Memory: see [`rewrite`]. A round opens at most [`MAX_OPENED_BLOCKS`] blocks and rewrites about
-//!   [`MAX_REWRITTEN_BYTES`] of lines. The next round follows soon and continues.
+//! * A job that fails or is slow delays no other job (see [`jobs`] and [`pool`]).
+//! * Memory: see [`rewrite`] and [`summary`]; the number of concurrent rewrites is bounded. A job
+//!   opens at most [`MAX_OPENED_BLOCKS`] blocks and rewrites about [`MAX_REWRITTEN_BYTES`] of
+//!   lines. The next round follows soon and continues.
 //! * After a crash at any point, uploaded blocks that were not listed are orphans. All other
 //!   operations are either complete or have no effect.
 
@@ -32,12 +34,17 @@ mod apply_retention;
 mod compaction;
 mod delete;
 mod input;
+mod jobs;
 mod metrics;
 mod orphans;
+mod pool;
+mod purge;
 mod replace;
 mod retention;
 mod rewrite;
+mod round;
 mod size_limit;
+mod summary;
 #[cfg(test)]
 mod tests;
 
@@ -47,27 +54,33 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use tailwater_model::{Clock, DeletionMode, TenantId, TenantLimits, Timestamp};
+use tailwater_model::{Clock, TenantId, TenantLimits, Timestamp};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
 use ulid::Ulid;
 
 use self::compaction::MergeCandidate;
+use self::jobs::Jobs;
 use self::metrics::{CompactorMetrics, DropReason};
+use self::pool::Pool;
 use self::rewrite::RewriteFilter;
+use self::round::Work;
+use self::summary::TenantSummary;
+use crate::Error;
 use crate::block::BlockOptions;
-use crate::catalog::{BlockMeta, Catalog, Change, Committed, Day};
+use crate::catalog::{BlockMeta, Catalog, Change, Committed, Day, Manifest};
 use crate::deletes::Deletes;
-use crate::{Error, ErrorKind};
 
 pub use self::retention::{Retention, StreamRule};
 
-/// Maximum number of blocks opened per round.
+/// Maximum number of blocks opened per job.
 const MAX_OPENED_BLOCKS: u64 = 2000;
 
-/// Approximate maximum size of lines rewritten per round, in bytes.
+/// Approximate maximum size of lines rewritten per job, in bytes.
 const MAX_REWRITTEN_BYTES: u64 = 8 << 30;
 
 /// Delay before a round that continues the previous one.
@@ -78,6 +91,30 @@ const LATE_ENTRY_GRACE: Duration = Duration::from_secs(2 * 3600);
 
 /// Maximum number of blocks in each table of [`WorkerCache`].
 const MAX_CACHED_BLOCKS: usize = 1 << 16;
+
+/// Time after which small work is overdue in its [`Pool`].
+const USUAL_TIME: Duration = Duration::from_secs(2);
+
+/// Time after which a large rewrite is overdue.
+const USUAL_REWRITE_TIME: Duration = Duration::from_secs(30);
+
+/// Regular and overdue slots for tenants.
+const TENANT_SLOTS: (usize, usize) = (64, 960);
+
+/// Regular and overdue slots for operations on the storage. Together they are half of its slots.
+const REQUEST_SLOTS: (usize, usize) = (32, 64);
+
+/// Regular and overdue slots for the delete requests of tenants.
+const DELETION_SLOTS: (usize, usize) = (16, 32);
+
+/// Regular and overdue slots for rewrites of up to [`SMALL_REWRITE_BYTES`].
+const SMALL_REWRITE_SLOTS: (usize, usize) = (4, 8);
+
+/// Regular and overdue slots for other rewrites.
+const LARGE_REWRITE_SLOTS: (usize, usize) = (1, 1);
+
+/// Largest size of the lines of a small rewrite, in bytes.
+const SMALL_REWRITE_BYTES: u64 = 16 << 20;
 
 /// Configuration of the compactor.
 #[derive(Clone, Debug)]
@@ -148,6 +185,14 @@ pub(super) struct CompactionWorker {
     wake: Notify,
     stop: Arc<AtomicBool>,
     cache: Mutex<WorkerCache>,
+    summaries: Mutex<HashMap<TenantId, TenantSummary>>,
+    jobs: Jobs,
+    // Work in one of these pools may wait for a later one, but not for an earlier one or its own.
+    tenants: Pool,
+    deletions: Pool,
+    small_rewrites: Pool,
+    large_rewrites: Pool,
+    requests: Pool,
 }
 
 /// Results of earlier rounds. Losing them only causes repeated work.
@@ -158,13 +203,11 @@ struct WorkerCache {
     checked: HashMap<(Ulid, BlockCheck), u64>,
     /// Damaged blocks.
     damaged: HashMap<Ulid, ()>,
-    /// First tenant that the last round did not process.
-    resume: Option<TenantId>,
-    /// Time of the last search for orphans.
-    orphans: Option<Timestamp>,
     /// Time at which each removed block was first seen, by the local clock. The time in the
     /// manifest may be from another node's clock.
     removed: HashMap<Ulid, Timestamp>,
+    /// Time at which old entries were last dropped from `removed`.
+    swept: Option<Timestamp>,
 }
 
 /// Purpose for which a block was checked.
@@ -174,13 +217,17 @@ enum BlockCheck {
     Deletes,
 }
 
-/// Remaining work of a round.
+/// Work that a job may still do in this round.
 struct RoundBudget {
     opened: u64,
     bytes: u64,
 }
 
 impl RoundBudget {
+    fn new() -> Self {
+        Self { opened: MAX_OPENED_BLOCKS, bytes: MAX_REWRITTEN_BYTES }
+    }
+
     fn is_done(&self) -> bool {
         self.opened == 0 || self.bytes == 0
     }
@@ -230,6 +277,13 @@ impl Compactor {
             wake: Notify::new(),
             stop: Arc::new(AtomicBool::new(false)),
             cache: Mutex::default(),
+            summaries: Mutex::default(),
+            jobs: Jobs::default(),
+            tenants: Pool::new(TENANT_SLOTS, USUAL_TIME),
+            deletions: Pool::new(DELETION_SLOTS, USUAL_TIME),
+            small_rewrites: Pool::new(SMALL_REWRITE_SLOTS, USUAL_TIME),
+            large_rewrites: Pool::new(LARGE_REWRITE_SLOTS, USUAL_REWRITE_TIME),
+            requests: Pool::new(REQUEST_SLOTS, USUAL_TIME),
         };
         Self { worker: Arc::new(worker), task: Mutex::new(None) }
     }
@@ -242,12 +296,17 @@ impl Compactor {
         }
     }
 
-    /// Runs one round. Returns true if work is left for another round.
+    /// Runs one round and waits for all its jobs. Returns true if work is left for another round.
+    /// Failures of jobs are logged and counted.
     ///
     /// # Errors
-    /// The object store is unavailable. Completed steps are kept.
+    /// The tenants cannot be listed.
     pub async fn round(&self) -> Result<bool, Error> {
-        self.worker.round().await
+        let (mut more, mut stragglers) = self.worker.round().await?;
+        while let Some(left) = stragglers.next().await {
+            more |= left;
+        }
+        Ok(more)
     }
 
     /// Stops the background task after its current step.
@@ -294,177 +353,74 @@ impl CompactionWorker {
     }
 
     async fn run(self: Arc<Self>) {
-        let mut pause = CONTINUE_INTERVAL;
+        tokio::select! {
+            () = self.wake.notified() => {}
+            () = self.run_rounds() => {}
+        }
+    }
+
+    async fn run_rounds(&self) {
+        let soon = CONTINUE_INTERVAL.min(self.settings.interval);
+        let mut stragglers = Work::new();
+        let (mut ended, mut pause) = (Instant::now(), CONTINUE_INTERVAL);
         while !self.is_stopped() {
             tokio::select! {
-                () = self.wake.notified() => continue,
-                () = tokio::time::sleep(pause) => {}
+                () = sleep(pause.saturating_sub(ended.elapsed())) => {}
+                Some(left) = stragglers.next() => {
+                    pause = if left { pause.min(soon) } else { pause };
+                    continue;
+                }
             }
-            let round = tokio::select! {
-                round = self.round() => round,
-                () = self.wake.notified() => continue,
+            pause = self.settings.interval;
+            let mut round = Box::pin(self.round());
+            let result = loop {
+                tokio::select! {
+                    result = &mut round => break result,
+                    Some(left) = stragglers.next() => pause = if left { soon } else { pause },
+                }
             };
-            pause = match round {
-                Ok(true) => CONTINUE_INTERVAL.min(self.settings.interval),
-                Ok(false) => self.settings.interval,
+            match result {
+                Ok((more, unfinished)) => {
+                    stragglers.extend(unfinished);
+                    pause = if more { soon } else { pause };
+                }
                 Err(error) => {
                     self.metrics.failures.inc();
                     tracing::warn!(%error, "housekeeping failed, going on later");
-                    self.settings.interval
                 }
-            };
+            }
+            ended = Instant::now();
         }
     }
 
-    async fn round(&self) -> Result<bool, Error> {
-        if !(self.is_leader)() {
-            return Ok(false);
-        }
-        let mut budget = RoundBudget { opened: MAX_OPENED_BLOCKS, bytes: MAX_REWRITTEN_BYTES };
-        let mut tenants = self.catalog.tenants().await?;
-        tenants.sort();
-        // Continues with the tenant at which the last round ended.
-        let resume = self.cache.lock().resume.take();
-        let begin = resume.map_or(0, |resume| tenants.partition_point(|tenant| *tenant < resume));
-        tenants.rotate_left(begin);
-        for tenant in &tenants {
-            if budget.is_done() {
-                self.cache.lock().resume = Some(tenant.clone());
-                break;
-            }
-            match self.tenant(tenant, &mut budget).await {
-                Ok(()) => {}
-                Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
-                Err(error) => self.log_failure(tenant, &error),
-            }
-        }
-        if !(self.is_leader)() {
-            return Ok(false);
-        }
-        self.enforce_size_limit(&tenants).await?;
-        self.delete_orphans(&tenants).await?;
-        self.metrics.rounds.inc();
-        Ok(budget.is_done())
-    }
-
-    async fn tenant(&self, tenant: &TenantId, budget: &mut RoundBudget) -> Result<(), Error> {
-        // Read before the manifests, which therefore list all entries accepted until then.
-        let flushed_until = (self.flushed_until)();
-        let retention = self.tenant_retention(tenant);
-        let days = self.catalog.days(tenant).await?;
-        for day in &days.0 {
-            let done = self.day(tenant, *day, retention.as_ref(), budget).await;
-            match done {
-                Ok(()) => {}
-                Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
-                Err(error) => self.log_failure(tenant, &error),
-            }
-            if budget.is_done() || self.should_stop() {
-                return Ok(());
-            }
-        }
-        let may_erase = self.limits.limits(tenant).deletion_mode == DeletionMode::FilterAndDelete;
-        if self.settings.retention && may_erase {
-            self.apply_deletes(tenant, flushed_until, budget).await
-        } else {
-            Ok(())
-        }
-    }
-
-    async fn day(
-        &self,
-        tenant: &TenantId,
-        day: Day,
-        retention: Option<&Retention>,
-        budget: &mut RoundBudget,
-    ) -> Result<(), Error> {
-        self.purge(tenant, day).await?;
-        if let Some(retention) = retention {
-            self.apply_retention(tenant, day, retention, budget).await?;
-        }
-        if self.settings.compaction {
-            while !budget.is_done() && self.compact(tenant, day, budget).await? {}
-        }
-        Ok(())
-    }
-
-    /// Returns the retention of a tenant, or `None` if nothing expires.
-    fn tenant_retention(&self, tenant: &TenantId) -> Option<Retention> {
-        if !self.settings.retention {
+    /// Returns the blocks of a day to merge next, or `None` if no merge is worthwhile.
+    fn merge_inputs(&self, day: Day, manifest: &Manifest) -> Option<Vec<Arc<BlockMeta>>> {
+        if !self.settings.compaction {
             return None;
         }
-        match Retention::new(&self.limits.limits(tenant)) {
-            Ok(retention) => Some(retention),
-            Err(error) => {
-                // Keeping lines too long is better than deleting them too early.
-                tracing::error!(%tenant, %error, "the retention of a tenant cannot be understood, nothing is expired");
-                None
-            }
-        }
-    }
-
-    /// Deletes the objects of blocks that were removed long enough ago.
-    async fn purge(&self, tenant: &TenantId, day: Day) -> Result<(), Error> {
-        let manifest = self.catalog.manifest(tenant, day).await?;
-        let now = self.clock.now();
-        let is_old = |at: Timestamp| now.since(at) >= self.settings.delete_delay;
-        let due = manifest.removed.iter().filter(|block| {
-            let seen = self.seen(block.id, now);
-            is_old(Timestamp(block.at)) && is_old(seen)
-        });
-        let mut purged = Vec::new();
-        for block in due {
-            self.catalog.objects().delete(&block.path(tenant, day)).await?;
-            purged.push(block.id);
-        }
-        if purged.is_empty() {
-            return Ok(());
-        }
-        self.cache.lock().removed.retain(|id, _| !purged.contains(id));
-        self.metrics.deleted_blocks.inc_by(purged.len() as u64);
-        match self.catalog.commit(tenant, day, &Change { purge: purged, ..Change::default() }).await? {
-            Committed::Done => Ok(()),
-            // This change has no precondition.
-            Committed::Stale(_) | Committed::Gone(_) => Err(Error::Conflict),
-        }
-    }
-
-    /// Returns the time at which a removed block was first seen. In a cluster the manifest has the
-    /// time of another node's clock, so the delay must have passed on the local clock as well.
-    fn seen(&self, id: Ulid, now: Timestamp) -> Timestamp {
-        if !self.catalog.is_shared() {
-            return Timestamp::MIN;
-        }
-        let mut cache = self.cache.lock();
-        if cache.removed.len() >= MAX_CACHED_BLOCKS {
-            cache.removed.retain(|_, at| now.since(*at) <= self.settings.delete_delay);
-        }
-        if cache.removed.len() >= MAX_CACHED_BLOCKS {
-            return now;
-        }
-        *cache.removed.entry(id).or_insert(now)
-    }
-
-    /// Merges some blocks of a day. Returns true if more may be merged.
-    async fn compact(&self, tenant: &TenantId, day: Day, budget: &mut RoundBudget) -> Result<bool, Error> {
-        let manifest = self.catalog.manifest(tenant, day).await?;
         let candidates = {
             let cache = self.cache.lock();
             let sound = manifest.blocks.iter().enumerate().filter(|(_, b)| !cache.damaged.contains_key(&b.id));
             sound.map(|(number, b)| MergeCandidate { number, bytes: b.raw_bytes, min: b.min }).collect()
         };
-        let over = self.clock.now() > Timestamp(*day.range().end()).saturating_add(LATE_ENTRY_GRACE);
-        let Some(chosen) = compaction::choose(candidates, self.settings.block_bytes, over) else { return Ok(false) };
-        let blocks: Vec<_> = chosen.iter().filter_map(|number| manifest.blocks.get(*number).cloned()).collect();
-        for block in &blocks {
-            budget.charge(block);
-        }
-        let merged = self.replace(tenant, day, &blocks, RewriteFilter::nothing(), false).await?;
-        if let Some(dropped) = merged {
+        let chosen = compaction::choose(candidates, self.settings.block_bytes, is_over(day, self.clock.now()))?;
+        Some(chosen.iter().filter_map(|number| manifest.blocks.get(*number).cloned()).collect())
+    }
+
+    /// Merges blocks of a day while that is worthwhile and the budget lasts.
+    async fn compact(&self, tenant: &TenantId, day: Day, budget: &mut RoundBudget) -> Result<(), Error> {
+        while !budget.is_done() && !self.should_stop() {
+            let Some(blocks) = self.merge_inputs(day, &*self.read_manifest(tenant, day, None).await?) else { break };
+            for block in &blocks {
+                budget.charge(block);
+            }
+            let Some(dropped) = self.replace(tenant, day, &blocks, RewriteFilter::nothing(), false).await? else {
+                break;
+            };
             self.metrics.merged_blocks.inc_by(blocks.len() as u64);
             self.metrics.dropped(DropReason::Repeated, dropped.lines, dropped.bytes);
         }
-        Ok(merged.is_some())
+        Ok(())
     }
 
     /// Removes blocks from the catalog. Returns false if another node removed one of them first.
@@ -480,7 +436,7 @@ impl CompactionWorker {
         }
         let remove = blocks.iter().map(|block| block.id).collect();
         let change = Change { remove, removed_at: self.clock.now().nanos(), ..Change::default() };
-        if self.catalog.commit(tenant, day, &change).await? != Committed::Done {
+        if self.commit(tenant, day, &change).await? != Committed::Done {
             return Ok(false);
         }
         let sum = |of: fn(&BlockMeta) -> u64| blocks.iter().map(|block| of(block)).sum();
@@ -513,11 +469,11 @@ impl CompactionWorker {
             tracing::error!(path, lines, %error, "a block cannot be read; housekeeping leaves it alone");
         }
     }
+}
 
-    fn log_failure(&self, tenant: &TenantId, error: &Error) {
-        self.metrics.failures.inc();
-        tracing::warn!(%tenant, %error, "housekeeping of a tenant failed, going on with others");
-    }
+/// Returns true if few or no lines are still added to a day.
+fn is_over(day: Day, now: Timestamp) -> bool {
+    now > Timestamp(*day.range().end()).saturating_add(LATE_ENTRY_GRACE)
 }
 
 fn stopped() -> Error {

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use tailwater_model::TenantId;
 
-use super::CompactionWorker;
 use super::input::BlockInput;
 use super::rewrite::{Dropped, Rewrite, RewriteFilter, RewriteOptions};
+use super::{CompactionWorker, SMALL_REWRITE_BYTES};
 use crate::block::BuiltBlock;
 use crate::catalog::{BlockMeta, Change, Committed, Day};
 use crate::{Error, ErrorKind};
@@ -14,7 +14,7 @@ use crate::{Error, ErrorKind};
 impl CompactionWorker {
     /// Rewrites blocks and replaces them in the catalog. With `only_if_dropped`, they stay if no
     /// line is dropped. Returns the dropped lines, or `None` if a block is damaged or was removed
-    /// by another node.
+    /// meanwhile, or if the round must end.
     ///
     /// # Errors
     /// The object store is unavailable.
@@ -26,6 +26,23 @@ impl CompactionWorker {
         filter: RewriteFilter,
         only_if_dropped: bool,
     ) -> Result<Option<Dropped>, Error> {
+        let bytes = blocks.iter().fold(0_u64, |bytes, block| bytes.saturating_add(block.raw_bytes));
+        let pool = if bytes <= SMALL_REWRITE_BYTES { &self.small_rewrites } else { &self.large_rewrites };
+        pool.run(|| self.replace_now(tenant, day, blocks, filter, only_if_dropped)).await
+    }
+
+    async fn replace_now(
+        &self,
+        tenant: &TenantId,
+        day: Day,
+        blocks: &[Arc<BlockMeta>],
+        filter: RewriteFilter,
+        only_if_dropped: bool,
+    ) -> Result<Option<Dropped>, Error> {
+        // The wait for a slot may have been long.
+        if self.should_stop() {
+            return Ok(None);
+        }
         let mut inputs = Vec::with_capacity(blocks.len());
         for block in blocks {
             match self.open(tenant, block).await? {
@@ -56,7 +73,7 @@ impl CompactionWorker {
         let change = Change { add: written, remove, removed_at, ..Change::default() };
         // After an error the change may have been committed, so the objects are kept. Otherwise
         // they are orphans.
-        match self.catalog.commit(tenant, day, &change).await? {
+        match self.commit(tenant, day, &change).await? {
             Committed::Done => {
                 self.metrics.written_blocks.inc_by(change.add.len() as u64);
                 Ok(Some(dropped))
@@ -73,7 +90,8 @@ impl CompactionWorker {
     /// # Errors
     /// The object store is unavailable.
     pub(super) async fn open(&self, tenant: &TenantId, block: &BlockMeta) -> Result<Option<BlockInput>, Error> {
-        match BlockInput::open(self.catalog.objects(), &block.path(tenant)).await {
+        let path = block.path(tenant);
+        match self.requests.run(|| BlockInput::open(self.catalog.objects(), &path)).await {
             Ok(input) => Ok(Some(input)),
             Err(error) if is_damage(&error) => {
                 self.mark_damaged(tenant, block, &error);

@@ -4,85 +4,87 @@
 //! tenant. Their objects are deleted after
 //! [`Settings::delete_delay`](super::Settings::delete_delay); until then the storage can exceed the
 //! limit. Dropped lines are logged and counted.
+//!
+//! The blocks are chosen from the summaries of the days, without a request. Those that cannot be
+//! removed keep the storage above the limit, and days of unknown size do not count. No tenant thus
+//! loses newer lines because of another one's failure.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, HashSet};
 
+use futures_util::future::FutureExt;
+use futures_util::stream::{StreamExt, iter};
 use tailwater_model::TenantId;
+use ulid::Ulid;
 
 use super::CompactionWorker;
+use super::jobs::Job;
 use super::metrics::DropReason;
-use crate::catalog::{Day, Manifest};
-use crate::{Error, ErrorKind};
+use super::round::{CONCURRENT_DAYS, Work};
+use crate::Error;
+use crate::catalog::Day;
+
+/// Blocks by tenant and day.
+type Chosen = BTreeMap<TenantId, BTreeMap<Day, HashSet<Ulid>>>;
 
 impl CompactionWorker {
-    pub(super) async fn enforce_size_limit(&self, tenants: &[TenantId]) -> Result<(), Error> {
-        let mut days: BTreeMap<Day, Vec<&TenantId>> = BTreeMap::new();
-        let mut bytes = 0_u64;
-        for tenant in tenants {
-            let listed = match self.catalog.days(tenant).await {
-                Ok(listed) => listed,
-                Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
-                // Unreadable days cannot be reduced. The error was logged before.
-                Err(_) => continue,
-            };
-            for day in &listed.0 {
-                let Some(manifest) = self.readable(tenant, *day).await? else { continue };
-                let of_day: u64 = manifest.blocks.iter().map(|block| block.bytes).sum();
-                if of_day > 0 {
-                    bytes = bytes.saturating_add(of_day);
-                    days.entry(*day).or_default().push(tenant);
+    /// Updates the metric of stored bytes, and returns the work that enforces the limit.
+    pub(super) fn enforce_size_limit(&self) -> Work<'_> {
+        let work = Work::new();
+        for (tenant, days) in self.choose_oldest() {
+            let mut jobs = Vec::new();
+            for (day, ids) in days {
+                let Some(claim) = self.jobs.claim(&tenant, Job::Shrink(day)) else { continue };
+                let tenant = tenant.clone();
+                jobs.push(async move {
+                    let (_claim, slots) = (claim, self.slots(&tenant));
+                    let _slot = slots.removals.acquire().await;
+                    self.report(&tenant, Job::Shrink(day), Box::pin(self.shrink(&tenant, day, &ids)).await);
+                });
+            }
+            let shrink = move || iter(jobs).buffer_unordered(CONCURRENT_DAYS).collect::<()>();
+            work.push(self.tenants.run(shrink).map(|()| false).boxed());
+        }
+        work
+    }
+
+    fn choose_oldest(&self) -> Chosen {
+        let summaries = self.summaries.lock();
+        let all_days = || summaries.iter().flat_map(|(tenant, known)| known.days.iter().map(move |day| (tenant, day)));
+        let bytes = all_days().fold(0_u64, |bytes, (_, (_, known))| bytes.saturating_add(known.bytes));
+        self.metrics.stored_bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
+        let mut over = bytes.saturating_sub(self.settings.max_bytes);
+        let mut chosen = Chosen::new();
+        if self.settings.max_bytes == 0 || over == 0 {
+            return chosen;
+        }
+        let mut days: Vec<_> = all_days().collect();
+        days.sort_unstable_by_key(|(_, (day, _))| **day);
+        for of_day in days.chunk_by(|(_, (one, _)), (_, (other, _))| one == other) {
+            let mut blocks = Vec::new();
+            for (tenant, (day, known)) in of_day {
+                blocks.extend(known.blocks.iter().map(|block| (block, *tenant, **day)));
+            }
+            blocks.sort_unstable();
+            for (block, tenant, day) in blocks {
+                chosen.entry(tenant.clone()).or_default().entry(day).or_default().insert(block.id);
+                over = over.saturating_sub(block.bytes);
+                if over == 0 {
+                    return chosen;
                 }
             }
         }
-        self.metrics.stored_bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
-        let max = self.settings.max_bytes;
-        if max == 0 {
-            return Ok(());
-        }
-        let mut over = bytes.saturating_sub(max);
-        for (day, tenants) in days {
-            if over == 0 {
-                break;
-            }
-            over = self.remove_oldest(day, &tenants, over).await?;
+        chosen
+    }
+
+    /// Removes those of the blocks that are still listed.
+    async fn shrink(&self, tenant: &TenantId, day: Day, ids: &HashSet<Ulid>) -> Result<(), Error> {
+        let manifest = self.read_manifest(tenant, day, None).await?;
+        let blocks: Vec<_> = manifest.blocks.iter().filter(|block| ids.contains(&block.id)).cloned().collect();
+        if !blocks.is_empty() && !self.should_stop() && self.remove(tenant, day, &blocks, DropReason::Cap).await? {
+            let lines: u64 = blocks.iter().map(|block| block.lines).sum();
+            let bytes: u64 = blocks.iter().map(|block| block.bytes).sum();
+            tracing::warn!(%tenant, %day, lines, bytes, "the storage is full: the oldest lines were dropped");
         }
         Ok(())
-    }
-
-    /// Removes the oldest blocks of a day until `over` bytes are freed. Returns the number of bytes
-    /// still to be freed.
-    async fn remove_oldest(&self, day: Day, tenants: &[&TenantId], mut over: u64) -> Result<u64, Error> {
-        let mut blocks = Vec::new();
-        for tenant in tenants {
-            let Some(manifest) = self.readable(tenant, day).await? else { continue };
-            blocks.extend(manifest.blocks.iter().map(|block| (*tenant, block.clone())));
-        }
-        blocks.sort_by_key(|(_, block)| (block.max, block.id));
-        let mut chosen: BTreeMap<&TenantId, Vec<_>> = BTreeMap::new();
-        for (tenant, block) in blocks {
-            if over == 0 {
-                break;
-            }
-            over = over.saturating_sub(block.bytes);
-            chosen.entry(tenant).or_default().push(block);
-        }
-        for (tenant, blocks) in chosen {
-            if self.remove(tenant, day, &blocks, DropReason::Cap).await? {
-                let lines: u64 = blocks.iter().map(|block| block.lines).sum();
-                let bytes: u64 = blocks.iter().map(|block| block.bytes).sum();
-                tracing::warn!(%tenant, %day, lines, bytes, "the storage is full: the oldest lines were dropped");
-            }
-        }
-        Ok(over)
-    }
-
-    /// Returns the manifest of a day, or `None` if it is damaged.
-    async fn readable(&self, tenant: &TenantId, day: Day) -> Result<Option<Arc<Manifest>>, Error> {
-        match self.catalog.manifest(tenant, day).await {
-            Ok(manifest) => Ok(Some(manifest)),
-            Err(error) if error.kind() == ErrorKind::Unavailable => Err(error),
-            Err(_) => Ok(None),
-        }
     }
 }

@@ -1,6 +1,7 @@
 //! Tests of the compactor, and their helpers.
 
 mod deletes;
+mod isolation;
 mod many;
 mod rewrite;
 mod rounds;

@@ -1,0 +1,298 @@
+//! A round: finds the work on all tenants and days, and runs it as concurrent jobs.
+//!
+//! A round ends when all jobs have, or when no tenant has finished for [`STRAGGLER_WAIT`] although
+//! slots are free. The remaining jobs belong to slow prefixes or are long rewrites. They continue
+//! beside later rounds.
+//!
+//! All jobs are futures of one task. Each waits for the storage in a [`Pool`](super::pool::Pool).
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tailwater_model::{DeletionMode, TenantId, Timestamp};
+use tokio::sync::{OnceCell, Semaphore};
+use tokio::time::{Instant, timeout};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::jobs::{Claim, Job};
+use super::retention::DayRetention;
+use super::summary::Listing;
+use super::{CompactionWorker, Retention, RoundBudget};
+use crate::catalog::Day;
+use crate::{Error, ErrorKind};
+
+/// Time for which a round waits for the next tenant to finish. It allows for one hedged request.
+const STRAGGLER_WAIT: Duration = Duration::from_secs(3);
+
+/// Number of days of a tenant that are read at a time.
+pub(super) const CONCURRENT_DAYS: usize = 8;
+
+/// Number of days of a tenant that are purged at a time, and that lose blocks at a time.
+const CONCURRENT_REMOVALS: usize = 4;
+
+/// Number of days of a tenant that are rewritten at a time.
+const CONCURRENT_REWRITES: usize = 2;
+
+/// Running work. Each future returns true if it has left work for another round.
+pub(super) type Work<'a> = FuturesUnordered<BoxFuture<'a, bool>>;
+
+/// What the tenants of a round share.
+pub(super) struct Round {
+    tenants: usize,
+    /// Time of the storage, once a search for orphans has needed it.
+    pub(super) store_now: OnceCell<Option<Timestamp>>,
+}
+
+/// The work of a round on one tenant.
+struct TenantRound<'a> {
+    worker: &'a CompactionWorker,
+    tenant: &'a TenantId,
+    retention: Option<Retention>,
+    slots: Arc<TenantSlots>,
+}
+
+/// Limits on the jobs of one tenant in all rounds, so that a slow one cannot fill a pool.
+pub(super) struct TenantSlots {
+    reads: Semaphore,
+    purges: Semaphore,
+    /// For expiry and the size limit.
+    pub(super) removals: Semaphore,
+    rewrites: Semaphore,
+}
+
+impl Default for TenantSlots {
+    fn default() -> Self {
+        Self {
+            reads: Semaphore::new(CONCURRENT_DAYS),
+            purges: Semaphore::new(CONCURRENT_REMOVALS),
+            removals: Semaphore::new(CONCURRENT_REMOVALS),
+            rewrites: Semaphore::new(CONCURRENT_REWRITES),
+        }
+    }
+}
+
+/// The jobs that a day needs.
+struct DayJobs<'a> {
+    day: Day,
+    purge: Option<Claim<'a>>,
+    expire: Option<Claim<'a>>,
+    rewrite: Option<Claim<'a>>,
+}
+
+impl CompactionWorker {
+    /// Runs a round. Returns true if work is left for another round, and the jobs that continue.
+    ///
+    /// # Errors
+    /// The tenants cannot be listed.
+    pub(super) async fn round(&self) -> Result<(bool, Work<'_>), Error> {
+        if !(self.is_leader)() {
+            // Another leader changes the manifests meanwhile.
+            self.summaries.lock().clear();
+            self.metrics.busy_tenants.set(0);
+            return Ok((false, Work::new()));
+        }
+        let started = Instant::now();
+        let tenants = self.catalog.tenants().await?;
+        let listed: HashSet<_> = tenants.iter().collect();
+        self.summaries.lock().retain(|tenant, _| listed.contains(tenant));
+        let round = Arc::new(Round { tenants: tenants.len(), store_now: OnceCell::new() });
+        let mut work = Work::new();
+        for tenant in tenants {
+            let round = Arc::clone(&round);
+            work.push(async move { self.tenants.run(|| self.tenant(&tenant, &round)).await }.boxed());
+        }
+        let mut more = self.settle(&mut work).await;
+        if self.should_stop() {
+            return Ok((false, work));
+        }
+        let shrinking = self.enforce_size_limit();
+        if !shrinking.is_empty() {
+            work.extend(shrinking);
+            more |= self.settle(&mut work).await;
+        }
+        self.metrics.finish_round(started.elapsed(), self.jobs.busy_tenants());
+        Ok((more, work))
+    }
+
+    /// Runs work until only stragglers are left. Returns true if some has left work.
+    async fn settle(&self, work: &mut Work<'_>) -> bool {
+        let mut more = false;
+        loop {
+            match timeout(STRAGGLER_WAIT, work.next()).await {
+                Ok(Some(left)) => more |= left,
+                Err(_) if self.tenants.is_full() || self.requests.is_full() => {}
+                Ok(None) | Err(_) => return more,
+            }
+        }
+    }
+
+    /// Runs the jobs of a tenant. Returns true if work is left.
+    async fn tenant(&self, tenant: &TenantId, round: &Round) -> bool {
+        let Some(claim) = self.jobs.claim(tenant, Job::ReadDays).filter(|_| !self.should_stop()) else { return false };
+        let days = self.read_days(tenant).await;
+        let days = self.report(tenant, Job::ReadDays, days).unwrap_or_default();
+        let mut listing = None;
+        if self.is_worth_listing(tenant, days.len(), round.tenants) {
+            listing = self.report(tenant, Job::ReadDays, self.list(tenant).await);
+        }
+        drop(claim);
+        let of_tenant =
+            TenantRound { worker: self, tenant, retention: self.tenant_retention(tenant), slots: self.slots(tenant) };
+        let days_left = of_tenant.days(days, listing.as_ref()).await;
+        let (deletes_left, ()) =
+            tokio::join!(self.delete_requests(tenant), self.search_orphans(tenant, round, listing));
+        days_left || deletes_left
+    }
+
+    pub(super) fn slots(&self, tenant: &TenantId) -> Arc<TenantSlots> {
+        Arc::clone(&self.summaries.lock().entry(tenant.clone()).or_default().slots)
+    }
+
+    /// Reads the days of a tenant, and drops the summaries of other days.
+    async fn read_days(&self, tenant: &TenantId) -> Result<Vec<Day>, Error> {
+        let days = self.requests.run(|| self.catalog.days(tenant)).await;
+        if let Some(known) = self.summaries.lock().get_mut(tenant) {
+            match &days {
+                Ok(days) => known.days.retain(|day, _| days.0.contains(day)),
+                Err(error) if error.kind() == ErrorKind::Corrupt => known.days.clear(),
+                Err(_) => {}
+            }
+        }
+        Ok(days?.0.iter().copied().collect())
+    }
+
+    /// Executes the delete requests that are due. Returns true if work is left.
+    async fn delete_requests(&self, tenant: &TenantId) -> bool {
+        let may_erase = self.limits.limits(tenant).deletion_mode == DeletionMode::FilterAndDelete;
+        if !self.settings.retention || !may_erase || self.should_stop() {
+            return false;
+        }
+        let Some(_claim) = self.jobs.claim(tenant, Job::Deletes) else { return false };
+        let mut budget = RoundBudget::new();
+        // Read before the manifests, which therefore list all entries accepted until then.
+        let flushed_until = (self.flushed_until)();
+        let done = self.deletions.run(|| self.apply_deletes(tenant, flushed_until, &mut budget)).await;
+        self.report(tenant, Job::Deletes, done).is_some() && budget.is_done()
+    }
+
+    /// Returns the retention of a tenant, or `None` if nothing expires.
+    fn tenant_retention(&self, tenant: &TenantId) -> Option<Retention> {
+        if !self.settings.retention {
+            return None;
+        }
+        match Retention::new(&self.limits.limits(tenant)) {
+            Ok(retention) => Some(retention),
+            Err(error) => {
+                // Keeping lines too long is better than deleting them too early.
+                tracing::error!(%tenant, %error, "the retention of a tenant cannot be understood, nothing is expired");
+                None
+            }
+        }
+    }
+}
+
+impl<'a> TenantRound<'a> {
+    /// Examines the days and runs their jobs. Returns true if work is left.
+    async fn days(&self, days: Vec<Day>, listing: Option<&Listing>) -> bool {
+        // All days are claimed at once, so that rounds do not queue up for a slow tenant.
+        let mut claimed = Vec::new();
+        for day in days {
+            claimed.extend(self.worker.jobs.claim(self.tenant, Job::ReadManifest(day)).map(|claim| (day, claim)));
+        }
+        let (mut claimed, mut reading, mut running) = (claimed.into_iter(), FuturesUnordered::new(), Work::new());
+        let mut more = false;
+        loop {
+            for (day, claim) in claimed.by_ref().take(CONCURRENT_DAYS - reading.len()) {
+                reading.push(self.examine(day, listing.and_then(|listing| listing.get(&day)?.tag), claim));
+            }
+            tokio::select! {
+                Some(jobs) = reading.next() => {
+                    if let Some(jobs) = jobs {
+                        running.push(self.run(jobs).boxed());
+                    }
+                }
+                Some(left) = running.next() => more |= left,
+                else => return more,
+            }
+        }
+    }
+
+    /// Returns the jobs that a day needs, if any. Reads its manifest unless that is unchanged since
+    /// it needed none.
+    async fn examine(&self, day: Day, tag: Option<u64>, _claim: Claim<'a>) -> Option<DayJobs<'a>> {
+        let Self { worker, tenant, .. } = *self;
+        let now = worker.clock.now();
+        let expiry = self.retention.as_ref().map_or(DayRetention::Everything, |rules| rules.day_retention(day, now));
+        let rules = self.retention.as_ref().map(Retention::fingerprint);
+        let ages = (super::is_over(day, now), super::apply_retention::is_long_past(day, now));
+        let rules = xxh3_64(format!("{rules:?} {expiry:?} {ages:?}").as_bytes());
+        let idle_tag = || worker.with_summary(tenant, day, |known| (known.idle == Some(rules)).then_some(known.tag))?;
+        if worker.should_stop() || (tag.is_some() && idle_tag() == Some(tag)) {
+            return None;
+        }
+        let _slot = self.slots.reads.acquire().await;
+        let manifest = worker.report(tenant, Job::ReadManifest(day), worker.read_manifest(tenant, day, tag).await)?;
+        if idle_tag().is_some() {
+            return None;
+        }
+        let (expire, filter) = match (expiry, &self.retention) {
+            (DayRetention::Nothing, _) => (super::apply_retention::needs_expiry(&manifest, day, now), false),
+            (DayRetention::SomeStreams(passed), Some(rules)) => (false, worker.has_unchecked(&manifest, rules, passed)),
+            _ => (false, false),
+        };
+        let rewrite = filter || (expiry != DayRetention::Nothing && worker.merge_inputs(day, &manifest).is_some());
+        if !expire && !rewrite && manifest.removed.is_empty() {
+            worker.with_summary(tenant, day, |known| known.idle = Some(rules));
+            return None;
+        }
+        let claim = |is_needed: bool, job| is_needed.then(|| worker.jobs.claim(tenant, job)).flatten();
+        Some(DayJobs {
+            day,
+            purge: claim(!worker.purgeable(&manifest).is_empty(), Job::Purge(day)),
+            expire: claim(expire, Job::Expire(day)),
+            rewrite: claim(rewrite, Job::Rewrite(day)),
+        })
+    }
+
+    /// Runs the jobs of a day. Returns true if work is left.
+    async fn run(&self, DayJobs { day, purge, expire, rewrite }: DayJobs<'a>) -> bool {
+        let Self { worker, tenant, .. } = *self;
+        let (_, _, more) = tokio::join!(
+            self.job(purge, &self.slots.purges, || async {
+                worker.report(tenant, Job::Purge(day), worker.purge(tenant, day).await)
+            }),
+            self.job(expire, &self.slots.removals, || async {
+                worker.report(tenant, Job::Expire(day), worker.expire(tenant, day).await)
+            }),
+            self.job(rewrite, &self.slots.rewrites, || self.rewrite(day)),
+        );
+        more == Some(true)
+    }
+
+    /// Runs a claimed job once the tenant has a slot for it.
+    async fn job<F: Future>(
+        &self,
+        claim: Option<Claim<'a>>,
+        slots: &Semaphore,
+        work: impl FnOnce() -> F,
+    ) -> Option<F::Output> {
+        let _claim = claim?;
+        let _slot = slots.acquire().await;
+        if self.worker.should_stop() { None } else { Some(Box::pin(work()).await) }
+    }
+
+    /// Removes expired streams from the blocks of a day, and merges them. Returns true if work is
+    /// left.
+    async fn rewrite(&self, day: Day) -> bool {
+        let Self { worker, tenant, .. } = *self;
+        let mut budget = RoundBudget::new();
+        if let Some(retention) = &self.retention {
+            worker.report(tenant, Job::Rewrite(day), worker.apply_retention(tenant, day, retention, &mut budget).await);
+        }
+        worker.report(tenant, Job::Rewrite(day), worker.compact(tenant, day, &mut budget).await).is_some()
+            && budget.is_done()
+    }
+}

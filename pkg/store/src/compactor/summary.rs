@@ -1,0 +1,187 @@
+//! What rounds remember of each day, and the listing of a tenant that it is compared with.
+//!
+//! Invariants:
+//! * A summary with a [`DaySummary::tag`] is at least as new as the listing that had this tag.
+//!   While listings have the same tag, the manifest is therefore unchanged.
+//! * After the compactor has changed a manifest, or may have, the summary is new or absent. The
+//!   size limit never counts blocks that the compactor has removed.
+//!
+//! Memory: about 100 bytes per day of the catalog. With a size limit, also 32 bytes per block.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::TryStreamExt;
+use tailwater_model::{TenantId, Timestamp};
+use ulid::Ulid;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::CompactionWorker;
+use super::round::TenantSlots;
+use crate::catalog::names::{self, BlockName};
+use crate::catalog::{Change, Committed, Day, MAX_CACHED_DAYS, Manifest};
+use crate::{Error, ErrorKind};
+
+/// Number of objects that one request lists.
+const LISTED_PER_REQUEST: usize = 1000;
+
+/// Number of reads that cost as much as one request of a listing, at the prices of S3.
+const READS_PER_LISTING: usize = 12;
+
+/// What is known of a tenant.
+#[derive(Default)]
+pub(super) struct TenantSummary {
+    pub(super) days: BTreeMap<Day, DaySummary>,
+    /// Time of the last search for orphans.
+    pub(super) searched: Option<Timestamp>,
+    pub(super) slots: Arc<TenantSlots>,
+}
+
+/// The manifest of a day, as it was last read.
+pub(super) struct DaySummary {
+    /// Hash of the manifest's tag in a listing.
+    pub(super) tag: Option<u64>,
+    /// Fingerprint of the rules under which these blocks need no work.
+    pub(super) idle: Option<u64>,
+    /// Size of the listed blocks in bytes.
+    pub(super) bytes: u64,
+    /// The listed and removed blocks.
+    pub(super) ids: IdSet,
+    /// The listed blocks; empty without a size limit.
+    pub(super) blocks: Box<[BlockSize]>,
+}
+
+/// A block, ordered by its latest timestamp.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct BlockSize {
+    max: i64,
+    pub(super) id: Ulid,
+    pub(super) bytes: u64,
+}
+
+/// Fingerprint of a set of blocks.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct IdSet {
+    len: usize,
+    sum: u64,
+}
+
+impl IdSet {
+    fn with(self, id: Ulid) -> Self {
+        Self { len: self.len + 1, sum: self.sum.wrapping_add(xxh3_64(&id.to_bytes())) }
+    }
+}
+
+/// The objects in the folder of a day.
+#[derive(Default)]
+pub(super) struct ListedDay {
+    /// Hash of the manifest's tag.
+    pub(super) tag: Option<u64>,
+    pub(super) ids: IdSet,
+    /// Modification time of the oldest block.
+    pub(super) oldest: Option<Timestamp>,
+}
+
+pub(super) type Listing = BTreeMap<Day, ListedDay>;
+
+impl CompactionWorker {
+    /// Returns true if a listing of a tenant is cheaper than reading its manifests.
+    pub(super) fn is_worth_listing(&self, tenant: &TenantId, days: usize, tenants: usize) -> bool {
+        let is_cached = !self.catalog.is_shared() && days.saturating_mul(tenants) <= MAX_CACHED_DAYS;
+        let summaries = self.summaries.lock();
+        let blocks: usize = summaries.get(tenant).map_or(0, |known| known.days.values().map(|day| day.ids.len).sum());
+        !is_cached && days >= (1 + (days + blocks) / LISTED_PER_REQUEST) * READS_PER_LISTING
+    }
+
+    /// Lists all days of a tenant.
+    pub(super) async fn list(&self, tenant: &TenantId) -> Result<Listing, Error> {
+        let list = || async {
+            let mut objects = self.catalog.objects().list(&names::tenant_folder(tenant));
+            let mut listing = Listing::new();
+            while let Some(object) = objects.try_next().await? {
+                let Some(day) = object.path.split('/').nth(1).and_then(|day| day.parse().ok()) else { continue };
+                let listed = listing.entry(day).or_default();
+                if let Some(name) = BlockName::parse(&object.path) {
+                    listed.ids = listed.ids.with(name.id);
+                    listed.oldest = Some(listed.oldest.map_or(object.modified, |oldest| oldest.min(object.modified)));
+                } else if object.path == names::manifest_path(tenant, day) {
+                    let (size, modified) = (object.size, object.modified.nanos());
+                    let tag = object.tag.filter(|tag| !tag.trim_matches('"').is_empty());
+                    listed.tag = tag.map(|tag| xxh3_64(format!("{tag} {size} {modified}").as_bytes()));
+                }
+            }
+            Ok(listing)
+        };
+        self.requests.run(list).await
+    }
+
+    /// Calls `f` with the summary of a day, if there is one.
+    pub(super) fn with_summary<T>(
+        &self,
+        tenant: &TenantId,
+        day: Day,
+        f: impl FnOnce(&mut DaySummary) -> T,
+    ) -> Option<T> {
+        self.summaries.lock().get_mut(tenant)?.days.get_mut(&day).map(f)
+    }
+
+    /// Reads a manifest and summarises it. `tag` is from a listing that has ended.
+    pub(super) async fn read_manifest(
+        &self,
+        tenant: &TenantId,
+        day: Day,
+        tag: Option<u64>,
+    ) -> Result<Arc<Manifest>, Error> {
+        let read = || async {
+            if tag.is_some() && self.catalog.is_shared() {
+                self.catalog.manifest_now(tenant, day).await
+            } else {
+                self.catalog.manifest(tenant, day).await
+            }
+        };
+        let manifest = self.requests.run(read).await;
+        match &manifest {
+            Ok(manifest) => self.summarise(tenant, day, manifest, tag),
+            Err(error) if error.kind() == ErrorKind::Corrupt => self.forget(tenant, day),
+            // The last known size stays the best estimate.
+            Err(_) => {}
+        }
+        manifest
+    }
+
+    /// Changes a manifest, and renews its summary.
+    pub(super) async fn commit(&self, tenant: &TenantId, day: Day, change: &Change) -> Result<Committed, Error> {
+        let commit = || async {
+            // Until the outcome is known, removed blocks must not count towards the size limit.
+            if !change.remove.is_empty() {
+                self.forget(tenant, day);
+            }
+            let committed = self.catalog.commit(tenant, day, change).await?;
+            match self.catalog.manifest(tenant, day).await {
+                Ok(manifest) => self.summarise(tenant, day, &manifest, None),
+                Err(_) => self.forget(tenant, day),
+            }
+            Ok(committed)
+        };
+        self.requests.run(commit).await
+    }
+
+    fn summarise(&self, tenant: &TenantId, day: Day, manifest: &Manifest, tag: Option<u64>) {
+        let listed = manifest.blocks.iter().map(|block| BlockSize { max: block.max, id: block.id, bytes: block.bytes });
+        let ids = listed.clone().map(|block| block.id).chain(manifest.removed.iter().map(|block| block.id));
+        let ids = ids.fold(IdSet::default(), IdSet::with);
+        let bytes = listed.clone().fold(0_u64, |bytes, block| bytes.saturating_add(block.bytes));
+        let blocks = if self.settings.max_bytes == 0 { Box::default() } else { listed.collect() };
+        let mut summaries = self.summaries.lock();
+        let days = &mut summaries.entry(tenant.clone()).or_default().days;
+        let same = days.get(&day).filter(|known| known.ids == ids && manifest.removed.is_empty());
+        let idle = same.and_then(|known| known.idle);
+        days.insert(day, DaySummary { tag, idle, bytes, ids, blocks });
+    }
+
+    fn forget(&self, tenant: &TenantId, day: Day) {
+        if let Some(known) = self.summaries.lock().get_mut(tenant) {
+            known.days.remove(&day);
+        }
+    }
+}
