@@ -34,7 +34,8 @@ const PUSHES: [(&str, &str); 2] = [
 
 #[tokio::main]
 async fn main() {
-    let runs = std::env::args().nth(1).map_or(3, |text| text.parse::<std::num::NonZero<usize>>().expect("a number").get());
+    let runs =
+        std::env::args().nth(1).map_or(3, |text| text.parse::<std::num::NonZero<usize>>().expect("a number").get());
     let program = std::env::current_exe().expect("a running program has a path").with_file_name("s3-server");
     let program = program.to_str().expect("the path is UTF-8");
     let settings = Settings::with_wide_limits();

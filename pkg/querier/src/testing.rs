@@ -283,7 +283,14 @@ impl FakeLog for TestLog {
             let batches = self.batches.lock();
             let (head, aged_through) = (batches.head(), self.aged_through(&batches, request.age));
             let flushed_through = *self.flushed_through.lock();
-            LogState { head, complete_through: head, aged_through, flushed_through, stored_through: flushed_through, watermark: Timestamp::MAX }
+            LogState {
+                head,
+                complete_through: head,
+                aged_through,
+                flushed_through,
+                stored_through: flushed_through,
+                watermark: Timestamp::MAX,
+            }
         })
     }
 

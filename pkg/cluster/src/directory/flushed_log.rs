@@ -63,7 +63,8 @@ impl LogReader for FlushedLog {
             head,
             complete_through: head,
             aged_through: head,
-            flushed_through: head, stored_through: head,
+            flushed_through: head,
+            stored_through: head,
             watermark,
         })))
     }

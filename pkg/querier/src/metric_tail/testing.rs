@@ -180,7 +180,14 @@ impl FakeLog for SampleLog {
         let time = request.age.map_or(i64::MAX, |age| now.saturating_sub(age).nanos());
         let aged_through = Seq::new(batches.partition_point(|(at, _)| *at < time) as u64);
         let (head, flushed_through) = (Seq::new(batches.len() as u64), *self.flushed_through.lock());
-        ready(LogState { head, complete_through: head, aged_through, flushed_through, stored_through: flushed_through, watermark: Timestamp::MAX })
+        ready(LogState {
+            head,
+            complete_through: head,
+            aged_through,
+            flushed_through,
+            stored_through: flushed_through,
+            watermark: Timestamp::MAX,
+        })
     }
 
     fn samples(&self, request: SamplesRequest) -> LogFuture<SampledSeries> {

@@ -134,7 +134,8 @@ impl LogReader for BlocksThrough {
             head,
             complete_through: head,
             aged_through: head,
-            flushed_through: head, stored_through: head,
+            flushed_through: head,
+            stored_through: head,
             watermark: Timestamp::MIN,
         };
         Box::pin(std::future::ready(Ok(state)))

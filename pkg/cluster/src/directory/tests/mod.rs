@@ -97,7 +97,8 @@ impl testing::FakeLog for HolderReader {
             head: Seq::new(head),
             complete_through: Seq::new(head),
             aged_through: Seq::new(head),
-            flushed_through, stored_through: flushed_through,
+            flushed_through,
+            stored_through: flushed_through,
             watermark: Timestamp::MIN,
         })
     }

@@ -342,7 +342,8 @@ fn log_state() -> LogState {
         head: Seq::new(322),
         complete_through: Seq::new(321),
         aged_through: Seq::new(320),
-        flushed_through: Seq::new(319), stored_through: Seq::new(319),
+        flushed_through: Seq::new(319),
+        stored_through: Seq::new(319),
         watermark: Timestamp(1_700_000_004_000_000_000),
     }
 }

@@ -107,7 +107,14 @@ impl testing::FakeLog for TestLog {
     fn state(&self, request: StateRequest) -> LogFuture<LogState> {
         let aged_through = Seq::new(request.age.map_or(9, |age| age.as_millis() as u64));
         let (head, flushed_through) = (Seq::new(9), Seq::new(4));
-        ready(LogState { head, complete_through: head, aged_through, flushed_through, stored_through: flushed_through, watermark: Timestamp(-3) })
+        ready(LogState {
+            head,
+            complete_through: head,
+            aged_through,
+            flushed_through,
+            stored_through: flushed_through,
+            watermark: Timestamp(-3),
+        })
     }
 
     fn follow(&self, request: FollowRequest) -> FollowStream {

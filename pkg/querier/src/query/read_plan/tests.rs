@@ -130,7 +130,8 @@ impl FakeLog for SharedLogReader {
                 head,
                 complete_through: head,
                 aged_through: head,
-                flushed_through, stored_through: flushed_through,
+                flushed_through,
+                stored_through: flushed_through,
                 watermark: Timestamp::MAX,
             })
         })
