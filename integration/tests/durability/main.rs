@@ -9,6 +9,7 @@
 mod damaged_blocks;
 mod damaged_wal;
 mod disk_full;
+mod held;
 mod history;
 mod kills;
 mod late_tail;

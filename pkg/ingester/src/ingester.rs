@@ -58,11 +58,19 @@ pub struct Config {
     /// write-ahead log that may lack its last records is moved there as a replica, and a new log is
     /// created. Otherwise the log is continued.
     pub replicas: Option<PathBuf>,
+    /// False to count all tenants in one series of each metric.
+    pub tenant_metrics: bool,
 }
 
 impl Default for Config {
     fn default() -> Self {
-        Self { log_memory_bytes: 256 << 20, wal: None, replication: Replication::default(), replicas: None }
+        Self {
+            log_memory_bytes: 256 << 20,
+            wal: None,
+            replication: Replication::default(),
+            replicas: None,
+            tenant_metrics: true,
+        }
     }
 }
 
@@ -94,7 +102,14 @@ impl Ingester {
     #[expect(clippy::needless_pass_by_value, reason = "as Ingester::open")]
     pub fn new(config: Config, limits: Arc<dyn TenantLimits>, clock: Arc<dyn Clock>) -> Arc<Self> {
         let log = Arc::new(ArrivalLog::in_memory(config.log_memory_bytes, Arc::clone(&clock)));
-        Self::with_log(log, wal::Metrics::default(), Replication::default(), limits, clock)
+        Self::with_log(
+            log,
+            wal::Metrics::default(),
+            Replication::default(),
+            Metrics::new(config.tenant_metrics),
+            limits,
+            clock,
+        )
     }
 
     /// Creates an ingester that continues the configured write-ahead log, if any. It becomes ready
@@ -113,7 +128,7 @@ impl Ingester {
         limits: Arc<dyn TenantLimits>,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, Error> {
-        let Config { log_memory_bytes: memory, wal: Some(wal), replication, replicas } = config else {
+        let Config { log_memory_bytes: memory, wal: Some(wal), replication, replicas, tenant_metrics } = config else {
             if config.replication.quorum > 0 {
                 return Err(Error::Config { reason: REPLICATION_NEEDS_WAL.to_owned() });
             }
@@ -127,7 +142,7 @@ impl Ingester {
         };
         let (log, found) = ArrivalLog::open(memory, wal_settings, opened, Arc::clone(&clock))?;
         tracing::info!(log = %log.id(), ?found, "opened the write-ahead log");
-        Ok(Self::with_log(log, metrics, replication, limits, clock))
+        Ok(Self::with_log(log, metrics, replication, Metrics::new(tenant_metrics), limits, clock))
     }
 
     /// Opens a replica of another node's log, like [`Ingester::open`]. It accepts no pushes and
@@ -142,17 +157,17 @@ impl Ingester {
     ) -> Result<Arc<Self>, Error> {
         let (log, found) = ArrivalLog::open_replica(memory, wal, disk, origin, Arc::clone(&clock))?;
         tracing::info!(log = %log.id(), ?found, "opened a copy of a log");
-        Ok(Self::with_log(log, wal::Metrics::default(), Replication::default(), limits, clock))
+        Ok(Self::with_log(log, wal::Metrics::default(), Replication::default(), Metrics::new(false), limits, clock))
     }
 
     fn with_log(
         log: Arc<ArrivalLog>,
         wal_metrics: wal::Metrics,
         replication: Replication,
+        metrics: Metrics,
         limits: Arc<dyn TenantLimits>,
         clock: Arc<dyn Clock>,
     ) -> Arc<Self> {
-        let metrics = Metrics::default();
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Arc::new(Self {
             readiness: Arc::new(Readiness::new(!log.is_durable(), log.bytes_on_disk())),
@@ -186,6 +201,7 @@ impl Ingester {
     /// Includes blocks in queries. Must be called once, before the first query, and only if the
     /// ingester has a write-ahead log and a flusher ([`Ingester::start_flusher`]).
     pub fn attach(&self, history: BlockReader) {
+        self.log.attach(history.catalog());
         self.history.get_or_init(|| history);
     }
 
@@ -248,6 +264,9 @@ impl Ingester {
         }
         if self.quorum.is_full() {
             return unavailable("too many pushes wait for replicas to confirm them");
+        }
+        if let Some(text) = self.flusher.get().and_then(|flusher| flusher.refusal(tenant)) {
+            return PushAck::ready(Err(PushError::new(PushErrorKind::RateLimited, text)));
         }
         let answer = push::push(self, tenant, push, original_body);
         self.sweep_if_due();

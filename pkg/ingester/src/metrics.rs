@@ -31,6 +31,8 @@ struct ReasonLabels {
 /// Counters of all tenants.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Metrics {
+    /// True if all tenants share the series with an empty `tenant`, which Prometheus reads as none.
+    totals_only: bool,
     lines: Family<TenantLabels, Counter>,
     bytes: Family<TenantLabels, Counter>,
     received_lines: Family<TenantLabels, Counter>,
@@ -66,11 +68,16 @@ pub(crate) struct TenantMetrics {
 }
 
 impl Metrics {
+    pub(crate) fn new(per_tenant: bool) -> Self {
+        Self { totals_only: !per_tenant, ..Self::default() }
+    }
+
     pub(crate) fn for_tenant(&self, tenant: &TenantId) -> TenantMetrics {
-        let labels = TenantLabels { tenant: tenant.to_string() };
+        let tenant = if self.totals_only { String::new() } else { tenant.to_string() };
+        let labels = TenantLabels { tenant: tenant.clone() };
         TenantMetrics {
             all: self.clone(),
-            tenant: tenant.to_string(),
+            tenant,
             lines: self.lines.get_or_create_owned(&labels),
             bytes: self.bytes.get_or_create_owned(&labels),
             received_lines: self.received_lines.get_or_create_owned(&labels),

@@ -51,7 +51,8 @@ pub(crate) async fn flush(State(app): State<Arc<App>>) -> Response {
     match app.storage.flush().await {
         Ok(()) => StatusCode::NO_CONTENT.into_response(),
         Err(error) => {
-            let text = format!("not everything could be put into blocks, it stays in the write-ahead log: {error}");
+            let text =
+                format!("not everything could be put into blocks; no line is lost, and it is tried again: {error}");
             ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text).with_newline().into_response()
         }
     }

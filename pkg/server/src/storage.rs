@@ -121,6 +121,7 @@ impl Storage {
         let flusher_config = FlusherConfig {
             target_block_bytes: mebibytes(config.ingester.target_block_mb),
             max_block_age: config.ingester.max_block_age,
+            max_held_bytes: mebibytes(config.ingester.max_held_mb),
             ..FlusherConfig::default()
         };
         let settings = Settings {
@@ -322,7 +323,13 @@ fn log_config(config: &Config) -> tailwater_ingester::Config {
     let wal = config.ingester.wal.enabled.then(|| wal(config));
     // Without replication there is no replica from which missing records could be recovered.
     let replicas = (config.common.replication_factor > 1).then(|| ReplicaStore::folder(&config.data_dir));
-    tailwater_ingester::Config { log_memory_bytes, wal, replication, replicas }
+    tailwater_ingester::Config {
+        log_memory_bytes,
+        wal,
+        replication,
+        replicas,
+        tenant_metrics: config.server.per_tenant_metrics,
+    }
 }
 
 /// Opens the configured object store for writing.

@@ -54,6 +54,14 @@ pub enum Error {
         /// Kind of damage.
         reason: String,
     },
+    /// An object is intact, but not for this process: it is of a newer version or of another tenant.
+    #[error("{what} {reason}")]
+    Foreign {
+        /// Name of the object.
+        what: String,
+        /// Rest of the sentence.
+        reason: String,
+    },
     /// The disk or its quota is full.
     #[error("{what}: no space left")]
     Full {
@@ -79,7 +87,7 @@ impl Error {
             Self::Io { .. } => ErrorKind::Io,
             Self::Unavailable { .. } => ErrorKind::Unavailable,
             Self::NotFound { .. } => ErrorKind::NotFound,
-            Self::Corrupt { .. } => ErrorKind::Corrupt,
+            Self::Corrupt { .. } | Self::Foreign { .. } => ErrorKind::Corrupt,
             Self::Full { .. } => ErrorKind::Full,
             Self::Config { .. } => ErrorKind::Config,
             Self::Conflict => ErrorKind::Conflict,

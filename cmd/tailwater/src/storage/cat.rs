@@ -2,12 +2,11 @@
 
 use std::io::{self, BufWriter, Write};
 use std::ops::ControlFlow;
-use std::sync::Arc;
 
 use clap::Args;
 use tailwater_model::TenantId;
 use tailwater_model::format::format_count;
-use tailwater_store::catalog::Day;
+use tailwater_store::catalog::{Day, names};
 use tailwater_store::inspect::{self, BlockLine};
 
 use super::StoreArgs;
@@ -37,7 +36,7 @@ pub(super) struct CatArgs {
 }
 
 /// Prints the blocks one after the other and does not sort lines across streams, so memory does not
-/// grow with the store.
+/// grow with their lines.
 pub(super) async fn run(args: CatArgs) -> Result<(), Error> {
     let query = inspect::parse(&args.query).map_err(|error| Error::Usage(error.to_string()))?;
     let catalog = args.store.open()?;
@@ -46,33 +45,33 @@ pub(super) async fn run(args: CatArgs) -> Result<(), Error> {
     let mut renderer = EntryRenderer::new(&args.output, screen, TimeFormat::DateAndTime);
     let mut unreadable_blocks = 0;
     let mut blocks = 0_u64;
-    for day in &catalog.days(&args.tenant).await?.0 {
-        if args.day.is_some_and(|requested| requested != *day) {
+    let (start, end) = args.day.map_or((i64::MIN, i64::MAX), |day| day.range().into_inner());
+    let found = catalog.blocks(&args.tenant, start, end).await?;
+    let listed = found.blocks.iter().map(|block| (block.min, block.id, block.path(&args.tenant)));
+    let held = found.held.iter().map(|block| (block.min, block.id, names::held_block_path(block.id)));
+    let mut paths: Vec<_> = listed.chain(held).collect();
+    paths.sort();
+    for (_, _, path) in paths {
+        if args.block.as_ref().is_some_and(|requested| *requested != path) {
             continue;
         }
-        let manifest = catalog.manifest(&args.tenant, *day).await?;
-        let mut metas: Vec<_> = manifest.blocks.iter().map(Arc::clone).collect();
-        metas.sort_by_key(|block| (block.min, block.id));
-        for meta in metas {
-            let path = meta.path(&args.tenant);
-            if args.block.as_ref().is_some_and(|requested| *requested != path) {
-                continue;
-            }
-            blocks += 1;
-            let mut write_error = None;
-            let printed = inspect::lines(catalog.objects(), &path, &query, |line| {
-                print(&line, &mut renderer, &mut out, &mut write_error)
-            });
-            if let Err(error) = printed.await {
-                unreadable_blocks += 1;
-                print_status(&screen.err.failure(escape::message(&format!("{path}: {error}"))).to_string());
-            }
-            if let Some(error) = write_error {
-                return Err(error.into());
-            }
+        blocks += 1;
+        let mut write_error = None;
+        let printed = inspect::lines(catalog.objects(), &path, &query, |line| {
+            print(&line, &mut renderer, &mut out, &mut write_error)
+        });
+        if let Err(error) = printed.await {
+            unreadable_blocks += 1;
+            print_status(&screen.err.failure(escape::message(&format!("{path}: {error}"))).to_string());
+        }
+        if let Some(error) = write_error {
+            return Err(error.into());
         }
     }
     out.flush()?;
+    if let Some(error) = found.corrupt.into_iter().next() {
+        return Err(error.into());
+    }
     if blocks == 0 {
         return Err(Error::Failed(
             "no block matches; `tailwater storage ls --blocks TENANT` lists all blocks".to_owned(),

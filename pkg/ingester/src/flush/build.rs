@@ -78,6 +78,11 @@ impl BlockBuilder {
         }
     }
 
+    /// Returns true if no entries are left to look at.
+    pub(super) fn is_done(&self) -> bool {
+        self.written >= self.entries.len() && self.next_ref >= self.group.refs.len()
+    }
+
     /// Builds the next block. Returns `None` once all entries are in blocks. Takes about half a
     /// microsecond per line.
     ///

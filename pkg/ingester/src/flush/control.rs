@@ -22,10 +22,10 @@ impl Ingester {
         }
     }
 
-    /// Flushes everything that is in the log now. Returns when the catalog lists it.
+    /// Flushes everything that is in the log now. Returns when manifests list it.
     ///
     /// # Errors
-    /// The flush failed. The lines are still in the log, and the flusher retries.
+    /// The flush failed, or lines are held back. No line is lost, and the flusher retries.
     /// [`Error::Config`]: the ingester has no flusher.
     pub async fn flush(&self) -> Result<(), Arc<Error>> {
         match self.flusher.get() {
@@ -47,7 +47,7 @@ impl Ingester {
         self.flusher.get()?.failure()
     }
 
-    /// Time before which every accepted line is in a block.
+    /// Time before which every accepted line is in a block of a manifest.
     #[must_use]
     pub fn flushed_until(&self) -> Timestamp {
         self.log.flushed_until()

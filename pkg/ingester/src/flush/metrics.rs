@@ -1,5 +1,6 @@
 //! Metrics of flushes.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
-use tailwater_model::Clock;
+use tailwater_model::{Clock, Timestamp};
 use tailwater_store::catalog::BlockMeta;
 
 use super::FlushReason;
@@ -32,6 +33,8 @@ pub(crate) struct FlushMetrics {
     seconds: Histogram,
     /// Failed attempts.
     pub(super) failures: Counter,
+    /// Pushes refused because too many lines of their tenant are held.
+    pub(super) held_refusals: Counter,
     blocks: Counter,
     lines: Counter,
     line_bytes: Counter,
@@ -44,6 +47,7 @@ impl FlushMetrics {
             flushes: Family::default(),
             seconds: Histogram::new(DURATION_BUCKETS),
             failures: Counter::default(),
+            held_refusals: Counter::default(),
             blocks: Counter::default(),
             lines: Counter::default(),
             line_bytes: Counter::default(),
@@ -80,6 +84,11 @@ impl FlushMetrics {
         );
         registry.register("tailwater_pager_cut_seconds", "Time of cuts, uploads included", self.seconds.clone());
         registry.register("tailwater_pager_failures", "Attempts at a cut that failed", self.failures.clone());
+        registry.register(
+            "tailwater_pager_held_refusals",
+            "Pushes refused because too many lines of their tenant are held back",
+            self.held_refusals.clone(),
+        );
         registry.register("tailwater_pager_blocks", "Blocks added to the catalog", self.blocks.clone());
         registry.register("tailwater_pager_lines", "Lines put into blocks", self.lines.clone());
         registry.register("tailwater_pager_line_bytes", "Bytes of lines put into blocks", self.line_bytes.clone());
@@ -102,6 +111,19 @@ impl std::fmt::Debug for UnflushedCollector {
 
 impl Collector for UnflushedCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
+        let held = self.log.known_held().unwrap_or_default();
+        let waiting = || held.ranges().filter(|range| range.is_waiting());
+        let days: HashSet<_> = waiting().map(|range| (&range.tenant, range.day)).collect();
+        let oldest = waiting().map(|range| Timestamp(range.accepted)).min();
+        let age = oldest.map_or(0, |at| self.clock.now().since(at).as_secs());
+        for (name, help, value) in [
+            ("tailwater_pager_held_days", "Days of tenants whose manifests do not take their lines", days.len() as u64),
+            ("tailwater_pager_held_bytes", "Bytes of blocks that wait for their manifests", held.size().bytes),
+            ("tailwater_pager_held_age_seconds", "Age of the oldest line that waits for its manifest", age),
+        ] {
+            let gauge = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
+            gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
+        }
         let unflushed = self.log.unflushed();
         let age = unflushed.oldest.map_or(Duration::ZERO, |at| self.clock.now().since(at));
         let bytes = ConstGauge::new(i64::try_from(unflushed.bytes).unwrap_or(i64::MAX));

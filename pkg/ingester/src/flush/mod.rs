@@ -10,6 +10,8 @@
 //! * The write-ahead log is full ([`Flusher::request_flush`]).
 //!
 //! One flush runs at a time. It writes at most the target size; if more is due, another follows.
+//! After a slow flush of many tenants, the next one may be up to [`MAX_FLUSH_SCALE`] times as
+//! large, because its time depends on the number of tenants more than on its size.
 //!
 //! # Protocol
 //! `F` is the flush checkpoint: the catalog lists blocks with all lines up to it.
@@ -32,9 +34,15 @@
 //! Readers take only lines after the flush checkpoint from the log. They see the lines of a partly
 //! committed flush exactly once.
 //!
+//! # Trouble of one tenant
+//! If steps 2 to 4 fail for a group, or take much longer than the store needs elsewhere
+//! ([`patience`]), its blocks are uploaded as held blocks instead. The index of held blocks lists
+//! them before step 5. Later lines of that tenant and day are held too, until [`held`] has moved
+//! all of them to the manifest. docs/adr/0017-held-blocks.md gives the reasons.
+//!
 //! # Failures
-//! If the object store fails, nothing is lost and nothing is held in memory. The lines stay in the
-//! write-ahead log, the flush checkpoint stays, and the flush is retried with [`RETRY_BACKOFF`].
+//! If the whole object store fails, nothing is lost and nothing is kept in memory. The lines stay
+//! in the write-ahead log, the checkpoint stays, and the flush is retried with [`RETRY_BACKOFF`].
 //! Callers that wait for a flush receive the error of the first attempt that began after their
 //! call. Pushes are accepted as long as the write-ahead log has room.
 //!
@@ -43,7 +51,9 @@
 
 mod build;
 mod control;
+mod held;
 mod metrics;
+mod patience;
 mod plan;
 #[cfg(test)]
 mod tests;
@@ -55,15 +65,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tailwater_model::{AtomicSeq, Backoff, Clock, Seq, Timestamp};
+use tailwater_model::{AtomicSeq, Backoff, Clock, Seq, TenantId, Timestamp};
 use tailwater_store::Error;
 use tailwater_store::block::BlockOptions;
 use tailwater_store::catalog::Catalog;
 use tokio::sync::{Notify, oneshot};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
+use self::held::Releaser;
 use self::worker::{FlushSummary, FlushWorker};
 use crate::log::ArrivalLog;
 
@@ -78,13 +89,25 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration
 /// Minimum time between two log messages about an ongoing failure.
 const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
+/// Largest flush, as a multiple of the target size. It bounds the memory of a flush.
+const MAX_FLUSH_SCALE: u64 = 8;
+
+/// Number of groups, and duration, of a flush that each allow the next one a further target size.
+const SCALE_STEP: (u64, Duration) = (256, Duration::from_secs(2));
+
+/// Size of the lines below which a flushed block has no index of structured metadata. Reading all
+/// pages of such a block costs about as much as opening an index, and building one much more.
+const MIN_INDEXED_BYTES: u64 = 256 << 10;
+
 /// Sizes and times of flushes.
 #[derive(Clone, Copy, Debug)]
 pub struct FlusherConfig {
-    /// Bytes of unflushed lines that make a flush due, and the most that one flush writes.
+    /// Bytes of unflushed lines that make a flush due, and the usual limit of one flush.
     pub target_block_bytes: u64,
     /// Maximum time that a line stays unflushed.
     pub max_block_age: Duration,
+    /// Size of a tenant's held blocks at which its pushes are refused, in bytes.
+    pub max_held_bytes: u64,
     /// Format options of the blocks.
     pub block: BlockOptions,
 }
@@ -94,7 +117,8 @@ impl Default for FlusherConfig {
         Self {
             target_block_bytes: 128 << 20,
             max_block_age: Duration::from_secs(30 * 60),
-            block: BlockOptions::default(),
+            max_held_bytes: 1 << 30,
+            block: BlockOptions { min_indexed_bytes: MIN_INDEXED_BYTES, ..BlockOptions::default() },
         }
     }
 }
@@ -135,6 +159,7 @@ struct FlusherState {
     clock: Arc<dyn Clock>,
     config: FlusherConfig,
     worker: FlushWorker,
+    releaser: Releaser,
     metrics: FlushMetrics,
     /// Wakes the task after a request or a stop.
     wake: Notify,
@@ -164,6 +189,7 @@ impl Flusher {
         metrics: FlushMetrics,
     ) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
+        let releaser = Releaser::new(log.id(), Arc::clone(&catalog), Arc::clone(&clock), metrics.clone());
         let worker = FlushWorker::new(
             Arc::clone(&log),
             Arc::clone(&clock),
@@ -177,6 +203,7 @@ impl Flusher {
             clock,
             config,
             worker,
+            releaser,
             metrics,
             wake: Notify::new(),
             stop,
@@ -184,24 +211,42 @@ impl Flusher {
             waiting: Mutex::default(),
             failure: Mutex::default(),
         });
-        let task = tokio::spawn(run(Arc::clone(&shared)));
+        let state = Arc::clone(&shared);
+        let task = tokio::spawn(async move {
+            // A task of its own keeps releases going while a flush is busy. It ends with the set.
+            let mut releases = JoinSet::new();
+            let of_releases = Arc::clone(&state);
+            releases.spawn(async move { Box::pin(of_releases.releaser.run(!of_releases.log.is_replica())).await });
+            run(state).await;
+            releases.shutdown().await;
+        });
         Self { shared, task: Mutex::new(Some(task)) }
     }
 
-    /// Flushes everything that is in the log now. Returns when the catalog lists it.
+    /// Flushes everything that is in the log now. Returns when manifests list it.
     ///
     /// # Errors
-    /// The flush failed, or the flusher is stopped. The lines are still in the log. A running
-    /// flusher retries.
+    /// The flush failed, or the flusher is stopped; the lines are still in the log. Or some lines
+    /// are held. A running flusher retries.
     pub(crate) async fn flush(&self) -> Result<(), Arc<Error>> {
         let (sender, result) = oneshot::channel();
-        self.shared.waiting.lock().push(FlushWaiter { through: self.shared.log.head(), result: sender });
+        let through = self.shared.log.head();
+        self.shared.waiting.lock().push(FlushWaiter { through, result: sender });
         self.shared.wake.notify_one();
         if self.shared.stop.load(Ordering::Acquire) {
             // The task may have ended and would never collect the waiter.
             self.shared.waiting.lock().clear();
         }
-        result.await.unwrap_or_else(|_| Err(Arc::new(stopped())))
+        result.await.unwrap_or_else(|_| Err(Arc::new(stopped())))?;
+        if self.shared.log.listed_through() >= through {
+            return Ok(());
+        }
+        Box::pin(self.shared.releaser.release_through(through)).await.map_err(Arc::new)
+    }
+
+    /// The reason why a tenant's pushes are refused, if too many of its lines are held.
+    pub(crate) fn refusal(&self, tenant: &TenantId) -> Option<String> {
+        self.shared.releaser.refusal(tenant, self.shared.config.max_held_bytes)
     }
 
     /// Requests a flush of everything that is in the log now, because the write-ahead log is full.
@@ -242,7 +287,7 @@ impl fmt::Debug for Flusher {
 
 async fn run(shared: Arc<FlusherState>) {
     let mut waiters: Vec<FlushWaiter> = Vec::new();
-    let mut failures = 0_u32;
+    let (mut failures, mut scale) = (0_u32, 1);
     let mut backoff = RETRY_BACKOFF;
     let mut retry_at: Option<Instant> = None;
     while !shared.stop.load(Ordering::Acquire) {
@@ -258,9 +303,10 @@ async fn run(shared: Arc<FlusherState>) {
             continue;
         };
         let span = tracing::error_span!("flush", log = %shared.log.id(), ?reason);
-        match shared.flush_once(reason, through).instrument(span.clone()).await {
+        match shared.flush_once(reason, through, scale).instrument(span.clone()).await {
             None => break,
-            Some(Ok(())) => {
+            Some(Ok(next_scale)) => {
+                scale = next_scale;
                 shared.clear_failure();
                 (failures, retry_at) = (0, None);
                 backoff.reset();
@@ -278,6 +324,11 @@ async fn run(shared: Arc<FlusherState>) {
         }
     }
     shared.waiting.lock().clear();
+}
+
+/// Size limit of the flush after one with these groups and duration, as a multiple of the target.
+fn scale_after(groups: u64, took: Duration) -> u64 {
+    (groups / SCALE_STEP.0).min(1 + took.as_secs() / SCALE_STEP.1.as_secs()).clamp(1, MAX_FLUSH_SCALE)
 }
 
 /// Notifies and removes the waiters whose lines are flushed.
@@ -314,10 +365,12 @@ impl FlusherState {
         Some((reason, unflushed.range.through))
     }
 
-    /// Attempts one flush. Returns `None` if the flusher was stopped meanwhile.
-    async fn flush_once(&self, reason: FlushReason, through: Seq) -> Option<Result<(), Error>> {
+    /// Attempts one flush of at most `scale` times the target size. Returns the scale of the next
+    /// one, or `None` if the flusher was stopped meanwhile.
+    async fn flush_once(&self, reason: FlushReason, through: Seq, scale: u64) -> Option<Result<u64, Error>> {
         let start = Instant::now();
-        let flush = std::pin::pin!(self.worker.flush_once(through, self.config.target_block_bytes));
+        let flush =
+            std::pin::pin!(self.worker.flush_once(through, self.config.target_block_bytes.saturating_mul(scale)));
         let stopped = async {
             while !self.stop.load(Ordering::Acquire) {
                 self.wake.notified().await;
@@ -332,8 +385,12 @@ impl FlusherState {
         // requests right after this call, so none is missed.
         Some(result.map(|summary| {
             self.metrics.count_flush(reason, start.elapsed());
-            let FlushSummary { through, blocks, lines } = summary;
-            tracing::debug!(?reason, %through, blocks, lines, took = ?start.elapsed(), "lines are in blocks");
+            let FlushSummary { through, blocks, lines, groups, held } = summary;
+            tracing::debug!(?reason, %through, blocks, lines, held, took = ?start.elapsed(), "lines are in blocks");
+            if held > 0 {
+                self.releaser.wake();
+            }
+            scale_after(groups, start.elapsed())
         }))
     }
 

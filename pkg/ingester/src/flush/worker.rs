@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use futures_util::stream::{self, StreamExt as _};
-use tailwater_model::{Clock, Seq};
+use tailwater_model::{Clock, Seq, Timestamp};
 use tailwater_store::Error;
 use tailwater_store::block::{BlockOptions, BuiltBlock};
-use tailwater_store::catalog::{Advance, BlockMeta, Catalog, Change, Committed};
+use tailwater_store::catalog::{Advance, BlockMeta, Catalog, Change, Committed, HeldRange, names};
 use tokio::sync::Semaphore;
 
 use super::build::BlockBuilder;
 use super::metrics::FlushMetrics;
+use super::patience::{Patience, StoreProbe, Trouble};
 use super::plan::{DayGroup, FlushPlan};
 use crate::batch::Batch;
 use crate::log::ArrivalLog;
@@ -21,8 +22,9 @@ use crate::log::ArrivalLog;
 const MAX_COMMIT_ATTEMPTS: usize = 5;
 
 /// Number of tenants and days that are flushed concurrently. Most of their time is spent waiting
-/// for the object store. All blocks of a flush together are smaller than its lines.
-const MAX_CONCURRENT_GROUPS: usize = 8;
+/// for the object store, which has further request slots for queries. All blocks of a flush
+/// together are smaller than its lines.
+const MAX_CONCURRENT_GROUPS: usize = 128;
 
 /// Completed step of a flush.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +37,7 @@ pub(super) enum FlushStep {
     Uploaded,
     /// A manifest lists the blocks of its day.
     Committed,
-    /// All manifests list their blocks.
+    /// Manifests or the index of held blocks list all blocks.
     AllCommitted,
 }
 
@@ -53,7 +55,8 @@ pub(super) struct FlushWorker {
     metrics: FlushMetrics,
     cancel: Arc<AtomicBool>,
     /// Permit to build a block.
-    build_permit: Semaphore,
+    build_permit: Arc<Semaphore>,
+    probe: StoreProbe,
     #[cfg(test)]
     pub(super) step_hook: Option<StepHook>,
 }
@@ -67,6 +70,18 @@ pub(super) struct FlushSummary {
     pub(super) blocks: u64,
     /// Number of lines in these blocks.
     pub(super) lines: u64,
+    /// Number of tenants and days.
+    pub(super) groups: u64,
+    /// Number of those whose lines were held.
+    pub(super) held: u64,
+}
+
+/// Place of a group's lines after a flush.
+enum Placed {
+    /// The manifest has them, with these new blocks.
+    Listed(Vec<BlockMeta>),
+    /// They are in held blocks, which the index must list.
+    Held(HeldRange),
 }
 
 impl FlushWorker {
@@ -78,14 +93,16 @@ impl FlushWorker {
         metrics: FlushMetrics,
         cancel: Arc<AtomicBool>,
     ) -> Self {
+        log.attach(&catalog);
         Self {
+            probe: StoreProbe::new(catalog.objects().clone()),
             log,
             clock,
             catalog,
             options,
             metrics,
             cancel,
-            build_permit: Semaphore::new(1),
+            build_permit: Arc::new(Semaphore::new(1)),
             #[cfg(test)]
             step_hook: None,
         }
@@ -95,9 +112,12 @@ impl FlushWorker {
     /// have about `max_bytes`.
     ///
     /// # Errors
-    /// The first error of any step. The flush must then be repeated.
+    /// The first error that does not concern a single tenant and day. The flush must then be
+    /// repeated.
     pub(super) async fn flush_once(&self, through: Seq, max_bytes: u64) -> Result<FlushSummary, Error> {
         let after = self.log.flushed_through();
+        // Read after the checkpoint, so it lists all held lines up to there.
+        Box::pin(self.catalog.held_now()).await?;
         let log = Arc::clone(&self.log);
         let plan = blocking("fetching lines from the log", move || {
             let (batches, through) = log.read_batches(after, through, max_bytes)?;
@@ -109,15 +129,25 @@ impl FlushWorker {
         .await?;
         self.after_step(FlushStep::RangeRead).await?;
         let through = plan.through;
-        let mut summary = FlushSummary { through, ..FlushSummary::default() };
+        let mut summary = FlushSummary { through, groups: plan.groups.len() as u64, ..FlushSummary::default() };
+        let mut held = Vec::new();
         let groups = stream::iter(plan.groups).map(|group| self.flush_group(&plan.batches, Arc::new(group), through));
         let mut flushed = groups.buffer_unordered(MAX_CONCURRENT_GROUPS);
         // The first error cancels the other groups.
-        while let Some((blocks, lines)) = flushed.next().await.transpose()? {
-            summary.blocks += blocks;
-            summary.lines += lines;
+        while let Some(placed) = flushed.next().await.transpose()? {
+            match placed {
+                Placed::Listed(blocks) => {
+                    summary.blocks += blocks.len() as u64;
+                    summary.lines += blocks.iter().map(|block| block.lines).sum::<u64>();
+                }
+                Placed::Held(range) => held.push(range),
+            }
         }
         drop(flushed);
+        if !held.is_empty() {
+            summary.held = held.len() as u64;
+            Box::pin(self.catalog.hold(held)).await?;
+        }
         self.after_step(FlushStep::AllCommitted).await?;
         let log = Arc::clone(&self.log);
         blocking("remembering what is in blocks", move || {
@@ -128,66 +158,114 @@ impl FlushWorker {
         Ok(summary)
     }
 
-    /// Executes steps 2 to 4 for a tenant and day. Returns the number of added blocks and of their
-    /// lines.
+    /// Executes steps 2 to 4 for a tenant and day, or holds its lines.
     async fn flush_group(
         &self,
         batches: &Arc<[Arc<Batch>]>,
         group: Arc<DayGroup>,
         through: Seq,
-    ) -> Result<(u64, u64), Error> {
-        let log = self.log.id();
-        let mut covered = self.catalog.covered(&group.tenant, group.day, log).await?;
-        self.after_step(FlushStep::CoverageRead).await?;
+    ) -> Result<Placed, Error> {
+        let held = self.catalog.known_held().unwrap_or_default();
+        let last_held = held.last_of(&group.tenant, group.day, self.log.id());
+        let mut done = last_held.map_or(Seq::BEGINNING, |range| range.last);
+        let reason = match last_held.filter(|range| range.is_waiting()) {
+            Some(range) => range.reason.clone(),
+            None => match self.commit_group(batches, &group, through, &mut done).await {
+                Ok(blocks) => return Ok(Placed::Listed(blocks)),
+                Err(Trouble::Group(error)) => error.to_string(),
+                Err(Trouble::Flush(error)) => return Err(error),
+            },
+        };
+        let mut builder = BlockBuilder::new(self.log.id(), batches, &group, self.options, done, &self.cancel);
+        let mut blocks = Vec::new();
+        while let Some((rest, BuiltBlock { parts, summary })) = self.build(builder).await? {
+            builder = rest;
+            let block = BlockMeta::new(group.day, &summary, 0, self.clock.now());
+            Box::pin(self.catalog.objects().put(&names::held_block_path(block.id), parts)).await?;
+            blocks.push(block);
+            self.after_step(FlushStep::Uploaded).await?;
+        }
+        let accepted = |seq| {
+            let batch = batches.get(batches.partition_point(|batch| batch.seq < seq));
+            batch.map_or(Timestamp::MIN, |batch| batch.accepted_at)
+        };
+        Ok(HeldRange::new(&group.tenant, blocks, reason, accepted).map_or(Placed::Listed(Vec::new()), Placed::Held))
+    }
+
+    /// Adds the lines of a group to its manifest, and returns the new blocks. `done` is the last
+    /// batch whose lines are known to be in blocks; it is updated from the manifest.
+    async fn commit_group(
+        &self,
+        batches: &Arc<[Arc<Batch>]>,
+        group: &Arc<DayGroup>,
+        through: Seq,
+        done: &mut Seq,
+    ) -> Result<Vec<BlockMeta>, Trouble> {
+        let (log, tenant, day) = (self.log.id(), &group.tenant, group.day);
+        let (mut patience, manifest) = (self.probe.patience(), || names::manifest_path(tenant, day));
+        let mut covered = patience.wait(manifest, self.catalog.covered(tenant, day, log)).await?;
+        self.after_step(FlushStep::CoverageRead).await.map_err(Trouble::Flush)?;
         for _ in 0..MAX_COMMIT_ATTEMPTS {
-            if group.last <= covered {
-                return Ok((0, 0));
+            *done = covered.max(*done);
+            if group.last <= *done {
+                return Ok(Vec::new());
             }
-            let blocks = self.upload(batches, &group, covered).await?;
+            let blocks = self.upload(batches, group, *done, &mut patience).await?;
             let advance = Some(Advance { log, expected: covered, to: through });
             let change = Change { add: blocks, covered: advance, ..Change::default() };
-            match self.catalog.commit(&group.tenant, group.day, &change).await? {
+            match patience.wait(manifest, self.catalog.commit(tenant, day, &change)).await? {
                 Committed::Done => {
                     change.add.iter().for_each(|block| self.metrics.count_block(block));
-                    self.after_step(FlushStep::Committed).await?;
-                    return Ok((change.add.len() as u64, change.add.iter().map(|block| block.lines).sum()));
+                    self.after_step(FlushStep::Committed).await.map_err(Trouble::Flush)?;
+                    return Ok(change.add);
                 }
                 Committed::Stale(actual) => {
-                    self.delete_unlisted(&group, &change.add).await?;
+                    patience.wait(manifest, self.delete_unlisted(group, &change.add)).await?;
                     covered = actual;
                 }
                 // Only changes that remove blocks have this result.
-                Committed::Gone(_) => return Err(Error::Conflict),
+                Committed::Gone(_) => break,
             }
         }
-        Err(Error::Conflict)
+        let what = self.catalog.objects().url_of(&manifest());
+        Err(Trouble::Group(Error::Unavailable { what, reason: Error::Conflict.to_string() }))
     }
 
-    /// Builds and uploads the blocks of a group, one after the other.
+    /// Builds the blocks of a group and uploads them to its folder, one after the other.
     async fn upload(
         &self,
         batches: &Arc<[Arc<Batch>]>,
         group: &Arc<DayGroup>,
         covered: Seq,
-    ) -> Result<Vec<BlockMeta>, Error> {
+        patience: &mut Patience<'_>,
+    ) -> Result<Vec<BlockMeta>, Trouble> {
         let mut builder = BlockBuilder::new(self.log.id(), batches, group, self.options, covered, &self.cancel);
         let mut blocks = Vec::new();
-        loop {
-            // One block is built at a time: the other cores are for pushes and searches.
-            let permit = self.build_permit.acquire().await;
-            let built;
-            (builder, built) = blocking("building a block", move || {
-                let built = builder.next_block()?;
-                Ok((builder, built))
-            })
-            .await?;
-            drop(permit);
-            let Some(BuiltBlock { parts, summary }) = built else { return Ok(blocks) };
+        while let Some((rest, BuiltBlock { parts, summary })) = self.build(builder).await.map_err(Trouble::Flush)? {
+            builder = rest;
             let block = BlockMeta::new(group.day, &summary, 0, self.clock.now());
-            self.catalog.objects().put(&block.path(&group.tenant), parts).await?;
+            let path = block.path(&group.tenant);
+            patience.allow_upload(block.bytes);
+            patience.wait(|| path.clone(), self.catalog.objects().put(&path, parts)).await?;
             blocks.push(block);
-            self.after_step(FlushStep::Uploaded).await?;
+            self.after_step(FlushStep::Uploaded).await.map_err(Trouble::Flush)?;
         }
+        Ok(blocks)
+    }
+
+    /// Builds the next block, and returns it with the builder of the rest.
+    async fn build(&self, mut builder: BlockBuilder) -> Result<Option<(BlockBuilder, BuiltBlock)>, Error> {
+        if builder.is_done() {
+            return Ok(None);
+        }
+        // One block is built at a time: the other cores are for pushes and searches.
+        let permit = Arc::clone(&self.build_permit).acquire_owned().await;
+        blocking("building a block", move || {
+            let built = builder.next_block();
+            drop(permit);
+            Ok(built?.map(|built| (builder, built)))
+        })
+        .await
     }
 
     /// Deletes uploaded blocks whose commit lost against another change. Keeps blocks that the

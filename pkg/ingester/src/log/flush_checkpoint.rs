@@ -3,6 +3,9 @@
 //! The file is text: a title, the log's ID, the sequence number and a checksum. It is replaced as a
 //! whole. Its loss is harmless, because the flusher also reads the manifests of the catalog.
 //! Therefore it is not synced, and an invalid file counts as missing.
+//!
+//! The stored number stays before held lines. A release that does not know held blocks then flushes
+//! them from the log, as far as the log has them.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
@@ -20,6 +23,8 @@ pub(super) struct FlushCheckpoint {
     dir: PathBuf,
     log: LogId,
     seq: AtomicSeq,
+    /// Stored number, if the log was trimmed beyond it. Lines after it may be held.
+    pub(super) before_trimmed: Option<Seq>,
     write_lock: Mutex<()>,
 }
 
@@ -28,23 +33,24 @@ impl FlushCheckpoint {
     /// `max` is ignored.
     pub(super) fn open(dir: PathBuf, log: LogId, (min, max): (Seq, Seq)) -> Self {
         let text = std::fs::read_to_string(dir.join(FILE_NAME)).unwrap_or_default();
-        let seq = parse(&text, log).filter(|seq| *seq <= max).unwrap_or_default().max(min);
-        Self { dir, log, seq: AtomicSeq::new(seq), write_lock: Mutex::default() }
+        let stored = parse(&text, log).filter(|seq| *seq <= max).unwrap_or_default();
+        let before_trimmed = (stored < min).then_some(stored);
+        Self { dir, log, seq: AtomicSeq::new(stored.max(min)), before_trimmed, write_lock: Mutex::default() }
     }
 
     pub(super) fn get(&self) -> Seq {
         self.seq.load(Ordering::Acquire)
     }
 
-    /// Advances the checkpoint and stores it. Never moves it back.
-    pub(super) fn advance(&self, seq: Seq) {
+    /// Advances the checkpoint, and stores it up to `before_held`. Never moves it back.
+    pub(super) fn advance(&self, seq: Seq, before_held: Seq) {
         let _guard = self.write_lock.lock();
         if self.seq.fetch_max(seq, Ordering::AcqRel) >= seq {
             return;
         }
         let new = self.dir.join("covered.tmp");
-        let written =
-            std::fs::write(&new, print(seq, self.log)).and_then(|()| std::fs::rename(&new, self.dir.join(FILE_NAME)));
+        let written = std::fs::write(&new, print(seq.min(before_held), self.log))
+            .and_then(|()| std::fs::rename(&new, self.dir.join(FILE_NAME)));
         if let Err(error) = written {
             tracing::debug!(%error, "cannot remember up to where the log is in blocks");
         }
@@ -78,8 +84,8 @@ mod tests {
         let open = |log, max| FlushCheckpoint::open(dir.path().to_owned(), log, (Seq::new(2), Seq::new(max))).get();
         assert_eq!(open(log, 100), Seq::new(2));
         let checkpoint = FlushCheckpoint::open(dir.path().to_owned(), log, (Seq::new(2), Seq::new(100)));
-        checkpoint.advance(Seq::new(50));
-        checkpoint.advance(Seq::new(40));
+        checkpoint.advance(Seq::new(50), Seq::MAX);
+        checkpoint.advance(Seq::new(40), Seq::MAX);
         assert_eq!(checkpoint.get(), Seq::new(50));
         assert_eq!(open(log, 100), Seq::new(50));
         assert_eq!(open(log, 49), Seq::new(2), "a number that was never assigned");

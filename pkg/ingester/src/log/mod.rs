@@ -34,13 +34,14 @@ mod replica;
 mod stream_cache;
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use smallvec::SmallVec;
 use tailwater_model::{AtomicSeq, Clock, LogId, Seq, SeqRange, TenantId, Timestamp};
+use tailwater_store::catalog::Catalog;
 use tailwater_wire::log::{Gap, LogState};
 
 use self::accept_clock::AcceptClock;
@@ -110,6 +111,8 @@ pub(crate) struct ArrivalLog {
     is_replica: bool,
     /// Batches that only this replica has lost.
     lost_ranges: LostRanges,
+    /// Catalog that knows which flushed lines are held.
+    catalog: OnceLock<Arc<Catalog>>,
 }
 
 /// Totals of the batches that were evicted from memory.
@@ -175,6 +178,7 @@ impl ArrivalLog {
             disk,
             is_replica,
             lost_ranges: LostRanges::default(),
+            catalog: OnceLock::new(),
         }
     }
 
@@ -242,22 +246,30 @@ impl ArrivalLog {
         (head, result)
     }
 
-    /// Current positions of the log, and its position `age` ago.
+    /// Current positions of the log, and its position `age` ago. Held lines do not count as
+    /// flushed.
     pub(crate) fn log_state(&self, age: Option<Duration>) -> LogState {
         let now = self.clock.now();
-        let flushed_through = self.flushed_through();
+        let (checkpoint, flushed_through) = (self.flushed_through(), self.listed_through());
+        let held_since = self.held_since();
         let recent = self.recent.read();
         let watermark = self.accept_clock.lock().watermark(self.latest_watermark());
         let aged_through = age.map_or(recent.head, |age| {
             let time = now.saturating_sub(age);
             let later = recent.batches.partition_point(|batch| batch.accepted_at < time);
-            match later.checked_sub(1).and_then(|last| recent.batches.get(last)) {
+            let aged = match later.checked_sub(1).and_then(|last| recent.batches.get(last)) {
                 Some(last) => last.seq,
                 // Positions before the batches in memory are approximate.
                 None => self.disk.as_ref().map_or(Seq::BEGINNING, |disk| disk.backlog.lock().before(time)),
+            };
+            // The log has no times of flushed batches, but held ones must count as that old.
+            if held_since.is_some_and(|since| since < time) {
+                aged.max(flushed_through.next().min(recent.head))
+            } else {
+                aged
             }
         });
-        let complete_through = self.lost_ranges.complete_through(flushed_through, recent.head);
+        let complete_through = self.lost_ranges.complete_through(checkpoint, recent.head);
         LogState { head: recent.head, complete_through, aged_through, flushed_through, watermark }
     }
 

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use tailwater_model::{Seq, SeqRange, TenantId, Timestamp};
 use tailwater_store::Error;
+use tailwater_store::catalog::{Catalog, Held, HeldRange};
 use tailwater_store::entries::Entries;
 use tailwater_store::scan::{SegmentEntries, Unit};
 use tailwater_store::wal::{GapReason, Segment, WalItem};
@@ -61,10 +62,44 @@ pub(crate) struct LogSnapshot {
 }
 
 impl ArrivalLog {
-    /// The flush checkpoint: the catalog lists blocks with all batches up to it.
-    /// [`Seq::BEGINNING`] without a write-ahead log.
+    /// The flush checkpoint: the catalog lists blocks with all batches up to it, in manifests or as
+    /// held blocks. [`Seq::BEGINNING`] without a write-ahead log.
     pub(crate) fn flushed_through(&self) -> Seq {
         self.disk.as_ref().map_or(Seq::BEGINNING, |disk| disk.flush_checkpoint.get())
+    }
+
+    /// Sets the catalog that knows which lines are held. Only the first call has an effect.
+    pub(crate) fn attach(&self, catalog: &Arc<Catalog>) {
+        self.catalog.get_or_init(|| Arc::clone(catalog));
+    }
+
+    /// The held blocks of all logs, if their index has been read.
+    pub(crate) fn known_held(&self) -> Option<Arc<Held>> {
+        self.catalog.get()?.known_held()
+    }
+
+    /// The earliest lines of this log that are known to be held.
+    fn first_held(&self) -> Option<Arc<HeldRange>> {
+        self.known_held()?.first_of_log(self.id).cloned()
+    }
+
+    /// The position after which lines may be held, while the index has not been read yet.
+    fn maybe_held_after(&self) -> Option<Seq> {
+        let is_unknown = !self.is_replica && self.catalog.get()?.known_held().is_none();
+        self.disk.as_ref()?.flush_checkpoint.before_trimmed.filter(|_| is_unknown)
+    }
+
+    /// Last batch up to which manifests have all lines: the flush checkpoint, or the batch before
+    /// the first held line.
+    pub(crate) fn listed_through(&self) -> Seq {
+        // The index lists held lines before the checkpoint passes them, so it is read second.
+        let flushed_through = self.flushed_through();
+        flushed_through.min(self.before_held())
+    }
+
+    /// The batch before the first held line, or [`Seq::MAX`].
+    fn before_held(&self) -> Seq {
+        self.maybe_held_after().or_else(|| Some(self.first_held()?.first.previous())).unwrap_or(Seq::MAX)
     }
 
     /// Advances the flush checkpoint, at most to the head, and trims the write-ahead log. Never
@@ -72,7 +107,7 @@ impl ArrivalLog {
     pub(crate) fn set_flushed(&self, seq: Seq) {
         let Some(disk) = &self.disk else { return };
         let seq = seq.min(self.head());
-        disk.flush_checkpoint.advance(seq);
+        disk.flush_checkpoint.advance(seq, self.before_held());
         disk.backlog.lock().trim(seq);
         disk.wal.trim(seq);
     }
@@ -104,14 +139,21 @@ impl ArrivalLog {
         self.disk.as_ref().map_or(Ok(()), |disk| disk.wal.sync_up_to(seq))
     }
 
-    /// Time before which every accepted line is in a block.
+    /// Time before which every accepted line is in a block of a manifest.
     pub(crate) fn flushed_until(&self) -> Timestamp {
         // The watermark is issued first: batches that are added later are accepted after it.
         let watermark = {
             let _recent = self.recent.read();
             self.accept_clock.lock().watermark(self.clock.now())
         };
-        self.unflushed().oldest.map_or(watermark, |oldest| oldest.min(watermark))
+        let unflushed = self.unflushed().oldest;
+        [unflushed, self.held_since()].into_iter().flatten().fold(watermark, Timestamp::min)
+    }
+
+    /// Lower bound of the acceptance times of held lines, if there may be any.
+    pub(super) fn held_since(&self) -> Option<Timestamp> {
+        let unknown = self.maybe_held_after().map(|_| Timestamp::MIN);
+        unknown.or_else(|| Some(Timestamp(self.first_held()?.accepted)))
     }
 
     /// Reads the batches of all tenants after `after` and up to `through`, in order, until their

@@ -6,6 +6,7 @@
 //! then lists all blocks up to the boundary. Entries of blocks after it are skipped by position.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use tailwater_model::{LogId, Seq, SeqRange};
 use tailwater_store::block_reader::BlockReader;
@@ -29,6 +30,9 @@ pub(crate) struct TenantSource {
 impl TenantSource {
     /// The units of the log after `boundary`.
     ///
+    /// While lines are held, the caller's boundary must stay before them, because it may not know
+    /// held blocks. Batches that were trimmed beyond them are therefore read from blocks here.
+    ///
     /// # Errors
     /// [`LogError::Trimmed`]: batches after the boundary are only in blocks.
     fn log_units(&self, boundary: Seq, range: SeqRange, times: (i64, i64)) -> Result<Vec<Unit>, LogError> {
@@ -39,10 +43,21 @@ impl TenantSource {
             ReadBoundary::At(boundary),
         );
         // Without a write-ahead log, evicted batches are lost: blocks do not have them either.
-        if snapshot.boundary > boundary && self.log.is_durable() {
-            return Err(LogError::Trimmed { log: self.log.id(), through: snapshot.boundary });
+        if snapshot.boundary <= boundary || !self.log.is_durable() {
+            return Ok(snapshot.units);
         }
-        Ok(snapshot.units)
+        let Some(history) = self.history.as_ref().filter(|_| self.log.listed_through() < snapshot.boundary) else {
+            return Err(LogError::Trimmed { log: self.log.id(), through: snapshot.boundary });
+        };
+        let trimmed = SeqRange { after: range.after.max(boundary), through: range.through.min(snapshot.boundary) };
+        if trimmed.is_empty() {
+            return Ok(snapshot.units);
+        }
+        // The blocks of a replica were listed by another process.
+        let fresh_since = self.log.is_replica().then(Instant::now);
+        let mut units = history.units_of_log(&self.account.tenant, times, (self.log.id(), trimmed), fresh_since)?;
+        units.extend(snapshot.units);
+        Ok(units)
     }
 }
 

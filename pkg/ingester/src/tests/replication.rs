@@ -141,7 +141,8 @@ async fn memory_only_logs_cannot_be_replicated() {
 async fn replicated(data_dir: &DataDir, quorum: usize) -> Bench {
     let clock = Arc::new(ManualClock::new(Timestamp(NOW)));
     let replication = Replication { quorum, timeout: Duration::from_secs(5) };
-    let config = Config { log_memory_bytes: 64 << 20, wal: Some(data_dir.wal.clone()), replication, replicas: None };
+    let config =
+        Config { log_memory_bytes: 64 << 20, wal: Some(data_dir.wal.clone()), replication, ..Config::default() };
     let limits = Arc::new(Arc::new(no_limits()));
     let ingester =
         Ingester::open_on(Arc::clone(&data_dir.disk) as _, config, limits, Arc::<ManualClock>::clone(&clock));

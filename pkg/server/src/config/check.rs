@@ -136,7 +136,7 @@ pub(super) fn reason_without_effect(config: &Config, path: &str) -> Option<&'sta
         || path.starts_with("storage.")
         || path.starts_with("compactor.")
         || (path.starts_with("ingester.wal.") && path != "ingester.wal.enabled")
-        || matches!(path, "ingester.max_block_age" | "ingester.target_block_mb");
+        || matches!(path, "ingester.max_block_age" | "ingester.target_block_mb" | "ingester.max_held_mb");
     if cluster::applies_only_in_cluster(path) && !config.is_clustered() {
         return Some(
             "this process is alone: a cluster is on with memberlist.join_members, memberlist.bind_addr or a target",

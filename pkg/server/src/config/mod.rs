@@ -129,6 +129,8 @@ pub struct ServerConfig {
     pub log_level: String,
     /// `logfmt` or `json`.
     pub log_format: String,
+    /// False to report only the totals of all tenants in `/metrics`.
+    pub per_tenant_metrics: bool,
 }
 
 impl ServerConfig {
@@ -158,6 +160,9 @@ pub struct IngesterConfig {
     pub max_block_age: Duration,
     /// Size of the lines of a block in MiB.
     pub target_block_mb: u32,
+    /// Size in MiB of a tenant's blocks that wait for their manifests at which its pushes are
+    /// refused.
+    pub max_held_mb: u32,
     /// The arrival log on disk.
     pub wal: WalConfig,
     /// Longest time that a push waits for its replicas.
@@ -226,6 +231,7 @@ impl Default for Config {
                 graceful_shutdown_timeout: Duration::from_secs(30),
                 log_level: "info".to_owned(),
                 log_format: "logfmt".to_owned(),
+                per_tenant_metrics: true,
             },
             common: CommonConfig::default(),
             memberlist: MemberlistConfig::default(),
@@ -244,6 +250,7 @@ impl Default for Config {
                 max_chunk_age: Duration::from_secs(2 * 3600),
                 max_block_age: Duration::from_secs(30 * 60),
                 target_block_mb: 128,
+                max_held_mb: 1024,
                 wal: WalConfig::default(),
                 replication_timeout: Duration::from_secs(5),
                 copies_max_mb: 0,

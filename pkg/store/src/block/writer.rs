@@ -28,11 +28,13 @@ pub struct BlockOptions {
     pub page_bytes: usize,
     /// Compression level of zstd.
     pub level: i32,
+    /// Size of the lines in bytes below which structured metadata is not indexed.
+    pub min_indexed_bytes: u64,
 }
 
 impl Default for BlockOptions {
     fn default() -> Self {
-        Self { page_bytes: 256 << 10, level: 3 }
+        Self { page_bytes: 256 << 10, level: 3, min_indexed_bytes: 0 }
     }
 }
 
@@ -240,7 +242,9 @@ impl BlockWriter {
     pub fn finish(mut self) -> Result<BuiltBlock, Error> {
         self.finish_page();
         self.complete_part(1);
-        let Self { part_writer, mut parts, mut before, grams, index, streams, pages, logs, mut sizes, .. } = self;
+        let Self {
+            options, part_writer, mut parts, mut before, grams, mut index, streams, pages, logs, mut sizes, ..
+        } = self;
         let mut part_writer = part_writer?;
         let mut footer = Footer::new(streams, pages, logs);
         let mut add = |part: Vec<u8>| {
@@ -253,6 +257,9 @@ impl BlockWriter {
         };
         sizes.grams = grams.len() as u64;
         add(grams);
+        if footer.bytes < options.min_indexed_bytes {
+            index.omit_metadata();
+        }
         let index = index.finish(&footer.streams, &footer.pages)?;
         let mut section = Vec::new();
         if !index.section.is_empty() {

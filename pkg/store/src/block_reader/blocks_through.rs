@@ -18,7 +18,7 @@ use tailwater_wire::log::{
     SeriesRequest, StateRequest, Stats, StreamVolume, VolumeRequest,
 };
 
-use super::{BlockReader, BlockRef, BlockScope, Boundaries, boundary_of};
+use super::{BlockReader, BlockScope, Boundaries, boundary_of};
 use crate::deletes::Deletion;
 use crate::scan::{self, Cancel, EntrySource, Unit};
 
@@ -95,8 +95,7 @@ impl TenantBlocks {
                 .min()
                 .unwrap_or(Seq::BEGINNING)
         };
-        let mut listed: Vec<_> =
-            listed.iter().map(|meta| (first_batch(meta), BlockRef::from_meta(meta, tenant))).collect();
+        let mut listed: Vec<_> = listed.into_iter().map(|(meta, block)| (first_batch(&meta), block)).collect();
         listed.sort_by_key(|(first, _)| *first);
         let blocks = listed.into_iter().map(|(first, block)| {
             let unit = move |range| reader.block_unit(block.clone(), self.blocks.scope(range, false));

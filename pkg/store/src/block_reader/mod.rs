@@ -30,7 +30,7 @@ pub(crate) use self::block::{BlockPredicate, OpenBlock, PageSelection, Projectio
 use self::cache::PartCache;
 use self::metrics::ReaderMetrics;
 pub(crate) use self::parts::ScanCounters;
-use crate::catalog::{BatchRange, BlockMeta, Catalog};
+use crate::catalog::{BatchRange, BlockMeta, Catalog, names};
 use crate::deletes::{Deletes, Deletion};
 use crate::objects::Objects;
 use crate::scan::Unit;
@@ -82,12 +82,10 @@ impl BlockRef {
         let path = path.into();
         Self { key: xxhash_rust::xxh3::xxh3_128(path.as_bytes()), path, min, max, lines }
     }
-
-    /// Creates the reference of a block of a tenant.
-    fn from_meta(meta: &BlockMeta, tenant: &TenantId) -> Self {
-        Self::new(meta.path(tenant), (meta.min, meta.max), meta.lines)
-    }
 }
+
+/// Block of the catalog, with the reference to its object.
+type ListedBlock = (Arc<BlockMeta>, BlockRef);
 
 /// Read boundaries, sorted by log, one per log. Logs without a boundary are read entirely.
 pub(crate) type Boundaries = Arc<[(LogId, Seq)]>;
@@ -160,6 +158,12 @@ impl BlockReader {
         self.0.objects.read_outage()
     }
 
+    /// The catalog of the blocks.
+    #[must_use]
+    pub fn catalog(&self) -> &Arc<Catalog> {
+        &self.0.catalog
+    }
+
     /// Registers the metrics of the reader.
     pub fn register(&self, registry: &mut Registry) {
         self.0.metrics.register(registry);
@@ -186,6 +190,22 @@ impl BlockReader {
         self.units_in_scope(tenant, (first, last), &scope, None)
     }
 
+    /// Same as [`BlockReader::units`] for a range of one log alone. Manifests cached before
+    /// `fresh_since` are read again.
+    ///
+    /// # Errors
+    /// Same as [`BlockReader::units`].
+    pub fn units_of_log(
+        &self,
+        tenant: &TenantId,
+        times: (i64, i64),
+        (own_log, range): (LogId, SeqRange),
+        fresh_since: Option<Instant>,
+    ) -> Result<Vec<Unit>, LogError> {
+        let scope = BlockScope { own_log, range, other_logs: false, boundaries: Boundaries::default() };
+        self.units_in_scope(tenant, times, &scope, fresh_since)
+    }
+
     /// Same as [`BlockReader::units`] for any scope. Manifests cached before `fresh_since` are read
     /// again. Blocks the thread.
     ///
@@ -199,7 +219,7 @@ impl BlockReader {
         fresh_since: Option<Instant>,
     ) -> Result<Vec<Unit>, LogError> {
         let (list_blocks, mut units) = self.list_blocks(tenant, times, scope, fresh_since)?;
-        units.extend(self.blocks(list_blocks.iter().map(|meta| BlockRef::from_meta(meta, tenant)), scope));
+        units.extend(self.blocks(list_blocks.into_iter().map(|(_, block)| block), scope));
         Ok(units)
     }
 
@@ -211,7 +231,7 @@ impl BlockReader {
         (first, last): (i64, i64),
         scope: &BlockScope,
         fresh_since: Option<Instant>,
-    ) -> Result<(Vec<Arc<BlockMeta>>, Vec<Unit>), LogError> {
+    ) -> Result<(Vec<ListedBlock>, Vec<Unit>), LogError> {
         let found = self.0.runtime.block_on(self.0.catalog.blocks_since(tenant, first, last, fresh_since));
         let found = found.map_err(|e| LogError::Unavailable { log: scope.own_log, reason: e.to_string() })?;
         let mut lost = Vec::new();
@@ -220,9 +240,14 @@ impl BlockReader {
             self.log_damage(self.0.objects.url().as_str(), &error);
             lost.push(Unit::Lost(Arc::new(error)));
         }
-        let mut blocks = found.blocks;
-        blocks.retain(|meta| scope.overlaps(meta));
-        Ok((blocks, lost))
+        let blocks = found.blocks.into_iter().map(|meta| (meta, false));
+        let blocks = blocks.chain(found.held.into_iter().map(|meta| (meta, true)));
+        let blocks = blocks.filter(|(meta, _)| scope.overlaps(meta)).map(|(meta, is_held)| {
+            let path = if is_held { names::held_block_path(meta.id) } else { meta.path(tenant) };
+            let block = BlockRef::new(path, (meta.min, meta.max), meta.lines);
+            (meta, block)
+        });
+        Ok((blocks.collect(), lost))
     }
 
     /// Returns the active deletions of a tenant. Scans read them before [`BlockReader::units`].

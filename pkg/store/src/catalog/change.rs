@@ -1,6 +1,6 @@
 //! Changes of a day's blocks, as pure functions on manifests.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use tailwater_model::{LogId, Seq};
@@ -51,7 +51,7 @@ impl Change {
     /// Returns true if the manifest already includes this change. `tried`: an earlier attempt may
     /// have succeeded, and other changes may have followed.
     pub(super) fn is_in(&self, manifest: &Manifest, tried: bool) -> bool {
-        let listed: HashSet<_> = manifest.blocks.iter().map(|block| block.id).collect();
+        let listed = self.listed_in(manifest);
         let added = self.add.iter().all(|block| listed.contains(&block.id));
         let removed = !self.remove.iter().any(|id| listed.contains(id));
         match self.covered {
@@ -63,28 +63,38 @@ impl Change {
         }
     }
 
+    /// Returns the blocks of this change that a manifest lists.
+    fn listed_in(&self, manifest: &Manifest) -> HashSet<Ulid> {
+        let named: BTreeSet<_> = self.add.iter().map(|block| block.id).chain(self.remove.iter().copied()).collect();
+        manifest.blocks.iter().map(|block| block.id).filter(|id| named.contains(id)).collect()
+    }
+
     /// Returns the changed manifest, or the reason for a rejection.
     pub(super) fn apply(&self, manifest: &Manifest) -> Result<Manifest, Committed> {
-        let mut next = manifest.clone();
+        let mut covered = manifest.covered.clone();
         if let Some(Advance { log, expected, to }) = self.covered {
-            let actual = manifest.covered.get(&log).copied().unwrap_or_default();
+            let actual = covered.get(&log).copied().unwrap_or_default();
             if actual != expected {
                 return Err(Committed::Stale(actual));
             }
-            next.covered.insert(log, actual.max(to));
+            covered.insert(log, actual.max(to));
         }
-        let remove: HashSet<_> = self.remove.iter().copied().collect();
-        next.removed.retain(|block| !self.purge.contains(&block.id));
-        let removed = next.blocks.iter().filter(|block| remove.contains(&block.id));
-        let removed = removed.map(|b| RemovedBlock { id: b.id, min: b.min, max: b.max, at: self.removed_at });
-        next.removed.extend(removed);
-        next.blocks.retain(|block| !remove.contains(&block.id));
-        if manifest.blocks.len() - next.blocks.len() != remove.len() {
-            let listed: HashSet<_> = manifest.blocks.iter().map(|block| block.id).collect();
-            let gone = self.remove.iter().find(|id| !listed.contains(id));
-            return Err(Committed::Gone(gone.copied().unwrap_or_default()));
+        let mut listed = self.listed_in(manifest);
+        if let Some(gone) = self.remove.iter().find(|id| !listed.contains(id)) {
+            return Err(Committed::Gone(*gone));
         }
-        let mut listed: HashSet<_> = next.blocks.iter().map(|block| block.id).collect();
+        let (remove, purge): (BTreeSet<_>, BTreeSet<_>) = (self.remove.iter().collect(), self.purge.iter().collect());
+        let removed = manifest.removed.iter().filter(|block| !purge.contains(&block.id)).cloned().collect();
+        let mut next =
+            Manifest { covered, blocks: Vec::with_capacity(manifest.blocks.len() + self.add.len()), removed };
+        for block in &manifest.blocks {
+            if remove.contains(&block.id) {
+                listed.remove(&block.id);
+                next.removed.push(RemovedBlock { id: block.id, min: block.min, max: block.max, at: self.removed_at });
+            } else {
+                next.blocks.push(Arc::clone(block));
+            }
+        }
         let new = self.add.iter().filter(|block| listed.insert(block.id));
         next.blocks.extend(new.cloned().map(Arc::new));
         Ok(next)

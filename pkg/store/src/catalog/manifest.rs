@@ -7,20 +7,28 @@
 //! * No block is listed twice.
 //! * Every block lies within its day.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tailwater_model::{LogId, Seq, TenantId, Timestamp};
 use ulid::Ulid;
 
 use super::{Day, names};
+use crate::Error;
 use crate::block::BlockSummary;
 
-/// Version of both formats.
+/// Version of all formats of the catalog.
 pub const VERSION: u32 = 1;
+
+/// Approximate memory of a listed block with one log, in bytes.
+pub(super) const BLOCK_MEMORY: usize = 208;
+
+/// Approximate memory of an entry of `covered`, in bytes.
+const COVERED_MEMORY: usize = 32;
 
 /// Range of batches of an arrival log. A block contains the lines of its tenant and day from all of
 /// them.
@@ -142,6 +150,15 @@ pub struct Manifest {
 }
 
 impl Manifest {
+    /// Approximate memory in bytes.
+    pub(super) fn memory(&self) -> usize {
+        let further_logs: usize = self.blocks.iter().map(|block| block.logs.len().saturating_sub(1)).sum();
+        self.blocks.len() * BLOCK_MEMORY
+            + further_logs * size_of::<BatchRange>()
+            + size_of_val(self.removed.as_slice())
+            + self.covered.len() * COVERED_MEMORY
+    }
+
     /// Returns true if a block is listed, or was removed and its object is not deleted yet.
     #[must_use]
     pub fn knows(&self, id: Ulid) -> bool {
@@ -153,11 +170,18 @@ impl Manifest {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Days(pub BTreeSet<Day>);
 
+impl Days {
+    /// Approximate memory in bytes. The nodes of the set are about half full.
+    pub(super) fn memory(&self) -> usize {
+        self.0.len() * size_of::<Day>() * 3
+    }
+}
+
 /// Tenant and day of an object, verified when it is read. Tenants whose IDs differ only in case
 /// share a folder on case-insensitive file systems.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct DocumentKey<'a> {
-    pub(super) tenant: &'a TenantId,
+    pub(super) tenant: &'a str,
     /// Day of a manifest; `None` for `tenant.json`.
     pub(super) day: Option<Day>,
 }
@@ -172,9 +196,6 @@ pub(super) trait Document: Default + Send + Sync + 'static {
 
     /// Serialises the object. `change` makes its content unique.
     fn to_bytes(&self, key: DocumentKey<'_>, change: Ulid) -> Bytes;
-
-    /// Weight in the cache, in blocks.
-    fn weight(&self) -> usize;
 }
 
 /// Reason why an object cannot be used.
@@ -183,14 +204,16 @@ pub(super) enum DocumentError {
     /// The object is corrupt.
     Damaged(String),
     /// The object has another version, or belongs to another tenant or day. It must not be
-    /// replaced.
+    /// replaced. The text continues a sentence that begins with the object's name.
     Foreign(String),
 }
 
 impl DocumentError {
-    pub(super) fn into_text(self) -> String {
+    /// Converts to the error of the object at this URL.
+    pub(super) fn into_error(self, what: String) -> Error {
         match self {
-            Self::Damaged(text) | Self::Foreign(text) => text,
+            Self::Damaged(reason) => Error::Corrupt { what, reason },
+            Self::Foreign(reason) => Error::Foreign { what, reason },
         }
     }
 }
@@ -200,18 +223,25 @@ struct AnyVersion {
     version: u32,
 }
 
-fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DocumentError> {
-    let damaged = |error: serde_json::Error| DocumentError::Damaged(error.to_string());
-    let AnyVersion { version } = serde_json::from_slice(bytes).map_err(damaged)?;
-    if version != VERSION {
-        return Err(DocumentError::Foreign(format!("it is of version {version}, this process knows {VERSION}")));
+/// Parses an object of the known version. A valid one is parsed only once.
+pub(super) fn read<T: DeserializeOwned>(bytes: &[u8], version: impl Fn(&T) -> u32) -> Result<T, DocumentError> {
+    let parsed = serde_json::from_slice(bytes);
+    let version = match &parsed {
+        Ok(json) => version(json),
+        Err(_) => serde_json::from_slice(bytes).map_or(VERSION, |AnyVersion { version }| version),
+    };
+    match version {
+        VERSION => parsed.map_err(|error| DocumentError::Damaged(error.to_string())),
+        0 => Err(DocumentError::Foreign(format!("is of version 0; this process knows version {VERSION}"))),
+        _ => Err(DocumentError::Foreign(format!(
+            "is of a newer version ({version}) than this process knows ({VERSION}); upgrade this process"
+        ))),
     }
-    serde_json::from_slice(bytes).map_err(damaged)
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ManifestJson {
+struct ManifestJson<'a> {
     version: u32,
     tenant: String,
     day: Day,
@@ -219,35 +249,37 @@ struct ManifestJson {
     change: Ulid,
     covered: BTreeMap<String, Seq>,
     #[serde(serialize_with = "serialize_shared", deserialize_with = "deserialize_shared")]
-    blocks: Vec<Arc<BlockMeta>>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    removed: Vec<RemovedBlock>,
+    blocks: Cow<'a, [Arc<BlockMeta>]>,
+    #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
+    removed: Cow<'a, [RemovedBlock]>,
 }
 
 #[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 struct DaysJson {
     version: u32,
     tenant: String,
     #[serde(with = "text")]
     change: Ulid,
     days: BTreeSet<Day>,
+    /// Unknown fields. Unlike damage, they keep the object from being made again.
+    #[serde(flatten, skip_serializing)]
+    unknown: BTreeMap<String, IgnoredAny>,
 }
 
 fn check_tenant(found: &str, key: DocumentKey<'_>) -> Result<(), DocumentError> {
-    if found != key.tenant.as_str() {
-        return Err(DocumentError::Foreign(format!("it is of tenant {found}")));
+    if found != key.tenant {
+        return Err(DocumentError::Foreign(format!("belongs to tenant {found}")));
     }
     Ok(())
 }
 
 impl Document for Manifest {
     fn parse(bytes: &[u8], key: DocumentKey<'_>) -> Result<Self, DocumentError> {
-        let json: ManifestJson = read(bytes)?;
+        let json = read(bytes, |json: &ManifestJson<'static>| json.version)?;
         check_tenant(&json.tenant, key)?;
         let day = key.day.unwrap_or(json.day);
         if json.day != day {
-            return Err(DocumentError::Foreign(format!("it is of {}", json.day)));
+            return Err(DocumentError::Foreign(format!("belongs to day {}", json.day)));
         }
         if let Some(fault) = json.blocks.iter().find_map(|block| block.fault(day)) {
             return Err(DocumentError::Damaged(fault));
@@ -260,7 +292,11 @@ impl Document for Manifest {
             Ok(log) => Ok((log, seq)),
             Err(_) => Err(DocumentError::Damaged(format!("'{log}' is no log id"))),
         });
-        Ok(Self { covered: covered.collect::<Result<_, _>>()?, blocks: json.blocks, removed: json.removed })
+        Ok(Self {
+            covered: covered.collect::<Result<_, _>>()?,
+            blocks: json.blocks.into_owned(),
+            removed: json.removed.into_owned(),
+        })
     }
 
     fn to_bytes(&self, key: DocumentKey<'_>, change: Ulid) -> Bytes {
@@ -270,44 +306,42 @@ impl Document for Manifest {
             day: key.day.unwrap_or(Day::MIN),
             change,
             covered: self.covered.iter().map(|(log, seq)| (log.to_string(), *seq)).collect(),
-            blocks: self.blocks.clone(),
-            removed: self.removed.clone(),
+            blocks: Cow::Borrowed(&self.blocks),
+            removed: Cow::Borrowed(&self.removed),
         };
         Bytes::from(serde_json::to_vec(&json).expect("plain data with text keys is always JSON"))
-    }
-
-    fn weight(&self) -> usize {
-        1 + self.blocks.len() + self.removed.len() / 4
     }
 }
 
 impl Document for Days {
     fn parse(bytes: &[u8], key: DocumentKey<'_>) -> Result<Self, DocumentError> {
-        let json: DaysJson = read(bytes)?;
+        let json = read(bytes, |json: &DaysJson| json.version)?;
+        if let Some(field) = json.unknown.keys().next() {
+            return Err(DocumentError::Foreign(format!("is of a newer version: it has the field {field:?}")));
+        }
         check_tenant(&json.tenant, key)?;
         Ok(Self(json.days))
     }
 
     fn to_bytes(&self, key: DocumentKey<'_>, change: Ulid) -> Bytes {
         let tenant = key.tenant.to_string();
-        let json = DaysJson { version: VERSION, tenant, change, days: self.0.clone() };
+        let json = DaysJson { version: VERSION, tenant, change, days: self.0.clone(), unknown: BTreeMap::new() };
         Bytes::from(serde_json::to_vec(&json).expect("plain data is always JSON"))
-    }
-
-    fn weight(&self) -> usize {
-        1 + self.0.len() / 16
     }
 }
 
 /// Serialises IDs as text.
-mod text {
+pub(super) mod text {
     use super::{Deserialize, Deserializer, Serializer};
 
-    pub(super) fn serialize<T: std::fmt::Display, S: Serializer>(id: &T, serializer: S) -> Result<S::Ok, S::Error> {
+    pub(in crate::catalog) fn serialize<T: std::fmt::Display, S: Serializer>(
+        id: &T,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
         serializer.collect_str(id)
     }
 
-    pub(super) fn deserialize<'de, T, D>(deserializer: D) -> Result<T, D::Error>
+    pub(in crate::catalog) fn deserialize<'de, T, D>(deserializer: D) -> Result<T, D::Error>
     where
         T: super::TextId,
         D: Deserializer<'de>,
@@ -318,13 +352,19 @@ mod text {
 }
 
 /// IDs with a text form.
-trait TextId: Sized {
+pub(super) trait TextId: Sized {
     fn from_text(text: &str) -> Option<Self>;
 }
 
 impl TextId for Ulid {
     fn from_text(text: &str) -> Option<Self> {
         Self::from_string(text).ok()
+    }
+}
+
+impl TextId for TenantId {
+    fn from_text(text: &str) -> Option<Self> {
+        Self::parse(text).ok()
     }
 }
 
@@ -338,7 +378,7 @@ fn serialize_shared<S: Serializer>(blocks: &[Arc<BlockMeta>], serializer: S) -> 
     serializer.collect_seq(blocks.iter().map(Arc::as_ref))
 }
 
-fn deserialize_shared<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Arc<BlockMeta>>, D::Error> {
+fn deserialize_shared<'de, 'a, D: Deserializer<'de>>(deserializer: D) -> Result<Cow<'a, [Arc<BlockMeta>]>, D::Error> {
     Ok(Vec::<BlockMeta>::deserialize(deserializer)?.into_iter().map(Arc::new).collect())
 }
 
@@ -371,7 +411,7 @@ mod tests {
     #[test]
     fn manifest_has_documented_json() {
         let (tenant, day) = (tenant(), Day::from_nanos(-1));
-        let key = DocumentKey { tenant: &tenant, day: Some(day) };
+        let key = DocumentKey { tenant: tenant.as_str(), day: Some(day) };
         let manifest = Manifest {
             covered: BTreeMap::from([(LogId::from_u128(5), Seq::new(9))]),
             blocks: vec![Arc::new(block(1, day))],
@@ -416,7 +456,7 @@ mod tests {
     #[test]
     fn tenant_days_have_documented_json() {
         let tenant = tenant();
-        let key = DocumentKey { tenant: &tenant, day: None };
+        let key = DocumentKey { tenant: tenant.as_str(), day: None };
         let days = Days(BTreeSet::from([Day::from_nanos(0), Day::from_nanos(-1)]));
         let bytes = days.to_bytes(key, Ulid(2));
         assert_eq!(
@@ -430,7 +470,7 @@ mod tests {
         #[test]
         fn arbitrary_documents_are_refused(bytes: Vec<u8>, text in r#"[\[\]{}":,0-9a-z]{0,80}"#) {
             let tenant = tenant();
-            let key = DocumentKey { tenant: &tenant, day: Some(Day::from_nanos(0)) };
+            let key = DocumentKey { tenant: tenant.as_str(), day: Some(Day::from_nanos(0)) };
             prop_assert!(Manifest::parse(&bytes, key).is_err());
             prop_assert!(Manifest::parse(text.as_bytes(), key).is_err());
             prop_assert!(Days::parse(text.as_bytes(), key).is_err());

@@ -21,6 +21,9 @@ use super::manifest::{Document, DocumentError, DocumentKey};
 use crate::Error;
 use crate::objects::{Objects, PutOutcome, ReadOutcome, Version};
 
+/// Approximate memory of a slot with its keys, its version and an empty document, in bytes.
+pub(super) const SLOT_MEMORY: usize = 768;
+
 /// Content of an object, parsed.
 #[derive(Debug)]
 pub(super) struct CachedDocument<T> {
@@ -56,6 +59,10 @@ pub(super) enum Fetched<T> {
 }
 
 impl<T: Document> ManifestSlot<T> {
+    pub(super) fn new() -> Self {
+        Self { cached: Mutex::new(None), lock: tokio::sync::Mutex::default() }
+    }
+
     /// Returns the cached content.
     pub(super) fn cached(&self) -> Option<CachedDocument<T>> {
         self.cached.lock().clone()
@@ -140,9 +147,7 @@ impl<T: Document> Drop for InvalidateOnDrop<'_, T> {
 #[derive(Debug)]
 pub(super) struct ManifestCache<K, T> {
     entries: Mutex<SlotTable<K, T>>,
-    /// Maximum number of slots.
-    max_slots: usize,
-    /// Maximum total weight of the cached contents.
+    /// Maximum memory of the slots and their contents, in bytes.
     max_weight: usize,
 }
 
@@ -163,9 +168,9 @@ struct SlotEntry<T> {
 }
 
 impl<K: Clone + Eq + Hash, T: Document> ManifestCache<K, T> {
-    pub(super) fn new(max_slots: usize, max_weight: usize) -> Self {
+    pub(super) fn new(max_weight: usize) -> Self {
         let entries = SlotTable { by_key: HashMap::new(), by_use: BTreeMap::new(), uses: 0, weight: 0 };
-        Self { entries: Mutex::new(entries), max_slots, max_weight }
+        Self { entries: Mutex::new(entries), max_weight }
     }
 
     /// Returns the slot of an object, creating it if missing.
@@ -179,29 +184,30 @@ impl<K: Clone + Eq + Hash, T: Document> ManifestCache<K, T> {
             entry.used = used;
             Arc::clone(&entry.slot)
         } else {
-            let slot = Arc::new(ManifestSlot { cached: Mutex::new(None), lock: tokio::sync::Mutex::default() });
-            let entry = SlotEntry { slot: Arc::clone(&slot), used, weight: 1 };
+            let slot = Arc::new(ManifestSlot::new());
+            let entry = SlotEntry { slot: Arc::clone(&slot), used, weight: SLOT_MEMORY };
             entries.by_key.insert(key.clone(), entry);
-            entries.weight += 1;
+            entries.weight += SLOT_MEMORY;
             slot
         };
         entries.by_use.insert(used, key.clone());
-        entries.evict(self.max_slots, self.max_weight);
+        entries.evict(self.max_weight);
         slot
     }
 
-    /// Updates the weight of a slot.
-    pub(super) fn set_weight(&self, key: &K, weight: usize) {
+    /// Updates the memory of a slot's content, in bytes.
+    pub(super) fn set_weight(&self, key: &K, content: usize) {
+        let weight = SLOT_MEMORY + content;
         let mut entries = self.entries.lock();
         let entries = &mut *entries;
         if let Some(entry) = entries.by_key.get_mut(key) {
             entries.weight = entries.weight - entry.weight + weight;
             entry.weight = weight;
         }
-        entries.evict(self.max_slots, self.max_weight);
+        entries.evict(self.max_weight);
     }
 
-    /// Number of slots and their total weight.
+    /// Number of slots and their memory in bytes.
     pub(super) fn size(&self) -> (usize, usize) {
         let entries = self.entries.lock();
         (entries.by_key.len(), entries.weight)
@@ -211,9 +217,9 @@ impl<K: Clone + Eq + Hash, T: Document> ManifestCache<K, T> {
 impl<K: Clone + Eq + Hash, T> SlotTable<K, T> {
     /// Evicts the least recently used slots. Slots in use stay. No new use can start meanwhile,
     /// because the lock on the table is held.
-    fn evict(&mut self, max_slots: usize, max_weight: usize) {
+    fn evict(&mut self, max_weight: usize) {
         let mut skipped = 0;
-        while self.by_key.len() > max_slots || self.weight > max_weight {
+        while self.weight > max_weight {
             let Some((used, key)) = self.by_use.iter().nth(skipped).map(|(used, key)| (*used, key.clone())) else {
                 return;
             };
@@ -237,19 +243,19 @@ mod tests {
 
     #[test]
     fn eviction_is_lru_and_keeps_slots_in_use() {
-        let slots: ManifestCache<u32, Days> = ManifestCache::new(3, 100);
+        let slots: ManifestCache<u32, Days> = ManifestCache::new(3 * SLOT_MEMORY + 100);
         let first = slots.slot(&1);
         for key in 2..10 {
             drop(slots.slot(&key));
         }
-        assert_eq!(slots.size(), (3, 3));
+        assert_eq!(slots.size(), (3, 3 * SLOT_MEMORY));
         assert!(Arc::ptr_eq(&first, &slots.slot(&1)));
         drop(first);
         slots.set_weight(&1, 50);
-        assert_eq!(slots.size(), (3, 52));
+        assert_eq!(slots.size(), (3, 3 * SLOT_MEMORY + 50));
         let ninth = slots.slot(&9);
-        slots.set_weight(&9, 60);
-        assert_eq!(slots.size(), (1, 60));
+        slots.set_weight(&9, 2 * SLOT_MEMORY);
+        assert_eq!(slots.size(), (1, 3 * SLOT_MEMORY));
         drop(ninth);
         let all: Vec<_> = (20..30).map(|key| slots.slot(&key)).collect();
         assert_eq!(slots.size().0, 10);

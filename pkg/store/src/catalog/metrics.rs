@@ -9,6 +9,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
+use super::manifest::BLOCK_MEMORY;
+use super::manifest_cache::SLOT_MEMORY;
 use super::{Catalog, Committed};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -55,14 +57,23 @@ pub(super) struct CacheSizes(pub(super) Arc<Catalog>);
 impl Collector for CacheSizes {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let (days, weight) = self.0.days.size();
-        let (tenants, _) = self.0.tenants.size();
+        let (tenants, tenants_weight) = self.0.tenants.size();
         let mut gauge = |name, help, value: usize| {
             let gauge = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
             let metric = encoder.encode_descriptor(name, help, None, gauge.metric_type())?;
             gauge.encode(metric)
         };
         gauge("tailwater_catalog_cached_days", "Days whose manifests are in memory", days)?;
-        gauge("tailwater_catalog_cached_blocks", "Blocks in them, about", weight.saturating_sub(days))?;
+        gauge(
+            "tailwater_catalog_cached_blocks",
+            "Blocks in them, about",
+            weight.saturating_sub(days * SLOT_MEMORY) / BLOCK_MEMORY,
+        )?;
+        gauge(
+            "tailwater_catalog_cached_bytes",
+            "Memory of cached manifests and lists of days, about",
+            weight + tenants_weight,
+        )?;
         gauge("tailwater_catalog_cached_tenants", "Tenants whose days are in memory", tenants)
     }
 }

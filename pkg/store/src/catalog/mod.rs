@@ -5,8 +5,8 @@
 //! days. Both change only by compare-and-swap. docs/formats/catalog.md specifies them.
 //!
 //! Invariants:
-//! * A block is in the catalog if and only if a manifest lists it. Other objects are garbage, or
-//!   about to be listed.
+//! * A block is in the catalog if and only if a manifest lists it, or the index of [`held`] blocks.
+//!   Other objects are garbage, or about to be listed.
 //! * A day is in `tenant.json` before its manifest lists a block. Queries therefore find all days
 //!   without listing the storage. Only [`Catalog::load`] and the compactor list it.
 //! * A change is atomic: it adds blocks, removes blocks and advances `covered` in one replacement.
@@ -16,10 +16,10 @@
 //!   line is added twice. After a crash the flusher reads [`Catalog::covered`], skips batches up to
 //!   it, and expects that value.
 //! * With several writers ([`Refresh::Shared`]) the age of what a query sees is bounded. Changes
-//!   are decided on current data.
+//!   take effect only on current data.
 //! * A day that is dropped while a block is added stays listed or returns. The dropping side checks
 //!   the manifest again after removing the day from the list. The adding side checks the list again
-//!   after changing the manifest.
+//!   after changing the manifest, unless the day is too recent to be dropped.
 //! * Every replacement has a new `change` ID, so no content ever recurs, and a write whose response
 //!   was lost is recognised.
 //!
@@ -30,46 +30,58 @@
 //! blocks that were to be added, no attempt to add them may be under way either. The compactor does
 //! this after some time.
 //!
-//! Memory: days and tenants are cached within [`MAX_CACHED_DAYS`], [`MAX_CACHED_BLOCKS`] and
-//! [`MAX_CACHED_TENANTS`]. Evicted ones are read again.
+//! Memory: manifests are cached within [`MAX_CACHED_MANIFEST_BYTES`], the days of tenants within
+//! [`MAX_CACHED_TENANT_BYTES`]. Evicted ones are read again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::stream::{StreamExt, iter};
+use parking_lot::RwLock;
 use prometheus_client::registry::Registry;
-use tailwater_model::{Backoff, LogId, Seq, TenantId};
+use tailwater_model::{Backoff, Clock, LogId, Seq, SystemClock, TenantId, Timestamp};
 
-use crate::Error;
-use crate::objects::{Objects, Version};
+use crate::objects::Objects;
+use crate::{Error, ErrorKind};
 
 mod change;
 mod day;
+mod held;
+mod load;
 mod manifest;
 mod manifest_cache;
 mod metrics;
 pub mod names;
+mod release;
 #[cfg(test)]
 mod tests;
 
 pub use change::{Advance, Change, Committed};
 pub use day::{Day, DayError};
+pub use held::{Held, HeldRange, HeldSize};
+pub use load::LoadSummary;
 pub use manifest::{BatchRange, BlockMeta, Days, Manifest, RemovedBlock, VERSION};
+pub use release::Released;
 
 use manifest::{Document, DocumentError, DocumentKey};
 use manifest_cache::{CachedDocument, Fetched, ManifestCache, ManifestSlot};
 use metrics::CatalogMetrics;
 
-/// Maximum number of days whose manifests are cached.
-pub const MAX_CACHED_DAYS: usize = 4096;
+/// Maximum memory of cached manifests in bytes: 30,000 manifests of 17 blocks each.
+pub const MAX_CACHED_MANIFEST_BYTES: usize = 128 << 20;
 
-/// Maximum number of blocks in cached manifests, of about 300 bytes each.
-pub const MAX_CACHED_BLOCKS: usize = 200_000;
+/// Maximum memory of the cached days of tenants in bytes: 30,000 tenants with 30 days each.
+pub const MAX_CACHED_TENANT_BYTES: usize = 32 << 20;
 
-/// Maximum number of tenants whose days are cached, including tenants without any.
-pub const MAX_CACHED_TENANTS: usize = 10_000;
+/// Maximum age of a cached manifest that a change tries first if other processes write too. A
+/// failed attempt costs more requests than a read.
+const MAX_OPTIMISTIC_AGE: Duration = Duration::from_secs(5);
+
+/// Time after its end during which no process drops a day. The compactor waits 14 days, so clocks
+/// may differ by many days.
+const RECENT_DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Maximum number of objects that one call reads concurrently.
 const MAX_CONCURRENT_READS: usize = 16;
@@ -111,6 +123,9 @@ pub struct Catalog {
     refresh: Refresh,
     tenants: ManifestCache<TenantId, Days>,
     days: ManifestCache<(TenantId, Day), Manifest>,
+    held: ManifestSlot<Held>,
+    /// Last content of `held`. It outlasts writes whose outcome is unknown.
+    known_held: RwLock<Option<Arc<Held>>>,
     metrics: CatalogMetrics,
 }
 
@@ -119,21 +134,26 @@ pub struct Catalog {
 pub struct FoundBlocks {
     /// The blocks.
     pub blocks: Vec<Arc<BlockMeta>>,
-    /// [`Error::Corrupt`] for each catalog object that could not be read. Its blocks are missing.
+    /// Blocks that wait for their manifest, stored at [`names::held_block_path`].
+    pub held: Vec<Arc<BlockMeta>>,
+    /// An error of the kind [`ErrorKind::Corrupt`] for each catalog object that could not be read.
+    /// Its blocks are missing.
     pub corrupt: Vec<Error>,
 }
 
-/// Result of [`Catalog::load`].
-#[derive(Debug, Default)]
-pub struct LoadSummary {
-    /// Number of tenants.
-    pub tenants: usize,
-    /// Number of days of all tenants.
-    pub days: usize,
-    /// Number of days that were missing in `tenant.json` and have been added.
-    pub repaired: usize,
-    /// [`Error::Corrupt`] for each tenant whose days could not be read.
-    pub corrupt: Vec<Error>,
+impl FoundBlocks {
+    /// Returns an object that was read, or notes why it is unreadable.
+    fn note<T>(&mut self, read: Result<T, Error>) -> Option<T> {
+        read.map_err(|error| self.corrupt.push(error)).ok()
+    }
+}
+
+/// Separates errors that end a search, the outer ones, from those of one unreadable object.
+async fn readable<T>(read: impl Future<Output = Result<T, Error>>) -> Result<Result<T, Error>, Error> {
+    match Box::pin(read).await {
+        Err(error) if error.kind() != ErrorKind::Corrupt => Err(error),
+        read => Ok(read),
+    }
 }
 
 impl Catalog {
@@ -143,8 +163,10 @@ impl Catalog {
         Self {
             objects,
             refresh,
-            tenants: ManifestCache::new(MAX_CACHED_TENANTS, MAX_CACHED_TENANTS.saturating_mul(8)),
-            days: ManifestCache::new(MAX_CACHED_DAYS, MAX_CACHED_BLOCKS),
+            tenants: ManifestCache::new(MAX_CACHED_TENANT_BYTES),
+            days: ManifestCache::new(MAX_CACHED_MANIFEST_BYTES),
+            held: ManifestSlot::new(),
+            known_held: RwLock::default(),
             metrics: CatalogMetrics::default(),
         }
     }
@@ -167,54 +189,6 @@ impl Catalog {
         registry.register_collector(Box::new(metrics::CacheSizes(Arc::clone(self))));
     }
 
-    /// Reads the days of all tenants at startup. Adds days to `tenant.json` that have a folder but
-    /// are not listed, because the file was lost, corrupted or restored.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`].
-    pub async fn load(&self) -> Result<LoadSummary, Error> {
-        let mut loaded = LoadSummary::default();
-        let mut tenants = iter(self.tenants().await?)
-            .map(|tenant| async move {
-                let days = self.load_tenant(&tenant).await;
-                (tenant, days)
-            })
-            .buffer_unordered(MAX_CONCURRENT_READS);
-        while let Some((tenant, days)) = tenants.next().await {
-            match days {
-                Ok((days, repaired)) => {
-                    loaded.tenants += 1;
-                    loaded.days += days;
-                    loaded.repaired += repaired;
-                    if repaired > 0 {
-                        tracing::warn!(%tenant, days = repaired, "the list of days lacked some that are in storage");
-                    }
-                }
-                Err(error @ Error::Corrupt { .. }) => loaded.corrupt.push(error),
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(loaded)
-    }
-
-    /// Returns the number of days of a tenant, and how many of them were added to its list.
-    async fn load_tenant(&self, tenant: &TenantId) -> Result<(usize, usize), Error> {
-        let stored = self.stored_days(tenant).await?;
-        let (listed, is_valid) = match self.read_days(tenant, Freshness::Now).await {
-            Ok(days) => (days.0.clone(), true),
-            // It is repaired below if possible.
-            Err(Error::Corrupt { .. }) if !self.objects.read_only() => (BTreeSet::new(), false),
-            Err(error) => return Err(error),
-        };
-        let missing: BTreeSet<_> = stored.difference(&listed).copied().collect();
-        let all = listed.len() + missing.len();
-        if (missing.is_empty() && is_valid) || self.objects.read_only() {
-            return Ok((all, 0));
-        }
-        self.list_days(tenant, &missing).await?;
-        Ok((all, missing.len()))
-    }
-
     /// Lists all tenants by listing the storage. For startup, the compactor and commands.
     ///
     /// # Errors
@@ -227,7 +201,7 @@ impl Catalog {
     /// Returns the days in which a tenant has or had blocks.
     ///
     /// # Errors
-    /// [`Error::Unavailable`], [`Error::Corrupt`].
+    /// [`Error::Unavailable`], [`Error::Corrupt`], [`Error::Foreign`].
     pub async fn days(&self, tenant: &TenantId) -> Result<Arc<Days>, Error> {
         self.read_days(tenant, Freshness::Cached).await
     }
@@ -235,7 +209,7 @@ impl Catalog {
     /// As [`Self::days`], but never from the cache.
     ///
     /// # Errors
-    /// [`Error::Unavailable`], [`Error::Corrupt`].
+    /// [`Error::Unavailable`], [`Error::Corrupt`], [`Error::Foreign`].
     pub async fn days_now(&self, tenant: &TenantId) -> Result<Arc<Days>, Error> {
         self.read_days(tenant, Freshness::Now).await
     }
@@ -243,7 +217,7 @@ impl Catalog {
     /// Returns the manifest of a day.
     ///
     /// # Errors
-    /// [`Error::Unavailable`], [`Error::Corrupt`].
+    /// [`Error::Unavailable`], [`Error::Corrupt`], [`Error::Foreign`].
     pub async fn manifest(&self, tenant: &TenantId, day: Day) -> Result<Arc<Manifest>, Error> {
         self.read_manifest(tenant, day, Freshness::Cached).await
     }
@@ -251,18 +225,18 @@ impl Catalog {
     /// As [`Self::manifest`], but never from the cache.
     ///
     /// # Errors
-    /// [`Error::Unavailable`], [`Error::Corrupt`].
+    /// [`Error::Unavailable`], [`Error::Corrupt`], [`Error::Foreign`].
     pub async fn manifest_now(&self, tenant: &TenantId, day: Day) -> Result<Arc<Manifest>, Error> {
         self.read_manifest(tenant, day, Freshness::Now).await
     }
 
     /// Returns the last batch of a log whose lines of that day are or were in blocks; 0 if none.
-    /// Never from the cache.
+    /// From the cache only if this process is the only writer.
     ///
     /// # Errors
-    /// [`Error::Unavailable`], [`Error::Corrupt`].
+    /// [`Error::Unavailable`], [`Error::Corrupt`], [`Error::Foreign`].
     pub async fn covered(&self, tenant: &TenantId, day: Day, log: LogId) -> Result<Seq, Error> {
-        let manifest = self.manifest_now(tenant, day).await?;
+        let manifest = self.read_manifest(tenant, day, Freshness::Since(Instant::now())).await?;
         Ok(manifest.covered.get(&log).copied().unwrap_or_default())
     }
 
@@ -288,32 +262,32 @@ impl Catalog {
         end: i64,
         since: Option<Instant>,
     ) -> Result<FoundBlocks, Error> {
-        let freshness = since.map_or(Freshness::Cached, Freshness::Since);
+        let mut freshness = since.map_or(Freshness::Cached, Freshness::Since);
         let mut found = FoundBlocks::default();
         if start > end {
             return Ok(found);
         }
-        let days = match self.read_days(tenant, freshness).await {
-            Ok(days) => days,
-            Err(error @ Error::Corrupt { .. }) => {
-                found.corrupt.push(error);
-                return Ok(found);
-            }
-            Err(error) => return Err(error),
-        };
+        let (held, mut days) =
+            tokio::try_join!(readable(self.read_held(freshness)), readable(self.read_days(tenant, freshness)))?;
+        let held = found.note(held).unwrap_or_default();
+        if !held.of_tenant(tenant).is_empty() {
+            // Older objects may lack blocks that the index no longer has as held.
+            freshness = Freshness::Since(Instant::now());
+            days = readable(self.read_days(tenant, freshness)).await?;
+        }
+        let days = found.note(days).unwrap_or_default();
         let range = (Bound::Included(Day::from_nanos(start)), Bound::Included(Day::from_nanos(end)));
         let days: Vec<_> = days.0.range(range).copied().collect();
-        let mut manifests =
-            iter(days).map(|day| self.read_manifest(tenant, day, freshness)).buffered(MAX_CONCURRENT_READS);
-        while let Some(manifest) = manifests.next().await {
-            match manifest {
-                Ok(manifest) => {
-                    found.blocks.extend(manifest.blocks.iter().filter(|block| block.overlaps(start, end)).cloned());
-                }
-                Err(error @ Error::Corrupt { .. }) => found.corrupt.push(error),
-                Err(error) => return Err(error),
+        let read = |day| async move { (day, readable(self.read_manifest(tenant, day, freshness)).await) };
+        let mut reads = iter(days).map(read).buffered(MAX_CONCURRENT_READS);
+        let mut manifests = BTreeMap::new();
+        while let Some((day, manifest)) = reads.next().await {
+            if let Some(manifest) = found.note(manifest?) {
+                found.blocks.extend(manifest.blocks.iter().filter(|block| block.overlaps(start, end)).cloned());
+                manifests.insert(day, manifest);
             }
         }
+        held.find(tenant, (start, end), &manifests, &mut found);
         Ok(found)
     }
 
@@ -332,13 +306,14 @@ impl Catalog {
         let lock = slot.lock.lock().await;
         self.list_days(tenant, &BTreeSet::from([day])).await?;
         let committed = self.commit_locked(&slot, tenant, day, change).await;
-        self.days.set_weight(&key, slot.cached().map_or(1, |cached| cached.value.weight()));
+        self.days.set_weight(&key, slot.cached().map_or(0, |cached| cached.value.memory()));
         drop(lock);
         if let Ok(committed) = &committed {
             self.metrics.committed(committed);
         }
         let adds = matches!(committed, Ok(Committed::Done)) && !change.add.is_empty();
-        if adds && self.is_shared() && !self.days_now(tenant).await?.0.contains(&day) {
+        let may_be_dropped = adds && SystemClock.now() > Timestamp(*day.range().end()).saturating_add(RECENT_DAY);
+        if may_be_dropped && self.is_shared() && !self.days_now(tenant).await?.0.contains(&day) {
             // Another process has dropped the day, which had no blocks when it checked.
             self.change_days(tenant, |listed| listed.insert(day)).await?;
         }
@@ -352,8 +327,9 @@ impl Catalog {
         day: Day,
         change: &Change,
     ) -> Result<Committed, Error> {
-        let (path, key) = (names::manifest_path(tenant, day), DocumentKey { tenant, day: Some(day) });
-        let mut previous = slot.cached().filter(|_| self.refresh == Refresh::Exclusive);
+        let (path, key) = (names::manifest_path(tenant, day), DocumentKey { tenant: tenant.as_str(), day: Some(day) });
+        let mut previous =
+            slot.cached().filter(|cached| !self.is_shared() || cached.read_at.elapsed() <= MAX_OPTIMISTIC_AGE);
         let mut tried = false;
         let mut backoff = RACE_BACKOFF;
         for _ in 0..MAX_ATTEMPTS {
@@ -391,7 +367,7 @@ impl Catalog {
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Corrupt`], [`Error::Conflict`].
     pub async fn drop_day(&self, tenant: &TenantId, day: Day) -> Result<bool, Error> {
-        let (path, key) = (names::manifest_path(tenant, day), DocumentKey { tenant, day: Some(day) });
+        let (path, key) = (names::manifest_path(tenant, day), DocumentKey { tenant: tenant.as_str(), day: Some(day) });
         let slot = self.days.slot(&(tenant.clone(), day));
         let _guard = slot.lock.lock().await;
         let is_empty = async || {
@@ -432,7 +408,7 @@ impl Catalog {
     async fn change_days(&self, tenant: &TenantId, edit: impl Fn(&mut BTreeSet<Day>) -> bool) -> Result<(), Error> {
         let slot = self.tenants.slot(tenant);
         let _guard = slot.lock.lock().await;
-        let (path, key) = (names::tenant_path(tenant), DocumentKey { tenant, day: None });
+        let (path, key) = (names::tenant_path(tenant), DocumentKey { tenant: tenant.as_str(), day: None });
         let mut backoff = RACE_BACKOFF;
         for _ in 0..MAX_ATTEMPTS {
             let (mut days, version) = match slot.fetch(&self.objects, &path, key).await? {
@@ -446,11 +422,12 @@ impl Catalog {
             };
             let is_valid = slot.cached().is_some();
             if !edit(&mut days) && is_valid {
-                self.tenants.set_weight(tenant, Days(days).weight());
+                self.tenants.set_weight(tenant, Days(days).memory());
                 return Ok(());
             }
-            let weight = 1 + days.len() / 16;
-            if slot.replace(&self.objects, &path, key, Days(days), version.as_ref()).await?.is_some() {
+            let days = Days(days);
+            let weight = days.memory();
+            if slot.replace(&self.objects, &path, key, days, version.as_ref()).await?.is_some() {
                 self.tenants.set_weight(tenant, weight);
                 return Ok(());
             }
@@ -472,8 +449,8 @@ impl Catalog {
             return Ok(cached.value);
         }
         let path = names::tenant_path(tenant);
-        let cached = self.read(&slot, &path, DocumentKey { tenant, day: None }, freshness).await?;
-        self.tenants.set_weight(tenant, cached.value.weight());
+        let cached = self.read(&slot, &path, DocumentKey { tenant: tenant.as_str(), day: None }, freshness).await?;
+        self.tenants.set_weight(tenant, cached.value.memory());
         Ok(cached.value)
     }
 
@@ -484,8 +461,9 @@ impl Catalog {
             return Ok(cached.value);
         }
         let path = names::manifest_path(tenant, day);
-        let cached = self.read(&slot, &path, DocumentKey { tenant, day: Some(day) }, freshness).await?;
-        self.days.set_weight(&key, cached.value.weight());
+        let cached =
+            self.read(&slot, &path, DocumentKey { tenant: tenant.as_str(), day: Some(day) }, freshness).await?;
+        self.days.set_weight(&key, cached.value.memory());
         Ok(cached.value)
     }
 
@@ -497,7 +475,17 @@ impl Catalog {
         freshness: Freshness,
     ) -> Result<CachedDocument<T>, Error> {
         let _guard = slot.lock.lock().await;
-        // Another task may have read it in the meantime.
+        self.read_locked(slot, path, key, freshness).await
+    }
+
+    async fn read_locked<T: Document>(
+        &self,
+        slot: &ManifestSlot<T>,
+        path: &str,
+        key: DocumentKey<'_>,
+        freshness: Freshness,
+    ) -> Result<CachedDocument<T>, Error> {
+        // Another task may have read it while the caller waited for the lock.
         match self.fresh(slot, freshness) {
             Some(cached) => Ok(cached),
             None => self.validate(slot.fetch(&self.objects, path, key).await?, path),
@@ -517,9 +505,7 @@ impl Catalog {
     fn validate<T>(&self, fetched: Fetched<T>, path: &str) -> Result<CachedDocument<T>, Error> {
         match fetched {
             Fetched::Valid(cached) => Ok(cached),
-            Fetched::Invalid(fault, Version { .. }) => {
-                Err(Error::Corrupt { what: self.objects.url_of(path), reason: fault.into_text() })
-            }
+            Fetched::Invalid(fault, _) => Err(fault.into_error(self.objects.url_of(path))),
         }
     }
 }

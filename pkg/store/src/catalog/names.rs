@@ -1,5 +1,5 @@
 //! Names of objects: `<tenant>/<day>/<min>-<max>-<ulid>.blk`, `<tenant>/<day>/manifest.json`,
-//! `<tenant>/tenant.json`.
+//! `<tenant>/tenant.json`, and `.held/` for blocks that wait for their manifest.
 //!
 //! Tenant IDs consist of `a-zA-Z0-9!-_.*'()` and are used unchanged. These characters are safe in
 //! object stores and file names, and escaping them could exceed the length limit of file names.
@@ -14,6 +14,21 @@ use super::Day;
 
 /// Escaped leading dot of a tenant ID.
 const ESCAPED_DOT: &str = "=2E";
+
+/// Folder of held blocks. No tenant's folder begins with a dot.
+pub const HELD_FOLDER: &str = ".held";
+
+/// Path of the object that lists the held blocks.
+pub const HELD_INDEX_PATH: &str = ".held/index.json";
+
+/// Path of an object that is read and written to learn whether the storage as a whole responds.
+pub const PROBE_PATH: &str = ".held/probe";
+
+/// Path of a held block.
+#[must_use]
+pub fn held_block_path(id: Ulid) -> String {
+    format!("{HELD_FOLDER}/{id}.blk")
+}
 
 /// Folder of a tenant.
 #[must_use]

@@ -310,10 +310,11 @@ async fn corrupt_manifests_do_not_affect_other_days() {
     assert_eq!(ids(&found.blocks), [3]);
     assert_eq!(found.corrupt.len(), 3);
     let text = found.corrupt[1].to_string();
-    assert!(text.contains("memory:/t/1970-01-02/manifest.json") && text.contains("version 2"), "{text}");
+    assert!(text.contains("memory:/t/1970-01-02/manifest.json") && text.contains("newer version (2)"), "{text}");
+    assert!(!text.contains("damaged"), "{text}");
     for number in 0..3 {
         let refused = catalog.commit(&t, day(number), &add(9, day(number))).await;
-        assert!(matches!(refused, Err(Error::Corrupt { .. })), "{refused:?}");
+        assert_eq!(refused.unwrap_err().kind(), ErrorKind::Corrupt);
     }
     assert_eq!(objects.get("t/1970-01-02/manifest.json").await.unwrap().unwrap().0, newer);
 
@@ -324,11 +325,12 @@ async fn corrupt_manifests_do_not_affect_other_days() {
 
     // Files of another tenant or a newer version are never replaced.
     let strange = r#"{"version":1,"tenant":"T","change":"00000000000000000000000002","days":[]}"#;
-    for content in [strange, newer] {
+    let wider = r#"{"version":1,"tenant":"t","change":"00000000000000000000000002","days":[],"colour":1}"#;
+    for content in [strange, newer, wider] {
         objects.put("t/tenant.json", vec![Bytes::from_static(content.as_bytes())]).await.unwrap();
         let catalog = exclusive(&objects);
         assert_eq!(catalog.load().await.unwrap().corrupt.len(), 1);
-        assert!(matches!(catalog.commit(&t, day(3), &add(9, day(3))).await, Err(Error::Corrupt { .. })));
+        assert!(matches!(catalog.commit(&t, day(3), &add(9, day(3))).await, Err(Error::Foreign { .. })));
         assert_eq!(objects.get("t/tenant.json").await.unwrap().unwrap().0, content);
     }
 }
@@ -459,7 +461,7 @@ async fn manifest_cache_stays_bounded() {
     let objects = memory();
     let t = tenant("t");
     let mut catalog = exclusive(&objects);
-    catalog.days = ManifestCache::new(50, 120);
+    catalog.days = ManifestCache::new(50_000);
     for number in -200..200 {
         let day = day(number);
         let add = (0..2).map(|n| block(Ulid::generate().0, day, n, n)).collect();
@@ -468,7 +470,7 @@ async fn manifest_cache_stays_bounded() {
     for _ in 0..2 {
         assert_eq!(catalog.blocks(&t, i64::MIN, i64::MAX).await.unwrap().blocks.len(), 800);
         let (slots, weight) = catalog.days.size();
-        assert!(slots <= 50 && weight <= 120, "{slots} {weight}");
+        assert!((20..=50).contains(&slots) && weight <= 50_000, "{slots} {weight}");
     }
     let loaded = exclusive(&objects).load().await.unwrap();
     assert_eq!((loaded.tenants, loaded.days, loaded.repaired), (1, 400, 0));

@@ -42,7 +42,8 @@ impl CompactionWorker {
         let ids: Vec<String> = due.iter().map(|deletion| deletion.id.clone()).collect();
         let fingerprint = xxh3_64(ids.join(",").as_bytes());
         let detect_level = self.limits.limits(tenant).discover_log_levels;
-        let mut complete = true;
+        // Held blocks are not rewritten. The requests wait until manifests have their lines.
+        let mut complete = !self.catalog.holds(tenant).await?;
         // Days are read again, because another node may have added one.
         for day in &self.catalog.days_now(tenant).await?.0 {
             let range = day.range();

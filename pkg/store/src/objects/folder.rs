@@ -4,8 +4,8 @@
 //! * One process writes to the folder. It locks the file `.lock`, and the operating system releases
 //!   the lock when the process ends. Therefore a comparison and the following replacement need to
 //!   be atomic only within the process.
-//! * Conditional writes run in tasks of their own, one at a time. They complete even if their
-//!   caller is cancelled.
+//! * Conditional writes run in tasks of their own, one at a time per object. They complete even if
+//!   their caller is cancelled.
 //! * An object is replaced by renaming a synced file, so a crash leaves the old or the new content.
 //!   Temporary files such as `name#1` are deleted when the folder is opened.
 
@@ -27,13 +27,16 @@ const LOCK_FILE: &str = ".lock";
 /// Depth of objects below the folder: tenant, day, object.
 const MAX_DEPTH: usize = 3;
 
+/// Number of locks for conditional writes. Objects that share one only wait for each other.
+const WRITE_LOCKS: usize = 1024;
+
 /// An opened storage folder.
 #[derive(Debug)]
 pub(super) struct Folder {
     root: PathBuf,
     store: Arc<LocalFileSystem>,
-    /// Held during a conditional write.
-    write_lock: Arc<Mutex<()>>,
+    /// Held during a conditional write, chosen by the hash of the path.
+    write_locks: Arc<[Mutex<()>]>,
     /// Lock of a writable folder. Conditional writes hold it too, since they may outlive the
     /// folder.
     lock: Option<Arc<File>>,
@@ -72,7 +75,7 @@ impl Folder {
         Ok(Self {
             root: root.to_owned(),
             store: Arc::new(store.with_fsync(true).with_automatic_cleanup(true)),
-            write_lock: Arc::default(),
+            write_locks: (0..WRITE_LOCKS).map(|_| Mutex::default()).collect(),
             lock,
         })
     }
@@ -100,10 +103,12 @@ impl Folder {
         payload: PutPayload,
         expected: Option<UpdateVersion>,
     ) -> object_store::Result<PutResult> {
-        let (store, write_lock, lock) = (self.store(), Arc::clone(&self.write_lock), self.lock.clone());
+        let (store, write_locks, lock) = (self.store(), Arc::clone(&self.write_locks), self.lock.clone());
+        // Paths that differ only in case may name one file.
+        let hash = xxhash_rust::xxh3::xxh3_64(path.as_ref().to_ascii_lowercase().as_bytes());
         let step = tokio::spawn(async move {
             let _lock = lock;
-            let _guard = write_lock.lock().await;
+            let _guard = write_locks[hash as usize % WRITE_LOCKS].lock().await;
             let current = match store.head(&path).await {
                 Ok(meta) => meta.e_tag,
                 Err(Source::NotFound { .. }) => None,

@@ -27,7 +27,7 @@ use super::{Objects, ObjectsInner};
 use crate::Error;
 
 /// Default limit of concurrent operations.
-const DEFAULT_CONCURRENCY: usize = 64;
+const DEFAULT_CONCURRENCY: usize = 192;
 
 /// Part of the TLS library's error if it finds no root certificates.
 const NO_ROOTS: &str = "No CA certificates";

@@ -1,5 +1,6 @@
 //! Flushes that fail at any step and are repeated. Every line must be readable exactly once.
 
+mod held;
 mod replicas;
 
 use std::collections::BTreeMap;
@@ -10,7 +11,7 @@ use std::time::Duration;
 use tailwater_model::{Limits, LogId, ManualClock, Seq, TenantId, Timestamp};
 use tailwater_store::Error;
 use tailwater_store::block::{BlockOptions, Footer, FooterLookup, decode_page};
-use tailwater_store::catalog::{Catalog, Refresh};
+use tailwater_store::catalog::{Catalog, Refresh, names};
 use tailwater_store::objects::Objects;
 use tailwater_wire::push::{self, PushEntry};
 
@@ -168,8 +169,10 @@ impl FlushFixture {
         let catalog = catalog(&self.objects);
         let mut lines = Vec::new();
         for tenant in catalog.tenants().await.unwrap() {
-            for block in catalog.blocks(&tenant, i64::MIN, i64::MAX).await.unwrap().blocks {
-                let (object, _) = self.objects.get(&block.path(&tenant)).await.unwrap().unwrap();
+            let found = catalog.blocks(&tenant, i64::MIN, i64::MAX).await.unwrap();
+            let held = found.held.iter().map(|block| (block, names::held_block_path(block.id)));
+            for (block, path) in found.blocks.iter().map(|block| (block, block.path(&tenant))).chain(held) {
+                let (object, _) = self.objects.get(&path).await.unwrap().unwrap();
                 let FooterLookup::Found(footer) = Footer::locate(&object, object.len() as u64).unwrap() else {
                     panic!("not all of it")
                 };

@@ -60,6 +60,13 @@ impl IndexBuilder {
         self.metadata.page(pairs);
     }
 
+    /// Leaves all structured metadata out of the index. The footer still lists its names.
+    pub(in crate::block) fn omit_metadata(&mut self) {
+        for name_terms in self.metadata.names.values_mut() {
+            *name_terms = NameTerms { indexed: false, values: HashMap::new() };
+        }
+    }
+
     /// Builds the index for the streams and pages of the block.
     pub(in crate::block) fn finish(self, streams: &[StreamEntry], pages: &[PageInfo]) -> Result<BuiltIndex, Error> {
         let texts = self.metadata.texts();
