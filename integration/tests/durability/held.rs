@@ -13,8 +13,12 @@ use tailwater_integration::{Client, ServerConfig, eventually, now_ns};
 use crate::{LOAD, S3_SERVER, config, flush, total_size};
 
 /// Settings with which the log is soon trimmed, in memory and on disk.
-const TIGHT: [&str; 3] =
-    ["max_block_age: 1h", "log_memory_mb: 1", "wal: {sync: os, segment_mb: 1, keep_mb: 0, max_mb: 4}"];
+const TIGHT: [&str; 4] = [
+    "max_block_age: 1h",
+    "target_block_mb: 3",
+    "log_memory_mb: 1",
+    "wal: {sync: os, segment_mb: 1, keep_mb: 0, max_mb: 5}",
+];
 
 /// A push of 200 kB that hardly compresses.
 fn large(rng: &mut TestRng) -> Batch {
@@ -65,7 +69,7 @@ async fn newer_manifest_holds_back_only_its_tenant() {
     let manifests = files(&home.data().join("store"), "manifest.json");
     let (path, content) = replace_manifest(manifests, |text| text.replace(r#""version":1"#, r#""version":2"#));
     server.tenant("small").push_ok(&Batch::one(LOAD, "held")).await;
-    // Twice as much as the log can take.
+    // More than the log can take.
     let mut rng = TestRng::new(1);
     for _ in 0..4 {
         for _ in 0..10 {

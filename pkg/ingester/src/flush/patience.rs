@@ -5,7 +5,10 @@
 //!
 //! * If the probe fails, the store is unavailable, and the flush fails.
 //! * Otherwise the group may wait [`PROBES_OF_PATIENCE`] times as long as the probe took.
+//!
+//! The probe comes earlier if the log is about to be full, because all pushes would be refused.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,11 +16,16 @@ use tailwater_store::Error;
 use tailwater_store::catalog::names::PROBE_PATH;
 use tailwater_store::objects::Objects;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
-/// Time that a group may always wait for the store. It exceeds the delay after which a hung request
-/// is repeated.
+use crate::log::ArrivalLog;
+
+/// Time that a group may wait for the store while the log has room. It exceeds the delay after
+/// which a hung request is repeated.
 const MIN_PATIENCE: Duration = Duration::from_secs(3);
+
+/// Interval at which a waiting group checks whether the log has room.
+const ROOM_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A probe has two requests. A group has up to six, and more after lost races.
 const PROBES_OF_PATIENCE: u32 = 8;
@@ -39,6 +47,7 @@ pub(super) enum Trouble {
 /// Measures the latency of the store, for all groups together.
 pub(super) struct StoreProbe {
     objects: Objects,
+    log: Arc<ArrivalLog>,
     /// End and duration of the last probe. The lock is held during a probe.
     last: Mutex<Option<(Instant, Duration)>>,
 }
@@ -52,8 +61,8 @@ pub(super) struct Patience<'a> {
 }
 
 impl StoreProbe {
-    pub(super) fn new(objects: Objects) -> Self {
-        Self { objects, last: Mutex::default() }
+    pub(super) fn new(objects: Objects, log: Arc<ArrivalLog>) -> Self {
+        Self { objects, log, last: Mutex::default() }
     }
 
     pub(super) fn patience(&self) -> Patience<'_> {
@@ -90,7 +99,10 @@ impl Patience<'_> {
         let (start, waited, allowance, probe) = (Instant::now(), self.waited, self.allowance, self.probe);
         let end = |patience: Duration| start + (patience + allowance).saturating_sub(waited);
         let overdue = async {
-            sleep_until(end(MIN_PATIENCE)).await;
+            sleep(ROOM_CHECK_INTERVAL).await;
+            while Instant::now() < end(MIN_PATIENCE) && !probe.log.is_filling_up() {
+                sleep(ROOM_CHECK_INTERVAL).await;
+            }
             loop {
                 let latency = Box::pin(probe.latency()).await?;
                 let end = end(latency * PROBES_OF_PATIENCE);

@@ -95,7 +95,7 @@ impl FlushWorker {
     ) -> Self {
         log.attach(&catalog);
         Self {
-            probe: StoreProbe::new(catalog.objects().clone()),
+            probe: StoreProbe::new(catalog.objects().clone(), Arc::clone(&log)),
             log,
             clock,
             catalog,

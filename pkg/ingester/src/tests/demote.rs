@@ -25,7 +25,7 @@ fn start(data_dir: &DataDir) -> Bench {
         log_memory_bytes: 4_000,
         wal: Some(data_dir.wal.clone()),
         replicas: Some(folder(data_dir)),
-        ..Config::default()..Config::default()
+        ..Config::default()
     };
     let (disk, limits) = (Arc::clone(&data_dir.disk) as _, Arc::new(Arc::new(no_limits())));
     let ingester = Ingester::open_on(disk, config, limits, Arc::<ManualClock>::clone(&clock)).unwrap();

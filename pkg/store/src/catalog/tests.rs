@@ -229,6 +229,7 @@ async fn uncertain_commit_can_be_retried() {
     let (t, d) = (tenant("t"), day(0));
     let catalog = exclusive(&objects);
     let _done = catalog.commit(&t, d, &cut(1, d, log(1), Seq::BEGINNING, Seq::new(1))).await.unwrap();
+    catalog.held_now().await.unwrap();
     let requests = server.requests();
     catalog.blocks(&t, i64::MIN, i64::MAX).await.unwrap();
     assert_eq!(server.requests(), requests, "what is known is not asked for");

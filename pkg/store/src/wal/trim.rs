@@ -14,6 +14,12 @@ use super::Wal;
 use super::log::WalShared;
 
 impl Wal {
+    /// Size limit of the log in bytes; 0 for none.
+    #[must_use]
+    pub fn max_bytes(&self) -> u64 {
+        self.shared.config.max_bytes
+    }
+
     /// Advances the flush checkpoint. Deletes segments before it, but keeps the newest `keep_bytes`
     /// of the log. A segment that cannot be deleted is retried next time.
     pub fn trim(&self, flushed_through: Seq) {
