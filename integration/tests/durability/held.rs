@@ -193,7 +193,7 @@ async fn flush_needs_few_requests_per_tenant() {
         let client = server.client();
         let requests = async || metric(&client, "tailwater_objects_operations_total").await.unwrap_or_default();
         let mut fewest = f64::MAX;
-        // The first flush creates the manifests, and the compactor's requests may fall into another.
+        // The first flush creates the manifests. The compactor's requests may fall into another.
         for round in 0..4 {
             for tenant in 0..TENANTS {
                 server.tenant(&format!("t{tenant}")).push_ok(&Batch::one(LOAD, &round.to_string())).await;

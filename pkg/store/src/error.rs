@@ -54,7 +54,7 @@ pub enum Error {
         /// Kind of damage.
         reason: String,
     },
-    /// An object is intact, but not for this process: it is of a newer version or of another tenant.
+    /// An object is intact, but this process cannot use it, for example one of a newer version.
     #[error("{what} {reason}")]
     Foreign {
         /// Name of the object.

@@ -191,8 +191,8 @@ impl ArrivalLog {
         self.disk.as_ref().map_or(0, |disk| disk.wal.bytes())
     }
 
-    /// Returns true if the write-ahead log has a size limit, and the unflushed lines have a third of
-    /// that size.
+    /// Returns true if the write-ahead log has a size limit, and the unflushed lines have a third
+    /// of that size.
     pub(crate) fn is_filling_up(&self) -> bool {
         let max_bytes = self.disk.as_ref().map_or(0, |disk| disk.wal.max_bytes());
         max_bytes > 0 && self.unflushed().bytes >= max_bytes / 3

@@ -162,7 +162,7 @@ impl Catalog {
     }
 
     /// Deletes the ranges that were released at least [`RELEASED_RETENTION`] ago. `seen` keeps the
-    /// times at which this process first saw them released, since the index has other clocks' times.
+    /// times at which this process first saw them released, since clocks may differ.
     ///
     /// # Errors
     /// As [`Self::commit`].
