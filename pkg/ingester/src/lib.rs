@@ -31,7 +31,7 @@ mod tests;
 mod validate;
 
 pub use self::error::{PushError, PushErrorKind};
-pub use self::flush::{FlushFailure, FlusherConfig};
+pub use self::flush::{FlushDeletes, FlushFailure, FlusherConfig};
 pub use self::ingester::{Config, Ingester};
 pub use self::push::Accepted;
 pub use self::push_ack::PushAck;

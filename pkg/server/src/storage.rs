@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus_client::registry::Registry;
-use tailwater_ingester::{FlusherConfig, Ingester, ReplicaConfig, ReplicaStore, Replication};
+use tailwater_ingester::{FlushDeletes, FlusherConfig, Ingester, ReplicaConfig, ReplicaStore, Replication};
 use tailwater_model::{Clock, TenantLimits};
 use tailwater_querier::{LogSet, StaticLogSet};
 use tailwater_store::block_reader::BlockReader;
@@ -122,6 +122,11 @@ impl Storage {
         let flusher_config = FlusherConfig {
             target_block_bytes: mebibytes(config.ingester.target_block_mb),
             max_block_age: config.ingester.max_block_age,
+            max_held_bytes: mebibytes(config.ingester.max_held_mb),
+            deletes: deletes
+                .clone()
+                .filter(|_| config.is_clustered())
+                .map(|requests| FlushDeletes { requests, limits: Arc::clone(limits) }),
             ..FlusherConfig::default()
         };
         let settings = Settings {
@@ -215,7 +220,7 @@ impl Storage {
         Some(OrphanAdoption {
             replicas,
             catalog: Arc::clone(&stores.catalog),
-            flusher_config: stores.flusher_config,
+            flusher_config: stores.flusher_config.clone(),
             after,
         })
     }
@@ -226,7 +231,7 @@ impl Storage {
         let Some(OpenStores { catalog, flusher_config, compactor }) = &self.stores else {
             return drop(tokio::spawn(ready));
         };
-        let (ingester, catalog, flusher_config) = (self.ingester.clone(), Arc::clone(catalog), *flusher_config);
+        let (ingester, catalog, flusher_config) = (self.ingester.clone(), Arc::clone(catalog), flusher_config.clone());
         let compactor = compactor.clone();
         tokio::spawn(async move {
             if let Some(ingester) = ingester {
@@ -328,7 +333,13 @@ fn log_config(config: &Config) -> tailwater_ingester::Config {
     let wal = config.ingester.wal.enabled.then(|| wal(config));
     // Without replication there is no replica from which missing records could be recovered.
     let replicas = (config.common.replication_factor > 1).then(|| ReplicaStore::folder(&config.data_dir));
-    tailwater_ingester::Config { log_memory_bytes, wal, replication, replicas }
+    tailwater_ingester::Config {
+        log_memory_bytes,
+        wal,
+        replication,
+        replicas,
+        tenant_metrics: config.server.per_tenant_metrics,
+    }
 }
 
 /// Opens the configured object store for writing.

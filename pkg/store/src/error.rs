@@ -73,6 +73,14 @@ pub enum Error {
         /// Its format.
         reason: String,
     },
+    /// An object is intact, but this process cannot use it, for example one of a newer version.
+    #[error("{what} {reason}")]
+    Foreign {
+        /// Name of the object.
+        what: String,
+        /// Rest of the sentence.
+        reason: String,
+    },
     /// The disk or its quota is full.
     #[error("{what}: no space left")]
     Full {
@@ -116,7 +124,7 @@ impl Error {
             Self::Unavailable { .. } => ErrorKind::Unavailable,
             Self::Refused { .. } => ErrorKind::Refused,
             Self::NotFound { .. } => ErrorKind::NotFound,
-            Self::Corrupt { .. } | Self::UnknownFormat { .. } => ErrorKind::Corrupt,
+            Self::Corrupt { .. } | Self::UnknownFormat { .. } | Self::Foreign { .. } => ErrorKind::Corrupt,
             Self::Full { .. } => ErrorKind::Full,
             Self::Config { .. } => ErrorKind::Config,
             Self::Conflict => ErrorKind::Conflict,

@@ -1,14 +1,19 @@
 //! Filter between gossip and its socket. It counts messages, and drops those of other clusters
-//! without an answer.
+//! without an answer. It also saves work while nothing changes: an acknowledgement without values
+//! is not sent, and only the digest of a large cluster is compressed.
 
 use std::net::SocketAddr;
 
 use async_trait::async_trait;
 use chitchat::transport::{RecvOutcome, SendOutcome, Socket, Transport};
-use chitchat::{ChitchatEnvelope, ChitchatMessage};
+use chitchat::{ChitchatEnvelope, ChitchatMessage, ProtocolVersion};
 use parking_lot::Mutex;
 
 use super::metrics::{DropReason, MembershipMetrics};
+
+/// Size of a digest from which on digests are compressed, in bytes. A smaller one fits into one
+/// packet anyway.
+const MAX_PLAIN_DIGEST_BYTES: usize = 1000;
 
 /// Transport with a single socket that is already open. Its address is thus known before gossip
 /// starts.
@@ -16,7 +21,7 @@ pub(super) struct OpenedTransport(Mutex<Option<Box<dyn Socket>>>);
 
 impl OpenedTransport {
     pub(super) fn new(socket: Box<dyn Socket>, cluster: String, metrics: MembershipMetrics) -> Self {
-        Self(Mutex::new(Some(Box::new(FilteredSocket { socket, cluster, metrics }))))
+        Self(Mutex::new(Some(Box::new(FilteredSocket { socket, cluster, metrics, compresses: false }))))
     }
 }
 
@@ -31,6 +36,7 @@ struct FilteredSocket {
     socket: Box<dyn Socket>,
     cluster: String,
     metrics: MembershipMetrics,
+    compresses: bool,
 }
 
 #[async_trait]
@@ -39,9 +45,19 @@ impl Socket for FilteredSocket {
         self.socket.local_addr()
     }
 
-    async fn send(&mut self, to: SocketAddr, envelope: ChitchatEnvelope) -> anyhow::Result<SendOutcome> {
+    async fn send(&mut self, to: SocketAddr, mut envelope: ChitchatEnvelope) -> anyhow::Result<SendOutcome> {
+        if matches!(&envelope.message, ChitchatMessage::Ack { delta } if *delta == Default::default()) {
+            return Ok(SendOutcome { num_bytes_sent: 0 });
+        }
+        // The answer to a digest has the same encoding.
+        let is_digest = matches!(envelope.message, ChitchatMessage::Syn { .. });
+        if is_digest && self.compresses {
+            envelope.version = ProtocolVersion::V1;
+        }
         self.metrics.sent.inc();
-        self.socket.send(to, envelope).await
+        let outcome = self.socket.send(to, envelope).await?;
+        self.compresses |= is_digest && outcome.num_bytes_sent > MAX_PLAIN_DIGEST_BYTES;
+        Ok(outcome)
     }
 
     async fn recv(&mut self) -> anyhow::Result<RecvOutcome> {

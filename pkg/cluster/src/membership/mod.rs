@@ -304,7 +304,7 @@ impl GossipTask {
             marked_for_deletion_grace_period: SILENT_MEMBER_TIMEOUT,
             catchup_callback: None,
             extra_liveness_predicate: None,
-            protocol_version: ProtocolVersion::V1,
+            protocol_version: ProtocolVersion::V0,
         };
         let transport =
             cluster_filter::OpenedTransport::new(socket, self.config.cluster_id.clone(), self.metrics.clone());

@@ -196,7 +196,7 @@ async fn adopt_orphaned_logs(maintenance: Weak<MaintenanceLeader>, nodes: Arc<dy
                 && adoption_delay(&members, replica.log, name, after)
                     .is_some_and(|adoption_delay| replica.idle >= adoption_delay)
             {
-                replicas.adopt(replica.log, Arc::clone(&catalog), flusher_config);
+                replicas.adopt(replica.log, Arc::clone(&catalog), flusher_config.clone());
             }
         }
         if ask {

@@ -35,7 +35,10 @@ const CACHE_TTL: Duration = Duration::from_secs(10);
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum number of tenants whose requests are cached.
-const MAX_CACHED_TENANTS: usize = 4096;
+const MAX_CACHED_TENANTS: usize = 32_768;
+
+/// Longest time for which flushes rely on a read that found no requests.
+const MAX_EMPTY_AGE: Duration = Duration::from_secs(15 * 60);
 
 /// Maximum number of attempts to change an object that others change too.
 const MAX_ATTEMPTS: usize = 16;
@@ -302,11 +305,19 @@ impl Deletes {
     }
 
     /// Returns the deletions that a flush must apply: the processed ones, and with `erases` those
-    /// that can no longer be cancelled. Never from the cache.
+    /// that can no longer be cancelled.
     ///
     /// # Errors
     /// The requests cannot be read.
     pub async fn irrevocable(&self, tenant: &TenantId, erases: bool) -> Result<Arc<[Deletion]>, Error> {
+        // A request that was created after the last read can still be cancelled. The margin is for
+        // other processes with other clocks or periods.
+        let max_age = (self.cancel_period / 4).min(MAX_EMPTY_AGE);
+        let has_none =
+            |cached: &CachedRequests| cached.requests.is_empty() && self.clock.now().since(cached.at) < max_age;
+        if self.cache.lock().get(tenant).is_some_and(has_none) {
+            return Ok(Arc::default());
+        }
         let (requests, now) = (self.list(tenant).await?, self.clock.now());
         let applies =
             |request: &&DeleteRequest| request.processed_at.is_some() || (erases && self.is_due(request, now));
