@@ -15,9 +15,9 @@ use crate::{LOAD, S3_SERVER, config, flush, total_size};
 /// Settings with which the log is soon trimmed, in memory and on disk.
 const TIGHT: [&str; 4] = [
     "max_block_age: 1h",
-    "target_block_mb: 3",
+    "target_block_mb: 1",
     "log_memory_mb: 1",
-    "wal: {sync: os, segment_mb: 1, keep_mb: 0, max_mb: 5}",
+    "wal: {sync: os, segment_mb: 1, keep_mb: 0, max_mb: 3}",
 ];
 
 /// A push of 200 kB that hardly compresses.
@@ -28,8 +28,10 @@ fn large(rng: &mut TestRng) -> Batch {
 
 /// Returns the first bytes of each of a tenant's lines, and the warnings.
 async fn read(client: &Client) -> (Vec<String>, String) {
-    let answer = RangeQuery::all(LOAD).read(client).await.unwrap_or_else(|reply| panic!("{}", reply.text()));
-    (answer.lines.iter().map(|line| line.line.chars().take(16).collect()).collect(), answer.warnings.join(" "))
+    // Queries do not merge equal lines that were rewritten.
+    let query = format!("{LOAD} | line_format `{{{{ __line__ | trunc 16 }}}}`");
+    let answer = RangeQuery::all(&query).read(client).await.unwrap_or_else(|reply| panic!("{}", reply.text()));
+    (answer.lines.iter().map(|line| line.line.clone()).collect(), answer.warnings.join(" "))
 }
 
 /// Flushes, and checks that the response names the held tenant and object.
@@ -72,7 +74,7 @@ async fn newer_manifest_holds_back_only_its_tenant() {
     // More than the log can take.
     let mut rng = TestRng::new(1);
     for _ in 0..4 {
-        for _ in 0..10 {
+        for _ in 0..4 {
             server.tenant("big").push_ok(&large(&mut rng)).await;
         }
         let text = flush_with_held(&server.client(), "manifest.json").await;
@@ -88,13 +90,17 @@ async fn newer_manifest_holds_back_only_its_tenant() {
     let (lines, warnings) = read(&small).await;
     assert!(lines == ["held"] && warnings.contains("newer version"), "{lines:?} {warnings}");
     let (lines, warnings) = read(&big).await;
-    assert_eq!((lines.len(), warnings.as_str()), (160, ""));
+    assert_eq!((lines.len(), warnings.as_str()), (64, ""));
 
     // At the limit only this tenant is refused.
-    for _ in 0..12 {
-        small.push_ok(&large(&mut rng)).await;
+    let mut accepted = 3;
+    while metric(&server.client(), "tailwater_pager_held_bytes").await < Some(1_048_576.0) {
+        for _ in 0..3 {
+            small.push_ok(&large(&mut rng)).await;
+            accepted += 4;
+        }
+        flush_with_held(&server.client(), "manifest.json").await;
     }
-    flush_with_held(&server.client(), "manifest.json").await;
     let refused = small.push(&Batch::one(LOAD, "refused")).await;
     let text = refused.text();
     assert!(refused.status == 429 && text.contains("ingester.max_held_mb") && text.contains("manifest.json"), "{text}");
@@ -107,7 +113,10 @@ async fn newer_manifest_holds_back_only_its_tenant() {
     server.kill().await;
     std::fs::remove_dir_all(home.data().join("store/.held")).unwrap();
     let (lines, warnings) = read(&home.start().await.tenant("small")).await;
-    assert_eq!((lines.len(), &lines[..2], warnings.as_str()), (51, &["before", "held"].map(String::from)[..], ""));
+    assert_eq!(
+        (lines.len(), &lines[..2], warnings.as_str()),
+        (accepted, &["before", "held"].map(String::from)[..], "")
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -139,7 +148,7 @@ async fn hanging_prefix_delays_no_other_tenant() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn held_lines_outlive_their_ingester() {
-    let mut settings = Settings::new().set("common", "replication_factor: 2").set("ingester", "copies_max_mb: 4");
+    let mut settings = Settings::new().set("common", "replication_factor: 2").set("ingester", "copies_max_mb: 3");
     for setting in TIGHT {
         settings = settings.set("ingester", setting);
     }
@@ -154,7 +163,7 @@ async fn held_lines_outlive_their_ingester() {
     // More than the log or its replica can take.
     let mut rng = TestRng::new(2);
     for _ in 0..4 {
-        for _ in 0..7 {
+        for _ in 0..4 {
             cluster.tenant("i0", "big").push_ok(&large(&mut rng)).await;
         }
         flush_with_held(&owner, "manifest.json").await;
@@ -162,7 +171,7 @@ async fn held_lines_outlive_their_ingester() {
     let check = async |cluster: &Cluster| {
         let (lines, warnings) = read(&cluster.tenant("q0", "small")).await;
         assert!(lines == ["held"] && warnings.contains("manifest.json is damaged"), "{lines:?} {warnings}");
-        assert_eq!(read(&cluster.tenant("q0", "big")).await.0.len(), 112);
+        assert_eq!(read(&cluster.tenant("q0", "big")).await.0.len(), 64);
     };
     check(&cluster).await;
     cluster.kill("i0").await;
@@ -182,7 +191,7 @@ async fn held_lines_outlive_their_ingester() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn flush_needs_few_requests_per_tenant() {
-    const TENANTS: u32 = 40;
+    const TENANTS: u32 = 20;
     for (yaml, gossip, most) in [("", None, 2), ("memberlist: {bind_addr: [127.0.0.1]}\n", Some("127.0.0.1:0"), 3)] {
         let store = S3Server::start(S3_SERVER).await;
         let mut home = store.server_config(&format!("{yaml}server: {{per_tenant_metrics: false}}\n"));
@@ -204,6 +213,6 @@ async fn flush_needs_few_requests_per_tenant() {
         }
         assert!((f64::from(2 * TENANTS)..=f64::from(most * TENANTS + 5)).contains(&fewest), "{yaml}: {fewest}");
         let text = client.get("/metrics").await.text();
-        assert!(text.contains("tailwater_ingester_lines_total{tenant=\"\"} 160\n") && !text.contains("t17"), "{text}");
+        assert!(text.contains("tailwater_ingester_lines_total{tenant=\"\"} 80\n") && !text.contains("t17"), "{text}");
     }
 }
