@@ -281,7 +281,10 @@ impl Storage {
         let late = |_elapsed| Err("there was no more time".to_owned());
         let flushed = tokio::time::timeout_at(deadline, self.flush()).await.unwrap_or_else(late);
         if let Err(error) = &flushed {
-            tracing::warn!(error, "not everything could be put into blocks; it stays in the write-ahead log");
+            tracing::warn!(
+                error,
+                "not everything could be put into blocks; the rest stays in the write-ahead log or is held"
+            );
         }
         flushed.is_ok()
     }

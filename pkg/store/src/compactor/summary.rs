@@ -19,8 +19,11 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::CompactionWorker;
 use super::round::TenantSlots;
 use crate::catalog::names::{self, BlockName};
-use crate::catalog::{Change, Committed, Day, MAX_CACHED_DAYS, Manifest};
+use crate::catalog::{Change, Committed, Day, MAX_CACHED_MANIFEST_BYTES, Manifest};
 use crate::{Error, ErrorKind};
+
+/// Number of manifests that the catalog's cache is expected to keep, at about 100 blocks each.
+const CACHED_DAYS: usize = MAX_CACHED_MANIFEST_BYTES / (32 << 10);
 
 /// Number of objects that one request lists.
 const LISTED_PER_REQUEST: usize = 1000;
@@ -87,7 +90,7 @@ pub(super) type Listing = BTreeMap<Day, ListedDay>;
 impl CompactionWorker {
     /// Returns true if a listing of a tenant is cheaper than reading its manifests.
     pub(super) fn is_worth_listing(&self, tenant: &TenantId, days: usize, tenants: usize) -> bool {
-        let is_cached = !self.catalog.is_shared() && days.saturating_mul(tenants) <= MAX_CACHED_DAYS;
+        let is_cached = !self.catalog.is_shared() && days.saturating_mul(tenants) <= CACHED_DAYS;
         let summaries = self.summaries.lock();
         let blocks: usize = summaries.get(tenant).map_or(0, |known| known.days.values().map(|day| day.ids.len).sum());
         !is_cached && days >= (1 + (days + blocks) / LISTED_PER_REQUEST) * READS_PER_LISTING

@@ -31,7 +31,7 @@ use super::{Objects, ObjectsInner};
 use crate::Error;
 
 /// Default of [`Options::concurrency`].
-const DEFAULT_CONCURRENCY: usize = 192;
+const DEFAULT_CONCURRENCY: usize = 64;
 
 /// Bound of the timeout of a request, so that deadlines cannot overflow.
 const MAX_REQUEST_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);

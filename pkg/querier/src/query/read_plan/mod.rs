@@ -300,13 +300,15 @@ impl Querier {
     /// Updates the flushed positions from errors. Returns whether the query should be retried.
     fn update_from_errors<T>(&self, results: &[Result<T, LogError>], attempt: usize) -> bool {
         let mut retry = false;
-        for result in results {
+        for (number, result) in results.iter().enumerate() {
             match result {
                 Err(LogError::Trimmed { log, through }) => {
                     self.flushed_positions().mark_trimmed(*log, *through);
                     retry |= attempt < MAX_ATTEMPTS;
                 }
-                Err(error @ LogError::Unavailable { log, .. }) if attempt == 1 => {
+                // The first result is that of the blocks. One tenant's unreadable blocks must not
+                // make a log unavailable for all tenants.
+                Err(error @ LogError::Unavailable { log, .. }) if attempt == 1 && number > 0 => {
                     retry |= self.flushed_positions().mark_unavailable(*log, error);
                 }
                 _ => {}
