@@ -9,12 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use hyper::rt::Executor as _;
 use hyper::server::conn::{http1, http2};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use prometheus_client::metrics::gauge::Gauge;
 use rustls::ServerConfig;
 use socket2::SockRef;
+use tailwater_cluster::rpc::ConnectionExecutor;
 use tailwater_model::LogLimiter;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -139,7 +141,11 @@ impl Listener {
                 guard,
                 finish: finish.subscribe(),
             };
-            tokio::spawn(server.run(tcp, self.tls.as_ref().map(|tls| tls.current().into()), self.protocol));
+            ConnectionExecutor.execute(server.run(
+                tcp,
+                self.tls.as_ref().map(|tls| tls.current().into()),
+                self.protocol,
+            ));
         }
     }
 }
@@ -227,7 +233,7 @@ impl ConnectionServer {
     }
 
     async fn serve_grpc(&mut self, stream: Stream) -> hyper::Result<()> {
-        let mut http = http2::Builder::new(TokioExecutor::new());
+        let mut http = http2::Builder::new(ConnectionExecutor);
         http.timer(TokioTimer::new()).keep_alive_interval(self.timeouts.idle).keep_alive_timeout(self.timeouts.read);
         let mut serving = pin!(http.serve_connection(TokioIo::new(stream), self.router.clone()));
         if let Some(result) = self.until_finish(serving.as_mut()).await {

@@ -8,7 +8,7 @@
 //! * A node that starts with a clock behind its last start takes a generation above the earlier
 //!   one as soon as it hears of that.
 //! * Liveness is a hint. A node without processor time may briefly appear dead, and a dead node
-//!   appears alive for about a second. Calls and streams decide which nodes are used; gossip only
+//!   appears alive for some seconds. Calls and streams decide which nodes are used; gossip only
 //!   decides which are tried first.
 //! * A silent node is listed as not alive for [`SILENT_MEMBER_TIMEOUT`], then forgotten. It is
 //!   listed again when it returns.
@@ -59,6 +59,9 @@ const MAX_DIRECT_UPDATES: usize = 64;
 /// Number of gossip intervals for which a leaving node stays, so that its state spreads.
 const LEAVE_INTERVALS: u32 = 3;
 
+/// Upper bound of that time. The state is sent at once, so further rounds only repair lost packets.
+const MAX_LEAVE_TIME: Duration = Duration::from_millis(600);
+
 /// Time after which two running nodes with one name are reported. After a restart at another
 /// address, some seconds pass until the old node is known to be dead.
 const CONFLICT_LOG_DELAY: Duration = Duration::from_secs(10);
@@ -101,7 +104,7 @@ pub struct MembershipConfig {
     pub seeds: Vec<String>,
     /// Secret of the cluster. Without one, any host that reaches the gossip port can join.
     pub secret: Option<Secret>,
-    /// Interval between gossip rounds, 200 ms by default.
+    /// Interval between gossip rounds. Changes of this node are sent without waiting for one.
     pub gossip_interval: Duration,
 }
 
@@ -239,7 +242,7 @@ impl Membership {
     /// Announces that the node is leaving, waits until this has spread, and stops gossip.
     pub async fn leave(&self) {
         self.set_state(MemberState::Leaving);
-        sleep(self.interval * LEAVE_INTERVALS).await;
+        sleep((self.interval * LEAVE_INTERVALS).min(MAX_LEAVE_TIME)).await;
         self.stop.notify_one();
         let task = self.task.lock().take();
         if let Some(task) = task {

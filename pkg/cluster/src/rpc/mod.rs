@@ -20,6 +20,7 @@ mod peer;
 mod queries;
 mod remote_log;
 mod replication;
+mod repoll;
 mod requests;
 mod responses;
 mod serve;
@@ -38,6 +39,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub use metrics::{RpcMetrics, ServeMetrics};
 pub use peer::{Peer, PeerInfo, Peers};
 pub use replication::ReplicationCall;
+pub use repoll::ConnectionExecutor;
 pub use serve::serve;
 pub use tonic::service::Routes;
 

@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 use hashbrown::HashMap;
 use http::{HeaderValue, Uri};
 use hyper::client::conn::http2::{Builder, SendRequest};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tailwater_model::LogId;
@@ -28,6 +28,7 @@ use super::proto::host_client::HostClient;
 use super::proto::node_client::NodeClient;
 use super::remote_log::RemoteLog;
 use super::replication::ReplicationCall;
+use super::repoll::ConnectionExecutor;
 use super::requests::decode_log_id;
 use super::{
     CLUSTER_HEADER, CONNECT_TIMEOUT, CONNECTION_WINDOW_BYTES, Connect, KEEPALIVE_TIMEOUT, MAX_FOLLOWS, MAX_FRAME_BYTES,
@@ -356,7 +357,7 @@ async fn open(
     sent: Counter,
 ) -> Result<SendRequest<Body>, String> {
     let io = connect.connect(to).await.map_err(|error| error.to_string())?;
-    let mut builder = Builder::new(TokioExecutor::new());
+    let mut builder = Builder::new(ConnectionExecutor);
     builder
         .timer(TokioTimer::new())
         .initial_stream_window_size(STREAM_WINDOW_BYTES)

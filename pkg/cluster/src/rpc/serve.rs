@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures_core::Stream;
 use futures_util::StreamExt as _;
 use hyper::server::conn::http2::Builder;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tailwater_wire::peer::PeerService;
 use tokio::sync::watch;
@@ -28,6 +28,7 @@ use super::metrics::ServeMetrics;
 use super::proto::host_server::HostServer;
 use super::proto::node_server::NodeServer;
 use super::queries::CompiledQueries;
+use super::repoll::ConnectionExecutor;
 use super::service::{Services, shutdown_started};
 use super::{
     CLUSTER_HEADER, Io, KEEPALIVE_TIMEOUT, MAX_FRAME_BYTES, MAX_MESSAGE_BYTES, MAX_RESET_STREAMS,
@@ -126,7 +127,7 @@ async fn connection(io: Io, routes: CountedRoutes, mut closing: watch::Receiver<
     let metrics = routes.metrics.clone();
     let io = CountedIo { io, received: metrics.received.clone(), sent: metrics.sent.clone() };
     let _open = CountedConnection::new(metrics);
-    let mut builder = Builder::new(TokioExecutor::new());
+    let mut builder = Builder::new(ConnectionExecutor);
     builder
         .timer(TokioTimer::new())
         .initial_stream_window_size(STREAM_WINDOW_BYTES)

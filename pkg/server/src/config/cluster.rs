@@ -189,7 +189,7 @@ impl Default for ClusterConfig {
         Self {
             secret: Secret::default(),
             secret_file: PathBuf::new(),
-            gossip_interval: Duration::from_millis(200),
+            gossip_interval: Duration::from_secs(1),
             http_advertise_url: String::new(),
             grpc_advertise_addr: String::new(),
             tls: ClientTlsConfig::default(),

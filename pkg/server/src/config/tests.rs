@@ -367,7 +367,7 @@ memberlist:
   node_name: one
 cluster:
   secret: sesame
-  gossip_interval: 1s
+  gossip_interval: 2s
   http_advertise_url: https://x:1
   grpc_advertise_addr: x:2
   tls: {ca_file: /ca, cert_file: /cc, key_file: /ck, server_name: tailwater}
@@ -392,7 +392,7 @@ querier: {allow_partial: false, resume_secret: hush}
     );
     assert_eq!((members.advertise_addr.as_str(), members.node_name.as_str()), ("10.0.0.8", "one"));
     assert_eq!((config.cluster.secret.reveal(), config.querier.resume_secret.reveal()), ("sesame", "hush"));
-    assert_eq!(config.cluster.gossip_interval, Duration::from_secs(1));
+    assert_eq!(config.cluster.gossip_interval, Duration::from_secs(2));
     assert_eq!(config.ingester.orphan_after, Duration::from_secs(180));
     assert!(!config.querier.allow_partial);
     let shown = config.to_yaml(PrintMode::All);
