@@ -37,6 +37,12 @@ pub fn cargo() -> Command {
     // `.ci/run` sets this variable for the test harness. In a build it would recompile most
     // dependencies.
     command.current_dir(workspace()).env_remove("RUSTC_BOOTSTRAP");
+    // Cargo sets these for tests. Build scripts of dependencies run again when they change.
+    for (name, _) in std::env::vars_os() {
+        if name.to_str().is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
+            command.env_remove(name);
+        }
+    }
     command
 }
 

@@ -179,9 +179,17 @@ async fn forget(member: &str, server: &ServerArgs) -> Result<(), Error> {
         address: http.endpoint().address(),
         reason: format!("it does not list logs: {error}"),
     })?;
-    print_status(&escape::message(&format!("{member} is given up; all members know it within seconds")));
+    let done = format!(
+        "{member} is given up; queries stop waiting within seconds, and it is listed as away for up to 5 minutes"
+    );
+    print_status(&escape::message(&done));
     for ForgottenLog { log, abandoned } in response.logs {
-        let fate = if abandoned { "its lines that are not in blocks are lost" } else { "other members have a copy" };
+        let fate = if abandoned {
+            "its lines that are not in blocks are lost: at most those of its last ingester.max_block_age, if it could \
+             reach the store"
+        } else {
+            "other members have a copy"
+        };
         print_status(&escape::message(&format!("log {log}: {fate}")));
     }
     Ok(())

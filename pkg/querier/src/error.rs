@@ -127,6 +127,9 @@ pub enum Error {
     /// Logs may exist that the querier does not know.
     #[error("ingesters that are away may be unknown, because the roster cannot be read: {0}")]
     UnknownLogs(String),
+    /// The catalog or a block cannot be read.
+    #[error("the store cannot be read: {0}")]
+    Store(String),
     /// A log cannot be read.
     #[error(transparent)]
     Log(#[from] LogError),
@@ -145,7 +148,7 @@ impl Error {
             Self::Evaluation(error) if error.kind() == EvaluationErrorKind::Internal => ErrorKind::Internal,
             Self::Log(LogError::TooLarge { .. }) => ErrorKind::BadRequest,
             Self::TooManyFollows { .. } | Self::TooManySources { .. } => ErrorKind::Overloaded,
-            Self::NoIngester | Self::UnknownLogs(_) | Self::Log(_) => ErrorKind::Unavailable,
+            Self::NoIngester | Self::UnknownLogs(_) | Self::Store(_) | Self::Log(_) => ErrorKind::Unavailable,
             Self::Timeout => ErrorKind::Timeout,
             _ => ErrorKind::BadRequest,
         }

@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use super::metrics::{DropReason, MembershipMetrics};
 
 /// Size of a digest from which on digests are compressed, in bytes. A smaller one fits into one
-/// packet anyway.
-const MAX_PLAIN_DIGEST_BYTES: usize = 1000;
+/// packet, even with the values for a joining node.
+const MAX_PLAIN_DIGEST_BYTES: usize = 500;
 
 /// Transport with a single socket that is already open. Its address is thus known before gossip
 /// starts.
@@ -49,9 +49,9 @@ impl Socket for FilteredSocket {
         if matches!(&envelope.message, ChitchatMessage::Ack { delta } if *delta == Default::default()) {
             return Ok(SendOutcome { num_bytes_sent: 0 });
         }
-        // The answer to a digest has the same encoding.
         let is_digest = matches!(envelope.message, ChitchatMessage::Syn { .. });
-        if is_digest && self.compresses {
+        // Answers too: a joining node does not know yet that the cluster is large.
+        if self.compresses {
             envelope.version = ProtocolVersion::V1;
         }
         self.metrics.sent.inc();

@@ -419,12 +419,15 @@ impl GossipTask {
                 gossip.self_node_state().set(keys::FLUSHED, head.get());
             }
             let own_id = gossip.self_chitchat_id();
-            gossip.live_nodes().filter(|id| *id != own_id).map(|id| id.gossip_advertise_addr).collect::<Vec<_>>()
+            let live: HashSet<_> = gossip.live_nodes().collect();
+            let others = gossip.node_states().keys().filter(|id| *id != own_id);
+            others.map(|id| (!live.contains(id), id.gossip_advertise_addr)).collect::<Vec<_>>()
         };
         let mut targets = handle.with_chitchat(update).await;
         fastrand::shuffle(&mut targets);
-        targets.truncate(MAX_DIRECT_UPDATES);
-        targets
+        // Silent nodes come last. They include nodes that are known for less than a round.
+        targets.sort_by_key(|(is_silent, _)| *is_silent);
+        targets.into_iter().take(MAX_DIRECT_UPDATES).map(|(_, address)| address).collect()
     }
 
     /// Publishes the members that gossip lists. Returns the number of living ones, and the highest

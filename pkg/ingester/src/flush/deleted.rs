@@ -46,7 +46,7 @@ impl fmt::Debug for FlushDeletes {
 }
 
 impl GroupLines {
-    /// Returns the group without the lines that the filter deletes. The others keep their positions.
+    /// Returns the group without the deleted lines. The others keep their positions.
     pub(super) fn without(&self, mut filter: DeleteFilter) -> Self {
         let DayGroup { tenant, day, refs, last } = &*self.group;
         let mut numbers: Vec<u32> = refs.iter().map(|run_ref| run_ref.batch).collect();

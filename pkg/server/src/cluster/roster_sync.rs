@@ -56,7 +56,9 @@ pub(super) struct OwnLog {
 pub(crate) enum ForgetError {
     #[error("this node only reads the store; send the request to an ingester")]
     ReadOnly,
-    #[error("{0} is running; only a member that is away can be given up")]
+    #[error(
+        "{0} is running, or has only just stopped; give it up once `tailwater cluster` shows it as away, which takes up to 10 seconds"
+    )]
     Running(String),
     #[error("no log waits for a member named {0}; `tailwater cluster` lists those that are away")]
     Unknown(String),

@@ -304,7 +304,7 @@ fn check_endpoint(endpoint: Option<&str>, allow_http: Option<&str>) -> Result<()
         if allow_http.is_some_and(|allowed| matches!(allowed, "true" | "1")) {
             return Ok(());
         }
-        "is without TLS; if that is meant, allow_http has to say so (or AWS_ALLOW_HTTP, GOOGLE_ALLOW_HTTP, AZURE_ALLOW_HTTP)"
+        "is without TLS; if that is meant, set storage.s3.allow_http: true, or AWS_ALLOW_HTTP=true (GOOGLE_ALLOW_HTTP, AZURE_ALLOW_HTTP)"
     } else if endpoint.starts_with("https://") {
         return Ok(());
     } else {

@@ -107,6 +107,23 @@ async fn members_notice_crashes_and_departures() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn departure_within_the_first_round_reaches_all() {
+    let net = network();
+    let rare = |node, seeds| MembershipConfig { gossip_interval: Duration::from_secs(30), ..config(node, seeds) };
+    let seed = start(&net, rare(0, &[])).await;
+    let other = start(&net, rare(1, &[0])).await;
+    sees(&seed, |members| state_of(members, 1).is_some()).await;
+    let leaver = start(&net, rare(2, &[0])).await;
+    sees(&leaver, |members| state_of(members, 1).is_some()).await;
+    leaver.set_flushed(Seq::new(7));
+    leaver.leave().await;
+    for node in [&seed, &other] {
+        let has_left = |m: &Member| m.state == MemberState::Leaving && m.flushed == Some(Seq::new(7));
+        assert!(sees(node, |members| members.get("node-02").is_some_and(has_left)).await <= REFRESH_INTERVAL);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn silent_member_is_forgotten_until_it_returns() {
     let net = network();
     let a = start(&net, slow_config(0, &[])).await;

@@ -149,7 +149,10 @@ impl Tap {
         mut server: hyper::client::conn::http2::SendRequest<TappedBody>,
     ) -> hyper::Result<http::Response<TappedBody>> {
         let mut head = request.uri().path().to_owned();
-        for (name, value) in request.headers().iter().filter(|(name, _)| name.as_str().starts_with("tailwater-")) {
+        // The first release sends no version, and ignores it.
+        assert_eq!(request.headers()["tailwater-protocol"], "1");
+        let is_recorded = |name: &str| name.starts_with("tailwater-") && name != "tailwater-protocol";
+        for (name, value) in request.headers().iter().filter(|(name, _)| is_recorded(name.as_str())) {
             write!(head, " {name}={}", value.to_str().unwrap()).unwrap();
         }
         let call = {

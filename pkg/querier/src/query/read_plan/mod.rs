@@ -280,6 +280,7 @@ impl Querier {
                 match result {
                     Ok(response) => responses.values.push(response),
                     Err(error @ LogError::Unavailable { .. }) if number > 0 || !has_blocks => missing.push(error),
+                    Err(LogError::Unavailable { reason, .. }) => return Err(Error::Store(reason)),
                     Err(error) => return Err(error.into()),
                 }
             }

@@ -47,6 +47,8 @@ struct LogData {
     trimmed: Seq,
     /// Requests fail.
     is_unavailable: bool,
+    /// Reads of its blocks fail.
+    has_refused_blocks: bool,
     /// Requests for the state receive no response.
     is_silent: bool,
     /// Number of requests for the state, and of other requests.
@@ -77,6 +79,9 @@ impl SharedLogReader {
             let mut log = log.lock();
             let numbered = (1..).map(Seq::new).zip(log.lines.clone());
             if let Some(through) = &self.blocks {
+                if log.has_refused_blocks {
+                    return Err(LogError::Unavailable { log: self.id, reason: "access denied".into() });
+                }
                 let through = through.get(id).copied().unwrap_or(Seq::MAX).min(log.flushed_through);
                 all.extend(numbered.filter(|(seq, _)| *seq <= through).map(|(_, line)| (Seq::BEGINNING, line)));
                 continue;
@@ -467,6 +472,18 @@ async fn flushed_positions_are_refreshed_after_trim() {
     world.log(0).trimmed = Seq::new(2);
     assert_eq!(select(&querier, logs_request(ALL, Direction::Forward, 100)).await.0.len(), 9);
     assert_eq!(world.log(0).requests, (2, 7), "the first query was retried");
+}
+
+#[tokio::test(start_paused = true)]
+async fn unreadable_blocks_fail_only_their_query() {
+    let (world, querier) = world(1, true);
+    world.push(0, 1, 1, "x");
+    let request = || logs_request(ALL, Direction::Forward, 100);
+    world.log(0).has_refused_blocks = true;
+    let error = querier.select_logs(request()).await.unwrap_err();
+    assert_eq!(error.to_string(), "the store cannot be read: access denied");
+    world.log(0).has_refused_blocks = false;
+    assert_eq!(select(&querier, request()).await, (vec!["x".to_owned()], Vec::new()));
 }
 
 #[tokio::test]
