@@ -54,8 +54,7 @@ async fn main() {
         let (mut alone, mut together) = (Vec::new(), Vec::new());
         for _ in 0..runs {
             for (servers, costs) in [(&[&single][..], &mut alone), (&members[..], &mut together)] {
-                let (seconds, report) = run(servers, load).await;
-                costs.push(seconds * 1e6 / number(&report["tails"]["delivered"]));
+                costs.push(number(&run(servers, load).await["server"]["cpu_us_per_delivered_line"]));
             }
         }
         let (alone, together) = (median(alone), median(together));
@@ -64,26 +63,27 @@ async fn main() {
     for (name, load) in PUSHES {
         let mut costs = Vec::new();
         for _ in 0..runs {
-            let (seconds, report) = run(&[&single], load).await;
-            costs.push(seconds * 1e6 * number(&report["load"]["batch"]) / number(&report["push"]["accepted"]));
+            let report = run(&[&single], load).await;
+            costs.push(number(&report["server"]["cpu_us_per_pushed_line"]) * number(&report["load"]["batch"]));
         }
         println!("one process, {name}: {:.0} µs per push", median(costs));
     }
 }
 
-/// Pushes to the first three servers and tails the last. Returns their processor time and the
-/// report.
-async fn run(servers: &[&Server], load: &str) -> (f64, Value) {
+/// Pushes to the first three servers and tails the last. Returns the report.
+async fn run(servers: &[&Server], load: &str) -> Value {
     let tailed = servers.last().expect("there is a server").url();
     let mut command = server::command(["bench", "--json", "--warmup", "200ms", "--duration", "8s", "--addr", &tailed]);
     command.args(load.split(' '));
     for server in servers.iter().take(3) {
         command.args(["--push-addr", &server.url()]);
     }
-    let before = processor_seconds(servers);
+    for server in servers {
+        command.args(["--pid", &server.pid().to_string()]);
+    }
     let output = command.output().await.expect("the binary runs");
     assert!(output.status.success(), "{load}: {}", String::from_utf8_lossy(&output.stderr));
-    (processor_seconds(servers) - before, serde_json::from_slice(&output.stdout).expect("the report is JSON"))
+    serde_json::from_slice(&output.stdout).expect("the report is JSON")
 }
 
 /// User and system time of the servers since their start.
