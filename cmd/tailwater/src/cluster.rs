@@ -179,9 +179,7 @@ async fn forget(member: &str, server: &ServerArgs) -> Result<(), Error> {
         address: http.endpoint().address(),
         reason: format!("it does not list logs: {error}"),
     })?;
-    let done = format!(
-        "{member} is given up; queries stop waiting within seconds, and it is listed as away for up to 5 minutes"
-    );
+    let done = format!("queries stop waiting for these logs of {member} within seconds");
     print_status(&escape::message(&done));
     for ForgottenLog { log, abandoned } in response.logs {
         let fate = if abandoned {

@@ -281,10 +281,7 @@ impl Storage {
         let late = |_elapsed| Err("there was no more time".to_owned());
         let flushed = tokio::time::timeout_at(deadline, self.flush()).await.unwrap_or_else(late);
         if let Err(error) = &flushed {
-            tracing::warn!(
-                error,
-                "not everything could be put into blocks; the rest stays in the write-ahead log or is held"
-            );
+            tracing::warn!(error, "the last flush is incomplete; no line is lost, and held lines are in the store");
         }
         flushed.is_ok()
     }

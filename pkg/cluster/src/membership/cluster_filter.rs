@@ -3,11 +3,13 @@
 //! is not sent, and only the digest of a large cluster is compressed.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use chitchat::transport::{RecvOutcome, SendOutcome, Socket, Transport};
 use chitchat::{ChitchatEnvelope, ChitchatMessage, ProtocolVersion};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::metrics::{DropReason, MembershipMetrics};
 
@@ -20,8 +22,15 @@ const MAX_PLAIN_DIGEST_BYTES: usize = 500;
 pub(super) struct OpenedTransport(Mutex<Option<Box<dyn Socket>>>);
 
 impl OpenedTransport {
-    pub(super) fn new(socket: Box<dyn Socket>, cluster: String, metrics: MembershipMetrics) -> Self {
-        Self(Mutex::new(Some(Box::new(FilteredSocket { socket, cluster, metrics, compresses: false }))))
+    /// `updated` is notified when gossip has applied new values of other nodes.
+    pub(super) fn new(
+        socket: Box<dyn Socket>,
+        cluster: String,
+        metrics: MembershipMetrics,
+        updated: Arc<Notify>,
+    ) -> Self {
+        let socket = FilteredSocket { socket, cluster, metrics, compresses: false, updated, had_values: false };
+        Self(Mutex::new(Some(Box::new(socket))))
     }
 }
 
@@ -37,6 +46,9 @@ struct FilteredSocket {
     cluster: String,
     metrics: MembershipMetrics,
     compresses: bool,
+    updated: Arc<Notify>,
+    /// True if the last received message had values.
+    had_values: bool,
 }
 
 #[async_trait]
@@ -61,6 +73,10 @@ impl Socket for FilteredSocket {
     }
 
     async fn recv(&mut self) -> anyhow::Result<RecvOutcome> {
+        // Gossip asks for the next message when it has applied the last one.
+        if std::mem::take(&mut self.had_values) {
+            self.updated.notify_one();
+        }
         loop {
             let outcome = self.socket.recv().await?;
             match &outcome.envelope.message {
@@ -68,7 +84,11 @@ impl Socket for FilteredSocket {
                     self.metrics.count_dropped(DropReason::OtherCluster);
                 }
                 ChitchatMessage::BadCluster => self.metrics.count_dropped(DropReason::OtherCluster),
-                _ => {
+                message => {
+                    self.had_values = matches!(
+                        message,
+                        ChitchatMessage::SynAck { delta, .. } | ChitchatMessage::Ack { delta } if *delta != Default::default()
+                    );
                     self.metrics.received.inc();
                     return Ok(outcome);
                 }

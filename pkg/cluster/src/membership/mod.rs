@@ -24,7 +24,7 @@ mod view;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -55,6 +55,10 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of members to which changes of this node are sent at once. The others receive
 /// them by gossip.
 const MAX_DIRECT_UPDATES: usize = 64;
+
+/// Number of gossip intervals for which a joining node counts as alive. The failure detector needs
+/// up to two for a new node, which may accept pushes earlier.
+const STARTING_INTERVALS: u32 = 3;
 
 /// Number of gossip intervals for which a leaving node stays, so that its state spreads.
 const LEAVE_INTERVALS: u32 = 3;
@@ -190,6 +194,8 @@ impl Membership {
             published,
             metrics,
             stop: Arc::clone(&stop),
+            updated: Arc::default(),
+            starting: HashMap::new(),
             conflicts: Vec::new(),
             reported: HashSet::new(),
             may_raise_until: Some(Instant::now() + RAISE_GENERATION_WINDOW),
@@ -270,6 +276,10 @@ struct GossipTask {
     published: watch::Sender<Arc<Members>>,
     metrics: MembershipMetrics,
     stop: Arc<Notify>,
+    /// Notified when values of other nodes have arrived.
+    updated: Arc<Notify>,
+    /// Nodes that were seen joining, with the time of discovery.
+    starting: HashMap<ChitchatId, Instant>,
     /// Names that several running nodes have, with the time of discovery.
     conflicts: Vec<(NameConflict, Instant)>,
     /// Conflicts that have been logged.
@@ -309,8 +319,12 @@ impl GossipTask {
             extra_liveness_predicate: None,
             protocol_version: ProtocolVersion::V0,
         };
-        let transport =
-            cluster_filter::OpenedTransport::new(socket, self.config.cluster_id.clone(), self.metrics.clone());
+        let transport = cluster_filter::OpenedTransport::new(
+            socket,
+            self.config.cluster_id.clone(),
+            self.metrics.clone(),
+            Arc::clone(&self.updated),
+        );
         spawn_chitchat(config, keys::encode(&me), &transport).await
     }
 
@@ -368,7 +382,8 @@ impl GossipTask {
         tokio::pin!(ended);
         let mut refresh = interval(REFRESH_INTERVAL);
         refresh.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let stop = Arc::clone(&self.stop);
+        let (stop, updated) = (Arc::clone(&self.stop), Arc::clone(&self.updated));
+        let mut greeted = HashSet::new();
         // After a restart, the current values may be newer than those with which gossip started.
         me.mark_changed();
         loop {
@@ -386,6 +401,13 @@ impl GossipTask {
                 }
                 // If gossip has ended, `ended` reports it.
                 Ok(()) = live.changed() => Vec::new(),
+                () = updated.notified() => {
+                    // A joining node introduces itself to each node that it hears of.
+                    let me = self.me.borrow().clone();
+                    let is_new = me.state == MemberState::Joining && greeted.len() < MAX_DIRECT_UPDATES;
+                    let known = if is_new { self.publish_self(handle, &me).await } else { Vec::new() };
+                    known.into_iter().filter(|address| greeted.insert(*address)).collect()
+                }
                 () = &mut seeds, if resolves_seeds => {
                     resolves_seeds = false;
                     Vec::new()
@@ -434,9 +456,17 @@ impl GossipTask {
     /// generation of this node's name.
     async fn refresh_members(&mut self, handle: &ChitchatHandle) -> (usize, u64) {
         let me = self.me.borrow().clone();
+        let (starting, grace) = (&mut self.starting, self.config.gossip_interval * STARTING_INTERVALS);
         let view = handle
             .with_chitchat(|gossip| {
-                let live: HashSet<_> = gossip.live_nodes().collect();
+                starting.retain(|id, _| gossip.node_state(id).is_some());
+                for (id, state) in gossip.node_states() {
+                    if state.get(keys::STATE) == Some("joining") {
+                        starting.entry(id.clone()).or_insert_with(Instant::now);
+                    }
+                }
+                let new = starting.iter().filter(|(_, since)| since.elapsed() < grace).map(|(id, _)| id);
+                let live: HashSet<_> = gossip.live_nodes().chain(new).collect();
                 view::view(gossip.node_states().iter(), &live, &me)
             })
             .await;

@@ -14,7 +14,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tailwater_cluster::{AwayLog, Directory, LogStatus, Members, Membership, ReplicaStatus, Replicator, Roster};
+use tailwater_cluster::{
+    AwayLog, Directory, LogStatus, MemberState, Members, Membership, ReplicaStatus, Replicator, Roster,
+};
 use tailwater_ingester::Ingester;
 use tailwater_model::{LogId, LogLimiter};
 use tailwater_querier::LogCoverage;
@@ -102,8 +104,8 @@ impl RosterSync {
         sync
     }
 
-    /// Registers the own log, and waits until gossip has reached the owners of all open logs. With
-    /// `has_seeds`, it waits for at least one other member.
+    /// Registers the own log, and waits until gossip has reached all members and the owners of all
+    /// open logs. With `has_seeds`, it waits for at least one other member.
     pub(super) async fn enter(&self, has_seeds: bool) {
         self.has_entered.store(true, Ordering::Relaxed);
         let entered = async {
@@ -113,7 +115,8 @@ impl RosterSync {
                 let roster = self.roster.borrow();
                 let mut open = roster.iter().filter(|(_, entry)| entry.status == LogStatus::Open);
                 let is_announced = |log| alive().any(|member| member.logs.contains(&log));
-                (!has_seeds || alive().count() > 1) && open.all(|(log, _)| is_announced(log))
+                let is_reached = members.members.iter().all(|m| m.alive || m.state == MemberState::Leaving);
+                is_reached && (!has_seeds || alive().count() > 1) && open.all(|(log, _)| is_announced(log))
             };
             // The sender lives as long as the membership.
             drop(self.membership.members().wait_for(knows_all).await);

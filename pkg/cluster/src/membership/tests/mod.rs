@@ -107,6 +107,19 @@ async fn members_notice_crashes_and_departures() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn joining_member_is_alive_for_all_before_the_next_round() {
+    let net = network();
+    let rare = |node, seeds| MembershipConfig { gossip_interval: Duration::from_secs(30), ..config(node, seeds) };
+    let (seed, other) = (start(&net, rare(0, &[])).await, start(&net, rare(1, &[0])).await);
+    sees(&seed, |members| state_of(members, 1).is_some()).await;
+    let _new = start(&net, rare(2, &[0])).await;
+    for node in [&seed, &other] {
+        let waited = sees(node, |members| state_of(members, 2) == Some((MemberState::Joining, true))).await;
+        assert!(waited < REFRESH_INTERVAL / 2, "{waited:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn departure_within_the_first_round_reaches_all() {
     let net = network();
     let rare = |node, seeds| MembershipConfig { gossip_interval: Duration::from_secs(30), ..config(node, seeds) };
