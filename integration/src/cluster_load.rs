@@ -12,10 +12,12 @@
 //! Any other status fails the test. Each part belongs to one pusher, which sends one push at a
 //! time.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
@@ -116,6 +118,7 @@ impl ClusterLoad {
                 numbers: TestRng::new(seed ^ (number as u64) << 32),
                 stop: stop.clone(),
                 outcome: LoadReport::default(),
+                ready: Vec::new(),
             };
             tokio::spawn(pusher.run())
         };
@@ -152,6 +155,8 @@ struct Pusher {
     numbers: TestRng,
     stop: Arc<AtomicBool>,
     outcome: LoadReport,
+    /// Addresses at which a node was ready.
+    ready: Vec<SocketAddr>,
 }
 
 impl Pusher {
@@ -189,6 +194,7 @@ impl Pusher {
             match self.attempt(node, batch, receipt, sent).await {
                 PushAttempt::Unreachable => {
                     self.outcome.unreachable += 1;
+                    self.ready.retain(|addr| *addr != node.addr);
                     tokio::time::sleep(RETRY_BACKOFF).await;
                 }
                 PushAttempt::Unanswered => {
@@ -215,6 +221,17 @@ impl Pusher {
         }
     }
 
+    /// Returns false while a node is starting, and therefore forwards pushes to another one.
+    async fn is_ready(&mut self, addr: SocketAddr) -> bool {
+        if !self.ready.contains(&addr) {
+            let client = Client::new(addr);
+            let reply =
+                tokio::time::timeout(CONNECT_TIMEOUT, client.try_send("GET", "/ready", &[], Bytes::new())).await;
+            self.ready.extend(matches!(reply, Ok(Ok(reply)) if reply.status == 200).then_some(addr));
+        }
+        self.ready.contains(&addr)
+    }
+
     /// Sends the push once. The ledger has it before anything is sent.
     async fn attempt(&mut self, node: &NodeInfo, batch: &Batch, receipt: &PushReceipt, again: bool) -> PushAttempt {
         let Ok(Ok(stream)) = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(node.addr)).await else {
@@ -223,7 +240,7 @@ impl Pusher {
         if again {
             self.ledger.lock().record_resend(receipt);
         } else {
-            let stores = self.shape.routes && node.role != Role::Querier;
+            let stores = self.shape.routes && node.role != Role::Querier && self.is_ready(node.addr).await;
             self.ledger.lock().record_route(receipt, stores.then_some(node.number));
         }
         let (kind, body) = if self.numbers.below(8) == 0 {

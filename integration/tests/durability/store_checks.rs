@@ -1,4 +1,4 @@
-//! What the server requires of its object store: conditional writes, responses in time, and URLs
+//! Requirements on the object store: conditional writes, responses in time, and URLs
 //! that name the bucket.
 
 use std::process::Stdio;

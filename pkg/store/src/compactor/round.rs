@@ -39,7 +39,7 @@ const CONCURRENT_REWRITES: usize = 2;
 /// Running work. Each future returns true if it has left work for another round.
 pub(super) type Work<'a> = FuturesUnordered<BoxFuture<'a, bool>>;
 
-/// What the tenants of a round share.
+/// State that the tenants of a round share.
 pub(super) struct Round {
     tenants: usize,
     /// Time of the storage, once a search for orphans has needed it.

@@ -1,4 +1,4 @@
-//! What rounds remember of each day, and the listing of a tenant that it is compared with.
+//! Summaries that rounds keep of each day, and the listing of a tenant that it is compared with.
 //!
 //! Invariants:
 //! * A summary with a [`DaySummary::tag`] is at least as new as the listing that had this tag.
@@ -31,7 +31,7 @@ const LISTED_PER_REQUEST: usize = 1000;
 /// Number of reads that cost as much as one request of a listing, at the prices of S3.
 const READS_PER_LISTING: usize = 12;
 
-/// What is known of a tenant.
+/// Summary of a tenant.
 #[derive(Default)]
 pub(super) struct TenantSummary {
     pub(super) days: BTreeMap<Day, DaySummary>,

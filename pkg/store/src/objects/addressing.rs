@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use reqwest::Url;
 
-/// How requests name the bucket.
+/// Place of the bucket in requests.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Addressing {
     /// The bucket is appended to the endpoint.

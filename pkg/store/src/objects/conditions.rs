@@ -49,7 +49,7 @@ const REJECTIONS: u32 = 4;
 /// Delays between these checks.
 const REJECTION_BACKOFF: Backoff = Backoff::new(Duration::from_millis(150), Duration::from_secs(1));
 
-/// How compare-and-swap is achieved.
+/// Method of compare-and-swap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Conditions {
     /// The storage obeys conditions.

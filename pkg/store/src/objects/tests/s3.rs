@@ -57,7 +57,7 @@ pub(crate) enum Fault {
     DoneShort,
 }
 
-/// What the server does with the conditions of writes.
+/// The server's handling of the conditions of writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum ConditionHandling {
     #[default]

@@ -8,6 +8,8 @@
 
 #![expect(clippy::print_stdout, reason = "the figures are the output")]
 
+mod store;
+
 use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -18,7 +20,6 @@ use hyper_util::rt::TokioIo;
 use tailwater_integration::lines::TestRng;
 use tailwater_integration::push::Batch;
 use tailwater_integration::read::metric;
-use tailwater_integration::s3::S3Server;
 use tailwater_integration::{ServerConfig, now_ns};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until};
@@ -30,6 +31,11 @@ const LINES_PER_PUSH: u32 = 64;
 const LINE_BYTES: u32 = 200;
 
 const CONNECTIONS: u32 = 4;
+
+/// Number of pushes of a connection that share one body. Each is for another tenant.
+const PUSHES_PER_BODY: u32 = 100;
+
+const STORE_LATENCY: Duration = Duration::from_millis(30);
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -49,13 +55,16 @@ async fn main() -> ExitCode {
         args.get(index).map_or(default, |text| text.parse::<std::num::NonZero<u32>>().expect("a positive number").get())
     };
     let (tenants, rate, seconds) = (number(1, 10_000), f64::from(number(2, 20)), number(3, 90));
-    let program = std::env::current_exe().expect("a running program has a path").with_file_name("s3-server");
-    let mut store = S3Server::start(program.to_str().expect("the path is UTF-8")).await;
-    store.set_fault("slow 30").await;
+    let endpoint = format!("http://{}", store::start(STORE_LATENCY).await);
+    let with_store = |yaml: &str| {
+        let config = ServerConfig::new(yaml).arg("--storage-url").arg("s3://logs/here");
+        let config = config.env("AWS_ACCESS_KEY_ID", "any").env("AWS_SECRET_ACCESS_KEY", "any");
+        config.env("AWS_REGION", "us-east-1").env("AWS_ENDPOINT_URL", &endpoint).env("AWS_ALLOW_HTTP", "true")
+    };
     let home = match args.first().map(String::as_str) {
-        Some("single") => store.server_config(CONFIG),
+        Some("single") => with_store(CONFIG),
         Some("cluster") => {
-            let home = store.server_config(&format!("{CONFIG}memberlist: {{bind_addr: [127.0.0.1]}}\n"));
+            let home = with_store(&format!("{CONFIG}memberlist: {{bind_addr: [127.0.0.1]}}\n"));
             home.arg("--gossip-listen").arg("127.0.0.1:0").arg("--grpc-listen").arg("127.0.0.1:0")
         }
         Some("folder") => ServerConfig::new(CONFIG),
@@ -117,20 +126,24 @@ async fn push(addr: SocketAddr, first: u32, tenants: u32, time: std::ops::Range<
     tokio::spawn(connection);
     let mut rng = TestRng::new(first.into());
     let lines: Vec<_> = (0..4096).map(|_| line(&mut rng)).collect();
+    let (mut body, reuses) = (Bytes::new(), PUSHES_PER_BODY.min(tenants / CONNECTIONS / CONNECTIONS).max(1));
     for number in (first..).step_by(CONNECTIONS as usize) {
         sleep_until(time.start + interval * number).await;
         if Instant::now() >= time.end {
             return;
         }
-        let now = now_ns();
-        let batch = (0..LINES_PER_PUSH).fold(Batch::new(), |batch, n| {
-            batch.line(r#"{app="load"}"#, now + i64::from(n), &lines[rng.below(4096) as usize])
-        });
+        if (number / CONNECTIONS).is_multiple_of(reuses) {
+            let now = now_ns();
+            let batch = (0..LINES_PER_PUSH).fold(Batch::new(), |batch, n| {
+                batch.line(r#"{app="load"}"#, now + i64::from(n), &lines[rng.below(4096) as usize])
+            });
+            body = batch.snappy().into();
+        }
         let request = hyper::Request::post("/loki/api/v1/push")
             .header("Host", addr.to_string())
             .header("Content-Type", "application/x-protobuf")
             .header("X-Scope-OrgID", format!("tenant{}", number % tenants))
-            .body(Full::new(Bytes::from(batch.snappy())))
+            .body(Full::new(body.clone()))
             .expect("the request is valid");
         sender.ready().await.expect("the connection is open");
         let response = sender.send_request(request).await.expect("the server answers");
