@@ -162,12 +162,16 @@ struct Pusher {
 impl Pusher {
     async fn run(mut self) -> LoadReport {
         while !self.stop.load(Ordering::Relaxed) {
-            let now = crate::now_ns();
-            let names = [format!("{}s{}", self.name, self.numbers.below(3)), format!("{}s3", self.name)];
-            let parts: Vec<_> = names.iter().map(|name| (name.as_str(), now)).collect();
-            let parts = if self.numbers.below(3) == 0 { &parts[..] } else { &parts[..1] };
-            let count = 1 + self.numbers.below(self.shape.lines) as usize;
-            let (batch, receipt) = self.ledger.lock().push(&self.tenant, parts, count, &mut self.numbers);
+            let (batch, receipt) = {
+                // The time is read under the lock, so lines that a copy of the ledger lacks are later.
+                let mut ledger = self.ledger.lock();
+                let now = crate::now_ns();
+                let names = [format!("{}s{}", self.name, self.numbers.below(3)), format!("{}s3", self.name)];
+                let parts: Vec<_> = names.iter().map(|name| (name.as_str(), now)).collect();
+                let parts = if self.numbers.below(3) == 0 { &parts[..] } else { &parts[..1] };
+                let count = 1 + self.numbers.below(self.shape.lines) as usize;
+                ledger.push(&self.tenant, parts, count, &mut self.numbers)
+            };
             let begun = Instant::now();
             self.push(&batch, &receipt).await;
             self.outcome.longest = self.outcome.longest.max(begun.elapsed());

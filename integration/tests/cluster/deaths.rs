@@ -29,8 +29,9 @@ async fn unreplicated_lines_are_back_after_a_restart() {
         let seen = watch.inspect(|kept| kept.lines.len());
         watch.until("lines of the others", |kept| kept.lines.len() > seen + 200).await;
         // A new tail opens without the dead ingester.
-        let earlier = ledger.lock().clone();
         let late = ResumingTail::open(cluster.directory(), &["q0"], "a", LOAD).await;
+        // Lines that are made from here on have timestamps after the start of that tail.
+        let earlier = ledger.lock().clone();
         late.until("lines of the others in a new tail", |kept| kept.lines.len() > 200).await;
         late.until("a notice in a new tail", |kept| kept.noticed("away")).await;
 
