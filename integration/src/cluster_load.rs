@@ -163,7 +163,7 @@ impl Pusher {
     async fn run(mut self) -> LoadReport {
         while !self.stop.load(Ordering::Relaxed) {
             let (batch, receipt) = {
-                // The time is read under the lock, so lines that a copy of the ledger lacks are later.
+                // The time is read under the lock, so lines that a copy lacks are later than it.
                 let mut ledger = self.ledger.lock();
                 let now = crate::now_ns();
                 let names = [format!("{}s{}", self.name, self.numbers.below(3)), format!("{}s3", self.name)];
