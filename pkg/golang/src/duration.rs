@@ -4,16 +4,6 @@ use std::time::Duration;
 
 use super::quote::{quote, quote_time};
 
-const NANOS: [(&[u8], u64); 8] = [
-    (b"ns", 1),
-    (b"us", 1_000),
-    ("µs".as_bytes(), 1_000),
-    ("μs".as_bytes(), 1_000),
-    (b"ms", 1_000_000),
-    (b"s", SECOND),
-    (b"m", MINUTE),
-    (b"h", HOUR),
-];
 const SECOND: u64 = 1_000_000_000;
 const MINUTE: u64 = 60 * SECOND;
 const HOUR: u64 = 60 * MINUTE;
@@ -28,6 +18,39 @@ const DAY_MS: u64 = 86_400_000;
 /// `time.ParseDuration`, in nanoseconds: `-1.5h`, `1h0.0m0s`, `.5s`, `0`. The error is Go's text.
 pub fn parse_go(text: &(impl AsRef<[u8]> + ?Sized)) -> Result<i64, String> {
     let text = text.as_ref();
+    parse_one_unit(text).map_or_else(|| parse_any(text), Ok)
+}
+
+/// Nanoseconds of one of Go's units.
+fn unit_nanos(unit: &[u8]) -> Option<u64> {
+    Some(match unit {
+        b"ns" => 1,
+        // The last two are the micro sign and the Greek letter mu.
+        b"us" | b"\xc2\xb5s" | b"\xce\xbcs" => 1_000,
+        b"ms" => 1_000_000,
+        b"s" => SECOND,
+        b"m" => MINUTE,
+        b"h" => HOUR,
+        _ => return None,
+    })
+}
+
+/// Parses the usual duration of a log line in one pass: a short number and a unit, as in `12.7ms`.
+fn parse_one_unit(text: &[u8]) -> Option<i64> {
+    let digits = |text: &[u8], max: usize| {
+        let digits = text.iter().take(max).take_while(|b| b.is_ascii_digit());
+        digits.fold((0, 0), |(value, len), b| (value * 10 + u32::from(b - b'0'), len + 1))
+    };
+    // Six digits of hours do not overflow.
+    let (whole, whole_len) = digits(text, 6);
+    let rest = text.get(whole_len..).filter(|_| whole_len > 0)?;
+    let ((part, part_len), rest) = rest.strip_prefix(b".").map_or(((0, 0), rest), |rest| (digits(rest, 9), rest));
+    let nanos = unit_nanos(rest.get(part_len..)?)?.cast_signed();
+    let scale = [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9].get(part_len)?;
+    Some(i64::from(whole) * nanos + (f64::from(part) * (nanos as f64 / scale)) as i64)
+}
+
+fn parse_any(text: &[u8]) -> Result<i64, String> {
     let invalid = || format!("time: invalid duration {}", quote_time(text));
     let (negative, mut rest) = match text {
         [b'-', rest @ ..] => (true, rest),
@@ -60,7 +83,7 @@ pub fn parse_go(text: &(impl AsRef<[u8]> + ?Sized)) -> Result<i64, String> {
         if unit.is_empty() {
             return Err(format!("time: missing unit in duration {}", quote_time(text)));
         }
-        let Some(&(_, nanos)) = NANOS.iter().find(|(name, _)| *name == unit) else {
+        let Some(nanos) = unit_nanos(unit) else {
             return Err(format!("time: unknown unit {} in duration {}", quote_time(unit), quote_time(text)));
         };
         let mut value = value.checked_mul(nanos).filter(|&n| n <= LIMIT).ok_or_else(invalid)?;
@@ -287,6 +310,11 @@ mod tests {
         #[test]
         fn go_durations_round_trip(nanos: i64) {
             proptest::prop_assert_eq!(parse_go(&format_go(nanos)), Ok(nanos));
+        }
+
+        #[test]
+        fn short_durations_parse_like_all_others(text in "[0-9]{0,7}(\\.[0-9]{0,10})?(ns|us|µs|ms|s|m|h|d|)(1s)?") {
+            proptest::prop_assert_eq!(parse_go(&text), parse_any(text.as_bytes()));
         }
 
         #[test]

@@ -47,6 +47,12 @@ impl Level {
 
     /// Parses the name of a level in any case.
     fn from_name(value: &[u8]) -> Option<Self> {
+        // The usual spellings, without a comparison per letter.
+        match value {
+            b"info" | b"INFO" => return Some(Self::Info),
+            b"debug" | b"DEBUG" => return Some(Self::Debug),
+            _ => {}
+        }
         let is = |name: &str| value.eq_ignore_ascii_case(name.as_bytes());
         let level = match value.first()?.to_ascii_lowercase() {
             b't' if is("trace") || is("trc") => Self::Trace,
@@ -243,7 +249,10 @@ fn in_logfmt(line: &[u8]) -> Option<&[u8]> {
             continue;
         }
         let key = &line[at..sign];
-        let key = &key[key.iter().rposition(|b| *b <= b' ').map_or(0, |i| i + 1)..];
+        let key = match key {
+            [.., b' ', b'l', b'e', b'v', b'e', b'l'] => KEYS[0],
+            _ => &key[key.iter().rposition(|b| *b <= b' ').map_or(0, |i| i + 1)..],
+        };
         let value = if line.get(sign + 1) == Some(&b'"') {
             let end = string_end(line, sign + 2).unwrap_or(line.len());
             at = end + 1;
@@ -252,7 +261,7 @@ fn in_logfmt(line: &[u8]) -> Option<&[u8]> {
             at = word_end(line, sign + 1);
             &line[sign + 1..at]
         };
-        if let Some(rank) = KEYS[..best].iter().position(|k| k.eq_ignore_ascii_case(key)) {
+        if let Some(rank) = KEYS[..best].iter().position(|k| *k == key || k.eq_ignore_ascii_case(key)) {
             found = Some(value);
             best = rank;
             if rank == 0 {

@@ -17,6 +17,7 @@ mod codec;
 mod column;
 mod grid;
 mod hints;
+mod logfmt_fields;
 mod quantile;
 mod sample;
 mod series;

@@ -16,6 +16,7 @@ use tailwater_model::{Labels, Timestamp};
 use super::column::Column;
 use super::grid::Grid;
 use super::hints::{ExtractionHints, SeriesGrouping, hints};
+use super::logfmt_fields::LogfmtFields;
 use super::series::Steps;
 use crate::Error;
 use crate::ast::{Conversion, Grouping, RangeAggregation, RangeOp, Unwrap};
@@ -32,6 +33,12 @@ const ERROR: &str = "SampleExtractionErr";
 /// Maximum size of the keys that map lines to series, in bytes.
 const MAX_REMEMBERED_BYTES: usize = 16 << 20;
 
+/// Failed attempts to bypass the pipeline, beyond the successful ones, that start a pause.
+const MAX_BYPASS_CREDIT: i32 = 32;
+
+/// Length of that pause in lines.
+const BYPASS_PAUSE_LINES: i32 = 1024;
+
 /// Compiled range aggregation. Immutable; every reader of lines has its own [`SampleRunner`].
 #[derive(Debug)]
 pub struct SampleQuery {
@@ -45,6 +52,8 @@ pub struct SampleQuery {
     sees_level: bool,
     /// All lines of a stream without structured metadata belong to the same series.
     series_by_stream: bool,
+    /// Set if lines may bypass the pipeline.
+    logfmt_fields: Option<LogfmtFields>,
 }
 
 /// Source of a line's value.
@@ -85,9 +94,17 @@ impl SampleQuery {
                 }
                 SeriesGrouping::By(labels) => SeriesKey::By(labels.iter().map(|l| names.intern(l)).collect()),
             };
-            Ok((projection, series, Extractor::new(aggregation, names)?))
+            let extractor = Extractor::new(aggregation, names)?;
+            let fields = match (&series, &extractor) {
+                (SeriesKey::By(group), Extractor::One | Extractor::Bytes) => LogfmtFields::new(group, None, names),
+                (SeriesKey::By(group), Extractor::Unwrap { label, filters, .. }) if filters.is_empty() => {
+                    LogfmtFields::new(group, Some(*label), names)
+                }
+                _ => None,
+            };
+            Ok((projection, series, extractor, fields))
         };
-        let (mut pipeline, (projection, series, extractor)) = Pipeline::with(&stages, more)?;
+        let (mut pipeline, (projection, series, extractor, fields)) = Pipeline::with(&stages, more)?;
         pipeline.projection = projection;
         let series_by_stream = pipeline.stages.is_empty()
             && !sees_level
@@ -98,6 +115,7 @@ impl SampleQuery {
             aggregation: aggregation.clone(),
             pushed: pushed.cloned(),
             matchers: Matchers::new(&aggregation.log.selector)?,
+            logfmt_fields: fields.filter(|_| pipeline.is_plain_logfmt() && !sees_level),
             pipeline,
             extractor,
             series,
@@ -180,6 +198,7 @@ impl SampleQuery {
             query: Arc::clone(self),
             series_index: SeriesIndex::default(),
             stream_series: None,
+            bypass_credit: MAX_BYPASS_CREDIT,
             detect_level_of_errors: detect_level
                 && !self.pipeline.projection.as_ref().is_some_and(|p| p.preserve_error),
         }
@@ -187,6 +206,21 @@ impl SampleQuery {
 }
 
 impl Extractor {
+    /// Returns the value of a line with this unwrapped text, or `None` if the text is invalid.
+    #[inline]
+    fn plain_value(&self, line: &[u8], text: &[u8]) -> Option<f64> {
+        match self {
+            Self::One => Some(1.0),
+            #[expect(clippy::cast_precision_loss, reason = "a line has less than 2^53 bytes")]
+            Self::Bytes => Some(line.len() as f64),
+            Self::Unwrap { .. } if text.last().is_none_or(|b| *b == b'\r') => None,
+            Self::Unwrap { conversion: Some(Conversion::Duration | Conversion::DurationSeconds), .. } => {
+                duration::parse_go(text).ok().map(seconds)
+            }
+            Self::Unwrap { conversion, .. } => convert(std::str::from_utf8(text).ok()?, *conversion).ok(),
+        }
+    }
+
     fn new(aggregation: &RangeAggregation, names: &mut Names) -> Result<Self, Error> {
         let Some(Unwrap { label, conversion, filters }) = &aggregation.unwrap else {
             let bytes = matches!(aggregation.op, RangeOp::BytesOverTime | RangeOp::BytesRate);
@@ -215,6 +249,9 @@ pub struct SampleRunner {
     stream_series: Option<SeriesNumber>,
     /// Lines that fail the query get a level, because the error lists all their labels.
     detect_level_of_errors: bool,
+    /// Lines that may still fail to bypass the pipeline. At 0 the attempts pause, because each
+    /// failure is wasted.
+    bypass_credit: i32,
 }
 
 impl SampleRunner {
@@ -254,7 +291,7 @@ impl SampleRunner {
     /// counted.
     #[inline]
     pub fn run(&mut self, timestamp: Timestamp, line: &[u8], metadata: &[(&str, &str)]) -> Option<(SeriesNumber, f64)> {
-        let Self { query, pipeline_runner, series_index, stream_series, detect_level_of_errors } = self;
+        let Self { query, pipeline_runner, series_index, stream_series, detect_level_of_errors, bypass_credit } = self;
         if !query.pipeline.passes_head(line) {
             return None;
         }
@@ -264,6 +301,20 @@ impl SampleRunner {
             #[expect(clippy::cast_precision_loss, reason = "a line has less than 2^53 bytes")]
             let worth = if matches!(query.extractor, Extractor::Bytes) { line.len() as f64 } else { 1.0 };
             return Some((*number, worth));
+        }
+        if let Some(fields) = &query.logfmt_fields
+            && metadata.is_empty()
+        {
+            if *bypass_credit > 0 {
+                series_index.key.clear();
+                let text = fields.read(&pipeline_runner.labels, line, &mut series_index.key);
+                let value = text.and_then(|text| query.extractor.plain_value(line, text));
+                if let Some(sample) = value.and_then(|value| Some((series_index.known_group()?, value))) {
+                    *bypass_credit = MAX_BYPASS_CREDIT.min(*bypass_credit + 1);
+                    return Some(sample);
+                }
+            }
+            *bypass_credit = if *bypass_credit > -BYPASS_PAUSE_LINES { *bypass_credit - 1 } else { MAX_BYPASS_CREDIT };
         }
         let rewritten = pipeline_runner.run(&query.pipeline, timestamp, line, metadata)?;
         let value = match &query.extractor {
@@ -371,24 +422,23 @@ impl SeriesIndex {
     fn group(&mut self, labels: &LineLabels, names: &[NameId]) -> SeriesNumber {
         self.key.clear();
         labels.write_group(names, &mut self.key);
-        if let Some(last) = self.last
-            && self.key == self.last_key
-        {
-            return last;
+        self.known_group().unwrap_or_else(|| {
+            let number = self.number(labels.group(names));
+            let key = std::mem::take(&mut self.key);
+            self.remember(&key, number);
+            self.key = key;
+            number
+        })
+    }
+
+    /// Returns the series of the group in `key`, if a line of it has been seen.
+    #[inline]
+    fn known_group(&mut self) -> Option<SeriesNumber> {
+        if self.last.is_none() || self.key != self.last_key {
+            self.last = Some(*self.by_key.get(&*self.key)?);
+            std::mem::swap(&mut self.key, &mut self.last_key);
         }
-        let number = match self.by_key.get(&*self.key) {
-            Some(number) => *number,
-            None => {
-                let number = self.number(labels.group(names));
-                let key = std::mem::take(&mut self.key);
-                self.remember(&key, number);
-                self.key = key;
-                number
-            }
-        };
-        std::mem::swap(&mut self.key, &mut self.last_key);
-        self.last = Some(number);
-        number
+        self.last
     }
 
     /// Returns the series of a line by all labels except `names`.
@@ -450,8 +500,10 @@ pub(super) fn fatal_error(labels: &Labels) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
-    use crate::ast::Expr;
+    use crate::ast::{Expr, MetricExpr};
     use crate::metric::leaves;
 
     fn query(text: &str) -> Arc<SampleQuery> {
@@ -577,5 +629,38 @@ mod tests {
         };
         let leaf = &leaves(&expr)[0];
         assert!(SampleQuery::compile(leaf.aggregation, leaf.pushed.as_ref()).is_err());
+    }
+
+    fn any_line() -> impl Strategy<Value = String> {
+        let key = prop_oneof![4 => "[ab]", 1 => "app|xa|a_b|a.b|\"a|éa"];
+        let value = prop_oneof![4 => "[12]s?", 1 => "|x|é|\u{fffd}|\"1 a=2\"|`1`|1=2|1\r"];
+        prop::collection::vec((key, value).prop_map(|(key, value)| format!("{key}={value}")), 0..9)
+            .prop_map(|pairs| pairs.join(" "))
+    }
+
+    proptest! {
+        #[test]
+        fn lines_that_bypass_the_pipeline_give_the_same_samples(
+            unwrap in "b|duration\\(b\\)|bytes\\(b\\)|app",
+            group in "|a|a, b|app, a|a_b",
+            lines in prop::collection::vec((any::<bool>(), any_line()), 0..30),
+        ) {
+            let text = format!(r#"max_over_time({{app=~".+"}} | logfmt | unwrap {unwrap} [1m]) by ({group})"#);
+            let Ok(Expr::Metric(MetricExpr::Range(aggregation))) = crate::parse(&text) else { panic!("{text}") };
+            let streams = [&[("app", "1")][..], &[("a", "stream"), ("app", "2")]]
+                .map(|pairs| Labels::from_pairs(pairs.iter().map(|(n, v)| ((*n).into(), (*v).into())).collect()));
+            let [bypassing, full] = [true, false].map(|bypasses| {
+                let mut query = SampleQuery::compile(&aggregation, None).unwrap();
+                query.logfmt_fields = Some(query.logfmt_fields.unwrap()).filter(|_| bypasses);
+                let mut runner = Arc::new(query).runner(true);
+                let sample = |(stream, line): &(bool, String)| {
+                    runner.set_stream(&streams[usize::from(*stream)]);
+                    let (number, value) = runner.run(Timestamp(0), line.as_bytes(), &[])?;
+                    Some((runner.labels(number).cloned(), value))
+                };
+                lines.iter().map(sample).collect::<Vec<_>>()
+            });
+            prop_assert_eq!(bypassing, full);
+        }
     }
 }

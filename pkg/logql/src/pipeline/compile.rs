@@ -141,6 +141,11 @@ impl Pipeline {
     pub(crate) fn may_match(&self, region: &[u8]) -> bool {
         self.head.iter().all(|test| test.may_match(region))
     }
+
+    /// Returns true if the only stage after the head is `logfmt` without options.
+    pub(crate) fn is_plain_logfmt(&self) -> bool {
+        matches!(&*self.stages, [CompiledStage::Logfmt(flags)] if !flags.strict && !flags.keep_empty)
+    }
 }
 
 fn compile(stage: &ast::Stage, names: &mut Names, regexps: &mut usize) -> Result<CompiledStage, String> {

@@ -6,6 +6,8 @@
 //!   malformed pairs are skipped.
 //! * With `--strict`, any malformed pair ends parsing with an error. Earlier pairs are kept.
 
+use memchr::memmem::Finder;
+
 use super::Scratch;
 use super::json_expr::first_char;
 use super::json_scan::{Escapes, string_end, unescape_with};
@@ -66,13 +68,9 @@ fn extract_pairs(flags: LogfmtFlags, line: &[u8], labels: &mut LineLabels, scrat
 
 /// Searches the projected keys directly. Returns false if they can be found only by reading all
 /// earlier keys. Labels set until then are the same as in a full read.
-///
-/// If there is no quote and only ASCII before a key, the key starts exactly after a separator or at
-/// the start of the line.
 fn find_projected(line: &[u8], labels: &mut LineLabels, scratch: &mut Scratch) -> bool {
     let Some(names) = labels.projected_names() else { return false };
-    // End of the prefix that is known to have no quotes and only ASCII.
-    let mut plain = 0;
+    let mut keys = KeyFinder::new(line);
     'names: for index in 0..names {
         let Some((id, Some(_))) = labels.projected_name(index) else { return false };
         let Some(target) = labels.projected_target(id) else { continue };
@@ -82,27 +80,11 @@ fn find_projected(line: &[u8], labels: &mut LineLabels, scratch: &mut Scratch) -
         let mut from = 0;
         loop {
             let Some((_, Some(assignment))) = labels.projected_name(index) else { return false };
-            let Some(at) = line.get(from..).and_then(|rest| assignment.find(rest)).map(|at| from + at) else {
-                if !line[plain..].is_ascii() {
-                    return false;
-                }
-                continue 'names;
+            let at = match keys.find(assignment, from) {
+                KeySearch::At(at) => at,
+                KeySearch::Absent => continue 'names,
+                KeySearch::Unknown => return false,
             };
-            match at.checked_sub(1).map(|before| line[before]) {
-                Some(b'"' | 0x80..) => return false,
-                Some(before) if before > b' ' => {
-                    from = at + 1;
-                    continue;
-                }
-                _ => {}
-            }
-            if at > plain {
-                let more = &line[plain..at];
-                if !more.is_ascii() || memchr::memchr2(b'"', b'`', more).is_some() {
-                    return false;
-                }
-                plain = at;
-            }
             let mut pairs = Pairs::new(line, at, false);
             if let Some(Ok((_, value))) = pairs.next(&mut scratch.text)
                 && !value.is_empty()
@@ -114,6 +96,77 @@ fn find_projected(line: &[u8], labels: &mut LineLabels, scratch: &mut Scratch) -
         }
     }
     true
+}
+
+/// Result of the search for a key.
+pub(crate) enum KeySearch<T> {
+    At(T),
+    Absent,
+    /// The answer needs all earlier pairs.
+    Unknown,
+}
+
+/// Finds keys in a line without reading the pairs before them.
+///
+/// If there is no quote and only ASCII before a key, the key starts exactly after a separator or at
+/// the start of the line.
+pub(crate) struct KeyFinder<'a> {
+    line: &'a [u8],
+    /// End of the prefix that is known to have no quotes and only ASCII.
+    plain: usize,
+}
+
+impl<'a> KeyFinder<'a> {
+    pub(crate) fn new(line: &'a [u8]) -> Self {
+        Self { line, plain: 0 }
+    }
+
+    /// Returns the position of the next key from `from` on. `assignment` searches `key=`.
+    #[inline]
+    fn find(&mut self, assignment: &Finder<'_>, mut from: usize) -> KeySearch<usize> {
+        let line = self.line;
+        while let Some(at) = line.get(from..).and_then(|rest| assignment.find(rest)).map(|at| from + at) {
+            match at.checked_sub(1).map(|before| line[before]) {
+                Some(b'"' | 0x80..) => return KeySearch::Unknown,
+                Some(before) if before > b' ' => from = at + 1,
+                _ if at <= self.plain || self.extend_plain(at) => return KeySearch::At(at),
+                _ => return KeySearch::Unknown,
+            }
+        }
+        if line[self.plain..].is_ascii() { KeySearch::Absent } else { KeySearch::Unknown }
+    }
+
+    /// Returns the first value of a key, if that is one word without quotes and `=`.
+    #[inline]
+    pub(crate) fn word(&mut self, assignment: &Finder<'_>) -> KeySearch<&'a [u8]> {
+        let text = match self.find(assignment, 0) {
+            KeySearch::At(at) => &self.line[at + assignment.needle().len()..],
+            KeySearch::Absent => return KeySearch::Absent,
+            KeySearch::Unknown => return KeySearch::Unknown,
+        };
+        let (value, rest) = text.split_at(word_len(text));
+        let is_word = value.first().is_some_and(|b| *b != b'`') && rest.first().is_none_or(|b| *b <= b' ');
+        if is_word { KeySearch::At(value) } else { KeySearch::Unknown }
+    }
+
+    /// Returns true if the line has no quotes and only ASCII before `end`.
+    #[inline]
+    fn extend_plain(&mut self, end: usize) -> bool {
+        let is_special = |b: &u8| (*b >= 0x80) | (*b == b'"') | (*b == b'`');
+        let more = &self.line[self.plain..end];
+        let is_plain = if let Some(last) = self.line[..end].last_chunk::<16>() {
+            // One result per lane and no early exit, so that the loop is vectorized.
+            let mut special = last.map(|b| u8::from(is_special(&b)));
+            for chunk in more.as_chunks::<16>().0 {
+                special = std::array::from_fn(|lane| special[lane] | u8::from(is_special(&chunk[lane])));
+            }
+            special == [0; 16]
+        } else {
+            !more.iter().any(is_special)
+        };
+        self.plain = if is_plain { end } else { self.plain };
+        is_plain
+    }
 }
 
 /// Sets the labels of the given extractions.

@@ -21,7 +21,7 @@ pub(crate) mod label_filter;
 mod label_set_cache;
 mod labels;
 pub(crate) mod line_filter;
-mod logfmt;
+pub(crate) mod logfmt;
 pub(crate) mod names;
 mod pattern;
 pub(crate) mod pattern_filter;

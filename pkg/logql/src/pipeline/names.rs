@@ -7,6 +7,7 @@
 use std::hash::BuildHasher as _;
 
 use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
+use memchr::memmem::Finder;
 
 use crate::level;
 
@@ -130,6 +131,13 @@ impl Names {
 /// Returns true if [`sanitize`] does not change a key.
 pub(crate) fn is_plain(key: &[u8]) -> bool {
     is_word(key) && key.first().is_some_and(|b| !b.is_ascii_digit())
+}
+
+/// Returns the search for `name=`, or `None` if other keys are sanitized to the same name.
+pub(crate) fn assignment_finder(name: &str) -> Option<Finder<'static>> {
+    // Sanitizing replaces all characters except letters and digits by `_`, and prefixes a leading
+    // digit with it.
+    (is_plain(name.as_bytes()) && !name.contains('_')).then(|| Finder::new(&format!("{name}=")).into_owned())
 }
 
 fn is_word(key: &[u8]) -> bool {

@@ -16,9 +16,15 @@ impl LineLabels {
     pub(crate) fn write_group(&self, names: &[NameId], out: &mut Vec<u8>) {
         for id in names {
             let value = if self.flags(*id) & DELETED == 0 { self.get(*id) } else { None };
-            out.extend_from_slice(&value.map_or(u32::MAX, |v| v.len() as u32).to_ne_bytes());
-            out.extend_from_slice(value.unwrap_or_default().as_bytes());
+            Self::write_group_value(value.map(str::as_bytes), out);
         }
+    }
+
+    /// Appends the part of a group's key for one name.
+    #[inline]
+    pub(crate) fn write_group_value(value: Option<&[u8]>, out: &mut Vec<u8>) {
+        out.extend_from_slice(&value.map_or(u32::MAX, |v| v.len() as u32).to_ne_bytes());
+        out.extend_from_slice(value.unwrap_or_default());
     }
 
     /// Returns the labels of the group with the key of [`LineLabels::write_group`].

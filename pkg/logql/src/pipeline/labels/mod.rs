@@ -267,6 +267,7 @@ impl LineLabels {
     }
 
     /// Appends about `len` bytes of text, or nothing if the line exceeds its limit.
+    #[inline]
     fn push_with(&mut self, len: usize, push: impl FnOnce(&mut String)) -> TextSpan {
         let start = self.text.len() as u32;
         if self.text.len() + len <= MAX_TEXT {
@@ -275,6 +276,7 @@ impl LineLabels {
         TextSpan { start, end: self.text.len() as u32 }
     }
 
+    #[inline]
     fn span(&self, span: TextSpan) -> &str {
         &self.text[span.start as usize..span.end as usize]
     }
@@ -294,16 +296,25 @@ impl LineLabels {
         state
     }
 
+    #[inline]
     fn flags(&self, id: NameId) -> u8 {
         self.states.get(id as usize).filter(|s| s.line == self.line).map_or(0, |s| s.flags)
     }
 
+    #[inline]
     fn base(&self) -> &[(NameId, Box<str>)] {
         self.streams.get(self.current).map_or(&[], |s| &s.base)
     }
 
+    #[inline]
     fn in_stream(&self, id: NameId) -> bool {
         self.base().iter().any(|(n, _)| *n == id)
+    }
+
+    /// Returns the value that the current stream has for a name, whatever the line did to it.
+    #[inline]
+    pub(crate) fn of_stream(&self, id: NameId) -> Option<&str> {
+        self.base().iter().find(|(n, _)| *n == id).map(|(_, v)| v.as_ref())
     }
 
     /// Returns the table of names.
@@ -313,6 +324,7 @@ impl LineLabels {
 
     /// Returns the value of a label. An empty value counts unless it is the stream's. Error labels
     /// are not included.
+    #[inline]
     pub(crate) fn get(&self, id: NameId) -> Option<&str> {
         if let Some(state) = self.states.get(id as usize).filter(|s| s.line == self.line) {
             if state.flags & PRESENT != 0 {
@@ -322,7 +334,7 @@ impl LineLabels {
                 return None;
             }
         }
-        self.base().iter().find(|(n, _)| *n == id).map(|(_, v)| v.as_ref())
+        self.of_stream(id)
     }
 
     /// Returns the value of a label by name, including error labels.
@@ -358,11 +370,13 @@ impl LineLabels {
     }
 
     /// Returns true if the stream or the metadata have the name, so that parsers must use another.
+    #[inline]
     pub(crate) fn is_taken(&self, id: NameId) -> bool {
         self.flags(id) & METADATA != 0 || self.in_stream(id)
     }
 
     /// Returns the name under which a parser stores the field `id`.
+    #[inline]
     pub(crate) fn target(&mut self, id: NameId) -> NameId {
         if self.is_taken(id) { self.names.suffix(id) } else { id }
     }
@@ -388,6 +402,7 @@ impl LineLabels {
     }
 
     /// Returns true if a stage has set this label on this line, even if it was dropped since.
+    #[inline]
     pub(crate) fn is_extracted(&self, id: NameId) -> bool {
         self.flags(id) & EXTRACTED != 0
     }
@@ -397,6 +412,7 @@ impl LineLabels {
         self.set_span(id, value);
     }
 
+    #[inline]
     fn set_span(&mut self, id: NameId, value: TextSpan) {
         let state = self.touch(id);
         let first = state.flags & EXTRACTED == 0;

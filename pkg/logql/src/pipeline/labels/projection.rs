@@ -6,7 +6,7 @@
 
 use memchr::memmem::Finder;
 
-use super::super::names::{NameId, Names, PRESERVE_ERROR, is_plain};
+use super::super::names::{NameId, Names, PRESERVE_ERROR, assignment_finder, is_plain};
 use super::LineLabels;
 
 /// Labels that a metric query uses. Its parsers extract no others.
@@ -41,11 +41,7 @@ struct ProjectedName {
 
 impl ProjectedName {
     fn new(id: NameId, text: &str) -> Self {
-        // Sanitizing replaces all characters except letters and digits by `_`, and prefixes a
-        // leading digit with it.
-        let only = is_plain(text.as_bytes()) && !text.contains('_');
-        let assignment = only.then(|| Finder::new(&format!("{text}=")).into_owned());
-        Self { id, text: text.into(), assignment }
+        Self { id, text: text.into(), assignment: assignment_finder(text) }
     }
 }
 
