@@ -6,6 +6,7 @@ use std::sync::Arc;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
 use tailwater_model::format::format_count;
+use tailwater_store::catalog::HeldDay;
 
 use crate::client::{ClientError, HttpClient, ServerArgs};
 use crate::error::Error;
@@ -85,6 +86,8 @@ struct RingResponse {
     members: Vec<RingMember>,
     #[serde(default)]
     away_logs: Vec<AwayLog>,
+    #[serde(default)]
+    held: Vec<HeldDay>,
 }
 
 impl RingResponse {
@@ -169,6 +172,7 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
     }
     out.flush()?;
     response.away_logs.iter().filter_map(AwayLog::advice).for_each(|advice| print_status(&escape::message(&advice)));
+    response.held.iter().for_each(|day| print_status(&escape::message(&format!("warning: {day}"))));
     Ok(())
 }
 

@@ -8,6 +8,7 @@ use tailwater_integration::lines::TestRng;
 use tailwater_integration::push::Batch;
 use tailwater_integration::read::{RangeQuery, metric};
 use tailwater_integration::s3::{S3Server, files};
+use tailwater_integration::server::command;
 use tailwater_integration::{Client, ServerConfig, eventually, now_ns};
 
 use crate::{LOAD, S3_SERVER, config, flush, total_size};
@@ -58,6 +59,11 @@ fn write(path: &Path, content: &str) {
     std::fs::rename(new, path).unwrap();
 }
 
+async fn assert_names_held_line(args: &[&str]) {
+    let text = String::from_utf8(command(args).output().await.unwrap().stderr).unwrap();
+    assert!(text.contains("warning: tenant small, 2") && text.contains(": 1 line held"), "{args:?}: {text}");
+}
+
 async fn wait_for_release(client: &Client) {
     eventually("the release", async || metric(client, "tailwater_pager_held_days").await == Some(0.0)).await;
 }
@@ -83,6 +89,9 @@ async fn newer_manifest_holds_back_only_its_tenant() {
     assert!(total_size(&home.data().join("wal"), ".wal") < 2 << 20);
     assert_eq!(metric(&server.client(), "tailwater_pager_held_days").await, Some(1.0));
     eventually("a warning", async || server.log().contains("lines are held back")).await;
+    for action in ["ls", "check"] {
+        assert_names_held_line(&["storage", action, "--data-dir", home.data().to_str().unwrap()]).await;
+    }
 
     server.kill().await;
     let server = home.start().await;
@@ -174,6 +183,7 @@ async fn held_lines_outlive_their_ingester() {
         assert_eq!(read(&cluster.tenant("q0", "big")).await.0.len(), 64);
     };
     check(&cluster).await;
+    assert_names_held_line(&["cluster", "--addr", &cluster.server("q0").url()]).await;
     cluster.kill("i0").await;
     check(&cluster).await;
 

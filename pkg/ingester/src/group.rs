@@ -224,6 +224,7 @@ impl Follower {
         group.state.lock().followers.push(Arc::downgrade(&shared_position));
         group.metrics.followers.inc();
         Self {
+            heartbeat_at: next_heartbeat(&log),
             log,
             group,
             request,
@@ -232,7 +233,6 @@ impl Follower {
             own_reader: None,
             catch_up_to: Seq::BEGINNING,
             disk_read: None,
-            heartbeat_at: Instant::now() + HEARTBEAT_INTERVAL,
             sent_heartbeat: false,
             closed,
         }
@@ -249,7 +249,7 @@ impl Follower {
             woken.as_mut().enable();
             match self.step() {
                 FollowStep::Event(event) => {
-                    self.heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
+                    self.heartbeat_at = next_heartbeat(&self.log);
                     return Some(event);
                 }
                 FollowStep::Idle if self.closed.load(Ordering::Acquire) && self.at.position >= self.log.head() => {
@@ -258,7 +258,7 @@ impl Follower {
                 FollowStep::Idle if !self.sent_heartbeat => return Some(self.heartbeat()),
                 FollowStep::ReadingDisk => match self.finish_disk_read().await {
                     FollowStep::Event(event) => {
-                        self.heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
+                        self.heartbeat_at = next_heartbeat(&self.log);
                         return Some(event);
                     }
                     FollowStep::Idle => return Some(self.heartbeat()),
@@ -279,7 +279,7 @@ impl Follower {
                 () = tokio::time::sleep_until(self.heartbeat_at) => {
                     // The heartbeat reports a position, so the follower reads up to the head first.
                     if let FollowStep::Event(event) = self.step() {
-                        self.heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
+                        self.heartbeat_at = next_heartbeat(&self.log);
                         return Some(event);
                     }
                     return Some(self.heartbeat());
@@ -324,7 +324,7 @@ impl Follower {
 
     fn heartbeat(&mut self) -> FollowEvent {
         self.sent_heartbeat = true;
-        self.heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
+        self.heartbeat_at = next_heartbeat(&self.log);
         FollowEvent::Idle { through: self.at.position, watermark: self.at.watermark }
     }
 
@@ -465,6 +465,13 @@ impl Drop for Follower {
     fn drop(&mut self) {
         self.group.metrics.followers.dec();
     }
+}
+
+/// Time of a follower's next heartbeat. Those of all followers coincide, because waking a thread
+/// costs more than a heartbeat.
+fn next_heartbeat(log: &ArrivalLog) -> Instant {
+    let latest = Instant::now() + HEARTBEAT_INTERVAL;
+    latest - Duration::from_nanos_u128((latest - log.opened_at).as_nanos() % (HEARTBEAT_INTERVAL / 2).as_nanos())
 }
 
 /// Start position of a follower, at most the head.

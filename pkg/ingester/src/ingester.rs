@@ -31,6 +31,7 @@ use crate::metrics::{LogCollector, Metrics};
 use crate::push_ack::PushAck;
 use crate::quorum::{Quorum, Replication};
 use crate::read::TenantSource;
+use crate::recent_pushes::Fingerprinter;
 use crate::recover::{Readiness, RecoveryProgress};
 use crate::replicas::demote;
 use crate::replication_source::REPLICATION_NEEDS_WAL;
@@ -82,6 +83,7 @@ pub struct Ingester {
     pub(crate) clock: Arc<dyn Clock>,
     /// Random seed for hashes of data from clients, which could otherwise cause collisions.
     pub(crate) seed: u64,
+    pub(crate) fingerprinter: Fingerprinter,
     metrics: Metrics,
     pub(crate) flusher: OnceLock<Flusher>,
     pub(crate) flush_metrics: FlushMetrics,
@@ -180,6 +182,7 @@ impl Ingester {
             tenants: Arc::new(Tenants::new(metrics.clone())),
             limits,
             seed: RandomState::new().hash_one(0),
+            fingerprinter: Fingerprinter::default(),
             metrics,
             closed: Arc::new(AtomicBool::new(false)),
             reads: Arc::new(Semaphore::new(cores * READS_PER_CORE)),
@@ -234,8 +237,8 @@ impl Ingester {
         }
     }
 
-    /// Returns whether a push may have to wait until another one is written to disk. A thread that
-    /// must not block should then delegate the push.
+    /// Returns whether the disk delays another push. A thread that must not block should then
+    /// delegate its own. Takes a millisecond at most.
     #[must_use]
     pub fn is_busy(&self) -> bool {
         self.log.is_busy()

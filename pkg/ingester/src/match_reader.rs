@@ -277,6 +277,11 @@ impl MatchReader {
                 if offset - scan.before.1 + hit.line.len() > MAX_MATCHED_BYTES {
                     return ScanProgress::TooLarge;
                 }
+                if self.lines.is_empty() {
+                    // Most tails take all lines of a batch. Unused memory is not touched.
+                    self.text.reserve_exact(usize::try_from(batch.line_bytes).unwrap_or(0).min(MAX_STEP_BYTES));
+                    self.lines.reserve_exact(usize::try_from(batch.lines()).unwrap_or(0).min(FLUSH_LINES));
+                }
                 self.text.extend_from_slice(hit.line);
                 self.lines.push(MatchedLine {
                     timestamp: Timestamp(entry.timestamp),

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tailwater_model::{Labels, Limits, Seq, TenantId, Timestamp};
-use tailwater_store::entries::{Run, entry_key};
+use tailwater_store::entries::Run;
 use tailwater_store::wal::MAX_PAYLOAD_BYTES;
 use tailwater_wire::push::{self, EntrySpan, Push};
 
@@ -31,7 +31,8 @@ use crate::stream::StreamState;
 use crate::tails::MatchingGroups;
 use crate::tenant::{StreamLookup, Tenant};
 use crate::validate::{
-    EntryRules, Reason, Refusals, Verdict, byte_size, entry_bytes, go_time, oldest_in_order, rewrite, rfc3339,
+    EntryRules, Reason, Refusals, Verdict, byte_size, entry_bytes, go_time, increment_timestamp, oldest_in_order,
+    rewrite, rfc3339,
 };
 
 /// Maximum number of refused entries listed in the error text of a stream.
@@ -44,10 +45,16 @@ const MIN_KEPT_SHARE: usize = 4;
 /// longer, and spans address 4 GiB.
 const MAX_PUSH_BYTES: usize = 2 << 30;
 
-/// Bodies up to this size are always copied into an allocation of exactly their size.
+/// Maximum size of a push in memory if the log has less memory, but a write-ahead log.
+const MAX_DURABLE_PUSH_BYTES: usize = 256 << 20;
+
+/// Estimate that saves reallocations of a payload's head.
+const USUAL_HEAD_BYTES_PER_RUN: usize = 24;
+
+/// Shared bodies up to this size are copied, because they may be a part of a large allocation.
 const SMALL_BODY: usize = 4 << 10;
 
-/// Larger bodies are copied too if their unused capacity exceeds one part in `SPARE_SHARE` of their
+/// Other bodies are copied if their unused capacity exceeds one part in `SPARE_SHARE` of their
 /// length.
 const SPARE_SHARE: usize = 8;
 
@@ -122,7 +129,9 @@ fn accept(ingester: &Ingester, id: &TenantId, push: Push, original_body: Option<
     if push.streams.is_empty() {
         return Err(PushError::new(PushErrorKind::NoStreams, push::NO_STREAMS));
     }
-    let (size, max) = (size_in_log(&push), ingester.log.max_memory().min(MAX_PUSH_BYTES));
+    let durable = ingester.log.is_durable();
+    let least = if durable { MAX_DURABLE_PUSH_BYTES } else { 0 };
+    let (size, max) = (size_in_log(&push), ingester.log.max_memory().clamp(least, MAX_PUSH_BYTES));
     if size > max {
         let text = format!("push too large: it takes {size} bytes of the {max} bytes that the arrival log has");
         return Err(PushError::new(PushErrorKind::TooLarge, text));
@@ -131,7 +140,6 @@ fn accept(ingester: &Ingester, id: &TenantId, push: Push, original_body: Option<
         return Err(PushError::new(PushErrorKind::RateLimited, format!("too many active tenants, user: '{id}'")));
     };
     let limits = ingester.limits.limits(id);
-    let durable = ingester.log.is_durable();
     let mut validator = PushValidator {
         ingester,
         tenant: &tenant,
@@ -146,7 +154,7 @@ fn accept(ingester: &Ingester, id: &TenantId, push: Push, original_body: Option<
         altered: false,
         charged: 0,
         duplicates: 0,
-        changes: durable.then(Vec::new),
+        changes: durable.then(|| Vec::with_capacity(push.streams.len())),
     };
     let candidates = validator.check_entries();
     let candidates = match validator.check_rate() {
@@ -175,7 +183,7 @@ fn accept(ingester: &Ingester, id: &TenantId, push: Push, original_body: Option<
         charged,
         duplicates,
         changes,
-        groups,
+        mut groups,
         refusals,
         ..
     } = checked;
@@ -189,6 +197,7 @@ fn accept(ingester: &Ingester, id: &TenantId, push: Push, original_body: Option<
     }
     let (mut head, mut label_texts) = (Vec::new(), Vec::new());
     if durable {
+        head.reserve(runs.len() * USUAL_HEAD_BYTES_PER_RUN);
         log::encode_head(&mut head, runs.iter().map(|run| &run.stream.labels));
         if !is_unchanged {
             label_texts =
@@ -197,6 +206,7 @@ fn accept(ingester: &Ingester, id: &TenantId, push: Push, original_body: Option<
     }
     let lines = entries.len() as u64;
     let batch = Batch::new(Arc::clone(&tenant.account), runs, retain_entries(push, entries, rewrite));
+    groups.iter_mut().for_each(|groups| groups.narrow(batch.body()));
     let mut rollback = PushRollback::new(Arc::clone(&tenant), groups, (lines, bytes), charged, changes);
     let body = match body {
         _ if !durable => Cow::Borrowed(&[][..]),
@@ -257,10 +267,8 @@ fn retain_entries(mut push: Push, entries: Vec<EntrySpan>, must_rewrite: bool) -
 
 /// Removes unused capacity of the body, which the memory accounting does not count.
 fn shrink_body(body: Bytes) -> Bytes {
-    if body.len() <= SMALL_BODY {
-        return Bytes::copy_from_slice(&body);
-    }
     match body.try_into_mut() {
+        Err(shared) if shared.len() <= SMALL_BODY => Bytes::copy_from_slice(&shared),
         Ok(owned) if owned.capacity() - owned.len() > owned.len() / SPARE_SHARE => Bytes::copy_from_slice(&owned),
         Ok(owned) => owned.freeze(),
         Err(shared) => shared,
@@ -401,7 +409,7 @@ impl<'a> PushValidator<'a> {
                     self.altered |= sent != kept;
                     before = Some((sent, kept));
                 }
-                self.fingerprints.push(Some((entry.timestamp, entry_key(push, &entry, self.ingester.seed) as u64)));
+                self.fingerprints.push(Some(self.ingester.fingerprinter.of(push, &entry)));
                 self.entries.push(entry);
             }
             let len = self.entries.len() - first;
@@ -464,7 +472,7 @@ impl<'a> PushValidator<'a> {
         }
         let (before, after) = (state.highest, state.highest.max(Some(passed.max)));
         state.highest = after;
-        let fingerprints = self.fingerprints[begin..*kept].iter().flatten().copied();
+        let fingerprints = self.fingerprints[begin..*kept].iter().map(|fingerprint| fingerprint.unwrap_or_default());
         state.recent.record(self.id, fingerprints, self.ingester.tenants.active_streams());
         if let Some(groups) = groups {
             groups.add(&mut state.tails, &stream.labels);
@@ -490,7 +498,8 @@ impl<'a> PushValidator<'a> {
                 passed.duplicates += 1;
                 continue;
             }
-            let cutoff = oldest_in_order(highest, self.limits.out_of_order_window);
+            let is_behind = highest.is_some_and(|highest| entry.timestamp < highest);
+            let cutoff = if is_behind { oldest_in_order(highest, self.limits.out_of_order_window) } else { None };
             if let Some(cutoff) = cutoff.filter(|cutoff| entry.timestamp < cutoff.nanos()) {
                 passed.too_far_behind_lines += 1;
                 passed.too_far_behind_bytes += entry_bytes(self.push, &entry);
@@ -581,17 +590,4 @@ fn ignored_text(
     }
     text.push_str(&format!("user '{tenant}', total ignored: {ignored} out of {total} for stream: {stream}"));
     text
-}
-
-/// Increments the timestamp of an entry if it equals the preceding one. The same applies if it lies
-/// between the sent and the incremented timestamp of the preceding entry. `before` are these two
-/// timestamps. Returns those of this entry.
-fn increment_timestamp(entry: &mut EntrySpan, before: Option<(i64, i64)>) -> (i64, i64) {
-    let sent = entry.timestamp;
-    if let Some((sent_before, kept_before)) = before
-        && (sent == sent_before || (sent_before < sent && sent <= kept_before))
-    {
-        entry.timestamp = kept_before.saturating_add(1);
-    }
-    (sent, entry.timestamp)
 }

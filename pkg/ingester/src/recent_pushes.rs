@@ -7,7 +7,10 @@
 //! * Forgetting is safe at any time: queries remove the duplicates that are stored.
 
 use std::collections::VecDeque;
+use std::hash::{BuildHasher as _, Hash as _, Hasher as _};
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use tailwater_wire::push::{EntrySpan, Push};
 
 /// Most pushes that a stream remembers.
 const MAX_PUSHES: usize = 128;
@@ -30,8 +33,24 @@ impl PushId {
     }
 }
 
-/// Timestamp of an entry, and a part of its [`entry_key`](tailwater_store::entries::entry_key).
+/// Timestamp of an entry, and a hash of its timestamp, line and metadata.
 pub(crate) type Fingerprint = (i64, u64);
+
+/// Computes fingerprints with a random seed.
+#[derive(Debug, Default)]
+pub(crate) struct Fingerprinter(foldhash::quality::RandomState);
+
+impl Fingerprinter {
+    #[inline]
+    pub(crate) fn of(&self, push: &Push, entry: &EntrySpan) -> Fingerprint {
+        let mut hasher = self.0.build_hasher();
+        (entry.timestamp, push.line(entry)).hash(&mut hasher);
+        if entry.metadata_len > 0 {
+            push.metadata(entry).for_each(|pair| pair.hash(&mut hasher));
+        }
+        (entry.timestamp, hasher.finish())
+    }
+}
 
 /// The latest pushes to one stream, oldest first.
 #[derive(Debug, Default)]
@@ -65,18 +84,25 @@ impl PushDigest {
 
 impl RecentPushes {
     /// Adds stored entries. A stream remembers less the more `active_streams` there are.
-    pub(crate) fn record(&mut self, id: PushId, entries: impl Iterator<Item = Fingerprint>, active_streams: usize) {
+    pub(crate) fn record(
+        &mut self,
+        id: PushId,
+        entries: impl ExactSizeIterator<Item = Fingerprint> + Clone,
+        active_streams: usize,
+    ) {
         let max_pushes = (TOTAL_PUSHES / active_streams.next_power_of_two()).clamp(1, MAX_PUSHES);
         let max_hashes = max_pushes * ENTRIES_PER_PUSH;
         let continued = self.pushes.pop_back_if(|(last, _)| *last == id);
         let mut digest = continued.map_or(PushDigest::EMPTY, |(_, digest)| digest);
-        for entry in entries {
-            digest = digest.with(entry);
-            push_bounded(&mut self.hashes, entry.1, max_hashes);
-        }
+        digest = entries.clone().fold(digest, PushDigest::with);
+        let skipped = entries.len().saturating_sub(max_hashes);
+        self.hashes.drain(..(self.hashes.len() + entries.len() - skipped).saturating_sub(max_hashes));
+        self.hashes.extend(entries.skip(skipped).map(|(_, hash)| hash));
         push_bounded(&mut self.pushes, (id, digest), max_pushes);
-        self.hashes.shrink_to(max_hashes);
-        self.pushes.shrink_to(max_pushes);
+        if self.hashes.capacity() > max_hashes || self.pushes.capacity() > max_pushes {
+            self.hashes.shrink_to(max_hashes);
+            self.pushes.shrink_to(max_pushes);
+        }
     }
 
     /// Forgets a push that could not be stored.
@@ -126,7 +152,7 @@ fn push_bounded<T>(queue: &mut VecDeque<T>, item: T, max: usize) {
 mod tests {
     use super::*;
 
-    fn entries(hashes: &[u64]) -> impl Iterator<Item = Fingerprint> + Clone {
+    fn entries(hashes: &[u64]) -> impl ExactSizeIterator<Item = Fingerprint> + Clone {
         hashes.iter().map(|hash| (1, *hash))
     }
 

@@ -219,8 +219,7 @@ impl RecordRestorer {
             state.highest = state.highest.max(Some(run.max));
             // Replicas accept no pushes.
             if !ingester.log.is_replica() {
-                let entries =
-                    batch.entries(run).iter().map(|e| (e.timestamp, batch.entry_key(e, ingester.seed) as u64));
+                let entries = batch.entries(run).iter().map(|e| ingester.fingerprinter.of(batch.push(), e));
                 state.recent.record(id, entries, active_streams);
             }
         }
@@ -232,10 +231,11 @@ impl RecordRestorer {
     fn observer(&self, batch: Option<&Batch>) -> Option<PushRollback> {
         let tenant = self.tenant.as_ref()?;
         let mut groups = tenant.tails.groups().filter(|_| batch.is_some());
-        if let Some(groups) = &mut groups {
+        if let Some((groups, batch)) = groups.as_mut().zip(batch) {
             for stream in &self.streams {
                 groups.add(&mut stream.state.lock().tails, &stream.labels);
             }
+            groups.narrow(batch.body());
         }
         let (lines, bytes) = batch.map_or((0, 0), |batch| (batch.lines(), batch.line_bytes));
         Some(PushRollback::new(Arc::clone(tenant), groups, (lines, bytes), 0, Vec::new()))

@@ -128,6 +128,10 @@ async fn receive(mut body: Body, cap: usize, body_memory: &Arc<BodyMemory>) -> R
                     return Err(too_large(cap.saturating_add(1)));
                 }
                 collected.append(chunk)?;
+                // Waiting for the end would take a timer and another poll of the connection.
+                if body.is_end_stream() {
+                    return Ok(collected);
+                }
             }
         }
     }

@@ -60,6 +60,9 @@ pub(crate) struct Connection {
     partial_line: Option<Vec<u8>>,
     /// Bytes to return before reading the stream, and how many of them are consumed.
     prefetched: (Vec<u8>, usize),
+    /// End of the idle timeout or the read timeout, once it has started.
+    read_until: Option<Instant>,
+    /// Fires at `read_until` or earlier. It outlasts requests, so that they need not set a timer.
     read_deadline: Option<Pin<Box<Sleep>>>,
     write_deadline: Option<Pin<Box<Sleep>>>,
     /// Time at which the sending side was closed.
@@ -75,6 +78,7 @@ impl Connection {
             between_requests: true,
             partial_line: None,
             prefetched: (Vec::new(), 0),
+            read_until: None,
             read_deadline: None,
             write_deadline: None,
             closed_at: None,
@@ -103,12 +107,18 @@ impl Connection {
 
     fn poll_read_deadline(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.exchange.is_active() {
-            self.read_deadline = None;
             return Poll::Pending;
         }
         let allowed = if self.between_requests { self.timeouts.idle } else { self.timeouts.read };
-        let deadline = self.read_deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(allowed)));
-        ready!(deadline.as_mut().poll(cx));
+        let until = *self.read_until.get_or_insert_with(|| after(allowed));
+        let timer = self.read_deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(until)));
+        while timer.deadline() != until {
+            if timer.deadline() < until {
+                ready!(timer.as_mut().poll(cx));
+            }
+            timer.as_mut().reset(until);
+        }
+        ready!(timer.as_mut().poll(cx));
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "no complete request in time")))
     }
 
@@ -121,10 +131,7 @@ impl Connection {
 
     /// Switches from the idle timeout to the read timeout.
     fn on_request_start(&mut self) {
-        self.between_requests = false;
-        if let Some(deadline) = &mut self.read_deadline {
-            deadline.as_mut().reset(Instant::now() + self.timeouts.read);
-        }
+        (self.between_requests, self.read_until) = (false, None);
     }
 
     /// Reads until the partial request line is complete, then moves it to `prefetched`.
@@ -158,6 +165,11 @@ impl Connection {
         self.prefetched = (partial_line, 0);
         Poll::Ready(Ok(()))
     }
+}
+
+/// The time after a timeout, which may be practically endless.
+fn after(timeout: Duration) -> Instant {
+    Instant::now() + timeout.min(Duration::from_secs(u32::MAX.into()))
 }
 
 /// Moves the query string to the header [`LONG_QUERY`] if the first line (which ends at `line_end`)
@@ -259,7 +271,7 @@ impl AsyncWrite for Connection {
         this.write_deadline = None;
         // The HTTP library flushes only after it has written its whole buffer.
         if this.exchange.end_if_answered() {
-            (this.between_requests, this.read_deadline) = (true, None);
+            (this.between_requests, this.read_until) = (true, None);
             // Starts the idle timeout, because the library may be waiting for input already.
             let _pending = this.poll_read_deadline(cx);
         }

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 
-use axum::Router;
 use axum::http::header::CONNECTION;
 use axum::http::{HeaderValue, Request, Response, Uri};
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
-use hyper::service::Service as _;
-use hyper_util::service::TowerToHyperService;
+
+use crate::routes::Routes;
 
 #[derive(Debug, Default)]
 pub(crate) struct Exchange {
@@ -29,7 +29,7 @@ impl Exchange {
     /// Answers a request.
     pub(crate) fn serve(
         self: &Arc<Self>,
-        router: &TowerToHyperService<Router>,
+        routes: &Routes,
         mut request: Request<Incoming>,
     ) -> impl Future<Output = Result<Response<ObservedBody<axum::body::Body>>, Infallible>> + use<> {
         self.begin();
@@ -37,16 +37,15 @@ impl Exchange {
         if let Some(uri) = with_single_slashes(request.uri()) {
             *request.uri_mut() = uri;
         }
-        let response =
-            router.call(request.map(|body| ObservedBody { body, exchange: Arc::clone(self), is_response: false }));
+        let observed =
+            |body| axum::body::Body::new(ObservedBody { body, exchange: Arc::clone(self), is_response: false });
         let exchange = Arc::clone(self);
-        async move {
-            let mut response = response.await?;
+        routes.call(request.map(observed)).map(|mut response| {
             if exchange.has_unread_body() && !response.status().is_informational() {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             Ok(response.map(|body| ObservedBody { body, exchange, is_response: true }))
-        }
+        })
     }
 
     pub(crate) fn begin(&self) {
@@ -97,7 +96,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for ObservedBody<B> {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
-        if frame.is_none() && !self.is_response {
+        if !self.is_response && (frame.is_none() || self.body.is_end_stream()) {
             self.exchange.has_unread_body.store(false, Ordering::Relaxed);
         }
         Poll::Ready(frame)

@@ -8,7 +8,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
+use axum::http::header::UPGRADE;
 use hyper::rt::Executor as _;
 use hyper::server::conn::{http1, http2};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -27,6 +27,7 @@ use crate::connection::{Connection, MAX_HEAD_BYTES, Timeouts};
 use crate::exchange::Exchange;
 use crate::push::http::log_misdirected;
 use crate::refusal::Refusals;
+use crate::routes::Routes;
 use crate::stream::Stream;
 use crate::tls::{self, Certificates, Reloadable};
 use crate::{Error, ServerTlsConfig, open_files};
@@ -97,7 +98,7 @@ impl Listener {
     }
 
     /// Accepts connections until the future is dropped. They end after `finish` changes.
-    pub(crate) async fn serve(self, router: Router, app: &App, finish: &watch::Sender<bool>) {
+    pub(crate) async fn serve(self, routes: Routes, app: &App, finish: &watch::Sender<bool>) {
         let config = &app.config.server;
         let limit = config.http_listen_conn_limit;
         let permits = Arc::new(Semaphore::new(if limit == 0 { Semaphore::MAX_PERMITS } else { limit }));
@@ -107,7 +108,7 @@ impl Listener {
             idle: config.http_server_idle_timeout,
         };
         let refusals = Refusals(app.metrics.connections_refused.clone());
-        let without_tails = refusals.without_tails(router.clone());
+        let without_tails = Routes::from(refusals.without_tails(routes.router()));
         let single_requests = Arc::new(Semaphore::new(match self.protocol {
             Protocol::Http => open_files::max_single_requests(),
             Protocol::Grpc => 0,
@@ -135,7 +136,7 @@ impl Listener {
             let _supported = SockRef::from(&tcp).set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
             let guard = Arc::new(ConnectionGuard::new(permit, app.metrics.connections.clone()));
             let server = ConnectionServer {
-                router: TowerToHyperService::new(if single.is_some() { &without_tails } else { &router }.clone()),
+                routes: if single.is_some() { &without_tails } else { &routes }.clone(),
                 single_request: single.map(|permit| (permit, refusals.clone())),
                 timeouts,
                 guard,
@@ -152,7 +153,7 @@ impl Listener {
 
 /// Serves the requests of one connection.
 struct ConnectionServer {
-    router: TowerToHyperService<Router>,
+    routes: Routes,
     /// Set if the connection has a reserved descriptor.
     single_request: Option<(OwnedSemaphorePermit, Refusals)>,
     timeouts: Timeouts,
@@ -214,12 +215,14 @@ impl ConnectionServer {
     }
 
     async fn serve_http(&mut self, stream: Stream) -> hyper::Result<()> {
-        let (exchange, router, guard) = (Arc::<Exchange>::default(), self.router.clone(), Arc::clone(&self.guard));
+        let (exchange, routes, guard) = (Arc::<Exchange>::default(), self.routes.clone(), Arc::clone(&self.guard));
         let connection = Connection::new(stream, self.timeouts, Arc::clone(&exchange));
         let service = hyper::service::service_fn(move |mut request: hyper::Request<_>| {
             // A tail keeps the guard after the upgrade, so that it still counts as a connection.
-            request.extensions_mut().insert(Arc::clone(&guard));
-            exchange.serve(&router, request)
+            if request.headers().contains_key(UPGRADE) {
+                request.extensions_mut().insert(Arc::clone(&guard));
+            }
+            exchange.serve(&routes, request)
         });
         let mut http = http1::Builder::new();
         // `Connection` has its own timeouts.
@@ -235,7 +238,8 @@ impl ConnectionServer {
     async fn serve_grpc(&mut self, stream: Stream) -> hyper::Result<()> {
         let mut http = http2::Builder::new(ConnectionExecutor);
         http.timer(TokioTimer::new()).keep_alive_interval(self.timeouts.idle).keep_alive_timeout(self.timeouts.read);
-        let mut serving = pin!(http.serve_connection(TokioIo::new(stream), self.router.clone()));
+        let mut serving =
+            pin!(http.serve_connection(TokioIo::new(stream), TowerToHyperService::new(self.routes.router())));
         if let Some(result) = self.until_finish(serving.as_mut()).await {
             return result;
         }

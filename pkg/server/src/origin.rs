@@ -10,7 +10,6 @@ use axum::http::header::{
     ACCESS_CONTROL_REQUEST_METHOD, HOST, ORIGIN, VARY,
 };
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
 use crate::api_error::ApiError;
@@ -34,7 +33,11 @@ pub(crate) fn check_tail(allowed: &[String], headers: &HeaderMap) -> Result<(), 
 }
 
 /// Answers preflight requests, and lets pages of the allowed origins read responses.
-pub(crate) async fn with_cors(allowed: &[String], request: Request, next: Next) -> Response {
+pub(crate) async fn with_cors<F: Future<Output = Response>>(
+    allowed: &[String],
+    request: Request,
+    respond: impl FnOnce(Request) -> F,
+) -> Response {
     let headers = request.headers();
     let origin = headers.get(ORIGIN).cloned();
     let is_preflight = request.method() == Method::OPTIONS && headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD);
@@ -47,7 +50,7 @@ pub(crate) async fn with_cors(allowed: &[String], request: Request, next: Next) 
             (StatusCode::NO_CONTENT, requested, fixed, ()).into_response()
         }
         Some(origin) if is_preflight => refusal(origin).into_response(),
-        _ => next.run(request).await,
+        _ => respond(request).await,
     };
     let headers = response.headers_mut();
     if !allowed.is_empty() {

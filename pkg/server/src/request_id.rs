@@ -7,6 +7,7 @@
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use tracing::Span;
+use tracing::span::EnteredSpan;
 use tracing_subscriber::Registry;
 use tracing_subscriber::registry::LookupSpan;
 
@@ -49,6 +50,11 @@ impl RequestId {
     /// The span of the request. Its level is `ERROR`, so that no log level disables it.
     pub(crate) fn span(&self, route: &str, tenant: Option<&str>) -> Span {
         tracing::error_span!("request", id = %self.as_str(), %route, tenant = tenant.map(tracing::field::display))
+    }
+
+    /// Enters the span of a request that has none yet, for a log message.
+    pub(crate) fn enter_missing_span(&self, route: &str, tenant: Option<&str>) -> Option<EnteredSpan> {
+        Span::current().is_none().then(|| self.span(route, tenant).entered())
     }
 
     /// Makes the id available to [`current`] within `span`.

@@ -1,6 +1,7 @@
 //! All routes, and what applies to every request: its id, its span, its metrics, the check of its
 //! host, and CORS. A known path with another method is answered with 405, any other path with 404.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,8 +11,13 @@ use axum::http::Method;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
+use futures_util::FutureExt as _;
+use futures_util::future::Either;
+use hyper::service::Service as _;
+use hyper_util::service::TowerToHyperService;
 use tailwater_model::LogLimiter;
-use tracing::Instrument as _;
+use tracing::level_filters::LevelFilter;
+use tracing::{Instrument as _, Span};
 
 use crate::api_error::CLIENT_GONE;
 use crate::app::App;
@@ -21,15 +27,66 @@ use crate::read::{self, endpoint};
 use crate::request_id::{REQUEST_ID, RequestId};
 use crate::{admin, delete, host, origin, push, tail, ui};
 
+const READY_PATH: &str = "/ready";
+
 static FAILED_REQUESTS: LogLimiter = LogLimiter::new(Duration::from_secs(1));
 
-pub(crate) fn router(app: Arc<App>, receiver: Arc<PushReceiver>) -> Router {
+/// The routes of a listener.
+#[derive(Clone)]
+pub(crate) struct Routes {
+    router: Router,
+    /// Serves pushes without the router, whose layers cost as much as storing a small push.
+    pushes: Option<Arc<(Arc<App>, Arc<PushReceiver>)>>,
+}
+
+impl From<Router> for Routes {
+    fn from(router: Router) -> Self {
+        Self { router, pushes: None }
+    }
+}
+
+impl Routes {
+    /// The routes of the HTTP port.
+    pub(crate) fn http(app: Arc<App>, receiver: Arc<PushReceiver>) -> Self {
+        Self { router: router(Arc::clone(&app), &receiver), pushes: Some(Arc::new((app, receiver))) }
+    }
+
+    /// All routes, those of pushes too.
+    pub(crate) fn router(&self) -> Router {
+        self.router.clone()
+    }
+
+    /// Answers a request.
+    pub(crate) fn call(&self, request: Request) -> impl Future<Output = Response> + use<> {
+        let is_called = |(path, _): &(&str, _)| request.method() == Method::POST && request.uri().path() == *path;
+        let Some((state, (path, format))) = self.pushes.clone().zip(push::http::ROUTES.into_iter().find(is_called))
+        else {
+            return Either::Left(TowerToHyperService::new(self.router()).call(request).map(|Ok(response)| response));
+        };
+        // Boxed, because the future is large, and is moved several times.
+        Either::Right(Box::pin(async move {
+            let (app, receiver) = &*state;
+            let id = RequestId::from_headers(request.headers());
+            // A push that is stored here rarely logs, and creates its span then.
+            let needs_span = !app.distributor.stores_locally() || LevelFilter::current() >= LevelFilter::DEBUG;
+            let span = if needs_span { request_span(app, &id, path, &request) } else { Span::none() };
+            let respond = |request| push::http::respond(receiver, request, format, &id);
+            pin!(observe(app, path, &id, request, respond)).instrument(span).await
+        }))
+    }
+}
+
+fn router(app: Arc<App>, receiver: &Arc<PushReceiver>) -> Router {
     let tail = || get(tail::tail).post(tail::tail);
-    Router::new()
-        .route("/loki/api/v1/push", post(push::http::v1))
-        .route("/api/prom/push", post(push::http::legacy))
-        .route("/otlp/v1/logs", post(push::http::otlp))
-        .with_state(receiver)
+    let pushes = push::http::ROUTES.into_iter().fold(Router::new(), |router, (path, format)| {
+        let receiver = Arc::clone(receiver);
+        let handler = move |request: Request| async move {
+            let id = RequestId::from_headers(request.headers());
+            push::http::respond(&receiver, request, format, &id).await
+        };
+        router.route(path, post(handler))
+    });
+    pushes
         .route("/loki/api/v1/query_range", endpoint(read::range))
         .route("/loki/api/v1/query", endpoint(read::instant))
         .route("/loki/api/v1/label", endpoint(read::label_names))
@@ -58,7 +115,7 @@ pub(crate) fn router(app: Arc<App>, receiver: Arc<PushReceiver>) -> Router {
         .route("/prometheus/api/v1/alerts", get(admin::no_alerts))
         .route("/loki/api/v1/delete", get(delete::list).post(delete::add).put(delete::add).delete(delete::cancel))
         .route("/flush", get(admin::flush).post(admin::flush))
-        .route("/ready", get(admin::ready))
+        .route(READY_PATH, get(admin::ready))
         .route("/metrics", get(admin::metrics))
         .route("/config", get(admin::config))
         .route("/config/tenant/v1/limits", get(admin::tenant_limits))
@@ -71,7 +128,7 @@ pub(crate) fn router(app: Arc<App>, receiver: Arc<PushReceiver>) -> Router {
         .route("/ui/{*file}", get(ui::file))
         .route(ui::PASS_PATH, get(ui::pass))
         .fallback(fallback)
-        .layer(from_fn_with_state(Arc::clone(&app), observe))
+        .layer(from_fn_with_state(Arc::clone(&app), observe_routed))
         .with_state(app)
 }
 
@@ -96,57 +153,77 @@ fn route_name(path: &str) -> &str {
 
 /// Measures a request, and reports it when it is complete. If the client disconnects, this is
 /// dropped with the status [`CLIENT_GONE`].
-struct RequestMeasurement {
-    app: Arc<App>,
+struct RequestMeasurement<'a> {
+    app: &'a App,
+    id: &'a RequestId,
     method: &'static str,
-    path: Option<MatchedPath>,
+    route: &'a str,
     started_at: Instant,
     status: u16,
 }
 
-impl Drop for RequestMeasurement {
+impl Drop for RequestMeasurement<'_> {
     fn drop(&mut self) {
-        let Self { app, method, path, started_at, status } = self;
-        let route = path.as_ref().map_or("other", MatchedPath::as_str);
+        let Self { app, id, method, route, started_at, status } = *self;
         let took = started_at.elapsed();
-        app.metrics.request(method, route, *status, took);
-        if *status >= 500
+        app.metrics.request(method, route, status, took);
+        // Not being ready is the normal answer during a start or a shutdown.
+        if status >= 500
+            && route != READY_PATH
             && let Some(suppressed) = FAILED_REQUESTS.allow()
         {
+            let _span = id.enter_missing_span(route_name(route), None);
             tracing::warn!(method, route, status, ?took, suppressed, "request failed");
         }
     }
 }
 
-/// Gives a request its id and its span, and measures it.
-async fn observe(State(app): State<Arc<App>>, path: Option<MatchedPath>, request: Request, next: Next) -> Response {
-    let id = RequestId::from_headers(request.headers());
-    let route = path.as_ref().map_or("other", |path| route_name(path.as_str()));
-    let span = id.span(route, app.tenancy.tenant_for_log(request.headers()));
+fn request_span(app: &App, id: &RequestId, route: &str, request: &Request) -> Span {
+    let span = id.span(route_name(route), app.tenancy.tenant_for_log(request.headers()));
     if app.cluster.is_some() {
         id.attach_to(&span);
     }
-    let respond = async move {
-        let method = match *request.method() {
-            Method::GET => "GET",
-            Method::POST => "POST",
-            Method::PUT => "PUT",
-            Method::DELETE => "DELETE",
-            _ => "other",
-        };
-        let mut measurement = RequestMeasurement { app, method, path, started_at: Instant::now(), status: CLIENT_GONE };
-        let config = &measurement.app.config.server;
-        let response = match host::check(config.allowed_hosts.as_deref(), request.headers()) {
-            Err(error) => error.into_response(),
-            // No other origin may read a pass.
-            Ok(()) if request.uri().path() == ui::PASS_PATH => next.run(request).await,
-            Ok(()) => origin::with_cors(&config.allowed_origins, request, next).await,
-        };
-        measurement.status = response.status().as_u16();
-        response
+    span
+}
+
+/// Gives a request of the router its id and its span, and observes it.
+async fn observe_routed(
+    State(app): State<Arc<App>>,
+    path: Option<MatchedPath>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let (id, route) = (RequestId::from_headers(request.headers()), path.as_ref().map_or("other", MatchedPath::as_str));
+    let span = request_span(&app, &id, route, &request);
+    observe(&app, route, &id, request, |request| next.run(request)).instrument(span).await
+}
+
+/// Checks and measures a request. Every request of the HTTP port passes this.
+async fn observe<F: Future<Output = Response>>(
+    app: &App,
+    route: &str,
+    id: &RequestId,
+    request: Request,
+    respond: impl FnOnce(Request) -> F,
+) -> Response {
+    let method = match *request.method() {
+        Method::GET => "GET",
+        Method::POST => "POST",
+        Method::PUT => "PUT",
+        Method::DELETE => "DELETE",
+        _ => "other",
     };
-    let mut response = respond.instrument(span).await;
-    response.headers_mut().insert(REQUEST_ID.clone(), id.into_header());
+    let mut measurement =
+        RequestMeasurement { app, id, method, route, started_at: Instant::now(), status: CLIENT_GONE };
+    let config = &app.config.server;
+    let mut response = match host::check(config.allowed_hosts.as_deref(), request.headers()) {
+        Err(error) => error.into_response(),
+        // No other origin may read a pass.
+        Ok(()) if request.uri().path() == ui::PASS_PATH => respond(request).await,
+        Ok(()) => origin::with_cors(&config.allowed_origins, request, respond).await,
+    };
+    measurement.status = response.status().as_u16();
+    response.headers_mut().insert(REQUEST_ID.clone(), id.clone().into_header());
     response
 }
 

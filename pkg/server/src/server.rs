@@ -12,7 +12,6 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use futures_util::future::join_all;
 use prometheus_client::registry::Registry;
 use tailwater_model::{Clock, SystemClock};
@@ -31,7 +30,7 @@ use crate::pass::Passes;
 use crate::push::distributor::Distributor;
 use crate::push::{PushReceiver, grpc};
 use crate::resume_secret;
-use crate::routes::router;
+use crate::routes::Routes;
 use crate::storage::Storage;
 use crate::tenancy::Tenancy;
 use crate::tls::Certificates;
@@ -72,7 +71,7 @@ impl fmt::Display for Addrs {
 /// A server that has bound its addresses. It accepts requests once [`Server::run_until`] is called.
 pub struct Server {
     app: Arc<App>,
-    listeners: Vec<(Listener, Router)>,
+    listeners: Vec<(Listener, Routes)>,
     certificates: Certificates,
     addrs: Addrs,
 }
@@ -139,9 +138,9 @@ impl Server {
         let app =
             App::new(config, tenancy, limits, clock, distributor, cluster, storage, querier, passes, metrics, registry);
         let app = Arc::new(app);
-        let mut listeners = vec![(listener, router(Arc::clone(&app), Arc::clone(&receiver)))];
-        listeners.extend(pusher.map(|listener| (listener, grpc::pusher(&receiver))));
-        listeners.extend(otlp.map(|listener| (listener, grpc::otlp(&receiver))));
+        let mut listeners = vec![(listener, Routes::http(Arc::clone(&app), Arc::clone(&receiver)))];
+        listeners.extend(pusher.map(|listener| (listener, grpc::pusher(&receiver).into())));
+        listeners.extend(otlp.map(|listener| (listener, grpc::otlp(&receiver).into())));
         Ok(Self { app, listeners, certificates, addrs })
     }
 
@@ -182,7 +181,7 @@ impl Server {
         let (finish, _) = watch::channel(false);
         let (deadline, flush) = {
             let accept =
-                join_all(listeners.into_iter().map(|(listener, router)| listener.serve(router, &app, &finish)));
+                join_all(listeners.into_iter().map(|(listener, routes)| listener.serve(routes, &app, &finish)));
             tokio::pin!(accept);
             tokio::select! {
                 () = shutdown => {}

@@ -121,6 +121,7 @@ impl Storage {
         }
         let flusher_config = FlusherConfig {
             target_block_bytes: mebibytes(config.ingester.target_block_mb),
+            min_block_bytes: mebibytes(config.ingester.min_block_mb),
             max_block_age: config.ingester.max_block_age,
             max_held_bytes: mebibytes(config.ingester.max_held_mb),
             deletes: deletes

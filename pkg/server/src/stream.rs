@@ -16,7 +16,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use rustls::ServerConnection;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
+use socket2::SockRef;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
@@ -77,6 +78,8 @@ impl AsyncWrite for Stream {
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
+            // `send` is cheaper than `writev`, which passes the layer of files.
+            Self::Plain(tcp) if let [only] = bufs => Pin::new(tcp).poll_write(cx, only),
             Self::Plain(tcp) => Pin::new(tcp).poll_write_vectored(cx, bufs),
             Self::Tls(tls) => Pin::new(tls).poll_write_vectored(cx, bufs),
         }
@@ -126,7 +129,8 @@ impl RawStream {
     pub(crate) async fn readable(&self) -> io::Result<()> {
         match self {
             Self::Tls(sealed) if sealed.decrypted > 0 => Ok(()),
-            _ => self.tcp().readable().await,
+            // Unlike `readable`, this stays registered between calls. One task owns the stream.
+            _ => std::future::poll_fn(|cx| self.tcp().poll_read_ready(cx)).await,
         }
     }
 
@@ -152,7 +156,7 @@ impl RawStream {
     /// [`io::ErrorKind::WouldBlock`] if the kernel accepts nothing.
     pub(crate) fn try_write_vectored(&mut self, bufs: &[IoSlice<'_>]) -> io::Result<usize> {
         match self {
-            Self::Plain(tcp) => tcp.try_write_vectored(bufs),
+            Self::Plain(tcp) => tcp.try_io(Interest::WRITABLE, || SockRef::from(&*tcp).send_vectored(bufs)),
             Self::Tls(sealed) => sealed.try_write_vectored(bufs),
         }
     }

@@ -1,12 +1,12 @@
 //! The tenants of a request.
 
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, HeaderName};
 use tailwater_model::{TenantError, TenantId, TenantIds};
 
 use crate::Config;
 use crate::api_error::ApiError;
 
-pub(crate) const TENANT_HEADER: &str = "x-scope-orgid";
+pub(crate) const TENANT_HEADER: HeaderName = HeaderName::from_static("x-scope-orgid");
 
 /// Rules that assign requests to tenants.
 #[derive(Clone, Debug)]
@@ -31,14 +31,11 @@ impl Tenancy {
     /// # Errors
     /// 401 if the header is required but missing. Must be checked before any other error.
     pub(crate) fn claim(&self, headers: &HeaderMap) -> Result<Claim, ApiError> {
-        let header = || {
-            let value = headers.get(TENANT_HEADER).map(|v| String::from_utf8_lossy(v.as_bytes()).into_owned());
-            value.filter(|v| !v.is_empty())
-        };
-        match (self.auth_enabled, header()) {
+        let value = headers.get(TENANT_HEADER).filter(|value| !value.is_empty());
+        match (self.auth_enabled, value) {
             (Some(false), _) | (None, None) => Ok(Claim::Default(self.default_tenant.clone())),
             (Some(true), None) => Err(ApiError::no_tenant()),
-            (_, Some(text)) => Ok(Claim::Header(text)),
+            (_, Some(value)) => Ok(Claim::Header(String::from_utf8_lossy(value.as_bytes()).into_owned())),
         }
     }
 

@@ -122,6 +122,7 @@ impl Entries {
 
     /// Returns the position of an entry by its number over all runs.
     #[must_use]
+    #[inline]
     pub fn position(&self, number: u32) -> EntryPosition {
         let position = self.position_in_own_log(number);
         if self.is_of_earlier_log { EntryPosition { seq: Seq::BEGINNING, ..position } } else { position }
@@ -139,6 +140,7 @@ impl Entries {
         matches!(self.positions, EntryPositions::Batch(_))
     }
 
+    #[inline]
     fn position_in_own_log(&self, number: u32) -> EntryPosition {
         match &self.positions {
             EntryPositions::Batch(position) => EntryPosition { index: number, ..*position },
@@ -210,18 +212,21 @@ impl Entries {
 
     /// Returns the number of entries.
     #[must_use]
+    #[inline]
     pub fn lines(&self) -> u64 {
         self.push.entries.len() as u64
     }
 
     /// Returns the buffer that contains all lines, with other bytes between them.
     #[must_use]
+    #[inline]
     pub fn body(&self) -> &[u8] {
         &self.push.body
     }
 
     /// Returns the entries of a run.
     #[must_use]
+    #[inline]
     pub fn entries(&self, run: &Run) -> &[EntrySpan] {
         let first = run.first as usize;
         self.push.entries.get(first..first + run.len as usize).unwrap_or_default()
@@ -239,19 +244,25 @@ impl Entries {
 
     /// Returns the line of an entry.
     #[must_use]
+    #[inline]
     pub fn line(&self, entry: &EntrySpan) -> &[u8] {
         self.push.line(entry)
     }
 
     /// Returns the structured metadata of an entry.
     #[must_use]
+    #[inline]
     pub fn metadata(&self, entry: &EntrySpan) -> Pairs<'_> {
+        if entry.metadata_len == 0 {
+            return Pairs::new();
+        }
         let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
         self.push.metadata(entry).map(|(name, value)| (text(name), text(value))).collect()
     }
 
     /// Returns the size of line and metadata of an entry in bytes.
     #[must_use]
+    #[inline]
     pub fn bytes(&self, entry: &EntrySpan) -> u64 {
         let metadata = self.push.metadata(entry).map(|(name, value)| name.len() + value.len());
         u64::from(entry.line_len) + metadata.sum::<usize>() as u64
@@ -268,20 +279,20 @@ impl Entries {
         tailwater_wire::push::extract(&self.push, streams)
     }
 
-    /// Returns the [`entry_key`] of an entry.
+    /// Returns a seeded hash of timestamp, line and metadata, to compare entries of one stream.
     #[must_use]
     pub fn entry_key(&self, entry: &EntrySpan, seed: u64) -> u128 {
-        entry_key(&self.push, entry, seed)
+        let hash = |bytes: &[u8]| xxhash_rust::xxh3::xxh3_128_with_seed(bytes, seed);
+        let chain = |key: u128, bytes: &[u8]| hash([key.to_le_bytes(), hash(bytes).to_le_bytes()].as_flattened());
+        let key = chain(entry.timestamp.cast_unsigned().into(), self.line(entry));
+        self.push.metadata(entry).fold(key, |key, (name, value)| chain(chain(key, name), value))
     }
-}
 
-/// Returns a seeded hash of timestamp, line and metadata, to compare entries of one stream.
-#[must_use]
-pub fn entry_key(push: &Push, entry: &EntrySpan, seed: u64) -> u128 {
-    let hash = |bytes: &[u8]| xxhash_rust::xxh3::xxh3_128_with_seed(bytes, seed);
-    let chain = |key: u128, bytes: &[u8]| hash([key.to_le_bytes(), hash(bytes).to_le_bytes()].as_flattened());
-    let key = chain(entry.timestamp.cast_unsigned().into(), push.line(entry));
-    push.metadata(entry).fold(key, |key, (name, value)| chain(chain(key, name), value))
+    /// Returns the push that contains lines and metadata. It has no streams.
+    #[must_use]
+    pub fn push(&self) -> &Push {
+        &self.push
+    }
 }
 
 impl Run {

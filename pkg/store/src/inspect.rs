@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tailwater_logql::LogQuery;
-use tailwater_model::{LabelSet, TenantId, Timestamp};
+use tailwater_model::{LabelSet, Timestamp};
 
 use crate::block::{FOOTER_READ_BYTES, Footer, FooterLookup, Index, decode_grams, decode_page};
 use crate::catalog::BlockMeta;
@@ -72,8 +72,7 @@ pub async fn footer(objects: &Objects, path: &str) -> Result<(Footer, u64), Erro
 ///
 /// # Errors
 /// The object store is unavailable. Damage is reported in [`BlockReport::problems`].
-pub async fn check(objects: &Objects, tenant: &TenantId, meta: &BlockMeta) -> Result<BlockReport, Error> {
-    let path = meta.path(tenant);
+pub async fn check(objects: &Objects, path: String, meta: &BlockMeta) -> Result<BlockReport, Error> {
     let mut checked = BlockReport::default();
     let (footer, len) = match footer(objects, &path).await {
         Ok(found) => found,

@@ -9,11 +9,16 @@ use tailwater_model::Timestamp;
 /// Bytes that are checked for special characters at once.
 const CHUNK: usize = 32;
 
+/// Bytes of a vector register that every processor has.
+const LANES: usize = 16;
+
 /// Appends a JSON string, quotes included.
 pub(crate) fn string(out: &mut Vec<u8>, text: &[u8]) {
     out.reserve(text.len() + 2);
     out.push(b'"');
-    if std::str::from_utf8(text).is_ok() {
+    if is_plain_ascii(text) {
+        out.extend_from_slice(text);
+    } else if std::str::from_utf8(text).is_ok() {
         escape(out, text);
     } else {
         for chunk in text.utf8_chunks() {
@@ -24,6 +29,20 @@ pub(crate) fn string(out: &mut Vec<u8>, text: &[u8]) {
         }
     }
     out.push(b'"');
+}
+
+/// Returns true if a text needs neither escapes nor validation. False for short texts.
+fn is_plain_ascii(text: &[u8]) -> bool {
+    let Some(last) = text.last_chunk::<LANES>() else { return false };
+    // One result per lane and no early exit, so that the loop is vectorized.
+    let mut special = [false; LANES];
+    for chunk in text.as_chunks::<LANES>().0.iter().chain([last]) {
+        for (special, b) in special.iter_mut().zip(chunk) {
+            // As signed numbers, bytes beyond ASCII are below the space too.
+            *special |= (b.cast_signed() < 0x20) | (*b == b'"') | (*b == b'\\');
+        }
+    }
+    special == [false; LANES]
 }
 
 fn escape(out: &mut Vec<u8>, text: &[u8]) {
@@ -141,10 +160,10 @@ mod tests {
 
     #[test]
     fn special_characters_are_escaped_at_any_offset() {
-        for at in 0..100 {
+        for (at, byte) in (0..100).flat_map(|at| [b'\n', 0x1f, b'"', b'\\', 0x80].map(|byte| (at, byte))) {
             let mut text = vec![b'x'; 100];
-            text[at] = b'\n';
-            assert_eq!(serde_json::from_str::<String>(&json(&text)).unwrap().as_bytes(), text);
+            text[at] = byte;
+            assert_eq!(serde_json::from_str::<String>(&json(&text)).unwrap(), String::from_utf8_lossy(&text));
         }
     }
 

@@ -1,10 +1,15 @@
 //! Parser for media types with the rules and error texts of Go's `mime.ParseMediaType`. Clients of
 //! the push endpoints see these texts.
 
+use std::borrow::Cow;
+
 use crate::Error;
 
 /// The media type of a `Content-Type` in lower case. Parameters are validated and dropped.
-pub(crate) fn parse(text: &str) -> Result<String, Error> {
+pub(crate) fn parse(text: &str) -> Result<Cow<'_, str>, Error> {
+    if matches!(text, "application/x-protobuf" | "application/json") {
+        return Ok(text.into());
+    }
     let (media_type, parameters) = text.split_once(';').map_or((text, None), |(head, rest)| (head, Some(rest)));
     let media_type = media_type.trim().to_ascii_lowercase();
     let invalid = |reason: &str| Err(Error::malformed(format!("mime: {reason}")));
@@ -25,7 +30,7 @@ pub(crate) fn parse(text: &str) -> Result<String, Error> {
     if parameters.is_some_and(|rest| !are_parameters(rest)) {
         return invalid("invalid media parameter");
     }
-    Ok(media_type)
+    Ok(media_type.into())
 }
 
 fn are_parameters(mut rest: &str) -> bool {

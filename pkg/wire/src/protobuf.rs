@@ -39,12 +39,17 @@ impl<'a> ProtobufReader<'a> {
     }
 
     /// Reads an integer.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn read_varint(&mut self) -> Result<u64, Error> {
         match self.buf.get(self.pos) {
             Some(&byte) if byte < 0x80 => {
                 self.pos += 1;
                 Ok(u64::from(byte))
+            }
+            // The length of most entries.
+            Some(&low) if let Some(&high @ ..0x80) = self.buf.get(self.pos + 1) => {
+                self.pos += 2;
+                Ok(u64::from(low & 0x7f) | u64::from(high) << 7)
             }
             _ => self.read_long_varint(),
         }
@@ -67,7 +72,7 @@ impl<'a> ProtobufReader<'a> {
     }
 
     /// Reads the number and the wire type of the next field. `message` is the name for errors.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn read_key(&mut self, message: &'static str) -> Result<(u32, u32), Error> {
         let key = self.read_varint()?;
         let (tag, wire) = (key >> 3, key as u32 & 7);
@@ -80,7 +85,7 @@ impl<'a> ProtobufReader<'a> {
     }
 
     /// Reads a length-delimited field. Returns its offset in the body and its length.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn read_bytes(&mut self) -> Result<(u32, u32), Error> {
         let len = self.read_varint()?;
         if len > (self.buf.len() - self.pos) as u64 {
@@ -92,7 +97,7 @@ impl<'a> ProtobufReader<'a> {
     }
 
     /// Reads a message. Returns a reader for its fields.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn read_message(&mut self) -> Result<ProtobufReader<'a>, Error> {
         let (start, _) = self.read_bytes()?;
         Ok(ProtobufReader { buf: &self.buf[..self.pos], pos: start as usize })
@@ -105,7 +110,14 @@ impl<'a> ProtobufReader<'a> {
         Ok(bytes)
     }
 
+    /// Offset of the message's end in the body.
+    #[inline]
+    pub(crate) fn end(&self) -> usize {
+        self.buf.len()
+    }
+
     /// The rest of the message.
+    #[inline]
     pub(crate) fn remaining(&self) -> &'a [u8] {
         self.buf.get(self.pos..).unwrap_or_default()
     }
@@ -135,6 +147,17 @@ impl<'a> ProtobufReader<'a> {
             _ => Err(bad_key("", u64::from(tag), wire)),
         }
     }
+}
+
+/// Decodes an integer of at most five bytes without a branch per byte. Returns it and its length;
+/// `None` for a longer one, or if fewer than eight bytes are left.
+#[inline(always)]
+pub(crate) fn short_varint(bytes: &[u8]) -> Option<(u64, usize)> {
+    let word = u64::from_le_bytes(*bytes.first_chunk()?);
+    let ends = !word & 0x80_8080_8080;
+    let word = word & (ends ^ ends.checked_sub(1)?);
+    let value = (0..5).fold(0, |value, byte| value | (word >> byte) & (0x7f << (7 * byte)));
+    Some((value, ends.trailing_zeros() as usize / 8 + 1))
 }
 
 #[cold]

@@ -354,7 +354,7 @@ impl InputPusher {
         );
         if totals.refused_lines > 0 {
             let refused = format!(
-                "; refused at least in part: {} with {}",
+                "; not stored, or only in part: {} with {}",
                 format_count(totals.refused_batches, "batch"),
                 format_count(totals.refused_lines, "line")
             );

@@ -91,7 +91,10 @@ impl PushSender {
                 return PushOutcome::GivenUp(reason);
             }
             if !reported {
-                on_first_failure(format!("{reason}\n  retrying"));
+                on_first_failure(format!(
+                    "{reason}\n  retrying up to {} times (--retries); Ctrl-C gives up",
+                    self.retry_policy.max_retries
+                ));
                 reported = true;
             }
             self.retries += 1;

@@ -8,8 +8,8 @@ use clap::Args;
 use futures_util::TryStreamExt as _;
 use tailwater_model::TenantId;
 use tailwater_model::format::{format_bytes, format_count, format_number};
-use tailwater_store::catalog::Catalog;
-use tailwater_store::catalog::names::{BlockName, tenant_folder};
+use tailwater_store::catalog::names::{BlockName, held_block_path, tenant_folder};
+use tailwater_store::catalog::{BlockMeta, Catalog};
 use tailwater_store::inspect;
 
 use super::StoreArgs;
@@ -53,6 +53,19 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Error> {
     }
     if show_progress {
         print_progress("");
+    }
+    match catalog.held_now().await {
+        Ok(held) => {
+            let is_wanted = |tenant: &TenantId| args.tenant.as_ref().is_none_or(|wanted| wanted == tenant);
+            let ranges = held.ranges().filter(|range| range.is_waiting() && is_wanted(&range.tenant));
+            for block in ranges.flat_map(|range| &range.blocks) {
+                totals.check_block(&catalog, held_block_path(block.id), block).await?;
+            }
+            if !args.quiet {
+                super::print_held(&held, args.tenant.as_ref());
+            }
+        }
+        Err(error) => totals.report_problem(&error.to_string())?,
     }
     if !args.quiet {
         let seconds = started.elapsed().as_secs_f64().max(1e-3);
@@ -98,13 +111,7 @@ async fn check_tenant(
         };
         for block in &manifest.blocks {
             known_blocks.insert(block.id);
-            let result = inspect::check(catalog.objects(), tenant, block).await?;
-            totals.blocks += 1;
-            totals.lines += result.lines;
-            totals.bytes += result.bytes;
-            for text in &result.problems {
-                totals.report_problem(&format!("{}: {text}", block.path(tenant)))?;
-            }
+            totals.check_block(catalog, block.path(tenant), block).await?;
             if show_progress {
                 print_progress(&format!(
                     "{tenant} {day}: {} blocks, {}",
@@ -126,6 +133,14 @@ async fn check_tenant(
 }
 
 impl CheckTotals {
+    async fn check_block(&mut self, catalog: &Catalog, path: String, block: &BlockMeta) -> Result<(), Error> {
+        let result = inspect::check(catalog.objects(), path.clone(), block).await?;
+        self.blocks += 1;
+        self.lines += result.lines;
+        self.bytes += result.bytes;
+        result.problems.iter().try_for_each(|text| self.report_problem(&format!("{path}: {text}")))
+    }
+
     fn report_problem(&mut self, text: &str) -> Result<(), Error> {
         self.problems += 1;
         writeln!(io::stdout().lock(), "{}", escape::message(text))?;

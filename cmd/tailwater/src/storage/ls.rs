@@ -10,8 +10,8 @@ use tailwater_model::format::{format_bytes, format_number};
 use tailwater_store::catalog::{BlockMeta, Catalog};
 
 use super::StoreArgs;
-use super::table::{Align, TextTable};
 use crate::error::Error;
+use crate::terminal::table::{Align, TextTable};
 use crate::terminal::{Screen, print_status};
 
 #[derive(Args, Debug)]
@@ -47,6 +47,10 @@ pub(super) async fn run(args: LsArgs) -> Result<(), Error> {
         Some(tenant) => days_table(&catalog, tenant).await?.write(&mut out, pretty)?,
     }
     out.flush()?;
+    match catalog.held_now().await {
+        Ok(held) => super::print_held(&held, args.tenant.as_ref()),
+        Err(error) => print_status(&error.to_string()),
+    }
     Ok(())
 }
 

@@ -4,16 +4,16 @@ mod cat;
 mod check;
 mod ls;
 mod relocate;
-mod table;
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use tailwater_model::TenantId;
 use tailwater_server::{Config, LoadedConfig, environment, open_storage_read_only};
-use tailwater_store::catalog::{Catalog, Day, Refresh};
+use tailwater_store::catalog::{Catalog, Day, Held, Refresh};
 
 use crate::error::Error;
+use crate::terminal::{escape, print_status};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -90,6 +90,13 @@ impl StoreArgs {
     fn open(&self) -> Result<Catalog, Error> {
         let objects = open_storage_read_only(&self.load()?.config)?;
         Ok(Catalog::new(objects, Refresh::Exclusive))
+    }
+}
+
+/// Reports the held lines of a tenant, or of all, on standard error.
+fn print_held(held: &Held, tenant: Option<&TenantId>) {
+    for day in held.days().iter().filter(|day| tenant.is_none_or(|tenant| *tenant == day.tenant)) {
+        print_status(&escape::message(&format!("warning: {day}")));
     }
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod escape;
 pub(crate) mod level;
 pub(crate) mod render;
 pub(crate) mod style;
+pub(crate) mod table;
 
 use std::io::{self, IsTerminal as _, Write as _};
 

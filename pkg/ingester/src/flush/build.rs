@@ -53,6 +53,7 @@ pub(super) struct BlockBuilder {
     entries: Vec<EntryRef>,
     /// Number of `entries` that are written.
     written: usize,
+    written_in_total: usize,
 }
 
 impl BlockBuilder {
@@ -75,6 +76,7 @@ impl BlockBuilder {
             next_ref: 0,
             entries: Vec::new(),
             written: 0,
+            written_in_total: 0,
         }
     }
 
@@ -83,8 +85,7 @@ impl BlockBuilder {
         self.written >= self.entries.len() && self.next_ref >= self.group.refs.len()
     }
 
-    /// Builds the next block. Returns `None` once all entries are in blocks. Takes about half a
-    /// microsecond per line.
+    /// Builds the next block. Returns `None` once all entries are in blocks. Blocks.
     ///
     /// # Errors
     /// Errors of the block writer; [`Error::Unavailable`] after a cancellation.
@@ -137,9 +138,10 @@ impl BlockBuilder {
             if has_stream && bytes >= max_bytes {
                 break;
             }
-            if self.written.is_multiple_of(CANCEL_CHECK_ENTRIES) {
+            if self.written_in_total.is_multiple_of(CANCEL_CHECK_ENTRIES) {
                 self.check_cancelled()?;
             }
+            self.written_in_total += 1;
             self.written += 1;
             let Some(batch) = self.batches.get(entry.batch as usize) else { continue };
             let same = last_run.filter(|(batch, run)| *batch == entry.batch && contains(run, entry.index));
@@ -150,10 +152,13 @@ impl BlockBuilder {
                 writer.stream(&run.stream.labels, self.log);
                 has_stream = true;
             }
-            let metadata = batch.metadata(span);
-            let line = batch.line(span);
             let position = batch.position(entry.index);
-            writer.entry(&Entry { timestamp: span.timestamp, line, metadata: &metadata, position });
+            let plain = Entry { timestamp: span.timestamp, line: batch.line(span), metadata: &[], position };
+            if span.metadata_len == 0 {
+                writer.entry(&plain);
+            } else {
+                writer.entry(&Entry { metadata: &batch.metadata(span), ..plain });
+            }
             bytes += batch.bytes(span);
         }
         Ok(bytes)

@@ -4,7 +4,8 @@
 //! # Triggers
 //! A flush is due in any of these cases:
 //!
-//! * The unflushed lines have [`FlusherConfig::target_block_bytes`].
+//! * The unflushed lines have the target size. That is [`FlusherConfig::target_block_bytes`], or as
+//!   little as [`FlusherConfig::min_block_bytes`] if the last flush had few streams and tenants.
 //! * The oldest unflushed line is [`FlusherConfig::max_block_age`] old.
 //! * A caller waits for a flush ([`Flusher::flush`]).
 //! * The write-ahead log is full ([`Flusher::request_flush`]).
@@ -82,8 +83,9 @@ use crate::log::ArrivalLog;
 pub use self::deleted::FlushDeletes;
 pub(crate) use self::metrics::FlushMetrics;
 
-/// Interval between checks for a due flush.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Shortest and longest interval between checks of the age of unflushed lines. Between them it is
+/// a sixtieth of the maximum age.
+const CHECK_INTERVAL: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
 /// Delays between attempts after failures.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
@@ -97,15 +99,23 @@ const MAX_FLUSH_SCALE: u64 = 8;
 /// Number of groups, and duration, of a flush that each allow the next one a further target size.
 const SCALE_STEP: (u64, Duration) = (256, Duration::from_secs(2));
 
+/// Bytes of lines per stream, and per tenant and day, beyond which a larger flush gains little.
+const ENOUGH_BYTES: (u64, u64) = (16 << 10, 1 << 20);
+
 /// Size of the lines below which a flushed block has no index of structured metadata. Reading all
 /// pages of such a block costs about as much as opening an index, and building one much more.
 const MIN_INDEXED_BYTES: u64 = 256 << 10;
+
+/// Level of zstd. On logs it compresses about as well as the compactor's level 3, and is faster.
+const COMPRESSION_LEVEL: i32 = 1;
 
 /// Settings of flushes.
 #[derive(Clone, Debug)]
 pub struct FlusherConfig {
     /// Bytes of unflushed lines that make a flush due, and the usual limit of one flush.
     pub target_block_bytes: u64,
+    /// Takes the place of a larger `target_block_bytes` while pages and blocks are large anyway.
+    pub min_block_bytes: u64,
     /// Maximum time that a line stays unflushed.
     pub max_block_age: Duration,
     /// Size of a tenant's held blocks at which its pushes are refused, in bytes.
@@ -120,11 +130,32 @@ impl Default for FlusherConfig {
     fn default() -> Self {
         Self {
             target_block_bytes: 128 << 20,
+            min_block_bytes: u64::MAX,
             max_block_age: Duration::from_secs(30 * 60),
             max_held_bytes: 1 << 30,
-            block: BlockOptions { min_indexed_bytes: MIN_INDEXED_BYTES, ..BlockOptions::default() },
+            block: BlockOptions {
+                min_indexed_bytes: MIN_INDEXED_BYTES,
+                level: COMPRESSION_LEVEL,
+                ..BlockOptions::default()
+            },
             deletes: None,
         }
+    }
+}
+
+/// Bytes of lines that make the next flush due, and that it takes at most.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct FlushSize {
+    target: u64,
+    max: u64,
+}
+
+impl FlusherConfig {
+    /// Size of the flush after one with this summary and duration.
+    fn size_after(&self, last: &FlushSummary, took: Duration) -> FlushSize {
+        let enough = last.streams.saturating_mul(ENOUGH_BYTES.0).max(last.groups.saturating_mul(ENOUGH_BYTES.1));
+        let target = enough.max(self.min_block_bytes).min(self.target_block_bytes);
+        FlushSize { target, max: target.saturating_mul(scale_after(last.groups, took)) }
     }
 }
 
@@ -293,26 +324,28 @@ impl fmt::Debug for Flusher {
 
 async fn run(shared: Arc<FlusherState>) {
     let mut waiters: Vec<FlushWaiter> = Vec::new();
-    let (mut failures, mut scale) = (0_u32, 1);
+    let (mut failures, mut size) = (0_u32, shared.config.size_after(&FlushSummary::default(), Duration::ZERO));
     let mut backoff = RETRY_BACKOFF;
     let mut retry_at: Option<Instant> = None;
     while !shared.stop.load(Ordering::Acquire) {
         waiters.append(&mut shared.waiting.lock());
         notify_flushed(&mut waiters, shared.log.flushed_through());
         let backing_off = retry_at.filter(|at| Instant::now() < *at);
-        let Some((reason, through)) = shared.due(&waiters, backing_off.is_some()) else {
-            let next_check = Instant::now() + CHECK_INTERVAL;
+        let Some((reason, through)) = shared.due(&waiters, size.target, backing_off.is_some()) else {
+            let next_check =
+                Instant::now() + (shared.config.max_block_age / 60).clamp(CHECK_INTERVAL.0, CHECK_INTERVAL.1);
             tokio::select! {
+                () = shared.log.wait_for_unflushed(size.target), if backing_off.is_none() => {}
                 () = shared.wake.notified() => {}
                 () = tokio::time::sleep_until(backing_off.map_or(next_check, |at| at.min(next_check))) => {}
             }
             continue;
         };
         let span = tracing::error_span!("flush", log = %shared.log.id(), ?reason);
-        match shared.flush_once(reason, through, scale).instrument(span.clone()).await {
+        match shared.flush_once(reason, through, size.max).instrument(span.clone()).await {
             None => break,
-            Some(Ok(next_scale)) => {
-                scale = next_scale;
+            Some(Ok(next_size)) => {
+                size = next_size;
                 shared.clear_failure();
                 (failures, retry_at) = (0, None);
                 backoff.reset();
@@ -348,7 +381,7 @@ fn notify_flushed(waiters: &mut Vec<FlushWaiter>, flushed_through: Seq) {
 impl FlusherState {
     /// The reason and the end of the next flush, or `None` if none is due. During a backoff only
     /// waiting callers make a flush due.
-    fn due(&self, waiters: &[FlushWaiter], backing_off: bool) -> Option<(FlushReason, Seq)> {
+    fn due(&self, waiters: &[FlushWaiter], target: u64, backing_off: bool) -> Option<(FlushReason, Seq)> {
         let unflushed = self.log.unflushed();
         let flushed_through = self.log.flushed_through();
         if unflushed.range.through <= flushed_through {
@@ -361,7 +394,7 @@ impl FlusherState {
             return None;
         } else if self.requested_through.load(Ordering::Acquire) > flushed_through {
             FlushReason::Pressure
-        } else if unflushed.bytes >= self.config.target_block_bytes {
+        } else if unflushed.bytes >= target {
             FlushReason::Size
         } else if unflushed.oldest.is_some_and(is_old) {
             FlushReason::Age
@@ -371,12 +404,11 @@ impl FlusherState {
         Some((reason, unflushed.range.through))
     }
 
-    /// Attempts one flush of at most `scale` times the target size. Returns the scale of the next
-    /// one, or `None` if the flusher was stopped meanwhile.
-    async fn flush_once(&self, reason: FlushReason, through: Seq, scale: u64) -> Option<Result<u64, Error>> {
+    /// Attempts one flush. Returns the size of the next one, or `None` if the flusher was stopped
+    /// meanwhile.
+    async fn flush_once(&self, reason: FlushReason, through: Seq, max_bytes: u64) -> Option<Result<FlushSize, Error>> {
         let start = Instant::now();
-        let flush =
-            std::pin::pin!(self.worker.flush_once(through, self.config.target_block_bytes.saturating_mul(scale)));
+        let flush = std::pin::pin!(self.worker.flush_once(through, max_bytes));
         let stopped = async {
             while !self.stop.load(Ordering::Acquire) {
                 self.wake.notified().await;
@@ -391,12 +423,12 @@ impl FlusherState {
         // requests right after this call, so none is missed.
         Some(result.map(|summary| {
             self.metrics.count_flush(reason, start.elapsed());
-            let FlushSummary { through, blocks, lines, groups, held } = summary;
+            let FlushSummary { through, blocks, lines, held, .. } = summary;
             tracing::debug!(?reason, %through, blocks, lines, held, took = ?start.elapsed(), "lines are in blocks");
             if held > 0 {
                 self.releaser.wake();
             }
-            scale_after(groups, start.elapsed())
+            self.config.size_after(&summary, start.elapsed())
         }))
     }
 

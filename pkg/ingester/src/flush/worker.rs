@@ -73,6 +73,8 @@ pub(super) struct FlushSummary {
     pub(super) blocks: u64,
     /// Number of lines in these blocks.
     pub(super) lines: u64,
+    /// Number of streams in these blocks.
+    pub(super) streams: u64,
     /// Number of tenants and days.
     pub(super) groups: u64,
     /// Number of those whose lines were held.
@@ -123,12 +125,13 @@ impl FlushWorker {
         // Read after the checkpoint, so it lists all held lines up to there.
         Box::pin(self.catalog.held_now()).await?;
         let log = Arc::clone(&self.log);
-        let plan = blocking("fetching lines from the log", move || {
+        let (plan, _pinned) = blocking("fetching lines from the log", move || {
+            let pinned = log.pin_reads();
             let (batches, through) = log.read_batches(after, through, max_bytes)?;
             if let Some(last) = batches.last() {
                 log.sync(last.seq)?;
             }
-            Ok(FlushPlan::new(batches, through))
+            Ok((FlushPlan::new(batches, through), pinned))
         })
         .await?;
         self.after_step(FlushStep::RangeRead).await?;
@@ -143,6 +146,7 @@ impl FlushWorker {
             match placed {
                 Placed::Listed(blocks) => {
                     summary.blocks += blocks.len() as u64;
+                    summary.streams += blocks.iter().map(|block| block.streams).sum::<u64>();
                     summary.lines += blocks.iter().map(|block| block.lines).sum::<u64>();
                 }
                 Placed::Held(range) => held.push(range),

@@ -224,6 +224,10 @@ impl ArrivalLog {
         recent.add(batch, evicted);
         self.accept_clock.lock().complete(seq);
         self.head.store(seq, Ordering::Release);
+        if recent.line_bytes >= self.growth_target.load(Ordering::Relaxed) {
+            self.growth_target.store(u64::MAX, Ordering::Relaxed);
+            self.has_grown.notify_one();
+        }
     }
 
     /// Syncs the pending batches and notifies the waiting pushes. Called by the sync thread only.

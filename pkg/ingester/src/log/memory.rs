@@ -5,6 +5,7 @@
 //!   numbers are missing between two batches only if no reader could ever see a batch with them.
 //! * Batches and line counts together stay within the log's memory, but the newest batch always
 //!   stays.
+//! * Batches that only a running flush keeps in memory count too, up to three quarters of it.
 //! * The oldest batches are evicted first. Each leaves a sample: the number of lines that its
 //!   tenant had until then. Samples are bounded too. Before the oldest sample, the size of a gap is
 //!   a lower bound.
@@ -46,6 +47,8 @@ pub(super) struct RecentBatches {
     /// Memory of the batches, in bytes.
     bytes: usize,
     max_bytes: usize,
+    /// Set while a flush runs.
+    pub(super) pinned: Option<Pinned>,
     /// Latest timestamp of all batches ever added.
     max_timestamp: i64,
     /// Bytes of the lines of all batches since the log was opened.
@@ -58,6 +61,17 @@ pub(super) struct RecentBatches {
     /// True if line counts of former tenants are lost.
     forgot_tenants: bool,
     pub(super) evicted: EvictedTotals,
+}
+
+/// The batches that a flush keeps in memory.
+#[derive(Debug, Default)]
+pub(super) struct Pinned {
+    /// Last of them.
+    through: Seq,
+    /// First of them.
+    first: Option<Seq>,
+    /// Memory of those that are not among the recent batches, in bytes.
+    bytes: usize,
 }
 
 /// Number of a tenant's lines up to an evicted batch.
@@ -85,6 +99,7 @@ impl RecentBatches {
             batches: VecDeque::new(),
             bytes: 0,
             max_bytes,
+            pinned: None,
             max_timestamp: i64::MIN,
             line_bytes: 0,
             line_counts: VecDeque::new(),
@@ -127,8 +142,19 @@ impl RecentBatches {
         self.evict(evicted);
     }
 
+    /// Adds further batches of the running flush, if there is one.
+    pub(super) fn pin(&mut self, batches: &[Arc<Batch>], evicted: &mut Evicted) {
+        let Some(pinned) = &mut self.pinned else { return };
+        for batch in batches {
+            (pinned.first, pinned.through) = (pinned.first.or(Some(batch.seq)), batch.seq);
+            pinned.bytes += if batch.seq < self.first { batch.memory() } else { 0 };
+        }
+        self.evict(evicted);
+    }
+
     fn evict(&mut self, evicted: &mut Evicted) {
-        while self.memory() > self.max_bytes && self.batches.len() > 1 {
+        let pinned = |recent: &Self| recent.pinned.as_ref().map_or(0, |p| p.bytes.min(recent.max_bytes / 4 * 3));
+        while self.memory() + pinned(self) > self.max_bytes && self.batches.len() > 1 {
             evicted.extend(self.evict_oldest());
         }
     }
@@ -154,6 +180,11 @@ impl RecentBatches {
         let batch = self.batches.pop_front()?;
         self.first = batch.seq + 1;
         self.bytes -= batch.memory();
+        if let Some(pinned) = &mut self.pinned
+            && pinned.first.is_some_and(|first| (first..=pinned.through).contains(&batch.seq))
+        {
+            pinned.bytes += batch.memory();
+        }
         self.evicted.batches += 1;
         self.evicted.lines += batch.lines();
         batch.account.batches.fetch_sub(1, Ordering::Relaxed);

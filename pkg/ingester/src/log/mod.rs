@@ -43,11 +43,13 @@ use smallvec::SmallVec;
 use tailwater_model::{AtomicSeq, Clock, LogId, Seq, SeqRange, TenantId, Timestamp};
 use tailwater_store::catalog::Catalog;
 use tailwater_wire::log::{Gap, LogState};
+use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use self::accept_clock::AcceptClock;
 use self::disk::DiskLog;
 use self::lost_ranges::LostRanges;
-use self::memory::{FETCH_BATCHES, RecentBatches};
+use self::memory::{FETCH_BATCHES, Pinned, RecentBatches};
 use crate::batch::Batch;
 
 pub(crate) use self::append::{AppendObserver, Appended, DurabilityReceiver};
@@ -97,10 +99,15 @@ impl Account {
 /// another clock. Lines that take longer to arrive count as late.
 const REPLICA_WATERMARK_LAG: Duration = Duration::from_secs(1);
 
+/// Time after which an append counts as delayed by the disk. Waiting for a quicker one costs less
+/// than handing a push to another thread.
+const SLOW_APPEND: Duration = Duration::from_millis(1);
+
 /// The arrival log; see [the module](self).
 pub(crate) struct ArrivalLog {
     id: LogId,
     clock: Arc<dyn Clock>,
+    pub(crate) opened_at: Instant,
     /// Last batch that readers may see.
     head: AtomicSeq,
     accept_clock: Mutex<AcceptClock>,
@@ -113,6 +120,18 @@ pub(crate) struct ArrivalLog {
     lost_ranges: LostRanges,
     /// Catalog that knows which flushed lines are held.
     catalog: OnceLock<Arc<Catalog>>,
+    /// Bytes of all lines since the log was opened, at which an append notifies `has_grown`.
+    growth_target: AtomicU64,
+    has_grown: Notify,
+}
+
+/// Guard of [`ArrivalLog::pin_reads`].
+pub(crate) struct PinnedBatches(Arc<ArrivalLog>);
+
+impl Drop for PinnedBatches {
+    fn drop(&mut self) {
+        self.0.recent.write().pinned = None;
+    }
 }
 
 /// Totals of the batches that were evicted from memory.
@@ -172,6 +191,7 @@ impl ArrivalLog {
         Self {
             id,
             clock,
+            opened_at: Instant::now(),
             head: AtomicSeq::new(recent.head),
             accept_clock: Mutex::default(),
             recent: RwLock::new(recent),
@@ -179,6 +199,8 @@ impl ArrivalLog {
             is_replica,
             lost_ranges: LostRanges::default(),
             catalog: OnceLock::new(),
+            growth_target: AtomicU64::new(u64::MAX),
+            has_grown: Notify::new(),
         }
     }
 
@@ -198,9 +220,11 @@ impl ArrivalLog {
         max_bytes > 0 && self.unflushed().bytes >= max_bytes / 3
     }
 
-    /// Returns true if an append to the write-ahead log is running.
+    /// Returns true if appends to the write-ahead log do not end within [`SLOW_APPEND`].
     pub(crate) fn is_busy(&self) -> bool {
-        self.disk.as_ref().is_some_and(|disk| disk.appender.is_locked())
+        self.disk
+            .as_ref()
+            .is_some_and(|disk| disk.appender.is_locked() && disk.appender.try_lock_for(SLOW_APPEND).is_none())
     }
 
     /// Returns true if the log has a write-ahead log.
@@ -222,6 +246,21 @@ impl ArrivalLog {
     /// Memory limit, in bytes.
     pub(crate) fn max_memory(&self) -> usize {
         self.recent.read().max_bytes()
+    }
+
+    /// Counts the batches that [`ArrivalLog::read_batches`] returns towards the memory limit, until
+    /// the result is dropped.
+    pub(crate) fn pin_reads(self: &Arc<Self>) -> PinnedBatches {
+        self.recent.write().pinned = Some(Pinned::default());
+        PinnedBatches(Arc::clone(self))
+    }
+
+    /// Waits until the unflushed lines have about `bytes`.
+    pub(crate) async fn wait_for_unflushed(&self, bytes: u64) {
+        let appended = self.recent.read().line_bytes;
+        let missing = bytes.saturating_sub(self.unflushed().bytes);
+        self.growth_target.store(appended.saturating_add(missing), Ordering::Relaxed);
+        self.has_grown.notified().await;
     }
 
     /// Last batch that readers may see.

@@ -19,7 +19,7 @@ use tailwater_store::scan::{SegmentEntries, Unit};
 use tailwater_store::wal::{GapReason, Segment, WalItem};
 
 use super::disk::{DiskLog, corrupt};
-use super::memory::SCAN_BATCHES;
+use super::memory::{Evicted, SCAN_BATCHES};
 use super::{Account, ArrivalLog};
 use crate::batch::Batch;
 
@@ -177,7 +177,13 @@ impl ArrivalLog {
         let end = through.min(self.head());
         let (mut batches, mut bytes, mut through) = (Vec::new(), 0, after);
         let mut accounts = HashMap::<TenantId, Arc<Account>>::new();
+        let mut pinned = 0;
+        let mut pin = |batches: &[Arc<Batch>]| {
+            let mut evicted = Evicted::new();
+            self.recent.write().pin(&batches[std::mem::replace(&mut pinned, batches.len())..], &mut evicted);
+        };
         while through < end && (bytes < max_line_bytes || batches.is_empty()) {
+            pin(&batches);
             let recent = self.recent.read();
             let before_memory = recent.first.previous();
             if through >= before_memory {
@@ -223,6 +229,7 @@ impl ArrivalLog {
                 }
                 through = stored.seq;
                 if bytes >= max_line_bytes {
+                    pin(&batches);
                     return Ok((batches, through));
                 }
             }
@@ -231,6 +238,7 @@ impl ArrivalLog {
             }
             through = read.through.max(through);
         }
+        pin(&batches);
         Ok((batches, through))
     }
 

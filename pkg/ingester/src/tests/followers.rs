@@ -58,6 +58,26 @@ async fn follower_receives_lines_and_heartbeats() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn filters_of_one_selector_each_get_their_lines() {
+    let bench = Bench::new(no_limits());
+    let follow = |word| (word, bench.follow(&query_of(vec![matcher("app", MatchOp::Eq, "a")], word), Seq::MAX));
+    let mut follows = vec![follow(Some("red")), follow(Some("green")), follow(None)];
+    for joining in ["blue", "RED", "e"] {
+        for line in ["red", "green and blue", "RED", "none"] {
+            bench.line(B, line);
+            bench.line(A, line);
+            for (word, follow) in &mut follows {
+                let events = std::iter::from_fn(|| ready(follow)).filter(|e| matches!(e, FollowEvent::Lines(_)));
+                let expected = Vec::from_iter(word.is_none_or(|word| line.contains(word)).then_some(line));
+                assert_eq!(events.flat_map(|event| lines(&event)).collect::<Vec<_>>(), expected, "{word:?}");
+            }
+        }
+        drop(follows.remove(1));
+        follows.push(follow(Some(joining)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn follower_starts_after_given_position() {
     let bench = Bench::new(no_limits());
     for i in 1..=5 {

@@ -41,6 +41,7 @@ impl<'a> EntryRules<'a> {
 
     /// Truncates a line above the size limit, if the limits permit it. Returns whether it was
     /// truncated.
+    #[inline]
     pub(crate) fn truncate(&self, push: &Push, entry: &mut EntrySpan) -> bool {
         let max = self.limits.max_line_size;
         if max == 0 || !self.limits.max_line_size_truncate || entry.line_len as usize <= max {
@@ -55,6 +56,7 @@ impl<'a> EntryRules<'a> {
     }
 
     /// Validates an entry, in Loki's order of checks.
+    #[inline]
     pub(crate) fn validate(&self, push: &Push, entry: &EntrySpan) -> Verdict {
         let at = Timestamp(entry.timestamp);
         if at < self.oldest {
@@ -156,4 +158,18 @@ pub(crate) fn entry_bytes(push: &Push, entry: &EntrySpan) -> u64 {
 /// Oldest timestamp that a stream accepts; `None` for a new stream.
 pub(crate) fn oldest_in_order(highest: Option<i64>, window: Duration) -> Option<Timestamp> {
     highest.map(|highest| Timestamp(highest).saturating_sub(window))
+}
+
+/// Increments the timestamp of an entry if it equals the preceding one. The same applies if it lies
+/// between the sent and the incremented timestamp of the preceding entry. `before` are these two
+/// timestamps. Returns those of this entry.
+#[inline]
+pub(crate) fn increment_timestamp(entry: &mut EntrySpan, before: Option<(i64, i64)>) -> (i64, i64) {
+    let sent = entry.timestamp;
+    if let Some((sent_before, kept_before)) = before
+        && (sent == sent_before || (sent_before < sent && sent <= kept_before))
+    {
+        entry.timestamp = kept_before.saturating_add(1);
+    }
+    (sent, entry.timestamp)
 }

@@ -7,7 +7,7 @@ mod refusals;
 mod rewrite;
 mod time;
 
-pub(crate) use entries::{EntryRules, Verdict, entry_bytes, oldest_in_order};
+pub(crate) use entries::{EntryRules, Verdict, entry_bytes, increment_timestamp, oldest_in_order};
 pub(crate) use labels::{SERVICE_NAME, accepted_labels, stream_labels};
 pub(crate) use refusals::{Reason, Refusals};
 pub(crate) use rewrite::rewrite;

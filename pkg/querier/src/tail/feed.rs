@@ -5,8 +5,7 @@
 //! or a line is due. A round reads the available events within a bound, merges and encodes the due
 //! lines, publishes the frames under one lock and wakes the sessions.
 //!
-//! With many sessions, rounds are a few milliseconds apart. The rate of socket writes then depends
-//! on time, not on the rate of pushes. The first line after a pause is sent at once.
+//! A feed that causes many socket writes pauses between rounds ([`Pacer`]).
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -34,6 +33,7 @@ use crate::tail::follow_budget::FollowReservation;
 use crate::tail::follower::{FollowerEvent, LogFollowers};
 use crate::tail::frame_buffer::{Frame, FrameBuffer};
 use crate::tail::merge::{MergeCounts, MergedBatch, Merger, PendingLine};
+use crate::tail::pacer::Pacer;
 use crate::tail::session::EndReason;
 use crate::tail::sources::{MAX_SOURCES, SourceId, Sources};
 use crate::tail::tenant_labels::TenantLabels;
@@ -47,13 +47,6 @@ pub(crate) const MAX_FRAME_BYTES: usize = 32 << 10;
 
 /// Length of the lines at which a round stops reading from follow streams, in bytes.
 const MAX_ROUND_BYTES: usize = 1 << 20;
-
-/// Interval between rounds per session, and its maximum.
-const ROUND_INTERVAL_PER_SESSION: Duration = Duration::from_micros(200);
-const MAX_ROUND_INTERVAL: Duration = Duration::from_millis(20);
-
-/// Maximum number of sessions for which rounds follow each other without an interval.
-const MAX_UNPACED_SESSIONS: usize = 4;
 
 /// Identity of a feed. Tails with equal keys share one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -246,21 +239,22 @@ enum Received {
 
 impl FeedTask {
     async fn run(mut self) {
+        let mut pacer = Pacer::new(Instant::now());
         let reason = loop {
-            match self.receive().await {
+            let is_full = match self.receive().await {
                 Received::Bytes(received) => self.receive_ready(received),
                 Received::Ended => break EndReason::IngestersGone,
                 Received::Failed(error) => break EndReason::Failed(error.to_string()),
-            }
+            };
             let sessions = self.emit_due();
-            if sessions > MAX_UNPACED_SESSIONS {
-                tokio::time::sleep(
-                    (ROUND_INTERVAL_PER_SESSION * u32::try_from(sessions).unwrap_or(u32::MAX)).min(MAX_ROUND_INTERVAL),
-                )
-                .await;
-            } else {
+            if let Some(pause) = pacer.pause_after(sessions, Instant::now()) {
+                tokio::time::sleep(pause).await;
+            } else if is_full {
                 // Lets sessions send before the next round is encoded.
                 tokio::task::yield_now().await;
+            } else {
+                // Usually the next round must wait anyway. A yield would wake another worker.
+                tokio::task::coop::consume_budget().await;
             }
         };
         self.buffer.lock().end(reason);
@@ -284,8 +278,8 @@ impl FeedTask {
         }
     }
 
-    /// Receives available events, up to [`MAX_ROUND_BYTES`].
-    fn receive_ready(&mut self, mut received: usize) {
+    /// Receives available events, up to [`MAX_ROUND_BYTES`]. Returns true if that is reached.
+    fn receive_ready(&mut self, mut received: usize) -> bool {
         use futures_util::FutureExt as _;
         while received < MAX_ROUND_BYTES {
             // Events that end the feed are returned again by the next call.
@@ -297,6 +291,7 @@ impl FeedTask {
                 },
             }
         }
+        received >= MAX_ROUND_BYTES
     }
 
     fn apply(&mut self, event: FollowerEvent) -> Received {
@@ -367,6 +362,9 @@ impl FeedTask {
         let mut frames = Vec::new();
         let mut first = 0;
         for (i, pending) in merged.lines.iter().enumerate() {
+            if i == first {
+                self.encoder.reserve((merged.lines.len() - i).min(MAX_FRAME_LINES), MAX_FRAME_BYTES);
+            }
             let labels = labels_of(&mut self.tenant_labels, pending);
             self.encoder.push(pending.line().timestamp, pending.text(), &labels);
             let last = i + 1 == merged.lines.len();

@@ -150,6 +150,9 @@ impl Merger {
     /// Adds the lines of a batch, except those added before.
     pub(crate) fn push_batch(&mut self, source: SourceId, batch: &Arc<MatchedBatch>) {
         let consumed = self.consumed.seq(source);
+        if self.delay.is_zero() {
+            self.ready.reserve(batch.lines.len());
+        }
         for (index, line) in (0u32..).zip(&batch.lines).filter(|(_, line)| line.seq > consumed) {
             let pending = PendingLine { key: SortKey::new(source, line), batch: Arc::clone(batch), index };
             if self.delay.is_zero() {
@@ -176,7 +179,8 @@ impl Merger {
         let before = self.checkpoint.clone();
         let mut lines = std::mem::take(&mut self.ready);
         if self.delay.is_zero() {
-            lines.sort_unstable();
+            // The lines of each stream are sorted already, which only the stable sort uses.
+            lines.sort();
             self.counts.late += lines.partition_point(|pending| pending.key <= self.until) as u64;
             if let Some(last) = lines.last() {
                 self.until = self.until.max(last.key);

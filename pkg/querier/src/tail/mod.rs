@@ -10,6 +10,7 @@ pub(crate) mod frame_buffer;
 pub(crate) mod history;
 pub(crate) mod log_access;
 pub(crate) mod merge;
+mod pacer;
 pub(crate) mod replay;
 pub(crate) mod request;
 pub(crate) mod session;

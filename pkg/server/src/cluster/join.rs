@@ -19,6 +19,7 @@ use tailwater_cluster::{
 use tailwater_querier::{LogCoverage, LogSet};
 use tailwater_store::block_reader::BlockReader;
 use tailwater_wire::log::BlockStore;
+use tailwater_wire::log::LogError;
 use tailwater_wire::peer::{PeerService, ReplicationSource};
 use tokio::sync::watch;
 
@@ -225,12 +226,17 @@ impl Connect for Dialer {
 fn forward_target(directory: &Directory, peers: &Arc<Peers>) -> Option<ForwardTarget> {
     let pick = directory.pick(&[])?;
     let (name, peer) = (pick.member.name.clone(), peers.peer(pick.member.grpc));
+    // These calls concern no log.
+    let reason = |error| match error {
+        LogError::Unavailable { reason, .. } => reason,
+        other => other.to_string(),
+    };
     let send = Box::new(move |push| {
         Box::pin(async move {
             // The balancer counts the push as pending until this is dropped.
             let _pick = pick;
-            peer.ensure_connected().await.map_err(|error| ForwardError::NotSent(error.to_string()))?;
-            peer.push(push).await.map_err(|error| ForwardError::Unconfirmed(error.to_string()))
+            peer.ensure_connected().await.map_err(|error| ForwardError::NotSent(reason(error)))?;
+            peer.push(push).await.map_err(|error| ForwardError::Unconfirmed(reason(error)))
         }) as BoxFuture<'static, _>
     });
     Some(ForwardTarget { name, send })

@@ -5,6 +5,7 @@
 
 use std::fmt::Write as _;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::header::ACCEPT;
@@ -12,6 +13,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
 use tailwater_cluster::{AwayLog, Member, MemberState};
+use tailwater_store::catalog::HeldDay;
 
 use super::Cluster;
 use super::roster_sync::ForgetError;
@@ -20,6 +22,9 @@ use crate::app::App;
 use crate::form::Form;
 use crate::read::query_string;
 use crate::response;
+
+/// Time for reading the index of held blocks. The list of members must not depend on the store.
+const HELD_TIMEOUT: Duration = Duration::from_millis(250);
 
 const STYLE: &str = "body{font:14px/1.5 system-ui,sans-serif;margin:2em;color:#222;background:#fff}\
 table{border-collapse:collapse}th,td{text-align:left;padding:.3em .9em;border-bottom:1px solid #ddd;vertical-align:top}\
@@ -43,7 +48,7 @@ pub(crate) async fn members(State(app): State<Arc<App>>, uri: Uri, headers: Head
         }
     };
     let mut response = if wants_json {
-        response::ok("application/json", to_json(app.cluster.as_ref()))
+        response::ok("application/json", to_json(app.cluster.as_ref(), &held_days(&app).await))
     } else {
         response::ok("text/html; charset=utf-8", page(app.cluster.as_ref()))
     };
@@ -84,13 +89,21 @@ fn prefers_json(accept: &HeaderValue) -> bool {
     accept.to_str().is_ok_and(|accept| accept.contains("application/json") && !accept.contains("text/html"))
 }
 
-fn to_json(cluster: Option<&Cluster>) -> String {
+/// The held lines of all members. If the store is slow, those that this one knows of.
+async fn held_days(app: &App) -> Vec<HeldDay> {
+    let Some(catalog) = app.storage.catalog().filter(|_| app.cluster.is_some()) else { return Vec::new() };
+    let read = tokio::time::timeout(HELD_TIMEOUT, Box::pin(catalog.held_now())).await;
+    read.ok().and_then(Result::ok).or_else(|| catalog.known_held()).map(|held| held.days()).unwrap_or_default()
+}
+
+fn to_json(cluster: Option<&Cluster>, held: &[HeldDay]) -> String {
     let Some(cluster) = cluster else { return json!({ "cluster": null, "members": [] }).to_string() };
     let local = &cluster.local;
     json!({
         "cluster": { "name": local.cluster_id, "me": local.name, "replication_factor": local.replication_factor },
         "members": cluster.members.borrow().members,
         "away_logs": away_logs(cluster),
+        "held": held,
         "replication": cluster.replication_state.as_ref().map(|replication_state| replication_state()),
     })
     .to_string()

@@ -41,6 +41,7 @@ pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
         "ingester.log_memory_mb" => not_zero(ingester.log_memory_mb == 0, "1 and more"),
         "ingester.max_block_age" => some_time(ingester.max_block_age),
         "ingester.target_block_mb" => within(ingester.target_block_mb, MAX_BLOCK_MB),
+        "ingester.min_block_mb" => within(ingester.min_block_mb, MAX_BLOCK_MB),
         "ingester.wal.sync_interval" if ingester.wal.sync_interval.is_zero() => {
             Err("0 is too little; allowed: more than 0s; for a sync before every answer set ingester.wal.sync: always"
                 .to_owned())
@@ -136,7 +137,10 @@ pub(super) fn reason_without_effect(config: &Config, path: &str) -> Option<&'sta
         || path.starts_with("storage.")
         || path.starts_with("compactor.")
         || (path.starts_with("ingester.wal.") && path != "ingester.wal.enabled")
-        || matches!(path, "ingester.max_block_age" | "ingester.target_block_mb" | "ingester.max_held_mb");
+        || matches!(
+            path,
+            "ingester.max_block_age" | "ingester.target_block_mb" | "ingester.min_block_mb" | "ingester.max_held_mb"
+        );
     if cluster::applies_only_in_cluster(path) && !config.is_clustered() {
         return Some(
             "this process is alone: a cluster is on with memberlist.join_members, memberlist.bind_addr or a target",

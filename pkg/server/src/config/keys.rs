@@ -95,6 +95,7 @@ pub(super) const CONFIG_KEYS: &[Key<Config>] = keys! { Config;
     "ingester.max_chunk_age" => ingester.max_chunk_age: TimeSpan,
     "ingester.max_block_age" => ingester.max_block_age: TimeSpan,
     "ingester.target_block_mb" => ingester.target_block_mb: Integer<u32>,
+    "ingester.min_block_mb" => ingester.min_block_mb: Integer<u32>,
     "ingester.max_held_mb" => ingester.max_held_mb: Integer<u32>,
     "ingester.wal.enabled" => ingester.wal.enabled: Flag,
     "ingester.wal.dir" => ingester.wal.dir: FilePath,

@@ -27,6 +27,9 @@ const LOCATION_KEYS: [&str; 3] = ["data_dir", "ingester.wal.dir", "storage.url"]
 /// Keys whose text may contain `${…}` by chance, and must never become empty by mistake.
 const SECRET_KEYS: [&str; 3] = ["cluster.secret", "querier.resume_secret", "storage.s3.secret_access_key"];
 
+/// Default of `ingester.log_memory_mb` without a write-ahead log, when memory is all the history.
+const MEMORY_ONLY_LOG_MB: u32 = 256;
+
 /// The full paths of all settings.
 static PATHS: LazyLock<Vec<String>> = LazyLock::new(|| {
     let limits = LIMIT_KEYS.iter().map(|key| format!("limits_config.{}", key.path));
@@ -204,6 +207,12 @@ impl Loader {
         // A server that has data has started with these settings, and an upgrade must not stop it.
         let mut translated = Report::default();
         loki::apply_equivalents(&loki, &mut draft, &mut translated);
+        if !draft.config.ingester.wal.enabled && !draft.is_set("ingester.log_memory_mb") {
+            draft.config.ingester.log_memory_mb = MEMORY_ONLY_LOG_MB;
+        }
+        if draft.is_set("ingester.target_block_mb") && !draft.is_set("ingester.min_block_mb") {
+            draft.config.ingester.min_block_mb = draft.config.ingester.target_block_mb;
+        }
         let config = &mut draft.config;
         cluster::complete_join_members(&mut config.memberlist);
         config.limits.out_of_order_window = config.ingester.max_chunk_age / 2;

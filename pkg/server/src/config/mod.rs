@@ -160,6 +160,8 @@ pub struct IngesterConfig {
     pub max_block_age: Duration,
     /// Size of the lines of a block in MiB.
     pub target_block_mb: u32,
+    /// Takes the place of a larger `target_block_mb` while there are few streams and tenants.
+    pub min_block_mb: u32,
     /// Size in MiB of a tenant's blocks that wait for their manifests at which its pushes are
     /// refused.
     pub max_held_mb: u32,
@@ -246,10 +248,11 @@ impl Default for Config {
                     .collect(),
             },
             ingester: IngesterConfig {
-                log_memory_mb: 256,
+                log_memory_mb: 80,
                 max_chunk_age: Duration::from_secs(2 * 3600),
                 max_block_age: Duration::from_secs(30 * 60),
                 target_block_mb: 128,
+                min_block_mb: 32,
                 max_held_mb: 1024,
                 wal: WalConfig::default(),
                 replication_timeout: Duration::from_secs(5),

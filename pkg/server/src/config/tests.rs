@@ -411,3 +411,17 @@ fn local_storage_in_a_cluster_is_reported() {
     let found = warnings("memberlist: {node_name: x}\n");
     assert!(found.len() == 1 && found[0].contains("has no effect while this process is alone"), "{found:?}");
 }
+
+#[test]
+fn log_has_more_memory_without_a_write_ahead_log() {
+    let memory = |text: &str| load(text).ingester.log_memory_mb;
+    assert_eq!(memory("ingester: {wal: {enabled: true}}"), Config::default().ingester.log_memory_mb);
+    assert_eq!(memory("ingester: {wal: {enabled: false}}"), 256);
+    assert_eq!(memory("ingester: {log_memory_mb: 7, wal: {enabled: false}}"), 7);
+}
+
+#[test]
+fn target_of_flushes_that_is_set_is_not_undercut() {
+    assert_eq!(load("ingester: {target_block_mb: 512}").ingester.min_block_mb, 512);
+    assert_eq!(load("ingester: {target_block_mb: 512, min_block_mb: 8}").ingester.min_block_mb, 8);
+}

@@ -127,6 +127,11 @@ impl Distributor {
         &self.body_memory
     }
 
+    /// Returns true if pushes are not forwarded.
+    pub(crate) fn stores_locally(&self) -> bool {
+        self.accepting_ingester().is_some()
+    }
+
     /// The ingester, unless pushes must be forwarded.
     fn accepting_ingester(&self) -> Option<&Arc<Ingester>> {
         let ingester = self.ingester.as_ref()?;

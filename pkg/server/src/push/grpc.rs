@@ -57,7 +57,7 @@ async fn call(receiver: &PushReceiver, request: Request, path: &str, format: Pus
     let (id, started_at) = (RequestId::from_headers(request.headers()), Instant::now());
     let span = id.span("push", receiver.tenancy.tenant_for_log(request.headers()));
     id.attach_to(&span);
-    let outcome = receiver.receive(request, format).instrument(span).await;
+    let outcome = receiver.receive(request, format, &id).instrument(span).await;
     let result = match format {
         PushFormat::OtlpGrpc => {
             outcome.into_otlp(OtlpEncoding::Protobuf).map(|message| success(HeaderMap::new(), &message))

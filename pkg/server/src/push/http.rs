@@ -1,9 +1,8 @@
 //! The push endpoints of the HTTP listener.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -13,19 +12,31 @@ use tailwater_wire::otlp::OtlpEncoding;
 use super::decoder::PushFormat;
 use super::outcome::PushOutcome;
 use super::{PushReceiver, grpc};
+use crate::request_id::RequestId;
 use crate::response;
 
 /// The number of lines that a response with status 400 has not stored.
 const REFUSED_LINES_HEADER: &str = "x-tailwater-refused-lines";
 
-/// `/loki/api/v1/push`
-pub(crate) async fn v1(State(receiver): State<Arc<PushReceiver>>, request: Request) -> Response {
-    loki_response(receiver.receive(request, PushFormat::LokiV1).await)
-}
+/// The paths that take pushes.
+pub(crate) const ROUTES: [(&str, PushFormat); 3] = [
+    ("/loki/api/v1/push", PushFormat::LokiV1),
+    ("/api/prom/push", PushFormat::LokiLegacy),
+    ("/otlp/v1/logs", PushFormat::Otlp),
+];
 
-/// `/api/prom/push`
-pub(crate) async fn legacy(State(receiver): State<Arc<PushReceiver>>, request: Request) -> Response {
-    loki_response(receiver.receive(request, PushFormat::LokiLegacy).await)
+/// Stores a push and answers it.
+pub(crate) async fn respond(receiver: &PushReceiver, request: Request, format: PushFormat, id: &RequestId) -> Response {
+    let otlp_encoding = (format == PushFormat::Otlp).then(|| {
+        let content_type = request.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        // Requests without a valid type come from people, who can read JSON.
+        content_type.and_then(OtlpEncoding::from_content_type).unwrap_or(OtlpEncoding::Json)
+    });
+    let outcome = receiver.receive(request, format, id).await;
+    match otlp_encoding {
+        Some(encoding) => otlp_response(outcome, encoding),
+        None => loki_response(outcome),
+    }
 }
 
 fn loki_response(outcome: PushOutcome) -> Response {
@@ -40,12 +51,8 @@ fn loki_response(outcome: PushOutcome) -> Response {
     }
 }
 
-/// `/otlp/v1/logs`
-pub(crate) async fn otlp(State(receiver): State<Arc<PushReceiver>>, request: Request) -> Response {
-    let content_type = request.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    // Requests without a valid type come from people, who can read JSON.
-    let encoding = content_type.and_then(OtlpEncoding::from_content_type).unwrap_or(OtlpEncoding::Json);
-    match receiver.receive(request, PushFormat::Otlp).await.into_otlp(encoding) {
+fn otlp_response(outcome: PushOutcome, encoding: OtlpEncoding) -> Response {
+    match outcome.into_otlp(encoding) {
         Ok(message) => response::ok(encoding.content_type(), message),
         Err(error) => {
             let mut response =

@@ -1,7 +1,7 @@
 //! Pushes over HTTP and gRPC. A handler receives the body and maps the outcome to its protocol; the
 //! [`Distributor`] decodes and stores.
 
-mod decoder;
+pub(crate) mod decoder;
 pub(crate) mod distributor;
 pub(crate) mod grpc;
 pub(crate) mod http;
@@ -20,6 +20,7 @@ use self::outcome::PushOutcome;
 use crate::api_error::ApiError;
 use crate::body;
 use crate::metrics::Metrics;
+use crate::request_id::RequestId;
 use crate::tenancy::Tenancy;
 
 static REFUSED_PUSHES: LogLimiter = LogLimiter::new(Duration::from_secs(1));
@@ -41,13 +42,13 @@ pub(crate) struct PushReceiver {
 }
 
 impl PushReceiver {
-    async fn receive(&self, request: Request, format: PushFormat) -> PushOutcome {
+    async fn receive(&self, request: Request, format: PushFormat, id: &RequestId) -> PushOutcome {
         let tenant = match self.tenancy.claim(request.headers()).and_then(Tenancy::single) {
             Ok(tenant) => tenant,
             Err(error) => return error.into(),
         };
         let outcome = self.store(request, &tenant, format).await.unwrap_or_else(PushOutcome::from);
-        self.record(&tenant, &outcome);
+        self.record(&tenant, &outcome, id);
         outcome
     }
 
@@ -59,7 +60,7 @@ impl PushReceiver {
     }
 
     /// Counts and logs what was changed or refused.
-    fn record(&self, tenant: &TenantId, outcome: &PushOutcome) {
+    fn record(&self, tenant: &TenantId, outcome: &PushOutcome, id: &RequestId) {
         let report = &outcome.report;
         report.flaws().for_each(|(flaw, count)| self.metrics.invalid_values(flaw, count));
         if let (lines @ 1.., Some(ingester)) = (report.count(Flaw::MalformedEntry), self.distributor.ingester()) {
@@ -68,11 +69,13 @@ impl PushReceiver {
         if let Some(ApiError { status, text, .. }) = outcome.error() {
             if let Some(suppressed) = REFUSED_PUSHES.allow() {
                 let error = &text[..text.floor_char_boundary(MAX_LOGGED_ERROR_BYTES)];
+                let _span = id.enter_missing_span("push", Some(tenant.as_str()));
                 tracing::warn!(%tenant, status = status.as_u16(), error, suppressed, "push refused, in whole or in part");
             }
         } else if report.flaws().next().is_some()
             && let Some(suppressed) = CHANGED_PUSHES.allow()
         {
+            let _span = id.enter_missing_span("push", Some(tenant.as_str()));
             tracing::warn!(%tenant, changes = report.summary(), suppressed, "push stored with changes");
         }
     }

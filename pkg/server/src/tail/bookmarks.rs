@@ -144,11 +144,13 @@ impl Bookmarks {
     /// Keeps the file up to date. Never returns.
     pub(crate) async fn save_continuously(self: Arc<Self>) {
         loop {
-            let is_changed = tokio::time::timeout(REFRESH_INTERVAL, self.changed.notified()).await.is_ok();
-            if is_changed || !self.table.lock().open.is_empty() {
-                self.save().await;
-                tokio::time::sleep(SAVE_INTERVAL).await;
+            let has_open = !self.table.lock().open.is_empty();
+            tokio::select! {
+                () = self.changed.notified() => {}
+                () = tokio::time::sleep(REFRESH_INTERVAL), if has_open => {}
             }
+            self.save().await;
+            tokio::time::sleep(SAVE_INTERVAL).await;
         }
     }
 

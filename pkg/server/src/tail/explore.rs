@@ -16,10 +16,9 @@ use super::bookmarks::{Bookmark, PreviousTail};
 use super::end::TailEnd;
 use super::socket::FrameSource;
 use crate::app::App;
-use crate::tenancy::TENANT_HEADER;
 
 /// Headers that distinguish viewers of one query.
-const VIEWER_HEADERS: [&str; 4] = [TENANT_HEADER, "x-forwarded-for", "x-grafana-user", "x-grafana-org-id"];
+const VIEWER_HEADERS: [&str; 4] = ["x-scope-orgid", "x-forwarded-for", "x-grafana-user", "x-grafana-org-id"];
 
 /// A hash that is equal for a request and its repetition.
 pub(super) fn viewer_key(query_string: &str, headers: &HeaderMap) -> String {

@@ -36,6 +36,7 @@ impl Columns {
     }
 
     /// Appends an entry that sorts after all others.
+    #[inline]
     pub(super) fn push(&mut self, timestamp: i64, line_len: u32, position: EntryPosition) {
         let number = self.times.len() as u32;
         self.times.push(timestamp);
@@ -104,20 +105,24 @@ impl Columns {
 fn encode_times(times: &[i64], out: &mut Vec<u8>) {
     write_signed(out, times.first().copied().unwrap_or_default());
     let deltas = times.array_windows().map(|[a, b]| b.wrapping_sub(*a) as u64);
-    let mut exponent = 9;
-    for delta in deltas.clone() {
-        while delta % 10_u64.pow(exponent) != 0 {
-            exponent -= 3;
-        }
-    }
-    let scale = 10_u64.pow(exponent);
-    let deltas = deltas.map(|d| d / scale);
+    // Division by a constant is a multiplication.
+    let exponent = [9, 6, 3].into_iter().find(|exponent| match exponent {
+        9 => deltas.clone().all(|d| d % 1_000_000_000 == 0),
+        6 => deltas.clone().all(|d| d % 1_000_000 == 0),
+        _ => deltas.clone().all(|d| d % 1_000 == 0),
+    });
+    let deltas = deltas.map(|d| match exponent {
+        Some(9) => d / 1_000_000_000,
+        Some(6) => d / 1_000_000,
+        Some(_) => d / 1_000,
+        None => d,
+    });
     let second_deltas = deltas
         .clone()
         .scan(0_u64, |before, d| Some(varint::zigzag(d.wrapping_sub(std::mem::replace(before, d)) as i64)));
-    let size = |numbers: &mut dyn Iterator<Item = u64>| numbers.map(varint::len).sum::<usize>();
-    let encoding = if size(&mut second_deltas.clone()) < size(&mut deltas.clone()) { DELTA_OF_DELTA } else { DELTA };
-    out.extend([exponent as u8, encoding]);
+    let is_smaller = second_deltas.clone().map(varint::len).sum::<usize>() < deltas.clone().map(varint::len).sum();
+    let encoding = if is_smaller { DELTA_OF_DELTA } else { DELTA };
+    out.extend([exponent.unwrap_or(0), encoding]);
     match encoding {
         DELTA_OF_DELTA => second_deltas.for_each(|d| varint::write(out, d)),
         _ => deltas.for_each(|d| varint::write(out, d)),

@@ -5,9 +5,10 @@
 //! * Memory allocated for a part is bounded by the size in the table that lists it.
 //! * Beyond [`MAX_BULK_BYTES`], memory grows with the decompressed data.
 
+use std::cell::Cell;
 use std::io::{self, Read};
 
-use zstd::bulk::Compressor;
+use zstd::bulk::{Compressor, Decompressor};
 use zstd::zstd_safe;
 
 use crate::Error;
@@ -18,6 +19,11 @@ pub(super) const CRC_LEN: usize = 4;
 /// Maximum output that is allocated before decompression. Larger outputs are decompressed as a
 /// stream.
 const MAX_BULK_BYTES: usize = 32 << 20;
+
+thread_local! {
+    /// Creating one runs `cpuid`, which in a virtual machine takes longer than a small page.
+    static DECOMPRESSOR: Cell<Option<Decompressor<'static>>> = const { Cell::new(None) };
+}
 
 /// Compresses parts.
 pub(super) struct PartWriter {
@@ -83,8 +89,9 @@ pub(super) fn decompress(frame: &[u8], raw_len: u64, spare: usize, what: &str) -
     let mut out = Vec::new();
     if len <= MAX_BULK_BYTES {
         out.reserve_exact(len.saturating_add(spare));
-        let mut decompressor = zstd::bulk::Decompressor::new().map_err(|_| corrupt())?;
+        let mut decompressor = DECOMPRESSOR.take().map_or_else(Decompressor::new, Ok).map_err(|_| corrupt())?;
         decompressor.decompress_to_buffer(frame, &mut out).map_err(|_| corrupt())?;
+        DECOMPRESSOR.set(Some(decompressor));
     } else {
         let decoder = zstd::stream::read::Decoder::with_buffer(frame).map_err(|_| corrupt())?;
         decoder.take(raw_len.saturating_add(1)).read_to_end(&mut out).map_err(|_| corrupt())?;

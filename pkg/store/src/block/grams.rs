@@ -3,7 +3,7 @@
 //!
 //! A gram is four consecutive bytes of one line, with ASCII letters in lower case. Each gram sets
 //! one bit. The halves of a bitmap of 2^(n+1) bits, combined with OR, are the bitmap of 2^n bits. A
-//! bitmap is therefore built large and folded until it suits the page.
+//! bitmap is therefore built too large and folded until it suits the page.
 //!
 //! Invariant: no false negatives. If a line of the page contains a literal, in any ASCII case,
 //! [`Grams::may_contain`] returns true for it.
@@ -37,6 +37,10 @@ const MAX_BITMAP_DIVISOR: usize = 2;
 /// Maximum number of grams checked per literal. More grams would exclude few additional pages.
 const MAX_PROBE_GRAMS: usize = 64;
 
+/// log2 of the size of the first attempt at a bitmap, unless the previous page needed more. Its
+/// marks fit into the processor's first cache.
+const FIRST_BITS: u8 = 15;
+
 /// 2^64 divided by the golden ratio, rounded to an odd number.
 const HASH_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
@@ -50,7 +54,11 @@ fn bit(gram: [u8; GRAM_LEN]) -> usize {
 #[derive(Debug, Default)]
 pub(super) struct GramsBuilder {
     words: Vec<u64>,
+    /// The bitmap with a byte per bit, which can be set without being read.
+    marks: Vec<u8>,
     lower: Vec<u8>,
+    /// log2 of the size of the previous bitmap.
+    last_bits: u8,
 }
 
 /// Size and fill of a bitmap.
@@ -66,26 +74,17 @@ impl GramsBuilder {
     /// Appends the bitmap of `lines`, which are separated by one byte each. `stored` is the size of
     /// the stored page in bytes.
     pub(super) fn append(&mut self, lines: &[u8], lengths: &[u32], stored: usize, out: &mut Vec<u8>) -> BitmapShape {
-        self.lower.clear();
-        self.lower.extend_from_slice(lines);
-        self.lower.make_ascii_lowercase();
         // At least half of the bits stay unset even if all grams differ. A larger bitmap would be
         // folded to this size.
         let fit = lines.len().saturating_mul(2).max(1 << MIN_BITS).next_power_of_two().trailing_zeros() as u8;
-        let mut bits = fit.min(MAX_BITS);
-        self.words.clear();
-        self.words.resize((1 << bits) / 64, 0);
-        self.add_lines(lengths);
-        while bits > MIN_BITS {
-            let (low, high) = self.words.split_at(self.words.len() / 2);
-            let set: usize = low.iter().zip(high).map(|(l, h)| (l | h).count_ones() as usize).sum();
-            let large = self.words.len() * 8 > stored / LARGE_BITMAP_DIVISOR;
-            if set * 256 > (1 << (bits - 1)) * if large { MAX_FILL_IF_LARGE } else { MAX_FILL } {
-                break;
-            }
-            self.fold();
-            bits -= 1;
+        let largest = fit.min(MAX_BITS);
+        let attempt = (self.last_bits + 2).max(FIRST_BITS).min(largest);
+        let mut bits = self.build(lines, lengths, attempt, stored);
+        // Only a bitmap that could be folded is known to be large enough.
+        if bits == attempt && attempt < largest {
+            bits = self.build(lines, lengths, largest, stored);
         }
+        self.last_bits = bits;
         let bytes = self.words.len() * 8;
         if bytes > stored / MAX_BITMAP_DIVISOR {
             return BitmapShape::default();
@@ -98,19 +97,27 @@ impl GramsBuilder {
         BitmapShape { bits, fill: (set * 255).div_ceil(bytes * 8) as u8 }
     }
 
-    fn add_lines(&mut self, lengths: &[u32]) {
-        let mask = self.words.len() - 1;
-        let mut rest = self.lower.as_slice();
-        for len in lengths {
-            let (line, after) = rest.split_at(rest.len().min(*len as usize));
-            rest = after.get(1..).unwrap_or_default();
-            for gram in line.array_windows::<GRAM_LEN>() {
-                let bit = bit(*gram);
-                if let Some(word) = self.words.get_mut((bit >> 6) & mask) {
-                    *word |= 1 << (bit & 63);
-                }
+    /// Builds a bitmap of 2^`bits` bits and folds it. Returns log2 of its final size.
+    fn build(&mut self, lines: &[u8], lengths: &[u32], mut bits: u8, stored: usize) -> u8 {
+        self.marks.clear();
+        self.marks.resize(1 << bits, 0);
+        mark_lines(&mut self.marks, lines, lengths, &mut self.lower);
+        // The product has the lowest bits of all eight bytes in its highest byte.
+        let pack = |marks: [u8; 8]| (u64::from_le_bytes(marks).wrapping_mul(0x0102_0408_1020_4080) >> 56) as u8;
+        let words = self.marks.as_chunks::<8>().0.as_chunks::<8>().0;
+        self.words.clear();
+        self.words.extend(words.iter().map(|word| u64::from_le_bytes(word.map(pack))));
+        while bits > MIN_BITS {
+            let (low, high) = self.words.split_at(self.words.len() / 2);
+            let set: usize = low.iter().zip(high).map(|(l, h)| (l | h).count_ones() as usize).sum();
+            let large = self.words.len() * 8 > stored / LARGE_BITMAP_DIVISOR;
+            if set * 256 > (1 << (bits - 1)) * if large { MAX_FILL_IF_LARGE } else { MAX_FILL } {
+                break;
             }
+            self.fold();
+            bits -= 1;
         }
+        bits
     }
 
     fn fold(&mut self) {
@@ -120,6 +127,30 @@ impl GramsBuilder {
             *l |= *h;
         }
         self.words.truncate(half);
+    }
+}
+
+/// Returns a part of a line with all grams that are not in a start or an end that it shares with
+/// the previous line. Lines of one stream often differ only in a few fields.
+fn changed_part<'a>(line: &'a [u8], previous: &[u8]) -> &'a [u8] {
+    let starts = line.as_chunks::<8>().0.iter().zip(previous.as_chunks::<8>().0);
+    let rest = &line[(starts.take_while(|(a, b)| a == b).count() * 8).saturating_sub(GRAM_LEN - 1)..];
+    let ends = rest.as_rchunks::<16>().1.iter().rev().zip(previous.as_rchunks::<16>().1.iter().rev());
+    &rest[..rest.len() - (ends.take_while(|(a, b)| a == b).count() * 16).saturating_sub(GRAM_LEN - 1)]
+}
+
+/// Marks the grams of lines, which are separated by one byte each. `lower` is a scratch buffer.
+fn mark_lines(marks: &mut [u8], lines: &[u8], lengths: &[u32], lower: &mut Vec<u8>) {
+    let Some(mask) = marks.len().checked_sub(1) else { return };
+    let (mut rest, mut previous) = (lines, &[][..]);
+    for len in lengths {
+        let (line, after) = rest.split_at(rest.len().min(*len as usize));
+        lower.clear();
+        lower.extend(changed_part(line, previous).iter().map(u8::to_ascii_lowercase));
+        for gram in lower.array_windows::<GRAM_LEN>() {
+            marks[bit(*gram) & mask] = 1;
+        }
+        (rest, previous) = (after.get(1..).unwrap_or_default(), line);
     }
 }
 
@@ -211,6 +242,8 @@ pub fn decode_grams(bytes: &Bytes, pages: &[PageInfo]) -> Result<Vec<Option<Gram
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     fn build(lines: &[&str], stored: usize) -> (BitmapShape, Bytes) {
@@ -277,5 +310,32 @@ mod tests {
         let grams = grams(&[&text]);
         let kept = (0..1000).filter(|seed| grams.may_contain(random(seed + 7, 10).as_bytes())).count();
         assert!(kept < 100, "{kept} of 1000");
+    }
+
+    proptest! {
+        /// Lines consist of few pieces, so that neighbours share starts and ends.
+        #[test]
+        fn bitmap_equals_that_of_all_grams(
+            pieces in prop::collection::vec("[a-zA-Z0-9 ]{0,40}", 3),
+            lines in prop::collection::vec(prop::collection::vec(0..3_usize, 0..5), 1..30),
+            numbers in prop_oneof![Just(0), 0..3000_u64],
+        ) {
+            let lines = lines.iter().map(|line| line.iter().map(|piece| &*pieces[*piece]).collect::<String>());
+            // These may need a larger bitmap than the first attempt.
+            let random = (0..numbers).map(|number| format!("{:x}", number.wrapping_mul(HASH_MULTIPLIER)));
+            let lines: Vec<_> = lines.chain(random).collect();
+            let lengths: Vec<_> = lines.iter().map(|line| line.len() as u32).collect();
+            let mut out = Vec::new();
+            let shape = GramsBuilder::default().append(lines.join("\n").as_bytes(), &lengths, 1 << 20, &mut out);
+            let mut expected = vec![0_u8; (1 << shape.bits) / 8];
+            for line in &lines {
+                for gram in line.to_ascii_lowercase().as_bytes().array_windows() {
+                    let bit = bit(*gram) % (1 << shape.bits);
+                    expected[bit / 8] |= 1 << (bit % 8);
+                }
+            }
+            prop_assert_eq!(&out[..out.len() - CRC_LEN], expected);
+            prop_assert!(shape.fill <= 129, "{:?}", shape);
+        }
     }
 }

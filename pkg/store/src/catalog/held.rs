@@ -11,10 +11,12 @@
 //!   only manifests that it has read after the index, so it never misses a moved block.
 
 use std::collections::{BTreeMap, HashMap};
+use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use tailwater_model::format::format_count;
 use tailwater_model::{LogId, Seq, TenantId, Timestamp};
 use ulid::Ulid;
 
@@ -88,6 +90,28 @@ pub struct HeldSize {
     pub bytes: u64,
 }
 
+/// The waiting lines of one tenant and day.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeldDay {
+    /// Tenant of the lines.
+    #[serde(with = "text")]
+    pub tenant: TenantId,
+    /// Day of the lines.
+    pub day: Day,
+    /// Number of lines.
+    pub lines: u64,
+    /// Error that kept the first of them from their manifest.
+    pub reason: String,
+}
+
+impl fmt::Display for HeldDay {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { tenant, day, lines, reason } = self;
+        let lines = format_count(*lines, "line");
+        write!(f, "tenant {tenant}, {day}: {lines} held in .held/, readable, until the manifest takes them: {reason}")
+    }
+}
+
 /// Content of the index of held blocks.
 #[derive(Debug, Default)]
 pub struct Held {
@@ -138,6 +162,19 @@ impl Held {
     #[must_use]
     pub fn first_of_log(&self, log: LogId) -> Option<&Arc<HeldRange>> {
         self.logs.get(&log)
+    }
+
+    /// The waiting lines by tenant and day.
+    #[must_use]
+    pub fn days(&self) -> Vec<HeldDay> {
+        let mut days = BTreeMap::new();
+        for range in self.ranges().filter(|range| range.is_waiting()) {
+            let HeldRange { tenant, day, reason, blocks, .. } = &**range;
+            let new = || HeldDay { tenant: tenant.clone(), day: *day, lines: 0, reason: reason.clone() };
+            let held = days.entry((tenant, day)).or_insert_with(new);
+            held.lines = blocks.iter().fold(held.lines, |sum, block| sum.saturating_add(block.lines));
+        }
+        days.into_values().collect()
     }
 
     /// Size of all waiting ranges.

@@ -60,7 +60,7 @@ mod tests;
 
 pub use change::{Advance, Change, Committed};
 pub use day::{Day, DayError};
-pub use held::{Held, HeldRange, HeldSize};
+pub use held::{Held, HeldDay, HeldRange, HeldSize};
 pub use load::LoadSummary;
 pub use manifest::{BatchRange, BlockMeta, Days, Manifest, RemovedBlock, VERSION};
 pub use release::Released;

@@ -86,6 +86,9 @@ const MAX_REWRITTEN_BYTES: u64 = 8 << 30;
 /// Delay before a round that continues the previous one.
 const CONTINUE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Delay before the first round of a single process.
+const START_DELAY: Duration = Duration::from_secs(1);
+
 /// Time after the end of a day during which many late lines are expected.
 const LATE_ENTRY_GRACE: Duration = Duration::from_secs(2 * 3600);
 
@@ -362,7 +365,9 @@ impl CompactionWorker {
     async fn run_rounds(&self) {
         let soon = CONTINUE_INTERVAL.min(self.settings.interval);
         let mut stragglers = Work::new();
-        let (mut ended, mut pause) = (Instant::now(), CONTINUE_INTERVAL);
+        // Members first learn who leads. A single process is done before its first flushes.
+        let first = if self.catalog.is_shared() { CONTINUE_INTERVAL } else { START_DELAY };
+        let (mut ended, mut pause) = (Instant::now(), first);
         while !self.is_stopped() {
             tokio::select! {
                 () = sleep(pause.saturating_sub(ended.elapsed())) => {}

@@ -56,7 +56,11 @@ impl Evaluator {
     pub fn run<'a>(&'a mut self, stream: &Labels, entries: &'a Entries, entry: &EntrySpan) -> Option<MatchedLine<'a>> {
         let runner = self.runner.get_or_insert_with(|| self.query.runner(self.detect_level));
         runner.set_stream(stream);
-        let metadata = entries.metadata(entry);
-        runner.run(Timestamp(entry.timestamp), entries.line(entry), &metadata)
+        let (timestamp, line) = (Timestamp(entry.timestamp), entries.line(entry));
+        if entry.metadata_len == 0 {
+            runner.run(timestamp, line, &[])
+        } else {
+            runner.run(timestamp, line, &entries.metadata(entry))
+        }
     }
 }

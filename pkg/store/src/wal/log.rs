@@ -286,6 +286,7 @@ impl WalShared {
 
     /// Completes all changes that must precede an append.
     pub(super) fn prepare_append(&self, writer: &mut WalWriter) -> Result<(), Error> {
+        self.sync_signal.on_append();
         if writer.closed {
             return Err(Error::unavailable(self.what(), "it is closed"));
         }

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -14,6 +15,9 @@ use super::log::WalShared;
 /// Minimum interval of [`SyncPolicy::Interval`].
 const MIN_SYNC_INTERVAL: Duration = Duration::from_millis(1);
 
+/// Interval of a log without appends. The first append ends it.
+const IDLE_SYNC_INTERVAL: Duration = Duration::from_secs(60);
+
 /// Delay after a failed sync. Each attempt may copy a whole segment.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
@@ -22,12 +26,17 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_
 pub(super) struct SyncSignal {
     state: Mutex<SignalState>,
     changed: Condvar,
+    /// True from the start of a sync until the next append. The sync takes the writer's lock, so it
+    /// includes every append that did not see this.
+    is_clean: AtomicBool,
 }
 
 #[derive(Default)]
 struct SignalState {
     is_requested: bool,
     is_stopped: bool,
+    /// The thread waits for an append.
+    is_idle: bool,
 }
 
 impl SyncSignal {
@@ -38,18 +47,35 @@ impl SyncSignal {
         }
     }
 
+    /// Starts the interval if the log was idle. The caller holds the writer's lock.
+    pub(super) fn on_append(&self) {
+        if self.is_clean.swap(false, Ordering::SeqCst) && std::mem::take(&mut self.state.lock().is_idle) {
+            self.changed.notify_one();
+        }
+    }
+
     /// Waits for `delay`, and then for a request or the interval. Returns false once stopped.
     fn wait(&self, delay: Option<Duration>, interval: Option<Duration>) -> bool {
         let mut state = self.state.lock();
         if let Some(delay) = delay {
             self.changed.wait_while_for(&mut state, |state| !state.is_stopped, delay);
         }
-        let is_idle = |state: &mut SignalState| !state.is_stopped && !state.is_requested;
+        let waits = |state: &mut SignalState| !state.is_stopped && !state.is_requested;
         match interval {
-            Some(interval) => drop(self.changed.wait_while_for(&mut state, is_idle, interval)),
-            None => self.changed.wait_while(&mut state, is_idle),
+            Some(interval) => {
+                self.changed.wait_while_for(&mut state, waits, interval);
+                if delay.is_none() && self.is_clean.load(Ordering::SeqCst) {
+                    state.is_idle = true;
+                    self.changed.wait_while_for(&mut state, |state| state.is_idle && waits(state), IDLE_SYNC_INTERVAL);
+                    if !std::mem::take(&mut state.is_idle) {
+                        self.changed.wait_while_for(&mut state, waits, interval);
+                    }
+                }
+            }
+            None => self.changed.wait_while(&mut state, waits),
         }
         state.is_requested = false;
+        self.is_clean.store(true, Ordering::SeqCst);
         !state.is_stopped
     }
 }

@@ -4,16 +4,14 @@
 //! * A frame is valid UTF-8 JSON, whatever bytes the lines hold. Entries keep the order in which
 //!   they were pushed. Neighbours with equal stream labels share one stream object.
 //! * Labels are encoded once per [`LabelSet`] allocation. The cache holds the sets it knows, so a
-//!   cached address never refers to another set. [`MAX_CACHED_BYTES`] bounds it.
+//!   cached address never refers to another set. Between frames, [`MAX_CACHED_BYTES`] bounds it.
 //! * Without the categorize flag, `stream` has all labels. With it, `stream` has those of the
 //!   stream, and each entry has its own.
 
 mod decode;
 
-use std::collections::HashMap;
-use std::sync::Arc;
-
 use bytes::Bytes;
+use hashbrown::HashMap;
 use tailwater_model::{Category, LabelSet, Timestamp};
 
 pub use self::decode::{DroppedEntry, TailEntry, TailFrame, TailStream, decode_tail};
@@ -258,67 +256,82 @@ pub struct FrameEncoder {
     encoding: TailEncoding,
     out: Vec<u8>,
     lines: usize,
-    /// Labels of the last entry of this frame, and their encoded form.
-    open: Option<(LabelSet, Arc<EncodedLabels>)>,
-    cache: HashMap<usize, (LabelSet, Arc<EncodedLabels>)>,
+    /// Index in `cache` of the labels of this frame's last entry.
+    open: Option<usize>,
+    cache: Vec<(LabelSet, EncodedLabels)>,
+    by_address: HashMap<usize, usize>,
     cached_bytes: usize,
+    /// Average size of an entry in the last frame, with its share of labels.
+    entry_bytes: usize,
 }
 
 impl FrameEncoder {
     /// An encoder without entries.
     #[must_use]
     pub fn new(encoding: TailEncoding) -> Self {
-        Self { encoding, out: Vec::new(), lines: 0, open: None, cache: HashMap::new(), cached_bytes: 0 }
+        let (out, cache, by_address) = Default::default();
+        Self { encoding, out, lines: 0, open: None, cache, by_address, cached_bytes: 0, entry_bytes: 0 }
+    }
+
+    /// Allocates for a frame of up to `lines` entries that ends after about `max_bytes`.
+    pub fn reserve(&mut self, lines: usize, max_bytes: usize) {
+        let bytes = self.entry_bytes.saturating_mul(lines).min(max_bytes);
+        self.out.reserve_exact(bytes + bytes / 16 + self.entry_bytes.min(max_bytes));
     }
 
     /// Adds an entry to the frame.
     #[inline]
     pub fn push(&mut self, timestamp: Timestamp, line: &[u8], labels: &LabelSet) {
-        let same = self.open.as_ref().is_some_and(|(open, _)| open.ptr_eq(labels));
-        if same {
-            self.out.push(b',');
-        } else {
-            self.open_stream(labels);
-        }
-        if let Some((_, encoded)) = &self.open {
-            self.encoding.entry(&mut self.out, timestamp, line, encoded);
-        }
+        let index = match self.open {
+            Some(open) if self.cache[open].0.ptr_eq(labels) => {
+                self.out.push(b',');
+                open
+            }
+            _ => self.open_stream(labels),
+        };
+        self.encoding.entry(&mut self.out, timestamp, line, &self.cache[index].1);
         self.lines += 1;
     }
 
     /// Continues the open stream object if `labels` have the same stream, else begins a new one.
-    fn open_stream(&mut self, labels: &LabelSet) {
-        let encoded = self.encoded(labels);
-        match &self.open {
-            Some((_, open)) if open.stream == encoded.stream => self.out.push(b','),
+    /// Returns their index in the cache.
+    fn open_stream(&mut self, labels: &LabelSet) -> usize {
+        let index = self.by_address.get(&labels.address()).copied().unwrap_or_else(|| self.add_to_cache(labels));
+        let encoded = &self.cache[index].1;
+        match self.open.replace(index) {
+            Some(open) if self.cache[open].1.stream == encoded.stream => self.out.push(b','),
             Some(_) => {
                 self.out.extend_from_slice(b"]},");
-                self.encoding.begin_stream(&mut self.out, &encoded);
+                self.encoding.begin_stream(&mut self.out, encoded);
             }
             None => {
                 self.out.extend_from_slice(br#"{"streams":["#);
-                self.encoding.begin_stream(&mut self.out, &encoded);
+                self.encoding.begin_stream(&mut self.out, encoded);
             }
         }
-        self.open = Some((labels.clone(), encoded));
+        index
     }
 
-    fn encoded(&mut self, labels: &LabelSet) -> Arc<EncodedLabels> {
-        if let Some((_, encoded)) = self.cache.get(&labels.address()) {
-            return Arc::clone(encoded);
-        }
-        let encoded = Arc::new(self.encoding.labels(labels));
+    fn add_to_cache(&mut self, labels: &LabelSet) -> usize {
+        let encoded = self.encoding.labels(labels);
         let bytes = labels.heap_bytes() + encoded.stream.len() + encoded.entry.len();
-        if bytes > MAX_CACHED_BYTES {
-            return encoded;
-        }
         if self.cached_bytes + bytes > MAX_CACHED_BYTES || self.cache.len() >= MAX_CACHED_SETS {
-            self.cache.clear();
-            self.cached_bytes = 0;
+            self.clear_cache();
         }
         self.cached_bytes += bytes;
-        self.cache.insert(labels.address(), (labels.clone(), Arc::clone(&encoded)));
-        encoded
+        self.by_address.insert(labels.address(), self.cache.len());
+        self.cache.push((labels.clone(), encoded));
+        self.cache.len() - 1
+    }
+
+    /// Removes all labels but those of the open stream object, which remain only for comparison.
+    fn clear_cache(&mut self) {
+        let open = self.open.map(|open| self.cache.swap_remove(open));
+        self.cache.clear();
+        self.by_address.clear();
+        self.cached_bytes = 0;
+        self.cache.extend(open);
+        self.open = self.open.and(Some(0));
     }
 
     /// Bytes of the frame so far.
@@ -336,7 +349,6 @@ impl FrameEncoder {
     /// Returns the frame with the entries dropped since the previous one, and begins the next.
     #[must_use]
     pub fn finish(&mut self, dropped: &[Dropped], extras: &Extras<'_>) -> Bytes {
-        let size = self.out.len();
         let out = &mut self.out;
         out.extend_from_slice(if self.open.take().is_some() { &b"]}]"[..] } else { &br#"{"streams":[]"#[..] });
         if !dropped.is_empty() {
@@ -357,10 +369,15 @@ impl FrameEncoder {
         }
         extras.encode(out);
         out.push(b'}');
-        self.lines = 0;
-        // The next frame is probably as large as this one. The memory of a huge line is released.
-        let next = Vec::with_capacity(size.min(MAX_CACHED_BYTES));
-        Bytes::from(std::mem::replace(&mut self.out, next))
+        self.entry_bytes = out.len().checked_div(std::mem::take(&mut self.lines)).unwrap_or(self.entry_bytes);
+        // Buffers of frames count their length, so there must not be much spare capacity.
+        if out.capacity() / 2 > out.len() {
+            out.shrink_to_fit();
+        }
+        if self.cached_bytes > MAX_CACHED_BYTES {
+            self.clear_cache();
+        }
+        Bytes::from(std::mem::take(&mut self.out))
     }
 }
 

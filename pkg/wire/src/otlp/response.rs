@@ -18,7 +18,7 @@ impl OtlpEncoding {
     /// The encoding that a `Content-Type` names.
     #[must_use]
     pub fn from_content_type(content_type: &str) -> Option<Self> {
-        match media::parse(content_type).ok()?.as_str() {
+        match media::parse(content_type).ok()?.as_ref() {
             "application/x-protobuf" | "application/protobuf" => Some(Self::Protobuf),
             "application/json" => Some(Self::Json),
             _ => None,

@@ -17,12 +17,16 @@ use super::{
     extract,
 };
 use crate::Error;
-use crate::protobuf::{BYTES, MAX_DEPTH, ProtobufReader, VARINT, wrong_wire_type};
+use crate::protobuf::{BYTES, MAX_DEPTH, ProtobufReader, VARINT, short_varint, wrong_wire_type};
 
 /// Seconds from 0001-01-01T00:00:00Z to 10000-01-01T00:00:00Z.
 const VALID_SECONDS: std::ops::Range<i64> = -62_135_596_800..253_402_300_800;
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
+
+/// Estimates that save most reallocations of the spans.
+const USUAL_ENTRY_BYTES: usize = 128;
+const USUAL_STREAMS: usize = 16;
 
 /// Decodes a push in its protobuf form.
 ///
@@ -58,6 +62,8 @@ fn decode_body(body: Bytes, on_invalid: &mut OnInvalid<'_>) -> Result<Push, Erro
         return Err(too_large("message size too large than max", body.len(), u32::MAX as usize));
     }
     let mut push = Push::default();
+    push.entries.reserve((body.len() / USUAL_ENTRY_BYTES).min(MAX_RECORDS));
+    push.streams.reserve(USUAL_STREAMS);
     decode_push(&body, &mut push, on_invalid)?;
     push.body = body;
     Ok(push)
@@ -89,7 +95,10 @@ fn decode_stream(mut reader: ProtobufReader<'_>, push: &mut Push, on_invalid: &m
         match reader.read_key("StreamAdapter")? {
             (2, BYTES) => {
                 let entry = reader.read_message()?;
-                decode_entry(entry, push).or_else(&mut *on_invalid)?;
+                match plain_entry(&entry, push.metadata.len()) {
+                    Some(span) if push.entries.len() < MAX_RECORDS => push.entries.push(span),
+                    _ => decode_entry(entry, push).or_else(&mut *on_invalid)?,
+                }
             }
             (1, BYTES) => (labels_offset, labels_len) = reader.read_bytes()?,
             (3, VARINT) => {
@@ -114,7 +123,29 @@ fn decode_stream(mut reader: ProtobufReader<'_>, push: &mut Push, on_invalid: &m
     Ok(())
 }
 
+/// Decodes an entry as encoders write it: seconds, nanoseconds, the line, and nothing else. `None`
+/// for any other form.
 #[inline]
+fn plain_entry(reader: &ProtobufReader<'_>, metadata_start: usize) -> Option<EntrySpan> {
+    let [0x0a, time_len, 0x08, rest @ ..] = reader.remaining() else { return None };
+    let (seconds, seconds_len) = short_varint(rest)?;
+    let [0x10, rest @ ..] = rest.get(seconds_len..)? else { return None };
+    let (nanos, nanos_len) = short_varint(rest)?;
+    let [0x12, rest @ ..] = rest.get(nanos_len..)? else { return None };
+    let (line_len, prefix_len) = short_varint(rest)?;
+    let is_plain = usize::from(*time_len) == seconds_len + nanos_len + 2
+        && line_len == (rest.len() - prefix_len) as u64
+        && nanos.cast_signed() < NANOS_PER_SECOND;
+    let timestamp = seconds.cast_signed().checked_mul(NANOS_PER_SECOND)?.checked_add(nanos.cast_signed())?;
+    is_plain.then(|| EntrySpan {
+        timestamp,
+        line_offset: (reader.end() as u64 - line_len) as u32,
+        line_len: line_len as u32,
+        metadata_start: metadata_start as u32,
+        metadata_len: 0,
+    })
+}
+
 fn decode_entry(mut reader: ProtobufReader<'_>, push: &mut Push) -> Result<(), Error> {
     let metadata_start = push.metadata.len();
     let (mut line_offset, mut line_len) = (0, 0);

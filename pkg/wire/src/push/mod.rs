@@ -102,29 +102,34 @@ impl Push {
 
     /// The label text of a stream as sent.
     #[must_use]
+    #[inline]
     pub fn labels(&self, stream: &StreamSpan) -> &[u8] {
         slice(&self.body, stream.labels_offset, stream.labels_len)
     }
 
     /// The entries of a stream in the order sent.
     #[must_use]
+    #[inline]
     pub fn entries(&self, stream: &StreamSpan) -> &[EntrySpan] {
         slice(&self.entries, stream.entries_start, stream.entries_len)
     }
 
     /// The line of an entry as sent.
     #[must_use]
+    #[inline]
     pub fn line(&self, entry: &EntrySpan) -> &[u8] {
         slice(&self.body, entry.line_offset, entry.line_len)
     }
 
     /// Names and values of an entry's structured metadata, in the order sent.
+    #[inline]
     pub fn metadata(&self, entry: &EntrySpan) -> impl ExactSizeIterator<Item = (&[u8], &[u8])> + Clone + '_ {
         slice(&self.metadata, entry.metadata_start, entry.metadata_len).iter().map(|p| self.pair(p))
     }
 
     /// Name and value of a pair of structured metadata.
     #[must_use]
+    #[inline]
     pub fn pair(&self, pair: &PairSpan) -> (&[u8], &[u8]) {
         (slice(&self.body, pair.name_offset, pair.name_len), slice(&self.body, pair.value_offset, pair.value_len))
     }

@@ -82,9 +82,9 @@ prop_compose! {
             9 => (0..2_000_000_000i64, 0..1_000_000_000).prop_map(|(seconds, nanos)| oracle::Time { seconds, nanos }),
             1 => time(),
         ]),
-        line in bytes(),
-        structured_metadata in vec(pair(), 0..3),
-        parsed in vec(pair(), 0..2),
+        line in prop_oneof![bytes(), vec(any::<u8>(), 100..160).prop_map(Bytes::from)],
+        // Entries without pairs have a decoder of their own.
+        (structured_metadata, parsed) in prop_oneof![Just(Default::default()), (vec(pair(), 0..3), vec(pair(), 0..2))],
     ) -> oracle::Entry {
         oracle::Entry { timestamp, line, structured_metadata, parsed }
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tailwater_model::{Limits, LogId, ManualClock, Seq, TenantId, Timestamp};
 use tailwater_store::Error;
 use tailwater_store::block::{BlockOptions, Footer, FooterLookup, decode_page};
@@ -15,7 +16,7 @@ use tailwater_store::catalog::{Catalog, Refresh, names};
 use tailwater_store::objects::Objects;
 use tailwater_wire::push::{self, PushEntry};
 
-use super::worker::{FlushStep, FlushWorker, StepHook};
+use super::worker::{FlushStep, FlushSummary, FlushWorker, StepHook};
 use super::{FlushMetrics, Flusher, FlusherConfig};
 use crate::{Config, Ingester, SyncPolicy, WalConfig};
 
@@ -378,6 +379,49 @@ async fn wait_until(condition: impl Fn() -> bool) {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     panic!("the condition never held");
+}
+
+#[test]
+fn flushes_of_few_streams_and_tenants_are_smaller() {
+    let target = |min_mb: u64, streams, groups| {
+        let config = FlusherConfig { min_block_bytes: min_mb << 20, ..FlusherConfig::default() };
+        config.size_after(&FlushSummary { streams, groups, ..FlushSummary::default() }, Duration::ZERO).target >> 20
+    };
+    assert_eq!([target(32, 100, 1), target(32, 4096, 1), target(32, 100_000, 1)], [32, 64, 128]);
+    assert_eq!([target(32, 100, 50), target(32, 1000, 1000), target(500, 1, 1)], [50, 128, 128]);
+}
+
+#[tokio::test]
+async fn push_that_reaches_the_target_wakes_the_flusher() {
+    let mut fixture = FlushFixture::new();
+    let log = Arc::clone(&fixture.ingester.log);
+    let mut waiting = std::pin::pin!(log.wait_for_unflushed(500));
+    for is_due in [false, true] {
+        assert!(waiting.as_mut().now_or_never().is_none());
+        fixture.push("t", &[("x", NOW + i64::from(is_due), &"z".repeat(300), &[])]).await;
+        assert_eq!(waiting.as_mut().now_or_never().is_some(), is_due);
+    }
+}
+
+#[tokio::test]
+async fn batches_of_a_flush_count_towards_the_memory() {
+    let mut fixture = FlushFixture::new();
+    let log = Arc::clone(&fixture.ingester.log);
+    let mut fill = async || {
+        for _ in 0..40 {
+            fixture.push("t", &[("x", NOW + log.head().get() as i64, "line", &[])]).await;
+        }
+        log.size().bytes as usize
+    };
+    let full = fill().await;
+    let pinned = log.pin_reads();
+    let (batches, _) = log.read_batches(Seq::BEGINNING, Seq::new(4), u64::MAX).unwrap();
+    let of_flush: usize = batches.iter().map(|batch| batch.memory()).sum();
+    assert!(full + of_flush > log.max_memory(), "they were read from disk");
+    assert!(log.size().bytes as usize + of_flush <= log.max_memory());
+    assert!(fill().await + of_flush <= log.max_memory());
+    drop(pinned);
+    assert!(fill().await + of_flush > log.max_memory());
 }
 
 #[tokio::test(start_paused = true)]

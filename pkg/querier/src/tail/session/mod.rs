@@ -514,6 +514,7 @@ impl Session {
             return None;
         }
         let encoder = self.encoder.get_or_insert_with(|| FrameEncoder::new(self.feed.key().encoding.clone()));
+        encoder.reserve(lines.len().min(MAX_FRAME_LINES), MAX_FRAME_BYTES);
         let mut last: Option<MatchedLine> = None;
         while let Some((line, text)) = lines.pop_front() {
             encoder.push(line.timestamp, &text, &line.labels);

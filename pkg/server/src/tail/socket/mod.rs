@@ -15,6 +15,7 @@
 
 use std::future::Future;
 use std::io::{self, IoSlice};
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -160,6 +161,11 @@ impl Socket {
         if let Err(end) = self.handle_input(early_bytes) {
             return end;
         }
+        let mut shutdown = pin!(async {
+            if shutdown.wait_for(|shutdown| *shutdown).await.is_err() {
+                std::future::pending().await
+            }
+        });
         loop {
             let end = tokio::select! {
                 biased;
@@ -207,7 +213,7 @@ impl Socket {
                     last_progress = Instant::now();
                     self.write().err().map(|_broken| TailEnd::Disconnected)
                 }
-                Ok(_) = shutdown.wait_for(|shutdown| *shutdown) => Some(TailEnd::Shutdown),
+                () = &mut shutdown => Some(TailEnd::Shutdown),
             };
             if let Some(end) = end {
                 return end;

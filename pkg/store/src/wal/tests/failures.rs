@@ -282,11 +282,15 @@ fn log_opens_and_reads_on_full_disk() {
 fn interval_thread_syncs_and_stops() {
     let disk = FakeDisk::default();
     let OpenedWal { wal, .. } = open_as(&disk, config(SyncPolicy::Interval(Duration::ZERO))).unwrap();
-    append_some(&wal, 9);
     let deadline = std::time::Instant::now() + Duration::from_secs(30);
-    while wal.synced() < Seq::new(9) {
-        assert!(std::time::Instant::now() < deadline);
-        std::thread::yield_now();
+    for synced in [3, 6, 9] {
+        // The pause lets the thread become idle, which it stays for longer than the deadline.
+        std::thread::park_timeout(Duration::from_millis(20));
+        append_some(&wal, 3);
+        while wal.synced() < Seq::new(synced) {
+            assert!(std::time::Instant::now() < deadline);
+            std::thread::yield_now();
+        }
     }
     drop(wal);
     disk.lose_power(|_| 0);

@@ -2,28 +2,28 @@
 
 use std::io::{self, Write};
 
-pub(super) struct TextTable {
+pub(crate) struct TextTable {
     columns: &'static [(&'static str, Align)],
     rows: Vec<Vec<String>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Align {
+pub(crate) enum Align {
     Left,
     Right,
 }
 
 impl TextTable {
-    pub(super) fn new(columns: &'static [(&'static str, Align)]) -> Self {
+    pub(crate) fn new(columns: &'static [(&'static str, Align)]) -> Self {
         Self { columns, rows: Vec::new() }
     }
 
-    pub(super) fn push_row(&mut self, cells: Vec<String>) {
+    pub(crate) fn push_row(&mut self, cells: Vec<String>) {
         self.rows.push(cells);
     }
 
     /// Writes an aligned table if `pretty`, or else tab-separated values.
-    pub(super) fn write(&self, out: &mut impl Write, pretty: bool) -> io::Result<()> {
+    pub(crate) fn write(&self, out: &mut impl Write, pretty: bool) -> io::Result<()> {
         if !pretty {
             for row in &self.rows {
                 writeln!(out, "{}", row.join("\t"))?;

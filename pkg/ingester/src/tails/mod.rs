@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! * Without tail groups, a push costs one relaxed load. Otherwise it wakes only the groups that
-//!   may match one of its streams.
+//!   may match one of its streams. Groups with equal selectors are matched together; if they are
+//!   many, the push wakes only those whose required text it contains.
 //! * [`Signal::last_candidate`] is never behind a visible batch that may match the group. Therefore
 //!   a group at position P with `last_candidate <= P` may skip to the head.
 //! * A push selects the groups before its batch gets a position. The position is assigned under the
@@ -10,9 +11,11 @@
 //!   it reads the head.
 //! * The table owns only the signals of groups. A group removes itself from the table when dropped.
 
+mod literal_index;
+
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -21,6 +24,7 @@ use tailwater_logql::LogQuery;
 use tailwater_model::{AtomicSeq, Labels, Seq};
 use tokio::sync::Notify;
 
+use self::literal_index::LiteralIndex;
 use crate::group::TailGroup;
 
 /// The tail groups of a tenant.
@@ -37,7 +41,7 @@ struct Groups {
     by_key: HashMap<GroupKey, Weak<TailGroup>>,
     /// Last generation assigned to a table.
     last_generation: u64,
-    /// Last ID assigned to a signal.
+    /// Last ID assigned to a selector.
     last_id: u64,
 }
 
@@ -52,24 +56,35 @@ pub(crate) struct GroupKey {
 pub(crate) struct TailTable {
     generation: u64,
     /// Sorted by id.
+    selectors: Vec<Arc<Selector>>,
+}
+
+/// The groups whose queries select the same streams.
+#[derive(Debug)]
+struct Selector {
+    id: u64,
+    /// The encoded matchers.
+    key: Arc<[u8]>,
+    /// At least one.
     signals: Vec<Arc<Signal>>,
+    /// Built by the first push that needs it. That costs less than waking all groups once.
+    index: OnceLock<Option<LiteralIndex>>,
 }
 
 /// Notifies a group of pushes.
 #[derive(Debug)]
 pub(crate) struct Signal {
-    id: u64,
     query: Arc<LogQuery>,
     /// See [`Signal::last_candidate`].
     last_candidate: AtomicSeq,
     pub(crate) notify: Notify,
 }
 
-/// Cached result of matching a stream's labels against the groups. It contains IDs only, so streams
-/// keep no group alive.
+/// Cached result of matching a stream's labels against the selectors. It contains IDs only, so
+/// streams keep no group alive.
 #[derive(Debug, Default)]
 pub(crate) struct TailMatches {
-    /// Last signal ID whose query was matched against the stream.
+    /// Last ID of a selector that was matched against the stream.
     checked_through: u64,
     matching: SmallVec<[u64; 2]>,
 }
@@ -77,10 +92,32 @@ pub(crate) struct TailMatches {
 /// The groups that may match a push.
 pub(crate) struct MatchingGroups {
     table: Arc<TailTable>,
-    /// Indexes into the table, without duplicates.
-    signals: SmallVec<[u32; 8]>,
-    /// Bitmap of `signals`.
+    /// Indexes of the selectors with all their groups, without duplicates.
+    selectors: SmallVec<[u32; 8]>,
+    /// Bitmap of the selectors that match.
     selected: SmallVec<[u64; 4]>,
+    /// Groups of other matching selectors.
+    signals: Vec<Arc<Signal>>,
+}
+
+impl TailTable {
+    fn signals(&self) -> impl Iterator<Item = &Arc<Signal>> {
+        self.selectors.iter().flat_map(|selector| &selector.signals)
+    }
+}
+
+impl Selector {
+    fn new(id: u64, key: Arc<[u8]>, signals: Vec<Arc<Signal>>) -> Arc<Self> {
+        Arc::new(Self { id, key, signals, index: OnceLock::new() })
+    }
+
+    fn matches(&self, labels: &Labels) -> bool {
+        self.signals.first().is_some_and(|signal| signal.query.matchers().matches(labels))
+    }
+
+    fn index(&self) -> Option<&LiteralIndex> {
+        self.index.get_or_init(|| LiteralIndex::new(self.signals.iter().map(|s| s.query.prefilter()))).as_ref()
+    }
 }
 
 impl Signal {
@@ -102,8 +139,8 @@ impl Tails {
             return None;
         }
         let table = self.table.load_full();
-        let selected = SmallVec::from_elem(0, table.signals.len().div_ceil(64));
-        Some(MatchingGroups { table, signals: SmallVec::new(), selected })
+        let selected = SmallVec::from_elem(0, table.selectors.len().div_ceil(64));
+        Some(MatchingGroups { table, selectors: SmallVec::new(), selected, signals: Vec::new() })
     }
 
     /// Records the batch as a candidate of the selected groups. Returns whether it was recorded for
@@ -117,7 +154,7 @@ impl Tails {
             return false;
         }
         // Groups rarely join or leave during a push, so no second selection is made.
-        self.table.load().signals.iter().for_each(|s| s.add_candidate(seq));
+        self.table.load().signals().for_each(|s| s.add_candidate(seq));
         true
     }
 
@@ -131,7 +168,7 @@ impl Tails {
     }
 
     pub(crate) fn wake_all(&self) {
-        self.table.load().signals.iter().for_each(|s| s.notify.notify_waiters());
+        self.table.load().signals().for_each(|s| s.notify.notify_waiters());
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -150,16 +187,9 @@ impl Tails {
         if let Some(group) = groups.by_key.get(&key).and_then(Weak::upgrade) {
             return group;
         }
-        groups.last_id += 1;
-        let signal = Arc::new(Signal {
-            id: groups.last_id,
-            query: Arc::clone(query),
-            last_candidate: AtomicSeq::default(),
-            notify: Notify::new(),
-        });
-        let mut signals = self.table.load().signals.clone();
-        signals.push(Arc::clone(&signal));
-        self.publish(&mut groups, signals);
+        let signal =
+            Arc::new(Signal { query: Arc::clone(query), last_candidate: AtomicSeq::default(), notify: Notify::new() });
+        self.change(&mut groups, query, |signals| signals.push(Arc::clone(&signal)));
         let group = Arc::new(make(key.clone(), signal));
         groups.by_key.insert(key, Arc::downgrade(&group));
         group
@@ -172,14 +202,28 @@ impl Tails {
         if groups.by_key.get(key).is_some_and(|g| g.strong_count() == 0) {
             groups.by_key.remove(key);
         }
-        let signals = self.table.load().signals.iter().filter(|s| s.id != signal.id).cloned().collect();
-        self.publish(&mut groups, signals);
+        self.change(&mut groups, &signal.query, |signals| signals.retain(|s| !std::ptr::eq(&**s, signal)));
     }
 
-    fn publish(&self, groups: &mut Groups, signals: Vec<Arc<Signal>>) {
+    /// Publishes a table in which the selector of `query` has other signals.
+    fn change(&self, groups: &mut Groups, query: &LogQuery, change: impl FnOnce(&mut Vec<Arc<Signal>>)) {
+        let key: Arc<[u8]> = query.matchers().to_bytes().into();
+        let mut selectors = self.table.load().selectors.clone();
+        let at = selectors.iter().position(|selector| selector.key == key).unwrap_or(selectors.len());
+        let (id, mut signals) = if at < selectors.len() {
+            let old = selectors.remove(at);
+            (old.id, old.signals.clone())
+        } else {
+            groups.last_id += 1;
+            (groups.last_id, Vec::new())
+        };
+        change(&mut signals);
+        if !signals.is_empty() {
+            selectors.insert(at, Selector::new(id, key, signals));
+        }
         groups.last_generation += 1;
-        let generation = if signals.is_empty() { 0 } else { groups.last_generation };
-        self.table.store(Arc::new(TailTable { generation, signals }));
+        let generation = if selectors.is_empty() { 0 } else { groups.last_generation };
+        self.table.store(Arc::new(TailTable { generation, selectors }));
         self.generation.store(generation, Ordering::Release);
     }
 }
@@ -187,30 +231,41 @@ impl Tails {
 impl MatchingGroups {
     /// Selects the groups that match a stream of the push, and updates the stream's cached matches.
     pub(crate) fn add(&mut self, matches: &mut TailMatches, labels: &Labels) {
-        let Self { table, signals, selected } = self;
-        let newest = table.signals.last().map_or(0, |s| s.id);
+        let Self { table, selectors, selected, .. } = self;
+        let newest = table.selectors.last().map_or(0, |s| s.id);
         if matches.checked_through < newest {
-            let checked = table.signals.partition_point(|s| s.id <= matches.checked_through);
-            let new = table.signals[checked..].iter().filter(|s| s.query.matchers().matches(labels)).map(|s| s.id);
-            matches.matching.extend(new);
+            let checked = table.selectors.partition_point(|s| s.id <= matches.checked_through);
+            matches.matching.extend(table.selectors[checked..].iter().filter(|s| s.matches(labels)).map(|s| s.id));
             matches.checked_through = newest;
         }
         matches.matching.retain(|id| {
-            let Ok(index) = table.signals.binary_search_by_key(id, |s| s.id) else {
-                // The group was dropped, unless the matches were updated with a newer table than
+            let Ok(index) = table.selectors.binary_search_by_key(id, |s| s.id) else {
+                // The selector was dropped, unless the matches were updated with a newer table than
                 // this.
                 return *id > newest;
             };
             let (word, bit) = (index / 64, 1 << (index % 64));
             if selected[word] & bit == 0 {
                 selected[word] |= bit;
-                signals.push(u32::try_from(index).unwrap_or(u32::MAX));
+                selectors.push(u32::try_from(index).unwrap_or(u32::MAX));
             }
             true
         });
     }
 
-    fn signals(&self) -> impl Iterator<Item = &Signal> {
-        self.signals.iter().filter_map(|i| self.table.signals.get(*i as usize)).map(Arc::as_ref)
+    /// Deselects groups that require a text which `body` lacks, where an index tells them. Must be
+    /// called after the last [`MatchingGroups::add`].
+    pub(crate) fn narrow(&mut self, body: &[u8]) {
+        let Self { table, selectors, signals, .. } = self;
+        selectors.retain(|at| {
+            let selector = &table.selectors[*at as usize];
+            let Some(index) = selector.index() else { return true };
+            signals.extend(index.candidates(body).map(|group| Arc::clone(&selector.signals[group])));
+            false
+        });
+    }
+
+    fn signals(&self) -> impl Iterator<Item = &Arc<Signal>> {
+        self.selectors.iter().flat_map(|at| &self.table.selectors[*at as usize].signals).chain(&self.signals)
     }
 }
