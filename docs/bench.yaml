@@ -1,5 +1,4 @@
 # Limits for benchmarks: high enough for any load generator.
-auth_enabled: false
 limits_config:
   ingestion_rate_mb: 4096
   ingestion_burst_size_mb: 4096

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Output, Stdio};
 
 use tailwater_integration::lines::awkward_lines;
+use tailwater_integration::read::metric;
 use tailwater_integration::server::{command, signal};
 use tailwater_integration::{Batch, Client, Server, eventually, now_ns, within};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -308,5 +309,40 @@ async fn bench_checks_delivered_lines() {
     let text = out(&output);
     for word in ["lost", "dup", "p50", "p99", "lines/s"] {
         assert!(text.to_lowercase().contains(word), "bench does not report {word}:\n{text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bench_compares_two_servers() {
+    let (own, other) = (Server::start_with_wide_limits().await, Server::start_with_wide_limits().await);
+    let command = format!(
+        "bench --json --addr {} --compare {} --compare-pid {} --rounds 2 --duration 200ms --warmup 200ms \
+         --filter-tails 40 --stuck-tails 2 --flush --query count_over_time({{run}}[1m])",
+        own.url(),
+        other.url(),
+        other.pid()
+    );
+    let output = run(&command.split(' ').collect::<Vec<_>>()).await;
+    let report: serde_json::Value = serde_json::from_str(&out(&output)).unwrap();
+    let figure = |name: &str| report["figures"].as_array().unwrap().iter().find(|f| f["name"] == name).unwrap();
+    assert!(figure("query_median_seconds")["ratio"].as_f64().unwrap() > 0.0);
+    assert!(figure("peak_mib")["value"].is_null() && figure("peak_mib")["compared"].as_f64().unwrap() > 0.0);
+    for (runs, server) in [("runs", &own), ("compared_runs", &other)] {
+        let delivered: Vec<_> = report[runs].as_array().unwrap().iter().map(|run| &run["tails"]["delivered"]).collect();
+        assert_eq!(delivered, [200, 200]);
+        assert_eq!(metric(&server.client(), "tailwater_pager_lines_total").await, Some(400.0));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bench_pushes_to_tenants_in_turn() {
+    let server = Server::start_with_wide_limits().await;
+    let command = format!("bench --addr {} --tenants 4 --connections 2 --duration 200ms --warmup 0s", server.url());
+    let mut args: Vec<_> = command.split(' ').collect();
+    assert_eq!(run(&args).await.status.code(), Some(2), "a tail reads one tenant");
+    args.extend(["--tails", "0"]);
+    out(&run(&args).await);
+    for tenant in 0..4 {
+        assert_eq!(server.tenant(&format!("bench-{tenant}")).lines(r#"{app="tailwater-bench"}"#).await.len(), 50);
     }
 }

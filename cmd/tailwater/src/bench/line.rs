@@ -18,7 +18,7 @@ const PREFIX_LEN: usize = 3 + TAG_LEN + 1;
 const NUMBER_AT: usize = PREFIX_LEN + STREAM_DIGITS + 1;
 const TIME_AT: usize = NUMBER_AT + NUMBER_DIGITS + 1;
 pub(crate) const MIN_LINE_BYTES: usize = TIME_AT + TIME_DIGITS + 1;
-pub(crate) const MAX_STREAMS: u32 = 99_999;
+pub(crate) const MAX_STREAMS: u32 = 100_000;
 /// Text like that of real lines, so that compression and level detection have realistic work.
 const PADDING: &str = "level=info caller=handler.go:217 method=GET path=/api/v1/orders status=200 duration=12.7ms \
                        user=u48151623 msg=request_completed region=eu-west-1 ";

@@ -12,6 +12,8 @@
 //!   reached or answers 503.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::iter::{Cycle, StepBy};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -55,6 +57,8 @@ pub(crate) struct LoadOptions {
     /// Identifies the run.
     pub(crate) tag: String,
     pub(crate) streams: u32,
+    /// With more than one, each push goes to the next of the tenants `bench-0`, `bench-1`, ….
+    pub(crate) tenants: u32,
     /// At most `streams`.
     pub(crate) connections: u32,
     /// Lines per push.
@@ -226,6 +230,10 @@ struct PushWorker {
     streams: Vec<PushStream>,
     /// Stream that the next batch starts with.
     next_stream: usize,
+    /// Index of each stream in the last batch, and its number of lines there.
+    parts: Vec<(usize, usize)>,
+    /// The tenants of the next pushes, if there are several.
+    tenants: Option<Cycle<StepBy<Range<u32>>>>,
     text: Vec<u8>,
     accepted: u64,
     refused: u64,
@@ -254,6 +262,9 @@ impl PushWorker {
             batch: options.batch,
             streams: (index..options.streams).step_by(connections as usize).map(stream).collect(),
             next_stream: 0,
+            parts: Vec::new(),
+            tenants: (options.tenants > 1)
+                .then(|| (index % options.tenants..options.tenants).step_by(connections as usize).cycle()),
             text: Vec::new(),
             accepted: 0,
             refused: 0,
@@ -294,10 +305,12 @@ impl PushWorker {
 
     /// Pushes a batch of lines that were due at `time`.
     async fn push(&mut self, time: i64) -> Result<(), ClientError> {
-        let before: Vec<u64> = self.streams.iter().map(|s| s.sent.lines).collect();
         let body = self.body(time);
         let content_type = if self.format == PushFormat::Json { JSON_CONTENT_TYPE } else { PROTOBUF_CONTENT_TYPE };
         let Some(http) = &mut self.http else { return Ok(()) };
+        if let Some(tenant) = self.tenants.as_mut().and_then(Iterator::next) {
+            http.set_tenant(&format!("bench-{tenant}"));
+        }
         let outcome = http.post(PUSH_PATH, content_type, body).await;
         self.last_answer = Instant::now();
         let reason = match outcome {
@@ -334,10 +347,9 @@ impl PushWorker {
         if self.reasons.len() < MAX_REASONS || self.reasons.contains_key(&reason) {
             *self.reasons.entry(reason).or_default() += u64::from(self.batch);
         }
-        for (stream, from) in self.streams.iter_mut().zip(before) {
-            if stream.sent.lines > from {
-                stream.sent.refused.push((from, stream.sent.lines));
-            }
+        for (at, count) in &self.parts {
+            let sent = &mut self.streams[*at].sent;
+            sent.refused.push((sent.lines - *count as u64, sent.lines));
         }
         Ok(())
     }
@@ -355,7 +367,7 @@ impl PushWorker {
         let (lines, streams) = (self.batch as usize, self.streams.len());
         let size = self.template.size();
         self.text.clear();
-        let mut parts: Vec<(usize, usize)> = Vec::with_capacity(streams.min(lines));
+        self.parts.clear();
         for i in 0..streams.min(lines) {
             let at = (self.next_stream + i) % streams;
             let count = lines / streams + usize::from(i < lines % streams);
@@ -365,11 +377,11 @@ impl PushWorker {
                 self.template.write(header, &mut self.text);
                 stream.sent.lines += 1;
             }
-            parts.push((at, count));
+            self.parts.push((at, count));
         }
         self.next_stream = (self.next_stream + lines) % streams;
         let mut rest = self.text.chunks_exact(size);
-        let streams = parts.iter().map(|(at, count)| {
+        let streams = self.parts.iter().map(|(at, count)| {
             let lines: Vec<&[u8]> = rest.by_ref().take(*count).collect();
             (self.streams[*at].labels.as_str(), lines)
         });
@@ -426,6 +438,7 @@ mod tests {
         LoadOptions {
             tag: "0123abcd".into(),
             streams: 5,
+            tenants: 1,
             connections: 2,
             batch: 4,
             size: 100,

@@ -1,33 +1,31 @@
 //! `tailwater bench`: measures the speed of a server and checks that every line arrives.
 
+mod compare;
 mod delivery;
 mod line;
 mod load;
 mod process;
 mod report;
+mod scenario;
 mod tails;
+#[cfg(test)]
+mod testing;
 
-use std::collections::BTreeMap;
 use std::io::{self, Write as _};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
-use hyper::StatusCode;
-use tailwater_model::format::format_count;
-use tokio::sync::watch;
-use tokio::time::sleep;
+use serde::Serialize;
 
-use self::delivery::{SentLines, new_latency_histogram};
+use self::compare::Comparison;
 use self::line::{MAX_STREAMS, MIN_LINE_BYTES};
-use self::load::{LoadOptions, LoadResult, PushFormat};
-use self::process::ProcessUsage;
-use self::report::{IdleTailsReport, LatencyReport, LoadReport, PushReport, Report, ServerUsageReport, TailsReport};
-use self::tails::{BenchTail, BenchTailOptions, ReadPace, RunPhase, TailOutcome, open_idle};
-use crate::client::{ClientError, Endpoint, ServerArgs, hint};
+use self::load::{LoadOptions, PushFormat};
+use self::report::LoadReport;
+use self::scenario::{Target, measure};
+use crate::client::ServerArgs;
 use crate::error::Error;
 use crate::signals::StopSignal;
-use crate::terminal::{Screen, escape, print_status};
+use crate::terminal::Screen;
 use crate::time_args::parse_duration;
 
 const EXAMPLES: &str = "\
@@ -39,12 +37,14 @@ Examples:
   tailwater bench --idle-tails 1000 --duration 0s --pid $(pidof tailwater)
   tailwater bench --addr http://querier:3100 --push-addr http://ingester-1:3100 \\
                   --push-addr http://ingester-2:3100 --connections 4      a cluster
+  tailwater bench --rate 20000 --pid $(pidof tailwater) \\
+                  --compare http://127.0.0.1:3200 --compare-pid $(pidof loki)   two servers
 
 Lines are numbered per stream and carry the time at which they were due. The report counts lines
 that a tail did not receive (lost), received again (duplicated) or received after a later line of
 the same stream (out of order). Latency is the time from when a line was due until its frame was
 read, by this machine's clock. It includes waiting behind a slow push. The exit code is 1 if there
-was any problem.
+was any problem; those of the server of --compare are only reported.
 
 The default limits of a server are too low for most benchmarks: 4 MB/s per tenant, 3 MB/s per
 stream, 10 tails. To raise them, in its configuration:
@@ -60,9 +60,6 @@ stream, 10 tails. To raise them, in its configuration:
 const PUSHES_PER_SECOND: u32 = 100;
 const MAX_BATCH_LINES: u32 = 100_000;
 const MAX_DEFAULT_BATCH_LINES: u32 = 1000;
-/// Time between opening idle tails and reading the server's memory.
-const IDLE_SETTLE_TIME: Duration = Duration::from_secs(3);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Measure a server: throughput, latency, and whether every line arrives
 #[derive(Args, Debug)]
@@ -98,6 +95,21 @@ pub(crate) struct BenchArgs {
     /// Number of additional tails that receive no lines
     #[arg(long, value_name = "N", default_value_t = 0)]
     idle_tails: u32,
+    /// Number of additional tails, each with another line filter that no line passes
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    filter_tails: u32,
+    /// Number of additional tails that never read
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    stuck_tails: u32,
+    /// Number of tenants that the pushes go to in turn, each with all streams; needs --tails 0
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    tenants: u32,
+    /// Request POST /flush after the last push, and count its CPU time too
+    #[arg(long)]
+    flush: bool,
+    /// A query to time after the pushes; {run} stands for the selector of their streams
+    #[arg(long, value_name = "LOGQL")]
+    query: Option<String>,
     /// Seconds (0 to 5) that the tails wait for late lines
     #[arg(long, value_name = "SECONDS", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=5))]
     delay_for: u8,
@@ -114,6 +126,18 @@ pub(crate) struct BenchArgs {
     /// A node to push to instead of --addr (repeatable: connections are spread over the nodes)
     #[arg(long, value_name = "URL")]
     push_addr: Vec<String>,
+    /// Another server to run the same scenario against, in turns; prints medians and their ratios
+    #[arg(long, value_name = "URL")]
+    compare: Option<String>,
+    /// Like --pid, for the server of --compare
+    #[arg(long, value_name = "PID", requires = "compare")]
+    compare_pid: Vec<u32>,
+    /// Like --header, for the server of --compare, which gets no other headers or credentials
+    #[arg(long, value_name = "HEADER", requires = "compare")]
+    compare_header: Vec<String>,
+    /// Number of runs against each server with --compare
+    #[arg(long, value_name = "N", default_value_t = 3, requires = "compare", value_parser = clap::value_parser!(u8).range(1..))]
+    rounds: u8,
     /// Print the report as JSON to standard output
     #[arg(long)]
     json: bool,
@@ -134,71 +158,46 @@ enum TargetRate {
 /// The arguments are invalid, the server cannot be reached or refuses tails, or the run has
 /// delivery problems.
 pub(crate) async fn run(args: BenchArgs) -> Result<(), Error> {
-    let endpoint = Arc::new(args.server.endpoint()?);
+    if args.tenants > 1 && (args.tails > 0 || args.slow_tails > 0 || args.query.is_some()) {
+        return Err(Error::Usage(
+            "--tenants measures only pushes: add --tails 0, and use no other tails or --query".into(),
+        ));
+    }
+    let target = Target::new(&args.server, &args.push_addr, &args.pid)?;
     let stop = StopSignal::listen()?;
-    let screen = Screen::detect(false);
-    let to = |addr: &String| ServerArgs { addr: Some(addr.clone()), ..args.server.clone() }.endpoint().map(Arc::new);
-    let mut nodes = args.push_addr.iter().map(to).collect::<Result<Vec<_>, _>>()?;
-    if nodes.is_empty() {
-        nodes.push(Arc::clone(&endpoint));
-    }
-    let pids: Vec<String> = args.pid.iter().map(ToString::to_string).collect();
-    let server_usage = || process::read_total_usage(&pids).map_err(Error::Usage);
-    let own_usage = || process::read_usage("self").map_err(Error::Failed);
-    server_usage()?;
-    let tag = format!("{:08x}", fastrand::u32(..));
-    let print_progress = |text: &str| {
-        if screen.err_is_terminal {
-            print_status(&screen.err.dim(text).to_string());
+    let palette = Screen::detect(false).out;
+    let is_clean = if let Some(url) = &args.compare {
+        let other = Target::new(&args.compared_server(url), &[], &args.compare_pid)?;
+        let (mut runs, mut compared_runs) = (Vec::new(), Vec::new());
+        while runs.len() < usize::from(args.rounds) && (runs.is_empty() || !stop.is_requested()) {
+            runs.push(measure(&args, &target, &stop).await?);
+            compared_runs.push(measure(&args, &other, &stop).await?);
         }
-    };
-    let (phase, phases) = watch::channel(RunPhase::Pushing);
-
-    let idle_tails = if args.idle_tails > 0 {
-        print_progress(&format!("opening {}", format_count(args.idle_tails.into(), "idle tail")));
-        Some(measure_idle_tails(&endpoint, &args, &tag, &phases, &server_usage).await?)
+        let comparison = Comparison::new(runs, compared_runs);
+        print(&comparison, &comparison.table(palette), args.json)?;
+        comparison.is_clean()
     } else {
-        None
+        let report = measure(&args, &target, &stop).await?;
+        print(&report, &report.table(palette), args.json)?;
+        report.is_clean()
     };
-
-    let query = format!("{{app=\"tailwater-bench\", bench=\"{tag}\"}}");
-    let options = BenchTailOptions { query: &query, tag: &tag, streams: args.streams, delay_for: args.delay_for };
-    let tails = open_tails(&endpoint, &options, args.tails, ReadPace::Full, &phases).await?;
-    let slow = open_tails(&endpoint, &options, args.slow_tails, ReadPace::Slow, &phases).await?;
-    sleep(args.warmup).await;
-    if tails.iter().chain(&slow).any(BenchTail::has_ended) {
-        phase.send_replace(RunPhase::Over);
-        return Err(refused_tails(tails.into_iter().chain(slow), &args).await);
-    }
-
-    let load = args.load(&tag);
-    let (server_before, own_before) = (server_usage()?, own_usage()?);
-    print_progress(&format!("pushing for {}", tailwater_model::format::format_duration(args.duration)));
-    let load_result =
-        if args.duration.is_zero() { LoadResult::empty(args.streams) } else { load::run(&nodes, &load, &stop).await? };
-    phase.send_replace(RunPhase::Settling);
-    print_progress("waiting for the last lines");
-    wait_for_lines(&tails, &slow, load_result.accepted, args.settle, stop.clone()).await;
-    let (server_after, own_after) = (server_usage()?, own_usage()?);
-    phase.send_replace(RunPhase::Over);
-
-    let report = Report {
-        addr: args.server.url().to_owned(),
-        load: args.load_report(&load),
-        push: push_report(&load_result, args.size),
-        tails: tails_report(tails, &load_result.sent).await,
-        slow_tails: tails_report(slow, &load_result.sent).await,
-        idle_tails,
-        server: None,
-        own_cpu_seconds: own_after.cpu.saturating_sub(own_before.cpu).as_secs_f64(),
-        tag,
-    };
-    let report = Report { server: server_report(server_before, server_after, &report), ..report };
-    print(&report, args.json, screen)?;
-    if report.is_clean() { Ok(()) } else { Err(Error::AlreadyReported) }
+    if is_clean { Ok(()) } else { Err(Error::AlreadyReported) }
 }
 
 impl BenchArgs {
+    /// The server of `--compare`. It gets the tenant, but no credentials of the first.
+    fn compared_server(&self, url: &str) -> ServerArgs {
+        ServerArgs {
+            addr: Some(url.to_owned()),
+            headers: self.compare_header.clone(),
+            username: None,
+            password: None,
+            bearer_token: None,
+            bearer_token_file: None,
+            ..self.server.clone()
+        }
+    }
+
     fn load(&self, tag: &str) -> LoadOptions {
         let rate = match self.rate {
             TargetRate::Lines(lines) => Some(lines),
@@ -209,6 +208,7 @@ impl BenchArgs {
         LoadOptions {
             tag: tag.to_owned(),
             streams: self.streams,
+            tenants: self.tenants,
             connections: self.connections.min(self.streams),
             batch: self.batch.unwrap_or(chosen),
             size: self.size,
@@ -221,6 +221,7 @@ impl BenchArgs {
     fn load_report(&self, options: &LoadOptions) -> LoadReport {
         LoadReport {
             streams: options.streams,
+            tenants: options.tenants,
             connections: options.connections,
             batch: options.batch,
             size: options.size,
@@ -232,186 +233,13 @@ impl BenchArgs {
     }
 }
 
-impl LoadResult {
-    /// The result of a run without pushes.
-    fn empty(streams: u32) -> Self {
-        Self {
-            sent: vec![SentLines::default(); streams as usize],
-            accepted: 0,
-            refused: 0,
-            late: 0,
-            reasons: BTreeMap::new(),
-            latency: new_latency_histogram(),
-            elapsed: Duration::ZERO,
-        }
-    }
-}
-
-async fn measure_idle_tails(
-    endpoint: &Arc<Endpoint>,
-    args: &BenchArgs,
-    tag: &str,
-    phases: &watch::Receiver<RunPhase>,
-    read_usage: &impl Fn() -> Result<Option<ProcessUsage>, Error>,
-) -> Result<IdleTailsReport, Error> {
-    let query = format!("{{app=\"tailwater-bench\", bench=\"{tag}-idle\"}}");
-    let before = read_usage()?;
-    let tasks = open_idle(endpoint, &query, args.idle_tails, phases).await.map_err(too_many_files)?;
-    sleep(IDLE_SETTLE_TIME).await;
-    let after = read_usage()?;
-    let closed = tasks.iter().filter(|t| t.is_finished()).count();
-    if closed > 0 {
-        let advice = hint(StatusCode::BAD_REQUEST, "max concurrent tail requests limit exceeded");
-        return Err(Error::Failed(format!(
-            "the server closed {} of {}{advice}",
-            format_count(closed as u64, "idle tail"),
-            args.idle_tails
-        )));
-    }
-    let grown = before.zip(after).map(|(b, a)| a.resident.saturating_sub(b.resident));
-    Ok(IdleTailsReport {
-        count: args.idle_tails,
-        resident_bytes_each: grown.map(|bytes| bytes / u64::from(args.idle_tails)),
-    })
-}
-
-async fn open_tails(
-    endpoint: &Endpoint,
-    options: &BenchTailOptions<'_>,
-    count: u32,
-    pace: ReadPace,
-    phases: &watch::Receiver<RunPhase>,
-) -> Result<Vec<BenchTail>, Error> {
-    let mut tails = Vec::with_capacity(count as usize);
-    for _ in 0..count {
-        tails.push(BenchTail::open(endpoint, options, pace, phases.clone()).await.map_err(too_many_files)?);
-    }
-    Ok(tails)
-}
-
-fn too_many_files(error: ClientError) -> Error {
-    match error {
-        ClientError::Connect { address, reason } if reason.contains("os error 24") => Error::Failed(format!(
-            "cannot connect to {address}: {reason}\n  the limit of open files is reached; raise it with `ulimit -n 65536`"
-        )),
-        other => other.into(),
-    }
-}
-
-/// Describes why the server closed tails before the first push.
-async fn refused_tails(tails: impl Iterator<Item = BenchTail>, args: &BenchArgs) -> Error {
-    let (mut closed, mut last_reason) = (0_u32, String::new());
-    for tail in tails {
-        if let Some(reason) = tail.end(0).await.closed {
-            closed += 1;
-            last_reason = reason;
-        }
-    }
-    let advice = hint(StatusCode::BAD_REQUEST, &last_reason);
-    let all = args.tails.saturating_add(args.slow_tails);
-    Error::Failed(format!(
-        "the server closed {closed} of {all} tails at once: {}{advice}",
-        escape::message(&last_reason)
-    ))
-}
-
-/// Waits until every tail has every line, or until no line has arrived for `timeout`.
-async fn wait_for_lines(
-    tails: &[BenchTail],
-    slow: &[BenchTail],
-    accepted: u64,
-    timeout: Duration,
-    mut stop: StopSignal,
-) {
-    let expected = accepted.saturating_mul((tails.len() + slow.len()) as u64);
-    let (mut seen, mut last) = (0, Instant::now());
-    loop {
-        let now: u64 = tails.iter().chain(slow).map(BenchTail::lines).sum();
-        if now >= expected || tails.iter().chain(slow).all(BenchTail::has_ended) {
-            return;
-        }
-        if now > seen {
-            (seen, last) = (now, Instant::now());
-        } else if last.elapsed() >= timeout {
-            return;
-        }
-        tokio::select! {
-            () = stop.wait() => return,
-            () = sleep(POLL_INTERVAL) => {}
-        }
-    }
-}
-
-fn push_report(load_result: &LoadResult, size: usize) -> PushReport {
-    let seconds = load_result.elapsed.as_secs_f64();
-    let lines_per_second = if seconds > 0.0 { load_result.accepted as f64 / seconds } else { 0.0 };
-    PushReport {
-        accepted: load_result.accepted,
-        refused: load_result.refused,
-        late: load_result.late,
-        lines_per_second,
-        bytes_per_second: lines_per_second * size as f64,
-        seconds,
-        latency: LatencyReport::from(&load_result.latency),
-        reasons: load_result.reasons.clone(),
-    }
-}
-
-async fn tails_report(tails: Vec<BenchTail>, sent: &[SentLines]) -> Option<TailsReport> {
-    if tails.is_empty() {
-        return None;
-    }
-    let mut sum = TailsReport { count: tails.len() as u32, ..TailsReport::default() };
-    let mut latency = new_latency_histogram();
-    for tail in tails {
-        let TailOutcome { delivery, closed } = tail.end(sent.len() as u32).await;
-        let result = delivery.result(sent);
-        sum.delivered += delivery.lines;
-        sum.frames += delivery.frames;
-        sum.bytes += delivery.bytes;
-        // Lines that the server reports as dropped are not lost silently.
-        sum.lost += result.lost.saturating_sub(delivery.reported_dropped);
-        sum.dropped_and_told += delivery.reported_dropped;
-        sum.duplicates += result.duplicates;
-        sum.out_of_order += result.reordered;
-        sum.unacknowledged += result.unacknowledged;
-        sum.broken += delivery.broken;
-        sum.longest_silence_ms = sum.longest_silence_ms.max(delivery.longest_silence.as_secs_f64() * 1000.0);
-        if let Some(reason) = closed {
-            *sum.closed.entry(reason).or_default() += 1;
-        }
-        // Histograms with equal bounds can always be added.
-        let _infallible = latency.add(&delivery.latency);
-    }
-    sum.latency = LatencyReport::from(&latency);
-    Some(sum)
-}
-
-fn server_report(
-    before: Option<ProcessUsage>,
-    after: Option<ProcessUsage>,
-    report: &Report,
-) -> Option<ServerUsageReport> {
-    let (before, after) = before.zip(after)?;
-    let cpu_seconds = after.cpu.saturating_sub(before.cpu).as_secs_f64();
-    let delivered = [&report.tails, &report.slow_tails].into_iter().flatten().map(|t| t.delivered).sum::<u64>();
-    let per = |lines: u64| (lines > 0).then(|| cpu_seconds * 1e6 / lines as f64);
-    Some(ServerUsageReport {
-        cpu_seconds,
-        cpu_us_per_pushed_line: per(report.push.accepted),
-        cpu_us_per_delivered_line: per(delivered),
-        resident_bytes: after.resident,
-        peak_bytes: after.peak,
-    })
-}
-
-fn print(report: &Report, json: bool, screen: Screen) -> Result<(), Error> {
+fn print(report: &impl Serialize, table: &str, json: bool) -> Result<(), Error> {
     let mut out = io::stdout().lock();
     if json {
         let text = serde_json::to_string_pretty(report).map_err(io::Error::from)?;
         writeln!(out, "{text}")?;
     } else {
-        write!(out, "{}", report.table(screen.out))?;
+        write!(out, "{table}")?;
     }
     out.flush()?;
     Ok(())

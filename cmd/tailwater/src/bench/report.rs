@@ -29,6 +29,9 @@ pub(crate) struct Report {
     /// Tails that received no lines.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) idle_tails: Option<IdleTailsReport>,
+    /// Times of `--query`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) query: Option<QueryReport>,
     /// Usage from the first push to the last line. `None` without `--pid`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) server: Option<ServerUsageReport>,
@@ -40,6 +43,7 @@ pub(crate) struct Report {
 #[derive(Debug, Serialize)]
 pub(crate) struct LoadReport {
     pub(crate) streams: u32,
+    pub(crate) tenants: u32,
     pub(crate) connections: u32,
     /// Lines per push.
     pub(crate) batch: u32,
@@ -125,9 +129,17 @@ pub(crate) struct IdleTailsReport {
 }
 
 #[derive(Debug, Serialize)]
+pub(crate) struct QueryReport {
+    pub(crate) first_seconds: f64,
+    /// Of five runs, the first included.
+    pub(crate) median_seconds: f64,
+}
+
+#[derive(Debug, Serialize)]
 pub(crate) struct ServerUsageReport {
     /// User and kernel time.
     pub(crate) cpu_seconds: f64,
+    pub(crate) cpu_us_per_push: Option<f64>,
     pub(crate) cpu_us_per_pushed_line: Option<f64>,
     /// Per line received by any tail.
     pub(crate) cpu_us_per_delivered_line: Option<f64>,
@@ -194,6 +206,11 @@ impl Report {
             );
             row("idle", &format!("{} · {each}", format_count(idle.count.into(), "tail")));
         }
+        if let Some(query) = &self.query {
+            let [first, median] =
+                [query.first_seconds, query.median_seconds].map(|s| format_duration(Duration::from_secs_f64(s)));
+            row("query", &format!("first {first} · median {median}"));
+        }
         if let Some(server) = &self.server {
             let mut text = format!("{:.2} s CPU", server.cpu_seconds);
             for (per, what) in
@@ -202,6 +219,9 @@ impl Report {
                 if let Some(per) = per {
                     let _infallible = write!(text, " · {per:.2} µs per {what} line");
                 }
+            }
+            if let Some(per) = server.cpu_us_per_push {
+                let _infallible = write!(text, " · {per:.0} µs per push");
             }
             let (now, peak) = (format_bytes(server.resident_bytes), format_bytes(server.peak_bytes));
             let _infallible = write!(text, " · {now} memory, peak {peak}");
@@ -214,12 +234,13 @@ impl Report {
     fn load_rows(&self, palette: Palette, row: &mut impl FnMut(&str, &str)) {
         let load = &self.load;
         let rate = load.rate.map_or_else(|| "flat out".to_owned(), |r| format!("{} lines/s", format_number(r.into())));
+        let tenants = if load.tenants > 1 { format!(" in each of {} tenants", load.tenants) } else { String::new() };
         row(
             "load",
             &format!(
                 "{rate} for {} · {} · {} · {} · {} B a line · {}",
                 format_duration(Duration::from_secs_f64(load.duration_seconds)),
-                format_count(load.streams.into(), "stream"),
+                format_count(load.streams.into(), "stream") + &tenants,
                 format_count(load.connections.into(), "connection"),
                 format_count(load.batch.into(), "line") + " a push",
                 load.size,
@@ -308,56 +329,7 @@ fn format_problems(palette: Palette, number: u64, what: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::delivery::new_latency_histogram;
-
-    fn report() -> Report {
-        let mut latency = new_latency_histogram();
-        for micros in 1..=1000 {
-            latency.record(micros).unwrap();
-        }
-        let latency = || LatencyReport::from(&latency);
-        Report {
-            addr: "http://x".into(),
-            tag: "0123abcd".into(),
-            load: LoadReport {
-                streams: 2,
-                connections: 1,
-                batch: 10,
-                size: 180,
-                rate: Some(1000),
-                duration_seconds: 10.0,
-                format: "protobuf",
-                delay_for: 0,
-            },
-            push: PushReport {
-                accepted: 10_000,
-                refused: 0,
-                late: 0,
-                lines_per_second: 1000.0,
-                bytes_per_second: 180_000.0,
-                seconds: 10.0,
-                latency: latency(),
-                reasons: BTreeMap::new(),
-            },
-            tails: Some(TailsReport {
-                count: 1,
-                delivered: 10_000,
-                frames: 1000,
-                latency: latency(),
-                ..TailsReport::default()
-            }),
-            slow_tails: None,
-            idle_tails: Some(IdleTailsReport { count: 100, resident_bytes_each: Some(12_288) }),
-            server: Some(ServerUsageReport {
-                cpu_seconds: 0.5,
-                cpu_us_per_pushed_line: Some(50.0),
-                cpu_us_per_delivered_line: Some(50.0),
-                resident_bytes: 10 << 20,
-                peak_bytes: 20 << 20,
-            }),
-            own_cpu_seconds: 0.25,
-        }
-    }
+    use crate::bench::testing::report;
 
     #[test]
     fn report_table_shows_all_results() {
@@ -368,7 +340,8 @@ mod tests {
             "1 tail · 10,000 lines delivered in 1000 frames · 0 lost · 0 duplicated · 0 out of order",
             "p50 501 µs · p90",
             "100 tails · 12.0 KiB of the server's memory each",
-            "0.50 s CPU · 50.00 µs per pushed line · 50.00 µs per delivered line · 10.0 MiB memory, peak 20.0 MiB",
+            "0.50 s CPU · 50.00 µs per pushed line · 50.00 µs per delivered line · 500 µs per push",
+            "10.0 MiB memory, peak 20.0 MiB",
         ] {
             assert!(text.contains(expected), "{expected}\n{text}");
         }

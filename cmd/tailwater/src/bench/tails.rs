@@ -169,19 +169,30 @@ impl TailReader {
     }
 }
 
-/// Opens `count` tails that receive no lines. They answer pings until `phase` is over.
+/// Opens tails whose sockets are never read.
+///
+/// # Errors
+/// The error of the first tail that cannot be opened.
+pub(crate) async fn open_stuck(endpoint: &Endpoint, query: &str, count: u32) -> Result<Vec<Socket>, ClientError> {
+    let mut sockets = Vec::new();
+    for _ in 0..count {
+        sockets.push(connect(endpoint, query, 0, IDLE_READ_BUFFER).await?);
+    }
+    Ok(sockets)
+}
+
+/// Opens tails with queries that match no line. They answer pings until `phase` is over.
 ///
 /// # Errors
 /// The error of the first tail that cannot be opened.
 pub(crate) async fn open_idle(
     endpoint: &Arc<Endpoint>,
-    query: &str,
-    count: u32,
+    queries: impl Iterator<Item = String>,
     phase: &watch::Receiver<RunPhase>,
 ) -> Result<Vec<JoinHandle<()>>, ClientError> {
-    let mut tasks = Vec::with_capacity(count as usize);
-    for _ in 0..count {
-        let mut socket = connect(endpoint, query, 0, IDLE_READ_BUFFER).await?;
+    let mut tasks = Vec::new();
+    for query in queries {
+        let mut socket = connect(endpoint, &query, 0, IDLE_READ_BUFFER).await?;
         let mut phase = phase.clone();
         tasks.push(tokio::spawn(async move {
             loop {

@@ -171,6 +171,13 @@ impl Endpoint {
         endpoint
     }
 
+    /// Replaces the tenant, unless headers cannot have its name.
+    pub(super) fn set_tenant(&mut self, tenant: &str) {
+        if let Ok(tenant) = HeaderValue::from_str(tenant) {
+            self.headers.insert("x-scope-orgid", tenant);
+        }
+    }
+
     fn parse(addr: &str, headers: HeaderMap, tls: &TlsArgs) -> Result<Self, Error> {
         let usage_error = |problem: &str| Error::Usage(format!("--addr {addr:?}: {problem}"));
         let uri: hyper::Uri =

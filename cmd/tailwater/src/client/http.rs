@@ -60,6 +60,11 @@ impl HttpClient {
         &self.endpoint
     }
 
+    /// Sends further requests as this tenant.
+    pub(crate) fn set_tenant(&mut self, tenant: &str) {
+        Arc::make_mut(&mut self.endpoint).set_tenant(tenant);
+    }
+
     /// Sends a `GET` request. Its header makes servers separate structured metadata from labels.
     ///
     /// # Errors

@@ -1,0 +1,324 @@
+//! One run of a benchmark against one server: opens the tails, pushes, and collects the results.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use tailwater_model::Timestamp;
+use tailwater_model::format::{format_count, format_duration};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::BenchArgs;
+use super::delivery::{SentLines, new_latency_histogram};
+use super::load::{self, LoadResult};
+use super::process::{self, ProcessUsage};
+use super::report::{IdleTailsReport, LatencyReport, PushReport, QueryReport, Report, ServerUsageReport, TailsReport};
+use super::tails::{BenchTail, BenchTailOptions, ReadPace, RunPhase, TailOutcome, open_idle, open_stuck};
+use crate::client::{ClientError, Endpoint, HttpClient, ServerArgs, hint};
+use crate::error::Error;
+use crate::signals::StopSignal;
+use crate::terminal::{Screen, escape, print_status};
+
+/// Time between opening idle tails and reading the server's memory.
+const IDLE_SETTLE_TIME: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Number of times that a query is run.
+const QUERY_RUNS: usize = 5;
+/// Text in a query that stands for the selector of the run's streams.
+const RUN_SELECTOR: &str = "{run}";
+
+/// A server to measure.
+pub(super) struct Target {
+    url: String,
+    endpoint: Arc<Endpoint>,
+    /// Nodes that take the pushes.
+    nodes: Vec<Arc<Endpoint>>,
+    pids: Vec<String>,
+}
+
+impl Target {
+    /// # Errors
+    /// An address is invalid, or a process does not exist.
+    pub(super) fn new(server: &ServerArgs, push_addrs: &[String], pids: &[u32]) -> Result<Self, Error> {
+        let endpoint = Arc::new(server.endpoint()?);
+        let to = |addr: &String| ServerArgs { addr: Some(addr.clone()), ..server.clone() }.endpoint().map(Arc::new);
+        let mut nodes = push_addrs.iter().map(to).collect::<Result<Vec<_>, _>>()?;
+        if nodes.is_empty() {
+            nodes.push(Arc::clone(&endpoint));
+        }
+        let pids = pids.iter().map(ToString::to_string).collect();
+        let target = Self { url: server.url().to_owned(), endpoint, nodes, pids };
+        target.usage().map(|_| target)
+    }
+
+    fn usage(&self) -> Result<Option<ProcessUsage>, Error> {
+        process::read_total_usage(&self.pids).map_err(Error::Usage)
+    }
+}
+
+/// Runs the scenario of the arguments once.
+///
+/// # Errors
+/// The server cannot be reached, or refuses tails, the flush or the query.
+pub(super) async fn measure(args: &BenchArgs, target: &Target, stop: &StopSignal) -> Result<Report, Error> {
+    let (Target { endpoint, nodes, .. }, screen) = (target, Screen::detect(false));
+    let server_usage = || target.usage();
+    let own_usage = || process::read_usage("self").map_err(Error::Failed);
+    let tag = format!("{:08x}", fastrand::u32(..));
+    let print_progress = |text: &str| {
+        if screen.err_is_terminal {
+            print_status(&screen.err.dim(text).to_string());
+        }
+    };
+    let (phase, phases) = watch::channel(RunPhase::Pushing);
+
+    let idle_tails = if args.idle_tails > 0 {
+        print_progress(&format!("opening {}", format_count(args.idle_tails.into(), "idle tail")));
+        Some(measure_idle_tails(endpoint, args, &tag, &phases, &server_usage).await?)
+    } else {
+        None
+    };
+
+    let query = format!("{{app=\"tailwater-bench\", bench=\"{tag}\"}}");
+    let filters = (0..args.filter_tails).map(|number| format!("{query} |= \"request_id={number:08x}\""));
+    let filtering = open_idle(endpoint, filters, &phases).await.map_err(too_many_files)?;
+    let _stuck = open_stuck(endpoint, &query, args.stuck_tails).await.map_err(too_many_files)?;
+    let options = BenchTailOptions { query: &query, tag: &tag, streams: args.streams, delay_for: args.delay_for };
+    let tails = open_tails(endpoint, &options, args.tails, ReadPace::Full, &phases).await?;
+    let slow = open_tails(endpoint, &options, args.slow_tails, ReadPace::Slow, &phases).await?;
+    sleep(args.warmup).await;
+    check_open(&filtering, "filter tail")?;
+    if tails.iter().chain(&slow).any(BenchTail::has_ended) {
+        phase.send_replace(RunPhase::Over);
+        return Err(refused_tails(tails.into_iter().chain(slow), args).await);
+    }
+
+    let (load, started_at) = (args.load(&tag), Timestamp::now());
+    let (server_before, own_before) = (server_usage()?, own_usage()?);
+    print_progress(&format!("pushing to {} for {}", target.url, format_duration(args.duration)));
+    let load_result =
+        if args.duration.is_zero() { LoadResult::empty(args.streams) } else { load::run(nodes, &load, stop).await? };
+    phase.send_replace(RunPhase::Settling);
+    print_progress("waiting for the last lines");
+    wait_for_lines(&tails, &slow, load_result.accepted, args.settle, stop.clone()).await;
+    for node in nodes.iter().filter(|_| args.flush) {
+        HttpClient::new(Arc::clone(node)).post("/flush", "text/plain", Bytes::new()).await?.success_body()?;
+    }
+    let (server_after, own_after) = (server_usage()?, own_usage()?);
+    phase.send_replace(RunPhase::Over);
+
+    let query = match &args.query {
+        Some(text) => Some(time_query(endpoint, &text.replace(RUN_SELECTOR, &query), started_at).await?),
+        None => None,
+    };
+    let report = Report {
+        addr: target.url.clone(),
+        load: args.load_report(&load),
+        push: push_report(&load_result, args.size),
+        tails: tails_report(tails, &load_result.sent).await,
+        slow_tails: tails_report(slow, &load_result.sent).await,
+        idle_tails,
+        query,
+        server: None,
+        own_cpu_seconds: own_after.cpu.saturating_sub(own_before.cpu).as_secs_f64(),
+        tag,
+    };
+    Ok(Report { server: server_report(server_before, server_after, &report), ..report })
+}
+
+/// Runs a range query over the time since `start` several times.
+async fn time_query(endpoint: &Arc<Endpoint>, query: &str, start: Timestamp) -> Result<QueryReport, Error> {
+    // The last step must be after the last line.
+    let step = Duration::from_secs(15);
+    let [start, end] = [start, Timestamp::now().saturating_add(step)].map(|time| time.nanos().to_string());
+    let parameters = [("query", query), ("start", &start), ("end", &end), ("step", &step.as_secs().to_string())];
+    let (mut http, mut seconds) = (HttpClient::new(Arc::clone(endpoint)), [0.0; QUERY_RUNS]);
+    for took in &mut seconds {
+        let started = Instant::now();
+        http.get("/loki/api/v1/query_range", &parameters).await?;
+        *took = started.elapsed().as_secs_f64();
+    }
+    let first_seconds = seconds[0];
+    seconds.sort_by(f64::total_cmp);
+    Ok(QueryReport { first_seconds, median_seconds: seconds[QUERY_RUNS / 2] })
+}
+
+/// Fails if the server has closed some of the tails, which are called `what`.
+fn check_open(tasks: &[tokio::task::JoinHandle<()>], what: &str) -> Result<(), Error> {
+    let closed = tasks.iter().filter(|task| task.is_finished()).count();
+    if closed == 0 {
+        return Ok(());
+    }
+    let advice = hint(StatusCode::BAD_REQUEST, "max concurrent tail requests limit exceeded");
+    Err(Error::Failed(format!("the server closed {} of {}{advice}", format_count(closed as u64, what), tasks.len())))
+}
+
+impl LoadResult {
+    /// The result of a run without pushes.
+    fn empty(streams: u32) -> Self {
+        Self {
+            sent: vec![SentLines::default(); streams as usize],
+            accepted: 0,
+            refused: 0,
+            late: 0,
+            reasons: BTreeMap::new(),
+            latency: new_latency_histogram(),
+            elapsed: Duration::ZERO,
+        }
+    }
+}
+
+async fn measure_idle_tails(
+    endpoint: &Arc<Endpoint>,
+    args: &BenchArgs,
+    tag: &str,
+    phases: &watch::Receiver<RunPhase>,
+    read_usage: &impl Fn() -> Result<Option<ProcessUsage>, Error>,
+) -> Result<IdleTailsReport, Error> {
+    let query = format!("{{app=\"tailwater-bench\", bench=\"{tag}-idle\"}}");
+    let before = read_usage()?;
+    let tasks =
+        open_idle(endpoint, (0..args.idle_tails).map(|_| query.clone()), phases).await.map_err(too_many_files)?;
+    sleep(IDLE_SETTLE_TIME).await;
+    let after = read_usage()?;
+    check_open(&tasks, "idle tail")?;
+    let grown = before.zip(after).map(|(b, a)| a.resident.saturating_sub(b.resident));
+    Ok(IdleTailsReport {
+        count: args.idle_tails,
+        resident_bytes_each: grown.map(|bytes| bytes / u64::from(args.idle_tails)),
+    })
+}
+
+async fn open_tails(
+    endpoint: &Endpoint,
+    options: &BenchTailOptions<'_>,
+    count: u32,
+    pace: ReadPace,
+    phases: &watch::Receiver<RunPhase>,
+) -> Result<Vec<BenchTail>, Error> {
+    let mut tails = Vec::with_capacity(count as usize);
+    for _ in 0..count {
+        tails.push(BenchTail::open(endpoint, options, pace, phases.clone()).await.map_err(too_many_files)?);
+    }
+    Ok(tails)
+}
+
+fn too_many_files(error: ClientError) -> Error {
+    match error {
+        ClientError::Connect { address, reason } if reason.contains("os error 24") => Error::Failed(format!(
+            "cannot connect to {address}: {reason}\n  the limit of open files is reached; raise it with `ulimit -n 65536`"
+        )),
+        other => other.into(),
+    }
+}
+
+/// Describes why the server closed tails before the first push.
+async fn refused_tails(tails: impl Iterator<Item = BenchTail>, args: &BenchArgs) -> Error {
+    let (mut closed, mut last_reason) = (0_u32, String::new());
+    for tail in tails {
+        if let Some(reason) = tail.end(0).await.closed {
+            closed += 1;
+            last_reason = reason;
+        }
+    }
+    let advice = hint(StatusCode::BAD_REQUEST, &last_reason);
+    let all = args.tails.saturating_add(args.slow_tails);
+    Error::Failed(format!(
+        "the server closed {closed} of {all} tails at once: {}{advice}",
+        escape::message(&last_reason)
+    ))
+}
+
+/// Waits until every tail has every line, or until no line has arrived for `timeout`.
+async fn wait_for_lines(
+    tails: &[BenchTail],
+    slow: &[BenchTail],
+    accepted: u64,
+    timeout: Duration,
+    mut stop: StopSignal,
+) {
+    let expected = accepted.saturating_mul((tails.len() + slow.len()) as u64);
+    let (mut seen, mut last) = (0, Instant::now());
+    loop {
+        let now: u64 = tails.iter().chain(slow).map(BenchTail::lines).sum();
+        if now >= expected || tails.iter().chain(slow).all(BenchTail::has_ended) {
+            return;
+        }
+        if now > seen {
+            (seen, last) = (now, Instant::now());
+        } else if last.elapsed() >= timeout {
+            return;
+        }
+        tokio::select! {
+            () = stop.wait() => return,
+            () = sleep(POLL_INTERVAL) => {}
+        }
+    }
+}
+
+fn push_report(load_result: &LoadResult, size: usize) -> PushReport {
+    let seconds = load_result.elapsed.as_secs_f64();
+    let lines_per_second = if seconds > 0.0 { load_result.accepted as f64 / seconds } else { 0.0 };
+    PushReport {
+        accepted: load_result.accepted,
+        refused: load_result.refused,
+        late: load_result.late,
+        lines_per_second,
+        bytes_per_second: lines_per_second * size as f64,
+        seconds,
+        latency: LatencyReport::from(&load_result.latency),
+        reasons: load_result.reasons.clone(),
+    }
+}
+
+async fn tails_report(tails: Vec<BenchTail>, sent: &[SentLines]) -> Option<TailsReport> {
+    if tails.is_empty() {
+        return None;
+    }
+    let mut sum = TailsReport { count: tails.len() as u32, ..TailsReport::default() };
+    let mut latency = new_latency_histogram();
+    for tail in tails {
+        let TailOutcome { delivery, closed } = tail.end(sent.len() as u32).await;
+        let result = delivery.result(sent);
+        sum.delivered += delivery.lines;
+        sum.frames += delivery.frames;
+        sum.bytes += delivery.bytes;
+        // Lines that the server reports as dropped are not lost silently.
+        sum.lost += result.lost.saturating_sub(delivery.reported_dropped);
+        sum.dropped_and_told += delivery.reported_dropped;
+        sum.duplicates += result.duplicates;
+        sum.out_of_order += result.reordered;
+        sum.unacknowledged += result.unacknowledged;
+        sum.broken += delivery.broken;
+        sum.longest_silence_ms = sum.longest_silence_ms.max(delivery.longest_silence.as_secs_f64() * 1000.0);
+        if let Some(reason) = closed {
+            *sum.closed.entry(reason).or_default() += 1;
+        }
+        // Histograms with equal bounds can always be added.
+        let _infallible = latency.add(&delivery.latency);
+    }
+    sum.latency = LatencyReport::from(&latency);
+    Some(sum)
+}
+
+fn server_report(
+    before: Option<ProcessUsage>,
+    after: Option<ProcessUsage>,
+    report: &Report,
+) -> Option<ServerUsageReport> {
+    let (before, after) = before.zip(after)?;
+    let cpu_seconds = after.cpu.saturating_sub(before.cpu).as_secs_f64();
+    let delivered = [&report.tails, &report.slow_tails].into_iter().flatten().map(|t| t.delivered).sum::<u64>();
+    let per = |lines: u64| (lines > 0).then(|| cpu_seconds * 1e6 / lines as f64);
+    Some(ServerUsageReport {
+        cpu_seconds,
+        cpu_us_per_push: per(report.push.accepted / u64::from(report.load.batch)),
+        cpu_us_per_pushed_line: per(report.push.accepted),
+        cpu_us_per_delivered_line: per(delivered),
+        resident_bytes: after.resident,
+        peak_bytes: after.peak,
+    })
+}
