@@ -1,10 +1,13 @@
 //! Queries all lines repeatedly during a fault and checks every result.
 
+use std::any::Any;
 use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tokio::task::JoinHandle;
 
 use crate::cluster::NodeDirectory;
@@ -47,11 +50,21 @@ impl Probe {
                 tokio::time::sleep(QUERY_INTERVAL).await;
                 let Some(entry) = directory.find(&node).pop() else { continue };
                 let client = Client::new(entry.addr).header("X-Scope-OrgID", &tenant);
-                let ready = client.try_send("GET", "/ready", &[], bytes::Bytes::new());
-                if !matches!(tokio::time::timeout(DEADLINE, ready).await, Ok(Ok(reply)) if reply.status == 200) {
+                if !is_ready(&client).await {
                     continue;
                 }
-                match verdict(&client, &tenant, &ledger).await {
+                let result = match AssertUnwindSafe(verdict(&client, &tenant, &ledger)).catch_unwind().await {
+                    Ok(result) => result,
+                    // The client panics if a request fails. The test may have stopped the node.
+                    Err(panic) => {
+                        let has_failed_request = is_failed_request(&*panic);
+                        if has_failed_request && !is_ready(&client).await {
+                            continue;
+                        }
+                        resume_unwind(panic)
+                    }
+                };
+                match result {
                     Ok((mut verdict, warnings)) => {
                         match warnings.first() {
                             None => answers.complete += 1,
@@ -78,4 +91,13 @@ impl Probe {
         self.stop.store(true, Ordering::Relaxed);
         self.task.await.expect("every result is correct")
     }
+}
+
+fn is_failed_request(panic: &(dyn Any + Send)) -> bool {
+    panic.downcast_ref::<String>().is_some_and(|message| message.starts_with("GET /"))
+}
+
+async fn is_ready(client: &Client) -> bool {
+    let ready = client.try_send("GET", "/ready", &[], bytes::Bytes::new());
+    matches!(tokio::time::timeout(DEADLINE, ready).await, Ok(Ok(reply)) if reply.status == 200)
 }
