@@ -59,9 +59,12 @@ fn write(path: &Path, content: &str) {
     std::fs::rename(new, path).unwrap();
 }
 
-async fn assert_names_held_line(args: &[&str]) {
-    let text = String::from_utf8(command(args).output().await.unwrap().stderr).unwrap();
+/// Returns the standard output of the command.
+async fn assert_names_held_line(args: &[&str]) -> String {
+    let output = command(args).output().await.unwrap();
+    let text = String::from_utf8(output.stderr).unwrap();
     assert!(text.contains("warning: tenant small, 2") && text.contains(": 1 line held"), "{args:?}: {text}");
+    String::from_utf8(output.stdout).unwrap()
 }
 
 async fn wait_for_release(client: &Client) {
@@ -89,9 +92,10 @@ async fn newer_manifest_holds_back_only_its_tenant() {
     assert!(total_size(&home.data().join("wal"), ".wal") < 2 << 20);
     assert_eq!(metric(&server.client(), "tailwater_pager_held_days").await, Some(1.0));
     eventually("a warning", async || server.log().contains("lines are held back")).await;
-    for action in ["ls", "check"] {
-        assert_names_held_line(&["storage", action, "--data-dir", home.data().to_str().unwrap()]).await;
-    }
+    let data = home.data().to_str().unwrap();
+    assert_names_held_line(&["storage", "check", "--data-dir", data]).await;
+    let blocks = assert_names_held_line(&["storage", "ls", "--blocks", "small", "--data-dir", data]).await;
+    assert!(blocks.starts_with(".held/"), "{blocks}");
 
     server.kill().await;
     let server = home.start().await;

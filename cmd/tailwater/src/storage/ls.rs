@@ -7,6 +7,7 @@ use clap::Args;
 use jiff::tz::TimeZone;
 use tailwater_model::TenantId;
 use tailwater_model::format::{format_bytes, format_number};
+use tailwater_store::catalog::names::held_block_path;
 use tailwater_store::catalog::{BlockMeta, Catalog};
 
 use super::StoreArgs;
@@ -122,21 +123,27 @@ async fn blocks_table(catalog: &Catalog, tenant: &TenantId) -> Result<TextTable,
         (TOTALS_COLUMNS[5], Align::Left),
     ];
     let mut table = TextTable::new(COLUMNS);
+    let mut add = |path, block: &BlockMeta| {
+        let mut totals = BlockTotals::default();
+        totals.add(block);
+        let mut row = vec![path, block.level.to_string(), format_number(block.streams)];
+        row.extend(totals.cells().into_iter().skip(1));
+        table.push_row(row);
+    };
     for day in &catalog.days(tenant).await?.0 {
         match catalog.manifest(tenant, *day).await {
             Ok(manifest) => {
                 let mut blocks: Vec<_> = manifest.blocks.iter().map(Arc::clone).collect();
                 blocks.sort_by_key(|block| (block.min, block.id));
-                for block in blocks {
-                    let mut totals = BlockTotals::default();
-                    totals.add(&block);
-                    let mut row = vec![block.path(tenant), block.level.to_string(), format_number(block.streams)];
-                    row.extend(totals.cells().into_iter().skip(1));
-                    table.push_row(row);
-                }
+                blocks.iter().for_each(|block| add(block.path(tenant), block));
             }
             Err(error) => print_status(&format!("{day}: {error}")),
         }
+    }
+    // The caller reports an index that cannot be read.
+    let held = catalog.held_now().await.unwrap_or_default();
+    for block in held.of_tenant(tenant).iter().filter(|range| range.is_waiting()).flat_map(|range| &range.blocks) {
+        add(held_block_path(block.id), block);
     }
     Ok(table)
 }

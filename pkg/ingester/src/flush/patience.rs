@@ -120,7 +120,10 @@ impl Patience<'_> {
             }),
             overdue = overdue => Err(overdue.map_or_else(Trouble::Flush, |latency| {
                 let (seconds, millis) = ((waited + start.elapsed()).as_secs_f64(), latency.as_millis());
-                let reason = format!("not done after {seconds:.1} s, while the store answers in {millis} ms elsewhere");
+                let reason = format!(
+                    "its requests have failed or hung for {seconds:.1} s, while the store answers others in {millis} ms; \
+                     the ingester's log has the error once its retries end"
+                );
                 Trouble::Group(Error::Unavailable { what: probe.objects.url_of(&path()), reason })
             })),
         };

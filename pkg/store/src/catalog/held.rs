@@ -108,7 +108,11 @@ impl fmt::Display for HeldDay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { tenant, day, lines, reason } = self;
         let lines = format_count(*lines, "line");
-        write!(f, "tenant {tenant}, {day}: {lines} held in .held/, readable, until the manifest takes them: {reason}")
+        write!(
+            f,
+            "tenant {tenant}, {day}: {lines} held until the manifest takes them. They are stored and readable; "
+        )?;
+        write!(f, "`tailwater storage ls --blocks {tenant}` lists them below .held/. First cause: {reason}")
     }
 }
 
