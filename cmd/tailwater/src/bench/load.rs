@@ -89,6 +89,21 @@ pub(crate) struct LoadResult {
     pub(crate) elapsed: Duration,
 }
 
+impl LoadResult {
+    /// The result of a run without pushes.
+    pub(crate) fn empty(streams: u32) -> Self {
+        Self {
+            sent: vec![SentLines::default(); streams as usize],
+            accepted: 0,
+            refused: 0,
+            late: 0,
+            reasons: BTreeMap::new(),
+            latency: new_latency_histogram(),
+            elapsed: Duration::ZERO,
+        }
+    }
+}
+
 /// Due times of the pushes of one connection.
 #[derive(Clone)]
 struct PushSchedule {
@@ -133,15 +148,7 @@ pub(crate) async fn run(
         let (stop, until) = (stop.clone(), started + options.duration);
         workers.spawn(async move { (index, worker.run(schedule, until, stop).await) });
     }
-    let mut result = LoadResult {
-        sent: vec![SentLines::default(); options.streams as usize],
-        accepted: 0,
-        refused: 0,
-        late: 0,
-        reasons: BTreeMap::new(),
-        latency: new_latency_histogram(),
-        elapsed: Duration::ZERO,
-    };
+    let mut result = LoadResult::empty(options.streams);
     while let Some(ended) = workers.join_next().await {
         let Ok((index, outcome)) = ended else { continue };
         let worker = outcome?;

@@ -1,6 +1,5 @@
 //! One run of a benchmark against one server: opens the tails, pushes, and collects the results.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -154,21 +153,6 @@ fn check_open(tasks: &[tokio::task::JoinHandle<()>], what: &str) -> Result<(), E
     }
     let advice = hint(StatusCode::BAD_REQUEST, "max concurrent tail requests limit exceeded");
     Err(Error::Failed(format!("the server closed {} of {}{advice}", format_count(closed as u64, what), tasks.len())))
-}
-
-impl LoadResult {
-    /// The result of a run without pushes.
-    fn empty(streams: u32) -> Self {
-        Self {
-            sent: vec![SentLines::default(); streams as usize],
-            accepted: 0,
-            refused: 0,
-            late: 0,
-            reasons: BTreeMap::new(),
-            latency: new_latency_histogram(),
-            elapsed: Duration::ZERO,
-        }
-    }
 }
 
 async fn measure_idle_tails(
