@@ -81,6 +81,12 @@ impl Client {
         self
     }
 
+    /// Adds a bearer token to every request.
+    #[must_use]
+    pub fn bearer(self, token: &str) -> Self {
+        self.header("Authorization", &format!("Bearer {token}"))
+    }
+
     /// Address of the server.
     #[must_use]
     pub const fn addr(&self) -> SocketAddr {

@@ -148,6 +148,7 @@ pub struct Cluster {
     label: String,
     settings: Settings,
     network: Option<Box<dyn NodeNetwork>>,
+    admin_token: Option<String>,
     nodes: Vec<Member>,
     made: usize,
     directory: NodeDirectory,
@@ -160,13 +161,20 @@ impl Cluster {
         // Unique on this machine.
         let label = format!("test-{}-{}", std::process::id(), crate::now_ns());
         let directory = NodeDirectory::default();
-        Self { store, label, settings, network: None, nodes: Vec::new(), made: 0, directory }
+        Self { store, label, settings, network: None, admin_token: None, nodes: Vec::new(), made: 0, directory }
     }
 
     /// Gives each node its own address in `network`.
     #[must_use]
     pub fn with_network(mut self, network: impl NodeNetwork + 'static) -> Self {
         self.network = Some(Box::new(network));
+        self
+    }
+
+    /// Sets the token with which [`Self::converge`] reads the members of nodes with access control.
+    #[must_use]
+    pub fn with_admin_token(mut self, token: &str) -> Self {
+        self.admin_token = Some(token.to_owned());
         self
     }
 
@@ -312,7 +320,7 @@ impl Cluster {
     pub async fn converge(&self) {
         let running: BTreeSet<_> = self.running_nodes().map(|(name, _)| name.to_owned()).collect();
         for (name, server) in self.running_nodes() {
-            let client = server.client();
+            let client = self.admin_token.iter().fold(server.client(), |client, token| client.bearer(token));
             eventually(&format!("{name} to be ready and to know {running:?}"), async || {
                 let Ok(ready) = client.try_send("GET", "/ready", &[], bytes::Bytes::new()).await else { return false };
                 ready.status == 200 && active_members(&client).await == running

@@ -20,22 +20,34 @@ const MAX_FILE_LINES: usize = 600;
 /// * model ← source ← agent ← the binary. Neither knows the server.
 /// * ui holds only the files of the web page, which server serves.
 /// * The integration tests depend on no crate, so they use the product like a client.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 14] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 15] = [
     ("tailwater-model", &[]),
     ("tailwater-golang", &[]),
     ("tailwater-ui", &[]),
     ("tailwater-logql", &["tailwater-golang", "tailwater-model"]),
-    ("tailwater-wire", &["tailwater-golang", "tailwater-logql", "tailwater-model"]),
-    ("tailwater-cluster", &["tailwater-logql", "tailwater-model", "tailwater-wire"]),
-    ("tailwater-store", &["tailwater-logql", "tailwater-model", "tailwater-wire"]),
+    ("tailwater-access", &["tailwater-golang", "tailwater-logql", "tailwater-model"]),
+    ("tailwater-wire", &["tailwater-access", "tailwater-golang", "tailwater-logql", "tailwater-model"]),
+    ("tailwater-cluster", &["tailwater-access", "tailwater-logql", "tailwater-model", "tailwater-wire"]),
+    ("tailwater-store", &["tailwater-access", "tailwater-logql", "tailwater-model", "tailwater-wire"]),
     (
         "tailwater-ingester",
-        &["tailwater-golang", "tailwater-logql", "tailwater-model", "tailwater-store", "tailwater-wire"],
+        &[
+            "tailwater-access",
+            "tailwater-golang",
+            "tailwater-logql",
+            "tailwater-model",
+            "tailwater-store",
+            "tailwater-wire",
+        ],
     ),
-    ("tailwater-querier", &["tailwater-golang", "tailwater-logql", "tailwater-model", "tailwater-wire"]),
+    (
+        "tailwater-querier",
+        &["tailwater-access", "tailwater-golang", "tailwater-logql", "tailwater-model", "tailwater-wire"],
+    ),
     (
         "tailwater-server",
         &[
+            "tailwater-access",
             "tailwater-cluster",
             "tailwater-golang",
             "tailwater-ingester",
@@ -52,6 +64,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 14] = [
     (
         "tailwater",
         &[
+            "tailwater-access",
             "tailwater-agent",
             "tailwater-model",
             "tailwater-server",
@@ -64,7 +77,8 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 14] = [
 ];
 
 /// All crates of the product except `tailwater-cluster`.
-const ALL_BUT_CLUSTER: [&str; 12] = [
+const ALL_BUT_CLUSTER: [&str; 13] = [
+    "tailwater-access",
     "tailwater-agent",
     "tailwater-source",
     "tailwater-ui",
@@ -83,7 +97,7 @@ const ALL_BUT_CLUSTER: [&str; 12] = [
 const FORBIDDEN_DEPENDENCIES: [(&str, &[&str]); 10] = [
     ("chitchat", &ALL_BUT_CLUSTER),
     ("tonic", &ALL_BUT_CLUSTER),
-    ("tokio", &["tailwater-model", "tailwater-golang", "tailwater-logql", "tailwater-wire"]),
+    ("tokio", &["tailwater-access", "tailwater-model", "tailwater-golang", "tailwater-logql", "tailwater-wire"]),
     (
         "hyper",
         &[

@@ -22,6 +22,7 @@ mod terminal;
 mod testing;
 mod time_args;
 mod timer;
+mod token;
 
 use std::process::ExitCode;
 
@@ -44,6 +45,7 @@ Examples:
   tailwater query --since 24h '{app=\"web\"}'          lines of the past
   some-program | tailwater push --label app=web      send lines to a server
   tailwater cluster                                  the members of a cluster
+  tailwater token create --help                      tokens and roles
 
 Exit codes: 0 success, 1 failure, 2 bad usage or configuration.";
 
@@ -68,6 +70,7 @@ enum Command {
     Bench(bench::BenchArgs),
     Storage(storage::StorageArgs),
     Cluster(cluster::ClusterArgs),
+    Token(token::TokenArgs),
 }
 
 fn main() -> ExitCode {
@@ -95,6 +98,7 @@ fn main() -> ExitCode {
             Command::Bench(args) => bench::run(args).await,
             Command::Storage(args) => storage::run(args).await,
             Command::Cluster(args) => cluster::run(args).await,
+            Command::Token(args) => token::run(args),
         };
         if let Some(server) = project {
             server.leave().await;

@@ -29,8 +29,9 @@ members must use the same store.
 
 Order of settings: defaults < file < TAILWATER_* environment < flags. A line on standard error shows
 the addresses: listening http=ADDRESS, and those in use of grpc=, gossip= and otlp-grpc=. SIGHUP
-reloads certificates. SIGTERM or Ctrl-C drains tails and requests, then exits; a second one exits at
-once. Exit codes: 0 success, 1 failure, 2 bad usage or configuration.";
+reloads certificates and tokens, and reopens the audit file. SIGTERM or Ctrl-C drains tails and
+requests, then exits; a second one exits at once. Exit codes: 0 success, 1 failure, 2 bad usage or
+configuration.";
 
 /// The port to which OpenTelemetry's SDKs send by default.
 const OTLP_GRPC_PORT: u16 = 4317;
@@ -146,10 +147,11 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), Error> {
     let mut stop = StopSignal::listen()?;
     let mut hangup = Hangup::listen()?;
     let server = Server::start(config).await?;
-    let certificates = server.certificates();
+    let (certificates, access_files) = (server.certificates(), server.access_files());
     tokio::spawn(async move {
         while hangup.next().await {
             certificates.reload().await;
+            access_files.reload().await;
         }
     });
     print_status(&format!("listening {}", server.addrs()));

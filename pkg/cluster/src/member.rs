@@ -68,6 +68,9 @@ pub struct Member {
     /// Last batch of the node's own log, once that is closed and all of it is in blocks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub flushed: Option<Seq>,
+    /// The first digits of the SHA-256 of the node's tokens file, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tokens: Option<String>,
     /// True if gossip has heard of the node lately. This is a hint: a silent node may be up, and
     /// one that is listed as alive may be down.
     pub alive: bool,

@@ -11,6 +11,7 @@ use std::time::Duration;
 use divan::counter::{BytesCount, ItemsCount};
 use divan::{Bencher, black_box};
 use futures_util::{FutureExt as _, StreamExt as _};
+use tailwater_access::View;
 use tailwater_ingester::{Accepted, Config, Ingester, SyncPolicy, WalConfig};
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LineFilter, LineOp, LineOperand, LogExpr, MatchOp, Matcher, Stage};
@@ -116,7 +117,7 @@ fn query(app: &str, contains: Option<&str>) -> Arc<LogQuery> {
 
 fn follow(ingester: &Ingester, query: &Arc<LogQuery>) -> FollowStream {
     let query = Arc::clone(query);
-    ingester.follow(FollowRequest { tenant: tenant(), query, detect_level: false, after: Seq::MAX })
+    ingester.follow(FollowRequest { view: View::unrestricted(tenant()), query, detect_level: false, after: Seq::MAX })
 }
 
 /// Validation, stream lookup and append of a decoded push, including the eviction of old batches.
@@ -217,7 +218,7 @@ fn select_from_200_batches(bencher: Bencher<'_, '_>, matching: bool) {
     }
     let query = query(".+", Some(if matching { "served" } else { "needle" }));
     let request = SelectRequest {
-        tenant,
+        view: View::unrestricted(tenant),
         scope: ReadScope::All,
         query,
         detect_level: false,

@@ -1,4 +1,4 @@
-//! Tail groups: followers of a tenant with equal queries share one evaluation.
+//! Tail groups: followers of a tenant with equal queries and views share one evaluation.
 //!
 //! Invariants:
 //! * A group has no task of its own. The first follower that needs the range after the group's
@@ -118,12 +118,16 @@ impl TailGroup {
         metrics: &Metrics,
         request: &FollowRequest,
     ) -> Arc<Self> {
-        let key = GroupKey { query: request.query.canonical().into(), detect_level: request.detect_level };
+        let key = GroupKey {
+            query: request.query.canonical().into(),
+            detect_level: request.detect_level,
+            restriction: request.view.restriction().cloned(),
+        };
         tenant.tails.join(key, &request.query, |key, signal| {
             // The group is already in the table, so every batch after this head reaches its signal.
             let (head, ()) = log.with_head(&tenant.account, || ());
             signal.add_candidate(head.seq);
-            let evaluator = Evaluator::new(Arc::clone(&request.query), request.detect_level);
+            let evaluator = Evaluator::new(&request.view, Arc::clone(&request.query), request.detect_level);
             let start = start_position(request.after, head);
             let reader = MatchReader::new(Arc::clone(log), Arc::clone(&tenant.account), evaluator, start);
             let state = GroupState {
@@ -420,7 +424,7 @@ impl Follower {
 
     /// Starts a reader for this follower alone, up to an event boundary of the buffer.
     fn start_own_reader(&mut self, through: Seq) -> FollowStep {
-        let evaluator = Evaluator::new(Arc::clone(&self.request.query), self.request.detect_level);
+        let evaluator = Evaluator::new(&self.request.view, Arc::clone(&self.request.query), self.request.detect_level);
         let account = Arc::clone(&self.group.tenant.account);
         let reader = MatchReader::new(Arc::clone(&self.log), account, evaluator, self.at);
         self.own_reader = Some(Box::new(reader));

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt as _};
 use prometheus_client::registry::Registry;
+use tailwater_access::redact::{Patterns, Redactor};
 use tailwater_logql::patterns::Pattern;
 use tailwater_model::{Clock, Labels, LogId, TenantId, TenantLimits, Timestamp};
 use tailwater_store::Error;
@@ -61,6 +62,18 @@ pub struct Config {
     pub replicas: Option<PathBuf>,
     /// False to count all tenants in one series of each metric.
     pub tenant_metrics: bool,
+    /// What is redacted, on ingest or for readers.
+    pub redaction: Redaction,
+}
+
+/// The patterns that an ingester knows.
+#[derive(Clone, Debug, Default)]
+pub struct Redaction {
+    /// The patterns that the limits of tenants can name.
+    pub patterns: Patterns,
+    /// The patterns of all roles. A retry with a match is not dropped on arrival: its absence from
+    /// a live tail would confirm a guess about the hidden text.
+    pub of_readers: Option<Redactor>,
 }
 
 impl Default for Config {
@@ -71,6 +84,7 @@ impl Default for Config {
             replication: Replication::default(),
             replicas: None,
             tenant_metrics: true,
+            redaction: Redaction::default(),
         }
     }
 }
@@ -84,6 +98,7 @@ pub struct Ingester {
     /// Random seed for hashes of data from clients, which could otherwise cause collisions.
     pub(crate) seed: u64,
     pub(crate) fingerprinter: Fingerprinter,
+    pub(crate) redaction: Redaction,
     metrics: Metrics,
     pub(crate) flusher: OnceLock<Flusher>,
     pub(crate) flush_metrics: FlushMetrics,
@@ -101,7 +116,6 @@ impl Ingester {
     /// Creates an ingester with an empty log in memory, which is ready at once. Ignores the
     /// write-ahead log in the configuration.
     #[must_use]
-    #[expect(clippy::needless_pass_by_value, reason = "as Ingester::open")]
     pub fn new(config: Config, limits: Arc<dyn TenantLimits>, clock: Arc<dyn Clock>) -> Arc<Self> {
         let log = Arc::new(ArrivalLog::in_memory(config.log_memory_bytes, Arc::clone(&clock)));
         Self::with_log(
@@ -109,6 +123,7 @@ impl Ingester {
             wal::Metrics::default(),
             Replication::default(),
             Metrics::new(config.tenant_metrics),
+            config.redaction,
             limits,
             clock,
         )
@@ -130,7 +145,9 @@ impl Ingester {
         limits: Arc<dyn TenantLimits>,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, Error> {
-        let Config { log_memory_bytes: memory, wal: Some(wal), replication, replicas, tenant_metrics } = config else {
+        let Config { log_memory_bytes: memory, wal: Some(wal), replication, replicas, tenant_metrics, redaction } =
+            config
+        else {
             if config.replication.quorum > 0 {
                 return Err(Error::Config { reason: REPLICATION_NEEDS_WAL.to_owned() });
             }
@@ -145,7 +162,7 @@ impl Ingester {
         };
         let (log, found) = ArrivalLog::open(memory, wal_settings, opened, Arc::clone(&clock))?;
         tracing::info!(log = %log.id(), ?found, "opened the write-ahead log");
-        Ok(Self::with_log(log, metrics, replication, Metrics::new(tenant_metrics), limits, clock))
+        Ok(Self::with_log(log, metrics, replication, Metrics::new(tenant_metrics), redaction, limits, clock))
     }
 
     /// Opens a replica of another node's log, like [`Ingester::open`]. It accepts no pushes and
@@ -160,7 +177,15 @@ impl Ingester {
     ) -> Result<Arc<Self>, Error> {
         let (log, found) = ArrivalLog::open_replica(memory, wal, disk, origin, Arc::clone(&clock))?;
         tracing::info!(log = %log.id(), ?found, "opened a copy of a log");
-        Ok(Self::with_log(log, wal::Metrics::default(), Replication::default(), Metrics::new(false), limits, clock))
+        Ok(Self::with_log(
+            log,
+            wal::Metrics::default(),
+            Replication::default(),
+            Metrics::new(false),
+            Redaction::default(),
+            limits,
+            clock,
+        ))
     }
 
     fn with_log(
@@ -168,6 +193,7 @@ impl Ingester {
         wal_metrics: wal::Metrics,
         replication: Replication,
         metrics: Metrics,
+        redaction: Redaction,
         limits: Arc<dyn TenantLimits>,
         clock: Arc<dyn Clock>,
     ) -> Arc<Self> {
@@ -183,6 +209,7 @@ impl Ingester {
             limits,
             seed: RandomState::new().hash_one(0),
             fingerprinter: Fingerprinter::default(),
+            redaction,
             metrics,
             closed: Arc::new(AtomicBool::new(false)),
             reads: Arc::new(Semaphore::new(cores * READS_PER_CORE)),
@@ -381,7 +408,7 @@ impl LogReader for Ingester {
         let (metrics, closed) = (self.metrics.clone(), Arc::clone(&self.closed));
         let after = request.after;
         let start = move || {
-            let tenant = tenants.get_or_create(&request.tenant);
+            let tenant = tenants.get_or_create(request.view.tenant());
             let group = TailGroup::join(&log, &tenant, &metrics, &request);
             stream::unfold(Follower::new(log, group, request, closed), |mut follower| async move {
                 let event = follower.next().await?;
@@ -411,44 +438,44 @@ impl LogReader for Ingester {
 
     fn read(&self, request: ReadRequest) -> LogFuture<ReadChunk> {
         // The log may have trimmed batches of a tenant that is no longer registered.
-        let TenantSource { log, account, .. } = self.source(&request.tenant, ReadScope::All);
+        let TenantSource { log, account, .. } = self.source(request.view.tenant(), ReadScope::All);
         self.blocking(move |cancel| read::chunk(&log, &account, &request, cancel))
     }
 
     fn select(&self, request: SelectRequest) -> LogFuture<SelectedLines> {
         let seed = self.seed;
-        let (tenant, scope) = (request.tenant.clone(), request.scope);
+        let (tenant, scope) = (request.view.tenant().clone(), request.scope);
         self.search((&tenant, scope), move |source, cancel| scan::select(source, &request, seed, cancel))
     }
 
     fn samples(&self, request: SamplesRequest) -> LogFuture<SampledSeries> {
         let seed = self.seed;
-        let (tenant, scope) = (request.tenant.clone(), request.scope);
+        let (tenant, scope) = (request.view.tenant().clone(), request.scope);
         self.search((&tenant, scope), move |source, cancel| read::samples(source, &request, seed, cancel))
     }
 
     fn labels(&self, request: LabelsRequest) -> LogFuture<Partial<Vec<String>>> {
-        let (tenant, scope) = (request.tenant.clone(), request.scope);
+        let (tenant, scope) = (request.view.tenant().clone(), request.scope);
         self.search((&tenant, scope), move |source, cancel| scan::labels(source, &request, cancel))
     }
 
     fn series(&self, request: SeriesRequest) -> LogFuture<Partial<Vec<Labels>>> {
-        let (tenant, scope) = (request.tenant.clone(), request.scope);
+        let (tenant, scope) = (request.view.tenant().clone(), request.scope);
         self.search((&tenant, scope), move |source, cancel| scan::series(source, &request, cancel))
     }
 
     fn stats(&self, request: SeriesRequest) -> LogFuture<Partial<Stats>> {
-        let (tenant, scope) = (request.tenant.clone(), request.scope);
+        let (tenant, scope) = (request.view.tenant().clone(), request.scope);
         self.search((&tenant, scope), move |source, cancel| scan::stats(source, &request, cancel))
     }
 
     fn volume(&self, request: VolumeRequest) -> LogFuture<Partial<Vec<StreamVolume>>> {
-        let (tenant, scope) = (request.series.tenant.clone(), request.series.scope);
+        let (tenant, scope) = (request.series.view.tenant().clone(), request.series.scope);
         self.search((&tenant, scope), move |source, cancel| scan::volume(source, &request, cancel))
     }
 
     fn patterns(&self, request: PatternsRequest) -> LogFuture<Partial<Vec<Pattern>>> {
-        let (tenant, scope) = (request.series.tenant.clone(), request.series.scope);
+        let (tenant, scope) = (request.series.view.tenant().clone(), request.series.scope);
         self.search((&tenant, scope), move |source, cancel| scan::patterns(source, &request, cancel))
     }
 }

@@ -21,6 +21,7 @@ mod quorum;
 mod read;
 mod recent_pushes;
 mod recover;
+mod redact;
 mod replicas;
 mod replication_source;
 mod stream;
@@ -32,7 +33,7 @@ mod validate;
 
 pub use self::error::{PushError, PushErrorKind};
 pub use self::flush::{FlushDeletes, FlushFailure, FlusherConfig};
-pub use self::ingester::{Config, Ingester};
+pub use self::ingester::{Config, Ingester, Redaction};
 pub use self::push::Accepted;
 pub use self::push_ack::PushAck;
 pub use self::quorum::Replication;

@@ -266,13 +266,14 @@ impl MatchReader {
                 scan.run += 1;
                 continue;
             }
+            let stream_hash = self.evaluator.stream_hash(run);
             for (i, entry) in batch.entries(run).iter().enumerate().skip(scan.entry) {
                 if *budget == 0 {
                     scan.entry = i;
                     return ScanProgress::Partial;
                 }
                 *budget = budget.saturating_sub(entry.line_len as usize + LINE_COST);
-                let Some(hit) = self.evaluator.run(&run.stream.labels, &batch, entry) else { continue };
+                let Some(hit) = self.evaluator.run(run, &batch, entry) else { continue };
                 let offset = self.text.len();
                 if offset - scan.before.1 + hit.line.len() > MAX_MATCHED_BYTES {
                     return ScanProgress::TooLarge;
@@ -291,7 +292,7 @@ impl MatchReader {
                     offset: u32::try_from(offset).unwrap_or(u32::MAX),
                     len: u32::try_from(hit.line.len()).unwrap_or(u32::MAX),
                     labels: hit.labels,
-                    stream_hash: run.stream.hash,
+                    stream_hash,
                 });
             }
             scan.run += 1;

@@ -1,7 +1,9 @@
 //! Metrics of the ingester. Those that Loki's dashboards use also exist under Loki's names.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -28,6 +30,12 @@ struct ReasonLabels {
     tenant: String,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct PatternLabels {
+    tenant: String,
+    pattern: String,
+}
+
 /// Counters of all tenants.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Metrics {
@@ -43,6 +51,9 @@ pub(crate) struct Metrics {
     discarded_bytes: Family<ReasonLabels, Counter>,
     truncated_lines: Family<TenantLabels, Counter>,
     duplicate_lines: Family<TenantLabels, Counter>,
+    redactions: Family<PatternLabels, Counter>,
+    /// The patterns that have a series in `redactions`.
+    patterns: Arc<Mutex<BTreeSet<String>>>,
     pub(crate) tail_groups: Gauge,
     pub(crate) followers: Gauge,
 }
@@ -106,6 +117,7 @@ impl Metrics {
             "Lines dropped because an earlier push had them",
             self.duplicate_lines.clone(),
         );
+        registry.register("tailwater_redactions", "Matches replaced on ingest", self.redactions.clone());
         registry.register("tailwater_tail_groups", "Distinct queries being tailed", self.tail_groups.clone());
         registry.register("tailwater_followers", "Open follows", self.followers.clone());
         registry.register(
@@ -139,6 +151,9 @@ impl Metrics {
             family.remove(&labels);
         }
         self.streams.remove(&labels);
+        for pattern in self.patterns.lock().iter().cloned() {
+            self.redactions.remove(&PatternLabels { tenant: tenant.to_string(), pattern });
+        }
         for reason in Reason::ALL {
             let labels = ReasonLabels { reason: reason.label().to_owned(), tenant: tenant.to_string() };
             self.discarded_lines.remove(&labels);
@@ -148,6 +163,12 @@ impl Metrics {
 }
 
 impl TenantMetrics {
+    pub(crate) fn redacted(&self, pattern: &str, matches: u64) {
+        self.all.patterns.lock().insert(pattern.to_owned());
+        let labels = PatternLabels { tenant: self.tenant.clone(), pattern: pattern.to_owned() };
+        self.all.redactions.get_or_create_owned(&labels).inc_by(matches);
+    }
+
     pub(crate) fn discarded(&self, reason: Reason, lines: u64, bytes: u64) {
         let labels = ReasonLabels { reason: reason.label().to_owned(), tenant: self.tenant.clone() };
         self.all.discarded_lines.get_or_create_owned(&labels).inc_by(lines);

@@ -1,7 +1,7 @@
 //! The push path: validate, resolve streams, append, wake the tail groups.
 //!
 //! The order of validation equals Loki's:
-//! 1. Labels and entries.
+//! 1. Labels and entries. Limits apply to entries as they were sent; the redacted ones are kept.
 //! 2. The tenant's rate limit, for all remaining entries or none.
 //! 3. Per stream: stream limit, duplicates, out-of-order window, rate limit of the stream.
 //!
@@ -15,7 +15,6 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tailwater_model::{Labels, Limits, Seq, TenantId, Timestamp};
 use tailwater_store::entries::Run;
 use tailwater_store::wal::MAX_PAYLOAD_BYTES;
@@ -27,19 +26,17 @@ use crate::ingester::Ingester;
 use crate::log::{self, AppendObserver as _, Appended};
 use crate::push_ack::{PushAck, PushRollback, StreamChange, storage_error};
 use crate::recent_pushes::{Fingerprint, PushId};
+use crate::redact::{PushRedactor, redact};
 use crate::stream::StreamState;
 use crate::tails::MatchingGroups;
 use crate::tenant::{StreamLookup, Tenant};
 use crate::validate::{
     EntryRules, Reason, Refusals, Verdict, byte_size, entry_bytes, go_time, increment_timestamp, oldest_in_order,
-    rewrite, rfc3339,
+    retain_entries, rfc3339, stream_labels,
 };
 
 /// Maximum number of refused entries listed in the error text of a stream.
 const MAX_LISTED: usize = 10;
-
-/// A body is rewritten if less than one part in `MIN_KEPT_SHARE` of it was accepted.
-const MIN_KEPT_SHARE: usize = 4;
 
 /// Maximum size of a push in memory, regardless of the size of the log. Rewritten metadata may be
 /// longer, and spans address 4 GiB.
@@ -50,13 +47,6 @@ const MAX_DURABLE_PUSH_BYTES: usize = 256 << 20;
 
 /// Estimate that saves reallocations of a payload's head.
 const USUAL_HEAD_BYTES_PER_RUN: usize = 24;
-
-/// Shared bodies up to this size are copied, because they may be a part of a large allocation.
-const SMALL_BODY: usize = 4 << 10;
-
-/// Other bodies are copied if their unused capacity exceeds one part in `SPARE_SHARE` of their
-/// length.
-const SPARE_SHARE: usize = 8;
 
 /// The stored part of a push.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -88,6 +78,10 @@ struct PushValidator<'a> {
     limits: &'a Arc<Limits>,
     now: Timestamp,
     push: &'a Push,
+    /// The push before its redaction, if that has changed it.
+    sent: Option<&'a Push>,
+    /// Size of the passed entries in `sent`.
+    sent_bytes: u64,
     refusals: Refusals,
     /// Entries that have passed so far.
     entries: Vec<EntrySpan>,
@@ -140,12 +134,18 @@ fn accept(ingester: &Ingester, id: &TenantId, push: Push, original_body: Option<
         return Err(PushError::new(PushErrorKind::RateLimited, format!("too many active tenants, user: '{id}'")));
     };
     let limits = ingester.limits.limits(id);
+    let (push, sent, original_body) = match redact(ingester, &push, &limits, &tenant.metrics)? {
+        Some(redacted) => (redacted, Some(push), None),
+        None => (push, None, original_body),
+    };
     let mut validator = PushValidator {
         ingester,
         tenant: &tenant,
         limits: &limits,
         now: ingester.clock.now(),
         push: &push,
+        sent: sent.as_ref(),
+        sent_bytes: 0,
         refusals: Refusals::default(),
         entries: Vec::with_capacity(push.entries.len()),
         fingerprints: Vec::with_capacity(push.entries.len()),
@@ -253,33 +253,12 @@ fn size_in_log(push: &Push) -> usize {
     push.body.len() + size_of_val(push.entries.as_slice()) + size_of_val(push.metadata.as_slice())
 }
 
-/// Reduces the push to the given entries.
-fn retain_entries(mut push: Push, entries: Vec<EntrySpan>, must_rewrite: bool) -> Push {
-    let kept: usize = entries.iter().map(|e| e.line_len as usize).sum();
-    let mostly_refused = entries.len() < push.entries.len() && kept < push.body.len() / MIN_KEPT_SHARE;
-    if must_rewrite || mostly_refused {
-        return rewrite(&push, &entries);
-    }
-    push.entries = entries;
-    push.body = shrink_body(push.body);
-    push
-}
-
-/// Removes unused capacity of the body, which the memory accounting does not count.
-fn shrink_body(body: Bytes) -> Bytes {
-    match body.try_into_mut() {
-        Err(shared) if shared.len() <= SMALL_BODY => Bytes::copy_from_slice(&shared),
-        Ok(owned) if owned.capacity() - owned.len() > owned.len() / SPARE_SHARE => Bytes::copy_from_slice(&owned),
-        Ok(owned) => owned.freeze(),
-        Err(shared) => shared,
-    }
-}
-
 impl<'a> PushValidator<'a> {
     /// Charges all remaining entries to the tenant's rate limit, or none. The returned error
     /// replaces all other refusals.
     fn check_rate(&mut self) -> Result<(), Refusals> {
         let (lines, bytes) = self.sum(0..self.entries.len());
+        let bytes = if self.sent.is_some() { self.sent_bytes } else { bytes };
         let metrics = &self.tenant.metrics;
         metrics.received_lines.inc_by(lines);
         metrics.received_bytes.inc_by(bytes);
@@ -308,7 +287,7 @@ impl<'a> PushValidator<'a> {
                 stream_indexes.push(stream_index);
             }
         }
-        let bytes = if kept == self.entries.len() { self.charged } else { self.sum(0..kept).1 };
+        let bytes = if kept == self.entries.len() && self.sent.is_none() { self.charged } else { self.sum(0..kept).1 };
         self.entries.truncate(kept);
         ValidatedPush {
             runs,
@@ -329,18 +308,26 @@ impl<'a> PushValidator<'a> {
     /// that belong to one stream are compared together.
     fn mark_duplicates(&mut self, candidates: &[CandidateStream<'_>]) {
         let mut suspects = Vec::new();
-        for CandidateStream { found, first, len, .. } in candidates {
+        for CandidateStream { found, first, len, stream_index, .. } in candidates {
             let StreamLookup::Active(stream) = found else { continue };
             let (range, highest) = (*first..first + len, stream.state.lock().highest);
             if self.entries[range.clone()].iter().any(|entry| Some(entry.timestamp) <= highest) {
-                suspects.push((stream, range));
+                suspects.push((stream, range, *stream_index));
             }
         }
-        suspects.sort_unstable_by_key(|(stream, _)| stream.id);
+        suspects.sort_unstable_by_key(|(stream, ..)| stream.id);
         for parts in suspects.chunk_by(|a, b| a.0.id == b.0.id) {
-            let indexes = parts.iter().flat_map(|(_, range)| range.clone());
+            let indexes = parts.iter().flat_map(|(_, range, _)| range.clone());
             let entries = indexes.clone().filter_map(|i| self.fingerprints[i]);
             let duplicates = parts[0].0.state.lock().recent.find_duplicates(entries);
+            if let Some(redactor) = self.ingester.redaction.of_readers.as_ref().filter(|_| !duplicates.is_empty()) {
+                let mut hidden = PushRedactor::new(redactor, &[]);
+                if parts.iter().any(|(_, range, i)| {
+                    hidden.changes(self.push, &self.push.streams[*i], &self.entries[range.clone()])
+                }) {
+                    continue;
+                }
+            }
             for i in indexes {
                 self.fingerprints[i].take_if(|(_, hash)| duplicates.binary_search(hash).is_ok());
             }
@@ -390,16 +377,24 @@ impl<'a> PushValidator<'a> {
             let first = self.entries.len();
             let mut stream_text = None;
             let mut before = None;
-            for entry in push.entries(span) {
+            for (entry, number) in push.entries(span).iter().zip(span.entries_start as usize..) {
                 let mut entry = *entry;
                 truncated += u64::from(rules.truncate(push, &mut entry));
-                match rules.validate(push, &entry) {
+                let verdict = match self.sent {
+                    None => rules.validate(push, &entry),
+                    Some(sent) => {
+                        rules.validate_redacted((sent, sent.entries[number]), (push, &entry), &mut self.sent_bytes)
+                    }
+                };
+                match verdict {
                     Verdict::Keep => {}
                     Verdict::Rewrite => self.rewrite = true,
                     Verdict::Refuse(reason, detail) => {
                         self.refusals.add(reason, stream_index, detail, (1, entry_bytes(push, &entry)), || {
-                            let stream = stream_text.get_or_insert_with(|| labels.to_string());
-                            rules.error_text(reason, detail, stream)
+                            let as_sent =
+                                |sent: &Push| stream_labels(sent.labels(&sent.streams[stream_index]), self.limits).ok();
+                            let text = || self.sent.and_then(as_sent).as_ref().unwrap_or(labels).to_string();
+                            rules.error_text(reason, detail, stream_text.get_or_insert_with(text))
                         });
                         continue;
                     }

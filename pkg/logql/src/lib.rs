@@ -24,4 +24,4 @@ pub use pipeline::{MatchedLine, Runner};
 pub use prefilter::{AnyOf, Prefilter};
 pub use pretty::pretty;
 pub use query::LogQuery;
-pub use syntax::{parse, parse_log, parse_match, parse_selector};
+pub use syntax::{parse, parse_log, parse_match, parse_matchers, parse_selector};

@@ -50,6 +50,10 @@ pub struct Limits {
     pub discover_log_levels: bool,
     /// Increment repeated timestamps within a push by 1 ns.
     pub increment_duplicate_timestamp: bool,
+    /// Names of the patterns that are redacted on ingest.
+    pub redact: Vec<String>,
+    /// Labels and fields of structured metadata that `redact` leaves alone.
+    pub redact_keep_labels: Vec<String>,
     /// Largest `limit` of a log query.
     pub max_entries_limit_per_query: u32,
     /// Most series of a metric query; 0 = unlimited.
@@ -187,6 +191,8 @@ impl Default for Limits {
             discover_service_name: SERVICE_NAME_LABELS.iter().map(|s| (*s).to_owned()).collect(),
             discover_log_levels: true,
             increment_duplicate_timestamp: false,
+            redact: Vec::new(),
+            redact_keep_labels: Vec::new(),
             max_entries_limit_per_query: 5000,
             max_query_series: 500,
             max_query_length: hours(721),

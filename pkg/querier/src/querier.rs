@@ -119,7 +119,7 @@ impl Querier {
     /// # Errors
     /// The request exceeds the tenants' limits, or no ingester is available.
     pub async fn tail(&self, request: TailRequest) -> Result<Session, Error> {
-        let tenants = request.tenants.as_slice();
+        let tenants = request.views.tenants().as_slice();
         if tenants.len() > MAX_TAIL_TENANTS {
             return Err(Error::TooManyTenants { count: tenants.len(), limit: MAX_TAIL_TENANTS });
         }
@@ -137,7 +137,8 @@ impl Querier {
         if matchers > limits.max_streams_matchers_per_query {
             return Err(Error::TooManyMatchers { count: matchers, limit: limits.max_streams_matchers_per_query });
         }
-        let (account, admission) = self.admit(&request.tenants, request.query.canonical().to_owned(), now)?;
+        let (account, admission) =
+            self.admit(request.views.tenants(), request.owner.clone(), request.query.canonical().to_owned(), now)?;
         let (key, query) = self.feed_key(&request)?;
         let feed = self.feed(key, query).await?;
         Ok(Session::join(
@@ -179,11 +180,14 @@ impl Querier {
         let (query, tenants) = followed_tenants(request)?;
         let tenant = |id: TenantId| {
             let limits = self.limits.limits(&id);
-            FeedTenant { id, detect_level: limits.discover_log_levels && limits.allow_structured_metadata }
+            FeedTenant {
+                view: request.views.of(&id),
+                detect_level: limits.discover_log_levels && limits.allow_structured_metadata,
+            }
         };
         let key = FeedKey {
             tenants: tenants.into_iter().map(tenant).collect(),
-            names_tenants: request.tenants.as_slice().len() > 1,
+            names_tenants: request.views.tenants().as_slice().len() > 1,
             query: query.canonical().to_owned(),
             encoding: request.encoding.clone(),
             delay: request.delay_for,
@@ -203,6 +207,7 @@ impl Querier {
             .map(|account| TailInfo {
                 id: account.id,
                 tenants: account.tenants.clone(),
+                owner: account.owner.clone(),
                 query: account.query.clone(),
                 opened_at: account.opened_at,
                 ledger: account.ledger(),
@@ -268,11 +273,12 @@ impl Querier {
     pub(crate) fn admit(
         &self,
         tenants: &TenantIds,
+        owner: Option<String>,
         query: String,
         now: Timestamp,
     ) -> Result<(Arc<TailAccount>, Admission), Error> {
         let id = self.tails.next_id.fetch_add(1, Ordering::Relaxed) + 1;
-        let account = Arc::new(TailAccount::new(id, tenants.clone(), query, now));
+        let account = Arc::new(TailAccount::new(id, tenants.clone(), owner, query, now));
         let tenants = tenants.as_slice();
         let mut open = self.tails.open.lock();
         for tenant in tenants {
@@ -323,12 +329,12 @@ impl Querier {
 /// Returns the query and the tenants that a tail follows, after applying matchers on the tenant
 /// label.
 fn followed_tenants(request: &TailRequest) -> Result<(Arc<LogQuery>, Vec<TenantId>), Error> {
-    let tenants = request.tenants.as_slice();
+    let tenants = request.views.tenants().as_slice();
     let on_tenant = |matcher: &Matcher| matcher.name == TENANT_LABEL;
     if tenants.len() == 1 || !request.expr.selector.iter().any(on_tenant) {
         return Ok((Arc::clone(&request.query), tenants.to_vec()));
     }
-    let (mut selector, mut followed) = tenants_of(&request.expr.selector, &request.tenants)?;
+    let (mut selector, mut followed) = tenants_of(&request.expr.selector, request.views.tenants())?;
     if followed.is_empty() {
         // Without tenants, the tail follows a selector that no stream can match.
         let equal = |value: &str| Matcher { name: TENANT_LABEL.to_owned(), op: MatchOp::Eq, value: value.into() };

@@ -295,7 +295,8 @@ impl FakeLog for TestLog {
     }
 
     fn follow(&self, request: FollowRequest) -> FollowStream {
-        let (matching, tenant) = (self.matching_tenant(&request.tenant, &request.query), request.tenant);
+        let (matching, tenant) =
+            (self.matching_tenant(request.view.tenant(), &request.query), request.view.tenant().clone());
         let (batches, labels) = (Arc::clone(&self.batches), self.labels.clone());
         let next = move |after| {
             let batches = batches.lock();
@@ -344,7 +345,7 @@ impl FakeLog for TestLog {
     /// Returns one batch at a time, so that tests cover many chunk boundaries.
     fn read(&self, request: ReadRequest) -> LogFuture<ReadChunk> {
         self.respond(|| {
-            let matching = self.matching_tenant(&request.tenant, &request.query);
+            let matching = self.matching_tenant(request.view.tenant(), &request.query);
             let batches = self.batches.lock();
             let SeqRange { after, through } = request.range;
             let through = through.min(batches.head()).max(after);
@@ -398,7 +399,7 @@ impl FakeLog for TestLog {
 
 impl TestLog {
     fn select_now(&self, request: &SelectRequest) -> SelectedLines {
-        let matching = self.matching_tenant(&request.tenant, &request.query);
+        let matching = self.matching_tenant(request.view.tenant(), &request.query);
         let batches = self.batches.lock();
         let after = if let ReadScope::LogOnly { after } = request.scope { after } else { Seq::BEGINNING };
         let through = request.as_of.min(batches.head());

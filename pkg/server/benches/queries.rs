@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use divan::Bencher;
 use divan::counter::ItemsCount;
+use tailwater_access::Views;
 use tailwater_ingester::{Config, Ingester};
 use tailwater_logql::ast::Expr;
 use tailwater_logql::metric::Steps;
@@ -78,12 +79,20 @@ impl Bench {
         match parse(query).expect("a query") {
             Expr::Log(expr) => {
                 let (limit, direction, interval) = (100, Direction::Backward, Duration::ZERO);
-                let request = LogsRequest { tenants, expr, start, end: self.end, limit, direction, interval };
+                let request = LogsRequest {
+                    views: Views::unrestricted(tenants),
+                    expr,
+                    start,
+                    end: self.end,
+                    limit,
+                    direction,
+                    interval,
+                };
                 self.runtime.block_on(self.querier.select_logs(request)).expect("an answer").lines.len()
             }
             Expr::Metric(expr) => {
                 let steps = Steps::range(start, self.end, 15_000_000_000);
-                let request = MetricRequest { tenants, expr, steps, max_series: 500 };
+                let request = MetricRequest { views: Views::unrestricted(tenants), expr, steps, max_series: 500 };
                 self.runtime.block_on(self.querier.evaluate(&request)).expect("an answer").logs as usize
             }
         }

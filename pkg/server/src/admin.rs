@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use tailwater_logql::{level, parse, pretty};
 use tailwater_model::TenantId;
 
+use crate::access::Caller;
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::config::PrintMode;
@@ -176,8 +177,8 @@ const DRILLDOWN_LIMITS: [&str; 14] = [
 ];
 
 /// `/loki/api/v1/drilldown-limits`
-pub(crate) async fn drilldown_limits(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
-    let tenant = match named_tenant(&app, &headers) {
+pub(crate) async fn drilldown_limits(State(app): State<Arc<App>>, caller: Caller, headers: HeaderMap) -> Response {
+    let tenant = match named_tenant(&app, &caller, &headers) {
         Ok(tenant) => tenant,
         Err(error) => return error.into_response(),
     };
@@ -202,20 +203,21 @@ pub(crate) async fn drilldown_limits(State(app): State<Arc<App>>, headers: Heade
 }
 
 /// `/config/tenant/v1/limits`
-pub(crate) async fn tenant_limits(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
-    match named_tenant(&app, &headers) {
+pub(crate) async fn tenant_limits(State(app): State<Arc<App>>, caller: Caller, headers: HeaderMap) -> Response {
+    match named_tenant(&app, &caller, &headers) {
         Ok(tenant) => response::ok(TEXT, app.config.limits_yaml(&app.limits.limits(&tenant))),
         Err(error) => error.into_response(),
     }
 }
 
-/// The tenant of endpoints that evaluate the header themselves. They require it even if
-/// authentication is disabled.
-fn named_tenant(app: &App, headers: &HeaderMap) -> Result<TenantId, ApiError> {
+/// The tenant of endpoints that evaluate the header themselves. Without access control they require
+/// it even if `auth_enabled` is false.
+fn named_tenant(app: &App, caller: &Caller, headers: &HeaderMap) -> Result<TenantId, ApiError> {
     match headers.get(TENANT_HEADER) {
+        _ if caller.credential().is_some() => Tenancy::single(app.tenancy.claim(caller, headers)?),
         Some(value) => Tenancy::single(Claim::Header(String::from_utf8_lossy(value.as_bytes()).into_owned())),
         None if app.config.auth_enabled.is_some() => Err(ApiError::no_tenant()),
-        None => Tenancy::single(app.tenancy.claim(headers)?),
+        None => Tenancy::single(app.tenancy.claim(caller, headers)?),
     }
     .map_err(ApiError::with_newline)
 }

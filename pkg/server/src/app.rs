@@ -13,10 +13,13 @@ use tailwater_store::deletes::Deletes;
 use tokio::sync::{mpsc, watch};
 
 use crate::Config;
+use crate::access::{Access, Audit};
 use crate::cluster::Cluster;
 use crate::metrics::Metrics;
 use crate::pass::Passes;
+use crate::push::PushReceiver;
 use crate::push::distributor::Distributor;
+use crate::read::RecentStats;
 use crate::read::queue::QueryQueue;
 use crate::storage::Storage;
 use crate::tail::Bookmarks;
@@ -25,6 +28,8 @@ use crate::tenancy::Tenancy;
 pub(crate) struct App {
     pub(crate) config: Config,
     pub(crate) tenancy: Tenancy,
+    /// `None` without access control.
+    pub(crate) access: Option<Arc<Access>>,
     pub(crate) limits: Arc<dyn TenantLimits>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) distributor: Arc<Distributor>,
@@ -38,6 +43,7 @@ pub(crate) struct App {
     pub(crate) tails: OpenTails,
     pub(crate) bookmarks: Arc<Bookmarks>,
     pub(crate) query_queue: Arc<QueryQueue>,
+    pub(crate) recent_stats: RecentStats,
     stopping: AtomicBool,
 }
 
@@ -45,21 +51,20 @@ impl App {
     #[expect(clippy::too_many_arguments, reason = "all components of the process are combined here")]
     pub(crate) fn new(
         config: Config,
-        tenancy: Tenancy,
-        limits: Arc<dyn TenantLimits>,
+        receiver: &PushReceiver,
         clock: Arc<dyn Clock>,
-        distributor: Arc<Distributor>,
         cluster: Option<Cluster>,
         storage: Storage,
         querier: Arc<Querier>,
         passes: Passes,
-        metrics: Metrics,
         registry: Registry,
     ) -> Self {
+        let PushReceiver { distributor, tenancy, access, limits, metrics, .. } = receiver.clone();
         Self {
             bookmarks: Bookmarks::load(&config, Arc::clone(&clock), metrics.tail_bookmarks.clone()),
             config,
             tenancy,
+            access,
             limits,
             clock,
             distributor,
@@ -71,6 +76,7 @@ impl App {
             registry,
             tails: OpenTails::new(),
             query_queue: Arc::default(),
+            recent_stats: RecentStats::default(),
             stopping: AtomicBool::new(false),
         }
     }
@@ -78,6 +84,11 @@ impl App {
     /// The delete requests. `None` if retention is disabled or lines are in memory only.
     pub(crate) fn deletes(&self) -> Option<Arc<Deletes>> {
         self.storage.deletes.clone()
+    }
+
+    /// The audit file, if queries and tails are recorded.
+    pub(crate) fn audit_of_reads(&self) -> Option<&Audit> {
+        self.access.as_ref().map(|access| &access.audit).filter(|audit| audit.records_reads)
     }
 
     pub(crate) fn is_stopping(&self) -> bool {

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use tailwater_model::{DeletionMode, TenantId, Timestamp};
 use tailwater_store::deletes::{CancelOutcome, DeleteError, DeleteRequest, Deletes, NewRequest};
 
+use crate::access::{Audit, Caller};
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::form::Form;
@@ -27,8 +28,8 @@ static DELETE_REQUEST_ID: HeaderName = HeaderName::from_static("x-delete-request
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
 /// `POST`, `PUT /loki/api/v1/delete`
-pub(crate) async fn add(State(app): State<Arc<App>>, request: Request) -> Response {
-    let context = match DeleteContext::new(&app, request.headers(), request.uri()) {
+pub(crate) async fn add(State(app): State<Arc<App>>, caller: Caller, request: Request) -> Response {
+    let context = match DeleteContext::new(&app, &caller, request.headers(), request.uri()) {
         Ok(context) => context,
         Err(error) => return error.with_newline().into_response(),
     };
@@ -39,6 +40,17 @@ pub(crate) async fn add(State(app): State<Arc<App>>, request: Request) -> Respon
     let query = new.query.clone();
     match context.deletes.add(&context.tenant, new).await {
         Ok(id) => {
+            let mut fields = vec![("tenant", context.tenant.as_str().into()), ("request", id.as_str().into())];
+            fields.extend(["query", "start", "end"].map(|name| (name, Audit::typed(context.form.get(name)))));
+            let recorded = app
+                .access
+                .iter()
+                .try_for_each(|access| access.audit.record("lines.deleted", caller.credential(), &fields));
+            if let Err(error) = recorded
+                && matches!(context.deletes.cancel(&context.tenant, &id, true).await, Ok(CancelOutcome::Done))
+            {
+                return error.with_newline().into_response();
+            }
             tracing::info!(tenant = %context.tenant, id, query, "lines are to be deleted");
             let mut response = StatusCode::NO_CONTENT.into_response();
             response.headers_mut().extend(HeaderValue::from_str(&id).ok().map(|id| (DELETE_REQUEST_ID.clone(), id)));
@@ -49,8 +61,8 @@ pub(crate) async fn add(State(app): State<Arc<App>>, request: Request) -> Respon
 }
 
 /// `GET /loki/api/v1/delete`
-pub(crate) async fn list(State(app): State<Arc<App>>, request: Request) -> Response {
-    let context = match DeleteContext::new(&app, request.headers(), request.uri()) {
+pub(crate) async fn list(State(app): State<Arc<App>>, caller: Caller, request: Request) -> Response {
+    let context = match DeleteContext::new(&app, &caller, request.headers(), request.uri()) {
         Ok(context) => context,
         Err(error) => return error.with_newline().into_response(),
     };
@@ -64,8 +76,8 @@ pub(crate) async fn list(State(app): State<Arc<App>>, request: Request) -> Respo
 }
 
 /// `DELETE /loki/api/v1/delete`
-pub(crate) async fn cancel(State(app): State<Arc<App>>, request: Request) -> Response {
-    let context = match DeleteContext::new(&app, request.headers(), request.uri()) {
+pub(crate) async fn cancel(State(app): State<Arc<App>>, caller: Caller, request: Request) -> Response {
+    let context = match DeleteContext::new(&app, &caller, request.headers(), request.uri()) {
         Ok(context) => context,
         Err(error) => return error.with_newline().into_response(),
     };
@@ -95,9 +107,12 @@ struct DeleteContext {
 }
 
 impl DeleteContext {
-    fn new(app: &App, headers: &HeaderMap, uri: &Uri) -> Result<Self, ApiError> {
-        let Some(deletes) = app.deletes() else { return Err(ApiError::not_found()) };
-        let tenant = Tenancy::single(app.tenancy.claim(headers)?)?;
+    fn new(app: &App, caller: &Caller, headers: &HeaderMap, uri: &Uri) -> Result<Self, ApiError> {
+        let claim = app.tenancy.claim(caller, headers);
+        let Some(deletes) = app.deletes() else {
+            return Err(claim.err().filter(|_| app.access.is_some()).unwrap_or_else(ApiError::not_found));
+        };
+        let tenant = Tenancy::single(claim?)?;
         if app.limits.limits(&tenant).deletion_mode == DeletionMode::Disabled {
             return Err(ApiError::new(StatusCode::FORBIDDEN, "deletion is not available for this tenant"));
         }

@@ -2,9 +2,11 @@
 //! shutdown. It creates all components of the process and is the only crate that communicates with
 //! clients. In a cluster, [`cluster`] connects it with the other members.
 //!
-//! Path of a request: [`connection`] (timeouts) → `routes` (request id, metrics) → `push`, `read`,
-//! `tail`, `ui` or `admin`. Errors of all crates become HTTP responses in [`api_error`].
+//! Path of a request: [`connection`] (timeouts) → `routes` (request id, metrics) → `access` →
+//! `push`, `read`, `tail`, `ui` or `admin`. Errors of all crates become HTTP responses in
+//! [`api_error`].
 
+mod access;
 mod admin;
 mod api_error;
 mod app;
@@ -38,11 +40,12 @@ mod tenancy;
 mod tls;
 mod ui;
 
+pub use access::AccessFiles;
 pub use config::{
-    ClientAuth, ClientTlsConfig, ClusterConfig, CommonConfig, CompactorConfig, Config, ConfigError, ConfigErrors,
-    DistributorConfig, FrontendConfig, IngesterConfig, LoadedConfig, MemberlistConfig, QuerierConfig, Relocation,
-    RuntimeConfig, S3Config, Secret, ServerConfig, ServerTlsConfig, StorageConfig, Target, WalConfig, WalSync,
-    environment, parse_size,
+    AuthConfig, ClientAuth, ClientTlsConfig, ClusterConfig, CommonConfig, CompactorConfig, Config, ConfigError,
+    ConfigErrors, DistributorConfig, FrontendConfig, IngesterConfig, LoadedConfig, MemberlistConfig, QuerierConfig,
+    Relocation, RuntimeConfig, S3Config, Secret, ServerConfig, ServerTlsConfig, StorageConfig, Target, WalConfig,
+    WalSync, environment, parse_size, read_text,
 };
 pub use open_files::raise_open_file_limit;
 pub use server::{Addrs, Server};

@@ -9,8 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::header::UPGRADE;
+use hyper::body::Incoming;
 use hyper::rt::Executor as _;
 use hyper::server::conn::{http1, http2};
+use hyper::service::Service as _;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use prometheus_client::metrics::gauge::Gauge;
@@ -115,8 +117,8 @@ impl Listener {
         }));
         // The semaphore is never closed.
         while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
-            let tcp = match self.socket.accept().await {
-                Ok((tcp, _)) => tcp,
+            let (tcp, peer) = match self.socket.accept().await {
+                Ok(accepted) => accepted,
                 Err(error) => {
                     app.metrics.accept_failures.inc();
                     if let Some(suppressed) = ACCEPT_ERRORS.allow() {
@@ -140,6 +142,7 @@ impl Listener {
                 single_request: single.map(|permit| (permit, refusals.clone())),
                 timeouts,
                 guard,
+                peer: app.access.is_some().then_some(peer),
                 finish: finish.subscribe(),
             };
             ConnectionExecutor.execute(server.run(
@@ -158,6 +161,8 @@ struct ConnectionServer {
     single_request: Option<(OwnedSemaphorePermit, Refusals)>,
     timeouts: Timeouts,
     guard: Arc<ConnectionGuard>,
+    /// The client's address, which requests carry as an extension if there is access control.
+    peer: Option<SocketAddr>,
     finish: watch::Receiver<bool>,
 }
 
@@ -217,12 +222,13 @@ impl ConnectionServer {
     async fn serve_http(&mut self, stream: Stream) -> hyper::Result<()> {
         let (exchange, routes, guard) = (Arc::<Exchange>::default(), self.routes.clone(), Arc::clone(&self.guard));
         let connection = Connection::new(stream, self.timeouts, Arc::clone(&exchange));
+        let peer = self.peer;
         let service = hyper::service::service_fn(move |mut request: hyper::Request<_>| {
             // A tail keeps the guard after the upgrade, so that it still counts as a connection.
             if request.headers().contains_key(UPGRADE) {
                 request.extensions_mut().insert(Arc::clone(&guard));
             }
-            exchange.serve(&routes, request)
+            exchange.serve(&routes, with_peer(request, peer))
         });
         let mut http = http1::Builder::new();
         // `Connection` has its own timeouts.
@@ -238,14 +244,22 @@ impl ConnectionServer {
     async fn serve_grpc(&mut self, stream: Stream) -> hyper::Result<()> {
         let mut http = http2::Builder::new(ConnectionExecutor);
         http.timer(TokioTimer::new()).keep_alive_interval(self.timeouts.idle).keep_alive_timeout(self.timeouts.read);
-        let mut serving =
-            pin!(http.serve_connection(TokioIo::new(stream), TowerToHyperService::new(self.routes.router())));
+        let (router, peer) = (TowerToHyperService::new(self.routes.router()), self.peer);
+        let service = hyper::service::service_fn(move |request| router.call(with_peer(request, peer)));
+        let mut serving = pin!(http.serve_connection(TokioIo::new(stream), service));
         if let Some(result) = self.until_finish(serving.as_mut()).await {
             return result;
         }
         serving.as_mut().graceful_shutdown();
         tokio::time::timeout(GRPC_CLOSE_TIMEOUT, serving).await.unwrap_or(Ok(()))
     }
+}
+
+fn with_peer(mut request: hyper::Request<Incoming>, peer: Option<SocketAddr>) -> hyper::Request<Incoming> {
+    if let Some(peer) = peer {
+        request.extensions_mut().insert(peer);
+    }
+    request
 }
 
 /// Counts a connection as open, and towards `http_listen_conn_limit`, until it is dropped.

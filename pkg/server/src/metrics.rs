@@ -53,6 +53,29 @@ struct ResultLabels {
     result: &'static str,
 }
 
+/// Metrics that exist only with access control.
+#[derive(Debug, Default)]
+pub(crate) struct AccessMetrics {
+    failures: Family<ReasonLabels, Counter>,
+    pub(crate) file_failures: Counter,
+    pub(crate) audit_failures: Counter,
+}
+
+impl AccessMetrics {
+    pub(crate) fn register(registry: &mut Registry) -> Self {
+        let metrics = Self::default();
+        registry.register("tailwater_auth_failures", "Credentials refused, by reason", metrics.failures.clone());
+        let help = "Looks at a file of tokens or keys that could not be used";
+        registry.register("tailwater_auth_file_failures", help, metrics.file_failures.clone());
+        registry.register("tailwater_audit_failures", "Audit records not written", metrics.audit_failures.clone());
+        metrics
+    }
+
+    pub(crate) fn failure(&self, reason: &'static str) {
+        self.failures.get_or_create(&ReasonLabels { reason }).inc();
+    }
+}
+
 impl Metrics {
     pub(crate) fn register(registry: &mut Registry) -> Self {
         let metrics = Self {

@@ -21,34 +21,41 @@ const EXPOSED_HEADERS: &str = "Retry-After, X-Request-Id, X-Tailwater-Skip, X-Ta
 /// # Errors
 /// 403 for any other origin.
 pub(crate) fn check_tail(allowed: &[String], headers: &HeaderMap) -> Result<(), ApiError> {
+    find_foreign(allowed, headers).filter(|_| !is_listed(allowed, b"*")).map_or(Ok(()), |origin| Err(refusal(origin)))
+}
+
+/// Returns the origin of a request, unless it is that of this server or is listed by name.
+pub(crate) fn find_foreign<'h>(allowed: &[String], headers: &'h HeaderMap) -> Option<&'h HeaderValue> {
     let is_own = |origin: &HeaderValue| {
         let (scheme, authority) = origin.to_str().ok()?.split_once("://")?;
         let port = if scheme.eq_ignore_ascii_case("https") { ":443" } else { ":80" };
         let host = headers.get(HOST)?.to_str().ok()?;
         Some(authority.trim_end_matches('/').trim_end_matches(port).eq_ignore_ascii_case(host.trim_end_matches(port)))
     };
-    let foreign =
-        headers.get_all(ORIGIN).iter().find(|origin| is_own(origin) != Some(true) && !is_allowed(allowed, origin));
-    foreign.map_or(Ok(()), |origin| Err(refusal(origin)))
+    headers.get_all(ORIGIN).iter().find(|origin| is_own(origin) != Some(true) && !is_listed(allowed, origin.as_bytes()))
 }
 
-/// Answers preflight requests, and lets pages of the allowed origins read responses.
+/// Answers preflight requests, and lets pages of the allowed origins read responses. With access
+/// control they must send a token: no page gets the visitor's cookie.
 pub(crate) async fn with_cors<F: Future<Output = Response>>(
     allowed: &[String],
+    has_access_control: bool,
     request: Request,
     respond: impl FnOnce(Request) -> F,
 ) -> Response {
     let headers = request.headers();
     let origin = headers.get(ORIGIN).cloned();
-    let is_preflight = request.method() == Method::OPTIONS && headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD);
+    let is_preflight = request.method() == Method::OPTIONS
+        && (has_access_control || headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD));
     let mut response = match &origin {
         Some(origin) if is_preflight && is_allowed(allowed, origin) => {
-            let requested = headers
-                .get(ACCESS_CONTROL_REQUEST_HEADERS)
-                .map(|names| [(ACCESS_CONTROL_ALLOW_HEADERS, names.clone())]);
+            let requested = headers.get(ACCESS_CONTROL_REQUEST_HEADERS);
+            let requested = if has_access_control { with_credential_headers(requested) } else { requested.cloned() };
+            let requested = requested.map(|names| [(ACCESS_CONTROL_ALLOW_HEADERS, names)]);
             let fixed = [(ACCESS_CONTROL_ALLOW_METHODS, "GET, POST, PUT, DELETE"), (ACCESS_CONTROL_MAX_AGE, "600")];
             (StatusCode::NO_CONTENT, requested, fixed, ()).into_response()
         }
+        Some(_) if is_preflight && has_access_control => StatusCode::NO_CONTENT.into_response(),
         Some(origin) if is_preflight => refusal(origin).into_response(),
         _ => respond(request).await,
     };
@@ -58,13 +65,22 @@ pub(crate) async fn with_cors<F: Future<Output = Response>>(
     }
     if let Some(origin) = origin.filter(|origin| is_allowed(allowed, origin)) {
         // With `*`, any page could otherwise use the visitor's login at a proxy.
-        if is_listed(allowed, origin.as_bytes()) {
+        if is_listed(allowed, origin.as_bytes()) && !has_access_control {
             headers.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
         }
         headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
         headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(EXPOSED_HEADERS));
     }
     response
+}
+
+/// The headers that a page needs with access control, and the others that it asks for.
+fn with_credential_headers(requested: Option<&HeaderValue>) -> Option<HeaderValue> {
+    const NEEDED: [&str; 3] = ["authorization", "content-type", "x-scope-orgid"];
+    let others = requested.and_then(|names| names.to_str().ok()).unwrap_or_default().split(',').map(str::trim);
+    let others =
+        others.filter(|name| !name.is_empty() && !NEEDED.iter().any(|needed| needed.eq_ignore_ascii_case(name)));
+    NEEDED.into_iter().chain(others).collect::<Vec<_>>().join(", ").try_into().ok()
 }
 
 fn is_allowed(allowed: &[String], origin: &HeaderValue) -> bool {

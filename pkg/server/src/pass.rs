@@ -21,6 +21,7 @@ const VALID_AGE: RangeInclusive<i64> = -60 * SECOND..=60 * SECOND;
 /// Keeps signatures of passes and of resume tokens from being valid for each other.
 const KEY_CONTEXT: &[u8] = b"tailwater passes 1";
 
+#[derive(Clone)]
 pub(crate) struct Passes {
     key: Key,
 }

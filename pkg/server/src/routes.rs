@@ -1,5 +1,7 @@
-//! All routes, and what applies to every request: its id, its span, its metrics, the check of its
-//! host, and CORS. A known path with another method is answered with 405, any other path with 404.
+//! All routes with the rights that they need, and what applies to every request: its id, its span,
+//! its metrics, the check of its host, and CORS.
+//!
+//! A known path with another method is answered with 405, any other path with 404.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -7,18 +9,22 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::extract::{MatchedPath, Request, State};
-use axum::http::Method;
+use axum::http::header::WWW_AUTHENTICATE;
+use axum::http::{HeaderValue, Method, StatusCode};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::{MethodRouter, get, post};
 use futures_util::FutureExt as _;
 use futures_util::future::Either;
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
+use tailwater_access::Right;
 use tailwater_model::LogLimiter;
 use tracing::level_filters::LevelFilter;
 use tracing::{Instrument as _, Span};
 
+use crate::access::session::{self, SESSION_PATH, TICKET_PATH};
+use crate::access::{self, Need};
 use crate::api_error::CLIENT_GONE;
 use crate::app::App;
 use crate::cluster::members_page;
@@ -28,6 +34,9 @@ use crate::request_id::{REQUEST_ID, RequestId};
 use crate::{admin, delete, host, origin, push, tail, ui};
 
 const READY_PATH: &str = "/ready";
+
+/// Response header that tells the web page to sign in.
+const ACCESS_HEADER: &str = "x-tailwater-access";
 
 static FAILED_REQUESTS: LogLimiter = LogLimiter::new(Duration::from_secs(1));
 
@@ -76,60 +85,91 @@ impl Routes {
     }
 }
 
-fn router(app: Arc<App>, receiver: &Arc<PushReceiver>) -> Router {
-    let tail = || get(tail::tail).post(tail::tail);
-    let pushes = push::http::ROUTES.into_iter().fold(Router::new(), |router, (path, format)| {
+/// A route with what it requires. There is no other way into the router.
+struct Route(&'static str, Need, MethodRouter<Arc<App>>);
+
+fn table(receiver: &Arc<PushReceiver>) -> Vec<Route> {
+    const READ: Need = Need::Right(Right::Read);
+    const TAIL: Need = Need::Socket(Right::Read);
+    const SERVER: Need = Need::Global(Right::Admin);
+    let pushes = push::http::ROUTES.map(|(path, format)| {
         let receiver = Arc::clone(receiver);
         let handler = move |request: Request| async move {
             let id = RequestId::from_headers(request.headers());
             push::http::respond(&receiver, request, format, &id).await
         };
-        router.route(path, post(handler))
+        Route(path, push::NEED, post(handler))
     });
-    pushes
-        .route("/loki/api/v1/query_range", endpoint(read::range))
-        .route("/loki/api/v1/query", endpoint(read::instant))
-        .route("/loki/api/v1/label", endpoint(read::label_names))
-        .route("/loki/api/v1/labels", endpoint(read::label_names))
-        .route("/loki/api/v1/label/{name}/values", endpoint(read::label_values))
-        .route("/loki/api/v1/series", endpoint(read::series))
-        .route("/loki/api/v1/index/stats", endpoint(read::index_stats))
-        .route("/loki/api/v1/index/shards", endpoint(read::index_shards))
-        .route("/loki/api/v1/index/volume", endpoint(read::index_volume))
-        .route("/loki/api/v1/index/volume_range", endpoint(read::index_volume_range))
-        .route("/loki/api/v1/detected_labels", endpoint(read::detected_labels))
-        .route("/loki/api/v1/detected_fields", endpoint(read::detected_fields))
-        .route("/loki/api/v1/detected_field/{name}/values", endpoint(read::field_values))
-        .route("/loki/api/v1/patterns", endpoint(read::patterns))
-        .route("/loki/api/v1/tail", tail())
-        .route("/loki/api/v1/format_query", get(admin::format_query).post(admin::format_query))
-        .route("/loki/api/v1/drilldown-limits", get(admin::drilldown_limits))
-        .route("/loki/api/v1/status/buildinfo", get(admin::buildinfo))
-        .route("/api/prom/query", endpoint(read::legacy_query))
-        .route("/api/prom/label", endpoint(read::label_names))
-        .route("/api/prom/label/{name}/values", endpoint(read::label_values))
-        .route("/api/prom/series", endpoint(read::series))
-        .route("/api/prom/tail", tail())
-        .route("/api/v1/tails", get(tail::list))
-        .route("/prometheus/api/v1/rules", get(admin::no_rules))
-        .route("/prometheus/api/v1/alerts", get(admin::no_alerts))
-        .route("/loki/api/v1/delete", get(delete::list).post(delete::add).put(delete::add).delete(delete::cancel))
-        .route("/flush", get(admin::flush).post(admin::flush))
-        .route(READY_PATH, get(admin::ready))
-        .route("/metrics", get(admin::metrics))
-        .route("/config", get(admin::config))
-        .route("/config/tenant/v1/limits", get(admin::tenant_limits))
-        .route("/services", get(admin::services))
-        .route("/ring", get(members_page::members).delete(members_page::forget))
-        .route("/memberlist", get(members_page::members))
-        .route("/log_level", get(admin::log_level).post(admin::log_level))
-        .route("/ui", get(ui::redirect))
-        .route("/ui/", get(ui::file))
-        .route("/ui/{*file}", get(ui::file))
-        .route(ui::PASS_PATH, get(ui::pass))
-        .fallback(fallback)
-        .layer(from_fn_with_state(Arc::clone(&app), observe_routed))
-        .with_state(app)
+    let tail = || get(tail::tail).post(tail::tail);
+    let delete = get(delete::list).post(delete::add).put(delete::add).delete(delete::cancel);
+    let others = [
+        Route("/loki/api/v1/query_range", READ, endpoint(read::range)),
+        Route("/loki/api/v1/query", READ, endpoint(read::instant)),
+        Route("/loki/api/v1/label", READ, endpoint(read::label_names)),
+        Route("/loki/api/v1/labels", READ, endpoint(read::label_names)),
+        Route("/loki/api/v1/label/{name}/values", READ, endpoint(read::label_values)),
+        Route("/loki/api/v1/series", READ, endpoint(read::series)),
+        Route("/loki/api/v1/index/stats", READ, endpoint(read::index_stats)),
+        Route("/loki/api/v1/index/shards", READ, endpoint(read::index_shards)),
+        Route("/loki/api/v1/index/volume", READ, endpoint(read::index_volume)),
+        Route("/loki/api/v1/index/volume_range", READ, endpoint(read::index_volume_range)),
+        Route("/loki/api/v1/detected_labels", READ, endpoint(read::detected_labels)),
+        Route("/loki/api/v1/detected_fields", READ, endpoint(read::detected_fields)),
+        Route("/loki/api/v1/detected_field/{name}/values", READ, endpoint(read::field_values)),
+        Route("/loki/api/v1/patterns", READ, endpoint(read::patterns)),
+        Route("/loki/api/v1/tail", TAIL, tail()),
+        Route("/loki/api/v1/format_query", Need::Any, get(admin::format_query).post(admin::format_query)),
+        Route("/loki/api/v1/drilldown-limits", READ, get(admin::drilldown_limits)),
+        Route("/loki/api/v1/status/buildinfo", Need::Any, get(admin::buildinfo)),
+        Route("/api/prom/query", READ, endpoint(read::legacy_query)),
+        Route("/api/prom/label", READ, endpoint(read::label_names)),
+        Route("/api/prom/label/{name}/values", READ, endpoint(read::label_values)),
+        Route("/api/prom/series", READ, endpoint(read::series)),
+        Route("/api/prom/tail", TAIL, tail()),
+        Route("/api/v1/tails", READ, get(tail::list)),
+        Route("/prometheus/api/v1/rules", Need::Any, get(admin::no_rules)),
+        Route("/prometheus/api/v1/alerts", Need::Any, get(admin::no_alerts)),
+        Route("/loki/api/v1/delete", Need::Right(Right::Admin), delete),
+        Route(TICKET_PATH, Need::Any, post(session::ticket)),
+        Route(SESSION_PATH, Need::Any, get(session::show).delete(session::sign_out)),
+        Route(SESSION_PATH, Need::Open, post(session::sign_in)),
+        Route("/flush", SERVER, get(admin::flush).post(admin::flush)),
+        Route(READY_PATH, Need::Open, get(admin::ready)),
+        Route("/metrics", Need::Global(Right::Metrics), get(admin::metrics)),
+        Route("/config", SERVER, get(admin::config)),
+        Route("/config/tenant/v1/limits", READ, get(admin::tenant_limits)),
+        Route("/services", SERVER, get(admin::services)),
+        Route("/ring", SERVER, get(members_page::members).delete(members_page::forget)),
+        Route("/memberlist", SERVER, get(members_page::members)),
+        Route("/log_level", SERVER, get(admin::log_level).post(admin::log_level)),
+        Route("/ui", Need::Open, get(ui::redirect)),
+        Route("/ui/", Need::Open, get(ui::file)),
+        Route("/ui/{*file}", Need::Open, get(ui::file)),
+        Route(ui::PASS_PATH, Need::Open, get(ui::pass)),
+    ];
+    pushes.into_iter().chain(others).collect()
+}
+
+fn router(app: Arc<App>, receiver: &Arc<PushReceiver>) -> Router {
+    let add = |router: Router<Arc<App>>, Route(path, need, handler)| match need {
+        Need::Open => router.route(path, handler),
+        // The layer applies only to the methods of the route, so that 405 comes first.
+        _ => router.route(path, handler.route_layer(from_fn_with_state((Arc::clone(&app), need), guard))),
+    };
+    let router = table(receiver).into_iter().fold(Router::new(), add);
+    router.fallback(fallback).layer(from_fn_with_state(Arc::clone(&app), observe_routed)).with_state(app)
+}
+
+/// Refuses a request, or gives it its caller.
+async fn guard(State((app, need)): State<(Arc<App>, Need)>, mut request: Request, next: Next) -> Response {
+    match access::admit(app.access.as_deref(), need, &request) {
+        Ok(caller) => {
+            request.extensions_mut().insert(caller);
+            next.run(request).await
+        }
+        Err(denial) if [SESSION_PATH, TICKET_PATH].contains(&request.uri().path()) => denial.into_json(),
+        Err(denial) => denial.into_text(),
+    }
 }
 
 /// `/` is no route, because clients other than browsers get 404 for every method.
@@ -220,9 +260,16 @@ async fn observe<F: Future<Output = Response>>(
         Err(error) => error.into_response(),
         // No other origin may read a pass.
         Ok(()) if request.uri().path() == ui::PASS_PATH => respond(request).await,
-        Ok(()) => origin::with_cors(&config.allowed_origins, request, respond).await,
+        Ok(()) => origin::with_cors(&config.allowed_origins, app.access.is_some(), request, respond).await,
     };
     measurement.status = response.status().as_u16();
+    if app.access.is_some() {
+        response.headers_mut().insert(ACCESS_HEADER, HeaderValue::from_static("on"));
+        // With `Basic`, browsers would open their own dialog over the page.
+        let challenge = (response.status() == StatusCode::UNAUTHORIZED)
+            .then(|| HeaderValue::from_static("Bearer realm=\"tailwater\""));
+        response.headers_mut().extend(challenge.map(|challenge| (WWW_AUTHENTICATE, challenge)));
+    }
     response.headers_mut().insert(REQUEST_ID.clone(), id.clone().into_header());
     response
 }
@@ -230,6 +277,35 @@ async fn observe<F: Future<Output = Response>>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The tests of the binary walk the table of the documentation.
+    #[test]
+    fn routes_need_what_the_documentation_says() {
+        let text =
+            include_str!("../../../docs/access.md").split("\n## ").find(|part| part.starts_with("Routes")).unwrap();
+        let rows = text
+            .lines()
+            .filter(|line| line.starts_with("| `"))
+            .map(|row| row.split('`').skip(1).step_by(2).collect::<Vec<_>>());
+        let mut documented: Vec<_> = rows
+            .flat_map(|cells| cells[1..].iter().map(|path| format!("{path} {}", cells[0])).collect::<Vec<_>>())
+            .collect();
+        let (config, clock) = (crate::Config::default(), Arc::new(tailwater_model::SystemClock) as _);
+        let metrics = crate::metrics::Metrics::register(&mut prometheus_client::registry::Registry::default());
+        let distributor = push::distributor::Distributor::new(&config, &clock, None);
+        let receiver = PushReceiver::new(&config, distributor, None, config.tenant_limits(), metrics).unwrap();
+        let describe = |Route(path, need, _)| match need {
+            Need::Open => format!("{path} open"),
+            Need::Any => format!("{path} any"),
+            Need::Right(right) | Need::Socket(right) => format!("{path} {}", right.name()),
+            Need::Global(right) => format!("{path} {} *", right.name()),
+        };
+        let mut routed: Vec<_> = table(&Arc::new(receiver)).into_iter().map(describe).collect();
+        routed.sort();
+        documented.sort();
+        documented.dedup();
+        assert_eq!(routed, documented);
+    }
 
     #[test]
     fn route_names_group_pushes_and_queries() {

@@ -19,6 +19,7 @@ use tailwater_querier::Querier;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::access::{Access, AccessFiles};
 use crate::app::App;
 use crate::cluster::forward::PushForwarder;
 use crate::cluster::maintenance::MaintenanceLeader;
@@ -32,9 +33,8 @@ use crate::push::{PushReceiver, grpc};
 use crate::resume_secret;
 use crate::routes::Routes;
 use crate::storage::Storage;
-use crate::tenancy::Tenancy;
 use crate::tls::Certificates;
-use crate::{Config, ConfigError, Error};
+use crate::{ClientAuth, Config, Error};
 
 /// Time for tails to deliver their remaining lines during shutdown.
 const TAIL_DRAIN_TIMEOUT: Duration = Duration::from_secs(6);
@@ -88,27 +88,22 @@ impl Server {
 
     /// Like [`Server::start`], with another way to join a cluster. For tests.
     pub(crate) async fn start_with(config: Config, join: JoinFn) -> Result<Self, Error> {
+        let (clock, mut registry): (Arc<dyn Clock>, _) = (Arc::new(SystemClock), Registry::default());
+        let access = Access::open(&config, &clock, &mut registry)?;
         let certificates = Certificates::default();
         let address = (config.server.http_listen_address.as_str(), config.server.http_listen_port);
         let listener = Listener::open(Protocol::Http, address, &config.server.http_tls, &certificates).await?;
         let (http, (pusher, otlp)) = (listener.addr, open_grpc(&config, &certificates).await?);
 
-        let tenancy = Tenancy::new(&config)
-            .map_err(|error| ConfigError { at: "no_auth_tenant".to_owned(), what: error.to_string() })?;
         let limits = config.tenant_limits();
-        let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let maintenance = MaintenanceLeader::new();
         let storage = Storage::open(&config, &limits, &clock, &maintenance).await?;
         let distributor = Distributor::new(&config, &clock, storage.ingester.clone());
-        let mut registry = Registry::default();
         let metrics = Metrics::register(&mut registry);
         storage.register_metrics(&mut registry);
-        let receiver = Arc::new(PushReceiver {
-            distributor: Arc::clone(&distributor),
-            tenancy: tenancy.clone(),
-            metrics: metrics.clone(),
-            timeout: config.server.http_server_read_timeout,
-        });
+        let receiver =
+            PushReceiver::new(&config, Arc::clone(&distributor), access.clone(), Arc::clone(&limits), metrics.clone());
+        let receiver = Arc::new(receiver?);
         let mut secret = None;
         let (cluster, nodes) = if config.is_clustered() {
             let (options, local) =
@@ -125,6 +120,10 @@ impl Server {
         };
         let resume_secret = resume_secret::load(&config, secret.as_deref(), storage.objects()).await;
         let passes = Passes::new(resume_secret.as_deref());
+        if let Some(access) = &access {
+            access.start_signing(resume_secret.as_deref(), passes.clone());
+            cluster.iter().for_each(|cluster| drop(access.audit.member.set(cluster.local.name.clone())));
+        }
         let querier =
             Querier::new(querier_config(&config, resume_secret), nodes, Arc::clone(&limits), Arc::clone(&clock));
         querier.register_metrics(&mut registry);
@@ -135,8 +134,8 @@ impl Server {
             gossip: local.map(|local| local.gossip),
             otlp_grpc: otlp.as_ref().map(|otlp| otlp.addr),
         };
-        let app =
-            App::new(config, tenancy, limits, clock, distributor, cluster, storage, querier, passes, metrics, registry);
+        warn_if_open(&config, addrs);
+        let app = App::new(config, &receiver, clock, cluster, storage, querier, passes, registry);
         let app = Arc::new(app);
         let mut listeners = vec![(listener, Routes::http(Arc::clone(&app), Arc::clone(&receiver)))];
         listeners.extend(pusher.map(|listener| (listener, grpc::pusher(&receiver).into())));
@@ -148,6 +147,12 @@ impl Server {
     #[must_use]
     pub fn certificates(&self) -> Certificates {
         self.certificates.clone()
+    }
+
+    /// The files of tokens, keys and audit records in use.
+    #[must_use]
+    pub fn access_files(&self) -> AccessFiles {
+        AccessFiles(self.app.access.clone())
     }
 
     /// The addresses on which the server listens.
@@ -175,6 +180,13 @@ impl Server {
         let recovered = Arc::clone(&app);
         app.storage.recover(async move { recovered.activate().await });
         let watching = tokio::spawn(async move { certificates.watch().await });
+        let following =
+            app.access.clone().map(|access| {
+                let app = Arc::clone(&app);
+                tokio::spawn(access.watch_files(move |digest| {
+                    app.cluster.iter().for_each(|cluster| cluster.set_tokens(digest.clone()))
+                }))
+            });
         let saving = tokio::spawn(Arc::clone(&app.bookmarks).save_continuously());
         // Turns true when connections must finish. Every connection has a receiver, so `closed()`
         // resolves when the last one has ended.
@@ -204,6 +216,7 @@ impl Server {
             (deadline, flush)
         };
         watching.abort();
+        following.iter().for_each(tokio::task::JoinHandle::abort);
         saving.abort();
         app.bookmarks.save().await;
         finish.send_replace(true);
@@ -220,6 +233,16 @@ impl Server {
         if let Some(cluster) = &app.cluster {
             cluster.leave().await;
         }
+    }
+}
+
+/// Warns if other machines can reach the HTTP port, and nothing asks who they are.
+fn warn_if_open(config: &Config, Addrs { http, .. }: Addrs) {
+    let needs_certificate = config.server.http_tls.client_auth_type == ClientAuth::RequireAndVerifyClientCert;
+    if !config.auth.is_on() && !needs_certificate && !http.ip().to_canonical().is_loopback() {
+        tracing::warn!(
+            "anybody who reaches {http} can read and write everything; set auth.tokens_file, or put a proxy in front"
+        );
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus_client::registry::Registry;
-use tailwater_ingester::{FlushDeletes, FlusherConfig, Ingester, ReplicaConfig, ReplicaStore, Replication};
+use tailwater_ingester::{FlushDeletes, FlusherConfig, Ingester, Redaction, ReplicaConfig, ReplicaStore, Replication};
 use tailwater_model::{Clock, TenantLimits};
 use tailwater_querier::{LogSet, StaticLogSet};
 use tailwater_store::block_reader::BlockReader;
@@ -334,12 +334,15 @@ fn log_config(config: &Config) -> tailwater_ingester::Config {
     let wal = config.ingester.wal.enabled.then(|| wal(config));
     // Without replication there is no replica from which missing records could be recovered.
     let replicas = (config.common.replication_factor > 1).then(|| ReplicaStore::folder(&config.data_dir));
+    let hidden: Vec<_> = config.auth.roles.values().flat_map(|role| role.redact.clone()).collect();
+    let of_readers = config.redaction_patterns.redactor(&hidden).ok().flatten().filter(|_| config.auth.is_on());
     tailwater_ingester::Config {
         log_memory_bytes,
         wal,
         replication,
         replicas,
         tenant_metrics: config.server.per_tenant_metrics,
+        redaction: Redaction { patterns: config.redaction_patterns.clone(), of_readers },
     }
 }
 

@@ -43,6 +43,13 @@ impl From<TlsStream<TcpStream>> for Stream {
 }
 
 impl Stream {
+    pub(crate) fn peer_addr(&self) -> Option<std::net::SocketAddr> {
+        match self {
+            Self::Plain(tcp) => tcp.peer_addr().ok(),
+            Self::Tls(tls) => tls.get_ref().0.peer_addr().ok(),
+        }
+    }
+
     /// Converts to a non-blocking stream.
     pub(crate) fn into_raw(self) -> RawStream {
         match self {

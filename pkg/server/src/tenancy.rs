@@ -1,9 +1,11 @@
 //! The tenants of a request.
 
-use axum::http::{HeaderMap, HeaderName};
+use axum::http::{HeaderMap, HeaderName, StatusCode};
+use tailwater_access::Tenants;
 use tailwater_model::{TenantError, TenantId, TenantIds};
 
 use crate::Config;
+use crate::access::{Authenticated, Caller};
 use crate::api_error::ApiError;
 
 pub(crate) const TENANT_HEADER: HeaderName = HeaderName::from_static("x-scope-orgid");
@@ -15,6 +17,7 @@ pub(crate) struct Tenancy {
     auth_enabled: Option<bool>,
     default_tenant: TenantId,
     multi_tenant_queries: bool,
+    has_access_control: bool,
 }
 
 impl Tenancy {
@@ -23,34 +26,61 @@ impl Tenancy {
             auth_enabled: config.auth_enabled,
             default_tenant: TenantId::parse(&config.no_auth_tenant)?,
             multi_tenant_queries: config.querier.multi_tenant_queries_enabled,
+            has_access_control: config.auth.is_on(),
         })
     }
 
-    /// The tenants that the header claims, not validated yet.
+    /// The tenants that the header claims. With access control they are the caller's; otherwise
+    /// they are not validated yet.
     ///
     /// # Errors
-    /// 401 if the header is required but missing. Must be checked before any other error.
-    pub(crate) fn claim(&self, headers: &HeaderMap) -> Result<Claim, ApiError> {
+    /// 401 if the header is required but missing, 403 if the caller lacks a tenant. Must be checked
+    /// before any other error.
+    pub(crate) fn claim(&self, caller: &Caller, headers: &HeaderMap) -> Result<Claim, ApiError> {
+        self.claim_with_parameter(caller, headers, "")
+    }
+
+    /// Like [`Tenancy::claim`], with the parameter `tenant` of a tail, which exists because
+    /// browsers cannot set headers of a WebSocket. It never replaces a header. Without access
+    /// control it does not replace a required one either, which a proxy may control.
+    pub(crate) fn claim_with_parameter(
+        &self,
+        caller: &Caller,
+        headers: &HeaderMap,
+        parameter: &str,
+    ) -> Result<Claim, ApiError> {
         let value = headers.get(TENANT_HEADER).filter(|value| !value.is_empty());
-        match (self.auth_enabled, value) {
-            (Some(false), _) | (None, None) => Ok(Claim::Default(self.default_tenant.clone())),
-            (Some(true), None) => Err(ApiError::no_tenant()),
-            (_, Some(value)) => Ok(Claim::Header(String::from_utf8_lossy(value.as_bytes()).into_owned())),
-        }
+        let claim = match (self.auth_enabled, value, caller.credential()) {
+            (Some(false), ..) => Claim::Default(self.default_tenant.clone()),
+            (_, Some(value), _) => Claim::Header(String::from_utf8_lossy(value.as_bytes()).into_owned()),
+            (None, ..) | (.., Some(_)) if !parameter.is_empty() => Claim::Header(parameter.to_owned()),
+            (.., Some(caller)) => Claim::Default(implied_tenant(caller).ok_or_else(ApiError::no_tenant)?.clone()),
+            (None, None, None) => Claim::Default(self.default_tenant.clone()),
+            (Some(true), None, None) => return Err(ApiError::no_tenant()),
+        };
+        Self::check(caller, claim)
     }
 
-    /// Applies the parameter `tenant` of a tail, which exists because browsers cannot set headers
-    /// of a WebSocket. It never replaces a header or a required one, which a proxy may control.
-    pub(crate) fn with_parameter(&self, claim: Claim, tenant: &str) -> Claim {
-        match claim {
-            Claim::Default(_) if self.auth_enabled.is_none() && !tenant.is_empty() => Claim::Header(tenant.to_owned()),
-            claim => claim,
+    /// Checks that the caller has all tenants of a claim.
+    ///
+    /// # Errors
+    /// 403, whether or not the tenant exists; 400 if an ID is invalid.
+    fn check(caller: &Caller, claim: Claim) -> Result<Claim, ApiError> {
+        let Some(granted) = caller.credential().map(|caller| &caller.identity.tenants) else { return Ok(claim) };
+        let check = |tenants: &[TenantId]| match tenants.iter().find(|tenant| !granted.contains(tenant)) {
+            Some(other) => Err(ApiError::new(StatusCode::FORBIDDEN, format!("the token is not for tenant '{other}'"))),
+            None => Ok(()),
+        };
+        match &claim {
+            Claim::Default(tenant) => check(std::slice::from_ref(tenant)),
+            Claim::Header(text) => check(TenantIds::parse(text).map_err(ApiError::bad_request)?.as_slice()),
         }
+        .map(|()| claim)
     }
 
-    /// The tenant of requests without a header, if the header is honoured but not required.
+    /// The tenant of requests without a header, if anybody may name any tenant or none.
     pub(crate) fn optional_default(&self) -> Option<&TenantId> {
-        self.auth_enabled.is_none().then_some(&self.default_tenant)
+        (self.auth_enabled.is_none() && !self.has_access_control).then_some(&self.default_tenant)
     }
 
     /// The tenant of a push.
@@ -89,11 +119,21 @@ impl Tenancy {
     }
 }
 
+/// The tenant of a request without a header: the user of basic authentication if the credential has
+/// that tenant, else its only one.
+fn implied_tenant(caller: &Authenticated) -> Option<&TenantId> {
+    let tenants = &caller.identity.tenants;
+    caller.user.as_ref().filter(|user| tenants.contains(user)).or(match tenants {
+        Tenants::Listed(listed) if listed.len() == 1 => listed.first(),
+        _ => None,
+    })
+}
+
 /// The claim of a request to belong to a tenant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Claim {
-    /// No tenant is named, or authentication is off. The request belongs to
-    /// [`Config::no_auth_tenant`].
+    /// No tenant is named, or the header is ignored. The request belongs to the tenant that its
+    /// credential implies, or to [`Config::no_auth_tenant`].
     Default(TenantId),
     /// The value of the tenant header, or of the parameter that stands for it.
     Header(String),
@@ -108,6 +148,7 @@ impl Tenancy {
     pub(crate) fn tenant_for_log<'a>(&'a self, headers: &'a HeaderMap) -> Option<&'a str> {
         let header = headers.get(TENANT_HEADER).filter(|header| !header.is_empty());
         match (self.auth_enabled, header) {
+            (None, None) if self.has_access_control => None,
             (Some(false), _) | (None, None) => Some(self.default_tenant.as_str()),
             (Some(true), None) => None,
             (_, Some(header)) => {
@@ -133,7 +174,7 @@ mod tests {
 
     fn push(auth: Option<bool>, tenant: Option<&'static [u8]>) -> Result<String, (StatusCode, String)> {
         let tenancy = Tenancy::new(&Config { auth_enabled: auth, ..Config::default() }).unwrap();
-        let tenant = tenancy.claim(&headers(tenant)).and_then(Tenancy::single);
+        let tenant = tenancy.claim(&Caller::WITHOUT_ACCESS_CONTROL, &headers(tenant)).and_then(Tenancy::single);
         tenant.map(|t| t.to_string()).map_err(|f| (f.status, f.text))
     }
 
@@ -158,7 +199,7 @@ mod tests {
         let mut config = Config::default();
         let query_tenants = |config: &Config, text: &'static [u8]| {
             let tenancy = Tenancy::new(config).unwrap();
-            let claim = tenancy.claim(&headers(Some(text)))?;
+            let claim = tenancy.claim(&Caller::WITHOUT_ACCESS_CONTROL, &headers(Some(text)))?;
             tenancy.query_tenants(claim)
         };
         let refused = query_tenants(&config, b"a|b").unwrap_err();
@@ -166,7 +207,9 @@ mod tests {
         assert_eq!(query_tenants(&config, b"a|a").unwrap().as_slice().len(), 1);
         let tail_tenants = |config: &Config| {
             let tenancy = Tenancy::new(config).unwrap();
-            tenancy.claim(&headers(Some(b"b|a"))).and_then(|claim| tenancy.tail_tenants(claim))
+            tenancy
+                .claim(&Caller::WITHOUT_ACCESS_CONTROL, &headers(Some(b"b|a")))
+                .and_then(|claim| tenancy.tail_tenants(claim))
         };
         let refused = tail_tenants(&config).unwrap_err();
         assert_eq!((refused.status.as_u16(), refused.text.as_str()), (400, "multiple org IDs present"));

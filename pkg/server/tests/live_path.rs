@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use tailwater_access::Views;
 use tailwater_ingester::{Config as IngesterConfig, Ingester};
 use tailwater_logql::LogQuery;
 use tailwater_model::{Limits, SystemClock, TenantId, TenantIds, TenantLimits, Timestamp};
@@ -118,7 +119,8 @@ async fn tails_get_every_line_once_in_order() {
         let expr = tailwater_logql::parse_log(query).unwrap();
         let tenants = TenantIds::parse(NAMED[n as usize / 2 % 3]).unwrap();
         let request = TailRequest {
-            tenants: tenants.clone(),
+            views: Views::unrestricted(tenants.clone()),
+            owner: None,
             query: Arc::new(LogQuery::compile(&expr).unwrap()),
             expr,
             limit: 1_000_000,

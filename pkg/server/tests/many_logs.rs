@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use proptest::prelude::*;
+use tailwater_access::Views;
 use tailwater_ingester::{Config as IngesterConfig, FlusherConfig, Ingester, SyncPolicy, WalConfig};
 use tailwater_logql::ast::Expr;
 use tailwater_logql::metric::{Evaluated, Steps};
@@ -124,7 +125,7 @@ impl TestCluster {
     /// The numbers of the lines that a query returns, in its order.
     async fn found(&self, query: &str, direction: Direction, limit: usize) -> Vec<u64> {
         let request = LogsRequest {
-            tenants: TenantIds::from(tenant()),
+            views: Views::unrestricted(TenantIds::from(tenant())),
             expr: tailwater_logql::parse_log(query).unwrap(),
             start: Timestamp(NOW - DAY),
             end: Timestamp(NOW + DAY),
@@ -144,10 +145,14 @@ impl TestCluster {
         let Ok(Expr::Metric(expr)) = tailwater_logql::parse(text) else { panic!() };
         let tenants = TenantIds::from(tenant());
         let steps = Steps { start: Timestamp(NOW + DAY), step: 1, count: 1 };
-        let request = MetricRequest { tenants: tenants.clone(), expr, steps, max_series: 0 };
+        let request = MetricRequest { views: Views::unrestricted(tenants.clone()), expr, steps, max_series: 0 };
         let Evaluated::Series(series) = self.querier.evaluate(&request).await.unwrap().value else { panic!() };
         let (start, end) = (Timestamp(NOW - DAY), Timestamp(NOW + DAY));
-        let stats = self.querier.stats(&MetaRequest { tenants, selectors: Vec::new(), start, end }).await.unwrap();
+        let stats = self
+            .querier
+            .stats(&MetaRequest { views: Views::unrestricted(tenants), selectors: Vec::new(), start, end })
+            .await
+            .unwrap();
         (series.first().and_then(|s| s.get(0)).unwrap_or(0.0) as u64, stats.value.entries)
     }
 }

@@ -8,6 +8,7 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tailwater_access::Views;
 use tailwater_ingester::{Config as IngesterConfig, Ingester};
 use tailwater_logql::ast::{Expr, MetricExpr};
 use tailwater_logql::metric::{Evaluated, Steps};
@@ -77,7 +78,8 @@ fn samples(frame: &[u8]) -> (i64, BTreeMap<String, String>) {
 
 async fn asked(querier: &Querier, query: &str, time: i64) -> BTreeMap<String, String> {
     let steps = Steps::instant(Timestamp(time * 1_000_000_000));
-    let request = MetricRequest { tenants: tenant().into(), expr: metric(query), steps, max_series: 0 };
+    let request =
+        MetricRequest { views: Views::unrestricted(tenant().into()), expr: metric(query), steps, max_series: 0 };
     let Evaluated::Series(series) = querier.evaluate(&request).await.unwrap().value else { panic!("a number") };
     let labels = |s: &tailwater_logql::metric::Series| {
         serde_json::to_string(&s.labels.iter().collect::<BTreeMap<_, _>>()).unwrap()
@@ -115,7 +117,8 @@ async fn metric_tail_frames_match_the_query_result() {
     for query in QUERIES {
         for (history, pause) in [(0, 0), (0, 0), (3, 0), (0, 1300)] {
             let request = MetricTailRequest {
-                tenants: tenant().into(),
+                views: Views::unrestricted(tenant().into()),
+                owner: None,
                 expr: metric(query),
                 step: Duration::from_secs(1),
                 start: Timestamp::now().saturating_sub(Duration::from_secs(history)),

@@ -11,6 +11,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use tailwater_access::View;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::Expr;
 use tailwater_logql::metric::{SampleQuery, Steps, leaves};
@@ -219,7 +220,7 @@ fn main() {
         (r#"{namespace="shop"} |= "no such text anywhere""#, 100),
     ] {
         let request = SelectRequest {
-            tenant: tenant.clone(),
+            view: View::unrestricted(tenant.clone()),
             scope: ReadScope::All,
             query: Arc::new(LogQuery::parse(text).expect("a query")),
             detect_level: true,
@@ -247,7 +248,7 @@ fn main() {
         let minute = 60_000_000_000;
         let steps = Steps { start: Timestamp(START + minute), step: minute, count: ((end - START) / minute) as u32 };
         let request = SamplesRequest {
-            tenant: tenant.clone(),
+            view: View::unrestricted(tenant.clone()),
             scope: ReadScope::All,
             grid: query.grid(steps),
             query,
@@ -264,7 +265,7 @@ fn main() {
         });
     }
     let all = SeriesRequest {
-        tenant: tenant.clone(),
+        view: View::unrestricted(tenant.clone()),
         scope: ReadScope::All,
         matchers: vec![],
         start: Timestamp(START),

@@ -30,6 +30,8 @@ pub struct Entries {
     positions: EntryPositions,
     /// See [`Entries::into_earlier_log`].
     is_of_earlier_log: bool,
+    /// For redacted entries a hash of what was stored, 0 for others. Empty if none is redacted.
+    originals: Box<[u64]>,
     /// Body, entries and metadata. Its `streams` are empty, because `runs` replace them.
     push: Push,
 }
@@ -111,6 +113,7 @@ impl Entries {
             runs: runs.into_boxed_slice(),
             positions,
             is_of_earlier_log: false,
+            originals: Box::default(),
             push,
         }
     }
@@ -129,10 +132,16 @@ impl Entries {
     }
 
     /// Returns a number that is equal for the entries of one push, and differs for other pushes to
-    /// any log.
+    /// any log. Entries that only redaction makes equal get different numbers, so they count once.
     pub(crate) fn batch_key(&self, number: u32) -> u64 {
         let EntryPosition { seq, accepted_at, .. } = self.position_in_own_log(number);
         xxhash_rust::xxh3::xxh3_64([seq.get().to_le_bytes(), accepted_at.nanos().to_le_bytes()].as_flattened())
+            ^ self.originals.get(number as usize).unwrap_or(&0)
+    }
+
+    /// Returns true if a view has changed an entry or its stream.
+    pub(crate) fn is_redacted(&self) -> bool {
+        !self.originals.is_empty()
     }
 
     /// Returns true if the entries are those of one push.
@@ -191,8 +200,22 @@ impl Entries {
         let (body, metadata) = (self.push.body.clone(), self.push.metadata.clone());
         let push = Push { body, streams: Vec::new(), entries, metadata };
         let positions = EntryPositions::PositionRuns(position_runs.into_boxed_slice());
-        (!runs.is_empty())
-            .then(|| Self { is_of_earlier_log: self.is_of_earlier_log, ..Self::new(runs, push, positions) })
+        let originals = self.originals.iter().zip(keep).filter(|(_, keep)| **keep).map(|(hash, _)| *hash).collect();
+        (!runs.is_empty()).then(|| Self {
+            is_of_earlier_log: self.is_of_earlier_log,
+            originals,
+            ..Self::new(runs, push, positions)
+        })
+    }
+
+    /// Replaces lines and metadata. `push` and `originals` have one item per entry.
+    pub(crate) fn replace_text(&mut self, push: Push, originals: Vec<u64>) {
+        self.push = push;
+        self.originals = if originals.iter().any(|hash| *hash != 0) { originals.into() } else { Box::default() };
+        for run in &mut self.runs {
+            let entries = self.push.entries.iter().skip(run.first as usize).take(run.len as usize);
+            run.bytes = entries.map(|entry| u64::from(entry.line_len)).sum();
+        }
     }
 
     /// Returns the size in memory in bytes, without allocator overhead.

@@ -176,7 +176,7 @@ pub async fn lines(
     mut f: impl FnMut(BlockLine<'_>) -> ControlFlow<()>,
 ) -> Result<(), Error> {
     let (footer, _) = footer(objects, path).await?;
-    let mut evaluator = Evaluator::new(Arc::clone(query), false);
+    let mut evaluator = Evaluator::without_view(Arc::clone(query), false);
     let mut at = 0;
     while at < footer.pages.len() {
         let (end, pages) = fetch_pages(objects, path, &footer, at).await?;
@@ -202,7 +202,7 @@ fn visit_lines(
 ) -> ControlFlow<()> {
     for run in &entries.runs {
         for entry in entries.entries(run) {
-            let Some(hit) = evaluator.run(&run.stream.labels, entries, entry) else { continue };
+            let Some(hit) = evaluator.run(run, entries, entry) else { continue };
             f(BlockLine { timestamp: Timestamp(entry.timestamp), text: hit.line, labels: hit.labels })?;
         }
     }

@@ -3,12 +3,14 @@
 import { Api } from './common/api.js';
 import { MINUTE } from './common/time.js';
 import { Overview } from './overview/overview.js';
+import { access, accessEvents } from './page/access.js';
 import { Alerts } from './page/alerts.js';
 import { closeDialog } from './page/dialog.js';
 import { closest, fill, h } from './page/dom.js';
+import { dateTime } from './page/format.js';
 import { resolveIdLink } from './page/line-view.js';
-import { parseRoute, routeEvents, visit } from './page/route.js';
-import { loadSettings } from './page/settings.js';
+import { currentRoute, go, parseRoute, routeEvents, visit } from './page/route.js';
+import { changeSettings, loadSettings } from './page/settings.js';
 import { WorkerClient } from './page/worker-client.js';
 import { Viewer } from './viewer/viewer.js';
 
@@ -20,22 +22,62 @@ import { Viewer } from './viewer/viewer.js';
  * @typedef {{ route: Route, problem: string, api: Api, worker: WorkerClient, alerts: Alerts, signal: AbortSignal }} Screen
  */
 
-const worker = new WorkerClient(new URL('worker.js', import.meta.url), () => {
+const worker = new WorkerClient(new URL('worker.js', import.meta.url), onLoadError);
+const alerts = new Alerts(worker);
+let lifetime = new AbortController();
+/** @type {Promise<void> | undefined} */
+let accessLoaded;
+
+function onLoadError() {
   lifetime.abort();
   fill(document.body, h('p', 'empty', 'A part of the page could not be loaded. It tries again in a minute.'));
   setTimeout(() => location.reload(), MINUTE);
-});
-const alerts = new Alerts(worker);
-let lifetime = new AbortController();
+}
+
+async function loadAccess() {
+  const { Access } = await import('./access.js');
+  access.control = new Access({
+    button: access.button,
+    banner: access.banner,
+    tenant: () => currentRoute().tenant,
+    setTenant: (tenant) => go({ tenant, line: access.control?.isGated ? currentRoute().line : undefined }),
+    writeTime: (ms) => dateTime(ms).slice(0, 16),
+    show,
+    resume: () => accessEvents.dispatchEvent(new Event('resume')),
+    endAlert: () => alerts.end(),
+    forget() {
+      alerts.end();
+      changeSettings({ columns: [] });
+    },
+  });
+}
+
+/**
+ * Finds out who is signed in. Only a denied request waits for that, so that the screen that
+ * explains it comes before its error.
+ * @param {boolean} isDenied
+ */
+function onAccess(isDenied) {
+  accessLoaded ??= loadAccess().catch(onLoadError);
+  const checked = accessLoaded.then(() => (isDenied ? access.control?.check() : access.control?.identify()));
+  return isDenied && checked;
+}
 
 function show() {
   closeDialog();
   lifetime.abort();
   lifetime = new AbortController();
   worker.close();
+  const gate = access.control?.gate();
+  if (gate) {
+    alerts.setTitle(gate.querySelector('h1')?.textContent ?? '');
+    fill(document.body, gate);
+    /** @type {HTMLElement | null} */ (gate.querySelector('[autofocus]'))?.focus();
+    return;
+  }
   const { route, problem } = parseRoute(location.search);
   // Without the user and password of the address, which `fetch` refuses.
-  const api = new Api(location.origin + location.pathname, route.tenant);
+  const api = new Api(location.origin + location.pathname, route.tenant, onAccess);
   lifetime.signal.addEventListener('abort', () => api.close());
   const screen = new (route.terms ? Viewer : Overview)({
     route,

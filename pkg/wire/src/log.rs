@@ -9,6 +9,8 @@
 //!   consumer is late; it never loses lines.
 //! * [`LogReader::read`] of a range yields the same lines as `follow` did between the same
 //!   positions, or the same gap, whenever it runs.
+//! * A reader answers as if it had only what the request's [`View`] shows. Only positions and
+//!   [`Gap::lines`] tell of other lines.
 //! * The identity of a line is (log, seq, index): its batch and its index in the batch. It never
 //!   changes.
 
@@ -19,11 +21,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_core::Stream;
+use tailwater_access::View;
 use tailwater_logql::LogQuery;
 use tailwater_logql::matchers::Matchers;
 use tailwater_logql::metric::{Column, Grid, SampleQuery};
 use tailwater_logql::patterns::Pattern;
-use tailwater_model::{LabelSet, Labels, LogId, Seq, SeqRange, TenantId, Timestamp};
+use tailwater_model::{LabelSet, Labels, LogId, Seq, SeqRange, Timestamp};
 
 /// Response of a [`LogReader`] that is on its way.
 pub type LogFuture<T> = Pin<Box<dyn Future<Output = Result<T, LogError>> + Send>>;
@@ -33,6 +36,10 @@ pub type FollowStream = Pin<Box<dyn Stream<Item = FollowEvent> + Send>>;
 
 /// Maximum silence of a [`FollowStream`].
 pub const HEARTBEAT: Duration = Duration::from_millis(250);
+
+/// End of the reason of [`LogError::Unavailable`] if a member does not know restricted views. It
+/// still answers other requests.
+pub const TOO_OLD_FOR_VIEWS: &str = "is too old for restricted roles";
 
 /// Read access to one arrival log, in this process or on another node.
 pub trait LogReader: Send + Sync + 'static {
@@ -188,8 +195,8 @@ pub trait BlockStore: Send + Sync + 'static {
 /// Request of [`LogReader::follow`].
 #[derive(Clone)]
 pub struct FollowRequest {
-    /// Tenant whose lines are followed.
-    pub tenant: TenantId,
+    /// Tenant whose lines are followed, and what is visible of them.
+    pub view: View,
     /// Filter and pipeline. Equal canonical queries of a tenant share one evaluation.
     pub query: Arc<LogQuery>,
     /// Adds `detected_level` to entries without a level.
@@ -274,8 +281,8 @@ impl MatchedBatch {
 /// Request of [`LogReader::read`].
 #[derive(Clone)]
 pub struct ReadRequest {
-    /// Tenant whose lines are read.
-    pub tenant: TenantId,
+    /// Tenant whose lines are read, and what is visible of them.
+    pub view: View,
     /// Filter and pipeline.
     pub query: Arc<LogQuery>,
     /// Adds `detected_level` to entries without a level.
@@ -300,8 +307,8 @@ pub struct ReadChunk {
 /// Request of [`LogReader::select`].
 #[derive(Clone)]
 pub struct SelectRequest {
-    /// Tenant whose lines are selected.
-    pub tenant: TenantId,
+    /// Tenant whose lines are selected, and what is visible of them.
+    pub view: View,
     /// Places to read.
     pub scope: ReadScope,
     /// Filter and pipeline.
@@ -345,8 +352,8 @@ pub struct SelectedLines {
 /// Request of [`LogReader::samples`].
 #[derive(Clone)]
 pub struct SamplesRequest {
-    /// Tenant whose lines are aggregated.
-    pub tenant: TenantId,
+    /// Tenant whose lines are aggregated, and what is visible of them.
+    pub view: View,
     /// Places to read.
     pub scope: ReadScope,
     /// Filter, pipeline and range aggregation.
@@ -480,8 +487,8 @@ impl std::ops::AddAssign for BlockScanStats {
 /// Request of [`LogReader::labels`].
 #[derive(Clone)]
 pub struct LabelsRequest {
-    /// Tenant whose streams are read.
-    pub tenant: TenantId,
+    /// Tenant whose streams are read, and what is visible of them.
+    pub view: View,
     /// Places to read.
     pub scope: ReadScope,
     /// Selector; `None` selects every stream.
@@ -497,8 +504,8 @@ pub struct LabelsRequest {
 /// Request of [`LogReader::series`] and [`LogReader::stats`].
 #[derive(Clone)]
 pub struct SeriesRequest {
-    /// Tenant whose streams are read.
-    pub tenant: TenantId,
+    /// Tenant whose streams are read, and what is visible of them.
+    pub view: View,
     /// Places to read.
     pub scope: ReadScope,
     /// Selectors of which a stream must match one; without any, every stream matches.

@@ -47,7 +47,7 @@ read, by this machine's clock. It includes waiting behind a slow push. The exit 
 was any problem; those of the server of --compare are only reported.
 
 The default limits of a server are too low for most benchmarks: 4 MB/s per tenant, 3 MB/s per
-stream, 10 tails. To raise them, in its configuration:
+stream, 100 tails (Loki: 10). To raise them, in its configuration:
   limits_config:
     ingestion_rate_mb: 10000
     ingestion_burst_size_mb: 10000

@@ -71,10 +71,10 @@ impl LogReader for FlushedLog {
 
     fn follow(&self, request: FollowRequest) -> FollowStream {
         let (blocks, head) = (Arc::clone(&self.blocks), self.head);
-        let FollowRequest { tenant, query, detect_level, after } = request;
+        let FollowRequest { view, query, detect_level, after } = request;
         Box::pin(unfold((after, false), move |(after, is_idle)| {
-            let (tenant, query, range) = (tenant.clone(), Arc::clone(&query), SeqRange::new(after, head.max(after)));
-            let request = ReadRequest { tenant, query, detect_level, range, max_bytes: FOLLOW_CHUNK_BYTES };
+            let (view, query, range) = (view.clone(), Arc::clone(&query), SeqRange::new(after, head.max(after)));
+            let request = ReadRequest { view, query, detect_level, range, max_bytes: FOLLOW_CHUNK_BYTES };
             let chunk = (!range.is_empty()).then(|| blocks.read(request));
             async move {
                 let Some(chunk) = chunk else {

@@ -1,4 +1,4 @@
-// Generated from proto/ 6b52eb04bc96202f by proto/generate.
+// Generated from proto/ 416edc29d02ba78b by proto/generate.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateRequest {
     #[prost(bytes = "bytes", tag = "1")]
@@ -22,6 +22,13 @@ pub struct LogState {
     pub in_store: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestrictedView {
+    #[prost(string, tag = "1")]
+    pub tenant: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub restriction: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FollowRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub log: ::prost::bytes::Bytes,
@@ -33,6 +40,8 @@ pub struct FollowRequest {
     pub detect_level: bool,
     #[prost(uint64, tag = "5")]
     pub after: u64,
+    #[prost(message, optional, tag = "6")]
+    pub view: ::core::option::Option<RestrictedView>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FollowEvent {
@@ -104,6 +113,8 @@ pub struct ReadRequest {
     pub through: u64,
     #[prost(uint64, tag = "7")]
     pub max_bytes: u64,
+    #[prost(message, optional, tag = "8")]
+    pub view: ::core::option::Option<RestrictedView>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SelectRequest {
@@ -127,6 +138,8 @@ pub struct SelectRequest {
     pub backward: bool,
     #[prost(uint64, tag = "10")]
     pub limit: u64,
+    #[prost(message, optional, tag = "11")]
+    pub view: ::core::option::Option<RestrictedView>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Grid {
@@ -165,6 +178,8 @@ pub struct SamplesRequest {
     pub settled: ::core::option::Option<i64>,
     #[prost(uint64, tag = "11")]
     pub max_bytes: u64,
+    #[prost(message, optional, tag = "12")]
+    pub view: ::core::option::Option<RestrictedView>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LabelsRequest {
@@ -182,6 +197,8 @@ pub struct LabelsRequest {
     pub end: i64,
     #[prost(string, optional, tag = "7")]
     pub name: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "8")]
+    pub view: ::core::option::Option<RestrictedView>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SeriesRequest {
@@ -197,6 +214,8 @@ pub struct SeriesRequest {
     pub start: i64,
     #[prost(sfixed64, tag = "6")]
     pub end: i64,
+    #[prost(message, optional, tag = "7")]
+    pub view: ::core::option::Option<RestrictedView>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeRequest {

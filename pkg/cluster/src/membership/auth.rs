@@ -29,6 +29,10 @@ impl Secret {
     pub fn new(secret: impl Into<Vec<u8>>) -> Option<Self> {
         Some(secret.into()).filter(|secret| secret.len() >= Self::MIN_BYTES).map(Self)
     }
+
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
 }
 
 impl std::fmt::Debug for Secret {

@@ -25,6 +25,7 @@ pub(super) const MAX_LOGS: usize = 1024;
 pub(super) const STATE: &str = "state";
 pub(super) const LOGS: &str = "logs";
 pub(super) const FLUSHED: &str = "flushed";
+pub(super) const TOKENS: &str = "tokens";
 const PROTOCOL: &str = "protocol";
 
 /// Returns the keys and values of a member in the order in which they must be written.
@@ -81,6 +82,7 @@ pub(super) fn parse<'a>(
         gossip,
         logs: logs.split(',').filter(|log| !log.is_empty()).map(|log| log.parse().ok()).collect::<Option<_>>()?,
         flushed: value(FLUSHED).and_then(|head| head.parse().ok()).map(Seq::new),
+        tokens: value(TOKENS).map(str::to_owned),
         alive: false,
     })
 }

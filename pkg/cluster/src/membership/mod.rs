@@ -180,6 +180,7 @@ impl Membership {
             gossip: advertised,
             logs: Vec::new(),
             flushed: None,
+            tokens: None,
             alive: true,
         };
         let (published, members) = watch::channel(Arc::new(Members { members: vec![me.clone()] }));
@@ -237,6 +238,11 @@ impl Membership {
     /// Announces that the log of this node is closed, and that all of it is in blocks.
     pub fn set_flushed(&self, head: Seq) {
         self.me.send_modify(|me| me.flushed = Some(head));
+    }
+
+    /// Announces the digest of this node's tokens file.
+    pub fn set_tokens(&self, digest: String) {
+        self.me.send_modify(|me| me.tokens = Some(digest));
     }
 
     /// Returns the address on which gossip listens.
@@ -439,6 +445,9 @@ impl GossipTask {
             gossip.self_node_state().set(keys::STATE, me.state);
             if let Some(head) = me.flushed {
                 gossip.self_node_state().set(keys::FLUSHED, head.get());
+            }
+            if let Some(digest) = &me.tokens {
+                gossip.self_node_state().set(keys::TOKENS, digest);
             }
             let own_id = gossip.self_chitchat_id();
             let live: HashSet<_> = gossip.live_nodes().collect();

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use prost::Message as _;
-use tailwater_model::{LogId, Seq};
-use tailwater_wire::log::LogError;
+use tailwater_model::{LogId, Seq, TenantError};
+use tailwater_wire::log::{LogError, TOO_OLD_FOR_VIEWS};
 use tonic::{Code, Status};
 
 use super::proto;
@@ -46,8 +46,17 @@ pub(super) fn from_status(status: &Status, log: LogId, peer: &str) -> LogError {
             log: decode_log_id(&of).unwrap_or(log),
             reason: format!("{peer}: {}", status.message()),
         },
-        None => LogError::Unavailable { log, reason: format!("{peer}: {}", status_reason(status)) },
+        None => LogError::Unavailable { log, reason: call_failure(status, peer) },
     }
+}
+
+/// Describes a call that `peer` has not answered.
+pub(super) fn call_failure(status: &Status, peer: &str) -> String {
+    // Only requests with a restricted view have an empty tenant.
+    if status.code() == Code::InvalidArgument && status.message() == TenantError::Missing.to_string() {
+        return format!("{} {TOO_OLD_FOR_VIEWS}", peer.rsplit_once(" at ").map_or(peer, |(name, _)| name));
+    }
+    format!("{peer}: {}", status_reason(status))
 }
 
 /// Returns the message of a status with its causes.

@@ -3,6 +3,7 @@
 //! Invariant: the `method` label has a fixed set of values, whatever path a peer requests.
 
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -89,6 +90,7 @@ fn method(path: &str) -> MethodLabels {
 pub(super) struct CountedRoutes {
     pub(super) routes: Routes,
     pub(super) metrics: ServeMetrics,
+    pub(super) peer: Option<SocketAddr>,
 }
 
 impl Service<http::Request<Incoming>> for CountedRoutes {
@@ -100,7 +102,13 @@ impl Service<http::Request<Incoming>> for CountedRoutes {
         Service::<http::Request<Incoming>>::poll_ready(&mut self.routes, cx)
     }
 
-    fn call(&mut self, request: http::Request<Incoming>) -> Self::Future {
+    fn call(&mut self, mut request: http::Request<Incoming>) -> Self::Future {
+        // Interceptors see extensions, but no path.
+        let uri = request.uri().clone();
+        request.extensions_mut().insert(uri);
+        if let Some(peer) = self.peer {
+            request.extensions_mut().insert(peer);
+        }
         let method = method(request.uri().path());
         self.metrics.calls.get_or_create(&method).inc();
         let id = request

@@ -17,6 +17,7 @@ mod instrument;
 mod lines;
 mod metrics;
 mod peer;
+mod proof;
 mod queries;
 mod remote_log;
 mod replication;
@@ -38,6 +39,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use metrics::{RpcMetrics, ServeMetrics};
 pub use peer::{Peer, PeerInfo, Peers};
+pub use proof::ClusterIdentity;
 pub use replication::ReplicationCall;
 pub use repoll::ConnectionExecutor;
 pub use serve::serve;
@@ -118,6 +120,20 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> AsyncReadWrite for T {}
 
 /// An open connection of any type.
 pub type Io = Box<dyn AsyncReadWrite>;
+
+/// An accepted connection.
+pub struct Incoming {
+    /// Its bytes.
+    pub io: Io,
+    /// The caller's address, which requests carry as an extension.
+    pub peer: Option<SocketAddr>,
+}
+
+impl From<Io> for Incoming {
+    fn from(io: Io) -> Self {
+        Self { io, peer: None }
+    }
+}
 
 /// Opens connections to peers.
 pub trait Connect: Send + Sync + 'static {

@@ -15,7 +15,7 @@ use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
-use tailwater_model::LogId;
+use tailwater_model::{LogId, Timestamp};
 use tailwater_wire::log::{LogError, LogFuture, LogReader};
 use tailwater_wire::peer::{ForwardedPush, PushResponse, ReplicationStart};
 use tokio::sync::watch;
@@ -24,6 +24,7 @@ use tonic::body::Body;
 use tower_service::Service;
 
 use super::instrument::CountedIo;
+use super::proof::{ClusterIdentity, PROOF_HEADER};
 use super::proto::host_client::HostClient;
 use super::proto::node_client::NodeClient;
 use super::remote_log::RemoteLog;
@@ -39,10 +40,13 @@ use super::{
 /// Value of [`PROTOCOL_HEADER`] in calls. All members understand this version.
 static SENT_PROTOCOL: HeaderValue = HeaderValue::from_static("1");
 
+/// The value of [`CLUSTER_HEADER`], and the signer of calls.
+type Cluster = Arc<(HeaderValue, ClusterIdentity)>;
+
 /// Known peers by address. [`Peers::retain`] removes former members.
 pub struct Peers {
     connect: Arc<dyn Connect>,
-    cluster: HeaderValue,
+    cluster: Cluster,
     metrics: RpcMetrics,
     peers: Mutex<HashMap<SocketAddr, Arc<Peer>>>,
 }
@@ -50,9 +54,9 @@ pub struct Peers {
 impl Peers {
     /// Creates an empty set of peers.
     #[must_use]
-    #[expect(clippy::needless_pass_by_value, reason = "callers have no other use for the ID")]
-    pub fn new(connect: Arc<dyn Connect>, cluster_id: String, metrics: RpcMetrics) -> Arc<Self> {
-        Arc::new(Self { connect, cluster: cluster_header(&cluster_id), metrics, peers: Mutex::default() })
+    pub fn new(connect: Arc<dyn Connect>, identity: ClusterIdentity, metrics: RpcMetrics) -> Arc<Self> {
+        let cluster = Arc::new((cluster_header(&identity.id), identity));
+        Arc::new(Self { connect, cluster, metrics, peers: Mutex::default() })
     }
 
     /// Returns the peer at an address. The first call opens the connection.
@@ -62,7 +66,7 @@ impl Peers {
             Arc::new(Peer {
                 address: grpc,
                 connect: Arc::clone(&self.connect),
-                cluster: self.cluster.clone(),
+                cluster: Arc::clone(&self.cluster),
                 metrics: self.metrics.clone(),
                 connection: Connection::new(),
                 further_connections: Mutex::default(),
@@ -82,7 +86,7 @@ impl Peers {
 pub struct Peer {
     address: SocketAddr,
     connect: Arc<dyn Connect>,
-    cluster: HeaderValue,
+    cluster: Cluster,
     pub(super) metrics: RpcMetrics,
     connection: Arc<Connection>,
     /// Connections for follows beyond [`MAX_FOLLOWS`]. Each closes with its last follow.
@@ -300,7 +304,12 @@ impl Peer {
     }
 
     fn new_channel(&self, sender: SendRequest<Body>) -> PeerChannel {
-        PeerChannel { sender, cluster: self.cluster.clone(), owned_log: None, request_id: self.connect.request_id() }
+        PeerChannel {
+            sender,
+            cluster: Arc::clone(&self.cluster),
+            owned_log: None,
+            request_id: self.connect.request_id(),
+        }
     }
 
     /// Returns the open connection or the connection attempt in progress. Fails if the last attempt
@@ -385,7 +394,7 @@ async fn open(
 #[derive(Clone)]
 pub(super) struct PeerChannel {
     sender: SendRequest<Body>,
-    cluster: HeaderValue,
+    cluster: Cluster,
     owned_log: Option<HeaderValue>,
     request_id: Option<HeaderValue>,
 }
@@ -400,7 +409,11 @@ impl Service<http::Request<Body>> for PeerChannel {
     }
 
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
-        request.headers_mut().insert(CLUSTER_HEADER, self.cluster.clone());
+        let (cluster, identity) = &*self.cluster;
+        request.headers_mut().insert(CLUSTER_HEADER, cluster.clone());
+        if let Some(proof) = identity.prove(request.uri().path(), Timestamp::now()) {
+            request.headers_mut().insert(PROOF_HEADER, proof);
+        }
         request.headers_mut().insert(PROTOCOL_HEADER, SENT_PROTOCOL.clone());
         if let Some(log) = &self.owned_log {
             request.headers_mut().insert(OWNER_HEADER, log.clone());

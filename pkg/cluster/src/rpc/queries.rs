@@ -3,13 +3,15 @@
 //! Invariants: a cache holds at most [`MAX_QUERIES`] queries of each type. A query is compiled once
 //! for all calls that wait for it, and compiling blocks no others.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use quick_cache::sync::Cache;
+use tailwater_access::Restriction;
+use tailwater_logql::LogQuery;
 use tailwater_logql::matchers::Matchers;
 use tailwater_logql::metric::SampleQuery;
-use tailwater_logql::{Error, LogQuery};
 use tonic::Status;
 
 /// Maximum number of cached queries of a type.
@@ -28,7 +30,11 @@ impl<T> Default for QueryCache<T> {
 }
 
 impl<T: Send + Sync + 'static> QueryCache<T> {
-    async fn get(&self, bytes: Bytes, compile: fn(&[u8]) -> Result<T, Error>) -> Result<Arc<T>, Status> {
+    async fn get<E: Display + Send + 'static>(
+        &self,
+        bytes: Bytes,
+        compile: fn(&[u8]) -> Result<T, E>,
+    ) -> Result<Arc<T>, Status> {
         if let Some(cached) = self.0.get(&bytes) {
             return Ok(cached);
         }
@@ -53,6 +59,7 @@ pub(super) struct CompiledQueries {
     log: QueryCache<LogQuery>,
     sample: QueryCache<SampleQuery>,
     matchers: QueryCache<Matchers>,
+    restrictions: QueryCache<Restriction>,
 }
 
 impl CompiledQueries {
@@ -62,6 +69,10 @@ impl CompiledQueries {
 
     pub(super) async fn sample(&self, bytes: Bytes) -> Result<Arc<SampleQuery>, Status> {
         self.sample.get(bytes, SampleQuery::from_bytes).await
+    }
+
+    pub(super) async fn restriction(&self, bytes: Bytes) -> Result<Arc<Restriction>, Status> {
+        self.restrictions.get(bytes, Restriction::from_bytes).await
     }
 
     pub(super) async fn matchers(&self, bytes: Bytes) -> Result<Arc<Matchers>, Status> {

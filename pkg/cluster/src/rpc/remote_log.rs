@@ -224,7 +224,12 @@ impl RemoteFollow {
         let client = remote.peer.node_client(remote.owned_log.clone(), Some(&slot)).await;
         let mut client = client.map_err(|reason| failed(&reason))?;
         let response = client.follow(requests::encode_follow(remote.log, &request)).await;
-        let events = response.map_err(|status| failed(&errors::status_reason(&status)))?.into_inner();
+        let events = response
+            .map_err(|status| {
+                remote.peer.metrics.errors.inc();
+                errors::call_failure(&status, &remote.description)
+            })?
+            .into_inner();
         Ok(Box::new(OpenFollow { remote, events, reader: LineReader::default(), parts: BytesMut::new(), _slot: slot }))
     }
 }

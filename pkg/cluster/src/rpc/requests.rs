@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tailwater_access::View;
 use tailwater_logql::metric::{Grid, MAX_STEPS, Steps};
 use tailwater_model::{LogId, Seq, SeqRange, TenantId, Timestamp};
 use tailwater_wire::log::{
@@ -27,6 +28,25 @@ pub(super) fn decode_log_id(bytes: &[u8]) -> Option<LogId> {
 
 pub(super) fn decode_tenant(text: &str) -> Result<TenantId, Status> {
     TenantId::parse(text).map_err(|error| Status::invalid_argument(error.to_string()))
+}
+
+/// Empty for a restricted view. A member that would ignore the restriction refuses the call then.
+fn encode_tenant(view: &View) -> String {
+    if view.restriction().is_some() { String::new() } else { view.tenant().to_string() }
+}
+
+fn encode_view(view: &View) -> Option<proto::RestrictedView> {
+    let restriction = Bytes::copy_from_slice(view.restriction()?.as_bytes());
+    Some(proto::RestrictedView { tenant: view.tenant().to_string(), restriction })
+}
+
+async fn decode_view(
+    tenant: &str,
+    view: Option<proto::RestrictedView>,
+    queries: &CompiledQueries,
+) -> Result<View, Status> {
+    let Some(view) = view else { return decode_tenant(tenant).map(View::unrestricted) };
+    Ok(View::new(decode_tenant(&view.tenant)?, Some(queries.restriction(view.restriction).await?)))
 }
 
 fn encode_scope(scope: ReadScope) -> Option<u64> {
@@ -79,7 +99,8 @@ pub(super) fn decode_log_state(state: proto::LogState) -> LogState {
 pub(super) fn encode_follow(log: LogId, request: &FollowRequest) -> proto::FollowRequest {
     proto::FollowRequest {
         log: encode_log_id(log),
-        tenant: request.tenant.to_string(),
+        tenant: encode_tenant(&request.view),
+        view: encode_view(&request.view),
         query: request.query.to_bytes().into(),
         detect_level: request.detect_level,
         after: request.after.get(),
@@ -91,7 +112,7 @@ pub(super) async fn decode_follow(
     queries: &CompiledQueries,
 ) -> Result<FollowRequest, Status> {
     Ok(FollowRequest {
-        tenant: decode_tenant(&request.tenant)?,
+        view: decode_view(&request.tenant, request.view, queries).await?,
         query: queries.log(request.query).await?,
         detect_level: request.detect_level,
         after: Seq::new(request.after),
@@ -101,7 +122,8 @@ pub(super) async fn decode_follow(
 pub(super) fn encode_read(log: LogId, request: &ReadRequest) -> proto::ReadRequest {
     proto::ReadRequest {
         log: encode_log_id(log),
-        tenant: request.tenant.to_string(),
+        tenant: encode_tenant(&request.view),
+        view: encode_view(&request.view),
         query: request.query.to_bytes().into(),
         detect_level: request.detect_level,
         after: request.range.after.get(),
@@ -112,7 +134,7 @@ pub(super) fn encode_read(log: LogId, request: &ReadRequest) -> proto::ReadReque
 
 pub(super) async fn decode_read(request: proto::ReadRequest, queries: &CompiledQueries) -> Result<ReadRequest, Status> {
     Ok(ReadRequest {
-        tenant: decode_tenant(&request.tenant)?,
+        view: decode_view(&request.tenant, request.view, queries).await?,
         query: queries.log(request.query).await?,
         detect_level: request.detect_level,
         range: SeqRange::new(Seq::new(request.after), Seq::new(request.through)),
@@ -123,7 +145,8 @@ pub(super) async fn decode_read(request: proto::ReadRequest, queries: &CompiledQ
 pub(super) fn encode_select(log: LogId, request: &SelectRequest) -> proto::SelectRequest {
     proto::SelectRequest {
         log: encode_log_id(log),
-        tenant: request.tenant.to_string(),
+        tenant: encode_tenant(&request.view),
+        view: encode_view(&request.view),
         log_after: encode_scope(request.scope),
         query: request.query.to_bytes().into(),
         detect_level: request.detect_level,
@@ -140,7 +163,7 @@ pub(super) async fn decode_select(
     queries: &CompiledQueries,
 ) -> Result<SelectRequest, Status> {
     Ok(SelectRequest {
-        tenant: decode_tenant(&request.tenant)?,
+        view: decode_view(&request.tenant, request.view, queries).await?,
         scope: decode_scope(request.log_after),
         query: queries.log(request.query).await?,
         detect_level: request.detect_level,
@@ -169,7 +192,8 @@ pub(super) fn decode_grid(grid: Option<proto::Grid>) -> Result<Grid, Status> {
 pub(super) fn encode_samples(log: LogId, request: &SamplesRequest) -> proto::SamplesRequest {
     proto::SamplesRequest {
         log: encode_log_id(log),
-        tenant: request.tenant.to_string(),
+        tenant: encode_tenant(&request.view),
+        view: encode_view(&request.view),
         log_after: encode_scope(request.scope),
         query: request.query.to_bytes().into(),
         detect_level: request.detect_level,
@@ -187,7 +211,7 @@ pub(super) async fn decode_samples(
     queries: &CompiledQueries,
 ) -> Result<SamplesRequest, Status> {
     Ok(SamplesRequest {
-        tenant: decode_tenant(&request.tenant)?,
+        view: decode_view(&request.tenant, request.view, queries).await?,
         scope: decode_scope(request.log_after),
         query: queries.sample(request.query).await?,
         detect_level: request.detect_level,
@@ -202,7 +226,8 @@ pub(super) async fn decode_samples(
 pub(super) fn encode_labels(log: LogId, request: &LabelsRequest) -> proto::LabelsRequest {
     proto::LabelsRequest {
         log: encode_log_id(log),
-        tenant: request.tenant.to_string(),
+        tenant: encode_tenant(&request.view),
+        view: encode_view(&request.view),
         log_after: encode_scope(request.scope),
         matchers: request.matchers.as_ref().map(|matchers| matchers.to_bytes().into()),
         start: request.start.0,
@@ -220,7 +245,7 @@ pub(super) async fn decode_labels(
         None => None,
     };
     Ok(LabelsRequest {
-        tenant: decode_tenant(&request.tenant)?,
+        view: decode_view(&request.tenant, request.view, queries).await?,
         scope: decode_scope(request.log_after),
         matchers,
         start: Timestamp(request.start),
@@ -232,7 +257,8 @@ pub(super) async fn decode_labels(
 pub(super) fn encode_series(log: LogId, request: &SeriesRequest) -> proto::SeriesRequest {
     proto::SeriesRequest {
         log: encode_log_id(log),
-        tenant: request.tenant.to_string(),
+        tenant: encode_tenant(&request.view),
+        view: encode_view(&request.view),
         log_after: encode_scope(request.scope),
         matchers: request.matchers.iter().map(|matchers| matchers.to_bytes().into()).collect(),
         start: request.start.0,
@@ -252,7 +278,7 @@ pub(super) async fn decode_series(
         matchers.push(queries.matchers(bytes).await?);
     }
     Ok(SeriesRequest {
-        tenant: decode_tenant(&request.tenant)?,
+        view: decode_view(&request.tenant, request.view, queries).await?,
         scope: decode_scope(request.log_after),
         matchers,
         start: Timestamp(request.start),

@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! * At most [`MAX_CONNECTIONS`] connections are open.
-//! * Calls for other clusters, and those of a newer protocol, are refused before they are decoded.
+//! * Calls for other clusters, those of a newer protocol, and those without a required proof are
+//!   refused before they are decoded.
 //! * On shutdown, follows and replication end at once. Other calls have [`SHUTDOWN_TIMEOUT`] to
 //!   complete.
 
@@ -16,6 +17,7 @@ use futures_util::StreamExt as _;
 use hyper::server::conn::http2::Builder;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use tailwater_model::Timestamp;
 use tailwater_wire::peer::PeerService;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -25,13 +27,14 @@ use tonic::{Request, Status};
 
 use super::instrument::{CountedConnection, CountedIo, CountedRoutes};
 use super::metrics::ServeMetrics;
+use super::proof::{ClusterIdentity, PROOF_HEADER};
 use super::proto::host_server::HostServer;
 use super::proto::node_server::NodeServer;
 use super::queries::CompiledQueries;
 use super::repoll::ConnectionExecutor;
 use super::service::{Services, shutdown_started};
 use super::{
-    CLUSTER_HEADER, Io, KEEPALIVE_TIMEOUT, MAX_FRAME_BYTES, MAX_MESSAGE_BYTES, MAX_RESET_STREAMS,
+    CLUSTER_HEADER, Incoming, Io, KEEPALIVE_TIMEOUT, MAX_FRAME_BYTES, MAX_MESSAGE_BYTES, MAX_RESET_STREAMS,
     MAX_SEND_BUFFER_BYTES, MAX_STREAMS, OWNER_HEADER, PROTOCOL_HEADER, SERVER_CONNECTION_WINDOW_BYTES,
     STREAM_WINDOW_BYTES, cluster_header,
 };
@@ -52,16 +55,17 @@ const MAX_PUSH_HEADER_BYTES: usize = 1024;
 /// Serves incoming connections until `shutdown` completes, then waits for the calls in progress.
 /// `client_routes` are further services on the same port, for callers that are no members.
 pub async fn serve(
-    incoming: impl Stream<Item = io::Result<Io>> + Send,
+    incoming: impl Stream<Item = io::Result<impl Into<Incoming> + Send>> + Send,
     host: Arc<dyn PeerService>,
-    cluster_id: String,
+    cluster: ClusterIdentity,
     client_routes: Routes,
     metrics: ServeMetrics,
     shutdown: impl Future<Output = ()> + Send,
 ) {
     let (close, closing) = watch::channel(false);
     let services = Services { host, queries: Arc::new(CompiledQueries::default()), closing: closing.clone() };
-    let routes = CountedRoutes { routes: routes(client_routes, services, &cluster_id), metrics: metrics.clone() };
+    let routes =
+        CountedRoutes { routes: routes(client_routes, services, cluster), metrics: metrics.clone(), peer: None };
     let mut connections = JoinSet::new();
     let (mut incoming, mut shutdown) = (pin!(incoming.fuse()), pin!(shutdown));
     let mut accepts = true;
@@ -74,8 +78,9 @@ pub async fn serve(
                     metrics.closed.inc();
                     tracing::warn!("a connection of another node was closed: there are {MAX_CONNECTIONS}");
                 }
-                Some(Ok(io)) => {
-                    connections.spawn(connection(io, routes.clone(), closing.clone()));
+                Some(Ok(incoming)) => {
+                    let Incoming { io, peer } = incoming.into();
+                    connections.spawn(connection(io, CountedRoutes { peer, ..routes.clone() }, closing.clone()));
                 }
                 Some(Err(error)) => {
                     tracing::debug!(%error, "a connection of another node could not be accepted");
@@ -91,13 +96,16 @@ pub async fn serve(
     let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, completed).await;
 }
 
-fn routes(client_routes: Routes, services: Services, cluster_id: &str) -> Routes {
-    let ours = cluster_header(cluster_id);
+fn routes(client_routes: Routes, services: Services, cluster: ClusterIdentity) -> Routes {
+    let (ours, cluster) = (cluster_header(&cluster.id), Arc::new(cluster));
     let check = move |request: Request<()>| {
         let theirs = request.metadata().as_ref().get(CLUSTER_HEADER).map(http::HeaderValue::as_bytes);
         if theirs != Some(ours.as_bytes()) {
             return Err(Status::failed_precondition("it is of another cluster"));
         }
+        let method = request.extensions().get::<http::Uri>().map_or("", http::Uri::path);
+        let proof = request.metadata().as_ref().get(PROOF_HEADER);
+        cluster.check(method, proof, Timestamp::now()).map_err(Status::unauthenticated)?;
         let version = request.metadata().get(PROTOCOL_HEADER).map_or(Ok("1"), |version| version.to_str());
         if !version.is_ok_and(|version| version.parse().is_ok_and(|version: u32| version <= PROTOCOL_VERSION)) {
             let text =

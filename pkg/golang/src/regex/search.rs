@@ -182,7 +182,7 @@ impl CaptureRegex {
 
     /// Calls `each` for every match in order, until it returns `false`. Skips an empty match right
     /// after another match, like Go's `ReplaceAll` and `FindAll`.
-    fn for_each(&self, text: &[u8], mut each: impl FnMut(&Groups) -> bool) {
+    pub fn for_each(&self, text: &[u8], mut each: impl FnMut(&Groups) -> bool) {
         let lossy = if self.needs_lossy { to_lossy(text) } else { None };
         let searched = lossy.as_ref().map_or(text, |l| &l.text[..]);
         let mut groups = self.groups();

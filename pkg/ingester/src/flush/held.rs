@@ -73,7 +73,7 @@ impl Releaser {
     /// Runs rounds until it is dropped. With `other_logs` it cares for the whole index.
     pub(super) async fn run(&self, other_logs: bool) {
         let mut backoff = RETRY_BACKOFF;
-        let (mut polled, mut logged) = (None, None);
+        let (mut polled, mut logged, mut has_warned) = (None, None, false);
         let (mut searched, mut seen_released) = (Instant::now(), BTreeMap::new());
         loop {
             let polls = other_logs && is_due(&mut polled, POLL_INTERVAL);
@@ -91,10 +91,18 @@ impl Releaser {
                 tracing::debug!(%error, "held blocks cannot be looked after now");
             }
             let held = self.catalog.known_held();
-            if let Some(days) = held.as_ref().and_then(|held| self.describe(held, |_| true))
-                && is_due(&mut logged, FAILURE_LOG_INTERVAL)
-            {
-                tracing::warn!(days, "lines are held back, since their manifests do not take them; it is tried again");
+            match held.as_ref().and_then(|held| self.describe(held, |_| true)) {
+                Some(days) if is_due(&mut logged, FAILURE_LOG_INTERVAL) => {
+                    tracing::warn!(
+                        days,
+                        "lines are held back, since their manifests do not take them; it is tried again"
+                    );
+                    has_warned = true;
+                }
+                None if held.is_some() && std::mem::take(&mut has_warned) => {
+                    tracing::info!("no lines are held any more")
+                }
+                _ => {}
             }
             let delay = if held.is_none_or(|held| held.first_of_log(self.log).is_some()) {
                 backoff.next_delay()

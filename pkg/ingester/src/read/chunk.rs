@@ -28,7 +28,7 @@ pub(crate) fn chunk(
     cancel: &Cancel,
 ) -> Result<ReadChunk, LogError> {
     let through = request.range.through.min(log.head());
-    let evaluator = Evaluator::new(Arc::clone(&request.query), request.detect_level);
+    let evaluator = Evaluator::new(&request.view, Arc::clone(&request.query), request.detect_level);
     let start = ReaderPosition::after(request.range.after);
     let mut reader = MatchReader::new(Arc::clone(log), Arc::clone(account), evaluator, start);
     let max_bytes = request.max_bytes.min(MAX_CHUNK_BYTES);

@@ -20,6 +20,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
+use tailwater_access::Restriction;
 use tailwater_logql::LogQuery;
 use tailwater_model::{AtomicSeq, Labels, Seq};
 use tokio::sync::Notify;
@@ -50,6 +51,7 @@ struct Groups {
 pub(crate) struct GroupKey {
     pub(crate) query: Box<str>,
     pub(crate) detect_level: bool,
+    pub(crate) restriction: Option<Arc<Restriction>>,
 }
 
 #[derive(Debug, Default)]
@@ -63,7 +65,7 @@ pub(crate) struct TailTable {
 #[derive(Debug)]
 struct Selector {
     id: u64,
-    /// The encoded matchers.
+    /// The encoded matchers, and the fingerprint of the restriction.
     key: Arc<[u8]>,
     /// At least one.
     signals: Vec<Arc<Signal>>,
@@ -75,6 +77,7 @@ struct Selector {
 #[derive(Debug)]
 pub(crate) struct Signal {
     query: Arc<LogQuery>,
+    restriction: Option<Arc<Restriction>>,
     /// See [`Signal::last_candidate`].
     last_candidate: AtomicSeq,
     pub(crate) notify: Notify,
@@ -112,10 +115,19 @@ impl Selector {
     }
 
     fn matches(&self, labels: &Labels) -> bool {
-        self.signals.first().is_some_and(|signal| signal.query.matchers().matches(labels))
+        self.signals.first().is_some_and(|signal| {
+            let matches = |labels: &Labels| signal.query.matchers().matches(labels);
+            let is_visible =
+                |restriction: &Restriction| restriction.visible_labels(labels).as_ref().is_some_and(matches);
+            signal.restriction.as_deref().map_or_else(|| matches(labels), is_visible)
+        })
     }
 
     fn index(&self) -> Option<&LiteralIndex> {
+        // The index searches stored text.
+        if self.signals.first()?.restriction.as_deref().is_some_and(Restriction::is_opaque) {
+            return None;
+        }
         self.index.get_or_init(|| LiteralIndex::new(self.signals.iter().map(|s| s.query.prefilter()))).as_ref()
     }
 }
@@ -187,9 +199,13 @@ impl Tails {
         if let Some(group) = groups.by_key.get(&key).and_then(Weak::upgrade) {
             return group;
         }
-        let signal =
-            Arc::new(Signal { query: Arc::clone(query), last_candidate: AtomicSeq::default(), notify: Notify::new() });
-        self.change(&mut groups, query, |signals| signals.push(Arc::clone(&signal)));
+        let signal = Arc::new(Signal {
+            query: Arc::clone(query),
+            restriction: key.restriction.clone(),
+            last_candidate: AtomicSeq::default(),
+            notify: Notify::new(),
+        });
+        self.change(&mut groups, &signal, |signals| signals.push(Arc::clone(&signal)));
         let group = Arc::new(make(key.clone(), signal));
         groups.by_key.insert(key, Arc::downgrade(&group));
         group
@@ -202,12 +218,13 @@ impl Tails {
         if groups.by_key.get(key).is_some_and(|g| g.strong_count() == 0) {
             groups.by_key.remove(key);
         }
-        self.change(&mut groups, &signal.query, |signals| signals.retain(|s| !std::ptr::eq(&**s, signal)));
+        self.change(&mut groups, signal, |signals| signals.retain(|s| !std::ptr::eq(&**s, signal)));
     }
 
-    /// Publishes a table in which the selector of `query` has other signals.
-    fn change(&self, groups: &mut Groups, query: &LogQuery, change: impl FnOnce(&mut Vec<Arc<Signal>>)) {
-        let key: Arc<[u8]> = query.matchers().to_bytes().into();
+    /// Publishes a table in which the selector of `signal` has other signals.
+    fn change(&self, groups: &mut Groups, signal: &Signal, change: impl FnOnce(&mut Vec<Arc<Signal>>)) {
+        let fingerprint = signal.restriction.as_ref().map(|restriction| *restriction.fingerprint()).unwrap_or_default();
+        let key: Arc<[u8]> = signal.query.matchers().to_bytes().into_iter().chain(fingerprint.0).collect();
         let mut selectors = self.table.load().selectors.clone();
         let at = selectors.iter().position(|selector| selector.key == key).unwrap_or(selectors.len());
         let (id, mut signals) = if at < selectors.len() {

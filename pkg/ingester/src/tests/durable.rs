@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tailwater_access::View;
 use tailwater_wire::log::{FollowEvent, Gap, LogError, MatchedLine, ReadRequest, ReadScope, StateRequest};
 use tailwater_wire::push::encode_snappy;
 
@@ -56,7 +57,7 @@ impl Bench {
         let through = self.ingester.log.head();
         while after < through {
             let request = ReadRequest {
-                tenant: tenant("t"),
+                view: View::unrestricted(tenant("t")),
                 query: match_all(),
                 detect_level: false,
                 range: SeqRange::new(after, through),
@@ -75,7 +76,7 @@ impl Bench {
         let (start, end) = (Timestamp(start), Timestamp(end));
         let (query, direction) = (match_all(), Direction::Forward);
         SelectRequest {
-            tenant: tenant("t"),
+            view: View::unrestricted(tenant("t")),
             scope: ReadScope::All,
             query,
             detect_level: false,

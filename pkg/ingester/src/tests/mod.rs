@@ -17,6 +17,7 @@ mod volumes;
 use std::sync::Arc;
 
 use futures_util::{FutureExt as _, StreamExt as _};
+use tailwater_access::View;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LineFilter, LineOp, LineOperand, LogExpr, MatchOp, Matcher, Stage};
 use tailwater_model::{Clock as _, Limits, ManualClock, Seq, TenantId, Timestamp};
@@ -161,13 +162,13 @@ impl Bench {
 
     fn follow(&self, query: &Arc<LogQuery>, after: Seq) -> FollowStream {
         let query = Arc::clone(query);
-        self.ingester.follow(FollowRequest { tenant: tenant("t"), query, detect_level: false, after })
+        self.ingester.follow(FollowRequest { view: View::unrestricted(tenant("t")), query, detect_level: false, after })
     }
 
     /// Timestamp, labels with metadata, and text of all lines of the tenant `t`, sorted by time.
     async fn stored(&self) -> Vec<(i64, String, String)> {
         let request = SelectRequest {
-            tenant: tenant("t"),
+            view: View::unrestricted(tenant("t")),
             scope: ReadScope::All,
             query: match_all(),
             detect_level: false,

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
+use tailwater_access::View;
 use tailwater_wire::log::{Gap, ReadRequest};
 use tailwater_wire::push::encode_snappy;
 
@@ -259,7 +260,7 @@ async fn run(mut storage: LogStorage, ops: Vec<Op>) {
             Op::Join { tenant, query, back } => {
                 let after = log.head().get().saturating_sub(back);
                 let request = FollowRequest {
-                    tenant: tenants[tenant].clone(),
+                    view: View::unrestricted(tenants[tenant].clone()),
                     query: Arc::clone(&queries[query]),
                     detect_level: false,
                     after: Seq::new(after),
@@ -297,7 +298,7 @@ async fn run(mut storage: LogStorage, ops: Vec<Op>) {
                 let read = |after| {
                     let (tenant, query) = (tenants[tenant].clone(), Arc::clone(&queries[query]));
                     let request = ReadRequest {
-                        tenant,
+                        view: View::unrestricted(tenant),
                         query,
                         detect_level: false,
                         range: SeqRange::new(after, through),
@@ -334,7 +335,12 @@ async fn run(mut storage: LogStorage, ops: Vec<Op>) {
                 );
                 for f in &mut following {
                     let (tenant, query) = (tenants[f.tenant].clone(), Arc::clone(&queries[f.query]));
-                    let request = FollowRequest { tenant, query, detect_level: false, after: f.position };
+                    let request = FollowRequest {
+                        view: View::unrestricted(tenant),
+                        query,
+                        detect_level: false,
+                        after: f.position,
+                    };
                     f.follow = Some(bench.ingester.follow(request));
                 }
             }

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use proptest::prelude::*;
+use tailwater_access::View;
 use tailwater_logql::matchers::Matchers;
 use tailwater_wire::log::{
     LabelsRequest, MatchedLine, ReadRequest, ReadScope, ScanStats, SelectedLines, SeriesRequest, Stats,
@@ -54,7 +55,7 @@ async fn all_lines(bench: &Bench, query: &Arc<LogQuery>) -> Vec<(MatchedLine, by
     let (tenant, query) = (tenant("t"), Arc::clone(query));
     let through = bench.ingester.log.head();
     let request = ReadRequest {
-        tenant,
+        view: View::unrestricted(tenant),
         query,
         detect_level: false,
         range: SeqRange::new(Seq::BEGINNING, through),
@@ -87,7 +88,7 @@ proptest! {
             }
             let query = query_of(vec![matcher("app", MatchOp::Re, "a|b")], filter.then_some("7"));
             let request = SelectRequest {
-                tenant: tenant("t"),
+                view: View::unrestricted(tenant("t")),
                 scope: ReadScope::All,
                 query: Arc::clone(&query),
                 detect_level: false,
@@ -116,7 +117,7 @@ async fn select_stops_at_its_limit() {
         bench.push(&[(STREAMS[0], &[(NOW + i, "line", &[])])]).unwrap();
     }
     let request = SelectRequest {
-        tenant: tenant("t"),
+        view: View::unrestricted(tenant("t")),
         scope: ReadScope::All,
         query: app("a"),
         detect_level: false,
@@ -134,7 +135,7 @@ async fn select_stops_at_its_limit() {
         SelectRequest { limit: 0, ..request.clone() },
         SelectRequest { as_of: Seq::BEGINNING, ..request.clone() },
         SelectRequest { end: Timestamp::MIN, ..request.clone() },
-        SelectRequest { tenant: tenant("unknown"), ..request },
+        SelectRequest { view: View::unrestricted(tenant("unknown")), ..request },
     ];
     for request in nothing {
         assert!(bench.ingester.select(request).await.unwrap().lines.is_empty());
@@ -154,7 +155,8 @@ async fn series_labels_and_stats_filter_by_matchers_and_time() {
     let matchers = |value: &str| Arc::new(Matchers::new(&[matcher("app", MatchOp::Eq, value)]).unwrap());
     let at = |from: i64, to: i64| (Timestamp(NOW + from), Timestamp(NOW + to));
     let series = |m: Vec<Arc<Matchers>>, (start, end)| {
-        let request = SeriesRequest { tenant: tenant("t"), scope: ReadScope::All, matchers: m, start, end };
+        let request =
+            SeriesRequest { view: View::unrestricted(tenant("t")), scope: ReadScope::All, matchers: m, start, end };
         bench.ingester.series(request).map(|all| all.unwrap().value.iter().map(ToString::to_string).collect::<Vec<_>>())
     };
     let (a, b) = (r#"{app="a", pod="1", service_name="a"}"#, r#"{app="b", service_name="b"}"#);
@@ -171,7 +173,14 @@ async fn series_labels_and_stats_filter_by_matchers_and_time() {
         let name = name.map(str::to_owned);
         bench
             .ingester
-            .labels(LabelsRequest { tenant: tenant("t"), scope: ReadScope::All, matchers: m, start, end, name })
+            .labels(LabelsRequest {
+                view: View::unrestricted(tenant("t")),
+                scope: ReadScope::All,
+                matchers: m,
+                start,
+                end,
+                name,
+            })
             .map(|answer| answer.unwrap().value)
     };
     assert_eq!(labels(None, None).await, ["app", "pod", "service_name"], "metadata is no label of a stream");
@@ -182,7 +191,13 @@ async fn series_labels_and_stats_filter_by_matchers_and_time() {
     let stats = |m: Vec<Arc<Matchers>>, (start, end)| {
         bench
             .ingester
-            .stats(SeriesRequest { tenant: tenant("t"), scope: ReadScope::All, matchers: m, start, end })
+            .stats(SeriesRequest {
+                view: View::unrestricted(tenant("t")),
+                scope: ReadScope::All,
+                matchers: m,
+                start,
+                end,
+            })
             .map(|answer| answer.unwrap().value)
     };
     assert_eq!(stats(vec![], at(0, 1000)).await, Stats { streams: 2, chunks: 2, bytes: 10, entries: 4 });
@@ -197,8 +212,13 @@ async fn tenants_read_only_their_own_lines() {
     bench.push(&[(STREAMS[0], &[(NOW, "mine", &[])])]).unwrap();
     assert_eq!(bench.stored().await.len(), 1);
     let range = (Timestamp::MIN, Timestamp::MAX);
-    let stats =
-        SeriesRequest { tenant: tenant("t"), scope: ReadScope::All, matchers: vec![], start: range.0, end: range.1 };
+    let stats = SeriesRequest {
+        view: View::unrestricted(tenant("t")),
+        scope: ReadScope::All,
+        matchers: vec![],
+        start: range.0,
+        end: range.1,
+    };
     assert_eq!(bench.ingester.stats(stats).await.unwrap().value.entries, 1);
     assert_eq!(lines(&next(&mut bench.follow(&match_all(), Seq::BEGINNING)).await.unwrap()), ["mine"]);
 }

@@ -4,6 +4,7 @@
 use std::collections::{HashMap, HashSet};
 
 use proptest::prelude::*;
+use tailwater_access::View;
 use tailwater_logql::ast::Expr;
 use tailwater_logql::metric::{Column, Grid, SampleQuery, Steps, series_at};
 use tailwater_model::{Labels, Seq, SeqRange};
@@ -31,7 +32,7 @@ fn query(text: &str, range: u64) -> Arc<SampleQuery> {
 
 fn request(query: &Arc<SampleQuery>, grid: Grid, range: SeqRange) -> SamplesRequest {
     SamplesRequest {
-        tenant: tenant("t"),
+        view: View::unrestricted(tenant("t")),
         scope: ReadScope::All,
         query: Arc::clone(query),
         detect_level: false,

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use proptest::prelude::*;
+use tailwater_access::View;
 use tailwater_model::{LogId, Seq, SeqRange};
 use tailwater_wire::log::{LogError, LogReader, LogState, MatchedLine, ReadRequest, StateRequest};
 use tailwater_wire::peer::{ReplicaSink, ReplicatedRecord, ReplicationSource, ReplicationStart};
@@ -104,7 +105,7 @@ pub(super) async fn read(node: &dyn LogReader, of: &str, mut after: Seq) -> (Vec
     let (mut lines, mut lost) = (Vec::new(), None);
     while after < through {
         let request = ReadRequest {
-            tenant: tenant(of),
+            view: View::unrestricted(tenant(of)),
             query: match_all(),
             detect_level: true,
             range: SeqRange::new(after, through),
@@ -121,7 +122,7 @@ pub(super) async fn read(node: &dyn LogReader, of: &str, mut after: Seq) -> (Vec
 
 async fn select(node: &dyn LogReader, of: &str) -> Vec<Line> {
     let request = SelectRequest {
-        tenant: tenant(of),
+        view: View::unrestricted(tenant(of)),
         scope: ReadScope::All,
         query: match_all(),
         detect_level: false,
@@ -141,7 +142,7 @@ pub(super) async fn state(node: &dyn LogReader) -> LogState {
 }
 
 fn follow(node: &dyn LogReader, after: Seq) -> FollowStream {
-    node.follow(FollowRequest { tenant: tenant("t"), query: match_all(), detect_level: false, after })
+    node.follow(FollowRequest { view: View::unrestricted(tenant("t")), query: match_all(), detect_level: false, after })
 }
 
 pub(super) fn push(bench: &Bench, of: &str, i: i64) -> u64 {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use proptest::prelude::*;
+use tailwater_access::View;
 use tailwater_logql::ast::Expr;
 use tailwater_logql::metric::{Column, SampleKey, SampleQuery, Series, Steps, leaves, series};
 use tailwater_model::{Labels, Seq, SeqRange};
@@ -78,7 +79,7 @@ fn steps(start: i64, step: i64, count: u32) -> Steps {
 
 fn request(tenant_name: &str, query: &Arc<SampleQuery>, steps: Steps) -> SamplesRequest {
     SamplesRequest {
-        tenant: tenant(tenant_name),
+        view: View::unrestricted(tenant(tenant_name)),
         scope: ReadScope::All,
         query: Arc::clone(query),
         detect_level: true,
@@ -114,7 +115,7 @@ fn naive(pushes: &[(u64, TenantPush)], request: &SamplesRequest) -> BTreeMap<Lab
     let (mut met, mut found) = (HashSet::new(), BTreeMap::new());
     for (seq, (tenant_of, entries)) in pushes {
         let seq = Seq::new(*seq);
-        if TENANTS[*tenant_of] != request.tenant.as_str() || seq > request.range.through {
+        if TENANTS[*tenant_of] != request.view.tenant().as_str() || seq > request.range.through {
             continue;
         }
         for (entry, index) in entries.iter().zip(0..) {
@@ -302,7 +303,7 @@ async fn cancelled_read_stops_early() {
     let query = sample_query(QUERIES[0], 1000);
     let all = request("one", &query, steps(500, 0, 1));
     let cancel = tailwater_store::scan::Cancel::default();
-    let source = bench.ingester.source(&all.tenant, ReadScope::All);
+    let source = bench.ingester.source(all.view.tenant(), ReadScope::All);
     let read = || crate::read::samples(&source, &all, 0, &cancel).unwrap();
     assert_eq!((read().scanned.batches, counted(&read(), &all)), (50, 50.0));
     cancel.set();

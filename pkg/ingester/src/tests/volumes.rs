@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
+use tailwater_access::View;
 use tailwater_logql::matchers::Matchers;
 use tailwater_wire::log::{PatternsRequest, ReadScope, SeriesRequest, VolumeRequest};
 
@@ -16,7 +17,7 @@ const METADATA: [&[(&str, &str)]; 2] = [&[], &[("key", "1"), ("k", "23")]];
 fn series_of(value: &str, start: i64, end: i64) -> SeriesRequest {
     let matchers = Matchers::new(&[matcher("app", MatchOp::Re, value)]).unwrap();
     SeriesRequest {
-        tenant: tenant("t"),
+        view: View::unrestricted(tenant("t")),
         scope: ReadScope::All,
         matchers: vec![Arc::new(matchers)],
         start: Timestamp(start),
@@ -91,7 +92,7 @@ async fn patterns_cover_matching_lines() {
     assert_eq!(patterns(true, 10).await, [frequent.clone(), pattern("took 5", "warn", &[(0, 1)])]);
     assert_eq!(patterns(true, 1).await, [frequent]);
     assert_eq!(patterns(false, 10).await[1], pattern("took 5", "warning", &[(0, 1)]), "as it was sent");
-    let unknown = SeriesRequest { tenant: tenant("unknown"), ..series_of("a", 5, 20) };
+    let unknown = SeriesRequest { view: View::unrestricted(tenant("unknown")), ..series_of("a", 5, 20) };
     let request = PatternsRequest { series: unknown.clone(), step: 10, detect_level: true, limit: 10 };
     assert!(bench.ingester.patterns(request).await.unwrap().value.is_empty());
     assert!(bench.ingester.volume(VolumeRequest { series: unknown, step: None }).await.unwrap().value.is_empty());

@@ -74,6 +74,23 @@ impl<'a> EntryRules<'a> {
         self.validate_metadata(push, entry)
     }
 
+    /// Validates a redacted entry by the size that was sent, so that no replacement gets it
+    /// refused. Adds that size to `sent_bytes` if it passes.
+    pub(crate) fn validate_redacted(
+        &self,
+        (sent, mut sent_entry): (&Push, EntrySpan),
+        (push, entry): (&Push, &EntrySpan),
+        sent_bytes: &mut u64,
+    ) -> Verdict {
+        self.truncate(sent, &mut sent_entry);
+        if let refusal @ Verdict::Refuse(..) = self.validate(sent, &sent_entry) {
+            return refusal;
+        }
+        *sent_bytes += entry_bytes(sent, &sent_entry);
+        let is_canonical = push.metadata(entry).all(|(name, value)| metadata::is_canonical(name, value));
+        if is_canonical { Verdict::Keep } else { Verdict::Rewrite }
+    }
+
     fn validate_metadata(&self, push: &Push, entry: &EntrySpan) -> Verdict {
         if !self.limits.allow_structured_metadata {
             return Verdict::Refuse(Reason::MetadataDisallowed, 0);

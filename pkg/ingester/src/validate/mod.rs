@@ -10,5 +10,5 @@ mod time;
 pub(crate) use entries::{EntryRules, Verdict, entry_bytes, increment_timestamp, oldest_in_order};
 pub(crate) use labels::{SERVICE_NAME, accepted_labels, stream_labels};
 pub(crate) use refusals::{Reason, Refusals};
-pub(crate) use rewrite::rewrite;
+pub(crate) use rewrite::retain_entries;
 pub(crate) use time::{byte_size, go_time, rfc3339};

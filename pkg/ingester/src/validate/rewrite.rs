@@ -3,15 +3,48 @@
 //! This is necessary if metadata must be normalized. It also frees memory if most of a push was
 //! refused.
 
+use bytes::Bytes;
 use tailwater_wire::push::{EntrySpan, PairSpan, Push};
 
 use super::metadata;
+
+/// A body is rewritten if less than one part in `MIN_KEPT_SHARE` of it was accepted.
+const MIN_KEPT_SHARE: usize = 4;
+
+/// Shared bodies up to this size are copied, because they may be a part of a large allocation.
+const SMALL_BODY: usize = 4 << 10;
+
+/// Other bodies are copied if their unused capacity exceeds one part in `SPARE_SHARE` of their
+/// length.
+const SPARE_SHARE: usize = 8;
+
+/// Reduces the push to the given entries.
+pub(crate) fn retain_entries(mut push: Push, entries: Vec<EntrySpan>, must_rewrite: bool) -> Push {
+    let kept: usize = entries.iter().map(|e| e.line_len as usize).sum();
+    let mostly_refused = entries.len() < push.entries.len() && kept < push.body.len() / MIN_KEPT_SHARE;
+    if must_rewrite || mostly_refused {
+        return rewrite(&push, &entries);
+    }
+    push.entries = entries;
+    push.body = shrink_body(push.body);
+    push
+}
+
+/// Removes unused capacity of the body, which the memory accounting does not count.
+fn shrink_body(body: Bytes) -> Bytes {
+    match body.try_into_mut() {
+        Err(shared) if shared.len() <= SMALL_BODY => Bytes::copy_from_slice(&shared),
+        Ok(owned) if owned.capacity() - owned.len() > owned.len() / SPARE_SHARE => Bytes::copy_from_slice(&owned),
+        Ok(owned) => owned.freeze(),
+        Err(shared) => shared,
+    }
+}
 
 /// Copies the given entries of a push, with canonical metadata.
 ///
 /// The new body cannot exceed the 4 GiB that spans address. A name grows by at most 256 bytes, and
 /// values do not grow. The size of a push and its number of pairs are bounded.
-pub(crate) fn rewrite(push: &Push, entries: &[EntrySpan]) -> Push {
+fn rewrite(push: &Push, entries: &[EntrySpan]) -> Push {
     let lines: usize = entries.iter().map(|e| e.line_len as usize).sum();
     let mut body = Vec::with_capacity(lines);
     let mut out = Push { entries: Vec::with_capacity(entries.len()), ..Push::default() };

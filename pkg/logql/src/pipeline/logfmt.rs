@@ -152,17 +152,14 @@ impl<'a> KeyFinder<'a> {
     /// Returns true if the line has no quotes and only ASCII before `end`.
     #[inline]
     fn extend_plain(&mut self, end: usize) -> bool {
-        let is_special = |b: &u8| (*b >= 0x80) | (*b == b'"') | (*b == b'`');
+        let special = |word: &[u8; 8]| {
+            let x = u64::from_le_bytes(*word);
+            x & TOPS | zero_bytes(x ^ (ONES * u64::from(b'"'))) | zero_bytes(x ^ (ONES * u64::from(b'`')))
+        };
         let more = &self.line[self.plain..end];
-        let is_plain = if let Some(last) = self.line[..end].last_chunk::<16>() {
-            // One result per lane and no early exit, so that the loop is vectorized.
-            let mut special = last.map(|b| u8::from(is_special(&b)));
-            for chunk in more.as_chunks::<16>().0 {
-                special = std::array::from_fn(|lane| special[lane] | u8::from(is_special(&chunk[lane])));
-            }
-            special == [0; 16]
-        } else {
-            !more.iter().any(is_special)
+        let is_plain = match self.line[..end].last_chunk() {
+            Some(last) => more.as_chunks().0.iter().fold(special(last), |found, word| found | special(word)) == 0,
+            None => !more.iter().any(|b| matches!(b, 0x80..|b'"'| b'`')),
         };
         self.plain = if is_plain { end } else { self.plain };
         is_plain
@@ -226,15 +223,11 @@ const NO_END: &str = "unterminated quoted value";
 /// Returns the number of bytes before the first separator, `=` or `"`. Processes eight bytes at a
 /// time, because most words are short.
 fn word_len(text: &[u8]) -> usize {
-    const ONES: u64 = 0x0101_0101_0101_0101;
-    const TOPS: u64 = 0x8080_8080_8080_8080;
-    // The lowest set top bit marks the first byte that is zero or less. Higher ones may be wrong.
-    let zero = |x: u64| x.wrapping_sub(ONES) & !x & TOPS;
     let mut at = 0;
     while let Some(word) = text.get(at..).and_then(|rest| rest.first_chunk::<8>()) {
         let x = u64::from_le_bytes(*word);
         let separators = x.wrapping_sub(ONES * 0x21) & !x & TOPS;
-        let found = separators | zero(x ^ (ONES * u64::from(b'='))) | zero(x ^ (ONES * u64::from(b'"')));
+        let found = separators | zero_bytes(x ^ (ONES * u64::from(b'='))) | zero_bytes(x ^ (ONES * u64::from(b'"')));
         if found != 0 {
             return at + (found.trailing_zeros() / 8) as usize;
         }
@@ -242,6 +235,14 @@ fn word_len(text: &[u8]) -> usize {
     }
     let rest = text.get(at..).unwrap_or_default();
     at + rest.iter().position(|b| *b <= b' ' || matches!(b, b'=' | b'"')).unwrap_or(rest.len())
+}
+
+const ONES: u64 = 0x0101_0101_0101_0101;
+const TOPS: u64 = 0x8080_8080_8080_8080;
+
+/// The lowest set top bit marks the first byte that is zero. Higher ones may be wrong.
+fn zero_bytes(x: u64) -> u64 {
+    x.wrapping_sub(ONES) & !x & TOPS
 }
 
 /// Key and value.

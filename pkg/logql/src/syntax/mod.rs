@@ -73,11 +73,17 @@ pub fn parse_selector(query: &str) -> Result<Vec<Matcher>, Error> {
 ///
 /// # Errors Same as [`parse_selector`].
 pub fn parse_match(query: &str) -> Result<Vec<Matcher>, Error> {
-    let selector = parse_with(query, |built| Ok(Ok(built.into_selector())))?;
-    match selector {
-        Some(matchers) if matchers.is_empty() => Ok(matchers),
+    match parse_matchers(query) {
+        Ok(matchers) if matchers.is_empty() => Ok(matchers),
         _ => parse_selector(query),
     }
+}
+
+/// Parses a stream selector whose matchers may all accept a missing label.
+///
+/// # Errors Same as [`parse_selector`].
+pub fn parse_matchers(query: &str) -> Result<Vec<Matcher>, Error> {
+    parse_with(query, |built| Ok(built.into_selector().ok_or(Error::NotMatchers)))
 }
 
 fn parse_with<T>(

@@ -283,6 +283,8 @@ async fn read_samples(
         *tenant_trimmed = gap.map_or(0, |gap| gap.lines).max(*tenant_trimmed);
         parts.push(partial_series(leaf_tenant, series));
     }
-    notices.trimmed = trimmed.values().sum();
+    // The number would count hidden lines too. It is a lower bound anyway.
+    let is_hidden = plan.key.views.restriction().is_some_and(|restriction| restriction.hides_lines());
+    notices.trimmed = trimmed.values().sum::<u64>().min(if is_hidden { 1 } else { u64::MAX });
     Ok(SamplesOutcome::Samples(Samples { parts, notices, read_warnings, through, watermark }))
 }

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use tailwater_model::{Clock, Seq, TenantIds, Timestamp};
+use tailwater_access::Views;
+use tailwater_model::{Clock, Seq, Timestamp};
 use tailwater_wire::log::{LogError, LogReader, add_warnings};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -33,7 +34,7 @@ use crate::{EndReason, Error};
 /// Identity of a feed. Metric tails with equal keys share one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct StepFeedKey {
-    pub(super) tenants: TenantIds,
+    pub(super) views: Views,
     pub(super) query: String,
     /// Length of a step in nanoseconds, positive.
     pub(super) step: i64,

@@ -44,10 +44,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
+use tailwater_access::Views;
 use tailwater_golang::bytes;
 use tailwater_logql::ast::MetricExpr;
 use tailwater_logql::metric::{Grid, Steps, leaves};
-use tailwater_model::{Clock, Limits, LogId, Seq, SeqRange, TenantId, TenantIds, TenantLimits, Timestamp};
+use tailwater_model::{Clock, Limits, LogId, Seq, SeqRange, TenantId, TenantLimits, Timestamp};
 use tailwater_wire::log::{
     BlockStore, LogError, LogFuture, LogReader, ReadScope, SampledSeries, SamplesRequest, StateRequest, add_warnings,
 };
@@ -77,7 +78,7 @@ type BlockBoundaries = Arc<[(LogId, Seq)]>;
 #[derive(Clone)]
 pub struct MetricTailRequest {
     /// Tenants whose lines are queried.
-    pub tenants: TenantIds,
+    pub views: Views,
     /// Metric expression.
     pub expr: MetricExpr,
     /// Time between steps, at least one second.
@@ -86,6 +87,8 @@ pub struct MetricTailRequest {
     pub start: Timestamp,
     /// Time between a step and its evaluation.
     pub delay_for: Duration,
+    /// The credential that opens the tail, for [`TailInfo::owner`](crate::TailInfo::owner).
+    pub owner: Option<String>,
 }
 
 /// Open feeds of metric queries.
@@ -190,7 +193,7 @@ impl StepPlan {
         let grid = self.grid(leaf, steps.end);
         let limits = self.limits.limits(tenant);
         SamplesRequest {
-            tenant: tenant.clone(),
+            view: self.key.views.of(tenant),
             scope: ReadScope::All,
             query: Arc::clone(&aggregation.query),
             detect_level: limits.discover_log_levels && limits.allow_structured_metadata,
@@ -244,7 +247,7 @@ impl StepPlan {
 
     /// Returns whether series are labelled with their tenant.
     fn names_tenants(&self) -> bool {
-        self.key.tenants.as_slice().len() > 1
+        self.key.views.tenants().as_slice().len() > 1
     }
 }
 
@@ -263,7 +266,8 @@ impl Querier {
     /// The request exceeds the tenants' limits, a pipeline does not compile, or no ingester is
     /// available.
     pub async fn tail_metric(&self, request: MetricTailRequest) -> Result<MetricSession, Error> {
-        let MetricTailRequest { tenants, expr, step, start, delay_for } = request;
+        let MetricTailRequest { views, expr, step, start, delay_for, owner } = request;
+        let tenants = views.tenants();
         let tenant_list = tenants.as_slice();
         if tenant_list.len() > MAX_TAIL_TENANTS {
             return Err(Error::TooManyTenants { count: tenant_list.len(), limit: MAX_TAIL_TENANTS });
@@ -277,14 +281,14 @@ impl Querier {
         let Some((start, _)) = check_range(&limits, start, now, now)? else {
             return Err(past_lookback(limits.max_query_lookback));
         };
-        let compiled = run_blocking(|| compile(&expr, &tenants))?;
-        self.check_bytes(&tenants, &expr, (start, now), limits.max_query_bytes_read).await?;
+        let compiled = run_blocking(|| compile(&expr, tenants))?;
+        self.check_bytes(&views, &expr, (start, now), limits.max_query_bytes_read).await?;
         let query = expr.to_string();
-        let (account, admission) = self.admit(&tenants, query.clone(), now)?;
+        let (account, admission) = self.admit(tenants, owner, query.clone(), now)?;
         let step = i64::try_from(step.as_nanos()).unwrap_or(i64::MAX).max(1);
         let plan = Arc::new(StepPlan {
             key: StepFeedKey {
-                tenants: tenants.clone(),
+                views: views.clone(),
                 query,
                 step,
                 delay: delay_for,
@@ -300,7 +304,7 @@ impl Querier {
             metrics: self.metrics().clone(),
             memory: self.config().query_memory_bytes,
             buffer_bytes: self.config().feed_ring_bytes,
-            timeout: self.strictest_timeout(&tenants),
+            timeout: self.strictest_timeout(tenants),
         });
         let first = plan.step_from(start);
         let MetricTails { feeds, closing } = self.metric_tails();
@@ -311,7 +315,7 @@ impl Querier {
     /// Refuses tails whose first windows exceed the tenants' `max_query_bytes_read`.
     async fn check_bytes(
         &self,
-        tenants: &TenantIds,
+        views: &Views,
         expr: &MetricExpr,
         (start, end): (Timestamp, Timestamp),
         limit: u64,
@@ -323,8 +327,7 @@ impl Querier {
         let longest = leaves.iter().map(|leaf| leaf.aggregation.range).max().unwrap_or_default();
         let selectors = leaves.iter().map(|leaf| leaf.aggregation.log.selector.clone()).collect();
         let start = start.saturating_sub(longest);
-        let bytes_stored =
-            self.stats(&MetaRequest { tenants: tenants.clone(), selectors, start, end }).await?.value.bytes;
+        let bytes_stored = self.stats(&MetaRequest { views: views.clone(), selectors, start, end }).await?.value.bytes;
         if bytes_stored <= limit {
             return Ok(());
         }

@@ -119,7 +119,7 @@ impl SampleLog {
         let numbered = (1..).map(Seq::new).zip(batches.iter().map(|(_, lines)| &lines[..]));
         let numbered = numbered.filter(|(seq, _)| SeqRange::new(start, through).contains(*seq));
         for (seq, lines) in std::iter::once((Seq::BEGINNING, other_lines)).chain(numbered) {
-            let lines = lines.iter().filter(|line| line.tenant == request.tenant.as_str());
+            let lines = lines.iter().filter(|line| line.tenant == request.view.tenant().as_str());
             if SeqRange::new(Seq::BEGINNING, trimmed).contains(seq) {
                 lost += if seq > after { lines.count() as u64 } else { 0 };
                 continue;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use serde_json::Value;
+use tailwater_access::Views;
 use tailwater_logql::metric::{Evaluated, Steps};
 use tailwater_model::{Clock, Limits, Seq, TenantIds, TenantLimits, Timestamp};
 use tailwater_wire::log::LogReader;
@@ -43,7 +44,8 @@ fn world(logs: u128, config: Config) -> MetricFixture {
 impl MetricFixture {
     fn request(&self, query: &str) -> MetricTailRequest {
         MetricTailRequest {
-            tenants: tenant().into(),
+            views: Views::unrestricted(tenant().into()),
+            owner: None,
             expr: metric(query),
             step: Duration::from_secs(1),
             start: self.clock.now(),
@@ -97,7 +99,8 @@ fn warnings(frame: &Value) -> Vec<&str> {
 /// Returns the result of a query at a time, in the same form.
 async fn query_samples(querier: &Querier, tenants: &TenantIds, query: &str, time: i64) -> Vec<(String, String)> {
     let steps = Steps::instant(Timestamp(BEGIN + time));
-    let request = MetricRequest { tenants: tenants.clone(), expr: metric(query), steps, max_series: 0 };
+    let request =
+        MetricRequest { views: Views::unrestricted(tenants.clone()), expr: metric(query), steps, max_series: 0 };
     let Evaluated::Series(series) = querier.evaluate(&request).await.unwrap().value else { panic!("a number") };
     let text = |value: f64| tailwater_golang::number::format_f(value);
     let labels = |s: &tailwater_logql::metric::Series| {
@@ -539,7 +542,7 @@ async fn series_are_labelled_with_tenant() {
     let w = world(1, Config::default());
     let query = r#"sum by (__tenant_id__) (count_over_time({s=~".+", __tenant_id__!="c"}[3s]))"#;
     let mut request = w.request(query);
-    request.tenants = TenantIds::parse("a|b|c").unwrap();
+    request.views = Views::unrestricted(TenantIds::parse("a|b|c").unwrap());
     let mut session = w.querier.tail_metric(request).await.unwrap();
     assert_eq!(w.querier.tails()[0].tenants.to_string(), "a|b|c");
     wait(100).await;

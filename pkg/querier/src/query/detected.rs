@@ -34,7 +34,7 @@ impl Querier {
         let mut labels: BTreeMap<String, BTreeSet<Box<str>>> = BTreeMap::new();
         for (tenant, matchers) in self.selectors_by_tenant(request)? {
             let log_request = SeriesRequest {
-                tenant,
+                view: request.views.of(&tenant),
                 scope: tailwater_wire::log::ReadScope::All,
                 matchers,
                 start: request.start,

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tailwater_access::Views;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LogExpr, Matcher, Stage};
 use tailwater_logql::matchers::Matchers;
 use tailwater_model::{Category, LabelPair, LabelSet, Labels, Occurrences, Seq, TenantId, TenantIds, Timestamp};
-use tailwater_wire::log::{Direction, MatchedLine, ScanStats, SelectRequest, add_warnings};
+use tailwater_wire::log::{BlockScanStats, Direction, MatchedLine, ScanStats, SelectRequest, add_warnings};
 
 use crate::blocking::run_blocking;
 use crate::{Error, Querier};
@@ -25,7 +26,7 @@ const ORIGINAL_TENANT_LABEL: &str = "original___tenant_id__";
 #[derive(Clone)]
 pub struct LogsRequest {
     /// Tenants whose lines are queried.
-    pub tenants: TenantIds,
+    pub views: Views,
     /// Log query.
     pub expr: LogExpr,
     /// Earliest timestamp, inclusive.
@@ -79,7 +80,7 @@ impl Querier {
     /// The query exceeds the tenants' limits or `query_timeout`, a stage does not compile, or an
     /// ingester is unavailable.
     pub async fn select_logs(&self, request: LogsRequest) -> Result<LogsAnswer, Error> {
-        let timeout = self.strictest_timeout(&request.tenants);
+        let timeout = self.strictest_timeout(request.views.tenants());
         match tokio::time::timeout(timeout, self.select_all_tenants(request)).await {
             Ok(answer) => answer,
             Err(_elapsed) => Err(Error::Timeout),
@@ -113,12 +114,12 @@ impl Querier {
     }
 
     async fn select_all_tenants(&self, request: LogsRequest) -> Result<LogsAnswer, Error> {
-        let is_multi_tenant = request.tenants.as_slice().len() > 1;
+        let is_multi_tenant = request.views.tenants().as_slice().len() > 1;
         let (expr, tenants) = if is_multi_tenant {
-            let (selector, tenants) = tenants_of(&request.expr.selector, &request.tenants)?;
+            let (selector, tenants) = tenants_of(&request.expr.selector, request.views.tenants())?;
             (LogExpr { selector, stages: request.expr.stages.clone() }, tenants)
         } else {
-            (request.expr.clone(), request.tenants.as_slice().to_vec())
+            (request.expr.clone(), request.views.tenants().as_slice().to_vec())
         };
         let query = Arc::new(run_blocking(|| LogQuery::compile(&expr))?);
         let mut answer = LogsAnswer::default();
@@ -158,7 +159,7 @@ impl Querier {
         let responses = self
             .query_all(|reader, scope| {
                 reader.select(SelectRequest {
-                    tenant: tenant.clone(),
+                    view: request.views.of(tenant),
                     scope,
                     query: Arc::clone(query),
                     detect_level: limits.discover_log_levels && limits.allow_structured_metadata,
@@ -180,7 +181,19 @@ impl Querier {
         answer.lines = merge(parts, request.direction, preserves_entries(&request.expr));
         answer.lines.truncate(request.limit);
         self.metrics().scanned(answer.scanned);
+        answer.scanned = visible_stats(answer.scanned, &request.views);
         Ok(answer)
+    }
+}
+
+/// Returns the part of a scan's cost that says nothing about what the views hide.
+pub(crate) fn visible_stats(scanned: ScanStats, views: &Views) -> ScanStats {
+    let BlockScanStats { pages, compressed_bytes, decompressed_bytes, lines, .. } = scanned.blocks;
+    let blocks = BlockScanStats { pages, compressed_bytes, decompressed_bytes, lines, ..BlockScanStats::default() };
+    match views.restriction() {
+        None => scanned,
+        Some(restriction) if restriction.is_opaque() => ScanStats::default(),
+        Some(_) => ScanStats { batches: 0, blocks, ..scanned },
     }
 }
 

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tailwater_access::Views;
 use tailwater_logql::ast::Matcher;
 use tailwater_logql::matchers::Matchers;
-use tailwater_model::{Labels, TenantId, TenantIds, Timestamp};
+use tailwater_model::{Labels, TenantId, Timestamp};
 use tailwater_wire::log::{LabelsRequest, Partial, ReadScope, SeriesRequest, Stats, add_warnings};
 
 use crate::query::logs::{TENANT_LABEL, stream_with_tenant, tenants_of};
@@ -15,7 +16,7 @@ use crate::{Error, Querier};
 #[derive(Clone, Debug)]
 pub struct MetaRequest {
     /// Tenants whose streams are queried.
-    pub tenants: TenantIds,
+    pub views: Views,
     /// Streams that match any of these selectors. Empty: all streams.
     pub selectors: Vec<Vec<Matcher>>,
     /// Earliest timestamp, inclusive.
@@ -33,7 +34,7 @@ impl Querier {
     /// # Errors
     /// A selector does not compile, or an ingester is unavailable.
     pub async fn labels(&self, request: &MetaRequest, name: Option<&str>) -> Result<Partial<Vec<String>>, Error> {
-        let is_multi_tenant = request.tenants.as_slice().len() > 1;
+        let is_multi_tenant = request.views.tenants().as_slice().len() > 1;
         let (mut found, mut warnings) = (BTreeSet::new(), Vec::new());
         for (tenant, selectors) in self.selectors_by_tenant(request)? {
             if is_multi_tenant && name.is_none() {
@@ -50,7 +51,7 @@ impl Querier {
             let selectors = if selectors.is_empty() { vec![None] } else { selectors.into_iter().map(Some).collect() };
             for matchers in selectors {
                 let reader_request = LabelsRequest {
-                    tenant: tenant.clone(),
+                    view: request.views.of(&tenant),
                     scope: ReadScope::All,
                     matchers,
                     start: request.start,
@@ -74,11 +75,11 @@ impl Querier {
     /// # Errors
     /// As [`Querier::labels`].
     pub async fn series(&self, request: &MetaRequest) -> Result<Partial<Vec<Labels>>, Error> {
-        let is_multi_tenant = request.tenants.as_slice().len() > 1;
+        let is_multi_tenant = request.views.tenants().as_slice().len() > 1;
         let (mut found, mut warnings) = (BTreeSet::new(), Vec::new());
         for (tenant, matchers) in self.selectors_by_tenant(request)? {
             let reader_request = SeriesRequest {
-                tenant: tenant.clone(),
+                view: request.views.of(&tenant),
                 scope: ReadScope::All,
                 matchers,
                 start: request.start,
@@ -98,8 +99,13 @@ impl Querier {
     pub async fn stats(&self, request: &MetaRequest) -> Result<Partial<Stats>, Error> {
         let (mut sum, mut warnings) = (Stats::default(), Vec::new());
         for (tenant, matchers) in self.selectors_by_tenant(request)? {
-            let reader_request =
-                SeriesRequest { tenant, scope: ReadScope::All, matchers, start: request.start, end: request.end };
+            let reader_request = SeriesRequest {
+                view: request.views.of(&tenant),
+                scope: ReadScope::All,
+                matchers,
+                start: request.start,
+                end: request.end,
+            };
             let responses =
                 self.query_all(|reader, scope| reader.stats(SeriesRequest { scope, ..reader_request.clone() })).await?;
             add_warnings(&mut warnings, responses.warnings);
@@ -133,7 +139,7 @@ impl Querier {
 
     /// Compiles the selectors for each tenant that they match. Tenants that match none are omitted.
     pub(crate) fn selectors_by_tenant(&self, request: &MetaRequest) -> Result<Vec<TenantSelectors>, Error> {
-        let tenants = request.tenants.as_slice();
+        let tenants = request.views.tenants().as_slice();
         if tenants.len() == 1 || request.selectors.is_empty() {
             let compiled = request.selectors.iter().map(|s| Matchers::new(s).map(Arc::new));
             let compiled = compiled.collect::<Result<Vec<_>, _>>()?;
@@ -141,7 +147,7 @@ impl Querier {
         }
         let mut all: Vec<TenantSelectors> = Vec::new();
         for selector in &request.selectors {
-            let (rest, tenants) = tenants_of(selector, &request.tenants)?;
+            let (rest, tenants) = tenants_of(selector, request.views.tenants())?;
             let matchers = Arc::new(Matchers::new(&rest)?);
             for tenant in tenants {
                 match all.iter_mut().find(|(t, _)| *t == tenant) {

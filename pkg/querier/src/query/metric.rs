@@ -9,6 +9,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use tailwater_access::Views;
 use tailwater_golang::duration;
 use tailwater_logql::ast::{MetricExpr, RangeAggregation};
 use tailwater_logql::metric::{
@@ -18,7 +19,7 @@ use tailwater_model::{Labels, Limits, Seq, SeqRange, TenantId, TenantIds, Timest
 use tailwater_wire::log::{LogError, LogReader, SamplesRequest, ScanStats, add_warnings};
 
 use crate::blocking::run_blocking;
-use crate::query::logs::{stream_with_tenant, tenants_of};
+use crate::query::logs::{stream_with_tenant, tenants_of, visible_stats};
 use crate::{Error, Querier};
 
 /// Assumed memory per series beyond the text of its labels and its column, in bytes.
@@ -31,7 +32,7 @@ const LABEL_OVERHEAD: usize = 64;
 #[derive(Clone)]
 pub struct MetricRequest {
     /// Tenants whose lines are queried.
-    pub tenants: TenantIds,
+    pub views: Views,
     /// Metric expression.
     pub expr: MetricExpr,
     /// Evaluation times.
@@ -191,7 +192,7 @@ impl Querier {
     /// not compile, lines have a pipeline error, series do not match, or an ingester is
     /// unavailable.
     pub async fn evaluate(&self, request: &MetricRequest) -> Result<MetricAnswer, Error> {
-        let timeout = self.strictest_timeout(&request.tenants);
+        let timeout = self.strictest_timeout(request.views.tenants());
         let answer = match tokio::time::timeout(timeout, self.evaluate_in_time(request)).await {
             Ok(answer) => answer,
             Err(_elapsed) => Err(Error::Timeout),
@@ -203,11 +204,12 @@ impl Querier {
             }
             Err(_) => {}
         }
-        answer
+        answer.map(|answer| MetricAnswer { scanned: visible_stats(answer.scanned, &request.views), ..answer })
     }
 
     async fn evaluate_in_time(&self, request: &MetricRequest) -> Result<MetricAnswer, Error> {
-        let MetricRequest { tenants, expr, steps, max_series } = request;
+        let MetricRequest { views, expr, steps, max_series } = request;
+        let tenants = views.tenants();
         let compiled = run_blocking(|| compile(expr, tenants))?;
         let is_multi_tenant = tenants.as_slice().len() > 1;
         let memory = self.config().query_memory_bytes;
@@ -224,7 +226,7 @@ impl Querier {
                 let limits = self.limits().limits(tenant);
                 let read_samples = |reader: &dyn LogReader, scope| {
                     reader.samples(SamplesRequest {
-                        tenant: tenant.clone(),
+                        view: views.of(tenant),
                         scope,
                         query: Arc::clone(&leaf.query),
                         detect_level: limits.discover_log_levels && limits.allow_structured_metadata,

@@ -29,7 +29,7 @@ impl Querier {
             let limits = self.limits().limits(&tenant);
             let log_request = PatternsRequest {
                 series: SeriesRequest {
-                    tenant,
+                    view: request.views.of(&tenant),
                     scope: ReadScope::All,
                     matchers,
                     start: request.start,

@@ -98,11 +98,12 @@ impl Querier {
         let mut warnings = Vec::new();
         let grouping = Grouping::new(request);
         // Like Loki, adds up the tenants unless the tenant label is requested.
-        let separate_tenants = request.meta.tenants.as_slice().len() > 1 && grouping.names(TENANT_LABEL);
+        let separate_tenants = request.meta.views.tenants().as_slice().len() > 1 && grouping.names(TENANT_LABEL);
         let mut groups: BTreeMap<Labels, BTreeMap<Timestamp, u64>> = BTreeMap::new();
         for (tenant, matchers) in self.selectors_by_tenant(&request.meta)? {
             let (start, end) = (request.meta.start, request.meta.end);
-            let series = SeriesRequest { tenant: tenant.clone(), scope: ReadScope::All, matchers, start, end };
+            let series =
+                SeriesRequest { view: request.meta.views.of(&tenant), scope: ReadScope::All, matchers, start, end };
             let log_request =
                 |scope| LogVolumeRequest { series: SeriesRequest { scope, ..series.clone() }, step: request.step };
             let responses = self.query_all(|reader, scope| reader.volume(log_request(scope))).await?;
@@ -146,7 +147,12 @@ mod tests {
         let tenants = TenantIds::from(TenantId::parse("t").unwrap());
         let selectors = vec![matched.iter().map(matcher).collect()];
         let request = VolumeRequest {
-            meta: MetaRequest { tenants, selectors, start: Timestamp(0), end: Timestamp(1) },
+            meta: MetaRequest {
+                views: tailwater_access::Views::unrestricted(tenants),
+                selectors,
+                start: Timestamp(0),
+                end: Timestamp(1),
+            },
             step: None,
             by,
             target_labels: targets.iter().map(|name| (*name).to_owned()).collect(),

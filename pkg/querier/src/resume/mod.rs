@@ -6,8 +6,8 @@
 //! Invariants:
 //! * The signature is checked before anything else. A refused token gets one of two errors:
 //!   invalid, or made for another query.
-//! * The query hash covers the tenants, the canonical query and the encoding of frames. Tenants are
-//!   therefore indexes into the query's tenants.
+//! * The query hash covers the tenants, their view, the canonical query and the encoding of frames.
+//!   Tenants are therefore indexes into the query's tenants.
 //! * [`SortKey`] and [`Checkpoint`] are part of the format. A change of their fields or of the
 //!   order of lines needs a new [`VERSION`].
 //! * A token has at most [`MAX_TOKEN_BYTES`]. Larger resume points have none, and
@@ -140,7 +140,7 @@ impl TokenSecret {
             key: self.0.clone(),
             query_hash: query_hash(key),
             delay: key.delay,
-            tenants: key.tenants.iter().map(|tenant| tenant.id.clone()).collect(),
+            tenants: key.tenants.iter().map(|tenant| tenant.view.tenant().clone()).collect(),
         }
     }
 }
@@ -163,7 +163,7 @@ fn query_hash(key: &FeedKey) -> [u8; QUERY_HASH_BYTES] {
     };
     varint::write(&mut input, key.tenants.len() as u64);
     for tenant in &key.tenants {
-        write_text(&mut input, tenant.id.as_str());
+        write_text(&mut input, tenant.view.tenant().as_str());
     }
     varint::write(&mut input, key.names_tenants.into());
     write_text(&mut input, &key.query);
@@ -175,6 +175,7 @@ fn query_hash(key: &FeedKey) -> [u8; QUERY_HASH_BYTES] {
             flags.iter().for_each(|flag| write_text(&mut input, flag));
         }
     }
+    input.extend(key.restriction().iter().flat_map(|restriction| restriction.fingerprint().0));
     let hash = digest::digest(&digest::SHA256, &input);
     let mut query_hash = [0; QUERY_HASH_BYTES];
     query_hash.copy_from_slice(&hash.as_ref()[..QUERY_HASH_BYTES]);

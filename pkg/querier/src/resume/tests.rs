@@ -1,4 +1,5 @@
 use proptest::prelude::*;
+use tailwater_access::View;
 use tailwater_model::LogId;
 
 use super::*;
@@ -7,7 +8,7 @@ use crate::tail::feed::FeedTenant;
 use crate::tail::sources::{Positions, SourceId};
 
 fn feed_key(tenants: &[&str], query: &str) -> FeedKey {
-    let tenant = |id: &&str| FeedTenant { id: TenantId::parse(id).unwrap(), detect_level: true };
+    let tenant = |id: &&str| FeedTenant { view: View::unrestricted(TenantId::parse(id).unwrap()), detect_level: true };
     FeedKey {
         tenants: tenants.iter().map(tenant).collect(),
         names_tenants: tenants.len() > 1,

@@ -14,8 +14,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tailwater_access::{Restriction, View};
 use tailwater_logql::LogQuery;
-use tailwater_model::{Clock, LabelSet, Labels, TenantId, Timestamp};
+use tailwater_model::{Clock, LabelSet, Labels, Timestamp};
 use tailwater_wire::frame::{Dropped, Extras, FrameEncoder, TailEncoding};
 use tailwater_wire::log::{FollowEvent, Gap};
 use tokio::sync::watch;
@@ -66,8 +67,20 @@ pub(crate) struct FeedKey {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct FeedTenant {
-    pub(crate) id: TenantId,
+    pub(crate) view: View,
     pub(crate) detect_level: bool,
+}
+
+impl FeedKey {
+    /// What the views of all tenants hide.
+    pub(crate) fn restriction(&self) -> Option<&Arc<Restriction>> {
+        self.tenants.first()?.view.restriction()
+    }
+
+    /// Returns true if numbers of trimmed lines would count lines that the tail may not see.
+    pub(crate) fn hides_trimmed(&self) -> bool {
+        self.restriction().is_some_and(|restriction| restriction.hides_lines())
+    }
 }
 
 /// Open feeds.
@@ -138,6 +151,7 @@ impl Feed {
             unavailable: followers.unavailable().clone(),
             followers,
             trimmed: 0,
+            hides_trimmed: key.hides_trimmed(),
             opened_at,
             token_codec: options.token_codec.clone(),
             source_keys: Arc::new([]),
@@ -212,6 +226,8 @@ struct FeedTask {
     sources: Sources,
     /// Number of lines trimmed since the last frame.
     trimmed: u64,
+    /// See [`FeedKey::hides_trimmed`].
+    hides_trimmed: bool,
     opened_at: Timestamp,
     token_codec: Option<TokenCodec>,
     /// Keys of the sources, updated only for resume tokens.
@@ -224,7 +240,10 @@ struct FeedTask {
 
 /// Returns the keys of a feed's sources, ordered by ID.
 fn source_keys_of(sources: &Sources) -> Arc<[SourceKey]> {
-    sources.iter().map(|(_, source)| SourceKey { log: source.reader.log_id(), tenant: source.tenant.clone() }).collect()
+    sources
+        .iter()
+        .map(|(_, source)| SourceKey { log: source.reader.log_id(), tenant: source.view.tenant().clone() })
+        .collect()
 }
 
 /// Result of waiting for events.
@@ -320,7 +339,7 @@ impl FeedTask {
             FollowEvent::Unavailable { .. } => 0,
             FollowEvent::Gap(Gap { range, lines }) => {
                 if let Some(source) = self.sources.get(source) {
-                    let (log, tenant) = (source.reader.log_id(), &source.tenant);
+                    let (log, tenant) = (source.reader.log_id(), source.view.tenant());
                     let (after, through) = (range.after.get(), range.through.get());
                     tracing::warn!(%log, %tenant, after, through, lines, "a feed fell behind a trimmed log");
                 }
@@ -384,8 +403,9 @@ impl FeedTask {
     }
 
     fn frame(&mut self, lines: &[PendingLine], checkpoint: Checkpoint, keep_entries: bool, now: Timestamp) -> Frame {
-        let trimmed = std::mem::take(&mut self.trimmed);
-        let dropped = if trimmed > 0 { vec![trimmed_notice(trimmed, now)] } else { Vec::new() };
+        let all_trimmed = std::mem::take(&mut self.trimmed);
+        let trimmed = if self.hides_trimmed { 0 } else { all_trimmed };
+        let dropped = if all_trimmed > 0 { vec![trimmed_notice(trimmed, now)] } else { Vec::new() };
         let notices = match &mut self.announced {
             Some(before) => self.unavailable.changes_since(&std::mem::replace(before, self.unavailable.clone())),
             None => Vec::new(),
@@ -443,8 +463,9 @@ pub(crate) fn trimmed_notice(lines: u64, now: Timestamp) -> Dropped {
     dropped_notice(lines, "log_trimmed", now)
 }
 
-/// Returns a notice in Loki's format of dropped entries.
+/// Returns a notice in Loki's format of dropped entries. 0 lines stand for an unknown number.
 pub(crate) fn dropped_notice(lines: u64, reason: &str, now: Timestamp) -> Dropped {
-    let pairs = vec![("dropped_lines".into(), lines.to_string().into()), ("reason".into(), reason.into())];
+    let mut pairs = vec![("reason".into(), reason.into())];
+    pairs.extend((lines > 0).then(|| ("dropped_lines".into(), lines.to_string().into())));
     Dropped { timestamp: now, labels: LabelSet::from(&Labels::from_pairs(pairs)) }
 }

@@ -390,12 +390,12 @@ impl LogFollowers {
     fn start_source(
         &mut self,
         log: LogId,
-        FeedTenant { id, detect_level }: &FeedTenant,
+        FeedTenant { view, detect_level }: &FeedTenant,
         after: Seq,
     ) -> Option<SourceId> {
         let entry = self.logs.get_mut(&log)?;
         let reader = Arc::clone(&entry.reader);
-        let source = self.sources.add(Source { reader, tenant: id.clone(), detect_level: *detect_level })?;
+        let source = self.sources.add(Source { reader, view: view.clone(), detect_level: *detect_level })?;
         entry.sources.get_or_insert_default().push(source);
         self.positions.advance(source, after);
         self.follows.push(SourceFollow { log, number: 0, abort: None, unavailable: false, backoff: FOLLOW_BACKOFF });

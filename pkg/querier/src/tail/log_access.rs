@@ -45,8 +45,8 @@ impl LogAccess {
 
     /// Returns a source with the given reader. `None`: the tail does not include the tenant.
     pub(crate) fn source_from(&self, tenant: &TenantId, reader: Arc<dyn LogReader>) -> Option<Source> {
-        let feed_tenant = self.feed.key().tenants.iter().find(|followed| followed.id == *tenant)?;
-        Some(Source { reader, tenant: tenant.clone(), detect_level: feed_tenant.detect_level })
+        let feed_tenant = self.feed.key().tenants.iter().find(|followed| followed.view.tenant() == tenant)?;
+        Some(Source { reader, view: feed_tenant.view.clone(), detect_level: feed_tenant.detect_level })
     }
 
     /// Returns the tenant labels for sources in this order. `None`: lines have no tenant label.

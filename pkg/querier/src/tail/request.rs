@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tailwater_access::Views;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::LogExpr;
-use tailwater_model::{TenantIds, Timestamp};
+use tailwater_model::Timestamp;
 use tailwater_wire::frame::TailEncoding;
 
 use crate::resume::ResumeToken;
@@ -49,7 +50,7 @@ pub enum OnSlow {
 pub struct TailRequest {
     /// With several tenants, each line is labelled with its tenant
     /// ([`TENANT_LABEL`](crate::TENANT_LABEL)), and matchers on that label select among them.
-    pub tenants: TenantIds,
+    pub views: Views,
     /// Log query.
     pub expr: LogExpr,
     /// `expr`, compiled.
@@ -68,4 +69,6 @@ pub struct TailRequest {
     pub resume: ResumeMode,
     /// Frames have notices about unavailable logs ([`tailwater_wire::frame::Notice`]).
     pub notices: bool,
+    /// The credential that opens the tail, for [`TailInfo::owner`](crate::TailInfo::owner).
+    pub owner: Option<String>,
 }

@@ -12,8 +12,9 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use smallvec::SmallVec;
+use tailwater_access::View;
 use tailwater_logql::LogQuery;
-use tailwater_model::{Seq, SeqRange, TenantId, Timestamp};
+use tailwater_model::{Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{
     Direction, FollowRequest, FollowStream, LogFuture, LogReader, ReadChunk, ReadRequest, ReadScope, SelectRequest,
     SelectedLines,
@@ -44,7 +45,7 @@ impl SourceId {
 #[derive(Clone)]
 pub(crate) struct Source {
     pub(crate) reader: Arc<dyn LogReader>,
-    pub(crate) tenant: TenantId,
+    pub(crate) view: View,
     /// Depends on the limits of the tenant.
     pub(crate) detect_level: bool,
 }
@@ -52,7 +53,7 @@ pub(crate) struct Source {
 impl Source {
     pub(crate) fn follow(&self, query: &Arc<LogQuery>, after: Seq) -> FollowStream {
         self.reader.follow(FollowRequest {
-            tenant: self.tenant.clone(),
+            view: self.view.clone(),
             query: Arc::clone(query),
             detect_level: self.detect_level,
             after,
@@ -61,7 +62,7 @@ impl Source {
 
     pub(crate) fn read(&self, query: &Arc<LogQuery>, range: SeqRange, max_bytes: usize) -> LogFuture<ReadChunk> {
         self.reader.read(ReadRequest {
-            tenant: self.tenant.clone(),
+            view: self.view.clone(),
             query: Arc::clone(query),
             detect_level: self.detect_level,
             range,
@@ -78,7 +79,7 @@ impl Source {
         limit: usize,
     ) -> LogFuture<SelectedLines> {
         self.reader.select(SelectRequest {
-            tenant: self.tenant.clone(),
+            view: self.view.clone(),
             scope,
             query: Arc::clone(query),
             detect_level: self.detect_level,
@@ -109,9 +110,7 @@ impl Sources {
     /// Replaces the reader of a source's log.
     pub(crate) fn replace_reader(&self, id: SourceId, reader: &Arc<dyn LogReader>) {
         if let Some(source) = self.0.write().get_mut(id.index()) {
-            let Source { tenant, detect_level, .. } = source.as_ref();
-            let (tenant, detect_level) = (tenant.clone(), *detect_level);
-            *source = Arc::new(Source { reader: Arc::clone(reader), tenant, detect_level });
+            *source = Arc::new(Source { reader: Arc::clone(reader), ..Source::clone(source) });
         }
     }
 

@@ -50,7 +50,7 @@ impl TenantLabels {
             return labelled.clone();
         }
         let labelled = match &self.tenant_of {
-            TenantOf::Feed(sources) => sources.get(source).map(|source| with_tenant(labels, &source.tenant)),
+            TenantOf::Feed(sources) => sources.get(source).map(|source| with_tenant(labels, source.view.tenant())),
             TenantOf::List(tenants) => tenants.get(source.index()).map(|tenant| with_tenant(labels, tenant)),
         };
         let Some(labelled) = labelled else { return labels.clone() };
@@ -69,6 +69,8 @@ impl TenantLabels {
 
 #[cfg(test)]
 mod tests {
+    use tailwater_access::View;
+
     use tailwater_model::{Labels, TenantId};
 
     use super::*;
@@ -78,7 +80,7 @@ mod tests {
     fn labels(tenants: &[&str]) -> TenantLabels {
         let source = |tenant: &&str| Source {
             reader: TestLog::new(1),
-            tenant: TenantId::parse(tenant).unwrap(),
+            view: View::unrestricted(TenantId::parse(tenant).unwrap()),
             detect_level: false,
         };
         let sources = Sources::default();

@@ -11,7 +11,7 @@ use axum::http::HeaderValue;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use serde_json::json;
-use tailwater_cluster::rpc::{self, Connect, Io, Peers, RpcMetrics, ServeMetrics};
+use tailwater_cluster::rpc::{self, ClusterIdentity, Connect, Incoming, Io, Peers, RpcMetrics, ServeMetrics};
 use tailwater_cluster::{
     Directory, DirectoryMetrics, Logs, Members, Membership, MembershipConfig, MembershipMetrics, Replicator,
     ReplicatorMetrics, Secret, SharedStorage, generation,
@@ -43,6 +43,8 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     let (calls, served) = (RpcMetrics::default(), ServeMetrics::default());
     let (gossip, logs, replicas) =
         (MembershipMetrics::default(), DirectoryMetrics::default(), ReplicatorMetrics::default());
+    let secret = options.secret.as_ref().map(gossip_secret).transpose()?;
+    let identity = ClusterIdentity::new(options.cluster_id.clone(), secret.as_ref(), options.has_access_control);
     let config = MembershipConfig {
         cluster_id: options.cluster_id.clone(),
         name: me.name.clone(),
@@ -55,7 +57,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         gossip_listen: options.gossip_listen,
         gossip_advertise: Some(options.gossip_advertise),
         seeds: options.seeds,
-        secret: options.secret.as_ref().map(gossip_secret).transpose()?,
+        secret,
         gossip_interval: options.gossip_interval,
     };
     let membership = Membership::start(config, gossip.clone()).await.map_err(unusable)?;
@@ -66,7 +68,8 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     let has_logs = Arc::downgrade(&host);
 
     let (closing, mut closed) = watch::channel(false);
-    let incoming = options.incoming.map(|stream| stream.map(|stream| Box::new(stream) as Io));
+    let incoming =
+        options.incoming.map(|stream| stream.map(|stream| Incoming { peer: stream.peer_addr(), io: Box::new(stream) }));
     let shutdown = async move {
         // A dropped sender means the same as `true`.
         let _ = closed.wait_for(|closed| *closed).await;
@@ -74,13 +77,13 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     tokio::spawn(rpc::serve(
         incoming,
         Arc::clone(&host),
-        options.cluster_id.clone(),
+        identity.clone(),
         options.client_routes.into(),
         served.clone(),
         shutdown,
     ));
 
-    let peers = Peers::new(Arc::new(options.dialer), options.cluster_id.clone(), calls.clone());
+    let peers = Peers::new(Arc::new(options.dialer), identity, calls.clone());
     let members = membership.members();
     let (log_transport, certain) = (Arc::clone(&peers) as _, !options.allow_partial);
     let (history, objects) = options.blocks.unzip();
@@ -115,7 +118,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         let (directory, peers) = (directory, peers);
         Box::new(move || forward_target(&directory, &peers))
     };
-    let stating = Arc::clone(&membership);
+    let (stating, announcing) = (Arc::clone(&membership), Arc::clone(&membership));
     let replication_state = replicator.clone().map(|replicator| {
         let state_json = move || {
             let state = replicator.state();
@@ -138,6 +141,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
             }
             stating.set_state(state);
         }),
+        set_tokens: Box::new(move |digest| announcing.set_tokens(digest)),
         leave: Box::new(move || {
             let (membership, closing, replicator) = (Arc::clone(&membership), closing.clone(), replicator.clone());
             let roster = roster.clone();

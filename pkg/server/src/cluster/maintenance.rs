@@ -240,6 +240,7 @@ mod tests {
             gossip: at,
             logs: logs.iter().map(|log| LogId::from_u128(*log)).collect(),
             flushed: None,
+            tokens: None,
             alive,
         }
     }

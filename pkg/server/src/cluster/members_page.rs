@@ -168,12 +168,13 @@ fn row(page: &mut String, member: &Member, me: bool) {
     let logs: Vec<_> = member.logs.iter().map(|log| format!("<code>{log}</code>")).collect();
     let _written = write!(
         page,
-        "<tr{}><td>{}<td class=\"{class}\">{state}<td>{}<td>{}<td>{}<td>{}<br>grpc {}<br>gossip {}<td>{}</tr>",
+        "<tr{}><td>{}<td class=\"{class}\">{state}<td>{}<td>{}<td>{}{}<td>{}<br>grpc {}<br>gossip {}<td>{}</tr>",
         if me { " class=\"me\"" } else { "" },
         escape(&member.name),
         member.role,
         escape(member.zone.as_deref().unwrap_or_default()),
         escape(&member.version),
+        member.tokens.as_ref().map_or(String::new(), |digest| format!("<br>tokens <code>{}</code>", escape(digest))),
         escape(&member.http),
         member.grpc,
         member.gossip,

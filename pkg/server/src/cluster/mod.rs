@@ -70,8 +70,10 @@ pub(crate) struct JoinOptions {
     pub(crate) gossip_advertise: SocketAddr,
     /// `host:port` of members to contact first.
     pub(crate) seeds: Vec<String>,
-    /// The secret that authenticates gossip.
+    /// The secret that authenticates gossip and calls.
     pub(crate) secret: Option<Secret>,
+    /// True if calls without a proof of the secret are refused.
+    pub(crate) has_access_control: bool,
     pub(crate) gossip_interval: Duration,
     /// Number of members that store each log.
     pub(crate) replication_factor: usize,
@@ -101,6 +103,8 @@ pub(crate) struct ClusterHandles {
     pub(crate) pick_target: forward::PickTarget,
     /// Announces the state of this process.
     pub(crate) set_state: Box<dyn Fn(MemberState) + Send + Sync>,
+    /// Announces the digest of the tokens file.
+    pub(crate) set_tokens: Box<dyn Fn(String) + Send + Sync>,
     /// Leaves the cluster, then stops serving other members. Must complete within
     /// [`LEAVE_TIMEOUT`].
     pub(crate) leave: Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
@@ -132,6 +136,7 @@ pub(crate) struct Cluster {
     /// `None` if lines are in memory only.
     pub(crate) roster: Option<Arc<RosterSync>>,
     set_state: Box<dyn Fn(MemberState) + Send + Sync>,
+    set_tokens: Box<dyn Fn(String) + Send + Sync>,
     leave: Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
 }
 
@@ -179,6 +184,7 @@ impl JoinOptions {
             gossip_advertise: reached.gossip_advertise,
             seeds: config.memberlist.join_members.clone(),
             secret: addresses::secret(config)?,
+            has_access_control: config.auth.is_on(),
             gossip_interval: config.cluster.gossip_interval,
             replication_factor: config.common.replication_factor,
             allow_partial: config.querier.allow_partial,
@@ -218,6 +224,7 @@ impl JoinOptions {
             gossip: self.gossip_advertise,
             logs: self.own_log().into_iter().collect(),
             flushed: None,
+            tokens: None,
             alive: true,
         }
     }
@@ -237,17 +244,23 @@ impl Cluster {
             roster,
             pick_target,
             set_state,
+            set_tokens,
             leave,
             replication_state,
             register_metrics,
         } = handles;
         register_metrics(registry);
-        (Self { local, members, replication_state, roster, set_state, leave }, nodes, pick_target)
+        (Self { local, members, replication_state, roster, set_state, set_tokens, leave }, nodes, pick_target)
     }
 
     /// Announces the state of this process.
     pub(crate) fn set_state(&self, state: MemberState) {
         (self.set_state)(state);
+    }
+
+    /// Announces the digest of the tokens file.
+    pub(crate) fn set_tokens(&self, digest: String) {
+        (self.set_tokens)(digest);
     }
 
     /// Prepares for the first push and query: see [`RosterSync::enter`].

@@ -133,7 +133,7 @@ pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)>
 
 /// The reason why a setting has no effect, if it has none.
 pub(super) fn reason_without_effect(config: &Config, path: &str) -> Option<&'static str> {
-    let of_disk = path == "data_dir"
+    let of_disk = (path == "data_dir" && !config.auth.is_on())
         || path.starts_with("storage.")
         || path.starts_with("compactor.")
         || (path.starts_with("ingester.wal.") && path != "ingester.wal.enabled")
@@ -141,6 +141,9 @@ pub(super) fn reason_without_effect(config: &Config, path: &str) -> Option<&'sta
             path,
             "ingester.max_block_age" | "ingester.target_block_mb" | "ingester.min_block_mb" | "ingester.max_held_mb"
         );
+    if path.starts_with("auth.") && !config.auth.is_on() {
+        return Some("neither auth.tokens_file nor auth.jwt.issuer is set: anybody can read and write everything");
+    }
     if cluster::applies_only_in_cluster(path) && !config.is_clustered() {
         return Some(
             "this process is alone: a cluster is on with memberlist.join_members, memberlist.bind_addr or a target",

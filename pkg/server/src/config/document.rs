@@ -181,6 +181,11 @@ impl<'a> Document<'a> {
         }
     }
 
+    /// Like [`Document::setting`], without expanding variables.
+    pub(super) fn literal_setting(&self, path: String, pair: &Pair) -> Setting {
+        Setting { value: pair.1.value.clone(), unexpanded: None, unset: BTreeSet::new(), ..self.setting(path, pair) }
+    }
+
     pub(super) fn position(&self, node: &Spanned<YamlNode>) -> String {
         format!("{}:{}:{}", self.name, node.referenced.line(), node.referenced.column())
     }

@@ -17,15 +17,32 @@ pub(super) struct FileText {
 }
 
 pub(super) fn read(path: &Path) -> Result<FileText, String> {
+    decode(&read_bytes(path, MAX_FILE_BYTES)?)
+}
+
+/// Reads a file of at most `max` bytes.
+pub(crate) fn read_bytes(path: &Path, max: u64) -> Result<Vec<u8>, String> {
     let unreadable = |e: std::io::Error| format!("cannot be read: {e}");
     // The size in the metadata is not reliable: a device reports none and may never end.
     let mut bytes = Vec::new();
     let file = std::fs::File::open(path).map_err(unreadable)?;
-    let size = file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes).map_err(unreadable)? as u64;
-    if size > MAX_FILE_BYTES {
-        return Err(format!("is too long; a configuration has at most {MAX_FILE_BYTES} bytes"));
+    let size = file.take(max + 1).read_to_end(&mut bytes).map_err(unreadable)? as u64;
+    if size > max {
+        return Err(format!("is too long; allowed are at most {max} bytes"));
     }
-    decode(&bytes)
+    Ok(bytes)
+}
+
+pub(crate) fn decode_text(bytes: &[u8]) -> Result<String, String> {
+    decode(bytes).map(|file| file.text)
+}
+
+/// Reads a text file of at most `max` bytes, in UTF-8, UTF-16 or Windows-1252.
+///
+/// # Errors
+/// The rest of a sentence that begins with the name of the file.
+pub fn read_text(path: &Path, max: u64) -> Result<String, String> {
+    decode_text(&read_bytes(path, max)?)
 }
 
 fn decode(bytes: &[u8]) -> Result<FileText, String> {

@@ -5,6 +5,7 @@ use serde_json::Value;
 use tailwater_model::Limits;
 
 use super::Config;
+use super::auth::{Choices, Issuers, Networks, OwnPatterns, RoleConfigs, RoleMap};
 use super::cluster::Targets;
 use super::formats::{
     Choice, FilePath, Flag, GrpcPort, Integer, Keyword, LogLevel, Mebibytes, OptionalFlag, OptionalPort, Size, Text,
@@ -41,6 +42,28 @@ pub(super) const CONFIG_KEYS: &[Key<Config>] = keys! { Config;
     "target" => target: Targets,
     "auth_enabled" => auth_enabled: OptionalFlag,
     "no_auth_tenant" => no_auth_tenant: Text,
+    "auth.tokens_file" => auth.tokens_file: FilePath,
+    "auth.roles" => auth.roles: RoleConfigs,
+    "auth.jwt" => auth.jwt_list: Issuers,
+    "auth.jwt.issuer" => auth.jwt.issuer: Text,
+    "auth.jwt.audience" => auth.jwt.audience: TextList,
+    "auth.jwt.keys_file" => auth.jwt.keys_file: FilePath,
+    "auth.jwt.secret_file" => auth.jwt.secret_file: FilePath,
+    "auth.jwt.algorithms" => auth.jwt.algorithms: Choices<_>,
+    "auth.jwt.leeway" => auth.jwt.leeway: TimeSpan,
+    "auth.jwt.max_lifetime" => auth.jwt.max_lifetime: TimeSpan,
+    "auth.jwt.name_claim" => auth.jwt.name_claim: Text,
+    "auth.jwt.tenants_claim" => auth.jwt.tenants_claim: Text,
+    "auth.jwt.role_claim" => auth.jwt.role_claim: Text,
+    "auth.jwt.role_map" => auth.jwt.role_map: RoleMap,
+    "auth.jwt.allow_all_tenants" => auth.jwt.allow_all_tenants: Flag,
+    "auth.trusted_proxies" => auth.trusted_proxies: Networks,
+    "auth.failures_per_minute" => auth.failures_per_minute: Integer<u32>,
+    "auth.cookie_lifetime" => auth.cookie_lifetime: TimeSpan,
+    "auth.audit_file" => auth.audit_file: Text,
+    "auth.audit_required" => auth.audit_required: Flag,
+    "auth.audit_reads" => auth.audit_reads: Flag,
+    "redaction.patterns" => redaction_patterns: OwnPatterns,
     "data_dir" => data_dir: FilePath,
     "server.http_listen_address" => server.http_listen_address: Text,
     "server.http_listen_port" => server.http_listen_port: Integer<u16>,
@@ -157,6 +180,8 @@ pub(super) const LIMIT_KEYS: &[Key<Limits>] = keys! { Limits;
     "discover_service_name" => discover_service_name: TextList,
     "discover_log_levels" => discover_log_levels: Flag,
     "increment_duplicate_timestamp" => increment_duplicate_timestamp: Flag,
+    "redact" => redact: TextList,
+    "redact_keep_labels" => redact_keep_labels: TextList,
     "max_entries_limit_per_query" => max_entries_limit_per_query: Integer<u32>,
     "max_query_series" => max_query_series: Integer<usize>,
     "max_query_length" => max_query_length: TimeSpan,

@@ -15,7 +15,7 @@ use super::overrides::{self, TenantSettings};
 use super::relocation::{self, StoredData};
 use super::variables::Environment;
 use super::yaml::YamlNode;
-use super::{Config, ConfigErrors, LoadedConfig, check, cluster};
+use super::{Config, ConfigErrors, LoadedConfig, auth, check, cluster};
 
 /// Prefix of environment variables for settings: `server.http_listen_port` is
 /// `TAILWATER_SERVER_HTTP_LISTEN_PORT`.
@@ -134,12 +134,16 @@ impl Loader {
     fn pair(&mut self, document: &Document<'_>, path: String, pair: &Pair) {
         let is_lokis = !PATHS.contains(&path) && loki::keys::root(&path).is_some();
         let is_section = PATHS.iter().any(|known| known.strip_prefix(&path).is_some_and(|rest| rest.starts_with('.')));
+        let is_list = PATHS.contains(&path) && matches!(pair.1.value, YamlNode::List(_));
         if path == "overrides" {
             self.tenant_settings.read(document, pair, &mut self.report);
-        } else if (is_section && !is_lokis) || (is_lokis && matches!(pair.1.value, YamlNode::Map(_))) {
+        } else if (is_section && !is_lokis && !is_list) || (is_lokis && matches!(pair.1.value, YamlNode::Map(_))) {
             for below in document.section(&path, pair, &mut self.report) {
                 self.pair(document, format!("{path}.{}", document.key(below)), below);
             }
+        } else if path == "redaction.patterns" {
+            // `${name}` is a group of the pattern here.
+            self.set(&document.literal_setting(path, pair));
         } else if is_lokis {
             self.loki.insert(document.setting(path, pair));
         } else {
@@ -181,6 +185,8 @@ impl Loader {
         for (path, setting) in &draft.origins {
             if LOCATION_KEYS.contains(&path.as_str()) && setting.unset_text().is_some() {
                 locations.invalid(setting, loki::UNKNOWN_LOCATION);
+            } else if auth::is_guarding(path) && setting.unset_text().is_some() {
+                report.invalid(setting, auth::INCOMPLETE);
             } else {
                 report.warn_if_unset(setting);
             }
@@ -234,6 +240,9 @@ impl Loader {
         if let Some((path, why)) = cluster::find_warning(&draft.config) {
             warnings.push(format!("{}: {path}: {why}", draft.position(path)));
         }
+        warnings.extend(
+            auth::warnings(&draft.config).iter().map(|what| format!("{}: {what}", draft.position("auth.roles"))),
+        );
         let is_local = |seed: &String| ["127.", "localhost:", "[::1]"].iter().any(|host| seed.starts_with(host));
         if !draft.config.memberlist.join_members.iter().all(is_local)
             && !["server.http_listen_address", "server.grpc_listen_address"]
@@ -250,7 +259,10 @@ impl Loader {
 /// Reports invalid combinations, and settings that others make ineffective.
 fn check_draft(draft: &Draft, storage_only: bool, report: &mut Report) {
     let of_cluster = if storage_only { Vec::new() } else { cluster::check_combinations(&draft.config) };
-    for (path, what) in check::check_combinations(&draft.config).into_iter().chain(of_cluster) {
+    let of_access = auth::check_combinations(&draft.config)
+        .into_iter()
+        .chain(auth::check_cluster(&draft.config).filter(|_| !storage_only));
+    for (path, what) in check::check_combinations(&draft.config).into_iter().chain(of_cluster).chain(of_access) {
         // A combination with a refused value is a consequence of that error.
         if !draft.invalid.iter().any(|invalid| what.contains(invalid)) {
             report.error(draft.position(path), format!("{path}: {what}"));

@@ -5,6 +5,7 @@
 //! listed in a warning; see [`loki`]. Any other unknown key is an error that contains the key, its
 //! position and the most similar known key.
 
+mod auth;
 mod check;
 mod cluster;
 mod document;
@@ -29,13 +30,17 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use tailwater_access::redact::Patterns;
 use tailwater_model::{Limits, TenantId};
 use tailwater_wire::otlp::DEFAULT_INDEX_ATTRIBUTES;
 
+pub use auth::AuthConfig;
 pub use cluster::{
     ClientAuth, ClientTlsConfig, ClusterConfig, CommonConfig, MemberlistConfig, ServerTlsConfig, Target,
 };
 use document::Setting;
+pub use file::read_text;
+pub(crate) use file::{decode_text, read_bytes};
 pub use formats::parse_size;
 use loader::Loader;
 pub use overrides::RuntimeConfig;
@@ -55,6 +60,10 @@ pub struct Config {
     pub auth_enabled: Option<bool>,
     /// Tenant of requests without a tenant header.
     pub no_auth_tenant: String,
+    /// Credentials and roles.
+    pub auth: AuthConfig,
+    /// The patterns that roles and limits can name.
+    pub redaction_patterns: Patterns,
     /// Folder for persistent data.
     pub data_dir: PathBuf,
     /// Listeners and connections.
@@ -214,6 +223,8 @@ impl Default for Config {
             target: Target::All,
             auth_enabled: None,
             no_auth_tenant: "fake".to_owned(),
+            auth: AuthConfig::default(),
+            redaction_patterns: Patterns::default(),
             data_dir: PathBuf::from("./data"),
             server: ServerConfig {
                 http_listen_address: "127.0.0.1".to_owned(),

@@ -16,7 +16,7 @@ use super::file::{self, FileText};
 use super::keys::{Key, LIMIT_KEYS};
 use super::variables::{self, Environment};
 use super::yaml::YamlNode;
-use super::{Config, ConfigErrors, check, loki};
+use super::{Config, ConfigErrors, auth, check, loki};
 
 /// Shortest interval between two reads of the files.
 const MIN_PERIOD: Duration = Duration::from_millis(100);
@@ -77,6 +77,9 @@ impl TenantSettings {
                 Ok(()) => drop(all.insert(tenant, limits)),
                 Err(_) if setting.value == YamlNode::Null => {}
                 Err(what) => report.invalid(&setting, &what),
+            }
+            if auth::is_guarding(&setting.path) && setting.unset_text().is_some() {
+                report.invalid(&setting, auth::INCOMPLETE);
             }
             report.warn_if_unset(&setting);
             if let Some(why) = check::reason_without_effect(config, &format!("limits_config.{}", key.path)) {
@@ -166,6 +169,7 @@ impl ConfiguredLimits {
             }
         }
         let overrides = parse_files(&files, config, &variables::environment().collect(), &mut report);
+        auth::check_redact(config, &overrides).into_iter().for_each(|what| report.error("overrides", what));
         if !report.errors.is_empty() {
             let error = ConfigErrors(report.errors).to_string();
             tracing::warn!(error, "runtime_config.file cannot be used; the limits of tenants stay as they are");

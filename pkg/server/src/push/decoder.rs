@@ -1,14 +1,16 @@
 //! The formats in which pushes arrive, and how each is decoded.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderName};
-use tailwater_model::Clock;
-use tailwater_wire::Error;
+use tailwater_access::Role;
+use tailwater_model::{Clock, selector_text};
 use tailwater_wire::compress::{self, BodyLimits, Encoding};
 use tailwater_wire::otlp::{self, OtlpEncoding};
-use tailwater_wire::push::{self, DecodedPush, PushEndpoint, PushReport};
+use tailwater_wire::push::{self, DecodedPush, Push, PushEndpoint, PushReport};
+use tailwater_wire::{Error, labels};
 
 use crate::body::RequestBody;
 
@@ -34,6 +36,8 @@ pub(crate) enum PushFormat {
 pub(crate) struct PushDecoder {
     format: PushFormat,
     headers: HeaderMap,
+    /// The role whose `set_labels` apply.
+    role: Option<Arc<Role>>,
 }
 
 /// Settings that are the same for all pushes.
@@ -47,7 +51,12 @@ pub(crate) struct DecodeOptions {
 
 impl PushDecoder {
     pub(crate) fn new(format: PushFormat, headers: HeaderMap) -> Self {
-        Self { format, headers }
+        Self { format, headers, role: None }
+    }
+
+    /// Makes the decoder give every stream the labels of a role.
+    pub(crate) fn with_labels_of(self, role: Option<Arc<Role>>) -> Self {
+        Self { role, ..self }
     }
 
     /// Returns true if the push comes from another member.
@@ -81,6 +90,12 @@ impl PushDecoder {
     /// # Errors
     /// The body does not match the format or its headers, or is larger than allowed.
     pub(crate) fn decode(&self, body: &[u8], options: &DecodeOptions) -> Result<DecodedPush, Error> {
+        let DecodedPush { push, report } = self.decode_as_sent(body, options)?;
+        let push = if let Some(role) = &self.role { with_labels(&push, &role.config().set_labels)? } else { push };
+        Ok(DecodedPush { push, report })
+    }
+
+    fn decode_as_sent(&self, body: &[u8], options: &DecodeOptions) -> Result<DecodedPush, Error> {
         let DecodeOptions { caps, clock, otlp_index_attributes } = options;
         let (content_type, (coding, body)) = (self.header(&CONTENT_TYPE), self.payload(body)?);
         let loki = |endpoint| push::decode_request(endpoint, content_type, Some(coding), body, caps);
@@ -126,13 +141,25 @@ impl PushDecoder {
             PushFormat::Otlp | PushFormat::LokiGrpc | PushFormat::OtlpGrpc => false,
             PushFormat::Forwarded => true,
         };
-        is_log_encoding.then_some(body)
+        (is_log_encoding && self.role.is_none()).then_some(body)
     }
 
     /// A header as text. Values that are not text become `?`, which no format accepts.
     fn header(&self, name: &HeaderName) -> Option<&str> {
         self.headers.get(name).map(|value| value.to_str().unwrap_or("?"))
     }
+}
+
+/// Sets labels on all streams, in place of those that were sent. Invalid labels stay, and get their
+/// stream refused.
+fn with_labels(push: &Push, fixed: &BTreeMap<String, String>) -> Result<Push, Error> {
+    let relabel = |text: &[u8]| {
+        let Ok(sent) = labels::parse(text) else { return text.to_vec() };
+        let kept = sent.iter().map(|(name, value)| (&**name, &**value)).filter(|(name, _)| !fixed.contains_key(*name));
+        selector_text(kept.chain(fixed.iter().map(|(name, value)| (name.as_str(), value.as_str())))).into_bytes()
+    };
+    let texts: Vec<_> = push.streams.iter().map(|stream| relabel(push.labels(stream))).collect();
+    push::extract(push, texts.iter().zip(&push.streams).map(|(text, stream)| (text.as_slice(), push.entries(stream))))
 }
 
 #[cfg(test)]

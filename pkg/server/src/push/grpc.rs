@@ -91,6 +91,7 @@ async fn unknown_method(version: Version, uri: Uri) -> Response {
 /// The gRPC status code of an error.
 pub(super) fn code(status: StatusCode) -> u8 {
     const INVALID_ARGUMENT: u8 = 3;
+    const PERMISSION_DENIED: u8 = 7;
     const RESOURCE_EXHAUSTED: u8 = 8;
     const UNIMPLEMENTED: u8 = 12;
     const UNAVAILABLE: u8 = 14;
@@ -99,6 +100,7 @@ pub(super) fn code(status: StatusCode) -> u8 {
         StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY => INVALID_ARGUMENT,
         StatusCode::PAYLOAD_TOO_LARGE => RESOURCE_EXHAUSTED,
         StatusCode::NOT_FOUND => UNIMPLEMENTED,
+        StatusCode::FORBIDDEN => PERMISSION_DENIED,
         StatusCode::UNAUTHORIZED => UNAUTHENTICATED,
         // Includes rate limits: this is the one code after which all senders retry.
         _ => UNAVAILABLE,

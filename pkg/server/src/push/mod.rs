@@ -7,21 +7,28 @@ pub(crate) mod grpc;
 pub(crate) mod http;
 mod outcome;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::Request;
-use tailwater_model::{LogLimiter, TenantId};
+use tailwater_access::redact::Patterns;
+use tailwater_access::{Right, Role};
+use tailwater_model::{LogLimiter, TenantId, TenantLimits};
 use tailwater_wire::push::Flaw;
 
 use self::decoder::{PushDecoder, PushFormat};
 use self::distributor::Distributor;
 use self::outcome::PushOutcome;
+use crate::access::{self, Access, Caller, Need};
 use crate::api_error::ApiError;
-use crate::body;
 use crate::metrics::Metrics;
 use crate::request_id::RequestId;
 use crate::tenancy::Tenancy;
+use crate::{Config, ConfigError, body};
+
+/// What every push needs, over HTTP and gRPC.
+pub(crate) const NEED: Need = Need::Right(Right::Push);
 
 static REFUSED_PUSHES: LogLimiter = LogLimiter::new(Duration::from_secs(1));
 static CHANGED_PUSHES: LogLimiter = LogLimiter::new(Duration::from_secs(60));
@@ -33,30 +40,72 @@ const MAX_LOGGED_ERROR_BYTES: usize = 500;
 const WARNING_HEADER: &str = "x-tailwater-warning";
 
 /// The state of the push endpoints. It exists before the process joins a cluster.
+#[derive(Clone)]
 pub(crate) struct PushReceiver {
     pub(crate) distributor: Arc<Distributor>,
     pub(crate) tenancy: Tenancy,
+    /// `None` without access control.
+    pub(crate) access: Option<Arc<Access>>,
+    pub(crate) limits: Arc<dyn TenantLimits>,
     pub(crate) metrics: Metrics,
+    patterns: Patterns,
     /// Time limit for receiving a body.
-    pub(crate) timeout: Duration,
+    timeout: Duration,
 }
 
 impl PushReceiver {
-    async fn receive(&self, request: Request, format: PushFormat, id: &RequestId) -> PushOutcome {
-        let tenant = match self.tenancy.claim(request.headers()).and_then(Tenancy::single) {
-            Ok(tenant) => tenant,
+    /// # Errors
+    /// `no_auth_tenant` is invalid.
+    pub(crate) fn new(
+        config: &Config,
+        distributor: Arc<Distributor>,
+        access: Option<Arc<Access>>,
+        limits: Arc<dyn TenantLimits>,
+        metrics: Metrics,
+    ) -> Result<Self, ConfigError> {
+        let tenancy = Tenancy::new(config);
+        let tenancy =
+            tenancy.map_err(|error| ConfigError { at: "no_auth_tenant".to_owned(), what: error.to_string() })?;
+        let (patterns, timeout) = (config.redaction_patterns.clone(), config.server.http_server_read_timeout);
+        Ok(Self { distributor, tenancy, access, limits, metrics, patterns, timeout })
+    }
+
+    async fn receive(&self, mut request: Request, format: PushFormat, id: &RequestId) -> PushOutcome {
+        let (tenant, role) = match self.admit(&mut request) {
+            Ok(admitted) => admitted,
             Err(error) => return error.into(),
         };
-        let outcome = self.store(request, &tenant, format).await.unwrap_or_else(PushOutcome::from);
+        let outcome = self.store(request, &tenant, format, role).await.unwrap_or_else(PushOutcome::from);
         self.record(&tenant, &outcome, id);
         outcome
     }
 
-    async fn store(&self, request: Request, tenant: &TenantId, format: PushFormat) -> Result<PushOutcome, ApiError> {
+    /// Returns the tenant, and the role if it sets labels. Most pushes have not passed the router.
+    fn admit(&self, request: &mut Request) -> Result<(TenantId, Option<Arc<Role>>), ApiError> {
+        let routed = request.extensions_mut().remove::<Caller>();
+        let caller = routed.map_or_else(|| access::admit(self.access.as_deref(), NEED, request), Ok)?;
+        let tenant = Tenancy::single(self.tenancy.claim(&caller, request.headers())?)?;
+        let role = caller.credential().map(|caller| &caller.identity.role);
+        Ok((tenant, role.filter(|role| !role.config().set_labels.is_empty()).cloned()))
+    }
+
+    async fn store(
+        &self,
+        request: Request,
+        tenant: &TenantId,
+        format: PushFormat,
+        role: Option<Arc<Role>>,
+    ) -> Result<PushOutcome, ApiError> {
         let (head, body) = request.into_parts();
         let distributor = &self.distributor;
         let body = body::collect(body, distributor.max_body_size(), self.timeout, distributor.body_memory()).await?;
-        distributor.push(tenant, PushDecoder::new(format, head.headers), body).await
+        distributor.push(tenant, PushDecoder::new(format, head.headers).with_labels_of(role), body).await
+    }
+
+    /// An error text may quote the push, whose secrets must not reach the log.
+    fn redacted<'t>(&self, tenant: &TenantId, text: &'t str) -> Cow<'t, str> {
+        let redactor = self.patterns.redactor(&self.limits.limits(tenant).redact).ok().flatten();
+        redactor.map_or(text.into(), |redactor| redactor.redact_str(text))
     }
 
     /// Counts and logs what was changed or refused.
@@ -68,6 +117,7 @@ impl PushReceiver {
         }
         if let Some(ApiError { status, text, .. }) = outcome.error() {
             if let Some(suppressed) = REFUSED_PUSHES.allow() {
+                let text = self.redacted(tenant, &text);
                 let error = &text[..text.floor_char_boundary(MAX_LOGGED_ERROR_BYTES)];
                 let _span = id.enter_missing_span("push", Some(tenant.as_str()));
                 tracing::warn!(%tenant, status = status.as_u16(), error, suppressed, "push refused, in whole or in part");
@@ -76,7 +126,7 @@ impl PushReceiver {
             && let Some(suppressed) = CHANGED_PUSHES.allow()
         {
             let _span = id.enter_missing_span("push", Some(tenant.as_str()));
-            tracing::warn!(%tenant, changes = report.summary(), suppressed, "push stored with changes");
+            tracing::warn!(%tenant, changes = &*self.redacted(tenant, &report.summary()), suppressed, "push stored with changes");
         }
     }
 }

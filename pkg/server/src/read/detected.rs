@@ -26,7 +26,7 @@ pub(crate) async fn detected_labels(app: Arc<App>, context: QueryContext) -> Res
         query => vec![run_blocking(|| parse_selector(query))?],
     };
     let Some((start, end)) = allowed_range(&context, start, end)? else { return Ok(response::detected_labels([])) };
-    let request = MetaRequest { tenants: context.tenants.clone(), selectors, start, end };
+    let request = MetaRequest { views: context.views.clone(), selectors, start, end };
     let found = app.querier.detected_labels(&request).await?;
     Ok(with_warnings(&found, |labels| {
         response::detected_labels(labels.iter().map(|l| (l.name.as_str(), l.cardinality)))
@@ -62,7 +62,7 @@ fn lines(context: &QueryContext, params: &FieldsParams) -> Result<Option<LogsReq
     check_limits(context, &expr, params.line_limit)?;
     let range = allowed_range(context, params.start, params.end)?;
     Ok(range.map(|(start, end)| LogsRequest {
-        tenants: context.tenants.clone(),
+        views: context.views.clone(),
         expr,
         start,
         end,
@@ -78,7 +78,7 @@ pub(crate) async fn patterns(app: Arc<App>, context: QueryContext) -> Result<Vec
     let step = parse_step(&context.form, start, end).map_err(ApiError::bad_request)?;
     let selector = run_blocking(|| parse_selector(context.form.get("query")))?;
     let Some((start, end)) = allowed_range(&context, start, end)? else { return Ok(response::patterns(&[], &[])) };
-    let request = MetaRequest { tenants: context.tenants.clone(), selectors: vec![selector], start, end };
+    let request = MetaRequest { views: context.views.clone(), selectors: vec![selector], start, end };
     let found = app.querier.patterns(&request, step.max(MIN_PATTERN_STEP)).await?;
     Ok(response::patterns(&found.value, &found.warnings))
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tailwater_golang::{bytes, duration};
 use tailwater_logql::ast::{Expr, LineFilter, LineOp, LineOperand, LogExpr, Matcher, Stage};
 use tailwater_logql::syntax;
-use tailwater_model::{TenantIds, Timestamp};
+use tailwater_model::Timestamp;
 use tailwater_querier::{Error, LogsRequest, MetaRequest, check_range, run_blocking};
 use tailwater_wire::frame::TailEncoding;
 use tailwater_wire::response::{self, QueryStats, ResultEntry};
@@ -79,7 +79,7 @@ async fn logs(
     {
         check_bytes(app, context, vec![expr.selector.clone()], start, end).await?;
         let request = LogsRequest {
-            tenants: TenantIds::clone(&context.tenants),
+            views: context.views.clone(),
             expr,
             start,
             end,
@@ -166,7 +166,7 @@ pub(super) async fn check_bytes(
     if limit == 0 {
         return Ok(());
     }
-    let request = MetaRequest { tenants: context.tenants.clone(), selectors, start, end };
+    let request = MetaRequest { views: context.views.clone(), selectors, start, end };
     let held = app.querier.stats(&request).await?.value.bytes;
     if held <= limit {
         return Ok(());

@@ -1,7 +1,10 @@
 //! Metadata queries: labels, label values, series and index statistics.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
+use tailwater_access::{BoundedMap, Digest, Views};
 use tailwater_golang::bytes;
 use tailwater_logql::ast::Matcher;
 use tailwater_logql::{parse_match, parse_selector};
@@ -22,6 +25,22 @@ const RESOLUTION: i64 = 60 * 1_000_000_000;
 /// Label that selects tenants in a query of several.
 const TENANT_LABEL: &str = "__tenant_id__";
 
+/// Number and lifetime of [`RecentStats`].
+const MAX_RECENT_STATS: usize = 256;
+const STATS_LIFETIME: Duration = Duration::from_secs(10);
+
+/// Views, the hash of a query, and a time range.
+type StatsKey = (Views, Digest, Timestamp, Timestamp);
+
+/// Statistics that were counted by reading. Grafana asks for them while somebody types.
+pub(crate) struct RecentStats(Mutex<BoundedMap<StatsKey, (Instant, Stats)>>);
+
+impl Default for RecentStats {
+    fn default() -> Self {
+        Self(Mutex::new(BoundedMap::new(MAX_RECENT_STATS)))
+    }
+}
+
 /// `/loki/api/v1/labels`
 pub(crate) async fn label_names(app: Arc<App>, context: QueryContext) -> Result<Vec<u8>, ApiError> {
     labels(&app, &context, None).await
@@ -40,12 +59,12 @@ async fn labels(app: &App, context: &QueryContext, name: Option<&str>) -> Result
         query => vec![run_blocking(|| parse_selector(query))?],
     };
     let Some((start, end)) = coarse_range(context, start, end)? else { return Ok(response::labels::<&str>(&[], &[])) };
-    let request = MetaRequest { tenants: context.tenants.clone(), selectors, start, end };
+    let request = MetaRequest { views: context.views.clone(), selectors, start, end };
     let mut found = app.querier.labels(&request, name).await?;
     if name == Some(TENANT_LABEL)
         && app.config.querier.multi_tenant_queries_enabled
         && found.value.is_empty()
-        && let [tenant] = context.tenants.as_slice()
+        && let [tenant] = context.views.tenants().as_slice()
     {
         found.value.push(tenant.as_str().to_owned());
     }
@@ -57,7 +76,7 @@ pub(crate) async fn series(app: Arc<App>, context: QueryContext) -> Result<Vec<u
     let (start, end) = time_range(&context.form, context.now).map_err(ApiError::bad_request)?;
     let selectors = matches(&context)?;
     let Some((start, end)) = coarse_range(&context, start, end)? else { return Ok(response::series(&[], &[])) };
-    let request = MetaRequest { tenants: context.tenants.clone(), selectors, start, end };
+    let request = MetaRequest { views: context.views.clone(), selectors, start, end };
     let found = app.querier.series(&request).await?;
     Ok(response::series(&found.value, &found.warnings))
 }
@@ -114,6 +133,18 @@ async fn stats(app: &App, context: &QueryContext) -> Result<Partial<Stats>, ApiE
     let (start, end) = ordered_time_range(&context.form, context.now).map_err(ApiError::bad_request)?;
     let selector = run_blocking(|| parse_selector(context.form.get("query")))?;
     let Some((start, end)) = allowed_range(context, start, end)? else { return Ok(Partial::default()) };
-    let request = MetaRequest { tenants: context.tenants.clone(), selectors: vec![selector], start, end };
-    Ok(app.querier.stats(&request).await?)
+    let request = MetaRequest { views: context.views.clone(), selectors: vec![selector], start, end };
+    if context.views.restriction().is_none_or(|restriction| !restriction.is_opaque() || restriction.has_fast_volumes())
+    {
+        return Ok(app.querier.stats(&request).await?);
+    }
+    let key = (context.views.clone(), Digest::of(context.form.get("query").as_bytes()), start, end);
+    if let Some((_, stats)) = app.recent_stats.0.lock().get(&key).filter(|(at, _)| at.elapsed() < STATS_LIFETIME) {
+        return Ok(Partial::complete(*stats));
+    }
+    let found = app.querier.stats(&request).await?;
+    if found.warnings.is_empty() {
+        app.recent_stats.0.lock().insert(key, (Instant::now(), found.value));
+    }
+    Ok(found)
 }

@@ -77,7 +77,7 @@ async fn run(
         check_bytes(app, context, selectors, allowed.saturating_sub(longest), end).await?;
     }
     let request =
-        MetricRequest { tenants: context.tenants.clone(), expr, steps, max_series: context.limits.max_query_series };
+        MetricRequest { views: context.views.clone(), expr, steps, max_series: context.limits.max_query_series };
     Ok(Some(app.querier.evaluate(&request).await?))
 }
 

@@ -20,10 +20,12 @@ use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
-use tailwater_model::{Limits, TenantIds, Timestamp};
+use tailwater_access::Views;
+use tailwater_model::{Limits, Timestamp};
 use tailwater_wire::frame::TailEncoding;
 use tailwater_wire::log::Partial;
 
+use crate::access::{Audit, Caller};
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::body;
@@ -33,7 +35,7 @@ use crate::response;
 
 pub(crate) use detected::{detected_fields, detected_labels, field_values, patterns};
 pub(crate) use logs::{instant, legacy_query, range};
-pub(crate) use meta::{index_shards, index_stats, label_names, label_values, series};
+pub(crate) use meta::{RecentStats, index_shards, index_stats, label_names, label_values, series};
 pub(crate) use volume::{index_volume, index_volume_range};
 
 /// Loki's text for a query that exceeds `query_timeout`.
@@ -55,7 +57,7 @@ const SKIP_HEADER: &str = "x-tailwater-skip";
 
 /// A parsed request to a read endpoint.
 pub(crate) struct QueryContext {
-    pub(crate) tenants: TenantIds,
+    pub(crate) views: Views,
     pub(crate) form: Form,
     pub(crate) headers: HeaderMap,
     pub(crate) uri: Uri,
@@ -73,18 +75,21 @@ where
     H: Fn(Arc<App>, QueryContext) -> F + Copy + Send + Sync + 'static,
     F: Future<Output = Result<Vec<u8>, ApiError>> + Send + 'static,
 {
-    on(MethodFilter::GET.or(MethodFilter::POST), async move |State(app): State<Arc<App>>, request: Request| {
-        respond(app, request, handler).await
-    })
+    on(
+        MethodFilter::GET.or(MethodFilter::POST),
+        async move |State(app): State<Arc<App>>, caller: Caller, request: Request| {
+            respond(app, caller, request, handler).await
+        },
+    )
 }
 
-async fn respond<H, F>(app: Arc<App>, request: Request, handler: H) -> Response
+async fn respond<H, F>(app: Arc<App>, caller: Caller, request: Request, handler: H) -> Response
 where
     H: Fn(Arc<App>, QueryContext) -> F,
     F: Future<Output = Result<Vec<u8>, ApiError>>,
 {
     let gzip = app.config.frontend.compress_responses && response::accepts_gzip(request.headers());
-    let context = match parse_request(&app, request).await {
+    let context = match parse_request(&app, &caller, request).await {
         Ok(context) => context,
         Err(error) => return error.into_response(),
     };
@@ -92,7 +97,7 @@ where
         return ApiError::bad_request(NO_PARQUET).into_response();
     }
     let timeout = context.limits.query_timeout;
-    let tenants = context.tenants.clone();
+    let tenants = context.views.tenants().clone();
     let skip = logs::skip(&context.form).ok().flatten().map(|skip| [(SKIP_HEADER, skip)]);
     let result = tokio::time::timeout(timeout, run_queued(&app, context, &handler)).await;
     match result.unwrap_or_else(|_elapsed| Err(ApiError::new(StatusCode::GATEWAY_TIMEOUT, TIMED_OUT))) {
@@ -113,7 +118,7 @@ where
     let began = Instant::now();
     let (width, queue) = (context.limits.max_query_parallelism, app.config.frontend.max_outstanding_per_tenant);
     let waiting = app.metrics.query_waits();
-    let permit = app.query_queue.acquire(&context.tenants, width, queue).await;
+    let permit = app.query_queue.acquire(context.views.tenants(), width, queue).await;
     drop(waiting);
     let _permit = permit.map_err(|queue::QueueFull| {
         app.metrics.queries_refused.inc();
@@ -123,15 +128,25 @@ where
     handler(Arc::clone(app), context).await
 }
 
-async fn parse_request(app: &App, request: Request) -> Result<QueryContext, ApiError> {
+async fn parse_request(app: &App, caller: &Caller, request: Request) -> Result<QueryContext, ApiError> {
     let started_at = Instant::now();
-    let claim = app.tenancy.claim(request.headers())?;
+    let claim = app.tenancy.claim(caller, request.headers())?;
     let (head, body) = request.into_parts();
     let form = parse_form(app, &head, body).await?;
     let tenants = app.tenancy.query_tenants(claim)?;
     let limits = Limits::strictest(tenants.as_slice().iter().map(|tenant| app.limits.limits(tenant)));
+    if let Some(audit) = app.audit_of_reads() {
+        let query =
+            ["query", "match", "match[]"].into_iter().flat_map(|name| form.all(name)).collect::<Vec<_>>().join(" ");
+        let (route, query) = (Audit::typed(head.uri.path()), Audit::typed(&query));
+        audit.record(
+            "query",
+            caller.credential(),
+            &[("tenant", tenants.to_string().into()), ("route", route), ("query", query)],
+        )?;
+    }
     Ok(QueryContext {
-        tenants,
+        views: caller.views(tenants),
         form,
         headers: head.headers,
         uri: head.uri,

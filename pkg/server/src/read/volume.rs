@@ -44,7 +44,7 @@ async fn volumes(app: &App, context: &QueryContext, in_steps: bool) -> Result<Pa
     let selector = run_blocking(|| parse_match(context.form.get("query")))?;
     let Some((start, end)) = allowed_range(context, params.start, params.end)? else { return Ok(Partial::default()) };
     let request = VolumeRequest {
-        meta: MetaRequest { tenants: context.tenants.clone(), selectors: vec![selector], start, end },
+        meta: MetaRequest { views: context.views.clone(), selectors: vec![selector], start, end },
         step: params.step,
         by: if params.by_labels { VolumeBy::Labels } else { VolumeBy::Series },
         target_labels: params.target_labels,

@@ -5,7 +5,10 @@ use tailwater_querier::EndReason;
 use super::codec;
 use super::socket::ClientOptions;
 
-/// Close code of every end that the server decides on.
+/// Close code when the credential has ended.
+const POLICY_VIOLATION: u16 = 1008;
+
+/// Close code of every other end that the server decides on.
 const INTERNAL_ERROR: u16 = 1011;
 
 /// Close reason for a client that has read nothing for
@@ -31,6 +34,8 @@ pub(super) enum TailEnd {
     Stalled,
     /// The session could not be opened, for this reason.
     Refused(String),
+    /// The credential has ended, for this reason.
+    Unauthorized(&'static str),
     /// The session is over.
     Session(EndReason),
     /// The process shuts down and the time for tails to end by themselves is over.
@@ -46,6 +51,7 @@ impl TailEnd {
             Self::ProtocolViolation(..) => "protocol",
             Self::Stalled => "stalled",
             Self::Refused(_) => "refused",
+            Self::Unauthorized(_) => "unauthorized",
             Self::Session(EndReason::MaxDuration) => "max_duration",
             Self::Session(EndReason::IngestersGone) => "ingesters_gone",
             Self::Session(EndReason::Failed(_)) => "failed",
@@ -65,6 +71,7 @@ impl TailEnd {
     pub(super) fn failure(&self) -> Option<&str> {
         match self {
             Self::Session(EndReason::Failed(reason)) | Self::Refused(reason) => Some(reason),
+            Self::Unauthorized(reason) => Some(reason),
             _ => None,
         }
     }
@@ -85,6 +92,10 @@ impl TailEnd {
             }
             Self::ProtocolViolation(code, reason) => {
                 codec::close(*code, reason, &mut frame);
+                return frame;
+            }
+            Self::Unauthorized(reason) => {
+                codec::close(POLICY_VIOLATION, reason, &mut frame);
                 return frame;
             }
             Self::Stalled => STALL_REASON,

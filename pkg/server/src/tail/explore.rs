@@ -21,7 +21,7 @@ use crate::app::App;
 const VIEWER_HEADERS: [&str; 4] = ["x-scope-orgid", "x-forwarded-for", "x-grafana-user", "x-grafana-org-id"];
 
 /// A hash that is equal for a request and its repetition.
-pub(super) fn viewer_key(query_string: &str, headers: &HeaderMap) -> String {
+pub(super) fn viewer_key(query_string: &str, headers: &HeaderMap, owner: Option<&str>) -> String {
     let mut hash = digest::Context::new(&digest::SHA256);
     for name in VIEWER_HEADERS {
         // Later addresses in a list are those of proxies, which may change.
@@ -30,6 +30,7 @@ pub(super) fn viewer_key(query_string: &str, headers: &HeaderMap) -> String {
         hash.update(b"\n");
     }
     hash.update(query_string.as_bytes());
+    owner.iter().for_each(|owner| hash.update(format!("\n{owner}").as_bytes()));
     hash.finish().as_ref().iter().map(|b| format!("{b:02x}")).collect()
 }
 

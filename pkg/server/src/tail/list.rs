@@ -6,27 +6,32 @@ use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
-use tailwater_model::TenantId;
+use tailwater_access::{Right, Tenants};
 
+use crate::access::Caller;
+use crate::api_error::ApiError;
 use crate::app::App;
 use crate::response;
 use crate::tenancy::Claim;
 
-/// Lists all tails, or those of the tenants that the request names. A tail of several tenants is
-/// visible only to requests that name all of them.
-pub(crate) async fn list(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
-    let visible_tenants: Option<Vec<TenantId>> = match app.tenancy.claim(&headers) {
-        Err(error) => return error.into_response(),
-        Ok(Claim::Default(_)) => None,
-        Ok(claim) => match app.tenancy.query_tenants(claim) {
-            Ok(tenants) => Some(tenants.as_slice().to_vec()),
+/// Lists the tails of the tenants that the request names, else of all tenants of the caller. A tail
+/// of several tenants is visible only with all of them. Queries are texts of people, so only
+/// administrators see those of others.
+pub(crate) async fn list(State(app): State<Arc<App>>, caller: Caller, headers: HeaderMap) -> Response {
+    let granted = caller.credential().map_or(Tenants::All, |caller| caller.identity.tenants.clone());
+    let visible = match app.tenancy.claim(&caller, &headers) {
+        Ok(Claim::Default(_)) => granted,
+        Err(error) if error == ApiError::no_tenant() && caller.credential().is_some() => granted,
+        claim => match claim.and_then(|claim| app.tenancy.query_tenants(claim)) {
+            Ok(tenants) => Tenants::Listed(tenants.as_slice().to_vec()),
             Err(error) => return error.into_response(),
         },
     };
-    let is_visible = |tenants: &[TenantId]| {
-        visible_tenants.as_ref().is_none_or(|visible| tenants.iter().all(|tenant| visible.contains(tenant)))
-    };
-    let tails = app.querier.tails().into_iter().filter(|tail| is_visible(tail.tenants.as_slice()));
+    let owner = caller.owner().filter(|_| !caller.may(Right::Admin));
+    let tails = app.querier.tails().into_iter().filter(|tail| {
+        tail.tenants.as_slice().iter().all(|tenant| visible.contains(tenant))
+            && (owner.is_none() || tail.owner == owner)
+    });
     let tails: Vec<_> = tails
         .map(|tail| {
             json!({

@@ -7,6 +7,7 @@ use tailwater_logql::metric::{SampleQuery, leaves};
 use tailwater_model::Limits;
 use tailwater_querier::{MetricTailRequest, OnSlow, check_metric, run_blocking};
 
+use crate::access::Caller;
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::form::Form;
@@ -22,7 +23,7 @@ pub(super) fn parse(
     tail: &TailParams,
     on_slow: OnSlow,
     expr: Option<MetricExpr>,
-    claim: Claim,
+    (caller, claim): (&Caller, Claim),
 ) -> Result<MetricTailRequest, ApiError> {
     let Some(expr) = expr else {
         return Err(ApiError::bad_request("metrics=1 is for metric queries, this is a log query"));
@@ -42,5 +43,12 @@ pub(super) fn parse(
     run_blocking(|| {
         leaves(&expr).iter().try_for_each(|leaf| SampleQuery::compile(leaf.aggregation, leaf.pushed.as_ref()).map(drop))
     })?;
-    Ok(MetricTailRequest { tenants, expr, step, start, delay_for: tail.delay_for })
+    Ok(MetricTailRequest {
+        views: caller.views(tenants),
+        owner: caller.owner(),
+        expr,
+        step,
+        start,
+        delay_for: tail.delay_for,
+    })
 }

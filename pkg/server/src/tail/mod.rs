@@ -24,8 +24,10 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use futures_util::future::{Either, select};
 use hyper::upgrade::Parts;
 use hyper_util::rt::TokioIo;
+use serde_json::Value;
 use tailwater_querier::{Ledger, MetricSession, Session, SessionEvent};
 use tailwater_wire::frame::TailEncoding;
 use tracing::Instrument as _;
@@ -40,6 +42,7 @@ use self::ledger::WithLedger;
 pub(crate) use self::list::list;
 use self::request::{SessionRequest, TailRequest};
 use self::socket::{ClientOptions, FrameSource, Socket};
+use crate::access::{Audit, Authenticated, Caller};
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::connection::Connection;
@@ -61,11 +64,18 @@ struct AcceptedTail {
     options: ClientOptions,
     encoding: TailEncoding,
     wants_notices: bool,
+    /// `None` without access control.
+    caller: Option<Box<Authenticated>>,
+    /// The fields of the tail's audit records, if it has them.
+    audited: Option<Vec<(&'static str, Value)>>,
 }
 
 /// Answers a request for a tail.
-pub(crate) async fn tail(State(app): State<Arc<App>>, mut request: Request) -> Response {
-    if let Err(error) = request::check_origin(&app, &request) {
+pub(crate) async fn tail(State(app): State<Arc<App>>, caller: Caller, mut request: Request) -> Response {
+    // Access control has an origin rule of its own.
+    if caller.credential().is_none()
+        && let Err(error) = request::check_origin(&app, &request)
+    {
         return error.into_response();
     }
     if let Some(refusal) = drain_notice::refuse_new_tail(&app, &request) {
@@ -73,7 +83,7 @@ pub(crate) async fn tail(State(app): State<Arc<App>>, mut request: Request) -> R
     }
     let (client, encoding) = (TailClient::detect(request.headers(), &[]), request::frame_encoding(&request));
     let handshake = handshake::accept(request.method(), request.headers());
-    let TailRequest { session, options } = match request::parse(&app, &request) {
+    let TailRequest { session, options } = match request::parse(&app, &caller, &request) {
         Ok(tail) => tail,
         // Browsers hide the text of a refused handshake.
         Err(error) if client == TailClient::Grafana && error.status == StatusCode::BAD_REQUEST && handshake.is_ok() => {
@@ -84,6 +94,15 @@ pub(crate) async fn tail(State(app): State<Arc<App>>, mut request: Request) -> R
     let response = match handshake {
         Ok(response) => response,
         Err(refusal) => return *refusal,
+    };
+    let subject = app.audit_of_reads().and_then(|audit| Some((audit, session.subject()?)));
+    let audited = subject.map(|(audit, (tenant, query))| {
+        let fields = vec![("tenant", tenant.into()), ("query", Audit::typed(&query))];
+        audit.record("tail.opened", caller.credential(), &fields).map(|()| fields)
+    });
+    let audited = match audited.transpose() {
+        Ok(audited) => audited,
+        Err(error) => return error.into_response(),
     };
     let upgrade = hyper::upgrade::on(&mut request);
     let guards = (app.tails.open(), request.extensions_mut().remove::<Arc<ConnectionGuard>>());
@@ -99,7 +118,15 @@ pub(crate) async fn tail(State(app): State<Arc<App>>, mut request: Request) -> R
             Err(TailEnd::Refused(format!("rpc error: code = Code({}) desc = {text}", status.as_u16())))
         }
     };
-    let tail = AcceptedTail { session, client, options, encoding, wants_notices };
+    let tail = AcceptedTail {
+        session,
+        client,
+        options,
+        encoding,
+        wants_notices,
+        caller: caller.credential().cloned().map(Box::new),
+        audited,
+    };
     let serve = async move {
         let _guards = guards;
         let Ok(upgraded) = upgrade.await else { return };
@@ -118,17 +145,27 @@ pub(crate) async fn tail(State(app): State<Arc<App>>, mut request: Request) -> R
 }
 
 async fn run(app: &App, mut socket: Socket, early_bytes: &[u8], tail: AcceptedTail) {
-    let AcceptedTail { session, client, options, encoding, wants_notices } = tail;
+    let AcceptedTail { session, client, options, encoding, wants_notices, caller, audited } = tail;
+    let (opened_at, mut delivered) = (app.clock.now(), 0);
     app.metrics.tail_sockets.inc();
     let end = match session {
         Err(end) => end,
         Ok(mut session) => {
             let drain_notice = wants_notices.then(|| (app.tails.draining(), encoding.clone()));
             let mut frames = WithDrainNotice::new(&mut session, drain_notice);
-            let end = Box::pin(socket.run(early_bytes, &mut frames, options, app.tails.shutdown())).await;
+            let running = Box::pin(socket.run(early_bytes, &mut frames, options, app.tails.shutdown()));
+            let end = match app.access.as_deref().zip(caller.as_deref()) {
+                None => running.await,
+                // The credential is polled first, so that a backlog of frames cannot delay its end.
+                Some((access, caller)) => match select(Box::pin(access.ended(caller)), running).await {
+                    Either::Left((reason, _)) => TailEnd::Unauthorized(reason),
+                    Either::Right((end, _)) => end,
+                },
+            };
             // The session counts towards the tenant's limit of tails. It must not do so while the
             // socket closes.
             let (id, ledger) = session.finish(&end);
+            delivered = ledger.delivered;
             tracing::debug!(
                 tail = id,
                 reason = end.label(),
@@ -141,6 +178,11 @@ async fn run(app: &App, mut socket: Socket, early_bytes: &[u8], tail: AcceptedTa
             end
         }
     };
+    if let Some((audit, mut fields)) = app.audit_of_reads().zip(audited) {
+        let seconds = app.clock.now().since(opened_at).as_secs();
+        fields.extend([("reason", end.label().into()), ("seconds", seconds.into()), ("lines", delivered.into())]);
+        audit.note("tail.closed", caller.as_deref(), &fields);
+    }
     if let (TailClient::Grafana, Some(reason)) = (client, end.failure()) {
         let text =
             format!("Live tailing has stopped: {}", reason.split_once(" desc = ").map_or(reason, |(_, text)| text));

@@ -14,6 +14,7 @@ use tailwater_wire::frame::TailEncoding;
 use super::client::TailClient;
 use super::socket::{ClientOptions, Heartbeat};
 use super::{explore, metric, resume};
+use crate::access::Caller;
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::form::Form;
@@ -43,16 +44,30 @@ pub(super) enum SessionRequest {
     Refused(String),
 }
 
+impl SessionRequest {
+    /// The tenants and the text of the query. `None` if the tail is refused.
+    pub(super) fn subject(&self) -> Option<(String, String)> {
+        match self {
+            Self::Logs(request) | Self::WithLedger(request) | Self::Explore(request, _) | Self::Canary(request) => {
+                Some((request.views.tenants().to_string(), request.query.canonical().to_owned()))
+            }
+            Self::Metric(request) => Some((request.views.tenants().to_string(), request.expr.to_string())),
+            Self::Refused(_) => None,
+        }
+    }
+}
+
 /// Validates everything but the handshake.
 ///
 /// # Errors
 /// 401 or 400 with Loki's text, where Loki has the parameter.
-pub(super) fn parse(app: &App, request: &Request) -> Result<TailRequest, ApiError> {
+pub(super) fn parse(app: &App, caller: &Caller, request: &Request) -> Result<TailRequest, ApiError> {
     let headers = request.headers();
-    let claim = app.tenancy.claim(headers)?;
     let query_string = query_string(request.uri(), headers);
-    let form = Form::parse(b"", &query_string).map_err(ApiError::bad_request)?;
-    let claim = app.tenancy.with_parameter(claim, form.get("tenant"));
+    let form = Form::parse(b"", &query_string);
+    let claim =
+        app.tenancy.claim_with_parameter(caller, headers, form.as_ref().map_or("", |form| form.get("tenant")))?;
+    let form = form.map_err(ApiError::bad_request)?;
     let (log_query, metric_query) = match run_blocking(|| syntax::parse(form.get("query")))? {
         Expr::Log(expr) => {
             let compiled = run_blocking(|| LogQuery::compile(&expr))?;
@@ -78,7 +93,7 @@ pub(super) fn parse(app: &App, request: &Request) -> Result<TailRequest, ApiErro
     let resume = resume::from_request(&form, headers);
     if flag(&form, "metrics", "0 or 1")?.unwrap_or(false) {
         resume.check_metric()?;
-        let request = metric::parse(app, request.uri(), &form, &params, on_slow, metric_query, claim)?;
+        let request = metric::parse(app, request.uri(), &form, &params, on_slow, metric_query, (caller, claim))?;
         // A metric tail sends a frame at every step, so it needs no heartbeats.
         options.heartbeat = Heartbeat::Never;
         return Ok(TailRequest { session: SessionRequest::Metric(request), options });
@@ -88,7 +103,8 @@ pub(super) fn parse(app: &App, request: &Request) -> Result<TailRequest, ApiErro
         return Ok(TailRequest { session: SessionRequest::Refused(LOG_QUERIES_ONLY.to_owned()), options });
     };
     let request = tailwater_querier::TailRequest {
-        tenants,
+        views: caller.views(tenants),
+        owner: caller.owner(),
         expr,
         query,
         limit: params.limit as usize,
@@ -105,7 +121,7 @@ pub(super) fn parse(app: &App, request: &Request) -> Result<TailRequest, ApiErro
     let session = match client {
         _ if ledger => SessionRequest::WithLedger(request),
         TailClient::Grafana if !uses_extensions => {
-            SessionRequest::Explore(request, explore::viewer_key(&query_string, headers))
+            SessionRequest::Explore(request, explore::viewer_key(&query_string, headers, caller.owner().as_deref()))
         }
         TailClient::Canary if !uses_extensions => SessionRequest::Canary(request),
         _ => SessionRequest::Logs(request),

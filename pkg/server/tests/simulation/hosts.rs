@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tailwater_access::Views;
 use tailwater_cluster::rpc::{self, Connect, Io, Peers, RpcMetrics, ServeMetrics};
 use tailwater_cluster::{Directory, DirectoryMetrics, Logs, Member, MemberState, Members, Role};
 use tailwater_ingester::{Config as IngesterConfig, Ingester};
@@ -236,7 +237,7 @@ async fn run_ingester(
     tokio::spawn(rpc::serve(
         incoming,
         host,
-        CLUSTER.to_owned(),
+        CLUSTER.into(),
         rpc::Routes::default(),
         ServeMetrics::default(),
         std::future::pending(),
@@ -262,6 +263,7 @@ fn join(members: &watch::Sender<Arc<Members>>, host_config: &SimulatedHost, log:
         gossip: grpc,
         logs: vec![log],
         flushed: None,
+        tokens: None,
         alive: true,
     };
     members.send_modify(|members| {
@@ -306,7 +308,7 @@ async fn push(
 
 async fn run_querier(members: watch::Receiver<Arc<Members>>, record: Arc<Mutex<SimulationRecord>>) -> turmoil::Result {
     let clock = SimClock::started(0);
-    let peers = Peers::new(Arc::new(SimulatedNetwork), CLUSTER.to_owned(), RpcMetrics::default());
+    let peers = Peers::new(Arc::new(SimulatedNetwork), CLUSTER.into(), RpcMetrics::default());
     let host: Arc<dyn PeerService> = Arc::new(LocalPeer(None));
     let directory = Directory::new(members, QUERIER.to_owned(), false, host, peers, None, DirectoryMetrics::default());
     // Lines before the start of the tail are history, which is read only from the logs that are
@@ -315,7 +317,8 @@ async fn run_querier(members: watch::Receiver<Arc<Members>>, record: Arc<Mutex<S
     let querier = Querier::new(Config::default(), Arc::new(SimulatedLogSet(directory)), limits(), Arc::clone(&clock));
     let expr = tailwater_logql::parse_log(r#"{app="sim"}"#).unwrap();
     let request = TailRequest {
-        tenants: TenantIds::parse(TENANT).unwrap(),
+        views: Views::unrestricted(TenantIds::parse(TENANT).unwrap()),
+        owner: None,
         query: Arc::new(LogQuery::compile(&expr).unwrap()),
         expr,
         limit: 100_000,

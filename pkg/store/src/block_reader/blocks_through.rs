@@ -145,17 +145,17 @@ impl LogReader for BlocksThrough {
     }
 
     fn read(&self, request: ReadRequest) -> LogFuture<ReadChunk> {
-        let tenant = request.tenant.clone();
+        let tenant = request.view.tenant().clone();
         self.search(&tenant, ReadScope::All, move |source, cancel| source.read(&request, cancel))
     }
 
     fn select(&self, request: SelectRequest) -> LogFuture<SelectedLines> {
-        let (tenant, seed) = (request.tenant.clone(), self.reader.0.seed);
+        let (tenant, seed) = (request.view.tenant().clone(), self.reader.0.seed);
         self.search(&tenant, request.scope, move |source, cancel| scan::select(source, &request, seed, cancel))
     }
 
     fn samples(&self, request: SamplesRequest) -> LogFuture<SampledSeries> {
-        let (tenant, seed) = (request.tenant.clone(), self.reader.0.seed);
+        let (tenant, seed) = (request.view.tenant().clone(), self.reader.0.seed);
         let through = request.range.through.min(self.boundary());
         let response = SampledSeries { through, watermark: Timestamp::MIN, ..SampledSeries::default() };
         self.search(&tenant, request.scope, move |source, cancel| {
@@ -164,27 +164,27 @@ impl LogReader for BlocksThrough {
     }
 
     fn labels(&self, request: LabelsRequest) -> LogFuture<Partial<Vec<String>>> {
-        let tenant = request.tenant.clone();
+        let tenant = request.view.tenant().clone();
         self.search(&tenant, request.scope, move |source, cancel| scan::labels(source, &request, cancel))
     }
 
     fn series(&self, request: SeriesRequest) -> LogFuture<Partial<Vec<Labels>>> {
-        let tenant = request.tenant.clone();
+        let tenant = request.view.tenant().clone();
         self.search(&tenant, request.scope, move |source, cancel| scan::series(source, &request, cancel))
     }
 
     fn stats(&self, request: SeriesRequest) -> LogFuture<Partial<Stats>> {
-        let tenant = request.tenant.clone();
+        let tenant = request.view.tenant().clone();
         self.search(&tenant, request.scope, move |source, cancel| scan::stats(source, &request, cancel))
     }
 
     fn volume(&self, request: VolumeRequest) -> LogFuture<Partial<Vec<StreamVolume>>> {
-        let tenant = request.series.tenant.clone();
+        let tenant = request.series.view.tenant().clone();
         self.search(&tenant, request.series.scope, move |source, cancel| scan::volume(source, &request, cancel))
     }
 
     fn patterns(&self, request: PatternsRequest) -> LogFuture<Partial<Vec<Pattern>>> {
-        let tenant = request.series.tenant.clone();
+        let tenant = request.series.view.tenant().clone();
         self.search(&tenant, request.series.scope, move |source, cancel| scan::patterns(source, &request, cancel))
     }
 }

@@ -112,7 +112,8 @@ impl fmt::Display for HeldDay {
             f,
             "tenant {tenant}, {day}: {lines} held until the manifest takes them. They are stored and readable; "
         )?;
-        write!(f, "`tailwater storage ls --blocks {tenant}` lists them below .held/. First cause: {reason}")
+        write!(f, "with the server's --storage-url or --config, `tailwater storage ls --blocks {tenant}` lists ")?;
+        write!(f, "them below .held/. First cause: {reason}")
     }
 }
 

@@ -163,7 +163,8 @@ impl DeleteFilter {
     /// one, as in queries of the tenant.
     #[must_use]
     pub fn new(deletions: Arc<[Deletion]>, detect_level: bool) -> Self {
-        let evaluators = deletions.iter().map(|d| Evaluator::new(Arc::clone(&d.query), detect_level)).collect();
+        let evaluators =
+            deletions.iter().map(|d| Evaluator::without_view(Arc::clone(&d.query), detect_level)).collect();
         Self { deletions, evaluators, matching: Vec::new() }
     }
 
@@ -197,7 +198,7 @@ impl DeleteFilter {
             let is_earlier = |time| entries.is_one_batch() && entries.position(0).accepted_at < time;
             (deletion.start..=deletion.end).contains(&entry.timestamp)
                 && deletion.accepted_before.is_none_or(is_earlier)
-                && evaluator.run(&run.stream.labels, entries, entry).is_some()
+                && evaluator.run(run, entries, entry).is_some()
         })
     }
 

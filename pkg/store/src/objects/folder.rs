@@ -66,7 +66,8 @@ impl Folder {
             Some(Arc::new(lock))
         } else {
             if !root.is_dir() {
-                return Err(Error::Config { reason: format!("there is no storage folder {}", root.display()) });
+                let hint = "--data-dir, --storage-url or --config names another store";
+                return Err(Error::Config { reason: format!("there is no storage folder {}; {hint}", root.display()) });
             }
             None
         };

@@ -41,6 +41,16 @@ impl SeenEntries {
 /// whose timestamp occurs in several batches are hashed.
 pub(super) fn find_duplicates(batch: &Entries, run: &Run, seed: u64) -> Vec<usize> {
     let mut found = Vec::new();
+    if batch.is_redacted() {
+        let entries = batch.entries(run);
+        if !entries.is_sorted_by(|a, b| a.timestamp < b.timestamp) {
+            let mut seen = Occurrences::default();
+            let is_duplicate =
+                |i: &usize| !seen.insert(batch.entry_key(&entries[*i], seed), batch.batch_key(run.first + *i as u32));
+            found.extend((0..entries.len()).filter(is_duplicate));
+        }
+        return found;
+    }
     if batch.is_one_batch() {
         return found;
     }

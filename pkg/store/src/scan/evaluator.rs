@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use tailwater_access::View;
 use tailwater_logql::LogQuery;
 use tailwater_logql::pipeline::{MatchedLine, Runner};
-use tailwater_model::{Labels, Timestamp};
+use tailwater_model::Timestamp;
 use tailwater_wire::push::EntrySpan;
 
+use super::view::{ScanView, ViewFilter};
 use crate::ByStream;
 use crate::entries::{Entries, Run};
 
@@ -24,13 +26,21 @@ pub struct Evaluator {
     detect_level: bool,
     runner: Option<Runner>,
     stream_matches: ByStream<bool>,
+    view: Option<Box<ViewFilter>>,
 }
 
 impl Evaluator {
-    /// Creates an evaluator. With `detect_level`, entries without `detected_level` get one.
+    /// Creates an evaluator of stored entries. With `detect_level`, entries without
+    /// `detected_level` get one.
     #[must_use]
-    pub fn new(query: Arc<LogQuery>, detect_level: bool) -> Self {
-        Self { query, detect_level, runner: None, stream_matches: ByStream::default() }
+    pub fn new(view: &View, query: Arc<LogQuery>, detect_level: bool) -> Self {
+        let view = ScanView::of_lines(view.restriction()).map(|view| Box::new(ViewFilter::new(view)));
+        Self { view, ..Self::without_view(query, detect_level) }
+    }
+
+    /// Creates an evaluator of entries to which the view has been applied, or for the store itself.
+    pub(crate) fn without_view(query: Arc<LogQuery>, detect_level: bool) -> Self {
+        Self { query, detect_level, runner: None, stream_matches: ByStream::default(), view: None }
     }
 
     /// Returns true if the query selects the stream of the run.
@@ -41,26 +51,39 @@ impl Evaluator {
         if self.stream_matches.len() >= MAX_CACHED_STREAMS {
             self.stream_matches.clear();
         }
-        let matches = self.query.matchers().matches(&run.stream.labels);
+        let stream = self.view.as_mut().map_or(Some(&run.stream), |view| view.stream(&run.stream));
+        let matches = stream.is_some_and(|stream| self.query.matchers().matches(&stream.labels));
         self.stream_matches.insert(run.stream.id, matches);
         matches
+    }
+
+    /// Returns the hash of the visible labels of a selected run.
+    pub fn stream_hash(&mut self, run: &Run) -> u64 {
+        self.view.as_mut().and_then(|view| view.stream(&run.stream)).unwrap_or(&run.stream).hash
     }
 
     /// Returns false if no line can pass the pipeline.
     #[must_use]
     pub fn may_match(&self, entries: &Entries) -> bool {
-        entries.lines() < MIN_LINES_FOR_PREFILTER || self.query.may_match(entries.body())
+        entries.lines() < MIN_LINES_FOR_PREFILTER
+            || self.view.as_ref().is_some_and(|view| view.is_opaque())
+            || self.query.may_match(entries.body())
     }
 
-    /// Runs the pipeline on one line.
-    pub fn run<'a>(&'a mut self, stream: &Labels, entries: &'a Entries, entry: &EntrySpan) -> Option<MatchedLine<'a>> {
+    /// Runs the pipeline on one line of a selected run.
+    pub fn run<'a>(&'a mut self, run: &Run, entries: &'a Entries, entry: &EntrySpan) -> Option<MatchedLine<'a>> {
         let runner = self.runner.get_or_insert_with(|| self.query.runner(self.detect_level));
-        runner.set_stream(stream);
-        let (timestamp, line) = (Timestamp(entry.timestamp), entries.line(entry));
+        let timestamp = Timestamp(entry.timestamp);
+        if let Some(view) = &mut self.view {
+            runner.set_stream(&view.stream(&run.stream)?.labels);
+            let visible = view.entry(&run.stream, entries, entry)?;
+            return runner.run(timestamp, visible.line, &visible.metadata);
+        }
+        runner.set_stream(&run.stream.labels);
         if entry.metadata_len == 0 {
-            runner.run(timestamp, line, &[])
+            runner.run(timestamp, entries.line(entry), &[])
         } else {
-            runner.run(timestamp, line, &entries.metadata(entry))
+            runner.run(timestamp, entries.line(entry), &entries.metadata(entry))
         }
     }
 }

@@ -14,6 +14,7 @@ mod samples;
 mod select;
 mod streams;
 mod unit;
+mod view;
 mod volume;
 mod warnings;
 

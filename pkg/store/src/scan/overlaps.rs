@@ -4,7 +4,19 @@
 //! Streams are identified by hash, because the same labels have several stream IDs. Hash collisions
 //! only cause additional comparisons.
 
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use tailwater_access::View;
+use tailwater_model::LogId;
+use tailwater_wire::log::{BlockScanStats, LogError};
+
+use super::page_scheduler::{PageScheduler, ScanPlan, Visit};
+use super::queue::ScanOrder;
+use super::view::ScanView;
+use super::{Cancel, Unit};
 use crate::ByStream;
+use crate::block_reader::BlockPredicate;
 
 /// Maximum gap in nanoseconds between log runs that are merged. Runs from elsewhere within such a
 /// gap are compared needlessly.
@@ -29,6 +41,37 @@ impl OverlapSpans {
         let next = self.0.partition_point(|(_, end)| *end < first);
         self.0.get(next).is_some_and(|(begin, _)| *begin <= last)
     }
+}
+
+/// Returns the time spans in which runs of a selected stream overlap, with the cost and the
+/// warnings of the search.
+pub(super) fn find_spans(
+    units: impl Iterator<Item = Unit>,
+    selected: impl BlockPredicate + 'static,
+    view: &View,
+    log: LogId,
+    cancel: &Cancel,
+) -> Result<(ByStream<OverlapSpans>, BlockScanStats, Vec<String>), LogError> {
+    let selected: Arc<dyn BlockPredicate> = Arc::new(selected);
+    let (view, predicate) = (ScanView::of_streams(view.restriction(), |_| false), Arc::clone(&selected));
+    let plan = ScanPlan { order: ScanOrder::Any, predicate, deletions: Arc::default(), detect_level: false, view, log };
+    let scheduler = PageScheduler::new(units, plan, cancel);
+    let (mut matching, mut seen, (first, last)) = (ByStream::default(), StreamRuns::default(), selected.time_range());
+    scheduler.run(&|_| false, &mut |visit| {
+        match visit {
+            Visit::Entries(batch) => {
+                for run in batch.runs.iter().filter(|run| run.overlaps(first, last)) {
+                    if *matching.entry(run.stream.id).or_insert_with(|| selected.selects(&run.stream)) {
+                        seen.add_log_run(run.stream.hash, run.min, run.max);
+                    }
+                }
+            }
+            Visit::Page(page) => seen.add_page(page.stream.hash, page.info.min, page.info.max),
+        }
+        ControlFlow::Continue(())
+    });
+    let (preliminary, warnings) = scheduler.finish_preliminary()?;
+    Ok((seen.spans(), preliminary, warnings))
 }
 
 /// Time ranges of runs, by stream hash.

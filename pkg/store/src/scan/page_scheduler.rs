@@ -3,6 +3,7 @@
 //!
 //! Invariants:
 //! * Every selected page goes to exactly one worker. Deleted entries are skipped.
+//! * Workers see only what the view of the scan shows.
 //! * Ordered scans open blocks and fetch pages in order of their best timestamp, and never beyond
 //!   the bound of the scan.
 //! * The number of concurrent fetches of an ordered scan starts low and grows. Scans that end early
@@ -19,10 +20,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
+use tailwater_model::LogId;
 use tailwater_wire::log::{BlockScanStats, LogError, ScanStats};
 use tracing::Instrument as _;
 
 use super::queue::{BlockPages, FetchTask, PageGroup, QueueItem, QueueState, Queued, ReadyUnit, ScanOrder};
+use super::view::{ScanView, ViewFilter, ViewPredicate};
 use super::warnings::Warnings;
 use super::{Cancel, Unit};
 use crate::block::{Columns, PageInfo};
@@ -72,7 +75,8 @@ pub(super) struct PageVisit<'a> {
 }
 
 impl PageVisit<'_> {
-    /// Fetches the page and returns its entries.
+    /// Fetches the page and returns its stored entries. Scans through a view that changes entries
+    /// get no such pages.
     pub(super) fn entries(&self) -> Result<Option<Entries>, Error> {
         self.opened.fetch_lines(self.selected, self.counters)
     }
@@ -86,7 +90,9 @@ pub(super) struct PageScheduler(Arc<SchedulerShared>);
 
 struct SchedulerShared {
     order: ScanOrder,
+    /// The condition on stored pages.
     predicate: Arc<dyn BlockPredicate>,
+    view: Option<Arc<ViewPredicate>>,
     deletions: Arc<[Deletion]>,
     /// Passed to [`DeleteFilter::new`].
     detect_level: bool,
@@ -108,12 +114,35 @@ pub(super) struct ScanPlan {
     pub(super) deletions: Arc<[Deletion]>,
     /// Adds `detected_level` to entries without it before deletions are evaluated.
     pub(super) detect_level: bool,
-    pub(super) warnings: Warnings,
+    pub(super) view: Option<ScanView>,
+    /// The log that errors name.
+    pub(super) log: LogId,
+}
+
+/// Filters of one worker between stored entries and its visitor.
+struct Filters<'a> {
+    eraser: Option<DeleteFilter>,
+    view: Option<(ViewFilter, &'a dyn BlockPredicate)>,
+}
+
+impl Filters<'_> {
+    /// Passes the entries that are neither deleted nor hidden to `visitor`.
+    fn visit(&mut self, entries: &Entries, visitor: &mut Visitor<'_>) -> ControlFlow<()> {
+        let left = self.eraser.as_mut().and_then(|eraser| eraser.kept(entries)).map(|keep| entries.keep(&keep));
+        let Some(entries) = left.as_ref().map_or(Some(entries), Option::as_ref) else {
+            return ControlFlow::Continue(());
+        };
+        let Some((view, predicate)) = &mut self.view else { return visitor(Visit::Entries(entries)) };
+        view.apply(entries, *predicate).map_or(ControlFlow::Continue(()), |visible| visitor(Visit::Entries(&visible)))
+    }
 }
 
 impl PageScheduler {
     pub(super) fn new(units: impl IntoIterator<Item = Unit>, plan: ScanPlan, cancel: &Cancel) -> Self {
-        let ScanPlan { order, predicate, deletions, detect_level, warnings } = plan;
+        let ScanPlan { order, predicate, deletions, detect_level, view, log } = plan;
+        let warnings = Warnings::new(log, view.is_some());
+        let view = view.map(|view| Arc::new(ViewPredicate { view, visible: Arc::clone(&predicate) }));
+        let predicate = view.clone().map_or(predicate, |view| view);
         let (mut state, reader) = (QueueState::default(), OnceLock::new());
         for unit in units {
             let rank = order.rank(unit.min(), unit.max());
@@ -133,6 +162,7 @@ impl PageScheduler {
         Self(Arc::new(SchedulerShared {
             order,
             predicate,
+            view,
             deletions,
             detect_level,
             cancel: cancel.clone(),
@@ -152,17 +182,20 @@ impl PageScheduler {
     pub(super) fn run(&self, beyond: &dyn Fn(i64) -> bool, visitor: &mut Visitor<'_>) {
         let shared = &*self.0;
         let deletions = &shared.deletions;
-        let mut eraser = (!deletions.is_empty()).then(|| DeleteFilter::new(Arc::clone(deletions), shared.detect_level));
+        let mut filters = Filters {
+            eraser: (!deletions.is_empty()).then(|| DeleteFilter::new(Arc::clone(deletions), shared.detect_level)),
+            view: shared.view.as_ref().map(|predicate| (ViewFilter::new(predicate.view.clone()), &*predicate.visible)),
+        };
         while let Some(next) = self.next_item(beyond) {
             let flow = match next {
-                QueueItem::ReadyUnit(ReadyUnit::Batch(batch)) => self.visit_entries(&batch, &mut eraser, visitor),
+                QueueItem::ReadyUnit(ReadyUnit::Batch(batch)) => self.visit_entries(&batch, &mut filters, visitor),
                 QueueItem::ReadyUnit(ReadyUnit::Segment(segment)) => {
                     let mut flow = ControlFlow::Continue(());
                     let visited = segment.visit(&mut |entries| {
                         if shared.is_stopped() {
                             return ControlFlow::Break(());
                         }
-                        flow = self.visit_entries(&entries, &mut eraser, visitor);
+                        flow = self.visit_entries(&entries, &mut filters, visitor);
                         flow
                     });
                     if let Err(error) = visited {
@@ -170,7 +203,7 @@ impl PageScheduler {
                     }
                     flow
                 }
-                QueueItem::PageGroup(group) => self.visit_group(group, beyond, &mut eraser, visitor),
+                QueueItem::PageGroup(group) => self.visit_group(group, beyond, &mut filters, visitor),
             };
             if flow.is_break() {
                 self.stop();
@@ -226,18 +259,18 @@ impl PageScheduler {
     fn visit_entries(
         &self,
         entries: &Entries,
-        eraser: &mut Option<DeleteFilter>,
+        filters: &mut Filters<'_>,
         visitor: &mut Visitor<'_>,
     ) -> ControlFlow<()> {
         self.0.batches.fetch_add(1, Ordering::Relaxed);
-        visit_entries(entries, eraser, visitor)
+        filters.visit(entries, visitor)
     }
 
     fn visit_group(
         &self,
         group: PageGroup,
         beyond: &dyn Fn(i64) -> bool,
-        eraser: &mut Option<DeleteFilter>,
+        filters: &mut Filters<'_>,
         visitor: &mut Visitor<'_>,
     ) -> ControlFlow<()> {
         let shared = &*self.0;
@@ -262,7 +295,7 @@ impl PageScheduler {
             if shared.is_stopped() {
                 break;
             }
-            match self.visit_page(&source.opened, selected, &bytes, (beyond, eraser, visitor)) {
+            match self.visit_page(&source.opened, selected, &bytes, (beyond, filters, visitor)) {
                 Ok(ControlFlow::Continue(())) => {}
                 Ok(flow) => return flow,
                 Err(error) => shared.warnings.record(&error),
@@ -276,7 +309,7 @@ impl PageScheduler {
         opened: &OpenBlock,
         selected: &PageSelection,
         bytes: &Bytes,
-        (beyond, eraser, visitor): (&dyn Fn(i64) -> bool, &mut Option<DeleteFilter>, &mut Visitor<'_>),
+        (beyond, filters, visitor): (&dyn Fn(i64) -> bool, &mut Filters<'_>, &mut Visitor<'_>),
     ) -> Result<ControlFlow<()>, Error> {
         let (order, counters) = (self.0.order, &self.0.counters);
         let Some((stream, info)) = opened.page(selected) else { return Ok(ControlFlow::Continue(())) };
@@ -285,12 +318,15 @@ impl PageScheduler {
         }
         if selected.projection == Projection::Lines {
             let entries = opened.entries(selected, bytes, counters)?;
-            return Ok(entries.map_or(ControlFlow::Continue(()), |entries| visit_entries(&entries, eraser, visitor)));
+            return Ok(entries.map_or(ControlFlow::Continue(()), |entries| filters.visit(&entries, visitor)));
         }
         let columns = if selected.projection == Projection::Columns {
             Some(opened.columns(selected, bytes, counters)?)
         } else {
             None
+        };
+        let Some(stream) = filters.view.as_mut().map_or(Some(stream), |(view, _)| view.stream(stream)) else {
+            return Ok(ControlFlow::Continue(()));
         };
         Ok(visitor(Visit::Page(PageVisit { stream, info, columns, opened, selected, counters })))
     }
@@ -338,14 +374,6 @@ impl Drop for PageScheduler {
     fn drop(&mut self) {
         self.stop();
     }
-}
-
-/// Passes the entries that are not deleted to `visitor`.
-fn visit_entries(entries: &Entries, eraser: &mut Option<DeleteFilter>, visitor: &mut Visitor<'_>) -> ControlFlow<()> {
-    let Some(keep) = eraser.as_mut().and_then(|eraser| eraser.kept(entries)) else {
-        return visitor(Visit::Entries(entries));
-    };
-    entries.keep(&keep).map_or(ControlFlow::Continue(()), |left| visitor(Visit::Entries(&left)))
 }
 
 impl SchedulerShared {

@@ -28,7 +28,7 @@ pub fn patterns(
     let mut lines = 0;
     let options = (StreamDetail::Lines, source.deletions()?, request.detect_level);
     let range = (series.start, series.end);
-    let warnings = for_each_run(source, &series.matchers, range, options, cancel, |run| {
+    let warnings = for_each_run(source, (&series.view, &series.matchers), range, options, cancel, |run| {
         let MatchedRun::Run(batch, run) = run else { return };
         for entry in batch.entries(run) {
             if !(start..=end).contains(&entry.timestamp) {

@@ -120,6 +120,8 @@ impl BlockPredicate for SamplePredicate {
 /// Data that a scan needs of each stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StreamDetail {
+    /// First and last timestamp of each run.
+    Bounds,
     /// Presence of entries.
     Presence,
     /// Number of entries and bytes of lines.
@@ -159,6 +161,7 @@ impl BlockPredicate for StreamPredicate {
         let (start, end) = self.times;
         let within = is_whole && start <= page.min && page.max <= end;
         let table = match self.detail {
+            StreamDetail::Bounds => true,
             // The earliest and the latest timestamp belong to entries.
             StreamDetail::Presence => is_whole && (start <= page.min || page.max <= end),
             StreamDetail::Size => within,

@@ -19,7 +19,7 @@ use tailwater_wire::log::{LogError, MatchedBatch, MatchedLine, ReadChunk, ReadRe
 use super::page_scheduler::{PageScheduler, ScanPlan, Visit};
 use super::predicates::LinePredicate;
 use super::queue::ScanOrder;
-use super::warnings::Warnings;
+use super::view::ScanView;
 use super::{Cancel, Evaluator, Unit};
 use crate::deletes::Deletion;
 use crate::entries::{Entries, Run};
@@ -79,7 +79,7 @@ pub(crate) fn read(range_read: RangeRead<'_>, request: &ReadRequest, cancel: &Ca
         line_limit: line_limit(byte_limit),
         through: range.through,
     };
-    let mut evaluator = Evaluator::new(Arc::clone(&request.query), request.detect_level);
+    let mut evaluator = Evaluator::without_view(Arc::clone(&request.query), request.detect_level);
     for (first, unit) in blocks {
         if first > found.through || cancel.is_set() {
             break;
@@ -89,7 +89,8 @@ pub(crate) fn read(range_read: RangeRead<'_>, request: &ReadRequest, cancel: &Ca
             predicate: Arc::new(LinePredicate { query: Arc::clone(&request.query), times: (i64::MIN, i64::MAX) }),
             deletions: Arc::clone(&deletions),
             detect_level: request.detect_level,
-            warnings: Warnings::new(log),
+            view: ScanView::of_lines(request.view.restriction()),
+            log,
         };
         let scheduler = PageScheduler::new([unit(SeqRange { through: found.through, ..range })], plan, cancel);
         scheduler.run(&|_| false, &mut |visit| {
@@ -124,7 +125,7 @@ impl MatchedLines {
             if position.seq > self.through {
                 continue;
             }
-            let Some(hit) = evaluator.run(&run.stream.labels, entries, entry) else { continue };
+            let Some(hit) = evaluator.run(run, entries, entry) else { continue };
             self.bytes += hit.line.len();
             let matched = MatchedLine {
                 timestamp: Timestamp(entry.timestamp),

@@ -21,16 +21,14 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tailwater_logql::metric::{self, Column, ColumnFull, Pane, SampleRunner, SeriesNumber};
 use tailwater_model::{Labels, LogId, Seq, SeqRange, Timestamp};
-use tailwater_wire::log::{
-    BlockScanStats, LateLines, LogError, SampledSeries, SamplesRequest, ScanStats, add_warnings,
-};
+use tailwater_wire::log::{LateLines, LogError, SampledSeries, SamplesRequest, ScanStats, add_warnings};
 use tailwater_wire::push::EntrySpan;
 
 use super::dedup::{SeenEntries, find_duplicates, may_have_duplicates};
-use super::overlaps::{OverlapSpans, StreamRuns};
+use super::overlaps::{OverlapSpans, find_spans};
 use super::page_scheduler::{PageScheduler, PageVisit, ScanPlan, Visit};
 use super::queue::ScanOrder;
-use super::warnings::Warnings;
+use super::view::ScanView;
 use super::{Cancel, EntrySource, SharedStats, Unit, predicates, run_workers};
 use crate::ByStream;
 use crate::block_reader::BlockPredicate;
@@ -92,8 +90,10 @@ pub fn samples(
         units = units.into_iter().map(Unit::without_other_logs).collect();
     }
     let log = source.log();
-    let all = || known_units.iter().chain(&units).cloned();
-    let (spans, preliminary, warnings) = spans(all(), request, (low, high), log, cancel)?;
+    let all = known_units.iter().chain(&units).cloned();
+    let query = Arc::clone(&request.query);
+    let selected = predicates::RunPredicate { query, times: (low, high) };
+    let (spans, preliminary, warnings) = find_spans(all, selected, &request.view, log, cancel)?;
     response.scanned.blocks += preliminary;
     add_warnings(&mut response.warnings, warnings);
     let spans = Arc::new(spans);
@@ -152,8 +152,8 @@ fn plan(
     request: &SamplesRequest,
     log: LogId,
 ) -> ScanPlan {
-    let warnings = Warnings::new(log);
-    ScanPlan { order: ScanOrder::Any, predicate, deletions, detect_level: request.detect_level, warnings }
+    let view = ScanView::of_lines(request.view.restriction());
+    ScanPlan { order: ScanOrder::Any, predicate, deletions, detect_level: request.detect_level, view, log }
 }
 
 /// Merges the results of all workers.
@@ -193,33 +193,6 @@ impl<'a> StreamSelection<'a> {
         let matches = || self.request.query.matchers().matches(&run.stream.labels);
         *self.cache.entry(run.stream.id).or_insert_with(matches)
     }
-}
-
-/// Returns the time spans in which runs of a selected stream overlap.
-fn spans(
-    units: impl Iterator<Item = Unit>,
-    request: &SamplesRequest,
-    (first, last): (i64, i64),
-    log: LogId,
-    cancel: &Cancel,
-) -> Result<(ByStream<OverlapSpans>, BlockScanStats, Vec<String>), LogError> {
-    let predicate = predicates::RunPredicate { query: Arc::clone(&request.query), times: (first, last) };
-    let scheduler = PageScheduler::new(units, plan(Arc::new(predicate), Arc::default(), request, log), cancel);
-    let mut matching = StreamSelection::new(request);
-    let mut seen = StreamRuns::default();
-    scheduler.run(&|_| false, &mut |visit| {
-        match visit {
-            Visit::Entries(batch) => {
-                for run in batch.runs.iter().filter(|run| run.overlaps(first, last) && matching.selects(run)) {
-                    seen.add_log_run(run.stream.hash, run.min, run.max);
-                }
-            }
-            Visit::Page(page) => seen.add_page(page.stream.hash, page.info.min, page.info.max),
-        }
-        ControlFlow::Continue(())
-    });
-    let (preliminary, warnings) = scheduler.finish_preliminary()?;
-    Ok((seen.spans(), preliminary, warnings))
 }
 
 /// State shared by the workers.

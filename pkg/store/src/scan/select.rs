@@ -22,7 +22,7 @@ use tailwater_wire::push::EntrySpan;
 use super::page_scheduler::{PageScheduler, ScanPlan, Visit};
 use super::predicates::LinePredicate;
 use super::queue::ScanOrder;
-use super::warnings::Warnings;
+use super::view::ScanView;
 use super::{Cancel, EntrySource, Evaluator, SharedStats, Unit, run_workers};
 use crate::entries::{Entries, EntryPosition, Run};
 
@@ -99,7 +99,8 @@ pub fn select(
         predicate: Arc::new(LinePredicate { query: Arc::clone(&request.query), times }),
         deletions,
         detect_level: request.detect_level,
-        warnings: Warnings::new(source.log()),
+        view: ScanView::of_lines(request.view.restriction()),
+        log: source.log(),
     };
     let search = SelectScan {
         request,
@@ -117,7 +118,7 @@ pub fn select(
 
 impl SelectScan<'_> {
     fn work(&self) -> Vec<Candidate> {
-        let mut evaluator = Evaluator::new(Arc::clone(&self.request.query), self.request.detect_level);
+        let mut evaluator = Evaluator::without_view(Arc::clone(&self.request.query), self.request.detect_level);
         let mut found = Candidates::default();
         let mut unchecked_lines = 0;
         self.scheduler.run(&|best| self.is_beyond(best), &mut |visit| {
@@ -173,7 +174,7 @@ impl SelectScan<'_> {
                         return;
                     }
                 }
-                if let Some(hit) = evaluator.run(&run.stream.labels, batch, entry) {
+                if let Some(hit) = evaluator.run(run, batch, entry) {
                     scanned.matched += 1;
                     let (line, labels) = (hit.line.into(), hit.labels);
                     found.lines.push(self.candidate(batch, run, i, entry, line, labels));

@@ -1,28 +1,36 @@
 //! Streams in a time range, and their sizes. Results are exact: where page tables do not suffice,
 //! entries are read. Only statistics of many entries include stored duplicates.
+//!
+//! A view that changes entries is counted by reading, and always without duplicates. Otherwise a
+//! guess about hidden text could be checked by pushing it.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use tailwater_access::View;
 use tailwater_logql::matchers::Matchers;
 use tailwater_model::{Labels, Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{LabelsRequest, LogError, Partial, SeriesRequest, Stats};
 
-use super::dedup::SeenEntries;
+use super::dedup::{SeenEntries, find_duplicates};
+use super::overlaps::{OverlapSpans, find_spans};
 use super::page_scheduler::{PageScheduler, PageVisit, ScanPlan, Visit};
 use super::predicates::{StreamDetail, StreamPredicate};
 use super::queue::ScanOrder;
-use super::warnings::Warnings;
+use super::view::ScanView;
 use super::{Cancel, EntrySource};
-use crate::Stream;
 use crate::deletes::Deletion;
 use crate::entries::{Entries, Run};
+use crate::{ByStream, Stream};
 
 /// Most entries and bytes of which statistics leave out the duplicates. Finding them means reading
 /// the lines, and clients ask for statistics to learn whether that is expensive.
 const MAX_COMPARED_ENTRIES: u64 = 100_000;
 const MAX_COMPARED_BYTES: u64 = 32 << 20;
+
+/// Most memory for the hashes of entries that may have a duplicate under a view.
+const MAX_SEEN_BYTES: usize = 256 << 20;
 
 /// Run of a selected stream.
 pub(super) enum MatchedRun<'a> {
@@ -72,7 +80,7 @@ impl MatchedRun<'_> {
 /// Returns warnings about missing parts.
 pub(super) fn for_each_run(
     source: &dyn EntrySource,
-    matchers: &[Arc<Matchers>],
+    (view, matchers): (&View, &[Arc<Matchers>]),
     (start, end): (Timestamp, Timestamp),
     (detail, deletions, detect_level): (StreamDetail, Arc<[Deletion]>, bool),
     cancel: &Cancel,
@@ -81,17 +89,29 @@ pub(super) fn for_each_run(
     let (start, end) = (start.nanos(), end.nanos());
     let mut matching: HashMap<u64, bool> = HashMap::new();
     let units = source.collect(SeqRange::new(Seq::BEGINNING, Seq::MAX), (start, end))?;
+    let predicate = |detail| StreamPredicate { matchers: matchers.to_vec(), times: (start, end), detail };
+    let (scan_view, log) = (scan_view(view, detail), source.log());
+    let mut duplicates = None;
+    if detail != StreamDetail::Presence && scan_view.as_ref().is_some_and(|view| view.reads_lines) {
+        let (spans, ..) = find_spans(units.iter().cloned(), predicate(StreamDetail::Bounds), view, log, cancel)?;
+        duplicates = Some(DuplicateFilter { spans, seen: SeenEntries::default(), seed: fastrand::u64(..), memory: 0 });
+    }
     let plan = ScanPlan {
         order: ScanOrder::Any,
-        predicate: Arc::new(StreamPredicate { matchers: matchers.to_vec(), times: (start, end), detail }),
+        predicate: Arc::new(predicate(detail)),
         deletions,
         detect_level,
-        warnings: Warnings::new(source.log()),
+        view: scan_view,
+        log,
     };
     let scheduler = PageScheduler::new(units, plan, cancel);
     scheduler.run(&|_| false, &mut |visit| {
         match visit {
             Visit::Entries(entries) => {
+                let distinct = duplicates.as_mut().and_then(|duplicates| duplicates.distinct(entries));
+                let Some(entries) = distinct.as_ref().map_or(Some(entries), Option::as_ref) else {
+                    return ControlFlow::Continue(());
+                };
                 for run in entries.runs.iter().filter(|run| run.overlaps(start, end)) {
                     let labels = &run.stream.labels;
                     let matches = || matchers.is_empty() || matchers.iter().any(|m| m.matches(labels));
@@ -102,21 +122,69 @@ pub(super) fn for_each_run(
             }
             Visit::Page(page) => f(MatchedRun::Page(&page)),
         }
-        ControlFlow::Continue(())
+        if duplicates.as_ref().is_some_and(DuplicateFilter::is_full) {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
     });
+    if duplicates.as_ref().is_some_and(DuplicateFilter::is_full) {
+        return Err(LogError::TooLarge { limit: MAX_SEEN_BYTES });
+    }
     Ok(scheduler.finish()?.1)
+}
+
+fn scan_view(view: &View, detail: StreamDetail) -> Option<ScanView> {
+    match detail {
+        StreamDetail::Bounds | StreamDetail::Presence => {
+            ScanView::of_streams(view.restriction(), |r| r.filters_lines())
+        }
+        StreamDetail::Size | StreamDetail::Volume(_) => {
+            ScanView::of_streams(view.restriction(), |r| !r.has_fast_volumes())
+        }
+        StreamDetail::Lines => ScanView::of_lines(view.restriction()),
+    }
+}
+
+/// Removes duplicates from the entries of a scan.
+struct DuplicateFilter {
+    spans: ByStream<OverlapSpans>,
+    seen: SeenEntries,
+    seed: u64,
+    memory: usize,
+}
+
+impl DuplicateFilter {
+    /// Returns `None` if there are no duplicates, otherwise the remaining entries, if any.
+    fn distinct(&mut self, entries: &Entries) -> Option<Option<Entries>> {
+        let mut keep = vec![true; entries.lines() as usize];
+        for run in &entries.runs {
+            let keep = keep.get_mut(run.first as usize..)?;
+            find_duplicates(entries, run, self.seed).into_iter().for_each(|i| keep[i] = false);
+            let Some(spans) = self.spans.get(&run.stream.hash) else { continue };
+            for entry in entries.entries(run).iter().enumerate().filter(|(_, entry)| spans.contains(entry.timestamp)) {
+                let (is_new, memory) = self.seen.insert(entries, run, entry, self.seed);
+                (keep[entry.0], self.memory) = (is_new, self.memory + memory);
+            }
+        }
+        keep.contains(&false).then(|| entries.keep(&keep))
+    }
+
+    fn is_full(&self) -> bool {
+        self.memory > MAX_SEEN_BYTES
+    }
 }
 
 /// Returns the selected streams with entries in the range.
 fn find_streams(
     source: &dyn EntrySource,
-    matchers: &[Arc<Matchers>],
+    streams: (&View, &[Arc<Matchers>]),
     range: (Timestamp, Timestamp),
     cancel: &Cancel,
 ) -> Result<Partial<BTreeSet<Labels>>, LogError> {
     let mut found: HashMap<u64, Labels> = HashMap::new();
     let options = (StreamDetail::Presence, Arc::default(), false);
-    let warnings = for_each_run(source, matchers, range, options, cancel, |matched| {
+    let warnings = for_each_run(source, streams, range, options, cancel, |matched| {
         let stream = matched.stream();
         if !found.contains_key(&stream.id) && matched.has_entry(range.0.nanos(), range.1.nanos()) {
             found.insert(stream.id, stream.labels.clone());
@@ -135,7 +203,7 @@ pub fn labels(
     cancel: &Cancel,
 ) -> Result<Partial<Vec<String>>, LogError> {
     let matchers: Vec<_> = request.matchers.iter().cloned().collect();
-    let streams = find_streams(source, &matchers, (request.start, request.end), cancel)?;
+    let streams = find_streams(source, (&request.view, &matchers), (request.start, request.end), cancel)?;
     let mut all = BTreeSet::new();
     for stream in &streams.value {
         match &request.name {
@@ -155,7 +223,7 @@ pub fn series(
     request: &SeriesRequest,
     cancel: &Cancel,
 ) -> Result<Partial<Vec<Labels>>, LogError> {
-    let streams = find_streams(source, &request.matchers, (request.start, request.end), cancel)?;
+    let streams = find_streams(source, (&request.view, &request.matchers), (request.start, request.end), cancel)?;
     Ok(Partial { value: streams.value.into_iter().collect(), warnings: streams.warnings })
 }
 
@@ -169,7 +237,7 @@ pub fn stats(source: &dyn EntrySource, request: &SeriesRequest, cancel: &Cancel)
     let mut last = None;
     let range = (request.start, request.end);
     let options = (StreamDetail::Size, Arc::default(), false);
-    let warnings = for_each_run(source, &request.matchers, range, options, cancel, |matched| {
+    let warnings = for_each_run(source, (&request.view, &request.matchers), range, options, cancel, |matched| {
         let (entries, bytes) = matched.size_within(range.0.nanos(), range.1.nanos());
         if entries > 0 {
             stats.entries += entries;
@@ -185,7 +253,8 @@ pub fn stats(source: &dyn EntrySource, request: &SeriesRequest, cancel: &Cancel)
         }
     })?;
     stats.streams = streams.into_values().collect::<BTreeSet<_>>().len() as u64;
-    if (2..=MAX_COMPARED_ENTRIES).contains(&stats.entries) && stats.bytes <= MAX_COMPARED_BYTES {
+    let is_opaque = request.view.restriction().is_some_and(|restriction| restriction.is_opaque());
+    if !is_opaque && (2..=MAX_COMPARED_ENTRIES).contains(&stats.entries) && stats.bytes <= MAX_COMPARED_BYTES {
         subtract_duplicates(source, request, cancel, &mut stats)?;
     }
     Ok(Partial { value: stats, warnings })
@@ -200,14 +269,21 @@ fn subtract_duplicates(
     let (seen, seed) = (SeenEntries::default(), fastrand::u64(..));
     let times = request.start.nanos()..=request.end.nanos();
     let options = (StreamDetail::Lines, Arc::default(), false);
-    for_each_run(source, &request.matchers, (request.start, request.end), options, cancel, |matched| {
-        let MatchedRun::Run(batch, run) = matched else { return };
-        for (i, entry) in batch.entries(run).iter().enumerate() {
-            if times.contains(&entry.timestamp) && !seen.insert(batch, run, (i, entry), seed).0 {
-                stats.entries = stats.entries.saturating_sub(1);
-                stats.bytes = stats.bytes.saturating_sub(entry.line_len.into());
+    for_each_run(
+        source,
+        (&request.view, &request.matchers),
+        (request.start, request.end),
+        options,
+        cancel,
+        |matched| {
+            let MatchedRun::Run(batch, run) = matched else { return };
+            for (i, entry) in batch.entries(run).iter().enumerate() {
+                if times.contains(&entry.timestamp) && !seen.insert(batch, run, (i, entry), seed).0 {
+                    stats.entries = stats.entries.saturating_sub(1);
+                    stats.bytes = stats.bytes.saturating_sub(entry.line_len.into());
+                }
             }
-        }
-    })?;
+        },
+    )?;
     Ok(())
 }

@@ -36,42 +36,51 @@ pub fn volume(
     let (start, end) = (series.start.nanos(), series.end.nanos());
     let mut streams: HashMap<u64, (Labels, BTreeMap<i64, u64>)> = HashMap::new();
     let options = (StreamDetail::Volume(request.step), Arc::default(), false);
-    let warnings = for_each_run(source, &series.matchers, (series.start, series.end), options, cancel, |matched| {
-        // Consecutive entries are usually in one step, so their bytes are added up first.
-        let mut current: Option<(i64, u64)> = None;
-        let stream = matched.stream();
-        let mut add = |step: i64, bytes: u64| {
-            let (_, steps) = streams.entry(stream.id).or_insert_with(|| (stream.labels.clone(), BTreeMap::new()));
-            *steps.entry(step).or_default() += bytes;
-        };
-        let mut count = |timestamp: i64, bytes: u64| {
-            if !(start..=end).contains(&timestamp) {
-                return;
-            }
-            let step = end_of_step(timestamp, (start, end), request.step);
-            match &mut current {
-                Some((of, sum)) if *of == step => *sum += bytes,
-                _ => {
-                    if let Some((of, sum)) = current.replace((step, bytes)) {
-                        add(of, sum);
+    let warnings = for_each_run(
+        source,
+        (&series.view, &series.matchers),
+        (series.start, series.end),
+        options,
+        cancel,
+        |matched| {
+            // Consecutive entries are usually in one step, so their bytes are added up first.
+            let mut current: Option<(i64, u64)> = None;
+            let stream = matched.stream();
+            let mut add = |step: i64, bytes: u64| {
+                let (_, steps) = streams.entry(stream.id).or_insert_with(|| (stream.labels.clone(), BTreeMap::new()));
+                *steps.entry(step).or_default() += bytes;
+            };
+            let mut count = |timestamp: i64, bytes: u64| {
+                if !(start..=end).contains(&timestamp) {
+                    return;
+                }
+                let step = end_of_step(timestamp, (start, end), request.step);
+                match &mut current {
+                    Some((of, sum)) if *of == step => *sum += bytes,
+                    _ => {
+                        if let Some((of, sum)) = current.replace((step, bytes)) {
+                            add(of, sum);
+                        }
                     }
                 }
-            }
-        };
-        match &matched {
-            MatchedRun::Run(batch, run) => batch.entries(run).iter().for_each(|e| count(e.timestamp, batch.bytes(e))),
-            MatchedRun::Page(page) => match &page.columns {
-                // The whole page is in one step.
-                None => count(page.info.min, page.info.bytes),
-                Some(columns) => {
-                    columns.times.iter().zip(&columns.lengths).for_each(|(time, len)| count(*time, (*len).into()));
+            };
+            match &matched {
+                MatchedRun::Run(batch, run) => {
+                    batch.entries(run).iter().for_each(|e| count(e.timestamp, batch.bytes(e)))
                 }
-            },
-        }
-        if let Some((of, sum)) = current {
-            add(of, sum);
-        }
-    })?;
+                MatchedRun::Page(page) => match &page.columns {
+                    // The whole page is in one step.
+                    None => count(page.info.min, page.info.bytes),
+                    Some(columns) => {
+                        columns.times.iter().zip(&columns.lengths).for_each(|(time, len)| count(*time, (*len).into()));
+                    }
+                },
+            }
+            if let Some((of, sum)) = current {
+                add(of, sum);
+            }
+        },
+    )?;
     // The same labels can have several stream IDs.
     let mut merged: BTreeMap<Labels, BTreeMap<i64, u64>> = BTreeMap::new();
     for (labels, steps) in streams.into_values() {

@@ -16,22 +16,31 @@ const MAX_WARNINGS: usize = 10;
 #[derive(Debug)]
 pub(super) struct Warnings {
     log: LogId,
+    /// True to leave out the causes, which name blocks.
+    is_restricted: bool,
     warnings: Mutex<BTreeSet<String>>,
     failed: AtomicBool,
     failure: Mutex<Option<LogError>>,
 }
 
 impl Warnings {
-    pub(super) fn new(log: LogId) -> Self {
-        Self { log, warnings: Mutex::default(), failed: AtomicBool::new(false), failure: Mutex::default() }
+    pub(super) fn new(log: LogId, is_restricted: bool) -> Self {
+        Self {
+            log,
+            is_restricted,
+            warnings: Mutex::default(),
+            failed: AtomicBool::new(false),
+            failure: Mutex::default(),
+        }
     }
 
     /// Records an error. The worker continues with its next item.
     pub(super) fn record(&self, error: &Error) {
+        let reason =
+            if self.is_restricted { "a part of the history cannot be read".to_owned() } else { error.to_string() };
         match error.kind() {
-            ErrorKind::Corrupt | ErrorKind::NotFound => self.warn(format!("the answer is partial: {error}")),
+            ErrorKind::Corrupt | ErrorKind::NotFound => self.warn(format!("the answer is partial: {reason}")),
             _ => {
-                let reason = error.to_string();
                 self.failure.lock().get_or_insert(LogError::Unavailable { log: self.log, reason });
                 self.failed.store(true, Ordering::Relaxed);
             }

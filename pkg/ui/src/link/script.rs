@@ -4,7 +4,8 @@
 //! * Imports are `import { a, b } from './path.js';` at column 0, on one or more lines.
 //! * Exports are declarations of one function, class or constant at column 0. These bindings never
 //!   change and imports have no cycles, so a copy of the value replaces an import.
-//! * Only an entry module uses `import.meta`, or `await` outside of functions.
+//! * Only an entry module uses `import.meta`, `import()`, or `await` outside of functions. The
+//!   target of `import()` is another entry, which has its own copies of all modules.
 //! * No template literal spans lines, because indentation and comment lines are removed.
 //!
 //! Each module has its own scope and runs once, after its dependencies. Line breaks stay, so that
@@ -16,7 +17,7 @@ const IMPORT_FORM: &str = "the only form of import is `import { a, b } from './p
 const EXPORT_FORM: &str = "the only form of export is `export [async] function[*]|class|const NAME` at column 0";
 const DECLARATIONS: [&str; 6] = ["function ", "function* ", "async function ", "async function* ", "class ", "const "];
 
-/// Links an entry module and everything that it imports. The result has no exports.
+/// Links an entry module and everything that it imports. The result has the entry's exports.
 ///
 /// # Errors
 /// The file and line of a cycle, a missing file or name, or an unsupported form.
@@ -58,11 +59,15 @@ impl Linker<'_> {
         let bindings = imports.iter().map(|import| self.bind(path, import)).collect::<Result<String, _>>()?;
         self.importers.pop();
         let number = self.linked.len();
-        self.out += &if is_entry {
+        let names = exports.join(", ");
+        self.out += &if !is_entry {
+            format!("const $module{number} = (() => {{\n{bindings}{body}return {{ {names} }};\n}})();\n")
+        } else if exports.is_empty() {
             // Unlike a function, a block permits top-level `await`.
             format!("{{\n{bindings}{body}}}\n")
         } else {
-            format!("const $module{number} = (() => {{\n{bindings}{body}return {{ {} }};\n}})();\n", exports.join(", "))
+            let scope = format!("(async () => {{\n{bindings}{body}return {{ {names} }};\n}})()");
+            format!("export const {{ {names} }} = await {scope};\n")
         };
         self.linked.push((path.to_owned(), exports));
         Ok(number)
@@ -152,7 +157,7 @@ fn check(line: &str, is_entry: bool) -> Result<(), &'static str> {
     let has =
         |word: &str| code.match_indices(word).any(|(at, _)| !code[..at].ends_with(|c| is_name_char(c) || c == '.'));
     let is_top_level = !line.starts_with([' ', '\t']);
-    if starts_statement("import") || has("import(") {
+    if starts_statement("import") || (!is_entry && has("import(")) {
         Err(IMPORT_FORM)
     } else if starts_statement("export") {
         Err(EXPORT_FORM)

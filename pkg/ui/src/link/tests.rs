@@ -24,6 +24,14 @@ fn modules_run_once_after_their_dependencies() {
 }
 
 #[test]
+fn entries_export_and_import_other_entries() {
+    let linked = link(&[("main.js", "export const a = await import('./b.js');")]);
+    let expected = "export const { a } = await (async () => {\n\
+        const a = await import('./b.js');\nreturn { a };\n})();\n";
+    assert_eq!(linked.unwrap(), expected);
+}
+
+#[test]
 fn comment_lines_are_removed() {
     let text = "// a /* b\n\n/**\nimport x from 'y';\n */\nf();\n  /* c */\n  // d\n";
     assert_eq!(link(&[("main.js", text)]).unwrap(), "{\nf();\n}\n");

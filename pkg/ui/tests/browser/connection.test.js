@@ -171,6 +171,16 @@ for (const [button, next] of [
   });
 }
 
+test('without access control, the page asks for nothing of it', async (t) => {
+  const { server, tab } = await setUp(t);
+  /** @type {string[]} */
+  const urls = [];
+  tab.page.on('request', (request) => urls.push(request.url()));
+  await tab.follow(server, '');
+  assert.doesNotMatch(urls.join(' '), /\/session|\/ticket|(?<!\/page)\/access\.js/);
+  assert.equal(await tab.page.locator('.role:visible').count(), 0);
+});
+
 test('a view that opens during an outage recovers', async (t) => {
   const { proxy, tab } = await setUp(t);
   await tab.overview(proxy);

@@ -12,6 +12,8 @@ import { chromium } from 'playwright-core';
 /** The full durations and repetitions. */
 export const LONG = Boolean(process.env.TAILWATER_TEST_LONG);
 export const PHONE = { viewport: { width: 375, height: 812 }, hasTouch: true, isMobile: true };
+/** A name of 127.0.0.1 that the browser does not take for loopback. */
+export const PLAIN_HOST = 'logs.test';
 const TIMEOUT = 30_000;
 
 export function launch() {
@@ -20,7 +22,8 @@ export function launch() {
   );
   const executablePath = process.env.CHROMIUM ?? candidates.find(existsSync);
   assert(executablePath, 'Chromium is not on the PATH. Install it, or set CHROMIUM.');
-  return chromium.launch({ executablePath, args: ['--disable-gpu', '--disable-quic'] });
+  const args = ['--disable-gpu', '--disable-quic', `--host-resolver-rules=MAP ${PLAIN_HOST} 127.0.0.1`];
+  return chromium.launch({ executablePath, args });
 }
 
 /**

@@ -16,6 +16,8 @@ export class ReverseProxy {
   fault = 'none';
   /** Bytes per second of each WebSocket. */
   bandwidth = Infinity;
+  /** Added to requests, but not to upgrades. */
+  token = '';
   /** Queries wait for this. */
   #released = Promise.resolve();
   /**
@@ -80,7 +82,8 @@ export class ReverseProxy {
     if (this.fault === 'signed-out') return void outgoing.writeHead(401).end('Sign in first');
     if (!url.startsWith(`${PREFIX}/`)) return void outgoing.writeHead(404).end();
     const target = new URL(this.server.url + url.slice(PREFIX.length));
-    const forwarded = request(target, { method, headers: { ...headers, host: target.host } }, (response) => {
+    const sent = { ...headers, host: target.host, ...(this.token && { authorization: `Bearer ${this.token}` }) };
+    const forwarded = request(target, { method, headers: sent }, (response) => {
       response.pipe(outgoing.writeHead(response.statusCode ?? 502, response.headers));
     });
     incoming.pipe(forwarded.on('error', () => outgoing.destroy()));

@@ -1,7 +1,7 @@
 // The binary under test, and lines for it.
 
 import assert from 'node:assert/strict';
-import { spawn } from 'node:child_process';
+import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -60,11 +60,18 @@ export class Server {
   /** @type {import('node:child_process').ChildProcess | undefined} */
   #process;
   #args;
+  #tokensFile = join(this.#folder, 'tokens.yaml');
+  #pushToken = '';
 
-  /** @param {{ demo?: boolean, limits?: object, config?: object }} options */
-  constructor({ demo, limits, config } = {}) {
+  /**
+   * `roles` switches access control on.
+   * @param {{ demo?: boolean, limits?: object, config?: object, roles?: object }} options
+   */
+  constructor({ demo, limits, config, roles } = {}) {
+    const auth = roles && { tokens_file: this.#tokensFile, roles };
+    if (auth) this.#pushToken = this.createToken('tests', 'push', '*');
     const file = join(this.#folder, 'config.yaml');
-    writeFileSync(file, JSON.stringify({ limits_config: { ...NO_LIMITS, ...limits }, ...config }));
+    writeFileSync(file, JSON.stringify({ limits_config: { ...NO_LIMITS, ...limits }, auth, ...config }));
     this.#args = demo ? ['demo', '--seed', '7'] : ['serve', '--config', file, '--data-dir', join(this.#folder, 'data')];
   }
 
@@ -89,6 +96,25 @@ export class Server {
     return this;
   }
 
+  /** @param {string[]} args */
+  #token(...args) {
+    return execFileSync(BINARY, ['token', ...args, '--file', this.#tokensFile], { encoding: 'utf8', stdio: 'pipe' });
+  }
+
+  /**
+   * @param {string} name
+   * @param {string} role
+   * @param {string[]} tenants
+   */
+  createToken(name, role, ...tenants) {
+    return this.#token('create', name, '--role', role, ...tenants.flatMap((tenant) => ['--tenant', tenant])).trim();
+  }
+
+  /** @param {string} token its id follows `twt_` */
+  revokeToken(token) {
+    this.#token('revoke', token.slice(4, 12));
+  }
+
   /** Ends the process and keeps its data. */
   async stop() {
     if (this.#process?.kill()) await once(this.#process, 'exit');
@@ -107,7 +133,11 @@ export class Server {
     const stream = typeof labels === 'string' ? { app: labels } : labels;
     const response = await fetch(`${this.url}/loki/api/v1/push`, {
       method: 'POST',
-      headers: { 'Content-Type': 'application/json', ...(tenant && { 'X-Scope-OrgID': tenant }) },
+      headers: {
+        'Content-Type': 'application/json',
+        ...(tenant && { 'X-Scope-OrgID': tenant }),
+        ...(this.#pushToken && { Authorization: `Bearer ${this.#pushToken}` }),
+      },
       body: JSON.stringify({ streams: [{ stream, values }] }),
     });
     assert.equal(response.status, 204, await response.text());

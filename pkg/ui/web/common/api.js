@@ -48,14 +48,18 @@ export class Api {
    * @type {Set<string>}
    */
   warnings = new Set();
+  /** Known after the first response. */
+  hasAccessControl = false;
 
   /**
    * @param {string} page address of the page
    * @param {string} tenant
+   * @param {(isDenied: boolean) => unknown} [onAccess] awaited for each response with access control
    */
-  constructor(page, tenant) {
+  constructor(page, tenant, onAccess) {
     this.page = page;
     this.tenant = tenant;
+    this.onAccess = onAccess;
   }
 
   /** Cancels the requests in flight, and all later ones. */
@@ -89,12 +93,31 @@ export class Api {
     const response = await fetch(url, { cache: 'no-store', redirect: 'manual', signal, ...init }).catch(lost);
     adjustClock(Date.parse(response.headers.get('Date') ?? ''), sentAt);
     const body = await response.text().catch(lost);
+    if (response.headers.has('X-Tailwater-Access')) {
+      this.hasAccessControl = true;
+      await this.onAccess?.([401, 403, 429].includes(response.status));
+    }
     const isPage = response.headers.get('Content-Type')?.startsWith('text/html');
     // Sign-in proxies answer with a redirect or with their form.
     if (response.type === 'opaqueredirect' || (response.ok && isPage)) throw new ApiError(401, 'You are signed out');
     if (response.ok) return body;
     const reason = isPage ? '' : body.trim().slice(0, 1000);
     throw new ApiError(response.status, reason || `${response.status} ${response.statusText}`);
+  }
+
+  /** Proves the origin of a tail or POST, also behind a proxy that rewrites `Host`. */
+  async pass() {
+    return (await this.text(new URL('pass', this.page))).trim();
+  }
+
+  /**
+   * The credential for one WebSocket.
+   * @param {string} pass
+   * @returns {Promise<string>}
+   */
+  async ticket(pass) {
+    const url = new URL(`../api/v1/ticket?${new URLSearchParams({ pass })}`, this.page);
+    return JSON.parse(await this.text(url, { method: 'POST' })).ticket;
   }
 
   /**
@@ -109,7 +132,11 @@ export class Api {
     };
     const body = JSON.parse(
       await (url.search.length > MAX_GET_LENGTH
-        ? this.text(this.url(endpoint, {}), { headers, method: 'POST', body: url.searchParams })
+        ? this.text(this.url(endpoint, { pass: await this.pass() }), {
+            headers,
+            method: 'POST',
+            body: url.searchParams,
+          })
         : this.text(url, { headers })),
     );
     for (const warning of body.warnings ?? []) if (this.warnings.size < MAX_WARNINGS) this.warnings.add(warning);

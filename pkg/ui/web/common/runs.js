@@ -7,16 +7,18 @@ import { SECOND, toMs } from './time.js';
 /** @import { Field } from './fields.js' */
 /** @import { Line } from './line.js' */
 
-/** @typedef {{ text: string, style: string, url?: string, id?: string, found?: boolean }} Run */
+/** @typedef {{ text: string, style: string, url?: string, id?: string, found?: boolean, redacted?: boolean }} Run */
 /** @typedef {[start: number, end: number]} Span */
 
 /** Each run is an element, so a line has a limited number of each kind. */
 const MAX_STYLED_RUNS = 16;
 const MAX_LINKS = 4;
+const MAX_REDACTED = 8;
 
 const CONTROL = /[\0-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]/g;
 const SPECIAL = new RegExp(String.raw`\x1b\[([\d;:]*)m|${CONTROL.source}`, 'g');
 const URL_PATTERN = /\bhttps?:\/\/[^\s"'<>\\]*[^\s"'<>\\.,;:!?)\]}]/g;
+const REDACTED = /\[REDACTED:[\w-]+\]/g;
 const TIME_NAMES = /^(time|ts|t|@?timestamp)$/;
 const LEADING_LEVEL = /^(?:\x1b\[[\d;]*m ?([A-Z]+) ?\x1b\[(?:0|39)?m|\[(\w+)\]|([A-Z]+):? ) */;
 const COLOURS = ['dim', 'red', 'green', 'yellow', 'blue', 'magenta', 'cyan', ''];
@@ -185,5 +187,8 @@ export function present([line, ...following], { layout, maxLines, maxLength }) {
   }
   for (const span of findIds(text).slice(0, MAX_LINKS).reverse())
     runs = overlay(runs, span, { id: text.slice(...span) });
+  for (const { 0: mark, index } of [...text.matchAll(REDACTED)].slice(0, MAX_REDACTED)) {
+    runs = overlay(runs, [index, index + mark.length], { redacted: true });
+  }
   return { runs, hiddenLines, hiddenLength: whole.length - shown.length };
 }

@@ -7,6 +7,7 @@ import { loadSchema, SERVICE_NAME } from '../common/logql.js';
 import { boundsOf, spanOf } from '../common/range.js';
 import { present } from '../common/runs.js';
 import { now, SECOND, sleep, toMs } from '../common/time.js';
+import { access, accessEvents } from '../page/access.js';
 import { bindKeys, withCommonCommands } from '../page/commands.js';
 import { arrange, button, fill, form, h, icon, setText, textInput } from '../page/dom.js';
 import { clock, counted, duration, moment, rangeName, zoneName } from '../page/format.js';
@@ -89,9 +90,10 @@ export class Overview {
       'div',
       'tools',
       alerts.element,
-      route.tenant && button('button', openTenant, route.tenant, icon('down')),
+      route.tenant && button('button tenant', openTenant, route.tenant, icon('down')),
       button('button', commands.range.run, rangeName(this.range), icon('down')),
       zone,
+      access.button,
       button({ class: 'button', 'aria-label': 'Keys and filters' }, commands.help.run, '?'),
     );
     const [title, action] = route.to ? ['Last lines', 'Show everything'] : ['Live, everything', 'Follow everything'];
@@ -102,7 +104,7 @@ export class Overview {
       this.#lines,
     );
     this.sections = [this.#errors.element, this.#mix.element, this.services.element, newest];
-    arrange(this.#main, [this.#banner, ...this.sections]);
+    arrange(this.#main, [this.#banner, access.banner, ...this.sections]);
     this.element = h(
       'div',
       'first',
@@ -118,6 +120,7 @@ export class Overview {
       },
       { signal },
     );
+    accessEvents.addEventListener('resume', () => go({}), { signal });
     alerts.setTitle('overview');
   }
 
@@ -186,7 +189,7 @@ export class Overview {
     this.#names = new Set(groups.map((group) => group.name));
     if (!groups.length && !this.#empty.isConnected)
       fill(this.#empty, h('h1', 'unseen', 'Overview'), ...(await explainNoLogs(api)));
-    arrange(this.#main, [this.#banner, ...(groups.length ? this.sections : [this.#empty])]);
+    arrange(this.#main, [this.#banner, access.banner, ...(groups.length ? this.sections : [this.#empty])]);
     const errors = this.#errors.drawCounts(chart);
     if (!api.closed) alerts.setTitle(errors ? counted(errors, 'error') : 'no errors');
     this.#mix.draw(chart);

@@ -62,7 +62,7 @@ export class Alerts {
       openMenu(anchor, [
         [
           { name: `Show ${this.#alert?.name}`, run: () => this.#show() },
-          { name: 'End the alert', run: () => this.#end() },
+          { name: 'End the alert', run: () => this.end() },
         ],
       ]),
     icon('bell'),
@@ -91,7 +91,7 @@ export class Alerts {
    */
   toggle({ page, tenant }, terms, schema, name) {
     if (this.#alert && writeFilter(this.#alert.terms) === writeFilter(terms)) {
-      this.#end();
+      this.end();
       return 'The alert is off';
     }
     globalThis.Notification?.requestPermission();
@@ -108,7 +108,7 @@ export class Alerts {
     this.#draw();
   }
 
-  #end() {
+  end() {
     if (this.#alert) this.worker.setAlert(this.#alert.server, '', () => {});
     this.#alert = null;
     this.#draw();

@@ -1,5 +1,6 @@
 // Commands: one list per screen serves its keys, its menus, the palette and the list of keys.
 
+import { access, hasTenantChoice } from './access.js';
 import { itemButton, openDialog } from './dialog.js';
 import { button, closest, fill, form, h, textInput } from './dom.js';
 import { openDisplay, openRange, openTenant } from './pickers.js';
@@ -14,6 +15,7 @@ import { settings } from './settings.js';
  * @property {string} name
  * @property {string[]} [keys]
  * @property {boolean} [takesLetter] the next key is its argument
+ * @property {() => boolean} [isOffered] false leaves it out of the palette
  * @property {(letter?: string) => unknown} run
  */
 
@@ -79,7 +81,8 @@ function openPalette(commands) {
   const draw = () => {
     const words = input.value.toLowerCase().split(' ');
     const matching = commands.filter(
-      ({ name, takesLetter }) => !takesLetter && words.every((word) => name.toLowerCase().includes(word)),
+      ({ name, takesLetter, isOffered }) =>
+        !takesLetter && isOffered?.() !== false && words.every((word) => name.toLowerCase().includes(word)),
     );
     matching.sort((a, b) => a.name.toLowerCase().indexOf(words[0]) - b.name.toLowerCase().indexOf(words[0]));
     fill(
@@ -143,7 +146,8 @@ export function withCommonCommands(own, api, range) {
     resources: { name: 'Choose services and pods', keys: ['l'], run: () => openResources(api, range) },
     range: { name: 'Time range', run: () => openRange(range) },
     display: { name: 'Display: theme, time zone', run: openDisplay },
-    tenant: { name: 'Tenant', run: openTenant },
+    tenant: { name: 'Tenant', isOffered: hasTenantChoice, run: openTenant },
+    role: { name: 'Role, sign out', isOffered: () => !access.button.hidden, run: () => access.button.click() },
     palette: { name: 'All commands', keys: [':', 'Ctrl-K'], run: () => openPalette(all) },
     help: { name: 'Keys and filters', keys: ['?'], run: () => openHelp(all) },
   };

@@ -19,6 +19,7 @@ const ICONS = {
   search: 'M7 11.5a4.5 4.5 0 1 0 0-9 4.5 4.5 0 0 0 0 9Zm3.3-1.2 3.2 3.2',
   mark: 'M1.5 9.5h13M4 7.5v-2m4 2v-6m4 6v-3',
   bell: 'M3 11.5h10l-1.5-2V6a3.5 3.5 0 0 0-7 0v3.5Zm4 2.5h2',
+  person: 'M8 7.5a2.5 2.5 0 1 0 0-5 2.5 2.5 0 0 0 0 5Zm-5 6c.5-4.7 9.5-4.7 10 0',
 };
 
 /** @typedef {keyof typeof ICONS} Icon */

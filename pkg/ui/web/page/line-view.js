@@ -56,10 +56,10 @@ export function resolveIdLink(event) {
  */
 export function drawRuns(parent, runs) {
   const old = [...parent.children];
-  const elements = runs.map(({ text, style, url, id, found }, index) => {
+  const elements = runs.map(({ text, style, url, id, found, redacted }, index) => {
     const tag = url || id ? 'a' : found ? 'mark' : 'span';
     const element = old[index]?.localName === tag ? old[index] : (spare[tag].pop() ?? h(tag));
-    update(element, { class: found ? 'found' : style || undefined });
+    update(element, { class: found ? 'found' : redacted ? `${style} redacted` : style || undefined });
     if (tag === 'a') {
       const href = id ? '?q=' : url;
       update(element, {

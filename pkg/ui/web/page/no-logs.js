@@ -2,6 +2,7 @@
 
 import { loadSchema, toLogql } from '../common/logql.js';
 import { DAY, HOUR, now, SECOND, toMs, toTs } from '../common/time.js';
+import { access, hasTenantChoice } from './access.js';
 import { button, h } from './dom.js';
 import { moment } from './format.js';
 import { openTenant } from './pickers.js';
@@ -36,6 +37,11 @@ export async function explainNoLogs(api) {
       button('', () => go({ from: to - HOUR, to }), 'Show the hour before it'),
     ];
   }
+  const { control } = access;
+  await control?.identify();
+  const otherTenant = hasTenantChoice() && button('', openTenant, 'Choose another tenant');
+  if (control?.limits) return [h('h2', '', 'No logs that your role may see'), otherTenant];
+  if (control && !control.mayPush) return [h('h2', '', 'No logs have arrived yet'), otherTenant];
   const server = new URL('..', api.page).href.slice(0, -1);
   // People paste the command, so a link must not be able to add to it.
   /**
@@ -48,6 +54,6 @@ export async function explainNoLogs(api) {
     h('h2', '', 'No logs have arrived yet'),
     h('p', '', 'Send a file, or point Promtail, Alloy or Vector at ', h('code', '', `${server}/loki/api/v1/push`)),
     h('pre', '', `tailwater push${flags} --label app=shop FILE`),
-    button('', openTenant, 'Choose another tenant'),
+    otherTenant,
   ];
 }

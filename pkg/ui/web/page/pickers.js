@@ -2,6 +2,7 @@
 
 import { startOf } from '../common/range.js';
 import { DAY, HOUR, MINUTE, now, SECOND } from '../common/time.js';
+import { access } from './access.js';
 import { openDialog, radioGroup } from './dialog.js';
 import { button, form, h, setText, textInput } from './dom.js';
 import { dateTime, duration, notATime, parseTime, zoneName } from './format.js';
@@ -146,6 +147,7 @@ export function openDisplay() {
 }
 
 export function openTenant() {
+  if (access.control) return access.control.openTenant();
   ask({ title: 'Tenant', label: 'Name', hint: 'As in X-Scope-OrgID', value: currentRoute().tenant }, (tenant) => {
     if (/[^!-~]/.test(tenant)) return 'The name of a tenant has only ASCII letters, digits and signs.';
     go({ tenant });
@@ -153,5 +155,6 @@ export function openTenant() {
   });
 }
 
-/** Sign-in is the proxy's. It happens in another tab, so that the lines of this one stay. */
-export const signIn = () => open(location.href, '_blank', 'noopener');
+/** The sign-in of a proxy happens in another tab, so that the lines of this one stay. */
+export const signIn = () =>
+  access.control?.needsToken ? access.control.openSignIn() : open(location.href, '_blank', 'noopener');

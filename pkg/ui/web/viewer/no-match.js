@@ -3,6 +3,7 @@
 import { toLogql } from '../common/logql.js';
 import { boundsOf, spanOf } from '../common/range.js';
 import { DAY, HOUR } from '../common/time.js';
+import { access } from '../page/access.js';
 import { button, fill, h, setText } from '../page/dom.js';
 import { duration, number } from '../page/format.js';
 import { explainNoLogs } from '../page/no-logs.js';
@@ -45,6 +46,7 @@ export async function explainNoMatch(viewer, element) {
     element,
     h('h2', '', `No line of ${period} matches`),
     isLive && h('p', '', 'The next one will appear here.'),
+    access.control?.limits && h('p', 'hint', `${access.control.limits} No filter finds what is hidden.`),
     field &&
       h(
         'p',

@@ -2,6 +2,7 @@
 
 import { addTerms, filterOf, searchOf } from '../common/filter.js';
 import { followedId } from '../common/logql.js';
+import { access } from '../page/access.js';
 import { button, fill, h, icon, iconButton, setText, textInput, update } from '../page/dom.js';
 import { number, rangeName, zoneName } from '../page/format.js';
 import { goBack } from '../page/route.js';
@@ -73,10 +74,11 @@ export class Toolbar {
         'div',
         'tools',
         screen.alerts.element,
-        screen.route.tenant && button('button optional', commands.tenant.run, screen.route.tenant, icon('down')),
+        screen.route.tenant && button('button optional tenant', commands.tenant.run, screen.route.tenant, icon('down')),
         button('button optional', commands.logql.run, 'LogQL'),
         rangeButton,
         zoneButton,
+        access.button,
         iconButton('button', 'more', 'More', (anchor) => openMainMenu(viewer, anchor)),
       ),
       this.#why,

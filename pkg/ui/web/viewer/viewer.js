@@ -6,6 +6,7 @@ import { followedId, loadSchema } from '../common/logql.js';
 import { alignedStart, boundsOf, startOf } from '../common/range.js';
 import { HISTOGRAM_STEPS, stepSize } from '../common/steps.js';
 import { HOUR, now, SECOND, toMs } from '../common/time.js';
+import { access, accessEvents } from '../page/access.js';
 import { copyText } from '../page/clipboard.js';
 import { bindKeys } from '../page/commands.js';
 import { button, h } from '../page/dom.js';
@@ -49,6 +50,9 @@ function including(range, ms) {
   const middle = Math.floor(ms / SECOND) * SECOND;
   return { ...range, from: middle - HOUR / 2, to: middle + HOUR / 2 < now() ? middle + HOUR / 2 : undefined };
 }
+
+/** @param {Status | null} status */
+const isDenied = (status) => [status?.feed?.connection.kind, status?.failure?.kind].includes('signed-out');
 
 export class Viewer {
   /** @type {Status | null} */
@@ -140,6 +144,7 @@ export class Viewer {
     bindKeys(Object.values(this.commands), signal);
     settingsEvents.addEventListener('change', () => this.#applySettings(), { signal });
     document.addEventListener('visibilitychange', () => this.#onVisibility(), { signal });
+    accessEvents.addEventListener('resume', () => this.#reconnect(), { signal });
     // Going back returns to this place.
     routeEvents.addEventListener(
       'leave',
@@ -192,13 +197,18 @@ export class Viewer {
   #onVisibility() {
     this.call('setHidden', document.hidden);
     if (document.hidden) return;
-    if (this.status?.feed?.connection.kind === 'signed-out') this.call('reconnect');
+    this.#reconnect();
     this.#draw();
+  }
+
+  #reconnect() {
+    if (this.status?.feed?.connection.kind === 'signed-out') this.call('reconnect');
   }
 
   /** @param {Status} status */
   #onStatus(status) {
     if (status.revision !== this.status?.revision) this.scroller.refresh();
+    if (isDenied(status) && !isDenied(this.status)) access.control?.check();
     this.status = status;
     if (!document.hidden) this.#draw();
   }

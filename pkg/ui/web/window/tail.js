@@ -33,6 +33,8 @@ const CONNECT_TIMEOUT = 10 * SECOND;
 const SILENCE_TIMEOUT = 20 * SECOND;
 const MAX_TIMER_LAG = 2 * SECOND;
 const MAX_RETRY_DELAY = 30 * SECOND;
+/** Reasons with which the server closes the tails of a credential. */
+const CREDENTIAL_ENDED = /^(the token |signed out)/;
 
 export class Tail {
   /** Resumes after the last frame that the listener has processed. */
@@ -49,6 +51,8 @@ export class Tail {
   #attempt = 0;
   #failures = 0;
   #blockedUpgrades = 0;
+  /** Requests have a credential and upgrades may lack it, as when a proxy adds it only to those. */
+  #needsTicket = false;
   #deadline = 0;
   /** @type {ReturnType<typeof setTimeout> | undefined} */
   #timer;
@@ -103,13 +107,15 @@ export class Tail {
     const isCurrent = () => attempt === this.#attempt;
     this.#deadline = performance.now() + CONNECT_TIMEOUT;
     this.#watch();
-    let pass;
+    let [pass, ticket] = ['', ''];
     try {
-      pass = (await api.text(new URL('pass', api.page))).trim();
+      pass = await api.pass();
+      if (this.#needsTicket) ticket = await api.ticket(pass);
     } catch (error) {
       if (isCurrent()) this.#retry(failureOf(error));
+      return;
     }
-    if (!pass || !isCurrent()) return;
+    if (!isCurrent()) return;
     const url = api.url('tail', {
       query,
       // Queries load the history.
@@ -123,12 +129,13 @@ export class Tail {
       pass,
       ...(api.tenant && { tenant: api.tenant }),
     });
-    const socket = new WebSocket(url.href.replace(/^http/, 'ws'));
+    const socket = new WebSocket(url.href.replace(/^http/, 'ws') + (ticket && `&${new URLSearchParams({ ticket })}`));
     const openedAt = performance.now();
     this.#socket = socket;
     socket.onmessage = ({ data }) => isCurrent() && this.#receive(JSON.parse(data));
     socket.onclose = async ({ reason }) => {
       if (!isCurrent()) return;
+      if (CREDENTIAL_ENDED.test(reason)) return this.#retry({ kind: 'signed-out', text: reason });
       // An end by the server is routine, unless it comes at once.
       const isRefusal = reason && performance.now() - openedAt < SECOND;
       if (this.state.kind === 'open' && !isRefusal) return this.#retry({ kind: 'connecting', text: '' });
@@ -163,6 +170,7 @@ export class Tail {
    * @returns {TailState}
    */
   #blocked() {
+    this.#needsTicket = this.api.hasAccessControl;
     const isCertain = ++this.#blockedUpgrades >= (this.token ? 3 : 2);
     return isCertain
       ? { kind: 'blocked', text: 'the proxy does not pass WebSockets' }

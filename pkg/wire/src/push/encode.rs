@@ -12,7 +12,7 @@ pub(super) const NANOS_PER_SECOND: i64 = 1_000_000_000;
 /// Builds a [`Push`] stream by stream. The labels of a stream precede its entries in the output but
 /// may be known last, so its entries are buffered until it ends.
 #[derive(Debug)]
-pub(crate) struct PushBuilder {
+pub struct PushBuilder {
     body: Vec<u8>,
     /// Entries of the current stream. Their spans are relative to this buffer until the stream
     /// ends.
@@ -46,7 +46,8 @@ impl PushBuilder {
     }
 
     /// A builder for a push of about `bytes` bytes.
-    pub(crate) fn with_capacity(bytes: usize) -> Self {
+    #[must_use]
+    pub fn with_capacity(bytes: usize) -> Self {
         Self { body: Vec::with_capacity(bytes), ..Self::default() }
     }
 
@@ -58,7 +59,10 @@ impl PushBuilder {
     }
 
     /// Adds an entry to the current stream.
-    pub(crate) fn add_entry<'a>(
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`] for more than a push can hold.
+    pub fn add_entry<'a>(
         &mut self,
         timestamp: i64,
         line: &[u8],
@@ -113,7 +117,10 @@ impl PushBuilder {
     }
 
     /// Ends the current stream. `labels` is its label text.
-    pub(crate) fn end_stream(&mut self, labels: &[u8]) -> Result<(), Error> {
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`] for more than a push can hold.
+    pub fn end_stream(&mut self, labels: &[u8]) -> Result<(), Error> {
         if labels.len() > MAX_LABELS_BYTES {
             let text = format!("stream labels size too large than max ({} vs {MAX_LABELS_BYTES})", labels.len());
             return Err(Error::TooLarge(text.into()));
@@ -159,7 +166,8 @@ impl PushBuilder {
     }
 
     /// Returns the push, without a stream that has not ended.
-    pub(crate) fn finish(mut self) -> Push {
+    #[must_use]
+    pub fn finish(mut self) -> Push {
         self.begin_stream();
         self.push.body = Bytes::from(self.body);
         self.push

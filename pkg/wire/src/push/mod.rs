@@ -17,8 +17,7 @@ mod request_builder;
 use bytes::Bytes;
 
 pub use self::decode::decode_protobuf;
-pub(crate) use self::encode::PushBuilder;
-pub use self::encode::{PushEntry, encode_request, encode_snappy, extract};
+pub use self::encode::{PushBuilder, PushEntry, encode_request, encode_snappy, extract};
 pub use self::report::{DecodedPush, Flaw, PushReport};
 pub use self::request::{PushEndpoint, decode_message, decode_request, decode_snappy, is_snappy_protobuf};
 pub use self::request_builder::RequestBuilder;

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::{pending, unfold};
 use proptest::prelude::*;
+use tailwater_access::View;
 use tailwater_logql::LogQuery;
 use tailwater_model::{LabelSet, Seq, SeqRange, TenantId, Timestamp};
 use tailwater_wire::log::{
@@ -251,12 +252,17 @@ fn reader(directory: &Directory) -> Arc<dyn LogReader> {
 
 fn follow(reader: &Arc<dyn LogReader>, after: Seq) -> FollowStream {
     let query = Arc::new(LogQuery::parse(r#"{a="b"}"#).unwrap());
-    reader.follow(FollowRequest { tenant: TenantId::parse("t").unwrap(), query, detect_level: false, after })
+    reader.follow(FollowRequest {
+        view: View::unrestricted(TenantId::parse("t").unwrap()),
+        query,
+        detect_level: false,
+        after,
+    })
 }
 
 fn labels_request() -> LabelsRequest {
     LabelsRequest {
-        tenant: TenantId::parse("t").unwrap(),
+        view: View::unrestricted(TenantId::parse("t").unwrap()),
         scope: Default::default(),
         matchers: None,
         start: Timestamp::MIN,
@@ -325,7 +331,7 @@ async fn replica_behind_the_position_is_not_read() {
     let query = Arc::new(LogQuery::parse(r#"{a="b"}"#).unwrap());
     let read = |through| {
         reader.read(ReadRequest {
-            tenant: TenantId::parse("t").unwrap(),
+            view: View::unrestricted(TenantId::parse("t").unwrap()),
             query: Arc::clone(&query),
             detect_level: false,
             range: SeqRange::new(Seq::BEGINNING, through),

@@ -32,6 +32,7 @@ fn ingester() -> Member {
         gossip: ([127, 0, 0, 1], 7946).into(),
         logs: LOGS.iter().map(|log| log.parse().unwrap()).collect(),
         flushed: None,
+        tokens: None,
         alive: false,
     }
 }

@@ -1,10 +1,11 @@
+use tailwater_access::View;
 use tailwater_logql::matchers::Matchers;
 
 use super::*;
 
 fn select(limit: usize) -> SelectRequest {
     SelectRequest {
-        tenant: tenant(),
+        view: View::unrestricted(tenant()),
         scope: ReadScope::LogOnly { after: Seq::new(3) },
         query: query(r#"{a="1"} | size > 1234B"#),
         detect_level: true,
@@ -19,7 +20,7 @@ fn select(limit: usize) -> SelectRequest {
 fn samples(max_bytes: usize) -> SamplesRequest {
     let query = sample_query(r#"sum by (x) (quantile_over_time(0.5, {a="1"} | unwrap v [1m] offset 3s))"#);
     SamplesRequest {
-        tenant: tenant(),
+        view: View::unrestricted(tenant()),
         scope: ReadScope::All,
         grid: query.grid(steps(1000)),
         query,
@@ -34,7 +35,7 @@ fn samples(max_bytes: usize) -> SamplesRequest {
 fn labels(name: Option<&str>) -> LabelsRequest {
     let matchers = |text: &str| Arc::new(Matchers::new(&tailwater_logql::parse_match(text).unwrap()).unwrap());
     LabelsRequest {
-        tenant: tenant(),
+        view: View::unrestricted(tenant()),
         scope: ReadScope::LogOnly { after: Seq::BEGINNING },
         matchers: name.map(|_| matchers(r#"{a=~"b|c", d!="e"}"#)),
         start: Timestamp(5),
@@ -60,7 +61,7 @@ async fn remote_responses_equal_local_ones() {
         assert_same_response!(test_server, state, StateRequest { age }).unwrap();
     }
     let read = |after, max_bytes| ReadRequest {
-        tenant: tenant(),
+        view: View::unrestricted(tenant()),
         query: query(r#"{a="1"} |= "\xff""#),
         detect_level: false,
         range: SeqRange::new(Seq::new(after), Seq::new(8)),
@@ -124,7 +125,7 @@ async fn calls_to_another_cluster_are_refused() {
         test_server
             .remote()
             .follow(FollowRequest {
-                tenant: tenant(),
+                view: View::unrestricted(tenant()),
                 query: query(r#"{a="1"}"#),
                 detect_level: false,
                 after: Seq::BEGINNING,

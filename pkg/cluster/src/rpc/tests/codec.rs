@@ -1,4 +1,5 @@
 use proptest::prelude::*;
+use tailwater_access::View;
 use tailwater_logql::metric::Grid;
 
 use super::lines::{LineReader, LineWriter, MAX_DICTIONARY_BYTES, MAX_ENTRIES, entry_size};
@@ -238,26 +239,26 @@ proptest! {
             };
         }
         let range = SeqRange::new(Seq::new(numbers[0]), Seq::new(numbers[1]));
-        let follow = FollowRequest { tenant: tenant.clone(), query: Arc::clone(&query), detect_level, after: Seq::new(numbers[0]) };
+        let follow = FollowRequest { view: View::unrestricted(tenant.clone()), query: Arc::clone(&query), detect_level, after: Seq::new(numbers[0]) };
         survives!(encode_follow, decode_follow, follow);
         survives!(encode_read, decode_read, ReadRequest {
-            tenant: tenant.clone(), query: Arc::clone(&query), detect_level, range, max_bytes: sizes[2],
+            view: View::unrestricted(tenant.clone()), query: Arc::clone(&query), detect_level, range, max_bytes: sizes[2],
         });
         survives!(encode_select, decode_select, SelectRequest {
-            tenant: tenant.clone(), scope, query, detect_level, as_of: Seq::new(numbers[0]), start, end,
+            view: View::unrestricted(tenant.clone()), scope, query, detect_level, as_of: Seq::new(numbers[0]), start, end,
             direction: if flag { Direction::Forward } else { Direction::Backward }, limit: sizes[1],
         });
         let grid = Grid::new(Steps { start, step: times[1], count }, times[2], times[0]);
         prop_assert_eq!(requests::decode_grid(Some(requests::encode_grid(&grid))).unwrap(), grid);
         survives!(encode_samples, decode_samples, SamplesRequest {
-            tenant: tenant.clone(), scope, query: sample_query(r#"sum without (x) (rate({a="1"}[1m]))"#), detect_level,
+            view: View::unrestricted(tenant.clone()), scope, query: sample_query(r#"sum without (x) (rate({a="1"}[1m]))"#), detect_level,
             range, grid, from: other, settled: settled.map(Timestamp), max_bytes: sizes[2],
         });
         let matchers = Arc::new(tailwater_logql::matchers::Matchers::new(&tailwater_logql::parse_match("{}").unwrap()).unwrap());
         survives!(encode_labels, decode_labels, LabelsRequest {
-            tenant: tenant.clone(), scope, matchers: flag.then(|| Arc::clone(&matchers)), start, end, name,
+            view: View::unrestricted(tenant.clone()), scope, matchers: flag.then(|| Arc::clone(&matchers)), start, end, name,
         });
-        let series = SeriesRequest { tenant, scope, matchers: vec![matchers; count as usize % 3], start, end };
+        let series = SeriesRequest { view: View::unrestricted(tenant), scope, matchers: vec![matchers; count as usize % 3], start, end };
         survives!(encode_series, decode_series, series);
         let step = times[0].saturating_abs().max(1);
         survives!(encode_volume, decode_volume, VolumeRequest { series: series.clone(), step: flag.then_some(step) });

@@ -1,7 +1,9 @@
+use tailwater_access::View;
+
 use super::*;
 
 fn request(after: Seq) -> FollowRequest {
-    FollowRequest { tenant: tenant(), query: query(r#"{a="1"}"#), detect_level: false, after }
+    FollowRequest { view: View::unrestricted(tenant()), query: query(r#"{a="1"}"#), detect_level: false, after }
 }
 
 async fn next(follow: &mut FollowStream) -> FollowEvent {

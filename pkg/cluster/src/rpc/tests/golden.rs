@@ -21,6 +21,7 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
 use prost::Message as _;
+use tailwater_access::View;
 use tailwater_logql::matchers::Matchers;
 use tailwater_logql::metric::Grid;
 
@@ -435,12 +436,12 @@ fn tapped() -> (Arc<Peer>, Arc<FixedLog>, Tap) {
     tokio::spawn(serve(
         incoming,
         peer_service,
-        "shop-logs".to_owned(),
+        "shop-logs".into(),
         crate::rpc::Routes::default(),
         ServeMetrics::default(),
         std::future::pending(),
     ));
-    let peers = Peers::new(Arc::new(tap.clone()), "shop-logs".to_owned(), RpcMetrics::default());
+    let peers = Peers::new(Arc::new(tap.clone()), "shop-logs".into(), RpcMetrics::default());
     (peers.peer(address()), fixed, tap)
 }
 
@@ -470,14 +471,18 @@ async fn calls_match_the_release() {
     assert_response!(state, StateRequest { age: Some(Duration::from_nanos(1_500_000_001)) }, log_state());
     with_timeout(peer.owner_reader(LOG, "ingester-0").state(StateRequest { age: None })).await.unwrap();
 
-    let follow =
-        FollowRequest { tenant: tenant.clone(), query: Arc::clone(&query), detect_level: true, after: Seq::new(298) };
+    let follow = FollowRequest {
+        view: View::unrestricted(tenant.clone()),
+        query: Arc::clone(&query),
+        detect_level: true,
+        after: Seq::new(298),
+    };
     let events_received: Vec<_> = with_timeout(reader.follow(follow).take(events().len()).collect()).await;
     assert_eq!(debug_text(&events_received), debug_text(&events()));
     assert_eq!(*fixed.last_request.lock(), tap.last_request());
 
     let read = ReadRequest {
-        tenant: tenant.clone(),
+        view: View::unrestricted(tenant.clone()),
         query: Arc::clone(&query),
         detect_level: false,
         range: SeqRange::new(Seq::new(1), Seq::new(2)),
@@ -486,7 +491,7 @@ async fn calls_match_the_release() {
     assert_response!(read, read, chunk());
 
     let select = SelectRequest {
-        tenant: tenant.clone(),
+        view: View::unrestricted(tenant.clone()),
         scope: ReadScope::All,
         query,
         detect_level: true,
@@ -502,7 +507,7 @@ async fn calls_match_the_release() {
     assert_response!(select, forward, selected());
 
     let samples = SamplesRequest {
-        tenant: tenant.clone(),
+        view: View::unrestricted(tenant.clone()),
         scope: ReadScope::LogOnly { after: Seq::new(5) },
         query: sample_query(AGGREGATIONS[6]),
         detect_level: true,
@@ -516,7 +521,7 @@ async fn calls_match_the_release() {
     assert_response!(samples, SamplesRequest { scope: ReadScope::All, settled: None, ..samples }, sampled());
 
     let labels = LabelsRequest {
-        tenant: tenant.clone(),
+        view: View::unrestricted(tenant.clone()),
         scope: ReadScope::LogOnly { after: Seq::new(9) },
         matchers: Some(matchers(r#"{app=~"sh.*", env!="test"}"#)),
         start,
@@ -528,7 +533,7 @@ async fn calls_match_the_release() {
 
     let matchers = vec![matchers(r#"{app="shop"}"#), matchers("{}")];
     let series = SeriesRequest {
-        tenant: tenant.clone(),
+        view: View::unrestricted(tenant.clone()),
         scope: ReadScope::LogOnly { after: Seq::new(10) },
         matchers,
         start,

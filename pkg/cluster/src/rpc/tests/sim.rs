@@ -1,3 +1,5 @@
+use tailwater_access::View;
+
 use std::net::Ipv4Addr;
 
 use super::*;
@@ -13,7 +15,12 @@ impl Connect for Simulated {
 
 fn follow(peer: &Arc<Peer>) -> FollowStream {
     let (tenant, query) = (tenant(), query(r#"{a="1"}"#));
-    peer.reader(LOG, "a").follow(FollowRequest { tenant, query, detect_level: false, after: Seq::BEGINNING })
+    peer.reader(LOG, "a").follow(FollowRequest {
+        view: View::unrestricted(tenant),
+        query,
+        detect_level: false,
+        after: Seq::BEGINNING,
+    })
 }
 
 /// The follow ends within the keepalive timeout when the network is cut. A new one succeeds after

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tailwater_model::{LogId, Seq};
-use tailwater_wire::log::{LogError, LogFuture, LogReader, ReadScope, StateRequest, add_warnings};
+use tailwater_wire::log::{LogError, LogFuture, LogReader, ReadScope, StateRequest, TOO_OLD_FOR_VIEWS, add_warnings};
 
 use crate::{Error, LogCoverage, Querier};
 
@@ -307,6 +307,7 @@ impl Querier {
                     self.flushed_positions().mark_trimmed(*log, *through);
                     retry |= attempt < MAX_ATTEMPTS;
                 }
+                Err(LogError::Unavailable { reason, .. }) if reason.contains(TOO_OLD_FOR_VIEWS) => {}
                 // The first result is that of the blocks. One tenant's unreadable blocks must not
                 // make a log unavailable for all tenants.
                 Err(error @ LogError::Unavailable { log, .. }) if attempt == 1 && number > 0 => {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use proptest::prelude::*;
+use tailwater_access::Views;
 use tailwater_logql::ast::Expr;
 use tailwater_logql::metric::{Column, Evaluated, SampleKey, Steps};
 use tailwater_logql::patterns::Pattern;
@@ -294,7 +295,7 @@ fn tenants() -> TenantIds {
 
 fn logs_request(query: &str, direction: Direction, limit: usize) -> LogsRequest {
     LogsRequest {
-        tenants: tenants(),
+        views: Views::unrestricted(tenants()),
         expr: tailwater_logql::parse_log(query).unwrap(),
         start: Timestamp(0),
         end: Timestamp(1_000_000_000),
@@ -313,14 +314,19 @@ async fn select(querier: &Querier, request: LogsRequest) -> (Vec<String>, Vec<St
 const ALL: &str = r#"{s=~".+"}"#;
 
 fn meta() -> MetaRequest {
-    MetaRequest { tenants: tenants(), selectors: Vec::new(), start: Timestamp(0), end: Timestamp(1_000_000_000) }
+    MetaRequest {
+        views: Views::unrestricted(tenants()),
+        selectors: Vec::new(),
+        start: Timestamp(0),
+        end: Timestamp(1_000_000_000),
+    }
 }
 
 async fn count_lines(querier: &Querier) -> u64 {
     let text = r#"sum(count_over_time({s=~".+"}[1s]))"#;
     let Ok(Expr::Metric(expr)) = tailwater_logql::parse(text) else { panic!() };
     let steps = Steps { start: Timestamp(900_000_000), step: 1, count: 1 };
-    let request = MetricRequest { tenants: tenants(), expr, steps, max_series: 0 };
+    let request = MetricRequest { views: Views::unrestricted(tenants()), expr, steps, max_series: 0 };
     match querier.evaluate(&request).await.unwrap().value {
         Evaluated::Series(series) => series.first().and_then(|s| s.get(0)).unwrap_or(0.0) as u64,
         Evaluated::Scalar(_) => panic!(),

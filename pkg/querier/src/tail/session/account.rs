@@ -27,6 +27,8 @@ pub struct TailInfo {
     pub id: u64,
     /// Tenants named in the request.
     pub tenants: TenantIds,
+    /// The credential that opened it; `None` without access control.
+    pub owner: Option<String>,
     /// Canonical query.
     pub query: String,
     /// Time at which the tail was opened.
@@ -40,6 +42,7 @@ pub struct TailInfo {
 pub(crate) struct TailAccount {
     pub(crate) id: u64,
     pub(crate) tenants: TenantIds,
+    pub(crate) owner: Option<String>,
     pub(crate) query: String,
     pub(crate) opened_at: Timestamp,
     matched: AtomicU64,
@@ -49,9 +52,19 @@ pub(crate) struct TailAccount {
 }
 
 impl TailAccount {
-    pub(crate) fn new(id: u64, tenants: TenantIds, query: String, opened_at: Timestamp) -> Self {
+    pub(crate) fn new(id: u64, tenants: TenantIds, owner: Option<String>, query: String, opened_at: Timestamp) -> Self {
         let zero = || AtomicU64::new(0);
-        Self { id, tenants, query, opened_at, matched: zero(), delivered: zero(), dropped: zero(), trimmed: zero() }
+        Self {
+            id,
+            tenants,
+            owner,
+            query,
+            opened_at,
+            matched: zero(),
+            delivered: zero(),
+            dropped: zero(),
+            trimmed: zero(),
+        }
     }
 
     /// Counts a step as matched and delivered.

@@ -432,7 +432,10 @@ impl Session {
     /// Handles a chunk of a catch-up, or its end (`None`).
     fn on_catch_up_read(&mut self, read: Option<CatchUpChunk>) {
         let SessionState::CatchUp(catch_up) = std::mem::replace(&mut self.state, SessionState::Live) else { return };
-        if let Some(CatchUpChunk { lines, lost }) = read {
+        if let Some(CatchUpChunk { lines, mut lost }) = read {
+            if self.feed.key().hides_trimmed() {
+                lost.iter_mut().for_each(|lost| lost.lines = 0);
+            }
             if self.resume_state.is_some() {
                 let now = self.clock.now();
                 self.dropped.extend(lost.iter().map(|lost| lost_notice(lost, now)));

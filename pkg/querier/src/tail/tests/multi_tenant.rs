@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proptest::prelude::*;
+use tailwater_access::Views;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LogExpr, MatchOp, Matcher};
 use tailwater_model::{Clock, Limits, Seq, TenantId, TenantIds, TenantLimits, Timestamp};
@@ -30,7 +31,7 @@ fn world(logs: u128, config: Config) -> TailFixture {
 }
 
 fn tail_of(tenants: &str, delay: Duration) -> TailRequest {
-    TailRequest { tenants: TenantIds::parse(tenants).unwrap(), ..request(delay) }
+    TailRequest { views: Views::unrestricted(TenantIds::parse(tenants).unwrap()), owner: None, ..request(delay) }
 }
 
 /// Returns a tail with a matcher on the tenant.

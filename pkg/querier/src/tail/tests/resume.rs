@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use proptest::prelude::*;
+use tailwater_access::Views;
 use tailwater_model::{Clock, Limits, LogId, ManualClock, Seq, TenantIds, Timestamp};
 use tailwater_wire::log::{BlockStore, LogReader, StateRequest};
 
@@ -69,7 +70,13 @@ impl ResumeFixture {
 
 fn tail(tenants: &str, delay: u64) -> TailRequest {
     let tenants = TenantIds::parse(tenants).unwrap();
-    TailRequest { tenants, limit: 100_000, resume: ResumeMode::WithTokens, ..request(Duration::from_secs(delay)) }
+    TailRequest {
+        views: Views::unrestricted(tenants),
+        owner: None,
+        limit: 100_000,
+        resume: ResumeMode::WithTokens,
+        ..request(Duration::from_secs(delay))
+    }
 }
 
 async fn resume(querier: &Arc<Querier>, request: &TailRequest, token: &str) -> Session {
@@ -397,7 +404,7 @@ proptest! {
                             token = Some(frame.token);
                         }
                     }
-                    8 => w.logs[n as usize % 2].pause(&request.tenants.as_slice()[0].clone(), skew > 0),
+                    8 => w.logs[n as usize % 2].pause(&request.views.tenants().as_slice()[0].clone(), skew > 0),
                     9 => {
                         let _late = tokio::time::timeout(Duration::from_millis(1), keeper.next()).await;
                     }
@@ -409,7 +416,7 @@ proptest! {
                 }
             }
             for log in &w.logs {
-                log.pause(&request.tenants.as_slice()[0].clone(), false);
+                log.pause(&request.views.tenants().as_slice()[0].clone(), false);
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
             w.clock.advance(Duration::from_secs(100));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proptest::prelude::*;
+use tailwater_access::Views;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LogExpr, MatchOp, Matcher};
 use tailwater_model::{Clock, Limits, ManualClock, Seq, TenantIds, TenantLimits, Timestamp};
@@ -42,7 +43,8 @@ pub(crate) fn everything() -> LogExpr {
 
 pub(crate) fn request(delay: Duration) -> TailRequest {
     TailRequest {
-        tenants: TenantIds::parse(TENANT).unwrap(),
+        views: Views::unrestricted(TenantIds::parse(TENANT).unwrap()),
+        owner: None,
         expr: everything(),
         query: Arc::new(LogQuery::compile(&everything()).unwrap()),
         limit: 100,
@@ -236,7 +238,7 @@ async fn interval_applies_after_limit() {
         w.logs[(i % 2) as usize].push(0, &[(i, &i.to_string())]);
     }
     let request = |direction, interval, limit| LogsRequest {
-        tenants: TenantIds::parse("t").unwrap(),
+        views: Views::unrestricted(TenantIds::parse("t").unwrap()),
         expr: everything(),
         start: Timestamp(0),
         end: Timestamp(3000),
@@ -266,7 +268,7 @@ async fn warnings_of_logs_are_reported_once() {
     let tenants = TenantIds::parse("t").unwrap();
     let (start, end) = (Timestamp(0), Timestamp(10));
     let logs = LogsRequest {
-        tenants: tenants.clone(),
+        views: Views::unrestricted(tenants.clone()),
         expr: everything(),
         start,
         end,
@@ -277,9 +279,9 @@ async fn warnings_of_logs_are_reported_once() {
     assert_eq!(w.querier.select_logs(logs).await.unwrap().warnings, want);
     let Ok(tailwater_logql::ast::Expr::Metric(expr)) = tailwater_logql::parse(r#"rate({a="b"}[1m])"#) else { panic!() };
     let steps = tailwater_logql::metric::Steps::instant(end);
-    let metric = crate::MetricRequest { tenants: tenants.clone(), expr, steps, max_series: 0 };
+    let metric = crate::MetricRequest { views: Views::unrestricted(tenants.clone()), expr, steps, max_series: 0 };
     assert_eq!(w.querier.evaluate(&metric).await.unwrap().warnings, want);
-    let meta = crate::MetaRequest { tenants, selectors: vec![], start, end };
+    let meta = crate::MetaRequest { views: Views::unrestricted(tenants), selectors: vec![], start, end };
     assert_eq!(w.querier.labels(&meta, None).await.unwrap().warnings, want);
     assert_eq!(w.querier.series(&meta).await.unwrap().warnings, want);
     assert_eq!(w.querier.stats(&meta).await.unwrap().warnings, want);

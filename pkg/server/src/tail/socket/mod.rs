@@ -279,9 +279,10 @@ impl Socket {
         Ok(())
     }
 
-    /// Sends a last frame, and the heartbeat after which Explore shows it. No frame may be pending.
+    /// Sends a last frame, and the heartbeat after which Explore shows it.
     pub(super) async fn send_last(&mut self, frame: Bytes) {
         let send = async {
+            self.flush().await?;
             self.out.push_text(frame);
             self.flush().await?;
             tokio::time::sleep(HEARTBEAT_DELAY).await;

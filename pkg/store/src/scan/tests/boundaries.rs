@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Instant;
 
+use tailwater_access::View;
 use tailwater_model::{LogId, Seq, SeqRange};
 use tailwater_wire::log::{BlockStore, LogReader, MatchedLine, ReadRequest, StateRequest};
 
@@ -80,7 +81,7 @@ proptest! {
             let found = RUNTIME.block_on(node.select(request.clone())).unwrap();
             prop_assert_eq!(answered(&found), naive(&before, &request, &[]), "{:?}", request.query.canonical());
             let read = ReadRequest {
-                tenant: tenant(),
+                view: View::unrestricted(tenant()),
                 query: Arc::clone(&request.query),
                 detect_level: true,
                 range,
@@ -119,7 +120,7 @@ proptest! {
             prop_assert_eq!((found.late, found.through), (want.late, request.range.through.min(upto[2].unwrap_or(Seq::MAX))));
         }
         let of = SeriesRequest {
-            tenant: tenant(),
+            view: View::unrestricted(tenant()),
             scope: ReadScope::All,
             matchers: Vec::new(),
             start: Timestamp::MIN,
@@ -146,7 +147,7 @@ fn damaged_page_fails_range_read() {
     let reader = BlockReader::new(Arc::clone(&catalog), None, 1 << 20, RUNTIME.handle().clone());
     let node = reader.through(Arc::default(), LogId::from_u128(OWN), Instant::now());
     let request = ReadRequest {
-        tenant: tenant(),
+        view: View::unrestricted(tenant()),
         query: Arc::new(LogQuery::parse(QUERIES[0]).unwrap()),
         detect_level: false,
         range: SeqRange::new(Seq::BEGINNING, Seq::new(2)),

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use tailwater_access::View;
 use tailwater_wire::log::{LogError, ReadScope, ScanStats};
 
 use tailwater_model::{Seq, SeqRange};
@@ -163,7 +164,7 @@ fn missing_or_damaged_block_causes_warning() {
     let grid = query.grid(Steps { start: Timestamp(500), step: 1, count: 1 });
     let (from, settled) = (Timestamp::MIN, None);
     let request = SamplesRequest {
-        tenant: tenant(),
+        view: View::unrestricted(tenant()),
         scope: ReadScope::All,
         query,
         detect_level: true,
@@ -178,7 +179,7 @@ fn missing_or_damaged_block_causes_warning() {
     assert_eq!(found.warnings.len(), 2, "{:?}", found.warnings);
     assert!(!found.series.is_empty());
     let of = SeriesRequest {
-        tenant: tenant(),
+        view: View::unrestricted(tenant()),
         scope: ReadScope::All,
         matchers: vec![],
         start: Timestamp(0),
@@ -237,7 +238,7 @@ fn continued_samples_exclude_other_logs() {
     let grid = query.grid(Steps { start: Timestamp(50), step: 1, count: 1 });
     let counted = |settled: Option<i64>| {
         let request = SamplesRequest {
-            tenant: tenant(),
+            view: View::unrestricted(tenant()),
             scope: ReadScope::All,
             query: Arc::clone(&query),
             detect_level: true,

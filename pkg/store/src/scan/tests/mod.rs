@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use proptest::prelude::*;
+use tailwater_access::View;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::Expr;
 use tailwater_logql::matchers::Matchers;
@@ -122,7 +123,7 @@ fn naive(batches: &[Batch], request: &SelectRequest, deletions: &[Deletion]) -> 
 
 fn select_request(query: &str) -> SelectRequest {
     SelectRequest {
-        tenant: tenant(),
+        view: View::unrestricted(tenant()),
         scope: ReadScope::All,
         query: Arc::new(LogQuery::parse(query).unwrap()),
         detect_level: true,
@@ -204,14 +205,14 @@ proptest! {
         let cancel = Cancel::default();
         let matchers = || vec![Arc::new(Matchers::new(&tailwater_logql::parse_selector(QUERIES[query]).unwrap()).unwrap())];
         let (start, end) = (Timestamp(start * MS), Timestamp((start + len) * MS));
-        let of = SeriesRequest { tenant: tenant(), scope: ReadScope::All, matchers: matchers(), start, end };
+        let of = SeriesRequest { view: View::unrestricted(tenant()), scope: ReadScope::All, matchers: matchers(), start, end };
         prop_assert_eq!(
             series_of(&fixture, &of, &cancel),
             series_of(&plain, &of, &cancel),
         );
         let size = |source: &dyn EntrySource| Stats { chunks: 0, ..stats(source, &of, &cancel).unwrap().value };
         prop_assert_eq!(size(&fixture), size(&plain));
-        let names = LabelsRequest { tenant: tenant(), scope: ReadScope::All, matchers: matchers().pop(), start, end, name };
+        let names = LabelsRequest { view: View::unrestricted(tenant()), scope: ReadScope::All, matchers: matchers().pop(), start, end, name };
         prop_assert_eq!(labels_of(&fixture, &names, &cancel), labels_of(&plain, &names, &cancel));
         let volumes = VolumeRequest { series: of.clone(), step: step.map(|step| step * MS) };
         prop_assert_eq!(volume(&fixture, &volumes, &cancel).unwrap(), volume(&plain, &volumes, &cancel).unwrap());
@@ -265,7 +266,7 @@ fn samples_request_with(
     let query = sample_query(AGGREGATIONS[query], range);
     let steps = Steps { start: Timestamp(start * MS), step: step * MS, count };
     SamplesRequest {
-        tenant: tenant(),
+        view: View::unrestricted(tenant()),
         scope: ReadScope::All,
         grid: query.grid(steps),
         query,

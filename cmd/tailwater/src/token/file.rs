@@ -1,0 +1,66 @@
+//! Changes of the tokens file.
+//!
+//! Invariants: a server always finds a whole file, and concurrent commands lose no change.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use tailwater_access::{MAX_TOKENS_FILE_BYTES, TokenList};
+
+use crate::error::Error;
+use crate::terminal::print_status;
+
+/// Reads a tokens file. Returns its entries, and whether it has comments.
+pub(super) fn read(path: &Path) -> Result<(TokenList, bool), Error> {
+    let failed = |what: String| Error::Failed(format!("{} {what}", path.display()));
+    let text = tailwater_server::read_text(path, MAX_TOKENS_FILE_BYTES).map_err(failed)?;
+    let list = TokenList::parse(&text).map_err(|error| failed(format!("is invalid: {error}")))?;
+    let in_names: usize = list.entries().iter().map(|entry| entry.name.matches('#').count()).sum();
+    Ok((list, text.matches('#').count() > in_names))
+}
+
+/// Changes the list and replaces the file. With `may_create`, a missing or empty file is an empty
+/// list.
+pub(super) fn change<T>(
+    path: &Path,
+    may_create: bool,
+    change: impl FnOnce(&mut TokenList) -> Result<T, Error>,
+) -> Result<T, Error> {
+    let unwritable = |error: io::Error| Error::Failed(format!("{} cannot be written: {error}", path.display()));
+    // A symbolic link stays one.
+    let target = fs::canonicalize(path).or_else(|_| std::path::absolute(path)).map_err(unwritable)?;
+    // The folder is locked, because the file is replaced.
+    let folder = File::open(target.parent().unwrap_or(&target)).map_err(unwritable)?;
+    folder.lock().map_err(unwritable)?;
+    let is_new =
+        fs::metadata(&target).map_or_else(|error| error.kind() == io::ErrorKind::NotFound, |file| file.len() == 0);
+    let (mut list, has_comments) = if may_create && is_new { Default::default() } else { read(path)? };
+    let result = change(&mut list)?;
+    let mut temporary = target.clone().into_os_string();
+    temporary.push(".new");
+    let temporary = PathBuf::from(temporary);
+    let replaced = write(&temporary, &target, &list).and_then(|()| fs::rename(&temporary, &target));
+    replaced.inspect_err(|_| drop(fs::remove_file(&temporary))).and_then(|()| folder.sync_all()).map_err(unwritable)?;
+    if has_comments {
+        print_status(&format!("note: the comments of {} are not kept", path.display()));
+    }
+    Ok(result)
+}
+
+/// Writes a new file with the mode and the owner of `old`, so that the server can read it.
+fn write(path: &Path, old: &Path, list: &TokenList) -> io::Result<()> {
+    // A command that was killed may have left one.
+    let _missing = fs::remove_file(path);
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    if let Ok(old) = fs::metadata(old) {
+        let new = file.metadata()?;
+        if (new.uid(), new.gid()) != (old.uid(), old.gid()) {
+            std::os::unix::fs::fchown(&file, Some(old.uid()), Some(old.gid()))?;
+        }
+        file.set_permissions(old.permissions())?;
+    }
+    file.write_all(list.to_yaml().as_bytes())?;
+    file.sync_all()
+}

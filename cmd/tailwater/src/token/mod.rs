@@ -1,0 +1,228 @@
+//! `tailwater token`: creates, lists and revokes tokens. It works on the file, not on a server.
+
+mod file;
+
+use std::io::{self, Write as _};
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
+use jiff::tz::TimeZone;
+use serde_json::json;
+use tailwater_access::{Roles, Tenants, TokenEntry, TokenState, format_time};
+use tailwater_model::Timestamp;
+use tailwater_server::{Config, environment};
+
+use crate::error::Error;
+use crate::terminal::table::{Align, TextTable};
+use crate::terminal::{escape, print_status};
+use crate::time_args::{parse_duration, parse_instant};
+
+const EXAMPLES: &str = "\
+Examples:
+  tailwater token create grafana --role read --tenant shop --file tokens.yaml
+  TOKEN=$(tailwater token create me --role admin --tenant '*' --config tailwater.yaml)
+  tailwater token list --file tokens.yaml
+  tailwater token revoke grafana --file tokens.yaml
+
+A server asks for tokens once its configuration has auth.tokens_file, and follows changes of that
+file within seconds. The built-in roles are push, read, agent, metrics and admin; auth.roles defines
+others. Clients send the token as a bearer token (LOKI_BEARER_TOKEN), or as the password of basic
+authentication. Exit codes: 0 success, 1 failure, 2 bad usage.";
+
+const COLUMNS: [(&str, Align); 7] = [
+    ("ID", Align::Left),
+    ("NAME", Align::Left),
+    ("ROLE", Align::Left),
+    ("TENANTS", Align::Left),
+    ("CREATED", Align::Left),
+    ("EXPIRES", Align::Left),
+    ("STATE", Align::Left),
+];
+
+/// Create, list and revoke the tokens of a server
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct TokenArgs {
+    #[command(subcommand)]
+    action: Action,
+    /// Tokens file [default: auth.tokens_file of --config]
+    #[arg(long, global = true, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Configuration file of the server, which names the tokens file and the roles
+    #[arg(long, global = true, value_name = "FILE")]
+    config: Option<PathBuf>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Add a token to the file, and print it once
+    #[command(after_help = EXAMPLES)]
+    Create(CreateArgs),
+    /// List the tokens of the file
+    List {
+        /// Format of the list
+        #[arg(long, short, value_enum, default_value_t = Output::Table)]
+        output: Output,
+    },
+    /// Revoke tokens; their entries stay for the audit
+    Revoke {
+        /// IDs, or names that only one token has
+        #[arg(required = true, value_name = "ID")]
+        tokens: Vec<String>,
+    },
+}
+
+#[derive(Args, Debug)]
+struct CreateArgs {
+    /// Who holds the token, for lists and audit records
+    name: String,
+    /// push, read, agent, metrics, admin, or a role of auth.roles
+    #[arg(long)]
+    role: String,
+    /// Tenant of the token; '*' is all (repeatable) [default: that of requests without a tenant,
+    /// fake; for the role metrics all]
+    #[arg(long, value_name = "TENANT", value_delimiter = ',')]
+    tenant: Vec<String>,
+    /// A duration, a date, or never
+    #[arg(long, value_name = "WHEN", default_value = "365d")]
+    expires: String,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Output {
+    /// Aligned columns
+    Table,
+    /// One JSON document
+    Json,
+}
+
+/// Runs the command.
+///
+/// # Errors
+/// An argument is invalid, or the file cannot be read or written.
+pub(crate) fn run(args: TokenArgs) -> Result<(), Error> {
+    let loaded = Config::load_for_storage(args.config.as_deref(), environment(), &[]);
+    let config = loaded.map_err(|error| Error::Usage(error.to_string()))?.config;
+    let path = args.file.unwrap_or_else(|| config.auth.tokens_file.clone());
+    if path.as_os_str().is_empty() {
+        return Err(Error::Usage(
+            "no tokens file is named; give --file FILE, or a --config with auth.tokens_file".to_owned(),
+        ));
+    }
+    let now = Timestamp::now();
+    match args.action {
+        Action::Create(create) => {
+            let (tenants, expires) = (create.tenants(&config)?, parse_expiry(&create.expires, now)?);
+            let roles = config.roles().map_err(|error| Error::Usage(error.to_string()))?;
+            check_role(&create.role, &roles, args.config.is_some())?;
+            let (token, entry) = file::change(&path, true, |list| {
+                let created = list.create((&create.name, &create.role, tenants), now, expires);
+                created.map(|(token, entry)| (token, entry.clone())).map_err(|error| Error::Usage(error.to_string()))
+            })?;
+            writeln!(io::stdout(), "{token}")?;
+            print_status(&format!("This is shown once. {}.", describe(&entry)));
+        }
+        Action::List { output } => list(file::read(&path)?.0.entries(), output, now)?,
+        Action::Revoke { tokens } => {
+            let revoked = file::change(&path, false, |list| {
+                let revoke = |wanted: &String| list.revoke(wanted, now).map(title);
+                tokens
+                    .iter()
+                    .map(revoke)
+                    .collect::<Result<Vec<_>, _>>()
+                    .map_err(|error| Error::Failed(error.to_string()))
+            })?;
+            for title in revoked {
+                print_status(&format!("{title} is revoked. Servers that read this file follow within 5 seconds."));
+            }
+        }
+    }
+    Ok(())
+}
+
+impl CreateArgs {
+    fn tenants(&self, config: &Config) -> Result<Tenants, Error> {
+        let tenants = match self.tenant.as_slice() {
+            [] if self.role == "metrics" => Ok(Tenants::All),
+            [] => Tenants::parse(&[&config.no_auth_tenant]),
+            named => Tenants::parse(named),
+        };
+        tenants.map_err(|error| Error::Usage(format!("--tenant: {error}")))
+    }
+}
+
+/// A server refuses a file with an unknown role, and with it all later changes.
+fn check_role(role: &str, roles: &Roles, knows_all: bool) -> Result<(), Error> {
+    match roles.get(role) {
+        Err(error) if knows_all || role.is_empty() || role.contains(char::is_control) => {
+            return Err(Error::Usage(format!("--role: {error}")));
+        }
+        Err(_) => print_status(&format!(
+            "note: {role:?} is not built in. A server ignores the whole file unless auth.roles has it; --config checks that."
+        )),
+        Ok(_) => {}
+    }
+    Ok(())
+}
+
+fn parse_expiry(text: &str, now: Timestamp) -> Result<Option<Timestamp>, Error> {
+    if text == "never" {
+        return Ok(None);
+    }
+    let time = parse_duration(text).map(|length| now.saturating_add(length));
+    match time.or_else(|_| parse_instant(text, now, &TimeZone::UTC)) {
+        Ok(time) if time > now => Ok(Some(time)),
+        _ => Err(Error::Usage(format!(
+            "--expires: {text:?} is no time in the future; write for example 90d, 2030-12-18 or never"
+        ))),
+    }
+}
+
+fn date(time: Timestamp) -> String {
+    format!("{:.10}", format_time(time))
+}
+
+fn title(entry: &TokenEntry) -> String {
+    format!("{} ({})", entry.id, escape::message(&entry.name))
+}
+
+fn describe(entry: &TokenEntry) -> String {
+    let role = &entry.role;
+    let ability =
+        if ["read", "push"].contains(&role.as_str()) { format!("may {role}") } else { format!("has the role {role}") };
+    let tenants =
+        if entry.tenants == Tenants::All { "all tenants".to_owned() } else { entry.tenants.names().join(", ") };
+    let end = entry.expires.map_or("and never expires".to_owned(), |end| format!("until {}", date(end)));
+    format!("{} {ability} in {tenants} {end}", title(entry))
+}
+
+fn list(entries: &[TokenEntry], output: Output, now: Timestamp) -> io::Result<()> {
+    let state = |entry: &TokenEntry| match entry.state(now) {
+        TokenState::Active => "active",
+        TokenState::Expired(_) => "expired",
+        TokenState::Revoked => "revoked",
+    };
+    let mut out = io::BufWriter::new(io::stdout().lock());
+    if matches!(output, Output::Json) {
+        let fields = |entry: &TokenEntry| {
+            let [created, expires, revoked] =
+                [entry.created, entry.expires, entry.revoked].map(|time| time.map(format_time));
+            json!({
+                "id": entry.id, "name": entry.name, "role": entry.role, "tenants": entry.tenants.names(),
+                "created": created, "expires": expires, "revoked": revoked, "state": state(entry),
+            })
+        };
+        writeln!(out, "{}", json!({ "tokens": entries.iter().map(fields).collect::<Vec<_>>() }))?;
+        return out.flush();
+    }
+    let mut table = TextTable::new(&COLUMNS);
+    for entry in entries {
+        let (created, expires) =
+            (entry.created.map_or("-".to_owned(), date), entry.expires.map_or("never".to_owned(), date));
+        let cells =
+            [&entry.id, &entry.name, &entry.role, &entry.tenants.names().join(","), &created, &expires, state(entry)];
+        table.push_row(cells.map(escape::message).into());
+    }
+    table.write(&mut out, true)?;
+    out.flush()
+}

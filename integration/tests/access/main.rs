@@ -1,0 +1,21 @@
+//! Access control as clients see it: credentials, roles, scopes, redaction and the audit file. One
+//! module per topic.
+//!
+//! The tests of `twin` print their seed. `TAILWATER_TEST_SEED` repeats one, and
+//! `TAILWATER_TEST_LONG=1` makes them send more requests.
+
+#![expect(clippy::unwrap_used, reason = "in a test a panic is the failure")]
+
+mod audit;
+mod browsers;
+mod commands;
+mod credentials;
+mod ingest;
+mod jwt;
+mod members;
+mod redaction;
+mod routes;
+mod scope;
+mod support;
+mod tokens_file;
+mod twin;

@@ -1,0 +1,181 @@
+//! Roles with `select` and `lines`, in cases with known answers, and what has no twin: shared
+//! feeds, resume tokens, lists of tails and reports of losses.
+
+use serde_json::{Value, json};
+use tailwater_integration::client::target;
+use tailwater_integration::tail::lines;
+use tailwater_integration::{Batch, Client, Server, Tail, now_ns};
+
+use crate::support::{ALL, SECOND, Setup, admin, assert_refused, entry, holder, next_frame, texts, vector};
+
+const SHOP: &str = r#"{app="web", team="shop"}"#;
+const HR: &str = r#"{app="payroll", team="hr", grade="senior"}"#;
+
+/// Has the role `support`, which sees the streams of the team `shop`.
+fn setup() -> Setup {
+    Setup::new().role("support", json!({"rights": ["read"], "select": [r#"{team="shop"}"#]}))
+}
+
+/// Pushes the line `sold` of the shop and three hidden ones.
+async fn push_both_teams(server: &Server, tenant: &str) {
+    let at = now_ns() - SECOND;
+    let hidden = (0..3).fold(Batch::new(), |batch, n| batch.line(HR, at + n, &format!("salary={n}")));
+    admin(server, tenant).push_ok(&hidden.line(SHOP, at + 3, "sold")).await;
+}
+
+async fn get(client: &Client, route: &str, query: &str) -> Value {
+    client.get_with(&format!("/loki/api/v1/{route}"), &[("query", query), ("match[]", query)]).await.json()
+}
+
+/// Asserts that no list and no statistic names one of the words, but that all name `web`.
+async fn assert_not_listed(client: &Client, words: &[&str]) {
+    for route in ["label/app/values", "series", "index/volume", "index/volume_range"] {
+        assert!(get(client, route, ALL).await.to_string().contains("web"), "{route}");
+    }
+    let lists = ["labels", "label/app/values", "label/team/values", "series", "index/volume", "index/volume_range"];
+    for route in lists.into_iter().chain(["detected_labels", "detected_fields", "patterns"]) {
+        let answer = get(client, route, ALL).await.to_string();
+        assert!(!words.iter().any(|word| answer.contains(word)), "{route}: {answer}");
+    }
+}
+
+#[tokio::test]
+async fn select_holds_whatever_the_query_says() {
+    let setup = setup();
+    let server = setup.start().await;
+    push_both_teams(&server, "shop").await;
+    let support = holder(&server, "support");
+    for (query, expected) in [
+        (r#"{team="hr"}"#, &[][..]),
+        (r#"{app=~".+", team!="shop"}"#, &[]),
+        (r#"{app=~".+"} | team="hr""#, &[]),
+        (r#"{team=~".+"}"#, &["sold"]),
+        (r#"{app=~".+"} | label_format team="shop""#, &["sold"]),
+    ] {
+        assert_eq!(texts(&support, query).await, expected, "{query}");
+    }
+    let [shop, hr] = ["shop", "hr"].map(|team| format!(r#"sum(count_over_time({{team="{team}"}}[1h]))"#));
+    let renamed = format!(r#"sum(label_replace(count_over_time({ALL}[1h]), "team", "shop", "team", ".*"))"#);
+    for (query, expected) in [
+        (format!("{shop} + {hr}"), json!([])),
+        (format!("{hr} or {shop}"), json!([[{}, "1"]])),
+        (renamed, json!([[{}, "1"]])),
+        (r#"absent_over_time({team="hr"}[1h])"#.to_owned(), json!([[{"team": "hr"}, "1"]])),
+    ] {
+        assert_eq!(vector(&support, &query).await, expected, "{query}");
+    }
+    assert_not_listed(&support, &["\"hr\"", "payroll", "grade", "salary"]).await;
+    let stats = get(&support, "index/stats", r#"{team=~".+"}"#).await;
+    assert_eq!([&stats["streams"], &stats["entries"], &stats["bytes"]], [1, 1, 4]);
+    for (query, count) in [(ALL, 1), (HR, 0)] {
+        let summary = &get(&support, "query_range", query).await["data"]["stats"]["summary"];
+        assert_eq!(summary["totalLinesProcessed"], count, "{query}: {summary}");
+    }
+}
+
+#[tokio::test]
+async fn lines_hide_streams_and_unreadable_lines() {
+    let quiet = json!({"rights": ["read"], "lines": r#"!= "audit""#});
+    let fast =
+        json!({"rights": ["read"], "lines": r#"!= "audit""#, "select": [r#"{app!="payroll"}"#], "fast_volumes": true});
+    let parsed = json!({"rights": ["read"], "lines": r#"| json | level!="secret""#});
+    let setup = Setup::new().role("quiet", quiet).role("fast", fast).role("parsed", parsed);
+    let server = setup.start().await;
+    let (at, open) = (now_ns() - SECOND, r#"{"level":"info"}"#);
+    let batch = [open, r#"{"level":"secret"}"#, "no JSON", r#"{"level":"info","cut":"#].into_iter().zip(at..);
+    let batch = batch.fold(Batch::new(), |batch, (line, at)| batch.line(SHOP, at, line));
+    let batch = batch.line(r#"{app="books", shelf="locked"}"#, at, "audit=1").line(HR, at, "audit=2");
+    admin(&server, "shop").push_ok(&batch).await;
+    assert_not_listed(&holder(&server, "quiet"), &["books", "shelf", "payroll", "audit"]).await;
+    // The labels that `lines` parses are not kept.
+    let visible = holder(&server, "parsed").lines(ALL).await;
+    assert!(matches!(&visible[..], [one] if one.line == open && !one.labels.contains(" level=")), "{visible:?}");
+    for (name, entries) in [("parsed", 1), ("quiet", 4), ("fast", 5), ("read", 6)] {
+        assert_eq!(get(&holder(&server, name), "index/stats", ALL).await["entries"], entries, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn tails_of_different_roles_share_nothing() {
+    let setup = setup().tokens(&entry("colleague", "support", &["shop"]));
+    let server = setup.start().await;
+    let (operator, support) = (admin(&server, "shop"), holder(&server, "support"));
+    let params = [("query", ALL), ("resume", "true")];
+    let (mut wide, mut narrow) = (operator.tail(&params).await, support.tail(&params).await);
+    let _others = [
+        holder(&server, "colleague").tail(&[("query", r#"{app="typed by a colleague"}"#)]).await,
+        admin(&server, "other").tail(&[("query", r#"{app="of another tenant"}"#)]).await,
+    ];
+    push_both_teams(&server, "shop").await;
+    let (wide, narrow) = (wide.frame().await, narrow.frame().await);
+    assert_eq!((lines(&wide).len(), lines(&narrow).len()), (4, 1), "{wide} {narrow}");
+
+    operator.wait_for_tails(3).await;
+    let own = support.get("/api/v1/tails").await.json();
+    assert!(matches!(&own["tails"].as_array().unwrap()[..], [tail] if tail["query"] == ALL), "{own}");
+
+    let resume = async |client: &Client, frame: &Value| {
+        client.try_tail(&[("query", ALL), ("resume", frame["resume"].as_str().unwrap())]).await
+    };
+    for (client, frame) in [(&support, &wide), (&operator, &narrow)] {
+        assert_refused(&resume(client, frame).await.err().unwrap(), 400, "the resume token is of another query");
+    }
+    push_both_teams(&server, "shop").await;
+    let caught_up = resume(&support, &narrow).await.ok().unwrap().lines(1).await;
+    assert!(matches!(&caught_up[..], [one] if one.line == "sold"), "{caught_up:?}");
+}
+
+/// Labels of the next report of dropped entries.
+async fn next_loss(tail: &mut Tail) -> Value {
+    loop {
+        let frame = next_frame(tail).await;
+        if frame["dropped_entries"][0]["labels"]["reason"] == "log_trimmed" {
+            return frame["dropped_entries"][0]["labels"].clone();
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn trimmed_log_is_reported_without_a_count() {
+    let setup = setup().set("ingester", "wal: {enabled: false}").set("ingester", "log_memory_mb: 1");
+    let setup = setup.set("querier", "feed_ring_mb: 1");
+    let server = setup.start().await;
+    let (operator, mut tails) = (admin(&server, "shop"), Vec::new());
+    for name in ["read", "support"] {
+        let target = target("/loki/api/v1/tail", &[("query", ALL), ("resume", "true")]);
+        tails.push((name, Tail::open_with_small_buffer(&holder(&server, name), &target).await.ok().unwrap()));
+    }
+    push_both_teams(&server, "shop").await;
+    let mut first_frames = Vec::new();
+    for (_, tail) in &mut tails {
+        first_frames.push(tail.frame().await);
+    }
+    // More than sockets, queues and the log hold.
+    let long = "x".repeat(200_000);
+    for _ in 0..60 {
+        operator.push_ok(&Batch::one(SHOP, &long).line(HR, now_ns(), "hidden")).await;
+    }
+    for ((name, mut slow), first) in tails.into_iter().zip(first_frames) {
+        let params = [("query", ALL), ("resume", first["resume"].as_str().unwrap())];
+        let mut resumed = holder(&server, name).tail(&params).await;
+        for loss in [next_loss(&mut slow).await, next_loss(&mut resumed).await] {
+            assert_eq!(loss.get("dropped_lines").is_some(), name == "read", "{name}: {loss}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn view_holds_in_each_named_tenant() {
+    let setup = setup().set("querier", "multi_tenant_queries_enabled: true").tokens(&entry("all", "support", &["*"]));
+    let server = setup.start().await;
+    for tenant in ["a", "b", "c"] {
+        push_both_teams(&server, tenant).await;
+    }
+    let client = holder(&server, "all").header("X-Scope-OrgID", "a|b");
+    assert_eq!(texts(&client, ALL).await, ["sold"; 2]);
+    assert_eq!(texts(&client, r#"{app=~".+", __tenant_id__="c"}"#).await, [""; 0]);
+    assert_eq!(get(&client, "label/__tenant_id__/values", ALL).await["data"], json!(["a", "b"]));
+    assert_not_listed(&client, &["payroll", "grade", "salary", "\"c\""]).await;
+    let history = client.tail(&[("query", ALL)]).await.lines(2).await;
+    assert!(history.iter().all(|entry| entry.line == "sold"), "{history:?}");
+}

@@ -1,0 +1,154 @@
+//! Tests of JWTs and their keys.
+
+use ring::hmac;
+use ring::rand::SystemRandom;
+use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
+use serde_json::json;
+
+use super::*;
+
+const SECRET: &[u8] = b"0123456789abcdef0123456789abcdef";
+
+/// Made with OpenSSL, like the token that it verifies.
+const RSA_KEY: &str = "\
+-----BEGIN PUBLIC KEY-----
+MIIBIjANBgkqhkiG9w0BAQEFAAOCAQ8AMIIBCgKCAQEAra7ATNfM+oslUlPcRszp
+L6GJWrJndKC9JvkpLTg3lb8OgAmwCX22QUe/e438BTE0HXCblPuakMo68wuvVL0t
+zFa7/LXMoTvjSljhtgEy2rDr79vmF/m+Ilz+6vLiwlHW/xVbk2heQbgHGQ1NZKCq
+i7Y275VUBGYzGaERg7NYawsQdFgvLcj3H6Nhw3jzUoyOAtxeXy8SPE3qIutmiLNV
+0/yfjqJNmiR8XaFpOT4DSU11TCusHqgJsJ0MUAVWDRxs4wyi4z55U9uNyucXamVC
+8hwQDl8ESpomCirhwNUg43lxB4QpVaLxkPVe87HVklsfVC6cYv4p81TdiKF/a8Nc
+OwIDAQAB
+-----END PUBLIC KEY-----";
+
+const RSA_TOKEN: &str = "\
+    eyJhbGciOiJSUzI1NiJ9.eyJpc3MiOiJpIiwiYXVkIjoiYSIsInN1YiI6InMiLCJleHAiOjIwMDAsInRlbmFudHMiOiJ0Iiw\
+    icm9sZSI6InJlYWQifQ.Bqlh2UYJ2iiRSvZfyUHjwuSnF6-A4M5MS_kZcX43XiV_jCdYGWsWyYMuwoP2rzcVK2QDVtBXUm7I\
+    pNNrS0NQQ7dKHgzRYP-wNpWxL88_BJnTIe55XT24Iz9jLWhCoe4cCtI-r-7gNIjDjbP89VUBglcrmLZw3wHcdMULjGDfG0x-\
+    ISi9wkN5Ew07iZ0wpCbfxllyTQABUgVvMKO2Our0t8BK-OkgIHlSmS038SfH1hd9HB7-Aq51RLbxXGGDdgBbnB17xVbiEgLf\
+    x3BwCqgPU_gmGa98JE8kbc03HOuxBm9ctu9MbSTGxmDg-xORr_jn4Z7oL_8jCABX6AhQ5XDemw";
+
+const WEAK_RSA_KEY: &str = "\
+-----BEGIN PUBLIC KEY-----
+MIGfMA0GCSqGSIb3DQEBAQUAA4GNADCBiQKBgQC87qc6+SE7alcA+SVZDfQd2LIb
+VUvQA5FuKcnUXjtbAtTMoNvTL4MGB+GAKmcBgmlNuUlSyGtm/t/Q2sF9ukVVbQUX
+gVfpdKS3vmboObDmugHUSXnS/HBfGuj2Fjssp6rNf2+wQdxp77N2SB04xbD0QUiS
+Q2tjVg+rXiUjuIFASQIDAQAB
+-----END PUBLIC KEY-----";
+
+fn encode(bytes: impl AsRef<[u8]>) -> String {
+    URL_SAFE_NO_PAD.encode(bytes)
+}
+
+fn issuer(keys: Keys) -> Issuer {
+    Issuer { config: IssuerConfig { issuer: "i".into(), audience: vec!["a".into()], ..IssuerConfig::default() }, keys }
+}
+
+/// Verifies a token at second 1000, and returns role and tenants.
+fn check(issuer: &Issuer, text: &str) -> Result<String, Refusal> {
+    let token = (text, &Digest::of(text.as_bytes()));
+    let (identity, _) = verify(std::slice::from_ref(issuer), &Roles::default(), token, Timestamp(1_000_000_000_000))?;
+    Ok(format!("{} {}", identity.role.name(), identity.tenants.names().join(",")))
+}
+
+/// Valid claims with changes. `null` removes a claim.
+fn claims(changes: &Value) -> String {
+    let mut claims = json!({"iss": "i", "aud": "a", "sub": "s", "exp": 2000, "tenants": "t", "role": "read"});
+    let members = claims.as_object_mut().unwrap();
+    members.extend(changes.as_object().unwrap().clone());
+    members.retain(|_, value| !value.is_null());
+    claims.to_string()
+}
+
+fn signed(header: &str, claims: &str, sign: impl Fn(&[u8]) -> Vec<u8>) -> String {
+    let message = format!("{}.{}", encode(header), encode(claims));
+    format!("{message}.{}", encode(sign(message.as_bytes())))
+}
+
+fn with_secret(secret: &[u8], header: &str, claims: &str) -> String {
+    signed(header, claims, |message| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), message).as_ref().to_vec())
+}
+
+fn check_claims(issuer: &Issuer, changes: &Value) -> Result<String, Refusal> {
+    check(issuer, &with_secret(SECRET, r#"{"alg":"HS256"}"#, &claims(changes)))
+}
+
+#[test]
+fn claims_must_name_us_and_the_present() {
+    let issuer = issuer(Keys::from_secret(&[SECRET, b"\r\n"].concat()).unwrap());
+    for valid in [json!({"exp": 971}), json!({"aud": ["x", "a"]}), json!({"nbf": 1030, "iat": 0})] {
+        assert_eq!(check_claims(&issuer, &valid).as_deref(), Ok("read t"), "{valid}");
+    }
+    assert_eq!(check_claims(&issuer, &json!({"exp": 969})), Err(Refusal::Expired(Timestamp(969_000_000_000))));
+    let invalid = json!([{"exp": null}, {"exp": "2000"}, {"exp": 1e300}, {"nbf": 1031}, {"iat": 0, "exp": 90_000},
+        {"aud": "x"}, {"aud": null}, {"iss": "I"}, {"sub": "a\nb"}, {"sub": null}, {"pad": "x".repeat(9000)}]);
+    for changes in invalid.as_array().unwrap() {
+        assert_eq!(check_claims(&issuer, changes), Err(Refusal::Invalid), "{changes}");
+    }
+}
+
+#[test]
+fn malformed_tokens_are_invalid() {
+    let (issuer, claims) = (issuer(Keys::from_secret(SECRET).unwrap()), claims(&json!({})));
+    let headers = json!([{"alg": "none"}, {"alg": "nOnE"}, {"alg": "HS384"}, {"alg": "hs256"}, {}, [],
+        {"alg": "HS256", "crit": []}, {"alg": "HS256", "typ": "id"}, {"alg": "HS256", "kid": 1}]);
+    let headers = headers.as_array().unwrap().iter();
+    let mut tokens: Vec<_> = headers.map(|header| with_secret(SECRET, &header.to_string(), &claims)).collect();
+    let good = with_secret(SECRET, r#"{"alg":"HS256"}"#, &claims);
+    tokens.extend([format!("{good}="), format!("{good}.{}", encode("x")), good[..good.len() - 43].to_owned()]);
+    tokens.push(with_secret(SECRET, r#"{"alg":"HS256"}"#, &claims.replacen('{', r#"{"role":"admin","#, 1)));
+    for token in tokens {
+        assert_eq!(check(&issuer, &token), Err(Refusal::Invalid), "{token}");
+    }
+}
+
+#[test]
+fn roles_and_tenants_come_from_claims_or_the_map() {
+    let mut issuer = issuer(Keys::from_secret(SECRET).unwrap());
+    assert_eq!(check_claims(&issuer, &json!({"role": ["dev", "push"], "tenants": ["a", "b"]})).unwrap(), "push a,b");
+    for changes in
+        [json!({"role": "dev"}), json!({"role": ["read", "push"]}), json!({"tenants": "*"}), json!({"tenants": "a|b"})]
+    {
+        assert!(matches!(check_claims(&issuer, &changes), Err(Refusal::NotEntitled(_))), "{changes}");
+    }
+    let mapping = |claim: &str, role: &str, tenants| RoleMapping { claim: claim.into(), role: role.into(), tenants };
+    issuer.config.role_map = vec![mapping("oncall", "admin", Some(Tenants::All)), mapping("dev", "read", None)];
+    issuer.config.role_claim = "id.example.roles".to_owned();
+    assert_eq!(check_claims(&issuer, &json!({"id.example": {"roles": ["dev", "oncall"]}})).unwrap(), "admin *");
+    assert_eq!(check_claims(&issuer, &json!({"id": {"example": {"roles": "dev"}}})).unwrap(), "read t");
+}
+
+#[test]
+fn public_key_is_no_secret() {
+    let issuer = issuer(Keys::parse(RSA_KEY).unwrap());
+    assert_eq!(check(&issuer, RSA_TOKEN).unwrap(), "read t");
+    let forged = with_secret(RSA_KEY.as_bytes(), r#"{"alg":"HS256"}"#, &claims(&json!({})));
+    assert_eq!(check(&issuer, &forged), Err(Refusal::Invalid));
+    assert!(Keys::from_secret(RSA_KEY.as_bytes()).is_err());
+}
+
+#[test]
+fn key_is_chosen_by_id_and_algorithm() {
+    let random = SystemRandom::new();
+    let pkcs8 = [(); 2].map(|()| EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &random).unwrap());
+    let pair = |format, index: usize| EcdsaKeyPair::from_pkcs8(format, pkcs8[index].as_ref(), &random).unwrap();
+    let jwk = |index: usize| {
+        let point = pair(&ECDSA_P256_SHA256_FIXED_SIGNING, index).public_key().as_ref().to_vec();
+        json!({"kty": "EC", "crv": "P-256", "kid": index.to_string(), "x": encode(&point[1..33]), "y": encode(&point[33..])})
+    };
+    let issuer = issuer(Keys::parse(&json!({"keys": [jwk(0), jwk(1), {"kty": "OKP"}]}).to_string()).unwrap());
+    let token = |id: &str, format| {
+        let sign = |message: &[u8]| pair(format, 1).sign(&random, message).unwrap().as_ref().to_vec();
+        signed(&format!(r#"{{"alg":"ES256"{id}}}"#), &claims(&json!({})), sign)
+    };
+    assert!(check(&issuer, &token(r#","kid":"1""#, &ECDSA_P256_SHA256_FIXED_SIGNING)).is_ok());
+    let wrong_ids = [r#","kid":"0""#, r#","kid":"../1""#, ""].map(|id| token(id, &ECDSA_P256_SHA256_FIXED_SIGNING));
+    let zeros = signed(r#"{"alg":"ES256","kid":"1"}"#, &claims(&json!({})), |_| vec![0; 64]);
+    for token in wrong_ids.into_iter().chain([zeros, token(r#","kid":"1""#, &ECDSA_P256_SHA256_ASN1_SIGNING)]) {
+        assert_eq!(check(&issuer, &token), Err(Refusal::Invalid), "{token}");
+    }
+    let mixed = json!({"keys": [jwk(0), {"kty": "oct", "k": encode(SECRET)}]}).to_string();
+    for (text, reason) in [(mixed.as_str(), "symmetric and public"), (WEAK_RSA_KEY, "1024 bits"), ("key", "neither")] {
+        assert!(Keys::parse(text).unwrap_err().to_string().contains(reason), "{reason}");
+    }
+}

@@ -1,0 +1,225 @@
+//! Roles: rights, a restriction of what they read, and labels for what they push.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tailwater_model::TenantIds;
+
+use crate::redact::Patterns;
+use crate::{Error, Restriction, Views};
+
+/// A kind of request that a role may make.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Right {
+    /// Storing lines.
+    Push,
+    /// Queries, tails, labels and statistics.
+    Read,
+    /// Streaming sessions.
+    Stream,
+    /// Connecting as an agent that sends on demand.
+    Agent,
+    /// The metrics of the server.
+    Metrics,
+    /// Deleting lines and listing everybody's tails; with all tenants, the server itself.
+    Admin,
+}
+
+impl Right {
+    /// All rights with their names.
+    pub const ALL: [(&str, Self); 6] = [
+        ("push", Self::Push),
+        ("read", Self::Read),
+        ("stream", Self::Stream),
+        ("agent", Self::Agent),
+        ("metrics", Self::Metrics),
+        ("admin", Self::Admin),
+    ];
+
+    /// The name in the configuration.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        Self::ALL[self as usize].0
+    }
+
+    /// What the right allows, after "may".
+    #[must_use]
+    pub fn action(self) -> &'static str {
+        match self {
+            Self::Agent => "connect as an agent",
+            Self::Metrics => "read metrics",
+            Self::Admin => "administer",
+            Self::Push | Self::Read | Self::Stream => self.name(),
+        }
+    }
+}
+
+const BUILT_IN: [(&str, &[Right]); 5] = [
+    ("push", &[Right::Push]),
+    ("read", &[Right::Read, Right::Stream]),
+    ("agent", &[Right::Agent, Right::Push]),
+    ("metrics", &[Right::Metrics]),
+    ("admin", &[Right::Push, Right::Read, Right::Stream, Right::Agent, Right::Metrics, Right::Admin]),
+];
+
+/// A role as configured.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RoleConfig {
+    /// At least one.
+    pub rights: Vec<Right>,
+    /// Selectors of which a visible stream matches one. Empty: all streams are visible.
+    pub select: Vec<String>,
+    /// LogQL stages that a visible line passes.
+    pub lines: String,
+    /// Names of patterns.
+    pub redact: Vec<String>,
+    /// Labels and fields of structured metadata that are not redacted.
+    pub keep_labels: Vec<String>,
+    /// Volumes and statistics come from indexes, which know only `select`.
+    pub fast_volumes: bool,
+    /// Labels of every pushed stream, in place of those that were sent.
+    pub set_labels: BTreeMap<String, String>,
+}
+
+/// A valid role.
+#[derive(Debug)]
+pub struct Role {
+    name: String,
+    config: RoleConfig,
+    restriction: Option<Arc<Restriction>>,
+}
+
+impl Role {
+    fn new(name: &str, config: &RoleConfig, patterns: &Patterns) -> Result<Self, Error> {
+        let restriction = Restriction::of_role(config, patterns)?.map(Arc::new);
+        let role = Self { name: name.to_owned(), config: config.clone(), restriction };
+        let is_label = |name: &str| {
+            !name.starts_with(|c: char| c.is_ascii_digit())
+                && !name.is_empty()
+                && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+        };
+        let fault = if name.is_empty() || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-.:".contains(&b)) {
+            "a name consists of letters, digits, _ - . and :".to_owned()
+        } else if config.rights.is_empty() {
+            "rights: it has none; write for example rights: [read]".to_owned()
+        } else if role.restriction.is_some() && (role.has(Right::Admin) || role.has(Right::Metrics)) {
+            "select, lines and redact cannot hold for admin or metrics, which tell of all lines; make two roles"
+                .to_owned()
+        } else if !config.set_labels.is_empty() && !role.has(Right::Push) {
+            "set_labels: it needs the right push".to_owned()
+        } else if let Some(label) = config.set_labels.keys().find(|label| !is_label(label)) {
+            format!("set_labels: {label:?} is no label name; allowed: letters, digits and _")
+        } else {
+            return Ok(role);
+        };
+        Err(Error::new(fault))
+    }
+
+    /// The name.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The role as configured.
+    #[must_use]
+    pub fn config(&self) -> &RoleConfig {
+        &self.config
+    }
+
+    /// Returns true if the role has a right.
+    #[must_use]
+    pub fn has(&self, right: Right) -> bool {
+        self.config.rights.contains(&right)
+    }
+
+    /// What the role does not see, if anything.
+    #[must_use]
+    pub fn restriction(&self) -> Option<&Arc<Restriction>> {
+        self.restriction.as_ref()
+    }
+
+    /// The role's views of some tenants.
+    #[must_use]
+    pub fn views(&self, tenants: TenantIds) -> Views {
+        Views::new(tenants, self.restriction.clone())
+    }
+
+    /// Selectors that admit streams without any of their labels.
+    pub fn open_selectors(&self) -> impl Iterator<Item = &String> {
+        self.config.select.iter().filter(|text| tailwater_logql::parse_selector(text).is_err())
+    }
+}
+
+/// The built-in roles and those of a configuration.
+#[derive(Clone, Debug)]
+pub struct Roles(BTreeMap<String, Arc<Role>>);
+
+impl Default for Roles {
+    fn default() -> Self {
+        let role = |(name, rights): (&str, &[Right])| {
+            let config = RoleConfig { rights: rights.to_vec(), ..RoleConfig::default() };
+            (name.to_owned(), Arc::new(Role { name: name.to_owned(), config, restriction: None }))
+        };
+        Self(BUILT_IN.map(role).into())
+    }
+}
+
+impl Roles {
+    /// Compiles own roles.
+    ///
+    /// # Errors
+    /// A role is invalid, or has the name of a built-in one. The text begins with its name.
+    pub fn new(own: &BTreeMap<String, RoleConfig>, patterns: &Patterns) -> Result<Self, Error> {
+        let mut roles = Self::default();
+        for (name, config) in own {
+            let role = Role::new(name, config, patterns).map_err(|error| error.at(name))?;
+            if roles.0.insert(name.clone(), Arc::new(role)).is_some() {
+                return Err(Error::new("this role is built in; choose another name").at(name));
+            }
+        }
+        Ok(roles)
+    }
+
+    /// Looks up a role.
+    ///
+    /// # Errors
+    /// There is no such role. The text lists the known ones.
+    pub fn get(&self, name: &str) -> Result<&Arc<Role>, Error> {
+        self.0.get(name).ok_or_else(|| {
+            let known = self.0.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
+            Error::new(format!("{name:?} is no role; known are {known}"))
+        })
+    }
+
+    /// All roles, by name.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<Role>> {
+        self.0.values()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invalid_roles_are_refused_with_name_and_key() {
+        let read = || RoleConfig { rights: vec![Right::Read], ..RoleConfig::default() };
+        let select = |text: &str| RoleConfig { select: vec![text.to_owned()], ..read() };
+        for (name, config, reason) in [
+            ("read", read(), "read: this role is built in"),
+            ("r", RoleConfig::default(), "r: rights: it has none"),
+            ("r", select("team=a"), "r: select: \"team=a\" is no selector"),
+            ("r", select("{a=\"b\"} |= \"c\""), "r: select: "),
+            ("r", select("{a=~\"(\"}"), "r: select: "),
+            ("r", RoleConfig { lines: "| drop __error__".to_owned(), ..read() }, "r: lines: allowed are line filters"),
+            ("r", RoleConfig { lines: "json".to_owned(), ..read() }, "r: lines: \"json\" is no pipeline"),
+            ("r", RoleConfig { redact: vec!["card".to_owned()], ..read() }, "r: redact: \"card\" is no pattern"),
+            ("r", RoleConfig { rights: vec![Right::Metrics], ..select("{a=\"b\"}") }, "r: select, lines and redact"),
+            ("r", RoleConfig { set_labels: [("a".into(), "b".into())].into(), ..read() }, "r: set_labels: it needs"),
+        ] {
+            let error = Roles::new(&[(name.to_owned(), config)].into(), &Patterns::default()).unwrap_err().to_string();
+            assert!(error.starts_with(reason), "{error}");
+        }
+    }
+}

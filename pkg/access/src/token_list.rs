@@ -1,0 +1,375 @@
+//! The content of the tokens file (docs/formats/tokens.md), and the verification of tokens.
+
+use std::collections::{HashMap, HashSet};
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use serde::Deserialize;
+use serde_saphyr::Spanned;
+use tailwater_model::Timestamp;
+
+use crate::identity::is_name;
+use crate::redact::Redactor;
+use crate::{Digest, Error, Identity, Method, Refusal, Roles, Tenants, format_time, token};
+
+/// Largest tokens file.
+pub const MAX_TOKENS_FILE_BYTES: u64 = 32 << 20;
+
+const MAX_TOKENS: usize = 100_000;
+const MAX_NAME_CHARS: usize = 100;
+const VERSION: u32 = 1;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Document {
+    version: u32,
+    /// Required, so that a file which is being written does not revoke all tokens.
+    #[serde(deserialize_with = "Option::deserialize")]
+    tokens: Option<Vec<Spanned<Fields>>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Fields {
+    id: String,
+    name: String,
+    hash: String,
+    role: String,
+    tenants: Vec<String>,
+    created: Option<String>,
+    expires: Option<String>,
+    revoked: Option<String>,
+}
+
+/// A token as the file describes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TokenEntry {
+    /// The public part of the token.
+    pub id: String,
+    /// Who holds it.
+    pub name: String,
+    /// The name of its role.
+    pub role: String,
+    /// Its tenants.
+    pub tenants: Tenants,
+    /// When it was created, if the file says so.
+    pub created: Option<Timestamp>,
+    /// The first time at which it is invalid.
+    pub expires: Option<Timestamp>,
+    /// When it was revoked. Any time revokes it at once.
+    pub revoked: Option<Timestamp>,
+    hash: Digest,
+    /// The line of the entry in its file.
+    line: u64,
+}
+
+/// Whether a token is accepted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TokenState {
+    /// It is accepted.
+    Active,
+    /// It expired at this time.
+    Expired(Timestamp),
+    /// It is revoked.
+    Revoked,
+}
+
+impl TokenEntry {
+    /// The state at a time.
+    #[must_use]
+    pub fn state(&self, now: Timestamp) -> TokenState {
+        match (self.revoked, self.expires) {
+            (Some(_), _) => TokenState::Revoked,
+            (None, Some(expires)) if expires <= now => TokenState::Expired(expires),
+            (None, _) => TokenState::Active,
+        }
+    }
+
+    fn parse(fields: Fields, line: u64) -> Result<Self, Error> {
+        let Fields { id, name, hash, role, tenants, created, expires, revoked } = fields;
+        if id.len() != token::ID_LENGTH || !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
+            return Err(Error::new("id: it must be the 8 characters after twt_"));
+        }
+        check_name(&name).map_err(|error| error.at("name"))?;
+        let hash = hash.strip_prefix("sha256:").and_then(Digest::from_hex);
+        let time =
+            |key: &str, text: Option<String>| text.map(|text| parse_time(&text).map_err(|e| e.at(key))).transpose();
+        Ok(Self {
+            hash: hash.ok_or_else(|| Error::new("hash: it must be sha256: and 64 hexadecimal digits"))?,
+            tenants: Tenants::parse(&tenants).map_err(|error| error.at("tenants"))?,
+            created: time("created", created)?,
+            expires: time("expires", expires.filter(|text| text != "never"))?,
+            revoked: time("revoked", revoked)?,
+            id,
+            name,
+            role,
+            line,
+        })
+    }
+}
+
+fn check_name(name: &str) -> Result<(), Error> {
+    let invalid = || Error::new(format!("a name has 1 to {MAX_NAME_CHARS} characters, and no control characters"));
+    is_name(name, MAX_NAME_CHARS).then_some(()).ok_or_else(invalid)
+}
+
+/// Parses a time or date of ISO 8601. Without an offset it is in UTC.
+fn parse_time(text: &str) -> Result<Timestamp, Error> {
+    let in_utc = |_| text.parse::<DateTime>().and_then(|time| TimeZone::UTC.to_timestamp(time));
+    let time = text.parse::<jiff::Timestamp>().or_else(in_utc);
+    let time =
+        time.map_err(|_| Error::new(format!("{text:?} is no time; write 2027-12-18 or 2027-12-18T09:00:00Z")))?;
+    Ok(Timestamp(time.as_nanosecond().clamp(i64::MIN.into(), i64::MAX.into()) as i64))
+}
+
+/// The entries of a tokens file, in its order.
+#[derive(Clone, Debug, Default)]
+pub struct TokenList(Vec<TokenEntry>);
+
+impl TokenList {
+    /// Parses a tokens file.
+    ///
+    /// # Errors
+    /// The text is invalid. The error names the line.
+    pub fn parse(text: &str) -> Result<Self, Error> {
+        // Somebody may have put a token where it does not belong.
+        Self::parse_text(text).map_err(|error| Error::new(Redactor::only_tokens().redact_str(&error.0)))
+    }
+
+    fn parse_text(text: &str) -> Result<Self, Error> {
+        let max_nodes = MAX_TOKENS_FILE_BYTES as usize / 4;
+        let budget = serde_saphyr::budget! { max_events: max_nodes, max_nodes: max_nodes };
+        let options = serde_saphyr::options! { budget: budget, with_snippet: false };
+        let document: Document = serde_saphyr::from_str_with_options(text, options).map_err(|error| {
+            let hint =
+                if text.trim().is_empty() { "; a file without tokens has `version: 1` and `tokens: []`" } else { "" };
+            Error::new(format!("{}{hint}", error.without_snippet()))
+        })?;
+        if document.version != VERSION {
+            return Err(Error::new(format!("it has version {}, and this release reads {VERSION}", document.version)));
+        }
+        let fields = document.tokens.unwrap_or_default();
+        if fields.len() > MAX_TOKENS {
+            return Err(Error::new(format!("it has {} tokens; allowed: {MAX_TOKENS}", fields.len())));
+        }
+        let (mut entries, mut ids) = (Vec::with_capacity(fields.len()), HashSet::new());
+        for Spanned { value, referenced, .. } in fields {
+            let at_line = |error: Error| error.at(format_args!("line {}", referenced.line()));
+            let entry = TokenEntry::parse(value, referenced.line()).map_err(at_line)?;
+            if !ids.insert(entry.id.clone()) {
+                return Err(at_line(Error::new(format!("an earlier token has the id {} too", entry.id))));
+            }
+            entries.push(entry);
+        }
+        Ok(Self(entries))
+    }
+
+    /// The text of the file.
+    #[must_use]
+    pub fn to_yaml(&self) -> String {
+        let mut text = format!("version: {VERSION}\ntokens:{}\n", if self.0.is_empty() { " []" } else { "" });
+        for entry in &self.0 {
+            let tenants: Vec<_> = entry.tenants.names().into_iter().map(yaml_text).collect();
+            let [id, name, role] = [&entry.id, &entry.name, &entry.role].map(|value| yaml_text(value));
+            let (hash, tenants) = (entry.hash.hex(), tenants.join(", "));
+            // Writing to a `String` cannot fail.
+            let _written = writeln!(
+                text,
+                "  - id: {id}\n    name: {name}\n    hash: sha256:{hash}\n    role: {role}\n    tenants: [{tenants}]"
+            );
+            for (key, time) in [("created", entry.created), ("expires", entry.expires), ("revoked", entry.revoked)] {
+                text.extend(time.map(|time| format!("    {key}: {}\n", format_time(time))));
+            }
+        }
+        text
+    }
+
+    /// The entries.
+    #[must_use]
+    pub fn entries(&self) -> &[TokenEntry] {
+        &self.0
+    }
+
+    /// Adds a new token. Returns its text and its entry.
+    ///
+    /// # Errors
+    /// The name is invalid, or the list is full.
+    pub fn create(
+        &mut self,
+        (name, role, tenants): (&str, &str, Tenants),
+        now: Timestamp,
+        expires: Option<Timestamp>,
+    ) -> Result<(String, &TokenEntry), Error> {
+        check_name(name)?;
+        if self.0.len() >= MAX_TOKENS {
+            return Err(Error::new(format!("the file has {MAX_TOKENS} tokens; remove revoked and expired entries")));
+        }
+        let (text, id) = loop {
+            let text = token::generate()?;
+            if let Some(id) = token::id_of(&text).filter(|id| self.0.iter().all(|entry| entry.id != *id)) {
+                break (text.clone(), id.to_owned());
+            }
+        };
+        let (name, role, hash) = (name.to_owned(), role.to_owned(), Digest::of(text.as_bytes()));
+        let entry = TokenEntry { id, name, role, tenants, created: Some(now), expires, revoked: None, hash, line: 0 };
+        Ok((text, self.0.push_mut(entry)))
+    }
+
+    /// Revokes a token by its ID, by its text, or by a name that only one unrevoked token has.
+    ///
+    /// # Errors
+    /// No token or several are meant.
+    pub fn revoke(&mut self, wanted: &str, now: Timestamp) -> Result<&TokenEntry, Error> {
+        let wanted = token::id_of(wanted).unwrap_or(wanted);
+        let find = |is_meant: &dyn Fn(&TokenEntry) -> bool| {
+            Some((0..self.0.len()).filter(|i| is_meant(&self.0[*i])).collect::<Vec<_>>()).filter(|all| !all.is_empty())
+        };
+        let found = find(&|entry| entry.id == wanted)
+            .or_else(|| find(&|entry| entry.name == wanted && entry.revoked.is_none()))
+            .or_else(|| find(&|entry| entry.name == wanted));
+        match found.as_deref() {
+            None => Err(Error::new(format!("no token has the id or name {wanted:?}"))),
+            Some(&[index]) => {
+                self.0[index].revoked.get_or_insert(now);
+                Ok(&self.0[index])
+            }
+            Some(several) => {
+                let ids: Vec<_> = several.iter().map(|index| self.0[*index].id.as_str()).collect();
+                Err(Error::new(format!("several tokens are named {wanted:?}; give an id: {}", ids.join(", "))))
+            }
+        }
+    }
+}
+
+/// A YAML scalar, in quotes unless every parser reads it as this text.
+fn yaml_text(text: &str) -> String {
+    let is_keyword = ["null", "true", "false", "yes", "no", "on", "off", "y", "n", "nan", "inf", "infinity"]
+        .iter()
+        .any(|keyword| keyword.eq_ignore_ascii_case(text));
+    let is_plain = text.starts_with(|c: char| c.is_ascii_alphabetic())
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte));
+    if is_plain && !is_keyword { text.to_owned() } else { format!("'{}'", text.replace('\'', "''")) }
+}
+
+/// The tokens that a server accepts.
+#[derive(Debug, Default)]
+pub struct Tokens(HashMap<String, KnownToken>);
+
+#[derive(Debug)]
+struct KnownToken {
+    identity: Arc<Identity>,
+    is_revoked: bool,
+}
+
+impl Tokens {
+    /// Gives each token its role. The role of a revoked token may have been removed.
+    ///
+    /// # Errors
+    /// A role is unknown. The error names the line.
+    pub fn new(list: TokenList, roles: &Roles) -> Result<Self, Error> {
+        let known = |entry: TokenEntry| {
+            let TokenEntry { id, name, role, tenants, expires, revoked, hash, line, .. } = entry;
+            let role = roles.get(&role).or_else(|error| if revoked.is_some() { roles.get("push") } else { Err(error) });
+            let role = Arc::clone(role.map_err(|error| error.at(format_args!("line {line}: role")))?);
+            let identity =
+                Identity { name, method: Method::Token, credential: id.clone(), anchor: hash, role, tenants, expires };
+            Ok((id, KnownToken { identity: Arc::new(identity), is_revoked: revoked.is_some() }))
+        };
+        list.0.into_iter().map(known).collect::<Result<_, _>>().map(Self)
+    }
+
+    /// The number of tokens, valid or not.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Verifies a token. `hash` is that of its text.
+    ///
+    /// # Errors
+    /// The token is not accepted.
+    pub fn verify(&self, text: &str, hash: &Digest, now: Timestamp) -> Result<&Arc<Identity>, Refusal> {
+        self.check(token::id_of(text).filter(|_| text != token::EXAMPLE).ok_or(Refusal::Invalid)?, hash, now)
+    }
+
+    /// The current identity of the token with this ID and hash.
+    ///
+    /// # Errors
+    /// The token is not accepted.
+    pub fn check(&self, id: &str, hash: &Digest, now: Timestamp) -> Result<&Arc<Identity>, Refusal> {
+        let known = self.0.get(id);
+        // An unknown ID is compared too, so that it takes as long.
+        let is_same = known.map_or(Digest::default(), |known| known.identity.anchor) == *hash;
+        let KnownToken { identity, is_revoked } = known.filter(|_| is_same).ok_or(Refusal::Invalid)?;
+        match identity.expires {
+            _ if *is_revoked => Err(Refusal::Revoked),
+            Some(expires) if expires <= now => Err(Refusal::Expired(expires)),
+            _ => Ok(identity),
+        }
+    }
+
+    /// The hash of the token with this ID.
+    #[must_use]
+    pub fn hash_of(&self, id: &str) -> Option<Digest> {
+        self.0.get(id).map(|known| known.identity.anchor)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: &str = "version: 1\ntokens:\n  - id: 4kQ9xT2b\n    name: grafana\n    \
+        hash: sha256:a84c1031e6822d53f832c2303701785dd3be2912422f8a37ba17411a86ecb268\n    role: read\n    \
+        tenants: [shop]\n    expires: 2027-12-18\n";
+
+    fn load(text: &str) -> Result<Tokens, Error> {
+        Tokens::new(TokenList::parse(text)?, &Roles::default())
+    }
+
+    #[test]
+    fn tokens_survive_their_file_until_they_end() {
+        let mut list = TokenList::parse(FILE).unwrap();
+        let (now, end) = (Timestamp(0), Timestamp(1_000_000_000));
+        let mut create = |name| list.create((name, "push", Tenants::All), now, Some(end)).unwrap().0;
+        let (first, second) = (create("it's: #1"), create("null"));
+        list.revoke("null", now).unwrap();
+        let tokens = load(&list.to_yaml()).unwrap();
+        let verify =
+            |text: &str, now| tokens.verify(text, &Digest::of(text.as_bytes()), now).map(|who| who.name.clone());
+        assert_eq!(verify(&first, now), Ok("it's: #1".to_owned()));
+        assert_eq!(verify(&first, end), Err(Refusal::Expired(end)));
+        assert_eq!(verify(&second, now), Err(Refusal::Revoked));
+        assert_eq!(verify(token::EXAMPLE, now), Err(Refusal::Invalid));
+        assert_eq!(tokens.verify(&second, &Digest::default(), now).err(), Some(Refusal::Invalid));
+    }
+
+    #[test]
+    fn ids_that_look_like_numbers_stay_text() {
+        for id in ["00123456", "1e345678", "0x123abc"] {
+            assert!(load(&FILE.replace("4kQ9xT2b", id)).unwrap().hash_of(id).is_some(), "{id}");
+        }
+    }
+
+    #[test]
+    fn faults_of_a_file_name_their_line() {
+        for (text, reason) in [
+            (FILE.replace("role: read", "role: raed"), "line 3: role: \"raed\" is no role"),
+            (FILE.replace("role:", "rolle:"), "line 6"),
+            (FILE.replace("sha256:a8", "sha256:"), "line 3: hash: "),
+            (FILE.replace("2027-12-18", "18.12.2027"), "line 3: expires: \"18.12.2027\" is no time"),
+            (FILE.replace("2027-12-18", token::EXAMPLE), "[REDACTED:token]"),
+            (FILE.replace("[shop]", "[]"), "line 3: tenants: no tenant"),
+            (format!("{FILE}{}", &FILE[19..]), "line 9: an earlier token has the id"),
+            (FILE.replace("version: 1", "version: 2"), "version 2"),
+            ("version: 1\n".to_owned(), "tokens"),
+            (String::new(), "tokens: []"),
+        ] {
+            let error = load(&text).unwrap_err().to_string();
+            assert!(error.contains(reason) && !error.contains("a84c1031"), "{error}");
+        }
+        assert_eq!(load(&TokenList::default().to_yaml()).unwrap().count(), 0);
+    }
+}

@@ -1,0 +1,93 @@
+//! The caller of a request that has been admitted.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use tailwater_access::{Identity, Method, Right, Views};
+use tailwater_model::{TenantId, TenantIds, Timestamp};
+
+use super::signed::SignIn;
+use crate::api_error::ApiError;
+
+/// Where a credential was.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Via {
+    /// A header, a parameter or a body has the token itself.
+    Request,
+    Ticket,
+    Cookie,
+}
+
+/// A caller with a verified credential.
+#[derive(Clone, Debug)]
+pub(crate) struct Authenticated {
+    pub(crate) identity: Arc<Identity>,
+    pub(super) via: Via,
+    pub(super) address: IpAddr,
+    /// The user of basic authentication, if it is a valid tenant ID.
+    pub(crate) user: Option<TenantId>,
+    /// The sign-in behind a cookie, or behind a ticket that a cookie has asked for.
+    pub(super) sign_in: Option<SignIn>,
+}
+
+impl Authenticated {
+    /// The time at which the credential or the sign-in ends.
+    pub(super) fn expires(&self) -> Option<Timestamp> {
+        self.identity.expires.into_iter().chain(self.sign_in.map(|sign_in| sign_in.until)).min()
+    }
+}
+
+/// Who makes a request. Without access control that is anybody, who may do everything.
+#[derive(Clone, Debug)]
+pub(crate) struct Caller(Option<Authenticated>);
+
+impl Caller {
+    pub(super) fn anybody() -> Self {
+        Self(None)
+    }
+
+    pub(super) fn authenticated(caller: Authenticated) -> Self {
+        Self(Some(caller))
+    }
+
+    /// `None` without access control.
+    pub(crate) fn credential(&self) -> Option<&Authenticated> {
+        self.0.as_ref()
+    }
+
+    pub(crate) fn may(&self, right: Right) -> bool {
+        self.0.as_ref().is_none_or(|caller| caller.identity.role.has(right))
+    }
+
+    /// The views of tenants that [`crate::tenancy::Tenancy`] has granted.
+    pub(crate) fn views(&self, tenants: TenantIds) -> Views {
+        match &self.0 {
+            Some(caller) => caller.identity.role.views(tenants),
+            None => Views::unrestricted(tenants),
+        }
+    }
+
+    /// A text that is equal for the requests of one token, or of one person with JWTs.
+    pub(crate) fn owner(&self) -> Option<String> {
+        let identity = &self.0.as_ref()?.identity;
+        Some(match identity.method {
+            Method::Token => identity.credential.clone(),
+            Method::Jwt => format!("{} {} {}", identity.anchor.short(), identity.role.name(), identity.name),
+        })
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Caller {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        parts.extensions.remove().ok_or_else(|| ApiError::internal("the route is open, and has no caller"))
+    }
+}
+
+#[cfg(test)]
+impl Caller {
+    pub(crate) const WITHOUT_ACCESS_CONTROL: Self = Self(None);
+}

@@ -1,0 +1,246 @@
+//! The tokens file and the keys of JWTs, which are read again when they change.
+//!
+//! Invariant: a file that cannot be used stops the start. Later its last good content stays in
+//! force.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use parking_lot::Mutex;
+use tailwater_access::jwt::{self, Issuer, IssuerConfig, Keys};
+use tailwater_access::{BoundedMap, Digest, Identity, MAX_TOKENS_FILE_BYTES, Refusal, Roles, TokenList, Tokens};
+use tailwater_model::Timestamp;
+
+use super::Access;
+use crate::ConfigError;
+use crate::config::{AuthConfig, decode_text, read_bytes};
+
+/// Time between two looks at the files.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+const MAX_KEYS_FILE_BYTES: u64 = 1 << 20;
+
+/// Most verified JWTs that are remembered, and the longest time for that.
+const MAX_VERIFIED: usize = 10_000;
+const VERIFIED_LIFETIME: Duration = Duration::from_secs(60);
+
+/// The content of all files.
+#[derive(Clone, Default)]
+pub(super) struct Credentials {
+    pub(super) tokens: Arc<Tokens>,
+    /// The first digits of the hash of the tokens file.
+    pub(super) tokens_digest: Option<String>,
+    pub(super) issuers: Arc<Issuers>,
+}
+
+/// The issuers, and the JWTs that their current keys have verified.
+pub(super) struct Issuers {
+    issuers: Vec<Issuer>,
+    verified: Mutex<BoundedMap<Digest, (Arc<Identity>, Timestamp)>>,
+}
+
+impl Default for Issuers {
+    fn default() -> Self {
+        Self { issuers: Vec::new(), verified: Mutex::new(BoundedMap::new(MAX_VERIFIED)) }
+    }
+}
+
+impl Issuers {
+    pub(super) fn verify(
+        &self,
+        roles: &Roles,
+        token: (&str, &Digest),
+        now: Timestamp,
+    ) -> Result<Arc<Identity>, Refusal> {
+        if let Some((identity, _)) = self.verified.lock().get(token.1).filter(|(_, until)| now < *until) {
+            return Ok(Arc::clone(identity));
+        }
+        let (identity, until) = jwt::verify(&self.issuers, roles, token, now)?;
+        let identity = Arc::new(identity);
+        self.verified
+            .lock()
+            .insert(*token.1, (Arc::clone(&identity), until.min(now.saturating_add(VERIFIED_LIFETIME))));
+        Ok(identity)
+    }
+
+    pub(super) fn fingerprints(&self) -> impl Iterator<Item = &Digest> {
+        jwt::fingerprints(&self.issuers)
+    }
+
+    pub(super) fn has_key(&self, fingerprint: &Digest) -> bool {
+        self.fingerprints().any(|known| known == fingerprint)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Tokens,
+    /// Of the issuer with this index.
+    Keys(usize),
+    Secret(usize),
+}
+
+struct WatchedFile {
+    path: PathBuf,
+    kind: Kind,
+    /// Inode, size and time of the last change, once that is too old to be repeated by another.
+    stamp: Option<(u64, u64, i64, i64)>,
+    /// The hash of the content that was last read.
+    digest: Option<Digest>,
+    /// Why the file cannot be used at present.
+    fault: Option<String>,
+}
+
+impl WatchedFile {
+    fn key(&self) -> &'static str {
+        match self.kind {
+            Kind::Tokens => "auth.tokens_file",
+            Kind::Keys(_) => "auth.jwt.keys_file",
+            Kind::Secret(_) => "auth.jwt.secret_file",
+        }
+    }
+
+    /// Returns the content if it has changed.
+    fn read_changed(&mut self, force: bool) -> Result<Option<Vec<u8>>, String> {
+        let metadata = std::fs::metadata(&self.path).map_err(|error| format!("cannot be read: {error}"))?;
+        if metadata.mode() & 0o002 != 0 {
+            return Err("is writable for everybody; run chmod 600 on it".to_owned());
+        }
+        let stamp = (metadata.ino(), metadata.len(), metadata.ctime(), metadata.ctime_nsec());
+        if self.stamp == Some(stamp) && !force {
+            return Ok(None);
+        }
+        let max = if self.kind == Kind::Tokens { MAX_TOKENS_FILE_BYTES } else { MAX_KEYS_FILE_BYTES };
+        let bytes = read_bytes(&self.path, max)?;
+        let is_recent = |time: SystemTime| time.elapsed().is_ok_and(|age| age < INTERVAL);
+        self.stamp = Some(stamp).filter(|_| !metadata.modified().is_ok_and(is_recent));
+        let digest = Some(Digest::of(&bytes));
+        if std::mem::replace(&mut self.digest, digest) == digest {
+            return Ok(None);
+        }
+        if metadata.mode() & 0o004 != 0 && !matches!(self.kind, Kind::Keys(_)) {
+            tracing::warn!("{}: {} is readable for everybody; run chmod 600 on it", self.key(), self.path.display());
+        }
+        Ok(Some(bytes))
+    }
+
+    /// Applies the file if it has changed, and returns true then. Blocks.
+    fn update(&mut self, credentials: &mut Credentials, roles: &Roles, force: bool) -> Result<bool, String> {
+        let Some(bytes) = self.read_changed(force).inspect_err(|_| (self.stamp, self.digest) = (None, None))? else {
+            return self.fault.clone().map_or(Ok(false), Err);
+        };
+        let invalid = |error: tailwater_access::Error| format!("is invalid: {error}");
+        let (index, keys) = match self.kind {
+            Kind::Keys(index) => (index, Keys::parse(&decode_text(&bytes)?)),
+            Kind::Secret(index) => (index, Keys::from_secret(&bytes)),
+            Kind::Tokens => {
+                let list = TokenList::parse(&decode_text(&bytes)?).map_err(invalid)?;
+                credentials.tokens = Arc::new(Tokens::new(list, roles).map_err(invalid)?);
+                credentials.tokens_digest = self.digest.as_ref().map(Digest::short);
+                return Ok(true);
+            }
+        };
+        let mut issuers = credentials.issuers.issuers.clone();
+        issuers[index].keys = keys.map_err(invalid)?;
+        credentials.issuers = Arc::new(Issuers { issuers, ..Issuers::default() });
+        Ok(true)
+    }
+}
+
+/// All files of credentials.
+pub(super) struct Files(Vec<WatchedFile>);
+
+impl Files {
+    pub(super) fn open(config: &AuthConfig, roles: &Roles) -> Result<(Self, Credentials), ConfigError> {
+        let without_keys = |config: &IssuerConfig| Issuer { config: config.clone(), keys: Keys::default() };
+        let issuers = Arc::new(Issuers { issuers: config.issuers().map(without_keys).collect(), ..Issuers::default() });
+        let mut credentials = Credentials { issuers, ..Credentials::default() };
+        let of_issuers = config.issuers().enumerate();
+        let of_issuers =
+            of_issuers.flat_map(|(i, jwt)| [(&jwt.keys_file, Kind::Keys(i)), (&jwt.secret_file, Kind::Secret(i))]);
+        let mut files = Vec::new();
+        for (path, kind) in
+            of_issuers.chain([(&config.tokens_file, Kind::Tokens)]).filter(|(path, _)| *path != Path::new(""))
+        {
+            let mut file = WatchedFile { path: path.clone(), kind, stamp: None, digest: None, fault: None };
+            file.update(&mut credentials, roles, true).map_err(|what| {
+                let hint =
+                    if kind == Kind::Tokens && !path.exists() { "; `tailwater token create` makes it" } else { "" };
+                ConfigError { at: file.key().to_owned(), what: format!("{} {what}{hint}", path.display()) }
+            })?;
+            files.push(file);
+        }
+        Ok((Self(files), credentials))
+    }
+}
+
+impl Access {
+    /// Applies the files that have changed. Blocks.
+    fn update_files(&self, force: bool) {
+        for file in &mut self.files.lock().0 {
+            let mut credentials = self.credentials.borrow().clone();
+            let (result, path) = (file.update(&mut credentials, &self.roles, force), file.path.display().to_string());
+            let earlier_fault = std::mem::replace(&mut file.fault, result.clone().err());
+            match result {
+                Ok(false) => {}
+                Ok(true) => {
+                    let mut fields = vec![("file", path.as_str().into())];
+                    if file.kind == Kind::Tokens {
+                        fields.push(("tokens", credentials.tokens.count().into()));
+                        fields.push(("digest", credentials.tokens_digest.clone().into()));
+                    }
+                    self.credentials.send_replace(credentials);
+                    tracing::info!(path, "{} was read again", file.key());
+                    self.audit.note("auth.file_changed", None, &fields);
+                }
+                Err(what) => {
+                    self.metrics.file_failures.inc();
+                    if earlier_fault.as_ref() != Some(&what) {
+                        tracing::error!("{}: {path} {what}; its last good content stays in force", file.key());
+                    }
+                }
+            }
+        }
+    }
+
+    async fn look_at_files(self: &Arc<Self>, force: bool) {
+        let access = Arc::clone(self);
+        if let Err(error) = tokio::task::spawn_blocking(move || access.update_files(force)).await {
+            tracing::error!(%error, "the files of credentials could not be looked at");
+        }
+    }
+
+    /// Keeps the credentials current until the future is dropped. `announce` gets each new digest
+    /// of the tokens file.
+    pub(crate) async fn watch_files(self: Arc<Self>, announce: impl Fn(String)) {
+        let (mut changes, mut announced) = (self.credentials.subscribe(), None);
+        let mut looks = tokio::time::interval(INTERVAL);
+        looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            let digest = changes.borrow_and_update().tokens_digest.clone();
+            if let Some(digest) = digest.filter(|digest| announced.as_ref() != Some(digest)) {
+                announce(announced.insert(digest).clone());
+            }
+            tokio::select! {
+                _ = looks.tick() => self.look_at_files(false).await,
+                _ = changes.changed() => {}
+            }
+        }
+    }
+}
+
+/// The files of access control of a server. Cheap to clone.
+#[derive(Clone)]
+pub struct AccessFiles(pub(crate) Option<Arc<Access>>);
+
+impl AccessFiles {
+    /// Reads tokens and keys again, and reopens the audit file. The result is logged.
+    pub async fn reload(&self) {
+        if let Some(access) = &self.0 {
+            access.audit.reopen();
+            access.look_at_files(true).await;
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! Access control: who makes a request, and whether the role allows it (docs/access.md).
+//!
+//! Invariants:
+//! * Handlers learn of their caller only from a [`Caller`], which only [`admit`] creates.
+//! * Checks run in the order credential (401), right (403), origin (403). The tenant follows in
+//!   [`crate::tenancy`].
+//! * No token, hash, cookie or ticket is logged.
+
+mod audit;
+mod caller;
+mod denial;
+mod files;
+mod presented;
+pub(crate) mod session;
+mod signed;
+
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use axum::extract::Request;
+use parking_lot::Mutex;
+use prometheus_client::registry::Registry;
+use tailwater_access::{Digest, FailureLimiter, Identity, Method, Refusal, Right, Roles, Tenants, token};
+use tailwater_model::{Clock, Timestamp};
+use tokio::sync::watch;
+
+pub(crate) use self::audit::Audit;
+use self::caller::Via;
+pub(crate) use self::caller::{Authenticated, Caller};
+pub(crate) use self::denial::Denial;
+pub use self::files::AccessFiles;
+use self::files::{Credentials, Files};
+use self::presented::Presented;
+use self::signed::Signer;
+use crate::config::AuthConfig;
+use crate::metrics::AccessMetrics;
+use crate::pass::Passes;
+use crate::{Config, ConfigError, origin};
+
+/// Longest sleep of an open socket before it looks at the clock, which may have been set.
+const MAX_SLEEP: Duration = Duration::from_secs(600);
+
+/// What a route requires of its callers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// No credential.
+    Open,
+    /// Any valid credential.
+    Any,
+    /// A right, in the tenants of the credential.
+    Right(Right),
+    /// The same for a WebSocket, whose credential may be in its address.
+    Socket(Right),
+    /// A right, and all tenants.
+    Global(Right),
+}
+
+/// The state of access control. A server without it has none.
+pub(crate) struct Access {
+    config: AuthConfig,
+    allowed_origins: Vec<String>,
+    has_tls: bool,
+    roles: Roles,
+    clock: Arc<dyn Clock>,
+    files: Mutex<Files>,
+    /// Notifies open sockets of every change that may end them.
+    credentials: watch::Sender<Credentials>,
+    limiter: Mutex<FailureLimiter>,
+    /// Set before the first request; the secret may be in the store.
+    signing: OnceLock<(Signer, Passes)>,
+    pub(crate) audit: Audit,
+    metrics: AccessMetrics,
+}
+
+/// Decides whether a request may reach its handler.
+///
+/// # Errors
+/// The request is refused.
+pub(crate) fn admit(access: Option<&Access>, need: Need, request: &Request) -> Result<Caller, Denial> {
+    let Some(access) = access else { return Ok(Caller::anybody()) };
+    let caller = access.authenticate(request, matches!(need, Need::Socket(_)))?;
+    let Identity { role, tenants, .. } = &*caller.identity;
+    match need {
+        Need::Right(right) | Need::Socket(right) | Need::Global(right) if !role.has(right) => {
+            return Err(Denial::forbidden(format!("the role '{}' may not {}", role.name(), right.action())));
+        }
+        Need::Global(_) if *tenants != Tenants::All => {
+            return Err(Denial::forbidden("this concerns all tenants, and the token is not for '*'".to_owned()));
+        }
+        _ => {}
+    }
+    // Browsers add the cookie by themselves, so it proves no intent.
+    if caller.via == Via::Cookie && (matches!(need, Need::Socket(_)) || !request.method().is_safe()) {
+        access.check_origin(request)?;
+    }
+    Ok(Caller::authenticated(caller))
+}
+
+impl Access {
+    /// Reads the files of credentials. `None` if access control is off.
+    ///
+    /// # Errors
+    /// A file cannot be used.
+    pub(crate) fn open(
+        config: &Config,
+        clock: &Arc<dyn Clock>,
+        registry: &mut Registry,
+    ) -> Result<Option<Arc<Self>>, ConfigError> {
+        if !config.auth.is_on() {
+            return Ok(None);
+        }
+        let roles =
+            config.roles().map_err(|error| ConfigError { at: "auth.roles".to_owned(), what: error.to_string() })?;
+        let (files, credentials) = Files::open(&config.auth, &roles)?;
+        let metrics = AccessMetrics::register(registry);
+        Ok(Some(Arc::new(Self {
+            audit: Audit::open(config, Arc::clone(clock), metrics.audit_failures.clone())?,
+            config: config.auth.clone(),
+            allowed_origins: config.server.allowed_origins.clone(),
+            has_tls: config.server.http_tls.is_on(),
+            roles,
+            clock: Arc::clone(clock),
+            files: Mutex::new(files),
+            credentials: watch::Sender::new(credentials),
+            limiter: Mutex::new(FailureLimiter::new(config.auth.failures_per_minute)),
+            signing: OnceLock::new(),
+            metrics,
+        })))
+    }
+
+    /// Enables cookies and tickets. Without a secret they are valid only in this process.
+    pub(crate) fn start_signing(&self, secret: Option<&[u8]>, passes: Passes) {
+        self.signing.get_or_init(|| (Signer::new(secret), passes));
+    }
+
+    fn signer(&self) -> Result<&Signer, Denial> {
+        self.signing.get().map(|(signer, _)| signer).ok_or_else(|| Refusal::Invalid.into())
+    }
+
+    fn authenticate(&self, request: &Request, is_socket: bool) -> Result<Authenticated, Denial> {
+        let (address, now) = (presented::address(request, &self.config.trusted_proxies), self.clock.now());
+        match presented::find(request, is_socket)? {
+            Presented::Token { text, user } => {
+                let identity = self.verify(&text, address, now)?;
+                Ok(Authenticated { identity, via: Via::Request, address, user, sign_in: None })
+            }
+            Presented::Signed(text, via) => {
+                let verified = self.signer()?.verify(&text, via, (&self.credentials.borrow(), &self.roles), now);
+                match verified {
+                    Ok((identity, sign_in)) => Ok(Authenticated { identity, via, address, user: None, sign_in }),
+                    Err(signed::Fault::Forged) => Err(self.refuse_forged(&text, address, now).of(via)),
+                    // Nobody guesses with a valid signature, and a page may repeat it many times.
+                    Err(signed::Fault::Ended(denial)) => Err(self.counted(denial).of(via)),
+                }
+            }
+        }
+    }
+
+    /// Verifies a token or JWT, unless its address is blocked.
+    fn verify(&self, text: &str, address: IpAddr, now: Timestamp) -> Result<Arc<Identity>, Denial> {
+        let hash = Digest::of(text.as_bytes());
+        self.check_blocked(&hash, address, now)?;
+        let verified = if text.starts_with(token::PREFIX) {
+            self.credentials.borrow().tokens.verify(text, &hash, now).cloned()
+        } else {
+            let issuers = Arc::clone(&self.credentials.borrow().issuers);
+            issuers.verify(&self.roles, (text, &hash), now)
+        };
+        match &verified {
+            Ok(_) => self.limiter.lock().succeed(address, &hash, now),
+            Err(Refusal::NotEntitled(_)) => {}
+            Err(_) => self.fail(address, now),
+        }
+        verified.map_err(|refusal| self.counted(refusal.into()))
+    }
+
+    fn refuse_forged(&self, text: &str, address: IpAddr, now: Timestamp) -> Denial {
+        self.check_blocked(&Digest::of(text.as_bytes()), address, now).err().unwrap_or_else(|| {
+            self.fail(address, now);
+            self.counted(Refusal::Invalid.into())
+        })
+    }
+
+    fn check_blocked(&self, hash: &Digest, address: IpAddr, now: Timestamp) -> Result<(), Denial> {
+        let wait = self.limiter.lock().wait(address, hash, now);
+        wait.map_or(Ok(()), |wait| Err(self.counted(Denial::blocked(wait))))
+    }
+
+    fn fail(&self, address: IpAddr, now: Timestamp) {
+        let Some(block) = self.limiter.lock().fail(address, now) else { return };
+        let seconds = block.as_secs();
+        tracing::warn!(%address, seconds, "too many wrong credentials: new ones from this address are refused");
+        self.audit.note("auth.blocked", None, &[("address", address.to_string().into()), ("seconds", seconds.into())]);
+    }
+
+    fn counted(&self, denial: Denial) -> Denial {
+        self.metrics.failure(denial.code);
+        denial
+    }
+
+    fn check_origin(&self, request: &Request) -> Result<(), Denial> {
+        let Some(origin) = origin::find_foreign(&self.allowed_origins, request.headers()) else { return Ok(()) };
+        let pass = presented::parameters(request);
+        if self.signing.get().is_some_and(|(_, passes)| passes.is_valid(pass.get("pass"), self.clock.now())) {
+            return Ok(());
+        }
+        let origin = String::from_utf8_lossy(origin.as_bytes());
+        Err(Denial::forbidden(format!("requests from {origin} are not allowed")))
+    }
+
+    /// Waits until a caller's credential has ended. Returns the reason.
+    pub(crate) async fn ended(&self, caller: &Authenticated) -> &'static str {
+        let mut changes = self.credentials.subscribe();
+        loop {
+            let now = self.clock.now();
+            if let Some(reason) = self.end_of(caller, &changes.borrow_and_update(), now) {
+                return reason;
+            }
+            let left = caller.expires().map_or(MAX_SLEEP, |end| end.since(now).min(MAX_SLEEP));
+            let _changed_or_due = tokio::time::timeout(left, changes.changed()).await;
+        }
+    }
+
+    fn end_of(&self, caller: &Authenticated, credentials: &Credentials, now: Timestamp) -> Option<&'static str> {
+        const REVOKED: &str = "the token is revoked";
+        const EXPIRED: &str = "the token has expired";
+        let identity = &caller.identity;
+        let expires = identity.expires;
+        match identity.method {
+            Method::Jwt if !credentials.issuers.has_key(&identity.anchor) => return Some(REVOKED),
+            Method::Jwt => {}
+            Method::Token => match credentials.tokens.check(&identity.credential, &identity.anchor, now) {
+                Ok(current)
+                    if (current.role.name(), &current.tenants, current.expires)
+                        == (identity.role.name(), &identity.tenants, expires) => {}
+                Ok(_) => return Some("the token has changed"),
+                Err(Refusal::Expired(_)) => return Some(EXPIRED),
+                Err(_) => return Some(REVOKED),
+            },
+        }
+        let is_signed_out = |sign_in: signed::SignIn| {
+            sign_in.until <= now || self.signer().is_ok_and(|signer| signer.is_signed_out(sign_in))
+        };
+        if expires.is_some_and(|end| end <= now) {
+            Some(EXPIRED)
+        } else {
+            caller.sign_in.is_some_and(is_signed_out).then_some("signed out")
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! What a request says about its sender: the credential and the address.
+
+use std::borrow::Cow;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use axum::extract::Request;
+use axum::http::header::{AUTHORIZATION, COOKIE};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use ipnet::IpNet;
+use tailwater_model::TenantId;
+
+use super::Denial;
+use super::caller::Via;
+use super::session::COOKIE_NAME;
+use crate::form::Form;
+use crate::read::query_string;
+
+/// Longest header `Authorization`, and longest body of a sign-in.
+pub(super) const MAX_CREDENTIAL_BYTES: usize = 16 << 10;
+
+/// A credential that is not verified yet.
+pub(super) enum Presented<'r> {
+    /// A token or JWT, with the user of basic authentication.
+    Token { text: Cow<'r, str>, user: Option<TenantId> },
+    /// A ticket or cookie.
+    Signed(Cow<'r, str>, Via),
+}
+
+/// Finds the first credential of a request. No other is tried if it is wrong.
+pub(super) fn find(request: &Request, is_socket: bool) -> Result<Presented<'_>, Denial> {
+    let mut headers = request.headers().get_all(AUTHORIZATION).iter();
+    if let Some(header) = headers.next() {
+        if headers.next().is_some() || header.len() > MAX_CREDENTIAL_BYTES {
+            return Err(Denial::bad_request("a request may have one header Authorization of at most 16 KiB"));
+        }
+        return Ok(of_header(header.to_str().unwrap_or_default()));
+    }
+    let form = parameters(request);
+    match (form.get("ticket"), form.get("token")) {
+        ("", "") => {}
+        ("", text) if is_socket => return Ok(Presented::Token { text: text.to_owned().into(), user: None }),
+        ("", _) => return Err(Denial::bad_request("a token does not belong into an address")),
+        (ticket, _) if is_socket => return Ok(Presented::Signed(ticket.to_owned().into(), Via::Ticket)),
+        _ => return Err(Denial::unauthorized("token_invalid", "a ticket opens only a WebSocket")),
+    }
+    // Cookies of other programs on this host need not be text.
+    let cookies = request.headers().get_all(COOKIE).iter().flat_map(|header| header.as_bytes().split(|b| *b == b';'));
+    let mut values =
+        cookies.filter_map(|pair| pair.trim_ascii().strip_prefix(COOKIE_NAME.as_bytes())?.strip_prefix(b"="));
+    let cookie = values.find(|value| !value.is_empty()).map(String::from_utf8_lossy);
+    cookie
+        .map(|text| Presented::Signed(text, Via::Cookie))
+        .ok_or_else(|| Denial::unauthorized("token_missing", "a token is needed"))
+}
+
+/// A header of another form is an empty token, which is not valid.
+fn of_header(header: &str) -> Presented<'_> {
+    let (scheme, value) = header.split_once(' ').map_or((header, ""), |(scheme, value)| (scheme, value.trim_ascii()));
+    if scheme.eq_ignore_ascii_case("bearer") {
+        return Presented::Token { text: value.into(), user: None };
+    }
+    let decoded =
+        scheme.eq_ignore_ascii_case("basic").then(|| STANDARD.decode(value).ok()).flatten().unwrap_or_default();
+    let decoded = String::from_utf8_lossy(&decoded);
+    let (user, password) = decoded.split_once(':').unwrap_or_default();
+    Presented::Token { text: password.trim_ascii().to_owned().into(), user: TenantId::parse(user).ok() }
+}
+
+/// Empty if the query string is invalid, which the handler reports.
+pub(super) fn parameters(request: &Request) -> Form {
+    Form::parse(b"", &query_string(request.uri(), request.headers())).unwrap_or_default()
+}
+
+fn peer(request: &Request) -> IpAddr {
+    request.extensions().get::<SocketAddr>().map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip().to_canonical())
+}
+
+fn is_trusted(address: IpAddr, proxies: &[IpNet]) -> bool {
+    proxies.iter().any(|network| network.contains(&address))
+}
+
+/// The address of the sender. `X-Forwarded-For` is read from the right, as far as trusted proxies
+/// have written it.
+pub(super) fn address(request: &Request, proxies: &[IpNet]) -> IpAddr {
+    let mut address = peer(request);
+    if !is_trusted(address, proxies) {
+        return address;
+    }
+    let headers = request.headers().get_all("x-forwarded-for").iter().rev();
+    for hop in headers.flat_map(|header| header.as_bytes().rsplit(|byte| *byte == b',')) {
+        let hop = std::str::from_utf8(hop).unwrap_or_default().trim();
+        match hop.parse().or_else(|_| hop.parse().map(|with_port: SocketAddr| with_port.ip())) {
+            Ok(earlier) if is_trusted(address, proxies) => address = IpAddr::to_canonical(&earlier),
+            _ => break,
+        }
+    }
+    address
+}
+
+/// Returns true if a trusted proxy has received the request over TLS.
+pub(super) fn is_forwarded_https(request: &Request, proxies: &[IpNet]) -> bool {
+    let protocol = request.headers().get("x-forwarded-proto");
+    is_trusted(peer(request), proxies) && protocol.is_some_and(|protocol| protocol.as_bytes().starts_with(b"https"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn forwarded_addresses_count_only_behind_trusted_proxies() {
+        for (peer, forwarded, expected) in [
+            ("192.0.2.1:1", "203.0.113.9", "192.0.2.1"),
+            ("10.0.0.1:1", "192.0.2.7, 203.0.113.9", "203.0.113.9"),
+            ("[::ffff:10.0.0.1]:1", "192.0.2.7, 203.0.113.9:80, 10.0.0.2", "203.0.113.9"),
+            ("10.0.0.1:1", "203.0.113.9, unknown, 10.0.0.2", "10.0.0.2"),
+        ] {
+            let request =
+                Request::builder().header("x-forwarded-for", forwarded).extension(peer.parse::<SocketAddr>().unwrap());
+            let request = request.body(axum::body::Body::empty()).unwrap();
+            assert_eq!(address(&request, &["10.0.0.0/8".parse().unwrap()]).to_string(), expected);
+        }
+    }
+}

@@ -1,0 +1,449 @@
+//! `auth.*` and `redaction.*`: credentials, roles and patterns.
+//!
+//! Invariant: no mistake opens anything. A value that is empty or refers to an unset variable is an
+//! error wherever leaving it out would allow more.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use ipnet::IpNet;
+use serde_json::{Map, Value, json};
+use tailwater_access::jwt::{Algorithm, IssuerConfig, RoleMapping};
+use tailwater_access::redact::{OwnPattern, Patterns};
+use tailwater_access::{Right, RoleConfig, Roles, Tenants};
+use tailwater_model::{Limits, TenantId};
+
+use super::formats::{Choice, Flag, NamedValues, Text, TextList, ValueFormat, scalar};
+use super::keys::CONFIG_KEYS;
+use super::yaml::YamlNode;
+use super::{ClientAuth, Config};
+
+const MAX_LEEWAY: Duration = Duration::from_secs(300);
+
+/// `auth.*`
+#[derive(Clone, Debug, PartialEq)]
+pub struct AuthConfig {
+    /// The file with the hashes of tokens. Empty: none.
+    pub tokens_file: PathBuf,
+    /// Own roles by name.
+    pub roles: BTreeMap<String, RoleConfig>,
+    /// The issuer, if `auth.jwt` is a section.
+    pub jwt: IssuerConfig,
+    /// The issuers, if `auth.jwt` is a list.
+    pub jwt_list: Vec<IssuerConfig>,
+    /// Networks whose `X-Forwarded-For` and `X-Forwarded-Proto` count.
+    pub trusted_proxies: Vec<IpNet>,
+    /// Wrong credentials after which an address is blocked. 0 means no limit.
+    pub failures_per_minute: u32,
+    /// Longest life of a sign-in on the web page.
+    pub cookie_lifetime: Duration,
+    /// A path, `stderr` or `off`. Empty means `audit.jsonl` in [`Config::data_dir`].
+    pub audit_file: String,
+    /// Refuse requests whose audit record cannot be written.
+    pub audit_required: bool,
+    /// Record queries and tails too.
+    pub audit_reads: bool,
+}
+
+impl Default for AuthConfig {
+    fn default() -> Self {
+        Self {
+            tokens_file: PathBuf::new(),
+            roles: BTreeMap::new(),
+            jwt: IssuerConfig::default(),
+            jwt_list: Vec::new(),
+            trusted_proxies: Vec::new(),
+            failures_per_minute: 10,
+            cookie_lifetime: Duration::from_secs(12 * 3600),
+            audit_file: String::new(),
+            audit_required: false,
+            audit_reads: false,
+        }
+    }
+}
+
+impl AuthConfig {
+    /// Returns true if requests need a credential.
+    #[must_use]
+    pub fn is_on(&self) -> bool {
+        !self.tokens_file.as_os_str().is_empty() || self.issuers().next().is_some()
+    }
+
+    /// The issuers of JWTs.
+    pub fn issuers(&self) -> impl Iterator<Item = &IssuerConfig> {
+        self.jwt_list.iter().chain([&self.jwt].into_iter().filter(|jwt| **jwt != IssuerConfig::default()))
+    }
+}
+
+impl Config {
+    /// The built-in roles and the own ones.
+    ///
+    /// # Errors
+    /// A role is invalid. That of a loaded configuration is not.
+    pub fn roles(&self) -> Result<Roles, tailwater_access::Error> {
+        Roles::new(&self.auth.roles, &self.redaction_patterns)
+    }
+}
+
+/// Calls `set` with each key of a map and its value. `set` returns `None` for an unknown key.
+fn read_map(
+    node: &YamlNode,
+    allowed: &str,
+    mut set: impl FnMut(&str, &YamlNode) -> Option<Result<(), String>>,
+) -> Result<(), String> {
+    let YamlNode::Map(pairs) = node else { return Err(format!("found {}; allowed: {allowed}", node.kind())) };
+    pairs.iter().try_for_each(|(key, value)| {
+        let key = key.value.text().unwrap_or("~");
+        let result = set(key, &value.value).ok_or_else(|| format!("unknown key {key:?}; allowed: {allowed}"))?;
+        result.map_err(|what| format!("{key}: {what}"))
+    })
+}
+
+fn read_list<T>(node: &YamlNode, read: impl Fn(&YamlNode) -> Result<T, String>) -> Result<Vec<T>, String> {
+    match node {
+        YamlNode::Null => Ok(Vec::new()),
+        YamlNode::List(items) => {
+            let numbered = items.iter().zip(1..);
+            numbered.map(|(item, number)| read(&item.value).map_err(|what| format!("entry {number}: {what}"))).collect()
+        }
+        other => Err(format!("found {}; allowed: a list", other.kind())),
+    }
+}
+
+impl NamedValues for Right {
+    const ALL: &[(&str, Self)] = &Self::ALL;
+}
+
+impl NamedValues for Algorithm {
+    const ALL: &[(&str, Self)] = &Self::ALL;
+}
+
+/// A list of names of a type.
+pub(super) struct Choices<T>(std::marker::PhantomData<T>);
+
+impl<T: NamedValues> ValueFormat for Choices<T> {
+    type Value = Vec<T>;
+
+    fn parse(node: &YamlNode) -> Result<Vec<T>, String> {
+        TextList::parse(node)?.into_iter().map(|name| Choice::parse(&YamlNode::Scalar(name))).collect()
+    }
+
+    fn to_json(value: &Vec<T>) -> Value {
+        value.iter().map(Choice::to_json).collect()
+    }
+}
+
+/// `auth.roles`
+pub(super) struct RoleConfigs;
+
+impl ValueFormat for RoleConfigs {
+    type Value = BTreeMap<String, RoleConfig>;
+
+    fn parse(node: &YamlNode) -> Result<Self::Value, String> {
+        let mut roles = BTreeMap::new();
+        read_map(node, "a map of role names", |name, role| {
+            Some(read_role(role).map(|role| drop(roles.insert(name.to_owned(), role))))
+        })?;
+        Ok(roles)
+    }
+
+    fn to_json(value: &Self::Value) -> Value {
+        let role = |role: &RoleConfig| {
+            let mut keys = json!({
+                "rights": Choices::to_json(&role.rights), "select": role.select, "lines": role.lines,
+                "redact": role.redact, "keep_labels": role.keep_labels, "fast_volumes": role.fast_volumes,
+                "set_labels": role.set_labels,
+            });
+            let defaults = [json!([]), json!({}), json!(""), json!(false)];
+            keys.as_object_mut().into_iter().for_each(|keys| keys.retain(|_, value| !defaults.contains(value)));
+            keys
+        };
+        Value::Object(value.iter().map(|(name, config)| (name.clone(), role(config))).collect())
+    }
+}
+
+fn read_role(node: &YamlNode) -> Result<RoleConfig, String> {
+    const QUOTED: &str = "a text in quotes, such as '{team=\"shop\"}'";
+    let mut role = RoleConfig::default();
+    let not_empty = |node: &YamlNode, allowed: &str| match scalar(node, allowed)?.trim() {
+        "" => Err(format!("it is empty; allowed: {allowed}")),
+        text => Ok(text.to_owned()),
+    };
+    read_map(node, "rights, select, lines, redact, keep_labels, fast_volumes, set_labels", |key, value| {
+        Some(match (key, value) {
+            ("rights", _) => Choices::parse(value).map(|rights| role.rights = rights),
+            ("select", YamlNode::List(items)) if !items.is_empty() => {
+                read_list(value, |item| not_empty(item, QUOTED)).map(|select| role.select = select)
+            }
+            ("select", YamlNode::List(_)) => Err("it is empty; leave it out for all streams".to_owned()),
+            ("select", _) => not_empty(value, QUOTED).map(|selector| role.select = vec![selector]),
+            ("lines", _) => {
+                not_empty(value, "stages in quotes, such as '!= \"audit\"'").map(|lines| role.lines = lines)
+            }
+            ("redact", YamlNode::Null) => Err("it is empty; allowed: a list of patterns, such as [all]".to_owned()),
+            ("redact", _) => TextList::parse(value).map(|names| role.redact = names),
+            ("keep_labels", _) => TextList::parse(value).map(|names| role.keep_labels = names),
+            ("fast_volumes", _) => Flag::parse(value).map(|flag| role.fast_volumes = flag),
+            ("set_labels", _) => read_map(value, "a map of labels", |name, value| {
+                Some(not_empty(value, "a text").map(|value| drop(role.set_labels.insert(name.to_owned(), value))))
+            }),
+            _ => return None,
+        })
+    })?;
+    Ok(role)
+}
+
+/// `auth.jwt.role_map`
+pub(super) struct RoleMap;
+
+impl ValueFormat for RoleMap {
+    type Value = Vec<RoleMapping>;
+
+    fn parse(node: &YamlNode) -> Result<Self::Value, String> {
+        read_list(node, |entry| {
+            let mut mapping = RoleMapping { claim: String::new(), role: String::new(), tenants: None };
+            let tenants = |names: Vec<String>| Tenants::parse(&names).map_err(|error| error.to_string());
+            read_map(entry, "claim, role, tenants", |key, value| {
+                Some(match key {
+                    "claim" => Text::parse(value).map(|claim| mapping.claim = claim),
+                    "role" => Text::parse(value).map(|role| mapping.role = role),
+                    "tenants" => {
+                        TextList::parse(value).and_then(tenants).map(|tenants| mapping.tenants = Some(tenants))
+                    }
+                    _ => return None,
+                })
+            })?;
+            if mapping.claim.is_empty() { Err("it has no claim".to_owned()) } else { Ok(mapping) }
+        })
+    }
+
+    fn to_json(value: &Self::Value) -> Value {
+        let entry = |mapping: &RoleMapping| {
+            let mut entry = json!({ "claim": mapping.claim, "role": mapping.role });
+            mapping.tenants.iter().for_each(|tenants| entry["tenants"] = tenants.names().into());
+            entry
+        };
+        value.iter().map(entry).collect()
+    }
+}
+
+/// `auth.jwt` as a list. Each entry has the keys of the section.
+pub(super) struct Issuers;
+
+impl Issuers {
+    const PREFIX: &str = "auth.jwt.";
+}
+
+impl ValueFormat for Issuers {
+    type Value = Vec<IssuerConfig>;
+
+    fn parse(node: &YamlNode) -> Result<Self::Value, String> {
+        let keys = || CONFIG_KEYS.iter().filter_map(|key| Some((key.path.strip_prefix(Self::PREFIX)?, key)));
+        let allowed = keys().map(|(name, _)| name).collect::<Vec<_>>().join(", ");
+        read_list(node, |entry| {
+            let mut config = Config::default();
+            read_map(entry, &allowed, |wanted, value| {
+                Some((keys().find(|(name, _)| *name == wanted)?.1.set)(&mut config, value))
+            })?;
+            Ok(config.auth.jwt)
+        })
+    }
+
+    fn to_json(value: &Self::Value) -> Value {
+        let entry = |issuer: &IssuerConfig| {
+            let config =
+                Config { auth: AuthConfig { jwt: issuer.clone(), ..AuthConfig::default() }, ..Config::default() };
+            let keys = CONFIG_KEYS.iter();
+            Value::Object(
+                keys.filter_map(|key| Some((key.path.strip_prefix(Self::PREFIX)?.to_owned(), (key.get)(&config))))
+                    .collect(),
+            )
+        };
+        // An empty map takes the keys of the section.
+        if value.is_empty() { Value::Object(Map::new()) } else { value.iter().map(entry).collect() }
+    }
+}
+
+/// Addresses and networks.
+pub(super) struct Networks;
+
+impl ValueFormat for Networks {
+    type Value = Vec<IpNet>;
+
+    fn parse(node: &YamlNode) -> Result<Self::Value, String> {
+        let network = |text: &String| {
+            let parsed = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
+            parsed.map_err(|_| format!("{text:?} is no address or network; allowed: 10.0.0.7, 10.0.0.0/8, fd00::/8"))
+        };
+        TextList::parse(node)?.iter().map(network).collect()
+    }
+
+    fn to_json(value: &Self::Value) -> Value {
+        value.iter().map(ToString::to_string).collect()
+    }
+}
+
+/// `redaction.patterns`
+pub(super) struct OwnPatterns;
+
+impl ValueFormat for OwnPatterns {
+    type Value = Patterns;
+
+    fn parse(node: &YamlNode) -> Result<Patterns, String> {
+        let own = read_list(node, |entry| {
+            let mut own = OwnPattern::default();
+            read_map(entry, "name, pattern, replacement", |key, value| {
+                let field = match key {
+                    "name" => &mut own.name,
+                    "pattern" => &mut own.pattern,
+                    "replacement" => &mut own.replacement,
+                    _ => return None,
+                };
+                Some(Text::parse(value).map(|text| *field = text).map_err(|what| format!("{what} in quotes")))
+            })?;
+            Ok(own)
+        })?;
+        Patterns::new(own).map_err(|error| error.to_string())
+    }
+
+    fn to_json(value: &Patterns) -> Value {
+        value.own().map(|own| json!(own)).collect()
+    }
+}
+
+/// The error for a key of [`is_guarding`] with an unset variable.
+pub(super) const INCOMPLETE: &str = "it guards lines, so no part of it may be missing";
+
+/// Returns true if a key must not lose a part to an unset variable.
+pub(super) fn is_guarding(path: &str) -> bool {
+    path.starts_with("auth.") || path.ends_with(".redact")
+}
+
+/// Checks that the patterns of `redact` exist.
+pub(super) fn check_redact<'a>(
+    config: &Config,
+    limits: impl IntoIterator<Item = (&'a TenantId, &'a Limits)>,
+) -> Option<String> {
+    let error = |limits: &Limits| config.redaction_patterns.redactor(&limits.redact).err();
+    limits.into_iter().find_map(|(tenant, limits)| Some(format!("{tenant}.redact: {}", error(limits)?)))
+}
+
+/// Checks combinations of settings. Each error contains the setting to change.
+pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)> {
+    let (auth, mut errors) = (&config.auth, Vec::new());
+    let overrides = config.runtime_config.overrides.as_ref().unwrap_or(&config.overrides);
+    match config.redaction_patterns.redactor(&config.limits.redact) {
+        Err(error) => errors.push(("limits_config.redact", error.to_string())),
+        Ok(_) => errors.extend(check_redact(config, overrides).map(|what| ("overrides", what))),
+    }
+    match config.roles() {
+        Err(error) => errors.push(("auth.roles", error.to_string())),
+        Ok(roles) => {
+            let faults = auth
+                .jwt_list
+                .iter()
+                .zip(1..)
+                .filter_map(|(issuer, number)| Some((number, check_issuer(issuer, &roles)?)));
+            errors.extend(faults.map(|(number, (path, what))| {
+                ("auth.jwt", format!("entry {number}: {}: {what}", &path[Issuers::PREFIX.len()..]))
+            }));
+            errors.extend(check_issuer(&auth.jwt, &roles).filter(|_| auth.jwt != IssuerConfig::default()));
+        }
+    }
+    if auth.audit_required && matches!(auth.audit_file.as_str(), "off" | "false") {
+        errors.push(("auth.audit_required", "auth.audit_file is off; leave one of them out".to_owned()));
+    }
+    if auth.cookie_lifetime < Duration::from_secs(1) {
+        errors.push(("auth.cookie_lifetime", "it is too short; allowed: 1s and more".to_owned()));
+    }
+    errors
+}
+
+fn check_issuer(jwt: &IssuerConfig, roles: &Roles) -> Option<(&'static str, String)> {
+    let (has_keys, has_secret) = (!jwt.keys_file.as_os_str().is_empty(), !jwt.secret_file.as_os_str().is_empty());
+    let claims = [
+        ("auth.jwt.name_claim", &jwt.name_claim),
+        ("auth.jwt.tenants_claim", &jwt.tenants_claim),
+        ("auth.jwt.role_claim", &jwt.role_claim),
+    ];
+    let (path, what) = if jwt.issuer.is_empty() {
+        ("auth.jwt.issuer", "it is missing; set it to the claim iss of the tokens")
+    } else if jwt.audience.iter().all(String::is_empty) {
+        ("auth.jwt.audience", "it is missing; set it to the claim aud of tokens for this server")
+    } else if has_keys == has_secret {
+        ("auth.jwt.keys_file", "exactly one of keys_file and secret_file is needed")
+    } else if has_secret && !jwt.algorithms.is_empty() && !jwt.algorithms.contains(&Algorithm::Hs256) {
+        ("auth.jwt.algorithms", "secret_file is for HS256; give public keys in keys_file")
+    } else if jwt.leeway > MAX_LEEWAY {
+        ("auth.jwt.leeway", "it is too long; allowed: up to 5m")
+    } else if let Some((path, _)) = claims.into_iter().find(|(_, claim)| claim.split('.').any(str::is_empty)) {
+        (path, "a part of it is empty; allowed: a name, or names with dots such as realm_access.roles")
+    } else {
+        let unknown = jwt.role_map.iter().find_map(|mapping| roles.get(&mapping.role).err())?;
+        return Some(("auth.jwt.role_map", unknown.to_string()));
+    };
+    Some((path, what.to_owned()))
+}
+
+/// Checks that members of a cluster with access control prove themselves to each other.
+pub(super) fn check_cluster(config: &Config) -> Option<(&'static str, String)> {
+    let is_guarded = !config.cluster.secret.is_empty()
+        || !config.cluster.secret_file.as_os_str().is_empty()
+        || config.server.grpc_tls.client_auth_type == ClientAuth::RequireAndVerifyClientCert;
+    let what = "with access control, members must prove themselves, or whoever reaches the gRPC port reads every \
+                tenant; set cluster.secret, or server.grpc_tls_config.client_auth_type: RequireAndVerifyClientCert";
+    (config.auth.is_on() && config.is_clustered() && !is_guarded).then(|| ("cluster.secret", what.to_owned()))
+}
+
+/// Warnings about selectors that admit streams by default.
+pub(super) fn warnings(config: &Config) -> Vec<String> {
+    let roles = config.roles().unwrap_or_default();
+    let open = roles.iter().flat_map(|role| role.open_selectors().map(move |selector| (role.name(), selector)));
+    open.map(|(name, selector)| {
+        format!("auth.roles: {name}: select: {selector} requires no label, so streams that lack its labels are visible")
+    })
+    .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::PrintMode;
+
+    const JWT: &str = "issuer: i, audience: a, keys_file: k";
+
+    #[test]
+    fn access_settings_survive_printing() {
+        let rest = "  roles: {r: {rights: [read, push], select: '{a=\"b\", c=\"d\"}', redact: [all, n], set_labels: {a: b}}}\n  \
+                    trusted_proxies: [10.0.0.1, 'fd00::/8']\nredaction: {patterns: [{name: n, pattern: 'x(?P<y>y)', replacement: '<${y}>'}]}";
+        let map = "role_map: [{claim: c, role: r, tenants: [t]}]";
+        for jwt in [format!("{{{JWT}, {map}}}"), format!("[{{{JWT}}}, {{{JWT}, {map}}}]")] {
+            let config = Config::parse(&format!("auth:\n  jwt: {jwt}\n{rest}"), "test").unwrap().config;
+            assert_eq!(config.redaction_patterns.own().next().unwrap().replacement, "<${y}>");
+            assert_eq!(config.auth.issuers().last().unwrap().role_map.len(), 1);
+            assert_eq!(Config::parse(&config.to_yaml(PrintMode::Diff), "printed").unwrap().config, config);
+        }
+    }
+
+    #[test]
+    fn mistakes_that_would_open_access_are_errors() {
+        let role = |keys: &str| format!("auth: {{tokens_file: t, roles: {{r: {{rights: [read], {keys}}}}}}}");
+        for (text, reason) in [
+            ("auth: {tokens_file: '${UNSET}'}".to_owned(), "the environment does not set UNSET"),
+            ("auth: {jwt: {keys_file: k}}".to_owned(), "auth.jwt.issuer: it is missing"),
+            (format!("auth: {{jwt: [{{{JWT}, leeway: 6m}}]}}"), "entry 1: leeway: it is too long"),
+            (role("select: []"), "r: select: it is empty"),
+            (role("select: ['{a=\"b\"}', '${UNSET}']"), "does not set UNSET"),
+            (role("selct: '{a=\"b\"}'"), "r: unknown key \"selct\""),
+            (role("lines: null"), "r: lines: found nothing"),
+            (role("redact: [mail]"), "r: redact: \"mail\" is no pattern"),
+            ("overrides: {t: {redact: [mail]}}".to_owned(), "t.redact: \"mail\" is no pattern"),
+            ("{auth: {tokens_file: t}, target: ingester}".to_owned(), "set cluster.secret, or server.grpc_tls_config"),
+        ] {
+            let error = Config::parse(&text, "test").unwrap_err().to_string();
+            assert!(error.contains(reason), "{error}");
+        }
+    }
+}
