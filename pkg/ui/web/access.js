@@ -121,7 +121,7 @@ export class Access {
       icon('person'),
       identity && h('span', 'unseen', 'Role '),
       h('span', '', identity?.role ?? 'Signed out'),
-      limits && h('span', 'hint optional', ' restricted'),
+      limits && h('span', 'hint optional', ' (restricted)'),
     );
     document.documentElement.classList.toggle('one-tenant', !this.hasTenantChoice);
     banner.hidden = !limits;
@@ -190,7 +190,7 @@ export class Access {
       'Sign in',
       'medium',
       this.#tokenForm(this.#refusal?.problem ?? ''),
-      this.#signOutFooter('The lines stay if your name and role are the same.'),
+      this.#signOutFooter('The lines stay if your name and role are the same.', 'Drop the lines'),
     );
   }
 
@@ -206,12 +206,15 @@ export class Access {
       `Role ${identity.role}`,
       'medium',
       roleFacts(identity, this.#host.writeTime),
-      identity.cookie ? this.#signOutFooter('') : h('footer', '', 'A proxy signs you in.'),
+      identity.cookie ? this.#signOutFooter('', 'Sign out') : h('footer', '', 'A proxy signs you in.'),
     );
   }
 
-  /** @param {string} hint */
-  #signOutFooter(hint) {
+  /**
+   * @param {string} hint
+   * @param {string} action
+   */
+  #signOutFooter(hint, action) {
     const note = h('span', { role: 'status' }, hint);
     const signOut = async () => {
       const { status, problem } = await askSession('DELETE');
@@ -219,7 +222,7 @@ export class Access {
       this.#tabs.postMessage('out');
       this.#leave(false);
     };
-    return h('footer', '', note, button('button edged', signOut, 'Sign out'));
+    return h('footer', '', note, button('button edged', signOut, action));
   }
 
   /**

@@ -136,9 +136,16 @@ test('behind a proxy the cookie opens tails and long queries, and signing out em
   assert.deepEqual(await tab.page.context().cookies(), []);
 });
 
-test('signing in as somebody else drops the lines and filters of the former person', async (t) => {
-  const tab = await open(t, `${server.url}/ui/?q=salary&tenant=shop`, tokens.two);
+test('a token chooses among its tenants, and the next person gets none of its lines', async (t) => {
+  const tab = await open(t, `${server.url}/ui/?q=-paid&tenant=red`, tokens.two);
+  await tab.sees('.gate', /not for the tenant red\.(shopblue|blueshop)$/);
+  await tab.click('blue');
   await tab.shows(1);
+  await tab.click('blue');
+  await tab.click('shop');
+  await tab.sees('.log', /salary/);
+  await tab.sees('.state', /^Live (?!through)/);
+
   await tab.page.context().clearCookies();
   await tab.page.evaluate(() => document.dispatchEvent(new Event('visibilitychange')));
   await tab.click('Signed out');
@@ -146,17 +153,6 @@ test('signing in as somebody else drops the lines and filters of the former pers
   await tab.page.waitForURL(`${server.url}/ui/`);
   await tab.sees('.services', /checkout/);
   assert.doesNotMatch(await tab.text('body'), /salary|payroll/);
-});
-
-test('a token with several tenants chooses among them', async (t) => {
-  const tab = await open(t, `${server.url}/ui/?q=&tenant=red`, tokens.two);
-  await tab.sees('.gate', /not for the tenant red\.(shopblue|blueshop)$/);
-  await tab.click('blue');
-  await tab.shows(1);
-  await tab.click('blue');
-  await tab.click('shop');
-  await tab.shows(4);
-  await tab.sees('.state', /^Live (?!through)/);
 });
 
 test('a token that may not read is replaced by one for all tenants', async (t) => {

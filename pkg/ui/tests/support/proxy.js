@@ -104,7 +104,7 @@ export class ReverseProxy {
         .map((pair) => `${pair.join(': ')}\r\n`)
         .join('')}\r\n`,
     );
-    upstream.on('error', () => socket.destroy()).on('end', () => socket.end());
+    upstream.on('error', () => socket.destroy()).on('end', () => socket.end(() => socket.destroy()));
     upstream.on('data', (data) => {
       if (!socket.destroyed && data.includes('"streams"')) this.sockets.add(socket);
       socket.write(data);

@@ -117,7 +117,7 @@ export function roleFacts(identity, writeTime) {
       kinds || 'nothing',
       kinds && h('p', 'hint', 'Searches and filters see the replacement, not the hidden text.'),
     ),
-    kinds && kept.length > 0 && fact('Not redacted', `the labels ${kept.join(', ')}`),
+    kinds && kept.length > 0 && fact('Not redacted', `the values of ${kept.join(', ')}`),
     end && fact('Valid until', writeTime(Date.parse(end))),
   );
 }

@@ -1,5 +1,6 @@
 // The displayed text of a line as runs: pieces of text with one style each.
 
+import { CONTROL, escapeControls } from './controls.js';
 import { findIds, jsonFields, LEVEL_NAMES, logfmtFields, MESSAGE_NAMES } from './fields.js';
 import { levelWord } from './levels.js';
 import { SECOND, toMs } from './time.js';
@@ -15,23 +16,12 @@ const MAX_STYLED_RUNS = 16;
 const MAX_LINKS = 4;
 const MAX_REDACTED = 8;
 
-const CONTROL = /[\0-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]/g;
 const SPECIAL = new RegExp(String.raw`\x1b\[([\d;:]*)m|${CONTROL.source}`, 'g');
 const URL_PATTERN = /\bhttps?:\/\/[^\s"'<>\\]*[^\s"'<>\\.,;:!?)\]}]/g;
 const REDACTED = /\[REDACTED:[\w-]+\]/g;
 const TIME_NAMES = /^(time|ts|t|@?timestamp)$/;
 const LEADING_LEVEL = /^(?:\x1b\[[\d;]*m ?([A-Z]+) ?\x1b\[(?:0|39)?m|\[(\w+)\]|([A-Z]+):? ) */;
 const COLOURS = ['dim', 'red', 'green', 'yellow', 'blue', 'magenta', 'cyan', ''];
-
-/**
- * Writes control characters and bidirectional marks as codes, as `tailwater tail` does.
- * @param {string} text
- */
-export const escapeControls = (text) =>
-  text.replace(CONTROL, (control) => {
-    const code = control.charCodeAt(0);
-    return code < 0x80 ? `\\x${code.toString(16).padStart(2, '0')}` : `\\u{${code.toString(16)}}`;
-  });
 
 /**
  * The nearest of the eight basic colours.

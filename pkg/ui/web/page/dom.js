@@ -1,7 +1,7 @@
 // Making and updating elements. Text enters the document only as text nodes, with its control
 // characters written as codes.
 
-import { escapeControls } from '../common/runs.js';
+import { escapeControls } from '../common/controls.js';
 
 /** @typedef {Node | string | false | null | undefined} Child */
 /** @typedef {Record<string, string | number | boolean | undefined>} Attributes */

@@ -1,9 +1,9 @@
 // Lines as text, JSON lines or CSV, for the clipboard and for files.
 
 import { failureOf } from '../common/api.js';
+import { escapeControls } from '../common/controls.js';
 import { fieldsOf, stripColours } from '../common/fields.js';
 import { levelWord } from '../common/levels.js';
-import { escapeControls } from '../common/runs.js';
 import { earlier, later, nextTs, now, toMs, toTs } from '../common/time.js';
 import { entryAt, entryStartTest } from './entries.js';
 import { Gap } from './store.js';
