@@ -1,0 +1,1 @@
+from tailwater import *  # noqa: D104, F403
