@@ -14,18 +14,20 @@ const MAX_FILE_LINES: usize = 600;
 
 /// Crates of the workspace that each crate may depend on.
 ///
-/// * {model, golang} ← logql ← wire ← {cluster, store ← ingester, querier} ← server ← the binary.
+/// * {model, golang} ← logql ← access ← wire ← {cluster, store ← ingester, querier} ← server ← the binary.
 /// * wire depends on logql because the trait between queriers and ingesters uses compiled queries
 ///   (docs/adr/0002-log-reader-trait.md).
 /// * model ← source ← agent ← the binary. Neither knows the server.
+/// * logql ← sessions ← {server, agent}: what both say to each other.
 /// * ui holds only the files of the web page, which server serves.
 /// * The integration tests depend on no crate, so they use the product like a client.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 15] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 16] = [
     ("tailwater-model", &[]),
     ("tailwater-golang", &[]),
     ("tailwater-ui", &[]),
     ("tailwater-logql", &["tailwater-golang", "tailwater-model"]),
     ("tailwater-access", &["tailwater-golang", "tailwater-logql", "tailwater-model"]),
+    ("tailwater-sessions", &["tailwater-golang", "tailwater-logql", "tailwater-model"]),
     ("tailwater-wire", &["tailwater-access", "tailwater-golang", "tailwater-logql", "tailwater-model"]),
     ("tailwater-cluster", &["tailwater-access", "tailwater-logql", "tailwater-model", "tailwater-wire"]),
     ("tailwater-store", &["tailwater-access", "tailwater-logql", "tailwater-model", "tailwater-wire"]),
@@ -54,13 +56,24 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 15] = [
             "tailwater-logql",
             "tailwater-model",
             "tailwater-querier",
+            "tailwater-sessions",
             "tailwater-store",
             "tailwater-ui",
             "tailwater-wire",
         ],
     ),
     ("tailwater-source", &["tailwater-model"]),
-    ("tailwater-agent", &["tailwater-logql", "tailwater-model", "tailwater-source", "tailwater-wire"]),
+    (
+        "tailwater-agent",
+        &[
+            "tailwater-access",
+            "tailwater-logql",
+            "tailwater-model",
+            "tailwater-sessions",
+            "tailwater-source",
+            "tailwater-wire",
+        ],
+    ),
     (
         "tailwater",
         &[
@@ -68,6 +81,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 15] = [
             "tailwater-agent",
             "tailwater-model",
             "tailwater-server",
+            "tailwater-sessions",
             "tailwater-source",
             "tailwater-store",
             "tailwater-wire",
@@ -77,7 +91,8 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 15] = [
 ];
 
 /// All crates of the product except `tailwater-cluster`.
-const ALL_BUT_CLUSTER: [&str; 13] = [
+const ALL_BUT_CLUSTER: [&str; 14] = [
+    "tailwater-sessions",
     "tailwater-access",
     "tailwater-agent",
     "tailwater-source",
@@ -97,7 +112,17 @@ const ALL_BUT_CLUSTER: [&str; 13] = [
 const FORBIDDEN_DEPENDENCIES: [(&str, &[&str]); 10] = [
     ("chitchat", &ALL_BUT_CLUSTER),
     ("tonic", &ALL_BUT_CLUSTER),
-    ("tokio", &["tailwater-access", "tailwater-model", "tailwater-golang", "tailwater-logql", "tailwater-wire"]),
+    (
+        "tokio",
+        &[
+            "tailwater-access",
+            "tailwater-sessions",
+            "tailwater-model",
+            "tailwater-golang",
+            "tailwater-logql",
+            "tailwater-wire",
+        ],
+    ),
     (
         "hyper",
         &[

@@ -13,6 +13,7 @@ mod push;
 mod query;
 mod request;
 mod serve;
+mod sessions;
 mod signals;
 mod storage;
 mod stream;
@@ -44,6 +45,7 @@ Examples:
   tailwater tail '{app=\"web\"} |= \"error\"'            lines with a word, as they arrive
   tailwater query --since 24h '{app=\"web\"}'          lines of the past
   some-program | tailwater push --label app=web      send lines to a server
+  tailwater sessions start edge-01 --level error     the errors of an agent, for 5 minutes
   tailwater cluster                                  the members of a cluster
   tailwater token create --help                      tokens and roles
 
@@ -70,6 +72,7 @@ enum Command {
     Bench(bench::BenchArgs),
     Storage(storage::StorageArgs),
     Cluster(cluster::ClusterArgs),
+    Sessions(sessions::SessionsArgs),
     Token(token::TokenArgs),
 }
 
@@ -91,13 +94,14 @@ fn main() -> ExitCode {
             Command::Agent(args) => Box::pin(agent::run(*args, given)).await,
             Command::Request(args) => request::run(args, &mut project).await,
             Command::Serve(args) => serve::run(args).await,
-            Command::Demo(args) => demo::run(args).await,
+            Command::Demo(args) => Box::pin(demo::run(args)).await,
             Command::Tail(args) => tail::run(args, &mut project).await,
             Command::Query(args) => query::run(args, &mut project).await,
             Command::Push(args) => push::run(args).await,
             Command::Bench(args) => bench::run(args).await,
             Command::Storage(args) => storage::run(args).await,
             Command::Cluster(args) => cluster::run(args).await,
+            Command::Sessions(args) => Box::pin(sessions::run(args)).await,
             Command::Token(args) => token::run(args),
         };
         if let Some(server) = project {

@@ -1,5 +1,5 @@
-//! Access control as clients see it: credentials, roles, scopes, redaction and the audit file. One
-//! module per topic.
+//! Access control as clients see it: credentials, roles, scopes, redaction, the audit file,
+//! sessions and agents. One module per topic.
 //!
 //! The tests of `twin` print their seed. `TAILWATER_TEST_SEED` repeats one, and
 //! `TAILWATER_TEST_LONG=1` makes them send more requests.
@@ -16,6 +16,7 @@ mod members;
 mod redaction;
 mod routes;
 mod scope;
+mod sessions;
 mod support;
 mod tokens_file;
 mod twin;

@@ -6,13 +6,13 @@ use serde_json::json;
 use tailwater_integration::s3::files;
 use tailwater_integration::{Batch, Client, Server, now_ns};
 
-use crate::support::{ALL, SECOND, Setup, admin, entry, flush, holder, outcome, texts, vector};
+use crate::support::{ALL, SECOND, Setup, admin, entry, holder, move_to_blocks, outcome, restart, texts, vector};
 
 const CARD: &str = "4539148803436467";
 const MASKED_LINE: &str = "card [REDACTED:cc] of [REDACTED:email]";
 
 fn setup() -> Setup {
-    Setup::new().role("masked", json!({"rights": ["read"], "redact": ["all"]}))
+    Setup::new().role("masked", json!({"rights": ["read"], "redact": ["all"]})).with_small_log()
 }
 
 /// Pushes a card and an address in a plain line, JSON, logfmt, a label and structured metadata.
@@ -37,7 +37,7 @@ async fn queries_see_only_the_replacement() {
     let client = holder(&server, "masked");
     for is_in_blocks in [false, true] {
         if is_in_blocks {
-            flush(&server).await;
+            move_to_blocks(&server).await;
         }
         check_lines(&client).await;
         check_fields(&client).await;
@@ -102,18 +102,16 @@ async fn warnings_name_no_blocks() {
     let setup = setup();
     let server = setup.start().await;
     push_secrets(&server, "shop").await;
-    flush(&server).await;
-    let config = server.home().clone();
-    server.kill().await;
-    for block in files(config.data(), ".blk") {
+    move_to_blocks(&server).await;
+    for block in files(server.home().data(), ".blk") {
         std::fs::write(block, "damaged").unwrap();
     }
-    let server = config.start().await;
+    let server = restart(server).await;
     let warnings = async |name| {
         let answer = holder(&server, name).get_with("/loki/api/v1/query_range", &[("query", ALL)]).await.json();
         answer["warnings"].clone()
     };
     let detailed = warnings("read").await;
     assert!(detailed.to_string().contains(".blk"), "{detailed}");
-    assert_eq!(warnings("masked").await, json!(["a part of the history cannot be read"]));
+    assert_eq!(warnings("masked").await, json!(["the answer is partial: a part of the history cannot be read"]));
 }

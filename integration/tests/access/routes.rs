@@ -20,9 +20,11 @@ const ROLES: [(&str, &[&str]); 5] = [
 
 /// Beginnings of paths and their rights, so that a change of both router and table is noticed. The
 /// first match counts.
-const RIGHTS: [(&str, &[&str]); 7] = [
+const RIGHTS: [(&str, &[&str]); 9] = [
+    ("agent", &["/api/v1/agents/connect"]),
     ("push", &["/loki/api/v1/push", "/api/prom/push", "/otlp/"]),
-    ("admin", &["/loki/api/v1/delete"]),
+    ("admin", &["/loki/api/v1/delete", "/api/v1/agents/"]),
+    ("stream", &["/api/v1/stream/", "/api/v1/agents"]),
     ("any", &["/loki/api/v1/format_query", "/loki/api/v1/status/", "/prometheus/", "/api/v1/ticket", "/session"]),
     ("read", &["/loki/", "/api/prom/", "/config/tenant/", "/api/v1/tails", "/ws/logs"]),
     ("metrics *", &["/metrics"]),
@@ -60,7 +62,10 @@ impl Route {
     /// Sends a request that changes nothing, and returns status and text.
     async fn call(&self, client: &Client) -> (u16, String) {
         let target = target(&self.path, &[("query", ALL)]);
-        if self.method == "GET" && self.path.ends_with("/tail") {
+        if self.method == "GET"
+            && ["/tail", "/ws/", "/connect"].iter().any(|part| self.path.contains(part))
+            && !self.path.ends_with("/tails")
+        {
             return Tail::open(client, &target).await.map_or_else(|reply| outcome(&reply), |_| (101, String::new()));
         }
         let is_sign_in = (&*self.method, &*self.path) == ("POST", "/session");

@@ -3,6 +3,7 @@
 
 use serde_json::{Value, json};
 use tailwater_integration::client::target;
+use tailwater_integration::lines::TestRng;
 use tailwater_integration::tail::lines;
 use tailwater_integration::{Batch, Client, Server, Tail, now_ns};
 
@@ -125,42 +126,46 @@ async fn tails_of_different_roles_share_nothing() {
     assert!(matches!(&caught_up[..], [one] if one.line == "sold"), "{caught_up:?}");
 }
 
-/// Labels of the next report of dropped entries.
-async fn next_loss(tail: &mut Tail) -> Value {
+/// Labels of the reports of dropped entries before the line `last`.
+async fn losses(mut tail: Tail) -> Vec<Value> {
+    let mut losses = Vec::new();
     loop {
-        let frame = next_frame(tail).await;
-        if frame["dropped_entries"][0]["labels"]["reason"] == "log_trimmed" {
-            return frame["dropped_entries"][0]["labels"].clone();
+        let frame = next_frame(&mut tail).await;
+        losses.extend(frame["dropped_entries"].as_array().into_iter().flatten().map(|loss| loss["labels"].clone()));
+        if lines(&frame).iter().any(|entry| entry.line == "last") {
+            return losses;
         }
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trimmed_log_is_reported_without_a_count() {
+#[tokio::test]
+async fn trimmed_log_tells_no_number_of_hidden_lines() {
+    const PUSHES: usize = 30;
     let setup = setup().set("ingester", "wal: {enabled: false}").set("ingester", "log_memory_mb: 1");
-    let setup = setup.set("querier", "feed_ring_mb: 1");
+    let setup = setup.set("querier", "feed_ring_mb: 1").set("limits_config", "discover_log_levels: false");
     let server = setup.start().await;
-    let (operator, mut tails) = (admin(&server, "shop"), Vec::new());
-    for name in ["read", "support"] {
-        let target = target("/loki/api/v1/tail", &[("query", ALL), ("resume", "true")]);
-        tails.push((name, Tail::open_with_small_buffer(&holder(&server, name), &target).await.ok().unwrap()));
-    }
+    let (operator, support) = (admin(&server, "shop"), holder(&server, "support"));
+    let resumable = target("/loki/api/v1/tail", &[("query", ALL), ("resume", "true")]);
     push_both_teams(&server, "shop").await;
-    let mut first_frames = Vec::new();
-    for (_, tail) in &mut tails {
-        first_frames.push(tail.frame().await);
+    let wide = Tail::open(&operator, &resumable).await.ok().unwrap().frame().await;
+    let mut slow = Tail::open_with_small_buffer(&support, &resumable).await.ok().unwrap();
+    let narrow = slow.frame().await;
+    // More than the log holds, and usually more than sockets and queues hold.
+    let mut rng = TestRng::new(1);
+    let long: String = (0..12_500).map(|_| format!("{:016x}", rng.next())).collect();
+    for _ in 0..PUSHES {
+        let hidden = (0..=PUSHES).fold(Batch::new(), |batch, _| batch.line(HR, now_ns(), "hidden"));
+        operator.push_ok(&hidden.line(SHOP, now_ns(), &long)).await;
     }
-    // More than sockets, queues and the log hold.
-    let long = "x".repeat(200_000);
-    for _ in 0..60 {
-        operator.push_ok(&Batch::one(SHOP, &long).line(HR, now_ns(), "hidden")).await;
+    operator.push_ok(&Batch::one(SHOP, "last")).await;
+    // A slow tail may be told how many of its own lines it has lost.
+    for loss in losses(slow).await {
+        assert!(loss["dropped_lines"].as_str().is_none_or(|count| count.parse::<usize>().unwrap() <= PUSHES), "{loss}");
     }
-    for ((name, mut slow), first) in tails.into_iter().zip(first_frames) {
-        let params = [("query", ALL), ("resume", first["resume"].as_str().unwrap())];
-        let mut resumed = holder(&server, name).tail(&params).await;
-        for loss in [next_loss(&mut slow).await, next_loss(&mut resumed).await] {
-            assert_eq!(loss.get("dropped_lines").is_some(), name == "read", "{name}: {loss}");
-        }
+    for (client, frame, is_counted) in [(&operator, wide, true), (&support, narrow, false)] {
+        let mut resumed = client.tail(&[("query", ALL), ("resume", frame["resume"].as_str().unwrap())]).await;
+        let loss = &next_frame(&mut resumed).await["dropped_entries"][0]["labels"];
+        assert!(loss["reason"] == "log_trimmed" && loss["dropped_lines"].is_string() == is_counted, "{loss}");
     }
 }
 

@@ -13,10 +13,12 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use ring::digest::{SHA256, SHA512, digest};
 use serde_json::{Value, json};
 use tailwater_integration::cluster::Settings;
+use tailwater_integration::lines::TestRng;
+use tailwater_integration::read::metric;
 use tailwater_integration::s3::S3Server;
 use tailwater_integration::server::{command, signal};
 use tailwater_integration::tail::TailEvent;
-use tailwater_integration::{Client, Cluster, Pairs, Reply, Server, ServerConfig, Tail, within};
+use tailwater_integration::{Batch, Client, Cluster, Pairs, Reply, Server, ServerConfig, Tail, eventually, within};
 
 /// A route that needs the right `read` and no parameter.
 pub(crate) const LABELS: &str = "/loki/api/v1/labels";
@@ -109,6 +111,11 @@ impl Setup {
         self.set("auth", &roles).tokens(&entry(name, name, &["shop"]))
     }
 
+    /// Limits the log to what [`evict`] and [`move_to_blocks`] displace.
+    pub(crate) fn with_small_log(self) -> Self {
+        self.set("ingester", "log_memory_mb: 1").set("ingester", "wal: {sync: os, segment_mb: 1, keep_mb: 0}")
+    }
+
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
@@ -198,6 +205,31 @@ pub(crate) async fn vector(client: &Client, query: &str) -> Value {
 
 pub(crate) async fn flush(server: &Server) {
     assert_eq!(outcome(&holder(server, "admin").send("POST", "/flush", &[], "").await), (204, String::new()));
+}
+
+/// Displaces all entries from the memory of a small log, so that reads use its segments.
+pub(crate) async fn evict(server: &Server) {
+    let mut rng = TestRng::new(1);
+    let incompressible: String = (0..12_500).map(|_| format!("{:016x}", rng.next())).collect();
+    for _ in 0..7 {
+        admin(server, "filler").push_ok(&Batch::one(r#"{app="filler"}"#, &incompressible)).await;
+    }
+}
+
+/// Removes all entries from a small log, so that reads use blocks.
+pub(crate) async fn move_to_blocks(server: &Server) {
+    let trimmed = async || metric(&holder(server, "admin"), "tailwater_wal_trimmed_segments_total").await;
+    let before = trimmed().await;
+    evict(server).await;
+    flush(server).await;
+    eventually("a trimmed log", async || trimmed().await > before).await;
+}
+
+/// Kills a server and starts it again.
+pub(crate) async fn restart(server: Server) -> Server {
+    let config = server.home().clone();
+    server.kill().await;
+    config.start().await
 }
 
 /// Makes a server read its files again. It may not have done so when this returns.

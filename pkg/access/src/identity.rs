@@ -148,6 +148,8 @@ pub struct Identity {
     pub tenants: Tenants,
     /// The first time at which the credential is invalid.
     pub expires: Option<Timestamp>,
+    /// The agent ID to which a token is bound.
+    pub agent: Option<String>,
 }
 
 /// Why a credential is not accepted. Only the holder of a real one learns more than `Invalid`.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tailwater_model::TenantIds;
 
@@ -79,6 +80,8 @@ pub struct RoleConfig {
     pub fast_volumes: bool,
     /// Labels of every pushed stream, in place of those that were sent.
     pub set_labels: BTreeMap<String, String>,
+    /// Longest timeout of its sessions, if that is less than the server's.
+    pub max_session: Option<Duration>,
 }
 
 /// A valid role.

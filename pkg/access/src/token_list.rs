@@ -41,6 +41,7 @@ struct Fields {
     created: Option<String>,
     expires: Option<String>,
     revoked: Option<String>,
+    agent: Option<String>,
 }
 
 /// A token as the file describes it.
@@ -60,6 +61,8 @@ pub struct TokenEntry {
     pub expires: Option<Timestamp>,
     /// When it was revoked. Any time revokes it at once.
     pub revoked: Option<Timestamp>,
+    /// The only agent ID that it may use, and may take over.
+    pub agent: Option<String>,
     hash: Digest,
     /// The line of the entry in its file.
     line: u64,
@@ -88,7 +91,7 @@ impl TokenEntry {
     }
 
     fn parse(fields: Fields, line: u64) -> Result<Self, Error> {
-        let Fields { id, name, hash, role, tenants, created, expires, revoked } = fields;
+        let Fields { id, name, hash, role, tenants, created, expires, revoked, agent } = fields;
         if id.len() != token::ID_LENGTH || !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
             return Err(Error::new("id: it must be the 8 characters after twt_"));
         }
@@ -105,6 +108,7 @@ impl TokenEntry {
             id,
             name,
             role,
+            agent,
             line,
         })
     }
@@ -179,6 +183,7 @@ impl TokenList {
                 text,
                 "  - id: {id}\n    name: {name}\n    hash: sha256:{hash}\n    role: {role}\n    tenants: [{tenants}]"
             );
+            text.extend(entry.agent.iter().map(|agent| format!("    agent: {}\n", yaml_text(agent))));
             for (key, time) in [("created", entry.created), ("expires", entry.expires), ("revoked", entry.revoked)] {
                 text.extend(time.map(|time| format!("    {key}: {}\n", format_time(time))));
             }
@@ -201,7 +206,7 @@ impl TokenList {
         (name, role, tenants): (&str, &str, Tenants),
         now: Timestamp,
         expires: Option<Timestamp>,
-    ) -> Result<(String, &TokenEntry), Error> {
+    ) -> Result<(String, &mut TokenEntry), Error> {
         check_name(name)?;
         if self.0.len() >= MAX_TOKENS {
             return Err(Error::new(format!("the file has {MAX_TOKENS} tokens; remove revoked and expired entries")));
@@ -213,7 +218,18 @@ impl TokenList {
             }
         };
         let (name, role, hash) = (name.to_owned(), role.to_owned(), Digest::of(text.as_bytes()));
-        let entry = TokenEntry { id, name, role, tenants, created: Some(now), expires, revoked: None, hash, line: 0 };
+        let entry = TokenEntry {
+            id,
+            name,
+            role,
+            tenants,
+            created: Some(now),
+            expires,
+            revoked: None,
+            agent: None,
+            hash,
+            line: 0,
+        };
         Ok((text, self.0.push_mut(entry)))
     }
 
@@ -270,11 +286,19 @@ impl Tokens {
     /// A role is unknown. The error names the line.
     pub fn new(list: TokenList, roles: &Roles) -> Result<Self, Error> {
         let known = |entry: TokenEntry| {
-            let TokenEntry { id, name, role, tenants, expires, revoked, hash, line, .. } = entry;
+            let TokenEntry { id, name, role, tenants, expires, revoked, agent, hash, line, .. } = entry;
             let role = roles.get(&role).or_else(|error| if revoked.is_some() { roles.get("push") } else { Err(error) });
             let role = Arc::clone(role.map_err(|error| error.at(format_args!("line {line}: role")))?);
-            let identity =
-                Identity { name, method: Method::Token, credential: id.clone(), anchor: hash, role, tenants, expires };
+            let identity = Identity {
+                name,
+                method: Method::Token,
+                credential: id.clone(),
+                anchor: hash,
+                role,
+                tenants,
+                expires,
+                agent,
+            };
             Ok((id, KnownToken { identity: Arc::new(identity), is_revoked: revoked.is_some() }))
         };
         list.0.into_iter().map(known).collect::<Result<_, _>>().map(Self)

@@ -1,15 +1,20 @@
 //! Turns chunks into the body of a push.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use tailwater_model::{Category, LabelPair, Labels};
+use tailwater_access::redact::{Redactor, Scratch};
+use tailwater_logql::level;
+use tailwater_model::{Category, LabelPair, Labels, Timestamp};
+use tailwater_sessions::{Level, source_of};
 use tailwater_source::{Entry, Event, Progress};
 use tailwater_wire::compress::BodyLimits;
 use tailwater_wire::push::{RequestBuilder, decode_snappy, encode_snappy, extract};
 
 use crate::enrich::Metadata;
-use crate::{Enricher, Stages};
+use crate::tally::Totals;
+use crate::{Enricher, Stages, Tally};
 
 /// The treatment of the lines of a source.
 pub struct Processing {
@@ -70,6 +75,10 @@ struct Streams {
     numbers: HashMap<Labels, usize>,
     /// The streams of the last lines, which spare the next one the map.
     recent: Vec<(Labels, usize)>,
+    /// The labels that each stream is sent with, and its counts.
+    sent: Vec<(Labels, Totals)>,
+    tally: Option<Arc<Tally>>,
+    redactor: Option<(Redactor, Scratch)>,
 }
 
 impl Streams {
@@ -80,11 +89,35 @@ impl Streams {
             return *number;
         }
         let labels = labels();
-        let number =
-            *self.numbers.entry(labels.clone()).or_insert_with(|| self.request.add_stream(&labels.to_string()));
+        let number = *self.numbers.entry(labels.clone()).or_insert_with(|| {
+            let redact = |redactor: &Redactor| {
+                labels.iter().map(|(name, value)| (name.into(), redactor.redact_str(value).into())).collect()
+            };
+            let sent = self
+                .redactor
+                .as_ref()
+                .map_or_else(|| labels.clone(), |(redactor, _)| Labels::from_pairs(redact(redactor)));
+            let sent = self.tally.as_ref().map_or_else(|| sent.clone(), |tally| tally.stored_labels(&sent));
+            self.request.add_stream(&self.sent.push_mut((sent, Totals::default())).0.to_string())
+        });
         self.recent.truncate(Self::MAX_RECENT - 1);
         self.recent.insert(0, (labels, number));
         number
+    }
+
+    #[inline]
+    fn push(&mut self, number: usize, time: Timestamp, line: &[u8], metadata: &[(&str, &str)]) {
+        if self.tally.is_some() {
+            let (labels, totals) = &mut self.sent[number];
+            totals[1 + Level::of_detected(level::detect(labels, metadata, line)).counted_as()] += 1;
+            totals[0] += line.len() as u64;
+        }
+        let Some((redactor, scratch)) = &mut self.redactor else {
+            return self.request.add_entry(number, time, line, metadata);
+        };
+        let values: smallvec::SmallVec<[_; 6]> = metadata.iter().map(|(_, value)| redactor.redact_str(value)).collect();
+        let metadata: Metadata<'_> = metadata.iter().zip(&values).map(|((name, _), value)| (*name, &**value)).collect();
+        self.request.add_entry(number, time, redactor.redact(line, scratch).unwrap_or(line), &metadata);
     }
 
     /// Returns `None` if stages drop the entry.
@@ -95,7 +128,7 @@ impl Streams {
         let found = processing.enricher.enrich(entry);
         let Some(stages) = &mut processing.stages else {
             let number = self.number(|labels| labels.ptr_eq(&entry.stream.labels), || entry.stream.labels.clone());
-            self.request.add_entry(number, entry.time, entry.line, &found.metadata());
+            self.push(number, entry.time, entry.line, &found.metadata());
             return Some(());
         };
         let (matched, is_label) = stages.run_for_push(entry, &found)?;
@@ -106,7 +139,7 @@ impl Streams {
             || Labels::from_pairs(label_pairs.clone().map(|pair| (pair.name.clone(), pair.value.clone())).collect()),
         );
         let metadata = pairs.filter(|pair| pair.category == Category::Metadata && !is_label(pair)).map(text);
-        self.request.add_entry(number, entry.time, matched.line, &metadata.collect::<Metadata<'_>>());
+        self.push(number, entry.time, matched.line, &metadata.collect::<Metadata<'_>>());
         Some(())
     }
 }
@@ -115,6 +148,20 @@ impl BatchEncoder {
     /// `groups` has an item for each group of sources.
     pub fn new(groups: Vec<Processing>) -> Self {
         Self { groups, streams: Streams::default() }
+    }
+
+    /// Counts all lines, and sends the labels that the tally knows.
+    #[must_use]
+    pub fn with_tally(mut self, tally: Option<Arc<Tally>>) -> Self {
+        self.streams.tally = tally;
+        self
+    }
+
+    /// Redacts lines, labels and metadata after their stages.
+    #[must_use]
+    pub fn with_redactor(mut self, redactor: Option<Redactor>) -> Self {
+        self.streams.redactor = redactor.map(|redactor| (redactor, Scratch::default()));
+        self
     }
 
     pub(crate) fn encode(&mut self, events: &[Event]) -> Batch {
@@ -134,6 +181,9 @@ impl BatchEncoder {
                 Some(progress) => batch.progress.push(progress.clone()),
                 None => batch.volatile += batch.body.lines - before,
             }
+        }
+        for (labels, totals) in streams.sent.drain(..) {
+            streams.tally.iter().for_each(|tally| tally.add(source_of(|name| labels.get(name)), &totals));
         }
         match streams.request.finish() {
             Ok(bytes) => batch.body.bytes = Bytes::copy_from_slice(bytes),

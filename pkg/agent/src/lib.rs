@@ -2,22 +2,27 @@
 //!
 //! Path of a line: the sink's queue → `batch` (with `enrich` and `stages`) → `disk_buffer` if the
 //! server is away → `shipper` → a [`Destination`]. Positions are acknowledged in this order.
+//! With `on_demand`, batches go into a ring instead, and only what sessions want goes on.
 
 mod batch;
 mod correlation;
 mod disk_buffer;
 mod enrich;
 mod metrics;
+mod on_demand;
 mod shipper;
 mod stages;
+mod tally;
 
 pub use batch::{BatchEncoder, Processing};
 pub use correlation::{CORRELATION_ID, is_id_byte};
 pub use disk_buffer::DiskBuffer;
 pub use enrich::{Enricher, Enrichment};
 pub use metrics::{Delivery, metrics_text};
+pub use on_demand::{OnDemand, OnDemandOptions};
 pub use shipper::{Destination, Response, Shipper};
 pub use stages::Stages;
+pub use tally::Tally;
 
 /// Reason why delivery cannot start. Later failures are notices.
 #[derive(Debug, thiserror::Error)]

@@ -17,10 +17,15 @@ use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::batch::{Batch, Body};
-use crate::{BatchEncoder, Delivery, DiskBuffer};
+use crate::on_demand::Outgoing;
+use crate::{BatchEncoder, Delivery, DiskBuffer, OnDemand};
 
 const NAME: &str = "server";
 const BATCH_BYTES: usize = 1 << 20;
+/// The ring of an on-demand agent is read and overwritten in units of about this size.
+const BLOCK_BYTES: usize = 64 << 10;
+/// Time between two looks whether a push is still wanted.
+const DEMAND_INTERVAL: Duration = Duration::from_millis(250);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
 /// The longest backoff under a rate limit, whose allowance would go unused, and at the end.
 const SHORT_BACKOFF: Duration = Duration::from_millis(500);
@@ -49,6 +54,11 @@ pub enum Response {
 pub trait Destination: Send {
     /// Sends a body of snappy-compressed protobuf once.
     fn push(&mut self, body: Bytes) -> impl Future<Output = Response> + Send;
+
+    /// Opens the connection for the next push, if it can.
+    fn prepare(&mut self) -> impl Future<Output = ()> + Send {
+        async {}
+    }
 }
 
 /// See the module documentation.
@@ -59,6 +69,8 @@ pub struct Shipper {
     pub encoder: BatchEncoder,
     /// The buffer for outages.
     pub disk: Option<DiskBuffer>,
+    /// Holds lines back until a session wants them.
+    pub on_demand: Option<Arc<OnDemand>>,
     /// The shortest time between pushes that are not full.
     pub batch_wait: Duration,
     /// The time for which the server may store nothing after the sources have stopped.
@@ -109,7 +121,7 @@ impl Shipper {
         }
         let mut has_room = true;
         while pending.is_some() || sink.to_server.ready(BATCH_BYTES).await {
-            let batch = pending.take().unwrap_or_else(|| self.take_batch());
+            let batch = pending.take().unwrap_or_else(|| self.take_batch(BATCH_BYTES));
             has_room = has_room && self.spill(&batch);
             if !has_room {
                 let counts = &mut *delivery.lock();
@@ -121,6 +133,10 @@ impl Shipper {
     }
 
     async fn deliver(&mut self, sender: &mut Sender<'_, impl Destination>, pending: &mut Option<Batch>) {
+        if let Some(on_demand) = self.on_demand.clone() {
+            tokio::join!(self.fill(&on_demand), sender.serve(&on_demand));
+            return;
+        }
         let mut next_push = Instant::now();
         loop {
             let oldest = self.oldest_on_disk();
@@ -129,7 +145,7 @@ impl Shipper {
                 if !self.sink.to_server.ready(1).await {
                     return;
                 }
-                (*pending, next_push) = (Some(self.take_batch()), Instant::now() + self.batch_wait);
+                (*pending, next_push) = (Some(self.take_batch(BATCH_BYTES)), Instant::now() + self.batch_wait);
             }
             let delay = if oldest.is_some() { Duration::ZERO } else { SPILL_DELAY };
             let body = oldest.or_else(|| Some(pending.as_ref()?.body.clone())).unwrap_or_default();
@@ -146,8 +162,23 @@ impl Shipper {
         }
     }
 
-    fn take_batch(&mut self) -> Batch {
-        let batch = self.encoder.encode(&self.sink.to_server.take(BATCH_BYTES));
+    /// Moves lines into the ring. Their positions are acknowledged there.
+    async fn fill(&mut self, on_demand: &OnDemand) {
+        while self.sink.to_server.ready(1).await {
+            let (batch, next) = (self.take_batch(BLOCK_BYTES), Instant::now() + self.batch_wait);
+            self.sink.checkpoints.acknowledge(&batch.progress);
+            if batch.body.lines > 0 {
+                on_demand.add(batch.body);
+            }
+            // A source that is never empty must not starve the pushes.
+            tokio::task::yield_now().await;
+            let _elapsed = timeout_at(next, self.sink.to_server.ready(BLOCK_BYTES)).await;
+        }
+        on_demand.close();
+    }
+
+    fn take_batch(&mut self, bytes: usize) -> Batch {
+        let batch = self.encoder.encode(&self.sink.to_server.take(bytes));
         self.sink.checkpoints.before_send(&batch.progress);
         self.delivery.lock().filtered += batch.filtered;
         if batch.oversized > 0 {
@@ -182,7 +213,7 @@ impl Shipper {
             if pending.is_some() || timeout(SPILL_DELAY, queue.ready(BATCH_BYTES)).await == Ok(false) {
                 sleep(SPILL_DELAY).await;
             } else if queue.bytes() > 0 {
-                *pending = Some(self.take_batch());
+                *pending = Some(self.take_batch(BATCH_BYTES));
                 tokio::task::yield_now().await;
             }
         }
@@ -216,6 +247,63 @@ struct Sender<'a, D> {
 }
 
 impl<D: Destination> Sender<'_, D> {
+    /// Pushes what sessions want, until the sources have ended and no active session has lines.
+    async fn serve(&mut self, on_demand: &OnDemand) {
+        let mut is_prepared = false;
+        loop {
+            let is_closed = on_demand.is_closed();
+            let Some(outgoing) = on_demand.take() else {
+                if is_closed {
+                    return;
+                }
+                let is_active = on_demand.is_active();
+                if !std::mem::replace(&mut is_prepared, is_active) && is_active {
+                    self.destination.prepare().await;
+                }
+                on_demand.changed().await;
+                continue;
+            };
+            let (began, refused) = (Instant::now(), self.delivery.lock().refused);
+            let is_done = self.send_while_wanted(on_demand, &outgoing).await;
+            let refused = self.delivery.lock().refused - refused;
+            on_demand.finish(&outgoing, is_done.then_some(refused));
+            if let (rate @ 1.., 1..) = (on_demand.options.max_rate, outgoing.body.lines) {
+                sleep(
+                    Duration::from_secs_f64(outgoing.body.bytes.len() as f64 / rate as f64)
+                        .saturating_sub(began.elapsed()),
+                )
+                .await;
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Returns false if the sessions of a push have ended before the server has decided on it.
+    async fn send_while_wanted(&mut self, on_demand: &OnDemand, outgoing: &Outgoing) -> bool {
+        let mut connected = on_demand.connected.subscribe();
+        while on_demand.is_wanted(outgoing) {
+            let unwanted = async {
+                while on_demand.is_active() && on_demand.is_wanted(outgoing) {
+                    sleep(DEMAND_INTERVAL).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = unwanted => {}
+                // The link has broken, so the connection of this push may be dead without knowing.
+                _ = connected.changed() => {}
+                () = self.send(outgoing.body.clone()) => return true,
+            }
+            while !on_demand.is_active() && on_demand.is_wanted(outgoing) {
+                if on_demand.is_closed() {
+                    return false;
+                }
+                on_demand.changed().await;
+            }
+        }
+        false
+    }
+
     /// Returns once the server has stored or refused each line.
     async fn send(&mut self, body: Body) {
         let (mut parts, mut backoff, mut throttled, mut has_failed) = (vec![body], BACKOFF, 0, false);

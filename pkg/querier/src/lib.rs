@@ -37,4 +37,4 @@ pub use query::patterns::MAX_PATTERNS;
 pub use query::range::check_range;
 pub use query::volume::{Volume, VolumeBy, VolumeRequest};
 pub use tail::request::{OnSlow, ResumeMode, TailRequest, VerifiedToken};
-pub use tail::session::{EndReason, Ledger, Progress, Session, SessionEvent, TailInfo};
+pub use tail::session::{EndReason, Ledger, Progress, QuerySwitch, Session, SessionEvent, TailInfo};

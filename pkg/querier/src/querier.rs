@@ -5,25 +5,28 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LogExpr, MatchOp, Matcher};
 use tailwater_model::{Clock, Limits, TenantId, TenantIds, TenantLimits, Timestamp};
-use tailwater_wire::log::{BlockStore, LogReader};
+use tailwater_wire::log::{BlockStore, LogReader, StateRequest};
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use crate::blocking::run_blocking;
+use crate::log_position::STATE_TIMEOUT;
 use crate::log_set::LogSetWatch;
 use crate::metric_tail::MetricTails;
 use crate::metrics::Metrics;
 use crate::query::logs::{TENANT_LABEL, tenants_of};
 use crate::query::range::{check_range, past_lookback};
 use crate::query::read_plan::FlushedPositions;
-use crate::resume::{TokenError, TokenSecret};
+use crate::resume::{HistoryProgress, ResumePoint, TokenError, TokenSecret};
 use crate::tail::feed::{Feed, FeedKey, FeedOptions, FeedTenant, Feeds};
 use crate::tail::follow_budget::FollowBudget;
-use crate::tail::session::{Session, SessionOptions, TailAccount, TailInfo};
+use crate::tail::session::{QuerySwitch, Session, SessionOptions, TailAccount, TailInfo};
 use crate::{Config, Error, LogCoverage, LogSet, ResumeMode, TailRequest, VerifiedToken};
 
 /// Maximum number of tenants of a tail. Each is followed on every log.
@@ -133,10 +136,7 @@ impl Querier {
         let Some((start, _)) = check_range(&limits, requested_start, now, now)? else {
             return Err(past_lookback(limits.max_query_lookback));
         };
-        let matchers = request.query.matchers().iter().len();
-        if matchers > limits.max_streams_matchers_per_query {
-            return Err(Error::TooManyMatchers { count: matchers, limit: limits.max_streams_matchers_per_query });
-        }
+        check_matchers(&request, &limits)?;
         let (account, admission) =
             self.admit(request.views.tenants(), request.owner.clone(), request.query.canonical().to_owned(), now)?;
         let (key, query) = self.feed_key(&request)?;
@@ -159,6 +159,44 @@ impl Querier {
                 },
             },
         ))
+    }
+
+    /// Opens the feed to which a session can [switch](Session::switch). `request` must differ from
+    /// that of the session only in its query, and both must follow the same tenants.
+    ///
+    /// # Errors
+    /// The query exceeds the tenants' limits, or no ingester is available.
+    pub async fn prepare_switch(&self, request: &TailRequest) -> Result<QuerySwitch, Error> {
+        let tenants = request.views.tenants().as_slice();
+        check_matchers(request, &Limits::strictest(tenants.iter().map(|tenant| self.limits.limits(tenant))))?;
+        let (key, query) = self.feed_key(request)?;
+        let feed = self.feed(key, query).await?;
+        let head = |log: &Arc<dyn LogReader>| {
+            let (id, state) = (log.log_id(), timeout(STATE_TIMEOUT, log.state(StateRequest::default())));
+            async move { Some((id, state.await.ok()?.ok()?.head)) }
+        };
+        let logs = self.current_logs().1;
+        let heads = join_all(logs.iter().filter(|_| request.delay_for.is_zero()).map(head)).await;
+        Ok(QuerySwitch { feed, heads: heads.into_iter().flatten().collect() })
+    }
+
+    /// Returns the token with which a tail of `request` would begin now. Once it is verified, it
+    /// starts a tail of any query of these tenants at this position. `None` if it is too long.
+    ///
+    /// # Errors
+    /// No ingester is available.
+    pub async fn position(&self, request: &TailRequest) -> Result<Option<String>, Error> {
+        let (key, query) = self.feed_key(request)?;
+        let feed = self.feed(key, query).await?;
+        let snapshot = feed.buffer.lock().snapshot();
+        let history = ResumePoint::History(HistoryProgress {
+            checkpoint: feed.portable(snapshot.checkpoint),
+            start: request.start,
+            limit: request.limit,
+            pending_lines: snapshot.pending_lines,
+            last_sent: None,
+        });
+        Ok(feed.token_codec.as_ref().and_then(|codec| codec.encode(feed.opened(), &history)))
     }
 
     /// Verifies that a resume token belongs to a tail. The start and limit of `request` are
@@ -208,7 +246,7 @@ impl Querier {
                 id: account.id,
                 tenants: account.tenants.clone(),
                 owner: account.owner.clone(),
-                query: account.query.clone(),
+                query: account.query(),
                 opened_at: account.opened_at,
                 ledger: account.ledger(),
             })
@@ -324,6 +362,11 @@ impl Querier {
         drop(feeds);
         Ok(opened)
     }
+}
+
+fn check_matchers(request: &TailRequest, limits: &Limits) -> Result<(), Error> {
+    let (count, limit) = (request.query.matchers().iter().len(), limits.max_streams_matchers_per_query);
+    if count > limit { Err(Error::TooManyMatchers { count, limit }) } else { Ok(()) }
 }
 
 /// Returns the query and the tenants that a tail follows, after applying matchers on the tenant

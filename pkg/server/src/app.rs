@@ -21,6 +21,7 @@ use crate::push::PushReceiver;
 use crate::push::distributor::Distributor;
 use crate::read::RecentStats;
 use crate::read::queue::QueryQueue;
+use crate::sessions::Hub;
 use crate::storage::Storage;
 use crate::tail::Bookmarks;
 use crate::tenancy::Tenancy;
@@ -37,6 +38,7 @@ pub(crate) struct App {
     pub(crate) cluster: Option<Cluster>,
     pub(crate) storage: Storage,
     pub(crate) querier: Arc<Querier>,
+    pub(crate) sessions: Arc<Hub>,
     pub(crate) passes: Passes,
     pub(crate) metrics: Metrics,
     pub(crate) registry: Registry,
@@ -59,7 +61,7 @@ impl App {
         passes: Passes,
         registry: Registry,
     ) -> Self {
-        let PushReceiver { distributor, tenancy, access, limits, metrics, .. } = receiver.clone();
+        let PushReceiver { distributor, tenancy, access, sessions, limits, metrics, .. } = receiver.clone();
         Self {
             bookmarks: Bookmarks::load(&config, Arc::clone(&clock), metrics.tail_bookmarks.clone()),
             config,
@@ -71,6 +73,7 @@ impl App {
             cluster,
             storage,
             querier,
+            sessions,
             passes,
             metrics,
             registry,
@@ -121,6 +124,7 @@ impl App {
             ingester.close();
         }
         self.querier.close();
+        self.sessions.wake_agents();
     }
 }
 

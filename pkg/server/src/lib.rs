@@ -3,8 +3,8 @@
 //! clients. In a cluster, [`cluster`] connects it with the other members.
 //!
 //! Path of a request: [`connection`] (timeouts) → `routes` (request id, metrics) → `access` →
-//! `push`, `read`, `tail`, `ui` or `admin`. Errors of all crates become HTTP responses in
-//! [`api_error`].
+//! `push`, `read`, `tail`, `sessions`, `ui` or `admin`. Errors of all crates become HTTP responses
+//! in [`api_error`].
 
 mod access;
 mod admin;
@@ -33,6 +33,7 @@ mod response;
 mod resume_secret;
 mod routes;
 mod server;
+mod sessions;
 mod storage;
 mod stream;
 mod tail;
@@ -42,10 +43,10 @@ mod ui;
 
 pub use access::AccessFiles;
 pub use config::{
-    AuthConfig, ClientAuth, ClientTlsConfig, ClusterConfig, CommonConfig, CompactorConfig, Config, ConfigError,
-    ConfigErrors, DistributorConfig, FrontendConfig, IngesterConfig, LoadedConfig, MemberlistConfig, QuerierConfig,
-    Relocation, RuntimeConfig, S3Config, Secret, ServerConfig, ServerTlsConfig, StorageConfig, Target, WalConfig,
-    WalSync, environment, parse_size, read_text,
+    AgentsConfig, AuthConfig, ClientAuth, ClientTlsConfig, ClusterConfig, CommonConfig, CompactorConfig, Config,
+    ConfigError, ConfigErrors, DistributorConfig, FrontendConfig, IngesterConfig, LoadedConfig, MemberlistConfig,
+    QuerierConfig, Relocation, RuntimeConfig, S3Config, Secret, ServerConfig, ServerTlsConfig, SessionsConfig,
+    StorageConfig, Target, WalConfig, WalSync, environment, parse_size, read_text,
 };
 pub use open_files::raise_open_file_limit;
 pub use server::{Addrs, Server};

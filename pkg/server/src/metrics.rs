@@ -76,6 +76,43 @@ impl AccessMetrics {
     }
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct LimitLabels {
+    limit: &'static str,
+}
+
+/// Metrics of streaming sessions and agents.
+#[derive(Debug, Default)]
+pub(crate) struct SessionMetrics {
+    pub(crate) running: Gauge,
+    pub(crate) viewers: Gauge,
+    pub(crate) agents: Gauge,
+    refused: Family<LimitLabels, Counter>,
+    pub(crate) sync_failures: Counter,
+    pub(crate) save_failures: Counter,
+}
+
+impl SessionMetrics {
+    pub(crate) fn register(registry: &mut Registry) -> Self {
+        let (metrics, registry) = (Self::default(), registry.sub_registry_with_prefix("tailwater_sessions"));
+        registry.register("running", "Running sessions of the cluster", metrics.running.clone());
+        registry.register("viewers", "Viewers of sessions that are connected to this process", metrics.viewers.clone());
+        registry.register("agents_connected", "Agents that are connected to this process", metrics.agents.clone());
+        registry.register("refused", "Sessions, viewers and agents refused at a limit", metrics.refused.clone());
+        registry.register(
+            "sync_failures",
+            "Failed exchanges of records with other members",
+            metrics.sync_failures.clone(),
+        );
+        registry.register("save_failures", "Failed writes of the file of records", metrics.save_failures.clone());
+        metrics
+    }
+
+    pub(crate) fn refused(&self, limit: &'static str) {
+        self.refused.get_or_create(&LimitLabels { limit }).inc();
+    }
+}
+
 impl Metrics {
     pub(crate) fn register(registry: &mut Registry) -> Self {
         let metrics = Self {

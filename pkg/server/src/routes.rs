@@ -13,13 +13,14 @@ use axum::http::header::WWW_AUTHENTICATE;
 use axum::http::{HeaderValue, Method, StatusCode};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodRouter, get, post};
+use axum::routing::{self, MethodRouter, get, post};
 use futures_util::FutureExt as _;
 use futures_util::future::Either;
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use tailwater_access::Right;
 use tailwater_model::LogLimiter;
+use tailwater_sessions::protocol::CONNECT_PATH;
 use tracing::level_filters::LevelFilter;
 use tracing::{Instrument as _, Span};
 
@@ -31,9 +32,13 @@ use crate::cluster::members_page;
 use crate::push::PushReceiver;
 use crate::read::{self, endpoint};
 use crate::request_id::{REQUEST_ID, RequestId};
+use crate::sessions::{agents, api, viewer};
 use crate::{admin, delete, host, origin, push, tail, ui};
 
 const READY_PATH: &str = "/ready";
+
+/// The beginnings of the paths whose errors are JSON.
+const JSON_ERRORS: [&str; 5] = [SESSION_PATH, TICKET_PATH, "/api/v1/stream/", "/api/v1/agents", "/ws/logs"];
 
 /// Response header that tells the web page to sign in.
 const ACCESS_HEADER: &str = "x-tailwater-access";
@@ -91,6 +96,7 @@ struct Route(&'static str, Need, MethodRouter<Arc<App>>);
 fn table(receiver: &Arc<PushReceiver>) -> Vec<Route> {
     const READ: Need = Need::Right(Right::Read);
     const TAIL: Need = Need::Socket(Right::Read);
+    const STREAM: Need = Need::Right(Right::Stream);
     const SERVER: Need = Need::Global(Right::Admin);
     let pushes = push::http::ROUTES.map(|(path, format)| {
         let receiver = Arc::clone(receiver);
@@ -130,6 +136,17 @@ fn table(receiver: &Arc<PushReceiver>) -> Vec<Route> {
         Route("/prometheus/api/v1/rules", Need::Any, get(admin::no_rules)),
         Route("/prometheus/api/v1/alerts", Need::Any, get(admin::no_alerts)),
         Route("/loki/api/v1/delete", Need::Right(Right::Admin), delete),
+        Route("/ws/logs", TAIL, get(viewer::all_logs)),
+        Route("/api/v1/stream/start", STREAM, post(api::start)),
+        Route("/api/v1/stream/extend", STREAM, post(api::extend)),
+        Route("/api/v1/stream/stop", STREAM, post(api::stop)),
+        Route("/api/v1/stream/sessions", STREAM, get(api::list)),
+        Route("/api/v1/stream/sessions/{id}", STREAM, get(api::show)),
+        Route(api::SOCKET_PATH, Need::Socket(Right::Stream), get(viewer::join)),
+        Route("/api/v1/agents", STREAM, get(agents::list)),
+        Route("/api/v1/agents/{id}", Need::Right(Right::Admin), routing::delete(agents::forget)),
+        Route(CONNECT_PATH, Need::Socket(Right::Agent), get(agents::connection::connect)),
+        Route("/metrics/agents", Need::Global(Right::Metrics), get(agents::metrics)),
         Route(TICKET_PATH, Need::Any, post(session::ticket)),
         Route(SESSION_PATH, Need::Any, get(session::show).delete(session::sign_out)),
         Route(SESSION_PATH, Need::Open, post(session::sign_in)),
@@ -167,7 +184,7 @@ async fn guard(State((app, need)): State<(Arc<App>, Need)>, mut request: Request
             request.extensions_mut().insert(caller);
             next.run(request).await
         }
-        Err(denial) if [SESSION_PATH, TICKET_PATH].contains(&request.uri().path()) => denial.into_json(),
+        Err(denial) if JSON_ERRORS.iter().any(|prefix| request.uri().path().starts_with(prefix)) => denial.into_json(),
         Err(denial) => denial.into_text(),
     }
 }
@@ -185,6 +202,7 @@ async fn fallback(request: Request) -> Response {
 /// push or to query share a name.
 fn route_name(path: &str) -> &str {
     match path.rsplit('/').find(|segment| !segment.is_empty() && !segment.starts_with('{')).unwrap_or_default() {
+        _ if path.contains("/ws/") => "tail",
         "logs" => "push",
         "query_range" => "query",
         name => name,
@@ -291,9 +309,11 @@ mod tests {
             .flat_map(|cells| cells[1..].iter().map(|path| format!("{path} {}", cells[0])).collect::<Vec<_>>())
             .collect();
         let (config, clock) = (crate::Config::default(), Arc::new(tailwater_model::SystemClock) as _);
-        let metrics = crate::metrics::Metrics::register(&mut prometheus_client::registry::Registry::default());
+        let mut registry = prometheus_client::registry::Registry::default();
+        let metrics = crate::metrics::Metrics::register(&mut registry);
+        let gates = (None, crate::sessions::Hub::open(&config, &clock, &mut registry));
         let distributor = push::distributor::Distributor::new(&config, &clock, None);
-        let receiver = PushReceiver::new(&config, distributor, None, config.tenant_limits(), metrics).unwrap();
+        let receiver = PushReceiver::new(&config, distributor, gates, config.tenant_limits(), metrics).unwrap();
         let describe = |Route(path, need, _)| match need {
             Need::Open => format!("{path} open"),
             Need::Any => format!("{path} any"),

@@ -32,6 +32,7 @@ use crate::push::distributor::Distributor;
 use crate::push::{PushReceiver, grpc};
 use crate::resume_secret;
 use crate::routes::Routes;
+use crate::sessions::Hub;
 use crate::storage::Storage;
 use crate::tls::Certificates;
 use crate::{ClientAuth, Config, Error};
@@ -101,15 +102,18 @@ impl Server {
         let distributor = Distributor::new(&config, &clock, storage.ingester.clone());
         let metrics = Metrics::register(&mut registry);
         storage.register_metrics(&mut registry);
+        let sessions = Hub::open(&config, &clock, &mut registry);
+        let gates = (access.clone(), Arc::clone(&sessions));
         let receiver =
-            PushReceiver::new(&config, Arc::clone(&distributor), access.clone(), Arc::clone(&limits), metrics.clone());
+            PushReceiver::new(&config, Arc::clone(&distributor), gates, Arc::clone(&limits), metrics.clone());
         let receiver = Arc::new(receiver?);
         let mut secret = None;
         let (cluster, nodes) = if config.is_clustered() {
             let (options, local) =
                 JoinOptions::from_config(&config, http, &certificates, &storage, grpc::pusher(&receiver)).await?;
             secret = options.secret.as_ref().map(|secret| secret.reveal().to_owned());
-            let peer_service = LocalPeer::new(Arc::clone(&distributor), storage.replicas.clone());
+            let peer_service =
+                LocalPeer::new(Arc::clone(&distributor), storage.replicas.clone(), Arc::clone(&sessions));
             let (cluster, nodes, pick_target) = Cluster::new(local, join(options, peer_service).await?, &mut registry);
             distributor.set_forwarder(PushForwarder::new(pick_target, metrics.clone()));
             let orphans = storage.orphan_adoption(config.ingester.orphan_after);
@@ -188,6 +192,7 @@ impl Server {
                 }))
             });
         let saving = tokio::spawn(Arc::clone(&app.bookmarks).save_continuously());
+        let keeping_sessions = tokio::spawn(Hub::start(&app));
         // Turns true when connections must finish. Every connection has a receiver, so `closed()`
         // resolves when the last one has ended.
         let (finish, _) = watch::channel(false);
@@ -219,6 +224,8 @@ impl Server {
         following.iter().for_each(tokio::task::JoinHandle::abort);
         saving.abort();
         app.bookmarks.save().await;
+        keeping_sessions.abort();
+        app.sessions.save().await;
         finish.send_replace(true);
         if tokio::time::timeout_at(deadline, finish.closed()).await.is_err() {
             tracing::warn!("requests are still being answered; they are cut off");

@@ -40,6 +40,9 @@ pub trait PeerService: Send + Sync + 'static {
     /// Stores a push that another node received.
     fn push(&self, push: ForwardedPush) -> LogFuture<PushResponse>;
 
+    /// Merges records of sessions and agents, which are opaque to the transport.
+    fn merge_records(&self, _records: &[u8]) {}
+
     /// Creates a replica of a log, or opens the existing one.
     ///
     /// # Errors

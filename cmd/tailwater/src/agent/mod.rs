@@ -1,6 +1,8 @@
 //! `tailwater agent`: sends the lines of sources to a server.
 
 mod config;
+mod identity;
+mod link;
 mod metrics;
 
 use std::path::{Path, PathBuf};
@@ -8,11 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{ArgMatches, Args};
-use tailwater_agent::{BatchEncoder, DiskBuffer, Enricher, Processing, Shipper, Stages};
+use tailwater_agent::{BatchEncoder, DiskBuffer, Enricher, OnDemand, Processing, Shipper, Stages, Tally};
 use tailwater_model::format::{format_count, format_number};
 use tailwater_source::{Event, NoticeKind, Options, Sink, Sources};
 use tokio::runtime::Handle;
 
+use self::identity::IdentityArgs;
+pub(crate) use self::identity::parse_agent_id;
+use self::link::Link;
 use crate::client::ServerArgs;
 use crate::collect::args::{CollectArgs, SOURCES_HELP, SourceArgs, parse_size};
 use crate::collect::report::notice_line;
@@ -31,6 +36,7 @@ Examples:
   tailwater agent '/var/log/shop/*.log' --from-start --label env=prod --addr http://logs:3100
   tailwater agent syslog --disk-buffer 1GiB --addr http://logs:3100
   tailwater agent app.log --stages '!= \"GET /health\"' --addr http://logs:3100
+  tailwater agent --on-demand journal --name edge-01 --addr https://logs.example
   tailwater agent --config /etc/tailwater/agent.yaml
 
 The keys of --config are the long flags. Each of its `sources` may have flags of its own:
@@ -68,6 +74,8 @@ pub(crate) struct AgentArgs {
     #[command(flatten)]
     collect: CollectArgs,
     #[command(flatten)]
+    identity: IdentityArgs,
+    #[command(flatten)]
     server: ServerArgs,
 }
 
@@ -102,7 +110,8 @@ pub(crate) async fn run(args: AgentArgs, given: &ArgMatches) -> Result<(), Error
     if args.server.addr.is_none() {
         return Err(Error::Usage("name the server with --addr URL; `tailwater stream` needs none".to_owned()));
     }
-    let endpoint = Arc::new(args.server.endpoint()?);
+    let (mut endpoint, redactor, mut labels) = (args.server.endpoint()?, args.identity.redactor()?, Vec::new());
+    let proxy = if args.identity.on_demand { endpoint.use_proxy()? } else { None };
     let (mut sources, mut groups, mut program) = (Sources::default(), Vec::new(), None);
     let own = if configured.is_empty() {
         args.group.source.with_implied(&args.collect.sources)
@@ -116,6 +125,8 @@ pub(crate) async fn run(args: AgentArgs, given: &ArgMatches) -> Result<(), Error
         for text in texts {
             sources.add(text, &options).await?;
         }
+        let has_program = program.is_none() && args.collect.program().is_some();
+        labels.extend((!texts.is_empty() || has_program).then(|| options.labels.clone()));
         program = program.or_else(|| Some((args.collect.program()?, options)));
         let stages = group.compile().map_err(|error| Error::Usage(format!("--stages: {error}")))?;
         groups.push(Processing { enricher: Enricher::new(group.source.id_pattern.clone()), stages });
@@ -127,8 +138,8 @@ pub(crate) async fn run(args: AgentArgs, given: &ArgMatches) -> Result<(), Error
     }
 
     let state = || state_path(&args, &sources);
-    let mut own_paths =
-        Vec::from_iter((args.collect.state.is_some() || !sources.keys().is_empty()).then(state).transpose()?);
+    let has_state = args.collect.state.is_some() || !sources.keys().is_empty() || args.identity.needs_state();
+    let mut own_paths = Vec::from_iter(has_state.then(state).transpose()?);
     let sink = open_sink(own_paths.first().map(PathBuf::as_path), &sources, &args.collect, false)?;
     let mut disk = None;
     if let Some((folder, bytes)) = &args.disk_buffer {
@@ -141,10 +152,17 @@ pub(crate) async fn run(args: AgentArgs, given: &ArgMatches) -> Result<(), Error
     {
         report_unused_buffers(&sink, &state);
     }
+    let hello = if args.collect.no_follow { None } else { args.identity.hello(&sink, has_state, &labels)? };
+    hello.iter().for_each(|hello| endpoint.set_agent(&hello.agent_id));
+    let (endpoint, tally) = (Arc::new(endpoint), Arc::<Tally>::default());
+    let on_demand = args.identity.options().map(|options| Arc::new(OnDemand::new(options, Arc::clone(&tally))));
     let shipper = Shipper {
         sink: Arc::clone(&sink),
-        encoder: BatchEncoder::new(groups),
+        encoder: BatchEncoder::new(groups)
+            .with_tally(hello.is_some().then(|| Arc::clone(&tally)))
+            .with_redactor(redactor),
         disk,
+        on_demand: on_demand.clone(),
         batch_wait: args.batch_wait,
         patience: PATIENCE,
         follows: !args.collect.no_follow,
@@ -156,7 +174,12 @@ pub(crate) async fn run(args: AgentArgs, given: &ArgMatches) -> Result<(), Error
     }
     if !quiet {
         let state = own_paths.first().map(|path| format!(", state in {}", path.display())).unwrap_or_default();
-        print_status(&format!("sending to {}{state}", args.server.url()));
+        let proxy = proxy.map(|proxy| format!(" through {proxy}")).unwrap_or_default();
+        let manner = if on_demand.is_some() { " on demand" } else { "" };
+        print_status(&format!("sending{manner} to {}{proxy}{state}", args.server.url()));
+    }
+    if let Some(hello) = hello {
+        tokio::spawn(Link::new(Arc::clone(&endpoint), hello, (tally, on_demand), Arc::clone(&sink)).run());
     }
     let printing = tokio::task::spawn_blocking(move || print_notices(&sink, quiet, screen));
     let (outcome, _) = Collection { sources, program, shipper, endpoint, own_paths }.run(printing).await?;

@@ -11,6 +11,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::address_file::AddressFile;
+use super::proxy::Proxy;
 use super::tls::{MaybeTlsStream, Tls, TlsArgs, handshake_failure};
 use super::{CONNECT_TIMEOUT, ClientError};
 use crate::error::Error;
@@ -150,6 +151,7 @@ pub(crate) struct Endpoint {
     tls_args: TlsArgs,
     /// Overrides host and port for each connection.
     address_file: Option<AddressFile>,
+    proxy: Option<Proxy>,
 }
 
 impl Endpoint {
@@ -169,6 +171,20 @@ impl Endpoint {
         let mut endpoint = self.clone();
         endpoint.headers.entry("x-scope-orgid").or_insert(HeaderValue::from_static("fake"));
         endpoint
+    }
+
+    /// Connects through the proxy that the environment names, and returns its address.
+    pub(crate) fn use_proxy(&mut self) -> Result<Option<String>, Error> {
+        self.proxy =
+            Proxy::find(&self.host, self.tls.is_some(), |name| std::env::var(name).ok()).map_err(Error::Usage)?;
+        Ok(self.proxy.as_ref().map(|proxy| proxy.address.clone()))
+    }
+
+    /// Names an agent in all requests.
+    pub(crate) fn set_agent(&mut self, id: &str) {
+        if let Ok(id) = HeaderValue::from_str(id) {
+            self.headers.insert(tailwater_sessions::protocol::AGENT_HEADER, id);
+        }
     }
 
     /// Replaces the tenant, unless headers cannot have its name.
@@ -205,6 +221,7 @@ impl Endpoint {
             headers,
             tls_args: tls.clone(),
             address_file: None,
+            proxy: None,
         })
     }
 
@@ -238,9 +255,10 @@ impl Endpoint {
         let connect_error = |reason: String| ClientError::Connect { address: self.address(), reason };
         let host = self.host.trim_start_matches('[').trim_end_matches(']');
         let connecting = async {
-            let tcp = match &self.address_file {
-                Some(file) => file.connect().await,
-                None => TcpStream::connect((host, self.port)).await?,
+            let tcp = match (&self.address_file, &self.proxy) {
+                (Some(file), _) => file.connect().await,
+                (None, Some(proxy)) => proxy.connect(&self.address()).await?,
+                (None, None) => TcpStream::connect((host, self.port)).await?,
             };
             tcp.set_nodelay(true)?;
             match &self.tls {

@@ -150,6 +150,11 @@ impl HttpClient {
         Ok(response)
     }
 
+    /// Opens the connection before a request needs it. That request reports a failure.
+    pub(crate) async fn connect_early(&mut self) {
+        self.connection = self.ready_sender().await.ok();
+    }
+
     /// Returns the open connection, or opens a new one.
     async fn ready_sender(&mut self) -> Result<SendRequest<Full<Bytes>>, ClientError> {
         if let Some(mut sender) = self.connection.take()

@@ -3,6 +3,7 @@
 pub(crate) mod address_file;
 pub(crate) mod endpoint;
 pub(crate) mod http;
+mod proxy;
 pub(crate) mod response;
 pub(crate) mod socket;
 pub(crate) mod tls;
@@ -62,6 +63,13 @@ pub(crate) enum ClientError {
 }
 
 impl ClientError {
+    /// Replaces a refusal in JSON by its sentence.
+    pub(crate) fn with_plain_text(self) -> Self {
+        let Self::Refused { status, text } = self else { return self };
+        let json: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+        Self::Refused { status, text: json["error"].as_str().map_or(text, str::to_owned) }
+    }
+
     /// Returns true if a retry may succeed. Loki's clients retry 429, 5xx and broken connections,
     /// nothing else.
     pub(crate) fn is_temporary(&self) -> bool {
@@ -82,6 +90,16 @@ pub(crate) fn is_temporary(status: StatusCode) -> bool {
 pub(crate) fn hint(status: StatusCode, text: &str) -> String {
     let advice = if status == StatusCode::UNAUTHORIZED && text.contains("no org id") {
         "this server needs a tenant: set it with --org-id or LOKI_ORG_ID"
+    } else if status == StatusCode::FORBIDDEN && text.contains("not for tenant") {
+        "name one of the token's tenants with --org-id or LOKI_ORG_ID"
+    } else if status.is_client_error() && ["the role '", "the token "].iter().any(|begin| text.starts_with(begin)) {
+        "this needs another token; `tailwater token create --help` shows how to make one"
+    } else if text.contains("a token is needed") {
+        "give it with LOKI_BEARER_TOKEN, --bearer-token or --bearer-token-file"
+    } else if text.contains("belongs to another token") {
+        "take the ID over with a token of `tailwater token create --agent ID`, or choose another with --agent-id"
+    } else if text.contains("owner or an administrator") {
+        return String::new();
     } else if status == StatusCode::UNAUTHORIZED || status == StatusCode::FORBIDDEN {
         "log in with --username and --password, or --bearer-token"
     } else if text.contains("multiple org IDs present") {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::client::conn::http1;
 use hyper::header::{
-    CONNECTION, HOST, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE, USER_AGENT,
+    CONNECTION, HOST, RETRY_AFTER, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE, USER_AGENT,
 };
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
@@ -36,12 +36,20 @@ pub(crate) type Socket = WebSocketStream<MaybeTlsStream>;
 /// # Errors
 /// [`ClientError::Refused`] with the server's text if the status is not 101.
 pub(crate) async fn open(endpoint: &Endpoint, target: &str, read_buffer: usize) -> Result<Socket, ClientError> {
-    let address = endpoint.address();
-    let stream = endpoint.connect().await?;
-    timeout(HANDSHAKE_TIMEOUT, handshake(endpoint, stream, target, read_buffer)).await.map_err(|_| {
-        let reason = format!("no answer to the WebSocket handshake within {} s", HANDSHAKE_TIMEOUT.as_secs());
-        ClientError::Transport { address, reason }
-    })?
+    open_or_wait(endpoint, target, read_buffer).await.map_err(|(error, _)| error)
+}
+
+/// Like [`open`]. An error comes with the `Retry-After` of a refusal.
+pub(crate) async fn open_or_wait(
+    endpoint: &Endpoint,
+    target: &str,
+    read_buffer: usize,
+) -> Result<Socket, (ClientError, Option<Duration>)> {
+    let (address, mut retry_after) = (endpoint.address(), None);
+    let stream = endpoint.connect().await.map_err(|error| (error, None))?;
+    let opened = timeout(HANDSHAKE_TIMEOUT, handshake(endpoint, stream, target, read_buffer, &mut retry_after)).await;
+    let reason = format!("no answer to the WebSocket handshake within {} s", HANDSHAKE_TIMEOUT.as_secs());
+    opened.unwrap_or(Err(ClientError::Transport { address, reason })).map_err(|error| (error, retry_after))
 }
 
 async fn handshake(
@@ -49,6 +57,7 @@ async fn handshake(
     stream: MaybeTlsStream,
     target: &str,
     read_buffer: usize,
+    retry_after: &mut Option<Duration>,
 ) -> Result<Socket, ClientError> {
     let transport_error = |reason: String| ClientError::Transport { address: endpoint.address(), reason };
     let (mut sender, connection) =
@@ -75,6 +84,8 @@ async fn handshake(
     let response = sender.send_request(request).await.map_err(|e| transport_error(error_chain(&e)))?;
     let status = response.status();
     if status != StatusCode::SWITCHING_PROTOCOLS {
+        let seconds = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+        *retry_after = seconds.map(Duration::from_secs);
         let body = Limited::new(response.into_body(), MAX_REFUSAL_BYTES).collect().await;
         connection_task.abort();
         let text = body.map(|b| String::from_utf8_lossy(&b.to_bytes()).trim_end().to_owned()).unwrap_or_default();

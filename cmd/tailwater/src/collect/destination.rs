@@ -13,6 +13,10 @@ const MAX_REASON_CHARS: usize = 400;
 const MAX_RETRY_AFTER: u64 = 300;
 
 impl Destination for HttpClient {
+    async fn prepare(&mut self) {
+        self.connect_early().await;
+    }
+
     async fn push(&mut self, body: Bytes) -> Response {
         let first_line =
             |text: &str| text.lines().next().unwrap_or_default().chars().take(MAX_REASON_CHARS).collect::<String>();

@@ -124,6 +124,7 @@ pub(crate) async fn run(args: StreamArgs, given: &ArgMatches, joined: &mut Optio
         sink: Arc::clone(&sink),
         encoder: BatchEncoder::new(vec![Processing { enricher: enricher(), stages: None }]),
         disk: None,
+        on_demand: None,
         batch_wait: BATCH_WAIT,
         patience: if joined.is_some() { OWN_SERVER_PATIENCE } else { PATIENCE },
         follows: !collect.no_follow,

@@ -86,6 +86,9 @@ struct CreateArgs {
     /// A duration, a date, or never
     #[arg(long, value_name = "WHEN", default_value = "365d")]
     expires: String,
+    /// Bind the token to the agent with this ID; it takes the ID over from any other token
+    #[arg(long, value_name = "ID", value_parser = crate::agent::parse_agent_id)]
+    agent: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -117,7 +120,9 @@ pub(crate) fn run(args: TokenArgs) -> Result<(), Error> {
             check_role(&create.role, &roles, args.config.is_some())?;
             let (token, entry) = file::change(&path, true, |list| {
                 let created = list.create((&create.name, &create.role, tenants), now, expires);
-                created.map(|(token, entry)| (token, entry.clone())).map_err(|error| Error::Usage(error.to_string()))
+                let (token, entry) = created.map_err(|error| Error::Usage(error.to_string()))?;
+                entry.agent.clone_from(&create.agent);
+                Ok((token, entry.clone()))
             })?;
             writeln!(io::stdout(), "{token}")?;
             print_status(&format!("This is shown once. {}.", describe(&entry)));
@@ -209,7 +214,7 @@ fn list(entries: &[TokenEntry], output: Output, now: Timestamp) -> io::Result<()
                 [entry.created, entry.expires, entry.revoked].map(|time| time.map(format_time));
             json!({
                 "id": entry.id, "name": entry.name, "role": entry.role, "tenants": entry.tenants.names(),
-                "created": created, "expires": expires, "revoked": revoked, "state": state(entry),
+                "created": created, "expires": expires, "revoked": revoked, "agent": entry.agent, "state": state(entry),
             })
         };
         writeln!(out, "{}", json!({ "tokens": entries.iter().map(fields).collect::<Vec<_>>() }))?;

@@ -242,6 +242,11 @@ impl Generator {
         (!single.is_empty()).then(|| single.swap_remove(self.rng.below(single.len() as u64) as usize))
     }
 
+    /// Keeps later entries from being equal to earlier ones, or from sharing their timestamps.
+    pub(super) fn forget_earlier(&mut self) {
+        self.single = Default::default();
+    }
+
     /// An entry that every role sees and every query of a tail passes.
     pub(super) fn marker(&mut self, text: &str) -> Entry {
         let labels = STREAMS[0].iter().map(|(name, value)| (*name, (*value).to_owned())).collect();

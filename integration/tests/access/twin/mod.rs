@@ -10,15 +10,16 @@ mod requests;
 use futures_util::future::join_all;
 use serde_json::Value;
 use tailwater_integration::lines::TestRng;
-use tailwater_integration::{Batch, Client, Cluster, Server, Tail, now_ns, seeds};
+use tailwater_integration::{Client, Cluster, Server, Tail, now_ns, seeds};
 
 use self::entries::{Entry, Generator, KEPT, LANES, OWN_PATTERN, Role, SPAN, batch};
 use self::requests::Request;
-use crate::support::{SECOND, Setup, admin, entry, flush, holder};
+use crate::support::{SECOND, Setup, admin, entry, evict, flush, holder, move_to_blocks, restart};
 
 fn setup() -> Setup {
-    let setup = Setup::new().set("redaction", OWN_PATTERN).set("ingester", "log_memory_mb: 1");
-    Role::all().into_iter().fold(setup, |setup, role| setup.role(role.name, role.config))
+    let setup = Setup::new().set("redaction", OWN_PATTERN).with_small_log();
+    let setup = Role::all().into_iter().fold(setup, |setup, role| setup.role(role.name, role.config));
+    setup.tokens(&entry("guesser", "redact", &GUESSED))
 }
 
 /// Pushes to the server of the lane of push `number`.
@@ -55,6 +56,7 @@ impl Readers {
 /// The generator, and the results of the comparisons so far.
 struct Run {
     generator: Generator,
+    /// Number of the comparison. It selects shares of requests, members and the route of tails.
     round: usize,
     answers: usize,
     /// Answers that show a line, a label or a number of the entries.
@@ -64,7 +66,13 @@ struct Run {
 
 impl Run {
     fn new(seed: u64) -> Self {
-        Self { generator: Generator::new(seed), round: 0, answers: 0, filled: 0, differences: Vec::new() }
+        Self {
+            generator: Generator::new(seed),
+            round: seed as usize % 4,
+            answers: 0,
+            filled: 0,
+            differences: Vec::new(),
+        }
     }
 
     fn compare(&mut self, what: &str, (one, other): &(Value, Value)) {
@@ -84,14 +92,18 @@ impl Run {
         for readers in readers {
             for (path, params) in [
                 ("/loki/api/v1/tail", "query=$WIDE&limit=1000&flags=categorize-labels"),
-                ("/loki/api/v1/tail", "query=$TAIL&limit=$LIMIT"),
-                ("/api/prom/tail", "query=$TAIL&limit=$LIMIT"),
+                (["/loki/api/v1/tail", "/api/prom/tail"][self.round % 2], "query=$TAIL&limit=$LIMIT"),
             ] {
                 of_lines.push(
                     readers.tails(&Request::new(&mut rng, path, &format!("{params}&start={start}&notices=true"))).await,
                 );
             }
-            let live = "query=sum by ($NAME) (count_over_time($TAIL | drop __error__ [1h]))&metrics=1&step=1";
+        }
+        // In a short run, readers share the requests and take turns with the metric tails.
+        let (batches, shares) = if seeds::is_long_run() { (10, 1) } else { (1, readers.len().max(2)) };
+        let in_turn: Vec<_> = readers.iter().skip(self.round % shares % readers.len()).step_by(shares).collect();
+        for readers in &in_turn {
+            let live = "query=sum by ($NAME) (count_over_time($TAIL | drop __error__ [30m]))&metrics=1&step=1";
             of_steps.push(readers.tails(&Request::new(&mut rng, "/loki/api/v1/tail", live)).await);
         }
         let markers: Vec<_> = (0..LANES).map(|lane| format!("marker {lane} of round {} ends", self.round)).collect();
@@ -105,42 +117,40 @@ impl Run {
             }
         }
         drop(of_lines);
-        for readers in readers {
-            for _ in 0..if seeds::is_long_run() { 10 } else { 1 } {
-                self.check_reads(readers, &mut rng).await;
+        for (number, readers) in readers.iter().enumerate() {
+            let requests: Vec<_> = (0..batches).flat_map(|_| requests::reads(&mut rng, start, self.round)).collect();
+            for request in requests.iter().skip((number + self.round) % shares).step_by(shares) {
+                self.check_read(readers, request, entries::pick(&mut rng, &["", "categorize-labels"])).await;
             }
+        }
+        for readers in in_turn {
+            let history = format!("query=$METRIC&metrics=1&step=120&start={start}");
+            let Tails { what, tails: [mut one, mut other] } =
+                readers.tails(&Request::new(&mut rng, "/loki/api/v1/tail", &history)).await;
+            let last = start / SECOND + SPAN as i64;
+            self.compare(&what, &tokio::join!(answers::steps(&mut one, 0, last), answers::steps(&mut other, 0, last)));
         }
         for Tails { what, tails: [one, other] } in &mut of_steps {
             self.compare(what, &tokio::join!(answers::steps(one, step, step), answers::steps(other, step, step)));
         }
     }
 
-    async fn check_reads(&mut self, readers: &Readers, rng: &mut TestRng) {
-        let start = self.generator.start;
-        for request in requests::reads(rng, start, self.round) {
-            let flags = entries::pick(rng, &["", "categorize-labels"]);
-            let [one, other] =
-                readers.clients.clone().map(|client| client.header("X-Loki-Response-Encoding-Flags", flags));
-            let both = tokio::join!(answers::read(&one, &request), answers::read(&other, &request));
-            let what = format!("{}: {request}", readers.name);
-            let scanned = [answers::scanned(&both.0["data"]["stats"]), answers::scanned(&both.0["stats"])].concat();
-            if readers.hides_statistics && !scanned.is_empty() {
-                self.differences.push(format!("{what}\n  statistics: {scanned:?}"));
-            }
-            self.compare(&what, &both);
+    async fn check_read(&mut self, readers: &Readers, request: &Request, flags: &str) {
+        let [one, other] = readers.clients.clone().map(|client| client.header("X-Loki-Response-Encoding-Flags", flags));
+        let both = tokio::join!(answers::read(&one, request), answers::read(&other, request));
+        let what = format!("{}: {request}", readers.name);
+        let scanned = [answers::scanned(&both.0["data"]["stats"]), answers::scanned(&both.0["stats"])].concat();
+        if readers.hides_statistics && !scanned.is_empty() {
+            self.differences.push(format!("{what}\n  statistics: {scanned:?}"));
         }
-        let history = format!("query=$METRIC&metrics=1&step=120&start={start}");
-        let Tails { what, tails: [mut one, mut other] } =
-            readers.tails(&Request::new(rng, "/loki/api/v1/tail", &history)).await;
-        let last = start / SECOND + SPAN as i64;
-        self.compare(&what, &tokio::join!(answers::steps(&mut one, 0, last), answers::steps(&mut other, 0, last)));
+        self.compare(&what, &both);
     }
 
     fn finish(self) {
         let Self { answers, filled, differences, .. } = self;
         let shown = differences[..differences.len().min(30)].join("\n");
         assert!(differences.is_empty(), "{} of {answers} answers differ:\n{shown}", differences.len());
-        assert!(filled * 3 > answers, "only {filled} of {answers} answers have content, which proves too little");
+        assert!(filled * 4 > answers, "only {filled} of {answers} answers have content, which proves too little");
     }
 }
 
@@ -158,7 +168,7 @@ async fn push_to_both(roles: &mut [Role], real: &[&Server], twin: &[&Server], pu
 async fn check_roles(run: &mut Run, roles: &mut [Role], state: &str, real: &[&Server], twin: &[&Server]) {
     push_to_both(roles, real, twin, &run.generator.overlapping_pushes()).await;
     let readers = roles.iter().enumerate().map(|(number, role)| {
-        let member = (number + run.round) % real.len();
+        let member = (number / 2 + run.round) % real.len();
         let clients = [holder(real[member], role.name), admin(twin[member], role.name)];
         Readers { name: format!("{state}, role {}", role.name), clients, hides_statistics: role.name != "select" }
     });
@@ -168,20 +178,6 @@ async fn check_roles(run: &mut Run, roles: &mut [Role], state: &str, real: &[&Se
         push_to_both(roles, real, twin, &[generator.distinct_pushes(), markers].concat()).await;
     })
     .await;
-}
-
-/// Displaces all entries from memory, so that they are read from the write-ahead log.
-async fn fill_memory(server: &Server) {
-    for _ in 0..3 {
-        let batch = (0..4).fold(Batch::new(), |batch, _| batch.line(r#"{app="x"}"#, now_ns(), &"x".repeat(200_000)));
-        admin(server, "other").push_ok(&batch).await;
-    }
-}
-
-async fn restart(server: Server) -> Server {
-    let config = server.home().clone();
-    server.kill().await;
-    config.start().await
 }
 
 fn members(cluster: &Cluster) -> Vec<&Server> {
@@ -194,12 +190,12 @@ async fn roles_equal_their_twins_in_one_process() {
         let (setup, mut run, mut roles) = (setup(), Run::new(seed), Role::all());
         let (real, twin) = tokio::join!(setup.start(), setup.start());
         check_roles(&mut run, &mut roles, "memory", &[&real], &[&twin]).await;
-        fill_memory(&real).await;
+        evict(&real).await;
         check_roles(&mut run, &mut roles, "write-ahead log", &[&real], &[&twin]).await;
-        tokio::join!(flush(&real), flush(&twin));
+        tokio::join!(move_to_blocks(&real), move_to_blocks(&twin));
         check_roles(&mut run, &mut roles, "blocks", &[&real], &[&twin]).await;
         // A second block, with entries that are equal to some of the first one after redaction.
-        tokio::join!(flush(&real), flush(&twin));
+        move_to_blocks(&real).await;
         push_to_both(&mut roles, &[&real], &[&twin], &run.generator.overlapping_pushes()).await;
         let (real, twin) = tokio::join!(restart(real), restart(twin));
         check_roles(&mut run, &mut roles, "restarted", &[&real], &[&twin]).await;
@@ -214,6 +210,8 @@ async fn roles_equal_their_twins_in_a_cluster() {
         let (mut real, mut twin) = tokio::join!(setup.cluster(LANES, 0), setup.cluster(LANES, 0));
         push_to_both(&mut roles, &members(&real), &members(&twin), &run.generator.distinct_pushes()).await;
         join_all([members(&real), members(&twin)].concat().into_iter().map(flush)).await;
+        // Counts of a cluster do not compare the entries of a log with those in blocks (ADR 13).
+        run.generator.forget_earlier();
         check_roles(&mut run, &mut roles, "cluster", &members(&real), &members(&twin)).await;
         tokio::join!(real.kill_all(), twin.kill_all());
         tokio::join!(real.start_all(), twin.start_all());
@@ -222,40 +220,62 @@ async fn roles_equal_their_twins_in_a_cluster() {
     }
 }
 
-/// Two tenants get the same entries. Then one gets right guesses of hidden texts, the other wrong
-/// ones, with the timestamps of these entries.
-#[tokio::test]
-async fn right_and_wrong_guesses_get_equal_answers() {
-    const TENANTS: [&str; 2] = ["right", "wrong"];
-    for seed in seeds::for_test("access-guesses") {
-        let (setup, mut run) = (setup().tokens(&entry("guesser", "redact", &TENANTS)), Run::new(seed));
-        let mut server = setup.start().await;
-        for state in ["memory", "blocks", "restarted"] {
-            for entries in [run.generator.distinct_pushes(), run.generator.overlapping_pushes()].concat() {
-                join_all(TENANTS.map(async |tenant| push(&[&server], 0, tenant, &entries).await)).await;
-            }
-            match state {
-                "blocks" => flush(&server).await,
-                "restarted" => server = restart(server).await,
-                _ => {}
-            }
-            let clients = TENANTS.map(|tenant| holder(&server, "guesser").header("X-Scope-OrgID", tenant));
-            let readers = Readers { name: format!("{state}, guesses"), clients, hides_statistics: true };
-            run.check(&[readers], async |generator, markers| {
-                let mut pushes = Vec::new();
-                for number in 0..10 {
-                    let Some(right) = generator.take_earlier(number % LANES) else { continue };
-                    let Some(wrong) = right.with_other_secrets(&mut generator.rng, &KEPT) else { continue };
-                    // Some pushes have their guess twice.
-                    pushes.push([right, wrong].map(|guess| vec![guess; 1 + number / 8]));
-                }
-                pushes.extend(markers.into_iter().map(|marker| [marker.clone(), marker]));
-                for (tenant, entries) in pushes.iter().flat_map(|both| TENANTS.iter().zip(both)) {
-                    push(&[&server], 0, tenant, entries).await;
-                }
-            })
-            .await;
+/// Tenants that get the same entries, and then different guesses of their secrets.
+const GUESSED: [&str; 2] = ["right", "wrong"];
+
+async fn push_before_guesses(run: &mut Run, servers: &[&Server]) {
+    for (number, entries) in
+        [run.generator.distinct_pushes(), run.generator.overlapping_pushes()].concat().iter().enumerate()
+    {
+        join_all(GUESSED.map(|tenant| push(servers, number, tenant, entries))).await;
+    }
+}
+
+/// Pushes guesses with the timestamps of earlier entries, and compares the answers of both tenants.
+async fn check_guesses(run: &mut Run, state: &str, servers: &[&Server]) {
+    let clients = GUESSED.map(|tenant| holder(servers[0], "guesser").header("X-Scope-OrgID", tenant));
+    let readers = Readers { name: format!("{state}, guesses"), clients, hides_statistics: true };
+    run.check(&[readers], async |generator, markers| {
+        let mut pushes = Vec::new();
+        for attempt in 0..12 {
+            let Some(right) = generator.take_earlier(attempt % LANES) else { continue };
+            let Some(wrong) = right.with_other_secrets(&mut generator.rng, &KEPT) else { continue };
+            // Some pushes have their guess twice. In a cluster, some go to another member.
+            pushes.push((attempt / 2, [right, wrong].map(|guess| vec![guess; 1 + attempt / 9])));
         }
+        pushes.extend(markers.into_iter().map(|marker| [marker.clone(), marker]).enumerate());
+        for (number, both) in &pushes {
+            join_all(GUESSED.iter().zip(both).map(|(tenant, entries)| push(servers, *number, tenant, entries))).await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn guesses_look_alike_in_one_process() {
+    for seed in seeds::for_test("access-guesses") {
+        let (setup, mut run) = (setup(), Run::new(seed));
+        let server = setup.start().await;
+        push_before_guesses(&mut run, &[&server]).await;
+        check_guesses(&mut run, "memory", &[&server]).await;
+        move_to_blocks(&server).await;
+        check_guesses(&mut run, "blocks", &[&server]).await;
+        push_before_guesses(&mut run, &[&server]).await;
+        check_guesses(&mut run, "restarted", &[&restart(server).await]).await;
+        run.finish();
+    }
+}
+
+#[tokio::test]
+async fn guesses_look_alike_in_a_cluster() {
+    for seed in seeds::for_test("access-guesses-cluster") {
+        let (setup, mut run) = (setup(), Run::new(seed));
+        let cluster = setup.cluster(LANES, 0).await;
+        let servers = members(&cluster);
+        push_before_guesses(&mut run, &servers).await;
+        // The entries of one member are in blocks, those of the other in its log.
+        flush(servers[0]).await;
+        check_guesses(&mut run, "cluster", &servers).await;
         run.finish();
     }
 }

@@ -183,7 +183,8 @@ pub fn verify(
         None => return Err(Refusal::NotEntitled(format!("no valid tenant for {name}"))),
     };
     let (name, credential, role) = (name.to_owned(), format!("sha256:{}", hash.short()), Arc::clone(role));
-    let identity = Identity { name, method: Method::Jwt, credential, anchor, role, tenants, expires: Some(expires) };
+    let identity =
+        Identity { name, method: Method::Jwt, credential, anchor, role, tenants, expires: Some(expires), agent: None };
     Ok((identity, expires.saturating_add(config.leeway)))
 }
 

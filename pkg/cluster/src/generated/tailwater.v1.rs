@@ -1,4 +1,4 @@
-// Generated from proto/ 416edc29d02ba78b by proto/generate.
+// Generated from proto/ 4671acc762621755 by proto/generate.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateRequest {
     #[prost(bytes = "bytes", tag = "1")]
@@ -1356,6 +1356,13 @@ pub mod node_server {
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SessionRecords {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub lines: ::prost::bytes::Bytes,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Merged {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ForwardedPush {
     #[prost(string, tag = "1")]
     pub tenant: ::prost::alloc::string::String,
@@ -1594,6 +1601,24 @@ pub mod host_client {
             req.extensions_mut().insert(GrpcMethod::new("tailwater.v1.Host", "Info"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn merge(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SessionRecords>,
+        ) -> std::result::Result<tonic::Response<super::Merged>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/tailwater.v1.Host/Merge");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tailwater.v1.Host", "Merge"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 pub mod host_server {
@@ -1625,6 +1650,10 @@ pub mod host_server {
             &self,
             request: tonic::Request<super::InfoRequest>,
         ) -> std::result::Result<tonic::Response<super::HostInfo>, tonic::Status>;
+        async fn merge(
+            &self,
+            request: tonic::Request<super::SessionRecords>,
+        ) -> std::result::Result<tonic::Response<super::Merged>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct HostServer<T> {
@@ -1809,6 +1838,49 @@ pub mod host_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = InfoSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tailwater.v1.Host/Merge" => {
+                    #[allow(non_camel_case_types)]
+                    struct MergeSvc<T: Host>(pub Arc<T>);
+                    impl<T: Host> tonic::server::UnaryService<super::SessionRecords>
+                    for MergeSvc<T> {
+                        type Response = super::Merged;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SessionRecords>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Host>::merge(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = MergeSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -207,6 +207,21 @@ impl Peer {
         ReplicationCall::start(Arc::clone(self), start)
     }
 
+    /// Sends records of sessions and agents.
+    ///
+    /// # Errors
+    /// The peer cannot be reached, or is too old to have sessions.
+    pub fn merge_records(self: &Arc<Self>, lines: bytes::Bytes) -> LogFuture<()> {
+        let peer = Arc::clone(self);
+        Box::pin(async move {
+            let description = peer.description();
+            let mut client =
+                peer.host_client().await.map_err(|reason| peer.unavailable(&description, NO_LOG, &reason))?;
+            let response = client.merge(proto::SessionRecords { lines }).await;
+            response.map(drop).map_err(|status| peer.call_error(&status, NO_LOG, &description))
+        })
+    }
+
     /// Requests the identity of the peer.
     ///
     /// # Errors

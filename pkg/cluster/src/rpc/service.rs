@@ -258,6 +258,11 @@ impl proto::host_server::Host for Services {
         Ok(Response::new(Box::pin(stream::iter([Ok(head)]).chain(acks))))
     }
 
+    async fn merge(&self, request: Request<proto::SessionRecords>) -> Result<Response<proto::Merged>, Status> {
+        self.host.merge_records(&request.into_inner().lines);
+        Ok(Response::new(proto::Merged {}))
+    }
+
     async fn info(&self, _: Request<proto::InfoRequest>) -> Result<Response<proto::HostInfo>, Status> {
         let logs = self.host.logs().into_iter().map(encode_log_id).collect();
         Ok(Response::new(proto::HostInfo { name: self.host.name(), logs }))

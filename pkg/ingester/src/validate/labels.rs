@@ -66,7 +66,8 @@ fn check(pairs: &[(Box<str>, Box<str>)], limits: &Limits) -> Result<(), (Reason,
     if pairs.is_empty() {
         return Err((Reason::MissingLabels, "error at least one label pair is required per stream".into()));
     }
-    let names = pairs.len() - usize::from(pairs.iter().any(|(name, _)| name.as_ref() == SERVICE_NAME));
+    // The server adds these two.
+    let names = pairs.iter().filter(|(name, _)| ![SERVICE_NAME, "agent_id"].contains(&name.as_ref())).count();
     if names > limits.max_label_names_per_series {
         let text = format!(
             "entry for stream '{}' has {names} label names; limit {}",

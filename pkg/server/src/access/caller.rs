@@ -34,7 +34,7 @@ pub(crate) struct Authenticated {
 
 impl Authenticated {
     /// The time at which the credential or the sign-in ends.
-    pub(super) fn expires(&self) -> Option<Timestamp> {
+    pub(crate) fn expires(&self) -> Option<Timestamp> {
         self.identity.expires.into_iter().chain(self.sign_in.map(|sign_in| sign_in.until)).min()
     }
 }
@@ -45,6 +45,11 @@ pub(crate) struct Caller(Option<Authenticated>);
 
 impl Caller {
     pub(super) fn anybody() -> Self {
+        Self(None)
+    }
+
+    /// The server itself, for work that returns no lines to anybody.
+    pub(crate) fn server() -> Self {
         Self(None)
     }
 
@@ -67,6 +72,15 @@ impl Caller {
             Some(caller) => caller.identity.role.views(tenants),
             None => Views::unrestricted(tenants),
         }
+    }
+
+    /// Like [`Caller::owner`], but it outlasts the rotation of an issuer's keys.
+    pub(crate) fn principal(&self) -> Option<String> {
+        let identity = &self.0.as_ref()?.identity;
+        Some(match identity.method {
+            Method::Token => identity.credential.clone(),
+            Method::Jwt => format!("{} {}", identity.role.name(), identity.name),
+        })
     }
 
     /// A text that is equal for the requests of one token, or of one person with JWTs.

@@ -1,4 +1,4 @@
-//! Refusals of access control, as plain text or as JSON.
+//! Refusals with a code for programs, as plain text or as JSON.
 
 use std::time::Duration;
 
@@ -17,25 +17,27 @@ use crate::api_error::ApiError;
 pub(crate) struct Denial {
     error: ApiError,
     /// The cause for programs, and the label in `tailwater_auth_failures_total`.
-    pub(super) code: &'static str,
+    pub(crate) code: &'static str,
     /// True if the browser should forget its cookie.
     clears_cookie: bool,
+    /// A further field of the JSON.
+    detail: Option<(&'static str, String)>,
 }
 
 impl Denial {
-    pub(super) fn new(status: StatusCode, code: &'static str, text: impl Into<String>) -> Self {
-        Self { error: ApiError::new(status, text), code, clears_cookie: false }
+    pub(crate) fn new(status: StatusCode, code: &'static str, text: impl Into<String>) -> Self {
+        Self::with_code(ApiError::new(status, text), code)
     }
 
     pub(super) fn unauthorized(code: &'static str, text: impl Into<String>) -> Self {
         Self::new(StatusCode::UNAUTHORIZED, code, text)
     }
 
-    pub(super) fn forbidden(text: String) -> Self {
+    pub(crate) fn forbidden(text: String) -> Self {
         Self::new(StatusCode::FORBIDDEN, "forbidden", text)
     }
 
-    pub(super) fn bad_request(text: &str) -> Self {
+    pub(crate) fn bad_request(text: &str) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "bad_request", text)
     }
 
@@ -44,8 +46,30 @@ impl Denial {
         Self::with_code(error.retry_after(wait.as_secs_f64().ceil() as u32), "too_many_failures")
     }
 
-    pub(super) fn with_code(error: ApiError, code: &'static str) -> Self {
-        Self { error, code, clears_cookie: false }
+    pub(crate) fn with_code(error: ApiError, code: &'static str) -> Self {
+        Self { error, code, clears_cookie: false, detail: None }
+    }
+
+    pub(crate) fn of_querier(error: tailwater_querier::Error) -> Self {
+        match error {
+            tailwater_querier::Error::TooManyTails { .. } => {
+                let denial = Self::new(StatusCode::TOO_MANY_REQUESTS, "too_many_sessions", error.to_string());
+                denial.with("limit", "limits_config.max_concurrent_tail_requests")
+            }
+            tailwater_querier::Error::NoIngester => {
+                Self::new(StatusCode::SERVICE_UNAVAILABLE, "not_ready", error.to_string())
+            }
+            error => ApiError::from(error).into(),
+        }
+    }
+
+    /// Adds a field to the JSON.
+    pub(crate) fn with(self, name: &'static str, value: impl Into<String>) -> Self {
+        Self { detail: Some((name, value.into())), ..self }
+    }
+
+    pub(crate) fn text(&self) -> &str {
+        &self.error.text
     }
 
     /// Names the place of the refused credential.
@@ -60,7 +84,10 @@ impl Denial {
 
     /// The response on routes whose errors are JSON.
     pub(crate) fn into_json(mut self) -> Response {
-        self.error.text = json!({ "error": self.error.text, "code": self.code }).to_string();
+        let detail = self.detail.take().map(|(name, value)| format!(r#","{name}":{}"#, json!(value)));
+        let text =
+            format!(r#"{{"error":{},"code":"{}"{}}}"#, json!(self.error.text), self.code, detail.unwrap_or_default());
+        self.error.text = text;
         let mut response = self.into_text();
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         response
@@ -83,5 +110,24 @@ impl From<Refusal> for Denial {
 impl From<Denial> for ApiError {
     fn from(denial: Denial) -> Self {
         denial.error
+    }
+}
+
+impl From<ApiError> for Denial {
+    fn from(error: ApiError) -> Self {
+        let code = match error.status {
+            StatusCode::UNAUTHORIZED => "no_tenant",
+            StatusCode::FORBIDDEN => "forbidden",
+            StatusCode::TOO_MANY_REQUESTS => "too_many_sessions",
+            status if status.is_server_error() => "not_ready",
+            _ => "bad_request",
+        };
+        Self::with_code(error, code)
+    }
+}
+
+impl IntoResponse for Denial {
+    fn into_response(self) -> Response {
+        self.into_json()
     }
 }

@@ -32,6 +32,7 @@ pub(crate) use self::denial::Denial;
 pub use self::files::AccessFiles;
 use self::files::{Credentials, Files};
 use self::presented::Presented;
+pub(crate) use self::presented::is_forwarded_https;
 use self::signed::Signer;
 use crate::config::AuthConfig;
 use crate::metrics::AccessMetrics;
@@ -97,7 +98,25 @@ pub(crate) fn admit(access: Option<&Access>, need: Need, request: &Request) -> R
     Ok(Caller::authenticated(caller))
 }
 
+/// A public name of what an identity ends with: its token, or the key of its JWT.
+pub(crate) fn revocation_key(identity: &Identity) -> String {
+    match identity.method {
+        Method::Token => identity.credential.clone(),
+        Method::Jwt => format!("key:{}", identity.anchor.short()),
+    }
+}
+
 impl Access {
+    /// Returns true if the token or key of a [`revocation_key`] may still run sessions.
+    pub(crate) fn is_in_force(&self, key: &str, now: Timestamp) -> bool {
+        let Credentials { tokens, issuers, .. } = &*self.credentials.borrow();
+        let may_stream = |hash| tokens.check(key, &hash, now).is_ok_and(|identity| identity.role.has(Right::Stream));
+        match key.strip_prefix("key:") {
+            Some(digits) => issuers.fingerprints().any(|fingerprint| fingerprint.short() == digits),
+            None => tokens.hash_of(key).is_some_and(may_stream),
+        }
+    }
+
     /// Reads the files of credentials. `None` if access control is off.
     ///
     /// # Errors

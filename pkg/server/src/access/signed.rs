@@ -157,12 +157,21 @@ impl JwtIdentity {
         }
         let role = Arc::clone(roles.get(&self.role).map_err(|_| Refusal::Revoked)?);
         let tenants = Tenants::parse(&self.tenants).map_err(|_| Refusal::Invalid)?;
-        Ok(Arc::new(Identity { name: self.name, method: Method::Jwt, credential, anchor, role, tenants, expires }))
+        Ok(Arc::new(Identity {
+            name: self.name,
+            method: Method::Jwt,
+            credential,
+            anchor,
+            role,
+            tenants,
+            expires,
+            agent: None,
+        }))
     }
 }
 
 fn sign(key: &Key, caller: &Authenticated, ticket: Option<(u64, i64)>) -> String {
-    let Identity { name, method, credential, anchor, role, tenants, expires } = &*caller.identity;
+    let Identity { name, method, credential, anchor, role, tenants, expires, .. } = &*caller.identity;
     let identity = (*method == Method::Jwt).then(|| JwtIdentity {
         name: name.clone(),
         role: role.name().to_owned(),

@@ -26,6 +26,7 @@ use tokio::sync::watch;
 use super::forward::{ForwardError, ForwardTarget};
 use super::roster_sync::{OwnLog, RosterSync};
 use super::{ClusterHandles, Dialer, JoinOptions};
+use crate::sessions::SendRecords;
 use crate::{Error, request_id};
 
 /// Interval at which the set of local logs is announced, if there are replicas. They are created
@@ -114,6 +115,11 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     });
     let nodes: Arc<dyn LogSet> =
         Arc::new(ClusterLogSet { directory: Arc::clone(&directory), history, roster: roster.clone() });
+    let recipients = Arc::clone(&peers);
+    let send_records: SendRecords = Box::new(move |address, records| {
+        let merged = recipients.peer(address).merge_records(records);
+        Box::pin(async move { merged.await.map_err(|error| error.to_string()) })
+    });
     let pick_target = {
         let (directory, peers) = (directory, peers);
         Box::new(move || forward_target(&directory, &peers))
@@ -133,6 +139,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         nodes,
         roster: roster.clone(),
         pick_target,
+        send_records,
         set_state: Box::new(move |state| {
             // Once the state is `Active`, the other members treat the announced set of logs as
             // complete.

@@ -39,6 +39,7 @@ pub(crate) use self::join::join;
 use self::roster_sync::RosterSync;
 use crate::config::{Secret, Target};
 use crate::listener::bind;
+use crate::sessions::SendRecords;
 use crate::storage::Storage;
 use crate::tls::{self, Certificates};
 use crate::{Config, Error};
@@ -101,6 +102,8 @@ pub(crate) struct ClusterHandles {
     pub(crate) roster: Option<Arc<RosterSync>>,
     /// Selects the target of a forwarded push.
     pub(crate) pick_target: forward::PickTarget,
+    /// Sends records of sessions and agents.
+    pub(crate) send_records: SendRecords,
     /// Announces the state of this process.
     pub(crate) set_state: Box<dyn Fn(MemberState) + Send + Sync>,
     /// Announces the digest of the tokens file.
@@ -135,6 +138,7 @@ pub(crate) struct Cluster {
     pub(crate) replication_state: Option<Box<dyn Fn() -> Value + Send + Sync>>,
     /// `None` if lines are in memory only.
     pub(crate) roster: Option<Arc<RosterSync>>,
+    pub(crate) send_records: SendRecords,
     set_state: Box<dyn Fn(MemberState) + Send + Sync>,
     set_tokens: Box<dyn Fn(String) + Send + Sync>,
     leave: Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
@@ -243,6 +247,7 @@ impl Cluster {
             nodes,
             roster,
             pick_target,
+            send_records,
             set_state,
             set_tokens,
             leave,
@@ -250,7 +255,11 @@ impl Cluster {
             register_metrics,
         } = handles;
         register_metrics(registry);
-        (Self { local, members, replication_state, roster, set_state, set_tokens, leave }, nodes, pick_target)
+        (
+            Self { local, members, replication_state, roster, send_records, set_state, set_tokens, leave },
+            nodes,
+            pick_target,
+        )
     }
 
     /// Announces the state of this process.

@@ -8,16 +8,18 @@ use tailwater_wire::log::{LogError, LogFuture, LogReader};
 use tailwater_wire::peer::{ForwardedPush, PeerService, PushResponse, ReplicaSink, ReplicationStart};
 
 use crate::push::distributor::Distributor;
+use crate::sessions::Hub;
 
 pub(crate) struct LocalPeer {
     distributor: Arc<Distributor>,
     /// Replicas of other members' logs.
     replicas: Option<ReplicaStore>,
+    sessions: Arc<Hub>,
 }
 
 impl LocalPeer {
-    pub(crate) fn new(distributor: Arc<Distributor>, replicas: Option<ReplicaStore>) -> Arc<Self> {
-        Arc::new(Self { distributor, replicas })
+    pub(crate) fn new(distributor: Arc<Distributor>, replicas: Option<ReplicaStore>, sessions: Arc<Hub>) -> Arc<Self> {
+        Arc::new(Self { distributor, replicas, sessions })
     }
 
     fn own(&self) -> Option<Arc<dyn LogReader>> {
@@ -44,6 +46,10 @@ impl PeerService for LocalPeer {
     fn push(&self, push: ForwardedPush) -> LogFuture<PushResponse> {
         let distributor = Arc::clone(&self.distributor);
         Box::pin(async move { Ok(distributor.push_forwarded(push).await) })
+    }
+
+    fn merge_records(&self, records: &[u8]) {
+        self.sessions.merge(records);
     }
 
     fn replicate(&self, begin: ReplicationStart) -> LogFuture<Arc<dyn ReplicaSink>> {

@@ -124,6 +124,7 @@ impl TestCluster {
                 state_world.set(&state_name, |member| member.state = state);
                 state_world.announce(&state_name, &state);
             }),
+            send_records: Box::new(|_, _| Box::pin(async { Ok(()) })),
             set_tokens: Box::new(drop),
             leave: Box::new(move || {
                 leave_world.announce(&leave_name, &"left");

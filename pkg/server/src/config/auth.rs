@@ -15,7 +15,7 @@ use tailwater_access::redact::{OwnPattern, Patterns};
 use tailwater_access::{Right, RoleConfig, Roles, Tenants};
 use tailwater_model::{Limits, TenantId};
 
-use super::formats::{Choice, Flag, NamedValues, Text, TextList, ValueFormat, scalar};
+use super::formats::{Choice, Flag, NamedValues, Text, TextList, TimeSpan, ValueFormat, scalar};
 use super::keys::CONFIG_KEYS;
 use super::yaml::YamlNode;
 use super::{ClientAuth, Config};
@@ -154,9 +154,9 @@ impl ValueFormat for RoleConfigs {
             let mut keys = json!({
                 "rights": Choices::to_json(&role.rights), "select": role.select, "lines": role.lines,
                 "redact": role.redact, "keep_labels": role.keep_labels, "fast_volumes": role.fast_volumes,
-                "set_labels": role.set_labels,
+                "set_labels": role.set_labels, "max_session": role.max_session.as_ref().map(TimeSpan::to_json),
             });
-            let defaults = [json!([]), json!({}), json!(""), json!(false)];
+            let defaults = [json!([]), json!({}), json!(""), json!(false), json!(null)];
             keys.as_object_mut().into_iter().for_each(|keys| keys.retain(|_, value| !defaults.contains(value)));
             keys
         };
@@ -171,27 +171,35 @@ fn read_role(node: &YamlNode) -> Result<RoleConfig, String> {
         "" => Err(format!("it is empty; allowed: {allowed}")),
         text => Ok(text.to_owned()),
     };
-    read_map(node, "rights, select, lines, redact, keep_labels, fast_volumes, set_labels", |key, value| {
-        Some(match (key, value) {
-            ("rights", _) => Choices::parse(value).map(|rights| role.rights = rights),
-            ("select", YamlNode::List(items)) if !items.is_empty() => {
-                read_list(value, |item| not_empty(item, QUOTED)).map(|select| role.select = select)
-            }
-            ("select", YamlNode::List(_)) => Err("it is empty; leave it out for all streams".to_owned()),
-            ("select", _) => not_empty(value, QUOTED).map(|selector| role.select = vec![selector]),
-            ("lines", _) => {
-                not_empty(value, "stages in quotes, such as '!= \"audit\"'").map(|lines| role.lines = lines)
-            }
-            ("redact", YamlNode::Null) => Err("it is empty; allowed: a list of patterns, such as [all]".to_owned()),
-            ("redact", _) => TextList::parse(value).map(|names| role.redact = names),
-            ("keep_labels", _) => TextList::parse(value).map(|names| role.keep_labels = names),
-            ("fast_volumes", _) => Flag::parse(value).map(|flag| role.fast_volumes = flag),
-            ("set_labels", _) => read_map(value, "a map of labels", |name, value| {
-                Some(not_empty(value, "a text").map(|value| drop(role.set_labels.insert(name.to_owned(), value))))
-            }),
-            _ => return None,
-        })
-    })?;
+    read_map(
+        node,
+        "rights, select, lines, redact, keep_labels, fast_volumes, set_labels, max_session",
+        |key, value| {
+            Some(match (key, value) {
+                ("rights", _) => Choices::parse(value).map(|rights| role.rights = rights),
+                ("select", YamlNode::List(items)) if !items.is_empty() => {
+                    read_list(value, |item| not_empty(item, QUOTED)).map(|select| role.select = select)
+                }
+                ("select", YamlNode::List(_)) => Err("it is empty; leave it out for all streams".to_owned()),
+                ("select", _) => not_empty(value, QUOTED).map(|selector| role.select = vec![selector]),
+                ("lines", _) => {
+                    not_empty(value, "stages in quotes, such as '!= \"audit\"'").map(|lines| role.lines = lines)
+                }
+                ("redact", YamlNode::Null) => Err("it is empty; allowed: a list of patterns, such as [all]".to_owned()),
+                ("redact", _) => TextList::parse(value).map(|names| role.redact = names),
+                ("keep_labels", _) => TextList::parse(value).map(|names| role.keep_labels = names),
+                ("fast_volumes", _) => Flag::parse(value).map(|flag| role.fast_volumes = flag),
+                ("max_session", _) => TimeSpan::parse(value).and_then(|longest| {
+                    role.max_session = Some(longest);
+                    if longest.as_secs() > 0 { Ok(()) } else { Err("it is too short; allowed: 1s and more".to_owned()) }
+                }),
+                ("set_labels", _) => read_map(value, "a map of labels", |name, value| {
+                    Some(not_empty(value, "a text").map(|value| drop(role.set_labels.insert(name.to_owned(), value))))
+                }),
+                _ => return None,
+            })
+        },
+    )?;
     Ok(role)
 }
 

@@ -64,7 +64,7 @@ pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
         "compactor.compaction_interval" => some_time(config.compactor.compaction_interval),
         _ => match path.strip_prefix("limits_config.") {
             Some(name) => check_limit(&config.limits, name),
-            None => cluster::check_value(config, path),
+            None => cluster::check_value(config, path).and_then(|()| super::sessions::check_value(config, path)),
         },
     }
 }

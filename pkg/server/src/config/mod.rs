@@ -20,6 +20,7 @@ mod overrides;
 mod print;
 mod relocation;
 mod retention;
+mod sessions;
 mod storage;
 mod suggest;
 mod variables;
@@ -47,6 +48,7 @@ pub use overrides::RuntimeConfig;
 pub(crate) use print::PrintMode;
 pub use relocation::Relocation;
 use relocation::StoredData;
+pub use sessions::{AgentsConfig, SessionsConfig};
 pub use storage::{CompactorConfig, S3Config, Secret, StorageConfig, WalConfig, WalSync};
 pub use variables::environment;
 
@@ -64,6 +66,10 @@ pub struct Config {
     pub auth: AuthConfig,
     /// The patterns that roles and limits can name.
     pub redaction_patterns: Patterns,
+    /// Streaming sessions.
+    pub sessions: SessionsConfig,
+    /// Connected agents.
+    pub agents: AgentsConfig,
     /// Folder for persistent data.
     pub data_dir: PathBuf,
     /// Listeners and connections.
@@ -124,6 +130,8 @@ pub struct ServerConfig {
     /// Names that the header `Host` may have besides loopback names and IP addresses, in lower
     /// case. `None` allows all.
     pub allowed_hosts: Option<Vec<String>>,
+    /// The address of the server for links. Empty: that of the request.
+    pub public_url: String,
     /// Largest number of open HTTP connections. 0 means no limit.
     pub http_listen_conn_limit: usize,
     /// Time limit for receiving a request.
@@ -225,6 +233,8 @@ impl Default for Config {
             no_auth_tenant: "fake".to_owned(),
             auth: AuthConfig::default(),
             redaction_patterns: Patterns::default(),
+            sessions: SessionsConfig::default(),
+            agents: AgentsConfig::default(),
             data_dir: PathBuf::from("./data"),
             server: ServerConfig {
                 http_listen_address: "127.0.0.1".to_owned(),
@@ -237,6 +247,7 @@ impl Default for Config {
                 otlp_grpc_listen_port: None,
                 allowed_origins: Vec::new(),
                 allowed_hosts: None,
+                public_url: String::new(),
                 http_listen_conn_limit: 0,
                 http_server_read_timeout: Duration::from_secs(30),
                 http_server_write_timeout: Duration::from_secs(30),

@@ -68,7 +68,7 @@ fn unknown_keys_are_reported_with_a_suggestion() {
         error("server:\n  http_listen_prot: 1\n"),
         r#"c.yaml:2:3: unknown key "server.http_listen_prot"; the nearest known key is "server.http_listen_port""#
     );
-    assert_eq!(error("auth: true\n"), r#"c.yaml:1:1: unknown key "auth""#);
+    assert_eq!(error("colour: true\n"), r#"c.yaml:1:1: unknown key "colour""#);
     assert_eq!(
         error("ingestion_rate_mb: 3\n"),
         r#"c.yaml:1:1: unknown key "ingestion_rate_mb"; the nearest known key is "limits_config.ingestion_rate_mb""#
@@ -214,7 +214,7 @@ fn overrides_start_from_the_common_limits() {
 #[cfg(target_os = "linux")]
 fn a_file_without_an_end_is_refused() {
     let error = file::read(std::path::Path::new("/dev/zero")).unwrap_err();
-    assert_eq!(error, "is too long; a configuration has at most 16777216 bytes");
+    assert_eq!(error, "is too long; allowed are at most 16777216 bytes");
 }
 
 #[test]

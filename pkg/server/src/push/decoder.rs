@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderName};
-use tailwater_access::Role;
 use tailwater_model::{Clock, selector_text};
 use tailwater_wire::compress::{self, BodyLimits, Encoding};
 use tailwater_wire::otlp::{self, OtlpEncoding};
@@ -36,8 +35,8 @@ pub(crate) enum PushFormat {
 pub(crate) struct PushDecoder {
     format: PushFormat,
     headers: HeaderMap,
-    /// The role whose `set_labels` apply.
-    role: Option<Arc<Role>>,
+    /// Labels of all streams, in place of those that were sent. Empty once no stream has needed them.
+    labels: BTreeMap<String, String>,
 }
 
 /// Settings that are the same for all pushes.
@@ -51,12 +50,12 @@ pub(crate) struct DecodeOptions {
 
 impl PushDecoder {
     pub(crate) fn new(format: PushFormat, headers: HeaderMap) -> Self {
-        Self { format, headers, role: None }
+        Self { format, headers, labels: BTreeMap::new() }
     }
 
-    /// Makes the decoder give every stream the labels of a role.
-    pub(crate) fn with_labels_of(self, role: Option<Arc<Role>>) -> Self {
-        Self { role, ..self }
+    /// Makes the decoder give every stream these labels. An empty value removes one.
+    pub(crate) fn with_labels(self, labels: BTreeMap<String, String>) -> Self {
+        Self { labels, ..self }
     }
 
     /// Returns true if the push comes from another member.
@@ -89,9 +88,14 @@ impl PushDecoder {
     ///
     /// # Errors
     /// The body does not match the format or its headers, or is larger than allowed.
-    pub(crate) fn decode(&self, body: &[u8], options: &DecodeOptions) -> Result<DecodedPush, Error> {
+    pub(crate) fn decode(&mut self, body: &[u8], options: &DecodeOptions) -> Result<DecodedPush, Error> {
         let DecodedPush { push, report } = self.decode_as_sent(body, options)?;
-        let push = if let Some(role) = &self.role { with_labels(&push, &role.config().set_labels)? } else { push };
+        // Agents send the labels that they have been told, so their pushes are stored as they come.
+        if self.labels.is_empty() || push.streams.iter().all(|stream| has_labels(push.labels(stream), &self.labels)) {
+            self.labels.clear();
+            return Ok(DecodedPush { push, report });
+        }
+        let push = with_labels(&push, &self.labels)?;
         Ok(DecodedPush { push, report })
     }
 
@@ -141,7 +145,7 @@ impl PushDecoder {
             PushFormat::Otlp | PushFormat::LokiGrpc | PushFormat::OtlpGrpc => false,
             PushFormat::Forwarded => true,
         };
-        (is_log_encoding && self.role.is_none()).then_some(body)
+        (is_log_encoding && self.labels.is_empty()).then_some(body)
     }
 
     /// A header as text. Values that are not text become `?`, which no format accepts.
@@ -150,13 +154,22 @@ impl PushDecoder {
     }
 }
 
+fn has_labels(text: &[u8], fixed: &BTreeMap<String, String>) -> bool {
+    let Ok(sent) = labels::parse(text) else { return false };
+    fixed.iter().all(|(name, value)| {
+        let values = sent.iter().filter(|(other, _)| **other == **name).map(|(_, value)| &**value);
+        values.eq(Some(value.as_str()).filter(|value| !value.is_empty()))
+    })
+}
+
 /// Sets labels on all streams, in place of those that were sent. Invalid labels stay, and get their
 /// stream refused.
 fn with_labels(push: &Push, fixed: &BTreeMap<String, String>) -> Result<Push, Error> {
     let relabel = |text: &[u8]| {
         let Ok(sent) = labels::parse(text) else { return text.to_vec() };
         let kept = sent.iter().map(|(name, value)| (&**name, &**value)).filter(|(name, _)| !fixed.contains_key(*name));
-        selector_text(kept.chain(fixed.iter().map(|(name, value)| (name.as_str(), value.as_str())))).into_bytes()
+        let set = fixed.iter().filter(|(_, value)| !value.is_empty());
+        selector_text(kept.chain(set.map(|(name, value)| (name.as_str(), value.as_str())))).into_bytes()
     };
     let texts: Vec<_> = push.streams.iter().map(|stream| relabel(push.labels(stream))).collect();
     push::extract(push, texts.iter().zip(&push.streams).map(|(text, stream)| (text.as_slice(), push.entries(stream))))

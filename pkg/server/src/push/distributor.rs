@@ -199,7 +199,7 @@ impl Distributor {
     async fn decode(
         self: &Arc<Self>,
         tenant: &TenantId,
-        decoder: PushDecoder,
+        mut decoder: PushDecoder,
         body: RequestBody,
         may_forward: bool,
     ) -> Result<(Destination, PushOutcome), ApiError> {

@@ -12,9 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::Request;
+use tailwater_access::Right;
 use tailwater_access::redact::Patterns;
-use tailwater_access::{Right, Role};
 use tailwater_model::{LogLimiter, TenantId, TenantLimits};
+use tailwater_sessions::protocol::LabelMap;
+use tailwater_sessions::{AGENT_LABEL, AgentKey};
 use tailwater_wire::push::Flaw;
 
 use self::decoder::{PushDecoder, PushFormat};
@@ -24,6 +26,7 @@ use crate::access::{self, Access, Caller, Need};
 use crate::api_error::ApiError;
 use crate::metrics::Metrics;
 use crate::request_id::RequestId;
+use crate::sessions::Hub;
 use crate::tenancy::Tenancy;
 use crate::{Config, ConfigError, body};
 
@@ -39,6 +42,13 @@ const MAX_LOGGED_ERROR_BYTES: usize = 500;
 /// Response header about values that were changed in a push that succeeded.
 const WARNING_HEADER: &str = "x-tailwater-warning";
 
+/// What the credential and the headers of a push say besides its tenant.
+struct Sender {
+    /// Labels of all its streams. An empty value removes one.
+    labels: LabelMap,
+    agent: Option<AgentKey>,
+}
+
 /// The state of the push endpoints. It exists before the process joins a cluster.
 #[derive(Clone)]
 pub(crate) struct PushReceiver {
@@ -46,6 +56,7 @@ pub(crate) struct PushReceiver {
     pub(crate) tenancy: Tenancy,
     /// `None` without access control.
     pub(crate) access: Option<Arc<Access>>,
+    pub(crate) sessions: Arc<Hub>,
     pub(crate) limits: Arc<dyn TenantLimits>,
     pub(crate) metrics: Metrics,
     patterns: Patterns,
@@ -59,7 +70,7 @@ impl PushReceiver {
     pub(crate) fn new(
         config: &Config,
         distributor: Arc<Distributor>,
-        access: Option<Arc<Access>>,
+        (access, sessions): (Option<Arc<Access>>, Arc<Hub>),
         limits: Arc<dyn TenantLimits>,
         metrics: Metrics,
     ) -> Result<Self, ConfigError> {
@@ -67,26 +78,32 @@ impl PushReceiver {
         let tenancy =
             tenancy.map_err(|error| ConfigError { at: "no_auth_tenant".to_owned(), what: error.to_string() })?;
         let (patterns, timeout) = (config.redaction_patterns.clone(), config.server.http_server_read_timeout);
-        Ok(Self { distributor, tenancy, access, limits, metrics, patterns, timeout })
+        Ok(Self { distributor, tenancy, access, sessions, limits, metrics, patterns, timeout })
     }
 
     async fn receive(&self, mut request: Request, format: PushFormat, id: &RequestId) -> PushOutcome {
-        let (tenant, role) = match self.admit(&mut request) {
+        let (tenant, sender) = match self.admit(&mut request) {
             Ok(admitted) => admitted,
             Err(error) => return error.into(),
         };
-        let outcome = self.store(request, &tenant, format, role).await.unwrap_or_else(PushOutcome::from);
+        let outcome = self.store(request, &tenant, format, sender).await.unwrap_or_else(PushOutcome::from);
         self.record(&tenant, &outcome, id);
         outcome
     }
 
-    /// Returns the tenant, and the role if it sets labels. Most pushes have not passed the router.
-    fn admit(&self, request: &mut Request) -> Result<(TenantId, Option<Arc<Role>>), ApiError> {
+    /// Most pushes have not passed the router.
+    fn admit(&self, request: &mut Request) -> Result<(TenantId, Sender), ApiError> {
         let routed = request.extensions_mut().remove::<Caller>();
         let caller = routed.map_or_else(|| access::admit(self.access.as_deref(), NEED, request), Ok)?;
         let tenant = Tenancy::single(self.tenancy.claim(&caller, request.headers())?)?;
         let role = caller.credential().map(|caller| &caller.identity.role);
-        Ok((tenant, role.filter(|role| !role.config().set_labels.is_empty()).cloned()))
+        let mut labels = role.map(|role| role.config().set_labels.clone()).unwrap_or_default();
+        let agent = self.sessions.named_agent(&caller, &tenant, request.headers())?;
+        // An agent's token must not give its lines the ID of another agent.
+        if agent.is_some() || (caller.may(Right::Agent) && !caller.may(Right::Admin)) {
+            labels.insert(AGENT_LABEL.to_owned(), agent.as_ref().map(|(_, id)| id.clone()).unwrap_or_default());
+        }
+        Ok((tenant, Sender { labels, agent }))
     }
 
     async fn store(
@@ -94,12 +111,21 @@ impl PushReceiver {
         request: Request,
         tenant: &TenantId,
         format: PushFormat,
-        role: Option<Arc<Role>>,
+        Sender { labels, agent }: Sender,
     ) -> Result<PushOutcome, ApiError> {
         let (head, body) = request.into_parts();
         let distributor = &self.distributor;
         let body = body::collect(body, distributor.max_body_size(), self.timeout, distributor.body_memory()).await?;
-        distributor.push(tenant, PushDecoder::new(format, head.headers).with_labels_of(role), body).await
+        let agent = agent.map(|agent| (agent, xxhash_rust::xxh3::xxh3_64(&body)));
+        if agent.as_ref().is_some_and(|(agent, hash)| self.sessions.is_last_push(agent, *hash)) {
+            return Ok(PushOutcome { entries: 0, report: Default::default(), stored: Ok(()) });
+        }
+        let outcome =
+            distributor.push(tenant, PushDecoder::new(format, head.headers).with_labels(labels), body).await?;
+        if let Some((agent, hash)) = agent.filter(|_| outcome.error().is_none()) {
+            self.sessions.set_last_push(agent, hash);
+        }
+        Ok(outcome)
     }
 
     /// An error text may quote the push, whose secrets must not reach the log.

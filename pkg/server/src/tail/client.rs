@@ -38,6 +38,7 @@ impl TailClient {
         ClientOptions {
             heartbeat: if self == Self::Grafana { Heartbeat::AfterLines } else { Heartbeat::Never },
             drop_to_resume: matches!(self, Self::Grafana | Self::Logcli),
+            ..ClientOptions::default()
         }
     }
 }

@@ -2,9 +2,8 @@
 //! memory of these structs.
 //!
 //! Invariants:
-//! * Data of a client is discarded. Only the payload of a ping and the code of a close frame are
-//!   kept, so a client cannot increase memory use. A message of more than
-//!   [`MAX_CLIENT_MESSAGE_BYTES`] ends the tail.
+//! * Data of a client is discarded, unless the socket takes messages. A message of more than
+//!   [`MAX_CLIENT_MESSAGE_BYTES`] ends the tail, and no more than that is ever kept.
 //! * Only frames of protocol version 13 without extensions are valid: client frames are masked,
 //!   reserved bits are zero, and control frames are not fragmented and have at most 125 bytes.
 
@@ -30,6 +29,10 @@ const MAX_HEADER_BYTES: usize = 14;
 pub(super) enum ClientEvent {
     /// A ping. The response must have the same payload.
     Ping(Vec<u8>),
+    /// The response to a ping with this number.
+    Pong(u64),
+    /// A whole message, if they are kept.
+    Message(Vec<u8>),
     /// A close frame, with its code if it has one.
     Close(Option<u16>),
     /// A violation of the protocol or of a limit: the close code and the reason.
@@ -45,6 +48,8 @@ pub(super) struct FrameReader {
     frame: Option<Frame>,
     /// Length of the unfinished message in bytes.
     message: u64,
+    /// Its bytes. `None` if data is discarded.
+    pub(super) kept: Option<Vec<u8>>,
 }
 
 #[derive(Debug)]
@@ -53,7 +58,9 @@ struct Frame {
     is_final: bool,
     mask: [u8; 4],
     remaining: u64,
-    /// The payload received so far. Always empty for data frames.
+    /// Bytes of the payload so far.
+    received: usize,
+    /// The payload so far. Always empty for data frames.
     payload: Vec<u8>,
 }
 
@@ -81,10 +88,14 @@ impl FrameReader {
             let (payload, rest) = input.split_at(n);
             *input = rest;
             frame.remaining -= n as u64;
-            if let OpCode::Control(_) = frame.opcode {
-                let at = frame.payload.len();
-                frame.payload.extend(payload.iter().enumerate().map(|(i, byte)| byte ^ frame.mask[(at + i) % 4]));
+            let kept = match frame.opcode {
+                OpCode::Control(_) => Some(&mut frame.payload),
+                OpCode::Data(_) => self.kept.as_mut().filter(|_| self.message <= MAX_CLIENT_MESSAGE_BYTES),
+            };
+            if let Some(kept) = kept {
+                kept.extend(payload.iter().zip(frame.received..).map(|(byte, at)| byte ^ frame.mask[at % 4]));
             }
+            frame.received += n;
             if frame.remaining > 0 {
                 return None;
             }
@@ -116,21 +127,28 @@ impl FrameReader {
             OpCode::Data(_) => self.message = self.message.saturating_add(length),
         }
         let FrameHeader { is_final, opcode, .. } = header;
-        Ok(Some(Frame { opcode, is_final, mask, remaining: length, payload: Vec::new() }))
+        Ok(Some(Frame { opcode, is_final, mask, remaining: length, received: 0, payload: Vec::new() }))
     }
 
     fn finished(&mut self, frame: Frame) -> Option<ClientEvent> {
         match frame.opcode {
             OpCode::Control(Control::Ping) => Some(ClientEvent::Ping(frame.payload)),
             OpCode::Control(Control::Close) => Some(parse_close(&frame.payload)),
-            OpCode::Control(_) => None,
+            OpCode::Control(_) => {
+                frame.payload.try_into().ok().map(|number| ClientEvent::Pong(u64::from_be_bytes(number)))
+            }
             OpCode::Data(_) => {
                 let size = self.message;
                 if frame.is_final {
                     self.message = 0;
                 }
-                (size > MAX_CLIENT_MESSAGE_BYTES)
-                    .then_some(ClientEvent::Violation(CloseCode::Size, "messages to a tail are limited to 65536 bytes"))
+                if size > MAX_CLIENT_MESSAGE_BYTES {
+                    return Some(ClientEvent::Violation(
+                        CloseCode::Size,
+                        "messages to a tail are limited to 65536 bytes",
+                    ));
+                }
+                self.kept.as_mut().filter(|_| frame.is_final).map(|kept| ClientEvent::Message(std::mem::take(kept)))
             }
         }
     }
@@ -160,6 +178,12 @@ pub(super) fn header(opcode: OpCode, length: usize, out: &mut Vec<u8>) {
 /// Appends a ping without payload, as Loki sends it.
 pub(super) fn ping(out: &mut Vec<u8>) {
     header(OpCode::Control(Control::Ping), 0, out);
+}
+
+/// Appends a ping with a number, which its response repeats.
+pub(super) fn numbered_ping(number: u64, out: &mut Vec<u8>) {
+    header(OpCode::Control(Control::Ping), size_of::<u64>(), out);
+    out.extend_from_slice(&number.to_be_bytes());
 }
 
 /// Appends the response to a ping.

@@ -58,6 +58,10 @@ impl<F: FrameSource> FrameSource for WithDrainNotice<'_, F> {
             None => self.frames.next().await,
         }
     }
+
+    fn on_message(&mut self, message: &[u8]) {
+        self.frames.on_message(message);
+    }
 }
 
 /// The response to a request for a new tail if this process shuts down. Clients that can resume at

@@ -5,8 +5,11 @@ use tailwater_querier::EndReason;
 use super::codec;
 use super::socket::ClientOptions;
 
+/// Close code after which a client of a session, or an agent, connects again.
+pub(crate) const GOING_AWAY: u16 = 1001;
+
 /// Close code when the credential has ended.
-const POLICY_VIOLATION: u16 = 1008;
+pub(crate) const POLICY_VIOLATION: u16 = 1008;
 
 /// Close code of every other end that the server decides on.
 const INTERNAL_ERROR: u16 = 1011;
@@ -23,7 +26,7 @@ const MAX_DURATION_REASON: &str = "reached tail max duration limit";
 
 /// Why a tail ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum TailEnd {
+pub(crate) enum TailEnd {
     /// The connection is closed or broken.
     Disconnected,
     /// The client sent a close frame, with this code if it had one.
@@ -36,6 +39,8 @@ pub(super) enum TailEnd {
     Refused(String),
     /// The credential has ended, for this reason.
     Unauthorized(&'static str),
+    /// A streaming session or the connection of an agent ends with this code and reason.
+    Closed(u16, String),
     /// The session is over.
     Session(EndReason),
     /// The process shuts down and the time for tails to end by themselves is over.
@@ -44,7 +49,7 @@ pub(super) enum TailEnd {
 
 impl TailEnd {
     /// The value of the label `reason` in `tailwater_tails_closed_total`.
-    pub(super) fn label(&self) -> &'static str {
+    pub(crate) fn label(&self) -> &'static str {
         match self {
             Self::Disconnected => "gone",
             Self::ClosedByClient(_) => "client",
@@ -52,6 +57,7 @@ impl TailEnd {
             Self::Stalled => "stalled",
             Self::Refused(_) => "refused",
             Self::Unauthorized(_) => "unauthorized",
+            Self::Closed(..) => "closed",
             Self::Session(EndReason::MaxDuration) => "max_duration",
             Self::Session(EndReason::IngestersGone) => "ingesters_gone",
             Self::Session(EndReason::Failed(_)) => "failed",
@@ -98,12 +104,18 @@ impl TailEnd {
                 codec::close(POLICY_VIOLATION, reason, &mut frame);
                 return frame;
             }
+            Self::Closed(code, reason) => {
+                codec::close(*code, reason, &mut frame);
+                return frame;
+            }
             Self::Stalled => STALL_REASON,
             Self::Session(EndReason::MaxDuration) => MAX_DURATION_REASON,
             Self::Session(EndReason::IngestersGone) | Self::Shutdown => SHUTDOWN_REASON,
             Self::Session(EndReason::Failed(reason)) | Self::Refused(reason) => reason,
         };
-        if !(self.is_resumable() && options.drop_to_resume) {
+        if self.is_resumable() && options.invites_retry {
+            codec::close(GOING_AWAY, reason, &mut frame);
+        } else if !(self.is_resumable() && options.drop_to_resume) {
             codec::close(INTERNAL_ERROR, reason, &mut frame);
         }
         frame

@@ -22,7 +22,7 @@ const PROXY_HINT: &str =
 ///
 /// # Errors
 /// The error response for an invalid handshake.
-pub(super) fn accept(method: &Method, headers: &HeaderMap) -> Result<Response, Box<Response>> {
+pub(crate) fn accept(method: &Method, headers: &HeaderMap) -> Result<Response, Box<Response>> {
     if !has_token(headers, &CONNECTION, "upgrade") {
         return Err(refuse(
             StatusCode::BAD_REQUEST,

@@ -5,6 +5,7 @@
 //! The session is open before that response, so all lines that are pushed after it are live.
 
 mod bookmarks;
+mod changes;
 mod client;
 mod codec;
 mod delay;
@@ -18,35 +19,38 @@ mod metric;
 mod request;
 mod resume;
 mod socket;
+mod upgrade;
 
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use futures_util::future::{Either, select};
-use hyper::upgrade::Parts;
-use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tailwater_querier::{Ledger, MetricSession, Session, SessionEvent};
 use tailwater_wire::frame::TailEncoding;
 use tracing::Instrument as _;
 
 pub(crate) use self::bookmarks::Bookmarks;
+use self::changes::WithQueryChanges;
+pub(crate) use self::changes::{Changes, TOO_FAST};
 use self::client::TailClient;
 use self::delay::Delayed;
 use self::drain_notice::WithDrainNotice;
-use self::end::TailEnd;
+pub(crate) use self::end::{GOING_AWAY, POLICY_VIOLATION, TailEnd};
 use self::explore::ExploreTail;
+pub(crate) use self::handshake::accept;
 use self::ledger::WithLedger;
 pub(crate) use self::list::list;
 use self::request::{SessionRequest, TailRequest};
-use self::socket::{ClientOptions, FrameSource, Socket};
+pub(crate) use self::request::{check_origin, flag, parameters};
+pub(crate) use self::resume::{ResumeParam, from_request as resume_param};
+pub(crate) use self::socket::{ClientOptions, Conversation};
+use self::socket::{FrameSource, Socket};
+pub(crate) use self::upgrade::converse;
 use crate::access::{Audit, Authenticated, Caller};
 use crate::api_error::ApiError;
 use crate::app::App;
-use crate::connection::Connection;
-use crate::listener::ConnectionGuard;
 
 /// An open session of the querier.
 enum TailSession {
@@ -55,6 +59,7 @@ enum TailSession {
     Explore(Box<ExploreTail>),
     Canary(Box<Delayed<Session>>),
     Metric(Box<MetricSession>),
+    WithQueryChanges(Box<WithQueryChanges>),
 }
 
 /// A tail whose handshake has been answered.
@@ -71,7 +76,7 @@ struct AcceptedTail {
 }
 
 /// Answers a request for a tail.
-pub(crate) async fn tail(State(app): State<Arc<App>>, caller: Caller, mut request: Request) -> Response {
+pub(crate) async fn tail(State(app): State<Arc<App>>, caller: Caller, request: Request) -> Response {
     // Access control has an origin rule of its own.
     if caller.credential().is_none()
         && let Err(error) = request::check_origin(&app, &request)
@@ -104,15 +109,25 @@ pub(crate) async fn tail(State(app): State<Arc<App>>, caller: Caller, mut reques
         Ok(audited) => audited,
         Err(error) => return error.into_response(),
     };
-    let upgrade = hyper::upgrade::on(&mut request);
-    let guards = (app.tails.open(), request.extensions_mut().remove::<Arc<ConnectionGuard>>());
     // Browsers hide the text of a refused handshake.
     let shows_refusals = client != TailClient::Grafana && !request::is_from_browser(request.headers());
-    drop(request);
+    let upgraded = Box::pin(upgrade::upgrade(&app, request));
+    let changeable = match &session {
+        SessionRequest::Logs(request) | SessionRequest::WithLedger(request) if options.takes_messages => {
+            Some(Box::new(request.clone()))
+        }
+        _ => None,
+    };
     let wants_notices =
         matches!(&session, SessionRequest::Logs(request) | SessionRequest::WithLedger(request) if request.notices);
     let session = match Box::pin(open(&app, session)).await {
-        Ok(session) => session,
+        Ok(session) => session.map(|session| match changeable {
+            Some(request) => {
+                let tail = WithQueryChanges::new(session, Arc::clone(&app), caller.clone(), *request);
+                TailSession::WithQueryChanges(tail.into())
+            }
+            None => session,
+        }),
         Err(error) if error.status == StatusCode::TOO_MANY_REQUESTS && shows_refusals => return error.into_response(),
         Err(ApiError { status, text, .. }) => {
             Err(TailEnd::Refused(format!("rpc error: code = Code({}) desc = {text}", status.as_u16())))
@@ -128,15 +143,7 @@ pub(crate) async fn tail(State(app): State<Arc<App>>, caller: Caller, mut reques
         audited,
     };
     let serve = async move {
-        let _guards = guards;
-        let Ok(upgraded) = upgrade.await else { return };
-        // All connections of this server have this type.
-        let Ok(Parts { io, read_buf, .. }) = upgraded.downcast::<TokioIo<Connection>>() else { return };
-        let socket = Socket::new(io.into_inner().into_raw(), app.metrics.clone());
-        // Usually empty. A copy frees hyper's read buffer of 8 KiB, which an idle tail must not
-        // keep.
-        let early_bytes = read_buf.to_vec();
-        drop(read_buf);
+        let Some((socket, early_bytes, _guards)) = upgraded.await else { return };
         run(&app, socket, &early_bytes, tail).await;
     };
     // The span of the request lasts as long as the tail.
@@ -154,14 +161,7 @@ async fn run(app: &App, mut socket: Socket, early_bytes: &[u8], tail: AcceptedTa
             let drain_notice = wants_notices.then(|| (app.tails.draining(), encoding.clone()));
             let mut frames = WithDrainNotice::new(&mut session, drain_notice);
             let running = Box::pin(socket.run(early_bytes, &mut frames, options, app.tails.shutdown()));
-            let end = match app.access.as_deref().zip(caller.as_deref()) {
-                None => running.await,
-                // The credential is polled first, so that a backlog of frames cannot delay its end.
-                Some((access, caller)) => match select(Box::pin(access.ended(caller)), running).await {
-                    Either::Left((reason, _)) => TailEnd::Unauthorized(reason),
-                    Either::Right((end, _)) => end,
-                },
-            };
+            let end = upgrade::run_authorized(app, caller.as_deref(), running).await;
             // The session counts towards the tenant's limit of tails. It must not do so while the
             // socket closes.
             let (id, ledger) = session.finish(&end);
@@ -216,6 +216,15 @@ async fn open(app: &App, request: SessionRequest) -> Result<Result<TailSession, 
 }
 
 impl TailSession {
+    /// The session, if its query can change.
+    fn session(&mut self) -> Option<&mut Session> {
+        match self {
+            Self::Logs(session) => Some(session),
+            Self::WithLedger(tail) => Some(&mut tail.session),
+            _ => None,
+        }
+    }
+
     /// Ends the session. Returns its ID and ledger.
     fn finish(self, end: &TailEnd) -> (u64, Ledger) {
         match self {
@@ -223,6 +232,7 @@ impl TailSession {
             Self::WithLedger(tail) => (tail.session.id(), tail.session.ledger()),
             Self::Canary(delayed) => (delayed.frames.id(), delayed.frames.ledger()),
             Self::Metric(session) => (session.id(), session.ledger()),
+            Self::WithQueryChanges(tail) => tail.tail.finish(end),
             Self::Explore(tail) => {
                 let summary = (tail.session.id(), tail.session.ledger());
                 tail.finish(end);
@@ -246,6 +256,13 @@ impl FrameSource for TailSession {
             Self::Explore(tail) => tail.next().await,
             Self::Canary(delayed) => delayed.next().await,
             Self::Metric(session) => session.next().await,
+            Self::WithQueryChanges(tail) => tail.next_boxed().await,
+        }
+    }
+
+    fn on_message(&mut self, message: &[u8]) {
+        if let Self::WithQueryChanges(tail) = self {
+            FrameSource::on_message(&mut **tail, message);
         }
     }
 }

@@ -90,7 +90,12 @@ pub(super) fn parse(app: &App, caller: &Caller, request: &Request) -> Result<Tai
     }
     let notices = flag(&form, "notices", "true or false")?.unwrap_or(false);
     let ledger = flag(&form, "ledger", "true or false")?.unwrap_or(false);
-    let resume = resume::from_request(&form, headers);
+    let takes_queries = flag(&form, "set_query", "true or false")?.unwrap_or(false);
+    let resume = match resume::from_request(&form, headers) {
+        // A change of the query is stated as a token.
+        resume::ResumeParam::Off if takes_queries => resume::ResumeParam::Tokens,
+        resume => resume,
+    };
     if flag(&form, "metrics", "0 or 1")?.unwrap_or(false) {
         resume.check_metric()?;
         let request = metric::parse(app, request.uri(), &form, &params, on_slow, metric_query, (caller, claim))?;
@@ -118,6 +123,7 @@ pub(super) fn parse(app: &App, caller: &Caller, request: &Request) -> Result<Tai
     // Other programs behind Grafana's proxy have its user agent too.
     let uses_extensions = notices || on_slow == OnSlow::Drop || resume != resume::ResumeParam::Off;
     let request = resume.apply(app, &form, request)?;
+    options.takes_messages = takes_queries;
     let session = match client {
         _ if ledger => SessionRequest::WithLedger(request),
         TailClient::Grafana if !uses_extensions => {
@@ -133,7 +139,7 @@ pub(super) fn parse(app: &App, caller: &Caller, request: &Request) -> Result<Tai
 ///
 /// # Errors
 /// 403 otherwise.
-pub(super) fn check_origin(app: &App, request: &Request) -> Result<(), ApiError> {
+pub(crate) fn check_origin(app: &App, request: &Request) -> Result<(), ApiError> {
     origin::check_tail(&app.config.server.allowed_origins, request.headers()).or_else(|mut refusal| {
         match parameters(request).get("pass") {
             "" => Err(refusal),
@@ -162,12 +168,12 @@ pub(super) fn frame_encoding(request: &Request) -> TailEncoding {
 }
 
 /// Empty if the query string is invalid, which [`parse`] reports.
-fn parameters(request: &Request) -> Form {
+pub(crate) fn parameters(request: &Request) -> Form {
     Form::parse(b"", &query_string(request.uri(), request.headers())).unwrap_or_default()
 }
 
 /// A boolean parameter. `None` if it is missing or empty.
-fn flag(form: &Form, name: &str, expected: &str) -> Result<Option<bool>, ApiError> {
+pub(crate) fn flag(form: &Form, name: &str, expected: &str) -> Result<Option<bool>, ApiError> {
     match form.get(name) {
         "" => Ok(None),
         "0" | "false" => Ok(Some(false)),

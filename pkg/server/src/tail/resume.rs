@@ -14,7 +14,7 @@ pub(super) const RESUME_HEADER: &str = "x-tailwater-resume";
 
 /// The parameter `resume`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum ResumeParam {
+pub(crate) enum ResumeParam {
     Off,
     /// The client wants tokens.
     Tokens,
@@ -23,7 +23,7 @@ pub(super) enum ResumeParam {
 }
 
 /// Reads the parameter or the header. A token is not validated yet.
-pub(super) fn from_request(form: &Form, headers: &HeaderMap) -> ResumeParam {
+pub(crate) fn from_request(form: &Form, headers: &HeaderMap) -> ResumeParam {
     let header = || headers.get(RESUME_HEADER).map(|value| String::from_utf8_lossy(value.as_bytes()).trim().to_owned());
     let text = match form.get("resume") {
         "" => header().unwrap_or_default(),

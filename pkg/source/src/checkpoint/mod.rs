@@ -95,6 +95,14 @@ impl Checkpoints {
         self.0.lock().awaited = Some(path);
     }
 
+    /// Returns the agent's ID, which is `new` at the first call for a state file.
+    pub fn agent_id(&self, new: String) -> Result<String, Error> {
+        let state = &mut *self.0.lock();
+        let Some(file) = &mut state.file else { return Ok(new) };
+        let id = file.agent_id.get_or_insert(new).clone();
+        file.rewrite(&state.positions).map(|()| id)
+    }
+
     /// Returns true if no source has been started with this state.
     pub fn is_empty(&self) -> bool {
         self.0.lock().positions.is_empty()

@@ -21,10 +21,13 @@ struct Header {
     tailwater_state: u32,
     /// Number of records in the snapshot.
     records: usize,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    agent_id: Option<String>,
 }
 
 pub(super) struct StateFile {
     path: PathBuf,
+    pub(super) agent_id: Option<String>,
     /// `None` after a failed write, until a rewrite succeeds.
     file: Option<File>,
     snapshot_bytes: usize,
@@ -45,7 +48,8 @@ impl StateFile {
             TryLockError::WouldBlock => Error::StateInUse(path.to_owned()),
             TryLockError::Error(error) => failed(error),
         })?;
-        let (positions, warning) = match File::open(path).and_then(read) {
+        let mut agent_id = None;
+        let (positions, warning) = match File::open(path).and_then(|file| read(file, &mut agent_id)) {
             Ok(positions) => (positions, None),
             Err(error) if error.kind() == io::ErrorKind::NotFound => (Positions::new(), None),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
@@ -56,7 +60,8 @@ impl StateFile {
             }
             Err(error) => return Err(failed(error)),
         };
-        let mut file = Self { path: path.to_owned(), file: None, snapshot_bytes: 0, appended_bytes: 0, _lock: lock };
+        let mut file =
+            Self { path: path.to_owned(), agent_id, file: None, snapshot_bytes: 0, appended_bytes: 0, _lock: lock };
         file.rewrite(&positions)?;
         Ok((file, positions, warning))
     }
@@ -75,7 +80,10 @@ impl StateFile {
 
     pub(super) fn rewrite(&mut self, positions: &Positions) -> Result<(), Error> {
         let mut text = Vec::new();
-        write_line(&mut text, &Header { tailwater_state: VERSION, records: positions.len() });
+        write_line(
+            &mut text,
+            &Header { tailwater_state: VERSION, records: positions.len(), agent_id: self.agent_id.clone() },
+        );
         positions.iter().for_each(|(key, position)| write_line(&mut text, &(&**key, position)));
         let temporary = self.path.with_added_extension("tmp");
         let replaced = File::create(&temporary).and_then(|mut file| {
@@ -103,10 +111,13 @@ pub(super) fn newer_siblings(path: &Path) -> impl Iterator<Item = Positions> {
     siblings.sort();
     let is_free =
         |path: &Path| File::open(path.with_added_extension("lock")).is_ok_and(|lock| lock.try_lock_shared().is_ok());
-    siblings.into_iter().filter(move |(_, path)| is_free(path)).flat_map(|(_, path)| File::open(path).and_then(read))
+    siblings
+        .into_iter()
+        .filter(move |(_, path)| is_free(path))
+        .flat_map(|(_, path)| File::open(path).and_then(|file| read(file, &mut None)))
 }
 
-fn read(file: File) -> io::Result<Positions> {
+fn read(file: File, agent_id: &mut Option<String>) -> io::Result<Positions> {
     let invalid = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what);
     let (mut file, mut header, mut positions) = (BufReader::new(file), Vec::new(), Positions::new());
     if file.by_ref().take(MAX_HEADER_BYTES).read_until(b'\n', &mut header)? == 0 {
@@ -116,6 +127,7 @@ fn read(file: File) -> io::Result<Positions> {
     if header.tailwater_state != VERSION {
         return Err(invalid(&format!("has the unknown version {}", header.tailwater_state)));
     }
+    *agent_id = header.agent_id;
     let mut records = 0;
     for line in file.split(b'\n') {
         match serde_json::from_slice::<(String, Option<Position>)>(&line?) {

@@ -1,4 +1,4 @@
-// Generated from proto/ 416edc29d02ba78b by proto/generate.
+// Generated from proto/ 4671acc762621755 by proto/generate.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PushRequest {
     #[prost(message, repeated, tag = "1")]

@@ -4,6 +4,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use tailwater_model::{TenantIds, Timestamp};
 
 /// Counts of lines of a tail, or of steps for metric queries. `matched = delivered + dropped` after
@@ -43,7 +44,7 @@ pub(crate) struct TailAccount {
     pub(crate) id: u64,
     pub(crate) tenants: TenantIds,
     pub(crate) owner: Option<String>,
-    pub(crate) query: String,
+    query: Mutex<String>,
     pub(crate) opened_at: Timestamp,
     matched: AtomicU64,
     delivered: AtomicU64,
@@ -58,13 +59,21 @@ impl TailAccount {
             id,
             tenants,
             owner,
-            query,
+            query: Mutex::new(query),
             opened_at,
             matched: zero(),
             delivered: zero(),
             dropped: zero(),
             trimmed: zero(),
         }
+    }
+
+    pub(crate) fn query(&self) -> String {
+        self.query.lock().clone()
+    }
+
+    pub(super) fn set_query(&self, query: &str) {
+        query.clone_into(&mut self.query.lock());
     }
 
     /// Counts a step as matched and delivered.

@@ -28,6 +28,7 @@
 mod account;
 mod progress;
 mod resume;
+mod switch;
 mod tokens;
 
 use std::pin::Pin;
@@ -46,6 +47,7 @@ pub(crate) use self::account::TailAccount;
 pub use self::account::{Ledger, TailInfo};
 pub use self::progress::Progress;
 use self::resume::ResumeState;
+pub use self::switch::QuerySwitch;
 use crate::metrics::Metrics;
 use crate::querier::Admission;
 use crate::resume::{HistoryProgress, ResumePoint, ResumeToken};
@@ -129,6 +131,7 @@ pub struct Session {
     /// Time at which the tail began.
     origin: Timestamp,
     resume_state: Option<ResumeState>,
+    switch: Option<Box<QuerySwitch>>,
     /// Reported with the next frame: whether the tail was resumed without losses.
     resumed: Option<bool>,
     log_access: LogAccess,
@@ -192,6 +195,7 @@ impl Session {
             unsent_since: options.clock.now(),
             origin: feed.opened(),
             resume_state: None,
+            switch: None,
             resumed: None,
             log_access,
             history: None,
@@ -260,6 +264,9 @@ impl Session {
             }
             if Instant::now() >= self.deadline.deadline() {
                 self.end(EndReason::MaxDuration);
+            }
+            if let Some(frame) = self.advance_switch() {
+                return SessionEvent::Frame(frame);
             }
             match &mut self.state {
                 SessionState::Done(reason) => return SessionEvent::End(reason.clone()),

@@ -27,6 +27,11 @@ pub struct Progress {
 }
 
 impl Session {
+    /// Ends the tail after this time from now, in place of `tail_max_duration`.
+    pub fn set_max_duration(&mut self, duration: Duration) {
+        self.deadline.as_mut().reset(tokio::time::Instant::now() + duration);
+    }
+
     /// Measures the progress. The caller must pass [`Progress::resumed`] on to the client. Returns
     /// `None` if a frame that is already counted has to be sent first.
     pub fn take_progress(&mut self) -> Option<Progress> {
@@ -66,7 +71,7 @@ impl Session {
 
     /// Moves past batches without matching lines. A quiet tail would otherwise be resumed at its
     /// last line, which the log may have trimmed long ago.
-    fn advance_checkpoint(&mut self) {
+    pub(super) fn advance_checkpoint(&mut self) {
         let snapshot = self.feed.buffer.lock().snapshot();
         if snapshot.next == self.next && !self.has_missing_sources(&snapshot.checkpoint) {
             self.checkpoint = snapshot.checkpoint;

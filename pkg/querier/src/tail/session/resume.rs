@@ -35,6 +35,12 @@ pub(super) struct ResumeState {
     pub(super) deadline: Instant,
 }
 
+impl ResumeState {
+    pub(super) fn new(delivered: Delivered) -> Self {
+        Self { delivered, deadline: Instant::now() + RESUME_DEADLINE }
+    }
+}
+
 impl Session {
     /// Starts at the position of a token.
     pub(super) fn resume_from(&mut self, token: ResumeToken) {
@@ -57,7 +63,7 @@ impl Session {
                 delivered
             }
         };
-        self.resume_state = Some(ResumeState { delivered, deadline: Instant::now() + RESUME_DEADLINE });
+        self.resume_state = Some(ResumeState::new(delivered));
     }
 
     /// Returns whether the feed has started sources of which the client may need earlier lines.

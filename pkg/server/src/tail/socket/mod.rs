@@ -61,20 +61,62 @@ const READ_BYTES: usize = 1024;
 pub(super) trait FrameSource: Send {
     /// The next frame, or the end. Must be cancel-safe.
     fn next(&mut self) -> impl Future<Output = SessionEvent> + Send;
+
+    /// See [`Conversation::on_message`].
+    fn on_message(&mut self, _message: &[u8]) {}
+}
+
+/// The server's side of a socket.
+pub(crate) trait Conversation: Send {
+    /// The next text frame, or the end. Must be cancel-safe.
+    fn next_frame(&mut self) -> impl Future<Output = Result<Bytes, TailEnd>> + Send;
+
+    /// Takes a message of the client, with [`ClientOptions::takes_messages`].
+    fn on_message(&mut self, message: &[u8]);
+
+    /// A number for the next ping.
+    fn ping_payload(&self) -> Option<u64> {
+        None
+    }
+
+    /// Takes the number of a ping. The client has received all frames before that ping.
+    fn on_pong(&mut self, _number: u64) {}
+
+    /// Takes the end of the socket.
+    fn on_end(&mut self, _end: &TailEnd) {}
+}
+
+impl<F: FrameSource> Conversation for F {
+    async fn next_frame(&mut self) -> Result<Bytes, TailEnd> {
+        match self.next().await {
+            SessionEvent::Frame(frame) => Ok(frame),
+            SessionEvent::End(reason) => Err(TailEnd::Session(reason)),
+        }
+    }
+
+    fn on_message(&mut self, message: &[u8]) {
+        FrameSource::on_message(self, message);
+    }
 }
 
 /// Differences between clients.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct ClientOptions {
-    pub(super) heartbeat: Heartbeat,
+pub(crate) struct ClientOptions {
+    pub(crate) heartbeat: Heartbeat,
     /// End resumable tails and stalled clients without a close frame, because this client
     /// reconnects only then.
-    pub(super) drop_to_resume: bool,
+    pub(crate) drop_to_resume: bool,
+    /// End them with code 1001 instead of 1011.
+    pub(crate) invites_retry: bool,
+    /// Pass the messages of the client on, instead of discarding them.
+    pub(crate) takes_messages: bool,
+    /// Send no pings, and count no frames: the client is an agent.
+    pub(crate) is_quiet: bool,
 }
 
 /// The times at which a frame without lines is sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Heartbeat {
+pub(crate) enum Heartbeat {
     #[default]
     Never,
     /// Once in a pause. Each further frame would make Explore hide the next line for up to 500 ms.
@@ -149,7 +191,7 @@ impl Socket {
     pub(super) async fn run(
         &mut self,
         early_bytes: &[u8],
-        frames: &mut impl FrameSource,
+        frames: &mut impl Conversation,
         options: ClientOptions,
         mut shutdown: watch::Receiver<bool>,
     ) -> TailEnd {
@@ -158,7 +200,8 @@ impl Socket {
         let mut last_progress = Instant::now();
         let mut last_frame = Instant::now();
         let mut needs_heartbeat = options.heartbeat == Heartbeat::AfterLines;
-        if let Err(end) = self.handle_input(early_bytes) {
+        self.reader.kept = options.takes_messages.then(Vec::new);
+        if let Err(end) = self.handle_input(early_bytes, frames) {
             return end;
         }
         let mut shutdown = pin!(async {
@@ -169,7 +212,7 @@ impl Socket {
         loop {
             let end = tokio::select! {
                 biased;
-                readable = self.stream.readable() => match readable.and_then(|()| self.read()) {
+                readable = self.stream.readable() => match readable.and_then(|()| self.read(frames)) {
                     Ok(end) => end,
                     Err(_broken) => Some(TailEnd::Disconnected),
                 },
@@ -183,20 +226,23 @@ impl Socket {
                         Err(_broken) => Some(TailEnd::Disconnected),
                     }
                 }
-                event = frames.next(), if self.out.is_empty() => match event {
-                    SessionEvent::Frame(frame) => {
-                        self.metrics.tail_frames.inc();
+                event = frames.next_frame(), if self.out.is_empty() => match event {
+                    Ok(frame) => {
+                        self.metrics.tail_frames.inc_by(u64::from(!options.is_quiet));
                         self.out.push_text(frame);
                         last_frame = Instant::now();
                         last_progress = last_frame;
                         needs_heartbeat = options.heartbeat != Heartbeat::Never;
                         self.write().err().map(|_broken| TailEnd::Disconnected)
                     }
-                    SessionEvent::End(reason) => Some(TailEnd::Session(reason)),
+                    Err(end) => Some(end),
                 },
-                _ = ping.tick() => {
+                _ = ping.tick(), if !options.is_quiet || !self.out.is_empty() => {
                     if self.out.is_empty() {
-                        codec::ping(&mut self.out.head);
+                        match frames.ping_payload() {
+                            Some(number) => codec::numbered_ping(number, &mut self.out.head),
+                            None => codec::ping(&mut self.out.head),
+                        }
                         if options.heartbeat == Heartbeat::Periodic && last_frame.elapsed() >= HEARTBEAT_DELAY {
                             self.out.push_text(Bytes::from_static(HEARTBEAT_JSON.as_bytes()));
                             needs_heartbeat = false;
@@ -222,17 +268,17 @@ impl Socket {
     }
 
     /// Reads the available bytes. Returns the end of the tail if the client has ended it.
-    fn read(&mut self) -> io::Result<Option<TailEnd>> {
+    fn read(&mut self, conversation: &mut impl Conversation) -> io::Result<Option<TailEnd>> {
         let mut buffer = [0; READ_BYTES];
         match self.stream.try_read(&mut buffer) {
             Ok(0) => Ok(Some(TailEnd::Disconnected)),
-            Ok(n) => Ok(self.handle_input(&buffer[..n]).err()),
+            Ok(n) => Ok(self.handle_input(&buffer[..n], conversation).err()),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    fn handle_input(&mut self, mut bytes: &[u8]) -> Result<(), TailEnd> {
+    fn handle_input(&mut self, mut bytes: &[u8], conversation: &mut impl Conversation) -> Result<(), TailEnd> {
         while let Some(event) = self.reader.next(&mut bytes) {
             match event {
                 ClientEvent::Ping(payload) => {
@@ -244,6 +290,8 @@ impl Socket {
                         self.out.head.append(&mut self.out.pong);
                     }
                 }
+                ClientEvent::Pong(number) => conversation.on_pong(number),
+                ClientEvent::Message(message) => conversation.on_message(&message),
                 ClientEvent::Close(code) => return Err(TailEnd::ClosedByClient(code)),
                 ClientEvent::Violation(code, reason) => return Err(TailEnd::ProtocolViolation(code.into(), reason)),
             }

@@ -1,0 +1,122 @@
+//! The tables of sessions and agents.
+
+use std::io::{self, IsTerminal as _, Write as _};
+
+use clap::ValueEnum;
+use serde_json::Value;
+use tailwater_model::format::{format_bytes, format_count};
+
+use super::text;
+use crate::error::Error;
+use crate::terminal::print_status;
+use crate::terminal::table::Align::{self, Left, Right};
+use crate::terminal::table::TextTable;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub(super) enum ListFormat {
+    /// Aligned columns; in a pipe separated by tabs
+    #[default]
+    Table,
+    /// The server's JSON document
+    Json,
+}
+
+const SESSION_COLUMNS: [(&str, Align); 9] = [
+    ("ID", Left),
+    ("AGENT", Left),
+    ("OWNER", Left),
+    ("STATUS", Left),
+    ("ENDS", Left),
+    ("VIEWERS", Right),
+    ("SO FAR", Right),
+    ("PER HOUR", Right),
+    ("REASON", Left),
+];
+
+const AGENT_COLUMNS: [(&str, Align); 9] = [
+    ("NAME", Left),
+    ("ID", Left),
+    ("STATUS", Left),
+    ("SENDS", Left),
+    ("SESSIONS", Right),
+    ("LINES/S", Right),
+    ("ERRORS/S", Right),
+    ("PER HOUR", Right),
+    ("SOURCES", Left),
+];
+
+/// Most sources that a row names.
+const MAX_SOURCES: usize = 5;
+
+pub(super) fn bytes(value: &Value) -> String {
+    value.as_u64().map_or_else(|| "-".to_owned(), format_bytes)
+}
+
+pub(super) fn lines(session: &Value) -> String {
+    session["lines"].as_u64().map_or_else(|| "-".to_owned(), |lines| format_count(lines, "line"))
+}
+
+fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+fn print(answer: &Value, format: ListFormat, table: &TextTable, if_empty: &str) -> Result<(), Error> {
+    let mut out = io::BufWriter::new(io::stdout().lock());
+    match format {
+        ListFormat::Json => writeln!(out, "{answer}")?,
+        ListFormat::Table if answer["total"] == 0 => print_status(if_empty),
+        ListFormat::Table => table.write(&mut out, io::stdout().is_terminal())?,
+    }
+    Ok(out.flush()?)
+}
+
+pub(super) fn sessions(answer: &Value, format: ListFormat) -> Result<(), Error> {
+    let mut table = TextTable::new(&SESSION_COLUMNS);
+    for session in items(&answer["sessions"]) {
+        let first =
+            |fields: &[&str]| fields.iter().find_map(|field| session.get(field)).map_or_else(|| "-".to_owned(), text);
+        table.push_row(vec![
+            first(&["id"]),
+            first(&["agent_name", "selector"]),
+            first(&["owner"]),
+            first(&["status"]),
+            first(&["ended_at", "expires_at"]),
+            session["viewers"].as_u64().unwrap_or(0).to_string(),
+            format!("{}, {}", lines(session), bytes(&session["bytes"])),
+            bytes(&session["bytes_per_hour"]),
+            text(&session["reason"]),
+        ]);
+    }
+    print(answer, format, &table, "No session runs. `tailwater sessions start AGENT` starts one.")
+}
+
+pub(super) fn agents(answer: &Value, format: ListFormat) -> Result<(), Error> {
+    let mut table = TextTable::new(&AGENT_COLUMNS);
+    for agent in items(&answer["agents"]) {
+        let rates = items(&agent["rates"]);
+        let per_second = |is_counted: fn(&str) -> bool| {
+            let levels = rates.iter().filter_map(|rate| rate["lines_per_second"].as_object()).flatten();
+            levels.filter(|(level, _)| is_counted(level)).filter_map(|(_, rate)| rate.as_f64()).fold(0.0, |a, b| a + b)
+        };
+        let byte_rate: f64 = rates.iter().filter_map(|rate| rate["bytes_per_second"].as_f64()).sum();
+        let known = |text: String| if rates.is_empty() { "-".to_owned() } else { text };
+        let mut sources: Vec<_> = rates.iter().take(MAX_SOURCES).map(|rate| text(&rate["source"])).collect();
+        sources.extend((rates.len() > MAX_SOURCES).then(|| format!("and {} more", rates.len() - MAX_SOURCES)));
+        table.push_row(vec![
+            text(&agent["name"]),
+            text(&agent["id"]),
+            if agent["status"] == "online" {
+                "online".to_owned()
+            } else {
+                format!("offline since {}", text(&agent["last_seen"]))
+            },
+            if agent["on_demand"] == true { "on demand" } else { "always" }.to_owned(),
+            agent["sessions"].as_u64().unwrap_or(0).to_string(),
+            known(format!("{:.2}", per_second(|_| true))),
+            known(format!("{:.2}", per_second(|level| matches!(level, "error" | "fatal")))),
+            known(format_bytes((byte_rate * 3600.0) as u64)),
+            sources.join(", "),
+        ]);
+    }
+    print(answer, format, &table, "No agent is known. `tailwater agent --on-demand SOURCE --addr URL` connects one.")
+}

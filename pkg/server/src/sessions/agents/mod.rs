@@ -1,0 +1,206 @@
+//! Agents: their list, their metrics, and the identity of their pushes.
+
+pub(crate) mod connection;
+mod orders;
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use axum::extract::{Path, Request, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::Response;
+use serde_json::{Value, json};
+use tailwater_access::Right;
+use tailwater_model::TenantId;
+use tailwater_sessions::protocol::AGENT_HEADER;
+use tailwater_sessions::{Agent, AgentKey, Level, SourceCounts, Table, is_agent_id};
+
+use super::api::json_response;
+use super::request::{Asker, time_text};
+use super::{Hub, Urgency, sync};
+use crate::access::{Caller, Denial};
+use crate::api_error::ApiError;
+use crate::app::App;
+use crate::response;
+
+const OTHER_TOKEN: &str = "agent_id belongs to another token";
+
+/// Checks that a caller may use an ID, which `known` has at present. The error is the reason.
+fn check_id(caller: &Caller, id: &str, known: Option<&Agent>) -> Result<(), &'static str> {
+    let Some(credential) = caller.credential() else { return Ok(()) };
+    match (&credential.identity.agent, known.and_then(|agent| agent.owner.as_ref())) {
+        (Some(bound), _) if bound != id => Err("the token is bound to another agent_id"),
+        (None, Some(owner)) if Some(owner) != caller.principal().as_ref() => Err(OTHER_TOKEN),
+        _ => Ok(()),
+    }
+}
+
+impl Hub {
+    /// The agent that a request names in its header. `None` if it names none, or if the caller
+    /// cannot be one and the ID is nobody's.
+    ///
+    /// # Errors
+    /// 400 for an invalid ID, 403 for one that the caller may not use.
+    pub(crate) fn named_agent(
+        &self,
+        caller: &Caller,
+        tenant: &TenantId,
+        headers: &HeaderMap,
+    ) -> Result<Option<AgentKey>, ApiError> {
+        let Some(header) = headers.get(AGENT_HEADER) else { return Ok(None) };
+        let id = header.to_str().ok().filter(|id| is_agent_id(id));
+        let id = id.ok_or_else(|| ApiError::bad_request("X-Tailwater-Agent is no ID of an agent"))?;
+        let checked = self.read(|table| check_id(caller, id, table.agent(tenant.as_str(), id)));
+        checked.map_err(|reason| ApiError::new(StatusCode::FORBIDDEN, reason))?;
+        Ok(caller.may(Right::Agent).then(|| (tenant.to_string(), id.to_owned())))
+    }
+
+    /// Returns true if this is the hash of the agent's last stored push. An agent has one push in
+    /// flight, so it has lost the answer. Ingesters drop most such retries, but not all.
+    pub(crate) fn is_last_push(&self, agent: &AgentKey, hash: u64) -> bool {
+        self.last_pushes.lock().get(agent) == Some(&hash)
+    }
+
+    pub(crate) fn set_last_push(&self, agent: AgentKey, hash: u64) {
+        self.last_pushes.lock().insert(agent, hash);
+    }
+}
+
+/// Looks up an agent by its ID, or else by its name. Offline ones do not make a name ambiguous if
+/// exactly one is online.
+pub(super) fn find<'t>(
+    hub: &Hub,
+    table: &'t Table,
+    asker: &Asker,
+    tenant: &TenantId,
+    wanted: &str,
+) -> Result<&'t Agent, Denial> {
+    if let Some(agent) = table.agent(tenant.as_str(), wanted).filter(|agent| asker.sees_agent(agent)) {
+        return Ok(agent);
+    }
+    // A name that the role sees redacted must not confirm a guess.
+    let is_named = |agent: &&Agent| agent.name == wanted && asker.redacted("host", wanted) == wanted;
+    let mut named: Vec<_> = table.agents_of(tenant.as_str()).filter(is_named).filter(|a| asker.sees_agent(a)).collect();
+    if named.iter().any(|agent| hub.is_online(agent)) {
+        named.retain(|agent| hub.is_online(agent));
+    }
+    let shown = &wanted[..wanted.floor_char_boundary(255)];
+    match named[..] {
+        [agent] => Ok(agent),
+        [] => Err(Denial::new(StatusCode::NOT_FOUND, "agent_unknown", format!("there is no agent '{shown}'"))),
+        _ => {
+            let ids: Vec<_> = named.iter().take(10).map(|agent| agent.id.as_str()).collect();
+            let text = format!("{} agents are named '{shown}'; give an ID: {}", named.len(), ids.join(", "));
+            Err(Denial::new(StatusCode::CONFLICT, "ambiguous", text))
+        }
+    }
+}
+
+fn describe(hub: &Hub, asker: &Asker, agent: &Agent, sessions: usize) -> Value {
+    let rounded = |rate: f32| (f64::from(rate) * 1000.0).round() / 1000.0;
+    let rate = |source: &SourceCounts| {
+        let [bytes, lines @ ..] = source.rates?;
+        let lines = Level::COUNTED.into_iter().zip(lines).filter(|(_, rate)| *rate > 0.0);
+        let lines: Value = lines.map(|(level, rate)| (level, rounded(rate))).collect();
+        let name = asker.redacted("service_name", &source.name);
+        Some(json!({ "source": name, "bytes_per_second": rounded(bytes), "lines_per_second": lines }))
+    };
+    // The counts are those of all its lines, which a role with a scope may not know.
+    let sees_all = asker.restriction().is_none_or(|restriction| {
+        !restriction.filters_lines() && agent.label_sets().all(|labels| asker.admits(labels))
+    });
+    let is_online = hub.is_online(agent);
+    json!({
+        "id": agent.id,
+        "name": asker.redacted("host", &agent.name),
+        "status": if is_online { "online" } else { "offline" },
+        "last_seen": time_text(agent.last_seen),
+        "version": agent.version,
+        "member": agent.member,
+        "labels": agent.labels.iter().map(|(name, value)| (name, asker.redacted(name, value))).collect::<Value>(),
+        "on_demand": !agent.always_sends,
+        "sessions": sessions,
+        "rates": agent.sources.iter().filter(|_| sees_all && is_online).filter_map(rate).collect::<Value>(),
+    })
+}
+
+/// `GET /api/v1/agents`
+pub(crate) async fn list(State(app): State<Arc<App>>, caller: Caller, request: Request) -> Result<Response, Denial> {
+    let (asker, hub, now) = (Asker::new(&app, caller, &request)?, &app.sessions, app.clock.now());
+    let tenant = asker.tenant()?.as_str();
+    // Copies keep the table locked for less time than encoding would.
+    let (mut agents, watched): (Vec<_>, Vec<_>) = hub.read(|table| {
+        let watched = table.running(tenant, now).filter_map(|session| session.agent_id().map(str::to_owned));
+        (table.agents_of(tenant).cloned().collect(), watched.collect())
+    });
+    Ok(json_response(tailwater_querier::run_blocking(|| {
+        agents.retain(|agent: &Agent| asker.sees_agent(agent));
+        agents.sort_by_cached_key(|agent| asker.redacted("host", &agent.name));
+        let sessions = |agent: &Agent| watched.iter().filter(|id| **id == agent.id).count();
+        let shown: Vec<_> =
+            agents.iter().map(|agent| describe(hub, &asker, agent, sessions(agent)).to_string()).collect();
+        format!(r#"{{"agents":[{}],"total":{}}}"#, shown.join(","), shown.len())
+    })))
+}
+
+/// `DELETE /api/v1/agents/{id}`
+pub(crate) async fn forget(
+    State(app): State<Arc<App>>,
+    Path(id): Path<String>,
+    caller: Caller,
+    request: Request,
+) -> Result<Response, Denial> {
+    let (asker, hub) = (Asker::new(&app, caller, &request)?, &app.sessions);
+    let tenant = asker.tenant()?;
+    let mut agent = hub.read(|table| find(hub, table, &asker, tenant, &id).cloned())?;
+    asker.audit(&app, "agent.forgotten", &audit_fields(&agent))?;
+    let forget = |agent: &mut Agent| {
+        (agent.is_forgotten, agent.is_connected, agent.last_seen) = (true, false, app.clock.now().nanos());
+        (agent.owner, agent.sources) = (None, Vec::new());
+    };
+    hub.change(Urgency::Now, |table| table.update_agent(&agent.key(), forget));
+    sync::replicated(hub).await;
+    agent.is_connected = false;
+    Ok(json_response(json!({ "agent": describe(hub, &asker, &agent, 0) }).to_string()))
+}
+
+fn audit_fields(agent: &Agent) -> [(&'static str, Value); 3] {
+    [("tenant", &agent.tenant), ("agent", &agent.name), ("agent_id", &agent.id)].map(|(name, text)| (name, json!(text)))
+}
+
+/// `GET /metrics/agents`: the agents whose last connection was to this member.
+pub(crate) async fn metrics(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
+    let hub = &app.sessions;
+    let agents: Vec<_> = hub.read(|table| table.agents().filter(|a| a.member == hub.member()).cloned().collect());
+    let text = tailwater_querier::run_blocking(|| metrics_text(&agents));
+    response::ok_compressed("text/plain; version=0.0.4; charset=utf-8", text.into(), response::accepts_gzip(&headers))
+        .await
+}
+
+fn metrics_text(agents: &[Agent]) -> String {
+    let escape = |value: &str| value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
+    let head = |name: &str, kind: &str, help: &str| {
+        format!("# HELP tailwater_agent_{name} {help}.\n# TYPE tailwater_agent_{name} {kind}\n")
+    };
+    let mut up = head("up", "gauge", "1 while the agent is connected");
+    let mut lines = head("lines_total", "counter", "Lines that the agent has read");
+    let mut bytes = head("bytes_total", "counter", "Bytes of the lines that the agent has read");
+    // Writing to a `String` cannot fail.
+    for agent in agents {
+        let labels =
+            format!(r#"tenant="{}",agent="{}",name="{}""#, escape(&agent.tenant), agent.id, escape(&agent.name));
+        let _written = writeln!(up, "tailwater_agent_up{{{labels}}} {}", u8::from(agent.is_connected));
+        // A repeated series would fail the whole scrape.
+        let mut seen = std::collections::HashSet::new();
+        for SourceCounts { name, totals: [total, by_level @ ..], .. } in
+            agent.sources.iter().filter(|s| seen.insert(&s.name))
+        {
+            let labels = format!(r#"{labels},source="{}""#, escape(name));
+            let _written = writeln!(bytes, "tailwater_agent_bytes_total{{{labels}}} {total}");
+            for (level, count) in Level::COUNTED.iter().zip(by_level).filter(|(_, count)| **count > 0) {
+                let _written = writeln!(lines, r#"tailwater_agent_lines_total{{{labels},level="{level}"}} {count}"#);
+            }
+        }
+    }
+    up + &lines + &bytes
+}

@@ -1,0 +1,342 @@
+//! The requests that start, list, extend and stop sessions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{Path, Request, State};
+use axum::http::StatusCode;
+use axum::http::header::{CACHE_CONTROL, HOST};
+use axum::response::{IntoResponse, Response};
+use serde::Serialize;
+use serde_json::Value;
+use tailwater_model::{TenantId, Timestamp};
+use tailwater_sessions::protocol::MAX_HISTORY_SECONDS;
+use tailwater_sessions::{End, Feedback, Owner, Session, Table, Target, Terms, Versioned, scope_stages};
+
+use super::request::{self, Asker, Body, time_text, too_many};
+use super::{Urgency, agents, sync};
+use crate::access::{self, Audit, Caller, Denial};
+use crate::app::App;
+use crate::{response, tail};
+
+pub(crate) const SOCKET_PATH: &str = "/api/v1/stream/ws/{id}";
+
+const MAX_REASON_CHARS: usize = 500;
+const MAX_SELECTOR_BYTES: usize = 2 << 10;
+
+/// Most stored lines with which a session begins.
+const MAX_HISTORY_LINES: usize = 100_000;
+
+/// A session as the API shows it. The order of the fields is part of the API.
+#[derive(Serialize)]
+struct Shown<'a> {
+    id: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    agent_id: Option<&'a str>,
+    #[serde(rename = "agent_name", skip_serializing_if = "Option::is_none")]
+    agent_name_in_list: Option<String>,
+    status: &'static str,
+    started_at: String,
+    expires_at: String,
+    websocket_url: String,
+    /// Fields that do not always apply.
+    #[serde(flatten)]
+    rest: serde_json::Map<String, Value>,
+}
+
+/// Everything that the answer to a request depends on besides its sessions.
+struct Answer<'a> {
+    app: &'a App,
+    asker: Asker,
+    /// The address of the server for WebSockets.
+    base: String,
+}
+
+impl<'a> Answer<'a> {
+    fn new(app: &'a App, caller: Caller, request: &Request) -> Result<Self, Denial> {
+        let base = match app.config.server.public_url.trim_end_matches('/').strip_prefix("http") {
+            Some(rest) => format!("ws{rest}"),
+            None => {
+                let is_tls = app.config.server.http_tls.is_on()
+                    || access::is_forwarded_https(request, &app.config.auth.trusted_proxies);
+                let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
+                format!("ws{}://{}", if is_tls { "s" } else { "" }, host.unwrap_or("localhost"))
+            }
+        };
+        Ok(Self { app, asker: Asker::new(app, caller, request)?, base })
+    }
+
+    fn show<'s>(&self, table: &Table, session: &'s Session, is_listed: bool) -> Shown<'s> {
+        let (Self { app, asker, base }, now) = (self, self.app.clock.now());
+        let (is_running, may_change, (ends_at, end)) =
+            (session.is_running(now), asker.may_change(session), session.ending());
+        let agent = session.agent_id().and_then(|id| table.agent(&session.tenant, id));
+        let is_waiting =
+            session.waits && !session.feedback.value.was_online && agent.is_none_or(|a| !app.sessions.is_online(a));
+        let (name, selector) = match &session.target {
+            Target::Agent { name, .. } => (Some(asker.redacted("host", name)), None),
+            Target::Selector(text) => (None, Some(text.as_str())),
+        };
+        // Counts of another role's lines would tell of hidden ones.
+        let volume = (asker.restriction().is_none() || asker.has_role_of(session)).then(|| session.volume());
+        let rate = if is_running { app.sessions.rates.lock().bytes_per_hour(session, now) } else { 0 };
+        let rest: [(_, Option<Value>); 11] = [
+            ("agent_name", name.clone().filter(|_| !is_listed).map(Value::from)),
+            ("selector", selector.filter(|_| may_change).map(Value::from)),
+            ("owner", session.owner.as_ref().map(|owner| owner.name.as_str().into())),
+            ("reason", session.reason.as_deref().filter(|_| may_change).map(Value::from)),
+            ("filters", may_change.then(|| session.terms.value.filter.to_json())),
+            ("ended_at", (!is_running).then(|| time_text(ends_at.nanos()).into())),
+            ("viewers", Some(if is_running { app.sessions.viewers(session, now) } else { 0 }.into())),
+            ("lines", volume.map(|(lines, _)| lines.into())),
+            ("bytes", volume.map(|(_, bytes)| bytes.into())),
+            ("bytes_per_hour", volume.map(|_| rate.into())),
+            ("can_change", Some(may_change.into())),
+        ];
+        Shown {
+            id: &session.id,
+            agent_id: session.agent_id(),
+            agent_name_in_list: name.filter(|_| is_listed),
+            status: match end {
+                _ if is_running && is_waiting => "waiting",
+                _ if is_running => "active",
+                End::Stopped => "stopped",
+                End::Expired => "expired",
+                End::Revoked | End::TokenExpired => "revoked",
+            },
+            started_at: time_text(session.started_at),
+            expires_at: time_text(session.terms.value.expires_at),
+            websocket_url: format!("{base}{}", SOCKET_PATH.replace("{id}", &session.id)),
+            rest: rest.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect(),
+        }
+    }
+
+    fn one(&self, session: &Session) -> Response {
+        let shown = self.app.sessions.read(|table| self.show(table, session, false));
+        json_response(format!(r#"{{"session":{}}}"#, serde_json::to_string(&shown).unwrap_or_default()))
+    }
+
+    /// The session that a body names, if the caller may change it.
+    async fn own_session(&self, body: &Body) -> Result<Session, Denial> {
+        let id = body.text("session_id")?.ok_or_else(|| Denial::bad_request("session_id is missing"))?;
+        let session = self.asker.session(self.app, id).await?;
+        let refusal = || Denial::forbidden("only its owner or an administrator may change a session".to_owned());
+        self.asker.may_change(&session).then_some(session).ok_or_else(refusal)
+    }
+
+    fn timeout(&self, body: &Body) -> Result<Duration, Denial> {
+        let config = &self.app.config.sessions;
+        let of_role = self.asker.caller.credential().and_then(|caller| caller.identity.role.config().max_session);
+        let most = config.max_timeout.min(config.max_total).min(of_role.unwrap_or(Duration::MAX));
+        let seconds = body.seconds("timeout_seconds", 1, most.as_secs())?;
+        Ok(seconds.map_or(config.default_timeout.min(most), Duration::from_secs))
+    }
+
+    /// Returns the target, and true if it is an agent that is offline.
+    fn target(&self, tenant: &TenantId, body: &Body) -> Result<(Target, bool), Denial> {
+        let may_wait = body.get("wait", "true or false")?.unwrap_or(false);
+        let wanted = match (body.text("agent_id")?, body.text("selector")?) {
+            (Some(wanted), None) => wanted,
+            (None, Some(text)) if text.len() <= MAX_SELECTOR_BYTES => {
+                return Ok((Target::Selector(text.into()), false));
+            }
+            (None, Some(_)) => return Err(Denial::bad_request("a selector has at most 2048 bytes")),
+            _ => return Err(Denial::bad_request("a session needs either agent_id or selector")),
+        };
+        self.app.sessions.read(|table| {
+            let agent = agents::find(&self.app.sessions, table, &self.asker, tenant, wanted)?;
+            let is_offline = !self.app.sessions.is_online(agent);
+            if is_offline && !may_wait {
+                let (name, last_seen) = (self.asker.redacted("host", &agent.name), time_text(agent.last_seen));
+                let text = format!("the agent '{name}' is offline since {last_seen}");
+                return Err(Denial::new(StatusCode::CONFLICT, "agent_offline", text).with("last_seen", last_seen));
+            }
+            Ok((Target::Agent { id: agent.id.clone(), name: agent.name.clone() }, is_offline))
+        })
+    }
+
+    /// Validates the body of a start.
+    async fn draft(&self, body: &Body) -> Result<Session, Denial> {
+        let (Self { app, asker, .. }, tenant) = (self, self.asker.tenant()?);
+        let (timeout, filter, reason) = (self.timeout(body)?, body.filter()?, body.text("reason")?);
+        let history_seconds = body.seconds("history_seconds", 0, MAX_HISTORY_SECONDS)?.unwrap_or(0);
+        match reason {
+            Some(reason) if reason.chars().count() > MAX_REASON_CHARS => {
+                return Err(Denial::bad_request("reason has at most 500 characters"));
+            }
+            None if app.config.sessions.require_reason => {
+                return Err(Denial::bad_request("reason is missing; this server needs one for every session"));
+            }
+            _ => {}
+        }
+        let (target, waits) = self.target(tenant, body)?;
+        asker.tail(app, tenant, &request::selector_of(&target)?, &filter)?;
+        request::check_ready(app)?;
+        app.distributor.wait_for_recovery().await;
+        let mut position = request::position_request(app, tenant)?;
+        position.start = position.start.saturating_sub(Duration::from_secs(history_seconds));
+        position.limit = if history_seconds > 0 { MAX_HISTORY_LINES } else { 0 };
+        let position = app.querier.position(&position).await.map_err(Denial::of_querier)?;
+
+        let (identity, now) = (asker.caller.credential().map(|caller| &caller.identity), app.clock.now());
+        let redacts_on_ingest = !app.limits.limits(tenant).redact.is_empty();
+        // `lines` is about the stored text, which the agent does not have if ingest redacts.
+        let scope = identity
+            .map(|identity| identity.role.config())
+            .map(|role| scope_stages(&role.select, if redacts_on_ingest { "" } else { &role.lines }));
+        let mut terms =
+            Terms { expires_at: now.saturating_add(timeout).nanos(), filter: filter.clone(), ..Terms::default() };
+        self.bind_to_credential(&mut terms);
+        Ok(Session {
+            id: format!("sess_{}", String::from_iter(std::iter::repeat_with(fastrand::alphanumeric).take(12))),
+            tenant: tenant.to_string(),
+            target,
+            owner: identity.zip(asker.caller.principal()).map(|(identity, principal)| Owner {
+                name: identity.name.clone(),
+                principal,
+                role: identity.role.name().to_owned(),
+            }),
+            reason: reason.map(str::to_owned),
+            first_filter: filter,
+            scope: scope.unwrap_or_default(),
+            hides_text: redacts_on_ingest || asker.restriction().is_some_and(|view| view.redactor().is_some()),
+            history_seconds,
+            position,
+            started_at: now.nanos(),
+            waits,
+            terms: Versioned::new(app.sessions.member(), terms),
+            end: None,
+            viewers: Default::default(),
+            was_viewed: false,
+            viewed: (0, 0),
+            feedback: Versioned::new(app.sessions.member(), Feedback::default()),
+        })
+    }
+
+    /// Makes a session end with the caller's credential.
+    fn bind_to_credential(&self, terms: &mut Terms) {
+        let identity = self.asker.caller.credential().map(|caller| &caller.identity);
+        terms.credential = identity.map(|identity| access::revocation_key(identity));
+        terms.credential_expires_at = identity.and_then(|identity| identity.expires).map(Timestamp::nanos);
+    }
+
+    fn check_limits(&self, table: &Table, new: &Session) -> Result<(), Denial> {
+        let (config, now) = (&self.app.config.sessions, self.app.clock.now());
+        let of_tenant = || table.running(&new.tenant, now);
+        let of_user = table.sessions().filter(|s| s.is_running(now) && s.owner.is_some() && self.asker.owns(s));
+        let of_agent = of_tenant().filter(|session| new.agent_id().is_some() && session.agent_id() == new.agent_id());
+        for (whose, count, most, key) in [
+            ("you have", of_user.count(), config.max_per_user, "sessions.max_per_user"),
+            ("the agent has", of_agent.count(), config.max_per_agent, "sessions.max_per_agent"),
+            ("the tenant has", of_tenant().count(), config.max_per_tenant, "sessions.max_per_tenant"),
+        ] {
+            if most > 0 && count >= most {
+                return Err(too_many(self.app, key, &format!("{whose} {count} running sessions; stop one")));
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn json_response(body: String) -> Response {
+    ([(CACHE_CONTROL, "no-store")], response::ok("application/json", body)).into_response()
+}
+
+pub(super) fn has_ended(status: StatusCode) -> Denial {
+    Denial::new(status, "session_ended", "the session has ended")
+}
+
+/// `POST /api/v1/stream/start`
+pub(crate) async fn start(State(app): State<Arc<App>>, caller: Caller, request: Request) -> Result<Response, Denial> {
+    let (answer, hub) = (Answer::new(&app, caller, &request)?, &app.sessions);
+    answer.asker.tenant()?;
+    let session = Box::pin(answer.draft(&Body::read(&app, request).await?)).await?;
+    let starting = hub.starting.lock().await;
+    hub.read(|table| answer.check_limits(table, &session))?;
+    let seconds = Timestamp(session.terms.value.expires_at).since(Timestamp(session.started_at)).as_secs();
+    let mut fields = request::audit_fields(&session);
+    fields.extend(session.reason.as_deref().map(|reason| ("reason", Audit::typed(reason))));
+    fields.extend([
+        ("timeout_seconds", seconds.into()),
+        ("filters", request::audited_filter(session.first_filter.to_json())),
+    ]);
+    answer.asker.audit(&app, "session.started", &fields)?;
+    hub.change(Urgency::Now, |table| table.insert_session(session.clone()));
+    drop(starting);
+    sync::replicated(hub).await;
+    Ok(answer.one(&session))
+}
+
+/// `POST /api/v1/stream/extend`
+pub(crate) async fn extend(State(app): State<Arc<App>>, caller: Caller, request: Request) -> Result<Response, Denial> {
+    let answer = Answer::new(&app, caller, &request)?;
+    let body = Body::read(&app, request).await?;
+    let (timeout, session, now) = (answer.timeout(&body)?, answer.own_session(&body).await?, app.clock.now());
+    if !session.is_running(now) {
+        return Err(has_ended(StatusCode::CONFLICT));
+    }
+    let left = app.config.sessions.max_total.saturating_sub(now.since(Timestamp(session.started_at)));
+    if timeout > left {
+        let text = format!("timeout_seconds must be at most {} for this session (sessions.max_total)", left.as_secs());
+        return Err(Denial::bad_request(&text).with("limit", "sessions.max_total"));
+    }
+    let mut fields = request::audit_fields(&session);
+    fields.push(("timeout_seconds", timeout.as_secs().into()));
+    answer.asker.audit(&app, "session.extended", &fields)?;
+    let extended = app.sessions.update(Urgency::Now, &session.id, |session, member| {
+        let is_owner = answer.asker.owns(session);
+        let terms = session.terms.write(member);
+        terms.expires_at = now.saturating_add(timeout).nanos();
+        // The owner may have a newer JWT by now.
+        if is_owner {
+            answer.bind_to_credential(terms);
+        }
+        session.clone()
+    });
+    let session = extended.filter(|session| session.end.is_none()).ok_or_else(|| has_ended(StatusCode::CONFLICT))?;
+    sync::replicated(&app.sessions).await;
+    Ok(answer.one(&session))
+}
+
+/// `POST /api/v1/stream/stop`
+pub(crate) async fn stop(State(app): State<Arc<App>>, caller: Caller, request: Request) -> Result<Response, Denial> {
+    let answer = Answer::new(&app, caller, &request)?;
+    let (session, now) = (answer.own_session(&Body::read(&app, request).await?).await?, app.clock.now());
+    let stopped = app.sessions.update(Urgency::Now, &session.id, |session, _| {
+        let was_running = session.is_running(now);
+        session.end = if was_running { Some((now.nanos(), End::Stopped)) } else { session.end };
+        (session.clone(), was_running)
+    });
+    let (session, was_running) = stopped.unwrap_or((session, false));
+    if was_running {
+        answer.asker.note(&app, "session.stopped", &request::audit_fields_of_end(&session));
+        sync::replicated(&app.sessions).await;
+    }
+    Ok(answer.one(&session))
+}
+
+/// `GET /api/v1/stream/sessions/{id}`
+pub(crate) async fn show(
+    State(app): State<Arc<App>>,
+    Path(id): Path<String>,
+    caller: Caller,
+    request: Request,
+) -> Result<Response, Denial> {
+    let answer = Answer::new(&app, caller, &request)?;
+    let session = answer.asker.session(&app, &id).await?;
+    Ok(answer.one(&session))
+}
+
+/// `GET /api/v1/stream/sessions`
+pub(crate) async fn list(State(app): State<Arc<App>>, caller: Caller, request: Request) -> Result<Response, Denial> {
+    let (answer, now) = (Answer::new(&app, caller, &request)?, app.clock.now());
+    answer.asker.tenant()?;
+    let with_ended = tail::flag(&tail::parameters(&request), "all", "true or false")?.unwrap_or(false);
+    Ok(json_response(app.sessions.read(|table| {
+        let listed = table.sessions().filter(|s| (with_ended || s.is_running(now)) && answer.asker.sees(table, s));
+        let mut listed: Vec<_> = listed.collect();
+        listed.sort_by_key(|session| std::cmp::Reverse(session.started_at));
+        let shown: Vec<_> = listed.into_iter().map(|session| answer.show(table, session, true)).collect();
+        format!(r#"{{"sessions":{},"total":{}}}"#, serde_json::to_string(&shown).unwrap_or_default(), shown.len())
+    })))
+}

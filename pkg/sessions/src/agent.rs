@@ -1,0 +1,167 @@
+//! The record of an agent.
+
+use serde::{Deserialize, Serialize};
+use tailwater_model::Timestamp;
+
+use crate::protocol::{Hello, LabelMap};
+use crate::{AGENT_LABEL, Level};
+
+const MAX_ID_BYTES: usize = 64;
+
+/// Longer names and values are cut.
+const MAX_TEXT_BYTES: usize = 255;
+
+/// Most labels of an agent or of one of its sources, and most sources with labels of their own.
+const MAX_LABELS: usize = 32;
+
+/// Tenant and ID.
+pub type AgentKey = (String, String);
+
+/// Returns true for a UUID, and for any other short text of letters, digits, `-`, `_` and `.`.
+#[must_use]
+pub fn is_agent_id(text: &str) -> bool {
+    text.len() <= MAX_ID_BYTES
+        && text.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+}
+
+/// What an agent has reported of one source.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct SourceCounts {
+    /// The `source` of its lines.
+    pub name: String,
+    /// Bytes, then lines by [`Level::COUNTED`], since the agent began.
+    pub totals: [u64; 1 + Level::COUNTED.len()],
+    /// The same per second, between the last two reports.
+    pub rates: Option<[f32; 1 + Level::COUNTED.len()]>,
+    /// Time of `totals` in nanoseconds.
+    at: Option<i64>,
+}
+
+/// An agent as its member last described it. Times are nanoseconds.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Agent {
+    /// Its tenant.
+    pub tenant: String,
+    /// Unique in the tenant.
+    pub id: String,
+    /// Name for people.
+    pub name: String,
+    /// The principal to which the ID belongs. `None` without access control.
+    pub owner: Option<String>,
+    /// Version of its program.
+    pub version: String,
+    /// Labels of all its streams.
+    pub labels: LabelMap,
+    /// Labels that some of its sources have besides.
+    pub source_labels: Vec<LabelMap>,
+    /// False for an on-demand agent.
+    pub always_sends: bool,
+    /// Differs between its processes; empty if it is unknown.
+    pub process: String,
+    /// In the order in which the agent has named them.
+    pub sources: Vec<SourceCounts>,
+    /// The member of its last connection.
+    pub member: String,
+    /// Beginning of its last connection. It also orders the versions of the record.
+    pub connected_at: i64,
+    /// True until the member sees that connection end.
+    pub is_connected: bool,
+    /// Time of its last message.
+    pub last_seen: i64,
+    /// True if an administrator has removed it.
+    pub is_forgotten: bool,
+    /// The time at which its counts began, if it is known.
+    began_at: Option<i64>,
+    /// Counts the changes within one connection.
+    pub(crate) revision: u64,
+}
+
+fn cut(text: &str) -> String {
+    text[..text.floor_char_boundary(MAX_TEXT_BYTES)].to_owned()
+}
+
+fn cut_labels(labels: &LabelMap) -> LabelMap {
+    labels.iter().take(MAX_LABELS).map(|(name, value)| (cut(name), cut(value))).collect()
+}
+
+impl Agent {
+    /// Tenant and ID.
+    #[must_use]
+    pub fn key(&self) -> AgentKey {
+        (self.tenant.clone(), self.id.clone())
+    }
+
+    /// Begins a connection. The counts of the same process stay, so that its totals do not fall.
+    pub fn connect(&mut self, hello: &Hello, member: &str, max_sources: usize, now: Timestamp) {
+        let known = std::mem::take(&mut self.sources);
+        if self.process == hello.process {
+            let of = |name: &String| known.iter().find(|source| source.name == cut(name)).cloned();
+            self.sources = hello.sources.iter().take(max_sources).map_while(of).collect();
+        }
+        self.add_sources(&hello.sources[self.sources.len()..], max_sources);
+        self.name = cut(if hello.name.is_empty() { &hello.agent_id } else { &hello.name });
+        (self.version, self.process) = (cut(&hello.version), cut(&hello.process));
+        self.labels = cut_labels(&hello.labels);
+        self.source_labels = hello.source_labels.iter().take(MAX_LABELS).map(cut_labels).collect();
+        self.began_at = hello.uptime_ms.map(|ms| now.saturating_sub(std::time::Duration::from_millis(ms)).nanos());
+        // A clock that is behind must not make the new connection look older.
+        self.connected_at = now.nanos().max(self.connected_at.saturating_add(1));
+        (self.member, self.last_seen, self.always_sends) = (member.to_owned(), now.nanos(), hello.always_sends);
+        (self.is_connected, self.is_forgotten) = (true, false);
+    }
+
+    /// Adds sources, up to `max` in all.
+    pub fn add_sources(&mut self, names: &[String], max: usize) {
+        let new = names.iter().take(max.saturating_sub(self.sources.len()));
+        self.sources.extend(new.map(|name| SourceCounts { name: cut(name), ..SourceCounts::default() }));
+    }
+
+    /// Takes the totals of the source with this index.
+    pub fn count(&mut self, index: usize, reported: &[u64], now: Timestamp) {
+        let Some(source) = self.sources.get_mut(index) else { return };
+        let totals: [u64; 7] = std::array::from_fn(|i| reported.get(i).copied().unwrap_or(0));
+        let has_grown = totals.iter().zip(source.totals).all(|(new, old)| *new >= old);
+        let seconds = source.at.or(self.began_at).map(|at| now.since(Timestamp(at)).as_secs_f32());
+        source.rates = seconds
+            .filter(|seconds| has_grown && *seconds > 0.0)
+            .map(|seconds| std::array::from_fn(|i| (totals[i] - source.totals[i]) as f32 / seconds));
+        (source.totals, source.at) = (totals, Some(now.nanos()));
+    }
+
+    /// The label sets that its streams are known to have. The first is common to all of them.
+    pub fn label_sets(&self) -> impl Iterator<Item = LabelMap> {
+        let services = self.sources.iter().map(|source| [("service_name".to_owned(), source.name.clone())].into());
+        let own = std::iter::once(LabelMap::new()).chain(self.source_labels.iter().cloned()).chain(services);
+        let id = (AGENT_LABEL.to_owned(), self.id.clone());
+        own.map(move |own| self.labels.clone().into_iter().chain(own).chain([id.clone()]).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_span_reconnections_and_end_with_the_process() {
+        let at = |seconds: i64| Timestamp(seconds * 1_000_000_000);
+        let hello = |process: &str| Hello {
+            sources: vec!["a".into(), "b".into(), "beyond".into()],
+            process: process.into(),
+            uptime_ms: Some(5000),
+            ..Hello::default()
+        };
+        let mut agent = Agent::default();
+        agent.connect(&hello("1"), "m", 2, at(100));
+        agent.count(1, &[1000, 0, 0, 10], at(105));
+        agent.count(2, &[1], at(105));
+        assert_eq!((agent.sources.len(), agent.sources[1].rates), (2, Some([100., 0., 0., 1., 0., 0., 0.])));
+        agent.connect(&hello("1"), "n", 2, at(90));
+        assert!(agent.connected_at > at(100).nanos());
+        agent.count(1, &[1000, 0, 0, 10, 40], at(125));
+        assert_eq!(agent.sources[1].rates, Some([0., 0., 0., 0., 2., 0., 0.]));
+        agent.connect(&hello("2"), "n", 2, at(130));
+        assert_eq!((agent.sources[1].totals, agent.sources[1].rates), ([0; 7], None));
+    }
+}
