@@ -40,7 +40,7 @@ class Sessions(ServerCase):
 
     def test_timeout_ends_the_loop_after_a_warning(self) -> None:
         warnings: list[int] = []
-        with self.client.stream(selector=self.selector, timeout=1) as stream:
+        with self.client.stream(selector=self.selector, timeout=2) as stream:
             stream.on_ending = warnings.append
             assert list(stream) == []
         assert stream.end_reason == "timeout"
@@ -156,7 +156,7 @@ class Sessions(ServerCase):
         assert (stream.end_reason, missing) == ("stopped", [Missing("disconnected")])
 
     def test_reconnecting_ends_when_the_session_expires(self) -> None:
-        with self.client.stream(selector=self.selector, timeout=1) as stream:
+        with self.client.stream(selector=self.selector, timeout=2) as stream:
             self.proxy.go_down()
             assert list(stream) == []
         assert stream.end_reason == "timeout"
