@@ -27,7 +27,7 @@ fn build() -> Result<(), Box<dyn Error>> {
     for name in ["index.html", "start.js", "icon.svg"] {
         files.push((name, read(name)?));
     }
-    for name in ["main.js", "access.js", "worker.js", "matcher.js"] {
+    for name in ["main.js", "access.js", "sessions.js", "worker.js", "matcher.js"] {
         files.push((name, link::script(name, &read)?));
     }
 

@@ -3,7 +3,7 @@
 import { join } from 'node:path';
 import { launch, PHONE, Tab } from './support/browser.js';
 import { Server } from './support/server.js';
-import { VIEWS } from './support/views.js';
+import { SESSION_VIEWS, VIEWS } from './support/views.js';
 
 const SCREENS = [{ viewport: { width: 1400, height: 900 } }, { viewport: { width: 1000, height: 700 } }, PHONE];
 
@@ -14,7 +14,7 @@ try {
   for (const screen of SCREENS) {
     for (const colorScheme of /** @type {const} */ (['dark', 'light'])) {
       const tab = await Tab.create(browser, null, { ...screen, colorScheme });
-      for (const [name, show] of Object.entries(VIEWS)) {
+      for (const [name, show] of Object.entries({ ...VIEWS, ...SESSION_VIEWS })) {
         await show(tab, server);
         await tab.page.screenshot({ path: join(folder, `${name}-${colorScheme}-${screen.viewport.width}.png`) });
       }

@@ -18,6 +18,8 @@ import { button, fill, h, icon, setText, update } from './page/dom.js';
  * @property {HTMLElement} banner
  * @property {() => string} tenant the tenant of the address
  * @property {(tenant: string) => void} setTenant
+ * @property {() => boolean} needsStream the address is that of sessions
+ * @property {() => string} overviewHref
  * @property {(ms: number) => string} writeTime
  * @property {() => void} show builds the screen anew
  * @property {() => void} resume connects the screen again
@@ -74,6 +76,10 @@ export class Access {
     return this.#identity?.rights.some((right) => right === 'push' || right === 'admin') ?? false;
   }
 
+  get mayStream() {
+    return this.#identity?.rights.some((right) => right === 'stream' || right === 'admin') ?? false;
+  }
+
   /** What the role hides, or ''. */
   get limits() {
     return this.#identity ? limitsOf(this.#identity) : '';
@@ -98,8 +104,8 @@ export class Access {
     const [former, wasRefused, { identity }] = [this.#identity, this.#refusal !== null, answer];
     if (this.#isLeaving || !(identity || [401, 403, 429].includes(answer.status))) return;
     if (identity && former && !isSame(identity, former)) {
-      // The filters in the address are the former person's too.
-      return this.#leave(identity.name === former.name || !mayRead(former));
+      // The filters in the address are the former person's too. The link to a session has none.
+      return this.#leave(identity.name === former.name || !mayRead(former) || this.#host.needsStream());
     }
     this.#identity = identity ?? former;
     this.#refusal = identity ? null : answer;
@@ -124,6 +130,7 @@ export class Access {
       limits && h('span', 'hint optional', ' (restricted)'),
     );
     document.documentElement.classList.toggle('one-tenant', !this.hasTenantChoice);
+    document.documentElement.classList.toggle('no-stream', !this.mayStream);
     banner.hidden = !limits;
     fill(
       banner,
@@ -157,6 +164,15 @@ export class Access {
         role,
         h('p', '', `The role ${identity.role} has no right to see logs.`, identity.cookie && ' Use another token.'),
         identity.cookie && this.#tokenForm(''),
+      );
+    }
+    if (this.#host.needsStream() && !this.mayStream) {
+      return gateScreen(
+        'This token may not see sessions',
+        role,
+        h('p', '', `The role ${identity.role} lacks the right stream.`, identity.cookie && ' Use another token.'),
+        identity.cookie && this.#tokenForm(''),
+        h('p', '', h('a', { href: this.#host.overviewHref() }, 'Go to the overview')),
       );
     }
     const lacking = tenant()

@@ -8,8 +8,9 @@ import { Alerts } from './page/alerts.js';
 import { closeDialog } from './page/dialog.js';
 import { closest, fill, h } from './page/dom.js';
 import { dateTime } from './page/format.js';
+import { host } from './page/host.js';
 import { resolveIdLink } from './page/line-view.js';
-import { currentRoute, go, parseRoute, routeEvents, visit } from './page/route.js';
+import { currentRoute, go, hrefOf, parseRoute, routeEvents, visit } from './page/route.js';
 import { changeSettings, loadSettings } from './page/settings.js';
 import { WorkerClient } from './page/worker-client.js';
 import { Viewer } from './viewer/viewer.js';
@@ -41,6 +42,8 @@ async function loadAccess() {
     banner: access.banner,
     tenant: () => currentRoute().tenant,
     setTenant: (tenant) => go({ tenant, line: access.control?.isGated ? currentRoute().line : undefined }),
+    needsStream: () => currentRoute().session !== undefined,
+    overviewHref: () => hrefOf({ terms: null }),
     writeTime: (ms) => dateTime(ms).slice(0, 16),
     show,
     resume: () => accessEvents.dispatchEvent(new Event('resume')),
@@ -79,14 +82,16 @@ function show() {
   // Without the user and password of the address, which `fetch` refuses.
   const api = new Api(location.origin + location.pathname, route.tenant, onAccess);
   lifetime.signal.addEventListener('abort', () => api.close());
-  const screen = new (route.terms ? Viewer : Overview)({
-    route,
-    problem,
-    api,
-    worker,
-    alerts,
-    signal: lifetime.signal,
-  });
+  const context = { route, problem, api, worker, alerts, signal: lifetime.signal };
+  if (route.session === undefined) return mount(new (route.terms ? Viewer : Overview)(context));
+  import('./sessions.js').then(
+    ({ sessionScreen }) => context.signal.aborted || mount(sessionScreen(context, host)),
+    onLoadError,
+  );
+}
+
+/** @param {{ element: HTMLElement, start: () => unknown }} screen */
+function mount(screen) {
   fill(document.body, screen.element);
   screen.start();
 }

@@ -106,7 +106,7 @@ export class ReverseProxy {
     );
     upstream.on('error', () => socket.destroy()).on('end', () => socket.end(() => socket.destroy()));
     upstream.on('data', (data) => {
-      if (!socket.destroyed && data.includes('"streams"')) this.sockets.add(socket);
+      if (!socket.destroyed && (data.includes('"streams"') || url.includes('/stream/ws/'))) this.sockets.add(socket);
       socket.write(data);
       if (this.bandwidth === Infinity) return;
       upstream.pause();

@@ -11,7 +11,7 @@ import { fileURLToPath } from 'node:url';
 
 /** @typedef {[ts: string, text: string, metadata?: Record<string, string>]} Value */
 
-const BINARY =
+export const BINARY =
   process.env.TAILWATER_BIN ?? fileURLToPath(new URL('../../../../target/release/tailwater', import.meta.url));
 /** At most this many numbered lines share a push and a millisecond. */
 export const BATCH_LINES = 5000;

@@ -56,3 +56,24 @@ export const VIEWS = {
     await tab.sees('.why', /The server says/);
   },
 };
+
+/**
+ * Only for screenshots: `sessions.test.js` checks these screens, with agents.
+ * @type {typeof VIEWS}
+ */
+export const SESSION_VIEWS = {
+  async 'session-start'(tab, server) {
+    await tab.page.goto(`${server.url}/ui/?sessions`);
+    await tab.click('Start on a selector');
+    await tab.page.getByLabel('Selector').last().fill('{service_name=~"checkout|api"}');
+    await tab.page.getByLabel('History').selectOption('60');
+  },
+  async session(tab) {
+    await tab.click('Start');
+    await tab.sees('.log .line', /./);
+  },
+  async sessions(tab) {
+    await tab.press('q');
+    await tab.sees('.running tbody', /checkout/);
+  },
+};

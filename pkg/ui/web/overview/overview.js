@@ -105,10 +105,11 @@ export class Overview {
     );
     this.sections = [this.#errors.element, this.#mix.element, this.services.element, newest];
     arrange(this.#main, [this.#banner, access.banner, ...this.sections]);
+    const sessions = h('a', { class: 'button to-sessions', href: hrefOf({ session: '' }) }, 'Sessions');
     this.element = h(
       'div',
       'first',
-      h('header', 'toolbar', h('span', 'brand', icon('mark'), 'Tailwater'), query, tools),
+      h('header', 'toolbar', h('span', 'brand', icon('mark'), 'Tailwater'), sessions, query, tools),
       this.#main,
     );
 

@@ -19,4 +19,6 @@ export const access = {
 /** Dispatches `resume` when the same person has signed in again. */
 export const accessEvents = new EventTarget();
 
+export const mayStream = () => access.control?.mayStream ?? true;
+
 export const hasTenantChoice = () => access.control?.hasTenantChoice ?? true;

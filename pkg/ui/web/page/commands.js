@@ -1,10 +1,11 @@
 // Commands: one list per screen serves its keys, its menus, the palette and the list of keys.
 
-import { access, hasTenantChoice } from './access.js';
+import { access, hasTenantChoice, mayStream } from './access.js';
 import { itemButton, openDialog } from './dialog.js';
 import { button, closest, fill, form, h, textInput } from './dom.js';
 import { openDisplay, openRange, openTenant } from './pickers.js';
 import { openResources } from './resources.js';
+import { go, OVERVIEW_SINCE } from './route.js';
 import { settings } from './settings.js';
 
 /** @import { Api } from '../common/api.js' */
@@ -15,7 +16,7 @@ import { settings } from './settings.js';
  * @property {string} name
  * @property {string[]} [keys]
  * @property {boolean} [takesLetter] the next key is its argument
- * @property {() => boolean} [isOffered] false leaves it out of the palette
+ * @property {() => boolean} [isOffered] false leaves it out of the palette and the list of keys
  * @property {(letter?: string) => unknown} run
  */
 
@@ -114,13 +115,16 @@ const FILTER_EXAMPLES = [
   ['{app="api"}', 'LogQL'],
 ];
 
-/** @param {Command[]} commands */
-function openHelp(commands) {
+/**
+ * @param {Command[]} commands
+ * @param {boolean} hasQueryField
+ */
+function openHelp(commands, hasQueryField) {
   /** @param {string[][]} pairs */
   const table = (pairs) =>
     h('dl', 'keys', ...pairs.map(([key, text]) => h('div', '', h('dt', '', h('kbd', '', key)), h('dd', '', text))));
-  const keys = commands.flatMap(({ keys, name, takesLetter }) =>
-    keys ? [[keys.join(' ') + (takesLetter ? ' a…z' : ''), name]] : [],
+  const keys = commands.flatMap(({ keys, name, takesLetter, isOffered }) =>
+    keys && isOffered?.() !== false ? [[keys.join(' ') + (takesLetter ? ' a…z' : ''), name]] : [],
   );
   const footer = h(
     'footer',
@@ -128,7 +132,8 @@ function openHelp(commands) {
     settings.keys ? '' : 'Keys of one character are switched off.',
     button('button edged', openDisplay, 'Display settings'),
   );
-  openDialog('Keys', 'wide', table(keys), h('h3', '', 'In the query field'), table(FILTER_EXAMPLES), footer);
+  const filters = hasQueryField ? [h('h3', '', 'In the query field'), table(FILTER_EXAMPLES)] : [];
+  openDialog('Keys', 'wide', table(keys), ...filters, footer);
 }
 
 /**
@@ -136,20 +141,30 @@ function openHelp(commands) {
  * @template {Record<string, Command>} T
  * @param {T} own
  * @param {Api} api
- * @param {TimeRange} range
+ * @param {TimeRange | null} range null for a screen without range and query field
  */
 export function withCommonCommands(own, api, range) {
   /** @type {Command[]} */
   const all = [];
   const commands = {
     ...own,
-    resources: { name: 'Choose services and pods', keys: ['l'], run: () => openResources(api, range) },
-    range: { name: 'Time range', run: () => openRange(range) },
+    resources: {
+      name: 'Choose services and pods',
+      keys: ['l'],
+      run: () => openResources(api, range ?? { since: OVERVIEW_SINCE }),
+    },
+    sessions: {
+      name: 'Sessions and agents',
+      keys: ['a'],
+      isOffered: mayStream,
+      run: () => mayStream() && go({ session: '' }),
+    },
+    range: { name: 'Time range', isOffered: () => range !== null, run: () => range && openRange(range) },
     display: { name: 'Display: theme, time zone', run: openDisplay },
     tenant: { name: 'Tenant', isOffered: hasTenantChoice, run: openTenant },
     role: { name: 'Role, sign out', isOffered: () => !access.button.hidden, run: () => access.button.click() },
     palette: { name: 'All commands', keys: [':', 'Ctrl-K'], run: () => openPalette(all) },
-    help: { name: 'Keys and filters', keys: ['?'], run: () => openHelp(all) },
+    help: { name: 'Keys and filters', keys: ['?'], run: () => openHelp(all, range !== null) },
   };
   all.push(...Object.values(commands));
   return commands;

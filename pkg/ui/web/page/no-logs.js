@@ -7,12 +7,12 @@ import { button, h } from './dom.js';
 import { moment } from './format.js';
 import { openTenant } from './pickers.js';
 import { go } from './route.js';
+import { serverFlags, serverOf } from './server-flags.js';
 
 /** @import { Api } from '../common/api.js' */
 
 /** Within the server's default `max_query_length`. */
 const LOOKBACK = 29 * DAY;
-const DEFAULT_SERVER = /^http:\/\/(127\.0\.0\.1|localhost):3100$/;
 
 /** @param {Api} api */
 async function newestTime(api) {
@@ -42,18 +42,15 @@ export async function explainNoLogs(api) {
   const otherTenant = hasTenantChoice() && button('', openTenant, 'Choose another tenant');
   if (control?.limits) return [h('h2', '', 'No logs that your role may see'), otherTenant];
   if (control && !control.mayPush) return [h('h2', '', 'No logs have arrived yet'), otherTenant];
-  const server = new URL('..', api.page).href.slice(0, -1);
-  // People paste the command, so a link must not be able to add to it.
-  /**
-   * @param {string} name
-   * @param {string} value
-   */
-  const flag = (name, value) => (value ? ` --${name} ${/^[\w.:/-]+$/.test(value) ? value : name.toUpperCase()}` : '');
-  const flags = flag('addr', DEFAULT_SERVER.test(server) ? '' : server) + flag('org-id', api.tenant);
   return [
     h('h2', '', 'No logs have arrived yet'),
-    h('p', '', 'Send a file, or point Promtail, Alloy or Vector at ', h('code', '', `${server}/loki/api/v1/push`)),
-    h('pre', '', `tailwater push${flags} --label app=shop FILE`),
+    h(
+      'p',
+      '',
+      'Send a file, or point Promtail, Alloy or Vector at ',
+      h('code', '', `${serverOf(api)}/loki/api/v1/push`),
+    ),
+    h('pre', '', `tailwater push${serverFlags(api)} --label app=shop FILE`),
     otherTenant,
   ];
 }

@@ -15,11 +15,12 @@ import { notATime, parseTime } from './format.js';
  * @property {number} [to]
  * @property {string} [line] `<ns>.<hash>.<n>`, or a time alone
  * @property {string} [by] the label by which the overview groups
+ * @property {string} [session] the ID of a session, or '' for the list; goes before the above
  * @property {string} tenant
  */
 
 export const OVERVIEW_SINCE = 15 * MINUTE;
-const OWN_PARAMETERS = /^(q|since|from|to|line|by|tenant|utm_.*)$/;
+const OWN_PARAMETERS = /^(q|since|from|to|line|by|sessions?|tenant|utm_.*)$/;
 
 /** Dispatches `leave` before, and `change` after a navigation. */
 export const routeEvents = new EventTarget();
@@ -53,6 +54,8 @@ export function parseRoute(search) {
     to: time('to'),
     line: /^\d{1,19}(\.[\da-f]{8}\.\d+)?$/.exec(params.get('line') ?? '')?.[0],
     by: params.get('by') ? labelName(params.get('by') ?? '') : undefined,
+    // An ID becomes part of a path. Chat programs add punctuation to the end of a link.
+    session: params.get('session')?.replace(/\W/g, '') ?? (params.has('sessions') ? '' : undefined),
     tenant: params.get('tenant') ?? '',
   };
   if (params.get('since') && !route.since) problem = 'Write since as 30m, 6h or 7d.';
@@ -73,7 +76,12 @@ export function hrefOf(changes) {
   const current = currentRoute();
   // A view that is opened from the overview has its range, so that the counts agree.
   if (!current.terms && changes.terms) current.since ??= OVERVIEW_SINCE;
-  const { terms, since, from, to, line, by, tenant } = { ...current, line: undefined, ...changes };
+  if ('terms' in changes) current.session = undefined;
+  const { terms, since, from, to, line, by, session, tenant } = { ...current, line: undefined, ...changes };
+  if (session !== undefined) {
+    const rest = tenant && `&${new URLSearchParams({ tenant })}`;
+    return new URL(`?${session ? `session=${session}` : 'sessions'}${rest}`, location.href).href;
+  }
   const params = new URLSearchParams();
   if (terms) params.set('q', writeFilter(terms));
   else if (by) params.set('by', by);
