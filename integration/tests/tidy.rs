@@ -14,7 +14,8 @@ const MAX_FILE_LINES: usize = 600;
 
 /// Crates of the workspace that each crate may depend on.
 ///
-/// * {model, golang} ← logql ← access ← wire ← {cluster, store ← ingester, querier} ← server ← the binary.
+/// * {model, golang} ← logql ← access ← wire ← {cluster, store ← ingester, querier} ← server ← the
+///   binary.
 /// * wire depends on logql because the trait between queriers and ingesters uses compiled queries
 ///   (docs/adr/0002-log-reader-trait.md).
 /// * model ← source ← agent ← the binary. Neither knows the server.

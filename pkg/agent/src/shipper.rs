@@ -24,6 +24,12 @@ const NAME: &str = "server";
 const BATCH_BYTES: usize = 1 << 20;
 /// The ring of an on-demand agent is read and overwritten in units of about this size.
 const BLOCK_BYTES: usize = 64 << 10;
+/// The headers of a push take about 600 bytes of a paid link. After a burst of small pushes, they
+/// are therefore this many times `batch_wait` apart, up to [`MAX_PACE`].
+const PACE_FACTOR: u32 = 5;
+const MAX_PACE: Duration = Duration::from_millis(500);
+const SMALL_PUSH_BURST: u32 = 4;
+const SMALL_PUSH_BYTES: usize = 8 << 10;
 /// Time between two looks whether a push is still wanted.
 const DEMAND_INTERVAL: Duration = Duration::from_millis(250);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
@@ -134,7 +140,8 @@ impl Shipper {
 
     async fn deliver(&mut self, sender: &mut Sender<'_, impl Destination>, pending: &mut Option<Batch>) {
         if let Some(on_demand) = self.on_demand.clone() {
-            tokio::join!(self.fill(&on_demand), sender.serve(&on_demand));
+            let pace = self.batch_wait.saturating_mul(PACE_FACTOR).min(MAX_PACE.max(self.batch_wait));
+            tokio::join!(self.fill(&on_demand), sender.serve(&on_demand, pace));
             return;
         }
         let mut next_push = Instant::now();
@@ -248,10 +255,11 @@ struct Sender<'a, D> {
 
 impl<D: Destination> Sender<'_, D> {
     /// Pushes what sessions want, until the sources have ended and no active session has lines.
-    async fn serve(&mut self, on_demand: &OnDemand) {
-        let mut is_prepared = false;
+    async fn serve(&mut self, on_demand: &OnDemand, pace: Duration) {
+        let (mut is_prepared, mut paced_until, mut ordered) = (false, Instant::now(), on_demand.ordered.subscribe());
         loop {
             let is_closed = on_demand.is_closed();
+            ordered.mark_unchanged();
             let Some(outgoing) = on_demand.take() else {
                 if is_closed {
                     return;
@@ -273,6 +281,12 @@ impl<D: Destination> Sender<'_, D> {
                         .saturating_sub(began.elapsed()),
                 )
                 .await;
+            }
+            if outgoing.body.lines > 0 && outgoing.body.bytes.len() < SMALL_PUSH_BYTES && !outgoing.has_more {
+                paced_until = paced_until.max(began) + pace;
+                let ahead = paced_until.saturating_duration_since(Instant::now());
+                // The first lines of a session do not wait.
+                let _ordered_or_due = timeout(ahead.saturating_sub(pace * SMALL_PUSH_BURST), ordered.changed()).await;
             }
             tokio::task::yield_now().await;
         }

@@ -86,7 +86,8 @@ impl Tally {
         state.take_names()
     }
 
-    /// Returns the messages of a report. Without `even_empty` there are none if nothing has changed.
+    /// Returns the messages of a report. Without `even_empty` there are none if nothing has
+    /// changed.
     pub fn report(&self, even_empty: bool) -> Vec<FromAgent> {
         let state = &mut *self.0.lock();
         let names = std::iter::repeat_with(|| state.take_names()).take_while(|names| !names.is_empty());

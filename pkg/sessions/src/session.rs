@@ -221,6 +221,8 @@ pub struct Session {
     pub history_seconds: u64,
     /// A resume token for the position of all logs at the start.
     pub position: Option<String>,
+    /// A random text that no client learns. It encrypts the filters in resume tokens.
+    pub secret: String,
     /// Its start.
     pub started_at: i64,
     /// True if the agent was offline at the start.

@@ -147,9 +147,10 @@ impl Table {
         agent
     }
 
-    /// Encodes the records that changed after `cursor`, one JSON document per line, until they reach
-    /// `max_bytes`. Returns them and the next cursor. Agents that were merged after `foreign_through`
-    /// are left out: their own member sends them.
+    /// Encodes the records that changed after `cursor`, one JSON document per line, until they
+    /// reach
+    /// `max_bytes`. Returns them and the next cursor. Agents that were merged after
+    /// `foreign_through` are left out: their own member sends them.
     #[must_use]
     pub fn changes_after(&self, cursor: u64, foreign_through: u64, max_bytes: usize) -> (Vec<u8>, u64) {
         let mut text = Vec::new();
@@ -171,7 +172,8 @@ impl Table {
         (text, self.last_change)
     }
 
-    /// Merges the output of [`Table::changes_after`]. Returns the number of lines that cannot be read.
+    /// Merges the output of [`Table::changes_after`]. Returns the number of lines that cannot be
+    /// read.
     pub fn merge(&mut self, text: &[u8], now: Timestamp) -> usize {
         let mut unreadable = 0;
         for line in text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
@@ -242,7 +244,7 @@ mod tests {
     const RECORDS: &str = concat!(
         r#"{"session":{"id":"s","tenant":"t","target":{"agent":{"id":"a","name":"n"}},"owner":null,"reason":null,"#,
         r#""first_filter":{"pattern":"x"},"scope":"","hides_text":false,"history_seconds":0,"position":null,"#,
-        r#""started_at":0,"waits":false,"terms":{"version":0,"writer":"m","expires_at":300000000000,"filter":{},"#,
+        r#""secret":"","started_at":0,"waits":false,"terms":{"version":0,"writer":"m","expires_at":300000000000,"filter":{},"#,
         r#""credential":null,"credential_expires_at":null},"end":null,"viewers":{},"was_viewed":false,"viewed":[0,0],"#,
         r#""feedback":{"version":0,"writer":"m","was_online":false,"run":null,"applied":[],"given":[0,0],"#,
         r#""given_before":[0,0],"is_behind":false,"losses":[],"lost":0}}}"#,

@@ -65,7 +65,8 @@ impl IdentityArgs {
         Patterns::default().redactor(&self.redact).map_err(|error| Error::Usage(format!("--redact: {error}")))
     }
 
-    /// The parts of `hello` that never change. `labels` has the `--label`s of each group of sources.
+    /// The parts of `hello` that never change. `labels` has the `--label`s of each group of
+    /// sources.
     /// `None` if the agent could not keep its ID: each run would be a new agent with new streams.
     pub(super) fn hello(
         &self,

@@ -235,7 +235,7 @@ impl Link {
                 let (code, reason) = (u16::from(frame.code), frame.reason.to_string());
                 return Err(match code {
                     protocol::CLOSE_REPLACED | protocol::CLOSE_FORGOTTEN => Ended::Final(reason),
-                    1008 | 4400.. => Ended::Refused(reason),
+                    4400.. => Ended::Refused(reason),
                     _ => Ended::Lost(reason, None),
                 });
             }

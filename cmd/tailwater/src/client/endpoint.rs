@@ -40,7 +40,7 @@ pub(crate) struct ServerArgs {
     /// Token for bearer authentication
     #[arg(long, value_name = "TOKEN", env = "LOKI_BEARER_TOKEN", hide_env_values = true)]
     pub(crate) bearer_token: Option<String>,
-    /// File that holds the token for bearer authentication
+    /// File that holds the token for bearer authentication; it may be renewed at any time
     #[arg(long, value_name = "FILE", env = "LOKI_BEARER_TOKEN_FILE")]
     pub(crate) bearer_token_file: Option<PathBuf>,
     /// An additional request header, `Name: value` (repeatable)
@@ -95,7 +95,8 @@ impl ServerArgs {
             })?;
             headers.append(name, value("--header", text.trim())?);
         }
-        Endpoint::parse(self.url(), headers, &self.tls)
+        let token_file = self.bearer_token_file.clone().filter(|path| path.is_file());
+        Ok(Endpoint { token_file, ..Endpoint::parse(self.url(), headers, &self.tls)? })
     }
 
     fn authorization(&self) -> Result<Option<HeaderValue>, Error> {
@@ -152,13 +153,18 @@ pub(crate) struct Endpoint {
     /// Overrides host and port for each connection.
     address_file: Option<AddressFile>,
     proxy: Option<Proxy>,
+    /// Read for each request, because others renew the token in it.
+    token_file: Option<PathBuf>,
 }
 
 impl Endpoint {
     /// The endpoint of another node of the same cluster, with the same headers. `None` if `addr` is
     /// not a valid URL.
     pub(crate) fn with_addr(&self, addr: &str) -> Option<Self> {
-        Self::parse(addr, self.headers.clone(), &self.tls_args).ok()
+        Some(Self {
+            token_file: self.token_file.clone(),
+            ..Self::parse(addr, self.headers.clone(), &self.tls_args).ok()?
+        })
     }
 
     /// This endpoint for a server that moves between processes.
@@ -222,6 +228,7 @@ impl Endpoint {
             tls_args: tls.clone(),
             address_file: None,
             proxy: None,
+            token_file: None,
         })
     }
 
@@ -230,8 +237,21 @@ impl Endpoint {
         format!("{}:{}", self.host, self.port)
     }
 
-    pub(crate) fn headers(&self) -> &HeaderMap {
+    #[cfg(test)]
+    fn headers(&self) -> &HeaderMap {
         &self.headers
+    }
+
+    /// Adds the headers to a request. The token of the start stands in for a file that is
+    /// unreadable.
+    pub(super) fn add_headers(&self, to: &mut HeaderMap) {
+        self.headers.iter().for_each(|(name, value)| _ = to.append(name.clone(), value.clone()));
+        let text = self.token_file.as_ref().and_then(|path| std::fs::read_to_string(path).ok());
+        let token = text.as_deref().map(str::trim).filter(|token| !token.is_empty());
+        if let Some(Ok(mut value)) = token.map(|token| HeaderValue::try_from(format!("Bearer {token}"))) {
+            value.set_sensitive(true);
+            to.insert(AUTHORIZATION, value);
+        }
     }
 
     /// Builds path and query of a request: the path of the server's URL, `path` and the escaped

@@ -127,9 +127,7 @@ impl HttpClient {
             .header(USER_AGENT, USER_AGENT_VALUE);
         let mut request =
             add_headers(builder).body(Full::new(body)).map_err(|e| self.transport_error(e.to_string()))?;
-        for (name, value) in self.endpoint.headers() {
-            request.headers_mut().append(name.clone(), value.clone());
-        }
+        self.endpoint.add_headers(request.headers_mut());
         Ok(request)
     }
 

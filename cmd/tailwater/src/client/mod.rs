@@ -107,7 +107,7 @@ pub(crate) fn hint(status: StatusCode, text: &str) -> String {
          server's configuration"
     } else if text.contains("max concurrent tail requests limit exceeded") {
         "the tenant has reached its limit of open tails; close some, or raise limits_config.max_concurrent_tail_requests \
-         in the server's configuration (default 10, 0 = no limit)"
+         in the server's configuration (0 = no limit)"
     } else if text.contains("only log selector is supported") {
         "tail a log query; for the values of a metric query use `tailwater query`"
     } else if text.contains("Per stream rate limit exceeded") {

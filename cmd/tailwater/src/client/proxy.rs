@@ -22,7 +22,8 @@ impl Proxy {
     /// The proxy for a host: that of `HTTPS_PROXY` or `HTTP_PROXY`, unless `NO_PROXY` has the host.
     ///
     /// # Errors
-    /// The variable has no URL of an HTTP proxy. The text does not quote it: it may have a password.
+    /// The variable has no URL of an HTTP proxy. The text does not quote it: it may have a
+    /// password.
     pub(crate) fn find(
         host: &str,
         is_https: bool,

@@ -78,9 +78,7 @@ async fn handshake(
         .header("x-loki-response-encoding-flags", "categorize-labels")
         .body(Empty::<Bytes>::new())
         .map_err(|e| transport_error(e.to_string()))?;
-    for (name, value) in endpoint.headers() {
-        request.headers_mut().append(name.clone(), value.clone());
-    }
+    endpoint.add_headers(request.headers_mut());
     let response = sender.send_request(request).await.map_err(|e| transport_error(error_chain(&e)))?;
     let status = response.status();
     if status != StatusCode::SWITCHING_PROTOCOLS {

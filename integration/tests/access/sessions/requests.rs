@@ -136,10 +136,15 @@ async fn a_viewer_sees_by_the_own_role_until_the_owner_is_revoked() {
     assert_eq!(viewer.lines(1).await, ["of [REDACTED:email]"]);
     assert_eq!(session(&support, &id).await["lines"], Value::Null);
 
+    let mut own = Socket::join(&holder(&server, "read"), &id, &[("events", "all")]).await;
     let (tokens, owner) = (std::fs::read_to_string(setup.tokens_file()).unwrap(), entry("read", "read", &["shop"]));
     replace_file(&setup.tokens_file(), &tokens.replace(&owner, ""));
     reload(&server).await;
     assert_eq!(viewer.closed().await, (1008, "the token is revoked".into()));
+    assert_eq!(
+        (own.until("event", "session_ended").await["reason"].clone(), own.closed().await.0),
+        (json!("revoked"), 1008)
+    );
     assert_eq!(session(&support, &id).await["status"], "revoked");
 }
 

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use super::{at, before, is_word, run_end, run_start, starts_word};
 
-const CARD_DIGITS: std::ops::RangeInclusive<usize> = 13..=19;
+pub(super) const CARD_DIGITS: std::ops::RangeInclusive<usize> = 13..=19;
 
 /// Most blanks and hyphens between two groups of a card number.
 const MAX_CARD_SEPARATORS: usize = 3;
@@ -50,25 +50,26 @@ fn is_in_uuid(text: &[u8], position: usize) -> bool {
 
 /// 13 to 19 digits with a valid Luhn sum. The longest number that ends with a group is taken.
 pub(super) fn credit_card(text: &[u8], from: usize) -> Option<Range<usize>> {
-    find_digits(text, from, |Range { start, end }| {
-        if !(b'2'..=b'6').contains(&text[start]) || end - start > *CARD_DIGITS.end() {
-            return None;
+    let may_begin = |run: &Range<usize>| (b'2'..=b'6').contains(&text[run.start]) && run.len() <= *CARD_DIGITS.end();
+    find_digits(text, from, |run| may_begin(&run).then(|| card_at(text, run.start))?)
+}
+
+/// The card number that begins with the digit at `start`.
+pub(super) fn card_at(text: &[u8], start: usize) -> Option<Range<usize>> {
+    // The Luhn sum of the digits so far, and the sum if one more digit follows.
+    let (mut sum, mut shifted, mut count) = (0, 0, 0);
+    let (mut position, mut found) = (start, None);
+    while count < *CARD_DIGITS.end() && at(text, position).is_ascii_digit() {
+        let digit = usize::from(text[position] - b'0');
+        (sum, shifted, count) = (shifted + digit, sum + digit * 2 % 10 + digit / 5, count + 1);
+        position += 1;
+        if CARD_DIGITS.contains(&count) && sum % 10 == 0 && !is_word(at(text, position)) {
+            found = Some(start..position);
         }
-        // The Luhn sum of the digits so far, and the sum if one more digit follows.
-        let (mut sum, mut shifted, mut count) = (0, 0, 0);
-        let (mut position, mut found) = (start, None);
-        while count < *CARD_DIGITS.end() && at(text, position).is_ascii_digit() {
-            let digit = usize::from(text[position] - b'0');
-            (sum, shifted, count) = (shifted + digit, sum + digit * 2 % 10 + digit / 5, count + 1);
-            position += 1;
-            if CARD_DIGITS.contains(&count) && sum % 10 == 0 && !is_word(at(text, position)) {
-                found = Some(start..position);
-            }
-            let separators = text[position..].iter().take(MAX_CARD_SEPARATORS);
-            position += separators.take_while(|byte| matches!(byte, b' ' | b'-')).count();
-        }
-        found.filter(|_| starts_word(text, start) && !is_in_uuid(text, start))
-    })
+        let separators = text[position..].iter().take(MAX_CARD_SEPARATORS);
+        position += separators.take_while(|byte| matches!(byte, b' ' | b'-')).count();
+    }
+    found.filter(|_| starts_word(text, start) && !is_in_uuid(text, start))
 }
 
 pub(super) fn ip_v4(text: &[u8], from: usize) -> Option<Range<usize>> {

@@ -131,7 +131,9 @@ proptest! {
     }
 
     #[test]
-    fn every_match_has_a_trigger(text in texts()) {
+    fn every_match_has_a_trigger(text in texts(), blanks in 0..300_usize) {
+        // Matches lie across the edges of windows too.
+        let text = "~".repeat(blanks) + &text;
         let candidates = triggers::candidates(text.as_bytes());
         for (index, pattern) in BUILT_IN.iter().enumerate() {
             prop_assert!(candidates >> index & 1 == 1 || (pattern.find)(text.as_bytes(), 0).is_none(), "{}", pattern.name);

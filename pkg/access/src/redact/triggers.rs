@@ -1,109 +1,189 @@
 //! One pass that finds the built-in patterns which may match a text.
 //!
-//! A trigger is a short sequence of byte classes. All triggers are searched at once with the
-//! Shift-And algorithm, one bit per class.
+//! Each class of bytes becomes a mask with one bit per byte, 16 bytes at a time. The shapes of
+//! numbers are then shifts of these masks, and only the rare pairs of letters in keywords are
+//! looked at one by one.
 //!
-//! Invariant: every match of a pattern contains one of its triggers. They are chosen so that usual
-//! timestamps contain none.
+//! Invariant: every match of a pattern makes it a candidate. Timestamps and IDs rarely do.
 
-use std::sync::LazyLock;
+use wide::u8x16;
 
-use super::{BUILT_IN, is_word};
+use super::numbers::{CARD_DIGITS, card_at};
 
-/// Number of 64-bit words of the state.
-const LANES: usize = 2;
+/// The bits of the patterns, in the order of [`super::BUILT_IN`].
+const CARD: u16 = 1;
+const EMAIL: u16 = 1 << 1;
+const JWT: u16 = 1 << 2;
+const BEARER: u16 = 1 << 3;
+const IP_V4: u16 = 1 << 4;
+const SSN: u16 = 1 << 5;
+const PHONE: u16 = 1 << 6;
+const IP_V6: u16 = 1 << 7;
+const BASIC: u16 = 1 << 8;
+const SECRET: u16 = 1 << 9;
+const TOKEN: u16 = 1 << 10;
 
-/// Triggers with the names of their patterns. See [`is_in_class`] for the capital letters.
-const TRIGGERS: [(&str, &[&str]); 18] = [
-    ("CGGGGGGGGGGGGN", &["credit_card"]),
-    ("PDDDSDDDDB", &["phone"]),
-    ("QPDDDDDDDB", &["phone", "credit_card"]),
-    ("D-DD-DDD", &["ssn"]),
-    (".D.D", &["ip_v4"]),
-    (".DD.D", &["ip_v4"]),
-    (".DDD.D", &["ip_v4"]),
-    ("@", &["email"]),
-    ("%40", &["email"]),
-    ("u004", &["email"]),
-    (".eyj", &["jwt"]),
-    ("rerW", &["bearer"]),
-    ("sicW", &["basic"]),
-    ("XYdE", &["secret"]),
-    ("KeZE", &["secret"]),
-    ("wt_", &["tailwater_token"]),
-    ("::", &["ip_v6"]),
-    (":HHHHHHHHHHH", &["ip_v6"]),
-];
+/// One bit per byte of a window, the first byte lowest.
+type Mask = u128;
 
-fn is_in_class(class: u8, byte: u8) -> bool {
-    let one_of = |bytes: &[u8]| bytes.contains(&byte.to_ascii_lowercase());
-    let digit_or = |bytes: &[u8]| byte.is_ascii_digit() || one_of(bytes);
-    match class {
-        b'B' => !is_word(byte),
-        b'C' => one_of(b"23456"),
-        b'D' => byte.is_ascii_digit(),
-        b'G' => digit_or(b" -"),
-        b'H' => digit_or(b"abcdef:"),
-        b'N' => byte != b':',
-        b'P' => digit_or(b" .-)"),
-        b'Q' => digit_or(b")"),
-        b'S' => one_of(b" .-"),
-        b'W' => one_of(b" \t"),
-        // The ends of the keys of `secret`, and what may follow them.
-        b'X' => one_of(b"osp"),
-        b'Y' => one_of(b"rw"),
-        b'K' => one_of(b"rk"),
-        b'Z' => one_of(b"tny"),
-        b'E' => one_of(b"=:\"'\\ \t"),
-        literal => one_of(&[literal]),
-    }
+const WINDOW: usize = Mask::BITS as usize;
+
+/// Distance between two windows. Their overlap is longer than every shape of a number.
+const STRIDE: usize = WINDOW - 32;
+
+/// The classes of the bytes of a window.
+#[derive(Default)]
+struct Masks {
+    digit: Mask,
+    /// The digits from 2, and those from 7.
+    from_2: Mask,
+    from_7: Mask,
+    hex_letter: Mask,
+    dot: Mask,
+    /// Blanks and hyphens.
+    gap: Mask,
+    colon: Mask,
+    /// `)` and `+`, and also `*`.
+    sign: Mask,
+    /// Places within a keyword, or within a spelling of `@`.
+    keyword: Mask,
 }
 
-struct Automaton {
-    /// For each byte, the classes that contain it.
-    classes: [[u64; LANES]; 256],
-    /// The first class of each trigger. The bit below it is unused, so adding these sets them.
-    first: [u64; LANES],
-    /// For each pattern, the last class of each of its triggers.
-    last: [[u64; LANES]; BUILT_IN.len()],
-}
-
-static AUTOMATON: LazyLock<Automaton> = LazyLock::new(|| {
-    let mut automaton = Automaton { classes: [[0; LANES]; 256], first: [0; LANES], last: [[0; LANES]; _] };
-    let (mut lane, mut bit) = (0, 0);
-    for (trigger, names) in TRIGGERS {
-        if bit + trigger.len() > 64 {
-            (lane, bit) = (lane + 1, 0);
-        }
-        automaton.first[lane] |= 1 << bit;
-        for (class, bit) in trigger.bytes().zip(bit..) {
-            for (classes, byte) in automaton.classes.iter_mut().zip(0..=u8::MAX) {
-                classes[lane] |= u64::from(is_in_class(class, byte)) << bit;
+impl Masks {
+    fn of(window: &[u8]) -> Self {
+        let mut padded = [0; WINDOW + 16];
+        padded[..window.len()].copy_from_slice(window);
+        let mut parts = [[[0_u8; 2]; WINDOW / 16]; 9];
+        for chunk in 0..window.len().div_ceil(16).min(WINDOW / 16) {
+            let load =
+                |offset: usize| u8x16::new(padded[16 * chunk + offset..].first_chunk().copied().unwrap_or_default());
+            let is = |bytes: u8x16, byte: u8| bytes.simd_eq(u8x16::splat(byte));
+            let within = |bytes: u8x16, first: u8, last: u8| {
+                is((bytes - u8x16::splat(first)).saturating_sub(u8x16::splat(last - first)), 0)
+            };
+            let (bytes, [a, b, c]) = (load(0), [0, 1, 2].map(|offset| load(offset) | u8x16::splat(0x20)));
+            let keyword = is(bytes, b'@')
+                | (is(a, b'k') & is(b, b'e'))
+                | ((is(a, b's') | is(a, b'p') | is(a, b't')) & is(b, b'w'))
+                | (is(a, b'y') & is(b, b'j'))
+                | (is(b, b'r') & is(c, b'e') & (is(a, b'a') | is(a, b'c')))
+                | (is(a, b's') & is(b, b'i') & is(c, b'c'))
+                | ((is(a, b'%') & is(b, b'4')) | (is(a, b'u') & is(b, b'0'))) & is(c, b'0');
+            let classes = [
+                within(bytes, b'0', b'9'),
+                within(bytes, b'2', b'9'),
+                within(bytes, b'7', b'9'),
+                within(a, b'a', b'f'),
+                is(bytes, b'.'),
+                is(bytes, b' ') | is(bytes, b'-'),
+                is(bytes, b':'),
+                within(bytes, b')', b'+'),
+                keyword,
+            ];
+            for (part, class) in parts.iter_mut().zip(classes) {
+                part[chunk] = (class.to_bitmask() as u16).to_le_bytes();
             }
         }
-        bit += trigger.len() + 1;
-        for (last, pattern) in automaton.last.iter_mut().zip(&BUILT_IN) {
-            last[lane] |= u64::from(names.contains(&pattern.name)) << (bit - 2);
-        }
+        let [digit, from_2, from_7, hex_letter, dot, gap, colon, sign, keyword] =
+            parts.map(|part| Mask::from_le_bytes(part.as_flattened().try_into().unwrap_or_default()));
+        Self { digit, from_2, from_7, hex_letter, dot, gap, colon, sign, keyword }
     }
-    automaton
-});
 
-/// Returns one bit per index of [`BUILT_IN`] whose pattern may match.
-pub(super) fn candidates(text: &[u8]) -> u16 {
-    let Automaton { classes, first, last } = &*AUTOMATON;
-    let (mut state, mut seen) = ([0_u64; LANES], [0; LANES]);
-    let mut step = |byte: u8| {
-        for lane in 0..LANES {
-            state[lane] = (state[lane] << 1).wrapping_add(first[lane]) & classes[usize::from(byte)][lane];
-            seen[lane] |= state[lane];
+    /// The patterns whose shape is in the window. In each step, a mask has the places of the next
+    /// byte.
+    fn numbers(&self) -> u16 {
+        let Self { digit, from_2, hex_letter, dot, gap, colon, sign, .. } = *self;
+        let (starts, two) = (digit & !(digit << 1), digit & digit >> 1);
+        let (three, four) = (two & digit >> 2, two & two >> 2);
+        let one_or_more = |at: Mask, class: Mask, most: u32| {
+            (0..most).fold((at, 0), |(at, all), _| ((at & class) << 1, all | (at & class) << 1)).1
+        };
+        let mut found = 0;
+
+        // Two dots with an octet between them are rare.
+        if one_or_more(dot << 1, digit, 3) & dot != 0 {
+            let last_octet = (0..3).fold(starts, |at, _| (one_or_more(at, digit, 3) & dot) << 1);
+            found |= if last_octet & digit & !four != 0 { IP_V4 } else { 0 };
         }
+        if starts & three & (gap >> 3) & (two >> 4) & (gap >> 6) & (four >> 7) != 0 {
+            found |= SSN;
+        }
+
+        let optional = |at: Mask, class: Mask| at | (at & class) << 1;
+        // Ten bare digits begin with 2 to 9, unless they follow a country code.
+        let bare = starts & (from_2 | !(four & four >> 4 & two >> 8));
+        let after_sign = (sign << 1) & digit;
+        let areas = bare | if after_sign == 0 { 0 } else { one_or_more(after_sign, digit | gap | dot, 4) };
+        let exchanges = optional(optional((areas & three) << 3, sign), gap | dot);
+        if optional((exchanges & three) << 3, gap | dot) & four & !((digit | hex_letter) >> 4) != 0 {
+            found |= PHONE;
+        }
+
+        let (hex, mut colons) = (digit | hex_letter, colon);
+        let has_double = colon & colon >> 1 & (hex << 1 | hex >> 2) != 0;
+        for _ in 1..6 {
+            colons = one_or_more(colons << 1, hex, 4) & colon;
+            if colons == 0 {
+                break;
+            }
+        }
+        found | if has_double || colons != 0 { IP_V6 } else { 0 }
+    }
+
+    /// The places at which enough digits for a card may follow.
+    fn card_starts(&self) -> impl Iterator<Item = usize> {
+        let (digit, part) = (self.digit, self.digit | self.gap);
+        let four = part & part >> 1 & (part & part >> 1) >> 2;
+        let starts = self.from_2 & !self.from_7 & !(digit << 1) & four & four >> 4 & four >> 8 & part >> 12;
+        places(starts).filter(move |start| {
+            let rest = part >> start;
+            let digits = (digit >> start & rest & !rest.wrapping_add(1)).count_ones() as usize;
+            digits >= *CARD_DIGITS.start() || start + rest.trailing_ones() as usize == WINDOW
+        })
+    }
+}
+
+fn places(mut mask: Mask) -> impl Iterator<Item = usize> {
+    std::iter::from_fn(move || {
+        let place = (mask != 0).then(|| mask.trailing_zeros() as usize);
+        mask &= mask.wrapping_sub(1);
+        place
+    })
+}
+
+/// The pattern whose keyword is at a place of [`Masks::keyword`].
+fn keyword_at(text: &[u8], place: usize) -> u16 {
+    let has = |before: usize, word: &[u8]| {
+        let found = place.checked_sub(before).and_then(|start| text.get(start..start + word.len()));
+        found.is_some_and(|found| found.eq_ignore_ascii_case(word))
     };
-    let (chunks, rest) = text.as_chunks::<8>();
-    chunks.iter().for_each(|chunk| chunk.iter().copied().for_each(&mut step));
-    rest.iter().copied().for_each(&mut step);
-    // The end of the text ends a word.
-    step(b'\n');
-    let is_seen = |last: &[u64; LANES]| last.iter().zip(seen).fold(0, |any, (last, seen)| any | last & seen) != 0;
-    last.iter().rev().fold(0, |found, last| found << 1 | u16::from(is_seen(last)))
+    match text[place].to_ascii_lowercase() {
+        b'@' | b'%' | b'u' => EMAIL,
+        b'y' if has(1, b"eyj") => JWT,
+        b'a' if has(2, b"bearer") => BEARER,
+        b's' if has(2, b"basic") => BASIC,
+        b't' if has(0, b"twt_") => TOKEN,
+        b's' if has(3, b"passw") => SECRET,
+        b'p' if has(0, b"pwd") => SECRET,
+        b'c' if has(2, b"secret") => SECRET,
+        b'k' if has(2, b"token") || (has(0, b"key") && (has(1, b"i") || has(1, b"_") || has(1, b"-"))) => SECRET,
+        _ => 0,
+    }
+}
+
+/// Returns one bit per index of [`super::BUILT_IN`] whose pattern may match.
+pub(super) fn candidates(text: &[u8]) -> u16 {
+    let (mut found, mut offset) = (0, 0);
+    loop {
+        let end = text.len().min(offset + WINDOW);
+        let masks = Masks::of(&text[offset..end]);
+        found |= places(masks.keyword).fold(masks.numbers(), |found, place| found | keyword_at(text, offset + place));
+        if masks.card_starts().any(|start| card_at(text, offset + start).is_some()) {
+            found |= CARD;
+        }
+        if end == text.len() {
+            return found;
+        }
+        offset += STRIDE;
+    }
 }

@@ -143,7 +143,7 @@ pub(super) fn secret(text: &[u8], mut from: usize) -> Option<Range<usize>> {
         let key_end = run_start(text, separator, MAX_GAP, |byte| b" \t\"'\\".contains(&byte));
         let ends_with = |key: &&str| {
             let is_same = |(found, key): (&u8, u8)| found.to_ascii_lowercase() == key || (*found, key) == (b'-', b'_');
-            key_end >= key.len() && text[key_end - key.len()..key_end].iter().zip(key.bytes()).all(is_same)
+            key_end >= key.len() && text[..key_end].iter().rev().zip(key.bytes().rev()).all(is_same)
         };
         // `token::parse` is a path in a program.
         if !SECRET_KEYS.iter().any(ends_with) || text[separator..].starts_with(b"::") {

@@ -60,6 +60,8 @@ pub struct OnDemandOptions {
 #[derive(Default)]
 pub(crate) struct Outgoing {
     pub(crate) body: Body,
+    /// True if it ends at a limit, not at the newest line.
+    pub(crate) has_more: bool,
     /// Its lines, as numbers of blocks and indexes in them.
     lines: Vec<(u64, usize)>,
     /// For each session the lines and bytes that it wanted, and how many of them are in this push.
@@ -88,6 +90,8 @@ pub struct OnDemand {
     confirmable: Notify,
     /// Changes with each new connection.
     pub(crate) connected: watch::Sender<()>,
+    /// Changes with each message of the server.
+    pub(crate) ordered: watch::Sender<()>,
 }
 
 impl State {
@@ -100,8 +104,8 @@ impl State {
 impl OnDemand {
     /// Creates an agent without lines or sessions.
     pub fn new(options: OnDemandOptions, tally: Arc<Tally>) -> Self {
-        let (state, work, confirmable, connected) = Default::default();
-        Self { options, tally, state, work, confirmable, connected }
+        let (state, work, confirmable, connected, ordered) = Default::default();
+        Self { options, tally, state, work, confirmable, connected, ordered }
     }
 
     /// Adds lines to the ring.
@@ -194,7 +198,7 @@ impl OnDemand {
                 (*sum, run.next) = ((sum.0 + share.0, sum.1 + share.1, sum.2 + share.2), number + 1);
             }
         }
-        state.ring = ring;
+        (state.ring, outgoing.has_more) = (ring, taken >= max_bytes || judged >= MAX_JUDGED_BYTES);
         // A push is not much larger than a block, which has been one.
         let bytes = request.finish().map(Bytes::copy_from_slice).unwrap_or_default();
         outgoing.body = Body { bytes, lines: outgoing.lines.len() as u64 };
@@ -260,6 +264,7 @@ impl OnDemand {
             }
             ToAgent::Unsupported { .. } => {}
         }
+        self.ordered.send_replace(());
         self.work.notify_one();
         self.confirmable.notify_one();
         answers

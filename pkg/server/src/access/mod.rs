@@ -42,6 +42,10 @@ use crate::{Config, ConfigError, origin};
 /// Longest sleep of an open socket before it looks at the clock, which may have been set.
 const MAX_SLEEP: Duration = Duration::from_secs(600);
 
+/// Close reasons of sockets whose credential has ended.
+pub(crate) const REVOKED: &str = "the token is revoked";
+pub(crate) const EXPIRED: &str = "the token has expired";
+
 /// What a route requires of its callers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
@@ -242,8 +246,6 @@ impl Access {
     }
 
     fn end_of(&self, caller: &Authenticated, credentials: &Credentials, now: Timestamp) -> Option<&'static str> {
-        const REVOKED: &str = "the token is revoked";
-        const EXPIRED: &str = "the token has expired";
         let identity = &caller.identity;
         let expires = identity.expires;
         match identity.method {

@@ -35,7 +35,8 @@ pub(crate) enum PushFormat {
 pub(crate) struct PushDecoder {
     format: PushFormat,
     headers: HeaderMap,
-    /// Labels of all streams, in place of those that were sent. Empty once no stream has needed them.
+    /// Labels of all streams, in place of those that were sent. Empty once no stream has needed
+    /// them.
     labels: BTreeMap<String, String>,
 }
 

@@ -16,6 +16,7 @@ use tailwater_sessions::{End, Feedback, Owner, Session, Table, Target, Terms, Ve
 use super::request::{self, Asker, Body, time_text, too_many};
 use super::{Urgency, agents, sync};
 use crate::access::{self, Audit, Caller, Denial};
+use crate::api_error::ApiError;
 use crate::app::App;
 use crate::{response, tail};
 
@@ -202,6 +203,7 @@ impl<'a> Answer<'a> {
             hides_text: redacts_on_ingest || asker.restriction().is_some_and(|view| view.redactor().is_some()),
             history_seconds,
             position,
+            secret: tailwater_access::token::generate().map_err(ApiError::internal)?.split_off(4),
             started_at: now.nanos(),
             waits,
             terms: Versioned::new(app.sessions.member(), terms),

@@ -60,6 +60,8 @@ struct Link {
 
 struct State {
     table: Table,
+    /// The number of the last change that was urgent.
+    last_urgent: u64,
     links: HashMap<AgentKey, Link>,
     /// The `reconnect_seconds` that all connected agents have at least.
     reconnect_seconds: u64,
@@ -91,7 +93,12 @@ impl Hub {
         let file = config.ingester.wal.enabled.then(|| RecordFile::load(&config.data_dir, &mut table, clock.now()));
         table.take_touched();
         Arc::new(Self {
-            state: Mutex::new(State { table, links: HashMap::new(), reconnect_seconds: 0 }),
+            state: Mutex::new(State {
+                last_urgent: table.last_change(),
+                table,
+                links: HashMap::new(),
+                reconnect_seconds: 0,
+            }),
             membership: OnceLock::new(),
             urgent: watch::Sender::default(),
             changed: watch::Sender::default(),
@@ -156,6 +163,7 @@ impl Hub {
         let (touched, has_changed) = (state.table.take_touched(), state.table.last_change() > before);
         if has_changed && urgency == Urgency::Now {
             touched.iter().filter_map(|key| state.links.get(key)).for_each(|link| link.wake.notify_one());
+            state.last_urgent = state.table.last_change();
             self.urgent.send_replace(());
         }
         if has_changed {
@@ -189,14 +197,20 @@ impl Hub {
         self.metrics.sync_failures.inc_by(unreadable as u64);
     }
 
+    fn last_urgent(&self) -> u64 {
+        self.state.lock().last_urgent
+    }
+
     /// Waits for the next change that others must get: an urgent one, or a second after another.
     async fn next_outgoing(&self, cursor: u64) {
         let (mut urgent, mut changed) = (self.urgent.subscribe(), self.changed.subscribe());
-        if self.read(Table::last_change) > cursor {
+        if self.last_urgent() > cursor {
             return;
         }
         let delayed = async {
-            let _never_closed = changed.changed().await;
+            if self.read(Table::last_change) <= cursor {
+                let _never_closed = changed.changed().await;
+            }
             tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         };
         tokio::select! {

@@ -1,7 +1,8 @@
 //! Sends the records of this member to all others (docs/adr/0020-session-records.md).
 //!
-//! Invariant: a cursor moves only when its member has answered, so nothing is skipped. A member that
-//! is new or has restarted gets all records, as does everybody when the set of members changes.
+//! Invariant: a cursor moves only when its member has answered, so nothing is skipped. A member
+//! that is new or has restarted gets all records, as does everybody when the set of members
+//! changes.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -73,7 +74,7 @@ async fn keep_current(hub: &Hub, name: &str, address: SocketAddr, send: &SendRec
 
 /// Waits until the other members have the changes so far, for a second at most.
 pub(super) async fn replicated(hub: &Hub) {
-    let (change, mut acknowledged) = (hub.read(Table::last_change), hub.acknowledged.subscribe());
+    let (change, mut acknowledged) = (hub.last_urgent(), hub.acknowledged.subscribe());
     let count = |all: &HashMap<String, u64>| all.values().filter(|cursor| **cursor >= change).count();
     if timeout(WAIT_FOR_ALL, acknowledged.wait_for(|all| count(all) == all.len())).await.is_err() {
         let _in_time = timeout(WAIT_FOR_ONE, acknowledged.wait_for(|all| count(all) > 0)).await;

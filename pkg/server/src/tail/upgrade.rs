@@ -26,7 +26,8 @@ pub(super) fn upgrade(
     async move {
         // All connections of this server have this type.
         let Parts { io, read_buf, .. } = upgrade.await.ok()?.downcast::<TokioIo<Connection>>().ok()?;
-        // Usually empty. A copy frees hyper's read buffer of 8 KiB, which an idle tail must not keep.
+        // Usually empty. A copy frees hyper's read buffer of 8 KiB, which an idle tail must not
+        // keep.
         Some((Socket::new(io.into_inner().into_raw(), metrics), read_buf.to_vec(), guards))
     }
 }
@@ -56,12 +57,15 @@ pub(crate) fn converse(
     let (upgraded, mut conversation) = (Box::pin(upgrade(&app, request)), Box::new(conversation));
     let serve = async move {
         let Some((mut socket, early_bytes, _guards)) = upgraded.await else {
-            return conversation.on_end(&TailEnd::Disconnected);
+            return drop(conversation.on_end(&TailEnd::Disconnected));
         };
         let running = Box::pin(socket.run(&early_bytes, &mut *conversation, options, app.tails.shutdown()));
         let end = run_authorized(&app, caller.credential(), running).await;
-        conversation.on_end(&end);
+        let last_frame = conversation.on_end(&end);
         drop(conversation);
+        if let Some(frame) = last_frame {
+            Box::pin(socket.send(frame)).await;
+        }
         Box::pin(socket.close(&end, ClientOptions { invites_retry: true, ..options })).await;
     };
     tokio::spawn(serve.in_current_span());

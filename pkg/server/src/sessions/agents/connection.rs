@@ -149,7 +149,7 @@ impl AgentConnection {
         let mut labels = self.role_labels();
         let Some(own) = &mut self.agent else { return Ok(()) };
         let (hub, config, now) = (&self.app.sessions, &self.app.config, self.app.clock.now());
-        let messages = hub.change_state(Urgency::Soon, |HubState { table, links, reconnect_seconds }| {
+        let messages = hub.change_state(Urgency::Soon, |HubState { table, links, reconnect_seconds, .. }| {
             let agent = table.agent(&own.key.0, &own.key.1);
             let agent =
                 agent.ok_or_else(|| closed(protocol::CLOSE_FORGOTTEN, "an administrator has removed the agent"))?;
@@ -264,8 +264,8 @@ impl Conversation for AgentConnection {
         self.silent_at = Instant::now() + (self.app.config.agents.report_interval * 5 / 2).max(MIN_SILENCE);
     }
 
-    fn on_end(&mut self, end: &TailEnd) {
-        let Some(Registration { key, connected_at, .. }) = &self.agent else { return };
+    fn on_end(&mut self, end: &TailEnd) -> Option<Bytes> {
+        let Registration { key, connected_at, .. } = self.agent.as_ref()?;
         let (hub, now) = (&self.app.sessions, self.app.clock.now());
         let was_silent = Instant::now() >= self.silent_at;
         self.update(Urgency::Now, |agent| {
@@ -282,5 +282,6 @@ impl Conversation for AgentConnection {
             let fields: Vec<_> = fields.into_iter().chain([("reason", end.label().into())]).collect();
             self.asker.note(&self.app, "agent.disconnected", &fields);
         }
+        None
     }
 }

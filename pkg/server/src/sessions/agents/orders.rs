@@ -1,7 +1,7 @@
 //! The sessions of one connected agent: what it has been told, and what it has answered.
 //!
-//! Invariant: orders are the difference between the table and what was sent on this connection. A new
-//! connection therefore repeats them all.
+//! Invariant: orders are the difference between the table and what was sent on this connection. A
+//! new connection therefore repeats them all.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! Invariants:
-//! * The agent serves the old filter until a pong shows that the client has the answer. Until then it
-//!   may resume with a token of the old filter.
+//! * The agent serves the old filter until a pong shows that the client has the answer. Until then
+//!   it may resume with a token of the old filter.
 //! * Lines that were accepted before the end of a session are sent before its close frame, or their
 //!   loss is reported.
 
@@ -33,7 +33,7 @@ use self::messages::Messages;
 pub(crate) use self::open::{all_logs, join};
 use self::seat::Seat;
 use super::request::{self, Asker};
-use crate::access::Denial;
+use crate::access::{Denial, EXPIRED, REVOKED};
 use crate::app::App;
 use crate::tail::{Changes, Conversation, TOO_FAST, TailEnd};
 
@@ -80,6 +80,8 @@ struct Viewer {
     /// Lines and bytes of earlier connections.
     volume_before: (u64, u64),
     has_told_history_cut: bool,
+    /// True once `session_ended` is queued.
+    has_finished: bool,
 }
 
 impl Viewer {
@@ -134,7 +136,8 @@ impl Viewer {
             Purpose::Filter(filter) => filter,
         };
         let first = self.seat.as_ref().map_or(&Filter::default(), |seat| &seat.session.first_filter) == &filter;
-        self.messages.token.received.filter = (!first).then(|| filter.to_json());
+        self.messages.token.received.filter =
+            token::seal(self.seat.as_ref().map_or("", |seat| &seat.session.secret), &filter).filter(|_| !first);
         let mut fields = vec![("filter", filter.to_json()), ("position", self.messages.token.encode().into())];
         fields.extend((!switch.is_complete).then(|| ("complete", false.into())));
         self.messages.control("filter_changed", &fields);
@@ -189,11 +192,11 @@ impl Viewer {
         let (reason, close) = match end {
             End::Stopped => ("stopped", TailEnd::Closed(NORMAL_CLOSURE, "stopped".to_owned())),
             End::Expired => ("timeout", TailEnd::Closed(NORMAL_CLOSURE, "timeout".to_owned())),
-            End::Revoked => ("revoked", TailEnd::Unauthorized("the token is revoked")),
-            End::TokenExpired => ("revoked", TailEnd::Unauthorized("the token has expired")),
+            End::Revoked => ("revoked", TailEnd::Unauthorized(REVOKED)),
+            End::TokenExpired => ("revoked", TailEnd::Unauthorized(EXPIRED)),
         };
         self.messages.optional("session_ended", &[("reason", reason.into())]);
-        self.end = Some(close);
+        (self.end, self.has_finished) = (Some(close), true);
     }
 
     fn audit_fields(&self) -> Vec<(&'static str, Value)> {
@@ -262,7 +265,7 @@ impl Conversation for Viewer {
         self.narrow_if(|(after, _)| frames >= *after);
     }
 
-    fn on_end(&mut self, end: &TailEnd) {
+    fn on_end(&mut self, end: &TailEnd) -> Option<Bytes> {
         self.app.metrics.tail_closed(end.label());
         if self.seat.is_some() || self.app.audit_of_reads().is_some() {
             let ((lines, bytes), before) = (self.messages.token.received.volume, self.volume_before);
@@ -271,5 +274,13 @@ impl Conversation for Viewer {
             let fields = [self.audit_fields(), counts.map(|(name, count)| (name, count.into())).into()].concat();
             self.asker.note(&self.app, if self.seat.is_some() { "viewer.left" } else { "tail.closed" }, &fields);
         }
+        // The owner's socket ends with its credential, before the record shows the end.
+        let is_owner = self.seat.as_ref().is_some_and(|seat| self.asker.owns(&seat.session));
+        if self.has_finished || !is_owner || !matches!(end, TailEnd::Unauthorized(REVOKED | EXPIRED)) {
+            return None;
+        }
+        while self.messages.pop().is_some() {}
+        self.messages.optional("session_ended", &[("reason", "revoked".into())]);
+        self.messages.pop()
     }
 }

@@ -1,5 +1,5 @@
-//! The requests that open the WebSocket of a session or `/ws/logs`. Everything is checked before the
-//! upgrade.
+//! The requests that open the WebSocket of a session or `/ws/logs`. Everything is checked before
+//! the upgrade.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,18 +9,20 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use tailwater_model::TenantId;
 use tailwater_querier::{ResumeMode, TailRequest, run_blocking};
-use tailwater_sessions::{Filter, Session};
+use tailwater_sessions::Session;
 
 use super::Viewer;
 use super::messages::{Messages, Style};
 use super::seat::Seat;
-use super::token::Token;
+use super::token::{Token, seal, unseal};
 use crate::access::{Caller, Denial};
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::sessions::api::has_ended;
 use crate::sessions::request::{self, Asker};
 use crate::tail::{self, Changes, ClientOptions, ResumeParam};
+
+const INVALID_TOKEN: &str = "the resume token is not valid";
 
 /// History of a viewer whose session has no usable position.
 const FALLBACK_HISTORY_LINES: usize = 100_000;
@@ -67,7 +69,7 @@ fn parse(request: &Request, is_plain: bool) -> Result<(Style, Option<Token>), De
     let style = Style { is_plain, batch, resume: resume != ResumeParam::Off, all_events };
     let ResumeParam::From(text) = resume else { return Ok((style, None)) };
     let token = Token::parse(&text).filter(|token| !is_plain || !token.tail.is_empty());
-    Ok((style, Some(token.ok_or_else(|| Denial::bad_request("the resume token is not valid"))?)))
+    Ok((style, Some(token.ok_or_else(|| Denial::bad_request(INVALID_TOKEN))?)))
 }
 
 /// Makes a tail begin where its session did.
@@ -89,13 +91,16 @@ async fn open(
 ) -> Result<Response, Denial> {
     let (style, token) = parse(&request, session.is_none())?;
     let first_filter = session.as_ref().map(|session| session.first_filter.clone()).unwrap_or_default();
+    let secret = session.as_ref().map_or("", |session| &session.secret);
     let filter = match (token.as_ref().map(|token| &token.received.filter), &session) {
-        (Some(Some(json)), _) => run_blocking(|| Filter::parse(json)).map_err(ApiError::bad_request)?,
+        (Some(Some(sealed)), _) => {
+            run_blocking(|| unseal(secret, sealed)).ok_or_else(|| Denial::bad_request(INVALID_TOKEN))?
+        }
         (None, Some(session)) => session.terms.value.filter.clone(),
         _ => first_filter.clone(),
     };
     let (is_resumed, mut token) = (token.is_some(), token.unwrap_or_default());
-    token.received.filter = (filter != first_filter).then(|| filter.to_json());
+    token.received.filter = seal(secret, &filter).filter(|_| filter != first_filter);
     let selector =
         session.as_ref().map(|session| request::selector_of(&session.target)).transpose()?.unwrap_or_default();
     let mut tail = asker.tail(&app, &tenant, &selector, &filter)?;
@@ -140,6 +145,7 @@ async fn open(
         frames_sent: 0,
         end: None,
         volume_before,
+        has_finished: false,
         has_told_history_cut: !is_at_beginning,
     };
     if viewer.seat.is_some() || app.audit_of_reads().is_some() {

@@ -44,8 +44,9 @@ pub(super) struct Seat {
     id: String,
     /// The end of the viewer's own credential.
     credential_expires_at: Option<Timestamp>,
-    /// False if the agent's rate would answer this viewer's guesses.
-    tells_text: bool,
+    /// False if the agent sends lines that this viewer may not see. Its rate would then answer the
+    /// viewer's guesses, and its losses would count those lines.
+    sees_all_lines: bool,
     /// True if its lines count for the session.
     counts: bool,
     queries: Vec<String>,
@@ -68,8 +69,8 @@ impl Seat {
     /// 429 if the session has all its viewers.
     pub(super) fn take(app: &App, asker: &Asker, session: Session, filter: &Filter) -> Result<(Self, bool), Denial> {
         let (hub, config, now) = (Arc::clone(&app.sessions), &app.config.sessions, app.clock.now());
-        let tells_text = asker.restriction().is_none() || asker.has_role_of(&session);
-        let (id, query) = (format!("{:016x}", fastrand::u64(..)), session.agent_query(filter, tells_text));
+        let sees_all_lines = asker.restriction().is_none() || asker.has_role_of(&session);
+        let (id, query) = (format!("{:016x}", fastrand::u64(..)), session.agent_query(filter, sees_all_lines));
         let (viewers, was_requested) = hub.change(Urgency::Now, |table| {
             let is_on_demand = agent_state(&hub, table, &session).1;
             let known = table.session(&session.id).unwrap_or(&session);
@@ -103,7 +104,7 @@ impl Seat {
             hub,
             session,
             id,
-            tells_text,
+            sees_all_lines,
         };
         Ok((seat, was_requested))
     }
@@ -127,7 +128,7 @@ impl Seat {
     /// Asks the agent for the lines of a filter too. The future returns false if it has not
     /// confirmed that all its later pushes have them.
     pub(super) fn widen(&mut self, filter: &Filter) -> BoxFuture<'static, bool> {
-        let (query, awaited) = (self.session.agent_query(filter, self.tells_text), fastrand::u64(..1 << 53));
+        let (query, awaited) = (self.session.agent_query(filter, self.sees_all_lines), fastrand::u64(..1 << 53));
         let is_unchanged = self.queries.last() == Some(&query);
         self.queries.retain(|known| *known != query);
         self.queries.push(query);
@@ -146,7 +147,7 @@ impl Seat {
 
     /// Asks the agent only for the lines of this filter.
     pub(super) fn narrow(&mut self, filter: &Filter) {
-        self.queries = vec![self.session.agent_query(filter, self.tells_text)];
+        self.queries = vec![self.session.agent_query(filter, self.sees_all_lines)];
         self.write(Urgency::Now, |presence| presence.awaited = None);
     }
 
@@ -181,8 +182,9 @@ impl Seat {
             for loss in &session.feedback.value.losses {
                 let (number, total) = messages.token.received.loss;
                 if loss.number > number {
+                    let count = if self.sees_all_lines { loss.total.saturating_sub(total) } else { 0 };
                     messages.token.received.loss = (loss.number, loss.total);
-                    messages.missing(&loss.reason, loss.total.saturating_sub(total), (&loss.range.0, &loss.range.1));
+                    messages.missing(&loss.reason, count, (&loss.range.0, &loss.range.1));
                 }
             }
             if !session.is_running(now) {

@@ -3,8 +3,10 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::hmac;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use tailwater_sessions::Filter;
 
 /// Most lines after the tail's token that a token names.
 pub(super) const MAX_SKIPS: usize = 200;
@@ -19,9 +21,9 @@ pub(super) struct Received {
     /// Number and total of the last loss of the agent that it knows.
     #[serde(rename = "l")]
     pub(super) loss: (u64, u64),
-    /// Its filter, unless that is the first one of the session.
+    /// Its filter from [`seal`], unless that is the first one of the session.
     #[serde(rename = "f", skip_serializing_if = "Option::is_none")]
-    pub(super) filter: Option<Value>,
+    pub(super) filter: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,4 +55,26 @@ impl Token {
         }
         text
     }
+}
+
+/// Returns the keys of the cipher and of its nonces.
+fn keys(secret: &str) -> Option<(LessSafeKey, hmac::Key)> {
+    let derive = |context: &str| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()), context.as_bytes());
+    let cipher = UnboundKey::new(&CHACHA20_POLY1305, derive("cipher").as_ref()).ok()?;
+    Some((LessSafeKey::new(cipher), hmac::Key::new(hmac::HMAC_SHA256, derive("nonce").as_ref())))
+}
+
+/// Encrypts a filter: a viewer may have that of the owner without the right to read it.
+pub(super) fn seal(secret: &str, filter: &Filter) -> Option<String> {
+    let ((cipher, nonces), mut text) = (keys(secret)?, filter.to_json().to_string().into_bytes());
+    let nonce: [u8; NONCE_LEN] = *hmac::sign(&nonces, &text).as_ref().first_chunk()?;
+    cipher.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut text).ok()?;
+    Some(URL_SAFE_NO_PAD.encode([&nonce[..], &text].concat()))
+}
+
+pub(super) fn unseal(secret: &str, sealed: &str) -> Option<Filter> {
+    let mut bytes = URL_SAFE_NO_PAD.decode(sealed).ok()?;
+    let (nonce, text) = bytes.split_first_chunk_mut()?;
+    let text = keys(secret)?.0.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), text).ok()?;
+    Filter::parse(&serde_json::from_slice(text).ok()?).ok()
 }

@@ -82,8 +82,10 @@ pub(crate) trait Conversation: Send {
     /// Takes the number of a ping. The client has received all frames before that ping.
     fn on_pong(&mut self, _number: u64) {}
 
-    /// Takes the end of the socket.
-    fn on_end(&mut self, _end: &TailEnd) {}
+    /// Takes the end of the socket. Returns a frame to send before the close frame.
+    fn on_end(&mut self, _end: &TailEnd) -> Option<Bytes> {
+        None
+    }
 }
 
 impl<F: FrameSource> Conversation for F {
@@ -325,6 +327,16 @@ impl Socket {
             self.write()?;
         }
         Ok(())
+    }
+
+    /// Sends a frame after [`Socket::run`] has returned, if the client takes it soon.
+    pub(super) async fn send(&mut self, frame: Bytes) {
+        let send = async {
+            self.flush().await?;
+            self.out.push_text(frame);
+            self.flush().await
+        };
+        let _sent = tokio::time::timeout(CLOSE_TIMEOUT, send).await;
     }
 
     /// Sends a last frame, and the heartbeat after which Explore shows it.
