@@ -161,8 +161,11 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
     })?;
     response.add_missing_members();
     let screen = Screen::detect(args.no_color);
+    let warn_of_held =
+        || response.held.iter().for_each(|day| print_status(&escape::message(&format!("warning: {day}"))));
     let Some(cluster) = &response.cluster else {
         print_status("this server is not a member of a cluster");
+        warn_of_held();
         return Ok(());
     };
     if screen.out_is_terminal {
@@ -172,7 +175,7 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
     }
     out.flush()?;
     response.away_logs.iter().filter_map(AwayLog::advice).for_each(|advice| print_status(&escape::message(&advice)));
-    response.held.iter().for_each(|day| print_status(&escape::message(&format!("warning: {day}"))));
+    warn_of_held();
     Ok(())
 }
 

@@ -1,5 +1,7 @@
 //! The record of an agent.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 use tailwater_model::Timestamp;
 
@@ -13,6 +15,9 @@ const MAX_TEXT_BYTES: usize = 255;
 
 /// Most labels of an agent or of one of its sources, and most sources with labels of their own.
 const MAX_LABELS: usize = 32;
+
+/// Earlier totals are mostly lines from before the start of the agent, and give no rate.
+const MIN_UPTIME: Duration = Duration::from_secs(3);
 
 /// Tenant and ID.
 pub type AgentKey = (String, String);
@@ -105,7 +110,7 @@ impl Agent {
         (self.version, self.process) = (cut(&hello.version), cut(&hello.process));
         self.labels = cut_labels(&hello.labels);
         self.source_labels = hello.source_labels.iter().take(MAX_LABELS).map(cut_labels).collect();
-        self.began_at = hello.uptime_ms.map(|ms| now.saturating_sub(std::time::Duration::from_millis(ms)).nanos());
+        self.began_at = hello.uptime_ms.map(|ms| now.saturating_sub(Duration::from_millis(ms)).nanos());
         // A clock that is behind must not make the new connection look older.
         self.connected_at = now.nanos().max(self.connected_at.saturating_add(1));
         (self.member, self.last_seen, self.always_sends) = (member.to_owned(), now.nanos(), hello.always_sends);
@@ -123,11 +128,18 @@ impl Agent {
         let Some(source) = self.sources.get_mut(index) else { return };
         let totals: [u64; 7] = std::array::from_fn(|i| reported.get(i).copied().unwrap_or(0));
         let has_grown = totals.iter().zip(source.totals).all(|(new, old)| *new >= old);
-        let seconds = source.at.or(self.began_at).map(|at| now.since(Timestamp(at)).as_secs_f32());
+        let began_at = self.began_at.filter(|at| now.since(Timestamp(*at)) >= MIN_UPTIME);
+        let seconds = source.at.or(began_at).map(|at| now.since(Timestamp(at)).as_secs_f32());
         source.rates = seconds
             .filter(|seconds| has_grown && *seconds > 0.0)
             .map(|seconds| std::array::from_fn(|i| (totals[i] - source.totals[i]) as f32 / seconds));
         (source.totals, source.at) = (totals, Some(now.nanos()));
+    }
+
+    /// The time of its last counts.
+    #[must_use]
+    pub fn counted_at(&self) -> Option<Timestamp> {
+        self.sources.iter().filter_map(|source| source.at).max().map(Timestamp)
     }
 
     /// The label sets that its streams are known to have. The first is common to all of them.

@@ -31,7 +31,10 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 const SESSION_PING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Delays of the first reports of a process, so that its rates appear soon.
-const FIRST_REPORTS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(28)];
+const FIRST_REPORTS: [Duration; 3] = [Duration::from_secs(1), Duration::from_secs(3), Duration::from_secs(26)];
+
+/// Shortest time between two notices of lost, and of new, connections.
+const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
 
 const DEFAULT_REPORT_SECONDS: u64 = 240;
 const SESSION_RETRY: Duration = Duration::from_secs(1);
@@ -99,7 +102,7 @@ impl Link {
             last_received: now,
             idle_cuts: Vec::new(),
             keepalive: None,
-            connections: LogLimiter::new(Duration::from_secs(60)),
+            connections: LogLimiter::new(NOTICE_INTERVAL),
         }
     }
 
@@ -116,7 +119,7 @@ impl Link {
 
     /// Keeps the agent connected. Returns only if it must not come back.
     pub(super) async fn run(mut self) {
-        let (mut failures, mut last_refusal, losses) = (0, String::new(), LogLimiter::new(Duration::from_secs(60)));
+        let (mut failures, mut last_refusal, losses) = (0, String::new(), LogLimiter::new(NOTICE_INTERVAL));
         loop {
             self.is_welcome = false;
             let ended = self.connect().await;

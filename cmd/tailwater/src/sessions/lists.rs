@@ -33,7 +33,7 @@ const SESSION_COLUMNS: [(&str, Align); 9] = [
     ("REASON", Left),
 ];
 
-const AGENT_COLUMNS: [(&str, Align); 9] = [
+const AGENT_COLUMNS: [(&str, Align); 10] = [
     ("NAME", Left),
     ("ID", Left),
     ("STATUS", Left),
@@ -42,6 +42,7 @@ const AGENT_COLUMNS: [(&str, Align); 9] = [
     ("LINES/S", Right),
     ("ERRORS/S", Right),
     ("PER HOUR", Right),
+    ("AS OF", Right),
     ("SOURCES", Left),
 ];
 
@@ -54,6 +55,14 @@ pub(super) fn bytes(value: &Value) -> String {
 
 pub(super) fn lines(session: &Value) -> String {
     session["lines"].as_u64().map_or_else(|| "-".to_owned(), |lines| format_count(lines, "line"))
+}
+
+fn age(time: &Value) -> String {
+    let time = time.as_str().and_then(|text| text.parse::<jiff::Timestamp>().ok());
+    time.map_or_else(
+        || "-".to_owned(),
+        |time| format!("{} s ago", (jiff::Timestamp::now().as_second() - time.as_second()).max(0)),
+    )
 }
 
 fn items(value: &Value) -> &[Value] {
@@ -115,6 +124,7 @@ pub(super) fn agents(answer: &Value, format: ListFormat) -> Result<(), Error> {
             known(format!("{:.2}", per_second(|_| true))),
             known(format!("{:.2}", per_second(|level| matches!(level, "error" | "fatal")))),
             known(format_bytes((byte_rate * 3600.0) as u64)),
+            known(age(&agent["counted_at"])),
             sources.join(", "),
         ]);
     }

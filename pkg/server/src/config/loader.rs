@@ -164,6 +164,8 @@ impl Loader {
             let Some(wanted) = name.strip_prefix(ENVIRONMENT_PREFIX) else { continue };
             match PATHS.iter().find(|path| path.replace('.', "_").eq_ignore_ascii_case(wanted)) {
                 Some(path) => self.set(&Setting::new(path, value, name)),
+                // Those of the client libraries.
+                None if matches!(wanted, "ADDR" | "TOKEN") => {}
                 None => self.report.warnings.push(format!("{name}: names no setting and has no effect")),
             }
         }

@@ -106,21 +106,27 @@ pub(super) struct Rates(HashMap<String, VecDeque<(Timestamp, u64)>>);
 impl Rates {
     const WINDOW: Duration = Duration::from_secs(60);
 
+    /// Time after the start in which the history of a session arrives.
+    const HISTORY_TIME: Duration = Duration::from_secs(2);
+
     fn sample(&mut self, open: &[&Session], now: Timestamp) {
         let mut known = std::mem::take(&mut self.0);
         for session in open {
             let mut samples = known.remove(&session.id).unwrap_or_default();
             samples.retain(|(at, _)| now.since(*at) <= Self::WINDOW && *at <= now);
-            samples.push_back((now, session.volume().1));
+            let is_history =
+                session.history_seconds > 0 && now.since(Timestamp(session.started_at)) < Self::HISTORY_TIME;
+            samples.extend((!is_history).then(|| (now, session.volume().1)));
             self.0.insert(session.id.clone(), samples);
         }
     }
 
-    /// Extrapolates the last minute, or all of a younger session.
+    /// Extrapolates the last minute, or all of a younger session but its history.
     pub(super) fn bytes_per_hour(&self, session: &Session, now: Timestamp) -> u64 {
-        let start = (Timestamp(session.started_at), 0);
-        let oldest = self.0.get(&session.id).and_then(|samples| samples.front());
-        let (since, before) = oldest.copied().filter(|_| now.since(start.0) > Self::WINDOW).unwrap_or(start);
+        let start = Timestamp(session.started_at);
+        let oldest = self.0.get(&session.id).and_then(|samples| samples.front()).copied();
+        let is_whole = session.history_seconds == 0 && now.since(start) <= Self::WINDOW;
+        let Some((since, before)) = is_whole.then_some((start, 0)).or(oldest) else { return 0 };
         (session.volume().1.saturating_sub(before) as f64 * 3600.0 / now.since(since).as_secs_f64().max(1.0)) as u64
     }
 }

@@ -59,7 +59,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
 /// Loki's close reason for a tail at its maximum duration. The client may reconnect at once.
 const MAX_DURATION_REASON: &str = "reached tail max duration limit";
 /// Parts of close reasons that a retry cannot change.
-const PERMANENT_REASONS: [&str; 6] = [
+const PERMANENT_REASONS: [&str; 7] = [
+    "the token is revoked",
     "only log selector is supported",
     "max streams matchers",
     "exceeds the limit",
