@@ -63,6 +63,8 @@ pub struct Agent {
     pub source_labels: Vec<LabelMap>,
     /// False for an on-demand agent.
     pub always_sends: bool,
+    /// True if its streams have the label of its ID only while a session runs.
+    pub keeps_streams: bool,
     /// Differs between its processes; empty if it is unknown.
     pub process: String,
     /// In the order in which the agent has named them.

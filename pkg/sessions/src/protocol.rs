@@ -22,6 +22,9 @@ pub const CONNECT_PATH: &str = "/api/v1/agents/connect";
 /// Names the agent in its pushes and in its handshake.
 pub const AGENT_HEADER: &str = "x-tailwater-agent";
 
+/// Present in the requests of an agent with [`Hello::keeps_streams`].
+pub const KEEP_STREAMS_HEADER: &str = "x-tailwater-keep-streams";
+
 /// Longest history of a session.
 pub const MAX_HISTORY_SECONDS: u64 = 900;
 
@@ -55,6 +58,9 @@ pub struct Hello {
     pub buffer_seconds: u64,
     #[serde(skip_serializing_if = "is_default")]
     pub always_sends: bool,
+    /// Without access control, its streams have `agent_id` only while a session needs that.
+    #[serde(skip_serializing_if = "is_default")]
+    pub keeps_streams: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub source_labels: Vec<LabelMap>,
     pub process: String,

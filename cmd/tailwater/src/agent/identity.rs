@@ -101,6 +101,8 @@ impl IdentityArgs {
             labels: common,
             buffer_seconds: if self.on_demand { self.history_age.as_secs() } else { 0 },
             always_sends: !self.on_demand,
+            // Such command lines existed before the label did, and queries rely on their streams.
+            keeps_streams: !self.on_demand && self.name.is_none() && self.agent_id.is_none(),
             source_labels: groups,
             process: format!("{:08x}", fastrand::u32(..)),
             ..Hello::default()

@@ -153,7 +153,7 @@ pub(crate) async fn run(args: AgentArgs, given: &ArgMatches) -> Result<(), Error
         report_unused_buffers(&sink, &state);
     }
     let hello = if args.collect.no_follow { None } else { args.identity.hello(&sink, has_state, &labels)? };
-    hello.iter().for_each(|hello| endpoint.set_agent(&hello.agent_id));
+    hello.iter().for_each(|hello| endpoint.set_agent(hello));
     let (endpoint, tally) = (Arc::new(endpoint), Arc::<Tally>::default());
     let on_demand = args.identity.options().map(|options| Arc::new(OnDemand::new(options, Arc::clone(&tally))));
     let shipper = Shipper {

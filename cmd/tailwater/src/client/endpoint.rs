@@ -7,6 +7,7 @@ use base64::prelude::BASE64_STANDARD;
 use clap::Args;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use tailwater_sessions::protocol::{AGENT_HEADER, Hello, KEEP_STREAMS_HEADER};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -187,9 +188,12 @@ impl Endpoint {
     }
 
     /// Names an agent in all requests.
-    pub(crate) fn set_agent(&mut self, id: &str) {
-        if let Ok(id) = HeaderValue::from_str(id) {
-            self.headers.insert(tailwater_sessions::protocol::AGENT_HEADER, id);
+    pub(crate) fn set_agent(&mut self, hello: &Hello) {
+        if let Ok(id) = HeaderValue::from_str(&hello.agent_id) {
+            self.headers.insert(AGENT_HEADER, id);
+        }
+        if hello.keeps_streams {
+            self.headers.insert(KEEP_STREAMS_HEADER, HeaderValue::from_static("true"));
         }
     }
 

@@ -63,6 +63,32 @@ async fn an_agent_that_always_sends_is_listed() {
 }
 
 #[tokio::test]
+async fn an_unnamed_agent_keeps_its_streams_except_for_sessions() {
+    let server = tailwater_integration::Server::start().await;
+    let (reader, mut agent) = (server.client(), Agent::start(server.addr(), &[]));
+    agent.kill().await;
+    agent.args.retain(|arg| !["--name", "edge"].contains(&arg.as_str()));
+    agent.spawn();
+    let mut listed = Value::Null;
+    eventually("the agent", async || {
+        listed = agent_with_status(&reader, "online").await;
+        listed["name"] != "edge"
+    })
+    .await;
+    agent.write("one\n");
+    eventually("its line", async || texts(&reader, r#"{job="files", agent_id=""}"#).await == ["one"]).await;
+    let id = start(&reader, &json!({"agent_id": listed["id"], "history_seconds": 60})).await;
+    let mut viewer = Socket::join(&reader, &id, &[]).await;
+    assert_eq!(viewer.next().await["reason"], "history_incomplete");
+    eventually("a line with its ID", async || {
+        agent.write("two\n");
+        !texts(&reader, OF_AGENTS).await.is_empty()
+    })
+    .await;
+    assert_eq!(viewer.lines(1).await, ["two"]);
+}
+
+#[tokio::test]
 async fn a_breaking_link_shows_every_line_once() {
     const CUTS: usize = 4;
     // With this role the ingester stores a repeated push again.

@@ -34,7 +34,10 @@ fn built_in_patterns_replace_their_matches() {
         ("+1 (555) 123-4567 +15551234567 555.123.4567 tel5551234567", "[phone] [phone] [phone] tel[phone]"),
         ("2001:db8::1 src:fe80::1%eth0 2001:db8:0:0:0:0:0:1:443.", "[ip] src:[ip]%eth0 [ip]:443."),
         ("Basic dXNlcjpwYXNz", "[basic]"),
-        ("password=hunter2 DB_PASSWD: x, api-key = y}", "password=[secret] DB_PASSWD: [secret], api-key = [secret]}"),
+        (
+            "password=hunter2 DB_PASSWD: x, api-key = y}",
+            r#"password=[secret] DB_PASSWD: "[secret]", api-key = [secret]}"#,
+        ),
         (r#"token="two words" {\"pwd\":\"x\"}"#, r#"token="[secret]" {\"pwd\":\"[secret]\"}"#),
         (token::EXAMPLE, "[token]"),
     ] {

@@ -55,8 +55,9 @@ impl Masks {
         padded[..window.len()].copy_from_slice(window);
         let mut parts = [[[0_u8; 2]; WINDOW / 16]; 9];
         for chunk in 0..window.len().div_ceil(16).min(WINDOW / 16) {
-            let load =
-                |offset: usize| u8x16::new(padded[16 * chunk + offset..].first_chunk().copied().unwrap_or_default());
+            let load = |offset: usize| {
+                u8x16::from_array(padded[16 * chunk + offset..].first_chunk().copied().unwrap_or_default())
+            };
             let is = |bytes: u8x16, byte: u8| bytes.simd_eq(u8x16::splat(byte));
             let within = |bytes: u8x16, first: u8, last: u8| {
                 is((bytes - u8x16::splat(first)).saturating_sub(u8x16::splat(last - first)), 0)

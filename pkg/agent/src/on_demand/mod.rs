@@ -1,7 +1,7 @@
 //! An agent that sends lines only for sessions.
 //!
 //! ```text
-//! batches ─▶ ring ─▶ a cursor per session ─▶ lines that any wants, unless sent ─▶ one push at a time
+//! batches ─▶ ring ─▶ a cursor per session ─▶ wanted lines, unless sent ─▶ one push at a time
 //! ```
 //!
 //! Invariants:

@@ -188,6 +188,13 @@ impl<'a> Answer<'a> {
         let mut terms =
             Terms { expires_at: now.saturating_add(timeout).nanos(), filter: filter.clone(), ..Terms::default() };
         self.bind_to_credential(&mut terms);
+        let mut feedback = Feedback::default();
+        let keeps_streams =
+            |id| app.sessions.read(|table| table.agent(tenant.as_str(), id).is_some_and(|a| a.keeps_streams));
+        if history_seconds > 0 && matches!(&target, Target::Agent { id, .. } if keeps_streams(id)) {
+            let begin = now.saturating_sub(Duration::from_secs(history_seconds));
+            feedback.add_loss("history_incomplete", 0, (time_text(begin.nanos()), time_text(now.nanos())));
+        }
         Ok(Session {
             id: format!("sess_{}", String::from_iter(std::iter::repeat_with(fastrand::alphanumeric).take(12))),
             tenant: tenant.to_string(),
@@ -211,7 +218,7 @@ impl<'a> Answer<'a> {
             viewers: Default::default(),
             was_viewed: false,
             viewed: (0, 0),
-            feedback: Versioned::new(app.sessions.member(), Feedback::default()),
+            feedback: Versioned::new(app.sessions.member(), feedback),
         })
     }
 

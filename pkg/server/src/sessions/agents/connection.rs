@@ -45,6 +45,8 @@ struct Registration {
     process: String,
     /// The value in its last `welcome`.
     reconnect_seconds: u64,
+    /// True if that had the label of its ID.
+    is_labelled: bool,
     orders: Orders,
 }
 
@@ -125,6 +127,7 @@ impl AgentConnection {
             let agent = state.table.update_agent(&key, |agent| {
                 agent.connect(&hello, hub.member(), config.max_sources, app.clock.now());
                 agent.owner = caller.principal();
+                agent.keeps_streams = hello.keeps_streams && hello.always_sends && agent.owner.is_none();
                 agent.clone()
             });
             let link = Link { connected_at: agent.connected_at, wake: Arc::clone(&self.wake) };
@@ -140,7 +143,14 @@ impl AgentConnection {
             self.asker.note(&app, event, &audit_fields(&agent));
         }
         let (connected_at, process) = (agent.connected_at, agent.process);
-        self.agent = Some(Registration { key, connected_at, process, reconnect_seconds: 0, orders: Orders::default() });
+        self.agent = Some(Registration {
+            key,
+            connected_at,
+            process,
+            reconnect_seconds: 0,
+            is_labelled: false,
+            orders: Orders::default(),
+        });
         self.follow_table(replaced)
     }
 
@@ -162,9 +172,12 @@ impl AgentConnection {
             let running: Vec<_> = running.collect();
             let served: &[&Session] = if agent.always_sends { &[] } else { &running };
             let mut messages = Vec::new();
-            if own.reconnect_seconds < *reconnect_seconds {
+            let is_labelled = !agent.keeps_streams || !running.is_empty();
+            if std::mem::replace(&mut own.is_labelled, is_labelled) != is_labelled
+                || own.reconnect_seconds < *reconnect_seconds
+            {
                 own.reconnect_seconds = wanted_seconds(links.len()).max(*reconnect_seconds);
-                labels.insert(AGENT_LABEL.to_owned(), own.key.1.clone());
+                labels.extend(is_labelled.then(|| (AGENT_LABEL.to_owned(), own.key.1.clone())));
                 messages.push(ToAgent::Welcome(Welcome {
                     protocol: protocol::VERSION,
                     member: hub.member().to_owned(),

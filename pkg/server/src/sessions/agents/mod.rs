@@ -12,7 +12,7 @@ use axum::response::Response;
 use serde_json::{Value, json};
 use tailwater_access::Right;
 use tailwater_model::TenantId;
-use tailwater_sessions::protocol::AGENT_HEADER;
+use tailwater_sessions::protocol::{AGENT_HEADER, KEEP_STREAMS_HEADER};
 use tailwater_sessions::{Agent, AgentKey, Level, SourceCounts, Table, is_agent_id};
 
 use super::api::json_response;
@@ -36,8 +36,8 @@ fn check_id(caller: &Caller, id: &str, known: Option<&Agent>) -> Result<(), &'st
 }
 
 impl Hub {
-    /// The agent that a request names in its header. `None` if it names none, or if the caller
-    /// cannot be one and the ID is nobody's.
+    /// The agent that a request names in its header. `None` if it names none, if it sets its label
+    /// itself, or if the caller cannot be one and the ID is nobody's.
     ///
     /// # Errors
     /// 400 for an invalid ID, 403 for one that the caller may not use.
@@ -48,6 +48,9 @@ impl Hub {
         headers: &HeaderMap,
     ) -> Result<Option<AgentKey>, ApiError> {
         let Some(header) = headers.get(AGENT_HEADER) else { return Ok(None) };
+        if caller.credential().is_none() && headers.contains_key(KEEP_STREAMS_HEADER) {
+            return Ok(None);
+        }
         let id = header.to_str().ok().filter(|id| is_agent_id(id));
         let id = id.ok_or_else(|| ApiError::bad_request("X-Tailwater-Agent is no ID of an agent"))?;
         let checked = self.read(|table| check_id(caller, id, table.agent(tenant.as_str(), id)));
