@@ -240,8 +240,9 @@ impl Process {
         self.client_after("metrics: http://").await
     }
 
-    async fn client_after(&self, prefix: &str) -> Client {
-        let address = || self.stderr().rsplit_once(prefix)?.1.split_once('/')?.0.parse().ok();
+    /// Waits until standard error has an address after `prefix`, and returns a client of it.
+    pub async fn client_after(&self, prefix: &str) -> Client {
+        let address = || self.stderr().rsplit_once(prefix)?.1.split_once(['/', ','])?.0.parse().ok();
         self.wait_until(prefix, |_| address().is_some()).await;
         Client::new(address().expect("the address was printed"))
     }

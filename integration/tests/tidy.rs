@@ -20,9 +20,10 @@ const MAX_FILE_LINES: usize = 600;
 ///   (docs/adr/0002-log-reader-trait.md).
 /// * model ← source ← agent ← the binary. Neither knows the server.
 /// * logql ← sessions ← {server, agent}: what both say to each other.
+/// * wire ← capture ← {server, the binary}. It knows neither the store nor the querier.
 /// * ui holds only the files of the web page, which server serves.
 /// * The integration tests depend on no crate, so they use the product like a client.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 16] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 17] = [
     ("tailwater-model", &[]),
     ("tailwater-golang", &[]),
     ("tailwater-ui", &[]),
@@ -32,6 +33,10 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 16] = [
     ("tailwater-wire", &["tailwater-access", "tailwater-golang", "tailwater-logql", "tailwater-model"]),
     ("tailwater-cluster", &["tailwater-access", "tailwater-logql", "tailwater-model", "tailwater-wire"]),
     ("tailwater-store", &["tailwater-access", "tailwater-logql", "tailwater-model", "tailwater-wire"]),
+    (
+        "tailwater-capture",
+        &["tailwater-access", "tailwater-golang", "tailwater-logql", "tailwater-model", "tailwater-wire"],
+    ),
     (
         "tailwater-ingester",
         &[
@@ -51,6 +56,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 16] = [
         "tailwater-server",
         &[
             "tailwater-access",
+            "tailwater-capture",
             "tailwater-cluster",
             "tailwater-golang",
             "tailwater-ingester",
@@ -80,6 +86,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 16] = [
         &[
             "tailwater-access",
             "tailwater-agent",
+            "tailwater-capture",
             "tailwater-model",
             "tailwater-server",
             "tailwater-sessions",
@@ -92,7 +99,8 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 16] = [
 ];
 
 /// All crates of the product except `tailwater-cluster`.
-const ALL_BUT_CLUSTER: [&str; 14] = [
+const ALL_BUT_CLUSTER: [&str; 15] = [
+    "tailwater-capture",
     "tailwater-sessions",
     "tailwater-access",
     "tailwater-agent",
@@ -546,7 +554,8 @@ async fn commands_of_documents_exist() {
                 let flags =
                     ours.iter().filter(|word| word.starts_with("--")).map(|word| word.split('=').next().unwrap());
                 let flags = flags.map(str::to_owned).collect::<Vec<_>>();
-                used.insert((ours.first().copied().unwrap_or_default().to_owned(), flags, document.clone()));
+                let name_len = if ours.first() == Some(&"capture") { 2 } else { 1 };
+                used.insert((ours[..name_len.min(ours.len())].join(" "), flags, document.clone()));
             }
         }
     }
@@ -554,7 +563,11 @@ async fn commands_of_documents_exist() {
     let mut help = BTreeMap::new();
     for (subcommand, flags, document) in used {
         if !help.contains_key(&subcommand) {
-            let args = if subcommand.starts_with('-') { vec!["--help"] } else { vec![subcommand.as_str(), "--help"] };
+            let args = if subcommand.starts_with('-') {
+                vec!["--help"]
+            } else {
+                subcommand.split(' ').chain(["--help"]).collect()
+            };
             let output = tailwater_integration::server::command(args).output().await.unwrap();
             assert!(output.status.success(), "{}: no such subcommand: {subcommand}", document.display());
             help.insert(subcommand.clone(), String::from_utf8(output.stdout).unwrap());

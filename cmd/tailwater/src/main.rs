@@ -3,6 +3,7 @@
 
 mod agent;
 mod bench;
+mod capture;
 mod client;
 mod cluster;
 mod collect;
@@ -46,6 +47,7 @@ Examples:
   tailwater query --since 24h '{app=\"web\"}'          lines of the past
   some-program | tailwater push --label app=web      send lines to a server
   tailwater sessions start edge-01 --level error     the errors of an agent, for 5 minutes
+  tailwater capture record '{app=\"web\"}' --for 5m    a folder of lines to share and open anywhere
   tailwater cluster                                  the members of a cluster
   tailwater token create --help                      tokens and roles
 
@@ -74,9 +76,14 @@ enum Command {
     Cluster(cluster::ClusterArgs),
     Sessions(sessions::SessionsArgs),
     Token(token::TokenArgs),
+    Capture(Box<capture::CaptureArgs>),
 }
 
 fn main() -> ExitCode {
+    // Captures have the exit codes and the flag syntax of logtap.
+    if let Some(invocation) = capture::Invocation::detect(std::env::args_os()) {
+        return invocation.run();
+    }
     let matches = Cli::command().get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let given = matches.subcommand().map_or(&matches, |(_, given)| given);
@@ -103,6 +110,7 @@ fn main() -> ExitCode {
             Command::Cluster(args) => cluster::run(args).await,
             Command::Sessions(args) => Box::pin(sessions::run(args)).await,
             Command::Token(args) => token::run(args),
+            Command::Capture(_) => Err(Error::Usage("`capture` must be the first argument".to_owned())),
         };
         if let Some(server) = project {
             server.leave().await;

@@ -3,6 +3,7 @@
 
 use serde_json::{Value, json};
 use tailwater_integration::client::target;
+use tailwater_integration::collector::Project;
 use tailwater_integration::lines::TestRng;
 use tailwater_integration::tail::lines;
 use tailwater_integration::{Batch, Client, Server, Tail, now_ns};
@@ -38,6 +39,21 @@ async fn assert_not_listed(client: &Client, words: &[&str]) {
         let answer = get(client, route, ALL).await.to_string();
         assert!(!words.iter().any(|word| answer.contains(word)), "{route}: {answer}");
     }
+}
+
+#[tokio::test]
+async fn captures_hold_only_what_the_role_sees() {
+    let role = json!({"rights": ["read"], "select": [r#"{team="shop"}"#], "redact": ["email"]});
+    let (setup, project) = (Setup::new().role("support", role), Project::new());
+    let server = setup.start().await;
+    push_both_teams(&server, "shop").await;
+    admin(&server, "shop").push_ok(&Batch::one(SHOP, "to ann@example.com")).await;
+    project
+        .write("saved.tar.zst", holder(&server, "support").get_with("/api/v1/capture", &[("query", ALL)]).await.body);
+    let entries = project.run(&["capture", "grep", "", "saved.tar.zst"], 0).await.lines();
+    let texts: Vec<_> =
+        entries.iter().map(|entry| serde_json::from_str::<Value>(entry).unwrap()["msg"].take()).collect();
+    assert_eq!(texts, ["sold", "to [REDACTED:email]"]);
 }
 
 #[tokio::test]

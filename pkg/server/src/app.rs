@@ -1,7 +1,7 @@
 //! The state shared by all request handlers, and the lifecycle of the process.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -46,6 +46,8 @@ pub(crate) struct App {
     pub(crate) bookmarks: Arc<Bookmarks>,
     pub(crate) query_queue: Arc<QueryQueue>,
     pub(crate) recent_stats: RecentStats,
+    /// See [`crate::Loader::set_first_view`].
+    pub(crate) first_view: OnceLock<String>,
     stopping: AtomicBool,
 }
 
@@ -80,6 +82,7 @@ impl App {
             tails: OpenTails::new(),
             query_queue: Arc::default(),
             recent_stats: RecentStats::default(),
+            first_view: OnceLock::new(),
             stopping: AtomicBool::new(false),
         }
     }

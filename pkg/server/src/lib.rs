@@ -49,6 +49,7 @@ pub use config::{
     StorageConfig, Target, WalConfig, WalSync, environment, parse_size, read_text,
 };
 pub use open_files::raise_open_file_limit;
+pub use push::loader::Loader;
 pub use server::{Addrs, Server};
 pub use storage::{open_storage, open_storage_read_only};
 pub use tls::{Certificates, tls_identity};

@@ -132,6 +132,7 @@ fn table(receiver: &Arc<PushReceiver>) -> Vec<Route> {
         Route("/api/prom/label/{name}/values", READ, endpoint(read::label_values)),
         Route("/api/prom/series", READ, endpoint(read::series)),
         Route("/api/prom/tail", TAIL, tail()),
+        Route("/api/v1/capture", READ, get(read::capture).post(read::capture)),
         Route("/api/v1/tails", READ, get(tail::list)),
         Route("/prometheus/api/v1/rules", Need::Any, get(admin::no_rules)),
         Route("/prometheus/api/v1/alerts", Need::Any, get(admin::no_alerts)),

@@ -35,7 +35,7 @@ use crate::routes::Routes;
 use crate::sessions::Hub;
 use crate::storage::Storage;
 use crate::tls::Certificates;
-use crate::{ClientAuth, Config, Error};
+use crate::{ClientAuth, Config, Error, Loader};
 
 /// Time for tails to deliver their remaining lines during shutdown.
 const TAIL_DRAIN_TIMEOUT: Duration = Duration::from_secs(6);
@@ -177,8 +177,19 @@ impl Server {
         format!("{scheme}://{address}/ui/")
     }
 
+    /// Stores lines while the server runs.
+    #[must_use]
+    pub fn loader(&self) -> Loader {
+        Loader(Arc::clone(&self.app))
+    }
+
     /// Serves requests until `shutdown` resolves, then shuts down in order.
-    pub async fn run_until(self, shutdown: impl Future<Output = ()>) {
+    pub fn run_until(self, shutdown: impl Future<Output = ()>) -> impl Future<Output = ()> {
+        self.run_between(std::future::ready(()), shutdown)
+    }
+
+    /// Like [`Server::run_until`], but connections wait until `opening` resolves.
+    pub async fn run_between(self, opening: impl Future<Output = ()>, shutdown: impl Future<Output = ()>) {
         let Self { app, listeners, certificates, addrs } = self;
         tracing::info!(%addrs, "listening");
         let recovered = Arc::clone(&app);
@@ -197,8 +208,10 @@ impl Server {
         // resolves when the last one has ended.
         let (finish, _) = watch::channel(false);
         let (deadline, flush) = {
-            let accept =
-                join_all(listeners.into_iter().map(|(listener, routes)| listener.serve(routes, &app, &finish)));
+            let accept = async {
+                opening.await;
+                join_all(listeners.into_iter().map(|(listener, routes)| listener.serve(routes, &app, &finish))).await
+            };
             tokio::pin!(accept);
             tokio::select! {
                 () = shutdown => {}

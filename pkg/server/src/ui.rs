@@ -34,8 +34,12 @@ const SECURITY_HEADERS: [(HeaderName, &str); 4] = [
 ];
 
 /// `/ui/` and the files below it.
-pub(crate) async fn file(uri: Uri, headers: HeaderMap) -> Response {
+pub(crate) async fn file(State(app): State<Arc<App>>, uri: Uri, headers: HeaderMap) -> Response {
     let path = uri.path().strip_prefix("/ui/").unwrap_or_default();
+    if let Some(view) = app.first_view.get().filter(|_| path.is_empty() && query_string(&uri, &headers).is_empty()) {
+        return (StatusCode::FOUND, [(LOCATION, format!("./?{view}").as_str()), (CACHE_CONTROL, "no-store")])
+            .into_response();
+    }
     (SECURITY_HEADERS, file_response(Files::of_build(), path, &headers)).into_response()
 }
 

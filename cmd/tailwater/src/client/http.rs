@@ -113,6 +113,18 @@ impl HttpClient {
         self.send(request).await
     }
 
+    /// Like [`Self::post`], to a path with its query, and with the caller's headers.
+    pub(crate) async fn post_to(
+        &mut self,
+        target: &str,
+        headers: HeaderMap,
+        body: Bytes,
+    ) -> Result<HttpResponse, ClientError> {
+        let mut request = self.request(Method::POST, target, body, |r| r)?;
+        request.headers_mut().extend(headers);
+        self.send(request).await
+    }
+
     fn request(
         &self,
         method: Method,

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tailwater_source::COMPOSE_FILES;
 use xxhash_rust::xxh3::xxh3_64;
 
-pub(crate) use self::server::{ProjectServer, Role};
+pub(crate) use self::server::{ProjectServer, Role, local_config};
 use crate::client::address_file::AddressFile;
 use crate::client::{Endpoint, ServerArgs};
 use crate::error::Error;

@@ -4,6 +4,7 @@
 use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -168,9 +169,19 @@ async fn try_host(project: &Project, listen: &ListenAddr, is_required: bool) -> 
 }
 
 fn config(project: &Project, listen: &ListenAddr) -> Config {
+    let mut config = local_config(project.folder.join("data"), listen);
+    config.storage.max_bytes = BLOCK_BYTES;
+    config.compactor.retention_enabled = true;
+    (config.compactor.compaction_interval, config.compactor.retention_delete_delay) = (MARK_INTERVAL, MARK_INTERVAL);
+    config.limits.retention_period = RETENTION;
+    config
+}
+
+/// The configuration of one user's server, which takes lines of any rate, size and age.
+pub(crate) fn local_config(data_dir: PathBuf, listen: &ListenAddr) -> Config {
     const UNLIMITED_MB: u32 = 1 << 20;
     const ANY_AGE: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
-    let mut config = Config { data_dir: project.folder.join("data"), auth_enabled: Some(false), ..Config::default() };
+    let mut config = Config { data_dir, auth_enabled: Some(false), ..Config::default() };
     (config.server.http_listen_address, config.server.http_listen_port) = (listen.host.clone(), listen.port);
     // A web site that points its name at this machine must not read a developer's logs.
     config.server.allowed_hosts = Some(Vec::new());
@@ -178,11 +189,7 @@ fn config(project: &Project, listen: &ListenAddr) -> Config {
     (config.ingester.log_memory_mb, config.ingester.target_block_mb) = (64, 32);
     let wal = &mut config.ingester.wal;
     (wal.segment_mb, wal.keep_mb, wal.max_mb) = (16, 32, WAL_MB);
-    config.storage.max_bytes = BLOCK_BYTES;
-    config.compactor.retention_enabled = true;
-    (config.compactor.compaction_interval, config.compactor.retention_delete_delay) = (MARK_INTERVAL, MARK_INTERVAL);
     let limits = &mut config.limits;
-    limits.retention_period = RETENTION;
     (limits.ingestion_rate_mb, limits.ingestion_burst_size_mb) = (UNLIMITED_MB.into(), UNLIMITED_MB.into());
     limits.per_stream_rate_limit = u64::from(UNLIMITED_MB) << 20;
     limits.per_stream_rate_limit_burst = limits.per_stream_rate_limit;

@@ -25,6 +25,11 @@ impl<'a> Pages<'a> {
         Self { http, query, batches, warnings: Warnings::new(screen), is_complete: true }
     }
 
+    /// The warnings that have been printed.
+    pub(crate) fn warnings(&self) -> &[String] {
+        &self.warnings.printed
+    }
+
     /// The next entries, or `None` after the last.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<LogEntry>>, Error> {
         while let Some(request) = self.batches.next_request() {

@@ -5,6 +5,7 @@ pub(crate) mod decoder;
 pub(crate) mod distributor;
 pub(crate) mod grpc;
 pub(crate) mod http;
+pub(crate) mod loader;
 mod outcome;
 
 use std::borrow::Cow;

@@ -1,6 +1,7 @@
 //! The read endpoints, and what they have in common: parameters, limits, the query queue, and
 //! compression.
 
+mod capture;
 mod cursor;
 mod detected;
 mod logs;
@@ -33,6 +34,7 @@ use crate::connection::LONG_QUERY;
 use crate::form::{Form, unescape};
 use crate::response;
 
+pub(crate) use capture::capture;
 pub(crate) use detected::{detected_fields, detected_labels, field_values, patterns};
 pub(crate) use logs::{instant, legacy_query, range};
 pub(crate) use meta::{RecentStats, index_shards, index_stats, label_names, label_values, series};
@@ -96,11 +98,9 @@ where
     if context.headers.get(ACCEPT).is_some_and(|accept| accept.as_bytes() == PARQUET) {
         return ApiError::bad_request(NO_PARQUET).into_response();
     }
-    let timeout = context.limits.query_timeout;
     let tenants = context.views.tenants().clone();
     let skip = logs::skip(&context.form).ok().flatten().map(|skip| [(SKIP_HEADER, skip)]);
-    let result = tokio::time::timeout(timeout, run_queued(&app, context, &handler)).await;
-    match result.unwrap_or_else(|_elapsed| Err(ApiError::new(StatusCode::GATEWAY_TIMEOUT, TIMED_OUT))) {
+    match run_limited(&app, context, &handler).await {
         Ok(mut body) => {
             tenant_hint::add(&app, &tenants, &mut body).await;
             (skip, response::ok_compressed(response::JSON_UTF8, body.into(), gzip).await).into_response()
@@ -109,11 +109,21 @@ where
     }
 }
 
-/// Runs a query once the tenants' concurrency limit permits it.
-async fn run_queued<H, F>(app: &Arc<App>, mut context: QueryContext, handler: &H) -> Result<Vec<u8>, ApiError>
+/// Runs a query within its time limit.
+async fn run_limited<H, F, T>(app: &Arc<App>, context: QueryContext, handler: &H) -> Result<T, ApiError>
 where
     H: Fn(Arc<App>, QueryContext) -> F,
-    F: Future<Output = Result<Vec<u8>, ApiError>>,
+    F: Future<Output = Result<T, ApiError>>,
+{
+    let result = tokio::time::timeout(context.limits.query_timeout, run_queued(app, context, handler)).await;
+    result.unwrap_or_else(|_elapsed| Err(ApiError::new(StatusCode::GATEWAY_TIMEOUT, TIMED_OUT)))
+}
+
+/// Runs a query once the tenants' concurrency limit permits it.
+async fn run_queued<H, F, T>(app: &Arc<App>, mut context: QueryContext, handler: &H) -> Result<T, ApiError>
+where
+    H: Fn(Arc<App>, QueryContext) -> F,
+    F: Future<Output = Result<T, ApiError>>,
 {
     let began = Instant::now();
     let (width, queue) = (context.limits.max_query_parallelism, app.config.frontend.max_outstanding_per_tenant);

@@ -1,10 +1,11 @@
 // Display of lines in the viewer, and the actions on them.
 
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { after, test } from 'node:test';
 import { eventually, LONG, launch, Tab } from '../support/browser.js';
 import { FILTER_CASES } from '../support/filter-cases.js';
-import { assertSequence, nanos, numbered, numbersIn, Server } from '../support/server.js';
+import { assertSequence, BINARY, nanos, numbered, numbersIn, Server } from '../support/server.js';
 
 const [server, browser] = await Promise.all([new Server().start(), launch()]);
 after(() => Promise.all([browser.close(), server.close()]));
@@ -61,6 +62,18 @@ test('W10 lines of one nanosecond appear once each', async (t) => {
         : await tab.save(/loaded/);
     assertSequence(numbersIn(seen), 0, count + 20);
   }
+});
+
+test('a saved capture has the lines of the filter', async (t) => {
+  const tab = await Tab.create(browser, t);
+  await server.pushNumbered('captured', 0, 300);
+  await server.pushTexts('uncaptured', ['n=1000']);
+  await tab.follow(server, 'app=captured');
+  await tab.enter(':', 'save as capture');
+  const [download] = await Promise.all([tab.page.waitForEvent('download'), tab.click('Save')]);
+  assert.match(download.suggestedFilename(), /^capture-[\d-]+\.tar\.zst$/);
+  const entries = execFileSync(BINARY, ['capture', 'grep', '', await download.path()], { stdio: 'pipe' });
+  assertSequence(numbersIn(String(entries)), 0, 300);
 });
 
 test('W12 rows of mixed lines join exactly at five widths', async (t) => {

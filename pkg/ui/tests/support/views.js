@@ -39,6 +39,7 @@ export const VIEWS = {
   resources: dialog('l'),
   shapes: dialog('z'),
   save: dialog('s'),
+  capture: dialog(':', 'save as capture'),
   range: dialog(':', 'time range'),
   display: dialog(':', 'display'),
   async request(tab) {

@@ -26,6 +26,8 @@ export class ApiError extends Error {
   }
 }
 
+const lost = () => Promise.reject(new ApiError(0, 'The server does not answer'));
+
 /** @typedef {{ kind: 'lost' | 'no-tenant' | 'signed-out' | 'refused', text: string }} Failure */
 
 /**
@@ -87,12 +89,19 @@ export class Api {
    * @param {RequestInit} [init]
    */
   async text(url, init) {
+    return (await this.#fetch(url, init)).text().catch(lost);
+  }
+
+  /**
+   * A successful response.
+   * @param {URL} url
+   * @param {RequestInit} [init]
+   */
+  async #fetch(url, init) {
     const sentAt = Date.now();
-    const lost = () => Promise.reject(new ApiError(0, 'The server does not answer'));
     const signal = this.#abort.signal;
     const response = await fetch(url, { cache: 'no-store', redirect: 'manual', signal, ...init }).catch(lost);
     adjustClock(Date.parse(response.headers.get('Date') ?? ''), sentAt);
-    const body = await response.text().catch(lost);
     if (response.headers.has('X-Tailwater-Access')) {
       this.hasAccessControl = true;
       await this.onAccess?.([401, 403, 429].includes(response.status));
@@ -100,8 +109,8 @@ export class Api {
     const isPage = response.headers.get('Content-Type')?.startsWith('text/html');
     // Sign-in proxies answer with a redirect or with their form.
     if (response.type === 'opaqueredirect' || (response.ok && isPage)) throw new ApiError(401, 'You are signed out');
-    if (response.ok) return body;
-    const reason = isPage ? '' : body.trim().slice(0, 1000);
+    if (response.ok) return response;
+    const reason = isPage ? '' : (await response.text().catch(lost)).trim().slice(0, 1000);
     throw new ApiError(response.status, reason || `${response.status} ${response.statusText}`);
   }
 
@@ -141,6 +150,21 @@ export class Api {
     );
     for (const warning of body.warnings ?? []) if (this.warnings.size < MAX_WARNINGS) this.warnings.add(warning);
     return body;
+  }
+
+  /**
+   * The lines of a query as the snapshot of a capture.
+   * @param {{ query: string, start: Ts, end: Ts }} request
+   */
+  async capture(request) {
+    const url = new URL(`../api/v1/capture?${new URLSearchParams({ pass: await this.pass() })}`, this.page);
+    const headers = { ...(this.tenant && { 'X-Scope-OrgID': this.tenant }) };
+    const response = await this.#fetch(url, { method: 'POST', headers, body: new URLSearchParams(request) });
+    return {
+      part: await response.blob().catch(lost),
+      lines: Number(response.headers.get('X-Tailwater-Lines')),
+      incomplete: response.headers.get('X-Tailwater-Incomplete') ?? '',
+    };
   }
 
   /**

@@ -141,7 +141,7 @@ export function openMainMenu({ commands: all, isLive, toolbar, scroller }, ancho
   scroller.element.focus();
   openMenu(anchor, [
     [...(isNarrow ? [all.range, all.logql] : []), all.errorsOnly, all.fields, all.shapes, all.goTo],
-    [all.viewLink, all.copyAll, all.save],
+    [all.viewLink, all.copyAll, all.save, all.capture],
     [all.alert, ...(isLive ? [all.clear, all.stop] : [])],
     [all.wrap, all.display, all.palette, all.help],
   ]);
@@ -254,6 +254,7 @@ export function viewerCommands(viewer) {
       ),
       copyAll: command('Copy all loaded lines', '', () => copyLines(viewer, true)),
       save: command('Save as a file', 's', () => openSave(viewer)),
+      capture: command('Save as capture', '', () => openSave(viewer, true)),
       alert: command('Alert on this filter', 'A', () => toggleAlert(viewer, searchOf(viewer.toolbar.input.value))),
       alertAlike: onLine('Alert on lines alike', '', (line) => toggleAlert(viewer, alike(line, false))),
       wrap: command('Wrap on, off', 'w', () => changeSettings({ wrap: !settings.wrap })),

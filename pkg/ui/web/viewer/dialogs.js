@@ -71,10 +71,17 @@ function download(parts, name) {
   setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }
 
-/** @param {Viewer} viewer */
-export function openSave(viewer) {
+/**
+ * @param {Viewer} viewer
+ * @param {boolean} [asCapture]
+ */
+export function openSave(viewer, asCapture) {
   const { shown = 0, total = null, cleared = false } = viewer.status ?? {};
-  const options = { format: /** @type {Format} */ ('txt'), whole: true, columns: settings.columns };
+  const options = {
+    format: /** @type {Format} */ (asCapture ? 'tar.zst' : 'txt'),
+    whole: true,
+    columns: settings.columns,
+  };
   const progress = h('span', { role: 'status' });
   const action = h('button', { class: 'button main', autofocus: true }, 'Save');
   let [running, stopped] = [false, false];
@@ -96,7 +103,8 @@ export function openSave(viewer) {
     viewer.call('startExport', null);
     if (!dialog.open) return;
     const time = dateTime(now()).slice(0, 19).replace(/\D/g, '-');
-    if (lines || !incomplete) download(parts, `tailwater-${time}${incomplete && '-incomplete'}.${options.format}`);
+    if (lines || !incomplete)
+      download(parts, `${asCapture ? 'capture' : 'tailwater'}-${time}${incomplete && '-incomplete'}.${options.format}`);
     running = false;
     setText(action, 'Save');
     if (incomplete) return setText(progress, `Saved only ${counted(lines, 'line')}: ${incomplete}`);
@@ -104,20 +112,21 @@ export function openSave(viewer) {
     viewer.statusLine.say(`Saved ${counted(lines, 'line')}`);
   };
   const all = cleared ? 'all since clearing' : `all ${total === null ? '' : `${number(total)} `}of the range`;
-  const dialog = openDialog(
-    'Save lines',
-    '',
-    form(
-      save,
-      radioGroup('What', { all, loaded: `the ${number(shown)} loaded` }, 'all', (what) =>
-        Object.assign(options, { whole: what === 'all' }),
-      ),
-      radioGroup('As', { txt: 'text', jsonl: 'JSON lines', csv: 'CSV' }, 'txt', (format) =>
-        Object.assign(options, { format }),
-      ),
-      h('footer', '', progress, action),
-    ),
-  );
+  const choices = asCapture
+    ? [
+        h('p', '', `One file with the lines that the filter selects: ${all}. It opens on any machine with:`),
+        h('pre', '', 'tailwater capture open FILE'),
+      ]
+    : [
+        radioGroup('What', { all, loaded: `the ${number(shown)} loaded` }, 'all', (what) =>
+          Object.assign(options, { whole: what === 'all' }),
+        ),
+        radioGroup('As', { txt: 'text', jsonl: 'JSON lines', csv: 'CSV' }, 'txt', (format) =>
+          Object.assign(options, { format }),
+        ),
+      ];
+  const title = asCapture ? 'Save as capture' : 'Save lines';
+  const dialog = openDialog(title, '', form(save, ...choices, h('footer', '', progress, action)));
 }
 
 /** @param {Viewer} viewer */

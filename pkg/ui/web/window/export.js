@@ -12,7 +12,8 @@ import { Gap } from './store.js';
 /** @import { LogWindow } from './log-window.js' */
 /** @import { Place } from './store.js' */
 
-/** @typedef {'txt' | 'jsonl' | 'csv'} Format */
+/** @typedef {'txt' | 'jsonl' | 'csv'} TextFormat */
+/** @typedef {TextFormat | 'tar.zst'} Format The last one is a capture. */
 
 const MAX_SAVED = { lines: 1_000_000, bytes: 1 << 30 };
 const PAGE_LINES = 5000;
@@ -45,7 +46,7 @@ function asText(log, line) {
   );
 }
 
-/** @type {Record<Format, (log: LogWindow, line: Line, columns: string[]) => string>} */
+/** @type {Record<TextFormat, (log: LogWindow, line: Line, columns: string[]) => string>} */
 const WRITERS = {
   txt: asText,
   jsonl: (_log, line) =>
@@ -114,9 +115,17 @@ export async function* exportLines(log, { format, whole, columns }) {
   const { start, end } = log.bounds();
   const { items } = log.store;
   const newest = later(toTs(now() + 1), nextTs(items.at(-1)?.ts ?? start));
-  const pages = whole
-    ? log.api.pages(log.query, earlier(start, items[0]?.ts ?? start), earlier(end, newest))
-    : inPages(log.store.lines());
+  const range = { start: earlier(start, items[0]?.ts ?? start), end: earlier(end, newest) };
+  if (format === 'tar.zst') {
+    const failed = (/** @type {unknown} */ error) => ({
+      part: new Blob(),
+      lines: 0,
+      incomplete: failureOf(error).text,
+    });
+    yield await log.api.capture({ query: log.query, ...range }).catch(failed);
+    return;
+  }
+  const pages = whole ? log.api.pages(log.query, range.start, range.end) : inPages(log.store.lines());
   let [lines, bytes] = [0, 0];
   // Without the byte order mark, Excel does not read UTF-8.
   if (format === 'csv')

@@ -1,0 +1,404 @@
+//! The command line. Names and defaults are those of logtap 1.9.8, and scripts rely on them.
+
+use std::path::PathBuf;
+
+use clap::{ArgAction, ArgGroup, Args, Subcommand, ValueEnum};
+use tailwater_capture::text::parse_size;
+use tailwater_capture::{MAX_CONTEXT, Selection, VERDICTS};
+
+use super::open::OpenArgs;
+use super::record::RecordArgs;
+use super::recv::RecvArgs;
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  tailwater capture record '{app=\"api\"}' --for 5m --out ./capture
+  tailwater capture recv --dir ./capture --max-disk 1GB --redact
+  tailwater capture inspect ./capture
+  tailwater capture grep 'error|timeout' ./capture --format text
+  tailwater capture triage ./capture --out ./triage --html
+  tailwater capture export ./capture --format parquet --out capture.parquet
+  tailwater capture open ./capture
+
+Exit codes: 0 success, 1 failure, 2 bad usage, 3 not found, 4 permission denied, 5 network,
+6 findings (diff --ci, sign --verify).";
+
+/// Record, search, export and open captures: folders of lines that can be copied anywhere
+#[derive(Args, Debug)]
+#[command(arg_required_else_help = true, subcommand_required = true)]
+pub(crate) struct CaptureArgs {
+    #[command(subcommand)]
+    pub(super) command: Command,
+    /// Time limit of calls to a Kubernetes cluster
+    #[arg(long, global = true, hide = true, value_name = "DURATION", value_parser = parse_length)]
+    timeout: Option<i64>,
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    Record(Box<RecordArgs>),
+    Recv(Box<RecvArgs>),
+    Open(Box<OpenArgs>),
+    /// Show the size, labels and timeline of a capture, and what is missing
+    Inspect {
+        /// A capture: a folder, or a snapshot of one
+        dir: PathBuf,
+        /// Read all lines instead of trusting the index
+        #[arg(long)]
+        verify: bool,
+        /// Write the index anew from the data files
+        #[arg(long)]
+        write_index: bool,
+        #[command(flatten)]
+        _json: JsonArgs,
+    },
+    Grep(GrepArgs),
+    /// Print the last lines, and follow the capture while it is written
+    Watch {
+        /// A capture
+        dir: PathBuf,
+        /// Number of matching lines to start with
+        #[arg(short = 'n', long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(..=1_000_000))]
+        lines: u32,
+        #[command(flatten)]
+        _json: JsonArgs,
+        #[command(flatten)]
+        filter: FilterArgs,
+    },
+    /// Copy matching lines into a new capture
+    Slice {
+        /// A capture
+        dir: PathBuf,
+        /// The new capture
+        #[arg(short, long, value_name = "DIR")]
+        out: PathBuf,
+        #[command(flatten)]
+        _json: JsonArgs,
+        #[command(flatten)]
+        filter: FilterArgs,
+    },
+    /// Write matching lines as Parquet, CSV or JSON lines
+    Export {
+        /// A capture
+        dir: PathBuf,
+        /// The format of the file
+        #[arg(long, value_enum)]
+        format: FileFormat,
+        /// The file; it is replaced
+        #[arg(short, long, value_name = "FILE")]
+        out: PathBuf,
+        /// CSV: put no apostrophe before cells that a spreadsheet would run as formulas
+        #[arg(long)]
+        exact: bool,
+        /// Print the result as JSON
+        #[arg(long = "json")]
+        _json: bool,
+        #[command(flatten)]
+        filter: FilterArgs,
+    },
+    /// Group the errors, and find their peak and the services that fail together
+    Triage {
+        /// Errors, and values per label, in the result
+        #[arg(long, value_name = "N", default_value_t = 50)]
+        top: usize,
+        /// Also write report.html
+        #[arg(long)]
+        html: bool,
+        #[command(flatten)]
+        args: TriageArgs,
+    },
+    /// Rate a capture's errors, and write report.json and report.html
+    Report {
+        /// Errors in the result
+        #[arg(long, value_name = "N", default_value_t = 20)]
+        top: usize,
+        /// --html=false leaves report.html out
+        #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true)]
+        #[arg(default_value = "true", default_missing_value = "true", value_parser = parse_bool)]
+        html: bool,
+        #[command(flatten)]
+        args: TriageArgs,
+    },
+    Diff(DiffArgs),
+    /// Copy several captures into one
+    Merge {
+        /// Two or more captures
+        #[arg(value_name = "DIR", num_args = 2.., required = true)]
+        dirs: Vec<PathBuf>,
+        /// The new capture
+        #[arg(short, long, value_name = "DIR")]
+        out: PathBuf,
+        /// Shift captures by up to 60 s, so that the errors which they share begin together
+        #[arg(long)]
+        clock_correct: bool,
+        #[command(flatten)]
+        _json: JsonArgs,
+    },
+    /// List the captures in a folder, newest first
+    Catalog {
+        /// The folder
+        #[arg(default_value = ".")]
+        dir: PathBuf,
+        /// Search all folders below it
+        #[arg(short, long)]
+        recursive: bool,
+        #[command(flatten)]
+        _json: JsonArgs,
+    },
+    /// Pack a capture into one file (tar in zstd), or unpack it
+    Snapshot {
+        /// A capture, or with --extract a snapshot
+        source: PathBuf,
+        /// The file, or with --extract the new capture
+        #[arg(short, long, alias = "out", value_name = "PATH")]
+        output: PathBuf,
+        /// Unpack a snapshot
+        #[arg(long)]
+        extract: bool,
+        #[command(flatten)]
+        _json: JsonArgs,
+    },
+    /// Write the SHA-256 hashes of a capture's files, or check them
+    Sign {
+        /// A capture
+        dir: PathBuf,
+        /// Compare the files with manifest.sha256; exit code 6 if they differ
+        #[arg(long)]
+        verify: bool,
+        #[command(flatten)]
+        _json: JsonArgs,
+    },
+    /// Delete old captures
+    #[command(group = ArgGroup::new("limit").required(true).multiple(true))]
+    Gc {
+        /// The folder that holds the captures
+        dir: PathBuf,
+        /// Delete captures that started longer ago, such as 7d or 24h
+        #[arg(long, value_name = "DURATION", group = "limit", value_parser = parse_length)]
+        max_age: Option<i64>,
+        /// Delete the oldest captures until the rest fits, such as 10GB
+        #[arg(long, value_name = "SIZE", group = "limit", value_parser = parse_size)]
+        max_total: Option<u64>,
+        /// Only list what would be deleted
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        _json: JsonArgs,
+    },
+    Upload(UploadArgs),
+    /// Copy a capture from S3 or Google Cloud Storage
+    Download {
+        /// s3://BUCKET/PREFIX or gs://BUCKET/PREFIX
+        url: String,
+        /// The new capture
+        #[arg(short, long, value_name = "DIR")]
+        out: PathBuf,
+        /// Files at a time
+        #[arg(long, value_name = "N", default_value_t = 4)]
+        concurrency: usize,
+        #[command(flatten)]
+        _json: JsonArgs,
+    },
+    /// Write ~/.logtap/config.yaml with the settings of recv, unless it exists
+    Init(JsonArgs),
+    /// Print the completion script of a shell
+    Completion {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
+    /// Print the version
+    Version(JsonArgs),
+    /// Commands for Kubernetes, which are not there yet
+    #[command(aliases = ["untap", "check", "doctor", "status", "deploy"], hide = true, disable_help_flag = true)]
+    Tap {
+        #[arg(allow_hyphen_values = true, trailing_var_arg = true)]
+        _arguments: Vec<String>,
+    },
+}
+
+/// [`super::normalize`] reads these flags.
+#[derive(Args, Debug)]
+#[command(about = None, long_about = None)]
+pub(super) struct JsonArgs {
+    /// Print the result, and errors, as JSON
+    #[arg(long)]
+    json: bool,
+    #[arg(long, hide = true, value_parser = ["json", "text"])]
+    format: Option<String>,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct FilterArgs {
+    /// Only lines whose text or label values match this regular expression
+    #[arg(long, value_name = "PATTERN", allow_hyphen_values = true, help_heading = "Filters")]
+    grep: Option<String>,
+    #[command(flatten)]
+    scope: ScopeArgs,
+}
+
+/// The filters that `grep` has too.
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Filters", about = None, long_about = None)]
+pub(super) struct ScopeArgs {
+    /// Earliest time: RFC 3339, a date, 10:32 or 10:32:05 (the capture's clock), -30m (before its
+    /// end)
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    from: Option<String>,
+    /// Latest time, inclusive
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    to: Option<String>,
+    /// Only lines with this label: NAME=VALUE, or a selector of LogQL (repeatable)
+    #[arg(long, value_name = "LABEL")]
+    label: Vec<String>,
+    /// Only lines that a log query selects, such as '{app="api"} | json | status >= 500'
+    #[arg(long, value_name = "LOGQL")]
+    query: Option<String>,
+    /// Keep the text of damaged lines, with the label _unreadable
+    #[arg(long)]
+    salvage: bool,
+}
+
+impl FilterArgs {
+    pub(super) fn selection(self) -> Selection {
+        self.scope.selection(self.grep)
+    }
+}
+
+impl ScopeArgs {
+    pub(super) fn selection(self, grep: Option<String>) -> Selection {
+        // Scripts pass empty variables for flags that are not set.
+        let [from, to, query] = [self.from, self.to, self.query].map(|text| text.filter(|text| !text.is_empty()));
+        let labels = self.label.into_iter().filter(|label| !label.is_empty()).collect();
+        Selection { from, to, labels, grep, query, salvage: self.salvage }
+    }
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(super) enum FileFormat {
+    Parquet,
+    Csv,
+    Jsonl,
+}
+
+/// Print the lines whose text or label values match a regular expression
+#[derive(Args, Debug)]
+pub(super) struct GrepArgs {
+    /// A regular expression; (?i) at its start ignores case
+    pub(super) pattern: String,
+    /// A capture
+    pub(super) dir: PathBuf,
+    /// json: one entry per line; text: for people, sorted by time
+    #[arg(long, default_value = "json", value_parser = ["json", "text"])]
+    pub(super) format: String,
+    #[arg(long, hide = true)]
+    pub(super) json: bool,
+    /// Sort by time
+    #[arg(long)]
+    pub(super) sort: bool,
+    /// Print only the number of matches in each file
+    #[arg(long)]
+    pub(super) count: bool,
+    /// Also print this many lines before and after each match
+    #[arg(short = 'C', long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=MAX_CONTEXT as i64))]
+    pub(super) context: u32,
+    #[command(flatten)]
+    pub(super) scope: ScopeArgs,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct TriageArgs {
+    /// A capture
+    pub(super) dir: PathBuf,
+    /// The folder for the files; needed without --json
+    #[arg(short, long, value_name = "DIR")]
+    pub(super) out: Option<PathBuf>,
+    /// Threads [default: one per core]
+    #[arg(long, value_name = "N")]
+    pub(super) jobs: Option<usize>,
+    /// Signatures that are kept: the most frequent ones
+    #[arg(long, value_name = "N", default_value_t = 10_000)]
+    pub(super) max_signatures: usize,
+    /// Time per point of the timeline
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = parse_length)]
+    pub(super) window: i64,
+    #[command(flatten)]
+    _json: JsonArgs,
+    #[command(flatten)]
+    pub(super) rules: ErrorRules,
+    #[command(flatten)]
+    pub(super) filter: FilterArgs,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct ErrorRules {
+    /// Lines that match this regular expression are errors (repeatable)
+    #[arg(long, value_name = "PATTERN")]
+    pub(super) error: Vec<String>,
+    /// Lines that match this regular expression are no errors (repeatable)
+    #[arg(long, value_name = "PATTERN")]
+    pub(super) not_error: Vec<String>,
+}
+
+/// Compare the labels, errors and rates of two captures
+#[derive(Args, Debug)]
+pub(super) struct DiffArgs {
+    /// The first capture, or the baseline
+    pub(super) a: PathBuf,
+    /// The second capture
+    pub(super) b: PathBuf,
+    /// Judge B against A
+    #[arg(long)]
+    pub(super) baseline: bool,
+    /// As --baseline, with exit code 6 for a verdict of --fail-on
+    #[arg(long)]
+    pub(super) ci: bool,
+    /// The verdicts that fail --ci (repeatable)
+    #[arg(long, value_name = "VERDICT", default_value = "regression", value_delimiter = ',', value_parser = VERDICTS)]
+    pub(super) fail_on: Vec<String>,
+    #[command(flatten)]
+    pub(super) rules: ErrorRules,
+    #[command(flatten)]
+    _json: JsonArgs,
+}
+
+/// Copy a capture to S3 or Google Cloud Storage
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Credentials and endpoints come from the environment: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY,\n\
+    AWS_REGION, AWS_ENDPOINT_URL, or GOOGLE_APPLICATION_CREDENTIALS."
+)]
+pub(super) struct UploadArgs {
+    /// A capture
+    pub(super) dir: PathBuf,
+    /// s3://BUCKET/PREFIX or gs://BUCKET/PREFIX
+    #[arg(long, value_name = "URL")]
+    pub(super) to: String,
+    /// Files at a time
+    #[arg(long, value_name = "N", default_value_t = 4)]
+    pub(super) concurrency: usize,
+    /// Print links that need no credentials
+    #[arg(long)]
+    pub(super) share: bool,
+    /// Lifetime of the links, at most 168h
+    #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = parse_length)]
+    pub(super) expiry: i64,
+    /// Share a capture that was not redacted, or write over another capture
+    #[arg(long)]
+    pub(super) force: bool,
+    #[command(flatten)]
+    _json: JsonArgs,
+}
+
+/// Nanoseconds.
+pub(super) fn parse_length(text: &str) -> Result<i64, String> {
+    tailwater_capture::parse_length(text).ok_or_else(|| "write a length of time, such as 30s, 1h30m or 7d".to_owned())
+}
+
+/// The spellings of Go's `strconv.ParseBool`.
+pub(super) fn parse_bool(text: &str) -> Result<bool, String> {
+    match text {
+        "1" | "t" | "T" | "true" | "True" | "TRUE" => Ok(true),
+        "0" | "f" | "F" | "false" | "False" | "FALSE" => Ok(false),
+        _ => Err("write true or false".to_owned()),
+    }
+}

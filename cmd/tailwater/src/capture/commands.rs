@@ -1,0 +1,259 @@
+//! Runs a command, and prints its result to standard output and its warnings to standard error.
+
+use std::fmt::Display;
+use std::io::{self, BufWriter, Write as _};
+use std::path::Path;
+use std::time::Duration;
+
+use clap::CommandFactory as _;
+use serde::Serialize;
+use tailwater_capture::text::shell_word;
+use tailwater_capture::{
+    Bucket, Capture, Diff, Entry, ErrorKind, ExportFormat, Filter, Follower, GrepOptions, MAX_EXPIRY, POLL_INTERVAL,
+    Retention, TriageOptions, catalog, collect, extract, merge, write_watched,
+};
+
+use super::args::{Command, DiffArgs, ErrorRules, FileFormat, GrepArgs, TriageArgs, UploadArgs};
+use super::failure::{Cause, Failure};
+use super::{LOGTAP, block_on, open, record, recv, settings};
+use crate::terminal::{escape, print_status};
+
+const OUTPUT_BUFFER_BYTES: usize = 64 << 10;
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// How results are printed.
+#[derive(Clone, Copy)]
+pub(super) struct Output {
+    /// The words before a command's name.
+    pub(super) program: &'static str,
+    pub(super) is_json: bool,
+}
+
+impl Output {
+    /// Prints a result. Its JSON is one line.
+    pub(super) fn summary(self, result: &(impl Serialize + Display)) -> Result<(), Failure> {
+        print(&if self.is_json { serde_json::to_string(result).unwrap_or_default() } else { result.to_string() })
+    }
+
+    /// Prints a result. Its JSON is indented.
+    fn document(self, result: &(impl Serialize + Display)) -> Result<(), Failure> {
+        print(&if self.is_json { serde_json::to_string_pretty(result).unwrap_or_default() } else { result.to_string() })
+    }
+}
+
+pub(super) fn print(text: &str) -> Result<(), Failure> {
+    Ok(writeln!(io::stdout().lock(), "{}", text.trim_end())?)
+}
+
+pub(super) fn warn(text: impl Display) {
+    print_status(&format!("warning: {}", escape::one_line(&text.to_string())));
+}
+
+pub(super) fn print_account(capture: &Capture) {
+    capture.account().to_string().lines().for_each(print_status);
+}
+
+/// Works on a capture, and then reports what it lacks.
+pub(super) fn with_capture(dir: &Path, work: impl FnOnce(&Capture) -> Result<(), Failure>) -> Result<(), Failure> {
+    let capture = Capture::open(dir)?;
+    let outcome = work(&capture);
+    print_account(&capture);
+    outcome
+}
+
+pub(super) fn not_there_yet(what: &str) -> Failure {
+    Failure::failed(format!(
+        "{what} not there yet; `tailwater agent k8s --addr URL` sends the logs of pods to `recv` or to a server"
+    ))
+}
+
+pub(super) fn run(command: Command, program: &'static str, is_json: bool) -> Result<(), Failure> {
+    let output = Output { program, is_json };
+    match command {
+        Command::Record(args) => block_on(record::run(*args, output)),
+        Command::Recv(args) => block_on(recv::run(*args, program)),
+        Command::Open(args) => open::run(*args, output),
+        Command::Inspect { dir, verify, write_index, .. } => {
+            if write_index {
+                with_capture(&dir, |capture| Ok(capture.write_index()?))?;
+            }
+            with_capture(&dir, |capture| output.document(&capture.inspect(verify)?))
+        }
+        Command::Grep(args) => grep(args, program),
+        Command::Watch { dir, lines, filter, .. } => {
+            let capture = Capture::open(&dir)?;
+            watch(&capture, &Filter::new(&filter.selection(), &capture)?, lines as usize, is_json)
+        }
+        Command::Slice { dir, out, filter, .. } => with_capture(&dir, |capture| {
+            output.summary(&capture.slice(&Filter::new(&filter.selection(), capture)?, &out)?)
+        }),
+        Command::Export { dir, format, out, exact, filter, .. } => with_capture(&dir, |capture| {
+            let format = match format {
+                FileFormat::Parquet => ExportFormat::Parquet,
+                FileFormat::Csv if exact => ExportFormat::ExactCsv,
+                FileFormat::Csv => ExportFormat::Csv,
+                FileFormat::Jsonl => ExportFormat::Jsonl,
+            };
+            let exported = capture.export(&Filter::new(&filter.selection(), capture)?, format, &out)?;
+            // The summary must not end up in the data.
+            if out.starts_with("/dev") && !is_json {
+                print_status(exported.to_string().trim_end());
+                return Ok(());
+            }
+            output.summary(&exported)
+        }),
+        Command::Triage { top, html, args } => triage(args, top, html, false, output),
+        Command::Report { top, html, args } => triage(args, top, html, true, output),
+        Command::Diff(args) => diff(args, output),
+        Command::Merge { dirs, out, clock_correct, .. } => {
+            let captures = dirs.iter().map(|dir| Capture::open(dir)).collect::<Result<Vec<_>, _>>()?;
+            let merged = merge(&captures, &out, clock_correct);
+            dirs.iter().zip(&captures).for_each(|(dir, capture)| print_named_account(dir, capture));
+            output.summary(&merged?)
+        }
+        Command::Catalog { dir, recursive, .. } => output.document(&catalog(&dir, recursive, warn)?),
+        Command::Snapshot { source, output: to, extract: true, .. } => output.summary(&extract(&source, &to)?),
+        Command::Snapshot { source, output: to, .. } => {
+            with_capture(&source, |capture| output.summary(&capture.pack(&to)?))
+        }
+        Command::Sign { dir, verify: false, .. } => with_capture(&dir, |capture| output.document(&capture.sign()?)),
+        Command::Sign { dir, .. } => {
+            let verified = Capture::open(&dir)?.verify()?;
+            let printed = output.document(&verified);
+            if verified.valid { printed } else { Err(Failure::new(Cause::Findings, "the integrity check failed")) }
+        }
+        Command::Gc { dir, max_age, max_total, dry_run, .. } => {
+            output.document(&collect(&dir, Retention { max_age, max_total, is_dry_run: dry_run }, warn)?)
+        }
+        Command::Upload(args) => upload(&args, output),
+        Command::Download { url, out, concurrency, .. } => {
+            let downloaded = block_on(async { Ok(Bucket::open(&url, concurrency)?.download(&out).await?) })?;
+            with_capture(&out, |_| output.summary(&downloaded))
+        }
+        Command::Init(_) => output.summary(&settings::init()?),
+        Command::Completion { shell } => {
+            let (name, mut command) =
+                if program == LOGTAP { (LOGTAP, super::command(LOGTAP)) } else { ("tailwater", crate::Cli::command()) };
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut command, name, &mut script);
+            print(&String::from_utf8_lossy(&script))
+        }
+        Command::Version(_) if is_json => {
+            let version = serde_json::json!({"version": VERSION, "commit": "unknown", "date": "unknown", "goVersion": "none", "program": "tailwater"});
+            print(&version.to_string())
+        }
+        Command::Version(_) => print(&format!(
+            "{program} {VERSION} (commit: unknown, built: unknown, go: none)\nTailwater, with the commands of logtap 1.9.8"
+        )),
+        Command::Tap { .. } => {
+            Err(not_there_yet("the commands for Kubernetes (tap, untap, check, status, deploy) are"))
+        }
+    }
+}
+
+fn print_named_account(dir: &Path, capture: &Capture) {
+    for line in capture.account().to_string().lines() {
+        warn(format_args!("{}: {}", dir.display(), line.trim_start_matches("warning: ")));
+    }
+}
+
+fn grep(args: GrepArgs, program: &str) -> Result<(), Failure> {
+    let capture = Capture::open(&args.dir).map_err(|error| {
+        if error.kind != ErrorKind::NotFound || args.dir.exists() || !Path::new(&args.pattern).is_dir() {
+            return error.into();
+        }
+        let (pattern, dir) = (shell_word(&args.dir.to_string_lossy()), shell_word(&args.pattern));
+        Failure::usage(format!("the arguments are the wrong way round; swap them: {program} grep {pattern} {dir}"))
+    })?;
+    let is_text = args.format == "text" && !args.json;
+    let options = GrepOptions { is_text, sorts: args.sort, counts: args.count, context: args.context as usize };
+    let filter = Filter::new(&args.scope.selection(Some(args.pattern)), &capture)?;
+    let mut out = BufWriter::with_capacity(OUTPUT_BUFFER_BYTES, io::stdout().lock());
+    let matches = capture.grep(&filter, options, &mut out)?;
+    out.flush()?;
+    print_account(&capture);
+    print_status(&matches.to_string());
+    Ok(())
+}
+
+fn watch(capture: &Capture, filter: &Filter, lines: usize, is_json: bool) -> Result<(), Failure> {
+    print_account(capture);
+    let (mut out, mut text) = (BufWriter::with_capacity(OUTPUT_BUFFER_BYTES, io::stdout().lock()), Vec::new());
+    let (mut follower, mut is_first) = (Follower::new(capture, filter), true);
+    loop {
+        let print = |entry: &Entry<'_>| {
+            text.clear();
+            write_watched(entry, is_json, &mut text);
+            Ok(out.write_all(&text)?)
+        };
+        let is_live = if std::mem::take(&mut is_first) {
+            follower.skip_to_last(lines, print).map(|()| capture.is_live())?
+        } else {
+            follower.poll(print)?
+        };
+        out.flush()?;
+        follower.take_problems().into_iter().for_each(warn);
+        if !is_live {
+            return Ok(());
+        }
+        std::thread::park_timeout(POLL_INTERVAL);
+    }
+}
+
+fn triage_options(rules: ErrorRules, program: &'static str) -> TriageOptions {
+    TriageOptions { errors: rules.error, non_errors: rules.not_error, program, ..TriageOptions::default() }
+}
+
+fn triage(args: TriageArgs, top: usize, has_html: bool, is_report: bool, output: Output) -> Result<(), Failure> {
+    let TriageArgs { dir, out, jobs, max_signatures, window, rules, filter, .. } = args;
+    if out.is_none() && !output.is_json {
+        return Err(Failure::usage("--out is required: name a folder for the files, or ask for --json"));
+    }
+    if window < 1_000_000_000 {
+        return Err(Failure::usage("--window must be 1s or more"));
+    }
+    let options =
+        TriageOptions { jobs: jobs.unwrap_or(0), top, max_signatures, window, ..triage_options(rules, output.program) };
+    with_capture(&dir, |capture| {
+        let triage = capture.triage(&Filter::new(&filter.selection(), capture)?, &options)?;
+        match out.filter(|_| !output.is_json) {
+            None if is_report => print(&serde_json::to_string_pretty(triage.report()).unwrap_or_default()),
+            None => output.document(&triage),
+            Some(out) => {
+                if is_report { triage.write_report(&out, has_html) } else { triage.write(&out, has_html) }?;
+                let first = if has_html {
+                    "report.html"
+                } else if is_report {
+                    "report.json"
+                } else {
+                    "summary.md"
+                };
+                print(&format!("{triage}\nWrote {}; begin with {}", out.display(), out.join(first).display()))
+            }
+        }
+    })
+}
+
+fn diff(args: DiffArgs, output: Output) -> Result<(), Failure> {
+    let (a, b) = (Capture::open(&args.a)?, Capture::open(&args.b)?);
+    let diff = Diff::new(&a, &b, &triage_options(args.rules, output.program))?;
+    let printed = if args.baseline || args.ci { output.document(diff.judgement()) } else { output.document(&diff) };
+    print_named_account(&args.a, &a);
+    print_named_account(&args.b, &b);
+    let verdict = diff.judgement().verdict;
+    if args.ci && args.fail_on.iter().any(|failing| failing == verdict) {
+        return Err(Failure::new(Cause::Findings, format!("the verdict is {verdict}")));
+    }
+    printed
+}
+
+fn upload(args: &UploadArgs, output: Output) -> Result<(), Failure> {
+    let expiry = args.share.then(|| Duration::from_nanos(args.expiry.unsigned_abs()));
+    if expiry.is_some_and(|expiry| expiry > MAX_EXPIRY || expiry.as_secs() == 0) {
+        return Err(Failure::usage("--expiry must be between 1s and 168h"));
+    }
+    with_capture(&args.dir, |capture| {
+        let upload = async { Ok(Bucket::open(&args.to, args.concurrency)?.upload(capture, expiry, args.force).await?) };
+        output.summary(&block_on(upload)?)
+    })
+}

@@ -1,0 +1,272 @@
+//! `capture open`: loads a capture into a server of its own, whose data lives until the command
+//! ends.
+//!
+//! Invariant: without `--speed`, the server answers no request before it has all lines.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use tailwater_capture::{
+    Capture, Entry, Error, ErrorKind, Faults, Filter, Follower, Importer, POLL_INTERVAL, Period, Time,
+};
+use tailwater_model::format::format_count;
+use tailwater_server::{Config, Loader, Server};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+
+use super::args::{FilterArgs, JsonArgs, parse_length};
+use super::block_on;
+use super::commands::{Output, print_account, warn, with_capture};
+use super::failure::{Cause, Failure};
+use crate::project::local_config;
+use crate::serve::{ListenAddr, parse_listen_addr};
+use crate::signals::{EndSignals, StopSignal};
+use crate::terminal::{escape, print_status};
+
+/// A replay skips the rest of a longer pause.
+const MAX_PAUSE: Duration = Duration::from_secs(10);
+const SECOND: i64 = 1_000_000_000;
+
+/// Serve a capture: the web page, LogQL and every client of Loki work on it
+#[derive(Args, Debug)]
+pub(super) struct OpenArgs {
+    /// A capture: a folder, or a snapshot of one
+    dir: PathBuf,
+    /// Address of the server; port 0 picks a free one
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:0", value_parser = parse_listen_addr)]
+    http_listen: ListenAddr,
+    /// Replay the lines at this multiple of their pace, such as 1 or 10x; 0 loads all at once
+    #[arg(long, value_name = "FACTOR", default_value = "0", value_parser = parse_speed)]
+    speed: f64,
+    /// Add a fault: error-spike, service-down=APP or latency-spike=APP (repeatable)
+    #[arg(long, value_name = "FAULT", value_delimiter = ',')]
+    inject: Vec<String>,
+    /// Start of the faults [default: start of the capture]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    at: Option<String>,
+    /// Length of the faults
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = parse_length)]
+    duration: i64,
+    /// Write a capture with the faults instead of serving it
+    #[arg(long, value_name = "DIR", requires = "inject")]
+    inject_out: Option<PathBuf>,
+    #[command(flatten)]
+    _json: JsonArgs,
+    #[command(flatten)]
+    filter: FilterArgs,
+}
+
+fn parse_speed(text: &str) -> Result<f64, String> {
+    let factor = text.strip_suffix(['x', 'X']).unwrap_or(text).parse::<f64>().ok();
+    factor
+        .filter(|factor| factor.is_finite() && *factor >= 0.0)
+        .ok_or_else(|| "write a factor, such as 10x or 0.5, or 0".to_owned())
+}
+
+pub(super) fn run(args: OpenArgs, output: Output) -> Result<(), Failure> {
+    let selection = args.filter.selection();
+    let prepare = |capture: &Capture| -> Result<_, Error> {
+        Ok((Filter::new(&selection, capture)?, Faults::new(&args.inject, args.at.as_deref(), args.duration, capture)?))
+    };
+    if let Some(target) = &args.inject_out {
+        return with_capture(&args.dir, |capture| {
+            let (filter, faults) = prepare(capture)?;
+            output.summary(&capture.inject(&filter, &faults, target)?)
+        });
+    }
+    if output.is_json {
+        return Err(Failure::usage("--json needs --inject-out"));
+    }
+    let capture = Capture::open(&args.dir)?;
+    let (filter, faults) = prepare(&capture)?;
+    let data =
+        tempfile::Builder::new().prefix("tailwater-open-").tempdir().map_err(Error::at(&std::env::temp_dir()))?;
+    let config = config(data.path().to_owned(), &args.http_listen);
+    block_on(async {
+        let (mut signals, (stop_sender, stop)) = (EndSignals::listen()?, StopSignal::manual());
+        tailwater_server::raise_open_file_limit();
+        let server = Box::pin(Server::start(config)).await.map_err(crate::error::Error::from)?;
+        let address = server.addrs().http;
+        if !address.ip().to_canonical().is_loopback() {
+            warn(format_args!("anybody who reaches {address} can read the capture"));
+        }
+        let (ready, is_ready) = oneshot::channel();
+        let load = Load {
+            loader: server.loader(),
+            runtime: Handle::current(),
+            stop,
+            ready: Some(ready),
+            url: server.page_url(),
+            importer: Importer::default(),
+            faults,
+            pace: (args.speed > 0.0).then(|| Pace { speed: args.speed, due: Instant::now(), newest: None }),
+        };
+        let loading = tokio::task::spawn_blocking(move || load.run(&capture, &filter));
+        let mut outcome = Ok(());
+        let ending = async {
+            let mut loading = std::pin::pin!(loading);
+            let ended = tokio::select! {
+                () = signals.next() => None,
+                loaded = &mut loading => Some(loaded),
+            };
+            match ended {
+                Some(Ok(Ok(()))) => signals.next().await,
+                Some(Ok(Err(error))) => outcome = Err(error.into()),
+                Some(Err(error)) => outcome = Err(Failure::new(Cause::Internal, error.to_string())),
+                None => {
+                    stop_sender.send_replace(true);
+                    drop(loading.await);
+                }
+            }
+        };
+        let opening = async {
+            if is_ready.await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        };
+        Box::pin(server.run_between(opening, ending)).await;
+        outcome
+    })
+}
+
+/// No limit refuses a line that a receiver has taken.
+fn config(data_dir: PathBuf, listen: &ListenAddr) -> Config {
+    const ANY_SIZE: usize = 32 << 20;
+    const ANY_TIME: Duration = Duration::from_secs(290 * 365 * 24 * 3600);
+    let mut config = local_config(data_dir, listen);
+    (config.distributor.max_recv_msg_size, config.distributor.max_decompressed_size) = (2 * ANY_SIZE, 2 * ANY_SIZE);
+    let limits = &mut config.limits;
+    (limits.max_label_name_length, limits.max_label_value_length, limits.max_label_names_per_series) =
+        (ANY_SIZE, ANY_SIZE, ANY_SIZE);
+    (limits.max_structured_metadata_size, limits.max_structured_metadata_entries_count) = (ANY_SIZE, ANY_SIZE);
+    (limits.creation_grace_period, limits.out_of_order_window, limits.max_query_length) =
+        (ANY_TIME, ANY_TIME, ANY_TIME);
+    config
+}
+
+/// The clock of a replay.
+struct Pace {
+    speed: f64,
+    /// When the line with the time `newest` is due.
+    due: Instant,
+    newest: Option<i64>,
+}
+
+impl Pace {
+    /// A line that is older than an earlier one is due with it.
+    fn due(&mut self, nanos: i64) -> Instant {
+        let newest = self.newest.get_or_insert(nanos);
+        let pause = nanos.saturating_sub(*newest).max(0) as f64 / SECOND as f64 / self.speed;
+        *newest = nanos.max(*newest);
+        self.due += Duration::from_secs_f64(pause.min(MAX_PAUSE.as_secs_f64()));
+        self.due
+    }
+}
+
+/// Feeds the server. It blocks.
+struct Load {
+    loader: Loader,
+    runtime: Handle,
+    stop: StopSignal,
+    /// Lets the server accept connections.
+    ready: Option<oneshot::Sender<()>>,
+    url: String,
+    importer: Importer,
+    faults: Faults,
+    pace: Option<Pace>,
+}
+
+impl Load {
+    fn run(mut self, capture: &Capture, filter: &Filter) -> Result<(), Error> {
+        if let Some(pace) = &self.pace {
+            self.announce(&format!("Replaying at {}x", pace.speed), capture.data_period()?, true);
+        }
+        if !capture.is_live() {
+            capture.for_each(filter, |entry| self.add(entry))?;
+            self.push()?;
+            print_account(capture);
+            self.finish(false);
+            return Ok(());
+        }
+        print_account(capture);
+        let mut follower = Follower::new(capture, filter);
+        loop {
+            let is_live = follower.poll(|entry| self.add(entry))?;
+            self.push()?;
+            follower.take_problems().into_iter().for_each(warn);
+            if !is_live || self.ready.is_some() {
+                self.finish(is_live);
+            }
+            if !is_live {
+                return Ok(());
+            }
+            self.wait_until(Instant::now() + POLL_INTERVAL)?;
+        }
+    }
+
+    fn add(&mut self, entry: &Entry<'_>) -> Result<(), Error> {
+        if let Some(due) = self.pace.as_mut().map(|pace| pace.due(entry.time.nanos)).filter(|due| *due > Instant::now())
+        {
+            self.push()?;
+            self.wait_until(due)?;
+        }
+        self.importer.add(entry, &self.faults);
+        if self.importer.is_full() { self.push() } else { Ok(()) }
+    }
+
+    /// Fails if the user stops the command.
+    fn wait_until(&mut self, time: Instant) -> Result<(), Error> {
+        let is_stopped =
+            self.runtime.block_on(async { tokio::time::timeout_at(time.into(), self.stop.wait()).await.is_ok() });
+        if is_stopped { Err(Error::new(ErrorKind::ClosedOutput, "stopped")) } else { Ok(()) }
+    }
+
+    fn push(&mut self) -> Result<(), Error> {
+        if self.stop.is_requested() {
+            return self.wait_until(Instant::now());
+        }
+        let Some(body) = self.importer.take()? else { return Ok(()) };
+        let refusal =
+            self.runtime.block_on(self.loader.push(&body)).map_err(|error| Error::failed(error.to_string()))?;
+        refusal
+            .iter()
+            .for_each(|text| warn(format_args!("lines are missing, because the server refused them: {text}")));
+        Ok(())
+    }
+
+    fn finish(&mut self, is_live: bool) {
+        for (name, queryable) in std::mem::take(&mut self.importer.renamed) {
+            print_status(&escape::one_line(&format!("The label {name:?} is {queryable} in queries.")));
+        }
+        let lines = format_count(self.importer.lines, "line");
+        match (self.ready.is_some(), is_live) {
+            (true, true) => self.announce(
+                &format!("Loaded {lines}; further ones follow as they are written"),
+                self.importer.period,
+                true,
+            ),
+            (true, false) => self.announce(&format!("Loaded {lines}"), self.importer.period, false),
+            (false, _) => print_status(&format!("The capture has ended after {lines}. Ctrl-C ends the server.")),
+        }
+    }
+
+    /// Opens the server, and tells where the lines are. Clients look at the last hour by default.
+    fn announce(&mut self, state: &str, period: Period, is_live: bool) {
+        let range = period.0.map(|(first, last)| {
+            (Time::utc(first.nanos).floor(SECOND), Time::utc(last.nanos.saturating_add(SECOND)).floor(SECOND))
+        });
+        let (view, flags) = match range {
+            Some((from, _)) if is_live => (format!("q=&from={from}"), format!(" --from {from}")),
+            Some((from, to)) => (format!("q=&from={from}&to={to}"), format!(" --from {from} --to {to}")),
+            None => ("q=".to_owned(), String::new()),
+        };
+        let (url, address) = (&self.url, self.url.trim_end_matches("/ui/"));
+        print_status(&format!(
+            "{state}. Ctrl-C ends the server.\n  Web page:  {url}?{view}\n  Loki API:  {address}\n  \
+             Example:   tailwater query --addr {address}{flags} '{{service_name=~\".+\"}}'"
+        ));
+        self.loader.set_first_view(view);
+        self.ready.take().into_iter().for_each(|ready| _ = ready.send(()));
+    }
+}

@@ -1,0 +1,108 @@
+//! A tail on a thread of its own, so that it answers its server while the recorder is busy.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+
+use tailwater_model::Timestamp;
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, watch};
+use tokio::task::{JoinHandle, block_in_place, spawn_blocking};
+
+use crate::client::Endpoint;
+use crate::client::response::LogEntry;
+use crate::error::Error;
+use crate::signals::StopSignal;
+use crate::tail::event::TailEvent;
+use crate::tail::reconnect::{ReconnectingTail, TailOptions};
+use crate::terminal::render::EntryWriter;
+use crate::terminal::{Screen, print_status};
+
+/// When it is full, the tail stops reading, and the server keeps the lines.
+const QUEUE_ITEMS: usize = 4096;
+/// For the lines that arrive while the tail connects.
+const HISTORY_LINES: u32 = 100;
+
+pub(super) enum Item {
+    Line(LogEntry),
+    Event(TailEvent),
+}
+
+pub(super) struct Feed {
+    items: mpsc::Receiver<Item>,
+    stop: watch::Sender<bool>,
+    tail: JoinHandle<Result<(), Error>>,
+}
+
+#[derive(Clone)]
+struct Sender(mpsc::Sender<Item>);
+
+impl Sender {
+    fn send(&self, item: Item) -> io::Result<()> {
+        let sent = match self.0.try_send(item) {
+            Err(mpsc::error::TrySendError::Full(item)) => block_in_place(|| self.0.blocking_send(item).is_ok()),
+            sent => sent.is_ok(),
+        };
+        if sent { Ok(()) } else { Err(io::ErrorKind::BrokenPipe.into()) }
+    }
+}
+
+impl EntryWriter for Sender {
+    fn widen_source_column(&mut self, _entries: &[LogEntry]) {}
+
+    fn write(&mut self, _out: &mut impl Write, entry: &LogEntry) -> io::Result<()> {
+        self.send(Item::Line(entry.clone()))
+    }
+}
+
+impl Feed {
+    /// Returns once the tail is connected.
+    pub(super) async fn open(endpoint: &Arc<Endpoint>, query: &str, start: Timestamp) -> Result<Self, Error> {
+        let ((sender, items), (stop, stopped)) = (mpsc::channel(QUEUE_ITEMS), StopSignal::manual());
+        let options = TailOptions {
+            query: query.to_owned(),
+            start,
+            limit: HISTORY_LINES,
+            delay_for: 0,
+            reconnect: true,
+            resume_file: None,
+        };
+        let (sender, runtime) = (Sender(sender), Handle::current());
+        let mut tail = ReconnectingTail::new(Arc::clone(endpoint), options, stopped, sender.clone());
+        let tail = spawn_blocking(move || {
+            runtime.block_on(tail.run(&mut io::sink(), &mut |event| drop(sender.send(Item::Event(event)))))
+        });
+        let mut feed = Self { items, stop, tail };
+        // The first item reports the connection.
+        feed.next().await?;
+        Ok(feed)
+    }
+
+    /// Cancel-safe. Must not be called after an error.
+    pub(super) async fn next(&mut self) -> Result<Item, Error> {
+        if let Some(item) = self.items.recv().await {
+            return Ok(item);
+        }
+        let error = (&mut self.tail).await.ok().and_then(Result::err);
+        Err(error.unwrap_or_else(|| Error::Failed("the tail has ended".to_owned())))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.items.is_empty()
+    }
+
+    /// Ends the tail, and returns what it has delivered.
+    pub(super) fn close(mut self) -> Vec<Item> {
+        self.items.close();
+        std::iter::from_fn(|| self.items.try_recv().ok()).collect()
+    }
+}
+
+impl Drop for Feed {
+    fn drop(&mut self) {
+        self.stop.send_replace(true);
+    }
+}
+
+pub(super) fn report(event: &TailEvent) {
+    print_status(&event.text(Screen::detect(false).err));
+}

@@ -1,0 +1,93 @@
+//! The figures of a receiver, under the metric names of logtap.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::{self, Display};
+use std::time::Duration;
+
+use hyper::StatusCode;
+use tailwater_capture::Stats;
+
+const BUCKET_SECONDS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
+
+#[derive(Clone, Default)]
+pub(super) struct Metrics {
+    pub(super) stats: Stats,
+    /// Why writes fail, if they do.
+    pub(super) failure: Option<String>,
+    /// Lines of pushes that were valid and were refused.
+    pub(super) dropped: u64,
+    pub(super) rotations: u64,
+    pub(super) rotation_errors: u64,
+    pub(super) active_pushes: u64,
+    pub(super) queue_length: usize,
+    pub(super) unsent_webhooks: u64,
+    pub(super) backpressure_events: u64,
+    pub(super) refused_statuses: BTreeSet<u16>,
+    pub(super) redactions: BTreeMap<String, u64>,
+    pub(super) pushes: u64,
+    pub(super) push_seconds: f64,
+    /// Cumulative.
+    pub(super) push_buckets: [u64; BUCKET_SECONDS.len()],
+}
+
+impl Metrics {
+    pub(super) fn add_redactions(&mut self, hits: Vec<(String, u64)>) {
+        hits.into_iter().for_each(|(name, hits)| *self.redactions.entry(name).or_default() += hits);
+    }
+
+    /// Returns true for the first refusal with this status.
+    pub(super) fn add_refusal(&mut self, status: StatusCode, lines: u64) -> bool {
+        self.dropped += lines;
+        self.backpressure_events += u64::from(status == StatusCode::TOO_MANY_REQUESTS);
+        self.refused_statuses.insert(status.as_u16())
+    }
+
+    pub(super) fn end_push(&mut self, took: Duration) {
+        let seconds = took.as_secs_f64();
+        (self.active_pushes, self.pushes, self.push_seconds) =
+            (self.active_pushes - 1, self.pushes + 1, self.push_seconds + seconds);
+        self.push_buckets
+            .iter_mut()
+            .zip(BUCKET_SECONDS)
+            .for_each(|(count, bound)| *count += u64::from(seconds <= bound));
+    }
+}
+
+/// Prometheus text.
+impl Display for Metrics {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let head = |f: &mut fmt::Formatter<'_>, name: &str, kind, help| {
+            writeln!(f, "# HELP logtap_{name} {help}\n# TYPE logtap_{name} {kind}")
+        };
+        for (name, labels, help, value) in [
+            ("logs_received_total", "", "Lines stored.", self.stats.lines_written),
+            ("logs_dropped_total", "", "Lines refused with 429 or 503, which senders retry.", self.dropped),
+            ("backpressure_events_total", "", "Pushes refused with 429.", self.backpressure_events),
+            ("bytes_written_total", "", "Uncompressed bytes stored.", self.stats.bytes_written),
+            ("disk_usage_bytes", "", "Size of the capture.", self.stats.disk_usage),
+            ("active_connections", "", "Pushes in progress.", self.active_pushes),
+            ("writer_queue_length", "", "Lines that wait for the disk.", self.queue_length as u64),
+            ("rotation_total", r#"{reason="size"}"#, "Files rotated.", self.rotations),
+            ("rotation_errors_total", "", "Files that were not compressed or indexed.", self.rotation_errors),
+            ("webhook_errors_total", "", "Events that a webhook did not get.", self.unsent_webhooks),
+        ] {
+            head(f, name, if name.ends_with("_total") { "counter" } else { "gauge" }, help)?;
+            writeln!(f, "logtap_{name}{labels} {value}")?;
+        }
+        head(f, "redactions_total", "counter", "Replacements by pattern.")?;
+        for (name, hits) in &self.redactions {
+            let name = name.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
+            writeln!(f, "logtap_redactions_total{{pattern=\"{name}\"}} {hits}")?;
+        }
+        head(f, "push_duration_seconds", "histogram", "Time to answer a push.")?;
+        for (bound, count) in BUCKET_SECONDS.iter().zip(self.push_buckets) {
+            writeln!(f, "logtap_push_duration_seconds_bucket{{le=\"{bound}\"}} {count}")?;
+        }
+        writeln!(f, "logtap_push_duration_seconds_bucket{{le=\"+Inf\"}} {}", self.pushes)?;
+        writeln!(
+            f,
+            "logtap_push_duration_seconds_sum {}\nlogtap_push_duration_seconds_count {}",
+            self.push_seconds, self.pushes
+        )
+    }
+}

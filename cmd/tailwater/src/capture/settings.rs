@@ -1,0 +1,132 @@
+//! The settings of logtap: `~/.logtap/config.yaml`, then `./.logtap.yaml`, then the environment.
+
+use std::fmt;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+use tailwater_capture::Error;
+
+use super::commands::warn;
+use super::failure::Failure;
+
+const LOCAL_FILE: &str = ".logtap.yaml";
+const MAX_FILE_BYTES: u64 = 1 << 20;
+/// The keys below `recv`. The variable of a key is `LOGTAP_RECV_` and its name in capitals.
+const KEYS: [&str; 7] = ["addr", "dir", "disk_cap", "redact", "redact_patterns", "webhooks", "webhook_events"];
+
+const TEMPLATE: &str = "\
+# Settings of `tailwater capture recv` and `logtap recv`.
+# ./.logtap.yaml, the variables LOGTAP_RECV_* and flags override them, in this order.
+
+recv:
+  # addr: 127.0.0.1:3100
+  # dir: ./capture
+  # disk_cap: 50GB
+  # redact: true                  # or names, such as email,jwt
+  # redact_patterns: patterns.yaml
+  # webhooks:
+  #   - https://hooks.example.com/captures
+  # webhook_events: start,stop,error
+";
+
+/// The settings of the receiver.
+pub(super) struct Settings(Map<String, Value>);
+
+impl Settings {
+    pub(super) fn load() -> Result<Self, Failure> {
+        let mut settings = Map::new();
+        for path in user_file().into_iter().chain([LOCAL_FILE.into()]).filter(|path| path.exists()) {
+            let invalid =
+                |what| Failure::usage(format!("{}: {what} must be a mapping of keys to values", path.display()));
+            let recv = match read_yaml(&path)?.unwrap_or_default() {
+                Value::Object(mut file) => file.remove("recv").unwrap_or_default(),
+                Value::Null => Value::Null,
+                _ => return Err(invalid("the file")),
+            };
+            let recv: Option<Map<String, Value>> = serde_json::from_value(recv).map_err(|_| invalid("recv"))?;
+            for (key, value) in recv.into_iter().flatten().filter(|(_, value)| !value.is_null() && *value != "") {
+                if !KEYS.contains(&key.as_str()) {
+                    warn(format_args!("{}: recv.{key} is unknown; known are {}", path.display(), KEYS.join(", ")));
+                }
+                settings.insert(key, value);
+            }
+        }
+        for key in KEYS {
+            let value =
+                std::env::var(format!("LOGTAP_RECV_{}", key.to_uppercase())).ok().filter(|value| !value.is_empty());
+            settings.extend(value.map(|value| (key.to_owned(), value.into())));
+        }
+        Ok(Self(settings))
+    }
+
+    /// The value of a key as a flag would have it. The items of a list are joined by commas.
+    pub(super) fn get(&self, key: &str) -> Option<String> {
+        let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let value = self.0.get(key)?;
+        Some(value.as_array().map_or_else(|| text(value), |items| items.iter().map(text).collect::<Vec<_>>().join(",")))
+    }
+}
+
+fn user_file() -> Option<PathBuf> {
+    Some(std::env::home_dir()?.join(".logtap/config.yaml"))
+}
+
+/// Reads the file that a flag names, if it names one.
+pub(super) fn read_rules<T: DeserializeOwned + Default>(path: Option<PathBuf>) -> Result<T, Failure> {
+    let Some(path) = path else { return Ok(T::default()) };
+    Ok(read_yaml(&path)?.unwrap_or_else(|| {
+        warn(format_args!("{} is empty", path.display()));
+        T::default()
+    }))
+}
+
+/// `None` for an empty file.
+fn read_yaml<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Failure> {
+    File::open(path).map_err(Error::at(path))?;
+    let text = tailwater_server::read_text(path, MAX_FILE_BYTES)
+        .map_err(|rest| Failure::usage(format!("{} {rest}", path.display())))?;
+    serde_saphyr::from_str(&text).map_err(|error| {
+        // The further lines quote the file.
+        let text = error.to_string();
+        let cause = text.lines().next().unwrap_or_default().trim_start_matches("error: ");
+        Failure::usage(format!("{}: {cause}", path.display()))
+    })
+}
+
+/// The result of `init`.
+#[derive(Serialize)]
+pub(super) struct Initialized {
+    config_path: String,
+    created: bool,
+    local_path: &'static str,
+    local_found: bool,
+}
+
+pub(super) fn init() -> Result<Initialized, Failure> {
+    let path = user_file().ok_or_else(|| Failure::failed("there is no home folder; set HOME"))?;
+    let write = || {
+        fs::create_dir_all(path.parent().unwrap_or(&path))?;
+        match File::create_new(&path) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
+            file => file?.write_all(TEMPLATE.as_bytes()).map(|()| true),
+        }
+    };
+    let created = write().map_err(Error::at(&path))?;
+    Ok(Initialized {
+        config_path: path.display().to_string(),
+        created,
+        local_path: LOCAL_FILE,
+        local_found: Path::new(LOCAL_FILE).exists(),
+    })
+}
+
+impl fmt::Display for Initialized {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{} {}", if self.created { "Created" } else { "Kept the existing" }, self.config_path)?;
+        if self.local_found { writeln!(f, "{LOCAL_FILE} in this folder overrides it") } else { Ok(()) }
+    }
+}

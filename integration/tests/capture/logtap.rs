@@ -1,0 +1,62 @@
+//! The program under the name `logtap`: settings, exit codes and errors for scripts.
+
+use serde_json::{Value, json};
+use tailwater_integration::binary;
+use tailwater_integration::collector::{Process, Project};
+
+use crate::{entry, push_raw, result, run, texts, words};
+
+fn logtap(project: &Project, line: &str) -> Process {
+    let link = project.home().join("logtap");
+    drop(std::os::unix::fs::symlink(std::path::absolute(binary::path()).unwrap(), &link));
+    Process::spawn(project.program(link).args(words(line)))
+}
+
+#[tokio::test]
+async fn flags_override_the_environment_which_overrides_the_files() {
+    let project = Project::new();
+    assert_eq!(
+        [result(&project, "init").await["created"].take(), result(&project, "init").await["created"].take()],
+        [true, false]
+    );
+    project.write(
+        "../home/.logtap/config.yaml",
+        "recv:\n  addr: 127.0.0.1:0\n  dir: home\n  redact: true\ntap:\n  cpu: 25m\n",
+    );
+    project.write(".logtap.yaml", "recv:\n  dir: local\n  redact: \"false\"\n  disk_cap: 1GB\n");
+    let with_environment = project.clone().env("LOGTAP_RECV_DIR", "env").env("LOGTAP_RECV_REDACT", "email");
+    for (project, flags, dir, text) in [
+        (&project, "", "local", "ann@example.com"),
+        (&with_environment, "--timeout 5s", "env", "[REDACTED:email]"),
+        (&with_environment, "--dir=flag --redact false", "flag", "ann@example.com"),
+    ] {
+        let mut process = logtap(project, &format!("recv {flags}"));
+        push_raw(&process.client_after("logtap recv listening on ").await, entry(0, "a", "ann@example.com")).await;
+        assert_eq!(process.stop("TERM").await, 0);
+        assert_eq!(texts(project, dir).await, [text]);
+    }
+}
+
+#[tokio::test]
+async fn failures_end_with_a_line_for_scripts() {
+    let project = Project::new();
+    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    for (line, code, name) in [
+        ("inspect nowhere", 3, "not_found"),
+        ("inspect", 2, "invalid_args"),
+        ("slice a -o b --wrong", 2, "invalid_args"),
+        ("tap --deployment api", 1, "internal"),
+        ("doctor", 1, "internal"),
+        (&format!("record '{{a=\"b\"}}' --addr http://{closed}"), 5, "network"),
+    ] {
+        let (mut plain, mut as_json) = (logtap(&project, line), logtap(&project, &format!("{line} --format json")));
+        assert_eq!([plain.exit_code().await, as_json.exit_code().await], [code; 2], "{line}");
+        assert!(plain.stderr().lines().last().unwrap().starts_with("error: "), "{line}");
+        assert_eq!(plain.stderr().contains("Usage: logtap"), code == 2, "{line}");
+        let error: Value = serde_json::from_str(&as_json.stderr()).unwrap();
+        assert_eq!(json!([error["exit_code"], error["error"], error["recoverable"]]), json!([code, name, code == 5]));
+    }
+    assert!(run(&project, "recv --in-cluster --image x --redact", 1).await.stderr().contains("not there yet"));
+    let mut completion = logtap(&project, "completion bash");
+    assert!(completion.exit_code().await == 0 && completion.stdout().contains("--clock-correct"));
+}

@@ -1,0 +1,173 @@
+//! `index.jsonl`: one line per finished data file, and the summary from which it is made.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::entry::{ByStream, Entry};
+use super::time::{Period, Time};
+
+/// Bounds on the labels of a summary. logtap's `slice` fails at index lines above 64 KiB.
+const MAX_VALUES: usize = 1000;
+const MAX_NAMES: usize = 1000;
+const MAX_LINE_BYTES: usize = 60 << 10;
+
+/// Lines by label name and value.
+pub(crate) type LabelCounts = BTreeMap<String, BTreeMap<String, u64>>;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct IndexEntry {
+    pub(crate) file: String,
+    pub(crate) from: Time,
+    pub(crate) to: Time,
+    pub(crate) lines: u64,
+    /// Uncompressed.
+    pub(crate) bytes: u64,
+    /// `Some(None)` for null, which logtap's `slice` writes, together with unreliable times.
+    #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
+    pub(crate) labels: Option<Option<LabelCounts>>,
+    /// Replaces `labels` if some have too many values; those have none here. logtap would skip the
+    /// file for a value that `labels` lacks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) partial_labels: Option<LabelCounts>,
+    /// The size of the file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stored_bytes: Option<u64>,
+}
+
+fn nullable<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Option<LabelCounts>>, D::Error> {
+    Option::deserialize(deserializer).map(Some)
+}
+
+impl IndexEntry {
+    pub(crate) fn is_reliable(&self) -> bool {
+        self.labels != Some(None)
+    }
+
+    pub(crate) fn label_counts(&self) -> Option<&LabelCounts> {
+        self.labels.as_ref().and_then(Option::as_ref).or(self.partial_labels.as_ref())
+    }
+
+    pub(crate) fn summary(&self) -> Summary {
+        let labels = self.label_counts().cloned().unwrap_or_default();
+        Summary { period: Period(Some((self.from, self.to))), lines: self.lines, bytes: self.bytes, labels }
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut line = serde_json::to_vec(self).unwrap_or_default();
+        line.push(b'\n');
+        line
+    }
+}
+
+/// Counts of a few entries, which are cheap to collect.
+#[derive(Debug, Default)]
+pub(crate) struct Tally {
+    period: Period,
+    lines: ByStream<u64>,
+}
+
+impl Tally {
+    #[inline]
+    pub(crate) fn add(&mut self, entry: &Entry<'_>) {
+        self.period.add(entry.time);
+        *self.lines.entry(entry.stream, || 0) += 1;
+    }
+}
+
+/// What an index says about some entries.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Summary {
+    pub(crate) period: Period,
+    pub(crate) lines: u64,
+    pub(crate) bytes: u64,
+    /// A label with too many values has none.
+    pub(crate) labels: LabelCounts,
+}
+
+impl Summary {
+    pub(crate) fn add(&mut self, tally: &Tally, bytes: u64) {
+        self.period.join(tally.period);
+        self.bytes += bytes;
+        for (stream, lines) in tally.lines.iter() {
+            self.lines += lines;
+            stream.labels.iter().for_each(|(name, value)| self.add_value(name, value, *lines));
+        }
+    }
+
+    fn add_value(&mut self, name: &str, value: &str, lines: u64) {
+        let has_room = self.labels.len() <= MAX_NAMES;
+        match self.labels.get_mut(name) {
+            Some(values) => match (values.len(), values.get_mut(value)) {
+                (0, _) => {}
+                (_, Some(count)) => *count += lines,
+                (MAX_VALUES.., None) => values.clear(),
+                (_, None) => drop(values.insert(value.to_owned(), lines)),
+            },
+            None if has_room => drop(self.labels.insert(name.to_owned(), [(value.to_owned(), lines)].into())),
+            None => {}
+        }
+    }
+
+    /// Adds times, totals and the names of labels.
+    pub(crate) fn add_totals(&mut self, other: &Self) {
+        self.period.join(other.period);
+        (self.lines, self.bytes) = (self.lines.saturating_add(other.lines), self.bytes.saturating_add(other.bytes));
+        for name in other.labels.keys() {
+            if self.labels.len() <= MAX_NAMES && !self.labels.contains_key(name) {
+                self.labels.insert(name.clone(), BTreeMap::new());
+            }
+        }
+    }
+
+    pub(crate) fn label_names(&self) -> Vec<String> {
+        self.labels.keys().cloned().collect()
+    }
+
+    /// `None` without lines.
+    pub(crate) fn index_entry(&self, file: String, stored_bytes: u64) -> Option<IndexEntry> {
+        let ((from, to), mut labels) = (self.period.0?, self.labels.clone());
+        let size = |values: &BTreeMap<String, u64>| serde_json::to_vec(values).map_or(0, |text| text.len());
+        let mut by_size: Vec<_> =
+            labels.iter_mut().map(|(name, values)| (name.len() * 6 + 8, size(values), values)).collect();
+        by_size.sort_by_key(|(_, size, _)| *size);
+        let mut used: usize = by_size.iter().map(|(name_size, ..)| name_size).sum();
+        let has_room = used < MAX_LINE_BYTES && by_size.len() <= MAX_NAMES;
+        for (_, size, values) in by_size {
+            used += size;
+            if used > MAX_LINE_BYTES {
+                values.clear();
+            }
+        }
+        let (labels, partial_labels) = match labels.values().any(BTreeMap::is_empty) {
+            _ if !has_room => (None, Some(LabelCounts::new())),
+            true => (None, Some(labels)),
+            false => ((!labels.is_empty()).then_some(Some(labels)), None),
+        };
+        let Self { lines, bytes, .. } = *self;
+        Some(IndexEntry { file, from, to, lines, bytes, labels, partial_labels, stored_bytes: Some(stored_bytes) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Stream;
+
+    #[test]
+    fn index_lines_stay_short_whatever_the_labels() {
+        for (values, width) in [(5000, 4), (900, 200)] {
+            let (mut tally, mut summary) = (Tally::default(), Summary::default());
+            for value in 0..values {
+                let stream =
+                    Stream::new(vec![("id".into(), format!("{value:0width$}").into()), ("app".into(), "a".into())]);
+                tally.add(&Entry { time: Time::utc(0), stream: &stream, line: "", meta: &[] });
+            }
+            summary.add(&tally, 0);
+            let line = summary.index_entry("f".into(), 0).unwrap().encode();
+            let line: serde_json::Value = serde_json::from_slice(&line).unwrap();
+            assert_eq!(line.get("labels"), None);
+            assert_eq!(line["partial_labels"], serde_json::json!({"app": {"a": values}, "id": {}}));
+        }
+    }
+}

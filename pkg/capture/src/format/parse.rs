@@ -1,0 +1,224 @@
+//! Parser for the lines of data files.
+//!
+//! Lines in the form that writers produce are parsed without an allocation, and their labels once
+//! per stream. All other JSON takes the general path, with the same result.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+use serde_json::{Map, Value};
+
+use super::entry::{Entry, MAX_CACHED_STREAMS, Pair, Stream};
+use super::time::{Time, ZERO};
+
+const MAX_CACHED_BYTES: usize = 4 << 20;
+
+/// Why a line is no entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Flaw {
+    NoObject,
+    /// `ts` is missing, or the zero time.
+    NoTime,
+    InvalidTime,
+}
+
+/// What can be read of a line that is no entry. Its time is 0.
+#[derive(Debug)]
+pub(crate) struct Flawed<'a> {
+    pub(crate) flaw: Flaw,
+    pub(crate) entry: Entry<'a>,
+}
+
+#[derive(Default)]
+pub(crate) struct Parser {
+    /// Indexes into `streams`, by the JSON text of labels.
+    known: HashMap<Box<str>, usize>,
+    known_bytes: usize,
+    streams: Vec<Arc<Stream>>,
+    unescaped: String,
+    meta: Vec<Pair>,
+}
+
+/// An entry whose line is in `unescaped` if it is `None`.
+type Parts<'a> = (Time, usize, Option<&'a str>);
+
+impl Parser {
+    /// Parses a line without its line end.
+    #[inline]
+    pub(crate) fn parse<'a>(&'a mut self, text: &'a str) -> Result<Entry<'a>, Flawed<'a>> {
+        self.meta.clear();
+        let ((time, stream, line), flaw) = match self.parse_usual(text) {
+            Some(parts) => (parts, None),
+            None => self.parse_any(text),
+        };
+        let entry =
+            Entry { time, stream: &self.streams[stream], line: line.unwrap_or(&self.unescaped), meta: &self.meta };
+        flaw.map_or(Ok(entry), |flaw| Err(Flawed { flaw, entry }))
+    }
+
+    #[inline]
+    fn parse_usual<'a>(&mut self, text: &'a str) -> Option<Parts<'a>> {
+        let rest = text.strip_prefix("{\"ts\":\"")?;
+        let (time, len) = Time::parse_prefix(rest.as_bytes())?;
+        let rest = rest.get(len..)?;
+        let (labels, rest) = match rest.strip_prefix("\",\"labels\":") {
+            // No string of valid JSON contains this text.
+            Some(rest) => memchr::memchr_iter(b'}', rest.as_bytes())
+                .find_map(|end| Some((&rest[..=end], rest[end..].strip_prefix("},\"msg\":\"")?)))?,
+            None => ("{}", rest.strip_prefix("\",\"msg\":\"")?),
+        };
+        let stream = self.stream(labels)?;
+        let end = memchr::memchr2(b'"', b'\\', rest.as_bytes())?;
+        let (line, rest) = match rest[end..].strip_prefix('"') {
+            Some(after) => (Some(&rest[..end]), after),
+            None => (None, unescape(rest, &mut self.unescaped)?),
+        };
+        if rest != "}" {
+            self.meta = pairs(serde_json::from_str(rest.strip_prefix(",\"meta\":")?.strip_suffix('}')?).ok()?);
+        }
+        Some((time, stream, line))
+    }
+
+    #[inline]
+    fn stream(&mut self, labels: &str) -> Option<usize> {
+        if let Some(index) = self.known.get(labels) {
+            return Some(*index);
+        }
+        let stream = Stream::new(pairs(serde_json::from_str(labels).ok()?));
+        Some(self.add_stream(labels, stream))
+    }
+
+    fn add_stream(&mut self, key: &str, stream: Arc<Stream>) -> usize {
+        if self.streams.len() >= MAX_CACHED_STREAMS || self.known_bytes >= MAX_CACHED_BYTES {
+            (self.known, self.streams, self.known_bytes) = Default::default();
+        }
+        self.known_bytes += key.len();
+        self.known.insert(key.into(), self.streams.len());
+        self.streams.push(stream);
+        self.streams.len() - 1
+    }
+
+    #[cold]
+    fn parse_any<'a>(&mut self, text: &'a str) -> (Parts<'a>, Option<Flaw>) {
+        let object = serde_json::from_str::<BTreeMap<String, Value>>(text);
+        let (mut flaw, mut time, mut labels) = (Some(Flaw::NoTime), Time::default(), None);
+        let line = object.is_err().then_some(text);
+        self.unescaped.clear();
+        for (name, value) in object.unwrap_or_default() {
+            match (name.to_ascii_lowercase().as_str(), value) {
+                (_, Value::Null) => {}
+                ("ts", value) if value == ZERO => {}
+                ("ts", value) => match value.as_str().and_then(Time::parse) {
+                    Some(parsed) => (time, flaw) = (parsed, None),
+                    None => flaw = Some(Flaw::InvalidTime),
+                },
+                ("labels", value @ Value::Object(_)) => labels = self.stream(&value.to_string()),
+                ("msg", value) => self.unescaped = text_of(value),
+                ("meta", Value::Object(meta)) => self.meta = pairs(meta),
+                _ => {}
+            }
+        }
+        let stream = labels.or_else(|| self.known.get("{}").copied());
+        let stream = stream.unwrap_or_else(|| self.add_stream("{}", Stream::new(Vec::new())));
+        ((time, stream, line), if line.is_some() { Some(Flaw::NoObject) } else { flaw })
+    }
+}
+
+/// A string as it is, null as nothing, other values as JSON.
+pub(crate) fn text_of(value: Value) -> String {
+    match value {
+        Value::String(text) => text,
+        Value::Null => String::new(),
+        other => other.to_string(),
+    }
+}
+
+pub(crate) fn pairs(object: Map<String, Value>) -> Vec<Pair> {
+    object.into_iter().map(|(name, value)| (name.into(), text_of(value).into())).collect()
+}
+
+/// Decodes a JSON string after its opening quote. Returns the text behind the string.
+fn unescape<'a>(mut text: &'a str, out: &mut String) -> Option<&'a str> {
+    let unit = |text: &str| {
+        u32::from_str_radix(text.strip_prefix("\\u")?.get(..4).filter(|hex| !hex.starts_with('+'))?, 16).ok()
+    };
+    out.clear();
+    loop {
+        let (plain, rest) = text.split_at(memchr::memchr2(b'"', b'\\', text.as_bytes())?);
+        out.push_str(plain);
+        let (character, len) = match rest.as_bytes() {
+            [b'"', ..] => return Some(&rest[1..]),
+            [_, same @ (b'"' | b'\\' | b'/'), ..] => (char::from(*same), 2),
+            [_, b'n', ..] => ('\n', 2),
+            [_, b't', ..] => ('\t', 2),
+            [_, b'r', ..] => ('\r', 2),
+            [_, b'b', ..] => ('\u{8}', 2),
+            [_, b'f', ..] => ('\u{c}', 2),
+            _ => match (unit(rest)?, unit(&rest[6..])) {
+                (high @ 0xd800..0xdc00, Some(low @ 0xdc00..0xe000)) => {
+                    (char::from_u32(0x10000 + ((high - 0xd800) << 10) + (low - 0xdc00))?, 12)
+                }
+                (code, _) => (char::from_u32(code).unwrap_or('\u{fffd}'), 6),
+            },
+        };
+        out.push(character);
+        text = &rest[len..];
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+    use crate::format::entry::Escapes;
+
+    fn rewritten(text: &str) -> Result<String, Flaw> {
+        let mut out = Vec::new();
+        Parser::default().parse(text).map_err(|flawed| flawed.flaw)?.write(&mut out, Escapes::Markup);
+        Ok(String::from_utf8(out).unwrap().trim_end().to_owned())
+    }
+
+    const TEXT: &str = r#"([a-c"\\{},:<\n\x01é\u{2028}🥐]|\},"msg":"){0,6}"#;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+        #[test]
+        fn both_paths_read_what_was_written(
+            line in TEXT,
+            labels in prop::collection::btree_map(TEXT, TEXT, 0..3),
+            meta in prop::collection::btree_map(TEXT, TEXT, 0..2),
+        ) {
+            let [labels, meta] = [labels, meta].map(|map| map.into_iter().map(|(n, v)| (n.into(), v.into())).collect::<Vec<Pair>>());
+            let mut out = Vec::new();
+            Entry { time: Time::utc(7), stream: &Stream::new(labels), line: &line, meta: &meta }.write(&mut out, Escapes::Markup);
+            let text = std::str::from_utf8(&out).unwrap().trim_end();
+            prop_assert_eq!(&serde_json::from_str::<Value>(text).unwrap()["msg"], &line);
+            prop_assert_eq!(rewritten(text).unwrap(), text);
+            prop_assert_eq!(rewritten(&format!(" {text}")).unwrap(), text);
+            for (end, _) in text.char_indices() {
+                prop_assert!(rewritten(&text[..end]).is_err());
+            }
+        }
+    }
+
+    #[test]
+    fn any_json_is_read() {
+        let expected = Ok(r#"{"ts":"2026-01-01T00:00:00Z","labels":{"n":"1"},"msg":"🥐/"}"#.to_owned());
+        assert_eq!(
+            rewritten(r#"{ "MSG": "🥐\/", "x": [], "Labels": {"n": 1}, "Ts": "2026-01-01T00:00:00Z" }"#),
+            expected
+        );
+        assert_eq!(rewritten(r#"{"ts":"2026-01-01T00:00:00Z","labels":{"n":1},"msg":"\ud83e\udd50\/"}"#), expected);
+        assert!(rewritten(r#"{"ts":"2026-01-01T00:00:00Z","msg":"\ud83e."}"#).unwrap().contains("\u{fffd}."));
+    }
+
+    #[test]
+    fn flaws_are_told_apart() {
+        assert_eq!(rewritten("text"), Err(Flaw::NoObject));
+        assert_eq!(rewritten(r#"{"msg":"a"}"#), Err(Flaw::NoTime));
+        assert_eq!(rewritten(r#"{"ts":"yesterday","msg":"a"}"#), Err(Flaw::InvalidTime));
+    }
+}

@@ -1,0 +1,99 @@
+//! What is missing or damaged in a capture.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::text::{count, excerpt};
+
+/// Texts of unreadable lines that are kept per file.
+const MAX_EXAMPLES: usize = 3;
+const MAX_PROBLEMS: usize = 50;
+
+/// What a reader has found wrong with one file.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Damage {
+    pub(crate) cause: Option<String>,
+    pub(crate) missing_lines: u64,
+    pub(crate) unreadable_lines: u64,
+    examples: Vec<String>,
+}
+
+impl Damage {
+    pub(crate) fn add_unreadable(&mut self, text: &str) {
+        self.unreadable_lines += 1;
+        if self.examples.len() < MAX_EXAMPLES {
+            self.examples.push(format!("\"{}\"", excerpt(text, 120)));
+        }
+    }
+
+    pub(crate) fn add(&mut self, other: Self) {
+        self.unreadable_lines += other.unreadable_lines;
+        self.examples.extend(other.examples.into_iter().take(MAX_EXAMPLES - self.examples.len()));
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.cause.is_none() && self.missing_lines == 0 && self.unreadable_lines == 0
+    }
+}
+
+/// The findings of all readers of a capture. A file that is read twice counts once.
+#[derive(Debug, Default)]
+pub(crate) struct Findings {
+    /// Lines that the metadata reports as deleted or lost.
+    pub(crate) absent_lines: u64,
+    pub(crate) notes: Vec<String>,
+    pub(crate) files: BTreeMap<String, Damage>,
+}
+
+/// What a capture lacks, as far as it has been read.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Account {
+    /// Lines that are known to have existed.
+    pub missing_lines: u64,
+    /// Lines of data files that are no entries.
+    pub unreadable_lines: u64,
+    /// One sentence per finding.
+    #[serde(rename = "warnings")]
+    pub problems: Vec<String>,
+}
+
+impl Findings {
+    pub(crate) fn account(&self) -> Account {
+        let mut account =
+            Account { missing_lines: self.absent_lines, unreadable_lines: 0, problems: self.notes.clone() };
+        for (name, damage) in &self.files {
+            account.missing_lines = account.missing_lines.saturating_add(damage.missing_lines);
+            account.unreadable_lines += damage.unreadable_lines;
+            let missing =
+                (damage.missing_lines > 0).then(|| format!("{} missing", count(damage.missing_lines, "line")));
+            let unreadable = (damage.unreadable_lines > 0).then(|| {
+                format!("{} unreadable: {}", count(damage.unreadable_lines, "line"), damage.examples.join(", "))
+            });
+            let parts: Vec<_> = [damage.cause.clone(), missing, unreadable].into_iter().flatten().collect();
+            account.problems.push(format!("{}: {}", excerpt(name, 255), parts.join("; ")));
+        }
+        if account.problems.len() > MAX_PROBLEMS {
+            let more = account.problems.drain(MAX_PROBLEMS..).len();
+            account.problems.push(format!("and {}", count(more as u64, "further problem")));
+        }
+        account
+    }
+}
+
+/// One warning per line, or nothing.
+impl fmt::Display for Account {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.problems.iter().try_for_each(|problem| writeln!(f, "warning: {problem}"))?;
+        match (count(self.missing_lines, "line"), self.unreadable_lines) {
+            (_, 0) if self.missing_lines == 0 => Ok(()),
+            (missing, 0) => writeln!(f, "warning: in all {missing} known to be missing"),
+            (missing, unreadable) => writeln!(
+                f,
+                "warning: in all {missing} known to be missing, and {unreadable} unreadable; \
+                 with --salvage, grep, export, slice and open keep the text of those"
+            ),
+        }
+    }
+}

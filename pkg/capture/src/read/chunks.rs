@@ -1,0 +1,199 @@
+//! Reads a data file as chunks of whole lines, in bounded memory and past damage.
+//!
+//! Invariants:
+//! * A zstd frame of at most [`MAX_CHUNK_BYTES`] is returned only after its checksum has matched.
+//! * After damage, reading continues at the next frame.
+
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Read as _, Seek as _, SeekFrom};
+use std::path::Path;
+
+use zstd::stream::raw::{DParameter, Decoder, InBuffer, Operation as _, OutBuffer};
+
+use crate::format::names::{COMPRESSED, PLAIN};
+use crate::format::open_regular;
+
+const CHUNK_BYTES: usize = 256 << 10;
+const MAX_CHUNK_BYTES: usize = 2 << 20;
+/// The longest line that a receiver accepts, with six bytes for each of its bytes.
+const MAX_LINE_BYTES: usize = 128 << 20;
+/// A frame may need up to 512 MiB of memory.
+const MAX_WINDOW_LOG: u32 = 29;
+const FRAME_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+/// Bounds the work on a file that consists of damage.
+const MAX_DAMAGED_FRAMES: usize = 1000;
+
+pub(crate) struct Chunks {
+    input: BufReader<File>,
+    frames: Option<Frames>,
+    /// Bytes after the last line end.
+    partial: Vec<u8>,
+    /// Bytes to leave out.
+    skip: u64,
+    is_done: bool,
+    /// The uncompressed size up to the end of the last chunk.
+    pub(crate) position: u64,
+    /// The first damage.
+    pub(crate) damage: Option<String>,
+}
+
+struct Frames {
+    decoder: Decoder<'static>,
+    /// Positions in the file.
+    read: u64,
+    start: u64,
+    damaged: usize,
+}
+
+impl Chunks {
+    /// Opens a file at an uncompressed position. A plain file may have been compressed meanwhile.
+    pub(crate) fn open(folder: &Path, name: &str, position: u64) -> io::Result<Self> {
+        let file = match (open_regular(&folder.join(name)), name.strip_suffix(PLAIN)) {
+            (Err(error), Some(stem)) if error.kind() == io::ErrorKind::NotFound => {
+                open_regular(&folder.join(format!("{stem}{COMPRESSED}")))
+            }
+            (file, _) => file,
+        };
+        let mut input = BufReader::with_capacity(128 << 10, file?);
+        let (mut frames, mut damage) = (None, None);
+        // People unpack and pack files without renaming them.
+        match input.fill_buf()? {
+            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => damage = Some("it is saved as UTF-16; save it as UTF-8".to_owned()),
+            [0x1f, 0x8b, ..] => damage = Some("it is compressed with gzip; unpack it".to_owned()),
+            [b'{' | 0xef, ..] => {}
+            head if head.starts_with(&FRAME_MAGIC) || !name.ends_with(PLAIN) => {
+                let mut decoder = Decoder::new()?;
+                decoder.set_parameter(DParameter::WindowLogMax(MAX_WINDOW_LOG))?;
+                frames = Some(Frames { decoder, read: 0, start: 0, damaged: 0 });
+            }
+            _ => {}
+        }
+        if frames.is_none() && position > 0 {
+            input.seek(SeekFrom::Start(position))?;
+        }
+        let skip = if frames.is_some() { position } else { 0 };
+        Ok(Self { input, frames, partial: Vec::new(), skip, is_done: damage.is_some(), position, damage })
+    }
+
+    /// The next lines, with their line ends.
+    pub(crate) fn next(&mut self) -> Option<Vec<u8>> {
+        let mut chunk = std::mem::take(&mut self.partial);
+        while !self.is_done {
+            let old = chunk.len();
+            let is_continuous = self.fill(&mut chunk).unwrap_or_else(|error| {
+                self.damage.get_or_insert(error.to_string());
+                self.is_done = true;
+                false
+            });
+            let skipped = self.skip.min(chunk.len() as u64);
+            self.skip -= skipped;
+            chunk.drain(..skipped as usize);
+            let old = old.min(chunk.len());
+            let end = memchr::memrchr(b'\n', &chunk[old..]).map_or(0, |at| old + at + 1);
+            if chunk.len() - end > MAX_LINE_BYTES {
+                self.damage.get_or_insert(format!("a line is longer than {} MiB", MAX_LINE_BYTES >> 20));
+                self.position += (chunk.len() - end) as u64;
+                chunk.truncate(end);
+            } else if !is_continuous {
+                chunk.truncate(end);
+            }
+            if end > 0 {
+                self.partial = chunk.split_off(end);
+                self.position += end as u64;
+                return Some(chunk);
+            }
+        }
+        self.partial = chunk;
+        None
+    }
+
+    /// What follows the last line end, once all chunks are read.
+    pub(crate) fn rest(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.partial)
+    }
+
+    /// Appends bytes. Returns false if damage follows them.
+    fn fill(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
+        let Some(frames) = &mut self.frames else {
+            chunk.reserve(CHUNK_BYTES);
+            self.is_done = (&mut self.input).take(CHUNK_BYTES as u64).read_to_end(chunk)? < CHUNK_BYTES;
+            return Ok(true);
+        };
+        chunk.reserve(MAX_CHUNK_BYTES);
+        let (start, mut verified) = (chunk.len(), chunk.len());
+        let cause = loop {
+            let (mut input, len) = (InBuffer::around(self.input.fill_buf()?), chunk.len());
+            if input.src.is_empty() && frames.read == frames.start {
+                self.is_done = true;
+                return Ok(true);
+            }
+            let result = frames.decoder.run(&mut input, &mut OutBuffer::around_pos(chunk, len));
+            let used = input.pos();
+            self.input.consume(used);
+            frames.read += used as u64;
+            match result {
+                Ok(0) => (frames.start, verified) = (frames.read, chunk.len()),
+                Ok(_) if used == 0 && chunk.len() == len => break "the file is cut off".to_owned(),
+                Ok(_) => {}
+                Err(error) if error.to_string().contains("checksum") => {
+                    chunk.truncate(verified);
+                    break "its checksum is wrong, so lines may be altered".to_owned();
+                }
+                Err(error) => break format!("the file is damaged ({error})"),
+            }
+            if chunk.len() == chunk.capacity() || verified - start >= CHUNK_BYTES {
+                return Ok(true);
+            }
+        };
+        self.damage.get_or_insert(cause);
+        frames.damaged += 1;
+        frames.decoder.reinit()?;
+        match find_frame(&mut self.input, frames.start + 1)?.filter(|_| frames.damaged < MAX_DAMAGED_FRAMES) {
+            Some(next) => (frames.start, frames.read) = (next, next),
+            None => self.is_done = true,
+        }
+        Ok(false)
+    }
+}
+
+/// Moves to the first frame at or after a position.
+fn find_frame(input: &mut BufReader<File>, from: u64) -> io::Result<Option<u64>> {
+    input.seek(SeekFrom::Start(from))?;
+    let mut window = 0u32;
+    for (end, byte) in (from + 1..).zip(input.by_ref().bytes()) {
+        window = window << 8 | u32::from(byte?);
+        if window == u32::from_be_bytes(FRAME_MAGIC) {
+            return input.seek(SeekFrom::Start(end - 4)).map(Some);
+        }
+    }
+    Ok(None)
+}
+
+/// Returns true if the headers of the frames and blocks of a zstd file lead exactly to its end.
+pub(crate) fn has_whole_frames(file: &File) -> io::Result<bool> {
+    use std::os::unix::fs::FileExt as _;
+    let (size, mut at, mut head) = (file.metadata()?.len(), 0, [0; 8]);
+    while at < size {
+        file.read_exact_at(&mut head, at)?;
+        if head[0] & 0xf0 == 0x50 && head[1..4] == [0x2a, 0x4d, 0x18] {
+            at += 8 + (u64::from_le_bytes(head) >> 32);
+            continue;
+        }
+        if head[..4] != FRAME_MAGIC {
+            return Ok(false);
+        }
+        let (flags, is_single_segment) = (usize::from(head[4]), u64::from(head[4] >> 5 & 1));
+        at += 6 - is_single_segment + [0, 1, 2, 4][flags & 3] + [is_single_segment, 2, 4, 8][flags >> 6];
+        loop {
+            let mut block = [0; 8];
+            file.read_exact_at(&mut block[..3], at)?;
+            let block = u64::from_le_bytes(block);
+            at += 3 + if block >> 1 & 3 == 1 { 1 } else { block >> 3 };
+            if block & 1 == 1 {
+                break;
+            }
+        }
+        at += (flags as u64 >> 2 & 1) * 4;
+    }
+    Ok(at == size)
+}

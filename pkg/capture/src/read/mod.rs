@@ -1,0 +1,266 @@
+//! Reading a capture: its files, their entries, and the account of what is missing.
+//!
+//! Invariants:
+//! * Nothing in the folder is changed.
+//! * Damage never ends a read. It is recorded in the [`Account`].
+
+pub(crate) mod account;
+pub(crate) mod bounds;
+pub(crate) mod chunks;
+pub(crate) mod filter;
+pub(crate) mod follow;
+pub(crate) mod scan;
+pub(crate) mod writer;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+use parking_lot::Mutex;
+use tempfile::TempDir;
+
+use self::account::{Account, Damage, Findings};
+use crate::format::index::{IndexEntry, Summary};
+use crate::format::metadata::{FORMAT, Metadata, VERSION};
+use crate::format::names::{self, INDEX, METADATA, PLAIN};
+use crate::format::time::{Period, Time};
+use crate::format::{TEMPORARY_PREFIX, read_text};
+use crate::text::{count, excerpt};
+use crate::{Error, ErrorKind};
+
+const MAX_INDEX_BYTES: u64 = 1 << 30;
+
+#[derive(Clone, Debug)]
+pub(crate) struct DataFile {
+    pub(crate) name: String,
+    pub(crate) stored_bytes: u64,
+    pub(crate) index: Option<IndexEntry>,
+}
+
+impl DataFile {
+    pub(crate) fn stem(&self) -> &str {
+        names::stem(&self.name).unwrap_or(&self.name)
+    }
+
+    pub(crate) fn is_plain(&self) -> bool {
+        self.name.ends_with(PLAIN)
+    }
+
+    pub(crate) fn reliable_index(&self) -> Option<&IndexEntry> {
+        self.index.as_ref().filter(|index| index.is_reliable())
+    }
+}
+
+/// A capture as it was when it was opened.
+#[derive(Debug)]
+pub struct Capture {
+    /// The path that the user gave.
+    pub(crate) shown: String,
+    pub(crate) folder: PathBuf,
+    pub(crate) metadata: Metadata,
+    /// In reading order.
+    pub(crate) files: Vec<DataFile>,
+    pub(crate) is_live: bool,
+    pub(crate) findings: Mutex<Findings>,
+    /// One per file.
+    summaries: OnceLock<Vec<Summary>>,
+    /// The folder of an unpacked snapshot.
+    _unpacked: Option<TempDir>,
+}
+
+/// The regular files of a folder with their sizes, by name.
+pub(crate) fn list_files(folder: &Path) -> Result<BTreeMap<String, u64>, Error> {
+    let mut files = BTreeMap::new();
+    for entry in folder.read_dir().map_err(Error::at(folder))? {
+        let entry = entry.map_err(Error::at(folder))?;
+        match (entry.file_name().into_string(), entry.path().metadata()) {
+            (Ok(name), Ok(about)) if about.is_file() && !name.starts_with(TEMPORARY_PREFIX) => {
+                files.insert(name, about.len());
+            }
+            (_, Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
+                return Err(Error::at(&entry.path())(error));
+            }
+            _ => {}
+        }
+    }
+    Ok(files)
+}
+
+/// Returns true if a file with this name makes its folder a capture.
+pub(crate) fn is_part(name: &str) -> bool {
+    [METADATA, INDEX].contains(&name) || names::stem(name).is_some()
+}
+
+/// The data files of a listing. Of a plain and a compressed one, the plain one is complete.
+pub(crate) fn data_files(listing: &BTreeMap<String, u64>) -> Vec<DataFile> {
+    let is_twin = |name: &str| name.strip_suffix(".zst").is_some_and(|plain| listing.contains_key(plain));
+    let data = listing.iter().filter(|(name, _)| names::stem(name).is_some() && !is_twin(name));
+    data.map(|(name, size)| DataFile { name: name.clone(), stored_bytes: *size, index: None }).collect()
+}
+
+impl Capture {
+    /// Opens a folder, or a snapshot of one.
+    ///
+    /// # Errors
+    /// There is no capture, it may not be read, or its format is unknown.
+    pub fn open(path: &Path) -> Result<Self, Error> {
+        if !path.is_file() {
+            return Self::open_folder(path);
+        }
+        let unpacked = tempfile::Builder::new().prefix("tailwater-capture-").tempdir();
+        let unpacked = unpacked.map_err(Error::at(&std::env::temp_dir()))?;
+        crate::tools::snapshot::unpack(path, unpacked.path())?;
+        let capture = Self::open_folder(unpacked.path())?;
+        Ok(Self { shown: path.display().to_string(), is_live: false, _unpacked: Some(unpacked), ..capture })
+    }
+
+    pub(crate) fn open_folder(folder: &Path) -> Result<Self, Error> {
+        // In this order, a file that a running writer finishes or deletes is not taken for lost.
+        let (index, listing) = (read_text(&folder.join(INDEX), MAX_INDEX_BYTES), list_files(folder)?);
+        let shown = folder.display().to_string();
+        if !listing.keys().any(|name| is_part(name)) {
+            let text = format!("{shown}: no capture found: it has neither {METADATA} nor data files");
+            return Err(Error::new(ErrorKind::NotFound, text));
+        }
+        let mut findings = Findings::default();
+        let metadata = read_metadata(folder, &mut findings)?;
+        let mut capture = Self {
+            shown,
+            folder: folder.to_owned(),
+            files: data_files(&listing),
+            is_live: writer::is_running(folder, &metadata),
+            metadata,
+            findings: Mutex::new(findings),
+            summaries: OnceLock::new(),
+            _unpacked: None,
+        };
+        match index {
+            Ok(index) => capture.apply_index(&index, &listing),
+            Err(_) if capture.is_live || capture.files.iter().all(|file| file.stored_bytes == 0) => {}
+            Err(error) => capture.note(format!("{INDEX}: {error}; `inspect --write-index` writes it")),
+        }
+        if capture.metadata.stopped.is_none() && capture.metadata.started.is_some() && !capture.is_live {
+            capture.note("the capture is unfinished: its writer did not stop in order".to_owned());
+        }
+        Ok(capture)
+    }
+
+    fn apply_index(&mut self, text: &str, listing: &BTreeMap<String, u64>) {
+        let (mut entries, mut unreadable) = (BTreeMap::new(), 0);
+        let findings = self.findings.get_mut();
+        for line in text.split(['\n', '\r']).filter(|line| !line.trim().is_empty()) {
+            let Some(entry) = serde_json::from_str::<IndexEntry>(line).ok().filter(|entry| names::is_flat(&entry.file))
+            else {
+                unreadable += 1;
+                continue;
+            };
+            let stem = names::stem(&entry.file).unwrap_or(&entry.file).to_owned();
+            if let Some(replaced) = entries.insert(stem, entry) {
+                findings.absent_lines = findings.absent_lines.saturating_add(replaced.lines);
+                let (name, lines) = (excerpt(&replaced.file, 255), count(replaced.lines, "line"));
+                findings.notes.push(format!("{name}: a later run replaced a file of this name with {lines}"));
+            }
+        }
+        if unreadable > 0 {
+            findings.notes.push(format!("{INDEX}: {} unreadable", count(unreadable, "line")));
+        }
+        for file in &mut self.files {
+            file.index = entries.remove(file.stem());
+        }
+        let last_deleted = self.metadata.deleted.as_ref().map(|deleted| deleted.last_file.as_str());
+        for entry in entries.into_values() {
+            let is_other_file = entry.file.starts_with("audit") || [METADATA, INDEX].contains(&entry.file.as_str());
+            match listing.get(&entry.file) {
+                _ if is_other_file => {}
+                Some(&stored_bytes) => {
+                    self.files.push(DataFile { name: entry.file.clone(), stored_bytes, index: Some(entry) })
+                }
+                None if last_deleted.is_some_and(|last| *entry.file <= *last) => {}
+                None => {
+                    let mut damage = Damage::default();
+                    (damage.cause, damage.missing_lines) = (Some("the file is gone".to_owned()), entry.lines);
+                    findings.files.insert(entry.file, damage);
+                }
+            }
+        }
+        self.files.sort_by(|a, b| a.name.cmp(&b.name));
+    }
+
+    pub(crate) fn note(&self, text: String) {
+        self.findings.lock().notes.push(text);
+    }
+
+    /// What has been found missing or damaged so far.
+    #[must_use]
+    pub fn account(&self) -> Account {
+        self.findings.lock().account()
+    }
+
+    /// Returns true if a writer was running when the capture was opened.
+    #[must_use]
+    pub fn is_live(&self) -> bool {
+        self.is_live
+    }
+
+    /// The size of the data files.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        self.files.iter().map(|file| file.stored_bytes).sum()
+    }
+
+    /// Times and counts of all files together, and the names of their labels.
+    pub(crate) fn total(&self) -> Result<Summary, Error> {
+        let mut total = Summary::default();
+        self.summaries(false)?.iter().for_each(|summary| total.add_totals(summary));
+        Ok(total)
+    }
+
+    /// From the first to the last line.
+    ///
+    /// # Errors
+    /// A file may not be read.
+    pub fn data_period(&self) -> Result<Period, Error> {
+        Ok(self.total()?.period)
+    }
+
+    /// From start to stop, or else from the first to the last line.
+    pub(crate) fn run_period(&self) -> Result<Period, Error> {
+        if self.metadata.period().0.is_some() { Ok(self.metadata.period()) } else { self.data_period() }
+    }
+
+    /// An instant in the offset in which the capture's times are shown and entered.
+    pub(crate) fn local(&self, nanos: i64) -> Time {
+        self.metadata.started.unwrap_or_default().at(nanos)
+    }
+}
+
+fn read_metadata(folder: &Path, findings: &mut Findings) -> Result<Metadata, Error> {
+    let metadata = Metadata::read(folder).unwrap_or_else(|error| {
+        findings.notes.push(format!("{METADATA} cannot be read ({error}); the data files are read without it"));
+        Metadata::default()
+    });
+    if metadata.format != FORMAT {
+        let (path, format) = (folder.join(METADATA), excerpt(&metadata.format, 40));
+        return Err(Error::failed(format!(
+            "{}: the format \"{format}\" is unknown; known is {FORMAT}",
+            path.display()
+        )));
+    }
+    if metadata.version > VERSION {
+        findings.notes.push(format!("the capture has version {}; it is read as version {VERSION}", metadata.version));
+    }
+    if let Some(deleted) = &metadata.deleted {
+        let (lines, files) = (count(deleted.lines, "line"), count(deleted.files, "file"));
+        findings
+            .notes
+            .push(format!("the disk cap deleted {lines} in {files}, from {} to {}", deleted.from, deleted.to));
+        findings.absent_lines = deleted.lines;
+    }
+    for gap in &metadata.gaps {
+        let lines =
+            if gap.lines > 0 { format!("{} missing", count(gap.lines, "line")) } else { "lines may be missing".into() };
+        findings.notes.push(format!("{lines}, noticed at {}: {}", gap.time, excerpt(&gap.reason, 500)));
+        findings.absent_lines = findings.absent_lines.saturating_add(gap.lines);
+    }
+    Ok(metadata)
+}

@@ -1,0 +1,276 @@
+//! Scans over the entries of a capture.
+//!
+//! ```text
+//! files ─▶ chunks ─▶ worker 1 … n: parse, filter, collect ─▶ results, in the order of the chunks
+//! ```
+//!
+//! Invariants: results do not depend on the number of workers, and at most three chunks per worker
+//! are in memory.
+
+use std::borrow::Cow;
+use std::io;
+use std::sync::mpsc::sync_channel;
+
+use super::account::Damage;
+use super::chunks::{Chunks, has_whole_frames};
+use super::filter::{Filter, Sieve};
+use super::{Capture, DataFile};
+use crate::format::entry::{Entry, Stream};
+use crate::format::index::{Summary, Tally};
+use crate::format::open_regular;
+use crate::format::parse::{Flawed, Parser};
+use crate::format::time::Time;
+use crate::{Error, ErrorKind};
+
+/// One thread decompresses for all workers, and cannot feed more.
+const MAX_WORKERS: usize = 8;
+/// Captures up to this size are counted from their data, which takes a few milliseconds.
+const MAX_VERIFIED_BYTES: u64 = 64 << 10;
+/// The label of lines that `--salvage` keeps.
+const UNREADABLE_LABEL: &str = "_unreadable";
+
+/// Parses and filters the lines of chunks.
+pub(crate) struct LineReader<'f> {
+    parser: Parser,
+    sieve: Sieve<'f>,
+    /// The time of salvaged lines: that of the entry before.
+    last_time: Time,
+}
+
+impl<'f> LineReader<'f> {
+    pub(crate) fn new(filter: &'f Filter, time: Time) -> Self {
+        Self { parser: Parser::default(), sieve: Sieve::new(filter), last_time: time }
+    }
+
+    /// Passes on the selected entries. With `may_skip`, lines that cannot match are not parsed, and
+    /// so not checked.
+    pub(crate) fn read(
+        &mut self,
+        chunk: &[u8],
+        may_skip: bool,
+        damage: &mut Damage,
+        each: &mut impl FnMut(&Entry<'_>),
+    ) {
+        let chunk = chunk.strip_prefix("\u{feff}".as_bytes()).unwrap_or(chunk);
+        let Some(candidates) = self.sieve.filter.candidates.as_ref().filter(|_| may_skip) else {
+            let (text, mut start) = (to_text(chunk), 0);
+            for end in memchr::memchr2_iter(b'\n', b'\r', text.as_bytes()).chain([text.len()]) {
+                self.read_line(&text[start..end], damage, each);
+                start = end + 1;
+            }
+            return;
+        };
+        let mut from = 0;
+        while let Some(found) = candidates.find_at(chunk, from) {
+            let start = memchr::memrchr2(b'\n', b'\r', &chunk[..found.start()]).map_or(0, |at| at + 1);
+            from = memchr::memchr2(b'\n', b'\r', &chunk[found.end()..]).map_or(chunk.len(), |at| found.end() + at);
+            self.read_line(&to_text(&chunk[start..from]), damage, each);
+        }
+    }
+
+    #[inline]
+    fn read_line(&mut self, line: &str, damage: &mut Damage, each: &mut impl FnMut(&Entry<'_>)) {
+        if line.trim_ascii_start().is_empty() {
+            return;
+        }
+        match self.parser.parse(line) {
+            Ok(entry) => {
+                self.last_time = entry.time;
+                self.sieve.pass(&entry, each);
+            }
+            Err(Flawed { entry, .. }) => {
+                let text = if entry.line.is_empty() { line } else { entry.line };
+                damage.add_unreadable(text);
+                if self.sieve.filter.salvages {
+                    let labels = entry.stream.labels.iter().chain([(UNREADABLE_LABEL, "true")]);
+                    let stream = Stream::new(labels.map(|(name, value)| (name.into(), value.into())).collect());
+                    self.sieve.pass(&Entry { time: self.last_time, stream: &stream, line: text, ..entry }, each);
+                }
+            }
+        }
+    }
+}
+
+/// Each byte that is no UTF-8 becomes U+FFFD.
+pub(crate) fn to_text(bytes: &[u8]) -> Cow<'_, str> {
+    simdutf8::basic::from_utf8(bytes).map(Cow::Borrowed).unwrap_or_else(|_| {
+        let parts = bytes
+            .utf8_chunks()
+            .flat_map(|part| [part.valid()].into_iter().chain(part.invalid().iter().map(|_| "\u{fffd}")));
+        Cow::Owned(parts.collect())
+    })
+}
+
+/// Lines of a file, and what is made of them.
+pub(crate) struct Part<T> {
+    /// Index into [`Capture::files`].
+    pub(crate) file: usize,
+    /// Uncompressed.
+    pub(crate) bytes: u64,
+    pub(crate) value: T,
+}
+
+impl Capture {
+    /// Calls `each` for the selected entries, in reading order and on this thread.
+    ///
+    /// # Errors
+    /// A file may not be read, or `each` fails.
+    pub fn for_each(
+        &self,
+        filter: &Filter,
+        mut each: impl FnMut(&Entry<'_>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        self.for_each_in(filter, self.selected_files(filter), |_, entry| each(entry))
+    }
+
+    /// Like [`Self::for_each`], for some files, and with the number of the file.
+    pub(crate) fn for_each_in(
+        &self,
+        filter: &Filter,
+        files: impl IntoIterator<Item = usize>,
+        mut each: impl FnMut(usize, &Entry<'_>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let mut reader = LineReader::new(filter, self.metadata.started.unwrap_or_default());
+        for file in files {
+            self.read_file(file, |chunk| {
+                let (mut damage, mut result) = (Damage::default(), Ok(()));
+                reader.read(&chunk, self.files[file].index.is_some(), &mut damage, &mut |entry| {
+                    if result.is_ok() {
+                        result = each(file, entry);
+                    }
+                });
+                self.add_damage(file, damage);
+                result
+            })?;
+        }
+        Ok(())
+    }
+
+    /// The files in which the filter may select entries.
+    pub(crate) fn selected_files(&self, filter: &Filter) -> Vec<usize> {
+        let is_selected =
+            |file: &usize| self.files[*file].reliable_index().is_none_or(|index| filter.may_select(index));
+        (0..self.files.len()).filter(is_selected).collect()
+    }
+
+    /// Collects the selected entries of each chunk into a `T`, on `jobs` threads (0: one per core).
+    ///
+    /// # Errors
+    /// A file may not be read, or `merge` fails.
+    pub(crate) fn scan<T: Default + Send>(
+        &self,
+        filter: &Filter,
+        (files, jobs): (&[usize], usize),
+        collect: impl Fn(&mut T, &Entry<'_>) + Sync,
+        mut merge: impl FnMut(Part<T>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let jobs = if jobs == 0 { std::thread::available_parallelism().map_or(1, usize::from) } else { jobs };
+        std::thread::scope(|scope| {
+            let (mut inputs, mut outputs) = (Vec::new(), Vec::new());
+            for _ in 0..jobs.min(MAX_WORKERS) {
+                let ((input, chunks), (results, output)) = (sync_channel::<(usize, Vec<u8>)>(1), sync_channel(1));
+                inputs.push(input);
+                outputs.push(output);
+                let collect = &collect;
+                scope.spawn(move || {
+                    let mut reader = LineReader::new(filter, Time::default());
+                    for (file, chunk) in chunks {
+                        let (index, mut value, mut damage) =
+                            (self.files[file].index.as_ref(), T::default(), Damage::default());
+                        reader.last_time = index.map(|index| index.from).or(self.metadata.started).unwrap_or_default();
+                        reader.read(&chunk, index.is_some(), &mut damage, &mut |entry| collect(&mut value, entry));
+                        if results.send((Part { file, bytes: chunk.len() as u64, value }, damage)).is_err() {
+                            break;
+                        }
+                    }
+                });
+            }
+            let reading = scope.spawn(move || {
+                let mut turns = inputs.iter().cycle();
+                files.iter().try_for_each(|&file| {
+                    self.read_file(file, |chunk| {
+                        let sent = turns.next().and_then(|input| input.send((file, chunk)).ok());
+                        sent.ok_or_else(|| Error::failed("a scan thread has ended"))
+                    })
+                })
+            });
+            for (part, damage) in outputs.iter().cycle().map_while(|output| output.recv().ok()) {
+                self.add_damage(part.file, damage);
+                merge(part)?;
+            }
+            drop(outputs);
+            reading.join().unwrap_or_else(|_| Err(Error::failed("a scan thread has ended")))
+        })
+    }
+
+    /// Passes on the chunks of a file, and records its damage.
+    fn read_file(&self, file: usize, mut each: impl FnMut(Vec<u8>) -> Result<(), Error>) -> Result<(), Error> {
+        let DataFile { name, index, .. } = &self.files[file];
+        self.findings.lock().files.remove(name);
+        let mut lines = 0;
+        let cause = match Chunks::open(&self.folder, name, 0) {
+            Ok(mut chunks) => {
+                while let Some(chunk) = chunks.next() {
+                    lines += memchr::memchr_iter(b'\n', &chunk).count() as u64;
+                    each(chunk)?;
+                }
+                // A running writer may be in the middle of a line.
+                let rest = chunks.rest();
+                if !rest.is_empty() && (!self.is_live || index.is_some()) {
+                    lines += rest.split(|byte| *byte == b'\r').count() as u64;
+                    each(rest)?;
+                }
+                chunks.damage
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Some("the file was deleted meanwhile".to_owned()),
+            Err(error) => match Error::at(&self.folder.join(name))(error) {
+                error if error.kind == ErrorKind::Permission => return Err(error),
+                error => Some(error.to_string()),
+            },
+        };
+        let missing_lines = index.as_ref().map_or(0, |index| index.lines.saturating_sub(lines));
+        if cause.is_some() || missing_lines > 0 {
+            let mut findings = self.findings.lock();
+            let damage = findings.files.entry(name.clone()).or_default();
+            (damage.cause, damage.missing_lines) = (cause, missing_lines);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn add_damage(&self, file: usize, damage: Damage) {
+        if !damage.is_empty() {
+            self.findings.lock().files.entry(self.files[file].name.clone()).or_default().add(damage);
+        }
+    }
+
+    /// The summary of each file: from the index if nothing speaks against it, else from the data.
+    /// Only the first call decides about `verifies`.
+    pub(crate) fn summaries(&self, verifies: bool) -> Result<&[Summary], Error> {
+        if let Some(summaries) = self.summaries.get() {
+            return Ok(summaries);
+        }
+        let verifies = verifies || self.stored_bytes() <= MAX_VERIFIED_BYTES;
+        let (mut summaries, mut unknown) = (Vec::new(), Vec::new());
+        for (number, file) in self.files.iter().enumerate() {
+            let index = file.reliable_index().filter(|_| !verifies && self.has_indexed_size(file));
+            summaries.push(index.map(|index| index.summary()).unwrap_or_default());
+            unknown.extend(index.is_none().then_some(number));
+        }
+        self.scan(&Filter::default(), (&unknown, 0), Tally::add, |part| {
+            summaries[part.file].add(&part.value, part.bytes);
+            Ok(())
+        })?;
+        Ok(self.summaries.get_or_init(|| summaries))
+    }
+
+    /// Finds files that are cut off, without decompressing them.
+    fn has_indexed_size(&self, file: &DataFile) -> bool {
+        file.index.as_ref().is_some_and(|index| match index.stored_bytes {
+            _ if file.is_plain() => index.bytes == file.stored_bytes,
+            Some(size) => size == file.stored_bytes,
+            None => {
+                open_regular(&self.folder.join(&file.name)).and_then(|file| has_whole_frames(&file)).unwrap_or(false)
+            }
+        })
+    }
+}

@@ -1,0 +1,52 @@
+//! Whether the writer of a capture is running.
+//!
+//! Tailwater locks the folder. logtap leaves no such sign, so its open file is looked for.
+
+use std::fs::{File, TryLockError};
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+
+use crate::format::metadata::Metadata;
+use crate::format::names::METADATA;
+
+/// A writer of another user or machine counts as running for this long after it wrote.
+const SILENCE: Duration = Duration::from_secs(5);
+
+pub(crate) fn is_running(folder: &Path, metadata: &Metadata) -> bool {
+    match File::open(folder).map(|folder| folder.try_lock_shared()) {
+        Ok(Err(TryLockError::WouldBlock)) => true,
+        Ok(Ok(())) if metadata.writer.is_some() => false,
+        _ if metadata.stopped.is_some() || metadata.started.is_none() => false,
+        _ => (has_changed_within(folder, SILENCE) && !is_copy(folder, metadata)) || is_open_for_writing(folder),
+    }
+}
+
+/// A writer writes the metadata at its start. A later file is a copy, whose data only looks fresh.
+fn is_copy(folder: &Path, metadata: &Metadata) -> bool {
+    let started = metadata.started.map(|time| UNIX_EPOCH + Duration::from_nanos(time.nanos.max(0).unsigned_abs()));
+    let written = folder.join(METADATA).metadata().and_then(|about| about.modified()).ok();
+    written.zip(started).is_some_and(|(written, started)| written > started + SILENCE)
+}
+
+/// Returns true if a data file has changed within this time.
+pub(crate) fn has_changed_within(folder: &Path, time: Duration) -> bool {
+    let entries = folder.read_dir().into_iter().flatten().flatten();
+    let mut data = entries.filter(|entry| entry.file_name().to_str().and_then(crate::format::names::stem).is_some());
+    data.any(|entry| {
+        entry.metadata().and_then(|about| about.modified()).is_ok_and(|at| at.elapsed().unwrap_or_default() < time)
+    })
+}
+
+pub(crate) fn is_open_for_writing(folder: &Path) -> bool {
+    let (Ok(folder), Ok(processes)) = (folder.canonicalize(), Path::new("/proc").read_dir()) else { return false };
+    let mut descriptors =
+        processes.flatten().filter_map(|process| process.path().join("fd").read_dir().ok()).flatten().flatten();
+    descriptors.any(|descriptor| {
+        let is_data = |target: std::path::PathBuf| {
+            target.parent() == Some(&folder) && target.extension().is_some_and(|e| e == "jsonl")
+        };
+        // The permissions of the link are the mode in which the file is open.
+        descriptor.path().read_link().is_ok_and(is_data)
+            && descriptor.metadata().is_ok_and(|link| !link.permissions().readonly())
+    })
+}

@@ -1,0 +1,136 @@
+//! The receiver without its HTTP server: decodes pushes, redacts them and records them.
+//!
+//! Invariant: nothing reaches the disk before it is redacted, refusals included.
+
+pub(crate) mod alerts;
+mod decode;
+pub(crate) mod redaction;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Instant;
+
+use tailwater_access::redact::Scratch;
+
+pub use self::decode::{MAX_BODY_BYTES, PushFormat, PushRequest};
+use self::redaction::Redaction;
+use crate::format::entry::{ByStream, Entry, Pair, Stream};
+use crate::write::audit::Record;
+use crate::{Batch, Error, ErrorKind, Recorder};
+
+const MAX_LINE_BYTES: usize = 16 << 20;
+/// Every line repeats its labels, so a small push can be a large batch.
+const MAX_BATCH_BYTES: usize = 128 << 20;
+
+/// A decoded and redacted push.
+#[derive(Debug, Default)]
+pub struct Received {
+    /// The entries.
+    pub batch: Batch,
+    /// Why other parts of the push cannot be stored.
+    pub refusal: Option<String>,
+    /// Replacements by pattern.
+    pub redactions: Vec<(String, u64)>,
+    /// Entries by the name of their source.
+    pub talkers: BTreeMap<String, u64>,
+    /// Of the lines alone.
+    line_bytes: u64,
+}
+
+impl Received {
+    /// Decodes and redacts a push.
+    ///
+    /// # Errors
+    /// The push is invalid or too large.
+    pub fn decode(request: &PushRequest<'_>, redaction: Option<&Redaction>) -> Result<Self, Error> {
+        let (mut received, mut scratch, mut streams) = (Self::default(), Scratch::default(), ByStream::default());
+        let mut counts = ByStream::default();
+        let refusal = decode::decode(request, &mut |entry| {
+            if entry.line.len() + entry.meta.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
+                > MAX_LINE_BYTES
+            {
+                return Err(Error::new(
+                    ErrorKind::TooLarge,
+                    format!("an entry is larger than {} MiB", MAX_LINE_BYTES >> 20),
+                ));
+            }
+            let mut redact = |text: &str| {
+                Some(String::from_utf8_lossy(redaction?.redactor.redact(text.as_bytes(), &mut scratch)?).into_owned())
+            };
+            let line = redact(entry.line);
+            let mut redact_pairs = |pairs: &mut dyn Iterator<Item = (&str, &str)>| -> Vec<Pair> {
+                pairs
+                    .map(|(name, value)| (name.into(), redact(value).map_or_else(|| value.into(), Box::from)))
+                    .collect()
+            };
+            let meta = redaction.map(|_| redact_pairs(&mut entry.meta_pairs()));
+            let stream = match redaction {
+                Some(Redaction { covers_labels: true, .. }) => {
+                    &*streams.cached(entry.stream, || Stream::new(redact_pairs(&mut entry.stream.labels.iter())))
+                }
+                _ => entry.stream,
+            };
+            let entry = Entry {
+                stream,
+                line: line.as_deref().unwrap_or(entry.line),
+                meta: meta.as_deref().unwrap_or(entry.meta),
+                ..*entry
+            };
+            received.batch.push(&entry);
+            received.line_bytes += entry.line.len() as u64;
+            *counts.entry(stream, || 0) += 1;
+            if received.batch.bytes() > MAX_BATCH_BYTES {
+                let text = format!(
+                    "the push is larger than {} MiB with the labels of each line; send smaller ones",
+                    MAX_BATCH_BYTES >> 20
+                );
+                return Err(Error::new(ErrorKind::TooLarge, text));
+            }
+            Ok(())
+        })?;
+        for (stream, lines) in counts.iter() {
+            *received.talkers.entry(stream.name().unwrap_or("-").to_owned()).or_default() += lines;
+        }
+        let hits = redaction.iter().flat_map(|redaction| {
+            redaction.redactor.hits(&scratch).map(|(name, hits)| (redaction.shown_name(name), hits))
+        });
+        Ok(Self { refusal, redactions: hits.collect(), ..received })
+    }
+}
+
+/// Who sent a push, and when it began.
+#[derive(Clone, Copy, Debug)]
+pub struct Origin {
+    /// The peer.
+    pub address: IpAddr,
+    /// The endpoint.
+    pub format: PushFormat,
+    /// The arrival of the request.
+    pub began: Instant,
+}
+
+impl Recorder {
+    /// Stores a push and audits it.
+    ///
+    /// # Errors
+    /// As for [`Recorder::write`].
+    pub fn receive(&mut self, push: &Received, origin: Origin) -> Result<(), Error> {
+        self.write(&push.batch)?;
+        let event = match origin.format {
+            PushFormat::Raw => "raw_push_received",
+            PushFormat::Otlp => "otlp_push_received",
+            PushFormat::Loki | PushFormat::LokiLegacy => "loki_push_received",
+        };
+        let (lines, bytes, nanos) =
+            (push.batch.lines() as u64, push.line_bytes, origin.began.elapsed().as_nanos() as u64);
+        let remote_ip = Some(origin.address.to_canonical());
+        self.audit(&Record { remote_ip, lines, bytes, duration_ms: nanos, duration_ns: nanos, ..Record::new(event) });
+        Ok(())
+    }
+
+    /// Audits a push that was refused. The reason is left out, because it may quote the push.
+    pub fn audit_refusal(&mut self, origin: Origin, status: u16, lines: u64) {
+        let (remote_ip, detail) = (Some(origin.address.to_canonical()), Some(format!("status {status}")));
+        self.audit(&Record { remote_ip, lines, detail, ..Record::new("push_refused") });
+    }
+}

@@ -1,0 +1,195 @@
+//! `grep` and the lines of `watch`.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::io::Write;
+
+use super::sorter::Sorter;
+use crate::format::entry::{Entry, Escapes, OwnedEntry};
+use crate::format::time::SECOND;
+use crate::read::filter::Sieve;
+use crate::text::{excerpt, printable};
+use crate::{Capture, Error, Filter};
+
+const SORT_MEMORY_BYTES: usize = 48 << 20;
+const MAX_NAME_BYTES: usize = 80;
+/// The most neighbours on each side of a match.
+pub const MAX_CONTEXT: usize = 10_000;
+
+/// How matches are printed.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct GrepOptions {
+    /// Text, which is sorted, instead of JSON lines.
+    pub is_text: bool,
+    /// Sorts by time.
+    pub sorts: bool,
+    /// Prints only a count per file.
+    pub counts: bool,
+    /// Neighbours on each side of a match. Groups are sorted by their first match.
+    pub context: usize,
+}
+
+/// Matches by file.
+#[derive(Debug, Default)]
+pub struct Matches(BTreeMap<usize, u64>);
+
+impl fmt::Display for Matches {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} matches across {} files", self.0.values().sum::<u64>(), self.0.len())
+    }
+}
+
+fn source_name(entry: &Entry<'_>) -> String {
+    excerpt(entry.stream.name().unwrap_or("-"), MAX_NAME_BYTES)
+}
+
+/// Appends an entry as `watch` prints it.
+pub fn write_watched(entry: &Entry<'_>, is_json: bool, out: &mut Vec<u8>) {
+    if is_json {
+        return entry.write(out, Escapes::Markup);
+    }
+    entry.time.floor(SECOND).write(out);
+    out.extend_from_slice(format!(" [{}] {}\n", source_name(entry), printable(entry.line)).as_bytes());
+}
+
+impl Capture {
+    /// Prints the selected entries.
+    ///
+    /// # Errors
+    /// The capture may not be read, or the output cannot be written.
+    pub fn grep(&self, filter: &Filter, options: GrepOptions, out: &mut impl Write) -> Result<Matches, Error> {
+        let (files, mut matches) = (self.selected_files(filter), Matches::default());
+        if !options.counts && (options.is_text || options.sorts || options.context > 0) {
+            return self.grep_sorted(filter, files, options, out);
+        }
+        let collect = |(lines, text): &mut (u64, Vec<u8>), entry: &Entry<'_>| {
+            *lines += 1;
+            if !options.counts {
+                entry.write(text, Escapes::Markup);
+            }
+        };
+        self.scan(filter, (&files, 0), collect, |part| {
+            if part.value.0 > 0 {
+                *matches.0.entry(part.file).or_default() += part.value.0;
+            }
+            Ok(out.write_all(&part.value.1)?)
+        })?;
+        for (file, lines) in matches.0.iter().filter(|_| options.counts) {
+            writeln!(out, "{}\t{lines}", printable(&self.files[*file].name))?;
+        }
+        Ok(matches)
+    }
+
+    fn grep_sorted(
+        &self,
+        filter: &Filter,
+        files: Vec<usize>,
+        options: GrepOptions,
+        out: &mut impl Write,
+    ) -> Result<Matches, Error> {
+        let mut sorted =
+            Sorted { capture: self, is_text: options.is_text, sorter: Sorter::new(SORT_MEMORY_BYTES), name_width: 0 };
+        let (mut matches, everything) = (Matches::default(), filter.selecting_all());
+        if options.context == 0 {
+            self.for_each_in(filter, files, |file, entry| {
+                *matches.0.entry(file).or_default() += 1;
+                sorted.add(entry.time.nanos, entry, "", false)
+            })?;
+        } else {
+            let mut sieve = Sieve::new(filter);
+            for file in files {
+                let mut group = Group::default();
+                self.for_each_in(&everything, [file], |_, entry| {
+                    let mut result = None;
+                    sieve.pass(entry, &mut |matched| {
+                        result = Some(group.add_match(matched, options.context, &mut sorted))
+                    });
+                    result.iter().for_each(|_| *matches.0.entry(file).or_default() += 1);
+                    result.unwrap_or_else(|| group.add_other(entry, options.context, &mut sorted))
+                })?;
+            }
+        }
+        sorted.print(out)?;
+        Ok(matches)
+    }
+}
+
+/// Matches of a file whose neighbours touch.
+#[derive(Default)]
+struct Group {
+    /// The time of the first match. `None` once a line has been left out.
+    time: Option<i64>,
+    before: VecDeque<OwnedEntry>,
+    after: usize,
+}
+
+impl Group {
+    fn add_match(&mut self, entry: &Entry<'_>, context: usize, sorted: &mut Sorted<'_>) -> Result<(), Error> {
+        let mut is_first = self.time.is_none();
+        let time = *self.time.get_or_insert(entry.time.nanos);
+        for neighbour in self.before.drain(..) {
+            sorted.add(time, &neighbour.as_entry(), "before", std::mem::take(&mut is_first))?;
+        }
+        self.after = context;
+        sorted.add(time, entry, "", is_first)
+    }
+
+    fn add_other(&mut self, entry: &Entry<'_>, context: usize, sorted: &mut Sorted<'_>) -> Result<(), Error> {
+        if let Some(time) = self.time.filter(|_| self.after > 0) {
+            self.after -= 1;
+            return sorted.add(time, entry, "after", false);
+        }
+        if self.before.len() == context {
+            self.before.pop_front();
+            self.time = None;
+        }
+        self.before.push_back(entry.owned());
+        Ok(())
+    }
+}
+
+/// Output that waits for its order. A record of text begins with two bytes: 1 if it begins a group,
+/// and the width of its name. A line end separates the name from the line.
+struct Sorted<'a> {
+    capture: &'a Capture,
+    is_text: bool,
+    sorter: Sorter,
+    name_width: u8,
+}
+
+impl Sorted<'_> {
+    fn add(&mut self, time: i64, entry: &Entry<'_>, context: &str, begins_group: bool) -> Result<(), Error> {
+        let added = self.sorter.add(time, |out| {
+            if self.is_text {
+                let (name, time) = (source_name(entry), self.capture.local(entry.time.nanos));
+                let (width, millis) =
+                    (name.chars().count().min(MAX_NAME_BYTES) as u8, time.nanos.rem_euclid(SECOND) / 1_000_000);
+                self.name_width = self.name_width.max(width);
+                out.extend([u8::from(begins_group), width]);
+                out.extend_from_slice(
+                    format!("{}.{millis:03} [{name}]\n{}", &time.date_time()[11..], printable(entry.line)).as_bytes(),
+                );
+                return;
+            }
+            entry.write(out, Escapes::Markup);
+            if !context.is_empty() {
+                out.truncate(out.len() - "}\n".len());
+                [",\"context\":\"", context, "\"}\n"].iter().for_each(|part| out.extend_from_slice(part.as_bytes()));
+            }
+        });
+        added.map_err(Error::at(&std::env::temp_dir()))
+    }
+
+    fn print(self, out: &mut impl Write) -> std::io::Result<()> {
+        let mut is_first = true;
+        self.sorter.finish(|record| {
+            let (true, [begins_group, width, text @ ..]) = (self.is_text, record) else { return out.write_all(record) };
+            if !std::mem::take(&mut is_first) && *begins_group == 1 {
+                out.write_all(b"--\n")?;
+            }
+            let (head, line) = text.split_at(memchr::memchr(b'\n', text).unwrap_or(0));
+            let padding = &[b' '; MAX_NAME_BYTES + 2][..usize::from(self.name_width - width) + 2];
+            [head, padding, &line[1..], b"\n"].iter().try_for_each(|part| out.write_all(part))
+        })
+    }
+}

@@ -1,0 +1,254 @@
+//! `inspect`: sizes, labels and a timeline, from the index.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::Serialize;
+use tailwater_golang::duration::format_go;
+
+use crate::format::index::{IndexEntry, Summary};
+use crate::format::metadata::Metadata;
+use crate::format::names::INDEX;
+use crate::format::time::{DAY, HOUR, MINUTE, Period, Time, or_zero};
+use crate::read::account::Account;
+use crate::text::{self, count, excerpt, number, percent, size};
+use crate::{Capture, Error};
+
+const MAX_BUCKETS: i64 = 3000;
+const MARKS_PER_ROW: usize = 30;
+const MAX_SHOWN_VALUES: usize = 20;
+const MARKS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
+
+/// The result of `inspect`.
+#[derive(Debug, Serialize)]
+pub struct Inspection {
+    dir: String,
+    metadata: Metadata,
+    files: usize,
+    total_lines: u64,
+    total_bytes: u64,
+    disk_size: u64,
+    #[serde(serialize_with = "or_zero")]
+    data_from: Option<Time>,
+    #[serde(serialize_with = "or_zero")]
+    data_to: Option<Time>,
+    lines_per_sec: f64,
+    bucket_width: String,
+    labels: BTreeMap<String, Vec<LabelValue>>,
+    /// Labels with too many values for the index of some file.
+    uncounted_labels: Vec<String>,
+    timeline: Vec<Bucket>,
+    active: bool,
+    #[serde(flatten)]
+    account: Account,
+    #[serde(skip)]
+    period: Period,
+    #[serde(skip)]
+    width: i64,
+}
+
+#[derive(Debug, Serialize)]
+struct LabelValue {
+    value: String,
+    lines: u64,
+    bytes: u64,
+}
+
+#[derive(Debug, Serialize)]
+struct Bucket {
+    time: Time,
+    lines: u64,
+}
+
+impl Capture {
+    /// Summarizes the capture. With `verifies` all files are read.
+    ///
+    /// # Errors
+    /// A file may not be read.
+    pub fn inspect(&self, verifies: bool) -> Result<Inspection, Error> {
+        let summaries = self.summaries(verifies)?;
+        let (total, period) = (self.total()?, self.run_period()?);
+        let mut counts = BTreeMap::<&str, Option<BTreeMap<&str, (u64, f64)>>>::new();
+        for (summary, (name, values)) in summaries.iter().flat_map(|s| s.labels.iter().map(move |label| (s, label))) {
+            let sums = counts.entry(name).or_insert_with(|| Some(BTreeMap::new()));
+            sums.take_if(|_| values.is_empty());
+            let Some(sums) = sums else { continue };
+            for (value, lines) in values {
+                let sum = sums.entry(value).or_default();
+                *sum = (
+                    sum.0.saturating_add(*lines),
+                    sum.1 + summary.bytes as f64 * *lines as f64 / summary.lines.max(1) as f64,
+                );
+            }
+        }
+        let (mut labels, mut uncounted_labels) = (BTreeMap::new(), Vec::new());
+        for (name, sums) in counts {
+            uncounted_labels.extend(sums.is_none().then(|| name.to_owned()));
+            let values = sums.into_iter().flatten().map(|(value, (lines, bytes))| LabelValue {
+                value: value.to_owned(),
+                lines,
+                bytes: bytes as u64,
+            });
+            let mut values: Vec<_> = values.collect();
+            values.sort_by_key(|value| std::cmp::Reverse(value.lines));
+            labels.insert(name.to_owned(), values);
+        }
+        let width = match total.period.length() {
+            length if length < 2 * HOUR => MINUTE,
+            length if length < 12 * HOUR => 5 * MINUTE,
+            length if length < 3 * DAY => 15 * MINUTE,
+            length if length < 7 * DAY => HOUR,
+            length if length < MAX_BUCKETS * 4 * HOUR => 4 * HOUR,
+            length => (length / DAY / MARKS_PER_ROW as i64 / 10 + 1) * DAY,
+        };
+        let start = total.period.first().map(|first| self.local(first.nanos).floor(width));
+        Ok(Inspection {
+            dir: self.shown.clone(),
+            metadata: self.metadata.clone(),
+            files: self.files.len(),
+            total_lines: total.lines,
+            total_bytes: total.bytes,
+            disk_size: self.stored_bytes(),
+            data_from: total.period.first(),
+            data_to: total.period.last(),
+            lines_per_sec: period.rate(total.lines),
+            bucket_width: format_go(width),
+            labels,
+            uncounted_labels,
+            timeline: start.map(|start| timeline(summaries, start, width)).unwrap_or_default(),
+            active: self.is_live,
+            account: self.account(),
+            period,
+            width,
+        })
+    }
+
+    /// Writes the index again from the data. Files that are gone or damaged keep their entries, so
+    /// that their lines stay known as missing.
+    ///
+    /// # Errors
+    /// The capture is being written, or the index cannot be written.
+    pub fn write_index(&self) -> Result<(), Error> {
+        let path = self.folder.join(INDEX);
+        if self.is_live || !std::path::Path::new(&self.shown).is_dir() {
+            return Err(Error::usage(format!("{} is a snapshot or is being written, so its index stays", self.shown)));
+        }
+        let old = crate::format::read_text(&path, u64::MAX).unwrap_or_default();
+        let old = old.lines().filter_map(|line| serde_json::from_str::<IndexEntry>(line).ok());
+        let unindexed = self.files.iter().zip(self.summaries(false)?).filter(|(file, _)| file.index.is_none());
+        let new = unindexed.filter_map(|(file, summary)| summary.index_entry(file.name.clone(), file.stored_bytes));
+        let text: Vec<_> = old.chain(new).flat_map(|entry| entry.encode()).collect();
+        crate::format::replace_file(&path, &text, 0o640).map_err(Error::at(&path))
+    }
+}
+
+/// The lines of each file are spread evenly over its period.
+fn timeline(summaries: &[Summary], start: Time, width: i64) -> Vec<Bucket> {
+    let bucket_of = |time: Time| (time.nanos.abs_diff(start.nanos) / width as u64) as usize;
+    let mut lines = Vec::<u64>::new();
+    for (summary, (from, to)) in summaries.iter().filter_map(|summary| Some((summary, summary.period.0?))) {
+        let (first, last) = (bucket_of(from.min(to)), bucket_of(to.max(from)));
+        lines.resize(lines.len().max(last + 1), 0);
+        let up_to = |buckets: usize| (u128::from(summary.lines) * buckets as u128 / (last - first + 1) as u128) as u64;
+        for (done, lines) in lines[first..=last].iter_mut().enumerate() {
+            *lines = lines.saturating_add(up_to(done + 1) - up_to(done));
+        }
+    }
+    let times = std::iter::successors(Some(start), |time| Some(time.at(time.nanos.saturating_add(width))));
+    times.zip(lines).map(|(time, lines)| Bucket { time, lines }).collect()
+}
+
+/// `2026-12-18 04:24:14 — 04:24:15`
+pub(crate) fn period_text(from: Time, to: Time) -> String {
+    let (start, end) = (from.date_time(), from.at(to.nanos).date_time());
+    format!("{start} — {}{}", if start[..10] == end[..10] { &end[11..] } else { &end }, from.zone_suffix())
+}
+
+impl fmt::Display for Inspection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "Capture: {}{}", self.dir, if self.active { " (active)" } else { "" })?;
+        writeln!(f, "Format:  {} (v{})", self.metadata.format, self.metadata.version)?;
+        if let Some((from, to)) = self.period.0 {
+            writeln!(f, "Period:  {} ({})", period_text(from, to), text::length(self.period.length()))?;
+            let is_near = |a: Time, b: Time| a.nanos.abs_diff(b.nanos) < MINUTE as u64;
+            if let Some((first, last)) =
+                self.data_from.zip(self.data_to).filter(|(first, last)| !is_near(*first, from) || !is_near(*last, to))
+            {
+                writeln!(f, "Entries: {}", period_text(from.at(first.nanos), last))?;
+            }
+        }
+        if let Some(query) = &self.metadata.query {
+            writeln!(f, "Query:   {}", text::printable(query))?;
+        }
+        writeln!(f, "Size:    {} ({})", size(self.disk_size), count(self.files as u64, "file"))?;
+        writeln!(f, "Data:    {} (uncompressed)", size(self.total_bytes))?;
+        writeln!(f, "Lines:   {}", number(self.total_lines))?;
+        match self.lines_per_sec {
+            0.0 => {}
+            rate @ ..10.0 => writeln!(f, "Rate:    ~{rate:.1} lines/sec")?,
+            rate => writeln!(f, "Rate:    ~{} lines/sec", number(rate.round() as u64))?,
+        }
+        if let Some(redaction) = &self.metadata.redaction {
+            writeln!(f, "Redact:  {}", text::printable(&redaction.patterns.join(", ")))?;
+        }
+        self.write_labels(f)?;
+        self.write_timeline(f)
+    }
+}
+
+impl Inspection {
+    fn write_labels(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.labels.is_empty() {
+            writeln!(f, "\nLabels:")?;
+        }
+        let shown = || self.labels.values().flat_map(|values| values.iter().take(MAX_SHOWN_VALUES));
+        let width = shown().map(|value| excerpt(&value.value, 60).chars().count()).fold(16, usize::max);
+        let digits = shown().map(|value| number(value.lines).len()).fold(6, usize::max);
+        for (name, values) in &self.labels {
+            writeln!(f, "  {}:", excerpt(name, 200))?;
+            for LabelValue { value, lines, bytes } in values.iter().take(MAX_SHOWN_VALUES) {
+                let share = percent(*lines, self.total_lines);
+                writeln!(
+                    f,
+                    "    {:width$} {:>digits$} lines {:>8}   ({share:.1}%)",
+                    excerpt(value, 60),
+                    number(*lines),
+                    size(*bytes)
+                )?;
+            }
+            match values.len() {
+                0 => writeln!(f, "    too many values for the index; triage counts them")?,
+                1..=MAX_SHOWN_VALUES => {}
+                all => writeln!(
+                    f,
+                    "    and {}; --json lists them",
+                    count((all - MAX_SHOWN_VALUES) as u64, "further value")
+                )?,
+            }
+        }
+        Ok(())
+    }
+
+    fn write_timeline(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some(highest) = self.timeline.iter().map(|bucket| bucket.lines).max() else { return Ok(()) };
+        let (amount, unit) = [(DAY, "day"), (HOUR, "hour"), (MINUTE, "min")]
+            .into_iter()
+            .find(|(unit, _)| self.width >= *unit)
+            .unwrap_or((1, "ns"));
+        writeln!(f, "\nTimeline ({}-{unit} buckets):", self.width / amount)?;
+        let has_days = self.width.saturating_mul(self.timeline.len() as i64) > DAY;
+        for row in self.timeline.chunks(MARKS_PER_ROW) {
+            let mark = |bucket: &Bucket| match bucket.lines {
+                0 => '·',
+                lines => MARKS[((percent(lines, highest) * 0.08).ceil() as usize).clamp(1, MARKS.len()) - 1],
+            };
+            writeln!(
+                f,
+                "  {} {}",
+                &row[0].time.date_time()[if has_days { 0 } else { 11 }..16],
+                row.iter().map(mark).collect::<String>()
+            )?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,83 @@
+//! `slice`: the selected entries as a new capture.
+
+use std::fmt;
+use std::path::Path;
+
+use serde::Serialize;
+
+use crate::format::metadata::{Gap, Metadata};
+use crate::format::time::Time;
+use crate::text::{count, size};
+use crate::write::staged::NewCapture;
+use crate::{Batch, Capture, Error, Filter};
+
+/// The result of `slice`. Its keys are sorted, as logtap prints them.
+#[derive(Debug, Serialize)]
+pub struct Sliced {
+    bytes: u64,
+    entries: u64,
+    files: u64,
+    output: String,
+    source: String,
+}
+
+impl fmt::Display for Sliced {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (lines, files) = (count(self.entries, "line"), count(self.files, "file"));
+        writeln!(f, "Sliced {lines} into {} ({files}, {})", self.output, size(self.bytes))
+    }
+}
+
+impl Capture {
+    /// Copies the selected entries into files with the same names.
+    ///
+    /// # Errors
+    /// Nothing is selected, the target holds a capture, or it cannot be written. The target is then
+    /// unchanged.
+    pub fn slice(&self, filter: &Filter, target: &Path) -> Result<Sliced, Error> {
+        let mut new = NewCapture::new(target)?;
+        self.scan(filter, (&self.selected_files(filter), 0), Batch::push, |part| {
+            new.append(&self.files[part.file].name, &part.value)
+        })?;
+        new.finish_file()?;
+        if new.contents.total.lines == 0 {
+            let period =
+                self.data_period()?.0.map(|(from, to)| super::inspect::period_text(self.local(from.nanos), to));
+            let period = period.map(|period| format!("; its lines are of {period}")).unwrap_or_default();
+            return Err(Error::failed(format!("no line of {} matches, so nothing was written{period}", self.shown)));
+        }
+        let contents = new.publish(self.derived_metadata())?;
+        let (output, source) = (target.display().to_string(), self.shown.clone());
+        Ok(Sliced {
+            bytes: contents.stored_bytes,
+            entries: contents.total.lines,
+            files: contents.files,
+            output,
+            source,
+        })
+    }
+
+    /// The metadata of a capture that is made from this one, once this one has been read.
+    pub(crate) fn derived_metadata(&self) -> Metadata {
+        let mut metadata = Metadata { redaction: self.metadata.redaction.clone(), ..Metadata::new() };
+        self.gap().into_iter().for_each(|gap| metadata.add_gap(gap));
+        metadata
+    }
+
+    /// What a copy must say about the lines that this capture lacks.
+    pub(crate) fn gap(&self) -> Option<Gap> {
+        let account = self.account();
+        let unreadable = match account.unreadable_lines {
+            0 if account.missing_lines == 0
+                && self.metadata.gaps.is_empty()
+                && self.findings.lock().files.is_empty() =>
+            {
+                return None;
+            }
+            0 => String::new(),
+            lines => format!(", and has {}", count(lines, "unreadable line")),
+        };
+        let reason = format!("the source {} is incomplete{unreadable}", self.shown);
+        Some(Gap { time: Time::now(), lines: account.missing_lines, reason })
+    }
+}

@@ -1,0 +1,281 @@
+//! `upload` and `download`: a capture in a bucket of S3 or Google Cloud Storage.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::{Read as _, Write as _};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::buffered::BufWriter;
+use object_store::client::{HttpError, HttpErrorKind};
+use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::path::Path as Key;
+use object_store::signer::Signer;
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _, RetryConfig};
+use serde::Serialize;
+use tokio::io::AsyncWriteExt as _;
+
+use crate::format::names::{self, METADATA};
+use crate::format::open_regular;
+use crate::format::time::Time;
+use crate::read::{is_part, list_files};
+use crate::text::{count, printable, size};
+use crate::write::staged::Staging;
+use crate::{Capture, Error, ErrorKind};
+
+const PART_BYTES: usize = 8 << 20;
+const MAX_RETRIES: usize = 4;
+/// The longest time for which the providers sign a link.
+pub const MAX_EXPIRY: Duration = Duration::from_secs(168 * 3600);
+
+/// A folder in a bucket. Credentials and endpoints come from the environment.
+pub struct Bucket {
+    url: String,
+    store: Arc<dyn ObjectStore>,
+    signer: Arc<dyn Signer>,
+    prefix: Key,
+    /// Files that are transferred at once.
+    concurrency: usize,
+}
+
+/// The result of `upload`.
+#[derive(Debug, Serialize)]
+pub struct Uploaded {
+    source: String,
+    destination: String,
+    files: usize,
+    bytes: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires: Option<Time>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    share_urls: BTreeMap<String, String>,
+}
+
+/// The result of `download`.
+#[derive(Debug, Serialize)]
+pub struct Downloaded {
+    source: String,
+    output: String,
+    files: usize,
+    bytes: u64,
+}
+
+fn failure(url: &str, error: &(dyn std::error::Error + 'static)) -> Error {
+    let causes = || std::iter::successors(Some(error), |error| error.source());
+    let kind_of =
+        |cause: &(dyn std::error::Error + 'static)| match (cause.downcast_ref(), cause.downcast_ref::<HttpError>()) {
+            (Some(object_store::Error::NotFound { .. }), _) => Some(ErrorKind::NotFound),
+            (Some(object_store::Error::PermissionDenied { .. } | object_store::Error::Unauthenticated { .. }), _) => {
+                Some(ErrorKind::Permission)
+            }
+            (_, Some(error)) if error.kind() != HttpErrorKind::Decode => Some(ErrorKind::Network),
+            _ => None,
+        };
+    // Listings report a status only in their text.
+    let text = error.to_string();
+    let statuses = [
+        ("status code: 404", ErrorKind::NotFound),
+        ("status code: 403", ErrorKind::Permission),
+        ("status code: 401", ErrorKind::Permission),
+    ];
+    let by_status = statuses.into_iter().find(|(status, _)| text.contains(status)).map(|(_, kind)| kind);
+    let kind = causes().find_map(kind_of).or(by_status).unwrap_or(ErrorKind::Failed);
+    let root =
+        causes().last().map(ToString::to_string).filter(|root| !text.contains(root)).map(|root| format!(": {root}"));
+    let advice = "; credentials and endpoints come from the environment: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, \
+        AWS_ENDPOINT_URL, GOOGLE_APPLICATION_CREDENTIALS";
+    Error::new(kind, format!("{url}: {}{}{advice}", printable(&text), root.unwrap_or_default()))
+}
+
+impl Bucket {
+    /// Parses `s3://bucket/prefix` or `gs://bucket/prefix`.
+    ///
+    /// # Errors
+    /// The URL or the environment is invalid.
+    pub fn open(url: &str, concurrency: usize) -> Result<Self, Error> {
+        let invalid = || Error::usage(format!("{url:?} is no bucket; write s3://BUCKET/PREFIX or gs://BUCKET/PREFIX"));
+        let (scheme, rest) = url.split_once("://").ok_or_else(invalid)?;
+        let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+        let is_name =
+            !bucket.is_empty() && bucket.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
+        let prefix = Key::parse(prefix).ok().filter(|_| is_name).ok_or_else(invalid)?;
+        let _already_chosen = rustls::crypto::ring::default_provider().install_default();
+        let (retry, failed) =
+            (RetryConfig { max_retries: MAX_RETRIES, ..RetryConfig::default() }, |error| failure(url, &error));
+        let (store, signer): (Arc<dyn ObjectStore>, Arc<dyn Signer>) = match scheme {
+            "s3" => {
+                let mut builder = AmazonS3Builder::from_env().with_bucket_name(bucket).with_retry(retry);
+                let endpoint = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint]
+                    .iter()
+                    .find_map(|key| builder.get_config_value(key));
+                if endpoint.is_some_and(|endpoint| endpoint.starts_with("http://")) {
+                    builder = builder.with_allow_http(true);
+                }
+                let store = Arc::new(builder.build().map_err(failed)?);
+                (Arc::clone(&store) as _, store)
+            }
+            "gs" => {
+                let store = Arc::new(
+                    GoogleCloudStorageBuilder::from_env()
+                        .with_bucket_name(bucket)
+                        .with_retry(retry)
+                        .build()
+                        .map_err(failed)?,
+                );
+                (Arc::clone(&store) as _, store)
+            }
+            _ => return Err(invalid()),
+        };
+        Ok(Self { url: url.to_owned(), store, signer, prefix, concurrency: concurrency.max(1) })
+    }
+
+    fn key(&self, name: &str) -> Result<Key, Error> {
+        Key::parse(format!("{}/{name}", self.prefix)).map_err(|error| failure(&self.url, &error))
+    }
+
+    /// The objects directly in the folder.
+    async fn list(&self) -> Result<Vec<ObjectMeta>, Error> {
+        Ok(self
+            .store
+            .list_with_delimiter(Some(&self.prefix))
+            .await
+            .map_err(|error| failure(&self.url, &error))?
+            .objects)
+    }
+
+    /// Copies all files of a capture, and signs links that are valid for `expiry`.
+    ///
+    /// # Errors
+    /// A capture without redaction would be shared, the folder holds another capture (both unless
+    /// `is_forced`), or a transfer fails.
+    pub async fn upload(
+        &self,
+        capture: &Capture,
+        expiry: Option<Duration>,
+        is_forced: bool,
+    ) -> Result<Uploaded, Error> {
+        if expiry.is_some() && capture.metadata.redaction.is_none() && !is_forced {
+            let text = format!(
+                "{} was not redacted, and whoever has a link could read it; --force shares it anyway",
+                capture.shown
+            );
+            return Err(Error::failed(text));
+        }
+        let files = list_files(&capture.folder)?;
+        // Some credentials may write but not list.
+        let present = if is_forced {
+            Vec::new()
+        } else {
+            self.list()
+                .await
+                .or_else(|error| if error.kind == ErrorKind::Permission { Ok(Vec::new()) } else { Err(error) })?
+        };
+        let stems: Vec<_> = files.keys().filter_map(|name| names::stem(name)).collect();
+        let is_foreign = |name: &&str| names::stem(name).is_some_and(|stem| !stems.contains(&stem));
+        if let Some(other) = present.iter().filter_map(|object| object.location.filename()).find(is_foreign) {
+            let text = format!(
+                "{} holds another capture ({}); name another prefix, or mix them with --force",
+                self.url,
+                printable(other)
+            );
+            return Err(Error::failed(text));
+        }
+        // The metadata comes last, so that it marks a complete copy.
+        let mut bytes = 0;
+        for is_last in [false, true] {
+            let uploads = stream::iter(files.keys().filter(|name| (*name == METADATA) == is_last))
+                .map(|name| self.put(&capture.folder, name));
+            bytes += uploads.buffer_unordered(self.concurrency).try_collect::<Vec<_>>().await?.iter().sum::<u64>();
+        }
+        let (now, mut share_urls) = (Time::now(), BTreeMap::new());
+        for (name, expiry) in files.keys().filter_map(|name| Some((name, expiry?))) {
+            let key = self.key(name)?;
+            let link = self
+                .signer
+                .signed_url(http::Method::GET, &key, expiry)
+                .await
+                .map_err(|error| failure(&self.url, &error))?;
+            share_urls.insert(key.to_string(), link.into());
+        }
+        let expires =
+            expiry.map(|expiry| now.at(now.nanos + expiry.as_nanos() as i64).floor(crate::format::time::SECOND));
+        Ok(Uploaded {
+            source: capture.shown.clone(),
+            destination: self.url.clone(),
+            files: files.len(),
+            bytes,
+            expires,
+            share_urls,
+        })
+    }
+
+    async fn put(&self, folder: &Path, name: &str) -> Result<u64, Error> {
+        let path = folder.join(name);
+        let (mut file, mut bytes) = (open_regular(&path).map_err(Error::at(&path))?, 0);
+        let mut writer =
+            BufWriter::with_capacity(Arc::clone(&self.store), self.key(name)?, PART_BYTES).with_max_concurrency(1);
+        loop {
+            let mut part = Vec::new();
+            if (&mut file).take(PART_BYTES as u64).read_to_end(&mut part).map_err(Error::at(&path))? == 0 {
+                break;
+            }
+            bytes += part.len() as u64;
+            writer.put(part.into()).await.map_err(|error| failure(&self.url, &error))?;
+        }
+        writer.shutdown().await.map_err(|error| {
+            error.get_ref().map_or_else(|| failure(&self.url, &error), |inner| failure(&self.url, inner))
+        })?;
+        Ok(bytes)
+    }
+
+    /// Copies a capture into a folder that holds none.
+    ///
+    /// # Errors
+    /// There is no capture, or a transfer fails. The folder is then unchanged.
+    pub async fn download(&self, target: &Path) -> Result<Downloaded, Error> {
+        let (staging, objects) = (Staging::new(target)?, self.list().await?);
+        let named: Vec<_> = objects
+            .iter()
+            .filter_map(|object| Some((object.location.filename().filter(|name| names::is_flat(name))?, object)))
+            .collect();
+        if !named.iter().any(|(name, _)| is_part(name)) {
+            return Err(Error::new(
+                ErrorKind::NotFound,
+                format!("{}: no capture found: it has neither {METADATA} nor data files", self.url),
+            ));
+        }
+        let get = async |name: &str, object: &ObjectMeta| {
+            let (mut file, failed) = (staging.create(name)?, |error| failure(&self.url, &error));
+            let mut parts = self.store.get(&object.location).await.map_err(failed)?.into_stream();
+            while let Some(part) = parts.try_next().await.map_err(failed)? {
+                file.write_all(&part).map_err(Error::at(target))?;
+            }
+            Ok::<_, Error>(())
+        };
+        stream::iter(&named)
+            .map(|(name, object)| get(name, object))
+            .buffer_unordered(self.concurrency)
+            .try_collect::<()>()
+            .await?;
+        staging.publish()?;
+        let bytes = named.iter().map(|(_, object)| object.size).sum();
+        Ok(Downloaded { source: self.url.clone(), output: target.display().to_string(), files: named.len(), bytes })
+    }
+}
+
+impl fmt::Display for Uploaded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "Uploaded {} ({}) to {}", count(self.files as u64, "file"), size(self.bytes), self.destination)?;
+        self.expires.iter().try_for_each(|expires| writeln!(f, "Links, valid until {expires}:"))?;
+        self.share_urls.values().try_for_each(|link| writeln!(f, "  {link}"))
+    }
+}
+
+impl fmt::Display for Downloaded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "Downloaded {} ({}) to {}", count(self.files as u64, "file"), size(self.bytes), self.output)
+    }
+}
