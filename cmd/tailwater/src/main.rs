@@ -25,6 +25,7 @@ mod testing;
 mod time_args;
 mod timer;
 mod token;
+mod view;
 
 use std::process::ExitCode;
 
@@ -43,6 +44,7 @@ Examples:
   tailwater stream logs/ -- npm run dev              or of files and a program
   tailwater agent journal --addr http://logs:3100    send the logs of this machine
   tailwater serve                                    a server on 127.0.0.1:3100
+  tailwater view                                     errors, services and lines, in the terminal
   tailwater tail '{app=\"web\"} |= \"error\"'            lines with a word, as they arrive
   tailwater query --since 24h '{app=\"web\"}'          lines of the past
   some-program | tailwater push --label app=web      send lines to a server
@@ -68,6 +70,7 @@ enum Command {
     Stream(Box<stream::StreamArgs>),
     Agent(Box<agent::AgentArgs>),
     Request(request::RequestArgs),
+    View(view::ViewArgs),
     Tail(tail::TailArgs),
     Query(query::QueryArgs),
     Push(push::PushArgs),
@@ -102,6 +105,7 @@ fn main() -> ExitCode {
             Command::Request(args) => request::run(args, &mut project).await,
             Command::Serve(args) => serve::run(args).await,
             Command::Demo(args) => Box::pin(demo::run(args)).await,
+            Command::View(args) => Box::pin(view::run(args, &mut project)).await,
             Command::Tail(args) => tail::run(args, &mut project).await,
             Command::Query(args) => query::run(args, &mut project).await,
             Command::Push(args) => push::run(args).await,

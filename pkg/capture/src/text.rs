@@ -2,9 +2,19 @@
 
 use std::borrow::Cow;
 
-pub(crate) use tailwater_model::format::{format_count as count, format_number as number};
-
 const UNITS: [&str; 5] = ["B", "KB", "MB", "GB", "TB"];
+
+/// `1,069`.
+#[must_use]
+pub fn number(value: u64) -> String {
+    if value < 1000 { value.to_string() } else { format!("{},{:03}", number(value / 1000), value % 1000) }
+}
+
+/// `1 line`, `1,069 lines`.
+#[must_use]
+pub fn count(value: u64, what: &str) -> String {
+    format!("{} {what}{}", number(value), if value == 1 { "" } else { "s" })
+}
 
 /// `4.2 KB`, in powers of 1024.
 #[must_use]

@@ -42,6 +42,8 @@ pub struct Program {
     pub path: OsString,
     /// Its arguments, which no shell interprets.
     pub arguments: Vec<OsString>,
+    /// It shares our standard input.
+    pub has_input: bool,
     /// Connect its standard output to a pseudo-terminal.
     pub pty: bool,
     /// Start it again whenever it ends.
@@ -119,7 +121,11 @@ impl Program {
         let pipe = || io::pipe().map(|(ours, theirs)| (OwnedFd::from(ours), OwnedFd::from(theirs)));
         let ((out, child_out), (err, child_err)) = (if self.pty { open_pty()? } else { pipe()? }, pipe()?);
         let mut command = Command::new(&self.path);
-        command.args(&self.arguments).stdin(Stdio::inherit()).stdout(child_out).stderr(child_err);
+        command
+            .args(&self.arguments)
+            .stdin(if self.has_input { Stdio::inherit() } else { Stdio::null() })
+            .stdout(child_out)
+            .stderr(child_err);
         if std::env::var_os("PYTHONUNBUFFERED").is_none() {
             command.env("PYTHONUNBUFFERED", "1");
         }
@@ -142,7 +148,7 @@ impl Program {
         let mut buffers = [vec![0; READ_BYTES], vec![0; READ_BYTES]];
         let mut hint_at = (!self.pty).then(|| Instant::now() + SILENCE_HINT_DELAY);
         let (mut prompt_of, mut leave_at) = (None, None);
-        let is_interactive = io::stdin().is_terminal();
+        let is_interactive = self.has_input && io::stdin().is_terminal();
         while is_open.contains(&true) && leave_at.is_none_or(|at| Instant::now() < at) {
             let Phase { is_interrupted, has_exited } = *phase.borrow_and_update();
             if is_interrupted && has_exited {

@@ -34,6 +34,7 @@ def agent(data: Json) -> Agent:
         version=data["version"],
         labels=data.get("labels", {}),
         on_demand=data.get("on_demand", False),
+        rates=data.get("rates", []),
     )
 
 

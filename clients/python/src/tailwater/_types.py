@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime
-from typing import TypedDict
+from typing import Any, TypedDict
 
 
 class Filters(TypedDict, total=False):
@@ -86,7 +86,11 @@ class Session:
 
 @dataclass(frozen=True, slots=True)
 class Agent:
-    """An agent. `status` is `online` or `offline`."""
+    """An agent. `status` is `online` or `offline`.
+
+    `rates` has a dictionary per source, with `source`, `bytes_per_second`, and `lines_per_second`
+    by level.
+    """
 
     id: str
     name: str
@@ -95,3 +99,4 @@ class Agent:
     version: str
     labels: dict[str, str]
     on_demand: bool
+    rates: list[dict[str, Any]]

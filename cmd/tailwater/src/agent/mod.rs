@@ -12,22 +12,20 @@ use std::time::Duration;
 use clap::{ArgMatches, Args};
 use tailwater_agent::{BatchEncoder, DiskBuffer, Enricher, OnDemand, Processing, Shipper, Stages, Tally};
 use tailwater_model::format::{format_count, format_number};
-use tailwater_source::{Event, NoticeKind, Options, Sink, Sources};
-use tokio::runtime::Handle;
+use tailwater_source::{NoticeKind, Options, Sink, Sources};
 
 use self::identity::IdentityArgs;
 pub(crate) use self::identity::parse_agent_id;
 use self::link::Link;
 use crate::client::ServerArgs;
 use crate::collect::args::{CollectArgs, SOURCES_HELP, SourceArgs, parse_size};
-use crate::collect::report::notice_line;
+use crate::collect::report::print_notices;
 use crate::collect::{Collection, PATIENCE, conclude, default_state, open_sink};
 use crate::error::Error;
 use crate::project::state_folder;
 use crate::serve::{ListenAddr, parse_listen_addr};
 use crate::terminal::level::Level;
-use crate::terminal::render::{EntryRenderer, TimeFormat};
-use crate::terminal::{OutputArgs, Screen, print_status};
+use crate::terminal::{Screen, print_status};
 use crate::time_args::parse_duration;
 
 const EXAMPLES: &str = "\
@@ -214,19 +212,6 @@ fn report_unused_buffers(sink: &Sink, state: &Path) {
                 folder.display()
             );
             sink.notify(NoticeKind::Warning, "disk buffer", text);
-        }
-    }
-}
-
-fn print_notices(sink: &Sink, quiet: bool, screen: Screen) {
-    let mut times = EntryRenderer::new(&OutputArgs::default(), screen, TimeFormat::DateAndTime).times;
-    while Handle::current().block_on(sink.to_terminal.ready(1)) {
-        for event in sink.to_terminal.take(usize::MAX) {
-            if let Event::Notice(time, notice) = event
-                && let Some(line) = notice_line(&times.short(time), &notice, quiet, screen.err)
-            {
-                print_status(&line);
-            }
         }
     }
 }

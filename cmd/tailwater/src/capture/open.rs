@@ -4,6 +4,7 @@
 //! Invariant: without `--speed`, the server answers no request before it has all lines.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -13,22 +14,24 @@ use tailwater_capture::{
 use tailwater_model::format::format_count;
 use tailwater_server::{Config, Loader, Server};
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
+use tokio::sync::watch;
 
 use super::args::{FilterArgs, JsonArgs, parse_length};
-use super::block_on;
 use super::commands::{Output, print_account, warn, with_capture};
-use super::failure::{Cause, Failure};
+use super::failure::Failure;
+use super::{LOGTAP, block_on};
+use crate::client::ServerArgs;
 use crate::project::local_config;
 use crate::serve::{ListenAddr, parse_listen_addr};
 use crate::signals::{EndSignals, StopSignal};
 use crate::terminal::{escape, print_status};
+use crate::view::{self, Focus, Route};
 
 /// A replay skips the rest of a longer pause.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 const SECOND: i64 = 1_000_000_000;
 
-/// Serve a capture: the web page, LogQL and every client of Loki work on it
+/// Show a capture in the terminal, and serve it to the web page and every client of Loki
 #[derive(Args, Debug)]
 pub(super) struct OpenArgs {
     /// A capture: a folder, or a snapshot of one
@@ -36,9 +39,12 @@ pub(super) struct OpenArgs {
     /// Address of the server; port 0 picks a free one
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:0", value_parser = parse_listen_addr)]
     http_listen: ListenAddr,
-    /// Replay the lines at this multiple of their pace, such as 1 or 10x; 0 loads all at once
-    #[arg(long, value_name = "FACTOR", default_value = "0", value_parser = parse_speed)]
-    speed: f64,
+    /// Replay the lines at this multiple of their pace, such as 1 or 10x; 0 shows all at once
+    #[arg(long, value_name = "FACTOR", value_parser = parse_speed)]
+    speed: Option<f64>,
+    /// Show no viewer in the terminal
+    #[arg(long)]
+    headless: bool,
     /// Add a fault: error-spike, service-down=APP or latency-spike=APP (repeatable)
     #[arg(long, value_name = "FAULT", value_delimiter = ',')]
     inject: Vec<String>,
@@ -80,54 +86,97 @@ pub(super) fn run(args: OpenArgs, output: Output) -> Result<(), Failure> {
     }
     let capture = Capture::open(&args.dir)?;
     let (filter, faults) = prepare(&capture)?;
+    let shows_viewer = !args.headless && view::is_available();
+    let speed = args.speed.unwrap_or(if shows_viewer && output.program == LOGTAP { 1.0 } else { 0.0 });
+    let speed = Some(speed).filter(|speed| *speed > 0.0);
+    let is_logtap = output.program == LOGTAP;
+    let note = Some("The capture is incomplete; `inspect` says what it lacks".to_owned());
+    let note = note.filter(|_| shows_viewer && capture.data_period().is_ok() && !capture.account().problems.is_empty());
+    let viewer = shows_viewer.then(|| view::Options {
+        is_logtap,
+        replay_speed: speed,
+        note,
+        ..view::Options::new(Route::default())
+    });
+    let pace = speed.filter(|_| !shows_viewer).map(|speed| Pace { speed, due: Instant::now(), newest: None });
+    block_on(serve(Opening { capture, filter, faults, pace, listen: args.http_listen.clone(), max_bytes: 0, viewer }))
+}
+
+/// A capture, and how it is served.
+pub(super) struct Opening {
+    pub(super) capture: Capture,
+    pub(super) filter: Filter,
+    pub(super) faults: Faults,
+    pub(super) pace: Option<Pace>,
+    pub(super) listen: ListenAddr,
+    /// Of the server's blocks; 0 for no limit.
+    pub(super) max_bytes: u64,
+    /// It gets the capture's range. Without it, a signal ends the server.
+    pub(super) viewer: Option<view::Options>,
+}
+
+pub(super) async fn serve(opening: Opening) -> Result<(), Failure> {
+    let Opening { capture, filter, faults, pace, listen, max_bytes, viewer } = opening;
     let data =
         tempfile::Builder::new().prefix("tailwater-open-").tempdir().map_err(Error::at(&std::env::temp_dir()))?;
-    let config = config(data.path().to_owned(), &args.http_listen);
-    block_on(async {
-        let (mut signals, (stop_sender, stop)) = (EndSignals::listen()?, StopSignal::manual());
-        tailwater_server::raise_open_file_limit();
-        let server = Box::pin(Server::start(config)).await.map_err(crate::error::Error::from)?;
-        let address = server.addrs().http;
-        if !address.ip().to_canonical().is_loopback() {
-            warn(format_args!("anybody who reaches {address} can read the capture"));
+    let mut config = config(data.path().to_owned(), &listen);
+    (config.storage.max_bytes, config.compactor.retention_enabled) = (max_bytes, max_bytes > 0);
+    let (mut signals, (stop_sender, stop)) = (EndSignals::listen()?, StopSignal::manual());
+    tailwater_server::raise_open_file_limit();
+    let server = Box::pin(Server::start(config)).await.map_err(crate::error::Error::from)?;
+    let (address, url) = (server.addrs().http, server.page_url());
+    if !address.ip().to_canonical().is_loopback() {
+        warn(format_args!("anybody who reaches {address} can read the capture"));
+    }
+    let (ready, mut range) = watch::channel(None);
+    let load = Load {
+        loader: server.loader(),
+        runtime: Handle::current(),
+        stop,
+        ready,
+        url: viewer.is_none().then(|| url.clone()),
+        importer: Importer::default(),
+        faults,
+        pace,
+    };
+    let mut loading = tokio::task::spawn_blocking(move || load.run(&capture, &filter));
+    let mut opened = range.clone();
+    let opening = async move {
+        if opened.wait_for(Option::is_some).await.is_err() {
+            std::future::pending::<()>().await;
         }
-        let (ready, is_ready) = oneshot::channel();
-        let load = Load {
-            loader: server.loader(),
-            runtime: Handle::current(),
-            stop,
-            ready: Some(ready),
-            url: server.page_url(),
-            importer: Importer::default(),
-            faults,
-            pace: (args.speed > 0.0).then(|| Pace { speed: args.speed, due: Instant::now(), newest: None }),
+    };
+    let using = async {
+        let Some((viewer, Ok(Some(route)))) = viewer.zip(tokio::select! {
+            route = range.wait_for(Option::is_some) => Some(route.map(|route| route.clone())),
+            () = signals.next() => return Ok(()),
+        }) else {
+            signals.next().await;
+            return Ok(());
         };
-        let loading = tokio::task::spawn_blocking(move || load.run(&capture, &filter));
-        let mut outcome = Ok(());
-        let ending = async {
-            let mut loading = std::pin::pin!(loading);
-            let ended = tokio::select! {
-                () = signals.next() => None,
-                loaded = &mut loading => Some(loaded),
-            };
-            match ended {
-                Some(Ok(Ok(()))) => signals.next().await,
-                Some(Ok(Err(error))) => outcome = Err(error.into()),
-                Some(Err(error)) => outcome = Err(Failure::new(Cause::Internal, error.to_string())),
-                None => {
-                    stop_sender.send_replace(true);
-                    drop(loading.await);
-                }
+        let endpoint = ServerArgs { addr: Some(url.trim_end_matches("/ui/").to_owned()), ..ServerArgs::local(address) }
+            .endpoint()?;
+        let focus = if viewer.replay_speed.is_some() { Focus::Oldest } else { Focus::Newest };
+        Box::pin(view::show(Arc::new(endpoint), view::Options { route: Route { focus, ..route }, ..viewer })).await
+    };
+    let mut outcome = Ok(());
+    let ending = async {
+        let mut using = Box::pin(using);
+        outcome = tokio::select! {
+            used = &mut using => {
+                stop_sender.send_replace(true);
+                drop(loading.await);
+                used.map_err(Failure::from)
             }
+            loaded = &mut loading => match loaded {
+                Ok(Ok(())) => using.await.map_err(Failure::from),
+                Ok(Err(error)) => Err(error.into()),
+                Err(error) => Err(Failure::failed(error.to_string())),
+            },
         };
-        let opening = async {
-            if is_ready.await.is_err() {
-                std::future::pending::<()>().await;
-            }
-        };
-        Box::pin(server.run_between(opening, ending)).await;
-        outcome
-    })
+    };
+    Box::pin(server.run_between(opening, ending)).await;
+    outcome
 }
 
 /// No limit refuses a line that a receiver has taken.
@@ -146,7 +195,7 @@ fn config(data_dir: PathBuf, listen: &ListenAddr) -> Config {
 }
 
 /// The clock of a replay.
-struct Pace {
+pub(super) struct Pace {
     speed: f64,
     /// When the line with the time `newest` is due.
     due: Instant,
@@ -169,9 +218,10 @@ struct Load {
     loader: Loader,
     runtime: Handle,
     stop: StopSignal,
-    /// Lets the server accept connections.
-    ready: Option<oneshot::Sender<()>>,
-    url: String,
+    /// The view of all lines. It lets the server accept connections.
+    ready: watch::Sender<Option<Route>>,
+    /// `None` while a viewer is shown, which needs no addresses.
+    url: Option<String>,
     importer: Importer,
     faults: Faults,
     pace: Option<Pace>,
@@ -195,7 +245,7 @@ impl Load {
             let is_live = follower.poll(|entry| self.add(entry))?;
             self.push()?;
             follower.take_problems().into_iter().for_each(warn);
-            if !is_live || self.ready.is_some() {
+            if !is_live || self.ready.borrow().is_none() {
                 self.finish(is_live);
             }
             if !is_live {
@@ -240,14 +290,15 @@ impl Load {
             print_status(&escape::one_line(&format!("The label {name:?} is {queryable} in queries.")));
         }
         let lines = format_count(self.importer.lines, "line");
-        match (self.ready.is_some(), is_live) {
+        let is_first = self.ready.borrow().is_none();
+        match (is_first, is_live) {
             (true, true) => self.announce(
                 &format!("Loaded {lines}; further ones follow as they are written"),
                 self.importer.period,
                 true,
             ),
             (true, false) => self.announce(&format!("Loaded {lines}"), self.importer.period, false),
-            (false, _) => print_status(&format!("The capture has ended after {lines}. Ctrl-C ends the server.")),
+            (false, _) => print_status(&format!("The capture has ended after {lines}.")),
         }
     }
 
@@ -261,12 +312,19 @@ impl Load {
             Some((from, to)) => (format!("q=&from={from}&to={to}"), format!(" --from {from} --to {to}")),
             None => ("q=".to_owned(), String::new()),
         };
-        let (url, address) = (&self.url, self.url.trim_end_matches("/ui/"));
-        print_status(&format!(
-            "{state}. Ctrl-C ends the server.\n  Web page:  {url}?{view}\n  Loki API:  {address}\n  \
+        if let Some((url, address)) = self.url.as_ref().map(|url| (url, url.trim_end_matches("/ui/"))) {
+            print_status(&format!(
+                "{state}. Ctrl-C ends the server.\n  Web page:  {url}?{view}\n  Loki API:  {address}\n  \
              Example:   tailwater query --addr {address}{flags} '{{service_name=~\".+\"}}'"
-        ));
+            ));
+        }
         self.loader.set_first_view(view);
-        self.ready.take().into_iter().for_each(|ready| _ = ready.send(()));
+        let (from, to) = range.map(|(from, to)| (from.nanos, to.nanos)).unzip();
+        self.ready.send_replace(Some(Route {
+            terms: Some(Vec::new()),
+            from,
+            to: to.filter(|_| !is_live),
+            ..Route::default()
+        }));
     }
 }

@@ -236,6 +236,15 @@ impl Endpoint {
         })
     }
 
+    /// The URL of the server, without a slash at its end.
+    pub(crate) fn url(&self) -> String {
+        format!("{}://{}{}", if self.tls.is_some() { "https" } else { "http" }, self.address(), self.prefix)
+    }
+
+    pub(crate) fn tenant(&self) -> Option<String> {
+        Some(self.headers.get("x-scope-orgid")?.to_str().ok()?.to_owned())
+    }
+
     /// `host:port`, for messages and the `Host` header.
     pub(crate) fn address(&self) -> String {
         format!("{}:{}", self.host, self.port)

@@ -73,7 +73,13 @@ pub(crate) struct CollectArgs {
 impl CollectArgs {
     pub(crate) fn program(&self) -> Option<Program> {
         let (path, arguments) = self.program.split_first()?;
-        Some(Program { path: path.clone(), arguments: arguments.to_vec(), pty: self.pty, restart: self.restart })
+        Some(Program {
+            path: path.clone(),
+            arguments: arguments.to_vec(),
+            has_input: true,
+            pty: self.pty,
+            restart: self.restart,
+        })
     }
 }
 

@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use tailwater_agent::Delivery;
 use tailwater_model::format::{format_bytes, format_count, format_duration, format_number};
-use tailwater_source::{Counts, Ledger, Notice, NoticeKind};
+use tailwater_source::{Counts, Event, Ledger, Notice, NoticeKind, Sink};
+use tokio::runtime::Handle;
 
-use crate::terminal::escape;
+use crate::terminal::render::{EntryRenderer, TimeFormat};
 use crate::terminal::style::Palette;
+use crate::terminal::{OutputArgs, Screen, escape, print_status};
 
 const NAME_CELLS: usize = 14;
 /// Further sources are listed only if they have losses.
@@ -99,5 +101,19 @@ impl Outcome {
             lines.push(format!("  {name:width$}  {:>digits$} {unit}{flaws}", format_number(count)));
         }
         lines.join("\n")
+    }
+}
+
+/// Blocks. Prints the notices of a sink that prints no lines.
+pub(crate) fn print_notices(sink: &Sink, quiet: bool, screen: Screen) {
+    let mut times = EntryRenderer::new(&OutputArgs::default(), screen, TimeFormat::DateAndTime).times;
+    while Handle::current().block_on(sink.to_terminal.ready(1)) {
+        for event in sink.to_terminal.take(usize::MAX) {
+            if let Event::Notice(time, notice) = event
+                && let Some(line) = notice_line(&times.short(time), &notice, quiet, screen.err)
+            {
+                print_status(&line);
+            }
+        }
     }
 }

@@ -15,7 +15,7 @@ use tailwater_server::{Config, Server};
 
 use self::shop::DemoShop;
 use self::source::DemoSource;
-use crate::client::ServerArgs;
+use crate::client::{Endpoint, ServerArgs};
 use crate::error::Error;
 use crate::serve::{ListenAddr, parse_listen_addr};
 use crate::signals::StopSignal;
@@ -25,6 +25,7 @@ use crate::terminal::render::{EntryRenderer, TimeFormat};
 use crate::terminal::style::Palette;
 use crate::terminal::{OutputArgs, Screen, print_status};
 use crate::time_args::parse_duration;
+use crate::view::{self, Route};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -36,6 +37,7 @@ The server listens on 127.0.0.1:3100, or on a free port if that is taken, and ke
 the end. It starts with an hour of history, which its web page shows. While it runs, any client of
 Loki's API can push to it, tail it and query it.";
 
+const ALL_LINES: &str = "{env=\"demo\"}";
 const DEFAULT_PORT: u16 = 3100;
 /// About the limit of a terminal and of the server's default limits.
 const MAX_RATE: f64 = 20_000.0;
@@ -50,7 +52,7 @@ const BURST_MB: f64 = 32.0;
 #[command(after_help = EXAMPLES)]
 pub(crate) struct DemoArgs {
     /// Log query to tail
-    #[arg(value_name = "QUERY", default_value = "{env=\"demo\"}")]
+    #[arg(value_name = "QUERY", default_value = ALL_LINES)]
     query: String,
     /// Address to listen on [default: 127.0.0.1:3100, or a free port if that is taken]
     #[arg(long, value_name = "ADDR", value_parser = parse_listen_addr)]
@@ -64,6 +66,9 @@ pub(crate) struct DemoArgs {
     /// Stop after this time
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     duration: Option<Duration>,
+    /// Show the viewer of `tailwater view` instead of a tail
+    #[arg(long)]
+    view: bool,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -90,6 +95,32 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), Error> {
     print_status(&welcome(screen.err, address, &page, port_taken, seed, &args));
     let pushing = tokio::spawn(source.push_live(stop.clone()));
 
+    let outcome = if args.view && view::is_available() {
+        let terms = (args.query != ALL_LINES).then(|| view::filter::parse(&args.query));
+        let options =
+            view::Options { no_color: args.output.no_color, ..view::Options::new(Route { terms, ..Route::default() }) };
+        let mut stop = stop;
+        tokio::select! {
+            outcome = Box::pin(view::show(endpoint, options)) => outcome,
+            () = stop.wait() => Ok(()),
+        }
+    } else {
+        Box::pin(tail(endpoint, start, args, stop, screen)).await
+    };
+    pushing.abort();
+    stop_server.send_replace(true);
+    // There is no data to lose if the server takes longer.
+    let _ended = tokio::time::timeout(DRAIN_TIMEOUT, serving).await;
+    outcome
+}
+
+async fn tail(
+    endpoint: Arc<Endpoint>,
+    start: Timestamp,
+    args: DemoArgs,
+    stop: StopSignal,
+    screen: Screen,
+) -> Result<(), Error> {
     let options = TailOptions {
         query: args.query,
         start,
@@ -107,13 +138,9 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), Error> {
         }
     };
     let outcome = tail.run(&mut out, &mut on_event).await;
-    pushing.abort();
     if outcome.is_ok() {
         print_status(&format!("\n{}\n{}", tail.ledger().summary(screen.err), farewell(screen.err)));
     }
-    stop_server.send_replace(true);
-    // There is no data to lose if the server takes longer.
-    let _ended = tokio::time::timeout(DRAIN_TIMEOUT, serving).await;
     outcome
 }
 

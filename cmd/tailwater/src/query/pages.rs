@@ -86,13 +86,13 @@ fn reduce(batches: &mut QueryBatches, request: BatchRequest, error: &ClientError
 }
 
 /// Prints each warning once. `--quiet` does not hide them, because they report missing lines.
-pub(super) struct Warnings {
+pub(crate) struct Warnings {
     screen: Screen,
     printed: Vec<String>,
 }
 
 impl Warnings {
-    pub(super) fn new(screen: Screen) -> Self {
+    pub(crate) fn new(screen: Screen) -> Self {
         Self { screen, printed: Vec::new() }
     }
 
@@ -106,7 +106,7 @@ impl Warnings {
     }
 }
 
-pub(super) fn decode_response(http: &HttpClient, body: &[u8], warnings: &mut Warnings) -> Result<QueryResult, Error> {
+pub(crate) fn decode_response(http: &HttpClient, body: &[u8], warnings: &mut Warnings) -> Result<QueryResult, Error> {
     let (result, texts) = decode_query_response(body)
         .map_err(|reason| ClientError::InvalidResponse { address: http.endpoint().address(), reason })?;
     texts.into_iter().for_each(|text| warnings.print(text));

@@ -11,6 +11,8 @@ use tailwater_source::{Entry, Stream};
 use crate::client::response::LogEntry;
 use crate::error::Error;
 use crate::terminal::level::Level;
+use crate::view;
+use crate::view::filter::{Kind, Term};
 
 const MAX_LISTED_SERVICES: usize = 50;
 
@@ -58,6 +60,36 @@ impl FilterArgs {
         parts.extend(self.no_health_checks.then(|| "no health checks".to_owned()));
         parts.extend(self.query.clone());
         parts.join(", ")
+    }
+
+    /// The same conditions for the viewer.
+    pub(super) fn terms(&self) -> Vec<Term> {
+        let (hidden, shown): (Vec<_>, Vec<_>) = self.services.iter().partition(|name| name.starts_with('!'));
+        let services =
+            [("=", shown), ("!=", hidden)].into_iter().filter(|(_, names)| !names.is_empty()).map(|(op, names)| {
+                Term::Field {
+                    name: "service_name".to_owned(),
+                    op,
+                    values: names.into_iter().map(|name| name.trim_start_matches('!').to_owned()).collect(),
+                }
+            });
+        let expression = |regex: &Regex| format!("(?{}m:{regex})", if has_capitals(regex.as_str()) { "" } else { "i" });
+        let kept = Some(Vec::from_iter(self.pattern.iter().map(expression)).join("|")).filter(|text| !text.is_empty());
+        let hidden = self
+            .exclude_pattern
+            .iter()
+            .map(expression)
+            .chain(self.no_health_checks.then(|| HEALTH_CHECK.replace("(?-u)", "")));
+        let query = self
+            .query
+            .iter()
+            .map(|stages| Term::pattern(Kind::Logql, format!(r#"{{service_name=~".+"}} {stages}"#), false));
+        let patterns = kept
+            .map(|text| Term::pattern(Kind::Regex, text, false))
+            .into_iter()
+            .chain(hidden.map(|text| Term::pattern(Kind::Regex, text, true)));
+        let level = self.level.iter().flat_map(|level| view::filter::parse(&format!("level>={}", level.tag())));
+        query.chain(services).chain(level).chain(patterns).collect()
     }
 
     fn admits(&self, stream: &Stream) -> bool {
@@ -122,15 +154,18 @@ impl Filter {
     }
 }
 
-fn parse_pattern(text: &str) -> Result<Regex, regex::Error> {
+fn has_capitals(pattern: &str) -> bool {
     // The letter of an escape such as `\S` is no capital.
     let mut is_escaped = false;
-    let has_capitals = text.chars().any(|c| {
+    pattern.chars().any(|c| {
         let is_capital = !is_escaped && c.is_uppercase();
         is_escaped = !is_escaped && c == '\\';
         is_capital
-    });
-    RegexBuilder::new(text).case_insensitive(!has_capitals).multi_line(true).build()
+    })
+}
+
+fn parse_pattern(text: &str) -> Result<Regex, regex::Error> {
+    RegexBuilder::new(text).case_insensitive(!has_capitals(text)).multi_line(true).build()
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use clap::{ArgMatches, Args};
 use tailwater_agent::{BatchEncoder, Enricher, Processing, Shipper};
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_number;
-use tailwater_source::{COMPOSE_FILES, Options, Sink, Sources};
+use tailwater_source::{COMPOSE_FILES, Options, Program, Sink, Sources};
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::filter::{Filter, FilterArgs};
@@ -27,12 +27,14 @@ use self::printer::Printer;
 use self::status::StatusLine;
 use crate::client::ServerArgs;
 use crate::collect::args::{CollectArgs, SOURCES_HELP, SourceArgs};
+use crate::collect::report::print_notices;
 use crate::collect::{Collection, PATIENCE, conclude, default_state, open_sink};
 use crate::error::Error;
 use crate::project::{Project, ProjectServer, Role, state_folder};
 use crate::serve::{ListenAddr, parse_listen_addr};
 use crate::terminal::render::{EntryRenderer, TimeFormat};
 use crate::terminal::{OutputArgs, OutputFormat, Screen, print_status};
+use crate::view::{self, Route};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -73,6 +75,9 @@ pub(crate) struct StreamArgs {
     /// Print the correlation ID at the end of each line
     #[arg(long)]
     ids: bool,
+    /// Show the viewer of `tailwater view` instead of printing; a program then has no input
+    #[arg(long, conflicts_with = "no_follow")]
+    view: bool,
     /// Omit the times
     #[arg(long)]
     no_time: bool,
@@ -114,7 +119,8 @@ pub(crate) async fn run(args: StreamArgs, given: &ArgMatches, joined: &mut Optio
         let server = Box::pin(ProjectServer::join(project.clone(), Role::Stream(args.http_listen.clone()))).await?;
         (Arc::clone(&joined.insert(server).endpoint), project.folder.join("positions"))
     };
-    let sink = open_state(&args, &sources, default_state(&folder, sources.keys()))?;
+    let shows_viewer = args.view && view::is_available();
+    let sink = open_state(&args, &sources, default_state(&folder, sources.keys()), !shows_viewer)?;
     let page = joined.as_ref().map(|server| format!("http://{}/ui/", server.address));
     if !collect.quiet && !collect.no_follow {
         welcome(page.as_deref(), &args, screen);
@@ -130,6 +136,11 @@ pub(crate) async fn run(args: StreamArgs, given: &ArgMatches, joined: &mut Optio
         follows: !collect.no_follow,
         delivery: Arc::default(),
     };
+    let (program, own_paths) = (collect.program().zip(Some(options)), Vec::from_iter(collect.state.clone()));
+    if shows_viewer {
+        let program = program.map(|(program, options)| (Program { has_input: false, ..program }, options));
+        return Box::pin(show(Collection { sources, program, shipper, endpoint, own_paths }, &args, screen)).await;
+    }
     let is_interactive = screen.out_is_terminal
         && !collect.no_follow
         && keys::is_foreground(io::stdout())
@@ -162,7 +173,6 @@ pub(crate) async fn run(args: StreamArgs, given: &ArgMatches, joined: &mut Optio
     };
     let printing = tokio::task::spawn_blocking(move || printer.run());
 
-    let (program, own_paths) = (collect.program().zip(Some(options)), Vec::from_iter(collect.state.clone()));
     let (outcome, printed) = Collection { sources, program, shipper, endpoint, own_paths }.run(printing).await?;
     drop(keyboard);
     let printed = match printed.transpose().map_err(io::Error::from)?.transpose() {
@@ -174,6 +184,22 @@ pub(crate) async fn run(args: StreamArgs, given: &ArgMatches, joined: &mut Optio
     let figures = figures.chain(Some((sink.unprinted(), "skipped by the slow output")).filter(|(lines, _)| *lines > 0));
     let figures: Vec<_> = figures.map(|(lines, name)| format!("{} {name}", format_number(lines))).collect();
     conclude(&outcome, &figures, collect, screen)
+}
+
+/// Collects while the viewer is shown. It stays when the sources end.
+async fn show(collection: Collection, args: &StreamArgs, screen: Screen) -> Result<(), Error> {
+    let (sink, quiet) = (Arc::clone(&collection.shipper.sink), args.collect.quiet);
+    let route = Route { terms: Some(args.filter.terms()), ..Route::default() };
+    let options = view::Options { no_color: args.output.no_color, ..view::Options::new(route) };
+    let (endpoint, noticed) = (Arc::clone(&collection.endpoint), Arc::clone(&sink));
+    let viewing = async {
+        let shown = Box::pin(view::show(endpoint, options)).await;
+        sink.stop();
+        shown
+    };
+    let notices = tokio::task::spawn_blocking(move || print_notices(&noticed, quiet, screen));
+    let (collected, shown) = tokio::join!(Box::pin(collection.run(notices)), viewing);
+    shown.and(conclude(&collected?.0, &[], &args.collect, screen))
 }
 
 /// The user's sources, or else the compose project. Checks the names of `--services`.
@@ -204,9 +230,9 @@ async fn find_sources(args: &StreamArgs, options: &Arc<Options>) -> Result<Sourc
     Ok(sources)
 }
 
-fn open_state(args: &StreamArgs, sources: &Sources, default: PathBuf) -> Result<Arc<Sink>, Error> {
+fn open_state(args: &StreamArgs, sources: &Sources, default: PathBuf, prints_lines: bool) -> Result<Arc<Sink>, Error> {
     let path = args.collect.state.clone().or((!sources.keys().is_empty()).then_some(default));
-    match open_sink(path.as_deref(), sources, &args.collect, true) {
+    match open_sink(path.as_deref(), sources, &args.collect, prints_lines) {
         Err(tailwater_source::Error::StateInUse(path)) if args.collect.state.is_none() && sources.has_files() => {
             Err(Error::Failed(format!(
                 "another tailwater stream reads these files and uses their state file {}\n  \
@@ -216,7 +242,7 @@ fn open_state(args: &StreamArgs, sources: &Sources, default: PathBuf) -> Result<
         }
         // Lines with times of their own count once, however many commands send them.
         Err(tailwater_source::Error::StateInUse(path)) if args.collect.state.is_none() => {
-            let sink = open_sink(None, sources, &args.collect, true)?;
+            let sink = open_sink(None, sources, &args.collect, prints_lines)?;
             sink.checkpoints.take_over_later(path);
             Ok(sink)
         }

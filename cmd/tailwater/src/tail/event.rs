@@ -1,5 +1,7 @@
 //! Events of a tail that are not lines, and their texts for standard error.
 
+use std::time::Duration;
+
 use tailwater_model::format::format_count;
 use tailwater_wire::frame::Notice;
 
@@ -36,6 +38,8 @@ pub(crate) enum TailEvent {
     },
     /// A notice of the server.
     Notice(Notice),
+    /// The time for which the next lines have waited on the server, if the tail asks for it.
+    Behind(Duration),
     /// A frame could not be decoded.
     InvalidFrame(String),
 }
@@ -77,6 +81,7 @@ impl TailEvent {
                     .warning(format!("--resume-file does not cover the last {lines}: the next run prints them again"))
                     .to_string()
             }
+            Self::Behind(lag) => palette.dim(format!("{} s behind", lag.as_secs())).to_string(),
             Self::Notice(notice) => notice_text(notice, palette),
             Self::InvalidFrame(error) => {
                 let error = escape::message(error);

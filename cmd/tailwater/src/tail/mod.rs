@@ -1,6 +1,7 @@
 //! `tailwater tail`: prints lines as they arrive, and continues after a broken connection.
 
 pub(crate) mod event;
+pub(crate) mod feed;
 pub(crate) mod ledger;
 pub(crate) mod printed;
 pub(crate) mod reconnect;

@@ -11,8 +11,12 @@ use std::io::{self, IsTerminal as _, Write as _};
 
 use clap::{Args, ValueEnum};
 use jiff::tz::TimeZone;
+use parking_lot::Mutex;
 
 use self::style::Palette;
+
+/// Of more messages, the first and the last ones are kept.
+const MAX_DIVERTED: usize = 200;
 
 /// Format of log entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -89,8 +93,39 @@ impl Screen {
     }
 }
 
+/// The messages that wait while a viewer has the screen, and how many of them it has taken.
+static DIVERTED: Mutex<Option<(Vec<String>, usize)>> = Mutex::new(None);
+
 /// Prints a message to standard error. Write errors are ignored, because standard error may be
 /// closed.
 pub(crate) fn print_status(message: &str) {
+    if let Some((messages, taken)) = DIVERTED.lock().as_mut() {
+        if messages.len() >= MAX_DIVERTED {
+            messages.remove(MAX_DIVERTED / 2);
+            *taken = (*taken).min(messages.len());
+        }
+        messages.push(message.to_owned());
+        if io::stderr().is_terminal() {
+            return;
+        }
+    }
     let _closed = writeln!(io::stderr().lock(), "{message}");
+}
+
+/// Keeps messages from the screen until [`restore_status`].
+pub(crate) fn divert_status() {
+    DIVERTED.lock().get_or_insert_default();
+}
+
+/// The newest kept message, if it is new.
+pub(crate) fn take_new_status() -> Option<String> {
+    let mut diverted = DIVERTED.lock();
+    let (messages, taken) = diverted.as_mut()?;
+    messages.last().filter(|_| std::mem::replace(taken, messages.len()) < messages.len()).cloned()
+}
+
+/// Prints the kept messages.
+pub(crate) fn restore_status() {
+    let diverted = DIVERTED.lock().take().filter(|_| io::stderr().is_terminal());
+    diverted.into_iter().flat_map(|(messages, _)| messages).for_each(|message| print_status(&message));
 }

@@ -31,7 +31,7 @@ pub(crate) struct Palette {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SourceColour(AnsiColor);
+pub(crate) struct SourceColour(pub(crate) AnsiColor);
 
 impl SourceColour {
     /// The colour of a name that may share it with others.

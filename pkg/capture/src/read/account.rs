@@ -91,8 +91,8 @@ impl fmt::Display for Account {
             (missing, 0) => writeln!(f, "warning: in all {missing} known to be missing"),
             (missing, unreadable) => writeln!(
                 f,
-                "warning: in all {missing} known to be missing, and {unreadable} unreadable; \
-                 with --salvage, grep, export, slice and open keep the text of those"
+                "warning: in all {missing} known to be missing, and {unreadable} unreadable \
+                 (grep, export, slice and open keep the text of those only with --salvage)"
             ),
         }
     }

@@ -137,7 +137,7 @@ impl Chunks {
                 Ok(_) => {}
                 Err(error) if error.to_string().contains("checksum") => {
                     chunk.truncate(verified);
-                    break "its checksum is wrong, so lines may be altered".to_owned();
+                    break "its checksum is wrong, so the lines of that part are left out".to_owned();
                 }
                 Err(error) => break format!("the file is damaged ({error})"),
             }

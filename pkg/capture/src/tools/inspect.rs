@@ -8,7 +8,7 @@ use tailwater_golang::duration::format_go;
 
 use crate::format::index::{IndexEntry, Summary};
 use crate::format::metadata::Metadata;
-use crate::format::names::INDEX;
+use crate::format::names::{AUDIT, INDEX};
 use crate::format::time::{DAY, HOUR, MINUTE, Period, Time, or_zero};
 use crate::read::account::Account;
 use crate::text::{self, count, excerpt, number, percent, size};
@@ -16,6 +16,8 @@ use crate::{Capture, Error};
 
 const MAX_BUCKETS: i64 = 3000;
 const MARKS_PER_ROW: usize = 30;
+/// A larger audit file would make `inspect` slow.
+const MAX_AUDIT_BYTES: u64 = 4 << 20;
 const MAX_SHOWN_VALUES: usize = 20;
 const MARKS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
@@ -39,6 +41,9 @@ pub struct Inspection {
     uncounted_labels: Vec<String>,
     timeline: Vec<Bucket>,
     active: bool,
+    /// The lines that logtap has received.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    audited_lines: Option<u64>,
     #[serde(flatten)]
     account: Account,
     #[serde(skip)]
@@ -111,7 +116,13 @@ impl Capture {
             disk_size: self.stored_bytes(),
             data_from: total.period.first(),
             data_to: total.period.last(),
-            lines_per_sec: period.rate(total.lines),
+            // The period is that of the last run, and so are the totals of the metadata.
+            lines_per_sec: period.rate(if self.metadata.total_lines > 0 {
+                self.metadata.total_lines
+            } else {
+                total.lines
+            }),
+            audited_lines: self.audited_lines(),
             bucket_width: format_go(width),
             labels,
             uncounted_labels,
@@ -121,6 +132,21 @@ impl Capture {
             period,
             width,
         })
+    }
+
+    /// logtap keeps no other trace of the lines that it drops or deletes.
+    fn audited_lines(&self) -> Option<u64> {
+        #[derive(serde::Deserialize)]
+        struct Push {
+            lines: u64,
+        }
+        let path = (self.metadata.writer.is_none() && !self.is_live).then(|| self.folder.join(AUDIT))?;
+        let text = crate::format::read_text(&path, MAX_AUDIT_BYTES).ok()?;
+        Some(
+            text.lines()
+                .filter_map(|line| serde_json::from_str::<Push>(line).ok())
+                .fold(0, |sum, push| push.lines.saturating_add(sum)),
+        )
     }
 
     /// Writes the index again from the data. Files that are gone or damaged keep their entries, so
@@ -183,6 +209,12 @@ impl fmt::Display for Inspection {
         writeln!(f, "Size:    {} ({})", size(self.disk_size), count(self.files as u64, "file"))?;
         writeln!(f, "Data:    {} (uncompressed)", size(self.total_bytes))?;
         writeln!(f, "Lines:   {}", number(self.total_lines))?;
+        if let Some(received) = self.audited_lines.filter(|received| {
+            *received > self.total_lines.saturating_add(self.account.missing_lines + self.account.unreadable_lines)
+        }) {
+            let lacking = number(received - self.total_lines);
+            writeln!(f, "Audit:   {} received; {lacking} were dropped, or deleted by the disk cap", number(received))?;
+        }
         match self.lines_per_sec {
             0.0 => {}
             rate @ ..10.0 => writeln!(f, "Rate:    ~{rate:.1} lines/sec")?,

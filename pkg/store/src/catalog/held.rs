@@ -266,7 +266,9 @@ impl Catalog {
         if let Some(cached) = self.fresh(&self.held, freshness) {
             return Ok(cached.value);
         }
-        let _guard = self.held.lock.lock().await;
+        let Ok(_guard) = tokio::time::timeout(super::MAX_READ_WAIT, self.held.lock.lock()).await else {
+            return Ok(self.read(&self.held, names::HELD_INDEX_PATH, INDEX_KEY, freshness).await?.value);
+        };
         let held = self.read_locked(&self.held, names::HELD_INDEX_PATH, INDEX_KEY, freshness).await?.value;
         *self.known_held.write() = Some(Arc::clone(&held));
         Ok(held)

@@ -75,6 +75,8 @@ pub const MAX_CACHED_MANIFEST_BYTES: usize = 128 << 20;
 /// Maximum memory of the cached days of tenants in bytes: 30,000 tenants with 30 days each.
 pub const MAX_CACHED_TENANT_BYTES: usize = 32 << 20;
 
+/// A write that the store refuses holds its lock through all retries. Readers wait only so long.
+const MAX_READ_WAIT: Duration = Duration::from_millis(300);
 /// Maximum age of a cached manifest that a change tries first if other processes write too. A
 /// failed attempt costs more requests than a read.
 const MAX_OPTIMISTIC_AGE: Duration = Duration::from_secs(5);
@@ -474,8 +476,11 @@ impl Catalog {
         key: DocumentKey<'_>,
         freshness: Freshness,
     ) -> Result<CachedDocument<T>, Error> {
-        let _guard = slot.lock.lock().await;
-        self.read_locked(slot, path, key, freshness).await
+        match tokio::time::timeout(MAX_READ_WAIT, slot.lock.lock()).await {
+            Ok(_guard) => self.read_locked(slot, path, key, freshness).await,
+            // The cache belongs to the holder of the lock, so this reads beside it.
+            Err(_) => self.validate(ManifestSlot::new().fetch(&self.objects, path, key).await?, path),
+        }
     }
 
     async fn read_locked<T: Document>(

@@ -9,7 +9,6 @@
 //!   repeats.
 //! * Whatever may be missing is recorded in the capture, and fails the command.
 
-mod feed;
 mod overlap;
 mod sink;
 
@@ -26,7 +25,6 @@ use tailwater_capture::{Recorder, RecorderOptions, check_free, selector_of};
 use tailwater_model::Timestamp;
 use tailwater_model::format::{format_count, format_duration};
 
-use self::feed::{Feed, Item};
 use self::overlap::Source;
 use self::sink::Sink;
 use super::args::JsonArgs;
@@ -38,6 +36,7 @@ use crate::project;
 use crate::query::batches::{Direction, QueryBatches};
 use crate::query::pages::Pages;
 use crate::signals::StopSignal;
+use crate::tail::feed::{self, Feed, Item};
 use crate::terminal::{Screen, escape, print_status};
 use crate::time_args::{parse_duration, parse_instant};
 
@@ -251,7 +250,9 @@ impl Server {
                 },
             }
         };
-        let line = line.ok_or_else(|| Failure::failed("no line matched --when, so nothing is recorded"))?;
+        let line = line.ok_or_else(|| {
+            Failure::failed("no new line matched --when, so nothing is recorded; --since and --from save the past")
+        })?;
         print_status(&escape::one_line(&format!("triggered by: {}", &line.line[..line.line.floor_char_boundary(200)])));
         let to = line.timestamp.saturating_add(args.after.saturating_add(Duration::from_nanos(1)));
         Ok(Plan { from: line.timestamp.saturating_sub(args.before), to, live: args.after })

@@ -6,12 +6,12 @@ use tailwater_capture::{Batch, Converter, Error, Event, Recorder, Stats};
 use tailwater_model::Timestamp;
 use tokio::task::block_in_place;
 
-use super::feed::{self, Item};
 use super::overlap::{Overlap, Source};
 use crate::capture::commands::warn;
 use crate::capture::failure::Failure;
 use crate::client::response::LogEntry;
 use crate::tail::event::TailEvent;
+use crate::tail::feed::{self, Item};
 use crate::terminal::style::Palette;
 
 const BATCH_BYTES: usize = 1 << 20;

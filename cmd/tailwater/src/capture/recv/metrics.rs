@@ -7,6 +7,8 @@ use std::time::Duration;
 use hyper::StatusCode;
 use tailwater_capture::Stats;
 
+/// Lines of further sources are not counted by name.
+const MAX_TALKERS: usize = 1000;
 const BUCKET_SECONDS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
 #[derive(Clone, Default)]
@@ -24,6 +26,8 @@ pub(super) struct Metrics {
     pub(super) backpressure_events: u64,
     pub(super) refused_statuses: BTreeSet<u16>,
     pub(super) redactions: BTreeMap<String, u64>,
+    /// Lines by the name of their source.
+    pub(super) talkers: BTreeMap<String, u64>,
     pub(super) pushes: u64,
     pub(super) push_seconds: f64,
     /// Cumulative.
@@ -31,7 +35,12 @@ pub(super) struct Metrics {
 }
 
 impl Metrics {
-    pub(super) fn add_redactions(&mut self, hits: Vec<(String, u64)>) {
+    pub(super) fn add_push(&mut self, hits: Vec<(String, u64)>, talkers: BTreeMap<String, u64>) {
+        for (name, lines) in talkers {
+            if self.talkers.len() < MAX_TALKERS || self.talkers.contains_key(&name) {
+                *self.talkers.entry(name).or_default() += lines;
+            }
+        }
         hits.into_iter().for_each(|(name, hits)| *self.redactions.entry(name).or_default() += hits);
     }
 

@@ -7,6 +7,7 @@
 
 mod listener;
 mod metrics;
+mod panel;
 mod receiver;
 mod routes;
 mod webhooks;
@@ -22,12 +23,14 @@ use tailwater_capture::{AlertInput, AlertRules, Recorder, RecorderOptions, Redac
 use self::listener::Listener;
 use self::receiver::Receiver;
 use self::webhooks::{EVENTS, Webhooks};
+use super::LOGTAP;
 use super::args::parse_bool;
 use super::commands::{not_there_yet, warn};
 use super::failure::Failure;
 use super::settings::{Settings, read_rules};
 use crate::signals::StopSignal;
 use crate::terminal::print_status;
+use crate::view;
 
 const DEFAULT_MAX_DISK: u64 = 50 << 30;
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
@@ -67,7 +70,7 @@ pub(super) struct RecvArgs {
     /// Lines that may wait for the disk; further pushes wait, and then get 429
     #[arg(long, value_name = "N", default_value_t = 65_536, value_parser = clap::value_parser!(u32).range(..=1 << 20))]
     buffer: u32,
-    /// Show no screen
+    /// Show no viewer in the terminal
     #[arg(long)]
     headless: bool,
     /// Certificate chain for HTTPS (PEM)
@@ -119,7 +122,7 @@ pub(super) async fn run(args: RecvArgs, program: &str) -> Result<(), Failure> {
     let webhooks = Webhooks::start(&urls, &events, args.webhook_auth.as_deref(), &dir)?;
     let listen = args.listen.or_else(|| settings.get("addr")).unwrap_or_else(|| "127.0.0.1:3100".to_owned());
 
-    let stop = StopSignal::listen()?;
+    let (mut signal, (stop_sender, stop)) = (StopSignal::listen()?, StopSignal::manual());
     tailwater_server::raise_open_file_limit();
     let listener = Listener::bind(&listen, args.tls_cert.zip(args.tls_key)).await?;
     let names = redaction.as_ref().map(Redaction::names).unwrap_or_default();
@@ -131,10 +134,26 @@ pub(super) async fn run(args: RecvArgs, program: &str) -> Result<(), Failure> {
         warn(format_args!("{} is open to other machines without TLS; anybody who reaches it can push", listener.shown));
     }
     print_status(&format!("{program} recv listening on {}, writing to {}", listener.shown, dir.display()));
-    tokio::select! {
-        () = listener.serve(&receiver, stop) => {}
-        () = tick(&receiver, rules) => {}
-    }
+    let shown = listener.shown.clone();
+    let serving = async {
+        tokio::select! {
+            () = listener.serve(&receiver, stop) => {}
+            () = tick(&receiver, rules) => {}
+        }
+    };
+    let ending = async {
+        let viewed = if args.headless || !view::is_available() {
+            None
+        } else {
+            Some(panel::show(&receiver, &shown, &dir, program == LOGTAP).await)
+        };
+        // The receiver goes on if its viewer fails.
+        if viewed.is_none_or(|viewed| viewed.inspect_err(|failure| warn(&failure.message)).is_err()) {
+            signal.wait().await;
+        }
+        stop_sender.send_replace(true);
+    };
+    tokio::join!(Box::pin(serving), Box::pin(ending));
     let stats = tokio::task::block_in_place(|| receiver.stop());
     receiver.webhooks.send("stop", stats.as_ref().ok().copied(), None);
     receiver.webhooks.flush().await;

@@ -79,6 +79,11 @@ impl Receiver {
         }
     }
 
+    /// The number of patterns with which it redacts.
+    pub(super) fn patterns(&self) -> usize {
+        self.redaction.as_ref().map_or(0, |redaction| redaction.names().len())
+    }
+
     pub(super) fn queue_length(&self) -> usize {
         self.queue_lines as usize - self.queue.available_permits()
     }
@@ -123,7 +128,7 @@ impl Receiver {
             let written = this.with_recorder(|recorder| recorder.receive(&push, origin));
             drop(place);
             written.map_err(|error| Refusal { lines, ..Refusal::unavailable(error) })?;
-            this.metrics.lock().add_redactions(push.redactions);
+            this.metrics.lock().add_push(push.redactions, push.talkers);
             push.refusal.map_or(Ok(()), |text| {
                 Err(Refusal::new(StatusCode::BAD_REQUEST, format!("{text} (entries stored: {lines})")))
             })

@@ -73,7 +73,7 @@ const TOKEN_REFUSED: &str = "the resume token is";
 const TOKEN_OF_OTHER_QUERY: &str = "the resume token is of another query";
 /// Bound on the nodes that are taken from a draining notice.
 const MAX_NODES: usize = 64;
-const TOO_MANY_TAILS: &str = "max concurrent tail requests limit exceeded";
+pub(crate) const TOO_MANY_TAILS: &str = "max concurrent tail requests limit exceeded";
 
 /// Query and options of a tail.
 #[derive(Clone, Debug)]
@@ -115,6 +115,7 @@ pub(crate) struct ReconnectingTail<R> {
     token_unconfirmed: bool,
     /// Nodes to try before `endpoint`.
     other_nodes: VecDeque<Arc<Endpoint>>,
+    reports_lag: bool,
 }
 
 impl<R: EntryWriter> ReconnectingTail<R> {
@@ -132,7 +133,13 @@ impl<R: EntryWriter> ReconnectingTail<R> {
             resume_file: ResumeFile::default(),
             token_unconfirmed: false,
             other_nodes: VecDeque::new(),
+            reports_lag: false,
         }
+    }
+
+    /// Asks for [`TailEvent::Behind`].
+    pub(crate) fn with_lag(self) -> Self {
+        Self { reports_lag: true, ..self }
     }
 
     pub(crate) fn ledger(&self) -> &Ledger {
@@ -247,7 +254,7 @@ impl<R: EntryWriter> ReconnectingTail<R> {
         };
         let endpoint = self.other_nodes.pop_front().unwrap_or_else(|| Arc::clone(&self.endpoint));
         self.token_unconfirmed = self.token.is_some();
-        let target = endpoint.target(
+        let mut target = endpoint.target(
             TAIL_PATH,
             &[
                 ("query", &self.options.query),
@@ -259,6 +266,7 @@ impl<R: EntryWriter> ReconnectingTail<R> {
                 ("notices", "true"),
             ],
         );
+        target.extend(self.reports_lag.then_some("&ledger=true"));
         tokio::select! {
             () = self.stop.wait() => Ok(None),
             socket = socket::open(&endpoint, &target, READ_BUFFER_BYTES) => socket.map(Some),
@@ -350,6 +358,11 @@ impl<R: EntryWriter> ReconnectingTail<R> {
         out: &mut impl Write,
         on_event: &mut dyn FnMut(TailEvent),
     ) -> Result<bool, Error> {
+        if frame.starts_with(br#"{"streams":[],"ledger":"#) {
+            let ledger: serde_json::Value = serde_json::from_slice(frame).unwrap_or_default();
+            on_event(TailEvent::Behind(Duration::from_millis(ledger["behind_ms"].as_u64().unwrap_or(0))));
+            return Ok(false);
+        }
         let frame = match decode_tail(frame) {
             Ok(frame) => frame,
             Err(e) => {

@@ -1,4 +1,4 @@
-//! A tail on a thread of its own, so that it answers its server while the recorder is busy.
+//! A tail on a thread of its own, so that it answers its server while its reader is busy.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -20,14 +20,14 @@ use crate::terminal::{Screen, print_status};
 /// When it is full, the tail stops reading, and the server keeps the lines.
 const QUEUE_ITEMS: usize = 4096;
 /// For the lines that arrive while the tail connects.
-const HISTORY_LINES: u32 = 100;
+const HISTORY_LINES: u32 = 1000;
 
-pub(super) enum Item {
+pub(crate) enum Item {
     Line(LogEntry),
     Event(TailEvent),
 }
 
-pub(super) struct Feed {
+pub(crate) struct Feed {
     items: mpsc::Receiver<Item>,
     stop: watch::Sender<bool>,
     tail: JoinHandle<Result<(), Error>>,
@@ -56,7 +56,7 @@ impl EntryWriter for Sender {
 
 impl Feed {
     /// Returns once the tail is connected.
-    pub(super) async fn open(endpoint: &Arc<Endpoint>, query: &str, start: Timestamp) -> Result<Self, Error> {
+    pub(crate) async fn open(endpoint: &Arc<Endpoint>, query: &str, start: Timestamp) -> Result<Self, Error> {
         let ((sender, items), (stop, stopped)) = (mpsc::channel(QUEUE_ITEMS), StopSignal::manual());
         let options = TailOptions {
             query: query.to_owned(),
@@ -67,7 +67,7 @@ impl Feed {
             resume_file: None,
         };
         let (sender, runtime) = (Sender(sender), Handle::current());
-        let mut tail = ReconnectingTail::new(Arc::clone(endpoint), options, stopped, sender.clone());
+        let mut tail = ReconnectingTail::new(Arc::clone(endpoint), options, stopped, sender.clone()).with_lag();
         let tail = spawn_blocking(move || {
             runtime.block_on(tail.run(&mut io::sink(), &mut |event| drop(sender.send(Item::Event(event)))))
         });
@@ -78,7 +78,7 @@ impl Feed {
     }
 
     /// Cancel-safe. Must not be called after an error.
-    pub(super) async fn next(&mut self) -> Result<Item, Error> {
+    pub(crate) async fn next(&mut self) -> Result<Item, Error> {
         if let Some(item) = self.items.recv().await {
             return Ok(item);
         }
@@ -86,12 +86,17 @@ impl Feed {
         Err(error.unwrap_or_else(|| Error::Failed("the tail has ended".to_owned())))
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    /// Like [`Self::next`], for all items that are there.
+    pub(crate) async fn next_many(&mut self, items: &mut Vec<Item>) -> Result<(), Error> {
+        if self.items.recv_many(items, QUEUE_ITEMS).await == 0 { self.next().await.map(drop) } else { Ok(()) }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
         self.items.is_empty()
     }
 
     /// Ends the tail, and returns what it has delivered.
-    pub(super) fn close(mut self) -> Vec<Item> {
+    pub(crate) fn close(mut self) -> Vec<Item> {
         self.items.close();
         std::iter::from_fn(|| self.items.try_recv().ok()).collect()
     }
@@ -103,6 +108,8 @@ impl Drop for Feed {
     }
 }
 
-pub(super) fn report(event: &TailEvent) {
-    print_status(&event.text(Screen::detect(false).err));
+pub(crate) fn report(event: &TailEvent) {
+    if !matches!(event, TailEvent::Behind(_)) {
+        print_status(&event.text(Screen::detect(false).err));
+    }
 }
