@@ -24,12 +24,13 @@ impl StopSignal {
         let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
         let (sender, receiver) = watch::channel(false);
         tokio::spawn(async move {
-            for count in 1.. {
+            let mut first = None;
+            loop {
                 tokio::select! {
                     _ = interrupt.recv() => {}
                     _ = terminate.recv() => {}
                 }
-                if count > 1 {
+                if first.get_or_insert_with(Instant::now).elapsed() > EndSignals::ECHO_TIME {
                     std::process::exit(INTERRUPTED_EXIT_CODE.into());
                 }
                 sender.send_replace(true);

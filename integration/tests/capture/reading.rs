@@ -93,3 +93,18 @@ async fn watch_follows_across_rotations_and_ends_with_the_writer() {
         assert_eq!(numbers, Vec::from_iter((96..600).step_by(2)));
     }
 }
+
+#[tokio::test]
+async fn what_logtap_lost_is_found_in_its_audit_file() {
+    let project = Project::new();
+    let (name, time) = ("2026-03-01T100000-000.jsonl", "2026-03-01T10:00:00Z");
+    project.write(&format!("c/{name}"), entry(0, "a", "kept"));
+    project.write("c/metadata.json", json!({"started": time, "stopped": time}).to_string());
+    project.write(
+        "c/index.jsonl",
+        json!({"file": name, "from": time, "to": time, "lines": 1, "bytes": entry(0, "a", "kept").len()}).to_string(),
+    );
+    project.write("c/audit.jsonl", json!({"timestamp": time, "event": "loki_push_received", "lines": 5}).to_string());
+    let inspected = result(&project, "inspect c").await;
+    assert_eq!([&inspected["total_lines"], &inspected["missing_lines"]], [1, 4]);
+}

@@ -92,6 +92,12 @@ pub(crate) fn hint(status: StatusCode, text: &str) -> String {
         "this server needs a tenant: set it with --org-id or LOKI_ORG_ID"
     } else if status == StatusCode::FORBIDDEN && text.contains("not for tenant") {
         "name one of the token's tenants with --org-id or LOKI_ORG_ID"
+    } else if status == StatusCode::FORBIDDEN && text.contains("may not stream") {
+        "sessions and the list of agents need the right `stream`, which a token of the role `read` has"
+    } else if text.contains("history_seconds must be") {
+        "--history takes at most 15m"
+    } else if text.contains("there is no such session") {
+        "name a session by its ID, such as sess_…; `tailwater sessions` lists them"
     } else if status.is_client_error() && ["the role '", "the token "].iter().any(|begin| text.starts_with(begin)) {
         "this needs another token; `tailwater token create --help` shows how to make one"
     } else if text.contains("a token is needed") {

@@ -55,7 +55,8 @@ pub(super) struct App {
     pub(super) message: Option<(String, Instant)>,
     /// The loaded matches of the search, and those up to the cursor.
     pub(super) hits: (u64, u64),
-    hits_counted: Instant,
+    /// `None` if other lines have been loaded since.
+    hits_counted: Option<Instant>,
     /// Columns and rows.
     pub(super) size: (usize, usize),
     pub(super) effects: Vec<Effect>,
@@ -105,7 +106,7 @@ impl App {
             is_logtap,
             message: note.map(|text| (text, Instant::now())),
             hits: (0, 0),
-            hits_counted: Instant::now(),
+            hits_counted: None,
             size: (80, 24),
             effects: Vec::new(),
             marks: HashMap::new(),
@@ -179,13 +180,16 @@ impl App {
         self.message.take_if(|(_, since)| since.elapsed() > MESSAGE_TIME);
         let Screen::Log(log) = &mut self.screen else { return };
         log.tick();
-        if let Some(search) = log.search.as_ref().filter(|_| is_after_key || self.hits_counted.elapsed().as_secs() >= 1)
+        if let Some(search) = log
+            .search
+            .as_ref()
+            .filter(|_| is_after_key || self.hits_counted.is_none_or(|at| at.elapsed().as_secs() >= 1))
         {
             let cursor = log.hold.and_then(|hold| hold.cursor);
             let hits = log.window.lines.iter().filter(|line| search.matches(line));
             self.hits =
                 hits.fold((0, 0), |(all, before), line| (all + 1, before + u64::from(Some(line.place()) <= cursor)));
-            self.hits_counted = Instant::now();
+            self.hits_counted = Some(Instant::now());
         }
         if let Some(text) = log.message.take() {
             self.say(text);
@@ -197,6 +201,7 @@ impl App {
         let is_own = is_from(&self.saving) || is_from(&self.listing) || is_from(&self.alert);
         match (news, &mut self.screen) {
             (news, Screen::Log(log)) if log.is_addressee(task) => {
+                self.hits_counted.take_if(|_| matches!(news, News::Pages(_)));
                 log.take_news(task, news);
                 // The lines of the last good filter stay.
                 if let Connection::Refused(trouble, _) = log.connection.clone()
@@ -347,8 +352,7 @@ impl App {
             "Shift-Left" | "H" => (anchor, moved(-1)),
             "Shift-Right" | "L" => (anchor, moved(1)),
             "Enter" => {
-                // A bar includes its end.
-                let (from, to) = (anchor.min(moving) + 1, anchor.max(moving) + chart.length + 1);
+                let (from, to) = (anchor.min(moving), anchor.max(moving) + chart.length);
                 return self.visit(Route { from: Some(from), to: Some(to), focus: Focus::Oldest, ..self.route() });
             }
             "Esc" | "h" | "q" => return,

@@ -337,7 +337,7 @@ impl Source {
         step: i64,
     ) -> Result<BTreeMap<String, Steps>, Error> {
         let (first, last, mut steps) =
-            (step_end(start, step), step_end(end - 1, step), BTreeMap::<String, Steps>::new());
+            (step_end(start + 1, step), step_end(end - 1, step), BTreeMap::<String, Steps>::new());
         if first < last {
             let seconds = format!("{}s", step / SECOND);
             let (query, range) = (counting(query, label, &seconds), [first, last - step].map(|time| time.to_string()));

@@ -23,13 +23,15 @@ use tempfile::TempDir;
 use self::account::{Account, Damage, Findings};
 use crate::format::index::{IndexEntry, Summary};
 use crate::format::metadata::{FORMAT, Metadata, VERSION};
-use crate::format::names::{self, INDEX, METADATA, PLAIN};
+use crate::format::names::{self, AUDIT, INDEX, METADATA, PLAIN};
 use crate::format::time::{Period, Time};
 use crate::format::{TEMPORARY_PREFIX, read_text};
-use crate::text::{count, excerpt};
+use crate::text::{count, excerpt, number};
 use crate::{Error, ErrorKind};
 
 const MAX_INDEX_BYTES: u64 = 1 << 30;
+/// A larger audit file would slow every command down.
+const MAX_AUDIT_BYTES: u64 = 4 << 20;
 
 #[derive(Clone, Debug)]
 pub(crate) struct DataFile {
@@ -136,7 +138,10 @@ impl Capture {
             _unpacked: None,
         };
         match index {
-            Ok(index) => capture.apply_index(&index, &listing),
+            Ok(index) => {
+                capture.apply_index(&index, &listing);
+                capture.compare_with_audit();
+            }
             Err(_) if capture.is_live || capture.files.iter().all(|file| file.stored_bytes == 0) => {}
             Err(error) => capture.note(format!("{INDEX}: {error}; `inspect --write-index` writes it")),
         }
@@ -185,6 +190,40 @@ impl Capture {
             }
         }
         self.files.sort_by(|a, b| a.name.cmp(&b.name));
+    }
+
+    /// logtap keeps no other trace of the lines that it drops or deletes.
+    fn compare_with_audit(&mut self) {
+        #[derive(serde::Deserialize)]
+        struct Push {
+            lines: u64,
+        }
+        let indexed = self
+            .files
+            .iter()
+            .filter(|file| file.stored_bytes > 0)
+            .map(|file| file.index.as_ref().map(|index| index.lines));
+        let Some(indexed) =
+            indexed.collect::<Option<Vec<_>>>().filter(|_| self.metadata.writer.is_none() && !self.is_live)
+        else {
+            return;
+        };
+        let audit = read_text(&self.folder.join(AUDIT), MAX_AUDIT_BYTES).unwrap_or_default();
+        let received = audit
+            .lines()
+            .filter_map(|line| serde_json::from_str::<Push>(line).ok())
+            .map(|push| push.lines)
+            .fold(0, u64::saturating_add);
+        let lacking =
+            received.saturating_sub(indexed.into_iter().fold(self.account().missing_lines, u64::saturating_add));
+        if lacking > 0 {
+            self.note(format!(
+                "{AUDIT}: of {} received, {} dropped or deleted by the disk cap",
+                count(received, "line"),
+                number(lacking)
+            ));
+            self.findings.get_mut().absent_lines += lacking;
+        }
     }
 
     pub(crate) fn note(&self, text: String) {

@@ -8,7 +8,7 @@ use tailwater_golang::duration::format_go;
 
 use crate::format::index::{IndexEntry, Summary};
 use crate::format::metadata::Metadata;
-use crate::format::names::{AUDIT, INDEX};
+use crate::format::names::INDEX;
 use crate::format::time::{DAY, HOUR, MINUTE, Period, Time, or_zero};
 use crate::read::account::Account;
 use crate::text::{self, count, excerpt, number, percent, size};
@@ -16,8 +16,6 @@ use crate::{Capture, Error};
 
 const MAX_BUCKETS: i64 = 3000;
 const MARKS_PER_ROW: usize = 30;
-/// A larger audit file would make `inspect` slow.
-const MAX_AUDIT_BYTES: u64 = 4 << 20;
 const MAX_SHOWN_VALUES: usize = 20;
 const MARKS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
@@ -41,9 +39,6 @@ pub struct Inspection {
     uncounted_labels: Vec<String>,
     timeline: Vec<Bucket>,
     active: bool,
-    /// The lines that logtap has received.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    audited_lines: Option<u64>,
     #[serde(flatten)]
     account: Account,
     #[serde(skip)]
@@ -122,7 +117,6 @@ impl Capture {
             } else {
                 total.lines
             }),
-            audited_lines: self.audited_lines(),
             bucket_width: format_go(width),
             labels,
             uncounted_labels,
@@ -132,21 +126,6 @@ impl Capture {
             period,
             width,
         })
-    }
-
-    /// logtap keeps no other trace of the lines that it drops or deletes.
-    fn audited_lines(&self) -> Option<u64> {
-        #[derive(serde::Deserialize)]
-        struct Push {
-            lines: u64,
-        }
-        let path = (self.metadata.writer.is_none() && !self.is_live).then(|| self.folder.join(AUDIT))?;
-        let text = crate::format::read_text(&path, MAX_AUDIT_BYTES).ok()?;
-        Some(
-            text.lines()
-                .filter_map(|line| serde_json::from_str::<Push>(line).ok())
-                .fold(0, |sum, push| push.lines.saturating_add(sum)),
-        )
     }
 
     /// Writes the index again from the data. Files that are gone or damaged keep their entries, so
@@ -209,12 +188,6 @@ impl fmt::Display for Inspection {
         writeln!(f, "Size:    {} ({})", size(self.disk_size), count(self.files as u64, "file"))?;
         writeln!(f, "Data:    {} (uncompressed)", size(self.total_bytes))?;
         writeln!(f, "Lines:   {}", number(self.total_lines))?;
-        if let Some(received) = self.audited_lines.filter(|received| {
-            *received > self.total_lines.saturating_add(self.account.missing_lines + self.account.unreadable_lines)
-        }) {
-            let lacking = number(received - self.total_lines);
-            writeln!(f, "Audit:   {} received; {lacking} were dropped, or deleted by the disk cap", number(received))?;
-        }
         match self.lines_per_sec {
             0.0 => {}
             rate @ ..10.0 => writeln!(f, "Rate:    ~{rate:.1} lines/sec")?,
@@ -239,10 +212,10 @@ impl Inspection {
         for (name, values) in &self.labels {
             writeln!(f, "  {}:", excerpt(name, 200))?;
             for LabelValue { value, lines, bytes } in values.iter().take(MAX_SHOWN_VALUES) {
-                let share = percent(*lines, self.total_lines);
+                let (share, unit) = (percent(*lines, self.total_lines), if *lines == 1 { "line " } else { "lines" });
                 writeln!(
                     f,
-                    "    {:width$} {:>digits$} lines {:>8}   ({share:.1}%)",
+                    "    {:width$} {:>digits$} {unit} {:>8}   ({share:.1}%)",
                     excerpt(value, 60),
                     number(*lines),
                     size(*bytes)

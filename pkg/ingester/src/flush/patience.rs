@@ -122,7 +122,7 @@ impl Patience<'_> {
                 let (seconds, millis) = ((waited + start.elapsed()).as_secs_f64(), latency.as_millis());
                 let reason = format!(
                     "its requests have failed or hung for {seconds:.1} s, while the store answers others in {millis} ms; \
-                     the ingester's log has the error once its retries end"
+                     one of the ingesters logs the store's answer when its retries end, in about a minute"
                 );
                 Trouble::Group(Error::Unavailable { what: probe.objects.url_of(&path()), reason })
             })),

@@ -21,8 +21,8 @@ pub(crate) struct Chart {
 
 impl Chart {
     pub(super) fn new(steps: &Steps, (start, end): (i64, i64), step: i64, most: usize) -> Self {
-        let start = step_end(start, step).saturating_sub(step);
-        let count = (step_end(end, step).saturating_sub(start) / step).max(1) as usize;
+        let start = start.div_euclid(step) * step;
+        let count = (step_end(end - 1, step).saturating_sub(start) / step).max(1) as usize;
         let merged = count.div_ceil(most.max(1));
         let mut chart = Self {
             start,
@@ -44,7 +44,7 @@ impl Chart {
         let first = last - (count - count % per_bar - 1) * step;
         Self::new(
             &steps.range(first..=last).map(|(time, counts)| (*time, *counts)).collect(),
-            (first, last),
+            (first - 1, last),
             step,
             most,
         )
@@ -61,10 +61,11 @@ impl Chart {
         )
     }
 
-    /// The bar where errors begin to rise, or else the last one with lines.
+    /// The bar of the chosen line, else where errors begin to rise, else the last one with lines.
     pub(crate) fn first_choice(&self, log: &Log) -> usize {
         let end = log.steps.keys().next_back().copied().unwrap_or(log.counted_until);
-        self.bar_of(rise_of(&log.steps, (log.start, end), log.step).unwrap_or(end))
+        let chosen = log.hold.and_then(|hold| hold.cursor).map(|(time, _)| time);
+        self.bar_of(chosen.or(rise_of(&log.steps, (log.start, end), log.step)).unwrap_or(end))
     }
 
     /// The bar of the step that ends at this time.
