@@ -213,7 +213,8 @@ fn hints(address: SocketAddr) -> String {
     // The default address needs no flag.
     let flag = if address.port() == DEFAULT_PORT { String::new() } else { format!(" --addr {url}") };
     format!(
-        "  tailwater tail{flag} '{{app=\"api\"}} | json | status >= 400'\n  \
+        "  tailwater view{flag}\n  \
+         tailwater tail{flag} '{{app=\"api\"}} | json | status >= 400'\n  \
          tailwater query{flag} --since 5m '{{env=\"demo\"}} |= \"failed\"'\n  \
          curl -G {url}/loki/api/v1/query_range --data-urlencode 'query={{app=\"checkout\"}}'\n  \
          logcli --addr={url} query --tail '{{env=\"demo\"}}'\n  \

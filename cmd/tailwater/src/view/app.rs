@@ -252,6 +252,7 @@ impl App {
         match std::mem::replace(&mut self.mode, Mode::Normal) {
             Mode::Prompt(prompt) => self.type_into(prompt, key),
             Mode::Picker(picker) => self.pick(picker, key, &name),
+            Mode::Histogram(_) if name == "?" => self.run(Command::Keys),
             Mode::Histogram(brush) => self.brush(brush, &name),
             Mode::Prefix('g') if name == "g" => self.run(Command::Oldest),
             Mode::Prefix(prefix @ ('m' | '\'')) => {

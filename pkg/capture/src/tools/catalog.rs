@@ -11,7 +11,7 @@ use crate::format::TEMPORARY_PREFIX;
 use crate::format::names::{self, AUDIT, INDEX, MANIFEST, METADATA, Serial};
 use crate::format::time::{Time, or_zero};
 use crate::read::{is_part, list_files, writer};
-use crate::text::{self, number, printable, size};
+use crate::text::{self, count, number, printable, size};
 use crate::{Capture, Error};
 
 /// logtap on another machine shows no sign of life, so `gc` gives its unfinished captures this
@@ -31,6 +31,7 @@ struct Listed {
     bytes: u64,
     active: bool,
     labels: Vec<String>,
+    missing_lines: u64,
 }
 
 /// The result of `catalog`, newest first.
@@ -88,6 +89,7 @@ pub fn catalog(root: &Path, is_recursive: bool, mut warn: impl FnMut(Error)) -> 
                 bytes: capture.stored_bytes(),
                 active: capture.is_live,
                 labels: total.label_names(),
+                missing_lines: capture.account().missing_lines,
             });
             Ok(())
         };
@@ -106,10 +108,10 @@ impl fmt::Display for Catalog {
         let Some(width) = self.0.iter().map(|listed| printable(&listed.dir).chars().count().max(7)).max() else {
             return writeln!(f, "No captures found.");
         };
-        let mut row = |[dir, started, stopped, files, entries, size]: [&str; 6]| {
-            writeln!(f, "{dir:width$}  {started:19}  {stopped:19}  {files:>5}  {entries:>11}  {size:>9}")
+        let mut row = |[dir, started, stopped, files, entries, size, loss]: [&str; 7]| {
+            writeln!(f, "{dir:width$}  {started:19}  {stopped:19}  {files:>5}  {entries:>11}  {size:>9}{loss}")
         };
-        row(["CAPTURE", "STARTED", "STOPPED", "FILES", "ENTRIES", "SIZE"])?;
+        row(["CAPTURE", "STARTED", "STOPPED", "FILES", "ENTRIES", "SIZE", ""])?;
         self.0.iter().try_for_each(|listed| {
             let stopped = match listed.stopped {
                 _ if listed.active => "(active)".to_owned(),
@@ -124,6 +126,11 @@ impl fmt::Display for Catalog {
                 &files,
                 &entries,
                 &size(listed.bytes),
+                &if listed.missing_lines > 0 {
+                    format!("  ({} missing)", count(listed.missing_lines, "line"))
+                } else {
+                    String::new()
+                },
             ])
         })
     }

@@ -188,10 +188,17 @@ impl fmt::Display for Inspection {
         writeln!(f, "Size:    {} ({})", size(self.disk_size), count(self.files as u64, "file"))?;
         writeln!(f, "Data:    {} (uncompressed)", size(self.total_bytes))?;
         writeln!(f, "Lines:   {}", number(self.total_lines))?;
+        if self.account.missing_lines > 0 {
+            writeln!(f, "Missing: {}", number(self.account.missing_lines))?;
+        }
+        let run = match self.metadata.total_lines {
+            lines if lines == 0 || lines == self.total_lines => String::new(),
+            lines => format!(" (the period is that of the last run, which wrote {})", count(lines, "line")),
+        };
         match self.lines_per_sec {
             0.0 => {}
-            rate @ ..10.0 => writeln!(f, "Rate:    ~{rate:.1} lines/sec")?,
-            rate => writeln!(f, "Rate:    ~{} lines/sec", number(rate.round() as u64))?,
+            rate @ ..10.0 => writeln!(f, "Rate:    ~{rate:.1} lines/sec{run}")?,
+            rate => writeln!(f, "Rate:    ~{} lines/sec{run}", number(rate.round() as u64))?,
         }
         if let Some(redaction) = &self.metadata.redaction {
             writeln!(f, "Redact:  {}", text::printable(&redaction.patterns.join(", ")))?;

@@ -19,10 +19,9 @@ const OPPOSITES: [(&str, &str); 8] =
 /// One bit per rank.
 pub(super) const ALL_LEVELS: u8 = 0b1_1111;
 
-/// Compiles an expression of this program.
-#[expect(clippy::unwrap_used, reason = "the tests compile every one of them")]
+/// Compiles an expression of this program. No input reaches it.
 pub(super) fn fixed(pattern: &str) -> Regex {
-    Regex::new(pattern).unwrap()
+    Regex::new(pattern).expect("the tests compile every fixed expression")
 }
 
 static VALUE: LazyLock<Regex> = LazyLock::new(|| fixed(&format!(r#"(?:{QUOTED}|[^\s,"]+)"#)));
