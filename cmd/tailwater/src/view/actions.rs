@@ -20,6 +20,7 @@ use super::save::{as_text, save};
 use super::source::{News, end_of, now};
 use super::window::Side;
 use crate::tail::feed::{self, Feed};
+use crate::terminal::print_status;
 use crate::time_args::parse_instant;
 
 /// Terminals cut or ignore longer ones.
@@ -49,7 +50,11 @@ fn shapes(log: &Log) -> Picker {
     };
     let items = ranked(sample(log).map(|line| shape_of(&line.text))).into_iter().map(item).collect();
     Picker::new(
-        format!("Shapes of {}", count(sample(log).count() as u64, "line")),
+        format!(
+            "Shapes of {} near the view, of {} in the range",
+            count(sample(log).count() as u64, "line"),
+            number(log.matched())
+        ),
         "Enter only these   x hide   Esc close",
         items,
         false,
@@ -211,7 +216,8 @@ impl App {
                 };
                 let link =
                     Link { server: self.source.endpoint.url(), tenant: self.source.endpoint.tenant(), route }.write();
-                self.say(format!("Sent a link to the clipboard: {link}"));
+                // Not every terminal takes a copy, and the status line cuts a link off.
+                print_status(&format!("Sent a link to the clipboard; it is also printed when you quit: {link}"));
                 self.effects.push(Effect::Copy(link));
             }
             (Command::ShowLogql, _) => {

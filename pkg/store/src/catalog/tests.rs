@@ -74,7 +74,7 @@ async fn listed(catalog: &Catalog, tenant: &TenantId, day: Day) -> Vec<u128> {
 #[tokio::test]
 async fn queries_do_not_wait_for_writes_that_hang() {
     let (catalog, t) = (shared(&memory()), tenant("a"));
-    catalog.commit(&t, day(0), &add(1, day(0))).await.unwrap();
+    assert_eq!(catalog.commit(&t, day(0), &add(1, day(0))).await.unwrap(), Committed::Done);
     let (days, manifest) = (catalog.tenants.slot(&t), catalog.days.slot(&(t.clone(), day(0))));
     let _writers = (days.lock.lock().await, manifest.lock.lock().await, catalog.held.lock.lock().await);
     let found = tokio::time::timeout(Duration::from_secs(60), catalog.blocks(&t, 0, 1)).await;
