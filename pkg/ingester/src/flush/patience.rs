@@ -120,11 +120,10 @@ impl Patience<'_> {
             }),
             overdue = overdue => Err(overdue.map_or_else(Trouble::Flush, |latency| {
                 let (seconds, millis) = ((waited + start.elapsed()).as_secs_f64(), latency.as_millis());
-                let reason = format!(
-                    "its requests have failed or hung for {seconds:.1} s, while the store answers others in {millis} ms; \
-                     one of the ingesters logs the store's answer when its retries end, in about a minute"
-                );
-                Trouble::Group(Error::Unavailable { what: probe.objects.url_of(&path()), reason })
+                let (path, max_age) = (path(), waited + start.elapsed());
+                let cause = probe.objects.last_error(&path, max_age).map_or_else(|| "got no answer".to_owned(), |error| format!("failed ({error})"));
+                let reason = format!("for {seconds:.1} s its requests {cause}, while the store answers others in {millis} ms");
+                Trouble::Group(Error::Unavailable { what: probe.objects.url_of(&path), reason })
             })),
         };
         self.waited += start.elapsed();

@@ -89,6 +89,7 @@ struct ObjectsInner {
     gate: WriteGate,
     write_locks: WriteLocks,
     outage: OutageTracker,
+    last_errors: retry::LastErrors,
     metrics: ObjectMetrics,
     writable: bool,
 }
@@ -138,6 +139,12 @@ pub struct ListedObject {
 }
 
 impl Objects {
+    /// The error of the last attempt that failed in the top folder of `path`, if it is so recent.
+    #[must_use]
+    pub fn last_error(&self, path: &str, max_age: std::time::Duration) -> Option<String> {
+        self.0.last_errors.find(path, max_age)
+    }
+
     /// Opens a storage URL for reading and writing: a folder, `file:///folder`,
     /// `s3://bucket/prefix`, `gs://bucket/prefix`, `az://container/prefix`, or `memory:`. A missing
     /// folder is created, and locked by this process until the last clone is dropped. Servers are

@@ -212,6 +212,7 @@ pub(super) fn open(url: &str, options: &Options, write: bool) -> Result<Objects,
     let is_local = matches!(url.scheme, Scheme::Memory | Scheme::Folder);
     metrics.set_conditions(if is_local { "supported" } else { "unchecked" });
     Ok(Objects(Arc::new(ObjectsInner {
+        last_errors: super::retry::LastErrors::default(),
         store: opened.store,
         parts: opened.parts,
         folder: opened.folder,

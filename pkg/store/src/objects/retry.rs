@@ -8,9 +8,11 @@
 //! After a read has timed out, reads of that prefix wait no longer than their budget for a while.
 //! Queries that are queued behind it, or repeat it, then fail before their own timeout.
 
+use std::collections::HashMap;
 use std::future::Future;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tailwater_model::Backoff;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -27,6 +29,27 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(150);
 
 /// Longest delay between attempts.
 const MAX_BACKOFF: Duration = Duration::from_secs(4);
+
+/// Beyond it, all last errors are forgotten.
+const MAX_PREFIXES: usize = 1024;
+
+/// The last failed attempt of each prefix, for callers that give up before the retries do.
+#[derive(Default)]
+pub(super) struct LastErrors(Mutex<HashMap<String, (Instant, String)>>);
+
+impl LastErrors {
+    fn record(&self, prefix: &str, text: String) {
+        let mut errors = self.0.lock();
+        if errors.len() >= MAX_PREFIXES {
+            errors.clear();
+        }
+        errors.insert(prefix.to_owned(), (Instant::now(), text));
+    }
+
+    pub(super) fn find(&self, path: &str, max_age: Duration) -> Option<String> {
+        self.0.lock().get(prefix_of(path)).filter(|(at, _)| at.elapsed() <= max_age).map(|(_, text)| text.clone())
+    }
+}
 
 /// One operation on one object, with its retries.
 pub(super) struct Retry<'a> {
@@ -137,6 +160,7 @@ impl<'a> Retry<'a> {
     /// # Errors
     /// The budget leaves no time for another attempt.
     pub(super) async fn back_off(&mut self, reason: String) -> Result<(), ObjectError> {
+        self.inner.last_errors.record(self.prefix, format!("{}: {reason}", self.what));
         let delay = self.backoff.next_delay();
         if Instant::now() + delay >= self.deadline {
             let reason = match self.attempts {
