@@ -1,4 +1,7 @@
-"""Reads a capture and its exports with DuckDB, pandas and PyArrow. Usage: capture_exports.py BINARY"""
+"""Reads a capture and its exports with DuckDB, pandas and PyArrow.
+
+Usage: capture_exports.py BINARY
+"""
 
 import json
 import subprocess

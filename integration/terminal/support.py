@@ -35,7 +35,7 @@ def eventually(what: Callable[[], object], condition: Callable[[], T]) -> T:
 
 
 def report(name: str, value: float, goal: float, unit: str) -> None:
-    """Prints a measurement. Only the long run is meant for a quiet machine and a full optimization."""
+    """Prints a measurement. A short run tolerates a busy machine and a debug build."""
     print(f"\n  {name}: {value:.1f} {unit} (goal {goal})", end=" ", file=sys.stderr)
     assert value <= goal * (1 if IS_LONG else 20), name
 

@@ -1,4 +1,4 @@
-"""The cost and the delays of `tailwater view`. TAILWATER_TEST_LONG=1 measures at full length and rate."""
+"""Cost and latency of `tailwater view`. TAILWATER_TEST_LONG=1 sets full length and rate."""
 
 import os
 import select

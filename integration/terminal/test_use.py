@@ -1,4 +1,4 @@
-"""What people do with `tailwater view`, played in tmux."""
+"""User tasks of `tailwater view`, played in tmux."""
 
 import base64
 import json

@@ -21,7 +21,7 @@ use crate::terminal::{escape, print_status};
 const OUTPUT_BUFFER_BYTES: usize = 64 << 10;
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// How results are printed.
+/// The output format of results.
 #[derive(Clone, Copy)]
 pub(super) struct Output {
     /// The words before a command's name.

@@ -109,7 +109,7 @@ pub(super) struct Opening {
     pub(super) faults: Faults,
     pub(super) pace: Option<Pace>,
     pub(super) listen: ListenAddr,
-    /// Of the server's blocks; 0 for no limit.
+    /// The size limit of the server's blocks; 0 for no limit.
     pub(super) max_bytes: u64,
     /// It gets the capture's range. Without it, a signal ends the server.
     pub(super) viewer: Option<view::Options>,

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use self::style::Palette;
 
-/// Of more messages, the first and the last ones are kept.
+/// The limit of kept messages. Beyond it, those in the middle are dropped.
 const MAX_DIVERTED: usize = 200;
 
 /// Format of log entries.

@@ -1,4 +1,4 @@
-//! What each command does.
+//! The handlers of commands.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

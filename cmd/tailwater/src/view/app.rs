@@ -36,7 +36,7 @@ pub(super) enum Mode {
     Histogram((i64, i64)),
 }
 
-/// What only the terminal can do.
+/// A side effect that the main loop carries out on the terminal.
 pub(super) enum Effect {
     Copy(String),
     Ring,

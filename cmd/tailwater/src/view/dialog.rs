@@ -69,7 +69,7 @@ pub(super) struct Prompt {
     pub(super) field: Field,
     /// The text is a proposal, which the first typed character replaces.
     pub(super) is_proposal: bool,
-    /// How far back in the history the text is.
+    /// The position in the history, counted from its end.
     pub(super) recalled: usize,
 }
 

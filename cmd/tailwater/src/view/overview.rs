@@ -38,7 +38,7 @@ pub(super) struct Summary {
     pub(super) total: Counts,
     /// When errors began to rise, and in which service.
     pub(super) rise: Option<(i64, String)>,
-    /// Of the newest errors.
+    /// The most frequent shapes of the newest errors.
     pub(super) shapes: Vec<(String, u64)>,
     pub(super) services: Vec<Service>,
 }

@@ -1,4 +1,4 @@
-//! What a view shows. A link of the web page holds the same (docs/web-page.md#links).
+//! Filter, range and position of a view, as in links (docs/web-page.md#links).
 
 use jiff::tz::TimeZone;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};

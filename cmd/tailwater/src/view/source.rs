@@ -91,7 +91,7 @@ pub(super) enum News {
         steps: Steps,
         total: Counts,
     },
-    /// The time of the next match beyond the loaded lines.
+    /// The next match beyond the loaded lines.
     Found(Option<Line>),
     Summary(Box<Summary>),
     /// The values of labels, as pairs.

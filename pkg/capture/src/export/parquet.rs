@@ -122,7 +122,7 @@ pub(super) struct ParquetWriter<'a> {
     group: RowGroup,
     groups: Vec<Struct>,
     rows: u64,
-    /// Of the current row group.
+    /// The uncompressed size of the current row group.
     uncompressed_bytes: u64,
 }
 

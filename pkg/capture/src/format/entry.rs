@@ -25,7 +25,7 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// Of equal names, the last one counts.
+    /// Creates a stream. The last of equal names counts.
     #[must_use]
     pub fn new(pairs: Vec<Pair>) -> Arc<Self> {
         let (labels, mut field) = (Labels::from_pairs_keeping_empty(pairs), Vec::new());

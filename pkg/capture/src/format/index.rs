@@ -75,7 +75,7 @@ impl Tally {
     }
 }
 
-/// What an index says about some entries.
+/// Times, sizes and label counts of some entries.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Summary {
     pub(crate) period: Period,

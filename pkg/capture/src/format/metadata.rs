@@ -52,7 +52,7 @@ pub(crate) struct Redaction {
     pub(crate) patterns: Vec<String>,
 }
 
-/// What the disk cap has deleted, in all runs.
+/// The totals of the files that the disk cap has deleted, in all runs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Deleted {
     pub(crate) files: u64,

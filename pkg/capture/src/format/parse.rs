@@ -23,7 +23,7 @@ pub(crate) enum Flaw {
     InvalidTime,
 }
 
-/// What can be read of a line that is no entry. Its time is 0.
+/// The readable part of a line that is no entry. Its time is 0.
 #[derive(Debug)]
 pub(crate) struct Flawed<'a> {
     pub(crate) flaw: Flaw,

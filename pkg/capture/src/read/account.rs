@@ -1,4 +1,4 @@
-//! What is missing or damaged in a capture.
+//! Missing and damaged lines of a capture.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,7 +11,7 @@ use crate::text::{count, excerpt};
 const MAX_EXAMPLES: usize = 3;
 const MAX_PROBLEMS: usize = 50;
 
-/// What a reader has found wrong with one file.
+/// The damage that a reader has found in one file.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Damage {
     pub(crate) cause: Option<String>,
@@ -47,7 +47,7 @@ pub(crate) struct Findings {
     pub(crate) files: BTreeMap<String, Damage>,
 }
 
-/// What a capture lacks, as far as it has been read.
+/// The losses of a capture, as far as it has been read.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Account {
     /// Lines that are known to have existed.

@@ -107,7 +107,7 @@ impl Chunks {
         None
     }
 
-    /// What follows the last line end, once all chunks are read.
+    /// Takes the bytes after the last line end, once all chunks are read.
     pub(crate) fn rest(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.partial)
     }

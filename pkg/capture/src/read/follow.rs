@@ -21,7 +21,7 @@ use crate::text::count;
 /// The time between two calls of [`Follower::poll`].
 pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How far a file has been read.
+/// The read position in a file.
 #[derive(Clone, Copy, Default)]
 struct Progress {
     position: u64,

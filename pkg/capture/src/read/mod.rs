@@ -230,7 +230,7 @@ impl Capture {
         self.findings.lock().notes.push(text);
     }
 
-    /// What has been found missing or damaged so far.
+    /// The losses and the damage that have been found so far.
     #[must_use]
     pub fn account(&self) -> Account {
         self.findings.lock().account()

@@ -1,4 +1,4 @@
-//! Whether the writer of a capture is running.
+//! Detection of a running writer.
 //!
 //! Tailwater locks the folder. logtap leaves no such sign, so its open file is looked for.
 

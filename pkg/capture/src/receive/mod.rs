@@ -33,7 +33,7 @@ pub struct Received {
     pub redactions: Vec<(String, u64)>,
     /// Entries by the name of their source.
     pub talkers: BTreeMap<String, u64>,
-    /// Of the lines alone.
+    /// The size of the lines, without labels and times.
     line_bytes: u64,
 }
 
@@ -98,7 +98,7 @@ impl Received {
     }
 }
 
-/// Who sent a push, and when it began.
+/// Sender, endpoint and start time of a push.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin {
     /// The peer.

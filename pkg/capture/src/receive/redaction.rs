@@ -19,7 +19,7 @@ pub struct PatternItem {
     replacement: Option<String>,
 }
 
-/// What a receiver redacts.
+/// The redaction patterns of a receiver.
 #[derive(Debug)]
 pub struct Redaction {
     pub(super) redactor: Redactor,

@@ -16,7 +16,7 @@ const MAX_NAME_BYTES: usize = 80;
 /// The most neighbours on each side of a match.
 pub const MAX_CONTEXT: usize = 10_000;
 
-/// How matches are printed.
+/// The output options of `grep`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct GrepOptions {
     /// Text, which is sorted, instead of JSON lines.

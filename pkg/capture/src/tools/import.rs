@@ -36,7 +36,7 @@ pub struct Importer {
     first_pushes: [HashMap<u64, u32>; 2],
     /// Label names and what they became.
     pub renamed: BTreeMap<String, String>,
-    /// Of all entries.
+    /// The period of all entries.
     pub period: Period,
     /// The number of all entries.
     pub lines: u64,

@@ -111,7 +111,7 @@ fn copy_files(
     for (file, summary) in capture.files.iter().zip(capture.summaries(false)?).filter(|(file, _)| file.stored_bytes > 0)
     {
         let (name, path) = (free_name(file.stem(), &file.name[file.stem().len()..]), capture.folder.join(&file.name));
-        // Of a file that is being written, only the part that was counted.
+        // A file that is being written is copied only as far as it was counted.
         let bytes = if file.is_plain() && capture.is_live { summary.bytes } else { u64::MAX };
         let mut source = open_regular(&path).map_err(Error::at(&path))?.take(bytes);
         let stored_bytes = io::copy(&mut source, &mut new.staging.create(&name)?)?;

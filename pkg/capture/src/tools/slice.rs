@@ -64,7 +64,7 @@ impl Capture {
         metadata
     }
 
-    /// What a copy must say about the lines that this capture lacks.
+    /// The gap that a copy records for the lines that this capture lacks.
     pub(crate) fn gap(&self) -> Option<Gap> {
         let account = self.account();
         let unreadable = match account.unreadable_lines {

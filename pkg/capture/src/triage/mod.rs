@@ -26,7 +26,7 @@ use crate::{Account, Capture, Error, Filter};
 /// A signature with one of these makes the severity high.
 const SEVERE_WORDS: [&str; 5] = ["OOMKilled", "panic", "FATAL", "segfault", "core dumped"];
 
-/// How a capture is analysed.
+/// The options of a triage.
 #[derive(Clone, Debug)]
 pub struct TriageOptions {
     /// Threads; 0 for one per core.

@@ -97,7 +97,7 @@ impl ActiveFile {
         &self.stem
     }
 
-    /// Of the file and its copy.
+    /// The size of the file and its compressed copy.
     pub(super) fn stored_bytes(&self) -> u64 {
         self.summary.bytes + self.copy.as_ref().map_or(0, |copy| copy.written)
     }

@@ -27,12 +27,12 @@ use crate::text::{count, size};
 /// Readers hold the lock for a moment, to see whether a writer does.
 const LOCK_ATTEMPTS: usize = 20;
 const LOCK_DELAY: Duration = Duration::from_millis(10);
-/// What a disk must take before a recorder that has failed is ready again.
+/// The size of the test write after which a failed recorder is ready again.
 const PROBE_BYTES: usize = 256 << 10;
 /// Further events are dropped until these are taken.
 const MAX_EVENTS: usize = 1024;
 
-/// How a capture is recorded.
+/// The options of a recorder.
 #[derive(Clone, Debug)]
 pub struct RecorderOptions {
     /// Uncompressed size at which a file is rotated.
@@ -47,7 +47,7 @@ pub struct RecorderOptions {
     pub query: Option<String>,
 }
 
-/// What the owner of a recorder should know.
+/// A notification for the owner of a recorder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A file was finished because of its size.
@@ -93,9 +93,9 @@ pub struct Recorder {
     serial: Serial,
     active: Option<ActiveFile>,
     finished: VecDeque<Finished>,
-    /// Of all files but the active one and the audit.
+    /// The size of all files but the active one and the audit.
     other_bytes: u64,
-    /// Of this run's finished files.
+    /// The totals of this run's finished files.
     total: Summary,
     failure: Option<String>,
     has_warned: bool,
@@ -444,7 +444,7 @@ impl Recorder {
         }
     }
 
-    /// What has happened since the last call.
+    /// Takes the events since the last call.
     pub fn take_events(&mut self) -> Vec<Event> {
         std::mem::take(&mut self.events)
     }

@@ -42,7 +42,7 @@ use crate::time_args::{parse_duration, parse_instant};
 
 const PAGE_LINES: u64 = 5000;
 const MAX_FILE_BYTES: u64 = 64 << 20;
-/// How far servers let the clocks of senders run ahead by default.
+/// The clock skew of senders that servers accept by default.
 const MAX_CLOCK_LEAD: Duration = Duration::from_secs(600);
 
 const EXAMPLES: &str = "\
@@ -99,7 +99,7 @@ struct Plan {
     from: Timestamp,
     /// The past ends here at the latest. Exclusive.
     to: Timestamp,
-    /// How long new lines are recorded.
+    /// The time for which new lines are recorded.
     live: Duration,
 }
 

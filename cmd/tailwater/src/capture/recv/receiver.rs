@@ -18,7 +18,7 @@ use super::webhooks::Webhooks;
 use crate::capture::commands::warn;
 use crate::terminal::{escape, print_status};
 
-/// Of the bodies of all pushes in progress.
+/// The memory limit for the bodies of all pushes in progress.
 const BODY_MEMORY_BYTES: usize = 256 << 20;
 /// Pushes that are decoded or wait for the queue. Each takes up to 128 MiB.
 const MAX_DECODED: usize = 4;

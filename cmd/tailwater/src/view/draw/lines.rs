@@ -14,7 +14,7 @@ use crate::view::line::{Line, MILLISECOND, SECOND};
 use crate::view::log::Log;
 use crate::view::source::now;
 
-/// Of a line that is not opened, and of one that is.
+/// The display limits of a closed line and of an opened one.
 const MAX_SHOWN_BYTES: usize = 16 << 10;
 const MAX_OPENED_BYTES: usize = 256 << 10;
 const MAX_SOURCE_CELLS: usize = 16;

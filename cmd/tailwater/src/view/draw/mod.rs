@@ -20,7 +20,7 @@ use super::line::{MINUTE, SECOND};
 use super::log::{Connection, Log};
 use super::route::DEFAULT_SINCE;
 
-/// How times are shown.
+/// The display format of times.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Clock {
     #[default]

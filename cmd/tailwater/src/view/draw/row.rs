@@ -25,7 +25,7 @@ pub(super) const fn coloured(colour: AnsiColor) -> Style {
     Style::new().fg_color(Some(Color::Ansi(colour)))
 }
 
-/// What a terminal can show.
+/// The capabilities of a terminal.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Charset {
     pub(crate) has_colours: bool,

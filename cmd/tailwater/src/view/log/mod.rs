@@ -36,7 +36,7 @@ const LOOKAHEAD_LINES: usize = 300;
 const MAX_PENDING_LINES: usize = 50_000;
 const MAX_ALTERNATIVES: usize = 4;
 const MAX_NOTES: usize = 1000;
-/// Of the histogram. Beyond it, steps are doubled.
+/// The limit of the histogram's steps. Beyond it, their length is doubled.
 const MAX_STEPS: usize = 2000;
 const RATE_SECONDS: usize = 3;
 
