@@ -23,7 +23,7 @@ const MAX_FILE_LINES: usize = 600;
 /// * wire ← capture ← {server, the binary}. It knows neither the store nor the querier.
 /// * ui holds only the files of the web page, which server serves.
 /// * The integration tests depend on no crate, so they use the product like a client.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 17] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 19] = [
     ("tailwater-model", &[]),
     ("tailwater-golang", &[]),
     ("tailwater-ui", &[]),
@@ -82,12 +82,26 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 17] = [
         ],
     ),
     (
+        "tailwater-promtail",
+        &[
+            "tailwater-agent",
+            "tailwater-golang",
+            "tailwater-logql",
+            "tailwater-model",
+            "tailwater-source",
+            "tailwater-wire",
+        ],
+    ),
+    ("tailwater-kube", &["tailwater-model", "tailwater-source"]),
+    (
         "tailwater",
         &[
             "tailwater-access",
             "tailwater-agent",
             "tailwater-capture",
+            "tailwater-kube",
             "tailwater-model",
+            "tailwater-promtail",
             "tailwater-server",
             "tailwater-sessions",
             "tailwater-source",
@@ -278,7 +292,7 @@ fn manifests_inherit_lints_and_versions() {
 }
 
 /// Licences of dependencies that are linked into the binary.
-const LICENCES: [&str; 11] = [
+const LICENCES: [&str; 12] = [
     "0BSD",
     "Apache-2.0",
     "Apache-2.0 WITH LLVM-exception",
@@ -290,6 +304,7 @@ const LICENCES: [&str; 11] = [
     "Unicode-3.0",
     "Unlicense",
     "Zlib",
+    "bzip2-1.0.6",
 ];
 
 #[test]

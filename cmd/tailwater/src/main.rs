@@ -10,6 +10,7 @@ mod collect;
 mod demo;
 mod error;
 mod project;
+mod promtail;
 mod push;
 mod query;
 mod request;
@@ -87,17 +88,13 @@ fn main() -> ExitCode {
     if let Some(invocation) = capture::Invocation::detect(std::env::args_os()) {
         return invocation.run();
     }
+    if let Some(invocation) = promtail::Invocation::detect(std::env::args_os()) {
+        return block_on(invocation.run());
+    }
     let matches = Cli::command().get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let given = matches.subcommand().map_or(&matches, |(_, given)| given);
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(e) => {
-            print_status(&format!("error: cannot start the runtime: {e}"));
-            return ExitCode::FAILURE;
-        }
-    };
-    let outcome = runtime.block_on(async {
+    block_on(async {
         let mut project = None;
         let outcome = match cli.command {
             Command::Stream(args) => Box::pin(stream::run(*args, given, &mut project)).await,
@@ -120,7 +117,19 @@ fn main() -> ExitCode {
             server.leave().await;
         }
         outcome
-    });
+    })
+}
+
+/// Runs a command, and reports its error.
+fn block_on(command: impl Future<Output = Result<(), Error>>) -> ExitCode {
+    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(e) => {
+            print_status(&format!("error: cannot start the runtime: {e}"));
+            return ExitCode::FAILURE;
+        }
+    };
+    let outcome = runtime.block_on(command);
     // Background tasks have no more output.
     runtime.shutdown_background();
     match outcome {

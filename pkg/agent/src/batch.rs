@@ -6,29 +6,34 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tailwater_access::redact::{Redactor, Scratch};
 use tailwater_logql::level;
-use tailwater_model::{Category, LabelPair, Labels, Timestamp};
+use tailwater_model::{Labels, Timestamp};
 use tailwater_sessions::{Level, source_of};
 use tailwater_source::{Entry, Event, Progress};
 use tailwater_wire::compress::BodyLimits;
 use tailwater_wire::push::{RequestBuilder, decode_snappy, encode_snappy, extract};
 
 use crate::enrich::Metadata;
+use crate::pipeline::Pipeline;
 use crate::tally::Totals;
-use crate::{Enricher, Stages, Tally};
+use crate::{Enricher, Tally};
 
 /// The treatment of the lines of a source.
 pub struct Processing {
     /// Adds metadata.
     pub enricher: Enricher,
     /// Drop, rewrite and relabel lines.
-    pub stages: Option<Stages>,
+    pub stages: Option<Pipeline>,
 }
 
 /// The body of a push.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Body {
-    pub(crate) bytes: Bytes,
-    pub(crate) lines: u64,
+pub struct Body {
+    /// Protobuf, compressed with snappy.
+    pub bytes: Bytes,
+    /// The number of its entries.
+    pub lines: u64,
+    /// The tenant, if it is not that of the destination.
+    pub tenant: Option<Arc<str>>,
 }
 
 impl Body {
@@ -43,7 +48,11 @@ impl Body {
                 (push.labels(stream), [&entries[..at], &entries[at..]][index])
             });
             let half = extract(&push, streams.filter(|(_, entries)| !entries.is_empty())).ok()?;
-            Some(Self { bytes: encode_snappy(&half).ok()?.into(), lines: half.entries.len() as u64 })
+            Some(Self {
+                bytes: encode_snappy(&half).ok()?.into(),
+                lines: half.entries.len() as u64,
+                tenant: self.tenant.clone(),
+            })
         };
         Some([half(0)?, half(1)?])
     }
@@ -122,24 +131,15 @@ impl Streams {
 
     /// Returns `None` if stages drop the entry.
     fn add(&mut self, entry: Entry<'_>, processing: &mut Processing) -> Option<()> {
-        fn text(pair: &LabelPair) -> (&str, &str) {
-            (&pair.name, &pair.value)
-        }
         let found = processing.enricher.enrich(entry);
         let Some(stages) = &mut processing.stages else {
             let number = self.number(|labels| labels.ptr_eq(&entry.stream.labels), || entry.stream.labels.clone());
             self.push(number, entry.time, entry.line, &found.metadata());
             return Some(());
         };
-        let (matched, is_label) = stages.run_for_push(entry, &found)?;
-        let pairs = matched.labels.pairs().iter().filter(|pair| !pair.value.is_empty());
-        let label_pairs = pairs.clone().filter(|pair| is_label(pair));
-        let number = self.number(
-            |labels| labels.iter().eq(label_pairs.clone().map(|pair| (&*pair.name, &*pair.value))),
-            || Labels::from_pairs(label_pairs.clone().map(|pair| (pair.name.clone(), pair.value.clone())).collect()),
-        );
-        let metadata = pairs.filter(|pair| pair.category == Category::Metadata && !is_label(pair)).map(text);
-        self.push(number, entry.time, matched.line, &metadata.collect::<Metadata<'_>>());
+        let (record, labels) = stages.run(entry, &found.metadata())?;
+        let number = self.number(|known| known.ptr_eq(&labels), || labels.clone());
+        self.push(number, record.time, record.line(), &record.metadata());
         Some(())
     }
 }

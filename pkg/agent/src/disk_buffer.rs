@@ -13,6 +13,8 @@ use crate::Error;
 use crate::batch::Body;
 
 const MAGIC: &[u8; 4] = b"TWQ1";
+/// The form with a tenant, which precedes the body with its length in two bytes.
+const MAGIC_WITH_TENANT: &[u8; 4] = b"TWQ2";
 const HEADER_BYTES: usize = 8;
 const EXTENSION: &str = ".batch";
 /// Files take whole blocks, which also bounds their number.
@@ -83,10 +85,14 @@ impl DiskBuffer {
             return Err(io::Error::other("it is full"));
         }
         let number = self.batches.back().map_or(0, |last| last.number.saturating_add(1));
-        let bytes = ((HEADER_BYTES + body.bytes.len()) as u64).next_multiple_of(BLOCK_BYTES);
+        let tenant = body.tenant.as_deref().map(|name| &name.as_bytes()[..name.len().min(u16::MAX.into())]);
+        let tenant = tenant.map(|name| [&(name.len() as u16).to_le_bytes(), name].concat()).unwrap_or_default();
+        let magic = if tenant.is_empty() { MAGIC } else { MAGIC_WITH_TENANT };
+        let sum = crc32c::crc32c_append(crc32c::crc32c(&tenant), &body.bytes);
+        let bytes = ((HEADER_BYTES + tenant.len() + body.bytes.len()) as u64).next_multiple_of(BLOCK_BYTES);
         let (batch, temporary) = (Stored { number, lines: body.lines, bytes }, self.folder.join("batch.tmp"));
         let mut file = File::create(&temporary)?;
-        file.write_all([*MAGIC, crc32c::crc32c(&body.bytes).to_le_bytes()].as_flattened())?;
+        file.write_all(&[&magic[..], &sum.to_le_bytes(), &tenant].concat())?;
         file.write_all(&body.bytes)?;
         file.sync_data()?;
         fs::rename(temporary, self.path(batch))?;
@@ -97,16 +103,10 @@ impl DiskBuffer {
     }
 
     /// The number of lines of the oldest batch, and its body.
-    pub(crate) fn oldest(&self) -> Option<(u64, io::Result<Bytes>)> {
+    pub(crate) fn oldest(&self) -> Option<(u64, io::Result<Body>)> {
         let batch = *self.batches.front()?;
-        let body = fs::read(self.path(batch)).and_then(|file| {
-            match file.strip_prefix(MAGIC).and_then(<[u8]>::split_first_chunk) {
-                Some((sum, body)) if u32::from_le_bytes(*sum) == crc32c::crc32c(body) => {
-                    Ok(Bytes::from(file).slice(HEADER_BYTES..))
-                }
-                _ => Err(io::Error::new(io::ErrorKind::InvalidData, "it is damaged")),
-            }
-        });
+        let damaged = || io::Error::new(io::ErrorKind::InvalidData, "it is damaged");
+        let body = fs::read(self.path(batch)).and_then(|file| decode(&file.into(), batch.lines).ok_or_else(damaged));
         Some((batch.lines, body))
     }
 
@@ -122,6 +122,21 @@ impl DiskBuffer {
     }
 }
 
+fn decode(file: &Bytes, lines: u64) -> Option<Body> {
+    let (magic, rest) = file.split_first_chunk()?;
+    let (_, rest) = rest.split_first_chunk().filter(|(sum, rest)| u32::from_le_bytes(**sum) == crc32c::crc32c(rest))?;
+    let (tenant, body) = match magic {
+        MAGIC => (None, rest),
+        MAGIC_WITH_TENANT => {
+            let (length, rest) = rest.split_first_chunk()?;
+            let (name, body) = rest.split_at_checked(u16::from_le_bytes(*length).into())?;
+            (Some(String::from_utf8_lossy(name).into()), body)
+        }
+        _ => return None,
+    };
+    Some(Body { bytes: file.slice_ref(body), lines, tenant })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -133,12 +148,14 @@ mod tests {
         // Version 1 must stay readable.
         fs::write(folder.path().join("00000000000000000008-1.batch"), b"TWQ1\x83\x92\x06\xe3123456789").unwrap();
         fs::write(folder.path().join("00000000000000000009-2.batch"), b"TWQ1\x83\x92\x06\xe312345").unwrap();
-        let (mut buffer, body) = (open().unwrap(), Body { bytes: "new".into(), lines: 3 });
+        let (mut buffer, body) = (open().unwrap(), Body { bytes: "new".into(), lines: 3, tenant: Some("ops".into()) });
         buffer.push(&body).unwrap();
         assert!(buffer.push(&body).is_err() && open().is_err(), "it is full and locked");
         drop(buffer);
         let mut buffer = open().unwrap();
-        for expected in [(1, Some("123456789".into())), (2, None), (3, Some(body.bytes))] {
+        for expected in
+            [(1, Some(Body { bytes: "123456789".into(), lines: 1, tenant: None })), (2, None), (3, Some(body))]
+        {
             assert_eq!(buffer.oldest().map(|(lines, body)| (lines, body.ok())), Some(expected));
             buffer.pop(false);
         }

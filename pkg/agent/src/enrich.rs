@@ -18,7 +18,8 @@ static STACK_TRACE: LazyLock<Regex> = LazyLock::new(|| {
         .expect("the expression is a constant that the tests compile")
 });
 
-pub(crate) type Metadata<'a> = SmallVec<[(&'a str, &'a str); 6]>;
+/// Names and values of structured metadata.
+pub type Metadata<'a> = SmallVec<[(&'a str, &'a str); 6]>;
 
 /// See the module documentation.
 pub struct Enricher {

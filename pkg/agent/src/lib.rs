@@ -1,26 +1,32 @@
 //! Delivers the lines of sources to a server.
 //!
-//! Path of a line: the sink's queue → `batch` (with `enrich` and `stages`) → `disk_buffer` if the
+//! Path of a line: the sink's queue → `batch` (with `enrich` and `pipeline`) → `disk_buffer` if the
 //! server is away → `shipper` → a [`Destination`]. Positions are acknowledged in this order.
 //! With `on_demand`, batches go into a ring instead, and only what sessions want goes on.
+//! `fanout` takes the place of `batch` and `shipper` for several jobs, servers and tenants.
 
 mod batch;
 mod correlation;
 mod disk_buffer;
 mod enrich;
+mod fanout;
 mod metrics;
 mod on_demand;
+pub mod pipeline;
+mod sender;
 mod shipper;
 mod stages;
 mod tally;
 
-pub use batch::{BatchEncoder, Processing};
+pub use batch::{BatchEncoder, Body, Processing};
 pub use correlation::{CORRELATION_ID, is_id_byte};
 pub use disk_buffer::DiskBuffer;
-pub use enrich::{Enricher, Enrichment};
+pub use enrich::{Enricher, Enrichment, Metadata};
+pub use fanout::{Fanout, Route};
 pub use metrics::{Delivery, metrics_text};
 pub use on_demand::{OnDemand, OnDemandOptions};
-pub use shipper::{Destination, Response, Shipper};
+pub use sender::{Destination, Response};
+pub use shipper::Shipper;
 pub use stages::Stages;
 pub use tally::Tally;
 

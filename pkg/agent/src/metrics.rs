@@ -25,6 +25,18 @@ pub struct Delivery {
     pub disk_bytes: u64,
 }
 
+impl Delivery {
+    /// Adds the counters of another server or run.
+    pub fn add(&mut self, other: &Self) {
+        let Self { sent, filtered, refused, postponed, lost, pushes, retries, disk_bytes } = self;
+        let own = [sent, filtered, refused, postponed, lost, pushes, retries, disk_bytes];
+        let Self { sent, filtered, refused, postponed, lost, pushes, retries, disk_bytes } = other;
+        own.into_iter()
+            .zip([sent, filtered, refused, postponed, lost, pushes, retries, disk_bytes])
+            .for_each(|(a, b)| *a += b);
+    }
+}
+
 /// The name, description and value of a counter of each source.
 type SourceCounter = (&'static str, &'static str, fn(&Counts) -> u64);
 

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use tailwater_logql::ast::Stage;
+use tailwater_logql::ast;
 use tailwater_logql::{LogQuery, MatchedLine, Runner};
-use tailwater_model::{Category, LabelPair};
+use tailwater_model::{Category, LabelPair, Labels, Timestamp};
 use tailwater_source::Entry;
 
+use crate::pipeline::{Record, Shared, Stage, Verdict};
 use crate::{Enrichment, Error};
 
 /// LogQL needs a selector before its stages. It has a line of its own, so that errors have the
@@ -35,7 +36,7 @@ impl Stages {
         let query = if has_selector { text.to_owned() } else { format!("{PLACEHOLDER}{text}") };
         let expression = tailwater_logql::parse_log(&query).map_err(invalid)?;
         let formats = expression.stages.iter().filter_map(|stage| match stage {
-            Stage::LabelFormat(formats) => Some(formats),
+            ast::Stage::LabelFormat(formats) => Some(formats),
             _ => None,
         });
         let assigned = formats.flatten().map(|format| format.label.clone()).collect();
@@ -49,23 +50,50 @@ impl Stages {
 
     /// Returns the line and its labels after all stages, or `None` if it is dropped.
     pub fn run<'a>(&'a mut self, entry: Entry<'a>, found: &Enrichment<'_>) -> Option<MatchedLine<'a>> {
-        self.run_for_push(entry, found).map(|(line, _)| line)
+        self.evaluate(&entry.stream.labels, entry.time, entry.line, &found.metadata())
     }
 
-    /// Also returns a test for stream labels. Extracted fields are none, because each of their
-    /// values would create a stream.
-    pub(crate) fn run_for_push<'a>(
+    fn evaluate<'a>(
         &'a mut self,
-        entry: Entry<'a>,
-        found: &Enrichment<'_>,
-    ) -> Option<(MatchedLine<'a>, impl Fn(&LabelPair) -> bool + use<'a>)> {
-        if self.has_selector && !self.runner.query().matchers().matches(&entry.stream.labels) {
+        labels: &Labels,
+        time: Timestamp,
+        line: &'a [u8],
+        metadata: &[(&str, &str)],
+    ) -> Option<MatchedLine<'a>> {
+        if self.has_selector && !self.runner.query().matchers().matches(labels) {
             return None;
         }
-        self.runner.set_stream(&entry.stream.labels);
-        let (metadata, assigned) = (found.metadata(), &self.assigned);
-        let is_label =
-            |pair: &LabelPair| pair.category == Category::Stream || assigned.iter().any(|name| **name == *pair.name);
-        Some((self.runner.run(entry.time, entry.line, &metadata)?, is_label))
+        self.runner.set_stream(labels);
+        self.runner.run(time, line, metadata)
+    }
+}
+
+impl Stage for Stages {
+    fn run(&mut self, record: &mut Record, shared: &mut Shared) -> Verdict {
+        let labels = shared.labels(record);
+        let Some(matched) = self.evaluate(&labels, record.time, record.line(), &record.metadata()) else {
+            return Verdict::Drop("logql");
+        };
+        let (pairs, is_same) = (matched.labels.clone(), std::ptr::eq(matched.line, record.line()));
+        if !is_same {
+            matched.line.clone_into(&mut shared.scratch);
+            record.line = record.add(&shared.scratch);
+        }
+        // Extracted fields become no stream labels, because each of their values would be a stream.
+        let is_label = |pair: &LabelPair| {
+            pair.category == Category::Stream || self.assigned.iter().any(|name| **name == *pair.name)
+        };
+        let pairs = pairs.pairs().iter().filter(|pair| !pair.value.is_empty());
+        let new_labels = pairs.clone().filter(|pair| is_label(pair)).map(|pair| (&*pair.name, &*pair.value));
+        if !labels.iter().eq(new_labels.clone()) {
+            record.clear_labels();
+            new_labels.for_each(|(name, value)| record.set_label_text(name, value.as_bytes()));
+        }
+        record.clear_metadata();
+        for pair in pairs.filter(|pair| pair.category == Category::Metadata && !is_label(pair)) {
+            let value = record.add(pair.value.as_bytes());
+            record.set_metadata(&pair.name, value);
+        }
+        Verdict::Next
     }
 }

@@ -187,6 +187,25 @@ pub fn shorten(text: &str) -> std::borrow::Cow<'_, str> {
     format!("{}…({} more bytes)…{}", &text[..from], to - from, &text[to..]).into()
 }
 
+/// Appends a text as `encoding/json` writes it. Invalid bytes become U+FFFD.
+pub fn write_json(text: &[u8], escapes_html: bool, out: &mut Vec<u8>) {
+    use std::io::Write as _;
+    out.push(b'"');
+    for (at, c, length) in crate::unicode::runes(text) {
+        match c {
+            '"' | '\\' => out.extend_from_slice(&[b'\\', c as u8]),
+            '\n' => out.extend_from_slice(b"\\n"),
+            '\r' => out.extend_from_slice(b"\\r"),
+            '\t' => out.extend_from_slice(b"\\t"),
+            '<' | '>' | '&' if !escapes_html => out.push(c as u8),
+            char::REPLACEMENT_CHARACTER if length == 1 => out.extend_from_slice(b"\\ufffd"),
+            ..' ' | '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => drop(write!(out, "\\u{:04x}", u32::from(c))),
+            _ => out.extend_from_slice(&text[at..at + length]),
+        }
+    }
+    out.push(b'"');
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -97,7 +97,9 @@ pub(crate) fn fit<'a>(context: &Context, name: &str, text: &'a [u8], size: u64) 
         return text.into();
     }
     context.sink.count(name, |counts| counts.cut += 1);
-    let notice = format!("a line is cut to {}; --max-line-size raises this", format_bytes(limit as u64));
+    let has_flag = context.options.job.is_none() && context.options.kubernetes.session.is_none();
+    let advice = if has_flag { "; --max-line-size raises this" } else { "" };
+    let notice = format!("a line is cut to {}{advice}", format_bytes(limit as u64));
     context.sink.notify(NoticeKind::Warning, name, notice);
     lines::cut(text, size.max(text.len() as u64), limit).into()
 }

@@ -57,7 +57,7 @@ pub struct Chunk {
     pub(crate) backlog_until: Option<Timestamp>,
     pub(crate) is_undated: bool,
     /// Memory of streams that no other chunk shares.
-    pub(crate) stream_bytes: usize,
+    pub stream_bytes: usize,
     /// The change of position once the entries are stored. `None` if they cannot be read again.
     pub progress: Option<Progress>,
 }
@@ -81,7 +81,12 @@ impl Chunk {
 
     /// The entries in order.
     pub fn entries(&self) -> impl ExactSizeIterator<Item = Entry<'_>> {
-        self.spans.iter().map(|span| Entry {
+        self.entries_from(0)
+    }
+
+    /// The entries after the first `skipped`.
+    pub fn entries_from(&self, skipped: usize) -> impl ExactSizeIterator<Item = Entry<'_>> {
+        self.spans.get(skipped..).unwrap_or_default().iter().map(|span| Entry {
             stream: &self.streams[span.stream as usize],
             time: span.time,
             line: &self.text[span.text.start as usize..span.text.end as usize],
@@ -103,7 +108,8 @@ impl Chunk {
         self.spans.is_empty()
     }
 
-    pub(crate) fn is_full(&self) -> bool {
+    /// Returns true if the chunk should be sent.
+    pub fn is_full(&self) -> bool {
         self.bytes() >= Self::TARGET_BYTES
     }
 

@@ -9,7 +9,7 @@ use tailwater_model::{Backoff, Labels, Timestamp};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::checkpoint::Position;
-use crate::{NoticeKind, Options, Sink, Start, Stream};
+use crate::{NoticeKind, Options, Sink, Start, Stream, scrape};
 
 pub(crate) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
 /// Delay after a failure that does not end by itself.
@@ -19,14 +19,15 @@ const MAX_LABEL_VALUE_BYTES: usize = 2048;
 
 static HOST: LazyLock<String> = LazyLock::new(|| rustix::system::uname().nodename().to_string_lossy().into_owned());
 
-/// A failed attempt to read.
+/// A failed request or attempt to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Failure {
-    pub(crate) text: String,
+pub struct Failure {
+    /// The cause, for people.
+    pub text: String,
     /// The HTTP status of a refusal.
-    pub(crate) status: Option<u16>,
+    pub status: Option<u16>,
     /// Time before the next attempt. `None` for the usual backoff.
-    pub(crate) delay: Option<Duration>,
+    pub delay: Option<Duration>,
 }
 
 impl Failure {
@@ -60,6 +61,8 @@ pub(crate) struct Context {
     /// True if an earlier run has read this source.
     pub(crate) is_resumed: bool,
     pub(crate) started: Timestamp,
+    /// The labels of a job's target, which replace those of the source.
+    pub(crate) target: Option<Labels>,
     streams: Semaphore,
 }
 
@@ -71,7 +74,13 @@ impl Context {
             _ => (options.start, false),
         };
         let streams = Semaphore::new(options.max_streams.min(Semaphore::MAX_PERMITS));
-        Arc::new(Self { sink, options, name, key, start, is_resumed, started: Timestamp::now(), streams })
+        Arc::new(Self { sink, options, name, key, start, is_resumed, started: Timestamp::now(), target: None, streams })
+    }
+
+    /// The context of one target of a job.
+    pub(crate) fn of_target(&self, name: String, labels: Labels) -> Arc<Self> {
+        let (sink, options, key) = (Arc::clone(&self.sink), Arc::clone(&self.options), self.key.clone());
+        Arc::new(Self { sink, options, name, key, target: Some(labels), streams: Semaphore::new(0), ..*self })
     }
 
     /// Saves that the source has started, so that later runs read everything from here on.
@@ -84,6 +93,12 @@ impl Context {
 
     /// Creates a stream with `host` and the user's labels. Empty values are left out.
     pub(crate) fn stream(&self, name: &str, labels: &[(&str, &str)], metadata: &[(&str, &str)]) -> Arc<Stream> {
+        if let Some(target) = &self.target {
+            let file = labels.iter().copied().filter(|(name, _)| *name == "filename");
+            let pairs = target.iter().filter(|(name, _)| *name != "filename" || file.clone().count() == 0);
+            let pairs = pairs.chain(file.clone()).map(|(name, value)| (name.into(), value.into()));
+            return scrape::stream(name, Some(Labels::from_pairs(pairs.collect())));
+        }
         let mut all = BTreeMap::from([("host".to_owned(), HOST.as_str())]);
         all.extend(
             labels.iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| (label_name(name), *value)),
@@ -132,7 +147,7 @@ impl Context {
 }
 
 /// Replaces the characters that names of labels cannot have.
-fn label_name(name: &str) -> String {
+pub(crate) fn label_name(name: &str) -> String {
     let prefix = name.starts_with(|c: char| c.is_ascii_digit()).then_some('_');
     prefix.into_iter().chain(name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' })).collect()
 }

@@ -24,7 +24,7 @@ pub(crate) fn escape(text: &str) -> String {
 }
 
 /// A path with those parameters that have a value.
-pub(crate) fn target(path: &str, parameters: &[(&str, &str)]) -> String {
+pub fn target(path: &str, parameters: &[(&str, &str)]) -> String {
     let given = parameters.iter().filter(|(_, value)| !value.is_empty());
     let pairs: Vec<_> = given.map(|(name, value)| format!("{name}={}", escape(value))).collect();
     if pairs.is_empty() { path.to_owned() } else { format!("{path}?{}", pairs.join("&")) }

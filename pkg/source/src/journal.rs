@@ -1,6 +1,7 @@
 //! Reads systemd's journal through `journalctl`, which knows every file format and permission.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::process::Stdio;
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::context::{BACKOFF, Context, Failure, first_of};
 use crate::lines::{EncodingChoice, LineReader};
 use crate::notice::{clock_time, gap_text};
 use crate::pipe::READ_BYTES;
-use crate::{NoticeKind, Progress, Start, syslog};
+use crate::{NoticeKind, Progress, Start, scrape, syslog};
 
 /// Longest entry as JSON, in which a byte may take four.
 const MAX_ENTRY_BYTES: usize = 64 << 20;
@@ -26,9 +27,13 @@ const FIELDS: &str = "--output-fields=MESSAGE,PRIORITY,SYSLOG_IDENTIFIER,UNIT,_S
 const READERS: [&str; 4] = ["root", "systemd-journal", "adm", "wheel"];
 
 /// Arguments of `journalctl` that select entries.
-pub(crate) struct Filter(Vec<String>);
+pub(crate) struct Filter(Vec<String>, Option<scrape::Journal>);
 
 impl Filter {
+    pub(crate) fn of_job(settings: scrape::Journal) -> Self {
+        Self(settings.matches.clone(), Some(settings))
+    }
+
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let argument = |part: &str| match part.split_once('=').unwrap_or(("unit", part)) {
             (key @ ("unit" | "user-unit" | "identifier" | "priority" | "directory"), value) => {
@@ -36,7 +41,11 @@ impl Filter {
             }
             (key, _) => Err(format!("{key:?} is no filter; write a unit, or identifier=, priority= or user-unit=")),
         };
-        text.split(',').filter(|part| !part.is_empty()).map(argument).collect::<Result<_, _>>().map(Self)
+        text.split(',')
+            .filter(|part| !part.is_empty())
+            .map(argument)
+            .collect::<Result<_, _>>()
+            .map(|all| Self(all, None))
     }
 }
 
@@ -130,6 +139,35 @@ impl Origin {
     }
 }
 
+/// The stream of an entry of a job, and its line if that is not the message.
+fn scraped(
+    context: &Context,
+    settings: &scrape::Journal,
+    json: &[u8],
+    time: Timestamp,
+) -> (Arc<crate::Stream>, Option<Vec<u8>>) {
+    const KEYWORDS: [&str; 8] = ["emerg", "alert", "crit", "error", "warning", "notice", "info", "debug"];
+    if Timestamp::now().since(time) > settings.max_age {
+        context.sink.notify(NoticeKind::Warning, &context.name, "an entry is left out, since it is older than max_age");
+        return (scrape::stream(&context.name, None), None);
+    }
+    let fields: BTreeMap<String, Value> = serde_json::from_slice(json).unwrap_or_default();
+    let fields = fields.iter().filter(|(name, _)| !name.starts_with("__"));
+    let fields: BTreeMap<_, _> =
+        fields.map(|(name, value)| (name, String::from_utf8_lossy(&value.bytes()).into_owned())).collect();
+    let whole = settings.is_json.then(|| serde_json::to_vec(&fields).unwrap_or_default());
+    let mut discovered: scrape::Discovered =
+        fields.into_iter().map(|(name, value)| (format!("__journal_{}", name.to_ascii_lowercase()), value)).collect();
+    let keyword = discovered.get("__journal_priority").and_then(|number| KEYWORDS.get(number.parse::<usize>().ok()?));
+    discovered.extend(keyword.map(|keyword| ("__journal_priority_keyword".to_owned(), (*keyword).to_owned())));
+    let labels = context.options.job.as_ref().and_then(|job| job.relabel(discovered));
+    if labels.as_ref().is_some_and(tailwater_model::Labels::is_empty) {
+        let text = "an entry is left out, since it has no label; `labels` of the journal gives each one some";
+        context.sink.notify(NoticeKind::Warning, &context.name, text);
+    }
+    (scrape::stream(&context.name, labels.filter(|labels| !labels.is_empty())), whole)
+}
+
 /// The way in which a run of `journalctl` begins.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
@@ -167,8 +205,12 @@ pub(crate) async fn run(context: Arc<Context>, filter: Filter) {
     let key: Arc<str> = format!("{}#cursor", context.key).into();
     let position = match context.sink.checkpoints.get(&key) {
         Some(Position::Journal(position)) => position,
-        _ => JournalPosition::default(),
+        _ => {
+            let cursor = context.options.job.as_ref().and_then(|job| job.take_cursor()).unwrap_or_default();
+            JournalPosition { time: scrape::cursor_time(&cursor), cursor, ..JournalPosition::default() }
+        }
     };
+    context.options.job.iter().for_each(|job| job.set_ready());
     let mut journal = Journal {
         context: Arc::clone(&context),
         filter,
@@ -227,7 +269,9 @@ impl Journal {
         let options = &self.context.options;
         let mut command = Command::new("journalctl");
         // Without --merge, --follow leaves out earlier boots.
-        command.args(["--output=json", "--all", "--quiet", "--no-pager", "--merge", FIELDS]).args(&self.filter.0);
+        command.args(["--output=json", "--all", "--quiet", "--no-pager", "--merge"]).args(&self.filter.0);
+        command.args(self.filter.1.is_none().then_some(FIELDS));
+        let oldest = self.filter.1.as_ref().map(|job| Timestamp::now().saturating_sub(job.max_age));
         if let Some(directory) = &options.journal_directory {
             command.arg("--directory").arg(directory);
         }
@@ -235,6 +279,7 @@ impl Journal {
             Mode::History => options.start,
             Mode::Cursor => Start::default(),
             Mode::Time => Start { tail: None, since: Some(Timestamp(self.position.time)) },
+            Mode::New if oldest.is_some() => Start { tail: None, since: oldest },
             Mode::New if self.context.start.tail == Some(0) => Start { tail: None, since: Some(self.context.started) },
             Mode::New => self.context.start,
         };
@@ -288,7 +333,7 @@ impl Journal {
             }
             while let Ok(Some(line)) = reader.next_line() {
                 match serde_json::from_slice(&line.text) {
-                    Ok(record) => self.push(record),
+                    Ok(record) => self.push(record, &line.text),
                     Err(_) => sink.report_dropped(&self.context.name, 1, "an entry is damaged or larger than 64 MiB"),
                 }
             }
@@ -299,7 +344,7 @@ impl Journal {
         self.send();
     }
 
-    fn push(&mut self, Record { cursor, microseconds, message, origin }: Record) {
+    fn push(&mut self, Record { cursor, microseconds, message, origin }: Record, json: &[u8]) {
         let context = &self.context;
         let time = microseconds.parse().map_or_else(|_| Timestamp::now(), |us: i64| Timestamp(us.saturating_mul(1000)));
         let previous = Timestamp(self.position.time);
@@ -316,7 +361,19 @@ impl Journal {
             }
             _ => {}
         }
-        self.origin.take_if(|(known, _)| *known != origin);
+        let mut whole = None;
+        if let Some(settings) = &self.filter.1 {
+            let stream;
+            (stream, whole) = scraped(context, settings, json, time);
+            self.origin.take_if(|(_, known)| known.labels != stream.labels);
+            self.origin.get_or_insert_with(|| {
+                self.assembler.set_streams(std::slice::from_ref(&stream));
+                self.assembler.chunk.stream_bytes += syslog::STREAM_BYTES;
+                (Origin::default(), stream)
+            });
+        } else {
+            self.origin.take_if(|(known, _)| *known != origin);
+        }
         let (_, stream) = self.origin.get_or_insert_with(|| {
             let stream = origin.stream(context);
             self.assembler.set_streams(std::slice::from_ref(&stream));
@@ -335,7 +392,7 @@ impl Journal {
             self.position = JournalPosition { cursor, time: time.0, count, first };
             self.unsent.push(self.position.clone());
         }
-        let text = message.bytes();
+        let text = whole.map_or_else(|| message.bytes(), Cow::Owned);
         self.assembler.release_before(time);
         self.assembler.push(0, unique, &text, text.len() as u64, ());
     }

@@ -45,6 +45,17 @@ impl Ledger {
         }
     }
 
+    /// Adds the counters of another ledger.
+    pub fn add(&mut self, other: &Self) {
+        for (name, more) in other.iter() {
+            self.update(name, |own| {
+                (own.lines, own.bytes, own.dropped) =
+                    (own.lines + more.lines, own.bytes + more.bytes, own.dropped + more.dropped);
+                (own.cut, own.gaps, own.errors) = (own.cut + more.cut, own.gaps + more.gaps, own.errors + more.errors);
+            });
+        }
+    }
+
     /// Names and counters, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Counts)> {
         self.0.iter().map(|(name, counts)| (name.as_str(), counts))

@@ -2,10 +2,13 @@
 
 use std::path::PathBuf;
 
+use std::sync::Arc;
+
 use regex::bytes::Regex;
 use tailwater_model::Timestamp;
 
 use crate::lines::EncodingChoice;
+use crate::scrape::Job;
 
 /// The first line of an input that has no position. The default is its beginning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,9 +56,20 @@ pub struct DockerOptions {
     pub stored_tail: Option<u64>,
 }
 
+/// An API server that is named without a kubeconfig.
+#[derive(Clone, Debug, Default)]
+pub struct ApiServer {
+    /// The fields of a kubeconfig's `cluster`.
+    pub cluster: serde_json::Map<String, serde_json::Value>,
+    /// The fields of a kubeconfig's `user`.
+    pub user: serde_json::Map<String, serde_json::Value>,
+}
+
 /// Settings for Kubernetes.
 #[derive(Clone, Debug, Default)]
 pub struct KubernetesOptions {
+    /// The cluster, if no kubeconfig names it.
+    pub server: Option<ApiServer>,
     /// The file with clusters and credentials.
     pub kubeconfig: Option<PathBuf>,
     /// A context of that file.
@@ -72,6 +86,9 @@ pub struct KubernetesOptions {
     pub no_init: bool,
     /// Send the name of the pod as metadata instead of a label.
     pub pod_as_metadata: bool,
+    /// Makes the source a tap of this session: streams have logtap's labels, and the containers of
+    /// taps are left out.
+    pub session: Option<String>,
 }
 
 /// Settings of a source.
@@ -109,4 +126,31 @@ pub struct Options {
     pub docker: DockerOptions,
     /// Settings for Kubernetes.
     pub kubernetes: KubernetesOptions,
+    /// The job whose rules choose all labels, instead of the source.
+    pub job: Option<Arc<Job>>,
+}
+
+impl Default for Options {
+    /// Follows every input from its first line, and joins nothing.
+    fn default() -> Self {
+        Self {
+            group: 0,
+            start: Start::default(),
+            repeats_history: false,
+            follow: true,
+            labels: Vec::new(),
+            keep_labels: Vec::new(),
+            multiline: Multiline::Off,
+            max_line_bytes: 256 << 10,
+            encoding: EncodingChoice::Auto,
+            blocks_when_full: false,
+            max_streams: 200,
+            excludes: Vec::new(),
+            file_format: FileFormat::Auto,
+            journal_directory: None,
+            docker: DockerOptions::default(),
+            kubernetes: KubernetesOptions::default(),
+            job: None,
+        }
+    }
 }

@@ -25,7 +25,7 @@ pub struct Sink {
     /// Notices, and lines if they are printed.
     pub to_terminal: Queue,
     /// The saved positions.
-    pub checkpoints: Checkpoints,
+    pub checkpoints: Arc<Checkpoints>,
     prints_lines: bool,
     ledger: Mutex<Ledger>,
     unprinted: AtomicU64,
@@ -45,11 +45,11 @@ impl Drop for Claim {
 
 impl Sink {
     /// Creates a sink whose queues hold `buffer_bytes`. They share the chunks.
-    pub fn new(checkpoints: Checkpoints, buffer_bytes: usize, prints_lines: bool) -> Arc<Self> {
+    pub fn new(checkpoints: impl Into<Arc<Checkpoints>>, buffer_bytes: usize, prints_lines: bool) -> Arc<Self> {
         Arc::new(Self {
             to_server: Queue::new(SERVER_READ_AHEAD.min(buffer_bytes / 2), buffer_bytes),
             to_terminal: Queue::new(TERMINAL_READ_AHEAD, buffer_bytes.max(4 * TERMINAL_READ_AHEAD)),
-            checkpoints,
+            checkpoints: checkpoints.into(),
             prints_lines,
             ledger: Mutex::default(),
             unprinted: AtomicU64::new(0),
@@ -75,7 +75,7 @@ impl Sink {
     }
 
     /// Runs `work`. Returns `None` if the sources are stopped first.
-    pub(crate) async fn until_stopped<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+    pub async fn until_stopped<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
             () = self.stopped() => None,
@@ -92,7 +92,7 @@ impl Sink {
     }
 
     /// Waits until sources that can pause may continue, or must stop. Cancel-safe.
-    pub(crate) async fn room(&self) {
+    pub async fn room(&self) {
         while let Some(full) = self.queues().find(|queue| !queue.has_room())
             && self.until_stopped(full.room()).await.is_some()
         {}
@@ -104,7 +104,7 @@ impl Sink {
     }
 
     /// Adds a chunk of a source that cannot pause.
-    pub(crate) async fn send_evictable(&self, chunk: Chunk) {
+    pub async fn send_evictable(&self, chunk: Chunk) {
         for queue in self.queues() {
             queue.room_or_stall().await;
         }

@@ -104,6 +104,13 @@ impl Sources {
         Ok(())
     }
 
+    /// Adds the own pod of a sidecar.
+    #[cfg(feature = "kubernetes")]
+    pub fn add_pod(&mut self, name: &str, options: &Arc<Options>) {
+        let kind = Kind::Kubernetes(kubernetes::Selection::Pod(name.to_owned()));
+        self.0.push(Source { text: format!("k8s:pod/{name}"), kind, options: Arc::clone(options) });
+    }
+
     /// Returns true if there are no sources.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -151,7 +158,7 @@ impl Sources {
             }
         }
         if !patterns.is_empty() {
-            let files = file::Files::new(Arc::clone(&sink), patterns, own_paths, max_open_files);
+            let files = file::Files::new(Arc::clone(&sink), patterns, None, own_paths, max_open_files);
             tasks.spawn_blocking(move || files.run());
         }
         while let Some(result) = tasks.join_next().await {
@@ -163,7 +170,7 @@ impl Sources {
 }
 
 /// Raises the limit of open files as far as it is allowed and useful, and returns it.
-fn raise_file_limit() -> usize {
+pub(crate) fn raise_file_limit() -> usize {
     // The second is the most that macOS allows.
     for wanted in [65_536, 10_240] {
         let mut limit = getrlimit(Resource::Nofile);

@@ -3,28 +3,10 @@
 use std::sync::Arc;
 
 use crate::context::Context;
-use crate::lines::EncodingChoice;
-use crate::{Checkpoints, DockerOptions, Event, FileFormat, KubernetesOptions, Multiline, Options, Sink, Start};
+use crate::{Checkpoints, Event, Options, Sink};
 
 pub(crate) fn context(change: impl FnOnce(&mut Options)) -> Arc<Context> {
-    let mut options = Options {
-        group: 0,
-        start: Start::default(),
-        repeats_history: false,
-        follow: true,
-        labels: Vec::new(),
-        keep_labels: Vec::new(),
-        multiline: Multiline::Off,
-        max_line_bytes: 256 << 10,
-        encoding: EncodingChoice::Auto,
-        blocks_when_full: false,
-        max_streams: 200,
-        excludes: Vec::new(),
-        file_format: FileFormat::Auto,
-        journal_directory: None,
-        docker: DockerOptions::default(),
-        kubernetes: KubernetesOptions::default(),
-    };
+    let mut options = Options::default();
     change(&mut options);
     Context::new(Sink::new(Checkpoints::default(), 64 << 20, false), Arc::new(options), "test".into(), "test".into())
 }

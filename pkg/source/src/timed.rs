@@ -93,6 +93,8 @@ impl TimedInput {
         let start = if existed { context.start } else { Start::default() };
         let first =
             if start.tail == Some(0) { context.started.0 } else { start.since.map_or(0, |since| since.0.max(0)) };
+        let inherited = context.options.job.as_ref().and_then(|job| job.take_second(id));
+        let first = inherited.map_or(first, |second| second.saturating_mul(1_000_000_000));
         let (position, tail) = match context.sink.checkpoints.get(&key) {
             Some(Position::Time(position)) => (position, None),
             _ => (TimePosition { first, from: first, ..TimePosition::default() }, start.tail.filter(|tail| *tail > 0)),

@@ -36,6 +36,8 @@ Examples:
   tailwater agent app.log --stages '!= \"GET /health\"' --addr http://logs:3100
   tailwater agent --on-demand journal --name edge-01 --addr https://logs.example
   tailwater agent --config /etc/tailwater/agent.yaml
+  tailwater agent --config /etc/promtail/config.yml    a file of Promtail; --help beside it lists its flags
+  tailwater agent check FILE                           say what a file will do, and exit
 
 The keys of --config are the long flags. Each of its `sources` may have flags of its own:
   addr: http://logs:3100
@@ -99,11 +101,41 @@ impl GroupArgs {
     }
 }
 
+/// The index of `FILE` if the arguments are `check FILE`. A log file may have the name `check` too.
+pub(crate) fn checked_file(words: &[String]) -> Option<usize> {
+    let is_check = words.first()? == "check" && !Path::new("check").exists();
+    words.iter().skip(1).position(|word| is_check && !word.starts_with('-')).map(|at| at + 1)
+}
+
+/// Checks a configuration file of our own form, and prints its sources.
+async fn check(mut args: AgentArgs, given: &ArgMatches) -> Result<(), Error> {
+    let file = args.collect.sources.drain(..).nth(1).unwrap_or_default();
+    args.config = Some(file.clone().into());
+    let (args, groups) = config::apply(args, given)?;
+    let mut rows = Vec::new();
+    for (texts, group) in &groups {
+        let options = Arc::new(group.source.options(&args.collect, false));
+        for text in texts {
+            Sources::default().add(text, &options).await?;
+            rows.push(format!("source  {text}"));
+        }
+    }
+    args.server.endpoint()?;
+    rows.push(format!("server  {}", args.server.addr.as_deref().unwrap_or("none; name one with --addr URL")));
+    Ok(std::io::Write::write_all(
+        &mut std::io::stdout(),
+        format!("{}\n\nValid config file: {file}\n", rows.join("\n")).as_bytes(),
+    )?)
+}
+
 /// Runs the agent until it is stopped or its sources end.
 ///
 /// # Errors
 /// The arguments are invalid, the state cannot be opened, or lines were lost.
 pub(crate) async fn run(args: AgentArgs, given: &ArgMatches) -> Result<(), Error> {
+    if args.collect.sources.len() == 2 && checked_file(&args.collect.sources).is_some() {
+        return check(args, given).await;
+    }
     let (args, configured) = config::apply(args, given)?;
     if args.server.addr.is_none() {
         return Err(Error::Usage("name the server with --addr URL; `tailwater stream` needs none".to_owned()));
@@ -127,7 +159,10 @@ pub(crate) async fn run(args: AgentArgs, given: &ArgMatches) -> Result<(), Error
         labels.extend((!texts.is_empty() || has_program).then(|| options.labels.clone()));
         program = program.or_else(|| Some((args.collect.program()?, options)));
         let stages = group.compile().map_err(|error| Error::Usage(format!("--stages: {error}")))?;
-        groups.push(Processing { enricher: Enricher::new(group.source.id_pattern.clone()), stages });
+        groups.push(Processing {
+            enricher: Enricher::new(group.source.id_pattern.clone()),
+            stages: stages.map(Into::into),
+        });
     }
     if sources.is_empty() && program.is_none() {
         return Err(Error::Usage(format!(
@@ -220,7 +255,7 @@ fn check_stages(text: &str) -> Result<String, tailwater_agent::Error> {
     Stages::parse(text, false).map(|_| text.to_owned())
 }
 
-fn parse_disk_buffer(text: &str) -> Result<(Option<PathBuf>, usize), String> {
+pub(crate) fn parse_disk_buffer(text: &str) -> Result<(Option<PathBuf>, usize), String> {
     match text.rsplit_once(',') {
         Some((folder, size)) => Ok((Some(folder.into()), parse_size(size)?)),
         None if text.starts_with(|c: char| c.is_ascii_digit()) || ["", "true", "false"].contains(&text) => {

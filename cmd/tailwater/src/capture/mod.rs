@@ -17,7 +17,7 @@ use std::process::ExitCode;
 
 use clap::{ArgAction, Args as _, FromArgMatches as _};
 
-pub(crate) use self::args::CaptureArgs;
+pub(crate) use self::args::{CaptureArgs, parse_bool};
 use self::failure::Failure;
 
 const LOGTAP: &str = "logtap";

@@ -182,8 +182,12 @@ impl Endpoint {
 
     /// Connects through the proxy that the environment names, and returns its address.
     pub(crate) fn use_proxy(&mut self) -> Result<Option<String>, Error> {
-        self.proxy =
-            Proxy::find(&self.host, self.tls.is_some(), |name| std::env::var(name).ok()).map_err(Error::Usage)?;
+        self.use_proxy_of(|name| std::env::var(name).ok())
+    }
+
+    /// Like [`Self::use_proxy`], with other variables.
+    pub(crate) fn use_proxy_of(&mut self, get: impl Fn(&str) -> Option<String>) -> Result<Option<String>, Error> {
+        self.proxy = Proxy::find(&self.host, self.tls.is_some(), get).map_err(Error::Usage)?;
         Ok(self.proxy.as_ref().map(|proxy| proxy.address.clone()))
     }
 

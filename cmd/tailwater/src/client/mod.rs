@@ -14,6 +14,7 @@ use hyper::StatusCode;
 
 pub(crate) use endpoint::{Endpoint, ServerArgs};
 pub(crate) use http::{HttpClient, HttpResponse};
+pub(crate) use tls::TlsArgs;
 
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 

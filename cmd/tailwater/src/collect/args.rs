@@ -229,7 +229,9 @@ impl SourceArgs {
                 only_new: self.new,
                 no_init: self.no_init,
                 pod_as_metadata: self.pod_as_metadata,
+                ..KubernetesOptions::default()
             },
+            job: None,
         }
     }
 }

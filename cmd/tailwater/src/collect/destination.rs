@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use hyper::StatusCode;
-use tailwater_agent::{Destination, Response};
+use tailwater_agent::{Body, Destination, Response};
 
 use crate::client::{HttpClient, hint};
 use crate::push::sender::{PROTOBUF_CONTENT_TYPE, PUSH_PATH};
@@ -17,10 +16,10 @@ impl Destination for HttpClient {
         self.connect_early().await;
     }
 
-    async fn push(&mut self, body: Bytes) -> Response {
+    async fn push(&mut self, body: &Body) -> Response {
         let first_line =
             |text: &str| text.lines().next().unwrap_or_default().chars().take(MAX_REASON_CHARS).collect::<String>();
-        let response = match self.post(PUSH_PATH, PROTOBUF_CONTENT_TYPE, body).await {
+        let response = match self.post(PUSH_PATH, PROTOBUF_CONTENT_TYPE, body.bytes.clone()).await {
             Ok(response) if response.status.is_success() => return Response::Stored,
             Ok(response) => response,
             Err(error) => return Response::Failed(first_line(&error.to_string())),

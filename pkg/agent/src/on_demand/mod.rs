@@ -201,7 +201,7 @@ impl OnDemand {
         (state.ring, outgoing.has_more) = (ring, taken >= max_bytes || judged >= MAX_JUDGED_BYTES);
         // A push is not much larger than a block, which has been one.
         let bytes = request.finish().map(Bytes::copy_from_slice).unwrap_or_default();
-        outgoing.body = Body { bytes, lines: outgoing.lines.len() as u64 };
+        outgoing.body = Body { bytes, lines: outgoing.lines.len() as u64, tenant: None };
         state.in_flight_since = (judged > 0).then(Instant::now);
         (judged > 0).then_some(outgoing)
     }

@@ -13,7 +13,11 @@ fn read(agent: &OnDemand, lines: &[&str]) {
     let mut request = RequestBuilder::default();
     let stream = request.add_stream(r#"{service_name="a"}"#);
     lines.iter().for_each(|line| request.add_entry(stream, Timestamp::now(), line.as_bytes(), &[]));
-    agent.add(Body { bytes: Bytes::copy_from_slice(request.finish().unwrap()), lines: lines.len() as u64 });
+    agent.add(Body {
+        bytes: Bytes::copy_from_slice(request.finish().unwrap()),
+        lines: lines.len() as u64,
+        tenant: None,
+    });
 }
 
 fn order(session: &str, pattern: &str, history: u64) -> Order {

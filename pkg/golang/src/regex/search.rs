@@ -140,6 +140,12 @@ impl CaptureRegex {
         self.names.iter().enumerate().filter_map(|(at, name)| Some((at + 1, name.as_deref()?)))
     }
 
+    /// Returns the number of groups, without the whole match.
+    #[must_use]
+    pub fn group_count(&self) -> usize {
+        self.names.len()
+    }
+
     /// Approximate memory of the compiled pattern in bytes, without what searches need.
     #[must_use]
     pub fn memory(&self) -> usize {

@@ -33,6 +33,14 @@ pub trait LabelLookup {
     fn get(&self, name: &str) -> Option<&[u8]>;
     /// Visits every label once, in any order.
     fn each(&self, visit: &mut dyn FnMut(&[u8], &[u8]));
+    /// Returns false if a missing label has no value, which prints as `<no value>`.
+    fn defaults_to_empty(&self) -> bool {
+        true
+    }
+    /// Returns a variable of the environment, for sprig's `env`.
+    fn variable(&self, _name: &str) -> Option<String> {
+        None
+    }
 }
 
 /// Input of a template execution.
@@ -49,10 +57,12 @@ pub struct TemplateData<'a> {
 }
 
 impl<'a> TemplateData<'a> {
-    /// Returns the value of a label, empty if it is missing.
+    /// Returns the value of a label. See [`LabelLookup::defaults_to_empty`] for a missing one.
     pub(super) fn field(&self, name: &[u8]) -> Value<'a> {
-        let text = std::str::from_utf8(name).ok().and_then(|name| self.labels.get(name));
-        Value::borrowed(text.unwrap_or_default())
+        match std::str::from_utf8(name).ok().and_then(|name| self.labels.get(name)) {
+            None if !self.labels.defaults_to_empty() => Value::Nil,
+            text => Value::borrowed(text.unwrap_or_default()),
+        }
     }
 
     pub(super) fn labels_len(&self) -> usize {

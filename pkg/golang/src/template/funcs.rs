@@ -40,7 +40,7 @@ impl std::fmt::Debug for Function {
 impl Function {
     /// Returns true if the first argument is a regular expression.
     pub(super) fn takes_regex(&self) -> bool {
-        matches!(self.name, "regexReplaceAll" | "regexReplaceAllLiteral" | "count")
+        self.name.starts_with("regex") || self.name == "count"
     }
 }
 
@@ -65,7 +65,7 @@ impl<'a> FunctionCall<'_, 'a> {
         trim_carriage_return(self.text(index))
     }
 
-    fn int(&self, index: usize) -> i64 {
+    pub(super) fn int(&self, index: usize) -> i64 {
         match self.value(index) {
             Value::Int(_, n) => *n,
             _ => 0,
@@ -84,7 +84,7 @@ impl<'a> FunctionCall<'_, 'a> {
     }
 
     /// Calls `run` with the regular expression of the first argument.
-    fn with_regex(&self, run: impl FnOnce(&CaptureRegex) -> FunctionResult<'a>) -> FunctionResult<'a> {
+    pub(super) fn with_regex(&self, run: impl FnOnce(&CaptureRegex) -> FunctionResult<'a>) -> FunctionResult<'a> {
         match self.regex {
             Some(Ok(regex)) => run(regex),
             Some(Err(message)) => Err(message.clone()),
@@ -123,11 +123,11 @@ impl<'a> FunctionCall<'_, 'a> {
     }
 }
 
-fn answer<'a>(text: impl Into<std::rc::Rc<[u8]>>) -> FunctionResult<'a> {
+pub(super) fn answer<'a>(text: impl Into<std::rc::Rc<[u8]>>) -> FunctionResult<'a> {
     Ok(ReflectValue::plain(Value::text(text)))
 }
 
-fn bool<'a>(b: bool) -> FunctionResult<'a> {
+pub(super) fn bool<'a>(b: bool) -> FunctionResult<'a> {
     Ok(ReflectValue::plain(Value::Bool(b)))
 }
 
@@ -143,21 +143,24 @@ fn decimal_text<'a>(n: i64) -> FunctionResult<'a> {
     answer(n.to_string().into_bytes())
 }
 
+/// The search for a function in one dialect.
+pub(super) type Lookup = fn(&str) -> Option<&'static Function>;
+
 pub(super) fn find(name: &str) -> Option<&'static Function> {
     FUNCTIONS.iter().find(|f| f.name == name)
 }
 
-const TEXT: &[ParamType] = &[ParamType::Text];
-const TEXTS: &[ParamType] = &[ParamType::Text, ParamType::Text];
+pub(super) const TEXT: &[ParamType] = &[ParamType::Text];
+pub(super) const TEXTS: &[ParamType] = &[ParamType::Text, ParamType::Text];
 const TEXTS3: &[ParamType] = &[ParamType::Text, ParamType::Text, ParamType::Text];
-const INT_TEXT: &[ParamType] = &[ParamType::Int, ParamType::Text];
-const ANY: &[ParamType] = &[ParamType::Any];
-const ANYS: &[ParamType] = &[ParamType::Any, ParamType::Any];
+pub(super) const INT_TEXT: &[ParamType] = &[ParamType::Int, ParamType::Text];
+pub(super) const ANY: &[ParamType] = &[ParamType::Any];
+pub(super) const ANYS: &[ParamType] = &[ParamType::Any, ParamType::Any];
 const REFLECT: &[ParamType] = &[ParamType::Reflect];
 const REFLECTS: &[ParamType] = &[ParamType::Reflect, ParamType::Reflect];
 const TIME: &[ParamType] = &[ParamType::Time];
 
-const fn fixed(
+pub(super) const fn fixed(
     name: &'static str,
     params: &'static [ParamType],
     run: for<'c, 'a> fn(&FunctionCall<'c, 'a>) -> FunctionResult<'a>,
@@ -165,7 +168,7 @@ const fn fixed(
     Function { name, params, variadic: None, run: FunctionBody::Plain(run) }
 }
 
-const fn variadic(
+pub(super) const fn variadic(
     name: &'static str,
     params: &'static [ParamType],
     rest: ParamType,

@@ -1,4 +1,5 @@
-//! Go's `text/template` with Loki's functions, for `line_format` and `label_format`.
+//! Go's `text/template` with Loki's functions, for `line_format` and `label_format`, and with
+//! Promtail's.
 //!
 //! Invariants:
 //! * Output and errors are Go's, including the text, row, column and node of an error.
@@ -21,6 +22,7 @@ mod math;
 mod method;
 mod node;
 mod parse;
+mod sprig;
 mod text;
 mod value;
 
@@ -47,8 +49,17 @@ impl Template {
     /// Parses a template. `name` appears in error texts (`line` or `label`). The error is Go's
     /// text: `template: line:1: …`.
     pub fn parse(name: &str, text: &(impl AsRef<[u8]> + ?Sized)) -> Result<Self, String> {
-        let source: Box<[u8]> = text.as_ref().into();
-        let trees = parse::parse(name, &source).map_err(|message| format!("template: {message}"))?;
+        Self::parse_with(name, text.as_ref(), funcs::find)
+    }
+
+    /// Like [`Self::parse`], with the hash functions of Promtail and more of the library sprig.
+    pub fn parse_with_sprig(name: &str, text: &str) -> Result<Self, String> {
+        Self::parse_with(name, text.as_bytes(), sprig::find)
+    }
+
+    fn parse_with(name: &str, text: &[u8], functions: funcs::Lookup) -> Result<Self, String> {
+        let source: Box<[u8]> = text.into();
+        let trees = parse::parse(name, &source, functions).map_err(|message| format!("template: {message}"))?;
         let single_field = trees.last().and_then(|tree| single_field(&tree.list));
         Ok(Self { name: name.into(), source, trees, single_field, regex_bytes: AtomicUsize::new(0) })
     }

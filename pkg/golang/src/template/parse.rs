@@ -42,6 +42,7 @@ enum ListItem {
 
 struct Parser<'t> {
     name: &'t str,
+    functions: funcs::Lookup,
     lexer: Lexer<'t>,
     /// Tokens for backing up. As in Go, slot 0 is the latest from the lexer.
     tokens: [Token; 3],
@@ -55,10 +56,11 @@ struct Parser<'t> {
 
 /// Parses a template and the templates it defines; the main one is last. The error is Go's text
 /// without the prefix `template: `.
-pub(super) fn parse(name: &str, text: &[u8]) -> Result<Vec<Tree>, String> {
+pub(super) fn parse(name: &str, text: &[u8], functions: funcs::Lookup) -> Result<Vec<Tree>, String> {
     let none = Token { kind: TokenKind::Eof, pos: 0, text: Box::default(), line: 1 };
     let mut parser = Parser {
         name,
+        functions,
         lexer: Lexer::new(text),
         tokens: [none.clone(), none.clone(), none],
         peeked: 0,
@@ -523,7 +525,7 @@ impl Parser<'_> {
     }
 
     fn function(&self, token: &Token) -> Result<&'static Function, String> {
-        match std::str::from_utf8(&token.text).ok().and_then(funcs::find) {
+        match std::str::from_utf8(&token.text).ok().and_then(self.functions) {
             Some(function) => Ok(function),
             None => self.fail(format!("function {} not defined", quote(&token.text))),
         }

@@ -39,6 +39,15 @@ impl Progress {
         chunk
     }
 
+    /// Appends changes that are acknowledged together with `earlier`. Only the last change of a file
+    /// or the journal matters then.
+    pub fn append(earlier: &mut Vec<Self>, later: Vec<Self>) {
+        for next in later {
+            earlier.retain(|known| known.key != next.key || matches!(known.position, Some(Position::Time(_))));
+            earlier.push(next);
+        }
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         match &self.position {
             Some(Position::Time(position)) => position.name.len() + position.recent.capacity() * size_of::<SeenLine>(),
@@ -103,6 +112,11 @@ impl Checkpoints {
         file.rewrite(&state.positions).map(|()| id)
     }
 
+    /// Unlocks the state file. Later changes are not saved.
+    pub fn close(&self) {
+        self.0.lock().file = None;
+    }
+
     /// Returns true if no source has been started with this state.
     pub fn is_empty(&self) -> bool {
         self.0.lock().positions.is_empty()
@@ -116,6 +130,12 @@ impl Checkpoints {
         let state = self.0.lock();
         let found = state.positions.iter().filter(|(key, _)| key.starts_with(prefix));
         found.map(|(key, position)| (Arc::clone(key), position.clone())).collect()
+    }
+
+    /// Removes the positions for which `is_outdated` is true.
+    pub(crate) fn discard(&self, is_outdated: impl Fn(&str, &Position) -> bool) -> Result<(), Error> {
+        self.0.lock().positions.retain(|key, position| !is_outdated(key, position));
+        self.save(true)
     }
 
     /// Saves the first position of an input.

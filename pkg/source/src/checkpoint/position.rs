@@ -19,6 +19,12 @@ pub(crate) enum Position {
     File(FilePosition),
     Time(TimePosition),
     Journal(JournalPosition),
+    /// The number of stored lines of a compressed file.
+    Lines {
+        path: String,
+        inode: (u64, u64, i64),
+        lines: u64,
+    },
 }
 
 /// The identity of a file, and the end of its last stored line.

@@ -12,10 +12,10 @@ use super::compose;
 use super::decoder::Decoder;
 use super::engine::{Details, Engine, LabelMap, label};
 use super::rotation::{FirstRead, RotationGuard, Verdict};
-use crate::NoticeKind;
 use crate::context::{BACKOFF, Context, Failure, first_of};
 use crate::notice::ordinal;
 use crate::timed::{End, TimedInput, parse_time};
+use crate::{NoticeKind, Stream};
 
 /// Time for the event with the exit code of a container that has been removed.
 const EVENT_DELAY: Duration = Duration::from_millis(500);
@@ -31,6 +31,8 @@ pub(super) struct News {
     pub(super) exit_code: Option<String>,
     /// True if it has run since the source started.
     pub(super) has_started: bool,
+    /// The streams that the rules of a job give its outputs.
+    pub(super) streams: Option<[Arc<Stream>; 2]>,
 }
 
 pub(super) fn service_name<'a>(name: &'a str, labels: &'a LabelMap) -> &'a str {
@@ -271,6 +273,9 @@ impl ContainerReader {
     }
 
     fn set_streams(&mut self) {
+        if let Some(streams) = &self.news.borrow().streams {
+            return self.input.set_streams(streams);
+        }
         let (name, all) = (self.details.name.trim_start_matches('/'), &self.details.config.labels);
         let (service, number) = (label(all, compose::SERVICE), label(all, compose::NUMBER));
         let shown = match self.is_service && !compose::is_oneoff(all) {

@@ -14,6 +14,7 @@ use tailwater_model::Timestamp;
 use super::address::{Address, variable};
 use crate::context::Failure;
 use crate::http::{self, Body, JsonLines, nullable, root_cause, target};
+use crate::scrape::{Discovered, meta_label};
 use crate::{Options, Start};
 
 /// The oldest version that Docker 29 accepts.
@@ -52,9 +53,38 @@ pub(super) struct Summary {
     #[serde(deserialize_with = "nullable")]
     pub(super) labels: LabelMap,
     state: String,
+    /// The fields that only the rules of a job see.
+    #[serde(flatten)]
+    others: serde_json::Map<String, serde_json::Value>,
 }
 
 impl Summary {
+    /// The labels of Prometheus's discovery, with the first network and port.
+    pub(super) fn discovered(&self) -> Discovered {
+        use serde_json::Value;
+        let other = |name: &str| self.others.get(name).unwrap_or(&Value::Null);
+        let network = other("NetworkSettings")["Networks"].as_object().and_then(|networks| networks.iter().next());
+        let (network, address) = network.map_or(("", &Value::Null), |(name, address)| (name, address));
+        let port = other("Ports").as_array().into_iter().flatten().find(|port| port["Type"] == "tcp");
+        let (port, name) = (port.unwrap_or(&Value::Null), Value::from(format!("/{}", self.name())));
+        let fields = [
+            ("container_id", &Value::from(self.id.as_str())),
+            ("container_name", &name),
+            ("container_network_mode", &other("HostConfig")["NetworkMode"]),
+            ("network_name", &Value::from(network)),
+            ("network_id", &address["NetworkID"]),
+            ("network_ip", &address["IPAddress"]),
+            ("port_private", &port["PrivatePort"]),
+            ("port_public", &port["PublicPort"]),
+            ("port_public_ip", &port["IP"]),
+        ];
+        let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let given = fields.into_iter().filter(|(_, value)| !value.is_null());
+        let own =
+            self.labels.iter().map(|(name, value)| (meta_label("__meta_docker_container_label_", name), value.clone()));
+        given.map(|(name, value)| (meta_label("__meta_docker_", name), text(value))).chain(own).collect()
+    }
+
     /// The container's own name. The others are those of links, such as `/web/db`.
     pub(super) fn name(&self) -> &str {
         self.names.iter().map(|name| name.trim_start_matches('/')).find(|name| !name.contains('/')).unwrap_or(&self.id)
@@ -199,6 +229,11 @@ impl Engine {
 
     pub(super) async fn list(&self) -> Result<Vec<Summary>, Failure> {
         self.get("/containers/json?all=1").await?.into_body().json().await
+    }
+
+    /// The containers that pass the engine's filters, which are JSON.
+    pub(super) async fn list_filtered(&self, filters: &str) -> Result<Vec<Summary>, Failure> {
+        self.get(&target("/containers/json", &[("all", "1"), ("filters", filters)])).await?.into_body().json().await
     }
 
     pub(super) async fn inspect(&self, id: &str) -> Result<Details, Failure> {

@@ -25,9 +25,11 @@ use self::engine::{Engine, Event, LabelMap, Summary, label};
 use crate::context::{BACKOFF, Context, Failure};
 use crate::sink::Claim;
 use crate::timed::forget_missing;
-use crate::{Error, NoticeKind, Options};
+use crate::{Error, NoticeKind, Options, scrape};
 
 const LIST_INTERVAL: Duration = Duration::from_secs(30);
+/// Interval of lists without events.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const MIN_ID_DIGITS: usize = 4;
 const MAX_LISTED_NAMES: usize = 20;
 
@@ -38,6 +40,8 @@ pub(crate) enum Selection {
         labels: Vec<String>,
     },
     Compose(Project),
+    /// The containers that pass these filters of the engine, and the rules of a job.
+    Job(String),
 }
 
 fn split_list(text: &str) -> Vec<String> {
@@ -97,6 +101,7 @@ impl Selection {
                 let is_selected = project.selected.iter().any(|service| service == label(found, compose::SERVICE));
                 (project.selected.is_empty() || is_selected) && project.contains(found)
             }
+            Self::Job(_) => false,
         }
     }
 
@@ -106,6 +111,7 @@ impl Selection {
             Self::Containers { names, .. } => names.iter().cloned().collect(),
             Self::Compose(project) if project.selected.is_empty() => project.declared.clone()?,
             Self::Compose(project) => project.selected.iter().cloned().collect(),
+            Self::Job(_) => return None,
         };
         for found in list(options).await.iter().flatten().filter(|c| self.matches(&c.id, c.name(), &c.labels)) {
             known.insert(service_name(found.name(), &found.labels).to_owned());
@@ -132,6 +138,8 @@ struct Supervisor {
     selection: Selection,
     known: HashMap<String, Known>,
     readers: JoinSet<()>,
+    /// The containers that had ended before a job first saw them.
+    ignored: HashSet<String>,
     /// The engine's time at the first list. `None` before that.
     first_listed: Option<Timestamp>,
     backoff: Backoff,
@@ -139,9 +147,16 @@ struct Supervisor {
 
 pub(crate) async fn run(context: Arc<Context>, selection: Selection) {
     context.mark_started();
-    let (known, readers) = (HashMap::new(), JoinSet::new());
-    let mut supervisor =
-        Supervisor { context: Arc::clone(&context), selection, known, readers, first_listed: None, backoff: BACKOFF };
+    let (known, readers, ignored) = (HashMap::new(), JoinSet::new(), HashSet::new());
+    let mut supervisor = Supervisor {
+        context: Arc::clone(&context),
+        selection,
+        known,
+        readers,
+        ignored,
+        first_listed: None,
+        backoff: BACKOFF,
+    };
     let mut is_retry = false;
     while let Some(Err(failure)) = context.sink.until_stopped(supervisor.watch(is_retry)).await
         && context.retry(&context.name, failure, &mut supervisor.backoff).await
@@ -158,7 +173,14 @@ impl Supervisor {
         if !self.context.options.follow {
             return self.compare_list(&engine).await;
         }
-        let mut events = engine.events().await?;
+        let mut events = match engine.events().await {
+            // A proxy before the socket may allow only the requests that Promtail makes.
+            Err(Failure { status: Some(403 | 404), .. }) if self.context.options.job.is_some() => loop {
+                self.compare_list(&engine).await?;
+                tokio::time::sleep(POLL_INTERVAL).await;
+            },
+            events => events?,
+        };
         if is_retry {
             self.context.sink.notify(NoticeKind::Info, &self.context.name, "connected to the engine");
             self.known.values().for_each(|known| known.news.send_modify(|news| news.engine = Arc::clone(&engine)));
@@ -174,7 +196,13 @@ impl Supervisor {
                 }
                 Some(_) = self.readers.join_next() => {}
                 event = events.next() => match event {
-                    Ok(Some(event)) => self.handle(&engine, &event),
+                    Ok(Some(event)) => {
+                        self.handle(&engine, &event);
+                        // An event lacks the labels that the rules of a job need.
+                        if self.context.options.job.is_some() && matches!(event.action.as_str(), "start" | "rename") {
+                            self.compare_list(&engine).await?;
+                        }
+                    }
                     _ => return Err(Failure::temporary("connection to the engine lost, retrying")),
                 },
             }
@@ -185,6 +213,16 @@ impl Supervisor {
         let (now, all, is_first) = (engine.now(), engine.list().await?, self.first_listed.is_none());
         let ids: HashSet<_> = all.iter().map(|found| found.id.as_str()).collect();
         self.known.retain(|id, _| ids.contains(id.as_str()));
+        if let Selection::Job(filters) = &self.selection {
+            let filtered = if filters.is_empty() { None } else { Some(engine.list_filtered(filters).await?) };
+            if is_first {
+                forget_missing(&self.context, |id| ids.contains(id));
+            }
+            self.ignored.retain(|id| ids.contains(id.as_str()));
+            filtered.as_ref().unwrap_or(&all).iter().for_each(|found| self.apply_rules(engine, found));
+            self.first_listed.get_or_insert(now);
+            return Ok(());
+        }
         if is_first && let Selection::Compose(project) = &mut self.selection {
             // Under the default name, a project from another folder may run.
             let own = all.iter().find(|found| project.is_from_file(&found.labels));
@@ -229,6 +267,37 @@ impl Supervisor {
         }
         self.first_listed.get_or_insert(now);
         Ok(())
+    }
+
+    /// Gives a container the streams of a job, and reads it unless the rules drop both.
+    fn apply_rules(&mut self, engine: &Arc<Engine>, found: &Summary) {
+        let context = Arc::clone(&self.context);
+        let Some(job) = &context.options.job else { return };
+        let has_position = || context.sink.checkpoints.get(&format!("{}#{}", context.key, found.id)).is_some();
+        if found.is_active() {
+            self.ignored.remove(&found.id);
+        } else if self.ignored.contains(&found.id) || (self.first_listed.is_none() && !has_position()) {
+            self.ignored.insert(found.id.clone());
+            return;
+        }
+        let labels = ["stdout", "stderr"].map(|output| {
+            let mut discovered = found.discovered();
+            discovered.insert("__meta_docker_container_log_stream".to_owned(), output.to_owned());
+            job.relabel(discovered)
+        });
+        let is_new = labels.iter().any(Option::is_some) && !self.known.contains_key(&found.id);
+        let reader = is_new.then(|| self.add(engine, &found.id, found.name(), &found.labels)).flatten();
+        if let Some(known) = self.known.get(&found.id) {
+            let streams = Some(labels.map(|labels| scrape::stream(found.name(), labels)));
+            known.news.send_if_modified(|news| {
+                news.has_started |= found.is_active();
+                std::mem::replace(&mut news.streams, streams) != news.streams || found.is_active()
+            });
+        }
+        if let Some(reader) = reader {
+            job.set_ready();
+            self.readers.spawn(reader.run());
+        }
     }
 
     fn announce(&self, all: &[Summary], running: usize) {
@@ -299,8 +368,14 @@ impl Supervisor {
             }
         }
         let is_scaled = is_scaled || !matches!(number, "" | "1");
-        let news =
-            News { engine: Arc::clone(engine), name: name.to_owned(), is_scaled, exit_code: None, has_started: false };
+        let news = News {
+            engine: Arc::clone(engine),
+            name: name.to_owned(),
+            is_scaled,
+            exit_code: None,
+            has_started: false,
+            streams: None,
+        };
         let (news, receiver) = watch::channel(news);
         self.known
             .insert(id.to_owned(), Known { news, replica: (service.to_owned(), number.to_owned()), _claim: claim });

@@ -15,7 +15,7 @@ pub(super) const HEAD_BYTES: usize = 1024;
 pub(super) const MARK_BYTES: usize = 64;
 
 /// Device, inode, and the time of creation where the file system has it.
-pub(super) type Inode = (u64, u64, i64);
+pub(crate) type Inode = (u64, u64, i64);
 /// Size and time of modification.
 pub(super) type Version = (u64, i64);
 
@@ -23,7 +23,7 @@ fn nanos(time: io::Result<SystemTime>) -> i64 {
     time.ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()).map_or(0, |time| time.as_nanos() as i64)
 }
 
-pub(super) fn inode(metadata: &Metadata) -> Inode {
+pub(crate) fn inode(metadata: &Metadata) -> Inode {
     (metadata.dev(), metadata.ino(), nanos(metadata.created()))
 }
 

@@ -7,12 +7,14 @@
 //! * Files are found and opened also while the server is away, so rotation cannot take them away.
 
 mod changes;
+pub(crate) mod compressed;
 mod container;
-mod identity;
+pub(crate) mod identity;
 mod pattern;
 mod reader;
 mod rotation;
 mod scan;
+mod targets;
 mod tracked;
 
 use std::collections::{HashMap, HashSet};
@@ -29,8 +31,9 @@ use tokio::time::Instant;
 use self::identity::{Inode, Version};
 pub(crate) use self::pattern::Pattern;
 use self::reader::Shared;
+pub(crate) use self::targets::Targets;
 use self::tracked::{Status, Tracked};
-use crate::checkpoint::Position;
+use crate::checkpoint::{FilePosition, Position};
 use crate::context::Context;
 use crate::{NoticeKind, Progress, Sink};
 
@@ -46,6 +49,11 @@ const ERROR_DELAY: Duration = Duration::from_secs(1);
 pub(crate) struct Files {
     sink: Arc<Sink>,
     sources: Vec<(Pattern, Arc<Context>)>,
+    /// The origin of `sources`, if they change.
+    targets: Option<Targets>,
+    key_prefix: String,
+    /// Saved positions that no pattern selects yet.
+    unselected: Vec<(Arc<str>, FilePosition)>,
     /// Beginnings of the paths that this process writes.
     own_paths: Vec<PathBuf>,
     max_open: usize,
@@ -63,26 +71,52 @@ impl Files {
     pub(crate) fn new(
         sink: Arc<Sink>,
         sources: Vec<(Pattern, Arc<Context>)>,
+        targets: Option<Targets>,
         own_paths: Vec<PathBuf>,
         max_open: usize,
     ) -> Self {
-        let mut tracked = Vec::new();
-        for (key, position) in sink.checkpoints.with_prefix(KEY_PREFIX) {
-            let Position::File(position) = position else { continue };
-            match sources.iter().find(|(pattern, _)| pattern.matches(Path::new(&position.path))) {
-                Some(source) => tracked.push(Tracked::new(source, key, position)),
-                None if !Path::new(&position.path).exists() => sink.send(Progress::removal(&key)),
-                None => {}
+        // Each job reads its files for itself.
+        let key_prefix = targets.as_ref().map_or(KEY_PREFIX.to_owned(), Targets::key_prefix);
+        let saved = sink.checkpoints.with_prefix(&key_prefix).into_iter();
+        let unselected = saved
+            .filter_map(|(key, position)| if let Position::File(file) = position { Some((key, file)) } else { None });
+        let mut files = Self {
+            unselected: unselected.collect(),
+            sink,
+            sources,
+            targets,
+            key_prefix,
+            own_paths,
+            max_open,
+            tracked: Vec::new(),
+            skipped: HashMap::new(),
+            reported: HashMap::new(),
+            shared: Shared::new(),
+            scans: 0,
+        };
+        files.update_targets();
+        files.track_saved();
+        for (key, _) in files.unselected.extract_if(.., |(_, position)| !Path::new(&position.path).exists()) {
+            files.sink.send(Progress::removal(&key));
+        }
+        files
+    }
+
+    /// Continues the files whose saved positions the patterns select.
+    fn track_saved(&mut self) {
+        for (key, position) in std::mem::take(&mut self.unselected) {
+            match self.sources.iter().find(|(pattern, _)| pattern.matches(Path::new(&position.path))) {
+                Some(source) => self.tracked.push(Tracked::new(source, key, position)),
+                None => self.unselected.push((key, position)),
             }
         }
-        tracked.sort_by_key(|file| file.position.found);
-        let (skipped, reported) = (HashMap::new(), HashMap::new());
-        Self { sink, sources, own_paths, max_open, tracked, skipped, reported, shared: Shared::new(), scans: 0 }
+        self.tracked.sort_by_key(|file| file.position.found);
     }
 
     /// Reads until the sink is stopped, or all files are read once. It blocks.
     pub(crate) fn run(mut self) {
-        let follows = self.sources.iter().any(|(_, context)| context.options.follow);
+        let contexts = self.sources.iter().map(|(_, context)| context);
+        let follows = contexts.chain(self.targets.as_ref().map(|targets| &targets.context)).any(|c| c.options.follow);
         self.scan();
         self.sources.iter().for_each(|(_, context)| context.mark_started());
         for file in &mut self.tracked {
@@ -98,6 +132,7 @@ impl Files {
         loop {
             let (now, is_last) = (Instant::now(), self.sink.is_stopped());
             if self.has_replaced() || (follows && (is_last || now >= next_scan)) {
+                self.update_targets();
                 self.scan();
                 // A huge tree must leave time for reading.
                 let interval = (now.elapsed() * SCAN_SHARE).clamp(MIN_SCAN_INTERVAL, MAX_SCAN_INTERVAL);

@@ -23,6 +23,8 @@ pub(crate) struct Pattern {
     glob: Option<GlobMatcher>,
     depth: usize,
     includes_hidden: bool,
+    /// True if a folder that matches selects nothing.
+    is_exact: bool,
     excludes: Vec<GlobMatcher>,
 }
 
@@ -63,8 +65,19 @@ impl Pattern {
             glob: wildcard.map(|_| glob(rest.trim_end_matches('/'))).transpose()?,
             depth: if rest.contains("**") { MAX_DEPTH } else { rest.split('/').count() },
             includes_hidden: rest.split('/').any(|part| part.starts_with('.')),
+            is_exact: false,
             excludes: excludes.iter().map(exclude).collect::<Result<_, _>>()?,
         })
+    }
+
+    /// A pattern as Promtail reads it: it selects files only, hidden ones included.
+    pub(crate) fn exact(text: &str, exclude: &str) -> Result<Self, String> {
+        let excludes = Vec::from_iter((!exclude.is_empty()).then(|| exclude.to_owned()));
+        Ok(Self { includes_hidden: true, is_exact: true, ..Self::parse(text, &excludes)? })
+    }
+
+    pub(super) fn is_only_a_folder(&self) -> bool {
+        self.is_exact && self.path.is_dir()
     }
 
     pub(super) fn is_excluded(&self, path: &Path) -> bool {
@@ -74,6 +87,10 @@ impl Pattern {
     /// Returns true if the path or a folder above it is selected.
     pub(crate) fn matches(&self, path: &Path) -> bool {
         let Ok(relative) = path.strip_prefix(&self.root) else { return false };
+        if self.is_exact {
+            let is_match = self.glob.as_ref().map_or(relative.as_os_str().is_empty(), |glob| glob.is_match(relative));
+            return is_match && !self.is_excluded(path);
+        }
         let mut parts = relative.ancestors().filter(|part| !part.as_os_str().is_empty());
         self.glob.as_ref().is_none_or(|glob| parts.any(|part| glob.is_match(part))) && !self.is_excluded(path)
     }
@@ -85,8 +102,15 @@ impl Pattern {
 
     /// The name of a selected file for people.
     pub(super) fn name_of(&self, path: &Path) -> String {
+        if self.is_exact {
+            return path.display().to_string();
+        }
         let relative = path.strip_prefix(&self.root).ok().filter(|relative| !relative.as_os_str().is_empty());
         relative.map(Path::as_os_str).or(path.file_name()).unwrap_or_default().to_string_lossy().into_owned()
+    }
+
+    pub(crate) fn paths(&self) -> Vec<PathBuf> {
+        self.list().files.into_iter().map(|(path, _)| path).collect()
     }
 
     pub(super) fn list(&self) -> Listing {
@@ -100,7 +124,11 @@ impl Pattern {
         let result = match fs::metadata(&path) {
             _ if self.is_excluded(&path) => Ok(()),
             Ok(metadata) if metadata.is_file() && is_selected => return listing.files.push((path, metadata)),
+            Ok(metadata) if metadata.is_dir() && self.is_exact && (self.glob.is_none() || depth >= self.depth) => {
+                Ok(())
+            }
             Ok(metadata) if metadata.is_dir() => {
+                let is_selected = is_selected && !self.is_exact;
                 listing.ancestors.truncate(depth);
                 let is_new = depth < MAX_DEPTH && !listing.ancestors.contains(&(metadata.dev(), metadata.ino()));
                 listing.ancestors.push((metadata.dev(), metadata.ino()));

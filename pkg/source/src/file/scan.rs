@@ -14,11 +14,11 @@ use tailwater_model::format::format_count;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
+use super::Files;
 use super::identity::{self, Inode, inode, modified, version};
 use super::pattern::{is_rotation_of, without_rotation};
 use super::rotation::{CLOCK_SLACK_NANOS, Folders, age_order};
 use super::tracked::{Status, Tracked, start_offset};
-use super::{Files, KEY_PREFIX};
 use crate::checkpoint::{FilePosition, Position};
 use crate::{NoticeKind, Start};
 
@@ -94,6 +94,9 @@ impl Files {
             let notify = |kind, text: &str| self.sink.notify(kind, &context.name, text);
             match (listing.files.len(), pattern.path.exists(), context.options.follow) {
                 _ if self.scans > 0 || !listing.errors.is_empty() => {}
+                _ if pattern.is_only_a_folder() => {
+                    notify(NoticeKind::Warning, "is a folder, which selects no file; add /*.log to __path__")
+                }
                 (0, false, true) => notify(NoticeKind::Warning, "does not exist yet, waiting"),
                 (0, false, false) => notify(NoticeKind::Error, "does not exist"),
                 (0, true, true) => notify(NoticeKind::Info, "has no files to read yet, waiting"),
@@ -237,14 +240,18 @@ impl Files {
             return Ok(None);
         }
         let start = if self.scans == 0 && !context.is_resumed { context.start } else { Start::default() };
-        let first = start_offset(context, &name, origin, &file, start)?;
+        let inherited = context.options.job.as_ref().and_then(|job| job.take_offset(path, inode(metadata)));
+        let first = match inherited {
+            Some(offset) if offset <= metadata.len() => offset,
+            _ => start_offset(context, &name, origin, &file, start)?,
+        };
         let found = self.shared.next_time.max(Timestamp::now().0);
         self.shared.next_time = found + 1;
         let origin = origin.to_string_lossy().into_owned();
         let mut position =
             FilePosition { path: origin, inode: inode(metadata), found, first, ..FilePosition::default() };
         position.move_to(&file, first)?;
-        let key = format!("{KEY_PREFIX}{:016x}", fastrand::u64(..));
+        let key = format!("{}{:016x}", self.key_prefix, fastrand::u64(..));
         self.sink.checkpoints.insert(&key, Position::File(position.clone()));
         let mut tracked = Tracked::new(source, key.into(), position);
         (tracked.location, tracked.size) = (path.clone(), metadata.len());

@@ -17,6 +17,7 @@ use super::pattern::{Pattern, without_rotation};
 use super::reader::{FileReader, Read, Shared, has_records};
 use crate::checkpoint::{FilePosition, Position};
 use crate::context::Context;
+use crate::scrape::FileGauges;
 use crate::{NoticeKind, Progress, Start, lines};
 
 /// Silence after which the last line of a rotated or deleted file is complete.
@@ -42,6 +43,8 @@ pub(super) struct Tracked {
     key: Arc<str>,
     pub(super) name: String,
     is_named: bool,
+    /// The figures that the metrics of a job show.
+    gauges: Option<Arc<FileGauges>>,
     /// The path that it shares with its rotations.
     pub(super) family: Arc<Path>,
     /// The last known path.
@@ -91,6 +94,7 @@ impl Tracked {
             key,
             name: pattern.name_of(&location),
             is_named: pattern.path == location,
+            gauges: context.options.job.as_ref().map(|job| job.add_file(&position.path, position.offset)),
             family: without_rotation(&location).into(),
             location,
             position,
@@ -179,6 +183,7 @@ impl Tracked {
             self.is_still_written |= self.position.ended && reader.offset > offset;
             self.trusts_hints = std::mem::take(&mut self.has_hint);
             (self.size, self.changed_at) = (metadata.len(), now);
+            self.gauges.iter().for_each(|gauges| gauges.set_size(self.size));
         }
         let (quiet, is_at_end) = (now - self.changed_at, self.version.is_some());
         let has_ended = is_rotated && is_at_end && (!self.is_still_written || quiet >= ROTATED_LIFE);
@@ -214,6 +219,7 @@ impl Tracked {
         if let Some(reader) = self.reader.as_mut().filter(|reader| even_if_empty || !reader.assembler.chunk.is_empty())
         {
             let (mut chunk, sent) = reader.take(&mut self.position);
+            self.gauges.iter().for_each(|gauges| gauges.count(chunk.entries().len(), self.position.offset));
             chunk.backlog_until = (self.backlog_end > 0 && reader.offset <= self.backlog_end).then_some(Timestamp::MAX);
             let position = FilePosition { sent, path: self.position.path.clone(), ..self.position };
             chunk.progress = Progress::to(&self.key, Position::File(position));

@@ -3,11 +3,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hyper::Request;
-use hyper::header::RETRY_AFTER;
+use hyper::header::{CONTENT_TYPE, RETRY_AFTER};
+use hyper::{Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 use parking_lot::Mutex;
+use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
 use super::objects::PodList;
@@ -20,20 +22,24 @@ const MAX_OPENING: usize = 10;
 const MAX_RETRY_AFTER: u64 = 300;
 const PAGE_SIZE: &str = "500";
 
-pub(super) struct Api {
+/// An upgraded connection to the API server.
+pub type Connection = TokioIo<hyper::upgrade::Upgraded>;
+
+/// A client of an API server.
+pub struct Api {
     /// `None` if the next request has to log in.
     client: Mutex<Option<Client>>,
     options: KubernetesOptions,
     url: String,
     /// Empty for all namespaces.
-    pub(super) namespace: String,
+    pub namespace: String,
     /// True before version 1.29, whose kubelets go silent when they rotate a log.
     pub(super) misses_rotations: bool,
     opening: Semaphore,
 }
 
 /// The path of a kind of object in a namespace, or in all.
-pub(super) fn path(group: &str, namespace: &str, plural: &str) -> String {
+pub fn path(group: &str, namespace: &str, plural: &str) -> String {
     let root = if group.is_empty() { "/api/v1".to_owned() } else { format!("/apis/{group}/v1") };
     if namespace.is_empty() {
         format!("{root}/{plural}")
@@ -43,6 +49,17 @@ pub(super) fn path(group: &str, namespace: &str, plural: &str) -> String {
 }
 
 async fn load(options: &KubernetesOptions) -> Result<Config, Failure> {
+    if let Some(server) = &options.server {
+        let file = json!({
+            "clusters": [{"name": "c", "cluster": server.cluster}],
+            "users": [{"name": "c", "user": server.user}],
+            "contexts": [{"name": "c", "context": {"cluster": "c", "user": "c"}}],
+            "current-context": "c",
+        });
+        let invalid = |error: &dyn std::error::Error| Failure::lasting(format!("the API server's settings: {error}"));
+        let file = serde_json::from_value(file).map_err(|error| invalid(&error))?;
+        return Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await.map_err(|e| invalid(&e));
+    }
     let listed = std::env::var_os("KUBECONFIG").filter(|list| !list.is_empty());
     let files: Vec<PathBuf> = match (&options.kubeconfig, listed) {
         (Some(file), _) => vec![file.clone()],
@@ -91,7 +108,8 @@ async fn log_in(mut config: Config) -> Result<Client, Failure> {
 }
 
 impl Api {
-    pub(super) async fn connect(options: &KubernetesOptions) -> Result<Self, Failure> {
+    /// Finds the cluster as kubectl does, and logs in.
+    pub async fn connect(options: &KubernetesOptions) -> Result<Self, Failure> {
         let config = load(options).await?;
         let namespace = options.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
         let mut api = Self {
@@ -131,16 +149,56 @@ impl Api {
 
     /// Sends a request that needs a `right`, such as `get pods/log`, in a namespace.
     pub(super) async fn get(&self, target: &str, right: &str, namespace: &str) -> Result<Body, Failure> {
+        Ok(Body::new(self.send(Request::get(target), Vec::new(), right, namespace).await?.into_body()))
+    }
+
+    /// Sends JSON, if there is any, and returns the JSON of the response. A refusal names `right`.
+    pub async fn call(&self, method: &str, target: &str, body: Option<&Value>, right: &str) -> Result<Value, Failure> {
+        let mut request = Request::builder().method(method).uri(target);
+        if body.is_some() {
+            request = request.header(CONTENT_TYPE, "application/json");
+        }
+        let body = body.map(Value::to_string).unwrap_or_default().into_bytes();
+        Body::new(self.send(request, body, right, &self.namespace).await?.into_body()).json().await
+    }
+
+    /// Opens a WebSocket with a subprotocol. `key` is the value of `Sec-WebSocket-Key`.
+    pub async fn upgrade(&self, target: &str, protocol: &str, key: &str, right: &str) -> Result<Connection, Failure> {
+        let headers = [
+            ("connection", "Upgrade"),
+            ("upgrade", "websocket"),
+            ("sec-websocket-version", "13"),
+            ("sec-websocket-key", key),
+            ("sec-websocket-protocol", protocol),
+        ];
+        let request =
+            headers.into_iter().fold(Request::get(target), |request, (name, value)| request.header(name, value));
+        let response = self.send(request, Vec::new(), right, &self.namespace).await?;
+        let upgraded = hyper::upgrade::on(response).await;
+        upgraded
+            .map(TokioIo::new)
+            .map_err(|error| Failure::temporary(format!("the cluster opens no WebSocket: {error}")))
+    }
+
+    async fn send(
+        &self,
+        request: hyper::http::request::Builder,
+        body: Vec<u8>,
+        right: &str,
+        namespace: &str,
+    ) -> Result<Response<kube::client::Body>, Failure> {
         let failed = |error: &dyn std::error::Error| {
             Failure::temporary(format!("cannot reach the cluster at {}: {}", self.url, root_cause(error)))
         };
         let _permit = self.opening.acquire().await;
-        let request = Request::get(target).body(kube::client::Body::empty()).map_err(|error| failed(&error))?;
+        let body = if body.is_empty() { kube::client::Body::empty() } else { body.into() };
+        let request = request.body(body).map_err(|error| failed(&error))?;
         let response = tokio::time::timeout(http::TIMEOUT, self.client().await?.send(request)).await;
-        let (head, body) = response.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?.into_parts();
-        if head.status.is_success() {
-            return Ok(Body::new(body));
+        let response = response.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
+        if response.status().is_success() || response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            return Ok(response);
         }
+        let (head, body) = response.into_parts();
         let message = Body::new(body).message().await;
         let failure = match head.status.as_u16() {
             401 => {
@@ -160,11 +218,16 @@ impl Api {
         Err(Failure { status: Some(head.status.as_u16()), ..failure })
     }
 
-    /// All pages of the pods that have the labels.
-    pub(super) async fn list_pods(&self, selector: &str) -> Result<PodList, Failure> {
+    /// All pages of the pods that have the labels and fields.
+    pub(super) async fn list_pods(&self, selector: &str, fields: &str) -> Result<PodList, Failure> {
         let mut all = PodList::default();
         loop {
-            let parameters = [("labelSelector", selector), ("limit", PAGE_SIZE), ("continue", &all.metadata.next_page)];
+            let parameters = [
+                ("labelSelector", selector),
+                ("fieldSelector", fields),
+                ("limit", PAGE_SIZE),
+                ("continue", &all.metadata.next_page),
+            ];
             let target = target(&path("", &self.namespace, "pods"), &parameters);
             let page: PodList = self.get(&target, "list pods", &self.namespace).await?.json().await?;
             all.metadata = page.metadata;

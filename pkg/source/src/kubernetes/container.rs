@@ -7,19 +7,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tailwater_model::format::format_count;
-use tailwater_model::{Timestamp, with_jitter};
+use tailwater_model::{Labels, Timestamp, with_jitter};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::api::{Api, path};
 use super::objects::{ContainerStatus, Pod, StateDetails};
-use crate::NoticeKind;
 use crate::checkpoint::TimePosition;
 use crate::context::{BACKOFF, Context, Failure};
 use crate::http::{Body, escape, target};
 use crate::lines::{EncodingChoice, LineReader};
 use crate::notice::ordinal;
 use crate::timed::{End, TimedInput, parse_time, split_time};
+use crate::{NoticeKind, scrape};
 
 /// A run that ended within this time before the first look is read too.
 const RECENT_CRASH: Duration = Duration::from_secs(600);
@@ -392,6 +392,12 @@ impl ContainerReader {
 
     fn set_stream(&mut self, restarts: u64) {
         let (pod, restarts) = (&self.pod, restarts.to_string());
+        if let Some(session) = &self.context.options.kubernetes.session {
+            let (namespace, name) = (&pod.metadata.namespace, &pod.metadata.name);
+            let labels = [("namespace", namespace), ("pod", name), ("container", &self.name), ("session", session)];
+            let labels = Labels::from_pairs(labels.map(|(name, value)| (name.into(), value.as_str().into())).into());
+            return self.input.set_streams(&[scrape::stream(&self.input.position.name, Some(labels))]);
+        }
         let job = format!("{}/{}", pod.metadata.namespace, self.name);
         let mut labels = self.context.kept_labels(&pod.metadata.labels);
         labels.extend([

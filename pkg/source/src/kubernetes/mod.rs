@@ -4,6 +4,7 @@
 
 mod api;
 mod container;
+mod discovery;
 mod objects;
 mod selection;
 
@@ -19,8 +20,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::api::{Api, path};
+pub use self::api::{Api, Connection, path};
 use self::container::{ContainerReader, Handover};
+pub use self::discovery::{PodDiscovery, discover_pods};
 use self::objects::Pod;
 pub(crate) use self::selection::Selection;
 use crate::context::{BACKOFF, Context, Failure};
@@ -37,6 +39,8 @@ const LIST_INTERVAL: Duration = Duration::from_secs(5);
 /// A pod that returns later is sent again, and its lines count once.
 const MAX_IDLE_HANDOVERS: usize = 256;
 const GONE: u16 = 410;
+/// The beginning of the names of the containers of taps.
+pub const FORWARDER_PREFIX: &str = "logtap-forwarder-";
 
 #[derive(Deserialize)]
 struct WatchEvent {
@@ -75,7 +79,8 @@ struct Supervisor {
 /// The names of the selected services and pods. `None` if they cannot be known.
 pub(crate) async fn services(selection: &Selection, options: &Options) -> Option<BTreeSet<String>> {
     let (api, mut names) = (Api::connect(&options.kubernetes).await.ok()?, BTreeSet::new());
-    for pod in api.list_pods(&selection.label_selector(&api).await.ok()?).await.ok()?.items {
+    for pod in api.list_pods(&selection.label_selector(&api).await.ok()?, &selection.field_selector()).await.ok()?.items
+    {
         if selection.includes(&api, &pod).await.ok()? {
             names.extend([pod.service_name().to_owned(), pod.metadata.name]);
         }
@@ -138,7 +143,7 @@ impl Supervisor {
 
     /// Returns the version of the list.
     async fn compare_list(&mut self, api: &Arc<Api>, selector: &str) -> Result<String, Failure> {
-        let list = api.list_pods(selector).await?;
+        let list = api.list_pods(selector, &self.selection.field_selector()).await?;
         let uids: HashSet<_> = list.items.iter().map(|pod| pod.metadata.uid.as_str()).collect();
         self.pods.retain(|uid, _| uids.contains(uid.as_str()));
         if !self.has_listed {
@@ -180,6 +185,7 @@ impl Supervisor {
                 ("watch", "true"),
                 ("allowWatchBookmarks", "true"),
                 ("labelSelector", selector),
+                ("fieldSelector", &self.selection.field_selector()),
                 ("resourceVersion", &version),
                 ("timeoutSeconds", &WATCH_TIME.as_secs().to_string()),
             ];
@@ -233,6 +239,7 @@ impl Supervisor {
             .filter(|init| !options.no_init || init.restart_policy.as_deref() == Some("Always"));
         for name in init.chain(&spec.containers).chain(&spec.ephemeral_containers).map(|container| &container.name) {
             if (options.containers.is_empty() || options.containers.contains(name))
+                && !(options.session.is_some() && name.starts_with(FORWARDER_PREFIX))
                 && let Some(claim) = self.context.sink.claim(&format!("{uid}/{name}"))
             {
                 let handover = Arc::clone(self.handovers.entry(format!("{uid}/{name}")).or_default());

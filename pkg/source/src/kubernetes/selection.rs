@@ -21,6 +21,8 @@ pub(crate) enum Selection {
     /// A label selector, which is empty for all pods.
     Labels(String),
     Name(GlobMatcher),
+    /// One pod, which the server selects.
+    Pod(String),
     Workload {
         plural: &'static str,
         group: &'static str,
@@ -56,13 +58,13 @@ impl Selection {
     pub(super) async fn label_selector(&self, api: &Api) -> Result<String, Failure> {
         match self {
             Self::Labels(selector) => Ok(selector.clone()),
-            Self::Name(_) => Ok(String::new()),
+            Self::Name(_) | Self::Pod(_) => Ok(String::new()),
             Self::Workload { .. } if api.namespace.is_empty() => {
                 Err(Failure::lasting("a workload is in one namespace; name it with -n instead of -A"))
             }
             Self::Workload { plural, group, name } => match workload(api, group, &api.namespace, plural, name).await {
                 Err(Failure { status: Some(404), text, .. }) => {
-                    let pods = api.list_pods("").await.unwrap_or_default().items;
+                    let pods = api.list_pods("", "").await.unwrap_or_default().items;
                     let owners: std::collections::BTreeSet<_> =
                         pods.iter().map(Pod::workload).filter(|o| !o.is_empty()).collect();
                     let known = if owners.is_empty() { "none".to_owned() } else { Vec::from_iter(owners).join(", ") };
@@ -76,9 +78,14 @@ impl Selection {
         }
     }
 
+    pub(super) fn field_selector(&self) -> String {
+        if let Self::Pod(name) = self { format!("metadata.name={name}") } else { String::new() }
+    }
+
     /// The part of the selection that the server cannot apply.
     pub(super) async fn includes(&self, api: &Api, pod: &Pod) -> Result<bool, Failure> {
         match self {
+            Self::Pod(name) => Ok(pod.metadata.name == *name),
             Self::Name(pattern) => Ok(pattern.is_match(&pod.metadata.name)),
             Self::Workload { plural: "cronjobs", group, name } => {
                 let Some(job) = pod.metadata.owner_references.iter().find(|owner| owner.kind == "Job") else {

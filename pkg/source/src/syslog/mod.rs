@@ -1,6 +1,7 @@
 //! Receives syslog over UDP, TCP and Unix datagram sockets.
 
 mod frames;
+mod job;
 mod message;
 
 use std::collections::HashMap;
@@ -11,19 +12,22 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
+use futures_util::FutureExt as _;
 use jiff::Zoned;
 use parking_lot::Mutex;
 use socket2::{SockRef, TcpKeepalive};
 use tailwater_model::Timestamp;
-use tokio::io::AsyncReadExt as _;
+use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket, UnixDatagram};
 use tokio::task::JoinSet;
+use tokio_rustls::TlsAcceptor;
 
 use self::frames::Frames;
+pub use self::job::tls_config;
 use self::message::{Header, Message};
 use crate::assembler::{ClockCheck, UniqueTimesByStream, fit};
 use crate::context::{BACKOFF, Context, Failure, first_of};
-use crate::{Chunk, NoticeKind, Stream};
+use crate::{Chunk, NoticeKind, Stream, scrape};
 
 const NAME: &str = "syslog";
 const DEFAULT_HOST: &str = "127.0.0.1";
@@ -87,10 +91,21 @@ impl Address {
 }
 
 pub(crate) async fn run(context: Arc<Context>, addresses: Vec<Address>) {
+    listen_on(context, addresses, None).await;
+}
+
+pub(crate) async fn run_job(context: Arc<Context>, settings: scrape::Syslog) {
+    let address = if settings.is_udp { Address::Udp } else { Address::Tcp }(settings.address.clone());
+    listen_on(context, vec![address], Some(settings)).await;
+}
+
+async fn listen_on(context: Arc<Context>, addresses: Vec<Address>, job: Option<scrape::Syslog>) {
     if !context.options.follow {
         return context.sink.notify(NoticeKind::Error, NAME, "has no earlier lines for --no-follow to read");
     }
-    let receiver = &Arc::new(Receiver { context, decoder: Mutex::default() });
+    let tls = job.as_ref().and_then(|job| job.tls.clone()).map(TlsAcceptor::from);
+    let decoder = Mutex::new(Decoder { job: job.map(job::Labeler::new), ..Decoder::default() });
+    let receiver = &Arc::new(Receiver { context, decoder, tls });
     futures_util::future::join_all(addresses.iter().map(|address| async move {
         let mut backoff = BACKOFF;
         while let Err(error) = receiver.listen(address).await
@@ -107,14 +122,21 @@ struct Decoder {
     streams: HashMap<u64, Arc<Stream>>,
     times: UniqueTimesByStream,
     clock: ClockCheck,
+    job: Option<job::Labeler>,
 }
 
 impl Decoder {
     fn push(&mut self, context: &Context, chunk: &mut Chunk, bytes: &[u8], sender: Option<IpAddr>, now: &Zoned) {
-        let Message { mut header, time, text } = Message::parse(bytes, now);
+        let Message { mut header, mut time, mut text } = Message::parse(bytes, now);
+        if let Some(scrape::Syslog { uses_incoming_time, keeps_header, .. }) =
+            self.job.as_ref().map(|job| &job.settings)
+        {
+            time = time.filter(|_| *uses_incoming_time);
+            text = if *keeps_header { bytes.trim_ascii_end() } else { text };
+        }
         let ours = Timestamp::now();
         let mut time = time.unwrap_or(ours);
-        if time.since(ours).max(ours.since(time)) > MAX_CLOCK_ERROR {
+        if self.job.is_none() && time.since(ours).max(ours.since(time)) > MAX_CLOCK_ERROR {
             let theirs = jiff::Timestamp::from_nanosecond(time.0.into()).unwrap_or_default();
             header.data.push(("sender_time".to_owned(), theirs.to_string()));
             time = ours;
@@ -124,7 +146,10 @@ impl Decoder {
         }
         let stream = self.streams.entry(self.hasher.hash_one((&header, sender))).or_insert_with(|| {
             chunk.stream_bytes += STREAM_BYTES + bytes.len() - text.len();
-            stream(context, &header, sender)
+            match &mut self.job {
+                Some(job) => job.stream(context, &header, sender),
+                None => stream(context, &header, sender),
+            }
         });
         self.clock.check(context, &stream.name, time, ours);
         chunk.push(stream, self.times.next(&stream.labels, time), &fit(context, &stream.name, text, text.len() as u64));
@@ -149,12 +174,16 @@ fn stream(context: &Context, header: &Header<'_>, sender: Option<IpAddr>) -> Arc
 struct Receiver {
     context: Arc<Context>,
     decoder: Mutex<Decoder>,
+    tls: Option<TlsAcceptor>,
 }
 
 impl Receiver {
     async fn listen(self: &Arc<Self>, address: &Address) -> io::Result<()> {
         let sink = &self.context.sink;
-        let announce = |url: String| sink.notify(NoticeKind::Started, NAME, format!("listening on {url}"));
+        let announce = |url: String| {
+            self.context.options.job.iter().for_each(|job| job.set_ready());
+            sink.notify(NoticeKind::Started, NAME, format!("listening on {url}"));
+        };
         let mut buffer = vec![0; MAX_DATAGRAM_BYTES];
         match address {
             Address::Tcp(address) => {
@@ -251,19 +280,28 @@ impl Receiver {
         while connections.join_next().await.is_some() {}
     }
 
-    async fn read_connection(self: Arc<Self>, mut socket: TcpStream, sender: IpAddr) {
-        let (sink, mut frames) = (&self.context.sink, Frames::default());
+    async fn read_connection(self: Arc<Self>, socket: TcpStream, sender: IpAddr) {
         let _unsupported = SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE));
+        let Some(tls) = &self.tls else { return self.read_frames(socket, sender).await };
+        match self.context.sink.until_stopped(tokio::time::timeout(KEEPALIVE, tls.accept(socket))).await {
+            Some(Ok(Ok(socket))) => Box::pin(self.read_frames(socket, sender)).await,
+            Some(Ok(Err(error))) => {
+                self.context.sink.notify(NoticeKind::Warning, NAME, format!("TLS with {sender} has failed: {error}"));
+            }
+            _ => {}
+        }
+    }
+
+    async fn read_frames(&self, mut socket: impl AsyncRead + Unpin, sender: IpAddr) {
+        let (sink, mut frames) = (&self.context.sink, Frames::default());
         // After a stop, the bytes that have arrived are still read.
         let mut last_reads = 0..RECEIVE_BUFFER_BYTES / TCP_READ_BYTES;
         let mut reason = None;
         while reason.is_none() {
             frames.buffer.reserve(TCP_READ_BYTES);
             let read = sink.until_stopped(socket.read_buf(&mut frames.buffer)).await;
-            let Some(Ok(1..)) = read.or_else(|| last_reads.next().map(|_| socket.try_read_buf(&mut frames.buffer)))
-            else {
-                break;
-            };
+            let mut last_read = || tokio::task::unconstrained(socket.read_buf(&mut frames.buffer)).now_or_never();
+            let Some(Ok(1..)) = read.or_else(|| last_reads.next().and_then(|_| last_read())) else { break };
             let (mut chunk, now) = (Chunk::default(), Zoned::now());
             {
                 let mut decoder = self.decoder.lock();

@@ -39,6 +39,12 @@ pub(crate) struct TlsArgs {
     /// File with the private key of the client certificate (PEM) [default: in --tls-cert]
     #[arg(long, value_name = "FILE", env = "LOKI_CLIENT_KEY_PATH")]
     pub(crate) tls_key: Option<PathBuf>,
+    /// The name in the server's certificate, if it is not the host.
+    #[arg(skip)]
+    pub(crate) server_name: Option<String>,
+    /// Accept every certificate. Only the files of Promtail and the variables of logtap ask for it.
+    #[arg(skip)]
+    pub(crate) skips_verification: bool,
 }
 
 /// TLS settings for one host.
@@ -54,13 +60,14 @@ impl TlsArgs {
     /// # Errors
     /// [`Error::Usage`] if a file is invalid or no CA certificate is available.
     pub(crate) fn for_host(&self, host: &str) -> Result<Tls, Error> {
-        let host = host.trim_start_matches('[').trim_end_matches(']');
+        let host = self.server_name.as_deref().unwrap_or(host).trim_start_matches('[').trim_end_matches(']');
         let name = ServerName::try_from(host.to_owned());
         let name = name.map_err(|_| Error::Usage(format!("--addr: {host:?} is not a valid host name for TLS")))?;
         let non_empty = |file: &Option<PathBuf>| file.clone().filter(|file| !file.as_os_str().is_empty());
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let algorithms = provider.signature_verification_algorithms;
         let verifier = match non_empty(&self.tls_ca) {
+            _ if self.skips_verification => Verifier::trusting_all(algorithms),
             Some(file) => Verifier::new(read_certificates("--tls-ca", &file)?, algorithms)
                 .ok_or_else(|| file_error("--tls-ca", &file, "its certificates are damaged"))?,
             // Unreadable certificates of the machine are skipped. If one of them is needed, the

@@ -28,6 +28,7 @@ pub(super) struct Verifier {
     trusted: Vec<CertificateDer<'static>>,
     roots: RootCertStore,
     algorithms: WebPkiSupportedAlgorithms,
+    trusts_all: bool,
 }
 
 impl Verifier {
@@ -35,7 +36,17 @@ impl Verifier {
     pub(super) fn new(trusted: Vec<CertificateDer<'static>>, algorithms: WebPkiSupportedAlgorithms) -> Option<Self> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
-        (!roots.is_empty() || !parse_all(&trusted).is_empty()).then_some(Self { trusted, roots, algorithms })
+        (!roots.is_empty() || !parse_all(&trusted).is_empty()).then_some(Self {
+            trusted,
+            roots,
+            algorithms,
+            trusts_all: false,
+        })
+    }
+
+    /// A verifier for which only the last invariant holds.
+    pub(super) fn trusting_all(algorithms: WebPkiSupportedAlgorithms) -> Self {
+        Self { trusted: Vec::new(), roots: RootCertStore::empty(), algorithms, trusts_all: true }
     }
 
     fn verify_like_curl(
@@ -112,6 +123,9 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        if self.trusts_all {
+            return Ok(ServerCertVerified::assertion());
+        }
         let strict = ParsedCertificate::try_from(own).and_then(|own| {
             verify_server_cert_signed_by_trust_anchor(&own, &self.roots, sent, now, self.algorithms.all)?;
             verify_server_name(&own, name)

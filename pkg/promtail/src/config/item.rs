@@ -1,0 +1,305 @@
+//! Typed access to the nodes of a file. A problem is noted with its place and reading goes on, so
+//! that one run reports all of them.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, HashSet};
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use tailwater_golang::duration;
+
+use super::yaml::{Kind, Node, Place};
+
+/// Further findings are left out.
+const MAX_FINDINGS: usize = 200;
+
+/// The weight of a finding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// The setting is taken in another way, or has no effect.
+    Note,
+    /// The setting works as in Promtail, but hardly as it was meant.
+    Warning,
+    /// The file is refused.
+    Error,
+}
+
+/// A remark on a place in a file.
+#[derive(Clone, Debug)]
+pub struct Finding {
+    /// Its weight.
+    pub severity: Severity,
+    /// The file with line and column, or the command line.
+    pub place: String,
+    /// The key and the remark.
+    pub text: String,
+    order: Place,
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let severity = ["note", "warning", "error"][self.severity as usize];
+        write!(f, "{}: {severity}: {}", self.place, self.text)
+    }
+}
+
+pub(crate) struct Findings {
+    file: String,
+    all: RefCell<Vec<Finding>>,
+}
+
+impl Findings {
+    pub(crate) fn new(file: &str) -> Self {
+        Self { file: file.to_owned(), all: RefCell::default() }
+    }
+
+    pub(crate) fn add(&self, severity: Severity, order @ (line, column): Place, text: String) {
+        let place = if line == 0 { "command line".to_owned() } else { format!("{}:{line}:{column}", self.file) };
+        let mut all = self.all.borrow_mut();
+        if all.iter().filter(|known| known.severity == severity).count() < MAX_FINDINGS {
+            all.push(Finding { severity, place, text, order });
+        }
+    }
+
+    pub(crate) fn root<'a>(&'a self, node: &'a Node) -> Item<'a> {
+        Item { node: Some(node), place: (1, 1), path: String::new(), is_lenient: false, findings: self }
+    }
+
+    /// The findings in the order of the file.
+    pub(crate) fn finish(self) -> Vec<Finding> {
+        let mut all = self.all.into_inner();
+        all.sort_by_key(|finding| finding.order);
+        all.dedup_by(|a, b| a.order == b.order && a.text == b.text);
+        all
+    }
+}
+
+/// A node that may be missing.
+#[derive(Clone)]
+pub(crate) struct Item<'a> {
+    node: Option<&'a Node>,
+    place: Place,
+    path: String,
+    /// True inside a stage, where Promtail ignores unknown keys and the case of known ones.
+    is_lenient: bool,
+    findings: &'a Findings,
+}
+
+impl<'a> Item<'a> {
+    fn report(&self, severity: Severity, text: impl fmt::Display) {
+        let separator = if self.path.is_empty() { "" } else { ": " };
+        self.findings.add(severity, self.place, format!("{}{separator}{text}", self.path));
+    }
+
+    /// Refuses the file. Returns `None` for the caller to pass on.
+    pub(crate) fn fail<T>(&self, text: impl fmt::Display) -> Option<T> {
+        self.error(text);
+        None
+    }
+
+    pub(crate) fn error(&self, text: impl fmt::Display) {
+        self.report(Severity::Error, text);
+    }
+
+    pub(crate) fn warn(&self, text: impl fmt::Display) {
+        self.report(Severity::Warning, text);
+    }
+
+    pub(crate) fn note(&self, text: impl fmt::Display) {
+        self.report(Severity::Note, text);
+    }
+
+    pub(crate) fn check<T>(&self, result: Result<T, impl fmt::Display>) -> Option<T> {
+        result.map_err(|error| self.error(error)).ok()
+    }
+
+    pub(crate) fn lenient(&self) -> Self {
+        Self { is_lenient: true, ..self.clone() }
+    }
+
+    /// Adds a name to the path of this item and those below it.
+    pub(crate) fn named(&self, name: &str) -> Self {
+        Self { path: format!("{} {name:?}", self.path), ..self.clone() }
+    }
+
+    fn child(&self, key: &str, node: Option<&'a Node>, place: Place) -> Self {
+        let separator = if self.path.is_empty() { "" } else { "." };
+        Self { node, place, path: format!("{}{separator}{key}", self.path), ..*self }
+    }
+
+    /// Returns true if the key exists, even without a value.
+    pub(crate) fn exists(&self) -> bool {
+        self.node.is_some()
+    }
+
+    pub(crate) fn is_set(&self) -> bool {
+        self.node.is_some_and(|node| !matches!(node.kind, Kind::Null))
+    }
+
+    pub(crate) fn is_list(&self) -> bool {
+        self.node.is_some_and(|node| matches!(node.kind, Kind::List(_)))
+    }
+
+    fn is_key(&self, name: &str, key: &str) -> bool {
+        name == key || (self.is_lenient && name.eq_ignore_ascii_case(key))
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Self {
+        let found = self
+            .node
+            .iter()
+            .flat_map(|node| node.pairs())
+            .find(|(name, _)| self.is_key(name.text().unwrap_or(""), key));
+        self.child(key, found.map(|(_, value)| value), found.map_or(self.place, |(name, _)| name.place))
+    }
+
+    pub(crate) fn pairs(&self) -> Vec<(&'a str, Self)> {
+        let Some(node) = self.node.filter(|_| self.is_set()) else { return Vec::new() };
+        if !matches!(node.kind, Kind::Map(_)) {
+            self.error("write keys with values here");
+        }
+        let (mut pairs, mut seen) = (Vec::new(), HashSet::new());
+        for (key, value) in node.pairs() {
+            let name = key.text().unwrap_or_default();
+            let child = self.child(name, Some(value), key.place);
+            if seen.insert(name) { pairs.push((name, child)) } else { child.error("the key stands twice") }
+        }
+        pairs
+    }
+
+    /// Reports the keys that are not among `known`, which has spaces between them. A name that ends
+    /// in `*` is a prefix, and one that begins with it a suffix.
+    pub(crate) fn keys(&self, known: &str) -> &Self {
+        let is_match = |name: &str, key: &str| match (key.strip_suffix('*'), key.strip_prefix('*')) {
+            (Some(prefix), _) => name.starts_with(prefix),
+            (_, Some(suffix)) => name.ends_with(suffix),
+            _ => self.is_key(name, key),
+        };
+        for (name, item) in self.pairs().iter().filter(|(name, _)| !known.split(' ').any(|key| is_match(name, key))) {
+            match self.is_lenient {
+                true => item.warn(format!("unknown key, ignored as in Promtail{}", suggestion(name, known))),
+                false => item.error(format!("unknown key{}", suggestion(name, known))),
+            }
+        }
+        self
+    }
+
+    pub(crate) fn list(&self) -> Vec<Self> {
+        if self.is_set() && !self.is_list() {
+            self.error("write a list here, each item after a dash");
+        }
+        let items = self.node.iter().flat_map(|node| node.items()).enumerate();
+        let item = |(index, node): (usize, &'a Node)| Self {
+            node: Some(node),
+            place: node.place,
+            path: format!("{}[{index}]", self.path),
+            ..*self
+        };
+        items.map(item).collect()
+    }
+
+    pub(crate) fn text(&self) -> Option<&'a str> {
+        self.node.filter(|_| self.is_set())?.text().or_else(|| self.fail("write a single value here"))
+    }
+
+    /// The text, unless it is empty.
+    pub(crate) fn string(&self) -> Option<String> {
+        self.text().filter(|text| !text.is_empty()).map(str::to_owned)
+    }
+
+    pub(crate) fn required(&self) -> Option<&'a str> {
+        match self.text() {
+            None if self.is_set() => None,
+            None | Some("") => self.fail("is missing"),
+            text => text,
+        }
+    }
+
+    pub(crate) fn texts(&self) -> Vec<String> {
+        self.list().iter().filter_map(Self::text).map(str::to_owned).collect()
+    }
+
+    /// One of `choices`, as its index.
+    pub(crate) fn choice(&self, choices: &[&str]) -> Option<usize> {
+        let text = self.string()?;
+        let index = choices.iter().position(|choice| choice.eq_ignore_ascii_case(&text));
+        index.or_else(|| self.fail(format!("{text:?} is none of {}", choices.join(", "))))
+    }
+
+    pub(crate) fn flag(&self) -> Option<bool> {
+        match self.text()?.to_ascii_lowercase().as_str() {
+            "true" | "yes" | "on" | "y" | "t" | "1" => Some(true),
+            "false" | "no" | "off" | "n" | "f" | "0" => Some(false),
+            other => self.fail(format!("{other:?} is neither true nor false")),
+        }
+    }
+
+    pub(crate) fn is_true(&self) -> bool {
+        self.flag() == Some(true)
+    }
+
+    pub(crate) fn number<T: FromStr>(&self) -> Option<T> {
+        let text = self.text()?.replace('_', "");
+        let whole = || text.parse::<f64>().ok()?.to_string().parse().ok();
+        text.parse().ok().or_else(whole).or_else(|| self.fail(format!("{text:?} is no valid number here")))
+    }
+
+    pub(crate) fn duration(&self) -> Option<Duration> {
+        let text = self.text()?;
+        let nanos = duration::parse_go(text).ok().or_else(|| text.parse().ok());
+        let parsed = nanos.map(|nanos| Duration::from_nanos(nanos.max(0) as u64));
+        parsed
+            .or_else(|| duration::parse_prometheus(text).ok())
+            .or_else(|| self.fail(format!("{text:?} is no duration; write for example 500ms, 10s or 12h")))
+    }
+
+    /// A number of bytes. All units are powers of 1024.
+    pub(crate) fn size(&self) -> Option<usize> {
+        let text = self.text()?.to_ascii_lowercase();
+        let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+        let exponent = ["", "k", "m", "g", "t"].iter().position(|known| *known == unit.trim_end_matches(['b', 'i']));
+        let size = number.trim().parse::<f64>().ok().zip(exponent).map(|(n, e)| (n * 1024_f64.powi(e as i32)) as usize);
+        size.or_else(|| self.fail(format!("{text:?} is no size; write for example 256KB")))
+    }
+
+    /// Labels with valid names. Those without a value are empty.
+    pub(crate) fn labels(&self) -> BTreeMap<String, String> {
+        let valid = self.pairs().into_iter().filter(|(name, item)| item.check_label_name(name));
+        valid.map(|(name, item)| (name.to_owned(), item.text().unwrap_or_default().to_owned())).collect()
+    }
+
+    pub(crate) fn check_label_name(&self, name: &str) -> bool {
+        if !is_label_name(name) {
+            self.error(format!("{name:?} is no name of a label; use letters, digits and _"));
+        }
+        is_label_name(name)
+    }
+}
+
+pub(crate) fn is_label_name(name: &str) -> bool {
+    !name.is_empty()
+        && !name.starts_with(|c: char| c.is_ascii_digit())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+}
+
+/// The question whether a similar one of the `known` names was meant, or all of them.
+pub(crate) fn suggestion(name: &str, known: &str) -> String {
+    let distance = |known: &str| {
+        let mut row: Vec<_> = (0..=known.len()).collect();
+        for (index, a) in name.bytes().take(64).enumerate() {
+            let mut diagonal = std::mem::replace(&mut row[0], index + 1);
+            for (at, b) in known.bytes().enumerate() {
+                let best = (diagonal + usize::from(a != b)).min(row[at] + 1).min(row[at + 1] + 1);
+                diagonal = std::mem::replace(&mut row[at + 1], best);
+            }
+        }
+        row[known.len()]
+    };
+    let names = || known.split(' ').filter(|key| !key.is_empty() && !key.contains('*'));
+    match names().min_by_key(|key| distance(key)) {
+        Some(key) if distance(key) <= 1 + key.len() / 4 => format!("; did you mean {key}?"),
+        Some(_) => format!("; there are {}", names().collect::<Vec<_>>().join(", ")),
+        None => String::new(),
+    }
+}

@@ -1,0 +1,137 @@
+//! The substitution of `${NAME}` that `-config.expand-env` asks for.
+
+const MAX_DEPTH: usize = 16;
+
+/// Replaces the variables in a text, and `$$`, `\\` and `\/` by their second character.
+///
+/// # Errors
+/// The number of the line with an invalid expression, and the problem.
+pub(super) fn expand(text: &str, get: &dyn Fn(&str) -> Option<String>) -> Result<String, (usize, String)> {
+    let lines = text.split_inclusive('\n').zip(1..);
+    lines
+        .map(|(line, number)| match expand_part(line, get, 0) {
+            Err(_) if line.trim_start().starts_with('#') => Ok(line.to_owned()),
+            result => result.map_err(|problem| (number, problem)),
+        })
+        .collect()
+}
+
+fn expand_part(mut rest: &str, get: &dyn Fn(&str) -> Option<String>, depth: usize) -> Result<String, String> {
+    let mut out = String::new();
+    while let Some(at) = rest.find(['$', '\\']) {
+        out.push_str(&rest[..at]);
+        rest = &rest[at..];
+        let used = match rest.as_bytes() {
+            [b'$', b'{', ..] => {
+                let end =
+                    closing_brace(rest).filter(|_| depth < MAX_DEPTH).ok_or("`${` has no `}`; write $$ for a $")?;
+                out.push_str(&evaluate(&rest[2..end], get, depth + 1)?);
+                end + 1
+            }
+            [b'$', b'$', ..] | [b'\\', b'\\' | b'/', ..] => {
+                out.push_str(&rest[1..2]);
+                2
+            }
+            _ => {
+                out.push_str(&rest[..1]);
+                1
+            }
+        };
+        rest = &rest[used..];
+    }
+    Ok(out + rest)
+}
+
+fn closing_brace(text: &str) -> Option<usize> {
+    let mut depth = 0;
+    text.bytes().enumerate().position(|(at, byte)| {
+        depth += i32::from(byte == b'{' && text[..at].ends_with('$')) - i32::from(byte == b'}');
+        byte == b'}' && depth == 0
+    })
+}
+
+fn evaluate(expression: &str, get: &dyn Fn(&str) -> Option<String>, depth: usize) -> Result<String, String> {
+    if let Some(name) = expression.strip_prefix('#') {
+        return Ok(get(name).unwrap_or_default().len().to_string());
+    }
+    let end = expression.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(expression.len());
+    let (name, rest) = expression.split_at(end);
+    let (value, invalid) =
+        (get(name).unwrap_or_default(), || format!("${{{expression}}} is no known form of a variable"));
+    let operators =
+        [":-", ":=", ":+", ":?", "^^", ",,", "//", "/#", "/%", "##", "%%", "-", "=", "^", ",", ":", "/", "#", "%", ""];
+    let operator = operators.into_iter().find(|operator| rest.starts_with(operator)).unwrap_or_default();
+    let (raw, first) = (&rest[operator.len()..], value.chars().next().map_or(0, char::len_utf8));
+    let argument = || expand_part(raw, get, depth);
+    let boundaries = || (0..=value.len()).filter(|at| value.is_char_boundary(*at));
+    Ok(match operator {
+        "" if name.is_empty() || !raw.is_empty() => return Err(invalid()),
+        ":-" | ":=" | ":?" | "-" | "=" if value.is_empty() => argument()?,
+        ":+" if !value.is_empty() => argument()?,
+        "^^" => value.to_uppercase(),
+        ",," => value.to_lowercase(),
+        "^" => value[..first].to_uppercase() + &value[first..],
+        "," => value[..first].to_lowercase() + &value[first..],
+        ":" => {
+            let (argument, length) = (argument()?, value.chars().count() as i64);
+            let mut numbers = argument.split(':').map(|number| number.trim().parse::<i64>().map_err(|_| invalid()));
+            let (start, count) =
+                (numbers.next().transpose()?.unwrap_or(0), numbers.next().transpose()?.unwrap_or(length));
+            let start = if start < 0 { (length + start).max(0) } else { start };
+            let count = if count < 0 { length.saturating_add(count).saturating_sub(start).max(0) } else { count };
+            value.chars().skip(start as usize).take(count as usize).collect()
+        }
+        "/" | "//" | "/#" | "/%" => {
+            let slash = raw.match_indices('/').map(|(at, _)| at).find(|at| !raw[..*at].ends_with('\\'));
+            let (old, new) = slash.map_or((raw, ""), |at| (&raw[..at], &raw[at + 1..]));
+            let (old, new) = (expand_part(old, get, depth)?, expand_part(new, get, depth)?);
+            match operator {
+                "/" => value.replacen(&old, &new, 1),
+                "//" => value.replace(&old, &new),
+                "/#" => value.strip_prefix(&old).map_or_else(|| value.clone(), |rest| new + rest),
+                _ => value.strip_suffix(&old).map_or_else(|| value.clone(), |rest| rest.to_owned() + &new),
+            }
+        }
+        "#" | "##" => {
+            let pattern = argument()?;
+            let mut ends = boundaries().filter(|at| is_match(&pattern, &value[..*at]));
+            value[if operator == "#" { ends.next() } else { ends.next_back() }.unwrap_or(0)..].to_owned()
+        }
+        "%" | "%%" => {
+            let pattern = argument()?;
+            let mut starts = boundaries().filter(|at| is_match(&pattern, &value[*at..]));
+            value[..if operator == "%" { starts.next_back() } else { starts.next() }.unwrap_or(value.len())].to_owned()
+        }
+        _ => value,
+    })
+}
+
+/// Matches a whole text against a pattern in which `*` stands for any text.
+fn is_match(pattern: &str, text: &str) -> bool {
+    let Some((first, rest)) = pattern.split_once('*') else { return pattern == text };
+    let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
+    let inner = text.strip_prefix(first).and_then(|text| text.strip_suffix(last));
+    inner.and_then(|inner| middle.split('*').try_fold(inner, |rest, part| Some(rest.split_once(part)?.1))).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_forms_of_the_shell_are_replaced() {
+        let get = |name: &str| (name == "A").then(|| "web-1.shop.example".to_owned());
+        for (text, expected) in [
+            ("${B} ${B:-x} ${B:=${A:0:3}} ${A:+y} ${#A}", " x web y 18"),
+            (
+                "${A^^} ${A^} ${A/./_} ${A//./_}",
+                "WEB-1.SHOP.EXAMPLE Web-1.shop.example web-1_shop.example web-1_shop_example",
+            ),
+            ("${A%%.*} ${A%.*} ${A#*.} ${A##*.} ${A: -7}", "web-1 web-1.shop shop.example example example"),
+            (r"$A $1 $${2} \d \\d \/ $", r"$A $1 ${2} \d \d / $"),
+        ] {
+            assert_eq!(expand(text, &get).unwrap(), expected);
+        }
+        assert_eq!(expand("# ${\na: ${A", &get).unwrap_err().0, 2);
+    }
+}

@@ -1,0 +1,141 @@
+//! `loki_push_api`: receives Loki's pushes, and plain lines.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http_body_util::{BodyExt as _, Limited};
+use hyper::body::Incoming;
+use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use hyper::{Method, Request};
+use tailwater_model::Timestamp;
+use tailwater_source::scrape::{self, Discovered, Job};
+use tailwater_source::{Chunk, NoticeKind, Sink, Stream};
+use tailwater_wire::compress::BodyLimits;
+use tailwater_wire::push::{DecodedPush, NO_TIMESTAMP, Push, PushEndpoint, decode_request};
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use super::{arrival_times, bind};
+use crate::config::job::Listener;
+
+const MAX_BODY_BYTES: usize = 64 << 20;
+/// Further requests wait before their bodies are read.
+const MAX_REQUESTS: usize = 8;
+/// Time limit for room in the queue, and for a body.
+const TIMEOUT: Duration = Duration::from_secs(8);
+/// Approximate memory of a stream that one entry has for its metadata.
+const STREAM_BYTES: usize = 256;
+
+struct Receiver {
+    uses_incoming_time: bool,
+    job: Arc<Job>,
+    sink: Arc<Sink>,
+    requests: Semaphore,
+}
+
+pub(crate) async fn run(Listener { address, uses_incoming_time }: Listener, job: Arc<Job>, sink: Arc<Sink>) {
+    let Some(listener) = bind(&format!("http://{address}"), &job, &sink, || TcpListener::bind(&address)).await else {
+        return;
+    };
+    let receiver =
+        Arc::new(Receiver { uses_incoming_time, job, sink: Arc::clone(&sink), requests: Semaphore::new(MAX_REQUESTS) });
+    let shared = Arc::clone(&receiver);
+    let mut serving = Box::pin(crate::http::serve(listener, move |request| Arc::clone(&shared).respond(request)));
+    sink.until_stopped(&mut serving).await;
+    // The requests that have begun either get their lines into the queue or are refused.
+    drop(receiver.requests.acquire_many(MAX_REQUESTS as u32).await);
+    receiver.requests.close();
+}
+
+impl Receiver {
+    async fn respond(self: Arc<Self>, request: Request<Incoming>) -> (u16, String) {
+        let (head, body) = request.into_parts();
+        let endpoint = match (&head.method, head.uri.path()) {
+            (&Method::GET, "/ready") => return (200, "ready".to_owned()),
+            (&Method::POST, "/loki/api/v1/push") => Some(PushEndpoint::V1),
+            (&Method::POST, "/api/prom/push") => Some(PushEndpoint::Legacy),
+            (&Method::POST, "/promtail/api/v1/raw") => None,
+            _ => return (404, "POST to /loki/api/v1/push or /promtail/api/v1/raw\n".to_owned()),
+        };
+        let permit = self.requests.acquire().await;
+        if permit.is_err() || timeout(TIMEOUT, self.sink.room()).await.is_err() || self.sink.is_stopped() {
+            return (503, "the agent cannot take lines now; send them again\n".to_owned());
+        }
+        let body = match timeout(TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect()).await {
+            Ok(Ok(body)) => body.to_bytes(),
+            Ok(Err(_)) => {
+                return (413, format!("the body is incomplete or larger than {} MiB\n", MAX_BODY_BYTES >> 20));
+            }
+            Err(_) => return (408, "the body has stalled\n".to_owned()),
+        };
+        let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
+        let result = match endpoint {
+            None => {
+                self.take_lines(&body);
+                Ok(())
+            }
+            Some(endpoint) => {
+                decode_request(endpoint, header(CONTENT_TYPE), header(CONTENT_ENCODING), &body, &BodyLimits::default())
+                    .map_err(|error| error.to_string())
+                    .and_then(|DecodedPush { push, report }| {
+                        self.take_push(&push)?;
+                        report.error().map_or(Ok(()), |error| Err(error.to_owned()))
+                    })
+            }
+        };
+        result.map_or_else(
+            |problem| {
+                self.sink.notify(NoticeKind::Warning, self.job.name(), format!("a push is refused: {problem:.300}"));
+                (400, problem + "\n")
+            },
+            |()| (204, String::new()),
+        )
+    }
+
+    fn take_lines(&self, body: &[u8]) {
+        let stream = scrape::stream(self.job.name(), self.job.relabel(Discovered::new()));
+        let lines = || body.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty());
+        let (first, mut chunk) = (arrival_times(lines().count()), Chunk::default());
+        lines().zip(first.0..).for_each(|(line, time)| self.add(&mut chunk, &stream, Timestamp(time), line));
+        self.sink.send(chunk);
+    }
+
+    /// Takes the valid streams, and returns the problem of an invalid one.
+    fn take_push(&self, push: &Push) -> Result<(), String> {
+        let (mut chunk, mut result, text) =
+            (Chunk::default(), Ok(()), |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned());
+        for span in push.streams() {
+            let matchers = match tailwater_logql::parse_matchers(&text(push.labels(span))) {
+                Ok(matchers) => matchers,
+                Err(error) => {
+                    result = Err(format!("invalid labels: {error}"));
+                    continue;
+                }
+            };
+            let labels =
+                self.job.relabel(matchers.into_iter().map(|one| (one.name, text(one.value.as_bytes()))).collect());
+            let (plain, entries) = (scrape::stream(self.job.name(), labels), push.entries(span));
+            for (entry, now) in entries.iter().zip(arrival_times(entries.len()).0..) {
+                let metadata: Vec<_> = push.metadata(entry).map(|(name, value)| (text(name), text(value))).collect();
+                chunk.stream_bytes +=
+                    metadata.iter().map(|(name, value)| STREAM_BYTES + name.len() + value.len()).sum::<usize>();
+                let own = (!metadata.is_empty()).then(|| {
+                    Arc::new(Stream { name: Arc::clone(&plain.name), labels: plain.labels.clone(), metadata, group: 0 })
+                });
+                let time =
+                    if self.uses_incoming_time && entry.timestamp != NO_TIMESTAMP { entry.timestamp } else { now };
+                self.add(&mut chunk, own.as_ref().unwrap_or(&plain), Timestamp(time), push.line(entry));
+            }
+        }
+        self.sink.send(chunk);
+        result
+    }
+
+    fn add(&self, chunk: &mut Chunk, stream: &Arc<Stream>, time: Timestamp, line: &[u8]) {
+        chunk.push(stream, time, line);
+        if chunk.is_full() {
+            self.sink.send(std::mem::take(chunk));
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! The stage `json`. Plain paths are followed in the text itself; only other expressions of JMESPath
+//! need a tree of the line.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::io::Write as _;
+use std::ops::Range;
+
+use jmespath::ast::Ast;
+use serde::de::{Deserialize, Deserializer as _, MapAccess, SeqAccess, Visitor};
+use serde_json::value::RawValue;
+use tailwater_agent::pipeline::{Record, Span, Value};
+use tailwater_golang::quote;
+
+use super::{BoxedStage, Scope, filter};
+use crate::config::item::Item;
+
+#[derive(Clone, PartialEq)]
+enum Step {
+    Key(String),
+    Index(usize),
+}
+
+enum Expression {
+    /// It begins with a key.
+    Path(Vec<Step>),
+    Other(jmespath::Expression<'static>),
+}
+
+/// Returns `None` if the expression is more than keys and indexes.
+fn add_steps(ast: &Ast, steps: &mut Vec<Step>) -> Option<()> {
+    match ast {
+        Ast::Field { name, .. } => steps.push(Step::Key(name.clone())),
+        Ast::Index { idx, .. } if !steps.is_empty() => steps.push(Step::Index(usize::try_from(*idx).ok()?)),
+        Ast::Subexpr { lhs, rhs, .. } => add_steps(lhs, steps).and_then(|()| add_steps(rhs, steps))?,
+        _ => return None,
+    }
+    Some(())
+}
+
+/// Calls a function with the key or index, and the text, of each member of an object or array.
+struct Members<F>(F);
+
+#[derive(serde::Deserialize)]
+struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
+
+impl<'de, F: FnMut(Result<&str, usize>, &'de str)> Visitor<'de> for Members<F> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object or an array")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<(), A::Error> {
+        while let Some((Key(key), value)) = map.next_entry::<Key<'de>, &RawValue>()? {
+            self.0(Ok(&key), value.get());
+        }
+        Ok(())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<(), A::Error> {
+        let mut index = 0;
+        while let Some(value) = items.next_element::<&RawValue>()? {
+            self.0(Err(index), value.get());
+            index += 1;
+        }
+        Ok(())
+    }
+}
+
+/// Returns `None` if the text is no valid object or array.
+fn visit<'a>(json: &'a str, each: impl FnMut(Result<&str, usize>, &'a str)) -> Option<()> {
+    let mut reader = serde_json::Deserializer::from_str(json);
+    json.trim_start().starts_with(['{', '[']).then_some(())?;
+    reader.deserialize_any(Members(each)).and_then(|()| reader.end()).ok()
+}
+
+impl Step {
+    fn is(&self, member: Result<&str, usize>) -> bool {
+        match self {
+            Self::Key(key) => member == Ok(key),
+            Self::Index(index) => member == Err(*index),
+        }
+    }
+
+    fn follow<'a>(&self, json: &'a str) -> Option<&'a str> {
+        let mut found = None;
+        visit(json, |member, value| found = if self.is(member) { Some(value) } else { found });
+        found
+    }
+}
+
+/// Sets values from the members of an object.
+pub(super) struct Extractor {
+    expressions: Vec<(String, Expression)>,
+    /// For each path, the place of its value in the text.
+    found: Vec<Option<Range<usize>>>,
+}
+
+impl Extractor {
+    /// Takes each value from a key of the object itself.
+    pub(super) fn of_keys(keys: &[(&str, &str)]) -> Self {
+        let path =
+            |(name, key): &(&str, &str)| ((*name).to_owned(), Expression::Path(vec![Step::Key((*key).to_owned())]));
+        Self { expressions: keys.iter().map(path).collect(), found: Vec::new() }
+    }
+
+    /// Returns `None`, and changes no value, if the text is no object.
+    pub(super) fn run(&mut self, record: &mut Record, mut source: Span, scratch: &mut Vec<u8>) -> Option<()> {
+        record.text(source).trim_ascii_start().starts_with(b"{").then_some(())?;
+        let json = match str::from_utf8(record.text(source)) {
+            Ok(json) => json,
+            Err(_) => {
+                let repaired = String::from_utf8_lossy(record.text(source)).into_owned();
+                source = record.add(repaired.as_bytes());
+                str::from_utf8(record.text(source)).ok()?
+            }
+        };
+        self.found.clear();
+        self.found.resize(self.expressions.len(), None);
+        visit(json, |member, value| {
+            for ((_, expression), found) in self.expressions.iter().zip(&mut self.found) {
+                if let Expression::Path(steps) = expression
+                    && steps[0].is(member)
+                {
+                    let inner = steps[1..].iter().try_fold(value, |value, step| step.follow(value));
+                    *found = inner
+                        .map(|inner| (inner.as_ptr().addr() - json.as_ptr().addr(), inner.len()))
+                        .map(|(at, n)| at..at + n);
+                }
+            }
+        })?;
+        let needs_tree = self.expressions.iter().any(|(_, expression)| matches!(expression, Expression::Other(_)));
+        let tree = needs_tree.then(|| jmespath::Variable::from_json(json).ok()).flatten().map(jmespath::Rcvar::new);
+        for ((name, expression), found) in self.expressions.iter().zip(&mut self.found) {
+            scratch.clear();
+            let value = match (expression, found.take(), &tree) {
+                (_, Some(range), _) => text_of(record, source.part(range), scratch),
+                (Expression::Path(_), ..) => Value::Null,
+                (Expression::Other(expression), _, Some(tree)) => {
+                    let mut context = jmespath::Context::new(expression.as_str(), &jmespath::DEFAULT_RUNTIME);
+                    let Ok(result) = jmespath::interpret(tree, expression.as_ast(), &mut context) else { continue };
+                    let raw = record.add(result.to_string().as_bytes());
+                    text_of(record, raw, scratch)
+                }
+                _ => continue,
+            };
+            record.set_value(name, value);
+        }
+        Some(())
+    }
+}
+
+/// The text of a valid JSON value.
+fn text_of(record: &mut Record, raw: Span, scratch: &mut Vec<u8>) -> Value {
+    match record.text(raw) {
+        b"null" => return Value::Null,
+        [b'"', inner @ .., b'"'] if memchr::memchr(b'\\', inner).is_none() => {
+            return Value::Text(raw.part(1..raw.len() - 1));
+        }
+        [b'"', inner @ .., b'"'] => drop(unescape(inner, scratch)),
+        b"true" | b"false" => return Value::Text(raw),
+        digits if digits.iter().all(|byte| byte.is_ascii_digit() || *byte == b'-') => return Value::Text(raw),
+        other => match serde_json::Value::deserialize(&mut serde_json::Deserializer::from_slice(other)) {
+            Ok(value) => write_json(&value, scratch),
+            Err(_) => return Value::Text(raw),
+        },
+    }
+    Value::Text(record.add(scratch))
+}
+
+/// Appends the text of a string without its quotes. Returns `None` at an invalid escape.
+pub(super) fn unescape(mut rest: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    let unit = |text: &[u8]| u16::from_str_radix(str::from_utf8(text.strip_prefix(b"\\u")?.get(..4)?).ok()?, 16).ok();
+    while let Some(at) = memchr::memchr(b'\\', rest) {
+        out.extend_from_slice(&rest[..at]);
+        let (character, length) = match *rest.get(at + 1)? {
+            b'u' => {
+                let units = std::iter::once(unit(&rest[at..])?).chain(unit(&rest[at + 6..]));
+                let character = char::decode_utf16(units).next()?.unwrap_or(char::REPLACEMENT_CHARACTER);
+                (character, 6 * character.len_utf16())
+            }
+            byte => (char::from(b"\"\\/\x08\x0c\n\r\t"[b"\"\\/bfnrt".iter().position(|known| *known == byte)?]), 2),
+        };
+        out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
+        rest = &rest[at + length..];
+    }
+    out.extend_from_slice(rest);
+    Some(())
+}
+
+/// Appends a value as Go writes it: sorted keys, numbers without an exponent, and escaped HTML.
+pub(crate) fn write_json(value: &serde_json::Value, out: &mut Vec<u8>) {
+    use serde_json::Value;
+    match value {
+        Value::String(text) => quote::write_json(text.as_bytes(), true, out),
+        Value::Number(number) if number.is_f64() => drop(write!(out, "{}", number.as_f64().unwrap_or_default())),
+        Value::Array(items) => {
+            out.push(b'[');
+            for (index, item) in items.iter().enumerate() {
+                out.extend((index > 0).then_some(b','));
+                write_json(item, out);
+            }
+            out.push(b']');
+        }
+        Value::Object(members) => {
+            out.push(b'{');
+            for (index, (key, member)) in members.iter().enumerate() {
+                out.extend((index > 0).then_some(b','));
+                quote::write_json(key.as_bytes(), true, out);
+                out.push(b':');
+                write_json(member, out);
+            }
+            out.push(b'}');
+        }
+        other => drop(write!(out, "{other}")),
+    }
+}
+
+pub(super) fn parse(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStage> {
+    /// The parser of JMESPath recurses for each operator.
+    const MAX_EXPRESSION_BYTES: usize = 1000;
+    item.keys("expressions source drop_malformed");
+    let (source, mut expressions) = (scope.source(&item.get("source"), "nothing is parsed"), Vec::new());
+    let drops_malformed = item.get("drop_malformed").is_true();
+    if item.get("expressions").pairs().is_empty() {
+        return item.fail("needs `expressions`, such as {level: level}");
+    }
+    for (name, given) in item.get("expressions").pairs() {
+        let (text, mut steps) = (given.string().unwrap_or(name.to_owned()), Vec::new());
+        let expression = match (text.len() <= MAX_EXPRESSION_BYTES).then(|| jmespath::compile(&text)) {
+            Some(Ok(compiled)) if add_steps(compiled.as_ast(), &mut steps).is_some() => Expression::Path(steps),
+            Some(Ok(compiled)) => Expression::Other(compiled),
+            Some(Err(_)) if text == name => Expression::Path(vec![Step::Key(text)]),
+            Some(Err(error)) => {
+                let advice = "a key with -, @ or . needs double quotes inside the text";
+                given.error(format!("{text:?} is no JMESPath: {}; {advice}", error.reason));
+                continue;
+            }
+            None => return given.fail(format!("is longer than {MAX_EXPRESSION_BYTES} bytes")),
+        };
+        scope.values.insert(name.to_owned());
+        expressions.push((name.to_owned(), expression));
+    }
+    let mut extractor = Extractor { expressions, found: Vec::new() };
+    Some(filter("malformed_json", None, move |record, shared| {
+        let source = record.source(source.as_deref());
+        source.is_some_and(|source| extractor.run(record, source, &mut shared.scratch).is_none()) && drops_malformed
+    }))
+}

@@ -1,0 +1,62 @@
+//! The patterns of a job, which change with its discovery.
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use super::tracked::Status;
+use super::{Files, Pattern};
+use crate::NoticeKind;
+use crate::context::Context;
+use crate::scrape::FileTarget;
+
+pub(crate) struct Targets {
+    pub(super) context: Arc<Context>,
+    updates: watch::Receiver<Vec<FileTarget>>,
+    is_known: bool,
+}
+
+impl Targets {
+    pub(crate) fn new(context: Arc<Context>, updates: watch::Receiver<Vec<FileTarget>>) -> Self {
+        Self { context, updates, is_known: false }
+    }
+
+    pub(super) fn key_prefix(&self) -> String {
+        format!("{}#file#", self.context.key)
+    }
+
+    /// The patterns, if they have changed since the last call.
+    pub(super) fn changed(&mut self) -> Option<Vec<(Pattern, Arc<Context>)>> {
+        let (targets, context) = (self.updates.borrow_and_update(), &self.context);
+        if std::mem::replace(&mut self.is_known, true) && !targets.has_changed() {
+            return None;
+        }
+        context.mark_started();
+        let compile = |FileTarget { path, exclude, labels }: &FileTarget| match Pattern::exact(path, exclude) {
+            Ok(pattern) => Some((pattern, context.of_target(path.clone(), labels.clone()))),
+            Err(what) => {
+                context.sink.notify(NoticeKind::Error, path, format!("is no valid pattern: {what}"));
+                None
+            }
+        };
+        Some(targets.iter().filter_map(compile).collect())
+    }
+}
+
+impl Files {
+    /// Takes the present targets. A file whose target is gone is read to its end, like a rotated one.
+    pub(super) fn update_targets(&mut self) {
+        let Some(sources) = self.targets.as_mut().and_then(Targets::changed) else { return };
+        self.sources = sources;
+        for file in self.tracked.iter_mut().filter(|file| matches!(file.status, Status::Listed | Status::Unlisted)) {
+            if let Some((_, context)) = self.sources.iter().find(|(pattern, _)| pattern.matches(file.origin()))
+                && context.target != file.context.target
+                && file.location.exists()
+            {
+                file.close();
+                (file.context, file.version) = (Arc::clone(context), None);
+            }
+        }
+        self.track_saved();
+    }
+}
