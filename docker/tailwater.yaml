@@ -1,4 +1,4 @@
-# Settings that Loki has too have the same keys and units. docs/operations.md lists all settings.
+# Settings that Loki has too have the same keys and units. docs/configuration.md lists them all.
 auth_enabled: false
 
 ingester:

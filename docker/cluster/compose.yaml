@@ -15,7 +15,7 @@
 #   docker compose -f docker/cluster/compose.yaml kill querier-0    the other one resumes its tails
 #   docker compose -f docker/cluster/compose.yaml stop objects      logs have the newest lines
 #
-# Pushes continue without the object store as well; see docs/operations.md.
+# Pushes continue without the object store as well; see docs/storage.md.
 #
 # All nodes run the same program with the same configuration (tailwater.yaml). They differ in target
 # and name. Each ingester has a volume for its log, and must have the same volume and name after a
@@ -98,7 +98,7 @@ services:
   # The catalog of blocks is updated by compare-and-swap, so the store must support `If-Match` on a
   # put. MinIO does. Garage does not, because its nodes work without consensus. This is the last
   # published image of MinIO, which is sufficient for trials. In production use the object store of
-  # your cloud, or Ceph. docs/operations.md lists the requirements.
+  # your cloud, or Ceph. docs/storage.md lists the requirements.
   objects:
     image: quay.io/minio/minio:RELEASE.2025-09-07T16-13-09Z
     # MinIO treats a folder as a bucket.

@@ -1,5 +1,5 @@
 # Configuration of all nodes. Settings that Loki has too have the same keys and units.
-# docs/operations.md lists all settings. The target is on the command line; names, secrets and zones
+# docs/configuration.md lists them all. The target is on the command line; names, secrets and zones
 # are in the environment (compose.yaml).
 auth_enabled: false
 data_dir: /var/lib/tailwater
