@@ -3,6 +3,9 @@
 
 #![expect(clippy::unwrap_used, reason = "in a test a panic is the failure")]
 
+#[path = "tidy/manual.rs"]
+mod manual;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -569,7 +572,7 @@ async fn commands_of_documents_exist() {
                 let flags =
                     ours.iter().filter(|word| word.starts_with("--")).map(|word| word.split('=').next().unwrap());
                 let flags = flags.map(str::to_owned).collect::<Vec<_>>();
-                let name_len = if ours.first() == Some(&"capture") { 2 } else { 1 };
+                let name_len = if matches!(ours.first(), Some(&("capture" | "kube" | "storage"))) { 2 } else { 1 };
                 used.insert((ours[..name_len.min(ours.len())].join(" "), flags, document.clone()));
             }
         }

@@ -10,6 +10,7 @@ mod drilldown;
 mod equal_entries;
 mod http;
 mod limits;
+mod manual;
 mod metric_tail;
 mod metrics;
 mod partial_pushes;
