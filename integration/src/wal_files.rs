@@ -1,4 +1,4 @@
-//! Changes to the files of a stopped write-ahead log, as docs/formats/wal.md specifies them.
+//! Changes to the files of a stopped write-ahead log (pkg/store/src/wal/FORMAT.md).
 
 use std::ops::Range;
 use std::path::Path;

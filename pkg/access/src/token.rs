@@ -1,5 +1,5 @@
 //! The text of a token: `twt_`, 8 characters of ID, 32 of secret, and 6 of checksum
-//! (docs/formats/tokens.md).
+//! (pkg/access/FORMAT.md).
 
 use ring::rand::{SecureRandom as _, SystemRandom};
 

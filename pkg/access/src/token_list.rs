@@ -1,4 +1,4 @@
-//! The content of the tokens file (docs/formats/tokens.md), and the verification of tokens.
+//! The content of the tokens file (pkg/access/FORMAT.md), and the verification of tokens.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt::Write as _;

@@ -21,5 +21,5 @@ pub use replicate::{
 pub use roster::{LogStatus, Roster, RosterEntry};
 
 /// Newest version of the messages between members that this release understands
-/// (`docs/formats/cluster.md`).
+/// (`pkg/cluster/PROTOCOL.md`).
 pub const PROTOCOL_VERSION: u32 = 1;

@@ -2,7 +2,7 @@
 //!
 //! Gossip forgets a member after minutes, and a node that starts later never hears of it. The
 //! roster remembers its log until the log has ended. Every node edits its own copy, and merges it
-//! with the one in the object store (`docs/formats/roster.md`).
+//! with the one in the object store (`pkg/cluster/ROSTER.md`).
 //!
 //! Invariants:
 //! * A log ends only when all its lines are in blocks, or when an operator gives it up. No timeout

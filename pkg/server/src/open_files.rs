@@ -5,6 +5,9 @@
 //!
 //! Invariant: lasting connections of clients never have one of the highest descriptors. These stay
 //! for the write-ahead log, the object store, other members, and a few single requests.
+//!
+//! When only the reserve is left, tails get 429 and gRPC gets `GOAWAY`. Other requests are served
+//! once per connection, and beyond their share they get 503. Open connections are not affected.
 
 use std::fmt;
 use std::os::fd::AsRawFd;

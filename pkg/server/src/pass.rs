@@ -3,7 +3,7 @@
 //! Invariants:
 //! * `/ui/pass` never has CORS headers, so only scripts of the server's own origin can read a pass.
 //! * A pass replaces the check of `Origin` and nothing else. It is no authentication.
-//! * Members of different versions accept each other's passes (docs/formats/pass-and-cursor.md).
+//! * Members of different versions accept each other's passes (pkg/server/FORMAT.md).
 
 use std::ops::RangeInclusive;
 

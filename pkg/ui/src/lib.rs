@@ -4,6 +4,19 @@
 //! |---|---|
 //! | empty, `start.js` | `index.html` and the loader; they change with each version |
 //! | `a/<hash>/NAME` | all others; the content of such a path never changes |
+//!
+//! | in `web/` | thread | responsibility |
+//! |---|---|---|
+//! | `common/` | all | the API, the filter language, fields, shapes and styled text; no document |
+//! | `window/` | `worker.js` | one query's lines: tail, paging, eviction, counts, search, export |
+//! | `page/` | `main.js` | parts of both screens: address, settings, dialogs, keys, charts |
+//! | `overview/`, `viewer/` | `main.js` | the two screens |
+//! | `access/`, `sessions/` | main | sign-in and streaming sessions, each loaded on demand |
+//!
+//! The address is the state: each navigation builds a new screen. Under load the worker sends a
+//! status at most five times a second, and the main thread then asks for the rows it needs. A new
+//! tail turns all loaded lines into one gap, because late lines may have arrived among them. A
+//! user's regular expression runs in `matcher.js`, which can be terminated.
 
 #[cfg(test)]
 mod link;

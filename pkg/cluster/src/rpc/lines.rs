@@ -1,4 +1,4 @@
-//! Binary format of matched lines without their text. `docs/formats/cluster.md` describes it.
+//! Binary format of matched lines without their text. `pkg/cluster/PROTOCOL.md` describes it.
 //!
 //! Invariants:
 //! * A label set is sent once while the dictionary contains it, and by its number afterwards. Equal

@@ -1,4 +1,4 @@
-//! The proof that a call comes from a member (docs/formats/cluster.md). Calls carry no tokens, so
+//! The proof that a call comes from a member (pkg/cluster/PROTOCOL.md). Calls carry no tokens, so
 //! without it whoever reaches the port reads every tenant.
 
 use std::ops::RangeInclusive;

@@ -1,7 +1,7 @@
 //! Resume tokens: the position of a tail as text that a client presents to any querier of the
 //! cluster.
 //!
-//! `docs/formats/resume-token.md` describes the format.
+//! `pkg/querier/src/resume/FORMAT.md` describes the format.
 //!
 //! Invariants:
 //! * The signature is checked before anything else. A refused token gets one of two errors:

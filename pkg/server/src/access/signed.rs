@@ -1,4 +1,4 @@
-//! Cookies and tickets: signed statements of who somebody is (docs/formats/tokens.md).
+//! Cookies and tickets: signed statements of who somebody is (pkg/access/FORMAT.md).
 //!
 //! Invariants:
 //! * They contain no secret. Every member with the same secret and files accepts them.

@@ -1,4 +1,4 @@
-//! The roster in the object store (`docs/formats/roster.md`).
+//! The roster in the object store (`pkg/cluster/ROSTER.md`).
 //!
 //! Invariants:
 //! * The object changes only by compare-and-swap, and every content is unique.
@@ -115,9 +115,9 @@ mod tests {
 
     use super::*;
 
-    /// The example of `docs/formats/roster.md`.
+    /// The example of `pkg/cluster/ROSTER.md`.
     fn documented() -> &'static str {
-        let page = include_str!("../../../../docs/formats/roster.md");
+        let page = include_str!("../../../cluster/ROSTER.md");
         page.split("```json").nth(1).unwrap().split("```").next().unwrap()
     }
 

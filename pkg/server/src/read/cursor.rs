@@ -1,7 +1,7 @@
 //! Paging of log queries with `cursor`.
 //!
 //! A cursor is the timestamp of the last line returned, and the number of lines returned with that
-//! timestamp (docs/formats/pass-and-cursor.md). It grants nothing that `start`, `end` and `skip` do
+//! timestamp (pkg/server/FORMAT.md). It grants nothing that `start`, `end` and `skip` do
 //! not, so it has a checksum instead of a signature.
 
 use base64::Engine as _;

@@ -3,7 +3,7 @@
 //! Invariants:
 //! * A bookmark is never ahead of what was sent. After a crash it may be [`SAVE_INTERVAL`] behind.
 //! * A bookmark is claimed once, and only after its tail has ended.
-//! * The file is a cache: no stored line depends on it (`docs/formats/resume-token.md`).
+//! * The file is a cache: no stored line depends on it (`pkg/querier/src/resume/FORMAT.md`).
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,5 +1,5 @@
-//! Blocks: immutable objects of log entries with the data to search them. `docs/formats/block.md`
-//! specifies the format.
+//! Blocks: immutable objects of log entries with the data to search them. `FORMAT.md` in this
+//! folder specifies the format.
 //!
 //! This module only encodes and decodes bytes; [`crate::block_reader`] fetches and caches them.
 //! Each part that can be read alone has its own checksum.

@@ -347,7 +347,7 @@ pub(crate) fn with_index_format(block: &Bytes, format: u8) -> Bytes {
     let changed = resealed(block, range.start as usize..range.end as usize, |raw| {
         let name = br#""index_format_version":"#;
         for at in memchr::memmem::find_iter(raw, name).collect::<Vec<_>>() {
-            assert_eq!(raw[at + name.len()], b'7', "docs/formats/block.md names the format");
+            assert_eq!(raw[at + name.len()], b'7', "pkg/store/src/block/FORMAT.md names the format");
             raw[at + name.len()] = b'0' + format;
         }
     });

@@ -1,5 +1,5 @@
 //! JSON form of the catalog's objects: `manifest.json` of a tenant's day and `tenant.json` of a
-//! tenant. docs/formats/catalog.md specifies them.
+//! tenant. pkg/store/src/catalog/FORMAT.md specifies them.
 //!
 //! Invariants:
 //! * Unknown fields are refused, because this process would drop them when it writes the object

@@ -2,7 +2,7 @@
 //!
 //! `<tenant>/<day>/manifest.json` lists the blocks of a day. For each arrival log it also has the
 //! last batch whose lines of that day are in blocks (`covered`). `<tenant>/tenant.json` lists the
-//! days. Both change only by compare-and-swap. docs/formats/catalog.md specifies them.
+//! days. Both change only by compare-and-swap. pkg/store/src/catalog/FORMAT.md specifies them.
 //!
 //! Invariants:
 //! * A block is in the catalog if and only if a manifest lists it, or the index of [`held`] blocks.

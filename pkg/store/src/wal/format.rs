@@ -1,4 +1,4 @@
-//! Encoding of segment headers and records. docs/formats/wal.md specifies the bytes.
+//! Encoding of segment headers and records. pkg/store/src/wal/FORMAT.md specifies the bytes.
 //!
 //! Invariants:
 //! * Decoding arbitrary bytes neither panics nor allocates more than a tenant ID.

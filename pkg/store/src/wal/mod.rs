@@ -1,7 +1,7 @@
 //! The write-ahead log: all accepted batches on disk, in the order of acceptance, until they are in
 //! blocks.
 //!
-//! docs/formats/wal.md specifies the files. This page describes the protocol.
+//! pkg/store/src/wal/FORMAT.md specifies the files. This page describes the protocol.
 //!
 //! # Append
 //!
