@@ -9,6 +9,8 @@ mod cluster;
 mod collect;
 mod demo;
 mod error;
+#[cfg(feature = "kubernetes")]
+mod forwarder;
 mod project;
 mod promtail;
 mod push;
@@ -51,6 +53,7 @@ Examples:
   some-program | tailwater push --label app=web      send lines to a server
   tailwater sessions start edge-01 --level error     the errors of an agent, for 5 minutes
   tailwater capture record '{app=\"web\"}' --for 5m    a folder of lines to share and open anywhere
+  tailwater kube tap --help                          the logs of a workload, from inside its cluster
   tailwater cluster                                  the members of a cluster
   tailwater token create --help                      tokens and roles
 
@@ -81,12 +84,17 @@ enum Command {
     Sessions(sessions::SessionsArgs),
     Token(token::TokenArgs),
     Capture(Box<capture::CaptureArgs>),
+    Kube(Box<capture::KubeArgs>),
 }
 
 fn main() -> ExitCode {
     // Captures have the exit codes and the flag syntax of logtap.
     if let Some(invocation) = capture::Invocation::detect(std::env::args_os()) {
         return invocation.run();
+    }
+    #[cfg(feature = "kubernetes")]
+    if forwarder::is_called(std::env::args_os()) {
+        return block_on_threads(Some(1), forwarder::run());
     }
     if let Some(invocation) = promtail::Invocation::detect(std::env::args_os()) {
         return block_on(invocation.run());
@@ -111,7 +119,9 @@ fn main() -> ExitCode {
             Command::Cluster(args) => cluster::run(args).await,
             Command::Sessions(args) => Box::pin(sessions::run(args)).await,
             Command::Token(args) => token::run(args),
-            Command::Capture(_) => Err(Error::Usage("`capture` must be the first argument".to_owned())),
+            Command::Capture(_) | Command::Kube(_) => {
+                Err(Error::Usage("the command must be the first argument".to_owned()))
+            }
         };
         if let Some(server) = project {
             server.leave().await;
@@ -122,7 +132,13 @@ fn main() -> ExitCode {
 
 /// Runs a command, and reports its error.
 fn block_on(command: impl Future<Output = Result<(), Error>>) -> ExitCode {
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+    block_on_threads(None, command)
+}
+
+fn block_on_threads(workers: Option<usize>, command: impl Future<Output = Result<(), Error>>) -> ExitCode {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    workers.into_iter().for_each(|count| _ = builder.worker_threads(count));
+    let runtime = match builder.enable_all().build() {
         Ok(runtime) => runtime,
         Err(e) => {
             print_status(&format!("error: cannot start the runtime: {e}"));

@@ -15,7 +15,7 @@ use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use super::{End, NAMESPACE, RETRY_AFTER, Refusal, State, logs, pods};
+use super::{End, RETRY_AFTER, Refusal, State, forward, logs, objects, pods};
 
 pub(super) const JSON: &str = "application/json";
 pub(super) const TEXT: &str = "text/plain";
@@ -37,6 +37,9 @@ type Steps = Box<dyn FnMut(&State) -> Step + Send>;
 
 pub(super) enum Reply {
     Json(Value),
+    Created(Value),
+    /// A tunnel to this address, if the pod listens.
+    Tunnel(Option<std::net::SocketAddr>),
     Text(u16, &'static str),
     /// A content type and the source of chunks.
     Stream(&'static str, Steps),
@@ -65,6 +68,8 @@ impl Status {
             404 => "NotFound",
             405 => "MethodNotAllowed",
             406 => "NotAcceptable",
+            409 if self.1.ends_with("exists") => "AlreadyExists",
+            409 => "Conflict",
             410 => "Expired",
             422 => "Invalid",
             _ => return object,
@@ -76,7 +81,7 @@ impl Status {
 /// A request for a resource. Absent parts are empty.
 pub(super) struct Request {
     group: String,
-    resource: String,
+    pub(super) resource: String,
     pub(super) namespace: String,
     pub(super) name: String,
     params: HashMap<String, String>,
@@ -87,11 +92,13 @@ impl Request {
         let path: Vec<_> = uri.path().split('/').skip(1).collect();
         let (group, path) = match &path[..] {
             ["api", "v1", rest @ ..] => ("", rest),
-            ["apis", group @ ("apps" | "batch"), "v1", rest @ ..] => (*group, rest),
+            ["apis", group, "v1", rest @ ..] => (*group, rest),
             _ => return None,
         };
         let (namespace, resource, name) = match *path {
             [resource] => ("", resource, ""),
+            [resource, name] => ("", resource, name),
+            ["namespaces", namespace, "pods", name, "portforward"] => (namespace, "pods/portforward", name),
             ["namespaces", namespace, resource] => (namespace, resource, ""),
             ["namespaces", namespace, resource, name] => (namespace, resource, name),
             ["namespaces", namespace, "pods", name, "log"] => (namespace, "pods/log", name),
@@ -125,7 +132,7 @@ impl Request {
     }
 
     /// The resource as messages name it, such as `jobs.batch`.
-    fn qualified_resource(&self) -> String {
+    pub(super) fn qualified_resource(&self) -> String {
         format!("{}.{}", self.resource.trim_end_matches("/log"), self.group).trim_end_matches('.').to_owned()
     }
 
@@ -145,19 +152,27 @@ pub(super) async fn serve(listener: tokio::net::TcpListener, state: watch::Sende
         // A failure only delays small chunks.
         let _ = socket.set_nodelay(true);
         let state = state.clone();
-        let service = hyper::service::service_fn(move |request| {
-            std::future::ready(Ok::<_, Infallible>(respond(&state, &request)))
+        let service = hyper::service::service_fn(move |request: hyper::Request<Incoming>| {
+            let (state, (head, body)) = (state.clone(), request.into_parts());
+            async move {
+                let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
+                let body = serde_json::from_slice(&body).unwrap_or_default();
+                Ok::<_, Infallible>(respond(&state, hyper::Request::from_parts(head, body)))
+            }
         });
-        connections.spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(socket), service));
+        let connection = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(socket), service);
+        connections.spawn(connection.with_upgrades());
     }
 }
 
-fn respond(state: &watch::Sender<State>, request: &hyper::Request<Incoming>) -> hyper::Response<Body> {
+fn respond(state: &watch::Sender<State>, request: hyper::Request<Value>) -> hyper::Response<Body> {
     let mut reply = None;
-    state.send_modify(|state| reply = Some(route(state, request)));
+    state.send_modify(|state| reply = Some(route(state, &request)));
     let full = |text: String| Full::from(text).map_err(io::Error::other).boxed_unsync();
     let (code, content_type, body) = match reply.expect("send_modify calls its argument") {
         Ok(Reply::Json(object)) => (200, JSON, full(format!("{object}\n"))),
+        Ok(Reply::Created(object)) => (201, JSON, full(format!("{object}\n"))),
+        Ok(Reply::Tunnel(to)) => return forward::accept(request, to, state.subscribe()).map(|()| full(String::new())),
         Ok(Reply::Text(code, text)) => (code, TEXT, full(text.to_owned())),
         Ok(Reply::Stream(content_type, steps)) => (200, content_type, chunks(state.subscribe(), steps)),
         Err(status) => (status.0, JSON, full(format!("{}\n", status.object()))),
@@ -192,10 +207,7 @@ fn chunks(state: watch::Receiver<State>, steps: Steps) -> Body {
     StreamBody::new(frames).boxed_unsync()
 }
 
-fn route(state: &mut State, http: &hyper::Request<Incoming>) -> Result<Reply, Status> {
-    if http.method() != hyper::Method::GET {
-        return Err(Status(405, "this server is read-only".to_owned()));
-    }
+fn route(state: &mut State, http: &hyper::Request<Value>) -> Result<Reply, Status> {
     let accept = http.headers().get("accept").and_then(|value| value.to_str().ok()).unwrap_or(JSON);
     if !accept.contains(JSON) && !accept.contains("*/*") {
         return Err(Status(406, format!("only {JSON} is accepted")));
@@ -203,9 +215,13 @@ fn route(state: &mut State, http: &hyper::Request<Incoming>) -> Result<Reply, St
     let Some(request) = Request::new(http.uri()) else {
         return Ok(discovery(state, http.uri().path()).map_or(Reply::Text(404, "404 page not found\n"), Reply::Json));
     };
-    let verb = match request.name.as_str() {
-        "" if request.flag("watch") => "watch",
-        "" => "list",
+    let verb = match (http.method().as_str(), request.name.as_str()) {
+        ("POST", _) => "create",
+        ("PUT", _) => "update",
+        ("DELETE", _) => "delete",
+        ("PATCH", _) => "patch",
+        (_, "") if request.flag("watch") => "watch",
+        (_, "") => "list",
         _ => "get",
     };
     let right = format!("{verb} {}", request.resource);
@@ -215,22 +231,26 @@ fn route(state: &mut State, http: &hyper::Request<Incoming>) -> Result<Reply, St
     match (refusal.map(|index| state.refusals.remove(index).1), right.as_str()) {
         (Some(Refusal::Busy), _) => Ok(Reply::Text(429, "Too many requests\n")),
         (Some(Refusal::Expired), _) => Err(Status::expired()),
-        _ if state.forbidden.contains(&right) => Err(request.forbidden(verb)),
-        (_, "get pods") => pods::get(state, &request),
+        (Some(Refusal::Conflict), _) => Err(objects::conflict(&request)),
+        // The documented rights do not include `patch`.
+        _ if verb == "patch"
+            || state.forbidden.iter().any(|one| [right.clone(), format!("{right} {}", request.name)].contains(one)) =>
+        {
+            Err(request.forbidden(verb))
+        }
+        (_, "get pods") => pods::get(state, &request).or_else(|_| objects::respond(state, verb, &request, http.body())),
         (_, "list pods") => pods::list(state, &request),
         (_, "watch pods") => pods::watch(state, &request),
         (_, "get pods/log") => logs::get(state, &request),
-        _ if verb == "get" => workload(state, &request),
-        // The documented rights include nothing else.
-        _ => Err(request.forbidden(verb)),
+        (_, "get pods/portforward" | "create pods/portforward") if !http.headers().contains_key("upgrade") => {
+            Err(Status(400, "Upgrade request required".to_owned()))
+        }
+        (_, "get pods/portforward") if request.param("ports").is_none() => Err(Status(400, "use SPDY".to_owned())),
+        (_, "get pods/portforward" | "create pods/portforward") => {
+            Ok(Reply::Tunnel(state.forwards.get(&request.name).copied()))
+        }
+        _ => objects::respond(state, verb, &request, http.body()),
     }
-}
-
-fn workload(state: &State, request: &Request) -> Result<Reply, Status> {
-    let object = state.workloads.get(&(request.resource.clone(), request.name.clone()));
-    let object = object
-        .filter(|object| request.namespace == NAMESPACE && object["apiVersion"] == format!("{}/v1", request.group));
-    object.cloned().map(Reply::Json).ok_or_else(|| Status::not_found(&request.qualified_resource(), &request.name))
 }
 
 pub(super) fn plural(kind: &str) -> String {
@@ -257,9 +277,12 @@ fn discovery(state: &State, path: &str) -> Option<Value> {
     Some(match path.trim_end_matches('/') {
         "/version" => json!({"major": "1", "minor": minor, "gitVersion": format!("v1.{minor}.0")}),
         "/api" => json!({"kind": "APIVersions", "versions": ["v1"]}),
-        "/apis" => json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": [group("apps"), group("batch")]}),
-        "/api/v1" => resources("v1", &["Pod"]),
+        "/apis" => {
+            json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": [group("apps"), group("batch"), group("rbac.authorization.k8s.io")]})
+        }
+        "/api/v1" => resources("v1", &["Pod", "Service", "ConfigMap", "ServiceAccount"]),
         "/apis/apps/v1" => resources("apps/v1", &["DaemonSet", "Deployment", "ReplicaSet", "StatefulSet"]),
+        "/apis/rbac.authorization.k8s.io/v1" => resources("rbac.authorization.k8s.io/v1", &["Role", "RoleBinding"]),
         "/apis/batch/v1" => resources("batch/v1", &["CronJob", "Job"]),
         _ => return None,
     })

@@ -1,14 +1,18 @@
 //! A fake Kubernetes API server, with the log reader of a kubelet behind it. It follows Kubernetes
-//! 1.36 for discovery, pods, their logs and single workloads, over plain HTTP on loopback.
+//! 1.36 for discovery, pods, their logs, the objects of taps and forwarded ports, over plain HTTP on
+//! loopback.
 //!
 //! Invariants:
-//! * Pods change only when a test changes them. No controller runs.
+//! * Pods change only when a test changes them. No controller makes pods.
 //! * A call of [`ApiServer::update`] is atomic and causes at most one watch event. Tests therefore
 //!   choose which states a client can see.
 //! * Resource version `n` is the state after the first `n - 1` changes.
 
+mod forward;
 mod http;
+mod kubelet;
 mod logs;
+mod objects;
 mod pod;
 mod pods;
 mod selector;
@@ -44,6 +48,8 @@ pub enum Refusal {
     Expired,
     /// 429 with [`RETRY_AFTER`].
     Busy,
+    /// 409, since a controller has written the object.
+    Conflict,
 }
 
 /// A change of a pod. `None` means that the pod does not exist.
@@ -57,7 +63,11 @@ struct State {
     minor_version: u32,
     /// All pods, including deleted ones, whose open logs continue.
     pods: Vec<Pod>,
-    workloads: HashMap<(String, String), Value>,
+    objects: objects::Objects,
+    /// The local ports that stand for pods, by the pod's name.
+    forwards: HashMap<String, SocketAddr>,
+    /// Raised to break the open tunnels.
+    tunnel_breaks: usize,
     changes: Vec<Change>,
     oldest_version: usize,
     page_size: Option<usize>,
@@ -106,6 +116,7 @@ impl ApiServer {
         let task = tokio::spawn(http::serve(listener, state.clone()));
         let server = Self { addr, state, folder: tempfile::tempdir().expect("a temporary folder"), task };
         server.write_kubeconfig(&json!({}));
+        server.put(json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}}));
         server
     }
 
@@ -171,7 +182,36 @@ impl ApiServer {
                 _ => json!({"selector": selector, "template": {}}),
             },
         });
-        self.state.send_modify(|state| state.workloads.extend([((http::plural(kind), name.to_owned()), object)]));
+        self.put(object);
+    }
+
+    /// Stores an object as an administrator would, in [`NAMESPACE`] unless it names another.
+    pub fn put(&self, object: Value) {
+        self.state.send_modify(|state| drop(state.objects.insert(NAMESPACE, object)));
+    }
+
+    /// The stored objects of a resource such as `roles`, in all namespaces.
+    #[must_use]
+    pub fn objects(&self, resource: &str) -> Vec<Value> {
+        self.state.borrow().objects.all(resource).cloned().collect()
+    }
+
+    /// Makes a quota refuse the pods of a workload while it has more than one container.
+    pub fn refuse_pods_of(&self, workload: &str) {
+        self.state.send_modify(|state| state.objects.over_quota.push(workload.to_owned()));
+    }
+
+    /// Leads the tunnels to a pod to a local port. Without one they fail.
+    pub fn forward(&self, pod: &str, to: Option<SocketAddr>) {
+        self.state.send_modify(|state| match to {
+            Some(address) => drop(state.forwards.insert(pod.to_owned(), address)),
+            None => drop(state.forwards.remove(pod)),
+        });
+    }
+
+    /// Closes the open tunnels without a word.
+    pub fn break_tunnels(&self) {
+        self.state.send_modify(|state| state.tunnel_breaks += 1);
     }
 
     /// Acts as Kubernetes 1.`minor`. Before 1.29 a followed log goes silent at a rotation.
@@ -202,7 +242,8 @@ impl ApiServer {
         self.state.send_modify(|state| state.oldest_version = state.version());
     }
 
-    /// Withdraws a right such as `watch pods` or `get pods/log`.
+    /// Withdraws a right such as `watch pods` or `get pods/log`, or with a name as in
+    /// `update deployments till`.
     pub fn forbid(&self, right: &str) {
         self.state.send_modify(|state| state.forbidden.push(right.to_owned()));
     }

@@ -235,6 +235,7 @@ impl Pod {
     pub fn terminate(&mut self) -> &mut Self {
         let deadline = self.now() + jiff::SignedDuration::from_secs(GRACE_SECONDS);
         self.metadata["deletionTimestamp"] = json!(format!("{deadline:.0}"));
+        self.metadata["deletionGracePeriodSeconds"] = json!(GRACE_SECONDS);
         self
     }
 

@@ -43,7 +43,9 @@ pub(super) fn list(state: &State, request: &Request) -> Result<Reply, Status> {
     if version < state.oldest_version {
         return Err(Status::expired());
     }
-    let pods = snapshot(state, version, &Selector::new(request)?);
+    let selector = Selector::new(request)?;
+    let mut pods = snapshot(state, version, &selector);
+    pods.extend(state.objects.all("pods").filter(|pod| selector.matches(pod)));
     let limit =
         request.parse::<usize>("limit")?.filter(|&limit| limit > 0 && request.param("resourceVersion") != Some("0"));
     let limit = limit.map_or(pods.len(), |limit| limit.min(state.page_size.unwrap_or(limit)));

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::http::{Request, Status};
 
-const FIELDS: [&str; 4] = ["metadata.name", "metadata.namespace", "spec.nodeName", "status.phase"];
+const FIELDS: [&str; 5] = ["reason", "metadata.name", "metadata.namespace", "spec.nodeName", "status.phase"];
 
 struct Requirement {
     key: String,

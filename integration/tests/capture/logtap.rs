@@ -45,7 +45,6 @@ async fn failures_end_with_a_line_for_scripts() {
         ("inspect nowhere", 3, "not_found"),
         ("inspect", 2, "invalid_args"),
         ("slice a -o b --wrong", 2, "invalid_args"),
-        ("tap --deployment api", 1, "internal"),
         ("doctor", 1, "internal"),
         (&format!("record '{{a=\"b\"}}' --addr http://{closed}"), 5, "network"),
     ] {
@@ -56,7 +55,7 @@ async fn failures_end_with_a_line_for_scripts() {
         let error: Value = serde_json::from_str(&as_json.stderr()).unwrap();
         assert_eq!(json!([error["exit_code"], error["error"], error["recoverable"]]), json!([code, name, code == 5]));
     }
-    assert!(run(&project, "recv --in-cluster --image x --redact", 1).await.stderr().contains("not there yet"));
+    assert!(run(&project, "recv --in-cluster --image x --redact", 1).await.stderr().contains("no kubeconfig"));
     let mut completion = logtap(&project, "completion bash");
     assert!(completion.exit_code().await == 0 && completion.stdout().contains("--clock-correct"));
 }

@@ -1,10 +1,13 @@
-//! The Kubernetes source against a fake API server. One module per topic.
+//! The Kubernetes source and taps against a fake API server. One module per topic.
 
 mod access;
 mod agent;
 mod containers;
+mod forwarder;
 mod logs;
+mod receiver;
 mod selection;
+mod taps;
 mod watch;
 
 use tailwater_integration::collector::{Process, Project};

@@ -23,7 +23,8 @@ pub type Metadata<'a> = SmallVec<[(&'a str, &'a str); 6]>;
 
 /// See the module documentation.
 pub struct Enricher {
-    id_patterns: Vec<Regex>,
+    /// `None` if nothing is derived.
+    id_patterns: Option<Vec<Regex>>,
     plain: Vec<u8>,
 }
 
@@ -41,11 +42,19 @@ pub struct Enrichment<'a> {
 impl Enricher {
     /// The first group of each pattern is a correlation ID.
     pub fn new(id_patterns: Vec<Regex>) -> Self {
-        Self { id_patterns, plain: Vec::new() }
+        Self { id_patterns: Some(id_patterns), plain: Vec::new() }
+    }
+
+    /// An enricher that adds nothing.
+    pub fn none() -> Self {
+        Self { id_patterns: None, plain: Vec::new() }
     }
 
     /// Examines an entry.
     pub fn enrich<'a>(&'a mut self, entry: Entry<'a>) -> Enrichment<'a> {
+        let Some(id_patterns) = &self.id_patterns else {
+            return Enrichment { plain: entry.line, id: None, level: None, own: &entry.stream.metadata };
+        };
         let is_usual = memchr::memchr2(ESCAPE, b'\n', entry.line).is_none();
         let is_coloured = !is_usual && decolorize(entry.line, &mut self.plain);
         let (plain, own) = (if is_coloured { &self.plain } else { entry.line }, &entry.stream.metadata);
@@ -54,7 +63,7 @@ impl Enricher {
             Some("unknown") => STACK_TRACE.is_match(plain).then_some("error"),
             level => level.filter(|_| is_coloured),
         };
-        Enrichment { plain, id: correlation::find(plain, &self.id_patterns), level, own }
+        Enrichment { plain, id: correlation::find(plain, id_patterns), level, own }
     }
 }
 

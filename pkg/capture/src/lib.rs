@@ -26,6 +26,7 @@ pub use read::bounds::parse_length;
 pub use read::filter::{Filter, Selection};
 pub use read::follow::{Follower, POLL_INTERVAL};
 pub use receive::alerts::{AlertInput, AlertRules};
+pub use receive::fetch::{Cursor, Listing, Piece};
 pub use receive::redaction::{PatternItem, Redaction};
 pub use receive::{MAX_BODY_BYTES, Origin, PushFormat, PushRequest, Received};
 pub use tools::catalog::{Retention, catalog, collect};

@@ -89,6 +89,8 @@ pub struct KubernetesOptions {
     /// Makes the source a tap of this session: streams have logtap's labels, and the containers of
     /// taps are left out.
     pub session: Option<String>,
+    /// Counts the containers whose logs have not reached a normal end.
+    pub open_logs: Arc<std::sync::atomic::AtomicUsize>,
 }
 
 /// Settings of a source.

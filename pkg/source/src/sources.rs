@@ -111,6 +111,13 @@ impl Sources {
         self.0.push(Source { text: format!("k8s:pod/{name}"), kind, options: Arc::clone(options) });
     }
 
+    /// Adds the pods that have the labels of a selector.
+    #[cfg(feature = "kubernetes")]
+    pub fn add_pods(&mut self, selector: &str, options: &Arc<Options>) {
+        let kind = Kind::Kubernetes(kubernetes::Selection::Labels(selector.to_owned()));
+        self.0.push(Source { text: format!("k8s:{selector}"), kind, options: Arc::clone(options) });
+    }
+
     /// Returns true if there are no sources.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -9,7 +9,8 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use tailwater_agent::{Shipper, metrics_text};
+use tailwater_agent::{Delivery, Shipper, metrics_text};
+use tailwater_source::Sink;
 use tokio::net::TcpListener;
 
 use crate::error::Error;
@@ -20,8 +21,12 @@ const MAX_CONNECTIONS: usize = 8;
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 const ERROR_DELAY: Duration = Duration::from_secs(1);
 
-/// Serves until the process ends. Returns the address.
-pub(super) async fn serve(listen: &ListenAddr, shipper: &Shipper) -> Result<SocketAddr, Error> {
+/// Serves until the process ends. Returns the address. `more` gives further metrics.
+pub(crate) async fn serve(
+    listen: &ListenAddr,
+    shipper: &Shipper,
+    more: fn(&Sink, &Delivery) -> String,
+) -> Result<SocketAddr, Error> {
     let address = format!("{}:{}", listen.host, listen.port);
     let failed = |error| Error::Failed(format!("--metrics-listen: cannot listen on {address}: {error}"));
     let listener = Arc::new(TcpListener::bind(&address).await.map_err(failed)?);
@@ -31,8 +36,8 @@ pub(super) async fn serve(listen: &ListenAddr, shipper: &Shipper) -> Result<Sock
         let respond = move |request: Request<_>| {
             let delivery = *delivery.lock();
             let (status, body) = match request.uri().path() {
-                "/metrics" => (StatusCode::OK, metrics_text(&sink, &delivery)),
-                "/ready" => (StatusCode::OK, "ready\n".to_owned()),
+                "/metrics" => (StatusCode::OK, metrics_text(&sink, &delivery) + &more(&sink, &delivery)),
+                "/ready" | "/healthz" => (StatusCode::OK, "ready\n".to_owned()),
                 _ => (StatusCode::NOT_FOUND, "the agent serves /metrics and /ready\n".to_owned()),
             };
             let head =

@@ -3,7 +3,7 @@
 mod config;
 mod identity;
 mod link;
-mod metrics;
+pub(crate) mod metrics;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -203,7 +203,10 @@ pub(crate) async fn run(args: AgentArgs, given: &ArgMatches) -> Result<(), Error
     };
     let (quiet, screen) = (args.collect.quiet, Screen::detect(false));
     if let Some(listen) = &args.metrics_listen {
-        print_status(&format!("metrics: http://{}/metrics", metrics::serve(listen, &shipper).await?));
+        print_status(&format!(
+            "metrics: http://{}/metrics",
+            metrics::serve(listen, &shipper, |_, _| String::new()).await?
+        ));
     }
     if !quiet {
         let state = own_paths.first().map(|path| format!(", state in {}", path.display())).unwrap_or_default();

@@ -6,6 +6,7 @@ use clap::{ArgAction, ArgGroup, Args, Subcommand, ValueEnum};
 use tailwater_capture::text::parse_size;
 use tailwater_capture::{MAX_CONTEXT, Selection, VERDICTS};
 
+use super::kube::args::KubeCommand;
 use super::open::OpenArgs;
 use super::record::RecordArgs;
 use super::recv::RecvArgs;
@@ -31,7 +32,7 @@ pub(crate) struct CaptureArgs {
     pub(super) command: Command,
     /// Time limit of calls to a Kubernetes cluster
     #[arg(long, global = true, hide = true, value_name = "DURATION", value_parser = parse_length)]
-    timeout: Option<i64>,
+    pub(super) timeout: Option<i64>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -208,18 +209,14 @@ pub(super) enum Command {
     },
     /// Print the version
     Version(JsonArgs),
-    /// Commands for Kubernetes, which are not there yet
-    #[command(aliases = ["untap", "check", "doctor", "status", "deploy"], hide = true, disable_help_flag = true)]
-    Tap {
-        #[arg(allow_hyphen_values = true, trailing_var_arg = true)]
-        _arguments: Vec<String>,
-    },
+    #[command(flatten)]
+    Kube(KubeCommand),
 }
 
 /// [`super::normalize`] reads these flags.
 #[derive(Args, Debug)]
 #[command(about = None, long_about = None)]
-pub(super) struct JsonArgs {
+pub(crate) struct JsonArgs {
     /// Print the result, and errors, as JSON
     #[arg(long)]
     json: bool,

@@ -15,18 +15,21 @@ use tailwater_capture::{
 
 use super::args::{Command, DiffArgs, ErrorRules, FileFormat, GrepArgs, TriageArgs, UploadArgs};
 use super::failure::{Cause, Failure};
-use super::{LOGTAP, block_on, open, record, recv, settings};
+use super::{LOGTAP, block_on, kube, open, record, recv, settings};
 use crate::terminal::{escape, print_status};
 
 const OUTPUT_BUFFER_BYTES: usize = 64 << 10;
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The output format of results.
+/// The name, the output format and the time limit of a call.
 #[derive(Clone, Copy)]
 pub(super) struct Output {
     /// The words before a command's name.
     pub(super) program: &'static str,
     pub(super) is_json: bool,
+    /// The value of `--timeout`, in nanoseconds.
+    #[cfg_attr(not(feature = "kubernetes"), expect(dead_code, reason = "it limits calls to a cluster"))]
+    pub(super) timeout: Option<i64>,
 }
 
 impl Output {
@@ -61,17 +64,11 @@ pub(super) fn with_capture(dir: &Path, work: impl FnOnce(&Capture) -> Result<(),
     outcome
 }
 
-pub(super) fn not_there_yet(what: &str) -> Failure {
-    Failure::failed(format!(
-        "{what} not there yet; `tailwater agent k8s --addr URL` sends the logs of pods to `recv` or to a server"
-    ))
-}
-
-pub(super) fn run(command: Command, program: &'static str, is_json: bool) -> Result<(), Failure> {
-    let output = Output { program, is_json };
+pub(super) fn run(command: Command, output: Output) -> Result<(), Failure> {
+    let Output { program, is_json, .. } = output;
     match command {
         Command::Record(args) => block_on(record::run(*args, output)),
-        Command::Recv(args) => block_on(recv::run(*args, program)),
+        Command::Recv(args) => block_on(recv::run(*args, output)),
         Command::Open(args) => open::run(*args, output),
         Command::Inspect { dir, verify, write_index, .. } => {
             if write_index {
@@ -145,9 +142,7 @@ pub(super) fn run(command: Command, program: &'static str, is_json: bool) -> Res
         Command::Version(_) => print(&format!(
             "{program} {VERSION} (commit: unknown, built: unknown, go: none)\nTailwater, with the commands of logtap 1.9.8"
         )),
-        Command::Tap { .. } => {
-            Err(not_there_yet("the commands for Kubernetes (tap, untap, check, status, deploy) are"))
-        }
+        Command::Kube(command) => block_on(kube::run(command, output)),
     }
 }
 

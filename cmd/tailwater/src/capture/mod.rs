@@ -6,6 +6,7 @@
 mod args;
 mod commands;
 mod failure;
+mod kube;
 mod open;
 mod record;
 mod recv;
@@ -17,10 +18,14 @@ use std::process::ExitCode;
 
 use clap::{ArgAction, Args as _, FromArgMatches as _};
 
+use self::args::Command;
 pub(crate) use self::args::{CaptureArgs, parse_bool};
+use self::commands::Output;
 use self::failure::Failure;
+pub(crate) use self::kube::args::KubeArgs;
 
 const LOGTAP: &str = "logtap";
+const KUBE: &str = "tailwater kube";
 
 /// A call of a capture command.
 pub(crate) struct Invocation {
@@ -33,17 +38,27 @@ impl Invocation {
     /// Returns `None` if the arguments of the process are those of another command.
     pub(crate) fn detect(mut arguments: impl Iterator<Item = OsString>) -> Option<Self> {
         let is_logtap = Path::new(&arguments.next()?).file_name().is_some_and(|name| name == LOGTAP);
-        let program = if is_logtap { LOGTAP } else { "tailwater capture" };
-        (is_logtap || arguments.next()? == "capture").then(|| Self { program, arguments: arguments.collect() })
+        let first = if is_logtap { None } else { Some(arguments.next()?) };
+        let (program, kept) = match first.as_ref().map(|word| word.to_str()) {
+            None => (LOGTAP, None),
+            Some(Some("capture")) => ("tailwater capture", None),
+            Some(Some("kube")) => (KUBE, None),
+            // The arguments of a receiver's pod are those of logtap, whatever its image.
+            Some(Some("recv")) => ("tailwater capture", first.clone()),
+            Some(_) => return None,
+        };
+        Some(Self { program, arguments: kept.into_iter().chain(arguments).collect() })
     }
 
     pub(crate) fn run(self) -> ExitCode {
         let mut command = command(self.program);
         let (arguments, is_json) = normalize(&command, self.arguments);
-        let parsed =
-            command.try_get_matches_from_mut(arguments).and_then(|given| CaptureArgs::from_arg_matches(&given));
+        let parsed = command.try_get_matches_from_mut(arguments).and_then(|given| match self.program {
+            KUBE => KubeArgs::from_arg_matches(&given).map(|args| (Command::Kube(args.command), args.timeout)),
+            _ => CaptureArgs::from_arg_matches(&given).map(|args| (args.command, args.timeout)),
+        });
         let outcome = match parsed {
-            Ok(args) => commands::run(args.command, self.program, is_json),
+            Ok((command, timeout)) => commands::run(command, Output { program: self.program, is_json, timeout }),
             Err(error) => Failure::of_arguments(&error, is_json).map_or(Ok(()), Err),
         };
         outcome.map_or_else(|failure| failure.report(is_json), |()| ExitCode::SUCCESS)
@@ -52,6 +67,9 @@ impl Invocation {
 
 fn command(program: &'static str) -> clap::Command {
     let command = clap::Command::new(program).bin_name(program).no_binary_name(true).args_override_self(true);
+    if program == KUBE {
+        return KubeArgs::augment_args(command);
+    }
     let command = CaptureArgs::augment_args(command).version(env!("CARGO_PKG_VERSION"));
     command.after_help(args::EXAMPLES.replace("tailwater capture", program))
 }
@@ -109,6 +127,6 @@ mod tests {
         );
         assert_eq!(normal("inspect x --json=1"), ("inspect x --json".into(), true));
         assert_eq!([normal("diff --format json").1, normal("grep --format json").1], [true, false]);
-        command(LOGTAP).debug_assert();
+        [LOGTAP, KUBE].map(command).into_iter().for_each(clap::Command::debug_assert);
     }
 }

@@ -33,31 +33,45 @@ recv:
   # webhook_events: start,stop,error
 ";
 
-/// The settings of the receiver.
+/// One section of the settings.
 pub(super) struct Settings(Map<String, Value>);
 
 impl Settings {
     pub(super) fn load() -> Result<Self, Failure> {
+        Self::section("recv", &KEYS)
+    }
+
+    #[cfg(feature = "kubernetes")]
+    pub(super) fn of_tap() -> Result<Self, Failure> {
+        Self::section("tap", &["namespace", "cpu", "memory", "image"])
+    }
+
+    #[cfg(feature = "kubernetes")]
+    pub(super) fn of_defaults() -> Result<Self, Failure> {
+        Self::section("defaults", &["timeout", "verbose"])
+    }
+
+    fn section(name: &str, keys: &[&str]) -> Result<Self, Failure> {
         let mut settings = Map::new();
         for path in user_file().into_iter().chain([LOCAL_FILE.into()]).filter(|path| path.exists()) {
             let invalid =
                 |what| Failure::usage(format!("{}: {what} must be a mapping of keys to values", path.display()));
-            let recv = match read_yaml(&path)?.unwrap_or_default() {
-                Value::Object(mut file) => file.remove("recv").unwrap_or_default(),
+            let section = match read_yaml(&path)?.unwrap_or_default() {
+                Value::Object(mut file) => file.remove(name).unwrap_or_default(),
                 Value::Null => Value::Null,
                 _ => return Err(invalid("the file")),
             };
-            let recv: Option<Map<String, Value>> = serde_json::from_value(recv).map_err(|_| invalid("recv"))?;
-            for (key, value) in recv.into_iter().flatten().filter(|(_, value)| !value.is_null() && *value != "") {
-                if !KEYS.contains(&key.as_str()) {
-                    warn(format_args!("{}: recv.{key} is unknown; known are {}", path.display(), KEYS.join(", ")));
+            let section: Option<Map<String, Value>> = serde_json::from_value(section).map_err(|_| invalid(name))?;
+            for (key, value) in section.into_iter().flatten().filter(|(_, value)| !value.is_null() && *value != "") {
+                if !keys.contains(&key.as_str()) {
+                    warn(format_args!("{}: {name}.{key} is unknown; known are {}", path.display(), keys.join(", ")));
                 }
                 settings.insert(key, value);
             }
         }
-        for key in KEYS {
+        for key in keys.iter().copied() {
             let value =
-                std::env::var(format!("LOGTAP_RECV_{}", key.to_uppercase())).ok().filter(|value| !value.is_empty());
+                std::env::var(format!("LOGTAP_{name}_{key}").to_uppercase()).ok().filter(|value| !value.is_empty());
             settings.extend(value.map(|value| (key.to_owned(), value.into())));
         }
         Ok(Self(settings))

@@ -17,9 +17,16 @@ impl Destination for HttpClient {
     }
 
     async fn push(&mut self, body: &Body) -> Response {
+        self.push_as(PROTOBUF_CONTENT_TYPE, body.bytes.clone()).await
+    }
+}
+
+impl HttpClient {
+    /// Sends a push in any format once.
+    pub(crate) async fn push_as(&mut self, content_type: &'static str, body: bytes::Bytes) -> Response {
         let first_line =
             |text: &str| text.lines().next().unwrap_or_default().chars().take(MAX_REASON_CHARS).collect::<String>();
-        let response = match self.post(PUSH_PATH, PROTOBUF_CONTENT_TYPE, body.bytes.clone()).await {
+        let response = match self.post(PUSH_PATH, content_type, body).await {
             Ok(response) if response.status.is_success() => return Response::Stored,
             Ok(response) => response,
             Err(error) => return Response::Failed(first_line(&error.to_string())),

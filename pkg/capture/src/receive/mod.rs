@@ -4,6 +4,7 @@
 
 pub(crate) mod alerts;
 mod decode;
+pub(crate) mod fetch;
 pub(crate) mod redaction;
 
 use std::collections::BTreeMap;

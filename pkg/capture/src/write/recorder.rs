@@ -241,6 +241,12 @@ impl Recorder {
         }
     }
 
+    /// The folder of the capture.
+    #[must_use]
+    pub fn folder(&self) -> &Path {
+        &self.folder
+    }
+
     /// Stores entries.
     ///
     /// # Errors

@@ -162,22 +162,21 @@ impl Api {
         Body::new(self.send(request, body, right, &self.namespace).await?.into_body()).json().await
     }
 
-    /// Opens a WebSocket with a subprotocol. `key` is the value of `Sec-WebSocket-Key`.
-    pub async fn upgrade(&self, target: &str, protocol: &str, key: &str, right: &str) -> Result<Connection, Failure> {
-        let headers = [
-            ("connection", "Upgrade"),
-            ("upgrade", "websocket"),
-            ("sec-websocket-version", "13"),
-            ("sec-websocket-key", key),
-            ("sec-websocket-protocol", protocol),
-        ];
-        let request =
-            headers.into_iter().fold(Request::get(target), |request, (name, value)| request.header(name, value));
+    /// Switches a connection to the protocol that the headers ask for.
+    pub async fn upgrade(
+        &self,
+        method: &str,
+        target: &str,
+        headers: &[(&str, &str)],
+        right: &str,
+    ) -> Result<Connection, Failure> {
+        let request = Request::builder().method(method).uri(target).header("connection", "Upgrade");
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
         let response = self.send(request, Vec::new(), right, &self.namespace).await?;
         let upgraded = hyper::upgrade::on(response).await;
         upgraded
             .map(TokioIo::new)
-            .map_err(|error| Failure::temporary(format!("the cluster opens no WebSocket: {error}")))
+            .map_err(|error| Failure::temporary(format!("the cluster does not upgrade the connection: {error}")))
     }
 
     async fn send(

@@ -4,6 +4,7 @@
 //! container, so its status decides what follows. That status may lag behind a restart.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tailwater_model::format::format_count;
@@ -62,6 +63,8 @@ pub(super) struct ContainerReader {
     is_caught_up: bool,
     /// True while a response is open.
     is_reading: bool,
+    /// True while it counts in [`KubernetesOptions::open_logs`](crate::KubernetesOptions::open_logs).
+    is_open: bool,
     /// The end of the last response, if it had no newline. Another request shows if that is all.
     unfinished: Vec<u8>,
     /// The average time between lines.
@@ -92,6 +95,7 @@ impl ContainerReader {
             waiting_notice: String::new(),
             is_caught_up: true,
             is_reading: false,
+            is_open: false,
             unfinished: Vec::new(),
             usual_pause: Duration::ZERO,
         }
@@ -117,6 +121,7 @@ impl ContainerReader {
             () = context.sink.stopped() => {}
         }
         self.input.finish();
+        self.set_open(false);
         if self.is_deleted() && !context.sink.is_stopped() {
             self.push_unfinished();
             if !self.is_caught_up {
@@ -128,6 +133,15 @@ impl ContainerReader {
             self.input.forget();
             *handover = Some(self.input.position);
         }
+    }
+
+    fn set_open(&mut self, is_open: bool) {
+        let open_logs = &self.context.options.kubernetes.open_logs;
+        match (std::mem::replace(&mut self.is_open, is_open), is_open) {
+            (false, true) => open_logs.fetch_add(1, Ordering::Relaxed),
+            (true, false) => open_logs.fetch_sub(1, Ordering::Relaxed),
+            _ => 0,
+        };
     }
 
     fn push_unfinished(&mut self) {
@@ -330,6 +344,7 @@ impl ContainerReader {
             (self.input.position.run, self.input.position.ended) = (Some(run.number), false);
         }
         self.is_reading = true;
+        self.set_open(true);
         let mut result = self.read_lines(body, run, follow).await;
         self.is_reading = false;
         // The node removes the containers of a terminating pod at once.
@@ -338,6 +353,7 @@ impl ContainerReader {
             result = Ok(Some(End::Closed));
         }
         self.is_caught_up = matches!(result, Ok(Some(End::Closed)));
+        self.set_open(!self.is_caught_up && result.is_ok());
         // An error in the body means that the node has deleted this log.
         self.input.position.ended |= !is_history && run.has_ended && (self.is_caught_up || result.is_err());
         self.input.finish();

@@ -24,6 +24,7 @@ pub use self::api::{Api, Connection, path};
 use self::container::{ContainerReader, Handover};
 pub use self::discovery::{PodDiscovery, discover_pods};
 use self::objects::Pod;
+pub use self::objects::selector_text;
 pub(crate) use self::selection::Selection;
 use crate::context::{BACKOFF, Context, Failure};
 use crate::http::{JsonLines, parse, target};

@@ -166,6 +166,11 @@ impl Pod {
     }
 }
 
+/// The `spec.selector` of a workload as the value of the parameter `labelSelector`.
+pub fn selector_text(selector: &serde_json::Value) -> String {
+    Selector::deserialize(selector).unwrap_or_default().text()
+}
+
 /// A Deployment, Job or other owner of pods.
 #[derive(Default, Deserialize)]
 #[serde(default)]

@@ -1,6 +1,7 @@
 //! The path of a push from its body to the recorder, and the bounds on the way.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use hyper::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
 use tailwater_capture::text::size;
-use tailwater_capture::{Error, ErrorKind, Event, Origin, PushRequest, Received, Recorder, Redaction, Stats};
+use tailwater_capture::{Error, ErrorKind, Event, Listing, Origin, PushRequest, Received, Recorder, Redaction, Stats};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -26,9 +27,9 @@ const MAX_DECODED: usize = 4;
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a push was not stored, or not all of it.
-pub(super) struct Refusal {
-    pub(super) status: StatusCode,
-    pub(super) text: String,
+pub(in crate::capture) struct Refusal {
+    pub(in crate::capture) status: StatusCode,
+    pub(in crate::capture) text: String,
     /// The decoded lines that were not stored.
     lines: u64,
 }
@@ -50,7 +51,7 @@ impl Refusal {
     }
 }
 
-pub(super) struct Receiver {
+pub(in crate::capture) struct Receiver {
     /// `None` after the stop. Only blocking threads lock it, because it waits for the disk.
     recorder: Mutex<Option<Recorder>>,
     redaction: Option<Redaction>,
@@ -62,6 +63,10 @@ pub(super) struct Receiver {
     queue_lines: u32,
     pub(super) metrics: Mutex<Metrics>,
     pub(super) webhooks: Webhooks,
+    /// The secret with which the capture is handed over.
+    pub(super) fetch_token: Option<String>,
+    /// True once pushes are refused for good. It changes only with the lock of the recorder.
+    is_closed: AtomicBool,
 }
 
 impl Receiver {
@@ -76,7 +81,34 @@ impl Receiver {
             queue: Arc::new(Semaphore::new(queue_lines as usize)),
             queue_lines,
             webhooks,
+            fetch_token: None,
+            is_closed: AtomicBool::new(false),
         }
+    }
+
+    #[cfg(feature = "kubernetes")]
+    pub(in crate::capture) fn without_webhooks(recorder: Recorder) -> Result<Self, crate::capture::failure::Failure> {
+        let webhooks = Webhooks::start("", "", None, recorder.folder())?;
+        Ok(Self::new(recorder, None, u32::MAX >> 12, webhooks))
+    }
+
+    /// Blocks. Afterwards, the capture has every line that was or will be acknowledged.
+    pub(super) fn close(&self) {
+        let _no_write_runs = self.recorder.lock();
+        self.is_closed.store(true, Ordering::Relaxed);
+    }
+
+    /// Blocks.
+    pub(super) fn listing(&self) -> Result<Listing, Error> {
+        self.with_recorder(|recorder| Listing::of(recorder.folder()))
+    }
+
+    /// Blocks. Records that lines are missing; 0 if their number is unknown.
+    pub(in crate::capture) fn add_gap(&self, lines: u64, reason: &str) {
+        drop(self.with_recorder(|recorder| {
+            recorder.add_gap(lines, reason);
+            Ok(())
+        }));
     }
 
     /// The number of patterns with which it redacts.
@@ -96,7 +128,7 @@ impl Receiver {
 
     /// Decodes, redacts and writes a push. If the sender leaves, the bounds hold until the work
     /// ends.
-    pub(super) async fn store(
+    pub(in crate::capture) async fn store(
         self: &Arc<Self>,
         origin: Origin,
         headers: HeaderMap,
@@ -125,7 +157,10 @@ impl Receiver {
         drop(decoder);
         let this = Arc::clone(self);
         let write = move || {
-            let written = this.with_recorder(|recorder| recorder.receive(&push, origin));
+            let written = this.with_recorder(|recorder| match this.is_closed.load(Ordering::Relaxed) {
+                true => Err(Error::failed("the capture is finished")),
+                false => recorder.receive(&push, origin),
+            });
             drop(place);
             written.map_err(|error| Refusal { lines, ..Refusal::unavailable(error) })?;
             this.metrics.lock().add_push(push.redactions, push.talkers);
@@ -194,15 +229,12 @@ impl Receiver {
         {
             let reason = format!("the disk did not confirm the last lines: {error}");
             warn(&reason);
-            drop(self.with_recorder(|recorder| {
-                recorder.add_gap(0, &reason);
-                Ok(())
-            }));
+            self.add_gap(0, &reason);
         }
     }
 
     /// Blocks. Finishes the capture, and refuses all further pushes.
-    pub(super) fn stop(&self) -> Result<Stats, Error> {
+    pub(in crate::capture) fn stop(&self) -> Result<Stats, Error> {
         let mut recorder = self.recorder.lock().take().ok_or_else(|| Error::failed("the receiver has stopped"))?;
         let stopped = recorder.stop();
         for event in recorder.take_events() {

@@ -12,6 +12,7 @@ use serde_json::json;
 use tailwater_capture::{MAX_BODY_BYTES, Origin, PushFormat};
 use tokio::time::timeout;
 
+use super::handover;
 use super::metrics::Metrics;
 use super::receiver::{Receiver, Refusal};
 
@@ -40,6 +41,9 @@ pub(super) async fn respond(receiver: &Arc<Receiver>, address: IpAddr, request: 
         "/api/prom/push" => PushFormat::LokiLegacy,
         "/otlp/v1/logs" | "/v1/logs" => PushFormat::Otlp,
         "/logtap/raw" => PushFormat::Raw,
+        handover::LINES_PATH | handover::CLOSE_PATH if let Some(token) = &receiver.fetch_token => {
+            return handover::respond(receiver, token, request).await;
+        }
         path => return report(receiver, path, request.method()),
     };
     if request.method() != Method::POST {

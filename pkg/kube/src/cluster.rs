@@ -1,0 +1,226 @@
+//! Requests to a namespace within the time limit of a command, and the command's output.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tailwater_source::kubernetes::{Api, path};
+use tailwater_source::{Failure, KubernetesOptions, request_target};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::{Error, ErrorKind};
+
+/// Attempts of a change that others keep overtaking.
+const MAX_ATTEMPTS: u32 = 20;
+const CONFLICT_DELAY: Duration = Duration::from_millis(20);
+const PAGE_SIZE: &str = "500";
+
+/// The text that a command prints. It may contain text of the cluster.
+#[derive(Clone, Copy, Debug)]
+pub enum Output<'a> {
+    /// A step, for standard error.
+    Note(&'a str),
+    /// A problem that stops nothing.
+    Warning(&'a str),
+    /// The changes of a dry run, for standard output.
+    Diff(&'a str),
+}
+
+/// An API group, and the plural of a kind in it.
+pub(crate) type Resource = (&'static str, &'static str);
+
+pub(crate) const PODS: Resource = ("", "pods");
+pub(crate) const SERVICES: Resource = ("", "services");
+pub(crate) const CONFIG_MAPS: Resource = ("", "configmaps");
+pub(crate) const NAMESPACES: Resource = ("", "namespaces");
+pub(crate) const NODES: Resource = ("", "nodes");
+pub(crate) const QUOTAS: Resource = ("", "resourcequotas");
+pub(crate) const REVIEWS: Resource = ("authorization.k8s.io", "selfsubjectaccessreviews");
+
+/// The text of a value. Empty if it is none.
+pub(crate) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+pub(crate) fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+pub(crate) fn name_of(object: &Value) -> &str {
+    text(&object["metadata"]["name"])
+}
+
+/// The metadata of an object that we make.
+pub(crate) fn metadata(name: &str, role: &str) -> Value {
+    json!({"name": name, "labels": {"app.kubernetes.io/managed-by": "logtap", "app.kubernetes.io/name": role}})
+}
+
+/// Takes a missing object for a success.
+pub(crate) fn if_found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    result.map(Some).or_else(|error| if error.kind == ErrorKind::NotFound { Ok(None) } else { Err(error) })
+}
+
+/// A namespace of a cluster.
+pub struct Cluster {
+    pub(crate) api: Arc<Api>,
+    limit: Duration,
+    deadline: Cell<Instant>,
+    print: Box<dyn Fn(Output<'_>)>,
+}
+
+impl Cluster {
+    /// Finds the cluster as kubectl does. All later requests together may take `limit`.
+    ///
+    /// # Errors
+    /// There is no kubeconfig, or the cluster does not answer.
+    pub async fn connect(
+        options: &KubernetesOptions,
+        limit: Duration,
+        print: impl Fn(Output<'_>) + 'static,
+    ) -> Result<Self, Error> {
+        let deadline = Instant::now() + limit;
+        let api = timeout_at(deadline, Box::pin(Api::connect(options))).await.map_err(|_| late(limit))??;
+        Ok(Self { api: Arc::new(api), limit, deadline: Cell::new(deadline), print: Box::new(print) })
+    }
+
+    /// The name of the namespace.
+    pub fn namespace(&self) -> &str {
+        &self.api.namespace
+    }
+
+    /// Gives the next requests the whole time limit again.
+    pub fn renew_limit(&self) {
+        self.deadline.set(Instant::now() + self.limit);
+    }
+
+    pub(crate) fn note(&self, text: impl AsRef<str>) {
+        (self.print)(Output::Note(text.as_ref()));
+    }
+
+    pub(crate) fn warn(&self, text: impl AsRef<str>) {
+        (self.print)(Output::Warning(text.as_ref()));
+    }
+
+    /// Prints the change of a dry run as a unified diff of YAML. `Null` is an object that is missing.
+    pub(crate) fn show(&self, title: &str, before: &Value, after: &Value) {
+        let [before, after] = [before, after].map(|object| {
+            let mut object = object.clone();
+            object.as_object_mut().map(|fields| fields.remove("status"));
+            object.get_mut("metadata").and_then(Value::as_object_mut).map(|fields| fields.remove("managedFields"));
+            if object.is_null() { String::new() } else { serde_saphyr::to_string(&object).unwrap_or_default() }
+        });
+        // Scripts look for a sign with a space after it.
+        let [before, after] =
+            [before, after].map(|text| text.lines().map(|line| format!(" {line}\n")).collect::<String>());
+        self.note(format!("[dry-run] {title}:"));
+        let diff = similar::TextDiff::from_lines(&before, &after).unified_diff().header(title, title).to_string();
+        (self.print)(Output::Diff(&diff));
+    }
+
+    /// Sends a request, and again while the cluster is busy.
+    pub(crate) async fn call(
+        &self,
+        method: &str,
+        target: &str,
+        body: Option<&Value>,
+        right: &str,
+    ) -> Result<Value, Error> {
+        let attempts = async {
+            loop {
+                match self.api.call(method, target, body, right).await {
+                    Err(Failure { status: Some(429), delay, .. }) => {
+                        sleep(delay.unwrap_or(Duration::from_secs(1))).await
+                    }
+                    result => return result,
+                }
+            }
+        };
+        Ok(timeout_at(self.deadline.get(), Box::pin(attempts)).await.map_err(|_| late(self.limit))??)
+    }
+
+    fn collection(&self, resource @ (group, plural): Resource) -> String {
+        path(group, if [NAMESPACES, NODES, REVIEWS].contains(&resource) { "" } else { self.namespace() }, plural)
+    }
+
+    pub(crate) fn object(&self, resource: Resource, name: &str) -> Result<String, Error> {
+        let is_name = name.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && name.chars().all(|c| c.is_ascii_alphanumeric() || "-.".contains(c));
+        let invalid = || Error::new(ErrorKind::Usage, format!("{name:?} is no name of an object in Kubernetes"));
+        is_name.then(|| format!("{}/{name}", self.collection(resource))).ok_or_else(invalid)
+    }
+
+    pub(crate) async fn get(&self, resource: Resource, name: &str) -> Result<Value, Error> {
+        self.call("GET", &self.object(resource, name)?, None, &format!("get {}", resource.1)).await
+    }
+
+    /// All pages of the objects that have the labels.
+    pub(crate) async fn list(&self, resource: Resource, labels: &str) -> Result<Vec<Value>, Error> {
+        self.list_where(resource, ("labelSelector", labels)).await
+    }
+
+    pub(crate) async fn list_where(&self, resource: Resource, selector: (&str, &str)) -> Result<Vec<Value>, Error> {
+        let (mut all, mut next) = (Vec::new(), String::new());
+        loop {
+            let target =
+                request_target(&self.collection(resource), &[selector, ("limit", PAGE_SIZE), ("continue", &next)]);
+            let page = self.call("GET", &target, None, &format!("list {}", resource.1)).await?;
+            all.extend_from_slice(items(&page["items"]));
+            text(&page["metadata"]["continue"]).clone_into(&mut next);
+            if next.is_empty() {
+                return Ok(all);
+            }
+        }
+    }
+
+    pub(crate) async fn create(&self, resource: Resource, object: &Value) -> Result<Value, Error> {
+        self.call("POST", &self.collection(resource), Some(object), &format!("create {}", resource.1)).await
+    }
+
+    /// Deletes an object if it exists. With a `uid`, another object of its name is an error.
+    pub(crate) async fn delete(&self, resource: Resource, name: &str, uid: &str) -> Result<bool, Error> {
+        let options = (!uid.is_empty())
+            .then(|| json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid}}));
+        let result = self
+            .call("DELETE", &self.object(resource, name)?, options.as_ref(), &format!("delete {}", resource.1))
+            .await;
+        Ok(if_found(result)?.is_some())
+    }
+
+    /// Changes the newest copy of an object, again if somebody else has changed that meanwhile.
+    /// Returns the stored object, or `None` if `change` has left it as it was.
+    pub(crate) async fn update(
+        &self,
+        resource: Resource,
+        name: &str,
+        mut change: impl FnMut(&mut Value) -> Result<(), Error>,
+    ) -> Result<Option<Value>, Error> {
+        let mut attempt = 1;
+        loop {
+            let before = self.get(resource, name).await?;
+            let mut object = before.clone();
+            change(&mut object)?;
+            if object == before {
+                return Ok(None);
+            }
+            match self
+                .call("PUT", &self.object(resource, name)?, Some(&object), &format!("update {}", resource.1))
+                .await
+            {
+                Err(Error { kind: ErrorKind::Conflict, .. }) if attempt < MAX_ATTEMPTS => {
+                    sleep(CONFLICT_DELAY * attempt).await
+                }
+                result => return result.map(Some),
+            }
+            attempt += 1;
+        }
+    }
+}
+
+fn late(limit: Duration) -> Error {
+    let limit = tailwater_model::format::format_duration(limit);
+    Error::new(
+        ErrorKind::Network,
+        format!("timed out: the cluster has not answered within {limit}; --timeout allows more"),
+    )
+}

@@ -1,0 +1,78 @@
+//! Fluent Bit as the forwarder: its configuration and its volumes. It reads the files of its own
+//! pod only, so two pods of a node do not send the same lines.
+
+use serde_json::{Value, json};
+
+use crate::Target;
+use crate::cluster::{items, text};
+use crate::template::push;
+
+const PREFIX: &str = "logtap-fb-";
+
+pub(crate) fn config_map_name(session: &str) -> String {
+    format!("{PREFIX}{session}")
+}
+
+pub(crate) fn config_map(session: &str, target: &Target) -> Value {
+    let (host, port, tls) =
+        (target.host.trim_matches(['[', ']']), target.port, if target.is_tls { "On" } else { "Off" });
+    let configuration = format!(
+        "\
+[SERVICE]
+    Flush             1
+
+[INPUT]
+    Name              tail
+    Path              /var/log/pods/${{LOGTAP_NAMESPACE}}_${{LOGTAP_POD_NAME}}_*/*/*.log
+    Exclude_Path      /var/log/pods/*/logtap-forwarder-*/*.log
+    multiline.parser  docker, cri
+    Read_from_Head    On
+    Refresh_Interval  2
+
+[OUTPUT]
+    Name              loki
+    Match             *
+    Host              {host}
+    Port              {port}
+    tls               {tls}
+    Labels            session={session},namespace=${{LOGTAP_NAMESPACE}},pod=${{LOGTAP_POD_NAME}}
+    Remove_Keys       time,stream,_p
+    Drop_Single_Key   On
+    Line_Format       key_value
+    Retry_Limit       False
+"
+    );
+    let labels = json!({"app.kubernetes.io/managed-by": "logtap", "logtap.dev/session": session});
+    let metadata = json!({"name": config_map_name(session), "labels": labels});
+    json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"fluent-bit.conf": configuration}})
+}
+
+/// Gives a container its command, and a pod the volumes for it.
+pub(crate) fn mount(container: &mut Value, spec: &mut Value, session: &str) {
+    container["command"] = json!(["/fluent-bit/bin/fluent-bit"]);
+    container["args"] = json!(["-c", "/fluent-bit/etc/fluent-bit.conf"]);
+    for (kind, path, mut volume) in [
+        ("config", "/fluent-bit/etc", json!({"configMap": {"name": config_map_name(session)}})),
+        ("varlog", "/var/log/pods", json!({"hostPath": {"path": "/var/log/pods"}})),
+    ] {
+        let name = format!("{PREFIX}{kind}");
+        let is_taken = items(&spec["volumes"]).iter().any(|volume| volume["name"] == *name);
+        volume["name"] = if is_taken { format!("{name}-{session}") } else { name }.into();
+        push(&mut container["volumeMounts"], json!({"name": volume["name"], "mountPath": path, "readOnly": true}));
+        push(&mut spec["volumes"], volume);
+    }
+}
+
+/// Removes those of our volumes that no container mounts. Returns true if some remain.
+pub(crate) fn remove_unused_volumes(spec: &mut Value) -> bool {
+    let mounts = items(&spec["containers"]).iter().flat_map(|container| items(&container["volumeMounts"]));
+    let used: Vec<_> =
+        mounts.map(|mount| mount["name"].clone()).filter(|name| text(name).starts_with(PREFIX)).collect();
+    if let Some(volumes) = spec.get_mut("volumes").and_then(Value::as_array_mut).filter(|volumes| !volumes.is_empty()) {
+        volumes.retain(|volume| !text(&volume["name"]).starts_with(PREFIX) || used.contains(&volume["name"]));
+        if volumes.is_empty() {
+            spec.as_object_mut().map(|spec| spec.remove("volumes"));
+        }
+    }
+    !used.is_empty()
+}

@@ -1,0 +1,181 @@
+//! `tap`: all checks first, then the rights, then the workloads one by one.
+//!
+//! Invariant: a tap that fails leaves nothing behind, unless the user asks for that or is told.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use crate::cluster::{CONFIG_MAPS, PODS, name_of};
+use crate::target::Reach;
+use crate::workload::Workload;
+use crate::{
+    Choice, Cluster, Error, ErrorKind, Forwarder, Probe, Sidecar, fluent_bit, follower, preflight, rights, rollout,
+    template,
+};
+
+/// The arguments of [`tap`].
+#[derive(Clone, Debug)]
+pub struct TapOptions {
+    /// The workloads.
+    pub choice: Choice,
+    /// The forwarder.
+    pub sidecar: Sidecar,
+    /// Run one pod beside the workloads instead of changing them.
+    pub follows: bool,
+    /// Show the changes, and make none.
+    pub is_dry_run: bool,
+    /// Leave out the checks of the receiver and of resources.
+    pub is_forced: bool,
+    /// Leave out the production guard.
+    pub allows_production: bool,
+    /// Untap everything if one workload fails.
+    pub rolls_back: bool,
+}
+
+/// Taps workloads, and returns the ID of the session.
+///
+/// # Errors
+/// A check refuses, or a workload cannot be tapped.
+pub async fn tap(cluster: &Cluster, options: &TapOptions, probe: &impl Probe) -> Result<String, Error> {
+    let (workloads, sidecar) = (check(cluster, options, probe).await?, &options.sidecar);
+    let session = format!("lt-{:016x}", fastrand::u64(..));
+    if options.is_dry_run {
+        show(cluster, options, &workloads, &session);
+        return Ok(session);
+    }
+    let mut touched = Vec::new();
+    let result = match options.follows {
+        true => follow(cluster, sidecar, &workloads, &session).await,
+        false => inject(cluster, sidecar, &workloads, &session, &mut touched).await,
+    };
+    let Err(error) = result else { return Ok(session) };
+    let untap = format!("untap --session {session} -n {}", cluster.namespace());
+    if !options.rolls_back && !touched.is_empty() {
+        return Err(error.reworded(|text| format!("{text}. The workloads before it stay tapped; `{untap}` ends that")));
+    }
+    cluster.renew_limit();
+    match roll_back(cluster, &touched, &session, sidecar.forwarder).await {
+        Ok(()) => Err(error),
+        Err(later) => {
+            Err(error.reworded(|text| format!("{text}. The rollback has failed too ({later}); run `{untap}`")))
+        }
+    }
+}
+
+/// The workloads, if all checks pass.
+async fn check(cluster: &Cluster, options: &TapOptions, probe: &impl Probe) -> Result<Vec<Workload>, Error> {
+    let (sidecar, target) = (&options.sidecar, &options.sidecar.target);
+    if !options.allows_production {
+        preflight::guard(cluster).await?;
+    }
+    if !options.is_forced
+        && let Reach::Failed(reason) = target.reach(cluster, probe).await
+    {
+        let text = format!(
+            "the receiver {target} is unreachable: {reason}. Start it, or add --force if only the cluster reaches it"
+        );
+        return Err(Error::new(ErrorKind::Network, text));
+    }
+    let workloads = options.choice.find(cluster).await?;
+    if workloads.is_empty() {
+        return Err(Error::new(
+            ErrorKind::NotFound,
+            format!("no matching workloads found in the namespace {}", cluster.namespace()),
+        ));
+    }
+    for workload in workloads.iter().filter(|_| !options.follows) {
+        if workload.template()["spec"]["automountServiceAccountToken"] == false && sidecar.forwarder == Forwarder::Agent
+        {
+            cluster.warn(format!("{workload} mounts no token, so a sidecar cannot read its logs; --follow can"));
+        }
+        if let pulling @ [_, ..] = &template::pulling(workload.template())[..]
+            && !sidecar.pins_images
+        {
+            let names = pulling.join(", ");
+            cluster.warn(format!(
+                "{workload} may get a newer image: {names} has imagePullPolicy Always; --pin-images prevents that"
+            ));
+        }
+    }
+    if !options.is_forced {
+        let count = if options.follows { 1 } else { workloads.iter().map(Workload::replicas).sum() };
+        preflight::warnings(cluster, sidecar, count).await.iter().for_each(|text| cluster.warn(text));
+    }
+    Ok(workloads)
+}
+
+fn show(cluster: &Cluster, TapOptions { sidecar, follows, .. }: &TapOptions, workloads: &[Workload], session: &str) {
+    if *follows {
+        let pod = follower::pod(sidecar, session, workloads, rights::NAME);
+        return cluster.show(&format!("Pod/{}", name_of(&pod)), &Value::Null, &pod);
+    }
+    for workload in workloads {
+        let mut changed = workload.object.clone();
+        sidecar.add(&mut changed["spec"]["template"], session);
+        cluster.show(&workload.to_string(), &workload.object, &changed);
+    }
+    if sidecar.forwarder == Forwarder::FluentBit {
+        let config_map = fluent_bit::config_map(session, &sidecar.target);
+        cluster.show(&format!("ConfigMap/{}", name_of(&config_map)), &Value::Null, &config_map);
+    }
+}
+
+async fn follow(cluster: &Cluster, sidecar: &Sidecar, workloads: &[Workload], session: &str) -> Result<(), Error> {
+    let account = follower::account(cluster).await?;
+    rights::grant(cluster, &BTreeSet::from([account])).await?;
+    let pod = cluster.create(PODS, &follower::pod(sidecar, session, workloads, account)).await?;
+    workloads.iter().for_each(|workload| cluster.note(format!("Following {workload} (session {session})")));
+    cluster.note(format!("Pod/{} reads their logs; no pod restarts", name_of(&pod)));
+    Ok(())
+}
+
+/// `touched` gets each workload that may have been changed.
+async fn inject(
+    cluster: &Cluster,
+    sidecar: &Sidecar,
+    all: &[Workload],
+    session: &str,
+    touched: &mut Vec<Workload>,
+) -> Result<(), Error> {
+    match sidecar.forwarder {
+        Forwarder::Agent => rights::grant(cluster, &all.iter().map(Workload::service_account).collect()).await?,
+        Forwarder::FluentBit => {
+            drop(cluster.create(CONFIG_MAPS, &fluent_bit::config_map(session, &sidecar.target)).await?)
+        }
+    }
+    let started = jiff::Timestamp::now();
+    for workload in all {
+        let add = |object: &mut Value| {
+            sidecar.add(&mut object["spec"]["template"], session);
+            Ok(())
+        };
+        let result = cluster.update(workload.kind.resource(), workload.name(), add).await;
+        // A request without an answer may have had its effect.
+        if result.as_ref().err().is_none_or(|error| matches!(error.kind, ErrorKind::Network | ErrorKind::Failed)) {
+            touched.push(workload.clone());
+        }
+        result.map_err(|error| error.reworded(|text| format!("{workload} cannot be tapped: {text}")))?;
+        cluster.note(format!("Tapped {workload} (session {session})"));
+    }
+    let Some((workload, reason)) = rollout::first_refused(cluster, all, started).await else { return Ok(()) };
+    let advice = "Raise the quota or limit, lower --sidecar-memory and --sidecar-cpu, or use --follow";
+    Err(Error::new(ErrorKind::Failed, format!("{workload} cannot start a pod with the sidecar: {reason}. {advice}")))
+}
+
+async fn roll_back(cluster: &Cluster, touched: &[Workload], session: &str, forwarder: Forwarder) -> Result<(), Error> {
+    let mut result = Ok(());
+    for workload in touched.iter().rev() {
+        match crate::untap::remove(cluster, workload, &[session.to_owned()]).await {
+            Ok(true) => cluster.note(format!("Rolled back {workload}")),
+            other => result = result.and(other.map(drop)),
+        }
+    }
+    result?;
+    let cleanup = match forwarder {
+        Forwarder::Agent => rights::release(cluster).await,
+        Forwarder::FluentBit => cluster.delete(CONFIG_MAPS, &fluent_bit::config_map_name(session), "").await.map(drop),
+    };
+    // A user who could not create them cannot remove them either.
+    cleanup.or_else(|error| if touched.is_empty() && error.kind == ErrorKind::Permission { Ok(()) } else { Err(error) })
+}

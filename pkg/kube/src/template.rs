@@ -1,0 +1,308 @@
+//! The change of a pod template by a tap, and its reversal.
+//!
+//! Invariant: removing all sessions, in any order, gives the template as it was before the first.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use tailwater_source::kubernetes::FORWARDER_PREFIX;
+
+use crate::cluster::{items, text};
+use crate::{Quantity, Target, fluent_bit};
+
+pub(crate) const TAPPED: &str = "logtap.dev/tapped";
+pub(crate) const TARGET: &str = "logtap.dev/target";
+const FORWARDER: &str = "logtap.dev/forwarder";
+const RESTORE: &str = "logtap.dev/restore";
+const LINKERD_PORTS: &str = "config.linkerd.io/skip-outbound-ports";
+const ISTIO_PORTS: &str = "traffic.sidecar.istio.io/excludeOutboundPorts";
+const HEALTH_PORT: u16 = 9091;
+
+/// The program in a sidecar.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Forwarder {
+    /// Our agent.
+    Agent,
+    /// Fluent Bit, which reads the files of the node.
+    FluentBit,
+}
+
+/// The container of a tap.
+#[derive(Clone, Debug)]
+pub struct Sidecar {
+    /// Its program.
+    pub forwarder: Forwarder,
+    /// Its image.
+    pub image: String,
+    /// The receiver.
+    pub target: Target,
+    /// Its request of memory. The limit is twice that.
+    pub memory: Quantity,
+    /// The same for processor time.
+    pub cpu: Quantity,
+    /// Keep the other containers from pulling their images again.
+    pub pins_images: bool,
+}
+
+/// The former state of everything that a tap overwrites: the annotation [`RESTORE`], version 1.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Former {
+    version: u32,
+    /// The value before the first tap, and that which the last one wrote.
+    annotations: BTreeMap<String, (Option<String>, String)>,
+    /// The containers that had the pull policy `Always`.
+    pinned: Vec<String>,
+    /// True if there were no annotations at all.
+    had_none: bool,
+}
+
+pub(crate) fn annotation<'a>(template: &'a Value, name: &str) -> &'a str {
+    text(&template["metadata"]["annotations"][name])
+}
+
+fn split(list: &str) -> Vec<String> {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
+}
+
+/// The sessions that the annotation or a container names.
+pub(crate) fn sessions(template: &Value) -> Vec<String> {
+    let mut all = split(annotation(template, TAPPED));
+    let unlisted: Vec<_> = container_sessions(template).filter(|id| !all.iter().any(|known| known == id)).collect();
+    all.extend(unlisted.into_iter().map(str::to_owned));
+    all
+}
+
+pub(crate) fn container_sessions(template: &Value) -> impl Iterator<Item = &str> {
+    items(&template["spec"]["containers"])
+        .iter()
+        .filter_map(|container| text(&container["name"]).strip_prefix(FORWARDER_PREFIX))
+}
+
+/// The receiver of a session's container.
+pub(crate) fn target_of<'a>(template: &'a Value, session: &str) -> Option<&'a str> {
+    let name = format!("{FORWARDER_PREFIX}{session}");
+    let container = items(&template["spec"]["containers"]).iter().find(|container| container["name"] == *name)?;
+    items(&container["env"]).iter().find(|variable| variable["name"] == "LOGTAP_TARGET")?["value"].as_str()
+}
+
+/// The containers that pull their image at each start.
+pub(crate) fn pulling(template: &Value) -> Vec<String> {
+    let always =
+        items(&template["spec"]["containers"]).iter().filter(|container| container["imagePullPolicy"] == "Always");
+    always
+        .map(|container| text(&container["name"]).to_owned())
+        .filter(|name| !name.starts_with(FORWARDER_PREFIX))
+        .collect()
+}
+
+/// Settings that the restricted level of Pod Security accepts.
+pub(crate) fn security_context(is_root: bool) -> Value {
+    json!({
+        "allowPrivilegeEscalation": false,
+        "capabilities": {"drop": ["ALL"]},
+        "readOnlyRootFilesystem": true,
+        "runAsNonRoot": !is_root,
+        "seccompProfile": {"type": "RuntimeDefault"},
+    })
+}
+
+pub(crate) fn push(list: &mut Value, item: Value) {
+    match list {
+        Value::Array(items) => items.push(item),
+        other => *other = json!([item]),
+    }
+}
+
+impl Sidecar {
+    /// The container for a pod with this `spec`.
+    pub(crate) fn container(&self, session: &str, spec: &Value) -> Value {
+        let field = |name, path| json!({"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}});
+        let amounts = |factor| json!({"memory": self.memory.times(factor).to_string(), "cpu": self.cpu.times(factor).to_string()});
+        let mut container = json!({
+            "name": format!("{FORWARDER_PREFIX}{session}"),
+            "image": self.image,
+            "env": [
+                {"name": "LOGTAP_TARGET", "value": self.target.to_string()},
+                {"name": "LOGTAP_SESSION", "value": session},
+                field("LOGTAP_POD_NAME", "metadata.name"),
+                field("LOGTAP_NAMESPACE", "metadata.namespace"),
+            ],
+            "resources": {"requests": amounts(1), "limits": amounts(2)},
+        });
+        if self.forwarder == Forwarder::FluentBit {
+            return container;
+        }
+        container["args"] = json!(["agent"]);
+        container["securityContext"] = security_context(spec["securityContext"]["runAsUser"] == 0);
+        // The probe must not reach another program that has the port.
+        let mut ports = items(&spec["containers"]).iter().flat_map(|container| items(&container["ports"]));
+        if ports.any(|port| port["containerPort"] == HEALTH_PORT) || spec["hostNetwork"] == true {
+            push(&mut container["env"], json!({"name": "LOGTAP_HEALTH_ADDR", "value": "off"}));
+        } else {
+            let request = json!({"path": "/healthz", "port": HEALTH_PORT});
+            container["livenessProbe"] = json!({"httpGet": request, "initialDelaySeconds": 5, "periodSeconds": 10});
+        }
+        container
+    }
+
+    /// Adds the container of a session, unless the template has it.
+    pub(crate) fn add(&self, template: &mut Value, session: &str) {
+        let mut ids = sessions(template);
+        if ids.iter().any(|known| known == session) || !template["spec"].is_object() {
+            return;
+        }
+        let had_none = !template["metadata"]["annotations"].is_object();
+        let mut former =
+            serde_json::from_str(annotation(template, RESTORE)).unwrap_or_else(|_| foreign(template, had_none));
+        ids.push(session.to_owned());
+        let setting =
+            |name: &str| template["metadata"]["annotations"].get(name).or(template["metadata"]["labels"].get(name));
+        let has_linkerd = setting("linkerd.io/inject").is_some_and(|value| value == "enabled");
+        let has_istio = setting("sidecar.istio.io/inject").is_some_and(|value| value == "true")
+            || setting("istio.io/rev").is_some();
+        let mut changes = vec![(TAPPED, ids.join(",")), (TARGET, self.target.to_string())];
+        changes.extend((self.forwarder == Forwarder::FluentBit).then(|| (FORWARDER, "fluent-bit".to_owned())));
+        for (name, _) in
+            [(LINKERD_PORTS, has_linkerd), (ISTIO_PORTS, has_istio)].into_iter().filter(|(_, has_mesh)| *has_mesh)
+        {
+            let (mut ports, port) = (split(annotation(template, name)), self.target.port.to_string());
+            if !ports.contains(&port) {
+                ports.push(port);
+                changes.push((name, ports.join(",")));
+            }
+        }
+        for (name, value) in changes {
+            let field = &mut template["metadata"]["annotations"][name];
+            former
+                .annotations
+                .entry(name.to_owned())
+                .or_insert((field.as_str().map(str::to_owned), String::new()))
+                .1
+                .clone_from(&value);
+            *field = value.into();
+        }
+        if self.pins_images {
+            let names = pulling(template);
+            set_pull_policy(template, &names, "Always", "IfNotPresent");
+            former.pinned.extend(names);
+        }
+        template["metadata"]["annotations"][RESTORE] = serde_json::to_string(&former).unwrap_or_default().into();
+        let mut container = self.container(session, &template["spec"]);
+        if self.forwarder == Forwarder::FluentBit {
+            fluent_bit::mount(&mut container, &mut template["spec"], session);
+        }
+        push(&mut template["spec"]["containers"], container);
+    }
+}
+
+/// The former state of a template that we have not tapped. logtap may have.
+fn foreign(template: &Value, had_none: bool) -> Former {
+    let is_tapped = !sessions(template).is_empty();
+    let mut former = Former { version: 1, had_none: had_none || is_tapped, ..Former::default() };
+    let port = annotation(template, TARGET).parse::<Target>().map(|target| target.port.to_string()).unwrap_or_default();
+    for name in [TAPPED, TARGET, FORWARDER, LINKERD_PORTS, ISTIO_PORTS].into_iter().filter(|_| is_tapped) {
+        let (present, is_mesh) = (annotation(template, name), [LINKERD_PORTS, ISTIO_PORTS].contains(&name));
+        let own: Vec<_> = split(present).into_iter().filter(|item| is_mesh && *item != port).collect();
+        if !present.is_empty() && own.len() < split(present).len() {
+            former.annotations.insert(name.to_owned(), ((!own.is_empty()).then(|| own.join(",")), present.to_owned()));
+        }
+    }
+    former
+}
+
+fn set_pull_policy(template: &mut Value, names: &[String], from: &str, to: &str) {
+    for container in template["spec"]["containers"].as_array_mut().into_iter().flatten() {
+        if container["imagePullPolicy"] == from && names.iter().any(|name| container["name"] == **name) {
+            container["imagePullPolicy"] = to.into();
+        }
+    }
+}
+
+/// Removes the containers of sessions. With the last one, all else is restored.
+pub(crate) fn remove(template: &mut Value, removed: &[String]) {
+    let mut ids = sessions(template);
+    if !ids.iter().any(|id| removed.contains(id)) {
+        return;
+    }
+    ids.retain(|id| !removed.contains(id));
+    let former = serde_json::from_str(annotation(template, RESTORE)).unwrap_or_else(|_| foreign(template, false));
+    let is_removed =
+        |name: &str| name.strip_prefix(FORWARDER_PREFIX).is_some_and(|id| removed.iter().any(|known| known == id));
+    template["spec"]["containers"]
+        .as_array_mut()
+        .into_iter()
+        .for_each(|all| all.retain(|one| !is_removed(text(&one["name"]))));
+    let has_fluent_bit = fluent_bit::remove_unused_volumes(&mut template["spec"]);
+    let newest = ids.last().and_then(|id| target_of(template, id)).map(str::to_owned);
+    if ids.is_empty() {
+        set_pull_policy(template, &former.pinned, "IfNotPresent", "Always");
+    }
+    let Some(annotations) = template.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) else {
+        return;
+    };
+    if ids.is_empty() {
+        restore(annotations, former.annotations);
+        if annotations.is_empty() && former.had_none {
+            template["metadata"].as_object_mut().map(|metadata| metadata.remove("annotations"));
+        }
+        return;
+    }
+    annotations.insert(TAPPED.to_owned(), ids.join(",").into());
+    annotations.extend(newest.map(|target| (TARGET.to_owned(), target.into())));
+    annotations.retain(|name, _| name != FORWARDER || has_fluent_bit);
+}
+
+fn restore(annotations: &mut Map<String, Value>, former: BTreeMap<String, (Option<String>, String)>) {
+    annotations.retain(|name, _| ![TAPPED, TARGET, FORWARDER, RESTORE].contains(&name.as_str()));
+    for (name, (before, written)) in former {
+        // Ports that the user has set since the tap stay.
+        if annotations.get(&name).is_none_or(|present| *present == *written) {
+            annotations.remove(&name);
+            annotations.extend(before.map(|value| (name, value.into())));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sidecar(forwarder: Forwarder, target: &str) -> Sidecar {
+        let (memory, cpu, target) = ("16Mi".parse().unwrap(), "25m".parse().unwrap(), target.parse().unwrap());
+        Sidecar { forwarder, image: "image".to_owned(), target, memory, cpu, pins_images: true }
+    }
+
+    #[test]
+    fn removing_all_sessions_in_any_order_restores_the_template() {
+        let spec = json!({"containers": [{"name": "app", "imagePullPolicy": "Always"}]});
+        let mesh =
+            json!({"linkerd.io/inject": "enabled", LINKERD_PORTS: "25, 443", TARGET: "mine", "istio.io/rev": "a"});
+        let mut random = fastrand::Rng::with_seed(1);
+        for metadata in [json!({}), json!({"annotations": {}}), json!({"annotations": mesh})].iter().cycle().take(90) {
+            let original = json!({"metadata": metadata, "spec": spec});
+            let (mut template, mut ids) = (original.clone(), ["lt-1", "lt-2", "lt-3"].map(str::to_owned));
+            for id in &ids {
+                let forwarder = if random.bool() { Forwarder::Agent } else { Forwarder::FluentBit };
+                sidecar(forwarder, if random.bool() { "a:443" } else { "b:3100" }).add(&mut template, id);
+            }
+            assert_eq!((sessions(&template), pulling(&template)), (ids.to_vec(), Vec::new()));
+            random.shuffle(&mut ids);
+            ids.chunks(1).for_each(|id| remove(&mut template, id));
+            assert_eq!(template, original);
+        }
+    }
+
+    #[test]
+    fn a_tap_of_logtap_is_removed_without_the_ports_of_the_user() {
+        let annotations = json!({TAPPED: "lt-1", TARGET: "a:3100", LINKERD_PORTS: "25,3100", ISTIO_PORTS: "3100"});
+        let containers = json!([{"name": "app"}, {"name": "logtap-forwarder-lt-1"}]);
+        let mut template = json!({"metadata": {"annotations": annotations}, "spec": {"containers": containers}});
+        remove(&mut template, &["lt-1".to_owned()]);
+        assert_eq!(
+            template,
+            json!({"metadata": {"annotations": {LINKERD_PORTS: "25"}}, "spec": {"containers": [{"name": "app"}]}})
+        );
+    }
+}

@@ -1,0 +1,130 @@
+//! Deployments, StatefulSets and DaemonSets.
+
+use std::fmt;
+
+use serde::{Serialize, Serializer};
+use serde_json::{Value, json};
+use tailwater_source::kubernetes::selector_text;
+
+use crate::cluster::{Resource, name_of, text};
+use crate::{Cluster, Error, ErrorKind, template};
+
+/// Most names that a message lists.
+const MAX_NAMED: usize = 20;
+
+/// A kind of workload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the kinds of Kubernetes")]
+pub enum Kind {
+    Deployment,
+    StatefulSet,
+    DaemonSet,
+}
+
+impl Kind {
+    pub(crate) const ALL: [Self; 3] = [Self::Deployment, Self::StatefulSet, Self::DaemonSet];
+
+    pub(crate) fn resource(self) -> Resource {
+        ("apps", ["deployments", "statefulsets", "daemonsets"][self as usize])
+    }
+}
+
+/// The workloads that a command is about.
+#[derive(Clone, Debug)]
+pub enum Choice {
+    /// One.
+    Named(Kind, String),
+    /// Those with these labels.
+    Selector(String),
+    /// All of the namespace.
+    All,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Workload {
+    pub(crate) kind: Kind,
+    pub(crate) object: Value,
+}
+
+impl fmt::Display for Workload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}/{}", self.kind, self.name())
+    }
+}
+
+impl Serialize for Workload {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let (kind, namespace) = (format!("{:?}", self.kind), &self.object["metadata"]["namespace"]);
+        json!({"kind": kind, "name": self.name(), "namespace": namespace, "replicas": self.replicas()})
+            .serialize(serializer)
+    }
+}
+
+impl Workload {
+    pub(crate) fn name(&self) -> &str {
+        name_of(&self.object)
+    }
+
+    pub(crate) fn template(&self) -> &Value {
+        &self.object["spec"]["template"]
+    }
+
+    pub(crate) fn sessions(&self) -> Vec<String> {
+        template::sessions(self.template())
+    }
+
+    pub(crate) fn replicas(&self) -> u64 {
+        match self.kind {
+            Kind::DaemonSet => self.object["status"]["desiredNumberScheduled"].as_u64().unwrap_or(0),
+            _ => self.object["spec"]["replicas"].as_u64().unwrap_or(1),
+        }
+    }
+
+    /// The labels of its pods.
+    pub(crate) fn selector(&self) -> String {
+        selector_text(&self.object["spec"]["selector"])
+    }
+
+    pub(crate) fn service_account(&self) -> &str {
+        Some(text(&self.template()["spec"]["serviceAccountName"])).filter(|name| !name.is_empty()).unwrap_or("default")
+    }
+}
+
+impl Choice {
+    /// The workloads. A kind that the user may not list is a warning, unless that holds for all.
+    pub(crate) async fn find(&self, cluster: &Cluster) -> Result<Vec<Workload>, Error> {
+        let labels = match self {
+            Self::Named(kind, name) => return Ok(vec![named(cluster, *kind, name).await?]),
+            Self::Selector(labels) if labels.trim().is_empty() => {
+                return Err(Error::new(ErrorKind::Usage, "--selector is empty; --all selects every workload"));
+            }
+            Self::Selector(labels) => labels.as_str(),
+            Self::All => "",
+        };
+        let (mut all, mut refusals) = (Vec::new(), Vec::new());
+        for kind in Kind::ALL {
+            match cluster.list(kind.resource(), labels).await {
+                Ok(objects) => all.extend(objects.into_iter().map(|object| Workload { kind, object })),
+                Err(error) if error.kind == ErrorKind::Permission && refusals.len() + 1 < Kind::ALL.len() => {
+                    refusals.push(error)
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        refusals.iter().for_each(|error| cluster.warn(format!("a kind of workload is left out: {error}")));
+        Ok(all)
+    }
+}
+
+async fn named(cluster: &Cluster, kind: Kind, name: &str) -> Result<Workload, Error> {
+    match cluster.get(kind.resource(), name).await {
+        Err(error) if error.kind == ErrorKind::NotFound => {
+            let others = cluster.list(kind.resource(), "").await.unwrap_or_default();
+            let names = others.iter().take(MAX_NAMED).map(name_of).collect::<Vec<_>>().join(", ");
+            let (namespace, names) = (cluster.namespace(), if names.is_empty() { "none" } else { &names });
+            Err(error
+                .reworded(|_| format!("{kind:?}/{name} not found in the namespace {namespace} (-n); it has: {names}")))
+        }
+        result => Ok(Workload { kind, object: result? }),
+    }
+}
