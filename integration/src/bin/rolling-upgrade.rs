@@ -130,10 +130,12 @@ async fn wait_for_quiet_logs(when: &str, cluster: &Cluster) -> BTreeMap<String, 
 
 /// Counts the warnings and errors in the logs of all members by their text without fields.
 fn count_warnings(cluster: &Cluster) -> BTreeMap<String, usize> {
+    // Earlier releases do not write logfmt.
+    const LEVELS: [&str; 4] = [" level=warn msg=", " level=error msg=", " WARN ", " ERROR "];
     let mut counts = BTreeMap::new();
     for log in cluster.running_nodes().map(|(_, server)| server.log()) {
         for line in log.lines() {
-            if let Some((_, text)) = line.split_once(" WARN ").or_else(|| line.split_once(" ERROR ")) {
+            if let Some((_, text)) = LEVELS.iter().find_map(|level| line.split_once(level)) {
                 let words: Vec<_> = text.split(' ').take_while(|word| !word.contains('=')).collect();
                 *counts.entry(words.join(" ")).or_default() += 1;
             }

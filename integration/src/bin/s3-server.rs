@@ -14,6 +14,7 @@
 //! * `lost-answers`: the connection ends after the request is served.
 //! * `hang COUNT`: so many requests are neither served nor answered. A count of 0 stands for all.
 //! * `refuse`: requests get status 403.
+//! * `no-bucket`: requests get status 404 with the code `NoSuchBucket`.
 //! * `ignore-conditions`: writes succeed whatever their `If-Match` and `If-None-Match` say. This
 //!   needs signed requests.
 //! * `reject-conditions`: writes with one of these headers get status 501.
@@ -70,6 +71,7 @@ enum Fault {
     Down,
     Hang(u64),
     Refuse,
+    NoBucket,
     IgnoreConditions,
     RejectConditions,
 }
@@ -96,6 +98,7 @@ impl Command {
             "lost-answers" => Fault::LostAnswers,
             "down" => Fault::Down,
             "hang" => Fault::Hang(words.next()?.parse().ok()?),
+            "no-bucket" => Fault::NoBucket,
             "refuse" => Fault::Refuse,
             "ignore-conditions" => Fault::IgnoreConditions,
             "reject-conditions" => Fault::RejectConditions,
@@ -156,6 +159,7 @@ impl StoreServer {
             Fault::Errors(percent) if self.numbers.lock().below(100) < percent => {
                 return Ok(failure(StatusCode::INTERNAL_SERVER_ERROR, "InternalError"));
             }
+            Fault::NoBucket => return Ok(failure(StatusCode::NOT_FOUND, "NoSuchBucket")),
             Fault::Refuse => return Ok(failure(StatusCode::FORBIDDEN, "AccessDenied")),
             Fault::RejectConditions => return Ok(failure(StatusCode::NOT_IMPLEMENTED, "NotImplemented")),
             Fault::Hang(_) => return std::future::pending().await,

@@ -130,7 +130,7 @@ async fn newer_block_is_named_in_warnings() {
         !warnings.is_empty() && warnings.iter().all(|text| text.contains(NEWER) && text.contains(name)),
         "{warnings:?}"
     );
-    assert_eq!(metric(&server.client(), "tailwater_history_damaged_parts_total").await, None);
+    assert_eq!(metric(&server.client(), "tailwater_history_damaged_parts_total").await, Some(0.0));
     assert!(metric(&server.client(), "tailwater_history_unknown_format_parts_total").await > Some(0.0));
     let log = server.kill().await;
     assert!(!log.contains("damaged") && !log.contains("is lost"), "{log}");

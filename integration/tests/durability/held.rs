@@ -160,6 +160,40 @@ async fn hanging_prefix_delays_no_other_tenant() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn log_and_metrics_follow_hold_and_release() {
+    const WARNING: &str = "msg=\"lines are held back";
+    const ALL_CLEAR: &str = "no lines are held any more";
+    let mut cluster = Cluster::start(S3_SERVER, Settings::new().set("storage", "request_timeout: 10m"), 2, 0).await;
+    let (owner, other) = (cluster.server("i0").client(), cluster.server("i1").client());
+    // The first attempt at a release lasts as long as the errors.
+    cluster.store().set_fault("errors 100 PUT /small/").await;
+    cluster.tenant("i0", "small").push_ok(&Batch::one(LOAD, "held")).await;
+    let flushing = tokio::spawn(async move { flush_with_held(&owner, "500").await });
+    eventually("the warning", async || cluster.server("i0").log().contains(WARNING)).await;
+    let log = cluster.server("i0").log();
+    let warning = log.lines().find(|line| line.contains(WARNING)).unwrap();
+    assert_eq!(warning.matches("s3://").count(), 1, "{warning}");
+    other.get("/ring?format=json").await;
+    assert_eq!(metric(&other, "tailwater_pager_held_days").await, Some(1.0));
+    let mut ls = command(["storage", "ls", "--storage-url", "s3://logs/here"]);
+    let tenants = ls.envs(cluster.store().environment()).output().await.unwrap();
+    assert!(tenants.stdout.starts_with(b"small\t1\t1\t1\t"), "{tenants:?}");
+    let blocks = ls.args(["--blocks", "small"]).output().await.unwrap();
+    assert!(!String::from_utf8_lossy(&blocks.stderr).contains("storage ls"), "{blocks:?}");
+    flushing.await.unwrap();
+    let has_reason = |line: &str| line.contains("request failed") && line.contains("tenant small");
+    eventually("the failed request", async || cluster.server("i0").log().lines().any(has_reason)).await;
+
+    cluster.store().set_fault("ok").await;
+    for node in ["i0", "i1"] {
+        let server = cluster.server(node);
+        eventually("the all-clear", async || server.log().contains(ALL_CLEAR)).await;
+        assert!(server.log().rfind(WARNING) < server.log().find(ALL_CLEAR));
+        assert_eq!(metric(&server.client(), "tailwater_pager_held_days").await, Some(0.0));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn held_lines_outlive_their_ingester() {
     let mut settings = Settings::new().set("common", "replication_factor: 2").set("ingester", "copies_max_mb: 3");
     for setting in TIGHT {

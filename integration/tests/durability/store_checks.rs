@@ -126,3 +126,19 @@ async fn urls_name_the_bucket() {
         server.kill().await;
     }
 }
+
+#[tokio::test]
+async fn missing_bucket_prevents_readiness() {
+    let mut store = S3Server::start(S3_SERVER).await;
+    store.set_fault("no-bucket").await;
+    let server = store.server_config("").launch().await;
+    let reply = server.client().get("/ready").await;
+    let text = reply.text();
+    assert!(reply.status == 503 && text.contains("the bucket of s3://logs/here does not exist"), "{text}");
+    store.set_fault("ok").await;
+    server.ready().await;
+    store.set_fault("refuse").await;
+    push(&server, "during an outage").await;
+    assert_eq!(server.client().send("POST", "/flush", &[], "").await.status, 503);
+    assert_eq!(server.client().get("/ready").await.status, 200);
+}

@@ -13,6 +13,7 @@ mod limits;
 mod manual;
 mod metric_tail;
 mod metrics;
+mod monitoring;
 mod partial_pushes;
 mod push;
 mod queries;

@@ -31,6 +31,11 @@ struct ReasonLabels {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct TotalLabels {
+    reason: &'static str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct PatternLabels {
     tenant: String,
     pattern: String,
@@ -49,6 +54,9 @@ pub(crate) struct Metrics {
     streams_created: Family<TenantLabels, Counter>,
     discarded_lines: Family<ReasonLabels, Counter>,
     discarded_bytes: Family<ReasonLabels, Counter>,
+    /// The sum of `discarded_lines` over all tenants. A tenant's series appears with its first
+    /// refusal, which therefore has no rate.
+    discarded_total: Family<TotalLabels, Counter>,
     truncated_lines: Family<TenantLabels, Counter>,
     duplicate_lines: Family<TenantLabels, Counter>,
     redactions: Family<PatternLabels, Counter>,
@@ -80,7 +88,16 @@ pub(crate) struct TenantMetrics {
 
 impl Metrics {
     pub(crate) fn new(per_tenant: bool) -> Self {
-        Self { totals_only: !per_tenant, ..Self::default() }
+        let metrics = Self { totals_only: !per_tenant, ..Self::default() };
+        Reason::ALL.into_iter().for_each(|reason| metrics.discarded("", reason, 0, 0));
+        metrics
+    }
+
+    fn discarded(&self, tenant: &str, reason: Reason, lines: u64, bytes: u64) {
+        let labels = ReasonLabels { reason: reason.label().to_owned(), tenant: tenant.to_owned() };
+        self.discarded_lines.get_or_create_owned(&labels).inc_by(lines);
+        self.discarded_bytes.get_or_create_owned(&labels).inc_by(bytes);
+        self.discarded_total.get_or_create_owned(&TotalLabels { reason: reason.label() }).inc_by(lines);
     }
 
     pub(crate) fn for_tenant(&self, tenant: &TenantId) -> TenantMetrics {
@@ -110,6 +127,11 @@ impl Metrics {
         registry.register("tailwater_ingester_streams", "Active streams", self.streams.clone());
         registry.register("tailwater_ingester_streams_created", "Streams created", self.streams_created.clone());
         registry.register("tailwater_discarded_lines", "Lines refused", self.discarded_lines.clone());
+        registry.register(
+            "tailwater_discarded_lines_all_tenants",
+            "Lines refused, of all tenants. Alerts should use this one: a tenant's series only begins with its first refusal",
+            self.discarded_total.clone(),
+        );
         registry.register("tailwater_discarded_bytes", "Bytes refused", self.discarded_bytes.clone());
         registry.register("tailwater_truncated_lines", "Lines cut to max_line_size", self.truncated_lines.clone());
         registry.register(
@@ -170,9 +192,7 @@ impl TenantMetrics {
     }
 
     pub(crate) fn discarded(&self, reason: Reason, lines: u64, bytes: u64) {
-        let labels = ReasonLabels { reason: reason.label().to_owned(), tenant: self.tenant.clone() };
-        self.all.discarded_lines.get_or_create_owned(&labels).inc_by(lines);
-        self.all.discarded_bytes.get_or_create_owned(&labels).inc_by(bytes);
+        self.all.discarded(&self.tenant, reason, lines, bytes);
     }
 }
 

@@ -32,6 +32,12 @@ pub(crate) async fn ready(State(app): State<Arc<App>>) -> Response {
             .with_newline()
             .into_response();
     }
+    if let Some(url) = app.storage.missing_bucket().await {
+        // Anybody may ask for readiness, so with access control only the log names the bucket.
+        let store = if app.access.is_some() { "the store" } else { &url };
+        let text = format!("Store not ready: the bucket of {store} does not exist; create it, or correct storage.url");
+        return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text).with_newline().into_response();
+    }
     if app.distributor.ingester().is_some_and(|ingester| ingester.recovering().is_some()) {
         let text = "Ingester not ready: ingester not ready: Starting";
         return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text).with_newline().into_response();
@@ -140,7 +146,7 @@ pub(crate) async fn log_level(State(app): State<Arc<App>>, request: Request) -> 
     let level = form.get("log_level");
     let (status, body) = match logging::set_level(level) {
         Ok(()) => {
-            tracing::info!(level = level, "log level set");
+            tracing::info!(log_level = level, "log level set");
             (StatusCode::OK, json!({ "status": "success", "message": format!("Log level set to {level}") }))
         }
         Err(why) => (StatusCode::BAD_REQUEST, json!({ "status": "failed", "message": why })),

@@ -16,6 +16,9 @@ pub(crate) const CLIENT_GONE: u16 = 499;
 /// freed at once.
 const RETRY_STORAGE: u32 = 5;
 
+/// Longest [`FailureReason`].
+const MAX_REASON_CHARS: usize = 1024;
+
 /// An error response: plain text, never compressed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ApiError {
@@ -74,12 +77,20 @@ impl ApiError {
     }
 }
 
+/// The beginning of a server error's text, as an extension of its response, for the log.
+#[derive(Clone)]
+pub(crate) struct FailureReason(pub(crate) String);
+
 impl IntoResponse for ApiError {
     fn into_response(mut self) -> Response {
+        let reason = self.status.is_server_error().then(|| self.text.chars().take(MAX_REASON_CHARS).collect());
         if self.newline {
             self.text.push('\n');
         }
         let mut response = (self.status, self.text).into_response();
+        if let Some(reason) = reason {
+            response.extensions_mut().insert(FailureReason(reason));
+        }
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(TEXT));
         headers.insert("x-content-type-options", HeaderValue::from_static("nosniff"));

@@ -25,6 +25,7 @@ mod open_files;
 mod origin;
 mod params;
 mod pass;
+mod process_metrics;
 mod push;
 mod read;
 mod refusal;

@@ -13,9 +13,22 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use tailwater_wire::push::Flaw;
 
+use crate::tail::TailEnd;
+
 /// Upper bounds of the buckets of request durations, in seconds.
 const DURATION_BUCKETS: [f64; 15] =
     [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 60.0];
+
+/// Label values whose series start at 0, so that their first event has a rate.
+const AUTH_FAILURES: [&str; 5] = ["forbidden", "token_expired", "token_invalid", "token_revoked", "too_many_failures"];
+const FORWARD_RESULTS: [&str; 5] = ["elsewhere", "refused", "stored", "unknown", "unreachable"];
+const SESSION_LIMITS: [&str; 5] = [
+    "agents.max_per_tenant",
+    "sessions.max_per_agent",
+    "sessions.max_per_tenant",
+    "sessions.max_per_user",
+    "sessions.max_viewers",
+];
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct RequestLabels {
@@ -68,6 +81,9 @@ impl AccessMetrics {
         let help = "Looks at a file of tokens or keys that could not be used";
         registry.register("tailwater_auth_file_failures", help, metrics.file_failures.clone());
         registry.register("tailwater_audit_failures", "Audit records not written", metrics.audit_failures.clone());
+        for reason in AUTH_FAILURES {
+            metrics.failures.get_or_create(&ReasonLabels { reason }).inc_by(0);
+        }
         metrics
     }
 
@@ -105,6 +121,9 @@ impl SessionMetrics {
             metrics.sync_failures.clone(),
         );
         registry.register("save_failures", "Failed writes of the file of records", metrics.save_failures.clone());
+        for limit in SESSION_LIMITS {
+            metrics.refused.get_or_create(&LimitLabels { limit }).inc_by(0);
+        }
         metrics
     }
 
@@ -180,6 +199,12 @@ impl Metrics {
         registry.register("tail_bookmarks", "Remembered positions of Grafana's tails", metrics.tail_bookmarks.clone());
         // A series that starts at 0 has a rate from its first event on.
         Flaw::ALL.into_iter().for_each(|flaw| metrics.invalid_values(flaw, 0));
+        for reason in TailEnd::LABELS {
+            metrics.tails_closed.get_or_create(&ReasonLabels { reason }).inc_by(0);
+        }
+        for result in FORWARD_RESULTS {
+            metrics.forwarded.get_or_create(&ResultLabels { result }).inc_by(0);
+        }
         metrics
     }
 

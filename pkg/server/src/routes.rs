@@ -26,7 +26,7 @@ use tracing::{Instrument as _, Span};
 
 use crate::access::session::{self, SESSION_PATH, TICKET_PATH};
 use crate::access::{self, Need};
-use crate::api_error::CLIENT_GONE;
+use crate::api_error::{CLIENT_GONE, FailureReason};
 use crate::app::App;
 use crate::cluster::members_page;
 use crate::push::PushReceiver;
@@ -219,11 +219,12 @@ struct RequestMeasurement<'a> {
     route: &'a str,
     started_at: Instant,
     status: u16,
+    reason: Option<String>,
 }
 
 impl Drop for RequestMeasurement<'_> {
     fn drop(&mut self) {
-        let Self { app, id, method, route, started_at, status } = *self;
+        let Self { app, id, method, route, started_at, status, ref reason } = *self;
         let took = started_at.elapsed();
         app.metrics.request(method, route, status, took);
         // Not being ready is the normal answer during a start or a shutdown.
@@ -232,7 +233,7 @@ impl Drop for RequestMeasurement<'_> {
             && let Some(suppressed) = FAILED_REQUESTS.allow()
         {
             let _span = id.enter_missing_span(route_name(route), None);
-            tracing::warn!(method, route, status, ?took, suppressed, "request failed");
+            tracing::warn!(method, route, status, reason = reason.as_deref(), ?took, suppressed, "request failed");
         }
     }
 }
@@ -273,7 +274,7 @@ async fn observe<F: Future<Output = Response>>(
         _ => "other",
     };
     let mut measurement =
-        RequestMeasurement { app, id, method, route, started_at: Instant::now(), status: CLIENT_GONE };
+        RequestMeasurement { app, id, method, route, started_at: Instant::now(), status: CLIENT_GONE, reason: None };
     let config = &app.config.server;
     let mut response = match host::check(config.allowed_hosts.as_deref(), request.headers()) {
         Err(error) => error.into_response(),
@@ -282,6 +283,7 @@ async fn observe<F: Future<Output = Response>>(
         Ok(()) => origin::with_cors(&config.allowed_origins, app.access.is_some(), request, respond).await,
     };
     measurement.status = response.status().as_u16();
+    measurement.reason = response.extensions_mut().remove().map(|FailureReason(reason)| reason);
     if app.access.is_some() {
         response.headers_mut().insert(ACCESS_HEADER, HeaderValue::from_static("on"));
         // With `Basic`, browsers would open their own dialog over the page.

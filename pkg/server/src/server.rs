@@ -28,6 +28,7 @@ use crate::cluster::{self, Cluster, JoinFn, JoinOptions};
 use crate::listener::{Listener, Protocol};
 use crate::metrics::Metrics;
 use crate::pass::Passes;
+use crate::process_metrics::ProcessCollector;
 use crate::push::distributor::Distributor;
 use crate::push::{PushReceiver, grpc};
 use crate::resume_secret;
@@ -101,6 +102,7 @@ impl Server {
         let storage = Storage::open(&config, &limits, &clock, &maintenance).await?;
         let distributor = Distributor::new(&config, &clock, storage.ingester.clone());
         let metrics = Metrics::register(&mut registry);
+        registry.register_collector(Box::new(ProcessCollector::new(&config)));
         storage.register_metrics(&mut registry);
         let sessions = Hub::open(&config, &clock, &mut registry);
         let gates = (access.clone(), Arc::clone(&sessions));

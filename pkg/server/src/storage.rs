@@ -34,6 +34,10 @@ const MAX_CATALOG_AGE: Duration = Duration::from_secs(5);
 /// Time limit for stopping the flusher and the compactor during shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Time limit for learning whether a missing bucket has been created. Probes of readiness wait for
+/// it, and Kubernetes gives them one second.
+const BUCKET_TIMEOUT: Duration = Duration::from_millis(500);
+
 pub(crate) struct Storage {
     /// `None` if this process has no log.
     pub(crate) ingester: Option<Arc<Ingester>>,
@@ -212,6 +216,14 @@ impl Storage {
     /// The object store. `None` if lines are in memory only.
     pub(crate) fn objects(&self) -> Option<&Objects> {
         self.stores.as_ref().map(|stores| stores.catalog.objects())
+    }
+
+    /// The URL of the store, if its bucket does not exist.
+    pub(crate) async fn missing_bucket(&self) -> Option<String> {
+        let objects = self.objects().filter(|objects| objects.lacks_bucket())?;
+        // The request updates the state.
+        drop(tokio::time::timeout(BUCKET_TIMEOUT, objects.probe()).await);
+        objects.lacks_bucket().then(|| objects.url())
     }
 
     /// The means to adopt replicated logs whose owners are gone for `after`. `None` without

@@ -62,7 +62,7 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Error> {
                 totals.check_block(&catalog, held_block_path(block.id), block).await?;
             }
             if !args.quiet {
-                super::print_held(&held, args.tenant.as_ref());
+                super::print_held(&held, args.tenant.as_ref(), false);
             }
         }
         Err(error) => totals.report_problem(&error.to_string())?,

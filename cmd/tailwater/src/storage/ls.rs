@@ -1,5 +1,6 @@
 //! `tailwater storage ls`: lists tenants, days or blocks.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use jiff::tz::TimeZone;
 use tailwater_model::TenantId;
 use tailwater_model::format::{format_bytes, format_number};
 use tailwater_store::catalog::names::held_block_path;
-use tailwater_store::catalog::{BlockMeta, Catalog};
+use tailwater_store::catalog::{BlockMeta, Catalog, Day, Held};
 
 use super::StoreArgs;
 use crate::error::Error;
@@ -42,22 +43,44 @@ pub(super) async fn run(args: LsArgs) -> Result<(), Error> {
     let screen = Screen::detect(false);
     let mut out = BufWriter::new(io::stdout().lock());
     let pretty = screen.out_is_terminal;
+    let held = catalog.held_now().await.unwrap_or_else(|error| {
+        print_status(&error.to_string());
+        Arc::default()
+    });
     match &args.tenant {
-        None => tenants_table(&catalog).await?.write(&mut out, pretty)?,
-        Some(tenant) if args.blocks => blocks_table(&catalog, tenant).await?.write(&mut out, pretty)?,
-        Some(tenant) => days_table(&catalog, tenant).await?.write(&mut out, pretty)?,
+        None => tenants_table(&catalog, &held).await?.write(&mut out, pretty)?,
+        Some(tenant) if args.blocks => blocks_table(&catalog, &held, tenant).await?.write(&mut out, pretty)?,
+        Some(tenant) => days_table(&catalog, &held, tenant).await?.write(&mut out, pretty)?,
     }
     out.flush()?;
-    match catalog.held_now().await {
-        Ok(held) => super::print_held(&held, args.tenant.as_ref()),
-        Err(error) => print_status(&error.to_string()),
-    }
+    super::print_held(&held, args.tenant.as_ref(), args.blocks);
     Ok(())
+}
+
+fn held_blocks<'h>(held: &'h Held, tenant: &TenantId) -> impl Iterator<Item = &'h BlockMeta> + use<'h> {
+    held.of_tenant(tenant).iter().filter(|range| range.is_waiting()).flat_map(|range| &range.blocks)
+}
+
+/// The listed and the held blocks of each day. Unreadable manifests are reported.
+async fn blocks_by_day(
+    catalog: &Catalog,
+    held: &Held,
+    tenant: &TenantId,
+) -> Result<BTreeMap<Day, Vec<BlockMeta>>, Error> {
+    let mut days = BTreeMap::<_, Vec<_>>::new();
+    for day in &catalog.days(tenant).await?.0 {
+        match catalog.manifest(tenant, *day).await {
+            Ok(manifest) => days.entry(*day).or_default().extend(manifest.blocks.iter().map(|b| BlockMeta::clone(b))),
+            Err(error) => print_status(&format!("{tenant} {day}: {error}")),
+        }
+    }
+    held_blocks(held, tenant).for_each(|block| days.entry(block.day).or_default().push(block.clone()));
+    Ok(days)
 }
 
 const TOTALS_COLUMNS: [&str; 6] = ["blocks", "lines", "raw", "stored", "ratio", "span"];
 
-async fn tenants_table(catalog: &Catalog) -> Result<TextTable, Error> {
+async fn tenants_table(catalog: &Catalog, held: &Held) -> Result<TextTable, Error> {
     const COLUMNS: &[(&str, Align)] = &[
         ("tenant", Align::Left),
         ("days", Align::Right),
@@ -69,23 +92,20 @@ async fn tenants_table(catalog: &Catalog) -> Result<TextTable, Error> {
         (TOTALS_COLUMNS[5], Align::Left),
     ];
     let mut table = TextTable::new(COLUMNS);
-    for tenant in catalog.tenants().await? {
+    let mut tenants = BTreeSet::from_iter(catalog.tenants().await?);
+    tenants.extend(held.days().into_iter().map(|day| day.tenant));
+    for tenant in tenants {
         let mut totals = BlockTotals::default();
-        let days = catalog.days(&tenant).await?;
-        for day in &days.0 {
-            match catalog.manifest(&tenant, *day).await {
-                Ok(manifest) => manifest.blocks.iter().for_each(|block| totals.add(block)),
-                Err(error) => print_status(&format!("{tenant} {day}: {error}")),
-            }
-        }
-        let mut row = vec![tenant.to_string(), format_number(days.0.len() as u64)];
+        let days = blocks_by_day(catalog, held, &tenant).await?;
+        days.values().flatten().for_each(|block| totals.add(block));
+        let mut row = vec![tenant.to_string(), format_number(days.len() as u64)];
         row.extend(totals.cells());
         table.push_row(row);
     }
     Ok(table)
 }
 
-async fn days_table(catalog: &Catalog, tenant: &TenantId) -> Result<TextTable, Error> {
+async fn days_table(catalog: &Catalog, held: &Held, tenant: &TenantId) -> Result<TextTable, Error> {
     const COLUMNS: &[(&str, Align)] = &[
         ("day", Align::Left),
         (TOTALS_COLUMNS[0], Align::Right),
@@ -96,22 +116,17 @@ async fn days_table(catalog: &Catalog, tenant: &TenantId) -> Result<TextTable, E
         (TOTALS_COLUMNS[5], Align::Left),
     ];
     let mut table = TextTable::new(COLUMNS);
-    for day in &catalog.days(tenant).await?.0 {
-        match catalog.manifest(tenant, *day).await {
-            Ok(manifest) => {
-                let mut totals = BlockTotals::default();
-                manifest.blocks.iter().for_each(|block| totals.add(block));
-                let mut row = vec![day.to_string()];
-                row.extend(totals.cells());
-                table.push_row(row);
-            }
-            Err(error) => print_status(&format!("{day}: {error}")),
-        }
+    for (day, blocks) in blocks_by_day(catalog, held, tenant).await? {
+        let mut totals = BlockTotals::default();
+        blocks.iter().for_each(|block| totals.add(block));
+        let mut row = vec![day.to_string()];
+        row.extend(totals.cells());
+        table.push_row(row);
     }
     Ok(table)
 }
 
-async fn blocks_table(catalog: &Catalog, tenant: &TenantId) -> Result<TextTable, Error> {
+async fn blocks_table(catalog: &Catalog, held: &Held, tenant: &TenantId) -> Result<TextTable, Error> {
     const COLUMNS: &[(&str, Align)] = &[
         ("block", Align::Left),
         ("level", Align::Right),
@@ -140,9 +155,7 @@ async fn blocks_table(catalog: &Catalog, tenant: &TenantId) -> Result<TextTable,
             Err(error) => print_status(&format!("{day}: {error}")),
         }
     }
-    // The caller reports an index that cannot be read.
-    let held = catalog.held_now().await.unwrap_or_default();
-    for block in held.of_tenant(tenant).iter().filter(|range| range.is_waiting()).flat_map(|range| &range.blocks) {
+    for block in held_blocks(held, tenant) {
         add(held_block_path(block.id), block);
     }
     Ok(table)

@@ -93,10 +93,12 @@ impl StoreArgs {
     }
 }
 
-/// Reports the held lines of a tenant, or of all, on standard error.
-fn print_held(held: &Held, tenant: Option<&TenantId>) {
+/// Reports the held lines of a tenant, or of all, on standard error. `are_listed` is true if their
+/// blocks have been printed.
+fn print_held(held: &Held, tenant: Option<&TenantId>, are_listed: bool) {
     for day in held.days().iter().filter(|day| tenant.is_none_or(|tenant| *tenant == day.tenant)) {
-        print_status(&escape::message(&format!("warning: {day}")));
+        let text = if are_listed { day.summary() } else { day.to_string() };
+        print_status(&escape::message(&format!("warning: {text}")));
     }
 }
 

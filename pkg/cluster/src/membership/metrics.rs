@@ -57,6 +57,9 @@ impl MembershipMetrics {
 
     /// Registers the metrics under `tailwater_membership`.
     pub fn register(&self, registry: &mut Registry) {
+        for reason in ["malformed", "forged", "other_cluster", "too_long"] {
+            self.dropped.get_or_create(&ReasonLabels { reason }).inc_by(0);
+        }
         let r = registry.sub_registry_with_prefix("tailwater_membership");
         r.register("members_alive", "Nodes of the cluster that are heard of, this one included", self.alive.clone());
         r.register("members_silent", "Nodes of the cluster that have fallen silent", self.silent.clone());

@@ -74,7 +74,7 @@ impl AsyncWrite for CountedIo {
 const MAX_ID_BYTES: usize = 64;
 
 /// Methods of the protocol.
-const METHODS: [&str; 13] = [
+pub(super) const METHODS: [&str; 13] = [
     "State", "Follow", "Read", "Select", "Samples", "Labels", "Series", "Stats", "Volume", "Patterns", "Push", "Copy",
     "Info",
 ];

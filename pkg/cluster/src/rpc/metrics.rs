@@ -50,6 +50,10 @@ pub struct ServeMetrics {
 impl ServeMetrics {
     /// Registers the metrics under `tailwater_rpc_served`.
     pub fn register(&self, registry: &mut Registry) {
+        for method in super::instrument::METHODS {
+            self.calls.get_or_create(&MethodLabels { method }).inc_by(0);
+            self.refused.get_or_create(&MethodLabels { method }).inc_by(0);
+        }
         let r = registry.sub_registry_with_prefix("tailwater_rpc_served");
         r.register("calls", "Calls of other nodes", self.calls.clone());
         r.register("refused", "Calls of other nodes that were refused or could not begin", self.refused.clone());

@@ -3,6 +3,9 @@
 //! A flusher retries its own log's ranges with [`RETRY_BACKOFF`]. The flusher of a node's own log
 //! also tries those of all other logs once per [`POLL_INTERVAL`], since their owners may be gone.
 //! Releases run beside flushes and never delay them.
+//!
+//! An attempt may take as long as the store's retries. The log messages therefore follow the index,
+//! and not the attempts.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -23,6 +26,9 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::fr
 
 /// Interval at which the index is read for the ranges of other logs.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Interval at which the index is read while lines are held, since any member may release them.
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Interval between searches for held objects that the index does not list.
 const ORPHAN_INTERVAL: Duration = Duration::from_secs(6 * 3600);
@@ -53,6 +59,8 @@ pub(super) struct Releaser {
     clock: Arc<dyn Clock>,
     metrics: FlushMetrics,
     wake: Notify,
+    /// Notified when this process has held or released lines.
+    changed: Notify,
     /// Numbers of started and of finished rounds.
     rounds: watch::Sender<(u64, u64)>,
     /// Error of the last attempt for each day that still waits.
@@ -62,18 +70,53 @@ pub(super) struct Releaser {
 impl Releaser {
     pub(super) fn new(log: LogId, catalog: Arc<Catalog>, clock: Arc<dyn Clock>, metrics: FlushMetrics) -> Self {
         let (wake, rounds, errors) = (Notify::new(), watch::Sender::default(), Mutex::default());
-        Self { log, catalog, clock, metrics, wake, rounds, errors }
+        Self { log, catalog, clock, metrics, wake, changed: Notify::new(), rounds, errors }
     }
 
-    /// Starts a round soon.
+    /// Reports new held lines, and starts a round soon.
     pub(super) fn wake(&self) {
+        self.changed.notify_one();
         self.wake.notify_one();
     }
 
     /// Runs rounds until it is dropped. With `other_logs` it cares for the whole index.
     pub(super) async fn run(&self, other_logs: bool) {
-        let mut backoff = RETRY_BACKOFF;
-        let (mut polled, mut logged, mut has_warned) = (None, None, false);
+        if other_logs {
+            tokio::join!(self.run_rounds(true), self.watch());
+        } else {
+            self.run_rounds(false).await;
+        }
+    }
+
+    /// Keeps the known index current while lines are held. Logs new held days at once, lasting ones
+    /// repeatedly, and the release of the last one.
+    async fn watch(&self) {
+        let (mut reported, mut logged) = (BTreeSet::new(), None);
+        loop {
+            let is_current = timeout(WATCH_INTERVAL, self.changed.notified()).await.is_ok();
+            let has_ranges = self.catalog.known_held().is_some_and(|held| held.size().ranges > 0);
+            if has_ranges && !is_current && self.catalog.is_shared() {
+                // After an error the last known index counts.
+                drop(timeout(WATCH_INTERVAL, Box::pin(self.catalog.held_now())).await);
+            }
+            let Some(held) = self.catalog.known_held() else { continue };
+            let waiting = held.ranges().filter(|range| range.is_waiting());
+            let current: BTreeSet<_> = waiting.map(|range| (range.tenant.clone(), range.day)).collect();
+            if !current.is_subset(&reported) {
+                logged = None;
+            }
+            if current.is_empty() && !reported.is_empty() {
+                tracing::info!("no lines are held any more");
+            } else if !current.is_empty() && is_due(&mut logged, FAILURE_LOG_INTERVAL) {
+                let days = self.describe(&held, |_| true);
+                tracing::warn!(days, "lines are held back, since their manifests do not take them; it is tried again");
+            }
+            reported = current;
+        }
+    }
+
+    async fn run_rounds(&self, other_logs: bool) {
+        let (mut backoff, mut polled) = (RETRY_BACKOFF, None);
         let (mut searched, mut seen_released) = (Instant::now(), BTreeMap::new());
         loop {
             let polls = other_logs && is_due(&mut polled, POLL_INTERVAL);
@@ -91,19 +134,6 @@ impl Releaser {
                 tracing::debug!(%error, "held blocks cannot be looked after now");
             }
             let held = self.catalog.known_held();
-            match held.as_ref().and_then(|held| self.describe(held, |_| true)) {
-                Some(days) if is_due(&mut logged, FAILURE_LOG_INTERVAL) => {
-                    tracing::warn!(
-                        days,
-                        "lines are held back, since their manifests do not take them; it is tried again"
-                    );
-                    has_warned = true;
-                }
-                None if held.is_some() && std::mem::take(&mut has_warned) => {
-                    tracing::info!("no lines are held any more")
-                }
-                _ => {}
-            }
             let delay = if held.is_none_or(|held| held.first_of_log(self.log).is_some()) {
                 backoff.next_delay()
             } else {
@@ -155,6 +185,7 @@ impl Releaser {
             }
             if !released.is_empty() {
                 self.catalog.mark_released(&released, self.clock.now()).await?;
+                self.changed.notify_one();
             }
         }
     }

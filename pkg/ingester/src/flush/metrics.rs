@@ -77,6 +77,9 @@ impl FlushMetrics {
 
     /// Registers the counters, and gauges for the unflushed part of a log.
     pub(crate) fn register(&self, registry: &mut Registry, log: &Arc<ArrivalLog>, clock: &Arc<dyn Clock>) {
+        for reason in ["size", "age", "flush", "pressure"] {
+            self.flushes.get_or_create(&FlushReasonLabel { reason }).inc_by(0);
+        }
         registry.register(
             "tailwater_pager_cuts",
             "Stretches of the log put into blocks, by reason",

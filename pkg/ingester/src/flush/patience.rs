@@ -121,9 +121,13 @@ impl Patience<'_> {
             overdue = overdue => Err(overdue.map_or_else(Trouble::Flush, |latency| {
                 let (seconds, millis) = ((waited + start.elapsed()).as_secs_f64(), latency.as_millis());
                 let (path, max_age) = (path(), waited + start.elapsed());
-                let cause = probe.objects.last_error(&path, max_age).map_or_else(|| "got no answer".to_owned(), |error| format!("failed ({error})"));
+                let what = probe.objects.url_of(&path);
+                let cause = match probe.objects.last_error(&path, max_age) {
+                    Some(error) => format!("failed ({})", error.replace(&format!(" {what}"), "")),
+                    None => "got no answer".to_owned(),
+                };
                 let reason = format!("for {seconds:.1} s its requests {cause}, while the store answers others in {millis} ms");
-                Trouble::Group(Error::Unavailable { what: probe.objects.url_of(&path), reason })
+                Trouble::Group(Error::Unavailable { what, reason })
             })),
         };
         self.waited += start.elapsed();

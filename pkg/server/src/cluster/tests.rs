@@ -239,7 +239,7 @@ async fn querier_forwards_pushes_and_returns_the_response() {
     let (status, text) = querier.send("POST", "/otlp/v1/logs", &json, r#"{"resourceLogs":[]}"#).await;
     assert_eq!((status, text.as_str()), (200, "{}"));
     let metrics = querier.get("/metrics").await.1;
-    assert!(metrics.contains("tailwater_forwarded_pushes_total{result=\"stored\"}"), "{metrics}");
+    assert!(!metrics.contains("tailwater_forwarded_pushes_total{result=\"stored\"} 0"), "{metrics}");
 
     world.set("i", |member| member.alive = false);
     let text = "no ingester can be reached: there is none that takes pushes now\n";

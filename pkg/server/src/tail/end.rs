@@ -48,6 +48,21 @@ pub(crate) enum TailEnd {
 }
 
 impl TailEnd {
+    /// All values of [`Self::label`].
+    pub(crate) const LABELS: [&str; 11] = [
+        "gone",
+        "client",
+        "protocol",
+        "stalled",
+        "refused",
+        "unauthorized",
+        "closed",
+        "max_duration",
+        "ingesters_gone",
+        "failed",
+        "cut",
+    ];
+
     /// The value of the label `reason` in `tailwater_tails_closed_total`.
     pub(crate) fn label(&self) -> &'static str {
         match self {

@@ -108,6 +108,19 @@ impl ReaderMetrics {
     }
 
     pub(super) fn register(&self, registry: &mut Registry) {
+        for reason in ["corrupt", "missing", "catalog"] {
+            self.damaged.get_or_create(&ReasonLabels { reason }).inc_by(0);
+        }
+        for reason in ["streams", "fields", "grams"] {
+            self.pruned.get_or_create(&ReasonLabels { reason }).inc_by(0);
+        }
+        for kind in [PartKind::Footer, PartKind::Index] {
+            self.unknown_formats.get_or_create(&kind.labels()).inc_by(0);
+        }
+        for kind in [PartKind::Footer, PartKind::Index, PartKind::Grams, PartKind::Columns, PartKind::Page] {
+            self.hits.get_or_create(&kind.labels()).inc_by(0);
+            self.misses.get_or_create(&kind.labels()).inc_by(0);
+        }
         let r = registry.sub_registry_with_prefix("tailwater_history");
         r.register("cache_hits", "Parts of blocks that were in the cache", self.hits.clone());
         r.register("cache_misses", "Parts of blocks that had to be fetched", self.misses.clone());

@@ -104,16 +104,29 @@ pub struct HeldDay {
     pub reason: String,
 }
 
+impl HeldDay {
+    /// The text of [`fmt::Display`] without the command that lists the blocks.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        self.describe("")
+    }
+
+    fn describe(&self, advice: &str) -> String {
+        let Self { tenant, day, lines, reason } = self;
+        format!(
+            "tenant {tenant}, {day}: {} held until the manifest takes them. They are stored and readable{advice}. \
+             First cause: {reason}",
+            format_count(*lines, "line")
+        )
+    }
+}
+
 impl fmt::Display for HeldDay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { tenant, day, lines, reason } = self;
-        let lines = format_count(*lines, "line");
-        write!(
-            f,
-            "tenant {tenant}, {day}: {lines} held until the manifest takes them. They are stored and readable; "
-        )?;
-        write!(f, "with the server's --storage-url or --config, `tailwater storage ls --blocks {tenant}` lists ")?;
-        write!(f, "them below .held/. First cause: {reason}")
+        f.write_str(&self.describe(&format!(
+            "; with the server's --storage-url or --config, `tailwater storage ls --blocks {}` lists them below .held/",
+            self.tenant
+        )))
     }
 }
 

@@ -37,6 +37,9 @@ impl CatalogMetrics {
     }
 
     pub(super) fn register(&self, registry: &mut Registry) {
+        for outcome in ["done", "stale", "gone"] {
+            self.commits.get_or_create(&CommitLabels { outcome }).inc_by(0);
+        }
         registry.register(
             "tailwater_catalog_commits",
             "Changes of the catalog, by how they ended",

@@ -79,6 +79,10 @@ impl CompactorMetrics {
     }
 
     pub(super) fn register(&self, registry: &mut Registry) {
+        for reason in ["retention", "max_bytes", "deleted", "repeated"] {
+            self.dropped_lines.get_or_create(&DropLabels { reason }).inc_by(0);
+            self.dropped_bytes.get_or_create(&DropLabels { reason }).inc_by(0);
+        }
         let mut counter = |name, help, counter: &Counter| registry.register(name, help, counter.clone());
         counter("tailwater_housekeeping_rounds", "Rounds of housekeeping", &self.rounds);
         counter("tailwater_housekeeping_failures", "What failed in housekeeping", &self.failures);

@@ -91,6 +91,11 @@ pub(super) fn classify(error: &object_store::Error, what: &str) -> ObjectError {
     }
 }
 
+/// Returns true if the storage has answered that the bucket does not exist.
+pub(super) fn is_missing_bucket(error: &object_store::Error) -> bool {
+    ErrorResponse::from_error(error).is_some_and(|response| response.is_missing_bucket())
+}
+
 /// Classifies an error without an HTTP response: of the network or the local disk.
 fn classify_without_response(error: &object_store::Error, what: &str) -> ObjectError {
     if let Some(http) = causes(error).find_map(|e| e.downcast_ref::<HttpError>()) {

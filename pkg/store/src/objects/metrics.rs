@@ -26,6 +26,8 @@ pub(super) enum Operation {
 }
 
 impl Operation {
+    const ALL: [Self; 7] = [Self::Get, Self::Ranges, Self::Tail, Self::Put, Self::PutIf, Self::Delete, Self::List];
+
     /// Name in messages and metric labels.
     pub(super) fn word(self) -> &'static str {
         match self {
@@ -123,6 +125,12 @@ impl ObjectMetrics {
     }
 
     pub(super) fn register(&self, registry: &mut Registry) {
+        for operation in Operation::ALL.map(Operation::word) {
+            self.retries.get_or_create(&OperationLabels { operation }).inc_by(0);
+            for outcome in ["ok", "corrupt", "refused", "unavailable"] {
+                self.operations.get_or_create(&OutcomeLabels { operation, outcome }).inc_by(0);
+            }
+        }
         registry.register(
             "tailwater_objects_operations",
             "Operations on objects, by how they ended",

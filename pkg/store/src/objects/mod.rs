@@ -23,6 +23,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -90,6 +91,8 @@ struct ObjectsInner {
     write_locks: WriteLocks,
     outage: OutageTracker,
     last_errors: retry::LastErrors,
+    /// True from the answer that the bucket does not exist until a request succeeds.
+    lacks_bucket: AtomicBool,
     metrics: ObjectMetrics,
     writable: bool,
 }
@@ -193,6 +196,13 @@ impl Objects {
     #[must_use]
     pub fn read_outage(&self) -> Duration {
         self.0.outage.duration()
+    }
+
+    /// Returns true if the storage has answered that the bucket does not exist, and no request has
+    /// succeeded since. An outage does not change the result.
+    #[must_use]
+    pub fn lacks_bucket(&self) -> bool {
+        self.0.lacks_bucket.load(Ordering::Relaxed)
     }
 
     /// Registers the metrics.

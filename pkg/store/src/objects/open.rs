@@ -213,6 +213,7 @@ pub(super) fn open(url: &str, options: &Options, write: bool) -> Result<Objects,
     metrics.set_conditions(if is_local { "supported" } else { "unchecked" });
     Ok(Objects(Arc::new(ObjectsInner {
         last_errors: super::retry::LastErrors::default(),
+        lacks_bucket: false.into(),
         store: opened.store,
         parts: opened.parts,
         folder: opened.folder,

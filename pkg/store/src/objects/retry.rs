@@ -10,6 +10,7 @@
 
 use std::collections::HashMap;
 use std::future::Future;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -17,7 +18,7 @@ use tailwater_model::Backoff;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::ObjectsInner;
-use super::failure::{ObjectError, classify};
+use super::failure::{ObjectError, classify, is_missing_bucket};
 use super::metrics::Operation;
 use super::outage::OutageProbe;
 use super::slots::prefix_of;
@@ -134,6 +135,11 @@ impl<'a> Retry<'a> {
         for _ in 0..progress.hedges() {
             self.repeated = true;
             metrics.retried(self.operation);
+        }
+        match &response {
+            Some(Ok(_)) => self.inner.lacks_bucket.store(false, Ordering::Relaxed),
+            Some(Err(error)) if is_missing_bucket(error) => self.inner.lacks_bucket.store(true, Ordering::Relaxed),
+            _ => {}
         }
         let response = match response {
             Some(Ok(value)) => Ok(value),

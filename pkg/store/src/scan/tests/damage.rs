@@ -145,8 +145,11 @@ fn index_of_another_tantivy_is_no_damage() {
         let (mut registry, mut metrics) = (prometheus_client::registry::Registry::default(), String::new());
         fixture.reader.register(&mut registry);
         prometheus_client::encoding::text::encode(&mut metrics, &registry).unwrap();
-        assert!(!metrics.contains("damaged_parts_total"), "{metrics}");
-        assert_eq!(metrics.contains(r#"unknown_format_parts_total{part="index"}"#), !is_read, "{metrics}");
+        assert!(
+            metrics.lines().filter(|line| line.contains("damaged_parts_total")).all(|line| line.ends_with(" 0")),
+            "{metrics}"
+        );
+        assert_eq!(metrics.contains(r#"unknown_format_parts_total{part="index"} 0"#), is_read, "{metrics}");
     }
 }
 

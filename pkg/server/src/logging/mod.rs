@@ -1,6 +1,8 @@
 //! Log output of the process on standard error, and the log level, which `/log_level` shows and
 //! changes.
 
+mod logfmt;
+
 use std::sync::OnceLock;
 
 use tracing::level_filters::LevelFilter;
@@ -9,6 +11,7 @@ use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry};
 
+use self::logfmt::Logfmt;
 use crate::Config;
 
 /// Loki's names of the levels.
@@ -29,8 +32,11 @@ static LEVEL: OnceLock<Level> = OnceLock::new();
 pub fn init(config: &Config) {
     let (level, handle) = reload::Layer::new(level_of(&config.server.log_level).unwrap_or(LevelFilter::INFO));
     let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false);
-    let lines =
-        if config.server.log_format == "json" { lines.json().flatten_event(true).boxed() } else { lines.boxed() };
+    let lines = if config.server.log_format == "json" {
+        lines.json().flatten_event(true).boxed()
+    } else {
+        lines.fmt_fields(Logfmt).event_format(Logfmt).boxed()
+    };
     if tracing_subscriber::registry().with(level).with(lines).try_init().is_ok() {
         let _first = LEVEL.set(handle);
     }

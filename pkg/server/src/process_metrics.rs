@@ -1,0 +1,86 @@
+//! Metrics of the process and of its disk, read on every scrape. A value that the system does not
+//! provide is left out.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+
+use crate::Config;
+
+/// Clock ticks per second in `/proc`. The value is part of Linux's interface.
+const TICKS_PER_SECOND: f64 = 100.0;
+
+#[derive(Debug)]
+pub(crate) struct ProcessCollector {
+    /// Start of the server in seconds since 1970.
+    started: i64,
+    /// Folder of the write-ahead log, if this process has one.
+    folder: Option<PathBuf>,
+}
+
+impl ProcessCollector {
+    pub(crate) fn new(config: &Config) -> Self {
+        let has_log = config.target.ingests() && config.ingester.wal.enabled;
+        Self { started: jiff::Timestamp::now().as_second(), folder: has_log.then(|| config.wal_dir()) }
+    }
+}
+
+impl Collector for ProcessCollector {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let help = "1, with the version of the program";
+        let mut info = encoder.encode_descriptor("tailwater_build_info", help, None, MetricType::Gauge)?;
+        ConstGauge::new(1_i64).encode(info.encode_family(&[("version", env!("CARGO_PKG_VERSION"))])?)?;
+        if let Some(seconds) = read_proc("stat").and_then(|stat| cpu_seconds(&stat)) {
+            let help = "Processor time of the process, user and system";
+            let metric = encoder.encode_descriptor("process_cpu_seconds", help, None, MetricType::Counter)?;
+            ConstCounter::new(seconds).encode(metric)?;
+        }
+        let resident = read_proc("status").and_then(|status| resident_bytes(&status));
+        let disk = self.folder.as_ref().and_then(|folder| rustix::fs::statvfs(folder).ok());
+        let free = disk.as_ref().map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize));
+        let size = disk.as_ref().map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize));
+        for (name, help, value) in [
+            ("process_start_time_seconds", "Start of the server in seconds since 1970", self.started.try_into().ok()),
+            ("process_resident_memory_bytes", "Resident memory of the process", resident),
+            ("tailwater_disk_free_bytes", "Space that is available on the file system of the write-ahead log", free),
+            ("tailwater_disk_size_bytes", "Size of the file system of the write-ahead log", size),
+        ] {
+            let Some(value) = value else { continue };
+            let gauge = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
+            gauge.encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
+        }
+        Ok(())
+    }
+}
+
+fn read_proc(name: &str) -> Option<String> {
+    std::fs::read(format!("/proc/self/{name}")).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+}
+
+fn cpu_seconds(stat: &str) -> Option<f64> {
+    // The name of the program may contain blanks and parentheses.
+    let mut ticks = stat.rsplit_once(')')?.1.split_whitespace().skip(11).map(|field| field.parse::<f64>().ok());
+    Some((ticks.next()?? + ticks.next()??) / TICKS_PER_SECOND)
+}
+
+fn resident_bytes(status: &str) -> Option<u64> {
+    let value = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    value.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1024)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn proc_files_give_time_and_memory() {
+        assert_eq!(cpu_seconds("7 (a) b) S 1 7 7 0 -1 4194304 90 0 0 0 125 25 0 0 20"), Some(1.5));
+        assert_eq!(resident_bytes("Name:\tx\nVmRSS:\t  2048 kB\n"), Some(2 << 20));
+        assert_eq!((cpu_seconds("7 (a) S"), resident_bytes("")), (None, None));
+    }
+}
