@@ -11,6 +11,7 @@ mod demo;
 mod error;
 #[cfg(feature = "kubernetes")]
 mod forwarder;
+mod manual;
 mod project;
 mod promtail;
 mod push;
@@ -85,6 +86,8 @@ enum Command {
     Token(token::TokenArgs),
     Capture(Box<capture::CaptureArgs>),
     Kube(Box<capture::KubeArgs>),
+    Completions(manual::CompletionsArgs),
+    ManPages(manual::ManPagesArgs),
 }
 
 fn main() -> ExitCode {
@@ -119,6 +122,8 @@ fn main() -> ExitCode {
             Command::Cluster(args) => cluster::run(args).await,
             Command::Sessions(args) => Box::pin(sessions::run(args)).await,
             Command::Token(args) => token::run(args),
+            Command::Completions(args) => manual::print_completions(&args, Cli::command()),
+            Command::ManPages(args) => manual::write_man_pages(&args, Cli::command()),
             Command::Capture(_) | Command::Kube(_) => {
                 Err(Error::Usage("the command must be the first argument".to_owned()))
             }
