@@ -1,0 +1,87 @@
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: tailwater-querier
+spec:
+  replicas: 2
+  strategy:
+    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+  selector:
+    matchLabels: {app.kubernetes.io/component: querier}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/component: querier}
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "3100"}
+    spec:
+      automountServiceAccountToken: false
+      # The variables of services would begin with TAILWATER_, like those of settings.
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 120
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/component: querier}
+      containers:
+        - name: tailwater
+          image: tailwater
+          args: [serve, --config, /etc/tailwater/tailwater.yaml, --target, querier]
+          envFrom:
+            - secretRef: {name: tailwater}
+          env:
+            - name: TAILWATER_MEMBERLIST_NODE_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: TAILWATER_COMMON_INSTANCE_ADDR
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            # These keys are named, so that the pod does not start without them.
+            - name: TAILWATER_STORAGE_URL
+              valueFrom: {secretKeyRef: {name: tailwater, key: TAILWATER_STORAGE_URL}}
+            - name: TAILWATER_CLUSTER_SECRET
+              valueFrom: {secretKeyRef: {name: tailwater, key: TAILWATER_CLUSTER_SECRET}}
+          ports:
+            - {name: http, containerPort: 3100}
+            - {name: grpc, containerPort: 9095}
+            - {name: gossip, containerPort: 7946, protocol: UDP}
+          readinessProbe: {httpGet: {path: /ready, port: http}, periodSeconds: 5, timeoutSeconds: 3}
+          # A restart does not help a server that is not ready, so this probe only connects.
+          livenessProbe: {tcpSocket: {port: http}, periodSeconds: 10, failureThreshold: 6}
+          # The pause lets services drop the pod before it stops listening.
+          lifecycle:
+            preStop: {sleep: {seconds: 5}}
+          resources:
+            requests: {cpu: 250m, memory: 512Mi}
+            limits: {memory: 2Gi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: config, mountPath: /etc/tailwater, readOnly: true}
+      volumes:
+        - name: config
+          configMap: {name: tailwater}
+---
+# The address for Grafana, the web page and other readers. Queriers forward pushes.
+apiVersion: v1
+kind: Service
+metadata:
+  name: tailwater
+spec:
+  selector: {app.kubernetes.io/component: querier}
+  ports:
+    - {name: http, port: 3100, targetPort: http}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: tailwater-querier
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/component: querier}

@@ -1,0 +1,25 @@
+# Configuration of all members. Names, addresses, the store and secrets are in the environment.
+data_dir: /var/lib/tailwater
+
+server:
+  http_listen_address: 0.0.0.0
+  http_listen_port: 3100
+  grpc_listen_port: 9095
+  # Time in which an ingester flushes its log. With the pause of preStop, it must stay below
+  # terminationGracePeriodSeconds.
+  graceful_shutdown_timeout: 100s
+
+memberlist:
+  bind_port: 7946
+  # The headless service, which resolves to all members.
+  join_members: ["tailwater-members:7946"]
+
+common:
+  replication_factor: 2
+
+# The two limits fit into the volume of 20 GiB. The log reaches its limit only while the object
+# store is unavailable.
+ingester:
+  wal:
+    max_mb: 6144
+  copies_max_mb: 12288

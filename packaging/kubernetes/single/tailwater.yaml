@@ -1,0 +1,15 @@
+data_dir: /var/lib/tailwater
+
+server:
+  http_listen_address: 0.0.0.0
+  http_listen_port: 3100
+  # A time below terminationGracePeriodSeconds.
+  graceful_shutdown_timeout: 30s
+
+# The two limits fit into the volume of 50 GiB, with space for merges. Raise them with it.
+ingester:
+  wal:
+    max_mb: 4096
+storage:
+  # The oldest blocks are deleted at this size.
+  max_bytes: 35GB
