@@ -1,19 +1,24 @@
-# docker build -f docker/Dockerfile -t tailwater .
+# The image of packaging/build, from the sources:
+#
+#   docker build -f docker/Dockerfile -t tailwater .
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    cargo build --profile dist --locked --bin tailwater && cp target/dist/tailwater /tailwater && mkdir /empty
+    cargo build --profile dist --locked --bin tailwater && \
+    packaging/image-root target/dist/tailwater /image
 
-FROM gcr.io/distroless/cc-debian12:nonroot
-COPY --from=build /tailwater /usr/bin/tailwater
-# Data folder: the write-ahead log and the blocks. It exists in the image so that a new volume
-# belongs to the user.
-COPY --from=build --chown=nonroot:nonroot /empty /var/lib/tailwater
+FROM scratch
+COPY --from=build /image /
+# Any other user works too.
+USER 65532:65532
+ENV PATH=/usr/bin HOME=/home/nonroot
+WORKDIR /home/nonroot
+# Data folder: the write-ahead log and the blocks.
 VOLUME /var/lib/tailwater
+EXPOSE 3100
+ENTRYPOINT ["/usr/bin/tailwater"]
 # In a container the server must listen on all addresses. The published port determines which
 # clients reach it.
-ENTRYPOINT ["/usr/bin/tailwater"]
 CMD ["serve", "--http-listen", "0.0.0.0:3100", "--data-dir", "/var/lib/tailwater"]
-EXPOSE 3100

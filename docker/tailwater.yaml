@@ -2,7 +2,7 @@
 auth_enabled: false
 
 ingester:
-  # Memory of the arrival log. Queries and the history of tails read the newest lines from it.
+  # Memory for the newest lines. Queries and tails read older ones from the disk and from blocks.
   log_memory_mb: 512
 
 limits_config:

@@ -1,5 +1,5 @@
 # A cluster: three ingesters that keep two copies of every line, two queriers, a load balancer, one
-# object store for all blocks, and Grafana with a data source for the cluster.
+# object store for all blocks, Prometheus with the alert rules, and Grafana with the dashboard.
 #
 #   docker compose -f docker/cluster/compose.yaml up --build
 #
@@ -109,13 +109,23 @@ services:
     volumes: ["objects:/data"]
     restart: unless-stopped
 
+  prometheus:
+    image: prom/prometheus:v3.5.0
+    volumes:
+      - ./prometheus.yaml:/etc/prometheus/prometheus.yml:ro
+      - ../../packaging/prometheus/alerts.yaml:/etc/prometheus/alerts.yaml:ro
+    restart: unless-stopped
+
   grafana:
     image: grafana/grafana:12.3.0
-    depends_on: [balancer]
+    depends_on: [balancer, prometheus]
     environment:
       GF_AUTH_ANONYMOUS_ENABLED: "true"
       GF_AUTH_ANONYMOUS_ORG_ROLE: Admin
-    volumes: ["./grafana/tailwater.yaml:/etc/grafana/provisioning/datasources/tailwater.yaml:ro"]
+    volumes:
+      - ./grafana/tailwater.yaml:/etc/grafana/provisioning/datasources/tailwater.yaml:ro
+      - ../grafana/dashboards.yaml:/etc/grafana/provisioning/dashboards/tailwater.yaml:ro
+      - ../../packaging/grafana:/etc/grafana/dashboards:ro
     ports: ["127.0.0.1:3000:3000"]
     restart: unless-stopped
 

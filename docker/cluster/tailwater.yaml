@@ -35,7 +35,7 @@ storage:
     force_path_style: true
 
 ingester:
-  # Memory of the arrival log. Queries and the history of tails read the newest lines from it.
+  # Memory for the newest lines. Queries and tails read older ones from the disk and from blocks.
   log_memory_mb: 512
   # Time after which the log of an unreachable ingester is flushed into blocks by a replica.
   orphan_after: 1m

@@ -10,3 +10,7 @@ datasources:
       maxLines: 1000
       # Tailwater has no ruler.
       manageAlerts: false
+  - name: Prometheus
+    type: prometheus
+    access: proxy
+    url: http://prometheus:9090
