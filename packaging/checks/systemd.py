@@ -96,7 +96,7 @@ def check_installation(machine: Machine, prefix: str, licence: str) -> None:
     machine.sh("systemctl reload tailwater; echo for the agent | systemd-cat")
     wait_for(
         "the agent to send a line of the journal",
-        lambda: run(*machine.tailwater, "query", "--output", "raw", '{env="prod"} |= "for the agent"'),
+        lambda: run(*machine.tailwater, "query", "--output", "raw", '{job="systemd-journal"} |= "for the agent"'),
     )
     expect(machine.pid("tailwater") == server, "a reload has ended the server")
     complaints = machine.sh("journalctl --unit tailwater --output cat")
