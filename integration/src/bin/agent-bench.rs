@@ -34,6 +34,19 @@ log {
 };
 "#;
 
+const PROMTAIL_CONFIG: &str = r"
+server: {http_listen_address: 127.0.0.1, http_listen_port: 0}
+positions: {filename: positions.yaml}
+clients: [url: 'URL/loki/api/v1/push']
+scrape_configs:
+  - job_name: pods
+    static_configs: [labels: {job: pods, __path__: logs/*.log}]
+    pipeline_stages:
+      - cri: {}
+      - regex: {expression: 'level=(?P<level>\w+) .*method=(?P<method>\w+)'}
+      - labels: {level: , method: }
+";
+
 #[tokio::main]
 async fn main() {
     let args: Vec<_> = std::env::args().skip(1).collect();
@@ -44,9 +57,10 @@ async fn main() {
     match args.first().map(String::as_str) {
         Some("file") => file(number(1, 1_024)).await,
         Some("files") => files(number(1, 1_000), number(2, 60)).await,
+        Some("promtail") => promtail(number(1, 1_000_000)).await,
         Some("containers") => containers(number(1, 100), number(2, 60)).await,
         Some("first-line") => first_line(number(1, 30)).await,
-        _ => panic!("usage: agent-bench file|files|containers|first-line [SIZE [SECONDS]]"),
+        _ => panic!("usage: agent-bench file|files|promtail|containers|first-line [SIZE [SECONDS]]"),
     }
 }
 
@@ -98,6 +112,8 @@ impl Lines {
 
 enum Sender {
     Tailwater,
+    /// A program with Promtail's command line, or else our agent, with [`PROMTAIL_CONFIG`].
+    Promtail(Option<String>),
     SyslogNg { folder: String, files: usize },
 }
 
@@ -121,6 +137,16 @@ impl Run {
         let (name, mut command) = match sender {
             Sender::Tailwater => {
                 ("tailwater", project.command(&["agent", source, "--from-start", "--addr", &server.url()]))
+            }
+            Sender::Promtail(program) => {
+                let _first_run = std::fs::remove_file(project.path("positions.yaml"));
+                project.write("promtail.yaml", PROMTAIL_CONFIG.replace("URL", &server.url()));
+                let (name, mut command) = match program {
+                    Some(program) => ("promtail", project.program(program)),
+                    None => ("tailwater", project.command(&["agent"])),
+                };
+                command.arg("-config.file=promtail.yaml");
+                (name, command)
             }
             Sender::SyslogNg { folder, files } => {
                 project.write("syslog-ng.conf", SYSLOG_NG_CONFIG);
@@ -169,7 +195,8 @@ impl Run {
         let (name, count, size) = (self.name, lines.count, (lines.bytes + lines.count) as f64 / MIB);
         println!(
             "{name}: {count} lines verified, {size:.1} MiB in {elapsed:.1} s; processor {processor:.2} s, \
-             {:.1} % of a core, {:.1} MiB per processor second; peak memory {peak:.1} MiB",
+             {:.2} µs per line, {:.1} % of a core, {:.1} MiB per processor second; peak memory {peak:.1} MiB",
+            1e6 * processor / count as f64,
             100.0 * processor / elapsed,
             size / processor,
         );
@@ -193,6 +220,29 @@ async fn file(mebibytes: usize) {
     file.flush().and_then(|()| file.get_ref().sync_all()).expect("the disk has room");
     for sender in senders(1) {
         Run::start(sender, &project, "logs/").await.report(&lines).await;
+    }
+}
+
+/// One file in the form of a container's log, with about 150 bytes per line.
+async fn promtail(count: usize) {
+    let (project, mut lines, start) = (Project::new(), Lines { count, bytes: 0 }, now_ns() - 3_600_000_000_000);
+    let mut file = BufWriter::new(std::fs::File::create(project.path("logs/0.log")).expect("the folder is writable"));
+    for n in 0..count {
+        let id = (n as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let level = ["info", "info", "info", "debug", "warn", "error"][(id >> 8) as usize % 6];
+        let method = ["GET", "GET", "POST", "PUT"][(id >> 16) as usize % 4];
+        let text = format!(
+            r#"level={level} msg="request completed" method={method} path=/api/v1/orders/{} duration={}ms id={id:016x}"#,
+            (id >> 20) % 999_983,
+            (id >> 40) % 997,
+        );
+        lines.bytes += text.len();
+        let time = jiff::Timestamp::from_nanosecond(i128::from(start) + n as i128 * 1_009).expect("a present time");
+        writeln!(file, "{time:.9} stdout F {text}").expect("the disk has room");
+    }
+    file.flush().and_then(|()| file.get_ref().sync_all()).expect("the disk has room");
+    for program in [None].into_iter().chain(std::env::var("PROMTAIL").ok().map(Some)) {
+        Run::start(Sender::Promtail(program), &project, "").await.report(&lines).await;
     }
 }
 

@@ -15,7 +15,7 @@ use tailwater_integration::server::command;
 use tailwater_integration::{binary, eventually};
 
 /// Pages, each with the commands that come before its own.
-const PAGES: [(&str, &str); 11] = [
+const PAGES: [(&str, &str); 12] = [
     ("README.md", ""),
     ("docs/install.md", "echo 'common: {path_prefix: loki}' > loki.yaml"),
     ("docs/send-logs.md", SERVER),
@@ -27,7 +27,14 @@ const PAGES: [(&str, &str); 11] = [
     ("docs/captures.md", SERVER),
     ("docs/sessions.md", SERVER),
     ("docs/terminal.md", SERVER),
+    ("docs/promtail.md", PROMTAIL),
 ];
+
+const PROMTAIL: &str = "
+mkdir promtail; echo line > app.log
+echo 'clients: [url: http://logs:3100/loki/api/v1/push]
+scrape_configs: [{job_name: app, static_configs: [labels: {job: app, __path__: app.log}]}]' > /etc/promtail/config.yml
+";
 
 /// Starts a server, and gives it the lines that the examples expect.
 const SERVER: &str = "
@@ -93,6 +100,7 @@ async fn run_page(page: &str, setup: &str, store: &S3Server) -> String {
     let gossip = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let localize = |text: &str| {
         text.replace("/var/", &format!("{}/", home.display()))
+            .replace(" /etc/promtail/", " promtail/")
             .replace(" /backup/", " backup/")
             .replace("127.0.0.1:3100", &http.to_string())
             .replace("logs:3100", &http.to_string())

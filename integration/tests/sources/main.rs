@@ -8,6 +8,7 @@ mod docker;
 mod files;
 mod journal;
 mod process;
+mod promtail;
 mod request;
 mod stream;
 mod support;

@@ -168,7 +168,7 @@ async fn run(words: &[String]) -> Result<(), Error> {
     if let Some(address) = server.address.as_ref().filter(|_| !mode.reads_stdin) {
         match status.serve(address).await {
             Ok((address, receiver)) => {
-                printer.say(NoticeKind::Started, "server", format!("listening on http://{address}"));
+                printer.say(NoticeKind::Started, "server", format!("listening on http://{address}/"));
                 requests = receiver;
             }
             // A dry run may stand beside the agent that it is a test of.

@@ -44,6 +44,11 @@ impl State {
         let state: Self = serde_json::from_slice(&std::fs::read(dir.join(STATE_FILE)).ok()?).ok()?;
         (state.version == 1 && state.uid == uid).then_some(state)
     }
+
+    fn is_newer(dir: &Path) -> bool {
+        let text = std::fs::read(dir.join(STATE_FILE)).unwrap_or_default();
+        serde_json::from_slice::<serde_json::Value>(&text).is_ok_and(|state| state["version"].as_u64() > Some(1))
+    }
 }
 
 pub(super) struct Fetcher<'a> {
@@ -74,6 +79,9 @@ impl<'a> Fetcher<'a> {
             HeaderMap::from_iter([(AUTHORIZATION, token)]),
             &TlsArgs::default(),
         )?));
+        if State::is_newer(dir) {
+            return Err(Failure::failed(format!("{}: a newer version wrote it", dir.join(STATE_FILE).display())));
+        }
         let state =
             State::of(dir, &uid).unwrap_or(State { version: 1, uid, is_owner: is_new, cursor: Cursor::default() });
         Ok(Self { cluster, remote, tunnel, client, file: dir.join(STATE_FILE), state, is_lost: false })

@@ -1,0 +1,265 @@
+//! The agent with a configuration file of Promtail.
+
+use std::collections::BTreeMap;
+use std::io::Write as _;
+use std::ops::Range;
+
+use tailwater_integration::collector::{Process, entries, texts, wait_for_entries};
+use tailwater_integration::{binary, eventually, now_ns};
+
+use crate::support::{Fault, Setup, assert_contains, assert_numbered, ends, numbered};
+
+const FILE_JOB: &str = "
+  - job_name: app
+    static_configs:
+      - labels: {job: app, __path__: FOLDER/*.log}
+";
+
+/// Writes `promtail.yaml`. In `jobs`, `FOLDER` stands for the project's folder.
+fn configure(setup: &Setup, jobs: &str) {
+    let text = format!(
+        "server: {{http_listen_address: 127.0.0.1, http_listen_port: 0}}
+positions: {{filename: FOLDER/positions.yaml, sync_period: 50ms}}
+clients:
+  - url: {}/loki/api/v1/push
+    batchwait: 10ms
+    backoff_config: {{min_period: 10ms, max_period: 50ms, max_retries: 1}}
+scrape_configs:{jobs}",
+        setup.url
+    );
+    setup.project.write("promtail.yaml", text.replace("FOLDER", &setup.project.folder().display().to_string()));
+}
+
+/// Starts the program through a link named `promtail`.
+fn promtail(setup: &Setup, flags: &[&str]) -> Process {
+    let link = setup.project.path("bin/promtail");
+    if !link.exists() {
+        std::os::unix::fs::symlink(std::path::absolute(binary::path()).unwrap(), &link).unwrap();
+    }
+    Process::spawn(setup.project.program(link).arg("-config.file=promtail.yaml").args(flags))
+}
+
+/// The offset of `app.log` in `positions.yaml`.
+fn position(setup: &Setup) -> usize {
+    let text = std::fs::read_to_string(setup.project.path("positions.yaml")).unwrap_or_default();
+    let entry = text.lines().find_map(|line| line.split_once("app.log: "));
+    entry.map_or(0, |(_, offset)| offset.trim_matches('"').parse().unwrap())
+}
+
+/// Acts as a run of Promtail: sends `count` lines from its position, and saves the new one.
+async fn run_original(setup: &Setup, count: usize) {
+    let (path, start) = (setup.project.path("app.log"), position(setup));
+    let text = std::fs::read_to_string(&path).unwrap();
+    let lines: Vec<_> = text[start..].lines().take(count).collect();
+    let values: Vec<_> = lines.iter().zip(now_ns()..).map(|(line, time)| (time.to_string(), line)).collect();
+    let body = serde_json::json!({"streams": [{"stream": {"job": "app", "filename": path}, "values": values}]});
+    let (headers, client) = ([("content-type", "application/json")], setup.server.client());
+    let reply = client.try_send("POST", "/loki/api/v1/push", &headers, body.to_string()).await.unwrap();
+    assert_eq!(reply.status, 204);
+    let end = start + lines.iter().map(|line| line.len() + 1).sum::<usize>();
+    setup.project.write("positions.yaml", format!("positions:\n  {}: \"{end}\"\n", path.display()));
+}
+
+#[tokio::test]
+async fn switching_over_and_back_with_lines_in_flight_loses_and_repeats_nothing() {
+    let setup = Setup::new().await;
+    configure(&setup, FILE_JOB);
+    let write = |numbers: Range<usize>| setup.project.append("app.log", numbered(numbers));
+    write(0..5000);
+    for round in 0..2 {
+        run_original(&setup, 3000).await;
+        let mut agent = promtail(&setup, &[]);
+        agent.wait_for_stderr("continuing at Promtail's positions").await;
+        for step in 0..30 {
+            let first = 5000 + round * 15_000 + step * 500;
+            write(first..first + 500);
+            tokio::task::yield_now().await;
+            if step == 20 {
+                setup.wait_for(first - 5000).await;
+                agent.signal("TERM").await;
+            }
+        }
+        assert_eq!(agent.exit_code().await, 0);
+    }
+    write(35_000..40_000);
+    run_original(&setup, usize::MAX).await;
+    let stored = setup.stored().await;
+    assert_numbered(&texts(&stored), 0..40_000);
+    assert!(stored.iter().all(|entry| entry.labels == stored[0].labels && entry.metadata == stored[0].metadata));
+}
+
+#[tokio::test]
+async fn the_position_waits_for_the_server_however_often_it_fails() {
+    let setup = Setup::new().await;
+    configure(&setup, FILE_JOB);
+    setup.project.write("app.log", numbered(0..100));
+    let mut agent = promtail(&setup, &[]);
+    eventually("the position", async || position(&setup) == numbered(0..100).len()).await;
+    setup.set_fault(Fault::Status(503));
+    setup.project.append("app.log", numbered(100..200));
+    setup.wait_for_pushes(8).await;
+    assert_eq!(position(&setup), numbered(0..100).len());
+    agent.stop("KILL").await;
+
+    setup.set_fault(Fault::None);
+    setup.finish(promtail(&setup, &[]), 0..200).await;
+    assert_eq!(position(&setup), numbered(0..200).len());
+}
+
+#[tokio::test]
+async fn the_way_back_after_an_end_without_a_server_loses_nothing() {
+    let setup = Setup::new().await;
+    configure(&setup, FILE_JOB);
+    setup.project.write("app.log", numbered(0..100));
+    setup.set_fault(Fault::Away);
+    let mut agent = promtail(&setup, &[]);
+    setup.wait_for_pushes(2).await;
+    assert_eq!(agent.stop("TERM").await, 0);
+    run_original(&setup, usize::MAX).await;
+    assert_numbered(&texts(&setup.stored().await), 0..100);
+}
+
+#[tokio::test]
+async fn the_last_lines_of_a_rotated_file_are_read() {
+    let setup = Setup::new().await;
+    configure(&setup, FILE_JOB);
+    setup.project.write("app.log", numbered(0..10));
+    let mut agent = promtail(&setup, &[]);
+    setup.wait_for(10).await;
+    agent.signal("STOP").await;
+    setup.project.append("app.log", numbered(10..20));
+    std::fs::rename(setup.project.path("app.log"), setup.project.path("app.log.1")).unwrap();
+    setup.project.write("app.log", numbered(20..30));
+    agent.signal("CONT").await;
+    setup.wait_for(30).await;
+    assert_eq!(agent.stop("TERM").await, 0);
+
+    // The same while no agent runs.
+    setup.project.append("app.log", numbered(30..40));
+    std::fs::rename(setup.project.path("app.log"), setup.project.path("app.log.1")).unwrap();
+    setup.project.write("app.log", numbered(40..50));
+    setup.finish(promtail(&setup, &[]), 0..50).await;
+}
+
+#[tokio::test]
+async fn received_lines_and_their_tenants_outlive_an_outage_and_a_restart() {
+    let setup = Setup::with_config("auth_enabled: true").await;
+    let job = "
+  - job_name: syslog
+    syslog: {listen_address: '127.0.0.1:0', labels: {job: syslog}}
+    relabel_configs: [{source_labels: [__syslog_message_app_name], target_label: app}]
+    pipeline_stages: [tenant: {label: app}]
+";
+    configure(&setup, job);
+    setup.set_fault(Fault::Away);
+    let mut agent = promtail(&setup, &[]);
+    agent.wait_until("the port", |agent| agent.stderr().matches("127.0.0.1:").count() > 1).await;
+    let said = agent.stderr();
+    let line = said.lines().find(|line| line.contains("syslog") && line.contains("127.0.0.1:")).unwrap();
+    let port: String = line.split_once("127.0.0.1:").unwrap().1.chars().take_while(char::is_ascii_digit).collect();
+    let messages: String = (0..200).map(|n| format!("<14>1 - host team{} - - - line {}\n", n % 2, n / 2)).collect();
+    let mut socket = std::net::TcpStream::connect(format!("127.0.0.1:{port}")).unwrap();
+    socket.write_all(messages.as_bytes()).unwrap();
+    drop(socket);
+    setup.wait_for_pushes(4).await;
+    assert_eq!(agent.stop("TERM").await, 0);
+    assert_contains(&agent.stderr(), &["lines wait in the disk buffer"]);
+
+    setup.set_fault(Fault::None);
+    let _agent = promtail(&setup, &[]);
+    for tenant in ["team0", "team1"] {
+        let stored = wait_for_entries(&setup.server.client().header("X-Scope-OrgID", tenant), r#"{job="syslog"}"#, 100).await;
+        assert_numbered(&texts(&stored), 0..100);
+        assert!(stored.iter().all(|entry| entry.label("app") == tenant));
+    }
+}
+
+#[tokio::test]
+async fn a_server_that_is_away_does_not_stop_the_other_client() {
+    let (setup, other) = (Setup::new().await, Setup::new().await);
+    configure(&setup, FILE_JOB);
+    setup.set_fault(Fault::Away);
+    setup.project.write("app.log", numbered(0..1000));
+    let agent = promtail(&setup, &[&format!("-client.url={}/loki/api/v1/push", other.url)]);
+    assert_numbered(&texts(&other.wait_for(1000).await), 0..1000);
+    assert_eq!(position(&setup), 0);
+    setup.set_fault(Fault::None);
+    setup.finish(agent, 0..1000).await;
+    assert_eq!(other.stored().await.len(), 1000);
+}
+
+#[tokio::test]
+async fn a_reload_takes_a_valid_file_and_keeps_the_old_one_otherwise() {
+    let setup = Setup::new().await;
+    configure(&setup, FILE_JOB);
+    setup.project.write("app.log", numbered(0..1));
+    let agent = promtail(&setup, &[]);
+    setup.wait_for(1).await;
+    configure(&setup, &format!("{FILE_JOB}    pipeline_stages: [regex: {{expression: '('}}]"));
+    agent.signal("HUP").await;
+    agent.wait_for_stderr("the old one goes on").await;
+    setup.project.append("app.log", numbered(1..2));
+    setup.wait_for(2).await;
+    configure(&setup, &format!("{FILE_JOB}    pipeline_stages: [static_labels: {{stage: new}}]"));
+    agent.signal("HUP").await;
+    agent.wait_for_stderr("the file is read again").await;
+    setup.project.append("app.log", numbered(2..3));
+    setup.wait_for(3).await;
+
+    let metrics = agent.client_after("listening on http://").await.get("/metrics").await.text();
+    assert_contains(&metrics, &["promtail_config_reload_fail_total 1", "promtail_files_active_total 1"]);
+    setup.finish(agent, 0..3).await;
+    assert_eq!(texts(&entries(&setup.server.client(), r#"{stage="new"}"#).await), ["line 2"]);
+}
+
+#[tokio::test]
+async fn stages_make_the_labels_time_and_line() {
+    let setup = Setup::new().await;
+    let stages = r#"    pipeline_stages:
+      - cri: {}
+      - json: {expressions: {level: "", text: message.text, id: ""}}
+      - drop: {source: level, value: debug}
+      - labels: {level: }
+      - structured_metadata: {id: }
+      - labeldrop: [filename]
+      - output: {source: text}
+"#;
+    configure(&setup, &format!("{FILE_JOB}{stages}"));
+    let time = now_ns() - 60_000_000_000;
+    let at = jiff::Timestamp::from_nanosecond(time.into()).unwrap();
+    let lines = format!(
+        "{at} stdout F {{\"level\":\"debug\"}}\n{at} stderr P {{\"level\":\"warn\",\"id\":7,\n\
+         {at} stderr F \"message\":{{\"text\":\"disk is full\"}}}}\n"
+    );
+    setup.project.write("app.log", lines);
+    setup.project.run(&["agent", "--config", "promtail.yaml", "--no-follow"], 0).await;
+    let stored = setup.stored().await;
+    assert_eq!((texts(&stored), stored[0].timestamp, stored[0].meta("id")), (vec!["disk is full"], time, "7"));
+    // The server adds `service_name`.
+    let labels = [("job", "app"), ("level", "warn"), ("service_name", "app"), ("stream", "stderr")];
+    assert_eq!(stored[0].labels, BTreeMap::from(labels.map(|(name, value)| (name.to_owned(), value.to_owned()))));
+}
+
+#[tokio::test]
+async fn a_dry_run_prints_and_leaves_no_trace() {
+    let setup = Setup::new().await;
+    configure(&setup, FILE_JOB);
+    setup.project.write("app.log", numbered(0..2));
+    let agent = ends(promtail(&setup, &["-dry-run", "--no-follow"]), 0).await;
+    assert_contains(&agent.stdout(), &[r#"job="app""#, "line 0", "line 1"]);
+    assert!(setup.stored().await.is_empty() && !setup.project.path("positions.yaml").exists());
+}
+
+#[tokio::test]
+async fn check_names_every_problem_with_its_place() {
+    let setup = Setup::new().await;
+    configure(&setup, FILE_JOB);
+    let check = setup.project.run(&["agent", "check", "promtail.yaml"], 0).await;
+    assert_contains(&check.stdout(), &["*.log", "Valid config file"]);
+
+    let wrong = "    pipeline_stages: [regex: {expression: '('}, lables: {}]\n  - job_name: orders\n    kafka: {}";
+    configure(&setup, &format!("{FILE_JOB}{wrong}"));
+    let check = setup.project.run(&["agent", "check", "promtail.yaml"], 2).await;
+    assert_contains(&check.stderr(), &["promtail.yaml:11:43", "promtail.yaml:11:49", "kafka is not supported"]);
+    ends(promtail(&setup, &["-check-syntax"]), 1).await;
+}
