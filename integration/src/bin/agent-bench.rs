@@ -114,7 +114,10 @@ enum Sender {
     Tailwater,
     /// A program with Promtail's command line, or else our agent, with [`PROMTAIL_CONFIG`].
     Promtail(Option<String>),
-    SyslogNg { folder: String, files: usize },
+    SyslogNg {
+        folder: String,
+        files: usize,
+    },
 }
 
 /// Senders for a number of files in the folder `logs`.

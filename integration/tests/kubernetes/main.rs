@@ -1,5 +1,7 @@
 //! The Kubernetes source and taps against a fake API server. One module per topic.
 
+#![expect(clippy::unwrap_used, reason = "in a test a panic is the failure")]
+
 mod access;
 mod agent;
 mod containers;

@@ -54,7 +54,7 @@ async fn run_original(setup: &Setup, count: usize) {
     let values: Vec<_> = lines.iter().zip(now_ns()..).map(|(line, time)| (time.to_string(), line)).collect();
     let body = serde_json::json!({"streams": [{"stream": {"job": "app", "filename": path}, "values": values}]});
     let (headers, client) = ([("content-type", "application/json")], setup.server.client());
-    let reply = client.try_send("POST", "/loki/api/v1/push", &headers, body.to_string()).await.unwrap();
+    let reply = client.try_send("POST", "/loki/api/v1/push", &headers, body.to_string().into()).await.unwrap();
     assert_eq!(reply.status, 204);
     let end = start + lines.iter().map(|line| line.len() + 1).sum::<usize>();
     setup.project.write("positions.yaml", format!("positions:\n  {}: \"{end}\"\n", path.display()));
@@ -168,7 +168,8 @@ async fn received_lines_and_their_tenants_outlive_an_outage_and_a_restart() {
     setup.set_fault(Fault::None);
     let _agent = promtail(&setup, &[]);
     for tenant in ["team0", "team1"] {
-        let stored = wait_for_entries(&setup.server.client().header("X-Scope-OrgID", tenant), r#"{job="syslog"}"#, 100).await;
+        let stored =
+            wait_for_entries(&setup.server.client().header("X-Scope-OrgID", tenant), r#"{job="syslog"}"#, 100).await;
         assert_numbered(&texts(&stored), 0..100);
         assert!(stored.iter().all(|entry| entry.label("app") == tenant));
     }

@@ -69,7 +69,7 @@ impl Settings {
                 settings.insert(key, value);
             }
         }
-        for key in keys.iter().copied() {
+        for &key in keys {
             let value =
                 std::env::var(format!("LOGTAP_{name}_{key}").to_uppercase()).ok().filter(|value| !value.is_empty());
             settings.extend(value.map(|value| (key.to_owned(), value.into())));

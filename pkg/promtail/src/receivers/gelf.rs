@@ -24,9 +24,12 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Approximate memory of a stream, and of the record of a chunk.
 const OVERHEAD_BYTES: usize = 600;
 
+/// The chunks of one message by their number.
+type Chunks = BTreeMap<u8, Vec<u8>>;
+
 /// The chunks of incomplete messages by their ID, with the arrival of the first.
 #[derive(Default)]
-struct Incomplete(HashMap<[u8; 8], (Instant, BTreeMap<u8, Vec<u8>>)>, usize);
+struct Incomplete(HashMap<[u8; 8], (Instant, Chunks)>, usize);
 
 impl Incomplete {
     /// Returns the message that a datagram is or completes.

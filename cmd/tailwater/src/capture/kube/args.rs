@@ -186,5 +186,5 @@ pub(crate) struct DeployArgs {
 }
 
 fn checked_size(text: &str) -> Result<String, String> {
-    tailwater_capture::text::parse_size(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
+    tailwater_capture::text::parse_size(text).map(|_| text.to_owned())
 }

@@ -147,9 +147,9 @@ fn free_folder(uid: &str) -> PathBuf {
     }
 }
 
-fn kept(failure: Failure) -> Failure {
+fn kept(Failure { cause, message, .. }: Failure) -> Failure {
     let advice = "The receiver stays with its capture; the same command goes on where this one has stopped";
-    Failure::new(failure.cause, format!("the last lines cannot be fetched: {}. {advice}", failure.message))
+    Failure::new(cause, format!("the last lines cannot be fetched: {message}. {advice}"))
 }
 
 /// The flags of `recv` that only `--in-cluster` has.
@@ -200,7 +200,7 @@ pub(in crate::capture) async fn recv(args: InCluster, local: Local, output: Outp
         };
         let Some(failure) = failure else { return Ok(fetcher) };
         if is_new {
-            fetcher.remote.delete(&cluster).await.err().into_iter().for_each(|error| warn(error));
+            fetcher.remote.delete(&cluster).await.err().into_iter().for_each(warn);
             fetcher.forget();
         }
         Err(failure)

@@ -21,8 +21,8 @@ pub(in crate::capture) const CURSOR_HEADER: &str = "x-tailwater-cursor";
 pub(in crate::capture) const MISSING_HEADER: &str = "x-tailwater-missing-lines";
 const MAX_CURSOR_BYTES: usize = 4 << 10;
 
-fn refusal(status: StatusCode, text: impl ToString) -> Response<String> {
-    let mut response = Response::new(text.to_string() + "\n");
+fn refusal(status: StatusCode, text: &str) -> Response<String> {
+    let mut response = Response::new(format!("{text}\n"));
     *response.status_mut() = status;
     response
 }
@@ -56,5 +56,5 @@ pub(super) async fn respond(receiver: &Arc<Receiver>, token: &str, request: Requ
         .await
         .map_err(|error| error.to_string())
         .flatten()
-        .unwrap_or_else(|text| refusal(StatusCode::SERVICE_UNAVAILABLE, text))
+        .unwrap_or_else(|text| refusal(StatusCode::SERVICE_UNAVAILABLE, &text))
 }
