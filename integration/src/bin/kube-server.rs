@@ -1,6 +1,6 @@
-//! A fake cluster to try taps by hand: `kube-server`, with `TAILWATER_BIN` set. It prints the path of
-//! its kubeconfig. Each workload has one pod that writes numbered lines. The containers of taps run
-//! as processes, whatever their image.
+//! A fake cluster to try taps by hand: `kube-server`, with `TAILWATER_BIN` set. It prints the path
+//! of its kubeconfig. Each workload has one pod that writes numbered lines. The containers of taps
+//! run as processes, whatever their image.
 #![expect(clippy::print_stdout, reason = "a tool for people")]
 
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! The two protocols of `pods/portforward`: channels in a WebSocket, and the SPDY that kubectl speaks.
+//! The two protocols of `pods/portforward`: channels in a WebSocket, and the SPDY that kubectl
+//! speaks.
 
 use std::collections::HashMap;
 use std::io;

@@ -1,6 +1,6 @@
 //! A fake Kubernetes API server, with the log reader of a kubelet behind it. It follows Kubernetes
-//! 1.36 for discovery, pods, their logs, the objects of taps and forwarded ports, over plain HTTP on
-//! loopback.
+//! 1.36 for discovery, pods, their logs, the objects of taps and forwarded ports, over plain HTTP
+//! on loopback.
 //!
 //! Invariants:
 //! * Pods change only when a test changes them. No controller makes pods.

@@ -153,12 +153,10 @@ async fn received_lines_and_their_tenants_outlive_an_outage_and_a_restart() {
     configure(&setup, job);
     setup.set_fault(Fault::Away);
     let mut agent = promtail(&setup, &[]);
-    agent.wait_until("the port", |agent| agent.stderr().matches("127.0.0.1:").count() > 1).await;
-    let said = agent.stderr();
-    let line = said.lines().find(|line| line.contains("syslog") && line.contains("127.0.0.1:")).unwrap();
-    let port: String = line.split_once("127.0.0.1:").unwrap().1.chars().take_while(char::is_ascii_digit).collect();
+    agent.wait_for_stderr("listening on tcp://").await;
+    let address = agent.stderr().split_once("listening on tcp://").unwrap().1.lines().next().unwrap().to_owned();
     let messages: String = (0..200).map(|n| format!("<14>1 - host team{} - - - line {}\n", n % 2, n / 2)).collect();
-    let mut socket = std::net::TcpStream::connect(format!("127.0.0.1:{port}")).unwrap();
+    let mut socket = std::net::TcpStream::connect(address).unwrap();
     socket.write_all(messages.as_bytes()).unwrap();
     drop(socket);
     setup.wait_for_pushes(4).await;
@@ -261,6 +259,6 @@ async fn check_names_every_problem_with_its_place() {
     let wrong = "    pipeline_stages: [regex: {expression: '('}, lables: {}]\n  - job_name: orders\n    kafka: {}";
     configure(&setup, &format!("{FILE_JOB}{wrong}"));
     let check = setup.project.run(&["agent", "check", "promtail.yaml"], 2).await;
-    assert_contains(&check.stderr(), &["promtail.yaml:11:43", "promtail.yaml:11:49", "kafka is not supported"]);
+    assert_contains(&check.stderr(), &["promtail.yaml:11:31", "promtail.yaml:11:49", "kafka is not supported"]);
     ends(promtail(&setup, &["-check-syntax"]), 1).await;
 }

@@ -102,7 +102,8 @@ impl Cluster {
         (self.print)(Output::Warning(text.as_ref()));
     }
 
-    /// Prints the change of a dry run as a unified diff of YAML. `Null` is an object that is missing.
+    /// Prints the change of a dry run as a unified diff of YAML. `Null` is an object that is
+    /// missing.
     pub(crate) fn show(&self, title: &str, before: &Value, after: &Value) {
         let [before, after] = [before, after].map(|object| {
             let mut object = object.clone();

@@ -206,7 +206,8 @@ impl Check {
     }
 }
 
-/// Looks at the rights, quotas, leftovers and workloads of a namespace. `memory` is that of a sidecar.
+/// Looks at the rights, quotas, leftovers and workloads of a namespace. `memory` is that of a
+/// sidecar.
 pub async fn check(cluster: &Cluster, memory: Quantity, probe: &impl Probe) -> Check {
     let (mut check, namespace) = (Check { json: serde_json::Map::new(), lines: Vec::new() }, cluster.namespace());
     let version = cluster.call("GET", "/version", None, "get /version").await.map(|answer| {

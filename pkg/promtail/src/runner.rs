@@ -60,8 +60,8 @@ impl Outcome {
     }
 }
 
-/// Runs until `stop` or the end of all sources. `transports` has an item for each client. Requires a
-/// runtime with several threads.
+/// Runs until `stop` or the end of all sources. `transports` has an item for each client. Requires
+/// a runtime with several threads.
 ///
 /// # Errors
 /// The positions cannot be read, or another process holds them.

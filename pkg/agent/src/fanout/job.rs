@@ -14,8 +14,8 @@ use super::encoder::Encoder;
 use crate::enrich::Metadata;
 use crate::pipeline::{Pipeline, Record};
 
-/// Most bytes of chunks in a batch. The last chunk may exceed it, and the body still stays below the
-/// usual batch size.
+/// Most bytes of chunks in a batch. The last chunk may exceed it, and the body still stays below
+/// the usual batch size.
 const BATCH_BYTES: usize = 832 << 10;
 
 pub(super) struct Job<'a> {

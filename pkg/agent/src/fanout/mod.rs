@@ -1,5 +1,5 @@
-//! Delivers the entries of several jobs to several servers. Each job and each server goes at its own
-//! pace.
+//! Delivers the entries of several jobs to several servers. Each job and each server goes at its
+//! own pace.
 //!
 //! Invariants:
 //! * For each server, the disk buffer holds the oldest bodies, then follow those in memory.
@@ -117,7 +117,8 @@ impl Fanout {
         job::Job::new(self, name, sink, pipeline).run(batch_wait).await;
     }
 
-    /// Pushes the bodies of a server, which `index` selects. Requires a runtime with several threads.
+    /// Pushes the bodies of a server, which `index` selects. Requires a runtime with several
+    /// threads.
     pub async fn run_server(&self, index: usize, destination: impl Destination) -> Infallible {
         let mut sender = Sender::new(destination, &self.sink, &self.deliveries[index]);
         loop {

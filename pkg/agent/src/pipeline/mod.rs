@@ -66,7 +66,8 @@ pub struct Shared {
     /// A buffer for any use within one call of a stage.
     pub scratch: Vec<u8>,
     key: Vec<u8>,
-    /// The result of each change. It keeps the labels of the input alive, whose address is in the key.
+    /// The result of each change. It keeps the labels of the input alive, whose address is in the
+    /// key.
     cache: HashMap<Box<[u8]>, (Labels, Labels), RandomState>,
     cached_bytes: usize,
 }
@@ -178,7 +179,8 @@ impl Pipeline {
         }
     }
 
-    /// The first chunk of which a stage holds a line, and the moment for the next [`Self::release`].
+    /// The first chunk of which a stage holds a line, and the moment for the next
+    /// [`Self::release`].
     pub(crate) fn oldest_held(&self) -> Option<(u64, Instant)> {
         self.stages.iter().filter_map(|stage| stage.held()).reduce(|a, b| (a.0.min(b.0), a.1.min(b.1)))
     }

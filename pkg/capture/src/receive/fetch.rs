@@ -102,7 +102,10 @@ mod tests {
                 PushRequest { format: PushFormat::Raw, content_type: None, encoding: None, body: body.as_bytes() };
             recorder.write(&Received::decode(&request, None).unwrap().batch).unwrap();
             // The reader is away while the cap deletes files.
-            while (number < 500 && number % 7 == 0) || number == 2999 {
+            if (number >= 500 || number % 7 != 0) && number != 2999 {
+                continue;
+            }
+            loop {
                 let piece = Listing::of(folder.path()).unwrap().read(&cursor).unwrap();
                 (cursor, expected, missing) = (piece.next, expected + piece.missing, missing + piece.missing);
                 for line in str::from_utf8(&piece.text).unwrap().lines() {

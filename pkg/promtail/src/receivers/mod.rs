@@ -33,7 +33,8 @@ async fn bind<T, F: Future<Output = io::Result<T>>>(
     }
 }
 
-/// The first of `count` times of arrival. No two are equal, since servers take equal entries for one.
+/// The first of `count` times of arrival. No two are equal, since servers take equal entries for
+/// one.
 fn arrival_times(count: usize) -> Timestamp {
     static NEXT: AtomicI64 = AtomicI64::new(0);
     NEXT.fetch_max(Timestamp::now().0, Ordering::Relaxed);

@@ -1,5 +1,5 @@
-//! The stages `docker` and `cri`, which unwrap the records of container runtimes and join the pieces
-//! of long lines.
+//! The stages `docker` and `cri`, which unwrap the records of container runtimes and join the
+//! pieces of long lines.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -21,7 +21,8 @@ const PIECE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A longer line goes on in several parts.
 const MAX_JOINED_BYTES: usize = 16 << 20;
 
-/// Unwraps a record. Returns whether it is the last piece of its line, or `None` if it is no record.
+/// Unwraps a record. Returns whether it is the last piece of its line, or `None` if it is no
+/// record.
 trait Unwrap: FnMut(&mut Record, &mut Shared) -> Option<bool> + Send {}
 
 impl<F: FnMut(&mut Record, &mut Shared) -> Option<bool> + Send> Unwrap for F {}

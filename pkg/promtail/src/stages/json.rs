@@ -1,5 +1,5 @@
-//! The stage `json`. Plain paths are followed in the text itself; only other expressions of JMESPath
-//! need a tree of the line.
+//! The stage `json`. Plain paths are followed in the text itself; only other expressions of
+//! JMESPath need a tree of the line.
 
 use std::borrow::Cow;
 use std::fmt;

@@ -1,7 +1,7 @@
 //! The stages of `pipeline_stages`. Each is checked and compiled into a [`Stage`] of the agent.
 //!
-//! A stage that cannot do its work leaves the entry as it is. The stages inside `match` stand in the
-//! same list as the others, behind one that skips them.
+//! A stage that cannot do its work leaves the entry as it is. The stages inside `match` stand in
+//! the same list as the others, behind one that skips them.
 
 mod containers;
 mod filters;

@@ -8,7 +8,8 @@ use tailwater_source::{Chunk, scrape};
 
 use crate::{Config, Overrides};
 
-/// Each entry as its labels apart from `job`, its metadata, its time if a stage set it, and its line.
+/// Each entry as its labels apart from `job`, its metadata, its time if a stage set it, and its
+/// line.
 fn run(stages: &str, lines: &[&[u8]]) -> Vec<String> {
     let text = format!(
         "client: {{url: 'http://a'}}\nscrape_configs:\n- job_name: j\n  static_configs: [{{labels: {{job: j}}}}]\n  \

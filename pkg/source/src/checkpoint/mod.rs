@@ -39,8 +39,8 @@ impl Progress {
         chunk
     }
 
-    /// Appends changes that are acknowledged together with `earlier`. Only the last change of a file
-    /// or the journal matters then.
+    /// Appends changes that are acknowledged together with `earlier`. Only the last change of a
+    /// file or the journal matters then.
     pub fn append(earlier: &mut Vec<Self>, later: Vec<Self>) {
         for next in later {
             earlier.retain(|known| known.key != next.key || matches!(known.position, Some(Position::Time(_))));

@@ -44,7 +44,8 @@ impl Targets {
 }
 
 impl Files {
-    /// Takes the present targets. A file whose target is gone is read to its end, like a rotated one.
+    /// Takes the present targets. A file whose target is gone is read to its end, like a rotated
+    /// one.
     pub(super) fn update_targets(&mut self) {
         let Some(sources) = self.targets.as_mut().and_then(Targets::changed) else { return };
         self.sources = sources;

@@ -63,7 +63,8 @@ pub(super) struct ContainerReader {
     is_caught_up: bool,
     /// True while a response is open.
     is_reading: bool,
-    /// True while it counts in [`KubernetesOptions::open_logs`](crate::KubernetesOptions::open_logs).
+    /// True while it counts in
+    /// [`KubernetesOptions::open_logs`](crate::KubernetesOptions::open_logs).
     is_open: bool,
     /// The end of the last response, if it had no newline. Another request shows if that is all.
     unfinished: Vec<u8>,

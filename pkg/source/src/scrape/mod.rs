@@ -1,5 +1,5 @@
-//! The sources as jobs of a Promtail file use them: with Promtail's labels for relabelling, and with
-//! its positions.
+//! The sources as jobs of a Promtail file use them: with Promtail's labels for relabelling, and
+//! with its positions.
 
 mod positions;
 

@@ -90,8 +90,8 @@ impl ForeignPositions {
         }
     }
 
-    /// The entries of a `positions.yaml` from which Promtail continues after the acknowledged lines.
-    /// Inputs that no job has read keep the entries of the start.
+    /// The entries of a `positions.yaml` from which Promtail continues after the acknowledged
+    /// lines. Inputs that no job has read keep the entries of the start.
     pub fn export(&self, checkpoints: &Checkpoints, jobs: &[&str]) -> BTreeMap<String, String> {
         let (mut numbers, mut entries) = (BTreeMap::<String, u64>::new(), BTreeMap::new());
         let mut lower = |key: String, value: u64| {

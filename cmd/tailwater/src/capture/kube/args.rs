@@ -14,9 +14,8 @@ Examples:
   tailwater kube status
   tailwater kube untap --session lt-1f0c9a2b7d3e4f56
 
-IMAGE is Tailwater's image in a registry that the cluster can pull from; LOGTAP_TAP_IMAGE sets it for
-all commands. Exit codes: 0 success, 1 failure, 2 bad usage, 3 not found, 4 permission denied,
-5 network.";
+IMAGE is Tailwater's image, in a registry that the cluster can pull from. LOGTAP_TAP_IMAGE sets it.
+Exit codes: 0 success, 1 failure, 2 bad usage, 3 not found, 4 permission denied, 5 network.";
 
 /// Collect the logs of workloads from inside a Kubernetes cluster, and leave no trace
 #[derive(Args, Debug)]
@@ -80,7 +79,8 @@ pub(crate) enum ForwarderArg {
     FluentBit,
 }
 
-/// Send the logs of workloads to a receiver: by a sidecar, which restarts their pods, or with --follow
+/// Send the logs of workloads to a receiver: by a sidecar, which restarts their pods, or with
+/// --follow
 #[derive(Args, Debug)]
 pub(crate) struct TapArgs {
     #[command(flatten)]
@@ -173,7 +173,8 @@ pub(crate) struct DeployArgs {
     /// Fetch the capture, then delete the pod and the service
     #[arg(long)]
     pub(crate) cleanup: bool,
-    /// With --cleanup: the folder for the capture; nothing is deleted unless it has all [default: ./capture]
+    /// With --cleanup: the folder for the capture; nothing is deleted unless it has all [default:
+    /// ./capture]
     #[arg(long, value_name = "DIR", requires = "cleanup")]
     pub(crate) dir: Option<PathBuf>,
     /// With --cleanup: fetch nothing, and also delete the receiver of a `recv --in-cluster`
