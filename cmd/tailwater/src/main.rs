@@ -7,6 +7,7 @@ mod capture;
 mod client;
 mod cluster;
 mod collect;
+mod config;
 mod demo;
 mod error;
 #[cfg(feature = "kubernetes")]
@@ -81,6 +82,7 @@ enum Command {
     Push(push::PushArgs),
     Bench(bench::BenchArgs),
     Storage(storage::StorageArgs),
+    Config(config::ConfigArgs),
     Cluster(cluster::ClusterArgs),
     Sessions(sessions::SessionsArgs),
     Token(token::TokenArgs),
@@ -119,6 +121,7 @@ fn main() -> ExitCode {
             Command::Push(args) => push::run(args).await,
             Command::Bench(args) => bench::run(args).await,
             Command::Storage(args) => storage::run(args).await,
+            Command::Config(args) => config::run(args),
             Command::Cluster(args) => cluster::run(args).await,
             Command::Sessions(args) => Box::pin(sessions::run(args)).await,
             Command::Token(args) => token::run(args),

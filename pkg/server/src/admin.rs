@@ -25,6 +25,9 @@ use crate::{logging, metrics};
 /// The components listed at `/services`.
 const SERVICES: [&str; 4] = ["server", "distributor", "ingester", "querier"];
 
+/// Header of a flush's response that names the store. A backup compares it with the one it copies.
+pub const STORE_HEADER: &str = "x-tailwater-store";
+
 /// `/ready`
 pub(crate) async fn ready(State(app): State<Arc<App>>) -> Response {
     if app.is_stopping() {
@@ -55,14 +58,18 @@ pub(crate) async fn flush(State(app): State<Arc<App>>) -> Response {
         let text = "this process is a querier and keeps no log; ask the ingesters, which /ring names";
         return ApiError::new(StatusCode::NOT_FOUND, text).with_newline().into_response();
     }
-    match app.storage.flush().await {
+    let mut response = match app.storage.flush().await {
         Ok(()) => StatusCode::NO_CONTENT.into_response(),
         Err(error) => {
             let text =
                 format!("not everything could be put into blocks; no line is lost, and it is tried again: {error}");
             ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text).with_newline().into_response()
         }
+    };
+    if let Ok(store) = HeaderValue::from_bytes(app.config.resolved_storage_url().as_bytes()) {
+        response.headers_mut().insert(STORE_HEADER, store);
     }
+    response
 }
 
 /// `/services`

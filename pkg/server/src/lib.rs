@@ -43,16 +43,17 @@ mod tls;
 mod ui;
 
 pub use access::AccessFiles;
+pub use admin::STORE_HEADER;
 pub use config::{
     AgentsConfig, AuthConfig, ClientAuth, ClientTlsConfig, ClusterConfig, CommonConfig, CompactorConfig, Config,
-    ConfigError, ConfigErrors, DistributorConfig, FrontendConfig, IngesterConfig, LoadedConfig, MemberlistConfig,
-    QuerierConfig, Relocation, RuntimeConfig, S3Config, Secret, ServerConfig, ServerTlsConfig, SessionsConfig,
-    StorageConfig, Target, WalConfig, WalSync, environment, parse_size, read_text,
+    ConfigError, ConfigErrors, DistributorConfig, FrontendConfig, ImportedConfig, IngesterConfig, LoadedConfig,
+    MemberlistConfig, QuerierConfig, Relocation, RuntimeConfig, S3Config, Secret, ServerConfig, ServerTlsConfig,
+    SessionsConfig, StorageConfig, Target, WalConfig, WalSync, environment, parse_size, read_text,
 };
 pub use open_files::raise_open_file_limit;
 pub use push::loader::Loader;
 pub use server::{Addrs, Server};
-pub use storage::{open_storage, open_storage_read_only};
+pub use storage::{open_backup, open_storage, open_storage_read_only};
 pub use tls::{Certificates, tls_identity};
 
 /// Reason why a server does not start.

@@ -13,13 +13,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ring::rand::{SecureRandom as _, SystemRandom};
+use tailwater_store::catalog::names::RESUME_SECRET_PATH;
 use tailwater_store::objects::Objects;
 use tailwater_store::wal;
 
 use crate::Config;
-
-/// Path of the object in the store.
-const SECRET_PATH: &str = ".resume-secret";
 
 /// First line of the object.
 const TITLE: &str = "tailwater resume secret 1";
@@ -61,27 +59,30 @@ pub(crate) async fn load(config: &Config, secret: Option<&str>, objects: Option<
 
 async fn load_or_create(objects: &Objects) -> Result<Vec<u8>, String> {
     let reason = |error: tailwater_store::Error| error.to_string();
-    if let Some((secret, _)) = objects.get(SECRET_PATH).await.map_err(reason)? {
+    if let Some((secret, _)) = objects.get(RESUME_SECRET_PATH).await.map_err(reason)? {
         return check(&secret);
     }
     let mut fresh = [0; SECRET_BYTES];
     SystemRandom::new().fill(&mut fresh).map_err(|error| error.to_string())?;
     // Another process may create the object first. The stored value is the one that counts.
-    objects.put_if(SECRET_PATH, Bytes::from([TITLE.as_bytes(), b"\n", &fresh].concat()), None).await.map_err(reason)?;
-    match objects.get(SECRET_PATH).await.map_err(reason)? {
+    objects
+        .put_if(RESUME_SECRET_PATH, Bytes::from([TITLE.as_bytes(), b"\n", &fresh].concat()), None)
+        .await
+        .map_err(reason)?;
+    match objects.get(RESUME_SECRET_PATH).await.map_err(reason)? {
         Some((secret, _)) => check(&secret),
-        None => Err(format!("{SECRET_PATH} has gone from the store")),
+        None => Err(format!("{RESUME_SECRET_PATH} has gone from the store")),
     }
 }
 
 fn check(secret: &[u8]) -> Result<Vec<u8>, String> {
     if let Some(version) = wal::newer_version(secret, TITLE, |_| false) {
-        return Err(tailwater_store::Error::newer(SECRET_PATH, format!("version {version}")).to_string());
+        return Err(tailwater_store::Error::newer(RESUME_SECRET_PATH, format!("version {version}")).to_string());
     }
     if secret.len() >= SECRET_BYTES {
         Ok(secret.to_vec())
     } else {
-        Err(format!("{SECRET_PATH} in the store is damaged"))
+        Err(format!("{RESUME_SECRET_PATH} in the store is damaged"))
     }
 }
 

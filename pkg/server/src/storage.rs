@@ -12,6 +12,7 @@ use prometheus_client::registry::Registry;
 use tailwater_ingester::{FlushDeletes, FlusherConfig, Ingester, Redaction, ReplicaConfig, ReplicaStore, Replication};
 use tailwater_model::{Clock, TenantLimits};
 use tailwater_querier::{LogSet, StaticLogSet};
+use tailwater_store::backup::RESTORE_MARK;
 use tailwater_store::block_reader::BlockReader;
 use tailwater_store::catalog::{Catalog, Refresh};
 use tailwater_store::compactor::{Compactor, Settings};
@@ -262,6 +263,11 @@ impl Storage {
             if let Some(compactor) = compactor {
                 compactor.start();
             }
+            if let Ok(Some(_)) = catalog.objects().get(RESTORE_MARK).await {
+                tracing::error!(
+                    "the restore of this store is incomplete, so lines are missing; stop the server and repeat it"
+                );
+            }
             match catalog.load().await {
                 Ok(found) => {
                     let (tenants, days) = (found.tenants, found.days);
@@ -372,6 +378,23 @@ pub fn open_storage(config: &Config) -> Result<Objects, Error> {
 /// The URL is invalid, or the folder does not exist.
 pub fn open_storage_read_only(config: &Config) -> Result<Objects, Error> {
     Ok(Objects::open_read_only(&config.storage_url(), &options(config))?)
+}
+
+/// Opens the location of a backup. With `as_store`, a bucket of the store's kind is reached with
+/// the store's settings. Otherwise they come from the environment.
+///
+/// # Errors
+/// The URL is invalid, or the folder cannot be used.
+pub fn open_backup(config: &Config, url: &str, writable: bool, as_store: bool) -> Result<Objects, Error> {
+    let scheme = |url: &str| url.split_once("://").map(|(scheme, _)| scheme.to_owned());
+    let own = options(config);
+    let base = if as_store && scheme(url) == scheme(&config.storage_url()) {
+        own
+    } else {
+        objects::Options { timing: own.timing, ..objects::Options::default() }
+    };
+    let options = objects::Options { single_writer: true, ..base };
+    Ok(if writable { Objects::open(url, &options) } else { Objects::open_read_only(url, &options) }?)
 }
 
 fn wal(config: &Config) -> wal::Config {

@@ -1,6 +1,7 @@
 //! Persistent storage of log lines, and queries over them: write-ahead log, blocks, catalog,
 //! compaction, and the scan over entries in memory, log and blocks.
 
+pub mod backup;
 pub mod block;
 pub mod block_reader;
 pub mod catalog;

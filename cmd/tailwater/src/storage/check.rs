@@ -8,6 +8,7 @@ use clap::Args;
 use futures_util::TryStreamExt as _;
 use tailwater_model::TenantId;
 use tailwater_model::format::{format_bytes, format_count, format_number};
+use tailwater_store::backup::RESTORE_MARK;
 use tailwater_store::catalog::names::{BlockName, held_block_path, tenant_folder};
 use tailwater_store::catalog::{BlockMeta, Catalog};
 use tailwater_store::inspect;
@@ -53,6 +54,9 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Error> {
     }
     if show_progress {
         print_progress("");
+    }
+    if catalog.objects().get(RESTORE_MARK).await?.is_some() {
+        totals.report_problem("the restore of this store is incomplete; repeat it")?;
     }
     match catalog.held_now().await {
         Ok(held) => {
@@ -149,7 +153,7 @@ impl CheckTotals {
 }
 
 /// Replaces the progress line on the terminal.
-fn print_progress(text: &str) {
+pub(super) fn print_progress(text: &str) {
     // A closed terminal does not stop the check.
     let _written = write!(io::stderr().lock(), "\r\x1b[K{text}");
 }

@@ -1,7 +1,9 @@
-//! `tailwater storage`: lists, verifies, prints and moves a store without a server.
+//! `tailwater storage`: lists, verifies, prints, backs up, restores and moves a store.
 
+mod backup;
 mod cat;
 mod check;
+mod flush;
 mod ls;
 mod relocate;
 
@@ -24,13 +26,15 @@ Examples:
   tailwater storage check --storage-url s3://logs/prod fake
   tailwater storage cat fake '{app=\"web\"} |= \"error\"' | head
   tailwater storage cat --day 2026-11-20 -o jsonl fake '{app=\"web\"}'
+  tailwater storage backup /mnt/backup/logs                  copy what is new since the last backup
+  tailwater storage restore /mnt/backup/logs                 into an empty store
   tailwater storage move --config loki.yaml                  from ./data to where the file says
 
-All but move only read, so a server may be running on the same store. They do not show lines that
-the server has not written to blocks yet. Settings are those of serve: the file, TAILWATER_* and
-AWS_* environment, flags.";
+All but restore and move only read the store, so a server may be running on it. ls, check and cat
+do not show lines that the server has not written to blocks yet. Settings are those of serve: the
+file, TAILWATER_* and AWS_* environment, flags.";
 
-/// Inspect a store: list it, verify it, print its lines; or move it
+/// Inspect, back up, restore or move a store
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct StorageArgs {
@@ -46,6 +50,10 @@ enum StorageCommand {
     Check(check::CheckArgs),
     /// Print the lines of a tenant that match a query
     Cat(cat::CatArgs),
+    /// Copy the store to a folder or bucket, beside a running server
+    Backup(Box<backup::BackupArgs>),
+    /// Verify a backup and copy it into an empty store
+    Restore(backup::RestoreArgs),
     /// Move the data of a stopped server from ./data to where its configuration file wants it
     Move(StoreArgs),
 }
@@ -74,6 +82,8 @@ pub(crate) async fn run(args: StorageArgs) -> Result<(), Error> {
         StorageCommand::Ls(args) => ls::run(args).await,
         StorageCommand::Check(args) => check::run(args).await,
         StorageCommand::Cat(args) => cat::run(args).await,
+        StorageCommand::Backup(args) => Box::pin(backup::backup(*args)).await,
+        StorageCommand::Restore(args) => Box::pin(backup::restore(args)).await,
         StorageCommand::Move(args) => relocate::run(&args).await,
     }
 }

@@ -70,7 +70,7 @@ fn conflict(source: &Path, destination: &str) -> Error {
     ))
 }
 
-fn lock(folder: &Path, name: &str) -> Result<Option<File>, Error> {
+pub(super) fn lock(folder: &Path, name: &str) -> Result<Option<File>, Error> {
     let path = folder.join(name);
     if !path.is_file() {
         return Ok(None);

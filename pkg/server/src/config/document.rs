@@ -128,6 +128,8 @@ pub(super) struct Document<'a> {
     lines: Vec<&'a str>,
     environment: &'a Environment,
     root: YamlNode,
+    /// True if references are hidden instead of expanded, for an import.
+    pub(super) hides_references: bool,
 }
 
 impl<'a> Document<'a> {
@@ -142,7 +144,13 @@ impl<'a> Document<'a> {
             report.error(&at, format!("not YAML: {}{hint}", error.without_snippet()));
             None
         });
-        Self { name, lines: text.lines().collect(), environment, root: root.unwrap_or(YamlNode::Null) }
+        Self {
+            name,
+            lines: text.lines().collect(),
+            environment,
+            root: root.unwrap_or(YamlNode::Null),
+            hides_references: false,
+        }
     }
 
     /// The keys at the top level.
@@ -163,13 +171,20 @@ impl<'a> Document<'a> {
 
     pub(super) fn key(&self, (key, _): &Pair) -> String {
         let (written, mut unset) = (key.value.text().unwrap_or("~"), BTreeSet::new());
+        if self.hides_references {
+            return variables::hide_text(written);
+        }
         let expanded = variables::expand_text(written, self.environment, &mut unset);
         if unset.is_empty() { expanded } else { written.to_owned() }
     }
 
     pub(super) fn setting(&self, path: String, (key, written): &Pair) -> Setting {
         let (mut value, mut unset) = (written.value.clone(), BTreeSet::new());
-        variables::expand(&mut value, self.environment, &mut unset);
+        if self.hides_references && !super::import::SELECTORS.contains(&path.as_str()) {
+            variables::hide(&mut value);
+        } else {
+            variables::expand(&mut value, self.environment, &mut unset);
+        }
         Setting {
             path,
             value,

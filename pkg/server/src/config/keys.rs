@@ -21,6 +21,9 @@ use super::yaml::YamlNode;
 pub(super) struct Key<T> {
     /// Dotted key.
     pub(super) path: &'static str,
+    /// Name of the value format, for the reference.
+    #[cfg(test)]
+    pub(super) format: &'static str,
     /// Returns the value as in the file.
     pub(super) get: fn(&T) -> Value,
     /// Parses a value from the file.
@@ -31,6 +34,8 @@ macro_rules! keys {
     ($of:ty; $( $path:literal => $($field:ident).+ : $unit:ty ),* $(,)?) => {
         &[$( Key {
             path: $path,
+            #[cfg(test)]
+            format: stringify!($unit),
             get: |c: &$of| <$unit as ValueFormat>::to_json(&c.$($field).+),
             set: |c: &mut $of, node: &YamlNode| <$unit as ValueFormat>::parse(node).map(|value| c.$($field).+ = value),
         } ),*]

@@ -5,7 +5,7 @@
 //! * A key of this server, from any source, takes precedence over a key of Loki that is translated
 //!   to it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use super::document::{Document, Pair, Report, Setting};
@@ -42,8 +42,8 @@ pub(super) struct Draft {
     pub(super) config: Config,
     /// The setting in force for each key that is set.
     pub(super) origins: BTreeMap<String, Setting>,
-    /// Keys whose values were refused.
-    invalid: BTreeSet<String>,
+    /// The settings whose values were refused, by key.
+    pub(super) invalid: BTreeMap<String, Setting>,
 }
 
 impl Draft {
@@ -69,7 +69,7 @@ impl Draft {
             // As in Loki, a key without a value keeps its default.
             Err(_) if is_null || (setting.value.text() == Some("") && loki::keys::is_empty_by_default(path)) => {}
             Err(what) => {
-                self.invalid.insert(path.to_owned());
+                self.invalid.insert(path.to_owned(), setting.clone());
                 return report.invalid(setting, &what);
             }
         }
@@ -78,7 +78,7 @@ impl Draft {
 
     /// Returns true if a source has given the key a value.
     pub(super) fn is_set(&self, path: &str) -> bool {
-        self.invalid.contains(path) || self.origins.get(path).is_some_and(|setting| !setting.text().is_empty())
+        self.invalid.contains_key(path) || self.origins.get(path).is_some_and(|setting| !setting.text().is_empty())
     }
 
     /// Sets a key to a value that follows from Loki's setting `origin`, unless it is set.
@@ -106,13 +106,14 @@ impl Draft {
 
 #[derive(Default)]
 pub(super) struct Loader {
-    draft: Draft,
-    loki: LokiSettings,
+    pub(super) draft: Draft,
+    pub(super) loki: LokiSettings,
     /// Settings in `overrides`. They are applied last, because they start from the final common
     /// limits.
-    tenant_settings: TenantSettings,
+    pub(super) tenant_settings: TenantSettings,
     file_name: String,
     storage_only: bool,
+    hides_references: bool,
     pub(super) report: Report,
 }
 
@@ -122,9 +123,15 @@ impl Loader {
         Self { storage_only: true, ..Self::default() }
     }
 
+    /// A loader that keeps references to variables, in hidden form.
+    pub(super) fn for_import() -> Self {
+        Self { hides_references: true, ..Self::default() }
+    }
+
     pub(super) fn file(&mut self, text: &str, name: &str, environment: &Environment) {
         name.clone_into(&mut self.file_name);
-        let document = Document::parse(text, name, environment, &mut self.report);
+        let mut document = Document::parse(text, name, environment, &mut self.report);
+        document.hides_references = self.hides_references;
         for pair in document.top(&mut self.report) {
             self.pair(&document, document.key(pair), pair);
         }
@@ -182,7 +189,7 @@ impl Loader {
         environment: &Environment,
         find_data: impl FnOnce(&Config) -> StoredData,
     ) -> Result<LoadedConfig, ConfigErrors> {
-        let Self { mut draft, loki, tenant_settings, file_name, storage_only, mut report } = self;
+        let Self { mut draft, loki, tenant_settings, file_name, storage_only, mut report, .. } = self;
         let mut locations = Report::default();
         for (path, setting) in &draft.origins {
             if LOCATION_KEYS.contains(&path.as_str()) && setting.unset_text().is_some() {
@@ -259,14 +266,14 @@ impl Loader {
 }
 
 /// Reports invalid combinations, and settings that others make ineffective.
-fn check_draft(draft: &Draft, storage_only: bool, report: &mut Report) {
+pub(super) fn check_draft(draft: &Draft, storage_only: bool, report: &mut Report) {
     let of_cluster = if storage_only { Vec::new() } else { cluster::check_combinations(&draft.config) };
     let of_access = auth::check_combinations(&draft.config)
         .into_iter()
         .chain(auth::check_cluster(&draft.config).filter(|_| !storage_only));
     for (path, what) in check::check_combinations(&draft.config).into_iter().chain(of_cluster).chain(of_access) {
         // A combination with a refused value is a consequence of that error.
-        if !draft.invalid.iter().any(|invalid| what.contains(invalid)) {
+        if !draft.invalid.keys().any(|invalid| what.contains(invalid)) {
             report.error(draft.position(path), format!("{path}: {what}"));
         }
     }
@@ -285,7 +292,7 @@ fn check_draft(draft: &Draft, storage_only: bool, report: &mut Report) {
 }
 
 /// Returns true if a setting differs from its default.
-fn is_changed(config: &Config, path: &str) -> bool {
+pub(super) fn is_changed(config: &Config, path: &str) -> bool {
     let default = Config::default();
     let limit = path.strip_prefix("limits_config.").and_then(|limit| LIMIT_KEYS.iter().find(|key| key.path == limit));
     let key = CONFIG_KEYS.iter().find(|key| key.path == path);

@@ -42,7 +42,7 @@ impl Default for RuntimeConfig {
 
 /// The settings of sections `overrides`, in their order.
 #[derive(Default)]
-pub(super) struct TenantSettings(Vec<(TenantId, &'static Key<Limits>, Setting)>);
+pub(super) struct TenantSettings(pub(super) Vec<(TenantId, &'static Key<Limits>, Setting)>);
 
 impl TenantSettings {
     pub(super) fn read(&mut self, document: &Document<'_>, section: &Pair, report: &mut Report) {

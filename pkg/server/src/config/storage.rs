@@ -166,6 +166,14 @@ impl Config {
         objects::folder_of(&self.storage_url())
     }
 
+    /// [`Config::storage_url`] in a form that does not depend on the working folder.
+    #[must_use]
+    pub fn resolved_storage_url(&self) -> String {
+        let folder = self.storage_folder().and_then(|folder| folder.canonicalize().ok());
+        folder
+            .map_or_else(|| self.storage_url().trim_end_matches('/').to_owned(), |folder| folder.display().to_string())
+    }
+
     /// Returns true if blocks are in a local folder.
     pub(crate) fn is_storage_local(&self) -> bool {
         let url = self.storage_url();

@@ -21,6 +21,9 @@ const MASKS: [char; 7] = ['\u{fdd0}', '\u{fdd1}', '\u{fdd2}', '\u{fdd3}', '\u{fd
 /// Longest reference in bytes. It also bounds the nesting of defaults.
 const MAX_REFERENCE_BYTES: usize = 1024;
 
+/// Beginning of a hidden reference. Its text follows in hexadecimal, then `x`.
+const HIDDEN: &str = "twreference";
+
 /// The environment of this process. Variables that are not UTF-8 cannot be settings.
 pub fn environment() -> impl Iterator<Item = (String, String)> {
     std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
@@ -117,6 +120,48 @@ pub(super) fn expand(node: &mut YamlNode, environment: &Environment, unset: &mut
     }
 }
 
+/// Replaces each reference by a word that is valid in names, paths and URLs.
+pub(super) fn hide_text(text: &str) -> String {
+    replace(text, |_, reference, out| {
+        out.push_str(HIDDEN);
+        out.extend(reference.text.bytes().map(|byte| format!("{byte:02x}")));
+        out.push('x');
+    })
+}
+
+/// Applies [`hide_text`] to all values of a node.
+pub(super) fn hide(node: &mut YamlNode) {
+    match node {
+        YamlNode::Scalar(text) => *text = hide_text(text),
+        YamlNode::List(items) => items.iter_mut().for_each(|item| hide(&mut item.value)),
+        YamlNode::Map(pairs) => pairs.iter_mut().for_each(|(_, value)| hide(&mut value.value)),
+        YamlNode::Null => {}
+    }
+}
+
+/// Returns true if a value of the node has a hidden reference.
+pub(super) fn has_hidden(node: &YamlNode) -> bool {
+    match node {
+        YamlNode::Scalar(text) => text.contains(HIDDEN),
+        YamlNode::List(items) => items.iter().any(|item| has_hidden(&item.value)),
+        YamlNode::Map(pairs) => pairs.iter().any(|(_, value)| has_hidden(&value.value)),
+        YamlNode::Null => false,
+    }
+}
+
+/// Reverses [`hide_text`].
+pub(super) fn reveal(text: &str) -> String {
+    let decode = |part: &str| {
+        let (digits, rest) = part.split_once('x')?;
+        let bytes = (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok());
+        let reference = String::from_utf8(bytes.collect::<Option<_>>()?).ok()?;
+        reference.starts_with("${").then(|| reference + rest)
+    };
+    let mut parts = text.split(HIDDEN);
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |out, part| out + &decode(part).unwrap_or_else(|| format!("{HIDDEN}{part}")))
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -145,6 +190,7 @@ mod tests {
         #[test]
         fn masking_is_reversible_and_keeps_columns(text in r"(\$\{|[}{aé:#,\n$-]){0,24}") {
             prop_assert_eq!(mask(&text).chars().count(), text.chars().count());
+            prop_assert_eq!(&reveal(&hide_text(&text)), &text);
             prop_assert_eq!(&unmask(&mask(&text)), &text);
             prop_assert!(expand_text(&text, &Environment::new(), &mut BTreeSet::new()).len() <= text.len());
         }

@@ -25,7 +25,7 @@ use super::{BlockMeta, Catalog, Day, FoundBlocks, Freshness, MAX_ATTEMPTS, Manif
 use crate::Error;
 
 /// Identity of the index, which belongs to no tenant.
-const INDEX_KEY: DocumentKey<'static> = DocumentKey { tenant: "", day: None };
+pub(super) const INDEX_KEY: DocumentKey<'static> = DocumentKey { tenant: "", day: None };
 
 /// The held lines of one tenant and day from a range of one log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -141,7 +141,7 @@ pub struct Held {
 }
 
 impl Held {
-    fn new(ranges: impl IntoIterator<Item = Arc<HeldRange>>) -> Self {
+    pub(super) fn new(ranges: impl IntoIterator<Item = Arc<HeldRange>>) -> Self {
         let mut held = Self::default();
         for range in ranges {
             let (of_tenant, size) = held.tenants.entry(range.tenant.clone()).or_default();

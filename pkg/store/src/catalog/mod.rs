@@ -48,6 +48,7 @@ use crate::{Error, ErrorKind};
 
 mod change;
 mod day;
+mod export;
 mod held;
 mod load;
 mod manifest;
@@ -440,7 +441,7 @@ impl Catalog {
     }
 
     /// Lists the days that have folders.
-    async fn stored_days(&self, tenant: &TenantId) -> Result<BTreeSet<Day>, Error> {
+    pub(crate) async fn stored_days(&self, tenant: &TenantId) -> Result<BTreeSet<Day>, Error> {
         let folders = self.objects.list_folders(&names::tenant_folder(tenant)).await?;
         Ok(folders.iter().filter_map(|folder| folder.parse().ok()).collect())
     }

@@ -24,6 +24,9 @@ pub const HELD_INDEX_PATH: &str = ".held/index.json";
 /// Path of an object that is read and written to learn whether the storage as a whole responds.
 pub const PROBE_PATH: &str = ".held/probe";
 
+/// Path of the secret that signs resume tokens.
+pub const RESUME_SECRET_PATH: &str = ".resume-secret";
+
 /// Path of a held block.
 #[must_use]
 pub fn held_block_path(id: Ulid) -> String {
@@ -54,6 +57,12 @@ pub fn tenant_from_folder(folder: &str) -> Option<TenantId> {
 #[must_use]
 pub fn tenant_path(tenant: &TenantId) -> String {
     format!("{}/tenant.json", tenant_folder(tenant))
+}
+
+/// Path of the delete requests of a tenant.
+#[must_use]
+pub fn deletes_path(tenant: &TenantId) -> String {
+    format!("{}/deletes.json", tenant_folder(tenant))
 }
 
 /// Folder of a day.

@@ -372,8 +372,9 @@ impl Deletes {
             loaded.file.version = VERSION;
             loaded.file.change = Ulid::generate().to_string();
             let bytes = serde_json::to_vec(&loaded.file)
-                .map_err(|e| Error::Corrupt { what: path(tenant), reason: e.to_string() })?;
-            match self.objects.put_if(&path(tenant), Bytes::from(bytes), loaded.version.as_ref()).await? {
+                .map_err(|e| Error::Corrupt { what: names::deletes_path(tenant), reason: e.to_string() })?;
+            match self.objects.put_if(&names::deletes_path(tenant), Bytes::from(bytes), loaded.version.as_ref()).await?
+            {
                 PutOutcome::Done(_) => {
                     // Other changes may already have followed. The cached requests therefore count
                     // as expired, and are used only if the storage fails.
@@ -392,7 +393,7 @@ impl Deletes {
     }
 
     async fn load(&self, tenant: &TenantId) -> Result<LoadedFile, Error> {
-        let path = path(tenant);
+        let path = names::deletes_path(tenant);
         let changes = self.changes.load(Ordering::SeqCst);
         let Some((bytes, version)) = self.objects.get(&path).await? else {
             return Ok(LoadedFile { file: RequestsFile::default(), version: None, changes });
@@ -451,10 +452,6 @@ enum Edit<T> {
     Write(T),
     /// Leave the file unchanged.
     Abort,
-}
-
-fn path(tenant: &TenantId) -> String {
-    format!("{}/deletes.json", names::tenant_folder(tenant))
 }
 
 impl fmt::Debug for Deletes {

@@ -52,7 +52,7 @@ impl LokiSettings {
         }
     }
 
-    fn peek(&self, path: &str) -> Option<&Setting> {
+    pub(super) fn peek(&self, path: &str) -> Option<&Setting> {
         self.0.get(path).map(|(setting, _)| setting)
     }
 
@@ -63,6 +63,15 @@ impl LokiSettings {
         Some(setting)
     }
 
+    /// All settings, whether used or not.
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Setting> {
+        self.0.values_mut().map(|(setting, _)| setting)
+    }
+
+    pub(super) fn used(&self) -> impl Iterator<Item = &Setting> {
+        self.0.values().filter(|(_, used)| used.get()).map(|(setting, _)| setting)
+    }
+
     /// The settings below a section.
     fn below(&self, section: &str) -> impl Iterator<Item = &Setting> + use<'_> {
         // `/` follows `.` in ASCII.
@@ -71,7 +80,7 @@ impl LokiSettings {
 
     /// Reports the unused settings, each by its largest section in which nothing is used.
     pub(super) fn report_rest(&self, report: &mut Report) {
-        let used: Vec<_> = self.0.values().filter(|(_, used)| used.get()).map(|(setting, _)| setting).collect();
+        let used: Vec<_> = self.used().collect();
         used.iter().for_each(|setting| report.warn_if_unset(setting));
         for (path, _) in self.0.iter().filter(|(_, (_, used))| !used.get()) {
             let shortest = keys::root(path).map_or(0, str::len);

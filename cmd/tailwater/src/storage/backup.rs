@@ -1,0 +1,197 @@
+//! `tailwater storage backup` and `restore`.
+
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use clap::Args;
+use tailwater_model::format::{format_bytes, format_count};
+use tailwater_model::{Clock as _, SystemClock};
+use tailwater_server::{Config, open_backup, open_storage, open_storage_read_only};
+use tailwater_store::backup::{self, Progress, Summary};
+use tailwater_store::objects::folder_of;
+
+use super::check::print_progress;
+use super::ls::format_utc;
+use super::{StoreArgs, flush, relocate};
+use crate::client::ServerArgs;
+use crate::error::Error;
+use crate::terminal::{Screen, escape, print_status};
+
+const BACKUP_HELP: &str = "\
+Examples:
+  tailwater storage backup /mnt/backup/logs --config /etc/tailwater/tailwater.yaml
+  tailwater storage backup s3://backups/logs --data-dir /var/lib/tailwater
+
+The server, or every ingester of a cluster, is asked to flush first. Without --addr, its address is
+that of the configuration; with access control it needs the token of an admin. If the flush fails, a
+warning says which lines are missing.
+
+Only new blocks are copied. The previous backup stays usable until the new one replaces it. What
+retention and delete requests have removed leaves the backup too; for generations use several
+targets. The configuration, the tokens file, the audit file and sessions are not in the backup.
+Exit code 1 if the store has damage.";
+
+const RESTORE_HELP: &str = "\
+Examples:
+  tailwater storage restore /mnt/backup/logs --data-dir /var/lib/tailwater
+  tailwater storage restore --dry-run s3://backups/logs    only verify the backup
+
+Stop the server first, and run the command as its user. The store must be empty. An interrupted
+restore can be repeated. Exit code 1 if the backup has damage.";
+
+#[derive(Args, Debug)]
+#[command(after_help = BACKUP_HELP)]
+pub(super) struct BackupArgs {
+    /// Location of the backup: a folder, s3://bucket/prefix, gs://…, az://…
+    #[arg(value_name = "TARGET")]
+    target: String,
+    /// Do not ask a server to flush
+    #[arg(long)]
+    no_flush: bool,
+    /// Replace the backup in TARGET even if it is of another store
+    #[arg(long)]
+    replace: bool,
+    #[command(flatten)]
+    common: CommonArgs,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = RESTORE_HELP)]
+pub(super) struct RestoreArgs {
+    /// Location of the backup
+    #[arg(value_name = "SOURCE")]
+    source: String,
+    /// Only verify the backup; write nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Restore the rest of a damaged backup. Queries name the missing blocks; if delete requests
+    /// are missing, their lines may be back
+    #[arg(long, conflicts_with = "dry_run")]
+    skip_damaged: bool,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(Args, Debug)]
+struct CommonArgs {
+    /// Reach the backup's bucket by the environment (AWS_* and others), not by the store's settings
+    #[arg(long)]
+    env_credentials: bool,
+    /// Print only warnings and errors
+    #[arg(short, long)]
+    quiet: bool,
+    #[command(flatten)]
+    store: StoreArgs,
+}
+
+pub(super) async fn backup(args: BackupArgs) -> Result<(), Error> {
+    let (common, started) = (&args.common, Instant::now());
+    let config = common.store.load()?.config;
+    let store = open_storage_read_only(&config)?;
+    check_apart(&config, &args.target)?;
+    let target = open_backup(&config, &args.target, true, !common.env_credentials)?;
+    let now = SystemClock.now();
+    if args.no_flush {
+        common.say(&format!("no flush: the backup lacks {}", flush::unflushed_lines(&config)));
+    } else {
+        flush::flush_servers(&config, &args.server, |text| common.say(text)).await?;
+    }
+    let summary = common
+        .with_progress(async |progress| backup::write(&store, &target, args.replace, now, progress).await)
+        .await?;
+    common.say(&format!(
+        "{} has {}; {} copied in {:.1} s",
+        target.url(),
+        describe(&summary),
+        format_bytes(summary.written_bytes),
+        started.elapsed().as_secs_f64()
+    ));
+    report_problems(&summary, "the rest is backed up")
+}
+
+pub(super) async fn restore(args: RestoreArgs) -> Result<(), Error> {
+    let common = &args.common;
+    let config = common.store.load()?.config;
+    if let Some(folder) = folder_of(&args.source).filter(|folder| !folder.is_dir()) {
+        return Err(Error::Usage(format!("there is no folder {}", folder.display())));
+    }
+    let source = open_backup(&config, &args.source, false, !common.env_credentials)?;
+    if args.dry_run {
+        let summary = common.with_progress(async |progress| backup::verify(&source, progress).await).await?;
+        common.say(&format!("verified the backup of {}: {}", format_utc(summary.created), describe(&summary)));
+        return report_problems(&summary, "to repair the backup, delete the damaged objects and back up again");
+    }
+    check_apart(&config, &args.source)?;
+    let _log = relocate::lock(&config.wal_dir(), "lock")?;
+    let store = open_storage(&config)?;
+    let restore = async |progress: Progress<'_>| backup::restore(&source, &store, args.skip_damaged, progress).await;
+    let summary = common.with_progress(restore).await?;
+    let time = format_utc(summary.created);
+    if summary.problems.is_empty() {
+        common.say(&format!("restored the backup of {time} to {}: {}, all verified", store.url(), describe(&summary)));
+    }
+    let outcome = if args.skip_damaged {
+        "the rest is restored"
+    } else {
+        "the store is not usable yet; --skip-damaged restores the rest"
+    };
+    report_problems(&summary, outcome)
+}
+
+impl CommonArgs {
+    fn say(&self, text: &str) {
+        if !self.quiet {
+            print_status(&escape::message(text));
+        }
+    }
+
+    /// Runs `work`, and shows on a terminal how many bytes are done.
+    async fn with_progress<T>(&self, work: impl AsyncFnOnce(Progress<'_>) -> T) -> T {
+        if self.quiet || !Screen::detect(false).err_is_terminal {
+            return work(&|_| {}).await;
+        }
+        let done = AtomicU64::new(0);
+        let show =
+            |bytes: u64| print_progress(&format_bytes(done.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes)));
+        let result = work(&show).await;
+        print_progress("");
+        result
+    }
+}
+
+fn describe(summary: &Summary) -> String {
+    let (blocks, lines) = (format_count(summary.blocks, "block"), format_count(summary.lines, "line"));
+    format!("{blocks}, {lines} and {}", format_bytes(summary.bytes))
+}
+
+fn report_problems(summary: &Summary, outcome: &str) -> Result<(), Error> {
+    for problem in &summary.problems {
+        // The exit code must show the problems even if nobody reads them.
+        let _written = writeln!(io::stdout().lock(), "{}", escape::message(problem));
+    }
+    match summary.problems.len() {
+        0 => Ok(()),
+        count => Err(Error::Failed(format!("{}; {outcome}", format_count(count as u64, "problem")))),
+    }
+}
+
+/// Refuses a backup inside the store, and a store inside the backup.
+fn check_apart(config: &Config, backup: &str) -> Result<(), Error> {
+    let store = config.storage_url();
+    let [a, b] = [&store, backup].map(|url| folder_of(url).map_or_else(|| url.into(), |folder| resolve(&folder)));
+    if a.starts_with(&b) || b.starts_with(&a) {
+        return Err(Error::Usage(format!("the backup {backup} and the store {store} overlap; name another location")));
+    }
+    Ok(())
+}
+
+/// The absolute path of a folder that need not exist, without links.
+fn resolve(folder: &Path) -> PathBuf {
+    let folder = std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned());
+    let resolved = |above: &Path| Some(above.canonicalize().ok()?.join(folder.strip_prefix(above).ok()?));
+    folder.ancestors().find_map(resolved).unwrap_or_else(|| folder.clone())
+}

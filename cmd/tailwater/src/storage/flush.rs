@@ -1,0 +1,139 @@
+//! The flush before a backup. Failures are warnings: a backup without the newest lines is better
+//! than none.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::stream::{StreamExt as _, iter};
+use serde::Deserialize;
+use tailwater_model::format::format_duration;
+use tailwater_server::{Config, STORE_HEADER};
+
+use crate::client::{ClientError, HttpClient, ServerArgs};
+use crate::error::Error;
+use crate::terminal::{escape, print_status};
+
+/// Number of ingesters that are asked concurrently.
+const MAX_CONCURRENT_FLUSHES: usize = 32;
+
+/// Part of the response to a flush after which all lines are in blocks, some of them in held ones.
+const HELD: &str = "lines are held back";
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Ring {
+    cluster: Option<Cluster>,
+    members: Vec<Member>,
+    away_logs: Vec<AwayLog>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Cluster {
+    me: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Member {
+    name: String,
+    role: String,
+    http: String,
+    alive: bool,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct AwayLog {
+    away: Vec<String>,
+}
+
+/// Describes what a backup without a flush lacks.
+pub(super) fn unflushed_lines(config: &Config) -> String {
+    let age = format_duration(config.ingester.max_block_age);
+    format!("the lines that are only in the write-ahead log, normally at most its last {age}")
+}
+
+/// Flushes the server, or all ingesters of its cluster. `say` gets a text for each success.
+///
+/// # Errors
+/// The flags for the server are invalid.
+pub(super) async fn flush_servers(config: &Config, server: &ServerArgs, say: impl Fn(&str)) -> Result<(), Error> {
+    let first = server.addr.clone().unwrap_or_else(|| configured_url(config));
+    let client = |url: &str| {
+        let endpoint = ServerArgs { addr: Some(url.to_owned()), ..server.clone() }.endpoint()?;
+        Ok::<_, Error>(HttpClient::new(Arc::new(endpoint)))
+    };
+    let warn = |who: &str, why: &str| {
+        let lacking = unflushed_lines(config);
+        print_status(&escape::message(&format!(
+            "warning: {who} has not flushed ({why}), so the backup lacks {lacking}"
+        )));
+    };
+    let ring: Ring = match client(&first)?.get("/ring", &[("format", "json")]).await {
+        Ok(body) => serde_json::from_slice(&body).unwrap_or_default(),
+        Err(error) => {
+            warn(&first, &reason(&error));
+            return Ok(());
+        }
+    };
+    for name in ring.away_logs.iter().flat_map(|log| &log.away) {
+        warn(name, "it is away");
+    }
+    let urls = match &ring.cluster {
+        None => vec![&first],
+        Some(cluster) => {
+            let ingesters = ring.members.iter().filter(|member| member.alive && member.role != "querier");
+            ingesters.map(|member| if member.name == cluster.me { &first } else { &member.http }).collect()
+        }
+    };
+    let flush = async |url| {
+        let flushed = match client(String::as_str(url)) {
+            Ok(http) => flush_one(http).await.map_err(|error| reason(&error)),
+            Err(error) => Err(error.to_string()),
+        };
+        (url, flushed)
+    };
+    let mut flushes = iter(urls).map(|url| flush(url)).buffered(MAX_CONCURRENT_FLUSHES);
+    let store = config.resolved_storage_url();
+    while let Some((url, flushed)) = flushes.next().await {
+        match flushed {
+            Ok(Some(other)) if other != store => print_status(&escape::message(&format!(
+                "warning: {url} has flushed to {other}; unless that is {store}, name the server of this store with --addr"
+            ))),
+            Ok(_) => say(&format!("{url} has flushed")),
+            Err(why) => warn(url, &why),
+        }
+    }
+    Ok(())
+}
+
+/// Returns the store that the server names.
+async fn flush_one(mut http: HttpClient) -> Result<Option<String>, ClientError> {
+    let response = http.post("/flush", "text/plain", Bytes::new()).await?;
+    let store = response.headers.get(STORE_HEADER).map(|store| String::from_utf8_lossy(store.as_bytes()).into_owned());
+    if !response.text().contains(HELD) {
+        response.success_body()?;
+    }
+    Ok(store)
+}
+
+fn reason(error: &ClientError) -> String {
+    match error {
+        ClientError::Connect { reason, .. } => format!("cannot connect: {reason}; --addr names another server"),
+        other => other.to_string().replace("\n  ", "; "),
+    }
+}
+
+/// The URL at which this machine reaches a server with this configuration.
+fn configured_url(config: &Config) -> String {
+    let server = &config.server;
+    let scheme = if server.http_tls.cert_file.as_os_str().is_empty() { "http" } else { "https" };
+    let host = match server.http_listen_address.trim_matches(['[', ']']) {
+        "" | "0.0.0.0" => "127.0.0.1".to_owned(),
+        "::" => "[::1]".to_owned(),
+        host if host.contains(':') => format!("[{host}]"),
+        host => host.to_owned(),
+    };
+    format!("{scheme}://{host}:{}", server.http_listen_port)
+}

@@ -1,0 +1,123 @@
+//! Backups of a store (docs/formats/backup.md): an index, and objects whose names contain their
+//! checksums.
+//!
+//! Invariants:
+//! * The index is replaced in one step, after all objects that it lists are durable. Objects are
+//!   deleted only afterwards, so an interrupted backup leaves the previous one complete.
+//! * An object never gets other content.
+
+mod restore;
+mod write;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+pub use self::restore::{RESTORE_MARK, restore, verify};
+pub use self::write::write;
+use crate::Error;
+
+const INDEX_PATH: &str = "backup.json";
+const OBJECTS_FOLDER: &str = "objects";
+const VERSION: u32 = 1;
+
+/// Number of objects that are copied concurrently. Each is in memory meanwhile.
+const MAX_CONCURRENT_COPIES: usize = 8;
+
+/// Content of `backup.json`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Index {
+    version: u32,
+    /// Start of the backup, in nanoseconds.
+    created: i64,
+    /// Logs whose lines the store has had. They tell one store from another.
+    logs: BTreeSet<String>,
+    /// The objects by their paths in the store.
+    objects: BTreeMap<String, Entry>,
+    /// Checksum of `objects` as JSON.
+    checksum: String,
+}
+
+/// An object of the store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Entry {
+    /// Its name in the backup; see [`Entry::new`].
+    name: String,
+    bytes: u64,
+    /// Number of lines of a block.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lines: Option<u64>,
+}
+
+/// Result of a backup, a restore or a verification.
+#[derive(Debug, Default)]
+pub struct Summary {
+    /// Start of the backup, in nanoseconds.
+    pub created: i64,
+    /// Number of blocks in the backup.
+    pub blocks: u64,
+    /// Number of their lines.
+    pub lines: u64,
+    /// Size of all objects of the backup in bytes.
+    pub bytes: u64,
+    /// Size of the objects that this run has written, in bytes.
+    pub written_bytes: u64,
+    /// Damaged and missing objects.
+    pub problems: Vec<String>,
+}
+
+/// Called with the size in bytes of each object that is done.
+pub type Progress<'a> = &'a (dyn Fn(u64) + Sync);
+
+fn checksum(content: &[u8]) -> String {
+    format!("{:032x}", xxhash_rust::xxh3::xxh3_128(content))
+}
+
+impl Entry {
+    /// The name is the checksum, followed by `suffix`.
+    fn new(content: &[u8], suffix: &str, lines: Option<u64>) -> Self {
+        Self { name: format!("{}{suffix}", checksum(content)), bytes: content.len() as u64, lines }
+    }
+
+    /// Its path in the backup.
+    fn path(&self) -> String {
+        format!("{OBJECTS_FOLDER}/{}/{}", self.name.get(..2).unwrap_or("00"), self.name)
+    }
+
+    fn matches(&self, content: &[u8]) -> bool {
+        content.len() as u64 == self.bytes && self.name.starts_with(&checksum(content))
+    }
+}
+
+impl Index {
+    fn parse(content: &[u8], url: &str) -> Result<Self, Error> {
+        #[derive(Deserialize)]
+        struct Header {
+            version: u32,
+        }
+        let damaged = |error: serde_json::Error| Error::corrupt(url, error.to_string());
+        let Header { version } = serde_json::from_slice(content).map_err(damaged)?;
+        if version > VERSION {
+            return Err(Error::newer(url, format!("version {version}")));
+        }
+        let index: Self = serde_json::from_slice(content).map_err(damaged)?;
+        if index.checksum != index.checksum_of_objects() {
+            return Err(Error::corrupt(url, "its checksum is wrong"));
+        }
+        Ok(index)
+    }
+
+    fn checksum_of_objects(&self) -> String {
+        checksum(&serde_json::to_vec(&self.objects).expect("plain data with text keys is always JSON"))
+    }
+
+    fn summary(&self) -> Summary {
+        let mut summary = Summary { created: self.created, ..Summary::default() };
+        for entry in self.objects.values() {
+            summary.blocks += u64::from(entry.lines.is_some());
+            summary.lines = summary.lines.saturating_add(entry.lines.unwrap_or(0));
+            summary.bytes = summary.bytes.saturating_add(entry.bytes);
+        }
+        summary
+    }
+}

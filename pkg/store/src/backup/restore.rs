@@ -1,0 +1,134 @@
+//! Restore and verification of a backup.
+//!
+//! Invariants:
+//! * No object is written before its checksum is verified.
+//! * Objects of the catalog are written last, after the whole backup has been read.
+//! * [`RESTORE_MARK`] exists while the store is incomplete. Only then may a restore find objects in
+//!   the store, and only those of its own backup.
+
+use bytes::Bytes;
+use futures_util::stream::{StreamExt as _, TryStreamExt as _, iter};
+
+use super::{Entry, INDEX_PATH, Index, MAX_CONCURRENT_COPIES, Progress, Summary};
+use crate::Error;
+use crate::catalog::names::{self, RESUME_SECRET_PATH};
+use crate::objects::Objects;
+
+/// Object in a store whose restore has not finished.
+pub const RESTORE_MARK: &str = ".restoring";
+
+/// Content of [`RESTORE_MARK`], before the checksum of the backup.
+const MARK_TITLE: &str = "tailwater restore 1";
+
+/// Objects without lines that a server leaves in a store.
+const TRACES: [&str; 4] = [RESUME_SECRET_PATH, ".roster", ".clock", names::PROBE_PATH];
+
+/// Reads a backup and verifies every checksum.
+///
+/// # Errors
+/// The backup or its index cannot be read. Other damage is in [`Summary::problems`].
+pub async fn verify(backup: &Objects, progress: Progress<'_>) -> Result<Summary, Error> {
+    let index = read_index(backup).await?;
+    let checks = iter(&index.objects)
+        .map(|(path, entry)| async move { Ok::<_, Error>(fetch(backup, path, entry, progress).await?.err()) });
+    let problems: Vec<_> = checks.buffered(MAX_CONCURRENT_COPIES).try_collect().await?;
+    Ok(Summary { problems: problems.into_iter().flatten().collect(), ..index.summary() })
+}
+
+/// Copies a backup into an empty store. With [`Summary::problems`] the store stays incomplete,
+/// unless `skip_damaged` is true.
+///
+/// # Errors
+/// Either side fails, or the store is not empty. The restore can be repeated.
+pub async fn restore(
+    backup: &Objects,
+    store: &Objects,
+    skip_damaged: bool,
+    progress: Progress<'_>,
+) -> Result<Summary, Error> {
+    let index = read_index(backup).await?;
+    let mark = Bytes::from(format!("{MARK_TITLE}\n{}\n", index.checksum));
+    check_empty(store, &index, &mark).await?;
+    store.put(RESTORE_MARK, vec![mark]).await?;
+    let (mut summary, mut documents) = (index.summary(), Vec::new());
+    let copies = iter(&index.objects).map(|(path, entry)| async move {
+        Ok::<_, Error>(match fetch(backup, path, entry, progress).await? {
+            Ok(content) if entry.lines.is_some() => store.put(path, vec![content]).await.map(|()| Ok(None))?,
+            other => other.map(|content| Some((path, content))),
+        })
+    });
+    let mut copies = copies.buffer_unordered(MAX_CONCURRENT_COPIES);
+    while let Some(copied) = copies.try_next().await? {
+        match copied {
+            Ok(document) => documents.extend(document),
+            Err(problem) => summary.problems.push(problem),
+        }
+    }
+    if !summary.problems.is_empty() && !skip_damaged {
+        return Ok(summary);
+    }
+    // Lines must not become readable before the requests that delete them.
+    let (deletes, lists): (Vec<_>, Vec<_>) =
+        documents.into_iter().partition(|(path, _)| path.ends_with("/deletes.json"));
+    for documents in [deletes, lists] {
+        let writes = iter(documents).map(|(path, content)| store.put(path, vec![content]));
+        writes.buffer_unordered(MAX_CONCURRENT_COPIES).try_collect::<()>().await?;
+    }
+    store.delete(RESTORE_MARK).await?;
+    Ok(summary)
+}
+
+async fn read_index(backup: &Objects) -> Result<Index, Error> {
+    let absent =
+        || Error::Config { reason: format!("{} has no {INDEX_PATH}, so it holds no finished backup", backup.url()) };
+    let (content, _) = backup.get(INDEX_PATH).await?.ok_or_else(absent)?;
+    Index::parse(&content, &backup.url_of(INDEX_PATH))
+}
+
+/// Returns the content of an object, or a text about its damage.
+async fn fetch(
+    backup: &Objects,
+    path: &str,
+    entry: &Entry,
+    progress: Progress<'_>,
+) -> Result<Result<Bytes, String>, Error> {
+    let found = backup.get(&entry.path()).await?;
+    progress(entry.bytes);
+    let fault = match found {
+        Some((content, _)) if entry.matches(&content) => return Ok(Ok(content)),
+        Some(_) => "is damaged: its checksum is wrong",
+        None => "does not exist",
+    };
+    Ok(Err(format!("{path}: {} {fault}", backup.url_of(&entry.path()))))
+}
+
+async fn check_empty(store: &Objects, index: &Index, mark: &Bytes) -> Result<(), Error> {
+    let is_repeated = store.get(RESTORE_MARK).await?.is_some_and(|(found, _)| found == mark);
+    let (mut objects, mut traces, url) = (store.list(""), Vec::new(), store.url());
+    while let Some(object) = objects.try_next().await? {
+        let path = object.path;
+        let is_own = match index.objects.get(&path).filter(|_| is_repeated) {
+            Some(entry) if entry.lines.is_some() => true,
+            Some(entry) => store.get(&path).await?.is_none_or(|(content, _)| entry.matches(&content)),
+            None => is_repeated && path == RESTORE_MARK,
+        };
+        if is_own {
+            continue;
+        }
+        if !TRACES.contains(&path.as_str()) {
+            let reason = format!("{url} is not empty: it has {path}; nothing is overwritten, so name an empty store");
+            return Err(Error::Config { reason });
+        }
+        traces.push(path);
+    }
+    // The lock of a folder shows that no server uses it. A bucket has no lock.
+    if store.is_local() || traces.is_empty() {
+        return Ok(());
+    }
+    let traces = traces.join(", ");
+    Err(Error::Config {
+        reason: format!(
+            "a server has started on {url} and may still run; name another prefix, or stop all servers and delete {traces}"
+        ),
+    })
+}

@@ -1,0 +1,337 @@
+//! Backup of a store that servers change meanwhile.
+//!
+//! Invariants:
+//! * Delete requests are read before everything else. A request that the backup has as processed
+//!   has therefore removed its lines from all blocks of the backup.
+//! * The index of held blocks is read before the manifests, as queries do. A released block is
+//!   therefore in one of them.
+//! * The copy of a manifest lists only blocks that the backup has. If a block vanishes, its
+//!   manifest is read again.
+//! * A damaged object of the catalog does not replace the previous backup of its part of the store.
+//! * Only objects that this run has seen or written are deleted, so a concurrent run loses nothing.
+//!   Of two runs, the second to finish fails.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::stream::{StreamExt as _, TryStreamExt as _, iter};
+use parking_lot::Mutex;
+use tailwater_model::{TenantId, Timestamp};
+use ulid::Ulid;
+
+use super::{
+    Entry, INDEX_PATH, Index, MAX_CONCURRENT_COPIES, OBJECTS_FOLDER, Progress, RESTORE_MARK, Summary, VERSION,
+};
+use crate::catalog::{BlockMeta, Catalog, Day, Days, Held, HeldRange, Manifest, Refresh, names};
+use crate::objects::{Objects, Options, PutOutcome, Version};
+use crate::{Error, ErrorKind, inspect};
+
+/// Number of times that a manifest is read because its blocks were replaced during the copy.
+const MAX_ATTEMPTS: usize = 32;
+
+/// Length of a checksum in hexadecimal digits.
+const CHECKSUM_DIGITS: usize = 32;
+
+struct Writer<'a> {
+    catalog: Catalog,
+    target: &'a Objects,
+    previous: &'a Index,
+    progress: Progress<'a>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Sizes of the objects in the target by their names.
+    stored: HashMap<String, u64>,
+    /// Names of the intact blocks among them.
+    blocks: HashMap<Ulid, String>,
+    objects: BTreeMap<String, Entry>,
+    logs: BTreeSet<String>,
+    written_bytes: u64,
+    problems: Vec<String>,
+}
+
+/// Replaces the backup in `target` by the present state of `store`. With `replace`, the previous
+/// backup may be damaged or of another store.
+///
+/// # Errors
+/// Either side fails, or the target holds something else. The previous backup is unchanged then.
+/// Damage in the store is reported in [`Summary::problems`].
+pub async fn write(
+    store: &Objects,
+    target: &Objects,
+    replace: bool,
+    now: Timestamp,
+    progress: Progress<'_>,
+) -> Result<Summary, Error> {
+    let (previous, version) = read_previous(target, replace).await?;
+    if store.get(RESTORE_MARK).await?.is_some() {
+        return Err(Error::Config { reason: format!("the restore into {} is incomplete; repeat it", store.url()) });
+    }
+    let (catalog, state) = (Catalog::new(store.clone(), Refresh::Exclusive), Mutex::new(list(target).await?));
+    let writer = Writer { catalog, target, previous: &previous, progress, state };
+    writer.copy_store().await?;
+    let State { stored, objects, logs, written_bytes, problems, .. } = writer.state.into_inner();
+    if !replace && !previous.logs.is_empty() && previous.logs.is_disjoint(&logs) {
+        let (store, target) = (store.url(), target.url());
+        let reason = format!(
+            "{store} is empty or is not the store of the backup in {target}; name another target, or add --replace \
+             to discard that backup"
+        );
+        return Err(Error::Config { reason });
+    }
+    let mut index = Index { version: VERSION, created: now.nanos(), logs, objects, checksum: String::new() };
+    index.checksum = index.checksum_of_objects();
+    let content = serde_json::to_vec(&index).expect("plain data with text keys is always JSON");
+    if target.put_if(INDEX_PATH, content.into(), version.as_ref()).await? == PutOutcome::Conflict {
+        return Err(Error::unavailable(target.url(), "another backup has finished meanwhile; run only one at a time"));
+    }
+    let mut summary = Summary { written_bytes, problems, ..index.summary() };
+    let used: HashSet<_> = index.objects.values().map(|entry| &entry.name).collect();
+    let unused = stored.into_iter().filter(|(name, _)| !used.contains(name));
+    let paths = unused.map(|(name, bytes)| Entry { name, bytes, lines: None }.path());
+    let deletions = iter(paths).map(|path| async move { target.delete(&path).await });
+    if let Err(error) = deletions.buffer_unordered(MAX_CONCURRENT_COPIES).try_collect::<()>().await {
+        summary.problems.push(format!("the backup is complete, but objects of earlier ones stay: {error}"));
+    }
+    Ok(summary)
+}
+
+async fn read_previous(target: &Objects, replace: bool) -> Result<(Index, Option<Version>), Error> {
+    let Some((content, version)) = target.get(INDEX_PATH).await? else {
+        let folders = target.list_folders("").await?;
+        let Some(other) = folders.iter().find(|name| ![OBJECTS_FOLDER, "lost+found"].contains(&name.as_str())) else {
+            return Ok((Index::default(), None));
+        };
+        let reason =
+            format!("{} is no backup and is not empty: it has {other}; name a new folder or prefix", target.url());
+        return Err(Error::Config { reason });
+    };
+    match Index::parse(&content, &target.url_of(INDEX_PATH)) {
+        Ok(index) => Ok((index, Some(version))),
+        Err(Error::Corrupt { .. }) if replace => Ok((Index::default(), Some(version))),
+        Err(Error::Corrupt { what, reason }) => {
+            Err(Error::corrupt(what, format!("{reason}; --replace writes it anew")))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Finds the objects of earlier runs, including interrupted ones. Other objects are left alone.
+async fn list(target: &Objects) -> Result<State, Error> {
+    let (mut state, mut objects) = (State::default(), target.list(OBJECTS_FOLDER));
+    while let Some(object) = objects.try_next().await? {
+        let name = object.path.rsplit('/').next().unwrap_or_default();
+        let Some((checksum, suffix)) = name.split_at_checked(CHECKSUM_DIGITS) else { continue };
+        let entry = Entry { name: name.to_owned(), bytes: object.size, lines: None };
+        if !checksum.bytes().all(|byte| byte.is_ascii_hexdigit()) || entry.path() != object.path {
+            continue;
+        }
+        let id = suffix.strip_prefix('-').and_then(|rest| Ulid::from_string(rest.strip_suffix(".blk")?).ok());
+        state.blocks.extend(id.map(|id| (id, entry.name.clone())));
+        state.stored.insert(entry.name, entry.bytes);
+    }
+    Ok(state)
+}
+
+impl Writer<'_> {
+    async fn copy_store(&self) -> Result<(), Error> {
+        let deletes = iter(self.catalog.tenants().await?).map(|tenant| self.copy_deletes(tenant));
+        deletes.buffer_unordered(MAX_CONCURRENT_COPIES).try_collect::<()>().await?;
+        self.copy_held().await?;
+        // A release may have created a tenant's folder since the first listing.
+        let days = iter(self.catalog.tenants().await?).map(|tenant| self.copy_days(tenant));
+        let days: Vec<_> = days.buffer_unordered(MAX_CONCURRENT_COPIES).try_concat().await?;
+        let copies = iter(days).map(|(tenant, day)| self.copy_day(tenant, day));
+        copies.buffer_unordered(MAX_CONCURRENT_COPIES).try_collect::<()>().await?;
+        if let Some((secret, _)) = self.catalog.objects().get(names::RESUME_SECRET_PATH).await? {
+            self.add_document(names::RESUME_SECRET_PATH.to_owned(), secret).await?;
+        }
+        Ok(())
+    }
+
+    async fn copy_deletes(&self, tenant: TenantId) -> Result<(), Error> {
+        let path = names::deletes_path(&tenant);
+        let Some((content, _)) = self.catalog.objects().get(&path).await? else { return Ok(()) };
+        if let Err(error) = serde_json::from_slice::<serde_json::Value>(&content) {
+            self.keep_previous(&path, Error::corrupt(self.catalog.objects().url_of(&path), error.to_string()))?;
+            // Without any copy, a restored store would show the deleted lines.
+            if self.previous.objects.contains_key(&path) {
+                return Ok(());
+            }
+        }
+        self.add_document(path, content).await
+    }
+
+    async fn copy_held(&self) -> Result<(), Error> {
+        let mut missing = HashSet::new();
+        for _ in 0..MAX_ATTEMPTS {
+            let held = match self.catalog.held_now().await {
+                Ok(held) => held,
+                Err(error) => return self.keep_previous(&format!("{}/", names::HELD_FOLDER), error),
+            };
+            let waiting = held.ranges().filter(|range| range.is_waiting());
+            let mut ranges: Vec<_> = waiting.map(|range| HeldRange::clone(range)).collect();
+            let blocks = ranges.iter().flat_map(|range| &range.blocks);
+            let blocks = blocks.map(|block| (names::held_block_path(block.id), block)).collect();
+            if self.add_blocks(blocks, &mut missing).await? {
+                ranges.iter_mut().for_each(|range| range.blocks.retain(|block| !missing.contains(&block.id)));
+                self.state.lock().logs.extend(ranges.iter().map(|range| range.log.to_string()));
+                if ranges.is_empty() {
+                    return Ok(());
+                }
+                return self.add_document(names::HELD_INDEX_PATH.to_owned(), Held::export(ranges)).await;
+            }
+        }
+        Err(self.too_busy(names::HELD_INDEX_PATH))
+    }
+
+    /// Adds a tenant's list of days, and returns them.
+    async fn copy_days(&self, tenant: TenantId) -> Result<Vec<(TenantId, Day)>, Error> {
+        let days = Days(self.catalog.stored_days(&tenant).await?);
+        if !days.0.is_empty() {
+            self.add_document(names::tenant_path(&tenant), days.export(&tenant)).await?;
+        }
+        Ok(days.0.into_iter().map(|day| (tenant.clone(), day)).collect())
+    }
+
+    async fn copy_day(&self, tenant: TenantId, day: Day) -> Result<(), Error> {
+        let (path, mut missing) = (names::manifest_path(&tenant, day), HashSet::new());
+        for _ in 0..MAX_ATTEMPTS {
+            let manifest = match self.read_manifest(&tenant, day).await {
+                Ok(manifest) => manifest,
+                Err(error) => return self.keep_previous(&format!("{}/", names::day_folder(&tenant, day)), error),
+            };
+            let blocks = manifest.blocks.iter().map(|block| (block.path(&tenant), &**block)).collect();
+            if self.add_blocks(blocks, &mut missing).await? {
+                let blocks = manifest.blocks.iter().filter(|block| !missing.contains(&block.id)).cloned().collect();
+                let copy = Manifest { covered: manifest.covered.clone(), blocks, removed: Vec::new() };
+                self.state.lock().logs.extend(copy.covered.keys().map(ToString::to_string));
+                return self.add_document(path, copy.export(&tenant, day)).await;
+            }
+        }
+        Err(self.too_busy(&path))
+    }
+
+    /// Reads a manifest. One that is gone while its blocks are still there counts as damaged, since
+    /// the compactor deletes blocks first.
+    async fn read_manifest(&self, tenant: &TenantId, day: Day) -> Result<Arc<Manifest>, Error> {
+        let (manifest, store) = (self.catalog.manifest_now(tenant, day).await?, self.catalog.objects());
+        if *manifest == Manifest::default() {
+            let was_listed = |path: &str| self.previous.objects.get(path).is_some_and(|entry| entry.lines.is_some());
+            let objects = store.list(&names::day_folder(tenant, day));
+            if objects.try_any(|object| std::future::ready(was_listed(&object.path))).await? {
+                return Err(Error::corrupt(store.url_of(&names::manifest_path(tenant, day)), "it is missing"));
+            }
+        }
+        Ok(manifest)
+    }
+
+    /// Adds the blocks of a list. Returns false, and adds none, if the list must be read again
+    /// because a block is newly `missing`. A block that is still listed then is lost.
+    async fn add_blocks(&self, blocks: Vec<(String, &BlockMeta)>, missing: &mut HashSet<Ulid>) -> Result<bool, Error> {
+        let (lost, blocks): (Vec<_>, Vec<_>) = blocks.into_iter().partition(|(_, block)| missing.contains(&block.id));
+        let (mut entries, mut problems, known_missing) = (Vec::new(), Vec::new(), missing.len());
+        for (path, block) in blocks {
+            match self.copy_block(&path, block, &mut problems).await? {
+                Some(entry) => entries.push((path, entry)),
+                None => drop(missing.insert(block.id)),
+            }
+        }
+        if missing.len() > known_missing {
+            return Ok(false);
+        }
+        for (path, block) in lost {
+            let (url, lines) = (self.catalog.objects().url_of(&path), block.lines);
+            problems.push(format!("{url} does not exist, so the backup lacks its {lines} lines"));
+        }
+        let mut state = self.state.lock();
+        state.objects.extend(entries);
+        state.problems.extend(problems);
+        Ok(true)
+    }
+
+    /// Copies a block unless the target has it. Returns `None` if it does not exist.
+    async fn copy_block(
+        &self,
+        path: &str,
+        block: &BlockMeta,
+        problems: &mut Vec<String>,
+    ) -> Result<Option<Entry>, Error> {
+        if let Some(entry) = self.state.lock().find(block) {
+            (self.progress)(entry.bytes);
+            return Ok(Some(entry));
+        }
+        let Some((content, _)) = self.catalog.objects().get(path).await? else { return Ok(None) };
+        let damage = find_damage(path, block, content.clone()).await?;
+        // Without its ID a damaged copy is never reused, so each run reports it or gets a repair.
+        let suffix = if damage.is_some() { ".blk".to_owned() } else { format!("-{}.blk", block.id) };
+        let entry = Entry::new(&content, &suffix, Some(block.lines));
+        self.upload(&entry, content).await?;
+        match damage {
+            Some(error) => {
+                problems.push(format!("{} is copied as it is: {error}", self.catalog.objects().url_of(path)))
+            }
+            None => drop(self.state.lock().blocks.insert(block.id, entry.name.clone())),
+        }
+        Ok(Some(entry))
+    }
+
+    async fn add_document(&self, path: String, content: Bytes) -> Result<(), Error> {
+        let entry = Entry::new(&content, if path.ends_with(".json") { ".json" } else { "" }, None);
+        self.upload(&entry, content).await?;
+        self.state.lock().objects.insert(path, entry);
+        Ok(())
+    }
+
+    async fn upload(&self, entry: &Entry, content: Bytes) -> Result<(), Error> {
+        if self.state.lock().stored.get(&entry.name) != Some(&entry.bytes) {
+            self.target.put(&entry.path(), vec![content]).await?;
+            let mut state = self.state.lock();
+            state.stored.insert(entry.name.clone(), entry.bytes);
+            state.written_bytes += entry.bytes;
+        }
+        (self.progress)(entry.bytes);
+        Ok(())
+    }
+
+    /// Takes the objects below a prefix from the previous backup if `error` is damage. Returns
+    /// other errors.
+    fn keep_previous(&self, prefix: &str, error: Error) -> Result<(), Error> {
+        if error.kind() != ErrorKind::Corrupt {
+            return Err(error);
+        }
+        let kept = self.previous.objects.range(prefix.to_owned()..).take_while(|(path, _)| path.starts_with(prefix));
+        let kept: Vec<_> = kept.map(|(path, entry)| (path.clone(), entry.clone())).collect();
+        let mut state = self.state.lock();
+        if kept.is_empty() {
+            state.problems.push(format!("{error}; the backup has no intact copy of {prefix}"));
+        } else {
+            state.problems.push(format!("{error}; the backup keeps its earlier copy of {prefix}"));
+            state.logs.extend(self.previous.logs.iter().cloned());
+        }
+        state.objects.extend(kept);
+        Ok(())
+    }
+
+    fn too_busy(&self, path: &str) -> Error {
+        Error::unavailable(self.catalog.objects().url_of(path), "its blocks are replaced faster than they are copied")
+    }
+}
+
+impl State {
+    fn find(&self, block: &BlockMeta) -> Option<Entry> {
+        let name = self.blocks.get(&block.id).filter(|name| self.stored.get(*name) == Some(&block.bytes))?;
+        Some(Entry { name: name.clone(), bytes: block.bytes, lines: Some(block.lines) })
+    }
+}
+
+/// Verifies the checksums of a block in memory. One of a newer version counts as intact.
+async fn find_damage(path: &str, block: &BlockMeta, content: Bytes) -> Result<Option<Error>, Error> {
+    let memory = Objects::open("memory:", &Options::default())?;
+    memory.put(path, vec![content]).await?;
+    let report = inspect::check(&memory, path.to_owned(), block).await?;
+    Ok(report.problems.into_iter().find(|problem| !problem.is_unknown_format()))
+}
