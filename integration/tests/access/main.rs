@@ -13,6 +13,7 @@ mod credentials;
 mod ingest;
 mod jwt;
 mod members;
+mod metrics_reference;
 mod redaction;
 mod routes;
 mod scope;

@@ -136,20 +136,28 @@ impl Metrics {
         registry.register("tailwater_truncated_lines", "Lines cut to max_line_size", self.truncated_lines.clone());
         registry.register(
             "tailwater_duplicate_lines",
-            "Lines dropped because an earlier push had them",
+            "Lines dropped as a retry of an earlier push",
             self.duplicate_lines.clone(),
         );
-        registry.register("tailwater_redactions", "Matches replaced on ingest", self.redactions.clone());
-        registry.register("tailwater_tail_groups", "Distinct queries being tailed", self.tail_groups.clone());
-        registry.register("tailwater_followers", "Open follows", self.followers.clone());
+        registry.register("tailwater_redactions", "Texts redacted before they were stored", self.redactions.clone());
+        registry.register(
+            "tailwater_tail_groups",
+            "Distinct queries that are tailed at this ingester",
+            self.tail_groups.clone(),
+        );
+        registry.register(
+            "tailwater_followers",
+            "Readers that receive new lines of this ingester for tails",
+            self.followers.clone(),
+        );
         registry.register(
             "loki_distributor_lines_received",
-            "Lines that passed the checks of entries",
+            "Valid lines received, before rate limits",
             self.received_lines.clone(),
         );
         registry.register(
             "loki_distributor_bytes_received",
-            "Bytes that passed the checks of entries",
+            "Bytes of valid lines received, before rate limits",
             self.received_bytes.clone(),
         );
         registry.register("loki_ingester_memory_streams", "Active streams", self.streams.clone());
@@ -212,28 +220,44 @@ impl Collector for LogCollector {
             let metric = encoder.encode_descriptor(name, help, None, gauge.metric_type())?;
             gauge.encode(metric)
         };
-        gauge("tailwater_log_head", "Sequence number of the last batch", size.head.get())?;
-        gauge("tailwater_log_batches", "Batches in memory", size.batches)?;
-        gauge("tailwater_log_memory_bytes", "Memory of the arrival log", size.bytes)?;
-        gauge("tailwater_log_memory_limit_bytes", "Bound on the memory of the arrival log", log.max_memory() as u64)?;
+        gauge("tailwater_log_head", "Sequence number of the last accepted push", size.head.get())?;
+        gauge("tailwater_log_batches", "Pushes in memory", size.batches)?;
+        gauge("tailwater_log_memory_bytes", "Memory that holds the newest lines", size.bytes)?;
+        gauge(
+            "tailwater_log_memory_limit_bytes",
+            "Limit of that memory: ingester.log_memory_mb",
+            log.max_memory() as u64,
+        )?;
         if log.is_durable() {
             let (unflushed, recovered) = (log.unflushed(), readiness.progress());
-            gauge("tailwater_log_covered", "Everything up to this batch is in blocks", unflushed.range.after.get())?;
-            gauge("tailwater_log_recovered_batches", "Batches taken back when the process started", recovered.batches)?;
+            gauge(
+                "tailwater_log_covered",
+                "Sequence number up to which all pushes are in blocks, held ones included",
+                unflushed.range.after.get(),
+            )?;
+            gauge(
+                "tailwater_log_recovered_batches",
+                "Pushes replayed from the write-ahead log at the start",
+                recovered.batches,
+            )?;
             gauge(
                 "tailwater_log_recovered_bytes",
-                "Bytes of the write-ahead log gone through then",
+                "Bytes of the write-ahead log read at the start",
                 recovered.done_bytes,
             )?;
-            gauge("tailwater_log_recovery_milliseconds", "How long that took", readiness.recovery_millis())?;
+            gauge(
+                "tailwater_log_recovery_milliseconds",
+                "Duration of the replay of the write-ahead log at the start",
+                readiness.recovery_millis(),
+            )?;
         }
         let mut counter = |name, help, value: u64| {
             let counter = ConstCounter::new(value);
             let metric = encoder.encode_descriptor(name, help, None, counter.metric_type())?;
             counter.encode(metric)
         };
-        counter("tailwater_log_trimmed_batches", "Batches trimmed", size.evicted.batches)?;
-        counter("tailwater_log_trimmed_lines", "Lines trimmed", size.evicted.lines)
+        counter("tailwater_log_trimmed_batches", "Pushes evicted from memory by newer ones", size.evicted.batches)?;
+        counter("tailwater_log_trimmed_lines", "Lines evicted from memory by newer ones", size.evicted.lines)
     }
 }
 
@@ -276,12 +300,12 @@ impl Collector for ReplicationCollector {
         };
         gauge_per_replica(
             "tailwater_replication_lag_batches",
-            "Batches that a replica has not confirmed",
+            "Pushes that a replica has not confirmed",
             &|replica| head - replica.through,
         )?;
         gauge_per_replica(
             "tailwater_replication_lag_bytes",
-            "Bytes of lines that a replica has not confirmed, about",
+            "Approximate bytes of lines that a replica has not confirmed",
             &|replica| self.log.bytes_after(replica.through),
         )
     }

@@ -47,70 +47,66 @@ impl Metrics {
     pub(crate) fn register(&self, registry: &mut Registry) {
         let r = registry.sub_registry_with_prefix("tailwater_querier");
         r.register("tail_active", "Open tails", self.tails.clone());
-        r.register("feed_active", "Distinct feeds that open tails share", self.feeds.clone());
-        r.register("feed_sources", "Tenants in logs that feeds follow now", self.sources.clone());
-        r.register("feed_logs_away", "Logs of which a feed gets nothing for now, per feed", self.unavailable.clone());
+        r.register("feed_active", "Distinct tailed queries (feeds) that open tails share", self.feeds.clone());
+        r.register("feed_sources", "Pairs of tenant and ingester log that feeds follow", self.sources.clone());
+        r.register("feed_logs_away", "Unavailable ingester logs, counted once per feed", self.unavailable.clone());
         r.register("tail_frames_encoded", "Frames encoded, each once for all tails of a feed", self.frames.clone());
         r.register("tail_lines_encoded", "Lines in encoded frames", self.encoded_lines.clone());
         r.register("tail_lines_delivered", "Lines handed to sockets", self.delivered_lines.clone());
         r.register("tail_bytes", "Bytes of frames handed to sockets", self.delivered_bytes.clone());
         r.register(
             "tail_lines_dropped",
-            "Matching lines that a tail did not get, and was told so",
+            "Matching lines that tails did not get; this was reported to the client",
             self.dropped_lines.clone(),
         );
         r.register(
             "tail_lines_trimmed",
-            "Lines trimmed from a log before a feed read them",
+            "Lines that left the log before tails read them; this was reported to the client",
             self.trimmed_lines.clone(),
         );
-        r.register("tail_lines_late", "Lines older than one given out before them", self.late_lines.clone());
+        r.register("tail_lines_late", "Lines sent after a line with a later timestamp", self.late_lines.clone());
         r.register(
             "tail_lines_forced",
-            "Lines given out early because a merge buffer was full",
+            "Lines sent before their delay_for had passed, because a buffer was full",
             self.forced_lines.clone(),
         );
-        r.register("tail_catch_ups", "Times a slow tail read again from the logs", self.catch_ups.clone());
+        r.register(
+            "tail_catch_ups",
+            "Times that a slow tail fell behind and read its lines separately",
+            self.catch_ups.clone(),
+        );
         r.register(
             "tail_refused",
             "Tails refused because the feeds follow too many tenants",
             self.refused_tails.clone(),
         );
-        r.register("tail_resumed", "Tails that went on with a resume token", self.resumed.clone());
-        r.register(
-            "tail_resume_gaps",
-            "Stretches of a log that a resumed tail could not get, and was told so",
-            self.resume_gaps.clone(),
-        );
+        r.register("tail_resumed", "Tails continued with a resume token", self.resumed.clone());
+        r.register("tail_resume_gaps", "Gaps reported to resumed tails", self.resume_gaps.clone());
         r.register(
             "tail_tokens_ended",
-            "Times a tail that asked for resume tokens was told that there are none for now",
+            "Times that a tail was notified that its resume token would exceed 8 KiB",
             self.missing_tokens.clone(),
         );
         r.register(
             "tail_lines_unread",
-            "Of the dropped lines, those of logs that could not be read for too long",
+            "Lines that slow tails lost because an ingester's log was unreadable for a minute",
             self.unread_lines.clone(),
         );
         r.register(
             "tail_histories_incomplete",
-            "Histories of tails without a part of some log",
+            "Tails whose history lacked a part of some ingester's log",
             self.histories_incomplete.clone(),
         );
         r.register(
             "tail_invariant_violations",
-            "Ledgers that did not balance; must stay 0",
+            "Tails whose delivered and dropped lines did not add up; a bug, must stay 0",
             self.ledger_violations.clone(),
         );
-        r.register(
-            "tail_steps",
-            "Steps of metric queries evaluated, each once for all tails of a feed",
-            self.steps.clone(),
-        );
-        r.register("tail_steps_failed", "Of these, steps that had no answer but an error", self.failed_steps.clone());
+        r.register("tail_steps", "Steps of metric tails, evaluated once for all tails of a feed", self.steps.clone());
+        r.register("tail_steps_failed", "Steps of metric tails that ended in an error", self.failed_steps.clone());
         r.register(
             "tail_steps_incomplete",
-            "Of these, steps without a part of some ingester",
+            "Steps of metric tails without the lines of some ingester",
             self.incomplete_steps.clone(),
         );
         r.register(
@@ -120,11 +116,11 @@ impl Metrics {
         );
         r.register(
             "tail_step_lines_late",
-            "Lines that came too late for steps that had been answered",
+            "Lines accepted after their step was sent; this was reported to the client",
             self.step_late_lines.clone(),
         );
-        r.register("query_lines_scanned", "Lines that queries looked at", self.scanned_lines.clone());
-        r.register("query_bytes_scanned", "Bytes of lines that queries looked at", self.scanned_bytes.clone());
+        r.register("query_lines_scanned", "Lines scanned by queries", self.scanned_lines.clone());
+        r.register("query_bytes_scanned", "Bytes of lines scanned by queries", self.scanned_bytes.clone());
         r.register(
             "query_memory_refusals",
             "Metric queries that needed more memory than query_memory_mb",

@@ -78,7 +78,7 @@ impl AccessMetrics {
     pub(crate) fn register(registry: &mut Registry) -> Self {
         let metrics = Self::default();
         registry.register("tailwater_auth_failures", "Credentials refused, by reason", metrics.failures.clone());
-        let help = "Looks at a file of tokens or keys that could not be used";
+        let help = "Reads of a file of tokens or keys that could not be used; its last good content stays in force";
         registry.register("tailwater_auth_file_failures", help, metrics.file_failures.clone());
         registry.register("tailwater_audit_failures", "Audit records not written", metrics.audit_failures.clone());
         for reason in AUTH_FAILURES {
@@ -117,10 +117,10 @@ impl SessionMetrics {
         registry.register("refused", "Sessions, viewers and agents refused at a limit", metrics.refused.clone());
         registry.register(
             "sync_failures",
-            "Failed exchanges of records with other members",
+            "Failed exchanges of sessions with other members",
             metrics.sync_failures.clone(),
         );
-        registry.register("save_failures", "Failed writes of the file of records", metrics.save_failures.clone());
+        registry.register("save_failures", "Failed writes of the file of sessions", metrics.save_failures.clone());
         for limit in SESSION_LIMITS {
             metrics.refused.get_or_create(&LimitLabels { limit }).inc_by(0);
         }
@@ -156,20 +156,24 @@ impl Metrics {
         let registry = &mut add;
         registry.register(
             "request_duration_seconds",
-            "Time from a request's head to the head of its answer",
+            "Time from the headers of a request to those of its response",
             metrics.requests.clone(),
         );
         registry.register("connections", "Open HTTP connections, tails included", metrics.connections.clone());
         registry.register(
             "connections_refused",
-            "Connections and tails refused because few open files were left",
+            "Connections and tails refused because only the reserve of open files was left",
             metrics.connections_refused.clone(),
         );
-        registry.register("accept_failures", "Failed attempts to accept a connection", metrics.accept_failures.clone());
+        registry.register(
+            "accept_failures",
+            "Failed attempts to accept a connection; each is repeated after 50 ms",
+            metrics.accept_failures.clone(),
+        );
         registry.register("request_body_bytes", "Bytes of request bodies in memory", metrics.body_bytes.clone());
         registry.register(
             "request_expanded_bytes",
-            "Bytes that the large or compressed push bodies being read may become",
+            "Memory reserved for decoding large or compressed pushes",
             metrics.expanded_bytes.clone(),
         );
         registry.register(
@@ -179,7 +183,7 @@ impl Metrics {
         );
         registry.register(
             "queries_refused",
-            "Queries refused because too many of their tenant waited already",
+            "Queries refused because the queue of their tenant was full",
             metrics.queries_refused.clone(),
         );
         registry.register("tail_sockets", "Open tail sockets", metrics.tail_sockets.clone());
@@ -188,7 +192,7 @@ impl Metrics {
         registry.register("tails_closed", "Tails that ended, by reason", metrics.tails_closed.clone());
         registry.register(
             "forwarded_pushes",
-            "Pushes sent on to another node, by what became of that",
+            "Pushes forwarded to another member; `elsewhere` means that it accepts none",
             metrics.forwarded.clone(),
         );
         registry.register(

@@ -64,8 +64,8 @@ impl Collector for OpenFilesCollector {
         // The listing includes its own descriptor.
         let open = std::fs::read_dir("/dev/fd").ok().map(|files| (files.count() as u64).saturating_sub(1));
         for (name, help, value) in [
-            ("process_open_fds", "Open files, sockets included.", open),
-            ("process_max_fds", "Limit of open files.", Some(limit())),
+            ("process_open_fds", "Open files, sockets included", open),
+            ("process_max_fds", "Limit of open files", Some(limit())),
         ] {
             let Some(value) = value else { continue };
             let gauge = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));

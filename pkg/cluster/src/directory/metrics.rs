@@ -22,21 +22,29 @@ impl DirectoryMetrics {
     /// Registers the metrics under `tailwater_directory`.
     pub fn register(&self, registry: &mut Registry) {
         let r = registry.sub_registry_with_prefix("tailwater_directory");
-        r.register("logs", "Arrival logs that are known", self.logs.clone());
-        r.register("logs_unreachable", "Of these, logs that no living node answers for", self.unreachable.clone());
-        r.register("calls_failed_over", "Calls that a copy answered instead of its owner", self.failovers.clone());
+        r.register("logs", "Ingester logs that this node knows", self.logs.clone());
+        r.register(
+            "logs_unreachable",
+            "Ingester logs for which neither the owner nor a replica is running",
+            self.unreachable.clone(),
+        );
+        r.register(
+            "calls_failed_over",
+            "Reads that a replica answered instead of the log's owner",
+            self.failovers.clone(),
+        );
         r.register(
             "calls_uncertain",
-            "Of these, answers that may lack lines: another node that has a copy did not say how far it is",
+            "Reads from a replica that may lack lines, because another replica did not respond",
             self.uncertain.clone(),
         );
-        r.register("calls_unavailable", "Calls that nobody answered", self.unavailable.clone());
-        r.register("follows", "Follows of logs", self.follows.clone());
-        r.register("follows_away", "Of these, follows that have no stream now", self.follows_away.clone());
-        r.register("follow_breaks", "Streams of follows that broke", self.follow_breaks.clone());
+        r.register("calls_unavailable", "Reads of an ingester log that no node answered", self.unavailable.clone());
+        r.register("follows", "Readers that receive new lines of ingester logs for tails", self.follows.clone());
+        r.register("follows_away", "Readers for tails that are disconnected from their log", self.follows_away.clone());
+        r.register("follow_breaks", "Broken connections of readers for tails", self.follow_breaks.clone());
         r.register(
             "follow_returns",
-            "Times that a follow went back from a copy to a log's owner",
+            "Times that a reader for tails returned from a replica to the log's owner",
             self.follow_returns.clone(),
         );
     }

@@ -61,14 +61,14 @@ impl MembershipMetrics {
             self.dropped.get_or_create(&ReasonLabels { reason }).inc_by(0);
         }
         let r = registry.sub_registry_with_prefix("tailwater_membership");
-        r.register("members_alive", "Nodes of the cluster that are heard of, this one included", self.alive.clone());
-        r.register("members_silent", "Nodes of the cluster that have fallen silent", self.silent.clone());
-        r.register("members_unready", "Nodes of which too little is known to use them", self.unready.clone());
-        r.register("name_conflicts", "Names that more than one running node bears; must be 0", self.conflicts.clone());
-        r.register("changes", "Changes of who is there and what they say of themselves", self.changes.clone());
-        r.register("gossip_received", "Gossip messages taken in", self.received.clone());
+        r.register("members_alive", "Members that this node sees as alive, itself included", self.alive.clone());
+        r.register("members_silent", "Members whose gossip has stopped", self.silent.clone());
+        r.register("members_unready", "Members whose attributes have not all arrived", self.unready.clone());
+        r.register("name_conflicts", "Names used by more than one running node; must be 0", self.conflicts.clone());
+        r.register("changes", "Changes of the member list", self.changes.clone());
+        r.register("gossip_received", "Gossip messages received", self.received.clone());
         r.register("gossip_sent", "Gossip messages sent", self.sent.clone());
         r.register("gossip_dropped", "Gossip datagrams dropped unread", self.dropped.clone());
-        r.register("gossip_restarts", "Times gossip broke down and was begun again", self.restarts.clone());
+        r.register("gossip_restarts", "Restarts of gossip after an error", self.restarts.clone());
     }
 }

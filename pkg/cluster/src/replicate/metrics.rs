@@ -23,23 +23,19 @@ impl ReplicatorMetrics {
     /// Registers the metrics under `tailwater_replication`.
     pub fn register(&self, registry: &mut Registry) {
         let r = registry.sub_registry_with_prefix("tailwater_replication");
+        r.register("copies_wanted", "Replicas of this node's log that other nodes should have", self.wanted.clone());
+        r.register("copies", "Replicas of this node's log that are up to date", self.copies.clone());
+        r.register("copies_catching_up", "Replicas of this node's log that are catching up", self.catching_up.clone());
         r.register(
-            "copies_wanted",
-            "Copies of this node's log that there should be on other nodes",
-            self.wanted.clone(),
+            "copies_missing",
+            "Replicas for which there is no node; pushes may wait or be refused",
+            self.missing.clone(),
         );
-        r.register("copies", "Copies that are up to date", self.copies.clone());
-        r.register("copies_catching_up", "Copies that are being made", self.catching_up.clone());
-        r.register("copies_missing", "Copies that no node can be found for; pushes may wait", self.missing.clone());
-        r.register(
-            "in_flight_bytes",
-            "Bytes on their way to copies, not yet acknowledged",
-            self.in_flight_bytes.clone(),
-        );
-        r.register("records_sent", "Records sent to copies", self.sent_records.clone());
-        r.register("bytes_sent", "Bytes of records sent to copies", self.sent_bytes.clone());
-        r.register("breaks", "Streams to copies that broke", self.breaks.clone());
-        r.register("stuck", "Of these, streams whose node had stopped acknowledging", self.stuck.clone());
-        r.register("moves", "Copies that were replaced by one on a better node", self.moves.clone());
+        r.register("in_flight_bytes", "Bytes sent to replicas and not yet confirmed", self.in_flight_bytes.clone());
+        r.register("records_sent", "Records sent to replicas", self.sent_records.clone());
+        r.register("bytes_sent", "Bytes of records sent to replicas", self.sent_bytes.clone());
+        r.register("breaks", "Replication streams that broke", self.breaks.clone());
+        r.register("stuck", "Replication streams that broke because their node stopped confirming", self.stuck.clone());
+        r.register("moves", "Replicas that were moved to a more suitable node", self.moves.clone());
     }
 }

@@ -24,7 +24,11 @@ impl RpcMetrics {
         r.register("calls", "Calls to other nodes", self.calls.clone());
         r.register("errors", "Calls to other nodes that failed", self.errors.clone());
         r.register("connections", "Attempts to connect to other nodes", self.connections.clone());
-        r.register("follows_active", "Open follows of logs of other nodes", self.follows.clone());
+        r.register(
+            "follows_active",
+            "Open streams that receive new lines from other nodes for tails",
+            self.follows.clone(),
+        );
         r.register("received_bytes", "Bytes received from other nodes that were called", self.received.clone());
         r.register("sent_bytes", "Bytes sent to other nodes that were called", self.sent.clone());
     }
@@ -56,11 +60,11 @@ impl ServeMetrics {
         }
         let r = registry.sub_registry_with_prefix("tailwater_rpc_served");
         r.register("calls", "Calls of other nodes", self.calls.clone());
-        r.register("refused", "Calls of other nodes that were refused or could not begin", self.refused.clone());
+        r.register("refused", "Calls of other nodes that were refused before they started", self.refused.clone());
         r.register("connections_active", "Open connections of other nodes", self.connections.clone());
         r.register(
             "connections_closed",
-            "Connections of other nodes closed for there being too many",
+            "Connections of other nodes that were closed because there were more than 1024",
             self.closed.clone(),
         );
         r.register("received_bytes", "Bytes received from other nodes that call", self.received.clone());

@@ -82,20 +82,24 @@ impl FlushMetrics {
         }
         registry.register(
             "tailwater_pager_cuts",
-            "Stretches of the log put into blocks, by reason",
+            "Flushes of the write-ahead log to blocks; `flush` is a request, `pressure` a full log",
             self.flushes.clone(),
         );
-        registry.register("tailwater_pager_cut_seconds", "Time of cuts, uploads included", self.seconds.clone());
-        registry.register("tailwater_pager_failures", "Attempts at a cut that failed", self.failures.clone());
+        registry.register("tailwater_pager_cut_seconds", "Duration of flushes, uploads included", self.seconds.clone());
+        registry.register("tailwater_pager_failures", "Failed attempts to flush", self.failures.clone());
         registry.register(
             "tailwater_pager_held_refusals",
             "Pushes refused because too many lines of their tenant are held back",
             self.held_refusals.clone(),
         );
-        registry.register("tailwater_pager_blocks", "Blocks added to the catalog", self.blocks.clone());
-        registry.register("tailwater_pager_lines", "Lines put into blocks", self.lines.clone());
-        registry.register("tailwater_pager_line_bytes", "Bytes of lines put into blocks", self.line_bytes.clone());
-        registry.register("tailwater_pager_stored_bytes", "Bytes of blocks", self.stored_bytes.clone());
+        registry.register("tailwater_pager_blocks", "Blocks written by flushes", self.blocks.clone());
+        registry.register("tailwater_pager_lines", "Lines flushed to blocks", self.lines.clone());
+        registry.register("tailwater_pager_line_bytes", "Bytes of lines flushed to blocks", self.line_bytes.clone());
+        registry.register(
+            "tailwater_pager_stored_bytes",
+            "Size of the blocks written by flushes",
+            self.stored_bytes.clone(),
+        );
         registry.register_collector(Box::new(UnflushedCollector { log: Arc::clone(log), clock: Arc::clone(clock) }));
     }
 }
@@ -120,7 +124,11 @@ impl Collector for UnflushedCollector {
         let oldest = waiting().map(|range| Timestamp(range.accepted)).min();
         let age = oldest.map_or(0, |at| self.clock.now().since(at).as_secs());
         for (name, help, value) in [
-            ("tailwater_pager_held_days", "Days of tenants whose manifests do not take their lines", days.len() as u64),
+            (
+                "tailwater_pager_held_days",
+                "Days of tenants whose lines wait for their manifest, in the whole store",
+                days.len() as u64,
+            ),
             ("tailwater_pager_held_bytes", "Bytes of blocks that wait for their manifests", held.size().bytes),
             ("tailwater_pager_held_age_seconds", "Age of the oldest line that waits for its manifest", age),
         ] {
@@ -130,7 +138,7 @@ impl Collector for UnflushedCollector {
         let unflushed = self.log.unflushed();
         let age = unflushed.oldest.map_or(Duration::ZERO, |at| self.clock.now().since(at));
         let bytes = ConstGauge::new(i64::try_from(unflushed.bytes).unwrap_or(i64::MAX));
-        let help = "Bytes of lines in the log that are in no block yet";
+        let help = "Bytes of lines that are not flushed yet; held lines count as flushed";
         bytes.encode(encoder.encode_descriptor(
             "tailwater_pager_uncovered_bytes",
             help,
@@ -138,7 +146,7 @@ impl Collector for UnflushedCollector {
             bytes.metric_type(),
         )?)?;
         let age = ConstGauge::new(age.as_secs_f64());
-        let help = "Age of the oldest line in the log that is in no block yet";
+        let help = "Age of the oldest line that is not flushed yet";
         age.encode(encoder.encode_descriptor("tailwater_pager_uncovered_age_seconds", help, None, age.metric_type())?)
     }
 }

@@ -30,7 +30,7 @@ impl ReplicaMetrics {
     pub(super) fn register(&self, registry: &mut Registry) {
         registry.register(
             "tailwater_copies_flushed",
-            "Copies of logs whose node is gone that were put into blocks",
+            "Replicas that were flushed here because their owner was gone",
             self.flushed_logs.clone(),
         );
     }
@@ -45,7 +45,12 @@ impl Collector for ReplicaCollector {
         let replicas: Vec<ReplicaInfo> = self.0.replicas().iter().map(|replica| replica.info()).collect();
         let gauge = |value: u64| ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
         let count = gauge(replicas.len() as u64);
-        count.encode(encoder.encode_descriptor("tailwater_copies", "Copies of logs", None, MetricType::Gauge)?)?;
+        count.encode(encoder.encode_descriptor(
+            "tailwater_copies",
+            "Replicas of other members' logs on this node",
+            None,
+            MetricType::Gauge,
+        )?)?;
         let mut encode_each = |name, help, value: fn(&ReplicaInfo) -> u64| {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             for replica in &replicas {
@@ -53,14 +58,14 @@ impl Collector for ReplicaCollector {
             }
             Ok::<_, std::fmt::Error>(())
         };
-        encode_each("tailwater_copy_head", "Sequence number of the last batch of a copy", |replica| {
+        encode_each("tailwater_copy_head", "Sequence number of the last push in a replica", |replica| {
             replica.head.get()
         })?;
-        encode_each("tailwater_copy_covered", "Everything of a copy up to this batch is in blocks", |replica| {
+        encode_each("tailwater_copy_covered", "Sequence number up to which a replica is in blocks", |replica| {
             replica.flushed_through.get()
         })?;
-        encode_each("tailwater_copy_bytes", "Bytes of a copy on disk", |replica| replica.bytes)?;
-        encode_each("tailwater_copy_written", "Whether the log's node writes to the copy now", |replica| {
+        encode_each("tailwater_copy_bytes", "Size of a replica on disk", |replica| replica.bytes)?;
+        encode_each("tailwater_copy_written", "1 while the owner of the log writes to the replica", |replica| {
             replica.is_written.into()
         })
     }

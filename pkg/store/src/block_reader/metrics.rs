@@ -124,19 +124,19 @@ impl ReaderMetrics {
         let r = registry.sub_registry_with_prefix("tailwater_history");
         r.register("cache_hits", "Parts of blocks that were in the cache", self.hits.clone());
         r.register("cache_misses", "Parts of blocks that had to be fetched", self.misses.clone());
-        r.register("cache_evictions", "Parts of blocks that left the cache for others", self.evictions.clone());
-        r.register("cache_bytes", "Bytes in the cache", self.cached_bytes.clone());
+        r.register("cache_evictions", "Parts of blocks evicted from the cache", self.evictions.clone());
+        r.register("cache_bytes", "Size of the cached parts of blocks", self.cached_bytes.clone());
         r.register("blocks_opened", "Blocks that queries opened", self.blocks.clone());
-        r.register("pages_read", "Pages that queries read", self.pages.clone());
+        r.register("pages_read", "Pages of blocks that queries read", self.pages.clone());
         r.register(
             "pages_pruned",
-            "Pages that queries did not have to read, by what ruled them out",
+            "Pages that queries skipped, by what excluded them: streams and times, structured metadata (`fields`), or the text index (`grams`)",
             self.pruned.clone(),
         );
         r.register("fetched_bytes", "Bytes that queries fetched from the object store", self.fetched_bytes.clone());
-        let damaged = "Parts of blocks that queries could not use: their checksum is wrong, or the object is gone";
+        let damaged = "Damaged or missing parts of blocks and manifests that queries met; responses are partial, and the log names them";
         r.register("damaged_parts", damaged, self.damaged.clone());
-        let unknown = "Intact parts of blocks that queries could not use, because another version wrote them";
+        let unknown = "Blocks of a newer version (`footer`) and indexes of another version (`index`) that queries met";
         r.register("unknown_format_parts", unknown, self.unknown_formats.clone());
     }
 }

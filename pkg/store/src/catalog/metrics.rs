@@ -42,12 +42,12 @@ impl CatalogMetrics {
         }
         registry.register(
             "tailwater_catalog_commits",
-            "Changes of the catalog, by how they ended",
+            "Changes of manifests; the outcome is `done`, or `stale` or `gone` if another change came first",
             self.commits.clone(),
         );
         registry.register(
             "tailwater_catalog_conflicts",
-            "Attempts to change the catalog that others were faster than",
+            "Writes of the catalog that were repeated because another process wrote first",
             self.conflicts.clone(),
         );
     }
@@ -69,12 +69,12 @@ impl Collector for CacheSizes {
         gauge("tailwater_catalog_cached_days", "Days whose manifests are in memory", days)?;
         gauge(
             "tailwater_catalog_cached_blocks",
-            "Blocks in them, about",
+            "Approximate number of blocks in cached manifests",
             weight.saturating_sub(days * SLOT_MEMORY) / BLOCK_MEMORY,
         )?;
         gauge(
             "tailwater_catalog_cached_bytes",
-            "Memory of cached manifests and lists of days, about",
+            "Approximate memory of cached manifests and lists of days",
             weight + tenants_weight,
         )?;
         gauge("tailwater_catalog_cached_tenants", "Tenants whose days are in memory", tenants)

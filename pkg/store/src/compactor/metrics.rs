@@ -84,32 +84,48 @@ impl CompactorMetrics {
             self.dropped_bytes.get_or_create(&DropLabels { reason }).inc_by(0);
         }
         let mut counter = |name, help, counter: &Counter| registry.register(name, help, counter.clone());
-        counter("tailwater_housekeeping_rounds", "Rounds of housekeeping", &self.rounds);
-        counter("tailwater_housekeeping_failures", "What failed in housekeeping", &self.failures);
+        counter("tailwater_housekeeping_rounds", "Runs of the compactor", &self.rounds);
+        counter(
+            "tailwater_housekeeping_failures",
+            "Failed merges, deletions and other jobs of the compactor",
+            &self.failures,
+        );
         counter("tailwater_housekeeping_merged_blocks", "Blocks merged into others", &self.merged_blocks);
         counter("tailwater_housekeeping_written_blocks", "Blocks written in place of others", &self.written_blocks);
-        counter("tailwater_housekeeping_deleted_blocks", "Removed blocks deleted", &self.deleted_blocks);
-        counter("tailwater_housekeeping_damaged_blocks", "Blocks that cannot be read", &self.damaged_blocks);
+        counter(
+            "tailwater_housekeeping_deleted_blocks",
+            "Objects of merged, expired or rewritten blocks that were deleted",
+            &self.deleted_blocks,
+        );
+        counter(
+            "tailwater_housekeeping_damaged_blocks",
+            "Blocks that the compactor could not read",
+            &self.damaged_blocks,
+        );
         counter("tailwater_housekeeping_orphans", "Objects deleted that no manifest lists", &self.orphans);
         registry.register(
             "tailwater_housekeeping_last_round_seconds",
-            "Duration of the last round",
+            "Duration of the compactor's last run",
             self.round_seconds.clone(),
         );
         registry.register(
             "tailwater_housekeeping_unfinished_tenants",
-            "Tenants whose work outlasted the last round",
+            "Tenants whose work outlasted the compactor's last run: long merges, or a slow prefix",
             self.busy_tenants.clone(),
         );
-        registry.register("tailwater_stored_bytes", "Bytes of all blocks that are listed", self.stored_bytes.clone());
+        registry.register(
+            "tailwater_stored_bytes",
+            "Size of all blocks that manifests list",
+            self.stored_bytes.clone(),
+        );
         registry.register(
             "tailwater_housekeeping_dropped_lines",
-            "Lines taken out of blocks, by reason",
+            "Lines removed from blocks",
             self.dropped_lines.clone(),
         );
         registry.register(
             "tailwater_housekeeping_dropped_bytes",
-            "Bytes of lines taken out of blocks, by reason",
+            "Bytes of lines removed from blocks",
             self.dropped_bytes.clone(),
         );
     }

@@ -133,17 +133,21 @@ impl ObjectMetrics {
         }
         registry.register(
             "tailwater_objects_operations",
-            "Operations on objects, by how they ended",
+            "Operations on the store. The outcome is `refused` if it denied one, `unavailable` if it did not answer or its errors lasted; others are `ok`, `missing`, `unchanged`, `conflict` and `corrupt`",
             self.operations.clone(),
         );
-        registry.register("tailwater_objects_retries", "Operations begun once more", self.retries.clone());
-        registry.register("tailwater_objects_seconds", "Time of operations, retries included", self.seconds.clone());
+        registry.register("tailwater_objects_retries", "Repeated requests to the store", self.retries.clone());
+        registry.register(
+            "tailwater_objects_seconds",
+            "Duration of operations on the store, retries included",
+            self.seconds.clone(),
+        );
         registry.register("tailwater_objects_written_bytes", "Bytes of objects written", self.written.clone());
         registry.register("tailwater_objects_read_bytes", "Bytes of objects read", self.read.clone());
-        registry.register("tailwater_objects_in_flight", "Operations under way", self.in_flight.clone());
+        registry.register("tailwater_objects_in_flight", "Operations on the store in progress", self.in_flight.clone());
         registry.register(
             "tailwater_objects_conditional_writes",
-            "1 for the result of the check of conditional writes",
+            "1 for the result of the check of conditional writes; `emulated`: the store ignores them, and this process is alone",
             self.conditions.clone(),
         );
     }

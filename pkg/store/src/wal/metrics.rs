@@ -32,20 +32,40 @@ pub struct Metrics {
 impl Metrics {
     /// Registers all metrics.
     pub fn register(&self, registry: &mut Registry) {
-        registry.register("tailwater_wal_records", "Records appended", self.records.clone());
-        registry.register("tailwater_wal_appended_bytes", "Bytes appended", self.appended_bytes.clone());
-        registry.register("tailwater_wal_append_failures", "Appends that failed", self.append_failures.clone());
-        registry.register("tailwater_wal_syncs", "Rounds of fdatasync", self.syncs.clone());
-        registry.register("tailwater_wal_sync_failures", "Rounds of fdatasync that failed", self.sync_failures.clone());
+        registry.register("tailwater_wal_records", "Records appended to the write-ahead log", self.records.clone());
+        registry.register(
+            "tailwater_wal_appended_bytes",
+            "Bytes appended to the write-ahead log",
+            self.appended_bytes.clone(),
+        );
+        registry.register(
+            "tailwater_wal_append_failures",
+            "Failed writes to the write-ahead log; the pushes were answered 503",
+            self.append_failures.clone(),
+        );
+        registry.register("tailwater_wal_syncs", "Syncs of the write-ahead log to disk", self.syncs.clone());
+        registry.register(
+            "tailwater_wal_sync_failures",
+            "Failed syncs of the write-ahead log; pushes that waited for them were answered 503",
+            self.sync_failures.clone(),
+        );
         registry.register(
             "tailwater_wal_corrupt_stretches",
-            "Times that a corrupt stretch was come upon",
+            "Damaged ranges found in the write-ahead log; must stay 0",
             self.corrupt_stretches.clone(),
         );
-        registry.register("tailwater_wal_lost_records", "Records in corrupt stretches", self.lost_records.clone());
-        registry.register("tailwater_wal_trimmed_segments", "Segments deleted", self.trimmed_segments.clone());
-        registry.register("tailwater_wal_bytes", "Bytes of all segments", self.bytes.clone());
-        registry.register("tailwater_wal_segments", "Segments", self.segments.clone());
+        registry.register(
+            "tailwater_wal_lost_records",
+            "Records lost to a damaged disk; must stay 0",
+            self.lost_records.clone(),
+        );
+        registry.register(
+            "tailwater_wal_trimmed_segments",
+            "Files of the write-ahead log that were deleted",
+            self.trimmed_segments.clone(),
+        );
+        registry.register("tailwater_wal_bytes", "Size of the write-ahead log on disk", self.bytes.clone());
+        registry.register("tailwater_wal_segments", "Files of the write-ahead log", self.segments.clone());
     }
 
     /// Counts and logs records that are lost because of corruption.
