@@ -90,11 +90,16 @@ async fn a_running_receiver_is_adopted_or_refused_and_fetched_before_its_end() {
     assert_eq!((watcher.stop("INT").await, api.objects("pods")), (0, before.clone()));
 
     api.forward("logtap-receiver", None);
+    let pushed_at = jiff::Timestamp::now();
     assert!(kube(&project, "deploy --cleanup --dir home", 5).await.stderr().contains("connection refused"));
     assert_eq!(api.objects("pods"), before);
     api.forward("logtap-receiver", Some(address));
     assert!(kube(&project, "deploy --cleanup", 0).await.stderr().contains("Fetched 10 lines into ./capture"));
     assert!(api.objects("pods").is_empty() && api.objects("services").is_empty());
+    let metadata = std::fs::read(project.path("capture/metadata.json")).unwrap();
+    let time = |value: &serde_json::Value| value.as_str().unwrap().parse::<jiff::Timestamp>().unwrap();
+    let started = time(&serde_json::from_slice::<serde_json::Value>(&metadata).unwrap()["started"]);
+    assert!(started < pushed_at, "the period is that of the lines, not of the fetch");
 }
 
 #[tokio::test]

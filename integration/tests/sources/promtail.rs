@@ -39,6 +39,12 @@ fn promtail(setup: &Setup, flags: &[&str]) -> Process {
     Process::spawn(setup.project.program(link).arg("-config.file=promtail.yaml").args(flags))
 }
 
+async fn send_syslog(agent: &Process, messages: &str) {
+    agent.wait_for_stderr("listening on tcp://").await;
+    let address = agent.stderr().split_once("listening on tcp://").unwrap().1.lines().next().unwrap().to_owned();
+    std::net::TcpStream::connect(address).unwrap().write_all(messages.as_bytes()).unwrap();
+}
+
 /// The offset of `app.log` in `positions.yaml`.
 fn position(setup: &Setup) -> usize {
     let text = std::fs::read_to_string(setup.project.path("positions.yaml")).unwrap_or_default();
@@ -153,12 +159,8 @@ async fn received_lines_and_their_tenants_outlive_an_outage_and_a_restart() {
     configure(&setup, job);
     setup.set_fault(Fault::Away);
     let mut agent = promtail(&setup, &[]);
-    agent.wait_for_stderr("listening on tcp://").await;
-    let address = agent.stderr().split_once("listening on tcp://").unwrap().1.lines().next().unwrap().to_owned();
     let messages: String = (0..200).map(|n| format!("<14>1 - host team{} - - - line {}\n", n % 2, n / 2)).collect();
-    let mut socket = std::net::TcpStream::connect(address).unwrap();
-    socket.write_all(messages.as_bytes()).unwrap();
-    drop(socket);
+    send_syslog(&agent, &messages).await;
     setup.wait_for_pushes(4).await;
     assert_eq!(agent.stop("TERM").await, 0);
     assert_contains(&agent.stderr(), &["lines wait in the disk buffer"]);
@@ -171,6 +173,24 @@ async fn received_lines_and_their_tenants_outlive_an_outage_and_a_restart() {
         assert_numbered(&texts(&stored), 0..100);
         assert!(stored.iter().all(|entry| entry.label("app") == tenant));
     }
+}
+
+#[tokio::test]
+async fn a_rotation_behind_a_disk_buffer_removes_the_old_offset() {
+    let setup = Setup::new().await;
+    configure(&setup, &format!("{FILE_JOB}  - {{job_name: net, syslog: {{listen_address: '127.0.0.1:0'}}}}"));
+    setup.project.write("app.log", numbered(0..100));
+    let mut agent = promtail(&setup, &[]);
+    eventually("the position", async || position(&setup) > 0).await;
+    setup.set_fault(Fault::Away);
+    send_syslog(&agent, "<14>1 - host app - - - text\n").await;
+    let buffer = setup.project.path("positions.yaml.tailwater.buffer");
+    let has_batch = |folder: std::fs::DirEntry| folder.path().read_dir().unwrap().next().is_some();
+    eventually("the buffer", async || buffer.read_dir().unwrap().flatten().any(has_batch)).await;
+    std::fs::rename(setup.project.path("app.log"), setup.project.path("app.log.1")).unwrap();
+    setup.project.write("app.log", numbered(100..300));
+    assert_eq!(agent.stop("TERM").await, 0);
+    assert_eq!(position(&setup), 0);
 }
 
 #[tokio::test]
@@ -261,4 +281,15 @@ async fn check_names_every_problem_with_its_place() {
     let check = setup.project.run(&["agent", "check", "promtail.yaml"], 2).await;
     assert_contains(&check.stderr(), &["promtail.yaml:11:31", "promtail.yaml:11:49", "kafka is not supported"]);
     ends(promtail(&setup, &["-check-syntax"]), 1).await;
+}
+
+#[tokio::test]
+async fn doubtful_settings_and_unreadable_times_get_warnings() {
+    let setup = Setup::new().await;
+    let stages = "[regex: {expression: '(?P<t>.+)'}, timestamp: {source: t, format: dd/MM/yyyy}, labels: {staus: }]";
+    configure(&setup, &format!("{FILE_JOB}    pipeline_stages: {stages}"));
+    setup.project.write("app.log", "01/02/2026\n");
+    let run = ends(promtail(&setup, &["-dry-run", "--no-follow", "-client.url=http://127.0.0.1:1"]), 0).await;
+    let warnings = ["is no layout", r#""01/02/2026" does not match"#, r#"the value "staus""#, "has no path"];
+    assert_contains(&run.stderr(), &warnings);
 }

@@ -14,7 +14,7 @@ use crate::cluster::{PODS, QUOTAS, REVIEWS, items, name_of, text};
 use crate::target::Reach;
 use crate::template::{self, TAPPED, TARGET, annotation};
 use crate::workload::Workload;
-use crate::{Choice, Cluster, Error, Probe, Quantity, Target, follower, receiver, rollout};
+use crate::{Choice, Cluster, Error, Probe, Quantity, Receiver, Target, follower, preflight, receiver, rollout};
 
 /// The rights that the commands need: group, resources and verbs.
 const RIGHTS: [(&str, &str, &str); 7] = [
@@ -105,6 +105,9 @@ pub struct Status {
     receivers: BTreeMap<String, Reach>,
     #[serde(skip)]
     namespace: String,
+    /// True if nothing is tapped, and a receiver is still there.
+    #[serde(skip)]
+    has_unused_receiver: bool,
 }
 
 /// The states of the forwarders in a pod.
@@ -141,13 +144,18 @@ pub async fn status(cluster: &Cluster, probe: &impl Probe) -> Result<Status, Err
         let (ready, total) = (pods.iter().filter(|pod| pod.sidecar_running).count(), pods.len());
         workloads.push(WorkloadStatus { tapped, pods, ready, total, problem });
     }
-    Ok(Status { workloads, receivers, namespace: cluster.namespace().to_owned() })
+    let has_unused_receiver = workloads.is_empty() && matches!(Receiver::find(cluster).await, Ok(Some(_)));
+    Ok(Status { workloads, receivers, namespace: cluster.namespace().to_owned(), has_unused_receiver })
 }
 
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.workloads.is_empty() {
-            return writeln!(f, "No tapped workloads in the namespace {}", self.namespace);
+            writeln!(f, "No tapped workloads in the namespace {}", self.namespace)?;
+            if self.has_unused_receiver {
+                writeln!(f, "A receiver is still there; `deploy --cleanup` fetches its lines and removes it")?;
+            }
+            return Ok(());
         }
         for (target, reach) in &self.receivers {
             writeln!(f, "Receiver:      {target} ({})", reach_text(Some(reach)))?;
@@ -215,6 +223,9 @@ pub async fn check(cluster: &Cluster, memory: Quantity, probe: &impl Probe) -> C
         (json!({"version": version, "namespace": namespace}), vec![format!("{version}, namespace {namespace}")])
     });
     check.add("cluster", ("Cluster:", ""), version);
+    if let Err(refusal) = preflight::guard(cluster).await {
+        check.lines.push(format!("{:12}{refusal}", "Guard:"));
+    }
     check.add("rbac", ("Rights:", "all that tap, untap and deploy need"), rights(cluster).await);
     check.add("quotas", ("Quotas:", "none"), cluster.list(QUOTAS, "").await.map(|all| quotas(&all)));
     let workloads = Choice::All.find(cluster).await;

@@ -119,6 +119,12 @@ impl Choice {
 async fn named(cluster: &Cluster, kind: Kind, name: &str) -> Result<Workload, Error> {
     match cluster.get(kind.resource(), name).await {
         Err(error) if error.kind == ErrorKind::NotFound => {
+            for other in Kind::ALL.into_iter().filter(|other| *other != kind) {
+                if cluster.get(other.resource(), name).await.is_ok() {
+                    let flag = format!("--{other:?}").to_lowercase();
+                    return Err(error.reworded(|_| format!("{kind:?}/{name} not found; it is a {other:?} ({flag})")));
+                }
+            }
             let others = cluster.list(kind.resource(), "").await.unwrap_or_default();
             let names = others.iter().take(MAX_NAMED).map(name_of).collect::<Vec<_>>().join(", ");
             let (namespace, names) = (cluster.namespace(), if names.is_empty() { "none" } else { &names });

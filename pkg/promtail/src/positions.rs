@@ -44,14 +44,13 @@ fn parse(text: &str) -> Result<Entries, String> {
 #[derive(Default)]
 struct Written {
     body: String,
-    /// True while lines are in a disk buffer, which Promtail would not send.
-    is_frozen: bool,
+    /// The positions from before lines went into a disk buffer, which Promtail would not send.
+    frozen: Option<ForeignPositions>,
 }
 
 pub(crate) struct PositionsFile {
     path: PathBuf,
     pub(crate) at_start: ForeignPositions,
-    entries: Entries,
     jobs: Vec<String>,
     checkpoints: Arc<Checkpoints>,
     written: Mutex<Written>,
@@ -85,31 +84,31 @@ impl PositionsFile {
         } else if !checkpoints.is_empty() {
             sink.notify(NoticeKind::Info, "positions", "continuing after the last run");
         }
-        Ok(Self { path, at_start, entries, jobs, checkpoints, written: Mutex::default() })
+        Ok(Self { path, at_start, jobs, checkpoints, written: Mutex::default() })
     }
 
     /// Marks the file as ours before a line is sent. With `is_frozen` its entries stay.
     pub(crate) fn begin(&self, is_frozen: bool) -> io::Result<()> {
         let written = &mut *self.written.lock();
-        written.is_frozen = is_frozen;
-        self.write(written, &if is_frozen { self.entries.clone() } else { self.export() })
+        written.frozen = is_frozen.then(|| ForeignPositions::new(unmoved(&self.at_start), None));
+        self.write(written)
     }
 
     /// Writes the present positions. With `freezes` they stay until a call without it.
     pub(crate) fn update(&self, freezes: bool) -> io::Result<()> {
         let written = &mut *self.written.lock();
-        if std::mem::replace(&mut written.is_frozen, freezes) && freezes {
-            return Ok(());
+        if freezes != written.frozen.is_some() {
+            written.frozen = freezes.then(|| ForeignPositions::new(self.export(), None));
         }
-        self.write(written, &self.export())
+        self.write(written)
     }
 
     fn export(&self) -> Entries {
         self.at_start.export(&self.checkpoints, &Vec::from_iter(self.jobs.iter().map(String::as_str)))
     }
 
-    fn write(&self, written: &mut Written, entries: &Entries) -> io::Result<()> {
-        let body = body(entries);
+    fn write(&self, written: &mut Written) -> io::Result<()> {
+        let body = body(&written.frozen.as_ref().map_or_else(|| self.export(), unmoved));
         if body == written.body && self.path.exists() {
             return Ok(());
         }
@@ -133,6 +132,11 @@ impl PositionsFile {
         written.body = body;
         Ok(())
     }
+}
+
+/// The entries without those of files that have been rotated since.
+fn unmoved(positions: &ForeignPositions) -> Entries {
+    positions.export(&Arc::<Checkpoints>::default(), &[])
 }
 
 /// Unlike a configuration file, this one may be large.

@@ -72,7 +72,7 @@ impl Outcome {
         ];
         parts.extend_from_slice(own);
         parts.extend(non_zero(&[(delivery.filtered, "filtered"), (delivery.postponed, "left for the next run")]));
-        parts.extend((dropped == 0).then(|| palette.good("0 dropped").to_string()));
+        parts.extend((!self.has_losses()).then(|| palette.good("0 dropped").to_string()));
         let losses = [
             (dropped, "dropped"),
             (delivery.refused, "refused by the server"),

@@ -232,12 +232,15 @@ fn conclude(
     is_dry_run: bool,
 ) -> Result<(), Error> {
     if total.delivery.disk_bytes > 0 {
-        let text =
-            "lines wait in the disk buffer for the next start; Promtail would read those of files again, and no others";
+        let text = "lines wait in the disk buffer for the next start; Promtail cannot send them";
         printer.say(NoticeKind::Warning, "disk buffer", text);
     }
     let outcome = Outcome { ledger: total.ledger, delivery: total.delivery, duration: started.elapsed(), exit_code: 0 };
-    let sent = if is_dry_run { "dry run".to_owned() } else { format!("{} sent", format_number(outcome.delivery.sent)) };
+    let sent = if is_dry_run {
+        "dry run".to_owned()
+    } else {
+        format!("{} entries sent", format_number(outcome.delivery.sent))
+    };
     let text = outcome.ledger_text(&[sent], printer.screen.err);
     match (printer.is_json, outcome.has_losses()) {
         (_, false) if printer.quiet => {}

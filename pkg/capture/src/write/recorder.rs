@@ -100,6 +100,8 @@ pub struct Recorder {
     failure: Option<String>,
     has_warned: bool,
     has_deleted: bool,
+    /// The lines were logged before this run, so their times are the capture's period.
+    is_past: bool,
     events: Vec<Event>,
 }
 
@@ -138,6 +140,7 @@ impl Recorder {
         };
         let mut recorder = Self {
             folder: folder.to_owned(),
+            is_past: options.query.is_some(),
             options,
             lock,
             metadata,
@@ -412,6 +415,11 @@ impl Recorder {
         drop(self.metadata.write(&self.folder));
     }
 
+    /// Makes the capture's period that of its lines, because another receiver took them first.
+    pub const fn mark_as_copy(&mut self) {
+        self.is_past = true;
+    }
+
     pub(crate) fn audit(&mut self, record: &Record) {
         self.audit.iter_mut().for_each(|audit| audit.add(record));
     }
@@ -484,7 +492,7 @@ impl Recorder {
         (self.metadata.stopped, self.metadata.total_lines, self.metadata.total_bytes) =
             (Some(now), self.total.lines, self.total.bytes);
         // A recording of the past began with its first line.
-        if let Some((first, last)) = self.total.period.0.filter(|_| self.options.query.is_some()) {
+        if let Some((first, last)) = self.total.period.0.filter(|_| self.is_past) {
             self.metadata.started = self.metadata.started.min(Some(now.at(first.nanos)));
             self.metadata.stopped = Some(now.at(last.nanos));
         }

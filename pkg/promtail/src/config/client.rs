@@ -172,6 +172,9 @@ impl Client {
             Some(text) if !text.starts_with("http://") && !text.starts_with("https://") => {
                 url.error("write a URL such as http://loki:3100/loki/api/v1/push");
             }
+            Some(text) if text.split('/').skip(3).all(str::is_empty) => {
+                url.warn("has no path, so Loki would refuse all lines; append /loki/api/v1/push");
+            }
             _ => {}
         }
         let first =

@@ -219,6 +219,16 @@ fn document(text: &str, overrides: &Overrides, findings: &Findings) -> Option<No
         }
         let get = |name: &str| std::env::var(name).ok();
         expanded = Some(variables::expand(text, &get).map_err(|(line, problem)| refuse((line, 1), problem)).ok()?);
+    } else {
+        // A variable in a URL has a warning of its own.
+        let is_plain = |line: &str| !line.trim_start().starts_with('#') && !line.contains("url:");
+        for (line, number) in text.lines().zip(1..).filter(|(line, _)| is_plain(line)) {
+            let is_variable = |at: &usize| line[at + 2..].starts_with(|c: char| c.is_ascii_uppercase());
+            if let Some(at) = line.match_indices("${").map(|(at, _)| at).find(is_variable) {
+                let text = "this variable stays text, unless -config.expand-env=true is given".to_owned();
+                findings.add(Severity::Warning, (number, at + 1), text);
+            }
+        }
     }
     let invisible = text.lines().position(|line| line.contains('\u{a0}'));
     let hint = invisible.map_or(String::new(), |index| format!("; line {} has a no-break space", index + 1));

@@ -32,6 +32,9 @@ pub(super) fn labels(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStag
     type Seen = HashSet<u64, foldhash::fast::RandomState>;
     let mut mapping: Vec<_> =
         mapping(item)?.into_iter().map(|(name, source)| (name, source, Some(Seen::default()))).collect();
+    for (name, source, _) in &mapping {
+        scope.check_value(&item.get(name), source, "this label is never set");
+    }
     scope.labels.extend(mapping.iter().map(|(name, ..)| name.clone()));
     change(move |record, shared| {
         for (name, source, seen) in &mut mapping {

@@ -128,10 +128,14 @@ impl<'a> Scope<'a> {
     /// The name of a value that a stage reads, with a warning if it can never exist.
     fn source(&self, item: &Item<'_>, consequence: &str) -> Option<String> {
         let name = item.string()?;
-        if !self.has_unknown_values && !self.values.contains(&name) {
+        self.check_value(item, &name, consequence);
+        Some(name)
+    }
+
+    fn check_value(&self, item: &Item<'_>, name: &str, consequence: &str) {
+        if !self.has_unknown_values && !self.values.contains(name) {
             item.warn(format!("no earlier stage sets the value {name:?}, so {consequence}"));
         }
-        Some(name)
     }
 }
 

@@ -126,11 +126,18 @@ pub(super) struct TimeSetter {
     formats: Vec<Format>,
     /// The last time of each stream. `None` if a failure keeps the time of reading.
     last: Option<HashMap<Labels, Timestamp, RandomState>>,
+    /// The formats as the user wrote them, until a value has not matched them.
+    unreported: Option<String>,
 }
 
 impl TimeSetter {
     pub(super) fn rfc3339(source: &str) -> Self {
-        Self { source: source.to_owned(), formats: vec![Format::Rfc3339], last: Some(HashMap::default()) }
+        Self {
+            source: source.to_owned(),
+            formats: vec![Format::Rfc3339],
+            last: Some(HashMap::default()),
+            unreported: None,
+        }
     }
 
     pub(super) fn run(&mut self, record: &mut Record, shared: &mut Shared) -> Option<()> {
@@ -138,6 +145,12 @@ impl TimeSetter {
         let parsed = text.and_then(|text| {
             self.formats.iter().find_map(|format| format.parse(text, Timestamp::now, &mut shared.scratch))
         });
+        if let (Some(text), None) = (text, parsed)
+            && let Some(formats) = self.unreported.take()
+        {
+            let text = String::from_utf8_lossy(&text[..text.len().min(100)]);
+            shared.notices.push(format!("timestamp: {text:?} does not match {formats}; further ones are not reported"));
+        }
         record.time = parsed.unwrap_or(record.time);
         let last = self.last.as_mut().filter(|last| parsed.is_some() || !last.is_empty())?;
         let labels = shared.labels(record);
@@ -167,9 +180,18 @@ pub(super) fn parse(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStage
             .or_else(|| location.fail(format!("{name:?} is no time zone; write one like Europe/Berlin"))),
     });
     let last = (item.get("action_on_failure").choice(&["fudge", "skip"]) != Some(1)).then(HashMap::default);
-    let names = std::iter::once(item.get("format").required()?.to_owned()).chain(item.get("fallback_formats").texts());
-    let mut setter =
-        TimeSetter { source: source?, formats: names.map(|name| Format::new(&name, zone.as_ref())).collect(), last };
+    let first = item.get("format").required()?;
+    let names = Vec::from_iter(std::iter::once(first.to_owned()).chain(item.get("fallback_formats").texts()));
+    let formats = Vec::from_iter(names.iter().map(|name| Format::new(name, zone.as_ref())));
+    if let Format::Layout(layout, _) | Format::WithoutYear(layout, _) = &formats[0]
+        && !["04", "02", "_2"].iter().any(|element| layout.contains(element))
+    {
+        let advice =
+            "write Go's reference time, 2006-01-02 15:04:05 -0700, as your lines would, or a name such as RFC3339";
+        item.get("format").warn(format!("{first:?} is no layout of a time; {advice}"));
+    }
+    let unreported = Some(Vec::from_iter(names.iter().map(|name| format!("{name:?}"))).join(" or "));
+    let mut setter = TimeSetter { source: source?, formats, last, unreported };
     change(move |record, shared| setter.run(record, shared))
 }
 

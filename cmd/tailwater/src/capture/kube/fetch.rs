@@ -197,6 +197,7 @@ impl<'a> Fetcher<'a> {
         patience: Duration,
     ) -> Result<(), Failure> {
         let (mut is_open, mut backoff, mut since, began) = (closes, BACKOFF, Instant::now(), Instant::now());
+        tokio::task::block_in_place(|| local.mark_as_copy());
         while !self.is_lost {
             let attempt = async {
                 if is_open {

@@ -111,6 +111,13 @@ impl Receiver {
         }));
     }
 
+    pub(in crate::capture) fn mark_as_copy(&self) {
+        drop(self.with_recorder(|recorder| {
+            recorder.mark_as_copy();
+            Ok(())
+        }));
+    }
+
     /// The number of patterns with which it redacts.
     pub(super) fn patterns(&self) -> usize {
         self.redaction.as_ref().map_or(0, |redaction| redaction.names().len())
