@@ -99,9 +99,11 @@ fn main() -> ExitCode {
     }
     #[cfg(feature = "kubernetes")]
     if forwarder::is_called(std::env::args_os()) {
+        avoid_huge_pages();
         return block_on_threads(Some(1), forwarder::run());
     }
     if let Some(invocation) = promtail::Invocation::detect(std::env::args_os()) {
+        avoid_huge_pages();
         return block_on(invocation.run());
     }
     let matches = Cli::command().get_matches();
@@ -136,6 +138,12 @@ fn main() -> ExitCode {
         }
         outcome
     })
+}
+
+/// Saves a process with little data about 10 MB, which the allocator would take in pages of 2 MB.
+fn avoid_huge_pages() {
+    #[cfg(target_os = "linux")]
+    let _not_supported = rustix::thread::disable_transparent_huge_pages(true);
 }
 
 /// Runs a command, and reports its error.

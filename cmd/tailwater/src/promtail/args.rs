@@ -34,7 +34,7 @@ A flag wins over the file. It takes one dash or two.
 Flags that Promtail does not have:
   --state FILE                our own positions [default: the file of positions.filename with .tailwater]
   --disk-buffer SIZE          disk for each server that is away: SIZE, DIR or DIR,SIZE [default: 1GiB]
-  --buffer SIZE               memory for the lines of each job [default: 8MiB]
+  --buffer SIZE               memory for the lines of each job [default: 4MiB]
   --no-follow                 read the present lines and exit
   --addr URL, --org-id TENANT, --label NAME=VALUE, --metrics-listen ADDR, --quiet
 
@@ -92,7 +92,7 @@ pub(super) fn split_flag(word: &str) -> Option<(&str, Option<&str>)> {
 impl Args {
     pub(super) fn parse(words: &[String]) -> Result<Self, String> {
         let settings =
-            Settings { state: None, disk_folder: None, disk_bytes: 1 << 30, buffer_bytes: 8 << 20, follows: true };
+            Settings { state: None, disk_folder: None, disk_bytes: 1 << 30, buffer_bytes: 4 << 20, follows: true };
         let (files, overrides, only_checks, prints_config, prints_version, prints_help, quiet) = Default::default();
         let mut args =
             Self { files, overrides, settings, only_checks, prints_config, prints_version, prints_help, quiet };

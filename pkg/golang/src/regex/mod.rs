@@ -10,6 +10,7 @@
 //! and `[^a]` match it. The engines see only valid runes. If a pattern can match U+FFFD and a text
 //! is not UTF-8, the text is rewritten as Go reads it.
 
+mod backtrack;
 mod class;
 mod error;
 mod escape;

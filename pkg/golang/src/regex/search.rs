@@ -6,6 +6,7 @@ use regex_automata::util::captures::Captures as Slots;
 use regex_automata::{Input, meta, nfa::thompson::WhichCaptures};
 use regex_syntax::hir::{Class, Hir, HirKind};
 
+use super::backtrack::Program;
 use super::error;
 use super::parse::{self, ParseOptions};
 use crate::unicode::{decode, is_digit, is_letter, runes};
@@ -103,6 +104,7 @@ pub(super) fn to_lossy(text: &[u8]) -> Option<LossyText> {
 #[derive(Debug)]
 pub struct CaptureRegex {
     regex: meta::Regex,
+    program: Option<Box<Program>>,
     names: Box<[Option<Box<str>>]>,
     /// Texts must be checked for valid UTF-8 before the search.
     needs_lossy: bool,
@@ -112,7 +114,8 @@ pub struct CaptureRegex {
 #[derive(Clone, Debug)]
 pub struct Groups {
     slots: Slots,
-    spans: Vec<Option<(usize, usize)>>,
+    /// The start and the end of each group.
+    positions: Vec<Option<usize>>,
 }
 
 impl Groups {
@@ -120,7 +123,8 @@ impl Groups {
     /// participate.
     #[must_use]
     pub fn get(&self, index: usize) -> Option<Range<usize>> {
-        self.spans.get(index).copied().flatten().map(|(start, end)| start..end)
+        let [start, end] = *self.positions.as_chunks().0.get(index)?;
+        Some(start?..end?)
     }
 }
 
@@ -132,7 +136,7 @@ impl CaptureRegex {
             .filter(|regex| regex.memory_usage().saturating_mul(parsed.names.len() + 1) <= GROUPS_BYTES)
             .ok_or_else(|| error::too_large(pattern).to_string())?;
         let needs_lossy = needs_lossy(&parsed.hir);
-        Ok(Self { regex, names: parsed.names.into(), needs_lossy })
+        Ok(Self { regex, program: Program::new(&parsed.hir).map(Box::new), names: parsed.names.into(), needs_lossy })
     }
 
     /// Returns numbers and names of the named groups in the order of the pattern. Names may repeat.
@@ -149,7 +153,7 @@ impl CaptureRegex {
     /// Approximate memory of the compiled pattern in bytes, without what searches need.
     #[must_use]
     pub fn memory(&self) -> usize {
-        self.regex.memory_usage()
+        self.regex.memory_usage() + self.program.as_deref().map_or(0, Program::memory)
     }
 
     /// Returns the first group name that repeats an earlier one.
@@ -161,27 +165,34 @@ impl CaptureRegex {
     /// Allocates groups for searches with this pattern.
     #[must_use]
     pub fn groups(&self) -> Groups {
-        Groups { slots: self.regex.create_captures(), spans: Vec::with_capacity(self.names.len() + 1) }
+        Groups { slots: self.regex.create_captures(), positions: Vec::with_capacity(2 * self.names.len() + 2) }
     }
 
     /// Finds the leftmost match. If it returns `false`, the groups are unspecified.
     pub fn find(&self, text: &[u8], groups: &mut Groups) -> bool {
+        groups.positions.resize(2 * self.names.len() + 2, None);
+        let locate = || self.regex.find(text).map(|found| found.start());
+        if let Some(is_match) = self.program.as_ref().and_then(|quick| quick.find(text, locate, &mut groups.positions))
+        {
+            return is_match;
+        }
         let lossy = if self.needs_lossy { to_lossy(text) } else { None };
         self.find_from(text, lossy.as_ref(), 0, groups)
     }
 
     /// Finds the leftmost match at or after `from`, a position in the searched text (the lossy one
     /// if present).
-    fn find_from(&self, text: &[u8], lossy: Option<&LossyText>, from: usize, groups: &mut Groups) -> bool {
+    pub(super) fn find_from(&self, text: &[u8], lossy: Option<&LossyText>, from: usize, groups: &mut Groups) -> bool {
         let searched = lossy.map_or(text, |l| &l.text);
         self.regex.search_captures(&Input::new(searched).range(from..), &mut groups.slots);
         if !groups.slots.is_match() {
             return false;
         }
         let map = |at: usize| lossy.map_or(at, |l| l.original(at));
-        groups.spans.clear();
+        groups.positions.clear();
         for index in 0..=self.names.len() {
-            groups.spans.push(groups.slots.get_group(index).map(|s| (map(s.start), map(s.end))));
+            let span = groups.slots.get_group(index);
+            groups.positions.extend([span.map(|span| map(span.start)), span.map(|span| map(span.end))]);
         }
         true
     }
