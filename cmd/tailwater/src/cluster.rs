@@ -174,7 +174,11 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
         write_tab_separated(&mut out, &response.members)?;
     }
     out.flush()?;
-    response.away_logs.iter().filter_map(AwayLog::advice).for_each(|advice| print_status(&escape::message(&advice)));
+    response
+        .away_logs
+        .iter()
+        .filter_map(|log| log.advice(&response.members))
+        .for_each(|advice| print_status(&escape::message(&advice)));
     warn_of_held();
     Ok(())
 }
@@ -202,15 +206,21 @@ async fn forget(member: &str, server: &ServerArgs) -> Result<(), Error> {
 
 impl AwayLog {
     /// Returns what an operator can do, or `None` if the log's owner is only starting.
-    fn advice(&self) -> Option<String> {
-        let (log, first, away) = (&self.log, self.away.first()?, self.away.join(", "));
+    fn advice(&self, members: &[RingMember]) -> Option<String> {
+        let (log, away, running) = (&self.log, self.away.join(", "), self.running.join(", "));
+        let Some(first) = self.away.first() else {
+            // An owner that has left in good order is no holder of its log any more.
+            let is_starting = |member: &RingMember| member.state == "joining" && self.running.contains(&member.name);
+            return (!running.is_empty() && !members.iter().any(is_starting))
+                .then(|| format!("log {log} is read from its copy on {running} while its owner is away"));
+        };
         Some(if self.running.is_empty() {
             format!(
                 "warning: log {log} may have lines that are not in blocks, and is only on {away}; start that with its \
                  data folder, or give it up: tailwater cluster forget {first}"
             )
         } else {
-            format!("log {log} is read from its copy on {} while {away} is away", self.running.join(", "))
+            format!("log {log} is read from its copy on {running} while {away} is away")
         })
     }
 }
@@ -310,7 +320,15 @@ mod tests {
         response.add_missing_members();
         let rows: Vec<_> = response.members.iter().skip(2).map(|member| member.cells().join("|")).collect();
         assert_eq!(rows, ["c|away|||||||01C,01D"]);
-        assert!(response.away_logs[0].advice().unwrap().ends_with("tailwater cluster forget c"));
+        assert!(response.away_logs[0].advice(&[]).unwrap().ends_with("tailwater cluster forget c"));
+    }
+
+    #[test]
+    fn copy_of_a_member_that_has_left_is_named() {
+        let log = AwayLog { log: "01C".to_owned(), away: Vec::new(), running: vec!["d".to_owned()] };
+        assert!(log.advice(&[]).unwrap().contains("is read from its copy on d"));
+        let starting = RingMember { name: "d".to_owned(), state: "joining".to_owned(), ..RingMember::default() };
+        assert_eq!(log.advice(&[starting]), None);
     }
 
     #[test]

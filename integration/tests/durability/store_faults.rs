@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use tailwater_integration::collector::Project;
 use tailwater_integration::ledger::Selection;
 use tailwater_integration::load::{LoadOptions, ServerLoad};
 use tailwater_integration::read::RangeQuery;
@@ -133,4 +134,21 @@ async fn server_starts_and_accepts_pushes_without_its_store() {
             store.set_fault("down").await;
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tail_into_a_pipe_says_that_its_history_is_incomplete() {
+    let (mut store, project) = (S3Server::start(S3_SERVER).await, Project::new());
+    let server_config = store.server_config(&config(&[&wal("os", 1, 0)]));
+    let server = server_config.start().await;
+    project.write("lines", "in a block\n");
+    project.run(&["push", "--addr", &server.url(), "--label", "app=a", "lines"], 0).await;
+    flush(&server.client()).await;
+    server.kill().await;
+    store.set_fault("down").await;
+    let server = server_config.start().await;
+    let mut tail = project.spawn(&["tail", "--quiet", "--addr", &server.url(), r#"{app="a"}"#]);
+    tail.wait_for_stderr("the history is incomplete").await;
+    tail.stop("INT").await;
+    assert!(!tail.stderr().contains("available again"));
 }

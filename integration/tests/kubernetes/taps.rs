@@ -138,6 +138,8 @@ async fn a_tap_that_a_quota_stops_is_reported_and_undone() {
         );
         assert_eq!(traces(&api), before);
     }
+    kube(&project, "tap --statefulset db --follow --force --target a:1", 0).await;
+    assert!(!kube(&project, "status", 0).await.stderr().contains("quota"));
 }
 
 #[tokio::test]

@@ -286,10 +286,12 @@ async fn check_names_every_problem_with_its_place() {
 #[tokio::test]
 async fn doubtful_settings_and_unreadable_times_get_warnings() {
     let setup = Setup::new().await;
-    let stages = "[regex: {expression: '(?P<t>.+)'}, timestamp: {source: t, format: dd/MM/yyyy}, labels: {staus: }]";
+    let stages = "[regex: {expression: '(?P<t>.+)'}, timestamp: {source: t, format: dd/MM/yyyy}, labels: {staus: }, \
+                  multiline: {firstline: ., max_wait_time: 3}]";
     configure(&setup, &format!("{FILE_JOB}    pipeline_stages: {stages}"));
     setup.project.write("app.log", "01/02/2026\n");
     let run = ends(promtail(&setup, &["-dry-run", "--no-follow", "-client.url=http://127.0.0.1:1"]), 0).await;
-    let warnings = ["is no layout", r#""01/02/2026" does not match"#, r#"the value "staus""#, "has no path"];
+    let warnings =
+        ["is no layout", r#""01/02/2026" does not match"#, r#"the value "staus""#, "has no path", "has no unit"];
     assert_contains(&run.stderr(), &warnings);
 }

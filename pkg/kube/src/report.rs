@@ -140,7 +140,14 @@ pub async fn status(cluster: &Cluster, probe: &impl Probe) -> Result<Status, Err
             .flat_map(forwarders)
             .find_map(|state| state.get("waiting"))
             .map(|state| format!("{} {}", text(&state["reason"]), text(&state["message"])));
-        let problem = rollout::refusal(cluster, &tapped.workload, Timestamp::now() - RECENT).await.or(waiting);
+        // A refusal of pods is the past once all sidecars run, and never concerns a follower.
+        let (wanted, running) = (tapped.workload.replicas(), found.iter().filter(|pod| is_running(pod)).count());
+        let lacks_sidecars = !tapped.workload.sessions().is_empty() && (running as u64) < wanted;
+        let refusal = match lacks_sidecars {
+            true => rollout::refusal(cluster, &tapped.workload, Timestamp::now() - RECENT).await,
+            false => None,
+        };
+        let problem = refusal.or(waiting);
         let (ready, total) = (pods.iter().filter(|pod| pod.sidecar_running).count(), pods.len());
         workloads.push(WorkloadStatus { tapped, pods, ready, total, problem });
     }

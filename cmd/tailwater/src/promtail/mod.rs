@@ -39,6 +39,9 @@ impl Invocation {
             return Some(Self { words: words.split_off(1), is_promtail });
         }
         let mut words = (words.get(1)? == "agent").then(|| words.split_off(2))?;
+        if words == ["check", "--help"] || words == ["check", "-h"] {
+            return Some(Self { words: words.split_off(1), is_promtail });
+        }
         if let Some(file) = crate::agent::checked_file(&words) {
             let file = words.remove(file);
             words.splice(0..1, ["-check-syntax".to_owned(), format!("--config={file}")]);

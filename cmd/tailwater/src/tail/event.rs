@@ -48,6 +48,11 @@ impl TailEvent {
     /// Returns true if lines are or may be missing.
     pub(crate) fn is_loss(&self) -> bool {
         matches!(self, Self::Dropped(_) | Self::Gap | Self::TokenRejected | Self::InvalidFrame(_))
+            || self.is_gap_in_history()
+    }
+
+    pub(crate) fn is_gap_in_history(&self) -> bool {
+        matches!(self, Self::Notice(Notice::Away { reason, .. }) if reason.starts_with(Notice::INCOMPLETE_HISTORY))
     }
 
     /// One line for standard error.
@@ -108,6 +113,9 @@ fn notice_text(notice: &Notice, palette: Palette) -> String {
         Notice::NoToken { reason } => {
             let reason = escape::message(reason);
             palette.warning(format!("the server cannot save the position of this tail for now ({reason})")).to_string()
+        }
+        Notice::Away { reason, .. } if reason.starts_with(Notice::INCOMPLETE_HISTORY) => {
+            palette.warning(format!("{}; query that time again later", escape::message(reason))).to_string()
         }
         Notice::Away { what, reason } => {
             let (what, reason) = (escape::message(what), escape::message(reason));

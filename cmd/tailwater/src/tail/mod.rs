@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use clap::Args;
 use tailwater_model::Timestamp;
+use tailwater_wire::frame::Notice;
 
 use self::event::TailEvent;
 use self::reconnect::{ReconnectingTail, TailOptions};
@@ -103,10 +104,15 @@ pub(crate) async fn run(args: TailArgs, server: &mut Option<ProjectServer>) -> R
         reconnect: !args.no_reconnect,
         resume_file: args.resume_file,
     };
-    let quiet = args.quiet;
+    let (quiet, mut follows_gap) = (args.quiet, false);
     let mut on_event = |event: TailEvent| {
-        // Notices of the server are printed on a terminal only.
-        let is_relevant = screen.err_is_terminal || !matches!(event, TailEvent::Notice(_));
+        let is_after_gap = std::mem::replace(&mut follows_gap, event.is_gap_in_history());
+        let is_relevant = match &event {
+            // The lines that the history lacks do not come back.
+            TailEvent::Notice(Notice::Back { .. }) => !is_after_gap,
+            TailEvent::Notice(Notice::Draining { .. } | Notice::NoToken { .. }) => screen.err_is_terminal,
+            _ => true,
+        };
         if (!quiet && is_relevant) || event.is_loss() {
             print_status(&event.text(screen.err));
         }

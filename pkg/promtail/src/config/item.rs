@@ -247,6 +247,9 @@ impl<'a> Item<'a> {
 
     pub(crate) fn duration(&self) -> Option<Duration> {
         let text = self.text()?;
+        if text.parse::<i64>().is_ok_and(|number| (1..1_000_000).contains(&number)) {
+            self.warn(format!("{text} has no unit and means nanoseconds; write for example {text}s"));
+        }
         let nanos = duration::parse_go(text).ok().or_else(|| text.parse().ok());
         let parsed = nanos.map(|nanos| Duration::from_nanos(nanos.max(0) as u64));
         parsed

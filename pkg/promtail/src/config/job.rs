@@ -113,6 +113,14 @@ impl JobConfig {
                 "__meta_docker_image" | "__meta_docker_container_image" => {
                     label.warn("Docker's discovery has no such label")
                 }
+                name if name
+                    .strip_prefix("__syslog_")
+                    .is_some_and(|rest| !rest.starts_with("message_") && !rest.starts_with("connection_")) =>
+                {
+                    label.warn(
+                        "syslog has no such label; its names begin with __syslog_message_ or __syslog_connection_",
+                    );
+                }
                 name if scope.labels.contains(name) && !before_stages.contains(name) => {
                     label.warn(format!("{name} is empty here: rules run before the stage that sets it"));
                 }

@@ -233,7 +233,11 @@ fn document(text: &str, overrides: &Overrides, findings: &Findings) -> Option<No
     let invisible = text.lines().position(|line| line.contains('\u{a0}'));
     let hint = invisible.map_or(String::new(), |index| format!("; line {} has a no-break space", index + 1));
     let parsed = Node::parse(expanded.as_deref().unwrap_or(text));
-    let mut root = parsed.map_err(|(place, problem)| refuse(place, format!("invalid YAML: {problem}{hint}"))).ok()?;
+    let explain = |(place, problem): (_, String)| {
+        let hint = if problem.contains("escape") { "; put a text with backslashes in single quotes" } else { &hint };
+        refuse(place, format!("invalid YAML: {problem}{hint}"));
+    };
+    let mut root = parsed.map_err(explain).ok()?;
     overrides.values.iter().for_each(|(path, value)| root.set(path, value));
     // Without a URL of their own, the flags of a client are those of the file's single one.
     if root.get("client").is_some() && !overrides.client.iter().any(|(path, _)| path == "url") {

@@ -82,6 +82,7 @@ impl History {
     pub(crate) fn notices(&self, joined: &UnavailableLogs) -> Vec<Notice> {
         let mut notices = Vec::new();
         for (part, reason) in &self.missing {
+            let reason = &format!("{}{reason}", Notice::INCOMPLETE_HISTORY);
             match part {
                 MissingPart::Log(log) if joined.reason(*log).is_some() => {}
                 // The log is available for live lines.

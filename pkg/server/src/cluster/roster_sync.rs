@@ -129,7 +129,14 @@ impl RosterSync {
         let Some(own) = &self.own else { return };
         match own.ingester.state(StateRequest::default()).await {
             Ok(state) if state.stored_through >= state.head => {
-                tracing::info!("all lines of this node are in blocks; its data folder may be deleted");
+                let (me, own_log) = (self.membership.me().name, own.ingester.log_id().to_string());
+                match self.away_logs().iter().find(|away| away.log != own_log && away.running.contains(&me)) {
+                    Some(AwayLog { log, .. }) => tracing::warn!(
+                        %log,
+                        "this node leaves with a copy of lines whose owner is away; keep its data folder until they are in blocks"
+                    ),
+                    None => tracing::info!("all lines of this node are in blocks; its data folder may be deleted"),
+                }
                 self.membership.set_flushed(state.head);
             }
             _ => tracing::warn!(

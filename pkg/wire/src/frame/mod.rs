@@ -234,6 +234,10 @@ pub fn with_resume(frame: &[u8], token: Option<&str>, extras: &Extras<'_>) -> By
 }
 
 impl Notice {
+    /// The start of the reason of an [`Self::Away`] whose lines do not follow, because they belong
+    /// to the history. Its [`Self::Back`] comes right after it.
+    pub const INCOMPLETE_HISTORY: &str = "the history is incomplete: ";
+
     fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Self::Away { what, reason } => {
