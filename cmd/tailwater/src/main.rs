@@ -99,7 +99,7 @@ fn main() -> ExitCode {
     }
     #[cfg(feature = "kubernetes")]
     if forwarder::is_called(std::env::args_os()) {
-        avoid_huge_pages();
+        forwarder::restart_with_lean_allocator();
         return block_on_threads(Some(1), forwarder::run());
     }
     if let Some(invocation) = promtail::Invocation::detect(std::env::args_os()) {

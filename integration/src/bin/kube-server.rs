@@ -58,7 +58,25 @@ async fn main() {
     println!("export KUBECONFIG={}", api.kubeconfig().display());
     let (mut workloads, mut pods) = (BTreeMap::<String, Running>::new(), BTreeMap::<String, Process>::new());
     for number in 1_u64.. {
-        for workload in ["deployments", "statefulsets"].iter().flat_map(|resource| api.objects(resource)) {
+        // A forwarder gets the receiver's address at its start, so that must run first.
+        let all: Vec<_> = ["deployments", "statefulsets"].iter().flat_map(|resource| api.objects(resource)).collect();
+        let mut created = api.objects("pods");
+        created.sort_by_key(|pod| pod["spec"]["containers"][0]["args"][0] != "recv");
+        for (_, mut process) in pods.extract_if(.., |uid, _| !created.iter().any(|pod| pod["metadata"]["uid"] == **uid))
+        {
+            process.stop("TERM").await;
+        }
+        for pod in created.iter().filter(|pod| pod["status"].is_null()) {
+            let (metadata, container) = (&pod["metadata"], &pod["spec"]["containers"][0]);
+            let process = if container["args"][0] == "recv" {
+                api.run_receiver(&project, pod).await
+            } else {
+                api.set_running(pod);
+                api.run_forwarder(&project, container, (text(&metadata["namespace"]), text(&metadata["name"])))
+            };
+            pods.insert(text(&metadata["uid"]).to_owned(), process);
+        }
+        for workload in all {
             let (uid, is_refused) = (text(&workload["metadata"]["uid"]), workload["status"]["updatedReplicas"] == 0);
             if !is_refused && workloads.get(uid).is_none_or(|(template, ..)| *template != workload["spec"]["template"])
             {
@@ -77,21 +95,6 @@ async fn main() {
         workloads
             .values()
             .for_each(|(_, path, _)| api.update(path, |pod| pod.log(&format!("level={level} msg=\"order {number}\""))));
-        let created = api.objects("pods");
-        for (_, mut process) in pods.extract_if(.., |uid, _| !created.iter().any(|pod| pod["metadata"]["uid"] == **uid))
-        {
-            process.stop("TERM").await;
-        }
-        for pod in created.iter().filter(|pod| pod["status"].is_null()) {
-            let (metadata, container) = (&pod["metadata"], &pod["spec"]["containers"][0]);
-            let process = if container["args"][0] == "recv" {
-                api.run_receiver(&project, pod).await
-            } else {
-                api.set_running(pod);
-                api.run_forwarder(&project, container, (text(&metadata["namespace"]), text(&metadata["name"])))
-            };
-            pods.insert(text(&metadata["uid"]).to_owned(), process);
-        }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
 }

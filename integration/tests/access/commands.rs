@@ -35,6 +35,7 @@ async fn token_command_creates_lists_and_revokes() {
         notice.contains("This is shown once.") && notice.contains(id(&first)) && !notice.contains(&first),
         "{notice}"
     );
+    assert!(notice.contains(file.to_str().unwrap()), "{notice}");
     assert_eq!(mode(), 0o600);
 
     // A second name of the old file shows that it is replaced, and never written to.

@@ -159,3 +159,14 @@ async fn backup_flushes_all_ingesters() {
     let member = bucket.environment().into_iter().fold(home, |home, (name, value)| home.env(name, value)).start().await;
     assert_eq!(lines(&member.tenant("a")).await, ["i0", "i1"]);
 }
+
+#[tokio::test]
+async fn refused_flush_fails_the_command_after_the_copy() {
+    let (server, target) = (ServerConfig::new("").start().await, tempfile::tempdir().unwrap());
+    // It refuses every request without a signature.
+    let refusing = S3Server::start(S3_SERVER).await;
+    let args = ["backup", text(target.path()), "--data-dir", text(server.home().data()), "--addr", refusing.endpoint()];
+    expect(1, "the flush was refused", &args).await;
+    expect(0, "verified", &["restore", text(target.path()), "--dry-run", "--data-dir", text(server.home().data())])
+        .await;
+}

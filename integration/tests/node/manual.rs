@@ -22,7 +22,7 @@ const PAGES: [(&str, &str); 12] = [
     ("docs/operations.md", SERVER),
     ("docs/cluster.md", ""),
     ("docs/loki-configuration.md", "echo 'common: {path_prefix: loki}' > loki.yaml"),
-    ("docs/access.md", ""),
+    ("docs/access.md", "mkdir -p /var/lib/tailwater"),
     ("docs/api.md", SERVER),
     ("docs/captures.md", SERVER),
     ("docs/sessions.md", SERVER),

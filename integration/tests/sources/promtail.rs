@@ -144,7 +144,12 @@ async fn the_last_lines_of_a_rotated_file_are_read() {
     setup.project.append("app.log", numbered(30..40));
     std::fs::rename(setup.project.path("app.log"), setup.project.path("app.log.1")).unwrap();
     setup.project.write("app.log", numbered(40..50));
-    setup.finish(promtail(&setup, &[]), 0..50).await;
+    let agent = promtail(&setup, &[]);
+    setup.wait_for(50).await;
+    let metrics = agent.client_after("listening on http://").await.get("/metrics").await.text();
+    let size = metrics.lines().find(|line| line.starts_with("promtail_file_bytes_total")).unwrap();
+    assert!(size.ends_with(&format!(" {}", numbered(40..50).len())), "{size} is not of the new file");
+    setup.finish(agent, 0..50).await;
 }
 
 #[tokio::test]

@@ -175,6 +175,12 @@ impl fmt::Display for Status {
                 rows.iter().try_for_each(|(title, name)| {
                     counters.get(*name).map_or(Ok(()), |value| writeln!(f, "{title:14} {value}"))
                 })?;
+                if counters.get("logs_received_total").is_some_and(|lines| lines == "0") {
+                    writeln!(
+                        f,
+                        "warning: no line has arrived; if the pods have logged, `kubectl logs` of the forwarder says why"
+                    )?;
+                }
             }
             writeln!(f)?;
         }

@@ -32,6 +32,7 @@ const EXAMPLES: &str = "\
 Examples:
   tailwater bench --rate 100 --batch 1                        latency under light load
   tailwater bench --rate 50000 --streams 100 --duration 20s   one tail of a busy server
+  tailwater bench --rate 5000 --batch 5 --tails 0             1,000 small pushes per second
   tailwater bench --rate 500 --tails 100                      many equal tails
   tailwater bench --rate max --streams 100 --batch 1000 --tails 0 --pid $(pidof tailwater)
   tailwater bench --idle-tails 1000 --duration 0s --pid $(pidof tailwater)
@@ -98,7 +99,7 @@ pub(crate) struct BenchArgs {
     /// Number of additional tails, each with another line filter that no line passes
     #[arg(long, value_name = "N", default_value_t = 0)]
     filter_tails: u32,
-    /// Number of additional tails that never read
+    /// Number of additional tails that never read; Tailwater closes them after 15 s
     #[arg(long, value_name = "N", default_value_t = 0)]
     stuck_tails: u32,
     /// Number of tenants that the pushes go to in turn, each with all streams; needs --tails 0
@@ -229,6 +230,8 @@ impl BenchArgs {
             duration_seconds: options.duration.as_secs_f64(),
             format: if options.format == PushFormat::Json { "json" } else { "protobuf" },
             delay_for: self.delay_for,
+            stuck_tails: self.stuck_tails,
+            filter_tails: self.filter_tails,
         }
     }
 }

@@ -56,6 +56,10 @@ pub(crate) struct LoadReport {
     pub(crate) format: &'static str,
     /// Seconds that the tails waited for late lines.
     pub(crate) delay_for: u8,
+    /// Tails that were opened and never read.
+    pub(crate) stuck_tails: u32,
+    /// Tails with a filter that no line passes.
+    pub(crate) filter_tails: u32,
 }
 
 /// Results of the pushes.
@@ -199,6 +203,14 @@ impl Report {
                 }
             }
         }
+        for (name, count, text) in [
+            ("stuck", self.load.stuck_tails, "opened and never read"),
+            ("filter", self.load.filter_tails, "whose filters no line passes"),
+        ] {
+            if count > 0 {
+                row(name, &format!("{} {text}", format_count(count.into(), "tail")));
+            }
+        }
         if let Some(idle) = &self.idle_tails {
             let each = idle.resident_bytes_each.map_or_else(
                 || "memory unknown without --pid".to_owned(),
@@ -224,7 +236,7 @@ impl Report {
                 let _infallible = write!(text, " · {per:.0} µs per push");
             }
             let (now, peak) = (format_bytes(server.resident_bytes), format_bytes(server.peak_bytes));
-            let _infallible = write!(text, " · {now} memory, peak {peak}");
+            let _infallible = write!(text, " · {now} memory, peak {peak} since its start");
             row("server", &text);
         }
         row("bench", &format!("{:.2} s CPU of its own", self.own_cpu_seconds));

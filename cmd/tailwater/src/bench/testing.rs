@@ -24,6 +24,8 @@ pub(super) fn report() -> Report {
             duration_seconds: 10.0,
             format: "protobuf",
             delay_for: 0,
+            stuck_tails: 0,
+            filter_tails: 0,
         },
         push: PushReport {
             accepted: 10_000,

@@ -25,8 +25,8 @@ Examples:
   tailwater storage backup s3://backups/logs --data-dir /var/lib/tailwater
 
 The server, or every ingester of a cluster, is asked to flush first. Without --addr, its address is
-that of the configuration; with access control it needs the token of an admin. If the flush fails, a
-warning says which lines are missing.
+that of the configuration; with access control it needs an admin's token of --tenant '*'.
+If the flush fails, a warning says which lines are missing; if it is refused, the exit code is 1.
 
 Only new blocks are copied. The previous backup stays usable until the new one replaces it. What
 retention and delete requests have removed leaves the backup too; for generations use several
@@ -95,11 +95,12 @@ pub(super) async fn backup(args: BackupArgs) -> Result<(), Error> {
     check_apart(&config, &args.target)?;
     let target = open_backup(&config, &args.target, true, !common.env_credentials)?;
     let now = SystemClock.now();
-    if args.no_flush {
+    let is_flushed = if args.no_flush {
         common.say(&format!("no flush: the backup lacks {}", flush::unflushed_lines(&config)));
+        true
     } else {
-        flush::flush_servers(&config, &args.server, |text| common.say(text)).await?;
-    }
+        flush::flush_servers(&config, &args.server, |text| common.say(text)).await?
+    };
     let summary = common
         .with_progress(async |progress| backup::write(&store, &target, args.replace, now, progress).await)
         .await?;
@@ -110,7 +111,9 @@ pub(super) async fn backup(args: BackupArgs) -> Result<(), Error> {
         format_bytes(summary.written_bytes),
         started.elapsed().as_secs_f64()
     ));
-    report_problems(&summary, "the rest is backed up")
+    report_problems(&summary, "the rest is backed up")?;
+    let refused = || Error::Failed("the backup lacks the newest lines, because the flush was refused".to_owned());
+    is_flushed.then_some(()).ok_or_else(refused)
 }
 
 pub(super) async fn restore(args: RestoreArgs) -> Result<(), Error> {

@@ -1,4 +1,4 @@
-//! The flush before a backup. Failures are warnings: a backup without the newest lines is better
+//! The flush before a backup. Failures do not stop it: a backup without the newest lines is better
 //! than none.
 
 use std::sync::Arc;
@@ -55,10 +55,11 @@ pub(super) fn unflushed_lines(config: &Config) -> String {
 }
 
 /// Flushes the server, or all ingesters of its cluster. `say` gets a text for each success.
+/// Returns false if a server has answered with an error. One that is stopped is no failure.
 ///
 /// # Errors
 /// The flags for the server are invalid.
-pub(super) async fn flush_servers(config: &Config, server: &ServerArgs, say: impl Fn(&str)) -> Result<(), Error> {
+pub(super) async fn flush_servers(config: &Config, server: &ServerArgs, say: impl Fn(&str)) -> Result<bool, Error> {
     let first = server.addr.clone().unwrap_or_else(|| configured_url(config));
     let client = |url: &str| {
         let endpoint = ServerArgs { addr: Some(url.to_owned()), ..server.clone() }.endpoint()?;
@@ -74,7 +75,7 @@ pub(super) async fn flush_servers(config: &Config, server: &ServerArgs, say: imp
         Ok(body) => serde_json::from_slice(&body).unwrap_or_default(),
         Err(error) => {
             warn(&first, &reason(&error));
-            return Ok(());
+            return Ok(!is_refusal(&error));
         }
     };
     for name in ring.away_logs.iter().flat_map(|log| &log.away) {
@@ -89,23 +90,30 @@ pub(super) async fn flush_servers(config: &Config, server: &ServerArgs, say: imp
     };
     let flush = async |url| {
         let flushed = match client(String::as_str(url)) {
-            Ok(http) => flush_one(http).await.map_err(|error| reason(&error)),
-            Err(error) => Err(error.to_string()),
+            Ok(http) => flush_one(http).await.map_err(|error| (reason(&error), is_refusal(&error))),
+            Err(error) => Err((error.to_string(), false)),
         };
         (url, flushed)
     };
     let mut flushes = iter(urls).map(|url| flush(url)).buffered(MAX_CONCURRENT_FLUSHES);
-    let store = config.resolved_storage_url();
+    let (store, mut is_complete) = (config.resolved_storage_url(), true);
     while let Some((url, flushed)) = flushes.next().await {
         match flushed {
             Ok(Some(other)) if other != store => print_status(&escape::message(&format!(
                 "warning: {url} has flushed to {other}; unless that is {store}, name the server of this store with --addr"
             ))),
             Ok(_) => say(&format!("{url} has flushed")),
-            Err(why) => warn(url, &why),
+            Err((why, is_refused)) => {
+                warn(url, &why);
+                is_complete &= !is_refused;
+            }
         }
     }
-    Ok(())
+    Ok(is_complete)
+}
+
+const fn is_refusal(error: &ClientError) -> bool {
+    matches!(error, ClientError::Refused { .. })
 }
 
 /// Returns the store that the server names.

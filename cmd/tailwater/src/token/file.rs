@@ -60,6 +60,9 @@ fn write(path: &Path, old: &Path, list: &TokenList) -> io::Result<()> {
             std::os::unix::fs::fchown(&file, Some(old.uid()), Some(old.gid()))?;
         }
         file.set_permissions(old.permissions())?;
+    } else if let Some(Ok(folder)) = std::path::absolute(path)?.parent().map(fs::metadata) {
+        // Only root may give a first file to the service that owns the folder.
+        let _not_root = std::os::unix::fs::fchown(&file, Some(folder.uid()), Some(folder.gid()));
     }
     file.write_all(list.to_yaml().as_bytes())?;
     file.sync_all()

@@ -126,6 +126,7 @@ pub(crate) fn run(args: TokenArgs) -> Result<(), Error> {
             })?;
             writeln!(io::stdout(), "{token}")?;
             print_status(&format!("This is shown once. {}.", describe(&entry)));
+            print_status(&format!("It works on servers that read {}", std::path::absolute(&path)?.display()));
         }
         Action::List { output } => list(file::read(&path)?.0.entries(), output, now)?,
         Action::Revoke { tokens } => {

@@ -83,7 +83,7 @@ fn read_file(
         Compression::Bzip2 => Box::new(bzip2::bufread::MultiBzDecoder::new(file)),
     };
     let (stream, mut reader) = (context.stream(&path, &[("filename", &path)], &[]), line_reader(context));
-    let gauges = context.options.job.as_ref().map(|job| job.add_file(&path, *sent));
+    let gauges = context.options.job.as_ref().map(|job| job.add_file(&path, inode, *sent));
     let (mut buffer, mut lines, mut time) = (vec![0; READ_BYTES], 0, Timestamp::now());
     while !context.sink.is_stopped() {
         let (length, mut chunk) = (unpacked.read(&mut buffer)?, Chunk::default());

@@ -94,7 +94,11 @@ impl Tracked {
             key,
             name: pattern.name_of(&location),
             is_named: pattern.path == location,
-            gauges: context.options.job.as_ref().map(|job| job.add_file(&position.path, position.offset)),
+            gauges: context
+                .options
+                .job
+                .as_ref()
+                .map(|job| job.add_file(&position.path, position.inode, position.offset)),
             family: without_rotation(&location).into(),
             location,
             position,

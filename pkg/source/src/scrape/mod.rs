@@ -127,6 +127,7 @@ pub enum Input {
 #[derive(Debug, Default)]
 pub(crate) struct FileGauges {
     path: String,
+    inode: Inode,
     offset: AtomicU64,
     size: AtomicU64,
     lines: AtomicU64,
@@ -197,19 +198,24 @@ impl Job {
         self.has_input.load(Ordering::Relaxed)
     }
 
-    /// The files by path. A path and its rotations count together.
+    /// The files by path. The lines of a path include those of its rotations.
     pub fn files(&self) -> BTreeMap<String, FileStatus> {
         let mut all = BTreeMap::<_, FileStatus>::new();
         for file in self.files.lock().iter().filter_map(Weak::upgrade) {
             let [offset, size, lines] = [&file.offset, &file.size, &file.lines].map(|n| n.load(Ordering::Relaxed));
+            let is_present = !all.contains_key(&file.path) || positions::inode_at(&file.path) == Some(file.inode);
             let status = all.entry(file.path.clone()).or_default();
-            *status = FileStatus { offset, size: size.max(offset), lines: status.lines + lines };
+            status.lines += lines;
+            if is_present {
+                (status.offset, status.size) = (offset, size.max(offset));
+            }
         }
         all
     }
 
-    pub(crate) fn add_file(&self, path: &str, offset: u64) -> Arc<FileGauges> {
-        let gauges = Arc::new(FileGauges { path: path.to_owned(), offset: offset.into(), ..FileGauges::default() });
+    pub(crate) fn add_file(&self, path: &str, inode: Inode, offset: u64) -> Arc<FileGauges> {
+        let gauges =
+            Arc::new(FileGauges { path: path.to_owned(), inode, offset: offset.into(), ..FileGauges::default() });
         let mut files = self.files.lock();
         if files.len() == files.capacity() {
             files.retain(|file| file.strong_count() > 0);

@@ -30,7 +30,7 @@ pub struct ForeignPositions {
     others: HashMap<String, String>,
 }
 
-fn inode_at(path: &str) -> Option<Inode> {
+pub(super) fn inode_at(path: &str) -> Option<Inode> {
     Path::new(path).metadata().ok().map(|metadata| inode(&metadata))
 }
 
