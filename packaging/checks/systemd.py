@@ -139,11 +139,24 @@ def check_removal(machine: Machine, remove: str, install: str) -> None:
     expect_stored(machine.tailwater, "installed")
 
 
+def check_tokens(machine: Machine) -> None:
+    """The service reads a tokens file that root has made as docs/install.md says."""
+    machine.sh("""
+        echo 'auth: {tokens_file: /var/lib/tailwater/tokens.yaml}' >>/etc/tailwater/tailwater.yaml
+        tailwater token create reader --role read --config /etc/tailwater/tailwater.yaml >/token
+        systemctl restart tailwater
+    """)
+    wait_until_ready()
+    query = "tailwater query '{job=\"systemd-journal\"}'"
+    machine.sh(f"{query} --bearer-token-file /token; ! {query}")
+
+
 def check_archive(machine: Machine) -> None:
     machine.sh("tar -xzf /package -C /usr/local --strip-components=1 --no-overwrite-dir")
     machine.sh("cp -rnT /usr/local/share/tailwater/config /etc/tailwater")
     check_installation(machine, "/usr/local", "share/doc/tailwater/LICENSE")
     expect(".symtab" not in machine.sh("readelf --sections /usr/local/bin/tailwater"), "the binary has symbols")
+    check_tokens(machine)
 
 
 def check_deb(machine: Machine) -> None:
