@@ -166,7 +166,7 @@ async fn refused_flush_fails_the_command_after_the_copy() {
     // It refuses every request without a signature.
     let refusing = S3Server::start(S3_SERVER).await;
     let args = ["backup", text(target.path()), "--data-dir", text(server.home().data()), "--addr", refusing.endpoint()];
-    expect(1, "the flush was refused", &args).await;
+    expect(1, "a running server has not flushed", &args).await;
     expect(0, "verified", &["restore", text(target.path()), "--dry-run", "--data-dir", text(server.home().data())])
         .await;
 }

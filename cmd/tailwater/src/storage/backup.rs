@@ -26,7 +26,7 @@ Examples:
 
 The server, or every ingester of a cluster, is asked to flush first. Without --addr, its address is
 that of the configuration; with access control it needs an admin's token of --tenant '*'.
-If the flush fails, a warning says which lines are missing; if it is refused, the exit code is 1.
+If the flush fails, a warning says which lines are missing; with a running server, the exit code is 1.
 
 Only new blocks are copied. The previous backup stays usable until the new one replaces it. What
 retention and delete requests have removed leaves the backup too; for generations use several
@@ -112,8 +112,9 @@ pub(super) async fn backup(args: BackupArgs) -> Result<(), Error> {
         started.elapsed().as_secs_f64()
     ));
     report_problems(&summary, "the rest is backed up")?;
-    let refused = || Error::Failed("the backup lacks the newest lines, because the flush was refused".to_owned());
-    is_flushed.then_some(()).ok_or_else(refused)
+    let incomplete =
+        || Error::Failed("the backup lacks the newest lines, because a running server has not flushed".to_owned());
+    is_flushed.then_some(()).ok_or_else(incomplete)
 }
 
 pub(super) async fn restore(args: RestoreArgs) -> Result<(), Error> {

@@ -55,7 +55,7 @@ pub(super) fn unflushed_lines(config: &Config) -> String {
 }
 
 /// Flushes the server, or all ingesters of its cluster. `say` gets a text for each success.
-/// Returns false if a server has answered with an error. One that is stopped is no failure.
+/// Returns false if a running server has not flushed. One that is stopped is no failure.
 ///
 /// # Errors
 /// The flags for the server are invalid.
@@ -75,7 +75,7 @@ pub(super) async fn flush_servers(config: &Config, server: &ServerArgs, say: imp
         Ok(body) => serde_json::from_slice(&body).unwrap_or_default(),
         Err(error) => {
             warn(&first, &reason(&error));
-            return Ok(!is_refusal(&error));
+            return Ok(!is_running(&error));
         }
     };
     for name in ring.away_logs.iter().flat_map(|log| &log.away) {
@@ -90,7 +90,7 @@ pub(super) async fn flush_servers(config: &Config, server: &ServerArgs, say: imp
     };
     let flush = async |url| {
         let flushed = match client(String::as_str(url)) {
-            Ok(http) => flush_one(http).await.map_err(|error| (reason(&error), is_refusal(&error))),
+            Ok(http) => flush_one(http).await.map_err(|error| (reason(&error), is_running(&error))),
             Err(error) => Err((error.to_string(), false)),
         };
         (url, flushed)
@@ -103,17 +103,17 @@ pub(super) async fn flush_servers(config: &Config, server: &ServerArgs, say: imp
                 "warning: {url} has flushed to {other}; unless that is {store}, name the server of this store with --addr"
             ))),
             Ok(_) => say(&format!("{url} has flushed")),
-            Err((why, is_refused)) => {
+            Err((why, runs)) => {
                 warn(url, &why);
-                is_complete &= !is_refused;
+                is_complete &= !runs;
             }
         }
     }
     Ok(is_complete)
 }
 
-const fn is_refusal(error: &ClientError) -> bool {
-    matches!(error, ClientError::Refused { .. })
+const fn is_running(error: &ClientError) -> bool {
+    !matches!(error, ClientError::Connect { .. })
 }
 
 /// Returns the store that the server names.

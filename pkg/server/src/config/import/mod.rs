@@ -281,5 +281,15 @@ fn find_decisions(draft: &Draft, knows_effects: bool) -> Vec<String> {
     if config.is_clustered() {
         unless_set("common.replication_factor", "Loki keeps 3 copies by default, and Tailwater 1");
     }
+    let folders = [
+        ("data_dir", config.data_dir != Config::default().data_dir),
+        ("storage.url", !config.storage.url.is_empty() && config.is_storage_local()),
+        ("ingester.wal.dir", !config.ingester.wal.dir.as_os_str().is_empty()),
+    ];
+    let shared: Vec<_> = folders.iter().filter(|(_, is_of_loki)| *is_of_loki).map(|(path, _)| *path).collect();
+    if !shared.is_empty() {
+        let advice = "these folders are Loki's; name new ones if Loki goes on running, or if you will delete its data";
+        decisions.push(format!("{}: {advice}", shared.join(", ")));
+    }
     decisions
 }

@@ -86,6 +86,12 @@ fn replication_without_members_is_a_decision() {
 }
 
 #[test]
+fn folders_of_loki_are_a_decision() {
+    let text = "common: {path_prefix: /loki}\ningester: {wal: {dir: /wal}}";
+    assert!(imported(text).decisions.last().unwrap().starts_with("data_dir, ingester.wal.dir: these folders"));
+}
+
+#[test]
 fn unusable_store_is_a_decision() {
     let ImportedConfig { yaml, decisions } =
         imported(&format!("{BASE}storage_config: {{swift: {{container_name: c}}}}"));
