@@ -103,6 +103,23 @@ async fn a_running_receiver_is_adopted_or_refused_and_fetched_before_its_end() {
 }
 
 #[tokio::test]
+async fn cleanup_waits_for_the_pods_of_an_ended_tap_and_names_running_taps() {
+    let (api, project) = setup().await;
+    kube(&project, "deploy --image i", 0).await;
+    let (_pod, address) = start_pod(&api, &project).await;
+    api.put(crate::taps::workload("Deployment", "till"));
+    kube(&project, "tap --deployment till --image i --force --target logtap-receiver:3100", 0).await;
+    let sidecar = tailwater_integration::kube::ContainerKind::Application;
+    api.create("old", |pod| pod.start().add(sidecar, "logtap-forwarder-lt-0").start());
+    let mut cleanup = project.spawn(&["kube", "deploy", "--cleanup", "--dir", "home"]);
+    cleanup.wait_for_stderr("waiting for the last lines of Pod/old").await;
+    push(address, 0..3).await;
+    api.update("old", |pod| pod.delete());
+    assert_eq!(cleanup.exit_code().await, 0);
+    assert!(["Deployment/till still sends here", "Fetched 3 lines"].iter().all(|text| cleanup.stderr().contains(text)));
+}
+
+#[tokio::test]
 async fn kubectl_reaches_the_receiver_and_reads_the_objects() {
     let Some(kubectl) = std::env::var_os("TAILWATER_TEST_KUBECTL") else {
         return skip("kubectl_reaches_the_receiver_and_reads_the_objects", "TAILWATER_TEST_KUBECTL is not set");

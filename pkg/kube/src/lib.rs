@@ -23,7 +23,7 @@ mod workload;
 pub use cluster::{Cluster, Output};
 pub use quantity::Quantity;
 pub use receiver::{Owner, Receiver, ReceiverSpec};
-pub use report::{Check, Status, check, status};
+pub use report::{Check, Status, check, status, wait_for_senders};
 pub use tap::{TapOptions, tap};
 pub use target::{Probe, Target};
 pub use template::{Forwarder, Sidecar};

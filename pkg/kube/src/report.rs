@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use serde::Serialize;
@@ -26,6 +26,7 @@ const RIGHTS: [(&str, &str, &str); 7] = [
     ("", "services", "create delete"),
     ("", "pods/portforward", "create"),
 ];
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A refusal of pods is shown for this time after its last event.
 const RECENT: Duration = Duration::from_secs(600);
 
@@ -153,6 +154,35 @@ pub async fn status(cluster: &Cluster, probe: &impl Probe) -> Result<Status, Err
     }
     let has_unused_receiver = workloads.is_empty() && matches!(Receiver::find(cluster).await, Ok(Some(_)));
     Ok(Status { workloads, receivers, namespace: cluster.namespace().to_owned(), has_unused_receiver })
+}
+
+/// Warns of taps that still send to the namespace's receiver, and waits for the pods of ended taps,
+/// whose last lines are yet to come. Returns those that still forward after `patience`. Lists that
+/// cannot be read count as empty.
+pub async fn wait_for_senders(cluster: &Cluster, patience: Duration) -> Vec<String> {
+    let workloads = Choice::All.find(cluster).await.unwrap_or_default();
+    let taps = tapped(cluster, &workloads).await.unwrap_or_default();
+    for Tapped { workload, sessions, .. } in taps.iter().filter(|tap| tap.target.starts_with(receiver::NAME)) {
+        cluster.warn(format!("{workload} still sends here; `untap --session {}` ends that", sessions.join(",")));
+    }
+    let is_ending = |container: &Value| {
+        let session = text(&container["name"]).strip_prefix(FORWARDER_PREFIX);
+        container["state"]["running"].is_object()
+            && session.is_some_and(|id| !taps.iter().any(|tap| tap.sessions.iter().any(|active| active == id)))
+    };
+    let (began, mut has_warned) = (Instant::now(), false);
+    loop {
+        let mut pods = cluster.list(PODS, "").await.unwrap_or_default();
+        cluster.renew_limit();
+        pods.retain(|pod| items(&pod["status"]["containerStatuses"]).iter().any(is_ending));
+        if pods.is_empty() || began.elapsed() >= patience {
+            return pods.iter().map(|pod| name_of(pod).to_owned()).collect();
+        }
+        if !std::mem::replace(&mut has_warned, true) {
+            cluster.warn(format!("waiting for the last lines of Pod/{}", name_of(&pods[0])));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 impl fmt::Display for Status {

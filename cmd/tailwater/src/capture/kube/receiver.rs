@@ -100,6 +100,16 @@ async fn cleanup(cluster: &Cluster, args: &DeployArgs, output: Output) -> Result
         print_status("[dry-run] would fetch the capture, and delete Pod/logtap-receiver and Service/logtap-receiver");
         return Ok(());
     }
+    if is_live
+        && !args.force
+        && let [pod, ..] = &tailwater_kube::wait_for_senders(cluster, PATIENCE).await[..]
+    {
+        let text = format!("Pod/{pod} forwards until the rollout of its untap has replaced it");
+        if args.dir.is_some() {
+            return Err(kept(Failure::failed(text)));
+        }
+        warn(format_args!("{text}; its further lines are not captured"));
+    }
     let dir = args.dir.clone().unwrap_or_else(|| free_folder(receiver.uid()));
     let fetcher = async {
         let mut fetcher = Fetcher::open(cluster, receiver.clone(), &dir, false).await?;
