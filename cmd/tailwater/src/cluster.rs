@@ -190,14 +190,14 @@ async fn forget(member: &str, server: &ServerArgs) -> Result<(), Error> {
         address: http.endpoint().address(),
         reason: format!("it does not list logs: {error}"),
     })?;
-    let done = format!("queries stop waiting for these logs of {member} within seconds");
+    let done = format!("queries stop waiting for {member} within seconds; it had these logs, or copies of them");
     print_status(&escape::message(&done));
     for ForgottenLog { log, abandoned } in response.logs {
         let fate = if abandoned {
             "its lines that are not in blocks are lost: at most those of its last ingester.max_block_age, if it could \
              reach the store"
         } else {
-            "other members have a copy"
+            "other members have it"
         };
         print_status(&escape::message(&format!("log {log}: {fate}")));
     }

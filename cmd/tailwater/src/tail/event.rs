@@ -48,11 +48,11 @@ impl TailEvent {
     /// Returns true if lines are or may be missing.
     pub(crate) fn is_loss(&self) -> bool {
         matches!(self, Self::Dropped(_) | Self::Gap | Self::TokenRejected | Self::InvalidFrame(_))
-            || self.is_gap_in_history()
+            || self.is_lasting_gap()
     }
 
-    pub(crate) fn is_gap_in_history(&self) -> bool {
-        matches!(self, Self::Notice(Notice::Away { reason, .. }) if reason.starts_with(Notice::INCOMPLETE_HISTORY))
+    pub(crate) fn is_lasting_gap(&self) -> bool {
+        matches!(self, Self::Notice(Notice::Away { reason, .. }) if reason.starts_with(Notice::INCOMPLETE_HISTORY) || reason == Notice::ENDED_LOG)
     }
 
     /// One line for standard error.
@@ -116,6 +116,9 @@ fn notice_text(notice: &Notice, palette: Palette) -> String {
         }
         Notice::Away { reason, .. } if reason.starts_with(Notice::INCOMPLETE_HISTORY) => {
             palette.warning(format!("{}; query that time again later", escape::message(reason))).to_string()
+        }
+        Notice::Away { what, reason } if reason == Notice::ENDED_LOG => {
+            palette.warning(format!("{} does not return: {reason}", escape::message(what))).to_string()
         }
         Notice::Away { what, reason } => {
             let (what, reason) = (escape::message(what), escape::message(reason));

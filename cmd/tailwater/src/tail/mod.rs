@@ -106,9 +106,9 @@ pub(crate) async fn run(args: TailArgs, server: &mut Option<ProjectServer>) -> R
     };
     let (quiet, mut follows_gap) = (args.quiet, false);
     let mut on_event = |event: TailEvent| {
-        let is_after_gap = std::mem::replace(&mut follows_gap, event.is_gap_in_history());
+        let is_after_gap = std::mem::replace(&mut follows_gap, event.is_lasting_gap());
         let is_relevant = match &event {
-            // The lines that the history lacks do not come back.
+            // The lines of that gap do not come back.
             TailEvent::Notice(Notice::Back { .. }) => !is_after_gap,
             TailEvent::Notice(Notice::Draining { .. } | Notice::NoToken { .. }) => screen.err_is_terminal,
             _ => true,

@@ -277,7 +277,7 @@ impl LogFollowers {
                 let entry = self.logs.get(&log).filter(|entry| entry.sources.is_none())?;
                 if entry.removed_at.is_some() {
                     self.logs.remove(&log);
-                    self.unavailable.mark_available(log);
+                    self.unavailable.mark_ended(log);
                     return Some(FollowerEvent::AvailabilityChanged);
                 }
                 match answer {
@@ -426,7 +426,7 @@ impl LogFollowers {
 
     /// Stops following a removed log. If it returns, it is followed from its last position.
     fn stop_log(&mut self, log: LogId) {
-        self.unavailable.mark_available(log);
+        self.unavailable.mark_ended(log);
         let Some(entry) = self.logs.get(&log) else { return };
         for source in entry.sources.iter().flatten() {
             let Some(follow) = self.follows.get_mut(source.index()) else { continue };

@@ -251,6 +251,10 @@ impl HistoryReader {
             .map(|(at, source_key)| (SourceId::new(at), source_key))
     }
 
+    fn is_listed(&self, log: LogId) -> bool {
+        self.logs.log_set.logs().borrow().iter().any(|reader| reader.log_id() == log)
+    }
+
     /// Returns the sources of the checkpoint that can be read, and a history with the missing ones.
     fn started(&self, has_blocks: bool) -> (Vec<(SourceId, Source)>, History) {
         let (mut started, mut history) = (Vec::new(), History::default());
@@ -298,6 +302,8 @@ impl HistoryReader {
                     Ok(Ok(state)) => {
                         flushed.insert(log, state.flushed_through);
                     }
+                    // The lines of an ended log are in blocks, unless an operator has given it up.
+                    Ok(Err(_)) if !self.resumed && !self.is_listed(log) => {}
                     Ok(Err(error)) => history.add_missing(MissingPart::Log(log), error.to_string()),
                     Err(_elapsed) => history.add_missing(MissingPart::Log(log), "it did not answer in time".into()),
                 }

@@ -238,6 +238,10 @@ impl Notice {
     /// to the history. Its [`Self::Back`] comes right after it.
     pub const INCOMPLETE_HISTORY: &str = "the history is incomplete: ";
 
+    /// The reason of an [`Self::Away`] for a log that will not return, also followed by its
+    /// [`Self::Back`].
+    pub const ENDED_LOG: &str = "it has ended or was given up, so its last lines may be missing";
+
     fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Self::Away { what, reason } => {
