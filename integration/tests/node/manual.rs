@@ -40,6 +40,7 @@ scrape_configs: [{job_name: app, static_configs: [labels: {job: app, __path__: a
 const SERVER: &str = "
 TAILWATER_COMPACTOR_RETENTION_ENABLED=true tailwater serve --data-dir /var/lib/tailwater &
 mkdir -p /var/log/shop .local/bin
+echo 'data_dir: /var/lib/tailwater' > /etc/tailwater/tailwater.yaml
 echo 'level=error msg=timeout request_id=req-abc-123' | tee app.log /var/log/a.log > /var/log/shop/a.log
 tailwater push --label app=shop app.log
 ";
@@ -101,6 +102,7 @@ async fn run_page(page: &str, setup: &str, store: &S3Server) -> String {
     let localize = |text: &str| {
         text.replace("/var/", &format!("{}/", home.display()))
             .replace(" /etc/promtail/", " promtail/")
+            .replace(" /etc/tailwater/tailwater.yaml", " server.yaml")
             .replace(" /backup/", " backup/")
             .replace("127.0.0.1:3100", &http.to_string())
             .replace("logs:3100", &http.to_string())

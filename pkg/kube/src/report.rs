@@ -179,7 +179,7 @@ pub async fn wait_for_senders(cluster: &Cluster, patience: Duration) -> Vec<Stri
             return pods.iter().map(|pod| name_of(pod).to_owned()).collect();
         }
         if !std::mem::replace(&mut has_warned, true) {
-            cluster.warn(format!("waiting for the last lines of Pod/{}", name_of(&pods[0])));
+            cluster.note(format!("waiting for the last lines of Pod/{}", name_of(&pods[0])));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

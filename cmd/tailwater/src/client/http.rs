@@ -184,7 +184,9 @@ impl HttpClient {
     }
 
     fn transport_error(&self, reason: String) -> ClientError {
-        ClientError::Transport { address: self.endpoint.address(), reason }
+        let hint =
+            if reason.contains("invalid HTTP version") { "; if the server uses TLS, write https://" } else { "" };
+        ClientError::Transport { address: self.endpoint.address(), reason: reason + hint }
     }
 }
 

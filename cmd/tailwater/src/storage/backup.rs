@@ -26,7 +26,8 @@ Examples:
 
 The server, or every ingester of a cluster, is asked to flush first. Without --addr, its address is
 that of the configuration; with access control it needs an admin's token of --tenant '*'.
-If the flush fails, a warning says which lines are missing; with a running server, the exit code is 1.
+If the flush fails, a warning says which lines are missing. The exit code is then 1, unless nothing
+listens at that address.
 
 Only new blocks are copied. The previous backup stays usable until the new one replaces it. What
 retention and delete requests have removed leaves the backup too; for generations use several
