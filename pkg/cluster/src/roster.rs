@@ -117,13 +117,16 @@ impl Roster {
         }
         // The replicas from before the restart still have the lines from then.
         let holders = previous.filter(|entry| entry.status == LogStatus::Open).map(|entry| entry.holders.clone());
+        // Members that were given up stay so, except the owner, which is back.
+        let mut forgotten = previous.map(|entry| entry.forgotten.clone()).unwrap_or_default();
+        forgotten.remove(&owner.name);
         let entry = RosterEntry {
             owner: owner.name.clone(),
             generation: owner.generation,
             revision: 0,
             status: owner.flushed.map_or(LogStatus::Open, LogStatus::Flushed),
             holders: holders.unwrap_or_default(),
-            forgotten: BTreeSet::new(),
+            forgotten,
         };
         self.0.insert(log, entry);
         true
@@ -198,6 +201,15 @@ mod tests {
         assert_eq!(observe(&mut roster, |m| m.generation = 40), Some(LogStatus::Open));
         let earlier_start = |m: &mut Member| (m.generation, m.alive, m.flushed) = (50, false, Some(Seq::new(9)));
         assert_eq!(observe(&mut roster, earlier_start), Some(LogStatus::Open));
+    }
+
+    #[test]
+    fn forgotten_replica_stays_so_after_a_restart_of_the_owner() {
+        let mut roster = Roster::default();
+        observe(&mut roster, |_| {});
+        roster.edit(LOG, |entry| entry.forgotten = ["a", "c"].map(str::to_owned).into());
+        observe(&mut roster, |m| m.generation = 2);
+        assert_eq!(roster.get(LOG).unwrap().forgotten, ["c".to_owned()].into());
     }
 
     #[test]
