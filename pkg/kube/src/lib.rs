@@ -1,8 +1,8 @@
 //! Taps: the collection of a workload's logs from inside a Kubernetes cluster, and the way back.
 //!
-//! `template` changes and restores a pod template and has no I/O. [`tap`] and [`untap`] apply that
-//! to workloads, or run a follower beside them. [`check`] and [`status`] only read. [`Receiver`] is
-//! the pod that takes the lines, and [`Tunnel`] the way to it from outside.
+//! `template` changes and restores a pod template and has no I/O. [`tap()`] and [`untap()`] apply
+//! that to workloads, or run a follower beside them. [`check`] and [`status`] only read.
+//! [`Receiver`] is the pod that takes the lines, and [`Tunnel`] the way to it from outside.
 
 mod cluster;
 mod fluent_bit;

@@ -14,7 +14,7 @@ use crate::{
     template,
 };
 
-/// The arguments of [`tap`].
+/// The arguments of [`tap()`].
 #[derive(Clone, Debug)]
 pub struct TapOptions {
     /// The workloads.

@@ -9,7 +9,7 @@ use crate::template::{self, TAPPED, annotation};
 use crate::workload::Workload;
 use crate::{Choice, Cluster, Error, ErrorKind, fluent_bit, follower, rights};
 
-/// The arguments of [`untap`].
+/// The arguments of [`untap()`].
 #[derive(Clone, Debug)]
 pub struct UntapOptions {
     /// The session. `None` for all.
