@@ -146,7 +146,10 @@ impl Client {
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let answer = sender.send_request(request.body(Full::new(body))?).await?;
+        let answer = sender.send_request(request.body(Full::new(body))?);
+        // A request that is queued just as the connection ends fails only when the sender is gone.
+        drop(sender);
+        let answer = answer.await?;
         let status = answer.status().as_u16();
         let headers = answer
             .headers()

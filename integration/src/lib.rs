@@ -55,7 +55,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// After [`DEADLINE`], with `what` in the message.
 pub async fn eventually<F: AsyncFnMut() -> bool>(what: &str, mut condition: F) {
     let deadline = tokio::time::Instant::now() + DEADLINE;
-    while !condition().await {
+    while !within(what, condition()).await {
         assert!(tokio::time::Instant::now() < deadline, "waited {DEADLINE:?} in vain for: {what}");
         tokio::time::sleep(POLL_INTERVAL).await;
     }
