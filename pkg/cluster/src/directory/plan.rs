@@ -113,6 +113,13 @@ pub(super) fn routes<'a>(
     routes
 }
 
+/// Explains why an open log has no route to its owner, which happens while a replica is usable.
+pub(super) fn owner_absence(entry: &RosterEntry, routes: &[PlannedRoute<'_>], members: &Members) -> Option<String> {
+    let has_route = routes.iter().any(|route| route.owner || route.name == entry.owner);
+    let is_awaited = entry.status == LogStatus::Open && !entry.forgotten.contains(&entry.owner);
+    (is_awaited && !has_route).then(|| absence(&entry.owner, members))
+}
+
 /// Explains why a member of the roster does not answer for a log.
 fn absence(name: &str, members: &Members) -> String {
     let what = match members.get(name) {

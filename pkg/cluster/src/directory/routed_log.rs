@@ -121,6 +121,7 @@ where
     if reasons.is_empty() {
         reasons.extend(silent.iter().map(|name| format!("{name}, which has a copy, did not answer")));
     }
+    reasons.extend(current.owner_absence.clone());
     if reasons.is_empty() {
         reasons.push("no node that has it is known".to_owned());
     }

@@ -128,6 +128,8 @@ impl Route {
 pub(super) struct Routes {
     /// The owner first, then the usable holders.
     pub(super) list: Vec<Arc<Route>>,
+    /// Why the owner is not in the list, for the error of a call that no replica answers.
+    pub(super) owner_absence: Option<String>,
     /// True if the log has ended for good.
     pub(super) ended: bool,
 }
@@ -176,7 +178,7 @@ impl LogRoutes {
 
     /// Marks the log as ended for good.
     pub(super) fn end(&self) {
-        self.routes.send_replace(Arc::new(Routes { list: Vec::new(), ended: true }));
+        self.routes.send_replace(Arc::new(Routes { ended: true, ..Routes::default() }));
     }
 
     /// Asks the other running ingesters for replicas that gossip has not announced yet. An owner

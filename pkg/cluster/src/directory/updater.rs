@@ -129,7 +129,8 @@ impl DirectoryUpdater {
             entry.endpoints.retain(|name, _| planned.iter().any(|route| route.name == name));
             let list: Vec<_> = planned.iter().map(|route| self.route(&mut entry, route, recorded)).collect();
             unreachable += i64::from(!list.iter().any(|route| route.usable));
-            publish_routes(&entry.log_routes, list);
+            let owner_absence = recorded.and_then(|recorded| plan::owner_absence(recorded, &planned, &members));
+            publish_routes(&entry.log_routes, list, owner_absence);
             current.insert(log, entry);
         }
         self.logs = current;
@@ -183,12 +184,13 @@ impl DirectoryUpdater {
 }
 
 /// Publishes the routes of a log if they differ from the previous ones.
-fn publish_routes(log_routes: &LogRoutes, list: Vec<Arc<Route>>) {
+fn publish_routes(log_routes: &LogRoutes, list: Vec<Arc<Route>>, owner_absence: Option<String>) {
     log_routes.routes.send_if_modified(|routes| {
         let flags = |route: &Route| (route.owner, route.usable, route.away, route.needed);
         let is_same =
             |(a, b): (&Arc<Route>, &Arc<Route>)| flags(a) == flags(b) && Arc::ptr_eq(&a.endpoint, &b.endpoint);
-        if routes.list.len() == list.len() && routes.list.iter().zip(&list).all(is_same) {
+        let has_same_list = routes.list.len() == list.len() && routes.list.iter().zip(&list).all(is_same);
+        if has_same_list && routes.owner_absence == owner_absence {
             return false;
         }
         // A member that gossip reports as usable again is tried at once, whatever failed before.
@@ -197,7 +199,7 @@ fn publish_routes(log_routes: &LogRoutes, list: Vec<Arc<Route>>) {
                 route.mark_healthy();
             }
         }
-        *routes = Arc::new(Routes { list, ended: false });
+        *routes = Arc::new(Routes { list, owner_absence, ended: false });
         true
     });
 }

@@ -138,6 +138,21 @@ async fn replica_that_left_is_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn owner_that_left_is_named_when_its_replica_fails() {
+    let (mut cluster, _) = FakeCluster::new(&["owner", "copy"]);
+    let roster = watch::Sender::default();
+    let directory = cluster.observer(&roster);
+    set_holders(&roster, &["copy"]);
+    cluster.remove("owner", MemberState::Leaving).await;
+    sleep(Duration::from_secs(600)).await;
+    assert!(warnings(&directory).await.is_empty());
+    // Gossip still reports the replica as alive.
+    cluster.up("copy", false);
+    let error = answering_member(&reader(&directory)).await.unwrap_err().to_string();
+    assert!(error.contains("copy, which has a copy, did not answer; ingester owner is away"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn orphan_ends_once_its_replicas_have_flushed() {
     let (mut cluster, _) = FakeCluster::new(&["owner", "a", "b"]);
     let roster = watch::Sender::default();
