@@ -15,7 +15,7 @@ use tailwater_model::{Clock, Labels, LogId, TenantId, TenantLimits, Timestamp};
 use tailwater_store::Error;
 use tailwater_store::block_reader::BlockReader;
 use tailwater_store::scan::{self, Cancel};
-use tailwater_store::wal::{self, LocalDisk, Origin, Wal};
+use tailwater_store::wal::{self, LocalDisk, OpenSummary, Origin, Wal};
 use tailwater_wire::log::{
     FollowRequest, FollowStream, LabelsRequest, LogError, LogFuture, LogReader, LogState, Partial, PatternsRequest,
     ReadChunk, ReadRequest, ReadScope, SampledSeries, SamplesRequest, SelectRequest, SelectedLines, SeriesRequest,
@@ -161,7 +161,7 @@ impl Ingester {
             None => Wal::open(wal, disk, metrics.clone())?,
         };
         let (log, found) = ArrivalLog::open(memory, wal_settings, opened, Arc::clone(&clock))?;
-        tracing::info!(log = %log.id(), ?found, "opened the write-ahead log");
+        log_opening("the write-ahead log", log.id(), found);
         Ok(Self::with_log(log, metrics, replication, Metrics::new(tenant_metrics), redaction, limits, clock))
     }
 
@@ -176,7 +176,7 @@ impl Ingester {
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, Error> {
         let (log, found) = ArrivalLog::open_replica(memory, wal, disk, origin, Arc::clone(&clock))?;
-        tracing::info!(log = %log.id(), ?found, "opened a copy of a log");
+        log_opening("a copy of a log", log.id(), found);
         Ok(Self::with_log(
             log,
             wal::Metrics::default(),
@@ -390,6 +390,13 @@ impl Ingester {
         }
         scan::blocking(Arc::clone(&self.reads), self.log.id(), work)
     }
+}
+
+fn log_opening(what: &str, log: LogId, found: OpenSummary) {
+    let OpenSummary { clean, segments, records, bytes, cut_bytes, corrupt_segments, lost_records, skipped } = found;
+    let [cut_bytes, corrupt_segments, lost_records, skipped] =
+        [cut_bytes, corrupt_segments, lost_records, skipped].map(std::num::NonZero::new);
+    tracing::info!(%log, clean, segments, records, bytes, cut_bytes, corrupt_segments, lost_records, skipped, "opened {what}");
 }
 
 impl LogReader for Ingester {

@@ -109,7 +109,7 @@ impl Releaser {
                 tracing::info!("no lines are held any more");
             } else if !current.is_empty() && is_due(&mut logged, FAILURE_LOG_INTERVAL) {
                 let days = self.describe(&held, |_| true);
-                tracing::warn!(days, "lines are held back, since their manifests do not take them; it is tried again");
+                tracing::warn!(days, "lines are held back, since their blocks or manifest cannot be written; retrying");
             }
             reported = current;
         }
