@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Output, Stdio};
 
+use tailwater_integration::collector::Project;
 use tailwater_integration::lines::awkward_lines;
 use tailwater_integration::read::metric;
 use tailwater_integration::server::{command, signal};
@@ -345,4 +346,22 @@ async fn bench_pushes_to_tenants_in_turn() {
     for tenant in 0..4 {
         assert_eq!(server.tenant(&format!("bench-{tenant}")).lines(r#"{app="tailwater-bench"}"#).await.len(), 50);
     }
+}
+
+#[tokio::test]
+async fn resume_file_of_a_run_without_lines_skips_nothing() {
+    let (server, project) = (Server::start().await, Project::new());
+    let url = server.url();
+    let args = ["tail", "--addr", &url, "--limit", "0", "--output", "raw", "--resume-file", "pos", r#"{app="a"}"#];
+    let mut first = project.spawn(&args);
+    eventually("a position", async || project.path("pos").exists()).await;
+    first.stop("INT").await;
+
+    let lines: String = (1..=30).map(|number| number.to_string() + "\n").collect();
+    project.write("lines", &lines);
+    project.run(&["push", "--addr", &url, "--label", "app=a", "lines"], 0).await;
+    let mut second = project.spawn(&args);
+    eventually("the last line", async || second.stdout().ends_with("30\n")).await;
+    second.stop("INT").await;
+    assert_eq!(second.stdout(), lines);
 }

@@ -36,6 +36,8 @@ pub(crate) enum TailEvent {
     ResumeFileBehind {
         lines: u64,
     },
+    /// The server has given no token for the resume file.
+    NoPosition,
     /// A notice of the server.
     Notice(Notice),
     /// The time for which the next lines have waited on the server, if the tail asks for it.
@@ -47,7 +49,7 @@ pub(crate) enum TailEvent {
 impl TailEvent {
     /// Returns true if lines are or may be missing.
     pub(crate) fn is_loss(&self) -> bool {
-        matches!(self, Self::Dropped(_) | Self::Gap | Self::TokenRejected | Self::InvalidFrame(_))
+        matches!(self, Self::Dropped(_) | Self::Gap | Self::TokenRejected | Self::NoPosition | Self::InvalidFrame(_))
             || self.is_lasting_gap()
     }
 
@@ -86,6 +88,9 @@ impl TailEvent {
                     .warning(format!("--resume-file does not cover the last {lines}: the next run prints them again"))
                     .to_string()
             }
+            Self::NoPosition => palette
+                .warning("the server has given no position for --resume-file: the next run may miss lines")
+                .to_string(),
             Self::Behind(lag) => palette.dim(format!("{} s behind", lag.as_secs())).to_string(),
             Self::Notice(notice) => notice_text(notice, palette),
             Self::InvalidFrame(error) => {

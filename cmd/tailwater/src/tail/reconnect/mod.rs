@@ -163,6 +163,8 @@ impl<R: EntryWriter> ReconnectingTail<R> {
         let lines = if self.token.is_some() { self.printed.lines_after_token().0 } else { self.ledger.lines };
         if self.options.resume_file.is_some() && lines > 0 {
             on_event(TailEvent::ResumeFileBehind { lines });
+        } else if self.options.resume_file.is_some() && self.token.is_none() && self.first_connected.is_some() {
+            on_event(TailEvent::NoPosition);
         }
         outcome
     }
@@ -254,19 +256,20 @@ impl<R: EntryWriter> ReconnectingTail<R> {
         };
         let endpoint = self.other_nodes.pop_front().unwrap_or_else(|| Arc::clone(&self.endpoint));
         self.token_unconfirmed = self.token.is_some();
-        let mut target = endpoint.target(
+        let target = endpoint.target(
             TAIL_PATH,
             &[
                 ("query", &self.options.query),
                 ("start", &start.nanos().to_string()),
                 ("limit", &limit.to_string()),
                 ("delay_for", &self.options.delay_for.to_string()),
-                // Only Tailwater knows these two. Other servers ignore them.
+                // Only Tailwater knows these three. Other servers ignore them.
                 ("resume", self.token.as_deref().unwrap_or("true")),
                 ("notices", "true"),
+                // Ledger frames give tokens to a tail that has no lines.
+                ("ledger", "true"),
             ],
         );
-        target.extend(self.reports_lag.then_some("&ledger=true"));
         tokio::select! {
             () = self.stop.wait() => Ok(None),
             socket = socket::open(&endpoint, &target, READ_BUFFER_BYTES) => socket.map(Some),
@@ -360,7 +363,12 @@ impl<R: EntryWriter> ReconnectingTail<R> {
     ) -> Result<bool, Error> {
         if frame.starts_with(br#"{"streams":[],"ledger":"#) {
             let ledger: serde_json::Value = serde_json::from_slice(frame).unwrap_or_default();
-            on_event(TailEvent::Behind(Duration::from_millis(ledger["behind_ms"].as_u64().unwrap_or(0))));
+            // Servers that send ledgers do not ignore tokens.
+            self.token_unconfirmed = false;
+            self.store_token(ledger["resume"].as_str().map(str::to_owned), out)?;
+            if self.reports_lag {
+                on_event(TailEvent::Behind(Duration::from_millis(ledger["behind_ms"].as_u64().unwrap_or(0))));
+            }
             return Ok(false);
         }
         let frame = match decode_tail(frame) {
@@ -400,15 +408,7 @@ impl<R: EntryWriter> ReconnectingTail<R> {
             out.flush()?;
             on_event(TailEvent::Dropped(dropped));
         }
-        if frame.resume.is_some() {
-            self.token = frame.resume;
-            self.printed.token_received();
-            self.resume_file.mark_changed();
-        }
-        if self.resume_file.next_write().is_some_and(|at| at <= Instant::now()) {
-            out.flush()?;
-            self.resume_file.write(self.token.as_deref())?;
-        }
+        self.store_token(frame.resume, out)?;
         let mut moved = false;
         for notice in frame.notices {
             if let Notice::Draining { nodes } = &notice {
@@ -418,6 +418,20 @@ impl<R: EntryWriter> ReconnectingTail<R> {
             on_event(TailEvent::Notice(notice));
         }
         Ok(moved)
+    }
+
+    /// Keeps the token of a printed frame, and writes the resume file if that is due.
+    fn store_token(&mut self, token: Option<String>, out: &mut impl Write) -> Result<(), Error> {
+        if token.is_some() {
+            self.token = token;
+            self.printed.token_received();
+            self.resume_file.mark_changed();
+        }
+        if self.resume_file.next_write().is_some_and(|at| at <= Instant::now()) {
+            out.flush()?;
+            self.resume_file.write(self.token.as_deref())?;
+        }
+        Ok(())
     }
 
     /// Takes the nodes of a draining notice. Returns whether the tail can move to one of them

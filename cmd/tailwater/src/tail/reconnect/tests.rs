@@ -80,7 +80,7 @@ async fn tail_resumes_cut_connection_without_loss() {
     let requests = loki.requests();
     assert_eq!(
         requests[0],
-        "/loki/api/v1/tail?query=%7Bapp%3D%22a%22%7D&start=1&limit=5&delay_for=2&resume=true&notices=true"
+        "/loki/api/v1/tail?query=%7Bapp%3D%22a%22%7D&start=1&limit=5&delay_for=2&resume=true&notices=true&ledger=true"
     );
     assert!(requests[1].contains(&format!("start={}&limit={RECONNECT_LIMIT}&", 6 * s)), "{}", requests[1]);
     assert!(requests[3].contains(&format!("start={}&", 7 * s)), "{}", requests[3]);
