@@ -3,7 +3,7 @@
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 
-use clap::{Args, Subcommand};
+use clap::{Arg, Args, Subcommand};
 use serde::Deserialize;
 use tailwater_model::format::format_count;
 use tailwater_store::catalog::HeldDay;
@@ -24,15 +24,16 @@ Examples:
 Columns: name, state, role, zone, version, HTTP, gRPC, gossip, logs.";
 
 const FORGET_HELP: &str = "\
-An ingester that has died, or has left without a flush, may have lines that are nowhere else. Queries
-name it in their warnings, strict ones fail, and delete requests wait, until it is back. This command
-ends that. It deletes nothing: if the member starts again with its data folder, its lines are back.";
+An ingester that has died, or has left without a flush, may have lines that are nowhere else. \
+Queries name it in their warnings, strict ones fail, and delete requests wait, until it is back. \
+This command ends that. It deletes nothing: if the member starts again with its data folder, its \
+lines are back.";
 
 const RING_PATH: &str = "/ring";
 
 /// Show the members of a cluster, or give one up
 #[derive(Args, Debug)]
-#[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true, disable_help_subcommand = true)]
+#[command(after_help = EXAMPLES, disable_help_subcommand = true, mut_args = share_with_subcommand)]
 pub(crate) struct ClusterArgs {
     #[command(subcommand)]
     command: Option<ClusterCommand>,
@@ -53,9 +54,13 @@ enum ClusterCommand {
     Forget {
         /// Name of the member, as in warnings and in `tailwater cluster`
         member: String,
-        #[command(flatten)]
-        server: Box<ServerArgs>,
     },
+}
+
+/// Lets the options of the server stand before or after the subcommand.
+fn share_with_subcommand(arg: Arg) -> Arg {
+    let is_of_output = ["json", "no_color"].contains(&arg.get_id().as_str());
+    arg.global(!is_of_output)
 }
 
 #[derive(Debug, Deserialize)]
@@ -143,8 +148,8 @@ const STATE_COLUMN: usize = 1;
 /// # Errors
 /// The server cannot be reached or is not Tailwater, or the output cannot be written.
 pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
-    if let Some(ClusterCommand::Forget { member, server }) = &args.command {
-        return forget(member, server).await;
+    if let Some(ClusterCommand::Forget { member }) = &args.command {
+        return forget(member, &args.server).await;
     }
     let mut http = HttpClient::new(Arc::new(args.server.endpoint()?));
     let body = http.get(RING_PATH, &[("format", "json")]).await?;

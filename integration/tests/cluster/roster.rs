@@ -2,6 +2,7 @@
 //! and deleted lines do not return with them.
 
 use tailwater_integration::cluster::{Cluster, Role, Settings, active_members};
+use tailwater_integration::collector::Project;
 use tailwater_integration::read::{self, RangeQuery};
 use tailwater_integration::{Batch, Client, client, eventually, now_ns, server};
 
@@ -70,9 +71,17 @@ async fn unflushed_member_is_named_until_given_up() {
     let mut cluster = start(without_final_flush()).await;
     let (code, text) = command(&cluster, "q0", &["forget", "i1"]).await;
     assert!(code == 1 && text.contains("i1 is running"), "{text}");
+    let address_first = ["cluster", "--addr", &cluster.server("q0").url(), "forget", "i1"].map(str::to_owned);
+    assert_eq!(server::command(address_first).output().await.unwrap().stderr, text.as_bytes());
     cluster.terminate("i1").await;
     wait_until_gone(&cluster, "i1").await;
     assert_named(&cluster, "i1").await;
+
+    let project = Project::new();
+    let mut tail = project.spawn(&["tail", "--addr", &cluster.server("q0").url(), "--org-id", "a", STREAM]);
+    tail.wait_for_stderr("the history is incomplete").await;
+    tail.stop("INT").await;
+    assert!(!tail.stderr().contains("available again"), "{}", tail.stderr());
 
     // No running process has ever heard of it.
     cluster.kill_all().await;

@@ -300,7 +300,7 @@ impl Storage {
         let late = |_elapsed| Err("there was no more time".to_owned());
         let flushed = tokio::time::timeout_at(deadline, self.flush()).await.unwrap_or_else(late);
         if let Err(error) = &flushed {
-            tracing::warn!(error, "the last flush is incomplete; no line is lost if the data folder is kept");
+            tracing::warn!(error, "the last flush is incomplete, which loses no line");
         }
         flushed.is_ok()
     }

@@ -36,7 +36,7 @@ use crate::tail::log_access::LogAccess;
 use crate::tail::replay::{PendingRead, ReplayedLines, with_tenant_label};
 use crate::tail::session::MAX_HISTORY_LINES;
 use crate::tail::sources::{Source, SourceId};
-use crate::tail::unavailable::{UnavailableLogs, available_notice, unavailable_notice};
+use crate::tail::unavailable::UnavailableLogs;
 
 /// Timeout of a read.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
@@ -82,19 +82,14 @@ impl History {
     pub(crate) fn notices(&self, joined: &UnavailableLogs) -> Vec<Notice> {
         let mut notices = Vec::new();
         for (part, reason) in &self.missing {
-            let reason = &format!("{}{reason}", Notice::INCOMPLETE_HISTORY);
-            match part {
-                MissingPart::Log(log) if joined.reason(*log).is_some() => {}
-                // The log is available for live lines.
-                MissingPart::Log(log) => notices.extend([unavailable_notice(*log, reason), available_notice(*log)]),
-                MissingPart::Blocks => {
-                    let part = "blocks".to_owned();
-                    notices.extend([
-                        Notice::Away { what: part.clone(), reason: reason.clone() },
-                        Notice::Back { what: part },
-                    ]);
-                }
-            }
+            let reason = format!("{}{reason}", Notice::INCOMPLETE_HISTORY);
+            let what = match part {
+                // The log stays away, so the `back` of this pair must not name it.
+                MissingPart::Log(log) if joined.reason(*log).is_some() => "history".to_owned(),
+                MissingPart::Log(log) => log.to_string(),
+                MissingPart::Blocks => "blocks".to_owned(),
+            };
+            notices.extend([Notice::Away { what: what.clone(), reason }, Notice::Back { what }]);
         }
         notices
     }
@@ -258,6 +253,12 @@ impl HistoryReader {
     /// Returns the sources of the checkpoint that can be read, and a history with the missing ones.
     fn started(&self, has_blocks: bool) -> (Vec<(SourceId, Source)>, History) {
         let (mut started, mut history) = (Vec::new(), History::default());
+        // A log that has never answered is not in the checkpoint. When it returns, only its lines
+        // since the origin follow.
+        for log in self.unavailable.logs().filter(|_| !self.resumed) {
+            let reason = self.unavailable.reason(log).map(ToString::to_string);
+            history.add_missing(MissingPart::Log(log), reason.unwrap_or_default());
+        }
         for (id, source_key) in self.sources() {
             if let Some(reason) = self.unavailable.reason(source_key.log) {
                 history.add_missing(MissingPart::Log(source_key.log), reason.to_string());

@@ -65,11 +65,11 @@ impl UnavailableLogs {
     }
 }
 
-pub(crate) fn unavailable_notice(log: LogId, reason: &str) -> Notice {
+fn unavailable_notice(log: LogId, reason: &str) -> Notice {
     Notice::Away { what: log.to_string(), reason: reason.to_owned() }
 }
 
-pub(crate) fn available_notice(log: LogId) -> Notice {
+fn available_notice(log: LogId) -> Notice {
     Notice::Back { what: log.to_string() }
 }
 

@@ -96,11 +96,11 @@ async fn unresponsive_log_joins_feed_later() {
         assert!(start.elapsed() <= Duration::from_millis(300));
         w.push(0, "a");
         w.push(1, "b");
-        assert_eq!(events_of(&mut session).await, ["away 2", "a"]);
+        assert_eq!(events_of(&mut session).await, ["away 2", "away history", "back history", "a"]);
         assert_eq!((w.metric("feed_sources"), w.metric("feed_logs_away")), (1, 1));
         // Sessions that join later are informed as well.
         let mut second = w.tail().await;
-        assert_eq!(events_of(&mut second).await, ["away 2", "a"]);
+        assert_eq!(events_of(&mut second).await, ["away 2", "away history", "back history", "a"]);
         let mut without_notices = w.querier.tail(request(Duration::ZERO)).await.unwrap();
         w.logs[1].set_unavailable(None);
         w.push(1, "c");
@@ -257,7 +257,7 @@ async fn history_names_unreadable_logs() {
     w.logs[1].set_unavailable(Some("cut"));
     assert_eq!(events_of(&mut first).await, ["away 2"]);
     let mut second = w.tail().await;
-    assert_eq!(events_of(&mut second).await, ["away 2", "a"]);
+    assert_eq!(events_of(&mut second).await, ["away 2", "away history", "back history", "a"]);
     assert_eq!(w.metric("tail_histories_incomplete_total"), 1);
     w.logs[1].set_unavailable(None);
     assert_eq!(events_of(&mut second).await, ["back 2"]);
