@@ -154,6 +154,32 @@ async fn member_with_the_only_copy_keeps_its_folder() {
     assert!(log.contains("leaves with a copy of lines") && !log.contains("may be deleted"), "{log}");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn resumed_tail_does_not_wait_for_a_forgotten_member() {
+    let (mut cluster, project) = (start(Settings::new()).await, Project::new());
+    let url = cluster.server("q0").url();
+    let args = ["tail", "--addr", &url, "--org-id", "a", "--resume-file", "pos", STREAM];
+    // It keeps the feed open, which then has more of the member's log than the stopped tail.
+    let other = project.spawn(&["tail", "--addr", &url, "--org-id", "a", STREAM]);
+    let mut stopped = project.spawn(&args);
+    for tail in [&other, &stopped] {
+        tail.wait_until("the history", |tail| tail.lines().len() == 2).await;
+    }
+    stopped.stop("INT").await;
+    cluster.tenant("i1", "a").push_ok(&Batch::one(STREAM, "lost")).await;
+    other.wait_for_stdout("lost").await;
+    cluster.kill("i1").await;
+    eventually("it to be given up", async || command(&cluster, "q0", &["forget", "i1"]).await.0 == 0).await;
+
+    // A retry of the log would last as long as the deadline of a test.
+    let mut resumed = project.spawn(&args);
+    resumed.wait_for_stderr("or more are missing here").await;
+    cluster.tenant("i0", "a").push_ok(&Batch::one(STREAM, "later")).await;
+    resumed.wait_for_stdout("later").await;
+    resumed.stop("INT").await;
+    assert!(resumed.lines().len() == 1 && resumed.stderr().contains("at least 1 dropped"), "{}", resumed.stderr());
+}
+
 async fn request_status(client: &Client) -> String {
     client::text(&client.get("/loki/api/v1/delete").await.json()[0]["status"])
 }

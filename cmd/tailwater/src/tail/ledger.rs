@@ -15,6 +15,8 @@ pub(crate) struct Ledger {
     pub(crate) bytes: u64,
     /// Lines that the server reported as dropped.
     pub(crate) dropped: u64,
+    /// The server could not read some of those lines, so that there may be more.
+    pub(crate) has_uncounted: bool,
     /// Reopened connections.
     pub(crate) reconnects: u64,
     /// Lines that a new connection repeated and that were skipped.
@@ -26,7 +28,16 @@ pub(crate) struct Ledger {
 
 impl Ledger {
     pub(crate) fn new() -> Self {
-        Self { lines: 0, bytes: 0, dropped: 0, reconnects: 0, repeats: 0, gaps: 0, started: Instant::now() }
+        Self {
+            lines: 0,
+            bytes: 0,
+            dropped: 0,
+            has_uncounted: false,
+            reconnects: 0,
+            repeats: 0,
+            gaps: 0,
+            started: Instant::now(),
+        }
     }
 
     /// Formats the counters in one line.
@@ -43,7 +54,8 @@ impl Ledger {
             format!("in {}", format_duration(length)),
             format!("{rate} lines/s"),
         ];
-        let dropped = format!("{} dropped", format_number(self.dropped));
+        let bound = if self.has_uncounted { "at least " } else { "" };
+        let dropped = format!("{bound}{} dropped", format_number(self.dropped));
         parts.push(if self.dropped == 0 {
             palette.good(dropped).to_string()
         } else {

@@ -72,7 +72,7 @@ impl Replica {
                 tokio::time::sleep(backoff.next_delay()).await;
             }
             flushed_logs.inc();
-            tracing::info!(log = %id, through = %head, "all lines of a log whose node is gone are in blocks");
+            tracing::info!(log = %id, through = %head, "this copy of a log whose node is gone is in blocks; other copies may have more");
         });
         *flush = Some(ReplicaFlush { flusher, task });
         true

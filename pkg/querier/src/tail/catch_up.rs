@@ -7,9 +7,10 @@
 //! * The position is known after each line ([`CatchUp::resume_point`]): the last batch read per
 //!   source, and of the range being sent its end and the last line. A range that is read again has
 //!   the same lines in the same order.
-//! * Unreadable sources do not delay others. They are retried for [`SOURCE_TIMEOUT`], then read
-//!   from blocks, then reported as lost with their positions. History gives up earlier, because
-//!   live lines follow it; lines that a catch-up gives up are lost for the client.
+//! * Unreadable sources do not delay others. They are retried for [`SOURCE_TIMEOUT`] unless their
+//!   log has ended, then read from blocks, then reported as lost with their positions. History
+//!   gives up earlier, because live lines follow it; lines that a catch-up gives up are lost for
+//!   the client.
 //! * Sources that are missing from the feed are read up to the current head of their log. If one is
 //!   unreadable, its position is kept for the next attempt, unless this is the last.
 
@@ -488,9 +489,11 @@ impl CatchUp {
         let progress = self.sources.get_mut(index)?;
         let now = Instant::now();
         let since = progress.failure.as_ref().map_or(now, |failure| failure.since);
+        let has_read_log = !progress.from_blocks && progress.after.is_none_or(|after| progress.trimmed <= after);
+        let may_recover = !(has_read_log && logs.has_ended(progress.source_key.log));
         // Sources that the feed does not follow are not retried now, but when the feed changes. The
         // client may have paused, so the timeout applies to the start of the attempt.
-        if started_at < since + SOURCE_TIMEOUT && !progress.missing_from_feed {
+        if started_at < since + SOURCE_TIMEOUT && may_recover && !progress.missing_from_feed {
             progress.failure = Some(Failure { since, retry_at: now + progress.backoff.next_delay() });
             return None;
         }

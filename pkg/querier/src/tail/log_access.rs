@@ -5,11 +5,11 @@ use std::sync::Arc;
 use tailwater_model::{Clock, LogId, Seq, TenantId};
 use tailwater_wire::log::LogReader;
 
-use crate::LogSet;
 use crate::tail::delivered::SourceKey;
 use crate::tail::feed::Feed;
 use crate::tail::sources::Source;
 use crate::tail::tenant_labels::TenantLabels;
+use crate::{LogCoverage, LogSet};
 
 /// See the module documentation.
 #[derive(Clone)]
@@ -20,6 +20,12 @@ pub(crate) struct LogAccess {
 }
 
 impl LogAccess {
+    /// Returns true if the log is known to have ended, so that only blocks can have its lines.
+    pub(crate) fn has_ended(&self, log: LogId) -> bool {
+        self.log_set.coverage() == LogCoverage::Complete
+            && self.log_set.logs().borrow().iter().all(|reader| reader.log_id() != log)
+    }
+
     /// Returns a source with a current reader of its log. `None`: the log has no reader.
     pub(crate) fn source(&self, source_key: &SourceKey) -> Option<Source> {
         let log_set = self.log_set.logs();

@@ -405,6 +405,7 @@ impl<R: EntryWriter> ReconnectingTail<R> {
         if !frame.dropped.is_empty() {
             let dropped: Vec<_> = frame.dropped.into_iter().map(DroppedLines::from).collect();
             self.ledger.dropped += dropped.iter().map(|dropped| dropped.count).sum::<u64>();
+            self.ledger.has_uncounted |= dropped.iter().any(|dropped| dropped.reason.is_some());
             out.flush()?;
             on_event(TailEvent::Dropped(dropped));
         }
