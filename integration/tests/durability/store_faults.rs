@@ -150,5 +150,6 @@ async fn tail_into_a_pipe_says_that_its_history_is_incomplete() {
     let mut tail = project.spawn(&["tail", "--quiet", "--addr", &server.url(), r#"{app="a"}"#]);
     tail.wait_for_stderr("the history is incomplete").await;
     tail.stop("INT").await;
-    assert!(!tail.stderr().contains("available again"));
+    let stderr = tail.stderr();
+    assert!(!stderr.contains("available again") && !stderr.contains("ingester"), "{stderr}");
 }

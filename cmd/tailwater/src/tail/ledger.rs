@@ -21,7 +21,7 @@ pub(crate) struct Ledger {
     pub(crate) reconnects: u64,
     /// Lines that a new connection repeated and that were skipped.
     pub(crate) repeats: u64,
-    /// New connections after which lines may be missing.
+    /// New connections and notices after which lines may be missing.
     pub(crate) gaps: u64,
     started: Instant,
 }

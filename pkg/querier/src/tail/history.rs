@@ -390,6 +390,13 @@ impl HistoryReader {
             let selected = match result {
                 Ok(selected) => selected,
                 Err(LogError::Trimmed { .. }) if !is_last => return false,
+                // The error names a log, but its ingester is not at fault.
+                Err(LogError::Unavailable { reason, .. })
+                    if part == MissingPart::Blocks || reason == STORE_UNRESPONSIVE =>
+                {
+                    history.add_missing(part, reason);
+                    continue;
+                }
                 Err(error) => {
                     history.add_missing(part, error.to_string());
                     continue;

@@ -416,7 +416,9 @@ impl<R: EntryWriter> ReconnectingTail<R> {
                 moved = self.set_other_nodes(nodes);
             }
             out.flush()?;
-            on_event(TailEvent::Notice(notice));
+            let event = TailEvent::Notice(notice);
+            self.ledger.gaps += u64::from(event.is_lasting_gap());
+            on_event(event);
         }
         Ok(moved)
     }
