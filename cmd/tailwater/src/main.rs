@@ -162,8 +162,9 @@ fn block_on_threads(workers: Option<usize>, command: impl Future<Output = Result
         }
     };
     let outcome = runtime.block_on(command);
-    // Background tasks have no more output.
-    runtime.shutdown_background();
+    // Background tasks have no more output, and end with the process. A shutdown of the runtime
+    // would make blocking threads panic if they still wait for one of its timers.
+    std::mem::forget(runtime);
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(e) => {

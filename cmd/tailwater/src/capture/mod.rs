@@ -107,7 +107,8 @@ fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Fa
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::failed(format!("cannot start the runtime: {error}")))?;
     let outcome = runtime.block_on(Box::pin(future));
-    runtime.shutdown_background();
+    // As in `crate::block_on_threads`.
+    std::mem::forget(runtime);
     outcome
 }
 
