@@ -251,6 +251,9 @@ impl Server {
             // Pushes that were in progress may have added lines.
             app.storage.flush_until(until).await;
         }
+        if let Some(roster) = app.cluster.as_ref().and_then(|cluster| cluster.roster.as_ref()) {
+            roster.note_orphaned_copy();
+        }
         app.storage.close().await;
         if let Some(cluster) = &app.cluster {
             cluster.leave().await;

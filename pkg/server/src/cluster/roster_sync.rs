@@ -79,6 +79,8 @@ pub(crate) struct RosterSync {
     has_entered: AtomicBool,
     /// Reason why the stored roster is unknown.
     unknown: Mutex<Option<String>>,
+    /// Result of [`RosterSync::note_orphaned_copy`].
+    orphaned_copy: Mutex<Option<String>>,
 }
 
 impl RosterSync {
@@ -99,6 +101,7 @@ impl RosterSync {
             own,
             has_entered: AtomicBool::new(false),
             unknown: Mutex::new(Some("the store has not answered yet".to_owned())),
+            orphaned_copy: Mutex::default(),
         });
         tokio::spawn(run(Arc::downgrade(&sync)));
         sync
@@ -124,14 +127,22 @@ impl RosterSync {
         let _in_time = timeout(ENTER_TIMEOUT, entered).await;
     }
 
+    /// Notes whether this node has a replica of a log whose owner is away. Must be called before
+    /// the replicas are closed, which removes them from the directory.
+    pub(crate) fn note_orphaned_copy(&self) {
+        let Some(own) = &self.own else { return };
+        let (me, own_log) = (self.membership.me().name, own.ingester.log_id().to_string());
+        let orphan = self.away_logs().into_iter().find(|away| away.log != own_log && away.running.contains(&me));
+        *self.orphaned_copy.lock() = orphan.map(|away| away.log);
+    }
+
     /// Records the last state of the own log. Must be called after the log is closed.
     pub(super) async fn leave(&self) {
         let Some(own) = &self.own else { return };
         match own.ingester.state(StateRequest::default()).await {
             Ok(state) if state.stored_through >= state.head => {
-                let (me, own_log) = (self.membership.me().name, own.ingester.log_id().to_string());
-                match self.away_logs().iter().find(|away| away.log != own_log && away.running.contains(&me)) {
-                    Some(AwayLog { log, .. }) => tracing::warn!(
+                match &*self.orphaned_copy.lock() {
+                    Some(log) => tracing::warn!(
                         %log,
                         "this node leaves with a copy of lines whose owner is away; keep its data folder until they are in blocks"
                     ),
