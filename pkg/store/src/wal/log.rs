@@ -22,7 +22,7 @@ use super::disk::{Disk, LockGuard, append_all};
 use super::format::{MAX_PAYLOAD_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader, crc_seed, encode_header};
 use super::index::Tenants;
 use super::list::SegmentList;
-use super::meta::Meta;
+use super::meta::{Meta, MetaFile};
 use super::metrics::Metrics;
 use super::segment::Segment;
 use super::sync::SyncState;
@@ -58,6 +58,8 @@ pub(super) struct WalShared {
     pub(super) writer: Mutex<WalWriter>,
     /// Held while segments are deleted.
     pub(super) trimming: Mutex<()>,
+    /// No other lock is taken while this one is held.
+    pub(super) meta: Mutex<MetaFile>,
     pub(super) segment_list: RwLock<SegmentList>,
     pub(super) syncs: Mutex<SyncState>,
     /// Signalled after each sync.
@@ -151,10 +153,15 @@ impl Wal {
         self.shared.segment_list.read().snapshot()
     }
 
-    /// Oldest sequence number that may still be in the log.
+    /// Oldest sequence number that may still be in the log. Lost records count as part of it, so
+    /// that they are not taken for trimmed ones.
     #[must_use]
     pub fn first(&self) -> Seq {
-        self.shared.segment_list.read().as_slice().first().map_or(Seq::BEGINNING.next(), |segment| segment.first())
+        match self.shared.segment_list.read().as_slice().first().map(|oldest| oldest.header) {
+            Some(SegmentHeader { from, reason: GapReason::Corrupt, .. }) => from,
+            Some(header) => header.first,
+            None => Seq::BEGINNING.next(),
+        }
     }
 
     /// Size of all segments in bytes.
@@ -177,8 +184,8 @@ impl Wal {
         self.shared.persist_discarded(&mut writer)?;
         self.shared.truncate_torn(&mut writer)?;
         let (log, boot, next) = (self.shared.log, self.shared.disk.boot_id(), writer.next);
-        let meta = Meta { log, boot, clean: true, next, synced: next.previous() };
-        let saved = meta.save(&*self.shared.disk, &self.shared.config.dir);
+        let meta = Meta { log, boot, clean: true, next, synced: next.previous(), trimmed: None };
+        let saved = self.shared.save_meta(&meta);
         saved.map_err(|error| Error::io("mark the write-ahead log as closed", error))
     }
 }
@@ -345,10 +352,14 @@ impl WalShared {
         }
         let Some(start) = &mut writer.start else { return Ok(()) };
         start.skip = None;
-        let saved = start.meta.save(&*self.disk, &self.config.dir);
+        let saved = self.save_meta(&start.meta);
         saved.map_err(|error| Error::io("write the write-ahead log's meta", error))?;
         writer.start = None;
         Ok(())
+    }
+
+    pub(super) fn save_meta(&self, meta: &Meta) -> io::Result<()> {
+        self.meta.lock().save(meta, &*self.disk, &self.config.dir)
     }
 
     /// Creates a segment that survives a power failure.

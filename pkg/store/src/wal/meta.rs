@@ -32,6 +32,36 @@ pub(super) struct Meta {
     pub(super) next: Seq,
     /// Sequence number up to which records were synced at the time of writing.
     pub(super) synced: Seq,
+    /// Sequence number up to which segments may have been deleted. Earlier releases omit it.
+    pub(super) trimmed: Option<Seq>,
+}
+
+/// The file of an open log, which several threads replace.
+#[derive(Debug)]
+pub(super) struct MetaFile {
+    /// Content of the file; `None` if it is missing or corrupt.
+    pub(super) stored: Option<Meta>,
+    /// Value of [`Meta::trimmed`] in every later version of the file.
+    pub(super) trimmed: Seq,
+}
+
+impl MetaFile {
+    /// Replaces the file durably. Its `trimmed` is that of `self`.
+    pub(super) fn save(&mut self, meta: &Meta, disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+        let meta = Meta { trimmed: Some(self.trimmed), ..meta.clone() };
+        meta.save(disk, dir)?;
+        self.stored = Some(meta);
+        Ok(())
+    }
+
+    /// Records that segments up to a number may be missing, unless the file says so already.
+    pub(super) fn save_trimmed(&mut self, through: Seq, disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+        self.trimmed = self.trimmed.max(through);
+        match self.stored.clone() {
+            Some(meta) if meta.trimmed != Some(self.trimmed) => self.save(&meta, disk, dir),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// Returns the version of a text file if it is above 1. `title` is the first line of version 1, and
@@ -68,7 +98,7 @@ impl Meta {
     }
 
     /// Replaces the file durably.
-    pub(super) fn save(&self, disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+    fn save(&self, disk: &dyn Disk, dir: &Path) -> io::Result<()> {
         let new = dir.join("meta.tmp");
         let file = disk.create(&new).or_else(|error| {
             if error.kind() != io::ErrorKind::AlreadyExists {
@@ -77,16 +107,20 @@ impl Meta {
             disk.remove(&new)?;
             disk.create(&new)
         })?;
-        append_all(&*file, &mut [IoSlice::new(self.print().as_bytes())])?;
-        file.sync()?;
-        disk.rename(&new, &dir.join(FILE_NAME))?;
+        append_all(&*file, &mut [IoSlice::new(self.print().as_bytes())])
+            .and_then(|()| file.sync())
+            .and_then(|()| disk.rename(&new, &dir.join(FILE_NAME)))
+            // If this fails too, the next attempt or the next process removes the file.
+            .inspect_err(|_| drop(disk.remove(&new)))?;
         disk.sync_dir(dir)
     }
 
     fn print(&self) -> String {
-        let Self { log, boot, clean, next, synced } = self;
+        let Self { log, boot, clean, next, synced, trimmed } = self;
         let boot = boot.as_deref().unwrap_or_default();
-        let text = format!("{FIRST_LINE}\nlog {log}\nboot {boot}\nclean {clean}\nnext {next}\nsynced {synced}\n");
+        let trimmed = trimmed.map(|trimmed| format!("trimmed {trimmed}\n")).unwrap_or_default();
+        let text =
+            format!("{FIRST_LINE}\nlog {log}\nboot {boot}\nclean {clean}\nnext {next}\nsynced {synced}\n{trimmed}");
         let crc = crc32c::crc32c(text.as_bytes());
         format!("{text}crc {crc:08x}\n")
     }
@@ -103,9 +137,10 @@ impl Meta {
         let boot = Some(field("boot")?).filter(|boot| !boot.is_empty()).map(str::to_owned);
         let clean = field("clean")?.parse().ok()?;
         let next = Seq::new(field("next")?.parse().ok()?);
-        // Earlier releases neither write nor read this line.
+        // Earlier releases neither write nor read these lines.
         let synced = field("synced").and_then(|synced| synced.parse().ok()).map_or(Seq::BEGINNING, Seq::new);
-        Some(Self { log, boot, clean, next, synced })
+        let trimmed = field("trimmed").and_then(|trimmed| trimmed.parse().ok()).map(Seq::new);
+        Some(Self { log, boot, clean, next, synced, trimmed })
     }
 }
 
@@ -115,8 +150,9 @@ mod tests {
 
     #[test]
     fn meta_round_trips_and_corruption_is_detected() {
-        for boot in [None, Some("76fc6ecd-461f".to_owned())] {
-            let meta = Meta { log: LogId::generate(), boot, clean: true, next: Seq::new(42), synced: Seq::new(40) };
+        for (boot, trimmed) in [(None, None), (Some("76fc6ecd-461f".to_owned()), Some(Seq::new(30)))] {
+            let meta =
+                Meta { log: LogId::generate(), boot, clean: true, next: Seq::new(42), synced: Seq::new(40), trimmed };
             let text = meta.print();
             assert_eq!(Meta::parse(&text), Some(meta));
             for len in 0..text.len() {

@@ -22,7 +22,7 @@ use super::format::{HeaderError, RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, Segm
 use super::index::stretch_bytes;
 use super::list::SegmentList;
 use super::log::{PendingStart, WalShared, WalWriter};
-use super::meta::Meta;
+use super::meta::{Meta, MetaFile};
 use super::metrics::Metrics;
 use super::segment::{Segment, file_name, parse_file_name};
 use super::sync::{SYNC_ERROR_LOG_INTERVAL, SyncState};
@@ -88,6 +88,8 @@ pub(super) struct LogScan {
     clean: bool,
     /// Sequence number up to which an earlier process has synced the records.
     synced: Seq,
+    /// Content of `meta`, if it is that of this log.
+    meta: Option<Meta>,
     segments: Vec<Arc<Segment>>,
 }
 
@@ -153,7 +155,7 @@ impl LogScan {
             min_next: meta.as_ref().map_or(Seq::new(1), |meta| meta.next.max(Seq::new(1))),
             may_lack_records: !(clean
                 || files.is_empty()
-                || boot.is_some() && meta.is_some_and(|meta| meta.boot == boot)),
+                || boot.is_some() && meta.as_ref().is_some_and(|meta| meta.boot == boot)),
             sealed: false,
             unreadable_records: 0,
             invalid_bytes: 0,
@@ -166,7 +168,7 @@ impl LogScan {
             return Err(Error::Config { reason: format!("{} is a copy of {log}, but it holds {other}", what()) });
         }
         let is_new = files.is_empty();
-        let segments = opener.segments(log, files)?;
+        let segments = opener.segments(log, files, meta.as_ref().and_then(|meta| meta.trimmed))?;
         for obstacle in std::mem::take(&mut opener.obstacles) {
             obstacle.remove(&*opener.disk).map_err(|error| io("clear the write-ahead log", error))?;
         }
@@ -177,7 +179,8 @@ impl LogScan {
             opener.min_next = Seq::new(1);
         }
         let is_identified = meta_log.or(newest).is_some();
-        Ok(Self { opener, guard, log, is_identified, boot, clean, synced, segments })
+        let meta = meta.filter(|meta| meta.log == log);
+        Ok(Self { opener, guard, log, is_identified, boot, clean, synced, meta, segments })
     }
 
     /// Returns true if records that readers have seen may be missing, so that numbers would be
@@ -189,7 +192,7 @@ impl LogScan {
 
     /// Opens the scanned log.
     pub(super) fn open(self) -> Result<OpenedWal, Error> {
-        let Self { mut opener, guard, log, boot, clean, synced, mut segments, .. } = self;
+        let Self { mut opener, guard, log, boot, clean, synced, meta, mut segments, .. } = self;
         let (next, skip) = opener.next(log, &segments)?;
         // The newest segment may have been cut, and continued under the same numbers.
         let sealed_segments = segments.split_last().map_or(&[][..], |(_, sealed)| sealed);
@@ -205,7 +208,7 @@ impl LogScan {
         summary.records = segments.iter().map(|segment| segment.state.read().records).sum();
         summary.bytes = segments.iter().map(|segment| segment.bytes()).sum();
         let (sealed, leftovers) = (opener.sealed, std::mem::take(&mut opener.leftovers));
-        let mut start = PendingStart { skip, meta: Meta { log, boot, clean: false, next, synced } };
+        let mut start = PendingStart { skip, meta: Meta { log, boot, clean: false, next, synced, trimmed: None } };
         let active = match segments.last() {
             Some(last) => {
                 last.file.hold().map_err(|error| last.error("open", error))?;
@@ -226,10 +229,13 @@ impl LogScan {
                 segment
             }
         };
+        let before_oldest = segments.first().map_or(Seq::BEGINNING, |oldest| oldest.header.from.previous());
+        let trimmed = before_oldest.max(meta.as_ref().and_then(|meta| meta.trimmed).unwrap_or_default());
         let Opener { config, disk, metrics, origin, .. } = opener;
         let shared = Arc::new(WalShared {
             writer: Mutex::new(WalWriter::new(active, next, sealed, Some(start))),
             trimming: Mutex::default(),
+            meta: Mutex::new(MetaFile { stored: meta, trimmed }),
             segment_list: RwLock::new(SegmentList::new(segments)),
             syncs: Mutex::new(SyncState::default()),
             sync_done: Condvar::new(),
@@ -321,7 +327,12 @@ fn list_files(disk: &dyn Disk, dir: &Path) -> io::Result<(Vec<FoundFile>, Vec<Le
 
 impl Opener {
     /// Scans the segments of the log and returns them, oldest first.
-    fn segments(&mut self, log: LogId, files: Vec<FoundFile>) -> Result<Vec<Arc<Segment>>, Error> {
+    fn segments(
+        &mut self,
+        log: LogId,
+        files: Vec<FoundFile>,
+        trimmed: Option<Seq>,
+    ) -> Result<Vec<Arc<Segment>>, Error> {
         let stretch_bytes = stretch_bytes(files.iter().map(|file| file.len).sum());
         let mut segments = Vec::new();
         // A segment ends where the numbers of a later one begin.
@@ -400,16 +411,16 @@ impl Opener {
             segments.push(segment);
         }
         segments.reverse();
-        self.mark_gaps(&mut segments);
+        self.mark_gaps(&mut segments, trimmed);
         for segment in &mut segments {
             segment.last_at_open = segment.last();
         }
         Ok(segments.into_iter().map(Arc::new).collect())
     }
 
-    /// Marks numbers between two segments that neither accounts for as lost.
-    fn mark_gaps(&mut self, segments: &mut [Segment]) {
-        let mut next = None;
+    /// Marks numbers as lost that were not trimmed, and that no segment accounts for.
+    fn mark_gaps(&mut self, segments: &mut [Segment], trimmed: Option<Seq>) {
+        let mut next = trimmed.map(Seq::next);
         for segment in segments {
             let start = segment.header.from;
             if let Some(next) = next.filter(|next| *next < start) {

@@ -216,8 +216,8 @@ impl WalShared {
         drop(syncs);
         let synced = self.synced();
         let next = synced.max(self.last_at_open).next();
-        let meta = Meta { log: self.log, boot: self.disk.boot_id(), clean: false, next, synced };
-        if let Err(error) = meta.save(&*self.disk, &self.config.dir) {
+        let meta = Meta { log: self.log, boot: self.disk.boot_id(), clean: false, next, synced, trimmed: None };
+        if let Err(error) = self.save_meta(&meta) {
             tracing::debug!(%error, "cannot remember up to where the write-ahead log is synced");
         }
     }

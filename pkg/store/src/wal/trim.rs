@@ -2,7 +2,7 @@
 //!
 //! Invariants: segments are deleted oldest first, so the remaining ones are contiguous. The newest
 //! segment is never deleted, nor one with a record that is not in blocks. Appends continue
-//! meanwhile.
+//! meanwhile. `meta` announces a deletion, so that the next process can tell it from a loss.
 
 use std::io;
 use std::sync::Arc;
@@ -44,7 +44,13 @@ impl WalShared {
         loop {
             let _alone = self.trimming.lock();
             let due = self.due_segments(keep);
+            let announce = || due.last().map_or(Ok(()), |last| self.announce_deletion(last.last()));
+            let announced = announce();
             let deleted = due.iter().take_while(|segment| self.delete(segment)).count();
+            // A full disk has room for `meta` only after the deletion.
+            if let Err(error) = announced.or_else(|_| announce()) {
+                tracing::warn!(%error, "cannot record that segments were deleted; a start after a crash may report them as lost");
+            }
             if deleted > 0 {
                 self.change_list(|list| list.remove_oldest(&due[..deleted]));
                 self.metrics.trimmed_segments.inc_by(deleted as u64);
@@ -67,6 +73,13 @@ impl WalShared {
             segment.last() <= flushed_through && newer_bytes >= keep
         };
         sealed.iter().take(TRIM_BATCH).take_while(is_due).cloned().collect()
+    }
+
+    fn announce_deletion(&self, last: Seq) -> io::Result<()> {
+        let mut meta = self.meta.lock();
+        // The checkpoint is ahead of the deletions, so one write serves several of them.
+        let through = if last <= meta.trimmed { last } else { self.flushed_through.load(Ordering::Acquire) };
+        meta.save_trimmed(through, &*self.disk, &self.config.dir)
     }
 
     /// Returns true if the segment was deleted.

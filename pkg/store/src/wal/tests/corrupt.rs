@@ -174,6 +174,28 @@ fn truncated_or_deleted_segment_is_missing_range() {
 }
 
 #[test]
+fn deleted_oldest_segment_is_lost_unless_it_was_trimmed() {
+    for trimmed in 0..2 {
+        let (disk, all, firsts) = dead();
+        open(&disk).wal.trim(Seq::new(firsts[trimmed] - 1));
+        assert_eq!(open(&disk).summary.lost_records, 0);
+        let (first, next) = (firsts[trimmed], firsts[trimmed + 1]);
+        disk.remove(&segment_path(Seq::new(first))).unwrap();
+        // The loss is not forgotten before the flusher has passed it.
+        for _ in 0..2 {
+            let opened = open(&disk);
+            assert_eq!((opened.summary.lost_records, opened.wal.first()), (next - first, Seq::new(first)));
+            let items = recovered(&opened.wal, Seq::new(first - 1));
+            let lost = MissingRange { first: Seq::new(first), last: Seq::new(next - 1), reason: GapReason::Corrupt };
+            assert_eq!(missing(&items), [lost]);
+            assert_eq!(records(&items), all[next as usize - 1..]);
+        }
+        open(&disk).wal.trim(Seq::new(20));
+        assert_eq!(open(&disk).summary.lost_records, 0);
+    }
+}
+
+#[test]
 fn newest_segment_may_be_empty_or_torn() {
     for left in [0, 1, 63, 64] {
         let (disk, all, firsts) = dead();
