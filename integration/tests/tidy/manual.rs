@@ -4,7 +4,7 @@ use std::path::Path;
 
 use tailwater_integration::binary;
 
-use crate::files;
+use crate::{files, packages};
 
 const MAX_OPERATOR_WORDS: usize = 6_000;
 
@@ -64,4 +64,12 @@ fn anchors_of_links_exist() {
         }
     }
     assert!(dead.is_empty(), "{dead:#?}");
+}
+
+/// The workspace has many programs, so `cargo run` of the README needs exactly one default.
+#[test]
+fn cargo_run_starts_tailwater() {
+    let packages = packages();
+    let defaults: Vec<_> = packages.iter().filter_map(|package| package["default_run"].as_str()).collect();
+    assert_eq!(defaults, ["tailwater"]);
 }
