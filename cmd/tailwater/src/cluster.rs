@@ -149,6 +149,9 @@ const STATE_COLUMN: usize = 1;
 /// The server cannot be reached or is not Tailwater, or the output cannot be written.
 pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
     if let Some(ClusterCommand::Forget { member }) = &args.command {
+        if args.json {
+            return Err(Error::Usage("`cluster forget` prints no JSON; leave out --json".to_owned()));
+        }
         return forget(member, &args.server).await;
     }
     let mut http = HttpClient::new(Arc::new(args.server.endpoint()?));

@@ -71,6 +71,7 @@ async fn unflushed_member_is_named_until_given_up() {
     let mut cluster = start(without_final_flush()).await;
     let (code, text) = command(&cluster, "q0", &["forget", "i1"]).await;
     assert!(code == 1 && text.contains("i1 is running"), "{text}");
+    assert_eq!(command(&cluster, "q0", &["--json", "forget", "i1"]).await.0, 2);
     let address_first = ["cluster", "--addr", &cluster.server("q0").url(), "forget", "i1"].map(str::to_owned);
     assert_eq!(server::command(address_first).output().await.unwrap().stderr, text.as_bytes());
     cluster.terminate("i1").await;

@@ -107,7 +107,9 @@ fn dropped_text(dropped: &[DroppedLines]) -> String {
     let lines = format_count(dropped.iter().map(|d| d.count).sum(), "line");
     if let Some(reason) = dropped.iter().find_map(|d| d.reason.as_deref()) {
         let reason = escape::message(reason);
-        return format!("{lines} or more are missing here: the server could not read them ({reason})");
+        return format!(
+            "{lines} or more are missing here, whether or not they match: the server could not read them ({reason})"
+        );
     }
     let first = dropped.first().map(|d| escape::message(&d.labels)).unwrap_or_default();
     format!("the server dropped {lines} because this tail is too slow; the first one is from {first}")

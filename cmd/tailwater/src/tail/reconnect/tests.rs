@@ -215,6 +215,14 @@ async fn resume_file_continues_tail_of_previous_run() {
 }
 
 #[tokio::test]
+async fn resume_file_without_a_position_is_reported() {
+    let folder = tempfile::tempdir().unwrap();
+    let loki = FakeLoki::start(vec![TailScript::ThenCut(vec![])], vec![]).await;
+    let (_, events, _, _) = tail_with_file(&loki, 1, false, Some(folder.path().join("pos"))).await;
+    assert!(matches!(events.last(), Some(TailEvent::NoPosition)), "{events:?}");
+}
+
+#[tokio::test]
 async fn tail_reconnects_at_once_after_max_duration() {
     let dropped =
         r#"{"streams":[],"dropped_entries":[{"timestamp":"7","labels":{"app":"x"}},{"timestamp":"8","labels":{}}]}"#;
