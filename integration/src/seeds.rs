@@ -1,7 +1,8 @@
 //! Seeds of randomized tests.
 //!
-//! A test runs with the seeds that failed before, which are committed, and with a new one.
-//! `TAILWATER_TEST_SEED` replaces them all. `TAILWATER_TEST_LONG=1` makes such tests run longer.
+//! A test runs with the seeds that failed before, which are committed, or else with a fixed one.
+//! `TAILWATER_TEST_SEED` replaces them all. `TAILWATER_TEST_LONG=1` makes such tests run longer,
+//! and adds a new seed.
 //!
 //! A seed determines the choices of a test, but not the scheduling of threads. A failure may need
 //! several runs to repeat.
@@ -23,8 +24,13 @@ pub fn for_test(name: &str) -> Vec<u64> {
         Err(_) => {
             let list = std::fs::read_to_string(binary::workspace().join(LIST)).expect("the list of seeds is there");
             let mut seeds = parse_list(&list, name);
-            // Six digits are easier to type than twenty.
-            seeds.push(TestRng::new(crate::now_ns().cast_unsigned() ^ u64::from(std::process::id())).below(1_000_000));
+            if is_long_run() {
+                let mut numbers = TestRng::new(crate::now_ns().cast_unsigned() ^ u64::from(std::process::id()));
+                // Six digits are easier to type than twenty.
+                seeds.push(numbers.below(1_000_000));
+            } else if seeds.is_empty() {
+                seeds.push(1);
+            }
             seeds
         }
     };

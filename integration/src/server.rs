@@ -1,7 +1,7 @@
 //! The real binary as a child process on a free port.
 //!
 //! Invariants:
-//! * The child is killed when the [`Server`] is dropped. Its folder is removed with the last
+//! * The child has ended once the [`Server`] is dropped. Its folder is removed with the last
 //!   [`ServerConfig`] that refers to it.
 //! * The log of a server is kept, and printed when a test fails while the server is alive.
 
@@ -380,6 +380,14 @@ impl Drop for Server {
             // The test harness prints the log next to the failed assertion. An error of the write
             // is ignored.
             let _ = writeln!(std::io::stderr(), "--- log of the server ---\n{}--- end ---", self.log.lock());
+        }
+        // The next server with this data folder needs its lock, which a dying process still holds.
+        let deadline = std::time::Instant::now() + crate::DEADLINE;
+        while self.child.start_kill().is_ok()
+            && matches!(self.child.try_wait(), Ok(None))
+            && std::time::Instant::now() < deadline
+        {
+            std::thread::sleep(std::time::Duration::from_millis(1));
         }
     }
 }

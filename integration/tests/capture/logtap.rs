@@ -40,7 +40,8 @@ async fn flags_override_the_environment_which_overrides_the_files() {
 #[tokio::test]
 async fn failures_end_with_a_line_for_scripts() {
     let project = Project::new();
-    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let port = tailwater_integration::ReservedPort::any();
+    let closed = port.addr;
     for (line, code, name) in [
         ("inspect nowhere", 3, "not_found"),
         ("inspect", 2, "invalid_args"),

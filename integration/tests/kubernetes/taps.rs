@@ -87,7 +87,8 @@ async fn untap_leaves_no_trace_of_any_sessions() {
 #[tokio::test]
 async fn refusals_name_their_flag_and_change_nothing() {
     let (api, project) = shop().await;
-    let (before, closed) = (traces(&api), std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap());
+    let port = tailwater_integration::ReservedPort::any();
+    let (before, closed) = (traces(&api), port.addr);
     api.put(json!({"kind": "Namespace", "metadata": {"name": "payments", "labels": {"environment": "production"}}}));
     for (line, code, text) in [
         ("tap --force --allow-prod --target a:1", 2, "--deployment"),

@@ -179,12 +179,6 @@ async fn failures_have_a_text_and_an_exit_code() {
     }
 }
 
-/// A port that was free a moment ago.
-async fn free_port() -> SocketAddr {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    listener.local_addr().unwrap()
-}
-
 /// Returns whether a server responds at `addr`.
 async fn is_up(addr: SocketAddr) -> bool {
     Client::new(addr).try_send("GET", "/ready", &[], bytes::Bytes::new()).await.is_ok_and(|reply| reply.status == 200)
@@ -193,7 +187,8 @@ async fn is_up(addr: SocketAddr) -> bool {
 #[tokio::test]
 async fn push_retries_while_the_server_is_down() {
     let folder = tempfile::tempdir().unwrap();
-    let addr = free_port().await;
+    let port = tailwater_integration::ReservedPort::any();
+    let addr = port.addr;
     let mut serve = serve_at(&addr.to_string(), folder.path());
     eventually("the first server", async || is_up(addr).await).await;
     let url = format!("http://{addr}");
@@ -228,7 +223,8 @@ fn serve_at(addr: &str, folder: &Path) -> tokio::process::Child {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tail_reconnects_after_a_restart() {
     let folder = tempfile::tempdir().unwrap();
-    let addr = free_port().await;
+    let port = tailwater_integration::ReservedPort::any();
+    let addr = port.addr;
     let client = Client::new(addr);
     let mut serve = serve_at(&addr.to_string(), folder.path());
     eventually("the first server", async || is_up(addr).await).await;

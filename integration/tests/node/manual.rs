@@ -4,7 +4,7 @@
 //! those of the test. A `yaml` block that begins with `# NAME` is a file in the script's folder.
 
 use std::fs::{self, File};
-use std::net::{TcpListener, UdpSocket};
+use std::net::UdpSocket;
 use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -12,7 +12,7 @@ use std::process::{Child, Command, Stdio};
 
 use tailwater_integration::s3::S3Server;
 use tailwater_integration::server::command;
-use tailwater_integration::{binary, eventually};
+use tailwater_integration::{ReservedPort, binary, eventually};
 
 /// Pages, each with the commands that come before its own.
 const PAGES: [(&str, &str); 12] = [
@@ -59,11 +59,14 @@ const CANNOT_RUN: [&str; 10] = [
     "tailwater kube",
 ];
 
-/// Stops the commands that follow lines, and moves a restore away from the running server.
+/// Stops the commands that follow lines, waits for an agent as the reader is told to, and moves a
+/// restore away from the running server.
 const PRELUDE: &str = r#"
 set -ex
 tailwater() {
     case "$*" in
+    'agent --on-demand'*) command tailwater "$@" ;;
+    'sessions agents') until command tailwater "$@" | grep edge-01; do sleep 0.1; done ;;
     tail* | agent* | view* | 'sessions start'* | 'capture open'* | 'capture recv'*)
         timeout --foreground --signal KILL 2 tailwater "$@" || [ $? = 137 ] ;;
     'storage restore'*) command tailwater "${@/%lib\/tailwater/lib/restored}" ;;
@@ -97,7 +100,8 @@ impl Drop for Script {
 async fn run_page(page: &str, setup: &str, store: &S3Server) -> String {
     let folder = tempfile::tempdir().unwrap();
     let home = folder.path();
-    let http = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let port = ReservedPort::any();
+    let http = port.addr;
     let gossip = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let localize = |text: &str| {
         text.replace("/var/", &format!("{}/", home.display()))
