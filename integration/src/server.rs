@@ -374,6 +374,7 @@ impl Server {
 }
 
 impl Drop for Server {
+    #[expect(clippy::disallowed_methods, reason = "a destructor cannot await the end of the process")]
     fn drop(&mut self) {
         if std::thread::panicking() {
             use std::io::Write as _;
