@@ -111,6 +111,7 @@ impl Receiver {
         }));
     }
 
+    #[cfg(feature = "kubernetes")]
     pub(in crate::capture) fn mark_as_copy(&self) {
         drop(self.with_recorder(|recorder| {
             recorder.mark_as_copy();
