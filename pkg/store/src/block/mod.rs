@@ -16,6 +16,7 @@ mod grams;
 mod index;
 mod metadata;
 mod page;
+mod version;
 mod writer;
 
 pub use self::columns::Columns;
@@ -23,6 +24,7 @@ pub use self::footer::{FOOTER_READ_BYTES, Footer, FooterLookup, Indexed, PageInf
 pub use self::grams::{GRAM_LEN, Grams, Probe, decode_grams};
 pub use self::index::{Index, PageSet};
 pub use self::page::{MAX_PAGE_BYTES, MAX_PAGE_ENTRIES, decode_columns, decode_page};
+pub use self::version::BlockVersion;
 pub use self::writer::{BlockOptions, BlockSummary, BlockWriter, BuiltBlock, Entry, SectionSizes};
 
 #[cfg(test)]

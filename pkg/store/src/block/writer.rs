@@ -14,6 +14,7 @@ use super::frame::PartWriter;
 use super::grams::GramsBuilder;
 use super::index::IndexBuilder;
 use super::page::{MAX_PAGE_BYTES, PageBuilder};
+use super::version::BlockVersion;
 use crate::catalog::BatchRange;
 use crate::entries::EntryPosition;
 use crate::{Error, Stream};
@@ -30,11 +31,13 @@ pub struct BlockOptions {
     pub level: i32,
     /// Size of the lines in bytes below which structured metadata is not indexed.
     pub min_indexed_bytes: u64,
+    /// Version of the format to write.
+    pub version: BlockVersion,
 }
 
 impl Default for BlockOptions {
     fn default() -> Self {
-        Self { page_bytes: 256 << 10, level: 3, min_indexed_bytes: 0 }
+        Self { page_bytes: 256 << 10, level: 3, min_indexed_bytes: 0, version: BlockVersion::V1 }
     }
 }
 
