@@ -1,0 +1,124 @@
+"""Asks one server one question, and reduces the response to an answer that can be compared."""
+
+import calendar
+import json
+import math
+import time
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Any
+
+from .corpus import NANOS, STEP_SECONDS, Period
+from .questions import Question, Shape
+from .servers import Product, RequestError, Server
+
+LINE_LIMIT = 100
+
+
+@dataclass(frozen=True)
+class Answer:
+    rows: int
+    """Lines, or values other than zero."""
+    checksum: float
+    """Sum of the values. A line counts as its seconds since the start of the period."""
+
+    @staticmethod
+    def of_lines(unix_seconds: list[int], period: Period) -> "Answer":
+        return Answer(len(unix_seconds), sum(second - period.start for second in unix_seconds))
+
+    @staticmethod
+    def of_values(texts: Iterable[str]) -> "Answer":
+        # A count of nothing is 0 in LogsQL, and absent in LogQL.
+        values = [value for value in map(float, texts) if value != 0]
+        return Answer(len(values), math.fsum(values))
+
+    def agrees_with(self, other: "Answer", tolerance: float) -> bool:
+        return self.rows == other.rows and math.isclose(self.checksum, other.checksum, rel_tol=tolerance)
+
+
+@dataclass(frozen=True)
+class Traffic:
+    requests: int
+    fetched_bytes: int
+
+
+@dataclass(frozen=True)
+class Run:
+    wall_seconds: float
+    cpu_seconds: float
+    answer: Answer
+    column_share: float | None
+    """Share of the scanned lines that Tailwater answered on columns."""
+    traffic: Traffic | None = None
+    """What the server asked of the bucket."""
+
+
+@dataclass(frozen=True)
+class Request:
+    path: str
+    parameters: dict[str, str | int]
+
+
+def can_answer(product: Product, question: Question) -> bool:
+    return product is not Product.VICTORIALOGS or question.logsql is not None
+
+
+def logql_request(question: Question, period: Period) -> Request:
+    parameters: dict[str, str | int] = {"query": question.logql}
+    match question.shape:
+        case Shape.TOTAL:
+            return Request("/loki/api/v1/query", parameters | {"time": period.end})
+        case Shape.LINES:
+            parameters |= {"start": period.start, "end": period.end, "limit": LINE_LIMIT}
+        case Shape.CHART:
+            parameters |= {"start": period.start + STEP_SECONDS, "end": period.end, "step": STEP_SECONDS}
+    return Request("/loki/api/v1/query_range", parameters)
+
+
+def logsql_request(question: Question, period: Period) -> Request:
+    parameters: dict[str, str | int] = {"query": question.logsql or "", "start": period.start, "end": period.end}
+    if question.shape is Shape.LINES:
+        parameters["limit"] = LINE_LIMIT
+    return Request("/select/logsql/query", parameters)
+
+
+def logql_answer(result: list[dict[str, Any]], shape: Shape, period: Period) -> Answer:
+    match shape:
+        case Shape.TOTAL:
+            return Answer.of_values(series["value"][1] for series in result)
+        case Shape.CHART:
+            return Answer.of_values(sample[1] for series in result for sample in series["values"])
+        case Shape.LINES:
+            return Answer.of_lines([int(entry[0]) // NANOS for stream in result for entry in stream["values"]], period)
+
+
+def logsql_answer(body: bytes, shape: Shape, period: Period) -> Answer:
+    rows = [json.loads(row) for row in body.splitlines()]
+    if shape is not Shape.LINES:
+        return Answer.of_values(row["v"] for row in rows)
+    seconds = [calendar.timegm(time.strptime(row["_time"][:19], "%Y-%m-%dT%H:%M:%S")) for row in rows]
+    return Answer.of_lines(seconds, period)
+
+
+def column_share(stats: dict[str, Any]) -> float | None:
+    on_columns = stats.get("tailwater", {}).get("columnLines")
+    scanned = stats.get("summary", {}).get("totalLinesProcessed")
+    return None if on_columns is None or not scanned else float(on_columns / scanned)
+
+
+def ask(server: Server, question: Question, period: Period) -> Run:
+    """The time runs from connecting to the last byte of the response."""
+    speaks_logsql = server.contender.product is Product.VICTORIALOGS
+    request = logsql_request(question, period) if speaks_logsql else logql_request(question, period)
+    cpu_before = server.cpu_seconds()
+    began = time.perf_counter()
+    body = server.request(request.path, request.parameters)
+    wall_seconds = time.perf_counter() - began
+    cpu_seconds = server.cpu_seconds() - cpu_before
+    if speaks_logsql:
+        return Run(wall_seconds, cpu_seconds, logsql_answer(body, question.shape, period), None)
+    response = json.loads(body)
+    if response.get("warnings"):
+        raise RequestError(f"{server.contender.name} warns: {response['warnings']}")
+    answer = logql_answer(response["data"]["result"], question.shape, period)
+    return Run(wall_seconds, cpu_seconds, answer, column_share(response["data"].get("stats", {})))

@@ -1,0 +1,129 @@
+"""Loads a corpus into log servers, asks each the same questions, and prints a Markdown table.
+
+  history-bench generate CORPUS         writes the logs of an invented shop into the folder CORPUS
+  history-bench import CORPUS LOGS      writes a corpus from the folder LOGS, one service per file
+  history-bench run CORPUS SERVER…      asks with warm caches and local data
+  history-bench bucket CORPUS SERVER…   asks Tailwater with cold caches and its blocks in S3
+
+A SERVER is tailwater=BINARY, victorialogs=BINARY or loki=BINARY. A suffix tells builds apart, as in
+tailwater-old=BINARY. Each command has --help. The exit code is 1 if a question fails or answers
+disagree.
+"""
+
+import argparse
+import json
+import os
+import re
+import signal
+import sys
+import tempfile
+from collections.abc import Callable
+from dataclasses import asdict
+from pathlib import Path
+
+from .corpus import Corpus, Period
+from .file_corpus import write_file_corpus
+from .loading import load_once
+from .measuring import Results, measure_cold, measure_warm
+from .questions import questions_for
+from .report import Report, describe
+from .servers import Contender, Product, RequestError
+from .shop_corpus import Shop, write_shop_corpus
+
+
+def contender(argument: str) -> Contender:
+    products = "|".join(product.value for product in Product)
+    found = re.fullmatch(rf"(?P<name>(?P<product>{products})(-[\w.-]+)?)=(?P<binary>.+)", argument)
+    if not found:
+        raise argparse.ArgumentTypeError(f"{argument} is not ({products})[-SUFFIX]=BINARY")
+    binary = Path(found["binary"]).absolute()
+    if not binary.is_file() or not os.access(binary, os.X_OK):
+        raise argparse.ArgumentTypeError(f"{binary} is no executable file")
+    return Contender(found["name"], Product(found["product"]), binary)
+
+
+def at_least(minimum: int) -> Callable[[str], int]:
+    def integer(argument: str) -> int:
+        if int(argument) < minimum:
+            raise argparse.ArgumentTypeError(f"must be at least {minimum}")
+        return int(argument)
+
+    return integer
+
+
+def argument_parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    commands = parser.add_subparsers(dest="command")
+    generate = commands.add_parser("generate")
+    import_logs = commands.add_parser("import")
+    run = commands.add_parser("run")
+    bucket = commands.add_parser("bucket")
+    for command in (generate, import_logs, run, bucket):
+        command.add_argument("corpus", type=Path, help="folder of the corpus")
+    for command in (generate, import_logs):
+        command.add_argument("--hours", type=float, default=2.5, help="time that the lines span (2.5)")
+    generate.add_argument("--lines", type=at_least(1000), default=4_000_000, help="approximate number (4000000)")
+    generate.add_argument("--pods", type=at_least(4), default=1500, help="number of streams (1500)")
+    generate.add_argument("--layout", choices=["uniform", "varied"], default="uniform", help="of JSON (uniform)")
+    generate.add_argument("--seed", type=int, default=1)
+    import_logs.add_argument("logs", type=Path, help="folder of plain log files")
+    for command, runs in ((run, 5), (bucket, 3)):
+        command.add_argument("servers", type=contender, nargs="+", metavar="SERVER")
+        command.add_argument("--data", type=Path, metavar="DIR", help="keep loaded data in DIR/NAME, and reuse it")
+        command.add_argument("--runs", type=at_least(1), default=runs, help=f"measured runs per question ({runs})")
+        command.add_argument("--only", nargs="+", default=[""], metavar="TEXT", help="questions with TEXT in the name")
+        command.add_argument("--json", type=Path, metavar="FILE", help="also write every run to FILE")
+    bucket.add_argument("--delay-ms", type=at_least(0), default=20, help="delay of each request to S3 (20)")
+    return parser
+
+
+def compare(arguments: argparse.Namespace, data: Path) -> int:
+    contenders: list[Contender] = arguments.servers
+    if len({one.name for one in contenders}) < len(contenders):
+        raise SystemExit("each server needs its own name, such as tailwater-old and tailwater-new")
+    if arguments.command == "bucket" and any(one.product is not Product.TAILWATER for one in contenders):
+        raise SystemExit("bucket measures only Tailwater")
+    corpus = Corpus.open(arguments.corpus)
+    questions = [one for one in questions_for(corpus.description) if any(text in one.name for text in arguments.only)]
+    if not questions:
+        raise SystemExit("--only matches no question")
+
+    servers = [Results(one, data / one.name, load_once(one, corpus, data / one.name)) for one in contenders]
+    if arguments.command == "bucket":
+        measure_cold(servers, corpus, questions, arguments.runs, arguments.delay_ms / 1000)
+    else:
+        measure_warm(servers, corpus, questions, arguments.runs)
+
+    report = Report(corpus.description, questions, servers)
+    print(report.markdown())
+    if arguments.json:
+        figures = {results.contender.name: asdict(results) for results in servers}
+        arguments.json.write_text(json.dumps(figures, default=str) + "\n")
+    return 1 if report.problems() else 0
+
+
+def main() -> int:
+    parser = argument_parser()
+    arguments = parser.parse_args()
+    match arguments.command:
+        case "generate":
+            period = Period.of_finished_day(arguments.hours)
+            shop = Shop(arguments.lines, arguments.pods, arguments.layout, period, arguments.seed)
+            print(describe(write_shop_corpus(arguments.corpus, shop)))
+            return 0
+        case "import":
+            print(
+                describe(write_file_corpus(arguments.corpus, arguments.logs, Period.of_finished_day(arguments.hours)))
+            )
+            return 0
+        case "run" | "bucket":
+            # An exception stops the servers, which the default action of the signal would not.
+            signal.signal(signal.SIGTERM, lambda _number, _frame: sys.exit("terminated"))
+            with tempfile.TemporaryDirectory(prefix="history-bench-") as scratch:
+                try:
+                    return compare(arguments, (arguments.data or Path(scratch)).absolute())
+                except RequestError as error:
+                    raise SystemExit(f"the load has failed: {error}") from error
+        case _:
+            parser.print_help(sys.stderr)
+            return 2

@@ -1,0 +1,76 @@
+"""Loads a corpus into a server, and saves the figures of the load beside its data."""
+
+import json
+import sys
+import time
+from dataclasses import asdict, dataclass
+from pathlib import Path
+
+from .corpus import Corpus
+from .servers import Contender, Product, running, store_folder
+
+FIGURES_FILE = "load.json"
+
+# The wait for background work is bounded by the size of the corpus.
+MIN_SETTLE_SECONDS = 120
+SETTLE_SECONDS_PER_LINE = 30e-6
+
+EAGER_COMPACTOR = {
+    "TAILWATER_COMPACTOR_COMPACTION_INTERVAL": "1s",
+    "TAILWATER_COMPACTOR_RETENTION_DELETE_DELAY": "1s",
+}
+# A merge and the deletion of its inputs take several rounds, with idle time between them.
+COMPACTOR_WAITS = 3
+
+
+@dataclass(frozen=True)
+class Load:
+    cpu_seconds: float
+    peak_mb: float
+    stored_bytes: int
+    binary: str
+    finished: str
+
+
+def settle_seconds(corpus: Corpus) -> float:
+    return max(MIN_SETTLE_SECONDS, corpus.description.lines * SETTLE_SECONDS_PER_LINE)
+
+
+def load(contender: Contender, corpus: Corpus, folder: Path) -> Load:
+    is_victorialogs = contender.product is Product.VICTORIALOGS
+    with running(contender, folder) as server:
+        for body in corpus.bodies():
+            server.request("/insert/loki/api/v1/push" if is_victorialogs else "/loki/api/v1/push", body=body)
+        server.request("/internal/force_flush" if is_victorialogs else "/flush", body=b"")
+        server.settle(settle_seconds(corpus))
+        cpu_seconds = server.cpu_seconds()
+        peaks = [server.peak_mb()]
+    # VictoriaLogs merges at once. Tailwater's compactor would begin only after minutes.
+    if contender.product is Product.TAILWATER:
+        with running(contender, folder, EAGER_COMPACTOR) as server:
+            for _ in range(COMPACTOR_WAITS):
+                server.settle(settle_seconds(corpus))
+            cpu_seconds += server.cpu_seconds()
+            peaks.append(server.peak_mb())
+    if None in peaks:
+        raise SystemExit(f"{contender.name} has died during the load; its log is {folder / 'log'}")
+    stored_bytes = sum(file.stat().st_size for file in store_folder(folder).rglob("*") if file.is_file())
+    finished = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime())
+    return Load(cpu_seconds, max(filter(None, peaks)), stored_bytes, str(contender.binary), finished)
+
+
+def load_once(contender: Contender, corpus: Corpus, folder: Path) -> Load:
+    """Loads the corpus unless the folder has it already."""
+    figures = folder / FIGURES_FILE
+    if figures.exists():
+        saved = json.loads(figures.read_text())
+        if saved["corpus"] != asdict(corpus.description):
+            raise SystemExit(f"{folder} holds another corpus")
+        return Load(**saved["load"])
+    if folder.exists():
+        raise SystemExit(f"{folder} holds no finished load; remove it to load again")
+    folder.mkdir(parents=True)
+    print(f"loading {contender.name}", file=sys.stderr)
+    result = load(contender, corpus, folder)
+    figures.write_text(json.dumps({"corpus": asdict(corpus.description), "load": asdict(result)}) + "\n")
+    return result

@@ -1,0 +1,163 @@
+"""The questions, in LogQL and in the LogsQL of VictoriaLogs."""
+
+import json
+from dataclasses import dataclass
+from enum import Enum, auto
+
+from .corpus import ABSENT_NUMBER, ABSENT_WORD, Description
+
+ALL = '{cluster="prod"}'
+JSON = '{form="json"}'
+ACCESS = '{form="access"}'
+LOGFMT = '{form="logfmt"}'
+ACCESS_PATTERN = '`<ip> - - [<_>] "<method> <path> <_>" <status> <_>`'
+SERVER_ERRORS = '"(cart|order)/[a-z]+ HTTP/1.1. 5"'
+
+# The web page builds its queries from these, in `pkg/ui/web/common/logql.js` and `api.js`.
+PAGE_SELECTOR = '{service_name=~".+"}'
+PAGE_DROP = "| drop __error__, __error_details__"
+PAGE_RANGE = "[5m] offset 1ns"
+
+
+class Shape(Enum):
+    LINES = auto()
+    """The newest 100 lines."""
+    CHART = auto()
+    """Values in steps of 5 minutes."""
+    TOTAL = auto()
+    """Values for the whole period."""
+
+
+@dataclass(frozen=True)
+class Question:
+    name: str
+    shape: Shape
+    logql: str
+    logsql: str | None
+    """Names its value `v`. It is None if VictoriaLogs has no such function."""
+    in_mean: bool = True
+    tolerance: float = 1e-9
+    """Relative difference up to which the answers of two servers agree."""
+
+
+def questions_for(corpus: Description) -> list[Question]:
+    """Returns the questions that make the mean, and then the others."""
+    whole = f"[{corpus.period.seconds}s]"
+    if corpus.source == "files":
+        return [*text_questions(corpus, whole), *overview_questions(whole)]
+    return [*shop_questions(corpus, whole), *overview_questions(whole), *page_filter_questions(corpus)]
+
+
+def shop_questions(corpus: Description, whole: str) -> list[Question]:
+    trace = corpus.terms["trace"]
+    user = corpus.terms["user"]
+    return [
+        Question("newest lines of a service", Shape.LINES, '{app="cart-json"}', '{app="cart-json"}'),
+        Question("one trace ID", Shape.LINES, f'{ALL} |= "{trace}"', f'{JSON} trace_id:="{trace}"'),
+        Question("absent word", Shape.LINES, f'{ALL} |= "{ABSENT_WORD}"', f"{ALL} {ABSENT_WORD}"),
+        Question("absent number", Shape.LINES, f'{ALL} |= "{ABSENT_NUMBER}"', f"{ALL} {ABSENT_NUMBER}"),
+        Question("one user by field", Shape.LINES, f'{JSON} | json | user_id="{user}"', f'{JSON} user_id:="{user}"'),
+        Question(
+            "slow requests by field",
+            Shape.LINES,
+            f"{JSON} | json | duration_ms > 1500",
+            f"{JSON} duration_ms:>1500",
+        ),
+        word_count("SQLTimeoutException", whole),
+        Question(
+            "count by regex",
+            Shape.TOTAL,
+            f"sum(count_over_time({ACCESS} |~ {SERVER_ERRORS} {whole}))",
+            f"{ACCESS} ~{SERVER_ERRORS} | stats count() v",
+        ),
+        Question(
+            "lines by namespace",
+            Shape.CHART,
+            f"sum by (namespace) (count_over_time({ALL}[5m]))",
+            f"{ALL} | stats by (_time:5m, namespace) count() v",
+        ),
+        Question(
+            "JSON by level",
+            Shape.CHART,
+            f"sum by (level) (count_over_time({JSON} | json [5m]))",
+            f"{JSON} | stats by (_time:5m, level) count() v",
+        ),
+        Question(
+            "JSON errors by route",
+            Shape.TOTAL,
+            f"sum by (http_route) (count_over_time({JSON} | json | http_status >= 500 {whole}))",
+            f"{JSON} http.status:>=500 | stats by (http.route) count() v",
+        ),
+        Question(
+            "JSON p95 by service",
+            Shape.CHART,
+            f'quantile_over_time(0.95, {JSON} | json | duration_ms != "" | unwrap duration_ms [5m]) by (app)',
+            f"{JSON} duration_ms:* | stats by (_time:5m, app) quantile(0.95, duration_ms) v",
+            # LogQL interpolates between two values, and LogsQL takes the upper one of a sample.
+            tolerance=0.02,
+        ),
+        Question(
+            "JSON top users",
+            Shape.TOTAL,
+            f"topk(10, sum by (user_id) (count_over_time({JSON} | json {whole})))",
+            f"{JSON} | stats by (user_id) count() v | sort by (v desc) limit 10",
+        ),
+        Question(
+            "logfmt sum by queue",
+            Shape.TOTAL,
+            f"sum by (queue) (sum_over_time({LOGFMT} | logfmt | unwrap items {whole}))",
+            f"{LOGFMT} | unpack_logfmt fields (queue, items) | stats by (queue) sum(items) v",
+        ),
+        Question(
+            "access log by status",
+            Shape.CHART,
+            f"sum by (status) (count_over_time({ACCESS} | pattern {ACCESS_PATTERN} [5m]))",
+            f"{ACCESS} | extract {ACCESS_PATTERN} | stats by (_time:5m, status) count() v",
+        ),
+    ]
+
+
+def text_questions(corpus: Description, whole: str) -> list[Question]:
+    service = f"{{service_name={json.dumps(corpus.terms['service'], ensure_ascii=False)}}}"
+    return [
+        Question("newest lines of a service", Shape.LINES, service, service),
+        Question("absent word", Shape.LINES, f'{ALL} |= "{ABSENT_WORD}"', f"{ALL} {ABSENT_WORD}"),
+        word_count(corpus.terms["word"], whole),
+        Question(
+            "lines by service",
+            Shape.CHART,
+            f"sum by (service_name) (count_over_time({ALL}[5m]))",
+            f"{ALL} | stats by (_time:5m, service_name) count() v",
+        ),
+        Question(
+            "count by detected level",
+            Shape.TOTAL,
+            f"sum by (detected_level) (count_over_time({ALL}{whole}))",
+            None,
+            in_mean=False,
+        ),
+    ]
+
+
+def word_count(word: str, whole: str) -> Question:
+    logql = f'sum(count_over_time({ALL} |= "{word}" {whole}))'
+    return Question("count of a word", Shape.TOTAL, logql, f'{ALL} "{word}" | stats count() v')
+
+
+def overview_questions(whole: str) -> list[Question]:
+    count = f"sum(count_over_time({ALL}{whole}))"
+    first_screen = f"sum by (service_name, detected_level) (count_over_time({PAGE_SELECTOR} {PAGE_RANGE}))"
+    return [
+        Question("plain count", Shape.TOTAL, count, f"{ALL} | stats count() v", in_mean=False),
+        Question("page: first screen", Shape.CHART, first_screen, None, in_mean=False),
+    ]
+
+
+def page_filter_questions(corpus: Description) -> list[Question]:
+    user = corpus.terms["user"]
+    lines = f'{PAGE_SELECTOR} | json | logfmt {PAGE_DROP} | user_id="{user}"'
+    histogram = f"sum by (detected_level) (count_over_time({lines} {PAGE_DROP} {PAGE_RANGE}))"
+    return [
+        Question("page: field filter", Shape.LINES, lines, f'{PAGE_SELECTOR} user_id:="{user}"', in_mean=False),
+        Question("page: its histogram", Shape.CHART, histogram, None, in_mean=False),
+    ]
