@@ -30,7 +30,15 @@ impl Default for ValueCounts {
 }
 
 fn order(a: f64, b: f64) -> Ordering {
-    b.is_nan().cmp(&a.is_nan()).then(a.total_cmp(&b))
+    sort_key(a).cmp(&sort_key(b))
+}
+
+/// Returns an integer in the order of [`f64::total_cmp`], except that every NaN is first.
+fn sort_key(value: f64) -> i64 {
+    let bits = value.to_bits().cast_signed();
+    // Negative numbers grow as their other bits shrink.
+    let key = bits ^ ((bits >> 63) & i64::MAX);
+    if value.is_nan() { i64::MIN } else { key }
 }
 
 impl ValueCounts {
@@ -124,7 +132,26 @@ fn quantile(q: f64, runs: &mut [(f64, u64)]) -> f64 {
     #[expect(clippy::cast_sign_loss, reason = "neither factor is negative")]
     let low = (rank.floor() as u64).min(last);
     let weight = rank - rank.floor();
-    nth(runs, low) * (1.0 - weight) + nth(runs, (low + 1).min(last)) * weight
+    let high = (low + 1).min(last);
+
+    // Each run has at least one sample, so the runs after index `high` rank too high. Counted from
+    // the end, those before `first` rank too low.
+    let mut runs = runs;
+    let mut skipped = 0;
+    let first = (runs.len() as u64).saturating_sub(last - low + 1) as usize;
+    if first > 0 {
+        runs.select_nth_unstable_by(first, |a, b| order(a.0, b.0));
+        let (below, rest) = runs.split_at_mut(first);
+        skipped = below.iter().map(|(_, count)| count).sum();
+        runs = rest;
+    }
+    if let Ok(end) = usize::try_from(high.saturating_sub(skipped) + 1)
+        && end < runs.len()
+    {
+        runs.select_nth_unstable_by(end, |a, b| order(a.0, b.0));
+        runs = &mut runs[..end];
+    }
+    nth(runs, low.saturating_sub(skipped)) * (1.0 - weight) + nth(runs, high.saturating_sub(skipped)) * weight
 }
 
 /// Returns the sample of a 0-based rank, by weighted quickselect.

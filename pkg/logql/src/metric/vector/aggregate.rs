@@ -26,6 +26,7 @@ pub(super) fn aggregate(
             rank::select_top(of.op, count, &series, &groups(&series, grouping), steps)
         }
         VectorOp::ApproxTopk => return Err(EvaluationError::NoApproxTopk),
+        VectorOp::Sum if is_grouped(&series, grouping) => series,
         VectorOp::Sum
         | VectorOp::Avg
         | VectorOp::Min
@@ -43,17 +44,36 @@ pub(super) fn aggregate(
     })
 }
 
+/// Returns true if each series is a group of its own with the same labels, and in the order of
+/// groups. That is the rule after a grouping was pushed down.
+fn is_grouped(series: &[Series], grouping: Option<&Grouping>) -> bool {
+    let Some(grouping) = grouping else { return false };
+    let stays = |(name, value): (&str, &str)| distinguishes(grouping, name) && !(grouping.without && value.is_empty());
+
+    let mut previous: Option<&Labels> = None;
+    series.iter().all(|one| {
+        let is_next = previous.replace(&one.labels).is_none_or(|previous| *previous < one.labels);
+        is_next && one.labels.iter().all(stays)
+    })
+}
+
+fn distinguishes(grouping: &Grouping, name: &str) -> bool {
+    let is_listed = grouping.labels.iter().any(|label| label == name);
+    if grouping.without { !is_listed && name != "__name__" } else { is_listed }
+}
+
 /// Returns the indexes of the series of each group, by the labels that distinguish groups.
 fn groups(series: &[Series], grouping: Option<&Grouping>) -> BTreeMap<Labels, Vec<usize>> {
     let mut groups: BTreeMap<Labels, Vec<usize>> = BTreeMap::new();
+    let Some(grouping) = grouping else {
+        if !series.is_empty() {
+            groups.insert(no_labels(), (0..series.len()).collect());
+        }
+        return groups;
+    };
+
     for (at, one) in series.iter().enumerate() {
-        let key = match grouping {
-            None => no_labels(),
-            Some(Grouping { without: false, labels }) => restricted(&one.labels, |n, _| labels.iter().any(|l| l == n)),
-            Some(Grouping { without: true, labels }) => {
-                restricted(&one.labels, |n, _| n != "__name__" && labels.iter().all(|l| l != n))
-            }
-        };
+        let key = restricted(&one.labels, |name, _| distinguishes(grouping, name));
         groups.entry(key).or_default().push(at);
     }
     groups

@@ -19,7 +19,7 @@ use super::{Series, Steps};
 use crate::ast::{MetricExpr, VectorOp};
 pub use error::{EvaluationError, EvaluationErrorKind};
 pub use leaves::{Leaf, leaves};
-use rows::{is_instant, normalize};
+use rows::{is_instant, normalize, sorted_by_labels};
 use tailwater_model::Labels;
 
 /// Limits of an evaluation.
@@ -121,7 +121,7 @@ pub fn evaluate(
         _ => false,
     };
     if is_instant(steps) && !nodes.iter().any(sorts) {
-        series.sort_by(|a, b| a.labels.cmp(&b.labels));
+        series = sorted_by_labels(series);
     }
     limits.check(&nodes, &series, steps)?;
     Ok(Evaluated::Series(series))
@@ -131,8 +131,7 @@ pub fn evaluate(
 /// which they were found.
 fn leaf(mut series: Vec<Series>) -> Vec<Series> {
     series.retain(|series| !series.is_empty());
-    series.sort_by(|a, b| a.labels.cmp(&b.labels));
-    series
+    sorted_by_labels(series)
 }
 
 /// Returns the series of a range query's response, with their points in order of time.

@@ -9,6 +9,8 @@
 //! In an instant query, `sort` determines the order, and series remain as an operator returned
 //! them.
 
+use std::cmp::Ordering;
+
 use tailwater_model::Labels;
 
 use crate::metric::{Series, Steps};
@@ -56,15 +58,54 @@ pub(super) fn map(series: Vec<Series>, steps: Steps, value: impl Fn(u32, f64) ->
     series.into_iter().filter_map(mapped).collect()
 }
 
+/// Sorts series by their labels. Equal ones keep their order.
+///
+/// A comparison of labels follows several pointers on each side. Most pairs are therefore decided
+/// by a copy of the first bytes in which the labels can differ.
+pub(super) fn sorted_by_labels(series: Vec<Series>) -> Vec<Series> {
+    if series.is_sorted_by(|a, b| a.labels <= b.labels) {
+        return series;
+    }
+    let reference = series[0].labels.clone();
+    let mut shared = reference.len();
+    for other in &series {
+        shared = reference.iter().zip(other.labels.iter()).take(shared).take_while(|(a, b)| a == b).count();
+        if shared == 0 {
+            break;
+        }
+    }
+
+    let name = reference.iter().nth(shared).map_or("", |(name, _)| name);
+    let mut keyed: Vec<_> = series.into_iter().map(|one| (sort_prefix(&one.labels, shared, name), one)).collect();
+    keyed.sort_by(|(a_prefix, a), (b_prefix, b)| a_prefix.cmp(b_prefix).then_with(|| a.labels.cmp(&b.labels)));
+    keyed.into_iter().map(|(_, one)| one).collect()
+}
+
+/// Returns a number that never decreases with the order of labels whose first `shared` pairs are
+/// equal. It distinguishes the values of the next label if that is called `name`.
+fn sort_prefix(labels: &Labels, shared: usize, name: &str) -> u128 {
+    let Some((own_name, value)) = labels.iter().nth(shared) else { return 0 };
+    match own_name.cmp(name) {
+        Ordering::Less => 0,
+        Ordering::Greater => u128::MAX,
+        Ordering::Equal => {
+            let mut prefix = [0; 16];
+            let len = value.len().min(prefix.len());
+            prefix[..len].copy_from_slice(&value.as_bytes()[..len]);
+            u128::from_be_bytes(prefix)
+        }
+    }
+}
+
 /// Converts series to the normal form of range queries.
-pub(super) fn normalize(mut series: Vec<Series>, steps: Steps) -> Vec<Series> {
+pub(super) fn normalize(series: Vec<Series>, steps: Steps) -> Vec<Series> {
     if is_instant(steps) {
         return series;
     }
     if series.is_sorted_by(|a, b| a.labels < b.labels) {
         return series;
     }
-    series.sort_by(|a, b| a.labels.cmp(&b.labels));
+    let series = sorted_by_labels(series);
     let mut out: Vec<Series> = Vec::with_capacity(series.len());
     // First series in `out` with the labels of the last one, and the number of their values per
     // step.
@@ -101,6 +142,25 @@ fn add_one(value_counts: &mut [usize], step: u32) {
 mod tests {
     use super::*;
     use tailwater_model::Timestamp;
+
+    proptest::proptest! {
+        #[test]
+        fn series_sort_like_their_labels(
+            all in proptest::collection::vec(proptest::collection::vec(("[a-c]", "(x{15})?[\\x00ab]{0,2}"), 0..3), 0..20),
+            is_first_shared in proptest::bool::ANY,
+        ) {
+            let mut want = Vec::new();
+            for mut pairs in all {
+                pairs.extend(is_first_shared.then(|| ("a".to_owned(), "shared".to_owned())));
+                want.push(Labels::from_pairs_keeping_empty(pairs.into_iter().map(|(n, v)| (n.into(), v.into())).collect()));
+            }
+
+            let sorted = sorted_by_labels(want.iter().map(|labels| Series::empty(labels.clone(), 1)).collect());
+
+            want.sort();
+            proptest::prop_assert!(sorted.iter().map(|series| &series.labels).eq(&want));
+        }
+    }
 
     #[test]
     fn equal_series_are_merged_in_order() {

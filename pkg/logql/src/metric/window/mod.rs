@@ -228,6 +228,13 @@ fn overlap(a: &Range<u64>, b: &Range<u64>) -> Range<u64> {
 
 /// Sets the value of every window that has a sample.
 fn slide<T: WindowValue>(cells: &Cells<T>, query: &SampleQuery, grid: &Grid, out: &mut Series) {
+    if grid.steps().count == 1 {
+        if let Some(sum) = fold(cells, grid.window(0)) {
+            out.set(0, sum.value(&Window::new(query, grid, 0)));
+        }
+        return;
+    }
+
     // The window consists of `suffixes` (merged panes from each of `begin..split` up to `split`)
     // and `back` (merged panes `split..end`).
     let (mut begin, mut split, mut end) = (0, 0, 0);
