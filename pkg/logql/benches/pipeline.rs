@@ -113,6 +113,25 @@ fn json_then_filter_that_stops(bencher: Bencher<'_, '_>) {
     run(bencher, r#"{app="api"} | json | level="fatal""#, &json(), false);
 }
 
+/// Filters that reject nearly every line, and one that rejects none.
+#[divan::bench(args = [
+    r#"| json | trace="t99999""#,
+    r#"| json | req_user=~"admin.*""#,
+    r#"| json | logfmt | drop __error__, __error_details__ | trace="t99999""#,
+    "| json | duration_ms > 1500",
+    "| json | logfmt | drop __error__, __error_details__ | duration_ms > 1500",
+    r#"| json | method!="GET""#,
+    r#"| json | method="GET""#,
+])]
+fn json_filter(bencher: Bencher<'_, '_>, stages: &str) {
+    run(bencher, &format!(r#"{{app="api"}} {stages}"#), &json(), true);
+}
+
+#[divan::bench(args = [r#"| logfmt | trace="t99999""#, "| logfmt | duration > 1s", "| json | logfmt | size > 5000"])]
+fn logfmt_filter(bencher: Bencher<'_, '_>, stages: &str) {
+    run(bencher, &format!(r#"{{app="api"}} {stages}"#), &logfmt(), true);
+}
+
 #[divan::bench]
 fn json_one_expression(bencher: Bencher<'_, '_>) {
     run(bencher, r#"{app="api"} | json user="req.user""#, &json(), false);

@@ -21,7 +21,7 @@ pub mod syntax;
 pub use codec::DecodeError;
 pub use error::Error;
 pub use pipeline::{MatchedLine, Runner};
-pub use prefilter::{AnyOf, Prefilter};
+pub use prefilter::{AnyOf, ParsedLiterals, Prefilter};
 pub use pretty::pretty;
 pub use query::LogQuery;
 pub use syntax::{parse, parse_log, parse_match, parse_matchers, parse_selector};

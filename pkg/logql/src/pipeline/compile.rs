@@ -17,9 +17,10 @@ use super::logfmt;
 use super::names::{NameId, Names};
 use super::pattern::PatternParser;
 use super::regexp::Regexp;
+use super::trial::Trial;
 use crate::Error;
 use crate::ast;
-use crate::prefilter::Prefilter;
+use crate::prefilter::{Prefilter, parsed};
 use crate::syntax::advice;
 
 /// Compiled stage.
@@ -53,6 +54,8 @@ pub(crate) struct Pipeline {
     pub(crate) projection: Option<Projection>,
     /// Conditions that every passing line fulfils.
     pub(crate) prefilter: Prefilter,
+    /// Set if filters can reject a line before all its labels are extracted.
+    pub(super) trial: Option<Trial>,
     written: usize,
 }
 
@@ -73,6 +76,7 @@ impl Pipeline {
             stages: Vec::new(),
             projection: None,
             prefilter: Prefilter::default(),
+            trial: None,
             written: stages.len(),
         };
         let mut refused = Vec::new();
@@ -121,7 +125,8 @@ impl Pipeline {
                 tests.sort_by_key(LineTest::cost);
             }
         }
-        pipeline.prefilter = Prefilter::new(&pipeline.head, stages);
+        pipeline.prefilter = Prefilter::new(&pipeline.head, stages, parsed::derive(&pipeline.stages, &names));
+        pipeline.trial = Trial::new(&pipeline.stages, &names);
         let more = more(&mut names)?;
         pipeline.names = names.into_added();
         Ok((pipeline, more))

@@ -62,7 +62,7 @@ fn walk(line: &[u8], labels: &mut LineLabels, scratch: &mut Scratch) -> Result<(
                 match value.kind {
                     ValueKind::Null | ValueKind::Array => {}
                     ValueKind::Object
-                        if labels.has_projection()
+                        if labels.skips_objects()
                             && !labels.projects_prefix(prefix_of(&mut scratch.path, object.prefix, key)) => {}
                     ValueKind::Object => {
                         if scratch.open.len() + 1 >= MAX_DEPTH {
@@ -133,6 +133,9 @@ fn name(labels: &mut LineLabels, path: &mut String, prefix: usize, nested: bool,
     if !nested {
         let name = labels.projected_key(key)?;
         return labels.projected_target(name);
+    }
+    if !labels.projects_prefix(&path[..prefix]) {
+        return None;
     }
     push_part(path, prefix, key);
     let mut name = labels.names().intern(path);

@@ -4,6 +4,9 @@
 //! * Stages run in the order written. A line filter is moved forward only over stages that leave
 //!   the line unchanged, so results do not change.
 //! * A stage that fails sets `__error__` and passes the line. Only filters drop lines.
+//! * Two shortcuts reject lines before the stages run: literals of label filters
+//!   ([`crate::ParsedLiterals`]), and a [`trial`] of the filters. Neither rejects a line that the
+//!   stages pass.
 //! * Compiled stages are shared and immutable. All mutable state is in a [`PipelineRunner`] and
 //!   bounded.
 
@@ -26,6 +29,9 @@ pub(crate) mod names;
 mod pattern;
 pub(crate) mod pattern_filter;
 mod regexp;
+#[cfg(test)]
+mod shortcut_tests;
+mod trial;
 mod unpack;
 
 use std::sync::Arc;
@@ -33,13 +39,13 @@ use std::sync::Arc;
 use tailwater_golang::regex::Groups;
 use tailwater_model::{LabelSet, Labels, Timestamp};
 
-use self::compile::CompiledStage;
-pub(crate) use self::compile::Pipeline;
+pub(crate) use self::compile::{CompiledStage, Pipeline};
 pub use self::decolorize::run as decolorize;
 use self::format::TemplateTime;
 pub(crate) use self::labels::{LineLabels, Projection};
 use self::names::NameId;
-use crate::LogQuery;
+use self::trial::{TrialEntry, TrialRunner};
+use crate::{LogQuery, ParsedLiterals};
 
 /// Capacity of buffers that is kept between lines, in bytes.
 const MAX_KEPT: usize = 1 << 20;
@@ -105,6 +111,8 @@ pub(crate) struct PipelineRunner {
     pub(crate) labels: LineLabels,
     pub(crate) detect_level: bool,
     scratch: Scratch,
+    /// Created with the first line, because idle tails must be small.
+    trial: Option<Box<TrialRunner>>,
     /// Capture groups of each `regexp` stage, by its index.
     groups: Vec<Groups>,
     /// Rewritten line.
@@ -124,6 +132,7 @@ impl PipelineRunner {
             labels: LineLabels::new(&pipeline.names, pipeline.projection.as_ref()),
             detect_level,
             scratch: Scratch::default(),
+            trial: None,
             line: Vec::new(),
             next: Vec::new(),
         }
@@ -138,8 +147,40 @@ impl PipelineRunner {
         line: &[u8],
         metadata: &[(&str, &str)],
     ) -> Option<bool> {
-        self.labels.begin(metadata, self.detect_level.then_some(line));
+        if pipeline.prefilter.parsed.iter().any(|literals| self.lacks(literals, line, metadata)) {
+            return None;
+        }
         self.scratch.shrink();
+
+        // With a projection of their own, the stages are as quick as a trial.
+        if let Some(trial) = &pipeline.trial
+            && pipeline.projection.is_none()
+        {
+            let runner = self.trial.get_or_insert_with(|| Box::new(TrialRunner::new(trial, &mut self.labels)));
+            let entry = TrialEntry { line, metadata, detect_level: self.detect_level };
+            if runner.rejects(trial, &pipeline.stages, entry, &mut self.labels, &mut self.scratch) {
+                return None;
+            }
+        }
+        self.run_stages(pipeline, timestamp, line, metadata)
+    }
+
+    /// Returns true if an entry cannot have the label value that the literals come from.
+    fn lacks(&self, literals: &ParsedLiterals, line: &[u8], metadata: &[(&str, &str)]) -> bool {
+        !literals.may_match(line)
+            && !self.labels.stream().is_some_and(|stream| literals.exempts_stream(stream))
+            && !metadata.iter().any(|(name, _)| literals.exempts_metadata(name.as_bytes()))
+    }
+
+    /// Same as [`PipelineRunner::run`], without the shortcuts.
+    pub(crate) fn run_stages(
+        &mut self,
+        pipeline: &Pipeline,
+        timestamp: Timestamp,
+        line: &[u8],
+        metadata: &[(&str, &str)],
+    ) -> Option<bool> {
+        self.labels.begin(metadata, self.detect_level.then_some(line));
         shrink(&mut self.line);
         shrink(&mut self.next);
         let mut rewritten = false;

@@ -4,14 +4,17 @@
 //! * Every line that passes fulfils all conditions. The reverse need not hold.
 //! * Therefore no condition is derived from negated filters, from line filters after a stage that
 //!   can change the line, or from label filters on labels that may differ from those sent.
+//! * Conditions on parsed labels hold only for some entries, so they are kept apart ([`parsed`]).
 //! * A query has at most [`MAX_CLAUSES`] lists of literals and [`MAX_FIELDS`] fields. A list has at
 //!   most [`literals::MAX_LITERALS`] literals and [`literals::MAX_BYTES`] bytes.
 
+pub(crate) mod parsed;
 #[cfg(test)]
 mod tests;
 
 use tailwater_golang::regex::literals::{self, LiteralSet};
 
+pub use self::parsed::ParsedLiterals;
 use crate::ast::{LabelFilter, MatchOp, Stage};
 use crate::pipeline::line_filter::LineTest;
 use crate::pipeline::names::{EXTRACTED_SUFFIX, WELL_KNOWN};
@@ -29,6 +32,9 @@ pub struct Prefilter {
     /// The stream labels or the structured metadata of the entry, as sent, have each of these names
     /// and values.
     pub fields: Vec<(String, String)>,
+    /// The line as sent fulfils each of these conditions, unless the condition exempts its stream
+    /// or its structured metadata.
+    pub parsed: Vec<ParsedLiterals>,
 }
 
 /// Alternative literals; a line must contain at least one.
@@ -58,13 +64,13 @@ impl AnyOf {
 impl Prefilter {
     /// Derives the conditions of a pipeline from its stages and from the line tests before the
     /// first change of the line.
-    pub(crate) fn new(head: &[LineTest], stages: &[Stage]) -> Self {
+    pub(crate) fn new(head: &[LineTest], stages: &[Stage], parsed: Vec<ParsedLiterals>) -> Self {
         let mut literals = literals::remove_implied(head.iter().flat_map(LineTest::required).collect());
         literals::keep_most_selective(&mut literals, MAX_CLAUSES);
-        Self { literals: literals.into_iter().filter_map(any_of).collect(), fields: fields(stages) }
+        Self { literals: literals.into_iter().filter_map(any_of).collect(), fields: fields(stages), parsed }
     }
 
-    /// Returns true if there are no conditions.
+    /// Returns true if there are no conditions that hold for every entry.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.literals.is_empty() && self.fields.is_empty()

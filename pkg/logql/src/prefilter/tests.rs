@@ -286,7 +286,7 @@ proptest! {
     fn lines_matching_regexes_fulfil_conditions(pattern in regex(), lines in vec(line(), 1..24)) {
         let Ok(matcher) = tailwater_golang::regex::compile_unanchored(&pattern) else { return Ok(()) };
         let texts = matcher.required_literals().iter().cloned();
-        let prefilter = Prefilter { literals: texts.filter_map(any_of).collect(), fields: Vec::new() };
+        let prefilter = Prefilter { literals: texts.filter_map(any_of).collect(), ..Prefilter::default() };
         for line in lines.iter().filter(|line| matcher.is_match(line)) {
             let lacking = lacking(&prefilter, &stream(), line, &[]);
             prop_assert_eq!(lacking, None, "{} matches {:?}", pattern, String::from_utf8_lossy(line));

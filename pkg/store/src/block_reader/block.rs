@@ -260,15 +260,27 @@ impl OpenBlock {
     /// Removes pages whose grams exclude a required literal.
     fn prune_by_grams(&mut self, prefilter: &Prefilter, counters: &ScanCounters) -> Result<(), Error> {
         let probes: Vec<AnyOfProbe> = prefilter.literals.iter().filter_map(AnyOfProbe::new).collect();
-        if probes.is_empty() {
+        let mut parsed_probes = Vec::new();
+        for literals in &prefilter.parsed {
+            parsed_probes.extend(AnyOfProbe::new(&literals.to_any_of()).map(|probe| (literals, probe)));
+        }
+        if probes.is_empty() && parsed_probes.is_empty() {
             return Ok(());
         }
         let Self { block, footer, selected } = self;
         let reader = &block.reader;
+        // A label of the stream or of structured metadata need not be in the text.
+        let probes_of = |info: &PageInfo| {
+            let stream = footer.streams.get(info.stream as usize).filter(|_| !info.has_metadata);
+            let applicable = parsed_probes.iter().filter(move |(literals, _)| {
+                stream.is_some_and(|entry| !literals.exempts_stream(&entry.stream.labels))
+            });
+            probes.iter().chain(applicable.map(|(_, probe)| probe))
+        };
         let requested = |selected: &PageSelection| {
             let info = footer.pages.get(selected.page as usize)?;
             let worth = info.grams_bits > 0
-                && expected_false_positives(&probes, info.grams_fill) <= MAX_FALSE_POSITIVES
+                && expected_false_positives(probes_of(info), info.grams_fill) <= MAX_FALSE_POSITIVES
                 && !reader.0.cache.contains(&block.key(BlockPart::Page(selected.page)));
             worth.then_some(selected.page / PAGES_PER_GRAMS_GROUP)
         };
@@ -291,7 +303,8 @@ impl OpenBlock {
             let group =
                 groups.binary_search(&(selected.page / PAGES_PER_GRAMS_GROUP)).ok().and_then(|at| grams.get(at));
             let grams = group.and_then(|group| group.get((selected.page % PAGES_PER_GRAMS_GROUP) as usize)?.as_ref());
-            grams.is_none_or(|grams| probes.iter().all(|any| any.0.iter().any(|probe| grams.may_match(probe))))
+            let Some(info) = footer.pages.get(selected.page as usize) else { return true };
+            grams.is_none_or(|grams| probes_of(info).all(|any| any.0.iter().any(|probe| grams.may_match(probe))))
         });
         let pruned = (before - selected.len()) as u64;
         counters.add(|t| t.pruned_by_grams += pruned);
@@ -449,10 +462,10 @@ impl AnyOfProbe {
 
 /// Returns the expected fraction of non-matching pages that pass all probes, for a bitmap with
 /// `fill` 255ths of its bits set.
-fn expected_false_positives(probes: &[AnyOfProbe], fill: u8) -> f64 {
+fn expected_false_positives<'a>(probes: impl Iterator<Item = &'a AnyOfProbe>, fill: u8) -> f64 {
     let fill = f64::from(fill) / 255.0;
     let one = |probe: &Probe| fill.powi(i32::try_from(probe.grams()).unwrap_or(i32::MAX));
-    probes.iter().map(|any| 1.0 - any.0.iter().map(|probe| 1.0 - one(probe)).product::<f64>()).product()
+    probes.map(|any| 1.0 - any.0.iter().map(|probe| 1.0 - one(probe)).product::<f64>()).product()
 }
 
 impl fmt::Debug for Block {

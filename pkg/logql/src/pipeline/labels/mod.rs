@@ -22,7 +22,7 @@ use hashbrown::HashMap;
 use tailwater_model::{LabelSet, Labels};
 
 pub(crate) use self::projection::Projection;
-use self::projection::ProjectionState;
+pub(super) use self::projection::ProjectionState;
 use super::json_scan::Escapes;
 use super::label_set_cache::LabelSetCache;
 use super::names::{DETECTED_LEVEL, ERROR, ERROR_DETAILS, NameId, Names, push_replacing, sanitize};
@@ -315,6 +315,11 @@ impl LineLabels {
     #[inline]
     pub(crate) fn of_stream(&self, id: NameId) -> Option<&str> {
         self.base().iter().find(|(n, _)| *n == id).map(|(_, v)| v.as_ref())
+    }
+
+    /// Returns the labels of the current stream.
+    pub(crate) fn stream(&self) -> Option<&Labels> {
+        self.streams.get(self.current).map(|stream| &stream.labels)
     }
 
     /// Returns the table of names.

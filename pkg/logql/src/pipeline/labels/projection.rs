@@ -20,12 +20,15 @@ pub(crate) struct Projection {
 
 /// Projection with its state for the current line.
 #[derive(Debug)]
-pub(super) struct ProjectionState {
+pub(in crate::pipeline) struct ProjectionState {
     /// Names by ascending number.
     names: Box<[ProjectedName]>,
     /// Membership by number.
     included: Box<[bool]>,
     preserve_error: bool,
+    /// Objects without a projected name are read too. A syntax error in them then ends the parse,
+    /// as it does without a projection.
+    reads_all_objects: bool,
     /// Number of names that no stage has set on the current line.
     missing: usize,
 }
@@ -54,11 +57,33 @@ impl ProjectionState {
         ids.iter().for_each(|id| included[*id as usize] = true);
         let missing = ids.len();
         let names = ids.into_iter().map(|id| ProjectedName::new(id, names.text(id))).collect();
-        Self { names, included: included.into(), preserve_error: projection.preserve_error, missing }
+        Self {
+            names,
+            included: included.into(),
+            preserve_error: projection.preserve_error,
+            reads_all_objects: false,
+            missing,
+        }
+    }
+
+    /// Creates a projection under which its labels have the same values as without one.
+    pub(in crate::pipeline) fn exact(ids: &[NameId], names: &Names) -> Self {
+        let projection = Projection { names: ids.into(), preserve_error: false };
+        Self { reads_all_objects: true, ..Self::new(&projection, names) }
     }
 }
 
 impl LineLabels {
+    /// Exchanges the projection. It applies from the next [`LineLabels::begin`].
+    pub(in crate::pipeline) fn swap_projection(&mut self, other: &mut Option<Box<ProjectionState>>) {
+        std::mem::swap(&mut self.projection, other);
+    }
+
+    /// Returns true if `json` skips objects that cannot have a projected name.
+    pub(crate) fn skips_objects(&self) -> bool {
+        self.projection.as_ref().is_some_and(|projection| !projection.reads_all_objects)
+    }
+
     /// Sets both error labels for a line that a parser cannot read.
     pub(crate) fn set_parser_error(&mut self, error: &str, details: &str) {
         self.set_error(error, details);
@@ -82,11 +107,6 @@ impl LineLabels {
     pub(crate) fn projected_name(&self, index: usize) -> Option<(NameId, Option<&Finder<'static>>)> {
         let name = self.projection.as_ref()?.names.get(index)?;
         Some((name.id, name.assignment.as_ref()))
-    }
-
-    /// Returns true if parsers set only some labels.
-    pub(crate) fn has_projection(&self) -> bool {
-        self.projection.is_some()
     }
 
     /// Returns true if the projection contains a name with this prefix.
