@@ -227,6 +227,7 @@ fn select_from_200_batches(bencher: Bencher<'_, '_>, matching: bool) {
         end: Timestamp::MAX,
         direction: Direction::Backward,
         limit: 100,
+        max_bytes: 256 << 20,
     };
     bencher
         .counter(ItemsCount::new(200 * LINES))

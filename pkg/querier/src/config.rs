@@ -14,8 +14,8 @@ pub struct Config {
     /// Maximum size of the lines that a feed holds back for `delay_for`, in bytes
     /// (`querier.feed_merge_mb`).
     pub feed_merge_bytes: usize,
-    /// Maximum memory for the partial aggregates of a range aggregation, and for all series of a
-    /// metric query, in bytes (`querier.query_memory_mb`).
+    /// Maximum memory for the partial aggregates of a range aggregation, for all series of a metric
+    /// query, and for lines and response of a log query, in bytes (`querier.query_memory_mb`).
     pub query_memory_bytes: usize,
     /// Queries omit unavailable ingesters with a warning, instead of failing
     /// (`querier.allow_partial`).
@@ -24,6 +24,14 @@ pub struct Config {
     /// (`querier.resume_secret`). `None`: a random secret, with which tokens are valid for the
     /// lifetime of the process.
     pub resume_secret: Option<Vec<u8>>,
+}
+
+impl Config {
+    /// Returns the maximum size of a log query's lines in bytes. Its response may be as large.
+    #[must_use]
+    pub fn max_lines_bytes(&self) -> usize {
+        self.query_memory_bytes / 2
+    }
 }
 
 impl Default for Config {

@@ -103,6 +103,16 @@ pub enum Error {
         /// `max_query_bytes_read`.
         limit: String,
     },
+    /// The lines of a log query or its response need too much memory. `tailwater query` recognizes
+    /// the beginning of the text.
+    #[error(
+        "the lines of the query need more than {limit} bytes of memory, half of querier.query_memory_mb; ask for fewer \
+         lines, or shorten them with line_format, drop or keep"
+    )]
+    LinesTooLarge {
+        /// [`crate::Config::max_lines_bytes`].
+        limit: usize,
+    },
     /// Lines of a metric query have a pipeline error.
     #[error(transparent)]
     Pipeline(#[from] PipelineError),

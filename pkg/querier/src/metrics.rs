@@ -35,6 +35,7 @@ pub(crate) struct Metrics {
     pub(crate) step_late_lines: Counter,
     pub(crate) scanned_lines: Counter,
     pub(crate) scanned_bytes: Counter,
+    pub(crate) column_lines: Counter,
     pub(crate) queries_too_large: Counter,
 }
 
@@ -42,6 +43,7 @@ impl Metrics {
     pub(crate) fn scanned(&self, scanned: ScanStats) {
         self.scanned_lines.inc_by(scanned.lines);
         self.scanned_bytes.inc_by(scanned.bytes);
+        self.column_lines.inc_by(scanned.column_lines);
     }
 
     pub(crate) fn register(&self, registry: &mut Registry) {
@@ -122,8 +124,13 @@ impl Metrics {
         r.register("query_lines_scanned", "Lines scanned by queries", self.scanned_lines.clone());
         r.register("query_bytes_scanned", "Bytes of lines scanned by queries", self.scanned_bytes.clone());
         r.register(
+            "query_column_lines_scanned",
+            "Scanned lines that queries decided on columns, without running the pipeline on their text",
+            self.column_lines.clone(),
+        );
+        r.register(
             "query_memory_refusals",
-            "Metric queries that needed more memory than query_memory_mb",
+            "Queries that needed more memory than query_memory_mb",
             self.queries_too_large.clone(),
         );
     }

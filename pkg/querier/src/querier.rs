@@ -349,6 +349,7 @@ impl Querier {
             token_codec: key.resume.then(|| self.secret.codec_for(&key)),
             buffer_bytes: self.config.feed_ring_bytes,
             merge_bytes: self.config.feed_merge_bytes,
+            history_bytes: self.config.max_lines_bytes(),
         };
         let opened = Feed::open(key.clone(), options, Arc::downgrade(&self.feeds)).await?;
         let mut feeds = self.feeds.lock();

@@ -229,6 +229,7 @@ fn main() {
             end: Timestamp(end + 1),
             direction: Direction::Backward,
             limit,
+            max_bytes: 256 << 20,
         };
         ask(text, &make, &|folder| {
             let found = scan::select(folder, &request, 1, &Cancel::default()).expect("an answer");

@@ -325,6 +325,9 @@ pub struct SelectRequest {
     pub direction: Direction,
     /// Maximum number of lines.
     pub limit: usize,
+    /// Maximum memory of the response's lines and labels, in bytes. A response is never shortened
+    /// to fit: the request fails with [`LogError::TooLarge`].
+    pub max_bytes: usize,
 }
 
 /// Order of a response, and which lines a limit keeps.
@@ -349,6 +352,17 @@ pub struct SelectedLines {
     pub scanned: ScanStats,
 }
 
+/// Returns the memory of selected lines in bytes. Neighbours that share labels count them once.
+#[must_use]
+pub fn memory_of_lines(lines: &[(MatchedLine, Bytes)]) -> usize {
+    let mut bytes = size_of_val(lines);
+    for neighbours in lines.chunk_by(|(a, _), (b, _)| a.labels.ptr_eq(&b.labels)) {
+        bytes += neighbours.first().map_or(0, |(line, _)| line.labels.heap_bytes());
+        bytes += neighbours.iter().map(|(_, text)| text.len()).sum::<usize>();
+    }
+    bytes
+}
+
 /// Request of [`LogReader::samples`].
 #[derive(Clone)]
 pub struct SamplesRequest {
@@ -370,7 +384,8 @@ pub struct SamplesRequest {
     /// that position, so later batches with such timestamps are late. Without it no line is late,
     /// and batches that were trimmed before the first one are not reported as a gap.
     pub settled: Option<Timestamp>,
-    /// Maximum memory of the response and of its computation, in bytes.
+    /// Maximum memory of the response and of its computation, in bytes. The search for duplicates
+    /// may take a quarter more.
     pub max_bytes: usize,
 }
 
@@ -423,6 +438,9 @@ pub struct ScanStats {
     pub lines: u64,
     /// Bytes of these lines.
     pub bytes: u64,
+    /// The part of `lines` that the query decided on columns, without rebuilding the line and
+    /// running the pipeline.
+    pub column_lines: u64,
     /// Lines that passed the pipeline.
     pub matched: u64,
     /// Batches scanned in the log.
@@ -435,6 +453,7 @@ impl std::ops::AddAssign for ScanStats {
     fn add_assign(&mut self, more: Self) {
         self.lines += more.lines;
         self.bytes += more.bytes;
+        self.column_lines += more.column_lines;
         self.matched += more.matched;
         self.batches += more.batches;
         self.blocks += more.blocks;

@@ -80,6 +80,9 @@ fn reduce(batches: &mut QueryBatches, request: BatchRequest, error: &ClientError
             // The text contains `(5001 > 5000)`.
             batches.reduce(request, text.split(" > ").find_map(|part| part.split_once(')')?.0.parse().ok()))
         }
+        ClientError::Refused { text, .. } if text.contains("the lines of the query need more than") => {
+            batches.reduce(request, None)
+        }
         ClientError::TooLarge => batches.reduce(request, None),
         _ => false,
     }

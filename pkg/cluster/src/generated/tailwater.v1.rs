@@ -140,6 +140,8 @@ pub struct SelectRequest {
     pub limit: u64,
     #[prost(message, optional, tag = "11")]
     pub view: ::core::option::Option<RestrictedView>,
+    #[prost(uint64, optional, tag = "12")]
+    pub max_bytes: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Grid {
@@ -386,6 +388,8 @@ pub struct Scanned {
     pub decompressed_bytes: u64,
     #[prost(uint64, tag = "15")]
     pub block_lines: u64,
+    #[prost(uint64, tag = "16")]
+    pub column_lines: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Failure {

@@ -23,8 +23,8 @@ use super::proto::record::What;
 use super::responses::{self, ResponseBuilder};
 use super::{DecodeError, MAX_EVENT_BYTES, MAX_RESPONSE_BYTES, errors, proto, requests};
 
-/// Allowance for the encoding of samples, in addition to twice the requested limit.
-const SAMPLES_MARGIN_BYTES: usize = 16 << 20;
+/// Allowance for the encoding of a response, in addition to twice the requested limit.
+const ENCODING_MARGIN_BYTES: usize = 16 << 20;
 
 /// Reader of a log on another node. Clones are cheap.
 #[derive(Clone)]
@@ -40,14 +40,15 @@ pub(super) struct RemoteLog {
 #[derive(Clone, Copy)]
 enum ResponseLimit {
     Default,
-    Samples(usize),
+    /// The limit of the request. Members of earlier releases do not apply it to lines themselves.
+    Requested(usize),
 }
 
 impl ResponseLimit {
     fn bytes(self) -> usize {
         match self {
             Self::Default => MAX_RESPONSE_BYTES,
-            Self::Samples(max) => max.saturating_mul(2).saturating_add(SAMPLES_MARGIN_BYTES).min(MAX_RESPONSE_BYTES),
+            Self::Requested(max) => max.saturating_mul(2).saturating_add(ENCODING_MARGIN_BYTES).min(MAX_RESPONSE_BYTES),
         }
     }
 }
@@ -103,7 +104,7 @@ impl RemoteLog {
     fn reassembly_error(&self, error: &ReassemblyError, limit: ResponseLimit) -> LogError {
         match (error, limit) {
             (ReassemblyError::Invalid(error), _) => self.decode_error(*error),
-            (ReassemblyError::TooLarge, ResponseLimit::Samples(limit)) => {
+            (ReassemblyError::TooLarge, ResponseLimit::Requested(limit)) => {
                 self.peer.metrics.errors.inc();
                 LogError::TooLarge { limit }
             }
@@ -152,11 +153,12 @@ impl LogReader for RemoteLog {
     }
 
     fn select(&self, request: SelectRequest) -> LogFuture<SelectedLines> {
-        call_in_pieces!(self, select, encode_select, request, responses::SelectBuilder, ResponseLimit::Default)
+        let limit = ResponseLimit::Requested(request.max_bytes);
+        call_in_pieces!(self, select, encode_select, request, responses::SelectBuilder, limit)
     }
 
     fn samples(&self, request: SamplesRequest) -> LogFuture<SampledSeries> {
-        let limit = ResponseLimit::Samples(request.max_bytes);
+        let limit = ResponseLimit::Requested(request.max_bytes);
         call_in_pieces!(self, samples, encode_samples, request, responses::SamplesBuilder, limit)
     }
 

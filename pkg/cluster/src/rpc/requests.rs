@@ -142,6 +142,9 @@ pub(super) async fn decode_read(request: proto::ReadRequest, queries: &CompiledQ
     })
 }
 
+/// Memory for the lines of a request that names none, as those of earlier releases do, in bytes.
+pub(super) const DEFAULT_SELECT_BYTES: usize = 256 << 20;
+
 pub(super) fn encode_select(log: LogId, request: &SelectRequest) -> proto::SelectRequest {
     proto::SelectRequest {
         log: encode_log_id(log),
@@ -155,6 +158,7 @@ pub(super) fn encode_select(log: LogId, request: &SelectRequest) -> proto::Selec
         end: request.end.0,
         backward: request.direction == Direction::Backward,
         limit: request.limit as u64,
+        max_bytes: (request.max_bytes != DEFAULT_SELECT_BYTES).then_some(request.max_bytes as u64),
     }
 }
 
@@ -172,6 +176,7 @@ pub(super) async fn decode_select(
         end: Timestamp(request.end),
         direction: if request.backward { Direction::Backward } else { Direction::Forward },
         limit: to_usize(request.limit),
+        max_bytes: request.max_bytes.map_or(DEFAULT_SELECT_BYTES, to_usize),
     })
 }
 

@@ -11,7 +11,7 @@ use tailwater_logql::patterns::Pattern;
 use tailwater_model::{Labels, Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{
     BlockScanStats, FollowEvent, Gap, LateLines, MatchedBatch, MatchedLine, Partial, ReadChunk, SampledSeries,
-    ScanStats, SelectedLines, Stats, StreamVolume,
+    ScanStats, SelectedLines, Stats, StreamVolume, memory_of_lines,
 };
 
 use super::chunks::ResponseRecords;
@@ -99,7 +99,7 @@ pub(super) fn decode_event(event: proto::FollowEvent, reader: &mut LineReader) -
 }
 
 fn encode_scanned(scanned: ScanStats) -> proto::Scanned {
-    let ScanStats { lines, bytes, matched, batches, blocks } = scanned;
+    let ScanStats { lines, bytes, column_lines, matched, batches, blocks } = scanned;
     proto::Scanned {
         lines,
         bytes,
@@ -116,6 +116,7 @@ fn encode_scanned(scanned: ScanStats) -> proto::Scanned {
         compressed_bytes: blocks.compressed_bytes,
         decompressed_bytes: blocks.decompressed_bytes,
         block_lines: blocks.lines,
+        column_lines,
     }
 }
 
@@ -126,6 +127,7 @@ fn decode_scanned(scanned: Option<proto::Scanned>) -> ScanStats {
     ScanStats {
         lines: bounded(scanned.lines),
         bytes: bounded(scanned.bytes),
+        column_lines: bounded(scanned.column_lines),
         matched: bounded(scanned.matched),
         batches: bounded(scanned.batches),
         blocks: BlockScanStats {
@@ -289,6 +291,7 @@ impl ResponseBuilder for ReadBuilder {
 pub(super) struct SelectBuilder {
     lines: Vec<(MatchedLine, Bytes)>,
     reader: LineReader,
+    memory: usize,
 }
 
 impl ResponseBuilder for SelectBuilder {
@@ -298,8 +301,14 @@ impl ResponseBuilder for SelectBuilder {
         let What::Lines(record) = record else { return Err(UNEXPECTED_RECORD) };
         let lines = self.reader.read(&record.lines, None)?;
         let texts = texts(&record.lengths, &record.text, lines.len())?;
+        let first = self.lines.len();
         self.lines.extend(lines.into_iter().zip(texts));
+        self.memory += memory_of_lines(&self.lines[first..]);
         Ok(())
+    }
+
+    fn memory(&self) -> usize {
+        self.memory
     }
 
     fn finish(self, end: proto::End) -> Result<SelectedLines, DecodeError> {

@@ -85,6 +85,7 @@ impl Bench {
             end,
             direction,
             limit: 10_000,
+            max_bytes: 256 << 20,
         }
     }
 }

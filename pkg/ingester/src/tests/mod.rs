@@ -177,6 +177,7 @@ impl Bench {
             end: Timestamp::MAX,
             direction: Direction::Forward,
             limit: 1000,
+            max_bytes: 256 << 20,
         };
         let selected = self.ingester.select(request).await.unwrap();
         let text = |line: &[u8]| String::from_utf8_lossy(line).into_owned();

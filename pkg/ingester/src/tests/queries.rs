@@ -97,6 +97,7 @@ proptest! {
                 end: Timestamp(start + len),
                 direction: if backward { Direction::Backward } else { Direction::Forward },
                 limit,
+                max_bytes: 256 << 20,
             };
             let want = naive(&all_lines(&bench, &query).await, &request);
             let got = bench.ingester.select(request).await.unwrap();
@@ -126,6 +127,7 @@ async fn select_stops_at_its_limit() {
         end: Timestamp::MAX,
         direction: Direction::Backward,
         limit: 3,
+        max_bytes: 256 << 20,
     };
     let SelectedLines { lines, scanned: ScanStats { lines: scanned_lines, bytes: scanned_bytes, .. }, .. } =
         bench.ingester.select(request.clone()).await.unwrap();

@@ -139,6 +139,7 @@ async fn select(node: &dyn LogReader, of: &str) -> Vec<Line> {
         end: Timestamp::MAX,
         direction: Direction::Backward,
         limit: 100_000,
+        max_bytes: 256 << 20,
     };
     let selected = node.select(request).await.unwrap();
     assert_eq!(selected.warnings, Vec::<String>::new());

@@ -18,9 +18,11 @@ mod column;
 mod grid;
 mod hints;
 mod logfmt_fields;
+mod merge;
 mod quantile;
 mod sample;
 mod series;
+mod series_index;
 #[cfg(test)]
 mod tests;
 mod vector;
@@ -28,6 +30,7 @@ mod window;
 
 pub use column::{Column, ColumnFull, SampleKey};
 pub use grid::{Grid, Pane};
+pub use merge::{MergedSeries, memory_of_labels};
 pub use sample::{SampleQuery, SampleRunner, SeriesNumber};
 pub use series::{MAX_STEPS, Series, Steps};
 pub use vector::{

@@ -4,12 +4,9 @@
 //! * A line that fails a parser or a conversion gives a sample of a series with the label
 //!   `__error__`. Only filters, and an `unwrap` of a missing or empty label, skip lines.
 //! * Series have dense numbers in order of first occurrence, stable for the life of the runner.
-//! * The cache that maps lines to series is bounded by [`MAX_REMEMBERED_BYTES`].
 
-use std::hash::BuildHasher as _;
 use std::sync::Arc;
 
-use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 use tailwater_golang::{bytes, duration, number};
 use tailwater_model::{Labels, Timestamp};
 
@@ -18,20 +15,18 @@ use super::grid::Grid;
 use super::hints::{ExtractionHints, SeriesGrouping, hints};
 use super::logfmt_fields::LogfmtFields;
 use super::series::Steps;
+use super::series_index::SeriesIndex;
 use crate::Error;
 use crate::ast::{Conversion, Grouping, RangeAggregation, RangeOp, Unwrap};
 use crate::codec::Codec as _;
 use crate::matchers::Matchers;
 use crate::pipeline::label_filter::LabelTest;
 use crate::pipeline::names::{NameId, Names, PRESERVE_ERROR, WELL_KNOWN};
-use crate::pipeline::{LineLabels, Pipeline, PipelineRunner, Projection};
+use crate::pipeline::{Pipeline, PipelineRunner, Projection};
 use crate::prefilter::Prefilter;
 
 /// Value of `__error__` for failed conversions.
 const ERROR: &str = "SampleExtractionErr";
-
-/// Maximum size of the keys that map lines to series, in bytes.
-const MAX_REMEMBERED_BYTES: usize = 16 << 20;
 
 /// Failed attempts to bypass the pipeline, beyond the successful ones, that start a pause.
 const MAX_BYPASS_CREDIT: i32 = 32;
@@ -373,13 +368,22 @@ impl SampleRunner {
     /// Number of series.
     #[must_use]
     pub fn series_count(&self) -> u32 {
-        self.series_index.series.len() as u32
+        self.series_index.series().len() as u32
     }
 
     /// Returns the labels of a series.
     #[must_use]
     pub fn labels(&self, number: SeriesNumber) -> Option<&Labels> {
-        self.series_index.series.get(number as usize)
+        self.series_index.series().get(number as usize)
+    }
+
+    /// Pairs the labels of the series with their columns, which are in the order of their numbers.
+    /// Series without a sample are left out.
+    #[must_use]
+    pub fn into_series(self, columns: Vec<Column>) -> Vec<(Labels, Column)> {
+        let mut series: Vec<_> = self.series_index.into_series().into_iter().zip(columns).collect();
+        series.retain(|(_, column)| !column.is_empty());
+        series
     }
 }
 
@@ -399,99 +403,6 @@ fn seconds(nanos: i64) -> f64 {
     (nanos / 1_000_000_000) as f64 + (nanos % 1_000_000_000) as f64 / 1e9
 }
 
-/// Series by their labels and by the labels of lines.
-#[derive(Debug, Default)]
-struct SeriesIndex {
-    series: Vec<Labels>,
-    by_labels: HashTable<SeriesNumber>,
-    hasher: DefaultHashBuilder,
-    /// Grouping keys of lines and their series.
-    by_key: HashMap<Box<[u8]>, SeriesNumber>,
-    key_bytes: usize,
-    /// Epoch of the label numbers in `by_key`, if it contains any.
-    epoch: u64,
-    key: Vec<u8>,
-    /// Grouping key and series of the previous line, because similar lines often follow each other.
-    last_key: Vec<u8>,
-    last: Option<SeriesNumber>,
-}
-
-impl SeriesIndex {
-    /// Returns the series of a line grouped by `names`.
-    #[inline]
-    fn group(&mut self, labels: &LineLabels, names: &[NameId]) -> SeriesNumber {
-        self.key.clear();
-        labels.write_group(names, &mut self.key);
-        self.known_group().unwrap_or_else(|| {
-            let number = self.number(labels.group(names));
-            let key = std::mem::take(&mut self.key);
-            self.remember(&key, number);
-            self.key = key;
-            number
-        })
-    }
-
-    /// Returns the series of the group in `key`, if a line of it has been seen.
-    #[inline]
-    fn known_group(&mut self) -> Option<SeriesNumber> {
-        if self.last.is_none() || self.key != self.last_key {
-            self.last = Some(*self.by_key.get(&*self.key)?);
-            std::mem::swap(&mut self.key, &mut self.last_key);
-        }
-        self.last
-    }
-
-    /// Returns the series of a line by all labels except `names`.
-    fn without(&mut self, labels: &mut LineLabels, names: &[Box<str>]) -> SeriesNumber {
-        let has_error = !labels.error().is_empty();
-        if self.epoch != labels.epoch() {
-            self.forget();
-            self.epoch = labels.epoch();
-        }
-        self.key.clear();
-        // No grouping key starts with these bytes. Lines with an error keep all labels.
-        self.key.extend_from_slice(if has_error { b"\xfe\xff\xff\xff" } else { b"\xfd\xff\xff\xff" });
-        self.key.extend_from_slice(labels.key());
-        if let Some(number) = self.by_key.get(&*self.key) {
-            return *number;
-        }
-        let set = labels.finish();
-        let kept = set.pairs().iter().filter(|pair| !names.contains(&pair.name));
-        let number =
-            self.number(Labels::from_pairs_keeping_empty(kept.map(|p| (p.name.clone(), p.value.clone())).collect()));
-        let key = std::mem::take(&mut self.key);
-        self.remember(&key, number);
-        self.key = key;
-        number
-    }
-
-    fn number(&mut self, labels: Labels) -> SeriesNumber {
-        let hash = self.hasher.hash_one(&labels);
-        if let Some(number) = self.by_labels.find(hash, |n| self.series[*n as usize] == labels) {
-            return *number;
-        }
-        let number = self.series.len() as u32;
-        self.series.push(labels);
-        let (series, hasher) = (&self.series, &self.hasher);
-        self.by_labels.insert_unique(hash, number, |n| hasher.hash_one(&series[*n as usize]));
-        number
-    }
-
-    fn remember(&mut self, key: &[u8], number: SeriesNumber) {
-        if self.key_bytes > MAX_REMEMBERED_BYTES {
-            self.forget();
-        }
-        self.key_bytes += key.len() + size_of::<(Box<[u8]>, SeriesNumber)>();
-        self.by_key.insert(key.into(), number);
-    }
-
-    fn forget(&mut self) {
-        self.by_key.clear();
-        self.key_bytes = 0;
-        self.last = None;
-    }
-}
-
 /// Returns the error of a series whose lines must not be counted.
 pub(super) fn fatal_error(labels: &Labels) -> Option<&str> {
     let error = labels.get(WELL_KNOWN[0]).filter(|error| !error.is_empty())?;
@@ -505,6 +416,7 @@ mod tests {
     use super::*;
     use crate::ast::{Expr, MetricExpr};
     use crate::metric::leaves;
+    use crate::metric::series_index::MAX_REMEMBERED_BYTES;
 
     fn query(text: &str) -> Arc<SampleQuery> {
         let Ok(Expr::Metric(expr)) = crate::parse(text) else { panic!("{text}") };
@@ -594,7 +506,7 @@ mod tests {
             for _ in 0..2 {
                 for (line, want) in lines.iter().zip(0..) {
                     assert_eq!(runner.run(Timestamp(0), line.as_bytes(), &[]).unwrap().0, want);
-                    assert!(runner.series_index.key_bytes <= MAX_REMEMBERED_BYTES + (2 << 20), "{query}");
+                    assert!(runner.series_index.remembered_bytes() <= MAX_REMEMBERED_BYTES + (2 << 20), "{query}");
                 }
             }
         }

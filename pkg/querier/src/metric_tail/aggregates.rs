@@ -36,16 +36,12 @@ impl WindowAggregates {
     /// # Errors
     /// The memory limit is exceeded. The aggregates are then incomplete and must be discarded.
     pub(super) fn add(&mut self, plan: &StepPlan, parts: Vec<PartialSeries>) -> Result<(), LogError> {
-        let limit = plan.memory;
-        let mut memory_limits = self.memory_limits(plan);
         for PartialSeries { leaf, tenant, series } in parts {
-            let (Some(merged), Some(memory_limit)) = (self.0.get_mut(leaf), memory_limits.get_mut(leaf)) else {
-                continue;
-            };
-            merged.add(series, plan.names_tenants().then_some(&tenant), memory_limit, limit)?;
+            if let Some(merged) = self.0.get_mut(leaf) {
+                merged.add(series, plan.names_tenants().then_some(&tenant), plan.memory)?;
+            }
         }
-        // The memory of new series is only known now. Logs have bounded the size of each.
-        if self.0.iter().any(|merged| merged.memory() > limit) { Err(LogError::TooLarge { limit }) } else { Ok(()) }
+        Ok(())
     }
 
     /// Evaluates the expression at a step whose windows have been read.

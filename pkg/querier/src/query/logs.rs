@@ -1,4 +1,10 @@
 //! Historic log queries. The lines of all logs and blocks are merged before the limit applies.
+//!
+//! Invariants:
+//! * A result with fewer lines than the limit has all lines, unless it has warnings. Clients end
+//!   their paging there, so a result that needs too much memory is refused, never shortened.
+//! * A result, and the part of it from each log, is within [`crate::Config::max_lines_bytes`]. The
+//!   parts that wait for their merge are within [`crate::Config::query_memory_bytes`] together.
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
@@ -11,9 +17,12 @@ use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LogExpr, Matcher, Stage};
 use tailwater_logql::matchers::Matchers;
 use tailwater_model::{Category, LabelPair, LabelSet, Labels, Occurrences, Seq, TenantId, TenantIds, Timestamp};
-use tailwater_wire::log::{BlockScanStats, Direction, MatchedLine, ScanStats, SelectRequest, add_warnings};
+use tailwater_wire::log::{
+    BlockScanStats, Direction, LogError, MatchedLine, ScanStats, SelectRequest, add_warnings, memory_of_lines,
+};
 
 use crate::blocking::run_blocking;
+use crate::query::line_budget::LineBudget;
 use crate::{Error, Querier};
 
 /// Label with the tenant in responses for several tenants.
@@ -77,14 +86,35 @@ impl Querier {
     /// Executes a log query. Dropping the future cancels it.
     ///
     /// # Errors
-    /// The query exceeds the tenants' limits or `query_timeout`, a stage does not compile, or an
-    /// ingester is unavailable.
+    /// The query exceeds the tenants' limits, the memory limit or `query_timeout`, a stage does not
+    /// compile, or an ingester is unavailable.
     pub async fn select_logs(&self, request: LogsRequest) -> Result<LogsAnswer, Error> {
         let timeout = self.strictest_timeout(request.views.tenants());
         match tokio::time::timeout(timeout, self.select_all_tenants(request)).await {
+            Ok(Err(Error::Log(LogError::TooLarge { .. }))) => Err(self.refuse_large_lines()),
             Ok(answer) => answer,
             Err(_elapsed) => Err(Error::Timeout),
         }
+    }
+
+    /// Returns the maximum size of the response to a log query, in bytes.
+    #[must_use]
+    pub fn max_response_bytes(&self) -> usize {
+        self.config().max_lines_bytes()
+    }
+
+    /// Counts a log query that needs too much memory, and returns its error.
+    #[must_use]
+    pub fn refuse_large_lines(&self) -> Error {
+        self.metrics().queries_too_large.inc();
+        Error::LinesTooLarge { limit: self.config().max_lines_bytes() }
+    }
+
+    fn check_memory(&self, answer: &LogsAnswer) -> Result<(), Error> {
+        if memory_of_lines(&answer.lines) > self.config().max_lines_bytes() {
+            return Err(self.refuse_large_lines());
+        }
+        Ok(())
     }
 
     /// Like [`Querier::select_logs`], without the first `skip` lines that have the first timestamp
@@ -109,6 +139,7 @@ impl Querier {
         if limit > 0 && !rest.is_empty() {
             let (start, end) = (Timestamp(rest.start), Timestamp(rest.end));
             answer.append(self.select_logs(LogsRequest { start, end, limit, ..request }).await?);
+            self.check_memory(&answer)?;
         }
         Ok(answer)
     }
@@ -129,15 +160,17 @@ impl Querier {
                 label_with_tenant(&mut part.lines, &tenant);
             }
             answer.append(part);
-        }
-        if is_multi_tenant {
-            // The sort is stable: lines of one tenant keep their order, and equal times are ordered
-            // by tenant.
-            answer.lines.sort_by(|(a, _), (b, _)| match request.direction {
-                Direction::Forward => a.timestamp.cmp(&b.timestamp),
-                Direction::Backward => b.timestamp.cmp(&a.timestamp),
-            });
-            answer.lines.truncate(request.limit);
+
+            if is_multi_tenant {
+                // The sort is stable: lines of one tenant keep their order, and equal times are
+                // ordered by tenant.
+                answer.lines.sort_by(|(a, _), (b, _)| match request.direction {
+                    Direction::Forward => a.timestamp.cmp(&b.timestamp),
+                    Direction::Backward => b.timestamp.cmp(&a.timestamp),
+                });
+                answer.lines.truncate(request.limit);
+            }
+            self.check_memory(&answer)?;
         }
         // The limit applies before the interval, as in Loki. Lines omitted for the interval are not
         // replaced.
@@ -156,9 +189,10 @@ impl Querier {
         // `start == end` queries a single instant.
         let point = Timestamp(request.start.nanos().saturating_add(1));
         let end = if request.end == request.start { point } else { request.end };
+        let budget = LineBudget::new(self.config().query_memory_bytes);
         let responses = self
             .query_all(|reader, scope| {
-                reader.select(SelectRequest {
+                budget.hold(reader.select(SelectRequest {
                     view: request.views.of(tenant),
                     scope,
                     query: Arc::clone(query),
@@ -168,12 +202,14 @@ impl Querier {
                     end,
                     direction: request.direction,
                     limit: request.limit,
-                })
+                    max_bytes: self.config().max_lines_bytes(),
+                }))
             })
             .await?;
         let mut answer = LogsAnswer { warnings: responses.warnings, logs: responses.logs, ..LogsAnswer::default() };
         let mut parts = Vec::with_capacity(responses.values.len());
-        for part in responses.values {
+        for held in responses.values {
+            let part = held.selected;
             parts.push(part.lines);
             add_warnings(&mut answer.warnings, part.warnings);
             answer.scanned += part.scanned;

@@ -13,7 +13,8 @@ use tailwater_access::Views;
 use tailwater_golang::duration;
 use tailwater_logql::ast::{MetricExpr, RangeAggregation};
 use tailwater_logql::metric::{
-    Column, Evaluated, EvaluationLimits, Grid, SampleQuery, Series, Steps, check, evaluate, leaves, series, series_at,
+    Column, ColumnFull, Evaluated, EvaluationLimits, Grid, MergedSeries, SampleQuery, Series, Steps, check, evaluate,
+    leaves, series, series_at,
 };
 use tailwater_model::{Labels, Limits, Seq, SeqRange, TenantId, TenantIds, Timestamp};
 use tailwater_wire::log::{LogError, LogReader, SamplesRequest, ScanStats, add_warnings};
@@ -21,12 +22,6 @@ use tailwater_wire::log::{LogError, LogReader, SamplesRequest, ScanStats, add_wa
 use crate::blocking::run_blocking;
 use crate::query::logs::{stream_with_tenant, tenants_of, visible_stats};
 use crate::{Error, Querier};
-
-/// Assumed memory per series beyond the text of its labels and its column, in bytes.
-const SERIES_OVERHEAD: usize = 256;
-
-/// Assumed memory per label beyond its text, in bytes.
-const LABEL_OVERHEAD: usize = 64;
 
 /// A metric query at the steps of a range, or at one instant.
 #[derive(Clone)]
@@ -119,69 +114,53 @@ pub(crate) fn compile(expr: &MetricExpr, tenants: &TenantIds) -> Result<Compiled
 /// Partial aggregates of one range aggregation, merged from several logs and blocks.
 #[derive(Default)]
 pub(crate) struct MergedAggregates {
-    columns: HashMap<Labels, Column>,
+    series: MergedSeries,
 }
 
 impl MergedAggregates {
     /// Adds the series of a log for a tenant. With `tenant_label`, series are labelled with that
-    /// tenant.
+    /// tenant. `limit` is the maximum memory of all series in bytes.
     pub(crate) fn add(
         &mut self,
         found: Vec<(Labels, Column)>,
         tenant_label: Option<&TenantId>,
-        memory_left: &mut usize,
         limit: usize,
     ) -> Result<(), LogError> {
+        let too_large = |ColumnFull { .. }| LogError::TooLarge { limit };
+        let Some(tenant) = tenant_label else { return self.series.add(found, limit).map_err(too_large) };
+
+        // The label may make two series equal, so each is a part of its own.
         for (labels, column) in found {
-            let labels = match tenant_label {
-                Some(tenant) => stream_with_tenant(&labels, tenant),
-                None => labels,
-            };
-            let too_large = LogError::TooLarge { limit };
-            match self.columns.get_mut(&labels) {
-                Some(merged) => merged.merge(column, memory_left).map_err(|_full| too_large)?,
-                None => {
-                    *memory_left = memory_left.checked_sub(memory_of_column(&labels, &column)).ok_or(too_large)?;
-                    self.columns.insert(labels, column);
-                }
-            }
+            self.series.add(vec![(stream_with_tenant(&labels, tenant), column)], limit).map_err(too_large)?;
         }
         Ok(())
     }
 
     /// Returns the memory of the series at the steps of a grid, in bytes.
     fn memory_of_series(&self, grid: &Grid) -> usize {
-        (grid.steps().count as usize).saturating_mul(size_of::<f64>()).saturating_mul(self.columns.len())
+        (grid.steps().count as usize).saturating_mul(size_of::<f64>()).saturating_mul(self.series.as_slice().len())
     }
 
     /// Returns the series at the steps of a grid.
     fn series(self, query: &SampleQuery, grid: &Grid) -> Result<Vec<Series>, Error> {
-        Ok(series(query, grid, self.columns)?)
+        Ok(series(query, grid, self.series.into_vec())?)
     }
 
     /// Returns the series at one step of a grid and keeps the aggregates.
     pub(crate) fn series_at(&self, query: &SampleQuery, grid: &Grid, step: u32) -> Result<Vec<Series>, Error> {
-        Ok(series_at(query, grid, step, &self.columns)?)
+        let columns = self.series.as_slice().iter().map(|(labels, column)| (labels, column));
+        Ok(series_at(query, grid, step, columns)?)
     }
 
     /// Removes all panes before `pane`, and series without any left.
     pub(crate) fn forget_before(&mut self, pane: u64) {
-        self.columns.retain(|_, column| {
-            column.forget_before(pane);
-            !column.is_empty()
-        });
+        self.series.forget_before(pane);
     }
 
     /// Returns the memory of the aggregates, in bytes.
     pub(crate) fn memory(&self) -> usize {
-        self.columns.iter().map(|(labels, column)| memory_of_column(labels, column)).sum()
+        self.series.memory()
     }
-}
-
-/// Returns the memory of a series with its partial aggregates, in bytes.
-fn memory_of_column(labels: &Labels, column: &Column) -> usize {
-    let text = labels.iter().map(|(n, v)| n.len() + v.len() + LABEL_OVERHEAD).sum::<usize>();
-    SERIES_OVERHEAD + text + column.memory()
 }
 
 impl Querier {
@@ -221,8 +200,8 @@ impl Querier {
         for (leaf_index, leaf) in compiled.distinct.iter().enumerate() {
             let grid = leaf.query.grid(*steps);
             let mut aggregates = MergedAggregates::default();
-            let mut memory_left = memory;
             for tenant in &leaf.tenants {
+                let memory_left = memory.saturating_sub(aggregates.memory());
                 let limits = self.limits().limits(tenant);
                 let read_samples = |reader: &dyn LogReader, scope| {
                     reader.samples(SamplesRequest {
@@ -247,7 +226,7 @@ impl Querier {
                 for part in found.values {
                     scanned += part.scanned;
                     add_warnings(&mut warnings, part.warnings);
-                    aggregates.add(part.series, is_multi_tenant.then_some(tenant), &mut memory_left, memory)?;
+                    run_blocking(|| aggregates.add(part.series, is_multi_tenant.then_some(tenant), memory))?;
                 }
             }
             // The series of a leaf that occurs several times are copied.

@@ -2,6 +2,7 @@
 //! parts.
 
 pub(crate) mod detected;
+mod line_budget;
 pub(crate) mod logs;
 pub(crate) mod meta;
 pub(crate) mod metric;

@@ -92,6 +92,8 @@ pub(crate) struct Feed {
     pub(crate) query: Arc<LogQuery>,
     pub(crate) sources: Sources,
     pub(crate) buffer: Arc<Mutex<FrameBuffer>>,
+    /// Maximum memory of the history of a session, in bytes.
+    pub(crate) history_bytes: usize,
     opened: Timestamp,
     /// `None`: frames have no resume tokens.
     pub(crate) token_codec: Option<TokenCodec>,
@@ -117,6 +119,7 @@ pub(crate) struct FeedOptions {
     pub(crate) token_codec: Option<TokenCodec>,
     pub(crate) buffer_bytes: usize,
     pub(crate) merge_bytes: usize,
+    pub(crate) history_bytes: usize,
 }
 
 impl Feed {
@@ -163,6 +166,7 @@ impl Feed {
             query: options.query,
             sources,
             buffer,
+            history_bytes: options.history_bytes,
             opened: opened_at,
             token_codec: options.token_codec,
             published,

@@ -9,6 +9,7 @@
 //!   [`READ_TIMEOUT`]. During an outage of the object store the limit is [`STORE_TIMEOUT`], after
 //!   which the session receives the lines that are in the logs. Resumed histories wait the full
 //!   time, because their clients expect all lines.
+//! * Lines that exceed the memory of a history are omitted and reported like unreadable ones.
 //! * Histories of the same checkpoint have the same lines in the same order, except for lines
 //!   deleted or expired since. A resumed session skips the lines sent before. Of lines in several
 //!   logs with equal stream and time, only the number is certain.
@@ -24,7 +25,7 @@ use futures_util::stream::{self, StreamExt};
 use tailwater_model::{LogId, Seq, TenantId, Timestamp};
 use tailwater_wire::frame::Notice;
 use tailwater_wire::log::{
-    BlockStore, Direction, LogError, LogReader, MatchedLine, ReadScope, SelectedLines, StateRequest,
+    BlockStore, Direction, LogError, LogReader, MatchedLine, ReadScope, SelectedLines, StateRequest, memory_of_lines,
 };
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -52,6 +53,9 @@ const STORE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Reason reported for lines missing because of a store outage.
 const STORE_UNRESPONSIVE: &str = "the object store does not answer";
+
+/// Reason reported for lines that need too much memory.
+const TOO_LARGE: &str = "its lines need more memory than querier.query_memory_mb allows; ask for fewer lines";
 
 /// Maximum number of concurrent reads. Each holds up to the limit of lines.
 const MAX_CONCURRENT_READS: usize = 16;
@@ -191,8 +195,8 @@ struct HistoryRead {
 type ReadResult = (Result<SelectedLines, LogError>, Option<String>);
 
 impl HistoryRead {
-    async fn run(self, reader: &HistoryReader) -> (Self, ReadResult) {
-        let result = reader.select_with_timeout(&self, self.scope, reader.started_at).await;
+    async fn run(self, reader: &HistoryReader, max_bytes: usize) -> (Self, ReadResult) {
+        let result = reader.select_with_timeout(&self, self.scope, reader.started_at, max_bytes).await;
         let (Err(LogError::Unavailable { reason, .. }), ReadScope::All, MissingPart::Log(_)) =
             (&result, self.scope, self.part)
         else {
@@ -204,7 +208,7 @@ impl HistoryRead {
             return (self, (result, None));
         };
         let log_only = reader
-            .select_with_timeout(&self, ReadScope::LogOnly { after: state.flushed_through }, Instant::now())
+            .select_with_timeout(&self, ReadScope::LogOnly { after: state.flushed_through }, Instant::now(), max_bytes)
             .await;
         if log_only.is_ok() { (self, (log_only, Some(reason))) } else { (self, (result, None)) }
     }
@@ -217,9 +221,11 @@ impl HistoryReader {
         read: &HistoryRead,
         scope: ReadScope,
         since: Instant,
+        max_bytes: usize,
     ) -> Result<SelectedLines, LogError> {
         let HistoryRead { source, as_of, limit, .. } = read;
-        let mut response = source.newest(&self.logs.feed.query, (scope, *as_of), self.progress.start, *limit);
+        let mut response =
+            source.newest(&self.logs.feed.query, (scope, *as_of), self.progress.start, *limit, max_bytes);
         let (log, end) = (source.reader.log_id(), Instant::now() + READ_TIMEOUT);
         let timed_out = |reason: &str| Err(LogError::Unavailable { log, reason: reason.to_owned() });
         loop {
@@ -379,7 +385,10 @@ impl HistoryReader {
         let HistoryProgress { checkpoint, limit, last_sent, .. } = &self.progress;
         let mut tenant_labels = self.logs.tenant_labels(checkpoint.source_keys().iter());
         let has_several_reads = reads.len() > 1;
-        let answers = reads.into_iter().map(|read| read.run(self));
+        // Concurrent reads share twice the memory of a history.
+        let history_bytes = self.logs.feed.history_bytes;
+        let read_bytes = history_bytes / reads.len().clamp(2, MAX_CONCURRENT_READS) * 2;
+        let answers = reads.into_iter().map(|read| read.run(self, read_bytes));
         // Results are processed in order, so that lines with equal times are ordered by source.
         let mut answers = stream::iter(answers).buffered(MAX_CONCURRENT_READS);
         let mut lines: Vec<(MatchedLine, Bytes)> = Vec::new();
@@ -390,6 +399,10 @@ impl HistoryReader {
             let selected = match result {
                 Ok(selected) => selected,
                 Err(LogError::Trimmed { .. }) if !is_last => return false,
+                Err(LogError::TooLarge { .. }) => {
+                    history.add_missing(part, TOO_LARGE.to_owned());
+                    continue;
+                }
                 // The error names a log, but its ingester is not at fault.
                 Err(LogError::Unavailable { reason, .. })
                     if part == MissingPart::Blocks || reason == STORE_UNRESPONSIVE =>
@@ -415,6 +428,10 @@ impl HistoryReader {
                 // Lines sent before are the oldest here, so they must not be cut off. A log that
                 // was unreadable then may add lines, but does not displace those of others.
                 lines.truncate(if last_sent.is_none() { *limit } else { MAX_HISTORY_LINES });
+                while memory_of_lines(&lines) > history_bytes {
+                    lines.truncate(lines.len() / 2);
+                    history.add_missing(part, TOO_LARGE.to_owned());
+                }
             }
         }
         history.lines = lines.into();

@@ -70,13 +70,14 @@ impl Source {
         })
     }
 
-    /// Selects the newest `limit` lines since `start`.
+    /// Selects the newest `limit` lines since `start`, which may take `max_bytes` of memory.
     pub(crate) fn newest(
         &self,
         query: &Arc<LogQuery>,
         (scope, as_of): (ReadScope, Seq),
         start: Timestamp,
         limit: usize,
+        max_bytes: usize,
     ) -> LogFuture<SelectedLines> {
         self.reader.select(SelectRequest {
             view: self.view.clone(),
@@ -88,6 +89,7 @@ impl Source {
             end: Timestamp::MAX,
             direction: Direction::Backward,
             limit,
+            max_bytes,
         })
     }
 }

@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use tailwater_capture::{Batch, Converter, MemoryCapture};
 use tailwater_logql::ast::Expr;
 use tailwater_logql::syntax;
-use tailwater_querier::{LogsRequest, run_blocking};
+use tailwater_querier::{Error, LogsRequest, run_blocking};
 use tailwater_wire::log::Direction;
 
 use super::logs::{allowed_range, check_bytes, check_limits};
@@ -60,7 +60,13 @@ async fn build(app: Arc<App>, context: QueryContext) -> Result<Response, ApiErro
             LogsRequest { views, expr, start, end, limit, direction: Direction::Forward, interval: Default::default() };
         let mut skip = 0;
         loop {
-            let found = app.querier.select_logs_after(request.clone(), skip).await?;
+            let found = match app.querier.select_logs_after(request.clone(), skip).await {
+                Err(Error::LinesTooLarge { .. }) if request.limit > 1 => {
+                    request.limit /= 2;
+                    continue;
+                }
+                found => found?,
+            };
             let new: Vec<_> = found.warnings.into_iter().filter(|warning| !reasons.contains(warning)).collect();
             reasons.extend(new);
             let Some(last) = found.lines.last().map(|(line, _)| line.timestamp) else { break };
@@ -85,7 +91,7 @@ async fn build(app: Arc<App>, context: QueryContext) -> Result<Response, ApiErro
                 capture.append(&batch)
             })
             .map_err(failed)?;
-            if found.lines.len() < limit {
+            if found.lines.len() < request.limit {
                 break;
             }
             let earlier = if last == request.start { skip } else { 0 };

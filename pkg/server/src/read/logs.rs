@@ -94,6 +94,7 @@ async fn logs(
         let found = app.querier.select_logs_after(request, skip).await?;
         stats.bytes = found.scanned.bytes;
         stats.lines = found.scanned.lines;
+        stats.column_lines = found.scanned.column_lines;
         stats.matched = found.scanned.matched;
         stats.batches = found.scanned.batches;
         stats.blocks = found.scanned.blocks;
@@ -104,7 +105,10 @@ async fn logs(
     stats.took = context.started_at.elapsed();
     let entries =
         lines.iter().map(|(line, text)| ResultEntry { timestamp: line.timestamp, line: text, labels: &line.labels });
-    let mut body = response::streams(entries, &encoding, &warnings, &stats);
+    let Some(mut body) = response::streams(entries, &encoding, &warnings, &stats, app.querier.max_response_bytes())
+    else {
+        return Err(app.querier.refuse_large_lines().into());
+    };
     if let Some(paging) = paging
         && lines.len() >= params.limit as usize
     {

@@ -86,6 +86,7 @@ fn stats(context: &QueryContext, found: Option<&MetricAnswer>, returned: usize) 
     QueryStats {
         bytes: scanned.bytes,
         lines: scanned.lines,
+        column_lines: scanned.column_lines,
         matched: scanned.matched,
         batches: scanned.batches,
         blocks: scanned.blocks,

@@ -4,7 +4,7 @@ use std::io::Read;
 
 use serde_json::{Value, json};
 
-use crate::client::{TestServer, form};
+use crate::client::{Frame, Tail, TestServer, form};
 
 #[tokio::test]
 async fn metadata_queries_have_lokis_format() {
@@ -185,4 +185,44 @@ async fn tenant_label_lists_a_single_tenant() {
     let server = TestServer::start("querier: {multi_tenant_queries_enabled: true}").await;
     let answer = server.send("GET", "/loki/api/v1/label/__tenant_id__/values", &[("X-Scope-OrgID", "blue")], b"").await;
     assert_eq!(answer.json()["data"], json!(["blue"]));
+}
+
+const LINES_TOO_LARGE: &str = "the lines of the query need more than 524288 bytes of memory, half of \
+    querier.query_memory_mb; ask for fewer lines, or shorten them with line_format, drop or keep";
+
+#[tokio::test]
+async fn log_query_memory_is_limited() {
+    let server = TestServer::start("querier: {query_memory_mb: 1}").await;
+    server.push(&json!({"app": "a"}), &["1", "2", "3", "4", "5", "6", "7", "8"]).await;
+    let range = "/loki/api/v1/query_range";
+
+    for stage in [
+        r#"line_format `{{ repeat 100000 "x" }}`"#,
+        r#"label_format big=`{{ __line__ }}{{ repeat 100000 "x" }}`"#,
+        // Only the response is too large, where each of these bytes takes six.
+        r#"line_format `{{ repeat 20000 "\x01" }}`"#,
+    ] {
+        let query = format!(r#"{{app="a"}} | {stage}"#);
+        server.ask(range, &[("query", &query)]).await.fails(400, LINES_TOO_LARGE);
+
+        let page = server.ask(range, &[("query", &query), ("limit", "3")]).await.json();
+        assert_eq!(page["data"]["stats"]["summary"]["totalEntriesReturned"], 3, "{stage}");
+    }
+}
+
+#[tokio::test]
+async fn large_lines_are_never_omitted_silently() {
+    let server = TestServer::start("querier: {query_memory_mb: 1}").await;
+    server.push(&json!({"app": "a"}), &["1", "2", "3", "4", "5", "6", "7", "8"]).await;
+    let query = r#"{app="a"} | line_format `{{ __line__ }}{{ repeat 100000 "x" }}`"#;
+
+    server.ask("/loki/api/v1/detected_fields", &[("query", query)]).await.fails(400, LINES_TOO_LARGE);
+
+    let capture = server.ask("/api/v1/capture", &[("query", query)]).await;
+    assert_eq!(capture.header("x-tailwater-lines"), Some("8"));
+
+    let target = format!("/loki/api/v1/tail?{}", form(&[("query", query), ("notices", "true")]));
+    let mut tail = Tail::open(&server, &target, &[]).await.unwrap();
+    let Frame::Text(frame) = tail.next_but_pings().await else { panic!("no frame") };
+    assert!(frame["notices"].to_string().contains("querier.query_memory_mb"), "{frame}");
 }

@@ -6,6 +6,7 @@ mod dedup;
 mod evaluator;
 mod overlaps;
 mod page_scheduler;
+mod parsed_literals;
 mod patterns;
 mod predicates;
 mod queue;

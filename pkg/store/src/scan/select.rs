@@ -6,8 +6,10 @@
 //!   count once, at their first position. Then take `limit`.
 //! * Units are scanned in the order of their best timestamp. After `limit` matches, the worst of
 //!   them is a bound for all workers. Units, runs and entries beyond it are skipped.
-//! * Memory: per worker about twice the sum of `limit` lines, their duplicates, and up to
-//!   [`MAX_TIES`] lines with the timestamp of the worst match.
+//! * A result that exceeds the memory of the request is an error. Large lines that better ones
+//!   displace from the result are none.
+//! * Memory: a quarter more than the request allows, and [`MAX_PENDING_BYTES`] and a line per
+//!   worker.
 
 use std::cmp;
 use std::ops::ControlFlow;
@@ -15,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tailwater_model::{LabelSet, Labels, Occurrences, Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{Direction, LogError, MatchedLine, ScanStats, SelectRequest, SelectedLines};
 use tailwater_wire::push::EntrySpan;
@@ -23,15 +26,21 @@ use super::page_scheduler::{PageScheduler, ScanPlan, Visit};
 use super::predicates::LinePredicate;
 use super::queue::ScanOrder;
 use super::view::ScanView;
-use super::{Cancel, EntrySource, Evaluator, SharedStats, Unit, run_workers};
+use super::{Cancel, EntrySource, Evaluator, SharedStats, Unit, parsed_literals, run_workers};
 use crate::entries::{Entries, EntryPosition, Run};
 
 /// Maximum number of lines kept beyond the limit because they tie with the worst match. An earlier
 /// duplicate found later may replace one of the matches.
 const MAX_TIES: usize = 10_000;
 
-/// Number of lines beyond twice the limit that a worker collects before it sorts. Tests use few.
-const PRUNE_MARGIN: usize = if cfg!(test) { 2 } else { 256 };
+/// Maximum number of matches that a worker collects before it shares them. Tests use few.
+const MAX_PENDING_LINES: usize = if cfg!(test) { 2 } else { 256 };
+
+/// Memory of matches at which a worker shares them, in bytes.
+const MAX_PENDING_BYTES: usize = 1 << 20;
+
+/// Candidates are pruned when they have grown by this fraction, so each is sorted only a few times.
+const GROWTH_DIVISOR: usize = 4;
 
 /// Number of lines between checks for cancellation.
 const LINES_PER_CANCEL_CHECK: u32 = 4096;
@@ -55,12 +64,30 @@ struct Candidate {
     labels: LabelSet,
 }
 
-/// Candidates of one worker.
+impl Candidate {
+    /// Returns the memory in bytes. Labels that it shares with the previous candidate are free.
+    fn memory(&self, previous: Option<&Self>) -> usize {
+        let shares_labels = previous.is_some_and(|previous| previous.labels.ptr_eq(&self.labels));
+        let labels = if shares_labels { 0 } else { self.labels.heap_bytes() };
+        size_of::<Self>() + self.line.len() + labels
+    }
+}
+
+/// Candidates with their memory.
 #[derive(Default)]
 struct Candidates {
     lines: Vec<Candidate>,
+    bytes: usize,
+}
+
+/// The best candidates of all workers.
+#[derive(Default)]
+struct BestCandidates {
+    candidates: Candidates,
     /// Number of lines that were left after the last pruning.
     pruned_len: usize,
+    /// The best line that was within the limit, but beyond the memory.
+    overflow: Option<Candidate>,
 }
 
 /// State shared by the workers.
@@ -70,12 +97,14 @@ struct SelectScan<'a> {
     scheduler: PageScheduler,
     /// Timestamp of the worst match. Lines beyond it cannot be part of the result.
     bound: AtomicI64,
+    best: Mutex<BestCandidates>,
     scanned: SharedStats,
 }
 
 /// Implements [`LogReader::select`](tailwater_wire::log::LogReader::select).
 ///
 /// # Errors
+/// [`LogError::TooLarge`]: the result exceeds the memory of the request.
 /// [`LogError::Unavailable`]: the log or the object store is unavailable.
 pub fn select(
     source: &dyn EntrySource,
@@ -110,14 +139,15 @@ pub fn select(
             Direction::Forward => i64::MAX,
             Direction::Backward => i64::MIN,
         }),
+        best: Mutex::default(),
         scanned: SharedStats::default(),
     };
-    let found = run_workers(lines, || search.work());
-    search.into_response(found.into_iter().flatten().collect())
+    run_workers(lines, || search.work());
+    search.into_response()
 }
 
 impl SelectScan<'_> {
-    fn work(&self) -> Vec<Candidate> {
+    fn work(&self) {
         let mut evaluator = Evaluator::without_view(Arc::clone(&self.request.query), self.request.detect_level);
         let mut found = Candidates::default();
         let mut unchecked_lines = 0;
@@ -125,9 +155,9 @@ impl SelectScan<'_> {
             if let Visit::Entries(entries) = visit {
                 self.visit_entries(entries, &mut evaluator, &mut found, &mut unchecked_lines);
             }
+            self.share(&mut found);
             ControlFlow::Continue(())
         });
-        found.lines
     }
 
     fn visit_entries(
@@ -140,7 +170,7 @@ impl SelectScan<'_> {
         let (start, end) = (self.request.start.nanos(), self.request.end.nanos());
         let last = end.saturating_sub(1);
         let backward = self.request.direction == Direction::Backward;
-        let may_match = evaluator.may_match(batch);
+        let may_match = evaluator.may_match(batch) && parsed_literals::may_match(self.request.query.prefilter(), batch);
         let mut scanned = ScanStats::default();
         for run in batch.runs.iter().filter(|run| run.overlaps(start, last)) {
             let best = match self.request.direction {
@@ -177,8 +207,7 @@ impl SelectScan<'_> {
                 if let Some(hit) = evaluator.run(run, batch, entry) {
                     scanned.matched += 1;
                     let (line, labels) = (hit.line.into(), hit.labels);
-                    found.lines.push(self.candidate(batch, run, i, entry, line, labels));
-                    self.prune_if_full(found);
+                    self.add(found, self.candidate(batch, run, i, entry, line, labels));
                 }
             }
         }
@@ -216,23 +245,76 @@ impl SelectScan<'_> {
         }
     }
 
-    fn prune_if_full(&self, Candidates { lines, pruned_len }: &mut Candidates) {
-        let limit = self.request.limit;
-        if lines.len() < limit.max(*pruned_len).saturating_mul(2).saturating_add(PRUNE_MARGIN) {
+    /// Adds a match to those of a worker.
+    fn add(&self, found: &mut Candidates, candidate: Candidate) {
+        found.bytes += candidate.memory(found.lines.last());
+        found.lines.push(candidate);
+
+        if found.lines.len() >= self.request.limit.min(MAX_PENDING_LINES) || found.bytes >= MAX_PENDING_BYTES {
+            self.share(found);
+        }
+    }
+
+    /// Moves the matches of a worker to those of the scan, and tightens the bound if that is due.
+    fn share(&self, found: &mut Candidates) {
+        if found.lines.is_empty() {
             return;
         }
+        let mut best = self.best.lock();
+        best.candidates.lines.append(&mut found.lines);
+        best.candidates.bytes += std::mem::take(&mut found.bytes);
+
+        let SelectRequest { limit, max_bytes, .. } = *self.request;
+        let len = best.candidates.lines.len();
+        let has_grown = len >= limit && len > best.pruned_len + best.pruned_len / GROWTH_DIVISOR;
+        let is_too_large = best.candidates.bytes > max_bytes.saturating_add(max_bytes / GROWTH_DIVISOR);
+        if has_grown || is_too_large {
+            self.prune(&mut best);
+        }
+    }
+
+    /// Sorts the candidates, and drops those beyond the limit or the memory of the request.
+    fn prune(&self, best: &mut BestCandidates) {
+        let lines = &mut best.candidates.lines;
         self.sort(lines);
-        *pruned_len = lines.len();
-        let Some((end, worst)) = (1..).zip(lines.iter()).filter(|(_, c)| !c.is_duplicate).nth(limit - 1) else {
-            return;
-        };
-        let worst = (worst.timestamp, worst.stream_hash);
-        let ties = lines[end..].iter().take(MAX_TIES).take_while(|c| (c.timestamp, c.stream_hash) == worst).count();
-        *pruned_len = end + ties;
-        lines.truncate(*pruned_len);
+
+        let mut originals = lines.iter().enumerate().filter(|(_, candidate)| !candidate.is_duplicate);
+        let mut within_limit = lines.len();
+        if let Some((at, worst)) = originals.nth(self.request.limit - 1) {
+            within_limit = at + 1;
+            let others = lines[within_limit..].iter().take(MAX_TIES);
+            let ties = others.take_while(|other| self.compare_time(other, worst).is_eq()).count();
+            self.tighten_bound(worst.timestamp);
+            lines.truncate(within_limit + ties);
+        }
+
+        let mut bytes = 0;
+        let mut within_memory = 0;
+        for candidate in &*lines {
+            let total = bytes + candidate.memory(lines[..within_memory].last());
+            if total > self.request.max_bytes {
+                break;
+            }
+            bytes = total;
+            within_memory += 1;
+        }
+
+        let first_dropped = lines.drain(within_memory..).next().filter(|_| within_memory < within_limit);
+        if let Some(dropped) = first_dropped
+            && best.overflow.as_ref().is_none_or(|earlier| self.compare_time(&dropped, earlier).is_lt())
+        {
+            // Only better lines can still displace this one and avert the error.
+            self.tighten_bound(dropped.timestamp);
+            best.overflow = Some(dropped);
+        }
+        best.candidates.bytes = bytes;
+        best.pruned_len = within_memory;
+    }
+
+    fn tighten_bound(&self, timestamp: i64) {
         match self.request.direction {
-            Direction::Forward => self.bound.fetch_min(worst.0, Ordering::Relaxed),
-            Direction::Backward => self.bound.fetch_max(worst.0, Ordering::Relaxed),
+            Direction::Forward => self.bound.fetch_min(timestamp, Ordering::Relaxed),
+            Direction::Backward => self.bound.fetch_max(timestamp, Ordering::Relaxed),
         };
     }
 
@@ -260,17 +342,25 @@ impl SelectScan<'_> {
         time.then_with(|| a.stream_hash.cmp(&b.stream_hash)).then_with(|| a.stream_labels.cmp(&b.stream_labels))
     }
 
-    fn into_response(self, mut found: Vec<Candidate>) -> Result<SelectedLines, LogError> {
-        self.sort(&mut found);
+    fn into_response(self) -> Result<SelectedLines, LogError> {
+        let (mut scanned, warnings) = self.scheduler.finish()?;
+        scanned += self.scanned.sum();
+
+        let mut best = std::mem::take(&mut *self.best.lock());
+        self.prune(&mut best);
+        let mut found = best.candidates.lines;
         found.retain(|c| !c.is_duplicate);
         found.truncate(self.request.limit);
-        let mut text = Vec::with_capacity(found.iter().map(|c| c.line.len()).sum());
-        found.iter().for_each(|c| text.extend_from_slice(&c.line));
-        let text = Bytes::from(text);
-        let mut begin = 0;
+
+        if let Some(overflow) = &best.overflow {
+            let worst = found.get(self.request.limit - 1);
+            if worst.is_none_or(|worst| self.compare_time(worst, overflow).is_ge()) {
+                return Err(LogError::TooLarge { limit: self.request.max_bytes });
+            }
+        }
+
         let lines = found.into_iter().map(|c| {
-            let line = text.slice(begin..begin + c.line.len());
-            begin += c.line.len();
+            let line = Bytes::from(c.line);
             let matched = MatchedLine {
                 timestamp: Timestamp(c.timestamp),
                 accepted_at: c.position.accepted_at,
@@ -283,8 +373,6 @@ impl SelectScan<'_> {
             };
             (matched, line)
         });
-        let (mut scanned, warnings) = self.scheduler.finish()?;
-        scanned += self.scanned.sum();
         Ok(SelectedLines { lines: lines.collect(), warnings, scanned })
     }
 }

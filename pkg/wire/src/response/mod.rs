@@ -12,16 +12,15 @@ mod detected;
 mod stats;
 mod step;
 
-use std::collections::HashMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, HashMap};
 
 use tailwater_golang::number::format_f;
-use tailwater_model::{Category, LabelSet, Labels, Timestamp};
+use tailwater_model::{Category, LabelSet, Labels, Timestamp, selector_text};
 
 pub use self::detected::{detected_fields, detected_labels, field_values, patterns};
 pub use self::stats::QueryStats;
 pub use self::step::{step_error, step_scalar, step_vector};
-use crate::frame::{EncodedLabels, TailEncoding};
+use crate::frame::TailEncoding;
 use crate::json;
 
 /// Content type of JSON responses.
@@ -39,20 +38,21 @@ pub struct ResultEntry<'a> {
 }
 
 /// The result of a log query, from entries in result order. The encoding selects the v1 or the
-/// legacy form.
+/// legacy form. Returns `None` if the entries take more than `max_bytes`.
 #[must_use]
 pub fn streams<'a>(
     entries: impl IntoIterator<Item = ResultEntry<'a>>,
     encoding: &TailEncoding,
     warnings: &[String],
     stats: &QueryStats,
-) -> Vec<u8> {
+    max_bytes: usize,
+) -> Option<Vec<u8>> {
     let mut groups = StreamGroups::default();
     for entry in entries {
-        groups.add(&entry, encoding);
+        groups.add(entry, encoding);
     }
-    let size = groups.streams.iter().map(|s| s.entries.len() + s.labels.stream.len() + 32).sum::<usize>();
-    let mut out = Vec::with_capacity(size + 4096);
+
+    let mut out = Vec::with_capacity(groups.estimated_bytes.min(max_bytes) + 4096);
     match encoding {
         TailEncoding::V1 { flags, .. } => {
             out.extend_from_slice(br#"{"status":"success","#);
@@ -64,20 +64,20 @@ pub fn streams<'a>(
                 write_member(&mut out, "encodingFlags", |out| json::strings(out, flags));
             }
             out.extend_from_slice(br#""result":"#);
-            groups.write(&mut out, encoding);
+            groups.write(&mut out, encoding, max_bytes)?;
             out.extend_from_slice(br#","stats":"#);
             stats.write(&mut out);
             out.extend_from_slice(b"}}");
         }
         TailEncoding::Legacy => {
             out.extend_from_slice(br#"{"streams":"#);
-            groups.write(&mut out, encoding);
+            groups.write(&mut out, encoding, max_bytes)?;
             out.extend_from_slice(br#","stats":"#);
             stats.write(&mut out);
             out.push(b'}');
         }
     }
-    out
+    Some(out)
 }
 
 /// Appends `"name":value,`.
@@ -88,65 +88,88 @@ fn write_member(out: &mut Vec<u8>, name: &str, value: impl FnOnce(&mut Vec<u8>))
     out.push(b',');
 }
 
-/// Groups entries into result streams.
+/// Size of an encoded entry besides its line, in bytes.
+const ENTRY_OVERHEAD: usize = 32;
+
+/// Groups entries into result streams. Entries are encoded straight into the response, so that it
+/// is the only copy of their lines.
 #[derive(Default)]
-struct StreamGroups {
-    streams: Vec<ResultStream>,
-    /// Indexes of streams by label text.
-    by_text: HashMap<String, usize>,
-    /// Indexes of streams by the address of a label set. The set is kept alive, so no other gets
-    /// its address.
-    by_address: HashMap<usize, (LabelSet, usize, Arc<EncodedLabels>)>,
+struct StreamGroups<'a> {
+    /// Indexes into `entries` by the label text of a stream.
+    streams: BTreeMap<String, usize>,
+    entries: Vec<Vec<ResultEntry<'a>>>,
+    /// Indexes into `entries` by the address of a label set, which the entries keep alive.
+    by_address: HashMap<usize, usize>,
+    estimated_bytes: usize,
 }
 
-struct ResultStream {
-    label_text: String,
-    labels: Arc<EncodedLabels>,
-    entries: Vec<u8>,
-}
-
-impl StreamGroups {
-    fn add(&mut self, entry: &ResultEntry<'_>, encoding: &TailEncoding) {
-        let (_, index, encoded) = self.by_address.entry(entry.labels.address()).or_insert_with(|| {
-            let mut encoded = encoding.labels(entry.labels);
-            if *encoding == TailEncoding::Legacy {
-                encoded.entry = parsed_member(entry.labels);
-            }
-            let encoded = Arc::new(encoded);
+impl<'a> StreamGroups<'a> {
+    fn add(&mut self, entry: ResultEntry<'a>, encoding: &TailEncoding) {
+        let index = *self.by_address.entry(entry.labels.address()).or_insert_with(|| {
             let label_text = match encoding {
                 TailEncoding::V1 { categorize: true, .. } => {
-                    let of_stream = entry.labels.in_category(Category::Stream).cloned().collect();
-                    LabelSet::from_pairs(of_stream).to_string()
+                    let of_stream = entry.labels.in_category(Category::Stream);
+                    selector_text(of_stream.map(|pair| (&*pair.name, &*pair.value)))
                 }
                 _ => entry.labels.to_string(),
             };
-            let next = self.streams.len();
-            let index = *self.by_text.entry(label_text.clone()).or_insert(next);
-            if index == next {
-                self.streams.push(ResultStream { label_text, labels: Arc::clone(&encoded), entries: Vec::new() });
-            }
-            (entry.labels.clone(), index, encoded)
+            self.estimated_bytes += entry.labels.heap_bytes();
+            *self.streams.entry(label_text).or_insert_with(|| {
+                self.entries.push(Vec::new());
+                self.entries.len() - 1
+            })
         });
-        let out = &mut self.streams[*index].entries;
-        if !out.is_empty() {
-            out.push(b',');
-        }
-        encoding.entry(out, entry.timestamp, entry.line, encoded);
+
+        // Escapes make most lines a little longer.
+        self.estimated_bytes += entry.line.len() + entry.line.len() / 4 + ENTRY_OVERHEAD;
+        self.entries[index].push(entry);
     }
 
-    fn write(&mut self, out: &mut Vec<u8>, encoding: &TailEncoding) {
-        self.streams.sort_by(|a, b| a.label_text.cmp(&b.label_text));
+    /// Appends the streams in the order of their label texts. Returns `None` once `out` exceeds
+    /// `max_bytes`.
+    fn write(mut self, out: &mut Vec<u8>, encoding: &TailEncoding, max_bytes: usize) -> Option<()> {
         out.push(b'[');
-        for (i, stream) in self.streams.iter().enumerate() {
-            if i > 0 {
+        for (number, index) in self.streams.into_values().enumerate() {
+            if number > 0 {
                 out.push(b',');
             }
-            encoding.begin_stream(out, &stream.labels);
-            out.extend_from_slice(&stream.entries);
-            out.extend_from_slice(b"]}");
+            write_stream(out, &std::mem::take(&mut self.entries[index]), encoding, max_bytes)?;
         }
         out.push(b']');
+        Some(())
     }
+}
+
+/// Appends a result stream, which has at least one entry.
+fn write_stream(
+    out: &mut Vec<u8>,
+    entries: &[ResultEntry<'_>],
+    encoding: &TailEncoding,
+    max_bytes: usize,
+) -> Option<()> {
+    let mut is_first = true;
+    for neighbours in entries.chunk_by(|a, b| a.labels.ptr_eq(b.labels)) {
+        let labels = neighbours[0].labels;
+        let mut encoded = encoding.labels(labels);
+        if *encoding == TailEncoding::Legacy {
+            encoded.entry = parsed_member(labels);
+        }
+
+        for entry in neighbours {
+            if is_first {
+                encoding.begin_stream(out, &encoded);
+                is_first = false;
+            } else {
+                out.push(b',');
+            }
+            encoding.entry(out, entry.timestamp, entry.line, &encoded);
+            if out.len() > max_bytes {
+                return None;
+            }
+        }
+    }
+    out.extend_from_slice(b"]}");
+    Some(())
 }
 
 /// `,"parsed":{…}` with the labels that the query parsed, which the legacy form repeats in each

@@ -17,6 +17,8 @@ pub struct QueryStats {
     pub bytes: u64,
     /// Scanned lines.
     pub lines: u64,
+    /// The part of `lines` that was decided on columns.
+    pub column_lines: u64,
     /// Lines that passed the pipeline, before the limit.
     pub matched: u64,
     /// Entries or samples in the response.
@@ -97,6 +99,8 @@ impl QueryStats {
                 "fetchedBytes": fetched_bytes,
                 "fetchTime": Duration::from_nanos(fetch_nanos).as_secs_f64(),
                 "cacheHits": cache_hits,
+                "columnLines": self.column_lines,
+                "textLines": self.lines.saturating_sub(self.column_lines),
             },
         });
         out.extend_from_slice(stats.to_string().as_bytes());

@@ -43,7 +43,7 @@ fn sets() -> [LabelSet; 3] {
 #[test]
 fn result_streams_are_sorted_by_label_text() {
     let sets = sets();
-    let body = streams(entries(&sets), &TailEncoding::v1([]), &[], &QueryStats::default());
+    let body = streams(entries(&sets), &TailEncoding::v1([]), &[], &QueryStats::default(), usize::MAX).unwrap();
     let want = concat!(
         r#"{"status":"success","data":{"resultType":"streams","result":["#,
         r#"{"stream":{"app":"a","level":"x"},"values":[["20","t\"wo"]]},"#,
@@ -57,7 +57,7 @@ fn result_streams_are_sorted_by_label_text() {
 fn categorized_entries_are_grouped_by_stream_labels() {
     let sets = sets();
     let encoding = TailEncoding::v1(["categorize-labels"]);
-    let body = streams(entries(&sets), &encoding, &["careful".to_owned()], &QueryStats::default());
+    let body = streams(entries(&sets), &encoding, &["careful".to_owned()], &QueryStats::default(), usize::MAX).unwrap();
     let want = concat!(
         r#"{"status":"success","warnings":["careful"],"data":{"resultType":"streams","encodingFlags":["categorize-labels"],"#,
         r#""result":[{"stream":{"app":"a"},"values":[["20","t\"wo",{"structuredMetadata":{"level":"x"}}]]},"#,
@@ -71,7 +71,7 @@ fn categorized_entries_are_grouped_by_stream_labels() {
 fn equal_label_sets_are_one_result_stream() {
     let (a, b) = (sets(), sets());
     let all = entries(&a).into_iter().chain(entries(&b));
-    let body = read(&streams(all, &TailEncoding::v1([]), &[], &QueryStats::default()));
+    let body = read(&streams(all, &TailEncoding::v1([]), &[], &QueryStats::default(), usize::MAX).unwrap());
     let result = body["data"]["result"].as_array().unwrap();
     assert_eq!(result.len(), 3);
     assert_eq!(result[2]["values"].as_array().unwrap().len(), 4);
@@ -80,7 +80,7 @@ fn equal_label_sets_are_one_result_stream() {
 #[test]
 fn legacy_responses_have_label_text() {
     let sets = sets();
-    let body = read(&streams(entries(&sets), &TailEncoding::Legacy, &[], &QueryStats::default()));
+    let body = read(&streams(entries(&sets), &TailEncoding::Legacy, &[], &QueryStats::default(), usize::MAX).unwrap());
     let first = json!({"labels": "{app=\"a\", level=\"x\"}", "entries": [{"ts": "1970-01-01T00:00:00.00000002Z", "line": "t\"wo"}]});
     assert_eq!((&body["streams"][0], body["stats"].is_object()), (&first, true));
     // Each entry repeats the parsed labels.
@@ -92,7 +92,7 @@ fn legacy_responses_have_label_text() {
 fn empty_result_is_an_array() {
     let none: [ResultEntry<'_>; 0] = [];
     let want = r#"{"status":"success","data":{"resultType":"streams","result":[]"#;
-    assert_eq!(head(streams(none, &TailEncoding::v1([]), &[], &QueryStats::default())), want);
+    assert_eq!(head(streams(none, &TailEncoding::v1([]), &[], &QueryStats::default(), usize::MAX).unwrap()), want);
     let want = r#"{"status":"success","data":{"resultType":"vector","result":[]"#;
     assert_eq!(head(vector(&[], &[], &QueryStats::default())), want);
 }
@@ -136,6 +136,7 @@ fn statistics_have_lokis_members() {
     let stats = QueryStats {
         bytes: 1000,
         lines: 10,
+        column_lines: 7,
         matched: 4,
         returned: 3,
         took: std::time::Duration::from_millis(500),
@@ -147,6 +148,8 @@ fn statistics_have_lokis_members() {
     let stats = &body["data"]["stats"];
     assert_eq!(stats["summary"]["totalBytesProcessed"], 1000);
     assert_eq!(stats["summary"]["bytesProcessedPerSecond"], 2000);
+    assert_eq!(stats["tailwater"]["columnLines"], 7);
+    assert_eq!(stats["tailwater"]["textLines"], 3);
     assert_eq!(stats["summary"]["execTime"], 0.5);
     assert_eq!(stats["ingester"]["store"]["chunk"]["headChunkLines"], 10);
     assert_eq!(stats["querier"]["store"]["chunk"]["headChunkLines"], 0);

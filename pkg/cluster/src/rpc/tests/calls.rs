@@ -14,6 +14,7 @@ fn select(limit: usize) -> SelectRequest {
         end: Timestamp(1 << 60),
         direction: Direction::Backward,
         limit,
+        max_bytes: 256 << 20,
     }
 }
 

@@ -154,7 +154,7 @@ proptest! {
 
         let [a, b, c, d, e] = numbers.map(u64::from);
         let blocks = BlockScanStats { blocks: a, pages: b, fetched_bytes: c, lines: d, cache_hits: e, ..Default::default() };
-        let scanned = ScanStats { lines: e, bytes: d, matched: c, batches: b, blocks };
+        let scanned = ScanStats { lines: e, bytes: d, column_lines: a, matched: c, batches: b, blocks };
         let lines = lines.into_iter().map(|(line, text)| (line, text.into())).collect();
         let selected = SelectedLines { lines, warnings: warnings.clone(), scanned };
         prop_assert_eq!(debug_text(&round_trip::<responses::SelectBuilder>(responses::encode_selected(selected.clone()))), debug_text(&selected));
@@ -247,6 +247,7 @@ proptest! {
         survives!(encode_select, decode_select, SelectRequest {
             view: View::unrestricted(tenant.clone()), scope, query, detect_level, as_of: Seq::new(numbers[0]), start, end,
             direction: if flag { Direction::Forward } else { Direction::Backward }, limit: sizes[1],
+            max_bytes: sizes[2],
         });
         let grid = Grid::new(Steps { start, step: times[1], count }, times[2], times[0]);
         prop_assert_eq!(requests::decode_grid(Some(requests::encode_grid(&grid))).unwrap(), grid);

@@ -251,7 +251,7 @@ fn scanned() -> ScanStats {
         decompressed_bytes: 14,
         lines: 15,
     };
-    ScanStats { lines: 1, bytes: 2, matched: 3, batches: 4, blocks }
+    ScanStats { lines: 1, bytes: 2, column_lines: 0, matched: 3, batches: 4, blocks }
 }
 
 fn events() -> Vec<FollowEvent> {
@@ -500,6 +500,7 @@ async fn calls_match_the_release() {
         end,
         direction: Direction::Backward,
         limit: 100,
+        max_bytes: requests::DEFAULT_SELECT_BYTES,
     };
     assert_response!(select, select.clone(), selected());
     let forward =

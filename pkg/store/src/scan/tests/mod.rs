@@ -5,6 +5,7 @@ mod boundaries;
 mod damage;
 mod fixture;
 mod listed;
+mod memory;
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use super::*;
 use crate::deletes::{DeleteRequest, Deletion, RequestStatus};
 
 /// Queries with required literals, with metadata, and without use of the grams.
-const QUERIES: [&str; 16] = [
+const QUERIES: [&str; 18] = [
     r#"{app=~".+"}"#,
     r#"{app="a"}"#,
     r#"{app="b", level="info"} != "needle""#,
@@ -43,6 +44,8 @@ const QUERIES: [&str; 16] = [
     r#"{app=~".+"} | level="error" | trace!="1""#,
     r#"{app=~".+"} | logfmt | x="yard""#,
     r#"{app=~".+"} | json | x="yard" | line_format "{{.v}} yard" |= "8 yard""#,
+    r#"{app=~".+"} | json | logfmt | level="info""#,
+    r#"{app=~".+"} | logfmt | level="warn" or x="yard""#,
 ];
 
 fn tenant() -> TenantId {
@@ -132,6 +135,7 @@ fn select_request(query: &str) -> SelectRequest {
         end: Timestamp::MAX,
         direction: Direction::Backward,
         limit: 1000,
+        max_bytes: 256 << 20,
     }
 }
 

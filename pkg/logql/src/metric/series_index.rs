@@ -1,0 +1,172 @@
+//! The series of a runner, found by their labels and by the grouping keys of lines.
+//!
+//! Invariants:
+//! * Series have dense numbers in order of first occurrence. Equal labels have one number.
+//! * The keys are a cache of about [`MAX_REMEMBERED_BYTES`], which is cleared when it is full.
+
+use std::hash::BuildHasher as _;
+
+use hashbrown::hash_table::Entry;
+use hashbrown::{DefaultHashBuilder, HashTable};
+use tailwater_model::Labels;
+
+use super::sample::SeriesNumber;
+use crate::pipeline::LineLabels;
+use crate::pipeline::names::NameId;
+
+/// Maximum size of the keys that map lines to series, in bytes.
+pub(super) const MAX_REMEMBERED_BYTES: usize = 16 << 20;
+
+/// See the module documentation.
+#[derive(Debug, Default)]
+pub(super) struct SeriesIndex {
+    series: Vec<Labels>,
+    by_labels: HashTable<LabelsSlot>,
+    hasher: DefaultHashBuilder,
+    by_key: HashTable<KeySlot>,
+    /// The keys of `by_key`, one after the other.
+    keys: Vec<u8>,
+    /// Epoch of the label numbers in `by_key`, if it contains any.
+    epoch: u64,
+    /// Grouping key of the current line, for [`SeriesIndex::known_group`].
+    pub(super) key: Vec<u8>,
+    /// Grouping key and series of the previous line, because similar lines often follow each other.
+    last_key: Vec<u8>,
+    last: Option<SeriesNumber>,
+}
+
+/// A series with the hash of its labels, so that the table grows without reading them.
+#[derive(Clone, Copy, Debug)]
+struct LabelsSlot {
+    hash: u64,
+    number: SeriesNumber,
+}
+
+/// A series with the place of a key in [`SeriesIndex::keys`].
+#[derive(Clone, Copy, Debug)]
+struct KeySlot {
+    start: u32,
+    end: u32,
+    number: SeriesNumber,
+}
+
+impl KeySlot {
+    #[inline]
+    fn key(self, keys: &[u8]) -> &[u8] {
+        &keys[self.start as usize..self.end as usize]
+    }
+}
+
+impl SeriesIndex {
+    /// Returns the labels of all series, by number.
+    pub(super) fn series(&self) -> &[Labels] {
+        &self.series
+    }
+
+    pub(super) fn into_series(self) -> Vec<Labels> {
+        self.series
+    }
+
+    /// Returns the series of a grouping key in the format of [`LineLabels::write_group_value`].
+    /// `labels` is called for a key that is new or forgotten.
+    #[inline]
+    pub(super) fn of_key(&mut self, key: &[u8], labels: impl FnOnce() -> Labels) -> SeriesNumber {
+        if let Some(number) = self.find(key) {
+            return number;
+        }
+        let number = self.number(labels());
+        self.remember(key, number);
+        number
+    }
+
+    /// Returns the series of a line grouped by `names`.
+    #[inline]
+    pub(super) fn group(&mut self, labels: &LineLabels, names: &[NameId]) -> SeriesNumber {
+        self.key.clear();
+        labels.write_group(names, &mut self.key);
+        self.known_group().unwrap_or_else(|| self.of_current_key(|| labels.group(names)))
+    }
+
+    /// Returns the series of the group in `key`, if a line of it has been seen.
+    #[inline]
+    pub(super) fn known_group(&mut self) -> Option<SeriesNumber> {
+        if self.last.is_none() || self.key != self.last_key {
+            self.last = Some(self.find(&self.key)?);
+            std::mem::swap(&mut self.key, &mut self.last_key);
+        }
+        self.last
+    }
+
+    /// Returns the series of a line by all labels except `names`.
+    pub(super) fn without(&mut self, labels: &mut LineLabels, names: &[Box<str>]) -> SeriesNumber {
+        let has_error = !labels.error().is_empty();
+        if self.epoch != labels.epoch() {
+            self.forget();
+            self.epoch = labels.epoch();
+        }
+
+        self.key.clear();
+        // No grouping key starts with these bytes. Lines with an error keep all labels.
+        self.key.extend_from_slice(if has_error { b"\xfe\xff\xff\xff" } else { b"\xfd\xff\xff\xff" });
+        self.key.extend_from_slice(labels.key());
+
+        self.of_current_key(|| {
+            let set = labels.finish();
+            let kept = set.pairs().iter().filter(|pair| !names.contains(&pair.name));
+            Labels::from_pairs_keeping_empty(kept.map(|pair| (pair.name.clone(), pair.value.clone())).collect())
+        })
+    }
+
+    fn of_current_key(&mut self, labels: impl FnOnce() -> Labels) -> SeriesNumber {
+        let key = std::mem::take(&mut self.key);
+        let number = self.of_key(&key, labels);
+        self.key = key;
+        number
+    }
+
+    #[inline]
+    fn find(&self, key: &[u8]) -> Option<SeriesNumber> {
+        let slot = self.by_key.find(self.hasher.hash_one(key), |slot| slot.key(&self.keys) == key)?;
+        Some(slot.number)
+    }
+
+    fn number(&mut self, labels: Labels) -> SeriesNumber {
+        let hash = self.hasher.hash_one(&labels);
+        let is_equal = |slot: &LabelsSlot| slot.hash == hash && self.series[slot.number as usize] == labels;
+
+        match self.by_labels.entry(hash, is_equal, |slot| slot.hash) {
+            Entry::Occupied(entry) => entry.get().number,
+            Entry::Vacant(entry) => {
+                let number = self.series.len() as SeriesNumber;
+                entry.insert(LabelsSlot { hash, number });
+                self.series.push(labels);
+                number
+            }
+        }
+    }
+
+    fn remember(&mut self, key: &[u8], number: SeriesNumber) {
+        if key.len() > MAX_REMEMBERED_BYTES {
+            return;
+        }
+        if self.remembered_bytes() > MAX_REMEMBERED_BYTES {
+            self.forget();
+        }
+
+        let start = self.keys.len() as u32;
+        self.keys.extend_from_slice(key);
+        let slot = KeySlot { start, end: self.keys.len() as u32, number };
+        let rehash = |slot: &KeySlot| self.hasher.hash_one(slot.key(&self.keys));
+        self.by_key.insert_unique(self.hasher.hash_one(key), slot, rehash);
+    }
+
+    pub(super) fn remembered_bytes(&self) -> usize {
+        self.keys.len() + self.by_key.len() * size_of::<KeySlot>()
+    }
+
+    fn forget(&mut self) {
+        self.by_key.clear();
+        self.keys.clear();
+        self.last = None;
+    }
+}
