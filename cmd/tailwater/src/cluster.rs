@@ -27,7 +27,10 @@ const FORGET_HELP: &str = "\
 An ingester that has died, or has left without a flush, may have lines that are nowhere else. \
 Queries name it in their warnings, strict ones fail, and delete requests wait, until it is back. \
 This command ends that. It deletes nothing: if the member starts again with its data folder, its \
-lines are back.";
+lines are back.
+
+A member of an earlier release also holds back a block version that it cannot read, even while it \
+is away. This command ends that too.";
 
 const RING_PATH: &str = "/ring";
 
@@ -66,6 +69,8 @@ fn share_with_subcommand(arg: Arg) -> Arg {
 #[derive(Debug, Deserialize)]
 struct ForgetResponse {
     logs: Vec<ForgottenLog>,
+    #[serde(default)]
+    released_block_version: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -93,10 +98,44 @@ struct RingResponse {
     away_logs: Vec<AwayLog>,
     #[serde(default)]
     held: Vec<HeldDay>,
+    block_version: Option<BlockVersionStatus>,
+}
+
+/// The block version that the server wants to write, and the members that cannot read it.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct BlockVersionStatus {
+    wanted: u32,
+    held_back_by: Vec<OlderReader>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct OlderReader {
+    name: String,
+    alive: bool,
+}
+
+impl BlockVersionStatus {
+    /// Returns what an operator can do, for each member that holds the version back.
+    fn advice(&self) -> Vec<String> {
+        let wanted = self.wanted;
+
+        let mut advice = Vec::new();
+        for OlderReader { name, alive } in &self.held_back_by {
+            let remedy = if *alive {
+                "upgrade it".to_owned()
+            } else {
+                format!("start it with a newer release, or give it up: tailwater cluster forget {name}")
+            };
+            advice.push(format!("block version {wanted} is held back by {name}, which cannot read it; {remedy}"));
+        }
+        advice
+    }
 }
 
 impl RingResponse {
-    /// Adds the members that gossip has forgotten and whose logs are still waited for.
+    /// Adds the members that gossip has forgotten and that logs or the block version still wait for.
     fn add_missing_members(&mut self) {
         let known = self.members.len();
         for AwayLog { log, away, .. } in &self.away_logs {
@@ -110,6 +149,12 @@ impl RingResponse {
                         ..RingMember::default()
                     }),
                 }
+            }
+        }
+
+        for OlderReader { name, .. } in self.block_version.iter().flat_map(|status| &status.held_back_by) {
+            if !self.members.iter().any(|member| member.name == *name) {
+                self.members.push(RingMember { name: name.clone(), ..RingMember::default() });
             }
         }
     }
@@ -187,6 +232,9 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
         .iter()
         .filter_map(|log| log.advice(&response.members))
         .for_each(|advice| print_status(&escape::message(&advice)));
+    for advice in response.block_version.iter().flat_map(BlockVersionStatus::advice) {
+        print_status(&escape::message(&advice));
+    }
     warn_of_held();
     Ok(())
 }
@@ -198,8 +246,13 @@ async fn forget(member: &str, server: &ServerArgs) -> Result<(), Error> {
         address: http.endpoint().address(),
         reason: format!("it does not list logs: {error}"),
     })?;
-    let done = format!("queries stop waiting for {member} within seconds; it had these logs, or copies of them");
-    print_status(&escape::message(&done));
+    if response.released_block_version {
+        print_status(&escape::message(&format!("{member} no longer holds back the block version")));
+    }
+    if !response.logs.is_empty() {
+        let done = format!("queries stop waiting for {member} within seconds; it had these logs, or copies of them");
+        print_status(&escape::message(&done));
+    }
     for ForgottenLog { log, abandoned } in response.logs {
         let fate = if abandoned {
             "its lines that are not in blocks are lost: at most those of its last ingester.max_block_age, if it could \
@@ -329,6 +382,22 @@ mod tests {
         let rows: Vec<_> = response.members.iter().skip(2).map(|member| member.cells().join("|")).collect();
         assert_eq!(rows, ["c|away|||||||01C,01D"]);
         assert!(response.away_logs[0].advice(&[]).unwrap().ends_with("tailwater cluster forget c"));
+    }
+
+    #[test]
+    fn members_that_hold_the_block_version_back_are_named() {
+        let mut response = response();
+        let status =
+            r#"{"writing":1,"wanted":2,"held_back_by":[{"name":"a","alive":true},{"name":"c","alive":false}]}"#;
+        response.block_version = serde_json::from_str(status).unwrap();
+
+        response.add_missing_members();
+        let rows: Vec<_> = response.members.iter().skip(2).map(|member| member.cells().join("|")).collect();
+        assert_eq!(rows, ["c|away|||||||"]);
+
+        let advice = response.block_version.unwrap().advice();
+        assert_eq!(advice[0], "block version 2 is held back by a, which cannot read it; upgrade it");
+        assert!(advice[1].ends_with("tailwater cluster forget c"), "{advice:?}");
     }
 
     #[test]

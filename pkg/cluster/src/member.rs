@@ -56,6 +56,8 @@ pub struct Member {
     pub version: String,
     /// Newest version of the messages between members that the node understands.
     pub protocol: u32,
+    /// Number of the newest version of blocks that the node reads.
+    pub max_block_version: u32,
     /// URL of the HTTP API as other nodes reach it: `http://10.0.0.7:3100`.
     pub http: String,
     /// Address of the gRPC services as other nodes reach it.

@@ -17,6 +17,7 @@ pub(crate) fn member(name: &str, role: Role, zone: Option<&str>, logs: &[u128]) 
         zone: zone.map(str::to_owned),
         version: "0.1.0".to_owned(),
         protocol: crate::PROTOCOL_VERSION,
+        max_block_version: 2,
         http: format!("http://127.0.0.1:{port}"),
         grpc: ([127, 0, 0, 2], port).into(),
         gossip: ([127, 0, 0, 3], port).into(),

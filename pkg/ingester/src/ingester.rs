@@ -257,6 +257,12 @@ impl Ingester {
         }
     }
 
+    /// Returns true if the write-ahead log has ever had a batch. It is known before the recovery.
+    #[must_use]
+    pub fn has_written(&self) -> bool {
+        self.log.has_written()
+    }
+
     /// Counts entries of a push that could not be decoded as discarded.
     pub fn count_malformed(&self, tenant: &TenantId, lines: u64) {
         if let Some(tenant) = self.tenants.admit(tenant) {

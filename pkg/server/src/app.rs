@@ -105,7 +105,11 @@ impl App {
     /// already. Must be called once the log is recovered.
     pub(crate) async fn activate(&self) {
         let Some(cluster) = &self.cluster else { return self.distributor.start() };
-        cluster.enter(!self.config.memberlist.join_members.is_empty()).await;
+        let entering = cluster.enter(!self.config.memberlist.join_members.is_empty());
+        match self.storage.block_versions() {
+            Some(versions) => versions.enter(entering).await,
+            None => entering.await,
+        }
         cluster.set_state(MemberState::Active);
         self.distributor.start();
         if self.is_stopping() {

@@ -10,6 +10,7 @@ mod access;
 mod admin;
 mod api_error;
 mod app;
+mod block_version;
 mod body;
 mod cluster;
 mod config;

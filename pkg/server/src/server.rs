@@ -118,6 +118,9 @@ impl Server {
                 LocalPeer::new(Arc::clone(&distributor), storage.replicas.clone(), Arc::clone(&sessions));
             let (cluster, nodes, pick_target) = Cluster::new(local, join(options, peer_service).await?, &mut registry);
             distributor.set_forwarder(PushForwarder::new(pick_target, metrics.clone()));
+            if let Some(versions) = storage.block_versions() {
+                versions.join(&cluster);
+            }
             let orphans = storage.orphan_adoption(config.ingester.orphan_after);
             maintenance.start(&cluster, Arc::clone(&nodes), orphans, config.compactor.compaction_interval);
             (Some(cluster), nodes)

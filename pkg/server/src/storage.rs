@@ -14,6 +14,7 @@ use tailwater_model::{Clock, TenantLimits};
 use tailwater_querier::{LogSet, StaticLogSet};
 use tailwater_store::backup::RESTORE_MARK;
 use tailwater_store::block_reader::BlockReader;
+use tailwater_store::block_version::IngestLoad;
 use tailwater_store::catalog::{Catalog, Refresh};
 use tailwater_store::compactor::{Compactor, Settings};
 use tailwater_store::deletes::Deletes;
@@ -24,6 +25,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::block_version::{BlockVersions, DataFolder, VersionOptions};
 use crate::cluster::maintenance::{MaintenanceLeader, OrphanAdoption};
 use crate::config::WalSync;
 use crate::{Config, Error};
@@ -55,6 +57,7 @@ pub(crate) struct Storage {
 /// Components that create and maintain blocks.
 struct OpenStores {
     catalog: Arc<Catalog>,
+    block_versions: BlockVersions,
     flusher_config: FlusherConfig,
     /// `None` if this process creates no blocks. The processes that do maintain them.
     compactor: Option<Arc<Compactor>>,
@@ -124,11 +127,31 @@ impl Storage {
         if let Some(ingester) = &ingester {
             ingester.attach(history.clone());
         }
+        let replicas = match &ingester {
+            Some(_) if config.common.replication_factor > 1 => {
+                let max_bytes = mebibytes(config.ingester.copies_max_mb);
+                let settings = ReplicaConfig::from_ingester(&log_config(config), max_bytes)?;
+                let folder = ReplicaStore::folder(&config.data_dir);
+                let replicas = ReplicaStore::open(folder, settings, Arc::clone(limits), Arc::clone(clock))?;
+                replicas.attach(history.clone());
+                Some(replicas)
+            }
+            _ => None,
+        };
+        let version_options = VersionOptions {
+            configured: config.storage.block_version,
+            data_folder: data_folder(ingester.as_deref(), replicas.as_ref()),
+            is_clustered: config.is_clustered(),
+        };
+        let block_versions = BlockVersions::open(catalog.objects().clone(), version_options, Arc::clone(clock)).await;
+        let ingest_load = IngestLoad::default();
         let flusher_config = FlusherConfig {
             target_block_bytes: mebibytes(config.ingester.target_block_mb),
             min_block_bytes: mebibytes(config.ingester.min_block_mb),
             max_block_age: config.ingester.max_block_age,
             max_held_bytes: mebibytes(config.ingester.max_held_mb),
+            write_version: block_versions.write_version(),
+            ingest_load: ingest_load.clone(),
             deletes: deletes
                 .clone()
                 .filter(|_| config.is_clustered())
@@ -140,6 +163,8 @@ impl Storage {
             delete_delay: config.compactor.retention_delete_delay,
             max_bytes: config.storage.max_bytes,
             retention: config.compactor.retention_enabled,
+            write_version: block_versions.write_version(),
+            ingest_load,
             ..Settings::default()
         };
         let compactor = ingester.as_ref().map(|ingester| {
@@ -169,18 +194,7 @@ impl Storage {
                 clock,
             ))
         });
-        let replicas = match &ingester {
-            Some(_) if config.common.replication_factor > 1 => {
-                let max_bytes = mebibytes(config.ingester.copies_max_mb);
-                let settings = ReplicaConfig::from_ingester(&log_config(config), max_bytes)?;
-                let folder = ReplicaStore::folder(&config.data_dir);
-                let replicas = ReplicaStore::open(folder, settings, Arc::clone(limits), Arc::clone(clock))?;
-                replicas.attach(history.clone());
-                Some(replicas)
-            }
-            _ => None,
-        };
-        let stores = OpenStores { catalog, flusher_config, compactor };
+        let stores = OpenStores { catalog, block_versions, flusher_config, compactor };
         Ok(Self { ingester, history: Some(history), deletes, replicas, stores: Some(stores) })
     }
 
@@ -193,6 +207,11 @@ impl Storage {
     /// The catalog of blocks. `None` if lines are in memory only.
     pub(crate) fn catalog(&self) -> Option<&Catalog> {
         self.stores.as_ref().map(|stores| &*stores.catalog)
+    }
+
+    /// The choice of the version of new blocks. `None` if lines are in memory only.
+    pub(crate) fn block_versions(&self) -> Option<&BlockVersions> {
+        self.stores.as_ref().map(|stores| &stores.block_versions)
     }
 
     /// Adds the metrics of what looks after blocks.
@@ -209,6 +228,7 @@ impl Storage {
             if let Some(compactor) = &stores.compactor {
                 compactor.register_metrics(registry);
             }
+            stores.block_versions.register_metrics(registry);
             stores.catalog.register(registry);
             stores.catalog.objects().register(registry);
         }
@@ -242,7 +262,7 @@ impl Storage {
     /// Recovers the log in the background and starts the flusher and the compactor. Spawns
     /// `ready` once the ingester can accept pushes.
     pub(crate) fn recover(&self, ready: impl Future<Output = ()> + Send + 'static) {
-        let Some(OpenStores { catalog, flusher_config, compactor }) = &self.stores else {
+        let Some(OpenStores { catalog, flusher_config, compactor, .. }) = &self.stores else {
             return drop(tokio::spawn(ready));
         };
         let (ingester, catalog, flusher_config) = (self.ingester.clone(), Arc::clone(catalog), flusher_config.clone());
@@ -343,6 +363,14 @@ async fn open_log(
     let (limits, clock) = (Arc::clone(limits), Arc::clone(clock));
     let opened = tokio::task::spawn_blocking(move || Ingester::open(settings, limits, clock)).await;
     Ok(opened.map_err(|error| Error::Storage(error.to_string()))??)
+}
+
+/// Tells whether an earlier process has written lines to the logs of this one.
+fn data_folder(ingester: Option<&Ingester>, replicas: Option<&ReplicaStore>) -> DataFolder {
+    let has_lines = ingester.is_some_and(Ingester::has_written);
+    let has_replicas = replicas.is_some_and(|replicas| !replicas.state().is_empty());
+
+    if has_lines || has_replicas { DataFolder::Used } else { DataFolder::New }
 }
 
 fn log_config(config: &Config) -> tailwater_ingester::Config {

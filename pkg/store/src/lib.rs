@@ -4,6 +4,7 @@
 pub mod backup;
 pub mod block;
 pub mod block_reader;
+pub mod block_version;
 pub mod catalog;
 pub mod compactor;
 pub mod deletes;

@@ -9,6 +9,7 @@ use futures_util::TryStreamExt as _;
 use tailwater_model::TenantId;
 use tailwater_model::format::{format_bytes, format_count, format_number};
 use tailwater_store::backup::RESTORE_MARK;
+use tailwater_store::block_version::MarkerFile;
 use tailwater_store::catalog::names::{BlockName, held_block_path, tenant_folder};
 use tailwater_store::catalog::{BlockMeta, Catalog};
 use tailwater_store::inspect;
@@ -57,6 +58,9 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Error> {
     }
     if catalog.objects().get(RESTORE_MARK).await?.is_some() {
         totals.report_problem("the restore of this store is incomplete; repeat it")?;
+    }
+    if let Err(error) = MarkerFile::new(catalog.objects().clone()).read().await {
+        totals.report_problem(&error.to_string())?;
     }
     match catalog.held_now().await {
         Ok(held) => {

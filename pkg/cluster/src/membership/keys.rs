@@ -27,6 +27,7 @@ pub(super) const LOGS: &str = "logs";
 pub(super) const FLUSHED: &str = "flushed";
 pub(super) const TOKENS: &str = "tokens";
 const PROTOCOL: &str = "protocol";
+const MAX_BLOCK_VERSION: &str = "max_block_version";
 
 /// Returns the keys and values of a member in the order in which they must be written.
 pub(super) fn encode(member: &Member) -> Vec<(String, String)> {
@@ -35,6 +36,7 @@ pub(super) fn encode(member: &Member) -> Vec<(String, String)> {
         ("zone", member.zone.clone().unwrap_or_default()),
         ("version", member.version.clone()),
         (PROTOCOL, member.protocol.to_string()),
+        (MAX_BLOCK_VERSION, member.max_block_version.to_string()),
         ("http", member.http.clone()),
         ("grpc", member.grpc.to_string()),
         (LOGS, logs(&member.logs)),
@@ -77,6 +79,8 @@ pub(super) fn parse<'a>(
         zone: Some(value("zone")?).filter(|zone| !zone.is_empty()).map(str::to_owned),
         version: value("version")?.to_owned(),
         protocol: value(PROTOCOL).map_or(Some(1), |version| version.parse().ok())?,
+        // A member that is not listed would hold no version back, so an invalid value counts as 1.
+        max_block_version: value(MAX_BLOCK_VERSION).and_then(|version| version.parse().ok()).unwrap_or(1),
         http: value("http").filter(|url| url.starts_with("http://") || url.starts_with("https://"))?.to_owned(),
         grpc: value("grpc")?.parse().ok()?,
         gossip,
@@ -127,7 +131,7 @@ mod tests {
     fn member_with_a_missing_or_invalid_value_is_ignored() {
         let values: BTreeMap<_, _> = encode(&member("a", Role::All, None, &[1])).into_iter().collect();
         assert!(parse_values("a", &values).is_some());
-        for key in values.keys().filter(|key| *key != PROTOCOL) {
+        for key in values.keys().filter(|key| ![PROTOCOL, MAX_BLOCK_VERSION].contains(&key.as_str())) {
             let mut incomplete = values.clone();
             incomplete.remove(key);
             assert_eq!(parse_values("a", &incomplete), None, "without {key}");
@@ -148,6 +152,18 @@ mod tests {
         for name in ["", "a b", "a\n", &"x".repeat(254)] {
             assert_eq!(parse_values(name, &values), None, "{name:?}");
         }
+    }
+
+    #[test]
+    fn member_without_a_valid_block_version_reads_version_1() {
+        let mut values: BTreeMap<_, _> = encode(&member("a", Role::All, None, &[1])).into_iter().collect();
+        assert_eq!(parse_values("a", &values).unwrap().max_block_version, 2);
+
+        values.insert(MAX_BLOCK_VERSION.to_owned(), "x".to_owned());
+        assert_eq!(parse_values("a", &values).unwrap().max_block_version, 1);
+
+        values.remove(MAX_BLOCK_VERSION);
+        assert_eq!(parse_values("a", &values).unwrap().max_block_version, 1);
     }
 
     /// Compiles the pattern once. A string literal as strategy is compiled for each value.

@@ -94,6 +94,8 @@ pub struct MembershipConfig {
     pub zone: Option<String>,
     /// Version of the program.
     pub version: String,
+    /// Number of the newest version of blocks that the node reads.
+    pub max_block_version: u32,
     /// URL of the HTTP API as other nodes reach it: `http://10.0.0.7:3100`.
     pub http: String,
     /// Address of the gRPC services as other nodes reach it.
@@ -175,6 +177,7 @@ impl Membership {
             zone: config.zone.clone(),
             version: config.version.clone(),
             protocol: crate::PROTOCOL_VERSION,
+            max_block_version: config.max_block_version,
             http: config.http.clone(),
             grpc: config.grpc,
             gossip: advertised,

@@ -35,6 +35,8 @@ pub(crate) struct FlushMetrics {
     pub(super) failures: Counter,
     /// Pushes refused because too many lines of their tenant are held.
     pub(super) held_refusals: Counter,
+    /// Flushes that left the conversion of their blocks to the compactor.
+    pub(super) deferred: Counter,
     blocks: Counter,
     lines: Counter,
     line_bytes: Counter,
@@ -48,6 +50,7 @@ impl FlushMetrics {
             seconds: Histogram::new(DURATION_BUCKETS),
             failures: Counter::default(),
             held_refusals: Counter::default(),
+            deferred: Counter::default(),
             blocks: Counter::default(),
             lines: Counter::default(),
             line_bytes: Counter::default(),
@@ -86,6 +89,11 @@ impl FlushMetrics {
             self.flushes.clone(),
         );
         registry.register("tailwater_pager_cut_seconds", "Duration of flushes, uploads included", self.seconds.clone());
+        registry.register(
+            "tailwater_pager_behind_cuts",
+            "Flushes that were behind and wrote blocks of version 1, which the compactor converts later",
+            self.deferred.clone(),
+        );
         registry.register("tailwater_pager_failures", "Failed attempts to flush", self.failures.clone());
         registry.register(
             "tailwater_pager_held_refusals",

@@ -14,6 +14,9 @@
 //! After a slow flush of many tenants, the next one may be up to [`MAX_FLUSH_SCALE`] times as
 //! large, because its time depends on the number of tenants more than on its size.
 //!
+//! A flush that is behind may write blocks of version 1, which the compactor converts later (see
+//! [`pace`]).
+//!
 //! # Protocol
 //! `F` is the flush checkpoint: the catalog lists blocks with all lines up to it.
 //!
@@ -55,6 +58,7 @@ mod control;
 mod deleted;
 mod held;
 mod metrics;
+mod pace;
 mod patience;
 mod plan;
 #[cfg(test)]
@@ -70,6 +74,7 @@ use parking_lot::Mutex;
 use tailwater_model::{AtomicSeq, Backoff, Clock, Seq, TenantId, Timestamp};
 use tailwater_store::Error;
 use tailwater_store::block::BlockOptions;
+use tailwater_store::block_version::{IngestLoad, WriteVersion};
 use tailwater_store::catalog::Catalog;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
@@ -77,6 +82,7 @@ use tokio::time::Instant;
 use tracing::Instrument as _;
 
 use self::held::Releaser;
+use self::pace::{Pace, Urgency};
 use self::worker::{FlushSummary, FlushWorker};
 use crate::log::ArrivalLog;
 
@@ -120,8 +126,12 @@ pub struct FlusherConfig {
     pub max_block_age: Duration,
     /// Size of a tenant's held blocks at which its pushes are refused, in bytes.
     pub max_held_bytes: u64,
-    /// Format options of the blocks.
+    /// Format options of the blocks. `write_version` takes the place of their version.
     pub block: BlockOptions,
+    /// Newest version that a flush may write.
+    pub write_version: WriteVersion,
+    /// Receives the reports of flushes that are behind.
+    pub ingest_load: IngestLoad,
     /// Delete requests to apply. Only needed if another process may complete them.
     pub deletes: Option<FlushDeletes>,
 }
@@ -138,6 +148,8 @@ impl Default for FlusherConfig {
                 level: COMPRESSION_LEVEL,
                 ..BlockOptions::default()
             },
+            write_version: WriteVersion::default(),
+            ingest_load: IngestLoad::default(),
             deletes: None,
         }
     }
@@ -235,6 +247,7 @@ impl Flusher {
             Arc::clone(&stop),
         );
         worker.deletes.clone_from(&config.deletes);
+        worker.pace = Pace::new(config.write_version.clone(), config.ingest_load.clone());
         let shared = Arc::new(FlusherState {
             log,
             clock,
@@ -408,7 +421,8 @@ impl FlusherState {
     /// meanwhile.
     async fn flush_once(&self, reason: FlushReason, through: Seq, max_bytes: u64) -> Option<Result<FlushSize, Error>> {
         let start = Instant::now();
-        let flush = std::pin::pin!(self.worker.flush_once(through, max_bytes));
+        let urgency = Urgency::of(reason, self.log.unflushed().bytes, max_bytes);
+        let flush = std::pin::pin!(self.worker.flush_once(through, max_bytes, urgency));
         let stopped = async {
             while !self.stop.load(Ordering::Acquire) {
                 self.wake.notified().await;

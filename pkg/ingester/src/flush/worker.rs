@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Instant;
 
 use futures_util::future::try_join;
 use futures_util::stream::{self, StreamExt as _};
 use tailwater_model::{Clock, Seq, TenantId, Timestamp};
 use tailwater_store::block::{BlockOptions, BuiltBlock};
+use tailwater_store::block_version::{IngestLoad, WriteVersion};
 use tailwater_store::catalog::{Advance, BlockMeta, Catalog, Change, Committed, HeldRange, names};
 use tailwater_store::deletes::DeleteFilter;
 use tailwater_store::{Error, ErrorKind};
@@ -15,6 +17,7 @@ use tokio::sync::Semaphore;
 use super::build::BlockBuilder;
 use super::deleted::{FlushDeletes, GroupLines};
 use super::metrics::FlushMetrics;
+use super::pace::{FlushLoad, Pace, Urgency};
 use super::patience::{Patience, StoreProbe, Trouble};
 use super::plan::{DayGroup, FlushPlan};
 use crate::log::ArrivalLog;
@@ -60,6 +63,7 @@ pub(super) struct FlushWorker {
     build_permit: Arc<Semaphore>,
     probe: StoreProbe,
     pub(super) deletes: Option<FlushDeletes>,
+    pub(super) pace: Pace,
     #[cfg(test)]
     pub(super) step_hook: Option<StepHook>,
 }
@@ -109,6 +113,7 @@ impl FlushWorker {
             cancel,
             build_permit: Arc::new(Semaphore::new(1)),
             deletes: None,
+            pace: Pace::new(WriteVersion::new(options.version), IngestLoad::default()),
             #[cfg(test)]
             step_hook: None,
         }
@@ -120,7 +125,12 @@ impl FlushWorker {
     /// # Errors
     /// The first error that does not concern a single tenant and day. The flush must then be
     /// repeated.
-    pub(super) async fn flush_once(&self, through: Seq, max_bytes: u64) -> Result<FlushSummary, Error> {
+    pub(super) async fn flush_once(
+        &self,
+        through: Seq,
+        max_bytes: u64,
+        urgency: Urgency,
+    ) -> Result<FlushSummary, Error> {
         let after = self.log.flushed_through();
         // Read after the checkpoint, so it lists all held lines up to there.
         Box::pin(self.catalog.held_now()).await?;
@@ -135,11 +145,13 @@ impl FlushWorker {
         })
         .await?;
         self.after_step(FlushStep::RangeRead).await?;
+        let choice = self.pace.begin(FlushLoad::of(&plan), urgency);
+        let options = BlockOptions { version: choice.version, ..self.options };
         let through = plan.through;
         let mut summary = FlushSummary { through, groups: plan.groups.len() as u64, ..FlushSummary::default() };
         let mut held = Vec::new();
         let lines = |group| GroupLines { batches: Arc::clone(&plan.batches), group: Arc::new(group) };
-        let groups = stream::iter(plan.groups).map(|group| self.flush_group(lines(group), through));
+        let groups = stream::iter(plan.groups).map(|group| self.flush_group(lines(group), through, options));
         let mut flushed = groups.buffer_unordered(MAX_CONCURRENT_GROUPS);
         // The first error cancels the other groups.
         while let Some(placed) = flushed.next().await.transpose()? {
@@ -153,6 +165,10 @@ impl FlushWorker {
             }
         }
         drop(flushed);
+        self.pace.finish(&choice);
+        if choice.defers_conversion {
+            self.metrics.deferred.inc();
+        }
         if !held.is_empty() {
             summary.held = held.len() as u64;
             Box::pin(self.catalog.hold(held)).await?;
@@ -168,20 +184,20 @@ impl FlushWorker {
     }
 
     /// Executes steps 2 to 4 for a tenant and day, or holds its lines.
-    async fn flush_group(&self, mut lines: GroupLines, through: Seq) -> Result<Placed, Error> {
+    async fn flush_group(&self, mut lines: GroupLines, through: Seq, options: BlockOptions) -> Result<Placed, Error> {
         let held = self.catalog.known_held().unwrap_or_default();
         let last_held = held.last_of(&lines.group.tenant, lines.group.day, self.log.id());
         let mut done = last_held.map_or(Seq::BEGINNING, |range| range.last);
         let reason = match last_held.filter(|range| range.is_waiting()) {
             Some(range) => range.reason.clone(),
-            None => match self.commit_group(&mut lines, through, &mut done).await {
+            None => match self.commit_group(&mut lines, through, options, &mut done).await {
                 Ok(blocks) => return Ok(Placed::Listed(blocks)),
                 Err(Trouble::Group(error)) => error.to_string(),
                 Err(Trouble::Flush(error)) => return Err(error),
             },
         };
         let GroupLines { batches, group } = &lines;
-        let mut builder = BlockBuilder::new(self.log.id(), batches, group, self.options, done, &self.cancel);
+        let mut builder = BlockBuilder::new(self.log.id(), batches, group, options, done, &self.cancel);
         let mut blocks = Vec::new();
         while let Some((rest, BuiltBlock { parts, summary })) = self.build(builder).await? {
             builder = rest;
@@ -204,6 +220,7 @@ impl FlushWorker {
         &self,
         lines: &mut GroupLines,
         through: Seq,
+        options: BlockOptions,
         done: &mut Seq,
     ) -> Result<Vec<BlockMeta>, Trouble> {
         let group = &Arc::clone(&lines.group);
@@ -222,7 +239,7 @@ impl FlushWorker {
             if group.last <= *done {
                 return Ok(Vec::new());
             }
-            let blocks = self.upload(lines, *done, &mut patience).await?;
+            let blocks = self.upload(lines, *done, options, &mut patience).await?;
             let advance = Some(Advance { log, expected: covered, to: through });
             let change = Change { add: blocks, covered: advance, ..Change::default() };
             match patience.wait(manifest, self.catalog.commit(tenant, day, &change)).await? {
@@ -261,9 +278,10 @@ impl FlushWorker {
         &self,
         GroupLines { batches, group }: &GroupLines,
         covered: Seq,
+        options: BlockOptions,
         patience: &mut Patience<'_>,
     ) -> Result<Vec<BlockMeta>, Trouble> {
-        let mut builder = BlockBuilder::new(self.log.id(), batches, group, self.options, covered, &self.cancel);
+        let mut builder = BlockBuilder::new(self.log.id(), batches, group, options, covered, &self.cancel);
         let mut blocks = Vec::new();
         while let Some((rest, BuiltBlock { parts, summary })) = self.build(builder).await.map_err(Trouble::Flush)? {
             builder = rest;
@@ -284,8 +302,11 @@ impl FlushWorker {
         }
         // One block is built at a time: the other cores are for pushes and searches.
         let permit = Arc::clone(&self.build_permit).acquire_owned().await;
+        let pace = self.pace.clone();
         blocking("building a block", move || {
+            let started = Instant::now();
             let built = builder.next_block();
+            pace.add_build_time(started.elapsed());
             drop(permit);
             Ok(built?.map(|built| (builder, built)))
         })

@@ -213,6 +213,11 @@ impl ArrivalLog {
         self.disk.as_ref().map_or(0, |disk| disk.wal.bytes())
     }
 
+    /// Returns true if the write-ahead log has ever had a batch.
+    pub(crate) fn has_written(&self) -> bool {
+        self.disk.as_ref().is_some_and(|disk| disk.wal.next().previous() > Seq::BEGINNING)
+    }
+
     /// Returns true if the write-ahead log has a size limit, and the unflushed lines have a third
     /// of that size.
     pub(crate) fn is_filling_up(&self) -> bool {

@@ -53,6 +53,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         role: me.role,
         zone: me.zone.clone(),
         version: me.version.clone(),
+        max_block_version: me.max_block_version,
         http: me.http.clone(),
         grpc: me.grpc,
         gossip_listen: options.gossip_listen,

@@ -235,6 +235,7 @@ mod tests {
             zone: None,
             version: String::new(),
             protocol: 1,
+            max_block_version: 2,
             http: String::new(),
             grpc: at,
             gossip: at,

@@ -13,12 +13,14 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
 use tailwater_cluster::{AwayLog, Member, MemberState};
+use tailwater_model::LogId;
 use tailwater_store::catalog::HeldDay;
 
 use super::Cluster;
-use super::roster_sync::ForgetError;
+use super::roster_sync::{ForgetError, RosterSync};
 use crate::api_error::ApiError;
 use crate::app::App;
+use crate::block_version::{BlockVersions, VersionStatus};
 use crate::form::Form;
 use crate::read::query_string;
 use crate::response;
@@ -47,16 +49,18 @@ pub(crate) async fn members(State(app): State<Arc<App>>, uri: Uri, headers: Head
             return ApiError::new(StatusCode::BAD_REQUEST, text).with_newline().into_response();
         }
     };
+    let block_version = app.storage.block_versions().map(BlockVersions::status);
     let mut response = if wants_json {
-        response::ok("application/json", to_json(app.cluster.as_ref(), &held_days(&app).await))
+        response::ok("application/json", to_json(app.cluster.as_ref(), &held_days(&app).await, block_version.as_ref()))
     } else {
-        response::ok("text/html; charset=utf-8", page(app.cluster.as_ref()))
+        response::ok("text/html; charset=utf-8", page(app.cluster.as_ref(), block_version.as_ref()))
     };
     response.headers_mut().insert("cache-control", HeaderValue::from_static("no-store"));
     response
 }
 
-/// `DELETE /ring?member=NAME`: queries and delete requests stop waiting for a member that is away.
+/// `DELETE /ring?member=NAME`: queries, delete requests and the block version stop waiting for a
+/// member that is away.
 pub(crate) async fn forget(State(app): State<Arc<App>>, uri: Uri, headers: HeaderMap) -> Response {
     let result = async {
         let form = Form::parse(b"", &query_string(&uri, &headers)).map_err(ApiError::bad_request)?;
@@ -65,19 +69,46 @@ pub(crate) async fn forget(State(app): State<Arc<App>>, uri: Uri, headers: Heade
         let roster = app.cluster.as_ref().and_then(|cluster| cluster.roster.as_ref());
         let alone =
             || ApiError::new(StatusCode::CONFLICT, "this server is not a member of a cluster that stores lines");
-        let logs = roster.ok_or_else(alone)?.forget(name).await.map_err(|error| {
+        let roster = roster.ok_or_else(alone)?;
+        let ForgottenMember { logs, was_older_reader } = forget_member(&app, roster, name).await.map_err(|error| {
             let status = match error {
                 ForgetError::ReadOnly | ForgetError::Running(_) => StatusCode::CONFLICT,
                 ForgetError::Unknown(_) => StatusCode::NOT_FOUND,
-                ForgetError::NotStored(..) => StatusCode::SERVICE_UNAVAILABLE,
+                ForgetError::NotStored(..) | ForgetError::StillHoldsBack(..) => StatusCode::SERVICE_UNAVAILABLE,
             };
             ApiError::new(status, error.to_string())
         })?;
         let logs: Vec<_> =
             logs.iter().map(|(log, abandoned)| json!({"log": log.to_string(), "abandoned": abandoned})).collect();
-        Ok(response::ok("application/json", json!({"member": name, "logs": logs}).to_string()))
+        let body = json!({"member": name, "logs": logs, "released_block_version": was_older_reader});
+        Ok(response::ok("application/json", body.to_string()))
     };
     result.await.unwrap_or_else(|error: ApiError| error.with_newline().into_response())
+}
+
+/// What a member that was given up had.
+struct ForgottenMember {
+    /// Its logs, each with true if it has ended thereby.
+    logs: Vec<(LogId, bool)>,
+    /// True if it could not read the newest block version.
+    was_older_reader: bool,
+}
+
+async fn forget_member(app: &App, roster: &RosterSync, name: &str) -> Result<ForgottenMember, ForgetError> {
+    // Giving up its logs may release the version too, so this is noted first.
+    let versions = app.storage.block_versions().filter(|versions| versions.waits_for_absent(name));
+
+    let logs = match roster.forget(name).await {
+        Ok(logs) => logs,
+        // No log waits for a querier, or for an ingester whose lines are in blocks.
+        Err(ForgetError::Unknown(_)) if versions.is_some() => Vec::new(),
+        Err(error) => return Err(error),
+    };
+
+    if let Some(versions) = versions {
+        versions.forget(name).await.map_err(|error| ForgetError::StillHoldsBack(name.to_owned(), error))?;
+    }
+    Ok(ForgottenMember { logs, was_older_reader: versions.is_some() })
 }
 
 fn away_logs(cluster: &Cluster) -> Vec<AwayLog> {
@@ -96,7 +127,7 @@ async fn held_days(app: &App) -> Vec<HeldDay> {
     read.ok().and_then(Result::ok).or_else(|| catalog.known_held()).map(|held| held.days()).unwrap_or_default()
 }
 
-fn to_json(cluster: Option<&Cluster>, held: &[HeldDay]) -> String {
+fn to_json(cluster: Option<&Cluster>, held: &[HeldDay], block_version: Option<&VersionStatus>) -> String {
     let Some(cluster) = cluster else { return json!({ "cluster": null, "members": [] }).to_string() };
     let local = &cluster.local;
     json!({
@@ -104,12 +135,13 @@ fn to_json(cluster: Option<&Cluster>, held: &[HeldDay]) -> String {
         "members": cluster.members.borrow().members,
         "away_logs": away_logs(cluster),
         "held": held,
+        "block_version": block_version,
         "replication": cluster.replication_state.as_ref().map(|replication_state| replication_state()),
     })
     .to_string()
 }
 
-fn page(cluster: Option<&Cluster>) -> String {
+fn page(cluster: Option<&Cluster>, block_version: Option<&VersionStatus>) -> String {
     let mut page = format!(
         "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width\">\
          <title>Tailwater</title><style>{STYLE}</style></head><body>"
@@ -118,8 +150,32 @@ fn page(cluster: Option<&Cluster>) -> String {
         None => page.push_str("<h1>Tailwater</h1><p>This process is alone: it is in no cluster.</p>"),
         Some(cluster) => table(&mut page, cluster),
     }
+    if let Some(status) = block_version {
+        held_back_table(&mut page, status);
+    }
     page.push_str("</body></html>\n");
     page
+}
+
+/// Appends the members that hold the block version back, if there are any.
+fn held_back_table(page: &mut String, status: &VersionStatus) {
+    if status.held_back_by.is_empty() {
+        return;
+    }
+
+    // Writing to a `String` cannot fail.
+    let _written = write!(
+        page,
+        "<h2>Block version {} is held back</h2><p>These members cannot read it. Upgrade them, or give up those that \
+         are away: <code>tailwater cluster forget NAME</code></p><table><tr><th>name<th>state<th>reads version</tr>",
+        status.wanted,
+    );
+    for reader in &status.held_back_by {
+        let name = escape(&reader.name);
+        let state = if reader.alive { "<td>running" } else { "<td class=\"away\">away" };
+        let _written = write!(page, "<tr><td>{name}{state}<td>{}</tr>", reader.max_block_version);
+    }
+    page.push_str("</table>");
 }
 
 fn table(page: &mut String, cluster: &Cluster) {

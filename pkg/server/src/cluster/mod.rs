@@ -27,6 +27,7 @@ use tailwater_cluster::{Member, MemberState, Members, Role};
 use tailwater_ingester::Ingester;
 use tailwater_model::LogId;
 use tailwater_querier::LogSet;
+use tailwater_store::block::BlockVersion;
 use tailwater_store::block_reader::BlockReader;
 use tailwater_store::objects::Objects;
 use tailwater_wire::log::LogReader as _;
@@ -223,6 +224,7 @@ impl JoinOptions {
             zone: self.zone.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             protocol: tailwater_cluster::PROTOCOL_VERSION,
+            max_block_version: BlockVersion::NEWEST.number(),
             http: self.http.clone(),
             grpc: self.grpc,
             gossip: self.gossip_advertise,

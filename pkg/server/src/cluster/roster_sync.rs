@@ -66,6 +66,8 @@ pub(crate) enum ForgetError {
     Unknown(String),
     #[error("{0} is given up on this node, and on the others once the store has recorded it: {1}")]
     NotStored(String, RosterError),
+    #[error("{0} still holds the block version back, because the store has not recorded the request; repeat it: {1}")]
+    StillHoldsBack(String, tailwater_store::Error),
 }
 
 pub(crate) struct RosterSync {
@@ -164,6 +166,12 @@ impl RosterSync {
             None if self.roster.borrow().iter().next().is_none() => LogCoverage::Unverified,
             None => LogCoverage::Complete,
         }
+    }
+
+    /// Returns the roster, or `None` while the stored one is unknown.
+    pub(crate) fn known_roster(&self) -> Option<Roster> {
+        let is_known = self.unknown.lock().is_none();
+        is_known.then(|| self.roster.borrow().clone())
     }
 
     pub(crate) fn away_logs(&self) -> Vec<AwayLog> {

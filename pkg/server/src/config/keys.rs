@@ -14,7 +14,7 @@ use super::formats::{
 use super::hosts::Hosts;
 use super::origins::Origins;
 use super::retention::RetentionRules;
-use super::storage::Secret;
+use super::storage::{OptionalBlockVersion, Secret};
 use super::yaml::YamlNode;
 
 /// A setting in `T`.
@@ -151,6 +151,7 @@ pub(super) const CONFIG_KEYS: &[Key<Config>] = keys! { Config;
     "ingester.orphan_after" => ingester.orphan_after: TimeSpan,
     "storage.url" => storage.url: Text,
     "storage.max_bytes" => storage.max_bytes: Size<u64>,
+    "storage.block_version" => storage.block_version: OptionalBlockVersion,
     "storage.cache_mb" => storage.cache_mb: Integer<u32>,
     "storage.request_timeout" => storage.request_timeout: TimeSpan,
     "storage.s3.endpoint" => storage.s3.endpoint: Text,

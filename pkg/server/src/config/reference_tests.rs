@@ -23,7 +23,7 @@ fn unit(path: &str, format: &str) -> &'static str {
         "FilePath" => "path",
         "TimeSpan" => "duration",
         "Size" => "size",
-        "Choice" | "Keyword" | "LogLevel" | "Targets" => "choice",
+        "Choice" | "Keyword" | "LogLevel" | "Targets" | "OptionalBlockVersion" => "choice",
         "RoleConfigs" => "map",
         "TextList" | "Choices" | "Networks" | "Origins" | "Hosts" | "Issuers" | "RoleMap" | "OwnPatterns"
         | "RetentionRules" => "list",

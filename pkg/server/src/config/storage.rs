@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::Value;
+use tailwater_store::block::BlockVersion;
 use tailwater_store::objects::{self, BackendOption};
 
 use super::Config;
@@ -51,6 +52,29 @@ pub enum WalSync {
     Always,
 }
 
+/// The number of a block version, or no value.
+pub(super) struct OptionalBlockVersion;
+
+impl ValueFormat for OptionalBlockVersion {
+    type Value = Option<BlockVersion>;
+
+    fn parse(node: &YamlNode) -> Result<Self::Value, String> {
+        const ALLOWED: &str = "1 or 2";
+
+        if *node == YamlNode::Null {
+            return Ok(None);
+        }
+
+        let text = scalar(node, ALLOWED)?;
+        let version = text.parse().ok().and_then(BlockVersion::from_number);
+        version.map(Some).ok_or_else(|| format!("{text:?} is not a block version; allowed: {ALLOWED}"))
+    }
+
+    fn to_json(value: &Self::Value) -> Value {
+        value.map(BlockVersion::number).into()
+    }
+}
+
 /// `storage.*`
 #[derive(Clone, Debug, PartialEq)]
 pub struct StorageConfig {
@@ -61,6 +85,8 @@ pub struct StorageConfig {
     /// Largest size of all blocks together, in bytes. The oldest blocks are deleted first. 0 means
     /// no limit.
     pub max_bytes: u64,
+    /// Version of new blocks. `None` means the one that the store remembers.
+    pub block_version: Option<BlockVersion>,
     /// Cache of queries for blocks, in MiB.
     pub cache_mb: u32,
     /// Longest time for which a request to the object store may make no progress. The time for
@@ -122,6 +148,7 @@ impl Default for StorageConfig {
         Self {
             url: String::new(),
             max_bytes: 0,
+            block_version: None,
             cache_mb: 64,
             request_timeout: Duration::from_secs(30),
             s3: S3Config::default(),

@@ -170,6 +170,18 @@ fn invalid_values_are_reported_with_the_allowed_ones() {
 }
 
 #[test]
+fn block_version_is_unset_or_a_known_number() {
+    let version = |text| load(text).storage.block_version.map(|version| version.number());
+
+    assert_eq!(version(""), None);
+    assert_eq!(version("storage: {block_version: 1}"), Some(1));
+    assert_eq!(version("storage: {block_version: 2}"), Some(2));
+    for text in ["storage: {block_version: 0}", "storage: {block_version: 3}", "storage: {block_version: [2]}"] {
+        assert!(error(text).contains("allowed: 1 or 2"), "{}", error(text));
+    }
+}
+
+#[test]
 fn flags_override_environment_and_file() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("t.yaml");

@@ -258,6 +258,7 @@ fn join(members: &watch::Sender<Arc<Members>>, host_config: &SimulatedHost, log:
         zone: None,
         version: String::new(),
         protocol: 1,
+        max_block_version: 2,
         http: String::new(),
         grpc,
         gossip: grpc,

@@ -11,6 +11,7 @@ use futures_util::stream::{StreamExt as _, TryStreamExt as _, iter};
 
 use super::{Entry, INDEX_PATH, Index, MAX_CONCURRENT_COPIES, Progress, Summary};
 use crate::Error;
+use crate::block_version::MARKER_PATH;
 use crate::catalog::names::{self, RESUME_SECRET_PATH};
 use crate::objects::Objects;
 
@@ -21,7 +22,7 @@ pub const RESTORE_MARK: &str = ".restoring";
 const MARK_TITLE: &str = "tailwater restore 1";
 
 /// Objects without lines that a server leaves in a store.
-const TRACES: [&str; 4] = [RESUME_SECRET_PATH, ".roster", ".clock", names::PROBE_PATH];
+const TRACES: [&str; 5] = [RESUME_SECRET_PATH, MARKER_PATH, ".roster", ".clock", names::PROBE_PATH];
 
 /// Reads a backup and verifies every checksum.
 ///
@@ -50,6 +51,9 @@ pub async fn restore(
     let mark = Bytes::from(format!("{MARK_TITLE}\n{}\n", index.checksum));
     check_empty(store, &index, &mark).await?;
     store.put(RESTORE_MARK, vec![mark]).await?;
+    // A server may have marked the empty store as new. The blocks of an earlier release's backup,
+    // which has no marker, would then be converted without anybody having asked for it.
+    store.delete(MARKER_PATH).await?;
     let (mut summary, mut documents) = (index.summary(), Vec::new());
     let copies = iter(&index.objects).map(|(path, entry)| async move {
         Ok::<_, Error>(match fetch(backup, path, entry, progress).await? {

@@ -23,6 +23,7 @@ use ulid::Ulid;
 use super::{
     Entry, INDEX_PATH, Index, MAX_CONCURRENT_COPIES, OBJECTS_FOLDER, Progress, RESTORE_MARK, Summary, VERSION,
 };
+use crate::block_version::{MARKER_PATH, MarkerFile};
 use crate::catalog::{BlockMeta, Catalog, Day, Days, Held, HeldRange, Manifest, Refresh, names};
 use crate::objects::{Objects, Options, PutOutcome, Version};
 use crate::{Error, ErrorKind, inspect};
@@ -149,7 +150,15 @@ impl Writer<'_> {
         if let Some((secret, _)) = self.catalog.objects().get(names::RESUME_SECRET_PATH).await? {
             self.add_document(names::RESUME_SECRET_PATH.to_owned(), secret).await?;
         }
-        Ok(())
+        self.copy_marker().await
+    }
+
+    async fn copy_marker(&self) -> Result<(), Error> {
+        match MarkerFile::new(self.catalog.objects().clone()).read().await {
+            Ok(Some(marker)) => self.add_document(MARKER_PATH.to_owned(), marker.export()).await,
+            Ok(None) => Ok(()),
+            Err(error) => self.keep_previous(MARKER_PATH, error),
+        }
     }
 
     async fn copy_deletes(&self, tenant: TenantId) -> Result<(), Error> {

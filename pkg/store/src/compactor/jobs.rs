@@ -33,6 +33,8 @@ pub(super) enum Job {
     Expire(Day),
     /// Retention of single streams, and compaction.
     Rewrite(Day),
+    /// Names the failures of a conversion, which claims [`Job::Rewrite`].
+    Convert(Day),
     Shrink(Day),
     Deletes,
     Orphans,
@@ -46,6 +48,7 @@ impl Job {
             Self::Purge(day) => format!("deleting removed blocks of {day}"),
             Self::Expire(day) => format!("expiring {day}"),
             Self::Rewrite(day) => format!("rewriting blocks of {day}"),
+            Self::Convert(day) => format!("converting blocks of {day}"),
             Self::Shrink(day) => format!("applying storage.max_bytes to {day}"),
             Self::Deletes => "executing delete requests".to_owned(),
             Self::Orphans => "deleting orphans".to_owned(),

@@ -9,6 +9,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
+use super::convert::Backlog;
+
 /// Reason why lines were dropped from blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DropReason {
@@ -50,6 +52,12 @@ pub(super) struct CompactorMetrics {
     pub(super) orphans: Counter,
     /// Size of all listed blocks in bytes.
     pub(super) stored_bytes: Gauge,
+    /// Blocks converted to a newer version, apart from merges.
+    pub(super) converted_blocks: Counter,
+    /// Size of their lines in bytes.
+    pub(super) converted_bytes: Counter,
+    unconverted_blocks: Gauge,
+    unconverted_bytes: Gauge,
     dropped_lines: Family<DropLabels, Counter>,
     dropped_bytes: Family<DropLabels, Counter>,
 }
@@ -59,6 +67,11 @@ impl CompactorMetrics {
         self.round_seconds.set(took.as_secs_f64());
         self.busy_tenants.set(i64::try_from(busy_tenants).unwrap_or(i64::MAX));
         self.rounds.inc();
+    }
+
+    pub(super) fn set_backlog(&self, backlog: Backlog) {
+        self.unconverted_blocks.set(i64::try_from(backlog.blocks).unwrap_or(i64::MAX));
+        self.unconverted_bytes.set(i64::try_from(backlog.bytes).unwrap_or(i64::MAX));
     }
 
     /// Counts lines dropped from blocks, and their bytes.
@@ -103,6 +116,22 @@ impl CompactorMetrics {
             &self.damaged_blocks,
         );
         counter("tailwater_housekeeping_orphans", "Objects deleted that no manifest lists", &self.orphans);
+        counter(
+            "tailwater_housekeeping_converted_blocks",
+            "Blocks converted to a newer version; merges convert too, and are not counted",
+            &self.converted_blocks,
+        );
+        counter("tailwater_housekeeping_converted_bytes", "Bytes of lines in converted blocks", &self.converted_bytes);
+        registry.register(
+            "tailwater_housekeeping_unconverted_blocks",
+            "Blocks found to have an earlier version than the one being written",
+            self.unconverted_blocks.clone(),
+        );
+        registry.register(
+            "tailwater_housekeeping_unconverted_bytes",
+            "Bytes of lines in blocks that wait for their conversion",
+            self.unconverted_bytes.clone(),
+        );
         registry.register(
             "tailwater_housekeeping_last_round_seconds",
             "Duration of the compactor's last run",

@@ -11,7 +11,8 @@
 //!
 //! Afterwards, the oldest blocks of all tenants are removed while their size exceeds
 //! [`Settings::max_bytes`] (see [`size_limit`]). At [`Settings::orphan_interval`], objects that no
-//! manifest lists are deleted (see [`orphans`]).
+//! manifest lists are deleted (see [`orphans`]). Blocks of an earlier version than
+//! [`Settings::write_version`] are converted in the background (see [`convert`]).
 //!
 //! In a cluster every node has a compactor, and only the one on the maintenance leader works (see
 //! [`Compactor::with_leader_check`]). Two leaders at the same time are harmless: only one of them
@@ -32,6 +33,7 @@
 
 mod apply_retention;
 mod compaction;
+mod convert;
 mod delete;
 mod input;
 mod jobs;
@@ -71,7 +73,8 @@ use self::rewrite::RewriteFilter;
 use self::round::Work;
 use self::summary::TenantSummary;
 use crate::Error;
-use crate::block::BlockOptions;
+use crate::block::{BlockOptions, BlockVersion};
+use crate::block_version::{IngestLoad, WriteVersion};
 use crate::catalog::{BlockMeta, Catalog, Change, Committed, Day, Manifest};
 use crate::deletes::Deletes;
 
@@ -139,8 +142,12 @@ pub struct Settings {
     pub compaction: bool,
     /// Maximum size of the lines in a merged block, in bytes.
     pub block_bytes: u64,
-    /// Options for written blocks.
+    /// Options for written blocks. `write_version` takes the place of their version.
     pub block: BlockOptions,
+    /// Version to write, and to convert blocks to.
+    pub write_version: WriteVersion,
+    /// State of the flushes of this process, to which conversions yield.
+    pub ingest_load: IngestLoad,
 }
 
 impl Default for Settings {
@@ -155,6 +162,8 @@ impl Default for Settings {
             compaction: true,
             block_bytes: 1 << 30,
             block: BlockOptions::default(),
+            write_version: WriteVersion::default(),
+            ingest_load: IngestLoad::default(),
         }
     }
 }
@@ -190,6 +199,8 @@ pub(super) struct CompactionWorker {
     cache: Mutex<WorkerCache>,
     summaries: Mutex<HashMap<TenantId, TenantSummary>>,
     jobs: Jobs,
+    /// Locked while a pass of conversions runs.
+    conversion: tokio::sync::Mutex<()>,
     // Work in one of these pools may wait for a later one, but not for an earlier one or its own.
     tenants: Pool,
     deletions: Pool,
@@ -206,11 +217,21 @@ struct WorkerCache {
     checked: HashMap<(Ulid, BlockCheck), u64>,
     /// Damaged blocks.
     damaged: HashMap<Ulid, ()>,
+    /// Versions of blocks; `None` if the trailer names no known one.
+    versions: HashMap<Ulid, Option<BlockVersion>>,
     /// Time at which each removed block was first seen, by the local clock. The time in the
     /// manifest may be from another node's clock.
     removed: HashMap<Ulid, Timestamp>,
     /// Time at which old entries were last dropped from `removed`.
     swept: Option<Timestamp>,
+}
+
+impl WorkerCache {
+    /// Returns false if a block is known to be damaged, or to have a version above `allowed`.
+    fn is_mergeable(&self, block: &BlockMeta, allowed: BlockVersion) -> bool {
+        let version = self.versions.get(&block.id).copied().flatten();
+        !self.damaged.contains_key(&block.id) && version.is_none_or(|version| version <= allowed)
+    }
 }
 
 /// Purpose for which a block was checked.
@@ -282,6 +303,7 @@ impl Compactor {
             cache: Mutex::default(),
             summaries: Mutex::default(),
             jobs: Jobs::default(),
+            conversion: tokio::sync::Mutex::default(),
             tenants: Pool::new(TENANT_SLOTS, USUAL_TIME),
             deletions: Pool::new(DELETION_SLOTS, USUAL_TIME),
             small_rewrites: Pool::new(SMALL_REWRITE_SLOTS, USUAL_TIME),
@@ -405,8 +427,9 @@ impl CompactionWorker {
         }
         let candidates = {
             let cache = self.cache.lock();
-            let sound = manifest.blocks.iter().enumerate().filter(|(_, b)| !cache.damaged.contains_key(&b.id));
-            sound.map(|(number, b)| MergeCandidate { number, bytes: b.raw_bytes, min: b.min }).collect()
+            let allowed = self.settings.write_version.get();
+            let mergeable = manifest.blocks.iter().enumerate().filter(|(_, b)| cache.is_mergeable(b, allowed));
+            mergeable.map(|(number, b)| MergeCandidate { number, bytes: b.raw_bytes, min: b.min }).collect()
         };
         let chosen = compaction::choose(candidates, self.settings.block_bytes, is_over(day, self.clock.now()))?;
         Some(chosen.iter().filter_map(|number| manifest.blocks.get(*number).cloned()).collect())
@@ -416,6 +439,11 @@ impl CompactionWorker {
     async fn compact(&self, tenant: &TenantId, day: Day, budget: &mut RoundBudget) -> Result<(), Error> {
         while !budget.is_done() && !self.should_stop() {
             let Some(blocks) = self.merge_inputs(day, &*self.read_manifest(tenant, day, None).await?) else { break };
+            if self.has_newer_block(tenant, &blocks).await? {
+                // The versions are cached now, so the next choice leaves that block out.
+                budget.opened = budget.opened.saturating_sub(blocks.len() as u64);
+                continue;
+            }
             for block in &blocks {
                 budget.charge(block);
             }

@@ -7,7 +7,7 @@ use tailwater_model::TenantId;
 use super::input::BlockInput;
 use super::rewrite::{Dropped, Rewrite, RewriteFilter, RewriteOptions};
 use super::{CompactionWorker, SMALL_REWRITE_BYTES};
-use crate::block::BuiltBlock;
+use crate::block::{BlockOptions, BuiltBlock};
 use crate::catalog::{BlockMeta, Change, Committed, Day};
 use crate::{Error, ErrorKind};
 
@@ -50,7 +50,8 @@ impl CompactionWorker {
                 None => return Ok(None),
             }
         }
-        let options = RewriteOptions { block: self.settings.block, block_bytes: self.settings.block_bytes };
+        let block = BlockOptions { version: self.rewrite_version(blocks.len()), ..self.settings.block };
+        let options = RewriteOptions { block, block_bytes: self.settings.block_bytes };
         let rewrite = Rewrite::new(inputs, filter, options, Arc::clone(&self.stop));
         let mut written = Vec::new();
         let dropped = match self.write(tenant, day, blocks, rewrite, only_if_dropped, &mut written).await {

@@ -17,6 +17,7 @@ use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::{Instant, timeout};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::convert::Backlog;
 use super::jobs::{Claim, Job};
 use super::retention::DayRetention;
 use super::summary::Listing;
@@ -92,6 +93,7 @@ impl CompactionWorker {
             // Another leader changes the manifests meanwhile.
             self.summaries.lock().clear();
             self.metrics.busy_tenants.set(0);
+            self.metrics.set_backlog(Backlog::default());
             return Ok((false, Work::new()));
         }
         let started = Instant::now();
@@ -228,7 +230,8 @@ impl<'a> TenantRound<'a> {
         let expiry = self.retention.as_ref().map_or(DayRetention::Everything, |rules| rules.day_retention(day, now));
         let rules = self.retention.as_ref().map(Retention::fingerprint);
         let ages = (super::is_over(day, now), super::apply_retention::is_long_past(day, now));
-        let rules = xxh3_64(format!("{rules:?} {expiry:?} {ages:?}").as_bytes());
+        let version = worker.settings.write_version.get();
+        let rules = xxh3_64(format!("{rules:?} {expiry:?} {ages:?} {version}").as_bytes());
         let idle_tag = || worker.with_summary(tenant, day, |known| (known.idle == Some(rules)).then_some(known.tag))?;
         if worker.should_stop() || (tag.is_some() && idle_tag() == Some(tag)) {
             return None;

@@ -6,7 +6,7 @@
 //! * After the compactor has changed a manifest, or may have, the summary is new or absent. The
 //!   size limit never counts blocks that the compactor has removed.
 //!
-//! Memory: about 100 bytes per day of the catalog. With a size limit, also 32 bytes per block.
+//! Memory: about 120 bytes per day of the catalog. With a size limit, also 32 bytes per block.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use ulid::Ulid;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::CompactionWorker;
+use super::convert::Backlog;
 use super::round::TenantSlots;
 use crate::catalog::names::{self, BlockName};
 use crate::catalog::{Change, Committed, Day, MAX_CACHED_MANIFEST_BYTES, Manifest};
@@ -52,6 +53,15 @@ pub(super) struct DaySummary {
     pub(super) ids: IdSet,
     /// The listed blocks; empty without a size limit.
     pub(super) blocks: Box<[BlockSize]>,
+    /// The listed blocks that wait for their conversion; `None` until they have been surveyed.
+    pub(super) backlog: Option<Backlog>,
+}
+
+impl DaySummary {
+    /// Returns true if this is the summary of a manifest with the same blocks.
+    pub(super) fn is_of(&self, manifest: &Manifest) -> bool {
+        self.ids == IdSet::of(manifest)
+    }
 }
 
 /// A block, ordered by its latest timestamp.
@@ -70,6 +80,13 @@ pub(super) struct IdSet {
 }
 
 impl IdSet {
+    /// Returns the set of the listed and removed blocks.
+    fn of(manifest: &Manifest) -> Self {
+        let listed = manifest.blocks.iter().map(|block| block.id);
+        let removed = manifest.removed.iter().map(|block| block.id);
+        listed.chain(removed).fold(Self::default(), Self::with)
+    }
+
     fn with(self, id: Ulid) -> Self {
         Self { len: self.len + 1, sum: self.sum.wrapping_add(xxh3_64(&id.to_bytes())) }
     }
@@ -171,15 +188,15 @@ impl CompactionWorker {
 
     fn summarise(&self, tenant: &TenantId, day: Day, manifest: &Manifest, tag: Option<u64>) {
         let listed = manifest.blocks.iter().map(|block| BlockSize { max: block.max, id: block.id, bytes: block.bytes });
-        let ids = listed.clone().map(|block| block.id).chain(manifest.removed.iter().map(|block| block.id));
-        let ids = ids.fold(IdSet::default(), IdSet::with);
+        let ids = IdSet::of(manifest);
         let bytes = listed.clone().fold(0_u64, |bytes, block| bytes.saturating_add(block.bytes));
         let blocks = if self.settings.max_bytes == 0 { Box::default() } else { listed.collect() };
         let mut summaries = self.summaries.lock();
         let days = &mut summaries.entry(tenant.clone()).or_default().days;
         let same = days.get(&day).filter(|known| known.ids == ids && manifest.removed.is_empty());
         let idle = same.and_then(|known| known.idle);
-        days.insert(day, DaySummary { tag, idle, bytes, ids, blocks });
+        let backlog = days.get(&day).filter(|known| known.ids == ids).and_then(|known| known.backlog);
+        days.insert(day, DaySummary { tag, idle, bytes, ids, blocks, backlog });
     }
 
     fn forget(&self, tenant: &TenantId, day: Day) {

@@ -380,19 +380,33 @@ impl Objects {
     /// # Errors
     /// As [`Objects::put`].
     pub async fn now(&self) -> Result<Timestamp, Error> {
-        let inner = &*self.0;
         self.put(
             CLOCK_PATH,
             vec![Bytes::from_static(b"the time of the last look for orphans is when this was written\n")],
         )
         .await?;
-        let location = inner.url.path(CLOCK_PATH)?;
-        let mut retry = Retry::new(inner, Operation::Get, CLOCK_PATH);
+        let modified = self.modified(CLOCK_PATH).await?;
+        modified.ok_or_else(|| Error::NotFound { path: self.url_of(CLOCK_PATH) })
+    }
+
+    /// Returns the time of an object's last write by the storage's clock, or `None` if it does not
+    /// exist.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`].
+    pub async fn modified(&self, path: &str) -> Result<Option<Timestamp>, Error> {
+        let inner = &*self.0;
+        let location = inner.url.path(path)?;
         let head = GetOptions::default().with_head(true);
+
+        let mut retry = Retry::new(inner, Operation::Get, path);
         let read = retry.run(|| async { Ok(inner.store.get_opts(&location, head.clone()).await?.meta.last_modified) });
-        let modified = read.await;
-        let modified = retry.finish_plain(modified)?;
-        Ok(Timestamp(modified.timestamp_nanos_opt().unwrap_or_default()))
+        let modified = match read.await {
+            Ok(modified) => Ok(Some(Timestamp(modified.timestamp_nanos_opt().unwrap_or_default()))),
+            Err(ObjectError::NotFound) => Ok(None),
+            Err(failure) => Err(failure),
+        };
+        retry.finish_plain(modified)
     }
 
     /// Lists all objects below a folder at any depth, in no particular order; an empty name lists

@@ -27,6 +27,7 @@ fn ingester() -> Member {
         zone: Some("zone-a".to_owned()),
         version: "0.1.0".to_owned(),
         protocol: 1,
+        max_block_version: 1,
         http: "http://10.0.0.7:3100".to_owned(),
         grpc: ([10, 0, 0, 7], 9095).into(),
         gossip: ([127, 0, 0, 1], 7946).into(),
@@ -51,7 +52,7 @@ fn gossip_keys_match_the_release() {
     let member = ingester();
     let mut sent = keys::encode(&member);
     // The release ignores keys that it does not know.
-    sent.retain(|(key, value)| (key.as_str(), value.as_str()) != ("protocol", "1"));
+    sent.retain(|(key, value)| !matches!((key.as_str(), value.as_str()), ("protocol" | "max_block_version", "1")));
     assert_eq!(sent, released.map(|(key, value)| (key.to_owned(), value.to_owned())));
     let get = |key: &str| released.iter().find(|(name, _)| *name == key).map(|(_, value)| *value);
     assert_eq!(keys::parse((&member.name, member.generation, member.gossip), get), Some(member));
@@ -112,6 +113,7 @@ fn local(name: &str, seeds: Vec<String>) -> MembershipConfig {
         role: ingester.role,
         zone: ingester.zone,
         version: ingester.version,
+        max_block_version: ingester.max_block_version,
         http: ingester.http,
         grpc: ingester.grpc,
         gossip_listen: ([127, 0, 0, 1], 0).into(),

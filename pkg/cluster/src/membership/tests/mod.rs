@@ -27,6 +27,7 @@ fn config(node: usize, seeds: &[usize]) -> MembershipConfig {
         role: if node.is_multiple_of(5) { Role::Querier } else { Role::All },
         zone: Some(format!("z{}", node % 3)),
         version: "0.1.0".to_owned(),
+        max_block_version: 2,
         http: format!("http://node-{node}:3100"),
         grpc: ([10, 1, 0, 1], 9095).into(),
         gossip_listen: address(node),

@@ -16,6 +16,7 @@ use tailwater_store::catalog::{Catalog, Refresh, names};
 use tailwater_store::objects::Objects;
 use tailwater_wire::push::{self, PushEntry};
 
+use super::pace::Urgency;
 use super::worker::{FlushStep, FlushSummary, FlushWorker, StepHook};
 use super::{FlushMetrics, Flusher, FlusherConfig};
 use crate::{Config, Ingester, SyncPolicy, WalConfig};
@@ -158,7 +159,7 @@ impl FlushFixture {
         let head = self.ingester.log.head();
         while self.ingester.log.flushed_through() < head {
             let before = self.ingester.log.flushed_through();
-            let summary = worker.flush_once(head, max_bytes).await?;
+            let summary = worker.flush_once(head, max_bytes, Urgency::Requested).await?;
             assert_eq!(self.ingester.log.flushed_through(), summary.through);
             assert!(summary.through > before);
         }
@@ -314,7 +315,7 @@ fn flush_after_first_upload(other: FlushWorker, through: Seq) -> StepHook {
         let other = Arc::clone(&other);
         Box::pin(async move {
             if is_first {
-                other.flush_once(through, u64::MAX).await?;
+                other.flush_once(through, u64::MAX, Urgency::Requested).await?;
             }
             Ok(())
         })

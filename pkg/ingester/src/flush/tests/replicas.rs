@@ -79,7 +79,7 @@ impl FlushFixture {
 
 async fn flush_all(worker: &FlushWorker, log: &ArrivalLog, max_bytes: u64) -> Result<(), Error> {
     while log.flushed_through() < log.head() {
-        worker.flush_once(log.head(), max_bytes).await?;
+        worker.flush_once(log.head(), max_bytes, Urgency::Requested).await?;
     }
     Ok(())
 }
@@ -97,7 +97,7 @@ async fn flushes_by_crashing_nodes_write_every_line_once() {
         drop((first_sink, second_sink));
         // The owner crashes during a flush, and so does the first node that continues it.
         let owner = fixture.worker_for(Arc::clone(&fixture.ingester.log), Some(fail_at(step % 5)));
-        let _ = owner.flush_once(Seq::new(head.get() / 2), u64::MAX).await;
+        let _ = owner.flush_once(Seq::new(head.get() / 2), u64::MAX, Urgency::Requested).await;
         // The worker keeps the owner's log open.
         drop(owner);
         let log = first.log(&fixture);
@@ -143,7 +143,7 @@ async fn owner_and_replica_flush_concurrently() {
                 let (other, log) = (Arc::clone(&other), Arc::clone(&log));
                 Box::pin(async move {
                     if step == hook_step && log.flushed_through() < log.head() {
-                        other.flush_once(log.head(), 1_200).await?;
+                        other.flush_once(log.head(), 1_200, Urgency::Requested).await?;
                     }
                     Ok(())
                 })

@@ -1,0 +1,317 @@
+//! Conversion of blocks of version 1 to the version that the process writes.
+//!
+//! A pass begins at the end of a round and continues beside later rounds. It first surveys the days
+//! whose blocks have changed, and then converts one block at a time, newest days first.
+//!
+//! Invariants:
+//! * At most one pass runs at a time.
+//! * Merges come first, because they convert too. A day that is being merged, or is about to be, is
+//!   left to a later pass.
+//! * A pass works for at most half of the time, and converts at most [`MAX_BYTES_PER_SECOND`]. It
+//!   ends when ingest is busy.
+//! * Manifests do not name versions, so these are read from the blocks' trailers. A day without
+//!   work costs no request until its blocks change.
+
+use std::cmp::Reverse;
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::FutureExt as _;
+use futures_util::stream::{StreamExt as _, TryStreamExt as _, iter};
+use tailwater_model::TenantId;
+use tokio::time::{Instant, sleep};
+
+use super::jobs::Job;
+use super::metrics::DropReason;
+use super::replace::is_damage;
+use super::rewrite::RewriteFilter;
+use super::round::Work;
+use super::summary::DaySummary;
+use super::{CompactionWorker, MAX_CACHED_BLOCKS, RoundBudget};
+use crate::Error;
+use crate::block::BlockVersion;
+use crate::catalog::{BlockMeta, Day, Manifest};
+
+/// Maximum size of the lines that are converted per second, in bytes.
+const MAX_BYTES_PER_SECOND: u64 = 64 << 20;
+
+/// Number of trailers that are read at a time.
+const CONCURRENT_TRAILERS: usize = 8;
+
+/// Blocks that wait for their conversion.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Backlog {
+    pub(super) blocks: u64,
+    /// Size of their lines in bytes.
+    pub(super) bytes: u64,
+}
+
+/// A day of a tenant.
+struct TenantDay {
+    tenant: TenantId,
+    day: Day,
+}
+
+/// Result of an attempt to convert the next block of a day.
+enum Step {
+    /// A block was converted, and the pass must rest for this time.
+    Converted(Duration),
+    /// The day has nothing that can be converted now.
+    DayDone,
+}
+
+impl CompactionWorker {
+    /// Returns the work of a pass, unless one is running or there is nothing to convert to.
+    #[expect(dead_code, reason = "rounds call it once the writer writes version 2")]
+    pub(super) fn start_conversion(&self) -> Work<'_> {
+        let work = Work::new();
+        if self.settings.write_version.get() == BlockVersion::V1 {
+            self.metrics.set_backlog(Backlog::default());
+            return work;
+        }
+
+        if let Ok(running) = self.conversion.try_lock() {
+            let pass = async move {
+                let _running = running;
+                self.conversion_pass().await
+            };
+            work.push(pass.boxed());
+        }
+        work
+    }
+
+    /// Returns the version in which `inputs` blocks are rewritten. While ingest is busy, a merge
+    /// leaves the conversion for later, as the flushes do.
+    pub(super) fn rewrite_version(&self, inputs: usize) -> BlockVersion {
+        if inputs > 1 && self.settings.ingest_load.is_busy() {
+            return BlockVersion::V1;
+        }
+        self.settings.write_version.get()
+    }
+
+    /// Returns true if one of the blocks has a newer version than may be written. A merge with it
+    /// would take lines away from the members that cannot read that version.
+    ///
+    /// # Errors
+    /// The object store is unavailable.
+    pub(super) async fn has_newer_block(&self, tenant: &TenantId, blocks: &[Arc<BlockMeta>]) -> Result<bool, Error> {
+        let allowed = self.settings.write_version.get();
+        if allowed == BlockVersion::NEWEST {
+            return Ok(false);
+        }
+
+        let versions = self.block_versions(tenant, blocks).await?;
+        Ok(versions.into_iter().flatten().any(|version| version > allowed))
+    }
+
+    /// Runs a pass. Returns true if it has used up its budget.
+    async fn conversion_pass(&self) -> bool {
+        // A tenant whose prefix fails would otherwise cost a timeout for each of its days.
+        let mut failed = HashSet::new();
+
+        let mut survey_budget = RoundBudget::new();
+        for TenantDay { tenant, day } in self.days_newest_first(|summary| summary.backlog.is_none()) {
+            if survey_budget.is_done() || self.should_stop() {
+                break;
+            }
+            if failed.contains(&tenant) {
+                continue;
+            }
+
+            let surveyed = self.survey_day(&tenant, day, &mut survey_budget).await;
+            if self.report(&tenant, Job::Convert(day), surveyed).is_none() {
+                failed.insert(tenant);
+            }
+        }
+        self.publish_backlog();
+
+        let mut budget = RoundBudget::new();
+        let has_backlog = |summary: &DaySummary| summary.backlog.is_some_and(|backlog| backlog.blocks > 0);
+        for TenantDay { tenant, day } in self.days_newest_first(has_backlog) {
+            if failed.contains(&tenant) {
+                continue;
+            }
+
+            let converted = self.convert_day(&tenant, day, &mut budget).await;
+            if self.report(&tenant, Job::Convert(day), converted).is_none() {
+                failed.insert(tenant);
+            }
+        }
+
+        self.may_convert() && (survey_budget.is_done() || budget.is_done())
+    }
+
+    fn may_convert(&self) -> bool {
+        let settings = &self.settings;
+        !self.should_stop() && settings.write_version.get() > BlockVersion::V1 && !settings.ingest_load.is_busy()
+    }
+
+    fn days_newest_first(&self, is_wanted: impl Fn(&DaySummary) -> bool) -> Vec<TenantDay> {
+        let mut days = Vec::new();
+        for (tenant, known) in self.summaries.lock().iter() {
+            for (day, summary) in &known.days {
+                if is_wanted(summary) {
+                    days.push(TenantDay { tenant: tenant.clone(), day: *day });
+                }
+            }
+        }
+
+        days.sort_by_key(|found| Reverse(found.day));
+        days
+    }
+
+    /// Learns the backlog of a day, unless the budget ends first.
+    async fn survey_day(&self, tenant: &TenantId, day: Day, budget: &mut RoundBudget) -> Result<(), Error> {
+        let manifest = self.read_manifest(tenant, day, None).await?;
+
+        let unknown: Vec<_> = {
+            let cache = self.cache.lock();
+            manifest.blocks.iter().filter(|block| !cache.versions.contains_key(&block.id)).cloned().collect()
+        };
+        let allowed = usize::try_from(budget.opened).unwrap_or(usize::MAX);
+        budget.opened = budget.opened.saturating_sub(unknown.len().max(1) as u64);
+
+        if unknown.len() > allowed {
+            // The next pass finds these versions in the cache, and continues with the others.
+            self.block_versions(tenant, &unknown[..allowed]).await?;
+            return Ok(());
+        }
+        self.unconverted_blocks(tenant, day, &manifest).await?;
+        Ok(())
+    }
+
+    /// Converts the blocks of a day while the budget lasts.
+    async fn convert_day(&self, tenant: &TenantId, day: Day, budget: &mut RoundBudget) -> Result<(), Error> {
+        while !budget.is_done() && self.may_convert() {
+            match self.convert_next(tenant, day, budget).await? {
+                Step::Converted(rest) => sleep(rest).await,
+                Step::DayDone => break,
+            }
+        }
+        Ok(())
+    }
+
+    /// Converts the newest block of a day that needs it.
+    async fn convert_next(&self, tenant: &TenantId, day: Day, budget: &mut RoundBudget) -> Result<Step, Error> {
+        let Some(_claim) = self.jobs.claim(tenant, Job::Rewrite(day)) else { return Ok(Step::DayDone) };
+
+        let manifest = self.read_manifest(tenant, day, None).await?;
+        let blocks = self.unconverted_blocks(tenant, day, &manifest).await?;
+        let Some(block) = blocks.iter().max_by_key(|block| block.max) else { return Ok(Step::DayDone) };
+        if self.merge_inputs(day, &manifest).is_some() {
+            return Ok(Step::DayDone);
+        }
+
+        budget.charge(block);
+        let started = Instant::now();
+        let replaced = self.replace(tenant, day, std::slice::from_ref(block), RewriteFilter::nothing(), false).await?;
+        let took = started.elapsed();
+
+        if let Some(dropped) = replaced {
+            self.metrics.converted_blocks.inc();
+            self.metrics.converted_bytes.inc_by(block.raw_bytes);
+            self.metrics.dropped(DropReason::Repeated, dropped.lines, dropped.bytes);
+        }
+
+        // Without a replacement, the block is damaged or gone, which changes the backlog too.
+        let manifest = self.read_manifest(tenant, day, None).await?;
+        self.unconverted_blocks(tenant, day, &manifest).await?;
+        self.publish_backlog();
+
+        Ok(Step::Converted(rest_after(block.raw_bytes, took)))
+    }
+
+    /// Returns the readable blocks of version 1, and notes them as the backlog of the day.
+    async fn unconverted_blocks(
+        &self,
+        tenant: &TenantId,
+        day: Day,
+        manifest: &Manifest,
+    ) -> Result<Vec<Arc<BlockMeta>>, Error> {
+        let versions = self.block_versions(tenant, &manifest.blocks).await?;
+
+        let mut blocks = Vec::new();
+        let mut backlog = Backlog::default();
+        for (block, version) in manifest.blocks.iter().zip(versions) {
+            if version == Some(BlockVersion::V1) && !self.cache.lock().damaged.contains_key(&block.id) {
+                blocks.push(Arc::clone(block));
+                backlog.blocks += 1;
+                backlog.bytes = backlog.bytes.saturating_add(block.raw_bytes);
+            }
+        }
+
+        self.with_summary(tenant, day, |summary| {
+            // A round may have read a newer manifest meanwhile.
+            if summary.is_of(manifest) {
+                summary.backlog = Some(backlog);
+            }
+        });
+        Ok(blocks)
+    }
+
+    /// Returns the versions of blocks in their order.
+    async fn block_versions(
+        &self,
+        tenant: &TenantId,
+        blocks: &[Arc<BlockMeta>],
+    ) -> Result<Vec<Option<BlockVersion>>, Error> {
+        let reads: Vec<_> = blocks.iter().map(|block| self.block_version(tenant, block)).collect();
+        iter(reads).buffered(CONCURRENT_TRAILERS).try_collect().await
+    }
+
+    /// Returns the version of a block, or `None` if it is missing, damaged or of an unknown version.
+    /// Queries and merges report such blocks.
+    async fn block_version(&self, tenant: &TenantId, block: &BlockMeta) -> Result<Option<BlockVersion>, Error> {
+        let cached = self.cache.lock().versions.get(&block.id).copied();
+        if let Some(version) = cached {
+            return Ok(version);
+        }
+
+        let path = block.path(tenant);
+        let read = self.requests.run(|| self.catalog.objects().tail(&path, BlockVersion::TRAILER_BYTES)).await;
+        let version = match read {
+            Ok((trailer, _)) => BlockVersion::from_trailer(&trailer),
+            Err(error) if is_damage(&error) => None,
+            Err(error) => return Err(error),
+        };
+
+        let mut cache = self.cache.lock();
+        if cache.versions.len() >= MAX_CACHED_BLOCKS {
+            cache.versions.clear();
+        }
+        cache.versions.insert(block.id, version);
+        Ok(version)
+    }
+
+    /// Sets the metrics of what is left, as far as it has been surveyed.
+    fn publish_backlog(&self) {
+        let mut total = Backlog::default();
+        for known in self.summaries.lock().values() {
+            for backlog in known.days.values().filter_map(|summary| summary.backlog) {
+                total.blocks += backlog.blocks;
+                total.bytes = total.bytes.saturating_add(backlog.bytes);
+            }
+        }
+        self.metrics.set_backlog(total);
+    }
+}
+
+/// Returns the pause after the conversion of `bytes` of lines, which has taken `took`.
+fn rest_after(bytes: u64, took: Duration) -> Duration {
+    let at_max_rate = Duration::from_millis(bytes.saturating_mul(1000) / MAX_BYTES_PER_SECOND);
+    took.max(at_max_rate.saturating_sub(took))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rest_bounds_share_of_time_and_rate() {
+        let second = Duration::from_secs(1);
+
+        assert_eq!(rest_after(1, 3 * second), 3 * second);
+        assert_eq!(rest_after(10 * MAX_BYTES_PER_SECOND, second), 9 * second);
+    }
+}
