@@ -12,6 +12,7 @@
 use std::time::Duration;
 
 pub mod binary;
+pub mod block_versions;
 pub mod checker;
 pub mod client;
 pub mod cluster;

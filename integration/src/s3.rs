@@ -164,6 +164,12 @@ impl S3Server {
         ]
     }
 
+    /// Folder with the objects of the servers that [`Self::server_config`] configures.
+    #[must_use]
+    pub fn store_folder(&self) -> PathBuf {
+        self.folder.path().join(BUCKET).join("here")
+    }
+
     /// Files of the objects whose names have this suffix.
     #[must_use]
     pub fn objects(&self, ends: &str) -> Vec<PathBuf> {

@@ -76,11 +76,12 @@ async fn write_stopped(fixture: &Path) {
 }
 
 /// Writes the folders of two members with replicas of each other's logs. `i1` is killed, `i0` is
-/// stopped. Nothing is in blocks.
+/// stopped. Nothing is in blocks, so the store has only the roster and the like.
 async fn write_cluster(fixture: &Path) {
     let program = std::env::current_exe().expect("a running program has a path").with_file_name("s3-server");
     let store = S3Server::start(program.to_str().expect("the path is UTF-8")).await;
-    let mut cluster = Cluster::new(store, cluster_settings());
+    let settings = cluster_settings().set("ingester", "wal: {segment_mb: 1, keep_mb: 64, flush_on_shutdown: false}");
+    let mut cluster = Cluster::new(store, settings);
     for name in ["i0", "i1"] {
         cluster.define(name, Role::All, &Settings::default());
     }
@@ -93,7 +94,8 @@ async fn write_cluster(fixture: &Path) {
     cluster.kill("i1").await;
     assert_eq!(cluster.terminate("i0").await.0.code(), Some(0));
     let blocks = cluster.store().objects(".blk");
-    assert!(blocks.is_empty(), "the object store is not part of the fixture: {blocks:?}");
+    assert!(blocks.is_empty(), "all lines must be in the logs alone: {blocks:?}");
+    pack(&cluster.store().store_folder(), &fixture.join("store"));
     for name in ["i0", "i1"] {
         pack(cluster.data(name), &fixture.join(name));
     }

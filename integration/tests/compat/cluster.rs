@@ -4,11 +4,20 @@ use tailwater_integration::cluster::{Cluster, Role, Settings};
 use tailwater_integration::fixtures::{cluster_settings, unpack};
 use tailwater_integration::s3::S3Server;
 
-use crate::{S3_SERVER, assert_queries, assert_tokens, fixture, flush, push};
+use crate::{FIRST_RELEASE, LAST_WITH_VERSION_1, S3_SERVER, assert_queries, assert_tokens, fixture_of, flush, push};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_continue_with_logs_and_replicas_of_the_release() {
-    let fixture = fixture("cluster");
+    assert_members_continue(FIRST_RELEASE).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_continue_with_logs_and_replicas_of_fbbe21d() {
+    assert_members_continue(LAST_WITH_VERSION_1).await;
+}
+
+async fn assert_members_continue(release: &str) {
+    let fixture = fixture_of(release, "cluster");
     let mut cluster = Cluster::new(S3Server::start(S3_SERVER).await, cluster_settings());
     for name in ["i0", "i1"] {
         cluster.define(name, Role::All, &Settings::default());

@@ -3,11 +3,23 @@
 use tailwater_integration::ServerConfig;
 use tailwater_integration::fixtures::{settings, unpack};
 
-use crate::{assert_batches_in_blocks, assert_queries, assert_tokens, fixture, flush, push};
+use crate::{
+    FIRST_RELEASE, LAST_WITH_VERSION_1, assert_batches_in_blocks, assert_queries, assert_tokens, fixture_of, flush,
+    push,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_release_leaves_a_readable_folder() {
-    let fixture = fixture("killed");
+    assert_folder_is_readable(FIRST_RELEASE).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn killed_fbbe21d_leaves_a_readable_folder() {
+    assert_folder_is_readable(LAST_WITH_VERSION_1).await;
+}
+
+async fn assert_folder_is_readable(release: &str) {
+    let fixture = fixture_of(release, "killed");
     let config = ServerConfig::new(&settings().yaml());
     unpack(&fixture.join("data"), config.data());
     assert_batches_in_blocks("before the start", config.data(), 1).await;

@@ -1,5 +1,6 @@
 //! Data folders of a release: the binary under test opens them and must query, tail and delete the
-//! lines as if it had written them. `integration/fixtures/6cd5e8d/README.md` describes the folders.
+//! lines as if it had written them. The `README.md` of each release in `integration/fixtures`
+//! describes the folders.
 
 #![expect(clippy::unwrap_used, reason = "in a test a panic is the failure")]
 
@@ -26,9 +27,19 @@ const S3_SERVER: &str = env!("CARGO_BIN_EXE_s3-server");
 /// Time to wait for duplicates after the last expected line.
 const DUPLICATES_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Folder of a fixture of the release.
+/// The first release.
+const FIRST_RELEASE: &str = "6cd5e8d";
+
+/// The last release that knows only blocks of version 1.
+const LAST_WITH_VERSION_1: &str = "fbbe21d";
+
+/// Folder of a fixture of the first release.
 fn fixture(name: &str) -> PathBuf {
-    folder("6cd5e8d").join(name)
+    fixture_of(FIRST_RELEASE, name)
+}
+
+fn fixture_of(release: &str, name: &str) -> PathBuf {
+    folder(release).join(name)
 }
 
 /// Pushes a batch of each tenant.

@@ -120,7 +120,7 @@ async fn newer_block_is_named_in_warnings() {
     let path = files(&config.data().join("store/blue/2026-01-07"), ".blk").remove(0);
     let before = edit(&path, |block| {
         let len = block.len();
-        (block[len - 16], block[len - 1]) = (2, b'2');
+        (block[len - 16], block[len - 1]) = (9, b'9');
     });
     let server = config.start().await;
     let (lines, warnings) = query(&server.tenant("blue"), ALL).await;
@@ -164,6 +164,22 @@ async fn newer_delete_requests_fail_queries_and_are_kept() {
         assert!(std::fs::read(&path).unwrap() == before, "{file}");
     }
     assert_queries("other tenants", &server, 4).await;
+}
+
+#[tokio::test]
+async fn newer_block_marker_means_version_1_and_is_kept() {
+    let config = unpacked("killed", &settings().set("storage", "block_version: 2").yaml());
+    let path = config.data().join("store/.block-version");
+    let content = json!({"version": 2, "block_version": 3}).to_string();
+    std::fs::write(&path, &content).unwrap();
+
+    let server = config.start().await;
+    flush(&server).await;
+    assert_eq!(metric(&server.client(), "tailwater_block_version").await, Some(1.0));
+
+    let (_, log) = server.terminate().await;
+    assert!(log.contains(&format!(".block-version: {NEWER}")), "{log}");
+    assert_eq!(std::fs::read_to_string(path).unwrap(), content);
 }
 
 #[tokio::test]

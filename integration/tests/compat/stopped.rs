@@ -7,7 +7,10 @@ use tailwater_integration::fixtures::{
 };
 use tailwater_integration::{Server, ServerConfig, client};
 
-use crate::{assert_batches_in_blocks, assert_blocks, assert_queries, assert_tokens, fixture, push};
+use crate::{
+    FIRST_RELEASE, LAST_WITH_VERSION_1, assert_batches_in_blocks, assert_blocks, assert_queries, assert_tokens,
+    fixture_of, push,
+};
 
 /// Lines that the executed request has left in blocks.
 fn stored_lines() -> Vec<QueryLine> {
@@ -35,7 +38,16 @@ async fn assert_deleted(when: &str, server: &Server) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stopped_release_leaves_blocks_and_delete_requests() {
-    let fixture = fixture("stopped");
+    assert_blocks_and_delete_requests(FIRST_RELEASE).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stopped_fbbe21d_leaves_blocks_and_delete_requests() {
+    assert_blocks_and_delete_requests(LAST_WITH_VERSION_1).await;
+}
+
+async fn assert_blocks_and_delete_requests(release: &str) {
+    let fixture = fixture_of(release, "stopped");
     let config = ServerConfig::new(&settings_with_resume_secret().yaml());
     unpack(&fixture.join("data"), config.data());
     assert_batches_in_blocks("before the start", config.data(), 4).await;
