@@ -135,7 +135,7 @@ impl BlockVersionStatus {
 }
 
 impl RingResponse {
-    /// Adds the members that gossip has forgotten and that logs or the block version still wait for.
+    /// Adds the members that gossip has forgotten, but logs or the block version still wait for.
     fn add_missing_members(&mut self) {
         let known = self.members.len();
         for AwayLog { log, away, .. } in &self.away_logs {

@@ -23,10 +23,10 @@ use super::plan::FlushPlan;
 /// version 1 would save is about a tenth of two cores.
 const MAX_BUSY_SHARE: f64 = 1.0 / 3.0;
 
-/// Size of the lines below which a flush is never behind, in bytes. It is also too short to measure.
+/// Size of the lines in bytes below which a flush is never behind, and too short to measure.
 const SMALL_FLUSH_BYTES: u64 = 4 << 20;
 
-/// Size of the lines per stream below which the pages of version 1 cost more than columns, in bytes.
+/// Bytes of lines per stream below which the pages of version 1 cost more than columns.
 /// It is a little below the size that flushes aim for, so that the choice does not waver there.
 const MIN_STREAM_BYTES: u64 = 15 << 10;
 

@@ -257,7 +257,7 @@ impl Shared {
         result.is_ok()
     }
 
-    /// Tells the operator if the store waits for the setting. Returns false if it has no marker yet.
+    /// Tells the operator if the store waits for the setting. Returns false without a marker.
     fn announce(&self) -> bool {
         let Some(version) = self.marker.known().borrow().as_ref().map(Marker::version) else { return false };
 

@@ -131,8 +131,8 @@ impl ClusterView<'_> {
         }
     }
 
-    /// Drops the records of absent members beyond the limit. Those that may still hold a version back
-    /// go last, and otherwise those that started first.
+    /// Drops the records of absent members beyond the limit. Those that hold a version back go
+    /// last, and otherwise those that started first.
     fn prune(&self, records: &mut MemberRecords) {
         if records.len() <= MAX_ABSENT_RECORDS {
             return;

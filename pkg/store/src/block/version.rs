@@ -38,7 +38,7 @@ impl BlockVersion {
     }
 
     /// Returns the version that the last bytes of a block name. `None` means that the block is
-    /// damaged or of an unknown version. The checksum is not verified, because it covers the footer.
+    /// damaged or of an unknown version. The checksum, which covers the footer, is not verified.
     #[must_use]
     pub fn from_trailer(tail: &[u8]) -> Option<Self> {
         let trailer = tail.last_chunk::<TRAILER_LEN>()?;

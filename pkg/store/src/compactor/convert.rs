@@ -260,7 +260,7 @@ impl CompactionWorker {
         iter(reads).buffered(CONCURRENT_TRAILERS).try_collect().await
     }
 
-    /// Returns the version of a block, or `None` if it is missing, damaged or of an unknown version.
+    /// Returns the version of a block, or `None` if it is missing, damaged or of a newer one.
     /// Queries and merges report such blocks.
     async fn block_version(&self, tenant: &TenantId, block: &BlockMeta) -> Result<Option<BlockVersion>, Error> {
         let cached = self.cache.lock().versions.get(&block.id).copied();
