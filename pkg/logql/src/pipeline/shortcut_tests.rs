@@ -24,7 +24,7 @@ const PARSERS: [&str; 14] = [
     r#"| line_format "a=x{{`y`}}" | logfmt"#,
 ];
 
-const FILTERS: [&str; 27] = [
+const FILTERS: [&str; 29] = [
     r#"| a="xy""#,
     r#"| a="x/y""#,
     r#"| a="xy/zz""#,
@@ -38,6 +38,8 @@ const FILTERS: [&str; 27] = [
     r#"| a=~"xy.*|15""#,
     r#"| a=~"(?i)XY""#,
     r#"| a=~"(xy)?""#,
+    r#"| a=~"xy/z+""#,
+    r#"| a=~"xy zz|15""#,
     r#"| a="xy" or b="15""#,
     r#"| a="xy" or b>3"#,
     r#"| a="xy" and b!="15""#,
@@ -160,6 +162,8 @@ fn literals_are_the_longest_plain_runs() {
     assert_eq!(literals(r#"| json | a="/api/orders 7""#), ["orders"]);
     assert_eq!(literals(r#"| json | logfmt | drop __error__ | a="50" | b="long""#), ["long", "50"]);
     assert_eq!(literals(r#"| logfmt | a="one" or b="two""#), ["one|two"]);
+    assert_eq!(literals(r#"| logfmt | a=~"time.*""#), ["time"]);
+    assert_eq!(literals(r#"| logfmt | a=~"warn|error""#), ["error|warn"]);
     for stages in [r#"| a="one""#, r#"| json | a!="one""#, r#"| json | a="one" or b>1"#, r#"| unpack | a="one""#] {
         assert!(literals(stages).is_empty(), "{stages}");
     }

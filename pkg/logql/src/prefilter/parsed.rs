@@ -161,7 +161,9 @@ pub(crate) fn derive(stages: &[CompiledStage], names: &Names) -> Vec<ParsedLiter
 /// Returns conditions that all hold if the filter passes.
 fn required(filter: &LabelTest, names: &Names, depth: usize) -> Vec<Condition> {
     match filter {
-        LabelTest::Text { name, test } if is_as_sent(names.text(*name)) => required_of_value(names.text(*name), test),
+        LabelTest::Text { name, test } if is_as_sent(names.text(*name)) => {
+            required_of_value(names.text(*name), test).into_iter().collect()
+        }
         LabelTest::And(parts) if depth < MAX_DEPTH => {
             parts.iter().flat_map(|part| required(part, names, depth + 1)).collect()
         }
@@ -183,23 +185,21 @@ fn required(filter: &LabelTest, names: &Names, depth: usize) -> Vec<Condition> {
     }
 }
 
-fn required_of_value(name: &str, test: &ValueTest) -> Vec<Condition> {
-    let alternative = |text: &[u8]| Some(Alternative { name: name.into(), literal: longest_plain_run(text)?.to_vec() });
-
-    match test {
-        ValueTest::Equal(value) => alternative(value).map(|only| vec![only]).into_iter().collect(),
-        ValueTest::Matches(regex) => {
-            let mut conditions = Vec::new();
-            for set in regex.required_literals() {
-                let (texts, ignores_case) = set.clone().into_parts();
-                if !ignores_case && (1..=MAX_ALTERNATIVES).contains(&texts.len()) {
-                    conditions.extend(texts.iter().map(|text| alternative(text)).collect::<Option<Condition>>());
-                }
-            }
-            conditions
-        }
-        _ => Vec::new(),
+fn required_of_value(name: &str, test: &ValueTest) -> Option<Condition> {
+    let texts: Vec<&[u8]> = match test {
+        ValueTest::Equal(value) => vec![value],
+        ValueTest::Matches(regex) => match regex.exact_texts() {
+            Some(texts) => texts.collect(),
+            None => vec![regex.longest_literal()?],
+        },
+        _ => return None,
+    };
+    if !(1..=MAX_ALTERNATIVES).contains(&texts.len()) {
+        return None;
     }
+
+    let alternative = |text: &[u8]| Some(Alternative { name: name.into(), literal: longest_plain_run(text)?.to_vec() });
+    texts.into_iter().map(alternative).collect()
 }
 
 /// Returns the length of the shortest literal.
