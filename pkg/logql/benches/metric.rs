@@ -1,5 +1,5 @@
-//! Cost of metric queries after their lines are read: `cargo bench -p tailwater-logql --bench metric`.
-//! Each sample merges the partial aggregates of two workers and evaluates the expression.
+//! Cost of metric queries after their lines are read: `cargo bench -p tailwater-logql`. Each sample
+//! merges the partial aggregates of two workers and evaluates the expression.
 
 use std::sync::Arc;
 
@@ -72,7 +72,7 @@ impl Question {
 #[divan::bench(sample_count = 5)]
 fn top_of_200_000_series(bencher: Bencher<'_, '_>) {
     let question = Question::new(r#"topk(10, sum by (user) (count_over_time({a="b"} | logfmt [5m])))"#, 1);
-    question.bench(bencher, 1_350_000, |random| format!("user=u{}", random % 200_000));
+    question.bench(bencher, 1_350_000, |random| format!("user=u{}", (random % 200_000).min((random >> 32) % 400_000)));
 }
 
 #[divan::bench(sample_count = 5)]

@@ -204,7 +204,7 @@ fn encode_cells<T: CellCodec>(kind: u8, cells: &Cells<T>, out: &mut Vec<u8>) {
     out.push(kind);
     varint::write(out, cells.base);
     varint::write(out, cells.cells.len() as u64);
-    for cell in &cells.cells {
+    for cell in cells.cells.iter() {
         if cell.is_empty() {
             out.push(0);
         } else {

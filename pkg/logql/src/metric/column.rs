@@ -8,8 +8,7 @@
 //! * A column covers the panes from its first to its last sample and reports its memory as it
 //!   grows.
 
-use std::collections::VecDeque;
-
+use super::cell_list::CellList;
 use super::quantile::ValueCounts;
 use crate::ast::RangeOp;
 
@@ -277,7 +276,7 @@ impl Cell for OrderedSamples {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Cells<T> {
     pub(super) base: u64,
-    pub(super) cells: VecDeque<T>,
+    pub(super) cells: CellList<T>,
 }
 
 impl<T: Cell> Cells<T> {
@@ -306,9 +305,9 @@ impl<T: Cell> Cells<T> {
         }
         let index = (pane - self.base) as usize;
         if index >= self.cells.len() {
-            self.cells.resize(index + 1, T::default());
+            self.cells.grow(index + 1);
         }
-        &mut self.cells[index]
+        self.cells.item_mut(index)
     }
 
     /// Returns the range of panes.
@@ -324,7 +323,7 @@ impl<T: Cell> Cells<T> {
 
     /// Converts the cells.
     pub(super) fn map<U>(self, make: impl FnMut(T) -> U) -> Cells<U> {
-        Cells { base: self.base, cells: self.cells.into_iter().map(make).collect() }
+        Cells { base: self.base, cells: CellList::Many(self.cells.into_items().map(make).collect()) }
     }
 
     fn memory(&self) -> usize {
@@ -441,7 +440,7 @@ impl Column {
     /// # Errors Same as [`Column::add`].
     pub fn merge(&mut self, other: Self, budget: &mut usize) -> Result<(), ColumnFull> {
         fn merge<T: Cell>(into: &mut Cells<T>, from: Cells<T>, budget: &mut usize) -> Result<(), ColumnFull> {
-            for (pane, cell) in (from.base..).zip(from.cells) {
+            for (pane, cell) in (from.base..).zip(from.cells.into_items()) {
                 if !cell.is_empty() {
                     reserve(budget, into.growth(pane))?;
                     let more = into.cell_mut(pane).merge(cell);

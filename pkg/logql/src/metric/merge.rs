@@ -1,8 +1,8 @@
 //! Merge of the partial aggregates of several workers, logs or tenants.
 
 use std::hash::BuildHasher as _;
+use std::hint::black_box;
 
-use hashbrown::hash_table::Entry;
 use hashbrown::{DefaultHashBuilder, HashTable};
 use tailwater_model::Labels;
 
@@ -13,6 +13,9 @@ const SERIES_OVERHEAD: usize = 256;
 
 /// Memory of a label besides its text, in bytes.
 const LABEL_OVERHEAD: usize = 64;
+
+/// Number of series that are looked up together. Their data still fits into the processor's cache.
+const LOOKUP_BATCH: usize = 128;
 
 /// Returns the memory of a series without its cells, in bytes.
 #[must_use]
@@ -27,9 +30,16 @@ pub struct MergedSeries {
     series: Vec<(Labels, Column)>,
     /// Positions of the first series. The others are added when the next part arrives, so a single
     /// part is never hashed.
-    positions: HashTable<usize>,
+    positions: HashTable<Slot>,
     hasher: DefaultHashBuilder,
     memory: usize,
+}
+
+/// The position of a series with the hash of its labels.
+#[derive(Clone, Copy, Debug)]
+struct Slot {
+    hash: u64,
+    at: usize,
 }
 
 impl MergedSeries {
@@ -49,37 +59,62 @@ impl MergedSeries {
             }
             self.series = part;
         } else {
-            self.index();
-            for (labels, column) in part {
-                self.add_one(labels, column, &mut budget)?;
-            }
+            self.merge(part, &mut budget)?;
         }
         self.memory = limit - budget;
         Ok(())
     }
 
-    fn add_one(&mut self, labels: Labels, column: Column, budget: &mut usize) -> Result<(), ColumnFull> {
-        let Self { series, positions, hasher, .. } = self;
-        let rehash = |at: &usize| hasher.hash_one(&series[*at].0);
+    fn merge(&mut self, part: Vec<(Labels, Column)>, budget: &mut usize) -> Result<(), ColumnFull> {
+        self.index();
 
-        match positions.entry(hasher.hash_one(&labels), |at| series[*at].0 == labels, rehash) {
-            Entry::Occupied(entry) => series[*entry.get()].1.merge(column, budget),
-            Entry::Vacant(entry) => {
-                charge(budget, &labels, &column)?;
-                entry.insert(series.len());
-                series.push((labels, column));
-                Ok(())
+        let mut rest = part.into_iter();
+        while !rest.as_slice().is_empty() {
+            let batch = &rest.as_slice()[..rest.len().min(LOOKUP_BATCH)];
+            for (position, (labels, column)) in self.find_all(batch).into_iter().zip(&mut rest) {
+                match position {
+                    Some(at) => self.series[at].1.merge(column, budget)?,
+                    None => {
+                        charge(budget, &labels, &column)?;
+                        self.series.push((labels, column));
+                    }
+                }
             }
         }
+        Ok(())
+    }
+
+    /// Returns the position of each series that is known.
+    ///
+    /// A lookup is a chain of cache misses. Each link has a short loop of its own, so that the
+    /// processor waits for those of many series at once.
+    fn find_all(&self, batch: &[(Labels, Column)]) -> Vec<Option<usize>> {
+        let hashes: Vec<u64> = batch.iter().map(|(labels, _)| self.hasher.hash_one(labels)).collect();
+        let by_hash = |hash: &u64| Some(self.positions.find(*hash, |slot| slot.hash == *hash)?.at);
+        let mut found: Vec<Option<usize>> = hashes.iter().map(by_hash).collect();
+
+        // These loops only load the labels into the cache.
+        let candidates = || found.iter().flatten().map(|at| &self.series[*at].0);
+        black_box(candidates().map(Labels::len).sum::<usize>());
+        black_box(candidates().flat_map(Labels::iter).map(|(_, value)| value.len()).sum::<usize>());
+        let first_bytes = |(name, value): (&str, &str)| name.bytes().next().max(value.bytes().next());
+        black_box(candidates().flat_map(Labels::iter).map(first_bytes).max());
+
+        for ((position, (labels, _)), hash) in found.iter_mut().zip(batch).zip(hashes) {
+            if position.is_some_and(|at| self.series[at].0 != *labels) {
+                *position = self.positions.find(hash, |slot| self.series[slot.at].0 == *labels).map(|slot| slot.at);
+            }
+        }
+        found
     }
 
     fn index(&mut self) {
-        let Self { series, positions, hasher, .. } = self;
-        let hash = |at: &usize| hasher.hash_one(&series[*at].0);
+        let first = self.positions.len();
+        self.positions.reserve(self.series.len() - first, |slot| slot.hash);
 
-        positions.reserve(series.len() - positions.len(), hash);
-        for at in positions.len()..series.len() {
-            positions.insert_unique(hash(&at), at, hash);
+        let hashes: Vec<u64> = self.series[first..].iter().map(|(labels, _)| self.hasher.hash_one(labels)).collect();
+        for (hash, at) in hashes.into_iter().zip(first..) {
+            self.positions.insert_unique(hash, Slot { hash, at }, |slot| slot.hash);
         }
     }
 

@@ -13,6 +13,7 @@
 //! * Memory grows with series and steps, not with lines. Only aggregates without a smaller exact
 //!   form store more: quantiles keep distinct values, counters keep samples.
 
+mod cell_list;
 mod codec;
 mod column;
 mod grid;

@@ -3,6 +3,8 @@
 //! Invariants:
 //! * Series have dense numbers in order of first occurrence. Equal labels have one number.
 //! * The keys are a cache of about [`MAX_REMEMBERED_BYTES`], which is cleared when it is full.
+//! * Different grouping keys have different labels. As long as all keys are of that kind and none
+//!   is forgotten, a new key is a new series, and labels need no index.
 
 use std::hash::BuildHasher as _;
 
@@ -21,7 +23,10 @@ pub(super) const MAX_REMEMBERED_BYTES: usize = 16 << 20;
 #[derive(Debug, Default)]
 pub(super) struct SeriesIndex {
     series: Vec<Labels>,
+    /// Empty until `compares_labels` is set.
     by_labels: HashTable<LabelsSlot>,
+    /// Set once a new key may belong to a known series.
+    compares_labels: bool,
     hasher: DefaultHashBuilder,
     by_key: HashTable<KeySlot>,
     /// The keys of `by_key`, one after the other.
@@ -68,7 +73,8 @@ impl SeriesIndex {
     }
 
     /// Returns the series of a grouping key in the format of [`LineLabels::write_group_value`].
-    /// `labels` is called for a key that is new or forgotten.
+    /// `labels` is called for a key that is new or forgotten, and returns the labels of just that
+    /// key.
     #[inline]
     pub(super) fn of_key(&mut self, key: &[u8], labels: impl FnOnce() -> Labels) -> SeriesNumber {
         if let Some(number) = self.find(key) {
@@ -99,6 +105,7 @@ impl SeriesIndex {
 
     /// Returns the series of a line by all labels except `names`.
     pub(super) fn without(&mut self, labels: &mut LineLabels, names: &[Box<str>]) -> SeriesNumber {
+        self.compares_labels = true;
         let has_error = !labels.error().is_empty();
         if self.epoch != labels.epoch() {
             self.forget();
@@ -131,6 +138,16 @@ impl SeriesIndex {
     }
 
     fn number(&mut self, labels: Labels) -> SeriesNumber {
+        if !self.compares_labels {
+            self.series.push(labels);
+            return (self.series.len() - 1) as SeriesNumber;
+        }
+        for at in self.by_labels.len()..self.series.len() {
+            let hash = self.hasher.hash_one(&self.series[at]);
+            let number = at as SeriesNumber;
+            self.by_labels.insert_unique(hash, LabelsSlot { hash, number }, |slot| slot.hash);
+        }
+
         let hash = self.hasher.hash_one(&labels);
         let is_equal = |slot: &LabelsSlot| slot.hash == hash && self.series[slot.number as usize] == labels;
 
@@ -147,6 +164,7 @@ impl SeriesIndex {
 
     fn remember(&mut self, key: &[u8], number: SeriesNumber) {
         if key.len() > MAX_REMEMBERED_BYTES {
+            self.compares_labels = true;
             return;
         }
         if self.remembered_bytes() > MAX_REMEMBERED_BYTES {
@@ -165,6 +183,7 @@ impl SeriesIndex {
     }
 
     fn forget(&mut self) {
+        self.compares_labels = true;
         self.by_key.clear();
         self.keys.clear();
         self.last = None;

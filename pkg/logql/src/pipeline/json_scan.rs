@@ -38,22 +38,45 @@ pub(crate) struct JsonValue<'a> {
 }
 
 /// Returns the position of the first byte at or after `from` that is not white space.
+#[inline]
 pub(crate) fn skip_space(text: &[u8], from: usize) -> Option<usize> {
     text.get(from..)?.iter().position(|b| !matches!(b, b' ' | b'\t' | b'\n' | b'\r')).map(|i| from + i)
 }
 
-/// Number of bytes that are scanned one by one first. Most strings are too short for a vectorised
-/// search to pay off.
+/// Length in bytes up to which a vectorised search does not pay off.
 const SHORT: usize = 16;
 
+/// Number of words of a string that are tested before a vectorised search. Most end in them.
+const SHORT_WORDS: usize = 5;
+
+pub(super) const ONES: u64 = 0x0101_0101_0101_0101;
+pub(super) const TOPS: u64 = 0x8080_8080_8080_8080;
+
+/// The lowest set top bit marks the first byte that is zero. Higher ones may be wrong.
+#[inline]
+pub(super) fn zero_bytes(x: u64) -> u64 {
+    x.wrapping_sub(ONES) & !x & TOPS
+}
+
 /// Returns the position of the closing quote of a string. `from` is after the opening quote.
+#[inline]
 pub(crate) fn string_end(text: &[u8], mut from: usize) -> Option<usize> {
-    let rest = text.get(from..)?;
-    match rest.iter().take(SHORT).position(|b| matches!(b, b'"' | b'\\')) {
-        Some(at) if rest[at] == b'"' => return Some(from + at),
-        Some(at) => from += at,
-        None => from += rest.len().min(SHORT),
+    for word in text.get(from..)?.as_chunks().0.iter().take(SHORT_WORDS) {
+        let word = u64::from_le_bytes(*word);
+        let found = zero_bytes(word ^ (ONES * u64::from(b'"'))) | zero_bytes(word ^ (ONES * u64::from(b'\\')));
+        if found != 0 {
+            from += (found.trailing_zeros() / 8) as usize;
+            if text[from] == b'"' {
+                return Some(from);
+            }
+            break;
+        }
+        from += 8;
     }
+    long_string_end(text, from)
+}
+
+fn long_string_end(text: &[u8], mut from: usize) -> Option<usize> {
     loop {
         let at = from + memchr::memchr2(b'"', b'\\', text.get(from..)?)?;
         if text[at] == b'"' {
@@ -84,6 +107,7 @@ pub(crate) fn block_end(text: &[u8], from: usize, open: u8, close: u8) -> Option
 }
 
 /// Reads the value whose first byte is at `at`.
+#[inline]
 pub(crate) fn value(text: &[u8], at: usize) -> Result<JsonValue<'_>, &'static str> {
     let Some(first) = text.get(at) else { return Err(MALFORMED) };
     let (kind, end) = match first {
@@ -117,6 +141,7 @@ pub(crate) enum Member<'a> {
 }
 
 /// Reads up to the value of the next member. `at` is after `{` (`first`) or after a comma.
+#[inline]
 pub(crate) fn member(text: &[u8], at: usize, first: bool) -> Result<Member<'_>, &'static str> {
     let at = skip_space(text, at).ok_or(if first { MALFORMED } else { NO_ARRAY })?;
     match text[at] {
@@ -131,6 +156,7 @@ pub(crate) fn member(text: &[u8], at: usize, first: bool) -> Result<Member<'_>, 
 }
 
 /// Reads up to the position after the next comma. Returns `None` at the end of the object.
+#[inline]
 pub(crate) fn after_value(text: &[u8], at: usize) -> Result<Option<usize>, &'static str> {
     let at = skip_space(text, at).ok_or(NO_ARRAY)?;
     match text[at] {
@@ -141,6 +167,7 @@ pub(crate) fn after_value(text: &[u8], at: usize) -> Result<Option<usize>, &'sta
 }
 
 /// Returns true if a string has escapes.
+#[inline]
 fn has_escape(raw: &[u8]) -> bool {
     if raw.len() <= SHORT { raw.contains(&b'\\') } else { memchr::memchr(b'\\', raw).is_some() }
 }
@@ -157,11 +184,13 @@ pub(crate) enum Escapes {
 }
 
 /// Returns the text of a JSON string. `out` holds it if it differs from `raw`.
+#[inline]
 pub(crate) fn unescape<'a>(raw: &'a [u8], out: &'a mut Vec<u8>) -> (&'a [u8], Escapes) {
     unescape_with(raw, br#""\/"#, out)
 }
 
 /// Like [`unescape`]. `verbatim` lists the bytes that stand for themselves after a backslash.
+#[inline]
 pub(crate) fn unescape_with<'a>(raw: &'a [u8], verbatim: &[u8], out: &'a mut Vec<u8>) -> (&'a [u8], Escapes) {
     if !has_escape(raw) {
         return (raw, Escapes::Valid);

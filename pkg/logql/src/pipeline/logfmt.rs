@@ -10,7 +10,7 @@ use memchr::memmem::Finder;
 
 use super::Scratch;
 use super::json_expr::first_char;
-use super::json_scan::{Escapes, string_end, unescape_with};
+use super::json_scan::{Escapes, ONES, TOPS, string_end, unescape_with, zero_bytes};
 use super::labels::LineLabels;
 use super::names::NameId;
 use crate::syntax::advice;
@@ -235,14 +235,6 @@ fn word_len(text: &[u8]) -> usize {
     }
     let rest = text.get(at..).unwrap_or_default();
     at + rest.iter().position(|b| *b <= b' ' || matches!(b, b'=' | b'"')).unwrap_or(rest.len())
-}
-
-const ONES: u64 = 0x0101_0101_0101_0101;
-const TOPS: u64 = 0x8080_8080_8080_8080;
-
-/// The lowest set top bit marks the first byte that is zero. Higher ones may be wrong.
-fn zero_bytes(x: u64) -> u64 {
-    x.wrapping_sub(ONES) & !x & TOPS
 }
 
 /// Key and value.

@@ -141,7 +141,17 @@ pub(crate) fn assignment_finder(name: &str) -> Option<Finder<'static>> {
 }
 
 fn is_word(key: &[u8]) -> bool {
-    key.iter().all(|b| b.is_ascii_alphanumeric() || *b == b'_')
+    // Keys are short and mostly valid, so a table without early exit is the quickest.
+    const IS_WORD_BYTE: [bool; 256] = {
+        let mut table = [false; 256];
+        let mut byte: u8 = 0;
+        while byte.is_ascii() {
+            table[byte as usize] = byte.is_ascii_alphanumeric() || byte == b'_';
+            byte += 1;
+        }
+        table
+    };
+    key.iter().fold(true, |is_word, byte| is_word & IS_WORD_BYTE[usize::from(*byte)])
 }
 
 /// Sanitizes a key like Loki: removes surrounding white space, replaces all characters except

@@ -2,8 +2,8 @@
 //! Parsers stop once they have these, so a rejected line costs a fraction of a full parse.
 //!
 //! Invariants:
-//! * The tested labels have the values that the full stages give them. Errors may differ, so filters
-//!   that depend on errors are left to the full stages.
+//! * The tested labels have the values that the full stages give them. Errors may differ, so
+//!   filters that depend on errors are left to the full stages.
 //! * A line that passes is parsed twice. The trials pause while most lines pass.
 
 use super::compile::CompiledStage;

@@ -22,8 +22,7 @@ pub(super) fn aggregate(
     Ok(match of.op {
         VectorOp::Sort | VectorOp::SortDesc => rank::sorted(of.op, series, steps),
         VectorOp::Topk | VectorOp::Bottomk => {
-            let count = of.param.map_or(0, |k| usize::try_from(k).unwrap_or(0));
-            rank::select_top(of.op, count, &series, &groups(&series, grouping), steps)
+            rank::select_top(of.op, rank::count(of), &series, &groups(&series, grouping), steps)
         }
         VectorOp::ApproxTopk => return Err(EvaluationError::NoApproxTopk),
         VectorOp::Sum if is_grouped(&series, grouping) => series,
@@ -47,14 +46,13 @@ pub(super) fn aggregate(
 /// Returns true if each series is a group of its own with the same labels, and in the order of
 /// groups. That is the rule after a grouping was pushed down.
 fn is_grouped(series: &[Series], grouping: Option<&Grouping>) -> bool {
-    let Some(grouping) = grouping else { return false };
-    let stays = |(name, value): (&str, &str)| distinguishes(grouping, name) && !(grouping.without && value.is_empty());
+    series.iter().all(|one| keeps_labels(grouping, &one.labels)) && series.is_sorted_by(|a, b| a.labels < b.labels)
+}
 
-    let mut previous: Option<&Labels> = None;
-    series.iter().all(|one| {
-        let is_next = previous.replace(&one.labels).is_none_or(|previous| *previous < one.labels);
-        is_next && one.labels.iter().all(stays)
-    })
+/// Returns true if the group of a series has the labels of the series.
+pub(super) fn keeps_labels(grouping: Option<&Grouping>, labels: &Labels) -> bool {
+    let Some(grouping) = grouping else { return labels.is_empty() };
+    labels.iter().all(|(name, value)| distinguishes(grouping, name) && !(grouping.without && value.is_empty()))
 }
 
 fn distinguishes(grouping: &Grouping, name: &str) -> bool {

@@ -71,7 +71,8 @@ pub fn check(expr: &MetricExpr) -> Result<(), EvaluationError> {
 }
 
 /// Evaluates an expression. `leaves` are the series of its range aggregations in the order of
-/// [`leaves()`], each with as many steps as `steps`. Missing entries have no series.
+/// [`leaves()`], each with as many steps as `steps`. The series of one aggregation have different
+/// labels. Missing entries have no series.
 ///
 /// If `steps.step` is 0, this is an instant query:
 /// * a number is returned as a number;
@@ -92,11 +93,11 @@ pub fn evaluate(
     let nodes = leaves::nodes(expr);
     let mut leaves = leaves.into_iter();
     let mut values: Vec<Operand> = Vec::new();
-    for node in &nodes {
+    for (at, node) in nodes.iter().enumerate() {
         // Operands are evaluated first and popped from the end.
         let mut operand = || values.pop().unwrap_or(Operand::Series(Vec::new()));
         let value = match node {
-            MetricExpr::Range(_) => Operand::Series(leaf(leaves.next().unwrap_or_default())),
+            MetricExpr::Range(_) => Operand::Series(leaf(leaves.next().unwrap_or_default(), &nodes[at + 1..], steps)),
             MetricExpr::Literal(value) => Operand::Scalar(*value),
             MetricExpr::VectorLiteral(value) => Operand::Series(Operand::Scalar(*value).into_series(steps)),
             MetricExpr::Vector(of) => Operand::Series(aggregate::aggregate(of, operand().into_series(steps), steps)?),
@@ -128,9 +129,24 @@ pub fn evaluate(
 }
 
 /// Sorts the series of a range aggregation, so that the result does not depend on the order in
-/// which they were found.
-fn leaf(mut series: Vec<Series>) -> Vec<Series> {
+/// which they were found. `later` are the nodes after it, where an aggregation follows its operand.
+fn leaf(mut series: Vec<Series>, later: &[&MetricExpr], steps: Steps) -> Vec<Series> {
     series.retain(|series| !series.is_empty());
+
+    // Most series of a ranking lose by their values alone, and need not be sorted.
+    let ranking = match later {
+        [MetricExpr::Vector(sum), MetricExpr::Vector(ranking), ..]
+            if sum.op == VectorOp::Sum && rank::ranks_all(ranking) =>
+        {
+            let grouping = sum.grouping.as_ref();
+            series.iter().all(|one| aggregate::keeps_labels(grouping, &one.labels)).then_some(ranking)
+        }
+        [MetricExpr::Vector(ranking), ..] if rank::ranks_all(ranking) => Some(ranking),
+        _ => None,
+    };
+    if let Some(ranking) = ranking {
+        rank::retain_contenders(ranking, &mut series, steps);
+    }
     sorted_by_labels(series)
 }
 

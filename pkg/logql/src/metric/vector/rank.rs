@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use tailwater_model::Labels;
 
 use super::rows::{LazySeries, is_instant};
-use crate::ast::VectorOp;
+use crate::ast::{VectorAggregation, VectorOp};
 use crate::metric::{Series, Steps};
 
 /// Orders two values. NaN is last in both directions.
@@ -24,6 +24,37 @@ pub(super) fn sorted(op: VectorOp, mut series: Vec<Series>, steps: Steps) -> Vec
         series.sort_by(|a, b| order(op, value(a), value(b)));
     }
     series
+}
+
+/// Returns the number of series that `topk` or `bottomk` selects.
+pub(super) fn count(of: &VectorAggregation) -> usize {
+    of.param.map_or(0, |k| usize::try_from(k).unwrap_or(0))
+}
+
+/// Returns true for `topk` and `bottomk` with all series in one group.
+pub(super) fn ranks_all(of: &VectorAggregation) -> bool {
+    matches!(of.op, VectorOp::Topk | VectorOp::Bottomk) && of.grouping.is_none()
+}
+
+/// Removes the series that a ranking of all of them selects at no step, whatever their order.
+pub(super) fn retain_contenders(of: &VectorAggregation, series: &mut Vec<Series>, steps: Steps) {
+    let Some(last) = count(of).checked_sub(1) else { return };
+
+    // The worst selected value of each step; `None` where every value is selected.
+    let mut thresholds = Vec::with_capacity(steps.count as usize);
+    let mut values = Vec::new();
+    for step in 0..steps.count {
+        values.clear();
+        values.extend(series.iter().filter_map(|one| one.get(step)));
+        let is_contested = last < values.len();
+        thresholds.push(is_contested.then(|| *values.select_nth_unstable_by(last, |a, b| order(of.op, *a, *b)).1));
+    }
+
+    let contends = |(step, value): (u32, f64)| {
+        let threshold = thresholds.get(step as usize).copied().flatten();
+        threshold.is_none_or(|threshold| order(of.op, value, threshold).is_le())
+    };
+    series.retain(|one| one.iter().any(contends));
 }
 
 /// `topk` and `bottomk`: selects the first `count` series of each group per step. Of equal values,

@@ -79,7 +79,7 @@ fn newest_lines_need_few_pages() {
 #[test]
 fn pages_are_excluded_by_cheapest_means() {
     let (_, fixture) = long(3);
-    let all = scanned(&fixture, &select_request(r#"{app=~".+"}"#)).blocks;
+    let all = scanned(&fixture, &SelectRequest { limit: 1200, ..select_request(r#"{app=~".+"}"#) }).blocks;
     assert_eq!((all.blocks, all.lines), (3, 1200));
     assert_eq!(all.pruned_by_streams + all.pruned_by_fields + all.pruned_by_grams, 0);
     let (_, fixture) = long(3);
