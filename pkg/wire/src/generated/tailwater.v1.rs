@@ -1,4 +1,4 @@
-// Generated from proto/ 4671acc762621755 by proto/generate.
+// Generated from proto/ e6125ae225f40125 by proto/generate.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PushRequest {
     #[prost(message, repeated, tag = "1")]
