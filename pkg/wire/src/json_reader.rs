@@ -105,25 +105,27 @@ impl<'a> JsonReader<'a> {
         Ok(())
     }
 
-    /// Reads a string after its opening quote, including the closing quote. Returns the end of its
-    /// content and whether it has escapes.
-    fn skip_string(&mut self) -> Result<(usize, bool), JsonError> {
-        let mut escaped = false;
-        loop {
-            let rest = &self.buf[self.pos..];
-            let Some(len) = memchr2(b'"', b'\\', rest) else {
-                self.pos = self.buf.len();
-                return Err(JsonError::Syntax("ReadString", "unexpected end of input".into()));
-            };
-            // A fold is vectorized.
-            self.invalid_string |= rest[..len].iter().fold(false, |any, b| any | (*b < 0x20));
-            self.pos += len + 1;
-            if rest[len] == b'"' {
-                return Ok((self.pos - 1, escaped));
-            }
-            escaped = true;
+    /// Reads a string after its opening quote, including the closing quote.
+    fn skip_string(&mut self) -> Result<(), JsonError> {
+        while self.skip_plain_text()? {
             self.pos = (self.pos + 1).min(self.buf.len());
         }
+        Ok(())
+    }
+
+    /// Reads the content of a string up to and including the next quote or backslash. Returns true
+    /// for a backslash.
+    #[inline]
+    fn skip_plain_text(&mut self) -> Result<bool, JsonError> {
+        let rest = &self.buf[self.pos..];
+        let Some(len) = memchr2(b'"', b'\\', rest) else {
+            self.pos = self.buf.len();
+            return Err(JsonError::Syntax("ReadString", "unexpected end of input".into()));
+        };
+        // A fold is vectorized.
+        self.invalid_string |= rest[..len].iter().fold(false, |any, b| any | (*b < 0x20));
+        self.pos += len + 1;
+        Ok(rest[len] == b'\\')
     }
 
     /// Reads a string after its opening quote. A string with escapes is appended to `scratch`
@@ -131,44 +133,71 @@ impl<'a> JsonReader<'a> {
     #[inline]
     pub(crate) fn read_string(&mut self, scratch: &mut Vec<u8>) -> Result<JsonStr, JsonError> {
         let start = self.pos;
-        let (end, escaped) = self.skip_string()?;
-        if !escaped {
-            return Ok(JsonStr { start: start as u32, end: end as u32, unescaped: false });
+        if !self.skip_plain_text()? {
+            return Ok(JsonStr { start: start as u32, end: self.pos as u32 - 1, unescaped: false });
         }
+
         let from = scratch.len();
-        self.unescape(&self.buf[start..end], scratch);
-        Ok(JsonStr { start: from as u32, end: scratch.len() as u32, unescaped: true })
+        scratch.extend_from_slice(&self.buf[start..self.pos - 1]);
+        loop {
+            self.unescape(scratch);
+            if !self.copy_plain_text(scratch)? {
+                return Ok(JsonStr { start: from as u32, end: scratch.len() as u32, unescaped: true });
+            }
+        }
     }
 
-    /// Appends the content of a string without its escapes.
-    fn unescape(&mut self, mut from: &[u8], out: &mut Vec<u8>) {
-        out.reserve(from.len());
-        while let Some(at) = memchr::memchr(b'\\', from) {
-            out.extend_from_slice(&from[..at]);
-            from = &from[at..];
-            let (c, len) = match (from.get(1), code_unit(from)) {
-                (Some(code @ (b'"' | b'\\' | b'/')), _) => (char::from(*code), 2),
-                (Some(b'b'), _) => ('\x08', 2),
-                (Some(b'f'), _) => ('\x0c', 2),
-                (Some(b'n'), _) => ('\n', 2),
-                (Some(b'r'), _) => ('\r', 2),
-                (Some(b't'), _) => ('\t', 2),
-                (_, Some(unit)) => match char::decode_utf16([unit].into_iter().chain(code_unit(&from[6..]))).next() {
-                    Some(Ok(c)) => (c, 6 * c.len_utf16()),
-                    _ => {
-                        self.unpaired_surrogates += 1;
-                        (char::REPLACEMENT_CHARACTER, 6)
-                    }
-                },
-                _ => {
-                    self.invalid_string = true;
-                    ('\\', 1)
-                }
-            };
-            out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
-            from = &from[len..];
+    /// Same as [`JsonReader::skip_plain_text`], and appends the text.
+    #[inline]
+    fn copy_plain_text(&mut self, out: &mut Vec<u8>) -> Result<bool, JsonError> {
+        // In a line of JSON, the next escape is only a few bytes away. A copy of a fixed length and
+        // a search within words need no calls.
+        if let Some(chunk) = self.buf[self.pos..].first_chunk::<16>() {
+            let len = plain_len(chunk);
+            if let Some(end @ (b'"' | b'\\')) = chunk.get(len) {
+                let kept = out.len() + len;
+                out.extend_from_slice(chunk);
+                out.truncate(kept);
+                self.pos += len + 1;
+                return Ok(*end == b'\\');
+            }
         }
-        out.extend_from_slice(from);
+
+        let start = self.pos;
+        let has_escape = self.skip_plain_text()?;
+        out.extend_from_slice(&self.buf[start..self.pos - 1]);
+        Ok(has_escape)
+    }
+
+    /// Reads an escape after its backslash, and appends what it stands for.
+    #[inline]
+    fn unescape(&mut self, out: &mut Vec<u8>) {
+        let byte = match self.buf.get(self.pos) {
+            Some(code @ (b'"' | b'\\' | b'/')) => *code,
+            Some(b'b') => b'\x08',
+            Some(b'f') => b'\x0c',
+            Some(b'n') => b'\n',
+            Some(b'r') => b'\r',
+            Some(b't') => b'\t',
+            _ => return self.unescape_code_point(out),
+        };
+        out.push(byte);
+        self.pos += 1;
+    }
+
+    /// Same as [`JsonReader::unescape`] for `\u`, and for invalid escapes.
+    fn unescape_code_point(&mut self, out: &mut Vec<u8>) {
+        let escape = &self.buf[self.pos - 1..];
+        let Some(unit) = code_unit(escape) else {
+            self.invalid_string = true;
+            return out.push(b'\\');
+        };
+
+        let decoded = char::decode_utf16([unit].into_iter().chain(code_unit(&escape[6..]))).next();
+        let character = decoded.and_then(Result::ok);
+        self.unpaired_surrogates += u64::from(character.is_none());
+        self.pos += 6 * character.map_or(1, char::len_utf16) - 1;
+        out.extend_from_slice(character.unwrap_or(char::REPLACEMENT_CHARACTER).encode_utf8(&mut [0; 4]).as_bytes());
     }
 
     /// Reads any value as text: the content of a string, otherwise its JSON.
@@ -345,6 +374,17 @@ impl<'a> JsonReader<'a> {
 #[cold]
 pub(crate) fn unexpected(operation: &'static str, message: &'static str, byte: u8) -> JsonError {
     JsonError::Syntax(operation, format!("{message}{}", char::from(byte)).into())
+}
+
+/// Returns the number of bytes before the first quote, backslash or control character.
+#[inline]
+fn plain_len(chunk: &[u8; 16]) -> usize {
+    const ONES: u128 = u128::MAX / 0xff;
+    // The lowest set top bit marks the first byte that is below a limit. Higher ones may be wrong.
+    let below = |bytes: u128, limit: u8| bytes.wrapping_sub(ONES * u128::from(limit)) & !bytes & (ONES << 7);
+    let bytes = u128::from_le_bytes(*chunk);
+    let equal = |byte: u8| below(bytes ^ (ONES * u128::from(byte)), 1);
+    (equal(b'"') | equal(b'\\') | below(bytes, 0x20)).trailing_zeros() as usize / 8
 }
 
 /// Parses the escape `\uXXXX` at the start of a text.
