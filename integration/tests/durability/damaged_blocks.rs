@@ -53,16 +53,19 @@ fn damage(block: &Path, kind: u64, numbers: &mut TestRng) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damaged_blocks_give_partial_results_with_warnings() {
     for seed in seeds::for_test("damaged-blocks") {
-        damage_at_random(seed, if seeds::is_long_run() { 200 } else { 32 }).await;
+        for block_version in ["1", "2"] {
+            damage_at_random(seed, block_version, if seeds::is_long_run() { 200 } else { 24 }).await;
+        }
     }
 }
 
-async fn damage_at_random(seed: u64, tenants: u64) {
+async fn damage_at_random(seed: u64, block_version: &str, tenants: u64) {
     let mut numbers = TestRng::new(seed);
     let store = tempfile::tempdir().unwrap();
     let ledger = shared(seed);
     let now = now_ns();
-    let server = server_config(store.path()).start().await;
+    let server_config = || server_config(store.path()).env("TAILWATER_STORAGE_BLOCK_VERSION", block_version);
+    let server = server_config().start().await;
     let tenants: Vec<_> = (0..tenants).map(|i| format!("t{i}")).collect();
     for tenant in &tenants {
         // One block of yesterday, which will be damaged, and one of today.
@@ -80,10 +83,10 @@ async fn damage_at_random(seed: u64, tenants: u64) {
         assert!(blocks.len() >= 2, "{tenant} has {blocks:?}");
         damages.push(damage(&blocks[0], i as u64 % 12, &mut numbers));
     }
-    let mut server = server_config(store.path()).start().await;
+    let mut server = server_config().start().await;
     let (mut complete, mut partial, mut failed) = (0, 0, 0);
     for (tenant, what) in tenants.iter().zip(&damages) {
-        let when = format!("seed {seed}, {tenant}, {what}");
+        let when = format!("seed {seed}, version {block_version}, {tenant}, {what}");
         let client = server.tenant(tenant);
         match RangeQuery::all(LOAD).read(&client).await {
             Ok(answer) => {

@@ -249,8 +249,12 @@ async fn flush_needs_few_requests_per_tenant() {
         let server = home.start().await;
         let client = server.client();
         let requests = async || metric(&client, "tailwater_objects_operations_total").await.unwrap_or_default();
+        // The compactor's first round would read the new blocks, and its requests would be counted.
+        let rounds = async || metric(&client, "tailwater_housekeeping_rounds_total").await.unwrap_or_default();
+        eventually("a round of the compactor", async || rounds().await >= 1.0).await;
+
         let mut fewest = f64::MAX;
-        // The first flush creates the manifests. The compactor's requests may fall into another.
+        // The first flush creates the manifests.
         for round in 0..4 {
             for tenant in 0..TENANTS {
                 server.tenant(&format!("t{tenant}")).push_ok(&Batch::one(LOAD, &round.to_string())).await;

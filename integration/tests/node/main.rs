@@ -6,6 +6,7 @@ mod bad_input;
 mod certificates;
 mod cli;
 mod client_library;
+mod columns;
 mod config_import;
 mod drilldown;
 mod equal_entries;

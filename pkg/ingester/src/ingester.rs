@@ -257,6 +257,13 @@ impl Ingester {
         }
     }
 
+    /// Returns the size of all lines that were added to the log since the start, in bytes, or
+    /// `None` during the recovery.
+    #[must_use]
+    pub fn appended_bytes(&self) -> Option<u64> {
+        self.readiness.is_ready().then(|| self.log.appended_bytes())
+    }
+
     /// Returns true if the write-ahead log has ever had a batch. It is known before the recovery.
     #[must_use]
     pub fn has_written(&self) -> bool {
@@ -368,6 +375,7 @@ impl Ingester {
             account: account.unwrap_or_else(|| Arc::new(Account::new(tenant.clone()))),
             history: self.history.get().cloned(),
             scope,
+            flushes_columns: self.flusher.get().is_some_and(Flusher::writes_columns),
         }
     }
 

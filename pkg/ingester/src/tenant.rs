@@ -74,7 +74,7 @@ struct StreamTable {
     text_bytes: usize,
     /// Limits that the streams in `by_text` were validated against.
     validated_against: Option<Arc<Limits>>,
-    by_labels: HashMap<Labels, Arc<Stream>>,
+    by_labels: HashMap<Labels, Arc<Stream>, foldhash::fast::RandomState>,
     /// Time of the last removal of idle streams.
     swept_at: Option<Timestamp>,
 }

@@ -46,7 +46,7 @@ impl Question {
             columns.resize_with(runner.series_count() as usize, || self.query.column());
             columns[number as usize].add(pane, value, SampleKey::default(), &mut budget).expect("no limit");
         }
-        runner.into_series(columns)
+        runner.into_series(columns).collect::<Vec<_>>()
     }
 
     fn answer(&self, parts: Vec<Vec<(Labels, Column)>>) {

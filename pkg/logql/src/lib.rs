@@ -5,6 +5,7 @@
 
 pub mod ast;
 mod codec;
+pub mod columnar;
 mod error;
 pub mod fields;
 pub mod level;
@@ -16,6 +17,7 @@ mod prefilter;
 mod pretty;
 mod print;
 mod query;
+pub mod shape;
 pub mod syntax;
 
 pub use codec::DecodeError;

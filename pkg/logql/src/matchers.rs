@@ -102,6 +102,12 @@ impl Matchers {
         self.0.iter().all(|m| m.test.passes(labels.get(&m.source.name).unwrap_or_default().as_bytes()))
     }
 
+    /// Returns the name of each matcher, and its test of a value. A missing label has the value
+    /// `""`.
+    pub fn tests(&self) -> impl Iterator<Item = (&str, impl Fn(&str) -> bool)> {
+        self.0.iter().map(|m| (m.source.name.as_str(), |value: &str| m.test.passes(value.as_bytes())))
+    }
+
     /// Returns the matchers in the order written.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &ast::Matcher> {
         self.0.iter().map(|m| &m.source)

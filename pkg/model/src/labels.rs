@@ -72,8 +72,14 @@ impl Labels {
     /// this hash.
     #[must_use]
     pub fn loki_hash(&self) -> u64 {
+        Self::loki_hash_of(self.iter())
+    }
+
+    /// Returns [`Labels::loki_hash`] of pairs that are sorted by name.
+    #[must_use]
+    pub fn loki_hash_of<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> u64 {
         let mut hash = Xxh64::new(0);
-        for (name, value) in self.iter() {
+        for (name, value) in pairs {
             hash.update(name.as_bytes());
             hash.update(&[0xff]);
             hash.update(value.as_bytes());

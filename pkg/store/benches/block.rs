@@ -9,7 +9,8 @@ use tailwater_logql::ast::{MatchOp, Matcher};
 use tailwater_logql::matchers::Matchers;
 use tailwater_model::{Labels, LogId, Seq, Timestamp};
 use tailwater_store::block::{
-    BlockOptions, BlockWriter, Entry, Footer, FooterLookup, Index, Probe, decode_columns, decode_grams, decode_page,
+    BlockFooter, BlockOptions, BlockWriter, Entry, Footer, FooterLookup, Index, Probe, decode_columns, decode_grams,
+    decode_page,
 };
 use tailwater_store::entries::EntryPosition;
 
@@ -70,8 +71,8 @@ fn build(lines: &[String], streams: u64, metadata: bool, options: BlockOptions) 
 
 fn opened(parts: &[Bytes]) -> (Bytes, Footer) {
     let block = Bytes::from(parts.concat());
-    match Footer::locate(&block, block.len() as u64) {
-        Ok(FooterLookup::Found(footer)) => (block, *footer),
+    match BlockFooter::locate(&block, block.len() as u64) {
+        Ok(FooterLookup::Found(BlockFooter::Pages(footer))) => (block, *footer),
         other => panic!("{other:?}"),
     }
 }
@@ -128,7 +129,7 @@ fn probing_grams(bencher: Bencher<'_, '_>, needle: &str) {
 fn reading_a_footer(bencher: Bencher<'_, '_>, streams: u64) {
     let (parts, _) = build(&lines(), streams, true, BlockOptions::default());
     let block = parts.concat();
-    bencher.bench_local(|| Footer::locate(black_box(&block), block.len() as u64));
+    bencher.bench_local(|| BlockFooter::locate(black_box(&block), block.len() as u64));
 }
 
 fn equal(value: &str) -> Matchers {

@@ -1,4 +1,4 @@
-//! Decoded log entries of one accepted push or one page of a block.
+//! Decoded log entries of one accepted push or one page or row group of a block.
 //!
 //! Invariants:
 //! * Entries are immutable, and the runs cover them in order without gaps.
@@ -68,7 +68,7 @@ pub struct EntryPosition {
 impl EntryPosition {
     /// Returns true if `position` is `entries` entries after this one in a run of consecutive
     /// positions.
-    fn is_followed_by(self, entries: u32, position: Self) -> bool {
+    pub(crate) fn is_followed_by(self, entries: u32, position: Self) -> bool {
         (self.seq, self.accepted_at, self.index.checked_add(entries))
             == (position.seq, position.accepted_at, Some(position.index))
     }
@@ -96,11 +96,12 @@ impl Entries {
         )
     }
 
-    /// Creates the entries of a page. `position_runs` are sorted; each has the number of its first
-    /// entry and that entry's position. The first run starts at entry 0.
+    /// Creates entries of a block. The entries of each run are sorted by time and position.
+    /// `position_runs` are sorted; each has the number of its first entry and that entry's
+    /// position. The first of them starts at entry 0.
     #[must_use]
-    pub fn from_page(run: Run, push: Push, position_runs: Vec<(u32, EntryPosition)>) -> Self {
-        Self::new(vec![run], push, EntryPositions::PositionRuns(position_runs.into_boxed_slice()))
+    pub fn from_runs(runs: Vec<Run>, push: Push, position_runs: Vec<(u32, EntryPosition)>) -> Self {
+        Self::new(runs, push, EntryPositions::PositionRuns(position_runs.into_boxed_slice()))
     }
 
     fn new(runs: Vec<Run>, mut push: Push, positions: EntryPositions) -> Self {
@@ -129,6 +130,19 @@ impl Entries {
     pub fn position(&self, number: u32) -> EntryPosition {
         let position = self.position_in_own_log(number);
         if self.is_of_earlier_log { EntryPosition { seq: Seq::BEGINNING, ..position } } else { position }
+    }
+
+    /// Returns the position of each entry of a run in its own log, without a search for each.
+    pub(crate) fn positions(&self, run: &Run) -> impl Iterator<Item = EntryPosition> {
+        let position_runs: &[_] = if let EntryPositions::PositionRuns(runs) = &self.positions { runs } else { &[] };
+        let later = &position_runs[position_runs.partition_point(|(first, _)| *first <= run.first)..];
+        let mut later = later.iter().peekable();
+        let mut next = self.position_in_own_log(run.first);
+        (run.first..run.first + run.len).map(move |number| {
+            let position = later.next_if(|(first, _)| *first == number).map_or(next, |(_, position)| *position);
+            next = EntryPosition { index: position.index.saturating_add(1), ..position };
+            position
+        })
     }
 
     /// Returns a number that is equal for the entries of one push, and differs for other pushes to

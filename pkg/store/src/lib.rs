@@ -10,6 +10,7 @@ pub mod compactor;
 pub mod deletes;
 pub mod entries;
 mod error;
+mod group;
 pub mod inspect;
 pub mod objects;
 pub mod scan;

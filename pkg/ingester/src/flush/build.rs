@@ -5,7 +5,7 @@
 //!   of one block until the caller takes it.
 //! * A block ends at [`MAX_BLOCK_BYTES`] of lines or [`MAX_BLOCK_STREAMS`] streams, if necessary in
 //!   the middle of a stream.
-//! * Entries are written in the order (labels, timestamp, sequence number, index).
+//! * Entries are written in the order (service, labels, timestamp, sequence number, index).
 //! * Entries up to the position that the manifest covers are omitted.
 
 use std::sync::Arc;

@@ -73,7 +73,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tailwater_model::{AtomicSeq, Backoff, Clock, Seq, TenantId, Timestamp};
 use tailwater_store::Error;
-use tailwater_store::block::BlockOptions;
+use tailwater_store::block::{BlockOptions, BlockVersion};
 use tailwater_store::block_version::{IngestLoad, WriteVersion};
 use tailwater_store::catalog::Catalog;
 use tokio::sync::{Notify, oneshot};
@@ -271,6 +271,11 @@ impl Flusher {
             releases.shutdown().await;
         });
         Self { shared, task: Mutex::new(Some(task)) }
+    }
+
+    /// Returns true if flushes that keep up write their blocks in columns.
+    pub(crate) fn writes_columns(&self) -> bool {
+        self.shared.config.write_version.get() > BlockVersion::V1
     }
 
     /// Flushes everything that is in the log now. Returns when manifests list it.

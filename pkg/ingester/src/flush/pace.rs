@@ -19,9 +19,9 @@ use tailwater_store::block_version::{IngestLoad, WriteVersion};
 use super::FlushReason;
 use super::plan::FlushPlan;
 
-/// Share of the time that a flusher may spend on building blocks in columns. The part of it that
-/// version 1 would save is about a tenth of two cores.
-const MAX_BUSY_SHARE: f64 = 1.0 / 3.0;
+/// Share of the time that a flusher may spend on building blocks in columns. A detour through
+/// version 1 costs more in total, so it is taken only where flushes could hardly keep up.
+const MAX_BUSY_SHARE: f64 = 0.75;
 
 /// Size of the lines in bytes below which a flush is never behind, and too short to measure.
 const SMALL_FLUSH_BYTES: u64 = 4 << 20;
@@ -215,7 +215,7 @@ mod tests {
         let pace = pace(V2);
         let quick = Duration::from_millis(10);
 
-        assert_eq!(flush(&pace, CALM, Duration::from_secs(3)), V2);
+        assert_eq!(flush(&pace, CALM, Duration::from_secs(6)), V2);
         assert!(!pace.ingest_load.is_busy());
 
         // Quick flushes of version 1 say nothing about the cost of columns.

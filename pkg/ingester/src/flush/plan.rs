@@ -2,13 +2,14 @@
 //!
 //! A [`FlushPlan`] holds the batches and, per tenant and UTC day, references to their runs. Its
 //! memory grows with runs, not with lines, and no line is copied. The streams of a day are sorted
-//! by labels. Equal labels are one stream, whatever the IDs of the streams are.
+//! by service and labels. Equal labels are one stream, whatever the IDs of the streams are.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use tailwater_model::{Labels, Seq, TenantId};
 use tailwater_store::ByStream;
+use tailwater_store::block::service_of;
 use tailwater_store::catalog::Day;
 use tailwater_store::entries::Run;
 
@@ -37,7 +38,7 @@ pub(super) struct DayGroup {
 /// Reference to a run of a batch with at least one entry of the day.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RunRef {
-    /// Rank of the run's stream among the tenant's streams, sorted by labels.
+    /// Rank of the run's stream among the tenant's streams, sorted by service and labels.
     pub(super) rank: u32,
     /// Index of the batch in [`FlushPlan::batches`].
     pub(super) batch: u32,
@@ -49,7 +50,7 @@ pub(super) struct RunRef {
 #[derive(Default)]
 struct TenantRuns {
     by_id: ByStream<u32>,
-    by_labels: HashMap<Labels, u32>,
+    by_labels: HashMap<Labels, u32, foldhash::fast::RandomState>,
     days: BTreeMap<Day, Vec<RunRef>>,
 }
 
@@ -103,7 +104,7 @@ impl TenantRuns {
 
     fn into_groups(self, tenant: &TenantId, batches: &[Arc<Batch>]) -> Vec<DayGroup> {
         let mut sorted: Vec<(&Labels, u32)> = self.by_labels.iter().map(|(labels, stream)| (labels, *stream)).collect();
-        sorted.sort_unstable();
+        sorted.sort_by_cached_key(|(labels, _)| (service_of(labels), *labels));
         let mut ranks = vec![0; sorted.len()];
         for (rank, (_, stream)) in sorted.iter().enumerate() {
             ranks[*stream as usize] = rank as u32;

@@ -260,9 +260,14 @@ impl ArrivalLog {
         PinnedBatches(Arc::clone(self))
     }
 
+    /// Bytes of the lines of all batches since the log was opened.
+    pub(crate) fn appended_bytes(&self) -> u64 {
+        self.recent.read().line_bytes
+    }
+
     /// Waits until the unflushed lines have about `bytes`.
     pub(crate) async fn wait_for_unflushed(&self, bytes: u64) {
-        let appended = self.recent.read().line_bytes;
+        let appended = self.appended_bytes();
         let missing = bytes.saturating_sub(self.unflushed().bytes);
         self.growth_target.store(appended.saturating_add(missing), Ordering::Relaxed);
         self.has_grown.notified().await;

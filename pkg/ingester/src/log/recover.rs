@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * The records of the write-ahead log are read once, in order, one at a time. Memory then holds
-//!   the newest batches, as always. Nothing is appended meanwhile.
+//!   the newest batches that are not in blocks. Nothing is appended meanwhile.
 //! * Old segments, which would be trimmed if they were flushed, only restore the counts of lines.
 //!   Their payloads are not decoded, so a long backlog restores no more streams than a short one.
 //! * A log with a payload of a newer version is refused, because a flush would drop its lines.
@@ -125,6 +125,9 @@ impl ArrivalLog {
                         on_batch(context, batch);
                     }
                     self.add_stored(&stored, &account, batch, &mut NoopObserver);
+                    if stored.seq <= self.flushed_through() {
+                        self.recent.write().evict_through(stored.seq, &mut Evicted::new());
+                    }
                 }
                 WalItem::Missing(missing) => self.add_missing(missing),
             }

@@ -20,7 +20,7 @@ pub(crate) fn samples(
     seed: u64,
     cancel: &Cancel,
 ) -> Result<SampledSeries, LogError> {
-    let TenantSource { log, account, history, scope } = source;
+    let TenantSource { log, account, history, scope, .. } = source;
     let (head, ()) = log.with_head(account, || ());
     let range = SeqRange::new(request.range.after, request.range.through.min(head.seq));
     let is_from_beginning = range.after == Seq::BEGINNING && request.settled.is_none();

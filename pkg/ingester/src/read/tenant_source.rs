@@ -25,6 +25,8 @@ pub(crate) struct TenantSource {
     pub(crate) history: Option<BlockReader>,
     /// Places that the search may read.
     pub(crate) scope: ReadScope,
+    /// True if flushes write columns.
+    pub(crate) flushes_columns: bool,
 }
 
 impl TenantSource {
@@ -73,7 +75,9 @@ impl EntrySource for TenantSource {
         // Deleted entries are removed from blocks but not from memory. After a deletion, as much as
         // possible is therefore read from blocks.
         let has_deleted = self.history.as_ref().is_some_and(|history| history.has_deleted(&self.account.tenant));
-        let boundary = if has_deleted { ReadBoundary::Highest } else { ReadBoundary::Lowest };
+        // Columns on a local disk answer much sooner than lines in memory.
+        let has_near_columns = self.flushes_columns && self.history.as_ref().is_some_and(BlockReader::is_near);
+        let boundary = if has_deleted || has_near_columns { ReadBoundary::Highest } else { ReadBoundary::Lowest };
         let snapshot = self.log.snapshot(&self.account, range, times, boundary);
         let Some(history) = &self.history else { return Ok(snapshot.units) };
         if range.after > Seq::BEGINNING && range.after >= snapshot.boundary {

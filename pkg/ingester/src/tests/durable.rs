@@ -358,7 +358,7 @@ async fn flushed_batches_are_read_once_and_trimmed() {
         (i64::MIN, i64::MAX),
         crate::log::ReadBoundary::Lowest,
     );
-    assert!((40..=50).contains(&snapshot.boundary.get()), "{snapshot:?}");
+    assert_eq!(snapshot.boundary, Seq::new(50), "flushed batches are not restored to memory");
     let (lines, gaps) = bench.log_lines(gap.range.through).await;
     assert_eq!((lines.len() as u64, gaps.len()), (25 - gap.lines, 0));
     let accepted = bench.push(&[(A, &[(NOW + 60, "goes on", &[])])]).unwrap();

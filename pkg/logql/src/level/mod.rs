@@ -14,6 +14,13 @@ use crate::pipeline::json_scan::{block_end, string_end};
 /// Name of the label.
 pub const LABEL: &str = "detected_level";
 
+/// Version of [`of_line`]. Blocks store its results with this number, and queries use only those of
+/// the current version. Raise it with every change that gives any line another level.
+pub const RULE_VERSION: u8 = 1;
+
+/// Results of [`of_line`], by their number.
+pub const NAMES: [&str; Level::COUNT] = ["trace", "debug", "info", "warn", "error", "fatal", "critical", "unknown"];
+
 /// Severity level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Level {
@@ -33,16 +40,7 @@ impl Level {
 
     /// Label value.
     pub(crate) const fn as_str(self) -> &'static str {
-        match self {
-            Self::Trace => "trace",
-            Self::Debug => "debug",
-            Self::Info => "info",
-            Self::Warn => "warn",
-            Self::Error => "error",
-            Self::Fatal => "fatal",
-            Self::Critical => "critical",
-            Self::Unknown => "unknown",
-        }
+        NAMES[self as usize]
     }
 
     /// Parses the name of a level in any case.
@@ -109,7 +107,7 @@ pub const LEVEL_LABELS: [&str; 14] = [
 const KEYS: [&[u8]; 6] = [b"level", b"log.level", b"severity", b"severitytext", b"lvl", b"severity_text"];
 
 /// OpenTelemetry's numeric severity.
-const SEVERITY_NUMBER: &str = "severity_number";
+pub(crate) const SEVERITY_NUMBER: &str = "severity_number";
 
 /// Maximum depth of nested objects that are searched; the line's own object has depth 1.
 const MAX_JSON_DEPTH: usize = 2;
@@ -121,6 +119,17 @@ pub fn detect<'a>(stream: &'a Labels, metadata: &[(&'a str, &'a str)], line: &[u
         return normalize(value);
     }
     from_labels(stream.iter()).or_else(|| from_metadata(metadata)).unwrap_or_else(|| from_line(line).as_str())
+}
+
+/// Returns the level that the text of a line shows, as an index into [`NAMES`].
+#[must_use]
+pub fn of_line(line: &[u8]) -> u8 {
+    from_line(line) as u8
+}
+
+/// Returns the index of the name whose value [`from_labels`] takes.
+pub(crate) fn position_of_label(names: &[&str]) -> Option<usize> {
+    LEVEL_LABELS.iter().find_map(|wanted| names.iter().position(|name| name == wanted))
 }
 
 /// Normalises an explicit level. Unknown values stay as they are.
@@ -157,7 +166,7 @@ pub(crate) fn from_metadata<'a>(metadata: &[(&'a str, &'a str)]) -> Option<&'a s
     })
 }
 
-fn from_number(text: &str) -> Level {
+pub(crate) fn from_number(text: &str) -> Level {
     match text.parse::<i64>() {
         Err(_) => Level::Info,
         Ok(1..=4) => Level::Trace,

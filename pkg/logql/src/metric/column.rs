@@ -349,8 +349,9 @@ pub(super) enum ColumnCells {
     Moments(Cells<Moments>),
     Min(Cells<Min>),
     Max(Cells<Max>),
-    First(Cells<First>),
-    Last(Cells<Last>),
+    // Their cells are large, and would make the columns of all other kinds as large.
+    First(Box<Cells<First>>),
+    Last(Box<Cells<Last>>),
     ValueCounts(Cells<ValueCounts>),
     OrderedSamples(Cells<OrderedSamples>),
 }
@@ -395,8 +396,8 @@ impl Column {
             }
             RangeOp::MinOverTime => ColumnCells::Min(Cells::default()),
             RangeOp::MaxOverTime => ColumnCells::Max(Cells::default()),
-            RangeOp::FirstOverTime => ColumnCells::First(Cells::default()),
-            RangeOp::LastOverTime => ColumnCells::Last(Cells::default()),
+            RangeOp::FirstOverTime => ColumnCells::First(Box::default()),
+            RangeOp::LastOverTime => ColumnCells::Last(Box::default()),
             RangeOp::QuantileOverTime => ColumnCells::ValueCounts(Cells::default()),
             RangeOp::RateCounter => ColumnCells::OrderedSamples(Cells::default()),
         })
@@ -455,8 +456,8 @@ impl Column {
             (ColumnCells::Moments(a), ColumnCells::Moments(b)) => merge(a, b, budget),
             (ColumnCells::Min(a), ColumnCells::Min(b)) => merge(a, b, budget),
             (ColumnCells::Max(a), ColumnCells::Max(b)) => merge(a, b, budget),
-            (ColumnCells::First(a), ColumnCells::First(b)) => merge(a, b, budget),
-            (ColumnCells::Last(a), ColumnCells::Last(b)) => merge(a, b, budget),
+            (ColumnCells::First(a), ColumnCells::First(b)) => merge(a, *b, budget),
+            (ColumnCells::Last(a), ColumnCells::Last(b)) => merge(a, *b, budget),
             (ColumnCells::ValueCounts(a), ColumnCells::ValueCounts(b)) => merge(a, b, budget),
             (ColumnCells::OrderedSamples(a), ColumnCells::OrderedSamples(b)) => merge(a, b, budget),
             _ => Ok(()),

@@ -42,6 +42,7 @@ pub struct Pane {
 impl Pane {
     /// Returns true if the pane contains the timestamp.
     #[must_use]
+    #[inline]
     pub fn contains(&self, timestamp: i64) -> bool {
         self.first <= timestamp && timestamp <= self.last
     }
@@ -82,6 +83,12 @@ impl Grid {
     pub fn bounds(&self) -> Option<(i64, i64)> {
         let last = self.end_of(i64::from(self.steps.count) - 1);
         (self.range > 0).then(|| (self.end.saturating_sub(self.range).saturating_add(1), last))
+    }
+
+    /// Returns true if every pane ends at a multiple of `unit` nanoseconds, and starts after one.
+    #[must_use]
+    pub fn is_aligned_to(&self, unit: i64) -> bool {
+        [self.end, self.step, self.range].iter().all(|nanos| nanos.checked_rem(unit) == Some(0))
     }
 
     fn end_of(&self, step: i64) -> i64 {

@@ -65,6 +65,27 @@ impl MergedSeries {
         Ok(())
     }
 
+    /// Same as [`MergedSeries::add`], without a list of the whole part if there are series already.
+    ///
+    /// # Errors
+    /// Same as [`MergedSeries::add`].
+    pub fn extend(&mut self, mut part: impl Iterator<Item = (Labels, Column)>, limit: usize) -> Result<(), ColumnFull> {
+        if self.series.is_empty() {
+            // With room for the series that only later parts have, a merge moves nothing.
+            let mut all = Vec::with_capacity(part.size_hint().1.unwrap_or_default() / 2 * 3);
+            all.extend(part);
+            return self.add(all, limit);
+        }
+
+        loop {
+            let batch: Vec<_> = part.by_ref().take(LOOKUP_BATCH).collect();
+            if batch.is_empty() {
+                return Ok(());
+            }
+            self.add(batch, limit)?;
+        }
+    }
+
     fn merge(&mut self, part: Vec<(Labels, Column)>, budget: &mut usize) -> Result<(), ColumnFull> {
         self.index();
 

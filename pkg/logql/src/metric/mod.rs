@@ -21,7 +21,7 @@ mod hints;
 mod logfmt_fields;
 mod merge;
 mod quantile;
-mod sample;
+pub(crate) mod sample;
 mod series;
 mod series_index;
 #[cfg(test)]

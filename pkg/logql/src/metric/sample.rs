@@ -19,6 +19,7 @@ use super::series_index::SeriesIndex;
 use crate::Error;
 use crate::ast::{Conversion, Grouping, RangeAggregation, RangeOp, Unwrap};
 use crate::codec::Codec as _;
+use crate::columnar::Sampling;
 use crate::matchers::Matchers;
 use crate::pipeline::label_filter::LabelTest;
 use crate::pipeline::names::{NameId, Names, PRESERVE_ERROR, WELL_KNOWN};
@@ -53,7 +54,7 @@ pub struct SampleQuery {
 
 /// Source of a line's value.
 #[derive(Debug)]
-enum Extractor {
+pub(crate) enum Extractor {
     One,
     Bytes,
     Unwrap { label: NameId, conversion: Option<Conversion>, filters: Box<[LabelTest]> },
@@ -61,7 +62,7 @@ enum Extractor {
 
 /// Labels that identify the series of a line.
 #[derive(Debug)]
-enum SeriesKey {
+pub(crate) enum SeriesKey {
     /// All labels except these.
     Without(Box<[Box<str>]>),
     /// Only these labels, sorted by name.
@@ -169,6 +170,26 @@ impl SampleQuery {
     #[must_use]
     pub fn counts_unread(&self) -> bool {
         self.series_by_stream && matches!(self.series, SeriesKey::By(_)) && self.pipeline.head.is_empty()
+    }
+
+    /// Returns true if the result depends on the order of samples, and so on their
+    /// [`SampleKey`](super::SampleKey).
+    #[must_use]
+    pub fn needs_order(&self) -> bool {
+        matches!(self.aggregation.op, RangeOp::FirstOverTime | RangeOp::LastOverTime | RangeOp::RateCounter)
+    }
+
+    pub(crate) fn pipeline(&self) -> &Pipeline {
+        &self.pipeline
+    }
+
+    pub(crate) fn sampling(&self) -> Sampling<'_> {
+        Sampling { extractor: &self.extractor, series: &self.series }
+    }
+
+    /// Returns true if the query can observe a detected level.
+    pub(crate) fn sees_level(&self) -> bool {
+        self.sees_level
     }
 
     /// Returns the windows of the range at these steps.
@@ -352,6 +373,17 @@ impl SampleRunner {
         Some((number, value))
     }
 
+    /// Returns the number of the series with these labels, which are sorted by name.
+    #[inline]
+    pub fn series_of(&mut self, labels: &[(&str, &str)]) -> SeriesNumber {
+        let names = &*self.pipeline_runner.labels.names();
+        let grouped = match &self.query.series {
+            SeriesKey::By(grouped) => Some(grouped.iter().map(|id| names.text(*id))),
+            SeriesKey::Without(_) => None,
+        };
+        self.series_index.of_pairs(labels, grouped)
+    }
+
     #[cold]
     fn run_with_level(
         &mut self,
@@ -379,16 +411,14 @@ impl SampleRunner {
 
     /// Pairs the labels of the series with their columns, which are in the order of their numbers.
     /// Series without a sample are left out.
-    #[must_use]
-    pub fn into_series(self, columns: Vec<Column>) -> Vec<(Labels, Column)> {
-        let mut series: Vec<_> = self.series_index.into_series().into_iter().zip(columns).collect();
-        series.retain(|(_, column)| !column.is_empty());
-        series
+    pub fn into_series(self, columns: Vec<Column>) -> impl Iterator<Item = (Labels, Column)> + use<> {
+        let labels = self.series_index.into_series();
+        labels.into_iter().zip(columns).filter(|(_, column)| !column.is_empty())
     }
 }
 
 /// Converts the text of an unwrapped label to a number.
-fn convert(text: &str, conversion: Option<Conversion>) -> Result<f64, String> {
+pub(crate) fn convert(text: &str, conversion: Option<Conversion>) -> Result<f64, String> {
     match conversion {
         None => number::parse_float(text),
         Some(Conversion::Duration | Conversion::DurationSeconds) => duration::parse_go(text).map(seconds),

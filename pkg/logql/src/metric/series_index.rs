@@ -29,7 +29,7 @@ pub(super) struct SeriesIndex {
     compares_labels: bool,
     hasher: DefaultHashBuilder,
     by_key: HashTable<KeySlot>,
-    /// The keys of `by_key`, one after the other.
+    /// The long keys of `by_key`, one after the other.
     keys: Vec<u8>,
     /// Epoch of the label numbers in `by_key`, if it contains any.
     epoch: u64,
@@ -47,18 +47,51 @@ struct LabelsSlot {
     number: SeriesNumber,
 }
 
-/// A series with the place of a key in [`SeriesIndex::keys`].
+/// Length up to which a key is in its slot. With many series, each further access misses the cache.
+const SHORT_KEY_BYTES: usize = 18;
+
+/// A series with one of its keys.
 #[derive(Clone, Copy, Debug)]
-struct KeySlot {
-    start: u32,
-    end: u32,
-    number: SeriesNumber,
+enum KeySlot {
+    Short {
+        len: u8,
+        bytes: [u8; SHORT_KEY_BYTES],
+        number: SeriesNumber,
+    },
+    /// The key is a range of [`SeriesIndex::keys`].
+    Long {
+        start: u32,
+        end: u32,
+        number: SeriesNumber,
+    },
 }
 
 impl KeySlot {
+    /// Creates a slot, and appends a long key to `keys`.
+    fn new(key: &[u8], number: SeriesNumber, keys: &mut Vec<u8>) -> Self {
+        let mut bytes = [0; SHORT_KEY_BYTES];
+        if let Some(start) = bytes.get_mut(..key.len()) {
+            start.copy_from_slice(key);
+            return Self::Short { len: key.len() as u8, bytes, number };
+        }
+
+        let start = keys.len() as u32;
+        keys.extend_from_slice(key);
+        Self::Long { start, end: keys.len() as u32, number }
+    }
+
     #[inline]
-    fn key(self, keys: &[u8]) -> &[u8] {
-        &keys[self.start as usize..self.end as usize]
+    fn key<'a>(&'a self, keys: &'a [u8]) -> &'a [u8] {
+        match self {
+            Self::Short { len, bytes, .. } => &bytes[..usize::from(*len)],
+            Self::Long { start, end, .. } => &keys[*start as usize..*end as usize],
+        }
+    }
+
+    #[inline]
+    fn number(&self) -> SeriesNumber {
+        let (Self::Short { number, .. } | Self::Long { number, .. }) = self;
+        *number
     }
 }
 
@@ -76,13 +109,43 @@ impl SeriesIndex {
     /// `labels` is called for a key that is new or forgotten, and returns the labels of just that
     /// key.
     #[inline]
-    pub(super) fn of_key(&mut self, key: &[u8], labels: impl FnOnce() -> Labels) -> SeriesNumber {
+    fn of_key(&mut self, key: &[u8], labels: impl FnOnce() -> Labels) -> SeriesNumber {
         if let Some(number) = self.find(key) {
             return number;
         }
         let number = self.number(labels());
         self.remember(key, number);
         number
+    }
+
+    /// Returns the series with these labels, which are sorted by name. `grouped` are the names that
+    /// lines are grouped by, if they are.
+    #[inline]
+    pub(super) fn of_pairs<'a>(
+        &mut self,
+        pairs: &[(&str, &str)],
+        grouped: Option<impl Iterator<Item = &'a str>>,
+    ) -> SeriesNumber {
+        self.key.clear();
+        if let Some(names) = grouped {
+            // The same key as for a line of that group.
+            let mut pairs = pairs.iter().peekable();
+            for name in names {
+                let value = pairs.next_if(|(known, _)| *known == name).map(|(_, value)| value.as_bytes());
+                LineLabels::write_group_value(value, &mut self.key);
+            }
+        } else {
+            // No other key starts with these bytes, and no text has the separator.
+            self.compares_labels = true;
+            self.key.extend_from_slice(b"\xfc\xff\xff\xff");
+            for text in pairs.iter().flat_map(|(name, value)| [name, value]) {
+                self.key.extend_from_slice(text.as_bytes());
+                self.key.push(0xff);
+            }
+        }
+
+        let owned = |(name, value): &(&str, &str)| ((*name).into(), (*value).into());
+        self.of_current_key(|| Labels::from_pairs_keeping_empty(pairs.iter().map(owned).collect()))
     }
 
     /// Returns the series of a line grouped by `names`.
@@ -134,7 +197,7 @@ impl SeriesIndex {
     #[inline]
     fn find(&self, key: &[u8]) -> Option<SeriesNumber> {
         let slot = self.by_key.find(self.hasher.hash_one(key), |slot| slot.key(&self.keys) == key)?;
-        Some(slot.number)
+        Some(slot.number())
     }
 
     fn number(&mut self, labels: Labels) -> SeriesNumber {
@@ -171,9 +234,7 @@ impl SeriesIndex {
             self.forget();
         }
 
-        let start = self.keys.len() as u32;
-        self.keys.extend_from_slice(key);
-        let slot = KeySlot { start, end: self.keys.len() as u32, number };
+        let slot = KeySlot::new(key, number, &mut self.keys);
         let rehash = |slot: &KeySlot| self.hasher.hash_one(slot.key(&self.keys));
         self.by_key.insert_unique(self.hasher.hash_one(key), slot, rehash);
     }

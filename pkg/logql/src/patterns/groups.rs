@@ -4,6 +4,7 @@
 //! does not. Clustering the sorted groups gives the same patterns for any order of the lines.
 
 use hashbrown::HashMap;
+use hashbrown::hash_map::Entry;
 
 use super::cluster::{Cluster, TokenPattern};
 use super::tokens::{TokenKind, Tokens};
@@ -17,6 +18,9 @@ const GROUP_BYTES: usize = 512;
 /// Assumed memory of the count of a step, in bytes.
 const COUNT_BYTES: usize = 32;
 
+/// Maximum length of a level in bytes; lines with a longer one count as having none.
+pub(super) const MAX_LEVEL_BYTES: usize = 64;
+
 /// Terminates a part of a key. No level, shape or word contains this byte.
 const END_OF_PART: u8 = 0xff;
 
@@ -29,8 +33,19 @@ pub(super) struct Group {
     pub(super) cluster: Cluster,
 }
 
+impl Group {
+    /// Returns its assumed memory in bytes.
+    fn memory(&self, key: &[u8]) -> usize {
+        let of_cluster =
+            self.cluster.token_patterns.len() * size_of::<TokenPattern>() + self.cluster.samples.len() * COUNT_BYTES;
+        GROUP_BYTES + key.len() + 2 * self.line.len() + of_cluster
+    }
+}
+
+/// Lines that are grouped for a [`PatternMiner`](super::PatternMiner). This is most of its work,
+/// and several threads can share it.
 #[derive(Debug, Default)]
-pub(super) struct Groups {
+pub struct Groups {
     by_key: HashMap<Vec<u8>, Group>,
     bytes: usize,
     tokens: Tokens,
@@ -38,7 +53,12 @@ pub(super) struct Groups {
 }
 
 impl Groups {
-    pub(super) fn add(&mut self, level: &str, step: i64, line: &[u8]) {
+    /// Adds a line of a level. `step` is the start time of the step it is counted for.
+    pub fn add(&mut self, level: &str, step: i64, line: &[u8]) {
+        if line.is_empty() {
+            return;
+        }
+        let level = if level.len() > MAX_LEVEL_BYTES { "" } else { level };
         let Self { by_key, bytes, tokens, key } = self;
         tokens.split(line);
         key.clear();
@@ -52,10 +72,10 @@ impl Groups {
             }
         }
         let group = by_key.entry_ref(key.as_slice()).or_insert_with(|| {
-            let cluster = Cluster::new(tokens.iter(line), None);
-            *bytes +=
-                GROUP_BYTES + key.len() + 2 * line.len() + cluster.token_patterns.len() * size_of::<TokenPattern>();
-            Group { level: level.into(), line: line.into(), cluster }
+            let group =
+                Group { level: level.into(), line: line.into(), cluster: Cluster::new(tokens.iter(line), None) };
+            *bytes += group.memory(key);
+            group
         });
         group.cluster.generalize(tokens.iter(line));
         if group.cluster.count(step) {
@@ -63,7 +83,26 @@ impl Groups {
         }
     }
 
-    pub(super) fn is_full(&self) -> bool {
+    pub(super) fn merge(&mut self, other: Self) {
+        for (key, group) in other.by_key {
+            match self.by_key.entry(key) {
+                Entry::Occupied(known) => {
+                    let cluster = &mut known.into_mut().cluster;
+                    let before = cluster.samples.len();
+                    cluster.merge(group.cluster);
+                    self.bytes += (cluster.samples.len() - before) * COUNT_BYTES;
+                }
+                Entry::Vacant(place) => {
+                    self.bytes += group.memory(place.key());
+                    place.insert(group);
+                }
+            }
+        }
+    }
+
+    /// Returns true if the groups must be passed to the miner before more lines are added.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
         self.bytes >= MAX_BYTES
     }
 

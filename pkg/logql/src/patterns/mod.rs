@@ -32,7 +32,7 @@ use std::collections::BTreeMap;
 use hashbrown::HashMap;
 
 use self::cluster::{Cluster, Similarity, TokenPattern, TokenPatterns};
-use self::groups::Groups;
+pub use self::groups::Groups;
 use self::tokens::{TOKEN_MARK, Token, TokenKind, Tokens};
 
 /// Maximum number of clusters. Beyond it, the rarer half is evicted. (Small in tests.)
@@ -50,9 +50,6 @@ const MAX_LEAVES: usize = if cfg!(test) { 16 } else { 32 };
 
 /// Number of patterns that differ only in the leading word from which the word is a variable.
 const MIN_VARIANTS: usize = 8;
-
-/// Maximum length of a level in bytes; lines with a longer one count as having none.
-const MAX_LEVEL_BYTES: usize = 64;
 
 /// Terminates the level in the key of a shape; no text contains this byte.
 const END_OF_LEVEL: u8 = 0xff;
@@ -84,8 +81,6 @@ impl Pattern {
 pub struct PatternMiner {
     /// Lines that are not clustered yet.
     groups: Groups,
-    /// The groups have overflowed, so lines are clustered as they come.
-    overflowed: bool,
     /// Leaves by level and shape.
     shapes: HashMap<Vec<u8>, Leaves>,
     clusters: usize,
@@ -100,17 +95,18 @@ type Leaves = HashMap<Vec<u8>, Vec<Cluster>>;
 impl PatternMiner {
     /// Adds a line of a level. `step` is the start time of the step it is counted for.
     pub fn add(&mut self, level: &str, step: i64, line: &[u8]) {
-        if line.is_empty() {
-            return;
-        }
-        let level = if level.len() > MAX_LEVEL_BYTES { "" } else { level };
-        if self.overflowed {
-            self.cells += usize::from(self.cluster_of(level, line).count(step));
-            return;
-        }
         self.groups.add(level, step, line);
+        self.cluster_if_full();
+    }
+
+    /// Adds lines that were grouped elsewhere.
+    pub fn add_groups(&mut self, groups: Groups) {
+        self.groups.merge(groups);
+        self.cluster_if_full();
+    }
+
+    fn cluster_if_full(&mut self) {
         if self.groups.is_full() {
-            self.overflowed = true;
             self.cluster_groups();
         }
     }

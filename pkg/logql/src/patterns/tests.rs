@@ -86,7 +86,7 @@ fn unrepresentable_tokens_are_captured() {
 #[test]
 fn levels_are_separate_and_steps_counted() {
     let mut miner = PatternMiner::default();
-    let long = "x".repeat(MAX_LEVEL_BYTES + 1);
+    let long = "x".repeat(groups::MAX_LEVEL_BYTES + 1);
     for (level, step) in [("info", 20), ("error", 10), (&long, 5), ("info", 10), ("info", 20), ("error", 30)] {
         miner.add(level, step, b"same");
     }
@@ -190,5 +190,23 @@ proptest! {
     ) {
         let patterns = |lines: &[String]| mine(&lines.iter().map(String::as_str).collect::<Vec<_>>());
         prop_assert_eq!(patterns(&lines), patterns(&shuffled));
+    }
+
+    #[test]
+    fn patterns_do_not_depend_on_who_groups_a_line(
+        lines in prop::collection::vec(("(job|task) (id|run) [ab][12]? n=[1-3]", 0..3_usize, 0..3_i64), 1..20),
+    ) {
+        let mut alone = PatternMiner::default();
+        let mut shares: [Groups; 3] = Default::default();
+        for (line, worker, step) in &lines {
+            alone.add("", *step, line.as_bytes());
+            shares[*worker].add("", *step, line.as_bytes());
+        }
+
+        let mut together = PatternMiner::default();
+        for share in shares {
+            together.add_groups(share);
+        }
+        prop_assert_eq!(together.finish(), alone.finish());
     }
 }

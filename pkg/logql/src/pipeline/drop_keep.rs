@@ -15,6 +15,13 @@ pub(crate) struct NameTest {
     test: Option<ValueTest>,
 }
 
+impl NameTest {
+    /// Returns the name if the item has a condition on its value.
+    pub(crate) fn tested_name(&self) -> Option<NameId> {
+        self.test.as_ref().map(|_| self.name)
+    }
+}
+
 /// Compiles a list. `intern` returns the numbers of names.
 pub(crate) fn compile(
     items: &[NameOrMatcher],

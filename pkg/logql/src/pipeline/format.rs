@@ -101,6 +101,24 @@ pub(crate) fn compile(
     items.iter().map(compile).collect()
 }
 
+impl LabelFormatter {
+    /// Returns the old and the new name if the item renames a label.
+    pub(crate) fn rename(&self) -> Option<(NameId, NameId)> {
+        match self.source {
+            LabelSource::Label(from) => Some((from, self.label)),
+            LabelSource::Template(_) => None,
+        }
+    }
+}
+
+/// Renames a label if the line has it.
+pub(crate) fn rename(from: NameId, to: NameId, labels: &mut LineLabels) {
+    if from != to && labels.get(from).is_some() {
+        labels.copy(from, to);
+        labels.delete(from);
+    }
+}
+
 /// Applies the items in order.
 pub(crate) fn run(
     items: &[LabelFormatter],
@@ -115,13 +133,7 @@ pub(crate) fn run(
     let mut captured = false;
     for item in items {
         match &item.source {
-            LabelSource::Label(from) if *from == item.label => {}
-            LabelSource::Label(from) => {
-                if labels.get(*from).is_some() {
-                    labels.copy(*from, item.label);
-                    labels.delete(*from);
-                }
-            }
+            LabelSource::Label(from) => rename(*from, item.label, labels),
             LabelSource::Template(template) => {
                 scratch.text.clear();
                 let result = if snapshot {

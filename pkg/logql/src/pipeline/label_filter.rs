@@ -80,6 +80,20 @@ impl LabelTest {
         })
     }
 
+    /// Returns whether a line without an error passes if its label has this value. `None` if the
+    /// test would set an error, or has several parts.
+    pub(crate) fn check(&self, value: &str) -> Option<bool> {
+        let trimmed = value.trim_end_matches('\r');
+        match self {
+            Self::Text { test, .. } => Some(test.passes(value.as_bytes())),
+            Self::Number { op, value, .. } => Some(holds(*op, &number::parse_float(trimmed).ok()?, value)),
+            Self::Duration { op, nanos, .. } => Some(holds(*op, &duration::parse_go(trimmed).ok()?, nanos)),
+            Self::Bytes { op, bytes, .. } => Some(holds(*op, &bytes::parse_humanize(trimmed).ok()?, bytes)),
+            Self::Ip { negated, range, .. } => Some(range.occurs_in(value.as_bytes()) != *negated),
+            Self::And(_) | Self::Or(_) => None,
+        }
+    }
+
     /// Returns true if the line passes. May set error labels.
     pub(crate) fn passes(&self, labels: &mut LineLabels) -> bool {
         match self {
@@ -143,7 +157,7 @@ fn compare<T>(
     }
 }
 
-fn holds<T: PartialOrd>(op: CmpOp, left: &T, right: &T) -> bool {
+pub(crate) fn holds<T: PartialOrd>(op: CmpOp, left: &T, right: &T) -> bool {
     match op {
         CmpOp::Eq => left == right,
         CmpOp::Neq => left != right,

@@ -203,7 +203,7 @@ pub(crate) fn run_expressions(
 
 /// Error of a pair and the byte where it occurs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct PairError {
+pub(crate) struct PairError {
     at: usize,
     what: &'static str,
 }
@@ -241,7 +241,7 @@ fn word_len(text: &[u8]) -> usize {
 type Pair<'a> = Result<(&'a [u8], &'a [u8]), PairError>;
 
 /// Iterator over the pairs of a line.
-struct Pairs<'a> {
+pub(crate) struct Pairs<'a> {
     line: &'a [u8],
     at: usize,
     strict: bool,
@@ -250,12 +250,17 @@ struct Pairs<'a> {
 }
 
 impl<'a> Pairs<'a> {
-    fn new(line: &'a [u8], at: usize, strict: bool) -> Self {
+    pub(crate) fn new(line: &'a [u8], at: usize, strict: bool) -> Self {
         Self { line, at, strict, escapes: Escapes::Valid }
     }
 
+    /// Returns the position after the last pair.
+    pub(crate) fn position(&self) -> usize {
+        self.at
+    }
+
     /// Returns the next pair. `unquoted` holds a value that had escapes.
-    fn next<'b>(&mut self, unquoted: &'b mut Vec<u8>) -> Option<Pair<'b>>
+    pub(crate) fn next<'b>(&mut self, unquoted: &'b mut Vec<u8>) -> Option<Pair<'b>>
     where
         'a: 'b,
     {
@@ -325,7 +330,7 @@ impl<'a> Pairs<'a> {
             return Err(PairError { at: self.line.len(), what: NO_END });
         };
         self.at = to + 1;
-        let (value, escapes) = unescape_with(&self.line[from..to], br#""\/'"#, unquoted);
+        let (value, escapes) = unescape(&self.line[from..to], unquoted);
         self.escapes = escapes;
         if self.strict && escapes == Escapes::Invalid {
             Err(PairError { at: to + 1, what: BAD_VALUE })
@@ -333,6 +338,11 @@ impl<'a> Pairs<'a> {
             Ok(value)
         }
     }
+}
+
+/// Returns the text of a quoted value. `out` holds it if it differs from `raw`.
+pub(crate) fn unescape<'a>(raw: &'a [u8], out: &'a mut Vec<u8>) -> (&'a [u8], Escapes) {
+    unescape_with(raw, br#""\/'"#, out)
 }
 
 /// Parses an expression: the name of a key, optionally quoted.

@@ -12,12 +12,12 @@
 
 mod compile;
 mod decolorize;
-mod drop_keep;
+pub(crate) mod drop_keep;
 mod fold;
-mod format;
+pub(crate) mod format;
 mod ip;
-mod json;
-mod json_expr;
+pub(crate) mod json;
+pub(crate) mod json_expr;
 pub(crate) mod json_paths;
 pub(crate) mod json_scan;
 pub(crate) mod label_filter;
@@ -26,7 +26,7 @@ mod labels;
 pub(crate) mod line_filter;
 pub(crate) mod logfmt;
 pub(crate) mod names;
-mod pattern;
+pub(crate) mod pattern;
 pub(crate) mod pattern_filter;
 mod regexp;
 #[cfg(test)]

@@ -25,6 +25,13 @@ struct Capture {
     until: Option<Box<Finder<'static>>>,
 }
 
+/// What a capture searches.
+pub(crate) struct CaptureEnd<'a> {
+    /// Literal after the capture; `None` at the end.
+    pub(crate) until: Option<&'a [u8]>,
+    pub(crate) is_named: bool,
+}
+
 impl PatternParser {
     /// Compiles a pattern. `intern` returns the numbers of the names of its captures.
     pub(crate) fn new(pattern: &[u8], mut intern: impl FnMut(&str) -> NameId) -> Result<Self, String> {
@@ -43,6 +50,18 @@ impl PatternParser {
             }
         }
         Ok(Self { start, captures: captures.into() })
+    }
+
+    /// Returns the literal before the first capture.
+    pub(crate) fn start(&self) -> &[u8] {
+        &self.start
+    }
+
+    pub(crate) fn captures(&self) -> impl Iterator<Item = CaptureEnd<'_>> {
+        self.captures.iter().map(|capture| CaptureEnd {
+            until: capture.until.as_ref().map(|until| until.needle()),
+            is_named: capture.label.is_some(),
+        })
     }
 
     pub(crate) fn run(&self, line: &[u8], labels: &mut LineLabels) {

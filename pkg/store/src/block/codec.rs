@@ -6,11 +6,11 @@ use crate::Error;
 
 /// Reason why bytes cannot be decoded. The caller names the part of the block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct DecodeError(pub(super) &'static str);
+pub(crate) struct DecodeError(pub(crate) &'static str);
 
 impl DecodeError {
     /// Converts the reason to an error that names the corrupt part.
-    pub(super) fn in_part(self, part: &str) -> Error {
+    pub(crate) fn in_part(self, part: &str) -> Error {
         Error::corrupt(part, self.0)
     }
 }
@@ -20,31 +20,31 @@ const TRAILING_BYTES: DecodeError = DecodeError("bytes are left over");
 const OVERFLOW: DecodeError = DecodeError("a number is too large");
 
 /// Appends a zigzag-encoded integer.
-pub(super) fn write_signed(out: &mut Vec<u8>, value: i64) {
+pub(crate) fn write_signed(out: &mut Vec<u8>, value: i64) {
     varint::write(out, varint::zigzag(value));
 }
 
 /// Appends the length of `bytes`, then `bytes`.
-pub(super) fn write_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+pub(crate) fn write_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     varint::write(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }
 
 /// Input that has not been decoded yet.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Decoder<'a>(&'a [u8]);
+pub(crate) struct Decoder<'a>(&'a [u8]);
 
 impl<'a> Decoder<'a> {
-    pub(super) fn new(bytes: &'a [u8]) -> Self {
+    pub(crate) fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }
 
     /// Number of bytes not decoded yet.
-    pub(super) fn remaining(&self) -> usize {
+    pub(crate) fn remaining(&self) -> usize {
         self.0.len()
     }
 
-    pub(super) fn varint(&mut self) -> Result<u64, DecodeError> {
+    pub(crate) fn varint(&mut self) -> Result<u64, DecodeError> {
         // Most lines have 128 bytes or more. Without this case, reading a column of their lengths
         // takes 70 % longer.
         if let [low @ 0x80..=0xff, high @ 0..0x80, rest @ ..] = self.0 {
@@ -58,50 +58,50 @@ impl<'a> Decoder<'a> {
     }
 
     /// Decodes a zigzag-encoded integer.
-    pub(super) fn signed_varint(&mut self) -> Result<i64, DecodeError> {
+    pub(crate) fn signed_varint(&mut self) -> Result<i64, DecodeError> {
         self.varint().map(varint::unzigzag)
     }
 
-    pub(super) fn varint_u32(&mut self) -> Result<u32, DecodeError> {
+    pub(crate) fn varint_u32(&mut self) -> Result<u32, DecodeError> {
         u32::try_from(self.varint()?).map_err(|_| OVERFLOW)
     }
 
     /// Decodes the number of items that follow, each of at least one byte. The count never exceeds
     /// the remaining bytes, so a table of this size can be allocated.
-    pub(super) fn count(&mut self) -> Result<usize, DecodeError> {
+    pub(crate) fn count(&mut self) -> Result<usize, DecodeError> {
         let count = usize::try_from(self.varint()?).map_err(|_| OVERFLOW)?;
         if count > self.0.len() { Err(TRUNCATED) } else { Ok(count) }
     }
 
-    pub(super) fn byte(&mut self) -> Result<u8, DecodeError> {
+    pub(crate) fn byte(&mut self) -> Result<u8, DecodeError> {
         self.array().map(|[byte]| byte)
     }
 
-    pub(super) fn slice(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
+    pub(crate) fn slice(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
         let (slice, rest) = self.0.split_at_checked(len).ok_or(TRUNCATED)?;
         self.0 = rest;
         Ok(slice)
     }
 
-    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
+    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         let (array, rest) = self.0.split_first_chunk().ok_or(TRUNCATED)?;
         self.0 = rest;
         Ok(*array)
     }
 
     /// Decodes a length and that many bytes of text.
-    pub(super) fn text(&mut self) -> Result<&'a str, DecodeError> {
+    pub(crate) fn text(&mut self) -> Result<&'a str, DecodeError> {
         let len = self.count()?;
         text(self.slice(len)?)
     }
 
     /// Refuses remaining bytes.
-    pub(super) fn finish(self) -> Result<(), DecodeError> {
+    pub(crate) fn finish(self) -> Result<(), DecodeError> {
         if self.0.is_empty() { Ok(()) } else { Err(TRAILING_BYTES) }
     }
 }
 
-pub(super) fn text(bytes: &[u8]) -> Result<&str, DecodeError> {
+pub(crate) fn text(bytes: &[u8]) -> Result<&str, DecodeError> {
     std::str::from_utf8(bytes).map_err(|_| DecodeError("a text is not valid UTF-8"))
 }
 

@@ -1,4 +1,4 @@
-//! Footer of a block: tables of streams and pages. Trailer: position and checksum of the footer.
+//! Footer of a block of version 1: tables of streams and pages.
 //!
 //! Invariants:
 //! * Sections are contiguous, so every byte of the object belongs to exactly one checksum.
@@ -13,38 +13,24 @@ use std::sync::Arc;
 use tailwater_model::{Labels, LogId, Seq, varint};
 
 use super::codec::{DecodeError, Decoder, write_bytes, write_signed};
-use super::frame::{self, PartWriter};
+use super::frame::PartWriter;
 use super::grams::{MAX_BITS, MIN_BITS, stored_len};
+use super::{BlockVersion, trailer};
 use crate::catalog::BatchRange;
+use crate::entries::Run;
 use crate::{Error, Stream};
 
-/// Bytes to fetch from the end of an object at first. Most footers are smaller.
-pub const FOOTER_READ_BYTES: u64 = 128 << 10;
-
-/// Last bytes of a block.
-const MAGIC: [u8; 8] = *b"TWBLK001";
-/// Version of the format. Other versions are refused.
-pub const VERSION: u32 = 1;
-/// Length of the footer, its length before compression, length of the object, version, CRC-32C,
-/// magic.
-const TRAILER_LEN: usize = 4 + 4 + 8 + 4 + 4 + 8;
-/// Maximum size of a footer in bytes, before and after compression.
-const MAX_FOOTER_BYTES: u64 = 1 << 30;
 /// Flag: structured metadata is indexed. Flag 1 is reserved.
 const METADATA_INDEXED: u64 = 2;
 /// Flag: labels are indexed.
 const LABELS_INDEXED: u64 = 4;
 /// Flag: [`Footer::names`] has all names of structured metadata.
 const NAMES_COMPLETE: u64 = 8;
-const KNOWN_FLAGS: u64 = METADATA_INDEXED | LABELS_INDEXED | NAMES_COMPLETE;
-/// Name of the footer in errors.
-const PART_NAME: &str = "footer of a block";
+pub(super) const KNOWN_FLAGS: u64 = METADATA_INDEXED | LABELS_INDEXED | NAMES_COMPLETE;
 
 /// Tables of a block.
 #[derive(Debug)]
 pub struct Footer {
-    /// Version of the format.
-    pub version: u32,
     /// Streams with their pages.
     pub streams: Vec<StreamEntry>,
     /// Pages in the order of the object: by stream, then log, then time.
@@ -132,15 +118,6 @@ pub struct Indexed {
     pub streams: bool,
 }
 
-/// Result of [`Footer::locate`].
-#[derive(Debug)]
-pub enum FooterLookup {
-    /// The decoded footer.
-    Found(Box<Footer>),
-    /// Range of the object that has to be fetched. It reaches to the end of the object.
-    NeedBytes(Range<u64>),
-}
-
 impl PageInfo {
     /// Returns the byte range of the page in the object.
     #[must_use]
@@ -167,49 +144,12 @@ impl PageInfo {
 }
 
 impl Footer {
-    /// Decodes the footer from the last bytes of an object of `object_len` bytes. The last
-    /// [`FOOTER_READ_BYTES`] usually suffice. After [`FooterLookup::NeedBytes`] the caller fetches
-    /// the range and repeats the call.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`]: the object is not a block, or is incomplete. [`Error::UnknownFormat`]: a
-    /// newer version wrote it.
-    pub fn locate(tail: &[u8], object_len: u64) -> Result<FooterLookup, Error> {
-        let corrupt = |reason: &str| Error::corrupt(PART_NAME, reason);
-        if object_len < TRAILER_LEN as u64 || tail.len() as u64 > object_len {
-            return Err(corrupt("the object is too short"));
-        }
-        let Some((before, trailer)) = tail.split_last_chunk::<TRAILER_LEN>() else {
-            return Ok(FooterLookup::NeedBytes(object_len - TRAILER_LEN as u64..object_len));
-        };
-        if let Some(version) = Trailer::newer_version(trailer) {
-            return Err(Error::newer(PART_NAME, format!("version {version}")));
-        }
-        let trailer = Trailer::decode(trailer).map_err(|e| e.in_part(PART_NAME))?;
-        if trailer.object_len != object_len {
-            return Err(corrupt("the object has another length than was written"));
-        }
-        let end = object_len - TRAILER_LEN as u64;
-        let len = u64::from(trailer.len);
-        if len > end || len > MAX_FOOTER_BYTES || u64::from(trailer.raw_len) > MAX_FOOTER_BYTES {
-            return Err(corrupt("its length is impossible"));
-        }
-        let Some(start) = before.len().checked_sub(trailer.len as usize) else {
-            return Ok(FooterLookup::NeedBytes(end - len..object_len));
-        };
-        let bytes = before.get(start..).unwrap_or_default();
-        if trailer.crc(bytes) != trailer.crc {
-            return Err(corrupt("its checksum is wrong"));
-        }
-        if trailer.version != VERSION {
-            return Err(Error::newer(PART_NAME, format!("version {}", trailer.version)));
-        }
-        let raw = frame::decompress(bytes, trailer.raw_len.into(), 0, PART_NAME)?;
-        if let Some(flags) = Decoder::new(&raw).varint().ok().filter(|flags| flags & !KNOWN_FLAGS != 0) {
-            return Err(Error::newer(PART_NAME, format!("flags {flags}")));
-        }
-        let footer = Self::decode(Decoder::new(&raw), end - len, trailer.version).map_err(|e| e.in_part(PART_NAME))?;
-        Ok(FooterLookup::Found(Box::new(footer)))
+    /// Returns stream, size and time range of a page.
+    #[must_use]
+    pub fn run(&self, page: u32) -> Option<Run> {
+        let info = self.pages.get(page as usize)?;
+        let stream = Arc::clone(&self.streams.get(info.stream as usize)?.stream);
+        Some(Run { stream, first: 0, len: info.lines, min: info.min, max: info.max, bytes: info.bytes })
     }
 
     /// Returns the byte range of the grams of consecutive pages, for [`super::decode_grams`].
@@ -244,17 +184,7 @@ impl Footer {
     pub(super) fn encode(&self, before: u64, writer: &mut PartWriter, out: &mut Vec<u8>) -> Result<(), Error> {
         let mut raw = Vec::new();
         self.encode_tables(&mut raw);
-        let start = out.len();
-        let len = writer.write(&raw, out)? - frame::CRC_LEN as u64;
-        out.truncate(start + len as usize);
-        if len.max(raw.len() as u64) > MAX_FOOTER_BYTES {
-            return Err(Error::Full { what: PART_NAME.into() });
-        }
-        let object_len = before + len + TRAILER_LEN as u64;
-        let mut trailer = Trailer { len: len as u32, raw_len: raw.len() as u32, object_len, version: VERSION, crc: 0 };
-        trailer.crc = trailer.crc(out.get(start..).unwrap_or_default());
-        trailer.encode(out);
-        Ok(())
+        trailer::write(&raw, BlockVersion::V1, before, writer, out)
     }
 
     fn encode_tables(&self, out: &mut Vec<u8>) {
@@ -311,9 +241,8 @@ impl Footer {
         }
     }
 
-    /// Decodes the tables. Sections end at `end`, where the footer begins.
-    fn decode(mut input: Decoder<'_>, end: u64, version: u32) -> Result<Self, DecodeError> {
-        let flags = input.varint()?;
+    /// Decodes the tables after the flags. Sections end at `end`, where the footer begins.
+    pub(super) fn decode(mut input: Decoder<'_>, flags: u64, end: u64) -> Result<Self, DecodeError> {
         let index_len = input.varint()?;
         let raw_len = input.varint()?;
         let index = end.checked_sub(index_len).ok_or(DecodeError("its index is too long"))?..end;
@@ -343,7 +272,6 @@ impl Footer {
         let sum = |of: fn(&PageInfo) -> u64| pages.iter().try_fold(0_u64, |sum, p| sum.checked_add(of(p)));
         let overflow = DecodeError("its totals are too large");
         Ok(Self {
-            version,
             lines: sum(|p| p.lines.into()).ok_or(overflow)?,
             bytes: sum(|p| p.bytes).ok_or(overflow)?,
             streams,
@@ -360,7 +288,6 @@ impl Footer {
     /// Creates a footer without an index.
     pub(super) fn new(streams: Vec<StreamEntry>, pages: Vec<PageInfo>, logs: Vec<BatchRange>) -> Self {
         Self {
-            version: VERSION,
             lines: pages.iter().map(|p| u64::from(p.lines)).sum(),
             bytes: pages.iter().map(|p| p.bytes).sum(),
             streams,
@@ -469,55 +396,4 @@ fn page_from_row(row: [u64; PLAIN_COLUMNS], logs: usize) -> Option<PageInfo> {
         has_metadata: metadata != 0,
         ..PageInfo::default()
     })
-}
-
-/// Last bytes of a block.
-struct Trailer {
-    len: u32,
-    raw_len: u32,
-    object_len: u64,
-    version: u32,
-    crc: u32,
-}
-
-impl Trailer {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.checked_fields());
-        out.extend_from_slice(&self.crc.to_le_bytes());
-        out.extend_from_slice(&MAGIC);
-    }
-
-    /// Returns the fields that the checksum covers in addition to the footer.
-    fn checked_fields(&self) -> Vec<u8> {
-        let mut head = Vec::with_capacity(TRAILER_LEN);
-        head.extend_from_slice(&self.len.to_le_bytes());
-        head.extend_from_slice(&self.raw_len.to_le_bytes());
-        head.extend_from_slice(&self.object_len.to_le_bytes());
-        head.extend_from_slice(&self.version.to_le_bytes());
-        head
-    }
-
-    fn crc(&self, footer: &[u8]) -> u32 {
-        crc32c::crc32c_append(crc32c::crc32c(footer), &self.checked_fields())
-    }
-
-    /// Returns a newer version if the magic names it, and its field does too. Damage changes only
-    /// one of them.
-    fn newer_version(bytes: &[u8; TRAILER_LEN]) -> Option<u32> {
-        let version = u32::from_le_bytes(*bytes[16..].first_chunk()?);
-        (version > VERSION && bytes.ends_with(format!("TWBLK{version:03}").as_bytes())).then_some(version)
-    }
-
-    fn decode(bytes: &[u8; TRAILER_LEN]) -> Result<Self, DecodeError> {
-        let mut input = Decoder::new(bytes);
-        let len = u32::from_le_bytes(input.array()?);
-        let raw_len = u32::from_le_bytes(input.array()?);
-        let object_len = u64::from_le_bytes(input.array()?);
-        let version = u32::from_le_bytes(input.array()?);
-        let crc = u32::from_le_bytes(input.array()?);
-        if input.array()? != MAGIC {
-            return Err(DecodeError("it does not end as a block does"));
-        }
-        Ok(Self { len, raw_len, object_len, version, crc })
-    }
 }

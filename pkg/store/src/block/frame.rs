@@ -14,7 +14,7 @@ use zstd::zstd_safe;
 use crate::Error;
 
 /// Length of a checksum in bytes.
-pub(super) const CRC_LEN: usize = 4;
+pub(crate) const CRC_LEN: usize = 4;
 
 /// Maximum output that is allocated before decompression. Larger outputs are decompressed as a
 /// stream.
@@ -26,7 +26,7 @@ thread_local! {
 }
 
 /// Compresses parts.
-pub(super) struct PartWriter {
+pub(crate) struct PartWriter {
     compressor: Compressor<'static>,
     frame: Vec<u8>,
 }
@@ -40,12 +40,12 @@ impl std::fmt::Debug for PartWriter {
 impl PartWriter {
     /// # Errors
     /// [`Error::Io`]: not enough memory.
-    pub(super) fn new(level: i32) -> Result<Self, Error> {
+    pub(crate) fn new(level: i32) -> Result<Self, Error> {
         Ok(Self { compressor: Compressor::new(level).map_err(compression_error)?, frame: Vec::new() })
     }
 
     /// Appends `raw` as a part. Returns the length of the part.
-    pub(super) fn write(&mut self, raw: &[u8], out: &mut Vec<u8>) -> Result<u64, Error> {
+    pub(crate) fn write(&mut self, raw: &[u8], out: &mut Vec<u8>) -> Result<u64, Error> {
         self.frame.clear();
         self.frame.reserve(zstd_safe::compress_bound(raw.len()));
         self.compressor.compress_to_buffer(raw, &mut self.frame).map_err(compression_error)?;
@@ -53,33 +53,39 @@ impl PartWriter {
     }
 }
 
-fn compression_error(source: io::Error) -> Error {
+pub(crate) fn compression_error(source: io::Error) -> Error {
     Error::Io { what: "compressing a part of a block".into(), source }
 }
 
 /// Appends bytes and their checksum. Returns the length of both.
-pub(super) fn write_checked(bytes: &[u8], out: &mut Vec<u8>) -> u64 {
+pub(crate) fn write_checked(bytes: &[u8], out: &mut Vec<u8>) -> u64 {
     out.extend_from_slice(bytes);
     out.extend_from_slice(&crc32c::crc32c(bytes).to_le_bytes());
     (bytes.len() + CRC_LEN) as u64
 }
 
+/// Returns true if a stored checksum is the computed one. For a fuzzer every one is, or it would
+/// never reach the decoders.
+pub(crate) fn is_checksum(computed: u32, stored: u32) -> bool {
+    computed == stored || cfg!(fuzzing)
+}
+
 /// Returns the bytes before the checksum of a part, if the checksum matches.
-pub(super) fn verify_checksum<'a>(part: &'a [u8], what: &str) -> Result<&'a [u8], Error> {
+pub(crate) fn verify_checksum<'a>(part: &'a [u8], what: &str) -> Result<&'a [u8], Error> {
     let (bytes, crc) = part.split_last_chunk::<CRC_LEN>().ok_or_else(|| Error::corrupt(what, "it ends early"))?;
-    if crc32c::crc32c(bytes) != u32::from_le_bytes(*crc) {
+    if !is_checksum(crc32c::crc32c(bytes), u32::from_le_bytes(*crc)) {
         return Err(Error::corrupt(what, "its checksum is wrong"));
     }
     Ok(bytes)
 }
 
 /// Decompresses a part to `raw_len` bytes, with capacity for `spare` more.
-pub(super) fn read_part(part: &[u8], raw_len: u64, spare: usize, what: &str) -> Result<Vec<u8>, Error> {
+pub(crate) fn read_part(part: &[u8], raw_len: u64, spare: usize, what: &str) -> Result<Vec<u8>, Error> {
     decompress(verify_checksum(part, what)?, raw_len, spare, what)
 }
 
 /// Decompresses a frame whose checksum was verified.
-pub(super) fn decompress(frame: &[u8], raw_len: u64, spare: usize, what: &str) -> Result<Vec<u8>, Error> {
+pub(crate) fn decompress(frame: &[u8], raw_len: u64, spare: usize, what: &str) -> Result<Vec<u8>, Error> {
     let corrupt = || Error::corrupt(what, "its zstd frame is broken");
     let claimed = zstd_safe::get_frame_content_size(frame).map_err(|_| corrupt())?;
     let len = usize::try_from(raw_len).map_err(|_| corrupt())?;

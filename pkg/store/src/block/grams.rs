@@ -52,7 +52,7 @@ fn bit(gram: [u8; GRAM_LEN]) -> usize {
 
 /// Builds the bitmaps of pages, one page at a time.
 #[derive(Debug, Default)]
-pub(super) struct GramsBuilder {
+pub(crate) struct GramsBuilder {
     words: Vec<u64>,
     /// The bitmap with a byte per bit, which can be set without being read.
     marks: Vec<u8>,
@@ -63,7 +63,7 @@ pub(super) struct GramsBuilder {
 
 /// Size and fill of a bitmap.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct BitmapShape {
+pub(crate) struct BitmapShape {
     /// log2 of the number of bits; 0 if the bitmap was omitted.
     pub(super) bits: u8,
     /// Fraction of set bits in 255ths, rounded up.
@@ -73,7 +73,7 @@ pub(super) struct BitmapShape {
 impl GramsBuilder {
     /// Appends the bitmap of `lines`, which are separated by one byte each. `stored` is the size of
     /// the stored page in bytes.
-    pub(super) fn append(&mut self, lines: &[u8], lengths: &[u32], stored: usize, out: &mut Vec<u8>) -> BitmapShape {
+    pub(crate) fn append(&mut self, lines: &[u8], lengths: &[u32], stored: usize, out: &mut Vec<u8>) -> BitmapShape {
         // At least half of the bits stay unset even if all grams differ. A larger bitmap would be
         // folded to this size.
         let fit = lines.len().saturating_mul(2).max(1 << MIN_BITS).next_power_of_two().trailing_zeros() as u8;
@@ -188,6 +188,11 @@ impl Probe {
 }
 
 impl Grams {
+    /// Takes a bitmap without its checksum. Returns `None` if no bitmap has that size.
+    pub(crate) fn from_bitmap(words: Bytes) -> Option<Self> {
+        words.len().is_power_of_two().then_some(Self { words })
+    }
+
     /// Returns false only if no line of the page contains the literal. Returns true for all
     /// literals shorter than [`GRAM_LEN`] bytes.
     #[must_use]

@@ -130,7 +130,7 @@ pub fn decode_page(bytes: &[u8], page: &PageInfo, stream: Arc<Stream>) -> Result
     let len = page.lines;
     let run = Run { stream, first: 0, len, min: page.min, max: page.max, bytes: page.bytes };
     let push = Push { body: Bytes::from(body), streams: Vec::new(), entries, metadata };
-    Ok(Entries::from_page(run, push, columns.position_runs))
+    Ok(Entries::from_runs(vec![run], push, columns.position_runs))
 }
 
 /// Decodes times, lengths and positions of a page. `bytes` starts with the page and has at least

@@ -64,8 +64,9 @@ fn footer(block: &[u8]) -> Result<Footer, Error> {
     let len = block.len() as u64;
     let mut from = len.saturating_sub(FOOTER_READ_BYTES);
     for _ in 0..3 {
-        match Footer::locate(&block[from as usize..], len)? {
-            FooterLookup::Found(footer) => return Ok(*footer),
+        match BlockFooter::locate(&block[from as usize..], len)? {
+            FooterLookup::Found(BlockFooter::Pages(footer)) => return Ok(*footer),
+            FooterLookup::Found(BlockFooter::Stripes(_)) => panic!("another version"),
             FooterLookup::NeedBytes(range) => {
                 assert!(range.start < from && range.end == len);
                 from = range.start;
@@ -230,7 +231,7 @@ fn long_footer_is_requested() {
     let len = block.len() as u64;
     for guess in [0, 1, 20, 1000] {
         let tail = slice(&block, len - guess..len);
-        let FooterLookup::NeedBytes(range) = Footer::locate(&tail, len).unwrap() else {
+        let FooterLookup::NeedBytes(range) = BlockFooter::locate(&tail, len).unwrap() else {
             panic!("found in {guess} bytes")
         };
         assert!(range.start < len - guess && range.end == len);
@@ -367,11 +368,11 @@ fn newer_block_is_told_from_a_damaged_one() {
         (block[MIXED.len() - 16], block[MIXED.len() - 1]) = (version, digit);
         Bytes::from(block)
     };
-    let resealed = with_footer(&with_trailer(2, b'1'), |_| ());
-    for newer in [with_trailer(2, b'2'), resealed, with_footer(&MIXED, |raw| raw[0] |= 1)] {
+    let resealed = with_footer(&with_trailer(3, b'1'), |_| ());
+    for newer in [with_trailer(3, b'3'), resealed, with_footer(&MIXED, |raw| raw[0] |= 1)] {
         assert!(footer(&newer).unwrap_err().to_string().contains("a newer version wrote it"));
     }
-    for damaged in [with_trailer(3, b'1'), with_trailer(1, b'3')] {
+    for damaged in [with_trailer(3, b'1'), with_trailer(1, b'3'), with_trailer(2, b'2')] {
         assert!(matches!(footer(&damaged), Err(Error::Corrupt { .. })));
     }
 }

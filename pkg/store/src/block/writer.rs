@@ -1,32 +1,26 @@
-//! Writer of blocks.
-//!
-//! Invariants:
-//! * Memory: the compressed output, the tables, and one page. Nothing is allocated per line.
-//! * Each page is sorted. Unsorted input yields more pages, which overlap in time.
+//! Writer of blocks of any version.
 
-use std::sync::Arc;
+use std::fmt;
 
 use bytes::Bytes;
 use tailwater_model::{Labels, LogId};
 
-use super::footer::{Footer, PageInfo, StreamEntry};
-use super::frame::PartWriter;
-use super::grams::GramsBuilder;
-use super::index::IndexBuilder;
-use super::page::{MAX_PAGE_BYTES, PageBuilder};
-use super::version::BlockVersion;
+use super::BlockVersion;
+use super::page_writer::PageWriter;
+use super::stripes::StripedWriter;
+use crate::Error;
 use crate::catalog::BatchRange;
 use crate::entries::EntryPosition;
-use crate::{Error, Stream};
-
-/// Minimum size of an output part in bytes, suited to multipart uploads.
-const PART_BYTES: usize = 8 << 20;
 
 /// Options of [`BlockWriter`].
 #[derive(Clone, Copy, Debug)]
 pub struct BlockOptions {
-    /// Maximum size of the lines in a page of several entries, at most [`MAX_PAGE_BYTES`].
+    /// Maximum size of the lines in a page of several entries, at most [`super::MAX_PAGE_BYTES`].
     pub page_bytes: usize,
+    /// Number of entries in a row group that is aimed at.
+    pub group_rows: usize,
+    /// Memory in bytes for the entries that are divided into row groups together.
+    pub stripe_bytes: usize,
     /// Compression level of zstd.
     pub level: i32,
     /// Size of the lines in bytes below which structured metadata is not indexed.
@@ -37,7 +31,14 @@ pub struct BlockOptions {
 
 impl Default for BlockOptions {
     fn default() -> Self {
-        Self { page_bytes: 256 << 10, level: 3, min_indexed_bytes: 0, version: BlockVersion::V1 }
+        Self {
+            page_bytes: 256 << 10,
+            group_rows: 8192,
+            stripe_bytes: 48 << 20,
+            level: 3,
+            min_indexed_bytes: 0,
+            version: BlockVersion::V1,
+        }
     }
 }
 
@@ -78,7 +79,7 @@ pub struct BlockSummary {
     pub bytes: u64,
     /// Number of streams.
     pub streams: u32,
-    /// Number of pages.
+    /// Number of pages or row groups.
     pub pages: u32,
     /// Logs that the entries come from.
     pub logs: Vec<BatchRange>,
@@ -95,7 +96,7 @@ pub struct SectionSizes {
     pub columns: u64,
     /// Grams.
     pub grams: u64,
-    /// Index of labels and structured metadata.
+    /// Index of labels and structured metadata, or tables of streams.
     pub index: u64,
     /// Footer and trailer.
     pub footer: u64,
@@ -103,137 +104,41 @@ pub struct SectionSizes {
 
 /// Writes one block.
 ///
-/// Callers add streams sorted by labels, each stream once per log, and the entries of a stream and
-/// log sorted by (timestamp, sequence number, index).
-#[derive(Debug)]
-pub struct BlockWriter {
-    options: BlockOptions,
-    part_writer: Result<PartWriter, Error>,
-    parts: Vec<Bytes>,
-    part: Vec<u8>,
-    /// Total size of `parts` in bytes.
-    before: u64,
-    page: PageBuilder,
-    grams_builder: GramsBuilder,
-    grams: Vec<u8>,
-    index: IndexBuilder,
-    streams: Vec<StreamEntry>,
-    pages: Vec<PageInfo>,
-    logs: Vec<BatchRange>,
-    current: Option<(Labels, LogId)>,
-    sizes: SectionSizes,
+/// Callers add streams sorted by [service](super::service_of) and labels, each stream once per log,
+/// and the entries of a stream and log sorted by (timestamp, sequence number, index). Any other
+/// order gives a valid block that is slower to read.
+pub struct BlockWriter(VersionWriter);
+
+enum VersionWriter {
+    Pages(Box<PageWriter>),
+    Stripes(Box<StripedWriter>),
 }
 
 impl BlockWriter {
     /// Creates a writer of an empty block.
     #[must_use]
     pub fn new(options: BlockOptions) -> Self {
-        let options = BlockOptions { page_bytes: options.page_bytes.clamp(1, MAX_PAGE_BYTES), ..options };
-        Self {
-            options,
-            part_writer: PartWriter::new(options.level),
-            parts: Vec::new(),
-            part: Vec::new(),
-            before: 0,
-            page: PageBuilder::default(),
-            grams_builder: GramsBuilder::default(),
-            grams: Vec::new(),
-            index: IndexBuilder::default(),
-            streams: Vec::new(),
-            pages: Vec::new(),
-            logs: Vec::new(),
-            current: None,
-            sizes: SectionSizes::default(),
-        }
+        Self(match options.version {
+            BlockVersion::V1 => VersionWriter::Pages(Box::new(PageWriter::new(options))),
+            BlockVersion::V2 => VersionWriter::Stripes(Box::new(StripedWriter::new(options))),
+        })
     }
 
     /// Starts a stream of a log. The following entries belong to it.
     pub fn stream(&mut self, labels: &Labels, log: LogId) {
-        self.finish_page();
-        self.current = Some((labels.clone(), log));
+        match &mut self.0 {
+            VersionWriter::Pages(writer) => writer.stream(labels, log),
+            VersionWriter::Stripes(writer) => writer.stream(labels, log),
+        }
     }
 
     /// Adds an entry to the current stream. Without a stream, [`BlockWriter::finish`] returns an
     /// error.
+    #[inline]
     pub fn entry(&mut self, entry: &Entry<'_>) {
-        if !self.page.accepts(entry, self.options.page_bytes) {
-            self.finish_page();
-        }
-        if u32::try_from(entry.line.len()).is_ok() {
-            self.page.push(entry);
-        } else {
-            self.fail(Error::Full { what: "page of a block".into() });
-        }
-    }
-
-    /// Returns the size of the block so far in bytes, without the current page.
-    #[must_use]
-    pub fn bytes(&self) -> u64 {
-        self.before + (self.part.len() + self.grams.len()) as u64
-    }
-
-    fn fail(&mut self, error: Error) {
-        // The first error is the cause of later ones.
-        if self.part_writer.is_ok() {
-            self.part_writer = Err(error);
-        }
-    }
-
-    fn finish_page(&mut self) {
-        if !self.page.is_empty()
-            && let Err(error) = self.try_finish_page()
-        {
-            self.fail(error);
-        }
-        self.page.clear();
-    }
-
-    fn try_finish_page(&mut self) -> Result<(), Error> {
-        let Ok(part_writer) = &mut self.part_writer else { return Ok(()) };
-        let full = |what: &str| Error::Full { what: what.into() };
-        let Some((labels, log)) = &self.current else {
-            return Err(Error::corrupt("input of a block", "an entry without a stream"));
-        };
-        let page_number = u32::try_from(self.pages.len()).map_err(|_| full("table of pages of a block"))?;
-        let mut info = self.page.write(part_writer, &mut self.part)?;
-        // Pushes are smaller than this, so pages of accepted entries always fit.
-        if info.columns_raw.max(info.raw_len()) > u32::MAX.into() {
-            return Err(full("page of a block"));
-        }
-        let found = self.logs.iter().position(|covered| covered.log == *log);
-        let log_number = found.unwrap_or_else(|| {
-            self.logs.push(BatchRange { log: *log, first: info.min_seq, last: info.max_seq });
-            self.logs.len() - 1
-        });
-        info.log = u16::try_from(log_number).map_err(|_| full("table of logs of a block"))?;
-        if let Some(covered) = self.logs.get_mut(log_number) {
-            covered.first = covered.first.min(info.min_seq);
-            covered.last = covered.last.max(info.max_seq);
-        }
-        match self.streams.last_mut() {
-            Some(last) if last.stream.labels == *labels => last.pages.end = page_number + 1,
-            _ => {
-                let stream = Arc::new(Stream::new(labels.clone()));
-                self.streams.push(StreamEntry { stream, pages: page_number..page_number + 1 });
-            }
-        }
-        info.stream = (self.streams.len() - 1) as u32;
-        let lines = &self.page.lines;
-        let shape = self.grams_builder.append(lines, &self.page.columns.lengths, info.len as usize, &mut self.grams);
-        (info.grams_bits, info.grams_fill) = (shape.bits, shape.fill);
-        self.index.page(self.page.metadata.pairs());
-        self.sizes.columns += info.columns_len;
-        self.sizes.lines += info.len - info.columns_len;
-        self.pages.push(info);
-        self.complete_part(PART_BYTES);
-        Ok(())
-    }
-
-    /// Completes the current output part if it has at least `least` bytes.
-    fn complete_part(&mut self, least: usize) {
-        if self.part.len() >= least && !self.part.is_empty() {
-            self.before += self.part.len() as u64;
-            self.parts.push(Bytes::from(std::mem::take(&mut self.part)));
+        match &mut self.0 {
+            VersionWriter::Pages(writer) => writer.entry(entry),
+            VersionWriter::Stripes(writer) => writer.entry(entry),
         }
     }
 
@@ -242,50 +147,16 @@ impl BlockWriter {
     /// # Errors
     /// [`Error::Full`]: a limit of the format is exceeded. [`Error::Io`]: not enough memory. The
     /// first error of an earlier call is returned here, too.
-    pub fn finish(mut self) -> Result<BuiltBlock, Error> {
-        self.finish_page();
-        self.complete_part(1);
-        let Self {
-            options, part_writer, mut parts, mut before, grams, mut index, streams, pages, logs, mut sizes, ..
-        } = self;
-        let mut part_writer = part_writer?;
-        let mut footer = Footer::new(streams, pages, logs);
-        let mut add = |part: Vec<u8>| {
-            let start = before;
-            before += part.len() as u64;
-            if !part.is_empty() {
-                parts.push(Bytes::from(part));
-            }
-            start..before
-        };
-        sizes.grams = grams.len() as u64;
-        add(grams);
-        if footer.bytes < options.min_indexed_bytes {
-            index.omit_metadata();
+    pub fn finish(self) -> Result<BuiltBlock, Error> {
+        match self.0 {
+            VersionWriter::Pages(writer) => writer.finish(),
+            VersionWriter::Stripes(writer) => writer.finish(),
         }
-        let index = index.finish(&footer.streams, &footer.pages)?;
-        let mut section = Vec::new();
-        if !index.section.is_empty() {
-            sizes.index = part_writer.write(&index.section, &mut section)?;
-        }
-        footer.index.range = add(section);
-        footer.index.raw_len = index.section.len() as u64;
-        (footer.indexed, footer.names, footer.names_complete) = (index.indexed, index.names, index.names_complete);
-        let mut end = Vec::new();
-        footer.encode(footer.index.range.end, &mut part_writer, &mut end)?;
-        sizes.footer = end.len() as u64;
-        add(end);
-        let summary = BlockSummary {
-            min: footer.pages.iter().map(|p| p.min).min().unwrap_or(i64::MAX),
-            max: footer.pages.iter().map(|p| p.max).max().unwrap_or(i64::MIN),
-            lines: footer.lines,
-            raw_bytes: footer.bytes,
-            bytes: before,
-            streams: footer.streams.len() as u32,
-            pages: footer.pages.len() as u32,
-            logs: footer.logs,
-            sizes,
-        };
-        Ok(BuiltBlock { parts, summary })
+    }
+}
+
+impl fmt::Debug for BlockWriter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BlockWriter").finish_non_exhaustive()
     }
 }

@@ -1,4 +1,4 @@
-//! Cache of block parts: footers, indexes, grams, pages.
+//! Cache of block parts: footers, indexes, grams, pages, and the same of row groups.
 //!
 //! Invariants:
 //! * The total weight of cached parts is within the limit. Parts above 7/8 of the capacity of a
@@ -21,10 +21,12 @@ use quick_cache::{DefaultHashBuilder, Lifecycle, OptionsBuilder, Weighter};
 
 use super::metrics::{PartKind, ReaderMetrics};
 use crate::Error;
-use crate::block::{Footer, Grams, Index};
+use crate::block::{Footer, Grams, Index, StripedFooter};
+use crate::group::{GroupHeader, RunBounds, StreamTable};
 
-/// Maximum number of shards, each with its own lock. Small caches have fewer.
-const MAX_SHARDS: usize = 16;
+/// Maximum number of shards, each with its own lock. Small caches have fewer. With more, the tables
+/// of very many streams would not fit into one.
+const MAX_SHARDS: usize = 4;
 
 /// Weight of a large part in bytes. A shard has capacity for at least 32 of them, unless it is the
 /// only one.
@@ -54,15 +56,27 @@ pub(super) enum BlockPart {
     /// Small columns of a page.
     Columns(u32),
     Page(u32),
+    /// Table of streams, by number of the stripe.
+    Streams(u32),
+    /// Header of a row group, by its number.
+    Header(u32),
+    /// Headers of all groups of a stripe as they are stored, by number of the stripe.
+    StoredHeaders(u32),
+    /// Time ranges of the streams in a row group, by its number.
+    Bounds(u32),
+    /// Part of a row group.
+    OfGroup {
+        offset: u64,
+    },
 }
 
 impl BlockPart {
     pub(super) fn kind(self) -> PartKind {
         match self {
-            Self::Footer => PartKind::Footer,
-            Self::Index => PartKind::Index,
+            Self::Footer | Self::Header(_) | Self::StoredHeaders(_) => PartKind::Footer,
+            Self::Index | Self::Streams(_) | Self::Bounds(_) => PartKind::Index,
             Self::Grams(_) => PartKind::Grams,
-            Self::Columns(_) => PartKind::Columns,
+            Self::Columns(_) | Self::OfGroup { .. } => PartKind::Columns,
             Self::Page(_) => PartKind::Page,
         }
     }
@@ -78,6 +92,10 @@ pub(super) enum CachedPart {
     Index(Arc<Index>),
     Grams(PageGrams),
     Bytes(Bytes),
+    StripedFooter(Arc<StripedFooter>),
+    Streams(Arc<StreamTable>),
+    Header(Arc<GroupHeader>),
+    Bounds(Arc<[RunBounds]>),
 }
 
 impl CachedPart {
@@ -88,7 +106,16 @@ impl CachedPart {
             Self::Index(index) => index.memory(),
             Self::Grams(grams) => grams.iter().map(|g| g.as_ref().map_or(0, Grams::memory)).sum(),
             Self::Bytes(bytes) => bytes.len(),
+            Self::StripedFooter(footer) => footer.memory(),
+            Self::Streams(table) => table.memory(),
+            Self::Header(header) => header.memory(),
+            Self::Bounds(bounds) => size_of_val::<[RunBounds]>(bounds),
         }
+    }
+
+    /// Returns the bytes of a part that is cached as bytes.
+    pub(super) fn into_bytes(self) -> Bytes {
+        if let Self::Bytes(bytes) = self { bytes } else { Bytes::new() }
     }
 }
 
@@ -179,6 +206,20 @@ impl PartCache {
     /// Returns true if the part is cached. Does not count as a request.
     pub(super) fn contains(&self, key: &CacheKey) -> bool {
         self.entries.contains_key(key)
+    }
+
+    /// Returns a part if it is cached. Nobody waits for the caller after a miss.
+    pub(super) fn peek(&self, key: &CacheKey) -> Option<CachedPart> {
+        let entry = self.entries.get(key)?;
+        self.metrics.hit(key.part.kind());
+        Some(entry.part)
+    }
+
+    /// Caches a part, unless it is cached or being fetched.
+    pub(super) fn offer(&self, key: CacheKey, part: &CachedPart) {
+        if let CacheLookup::Load(ticket) = self.lookup(key) {
+            ticket.complete(part);
+        }
     }
 
     /// Looks up a part without waiting. On a miss, the caller or another task fetches it.

@@ -10,7 +10,9 @@
 mod block;
 mod blocks_through;
 mod cache;
+mod groups;
 mod metrics;
+mod pages;
 mod parts;
 
 use std::fmt;
@@ -26,9 +28,11 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 pub use self::block::Block;
-pub(crate) use self::block::{BlockPredicate, OpenBlock, PageSelection, Projection};
+pub(crate) use self::block::{BlockPredicate, GroupUse, OpenBlock, Projection};
 use self::cache::PartCache;
+pub(crate) use self::groups::{GroupSelection, OpenGroups};
 use self::metrics::{PartKind, ReaderMetrics};
+pub(crate) use self::pages::{OpenPages, PageSelection};
 pub(crate) use self::parts::ScanCounters;
 use crate::catalog::{BatchRange, BlockMeta, Catalog, names};
 use crate::deletes::{Deletes, Deletion};
@@ -288,7 +292,8 @@ impl BlockReader {
     }
 
     /// Same as [`Objects::is_local`].
-    pub(crate) fn is_near(&self) -> bool {
+    #[must_use]
+    pub fn is_near(&self) -> bool {
         self.0.objects.is_local()
     }
 

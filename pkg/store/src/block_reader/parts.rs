@@ -15,7 +15,7 @@ use tailwater_wire::log::BlockScanStats;
 use super::cache::{BlockPart, CacheKey, CacheLookup, CachedPart, LoadTicket, PageGrams};
 use super::{BlockRef, ReaderInner};
 use crate::Error;
-use crate::block::{FOOTER_READ_BYTES, Footer, FooterLookup, Index, decode_grams};
+use crate::block::{BlockFooter, Footer, Index, decode_grams};
 
 /// Number of pages whose grams are fetched and cached together.
 pub(super) const PAGES_PER_GRAMS_GROUP: u32 = 64;
@@ -23,6 +23,7 @@ pub(super) const PAGES_PER_GRAMS_GROUP: u32 = 64;
 /// Maximum gap in bytes between two parts that share a request. Requests to remote stores cost more
 /// than the bytes in between.
 const REMOTE_GAP_BYTES: u64 = 128 << 10;
+const REMOTE_COLUMN_GAP_BYTES: u64 = 16 << 10;
 const LOCAL_GAP_BYTES: u64 = 4 << 10;
 
 /// Counts of a scan over blocks.
@@ -39,39 +40,37 @@ impl ScanCounters {
     }
 }
 
+/// Returns a range of an object if it needs no fetch.
+type AtHand<'a> = dyn Fn(&Range<u64>) -> Option<Bytes> + Sync + 'a;
+
+/// What the caller knows about the parts that it asks for.
+#[derive(Clone, Copy, Default)]
+pub(super) struct FetchHints<'a> {
+    pub(super) at_hand: Option<&'a AtHand<'a>>,
+    /// True if most bytes between the parts are of no use, so that only small gaps are bridged.
+    pub(super) is_sparse: bool,
+}
+
 impl ReaderInner {
-    /// Returns the footer of a block.
-    pub(super) async fn footer(&self, block: &BlockRef, counters: &ScanCounters) -> Result<Arc<Footer>, Error> {
+    /// Returns the footer of a block of any version.
+    pub(super) async fn footer(&self, block: &BlockRef, counters: &ScanCounters) -> Result<CachedPart, Error> {
         let key = CacheKey { block: block.key, part: BlockPart::Footer };
-        let (value, hit) = self.cache.get(key, async || self.fetch_footer(block, counters).await).await?;
+        let (footer, hit) = self.cache.get(key, async || self.fetch_footer(block, counters).await).await?;
         counters.add(|t| t.cache_hits += u64::from(hit));
-        match value {
-            CachedPart::Footer(footer) => Ok(footer),
-            _ => Err(Error::corrupt(block.path.as_ref(), "the cache holds something else")),
-        }
+        Ok(footer)
     }
 
     async fn fetch_footer(&self, block: &BlockRef, counters: &ScanCounters) -> Result<CachedPart, Error> {
         let start = Instant::now();
-        let (mut tail, len) = self.objects.tail(&block.path, FOOTER_READ_BYTES).await?;
-        let mut fetched = tail.len() as u64;
-        let footer = loop {
-            match Footer::locate(&tail, len)? {
-                FooterLookup::Found(footer) => break footer,
-                FooterLookup::NeedBytes(range) if range.end - range.start > tail.len() as u64 => {
-                    fetched += range.end - range.start;
-                    tail = self.objects.ranges(&block.path, &[range]).await?.pop().unwrap_or_default();
-                }
-                FooterLookup::NeedBytes(_) => {
-                    return Err(Error::corrupt("footer of a block", "it asks for what is there"));
-                }
-            }
-        };
+        let fetched = BlockFooter::fetch(&self.objects, &block.path).await?;
         counters.add(|t| {
-            t.fetched_bytes += fetched;
+            t.fetched_bytes += fetched.fetched_bytes;
             t.fetch_nanos += elapsed_nanos(start);
         });
-        Ok(CachedPart::Footer(Arc::from(footer)))
+        Ok(match fetched.footer {
+            BlockFooter::Pages(footer) => CachedPart::Footer(footer.into()),
+            BlockFooter::Stripes(footer) => CachedPart::StripedFooter(footer.into()),
+        })
     }
 
     /// Returns the index of a block. The footer must list one.
@@ -83,7 +82,7 @@ impl ReaderInner {
     ) -> Result<Arc<Index>, Error> {
         let open = |_, bytes: Bytes| Ok(CachedPart::Index(Arc::new(Index::open(&bytes, footer)?)));
         let requests = vec![(BlockPart::Index, footer.index.range.clone())];
-        match self.parts(block, requests, open, counters).await?.pop() {
+        match self.parts(block, requests, FetchHints::default(), open, counters).await?.pop() {
             Some(CachedPart::Index(index)) => Ok(index),
             _ => Err(Error::corrupt(block.path.as_ref(), "the cache holds something else")),
         }
@@ -109,10 +108,10 @@ impl ReaderInner {
             let of = footer.pages.get(pages.start as usize..pages.end as usize).unwrap_or_default();
             Ok(CachedPart::Grams(decode_grams(&bytes, of)?.into()))
         };
-        let values = self.parts(block, requests, decode, counters).await?;
+        let values = self.parts(block, requests, FetchHints::default(), decode, counters).await?;
         let grams = |value| match value {
             CachedPart::Grams(grams) => grams,
-            CachedPart::Footer(_) | CachedPart::Index(_) | CachedPart::Bytes(_) => PageGrams::default(),
+            _ => PageGrams::default(),
         };
         Ok(values.into_iter().map(grams).collect())
     }
@@ -124,20 +123,19 @@ impl ReaderInner {
         requests: Vec<(BlockPart, Range<u64>)>,
         counters: &ScanCounters,
     ) -> Result<Vec<Bytes>, Error> {
-        let values = self.parts(block, requests, |_, bytes| Ok(CachedPart::Bytes(bytes)), counters).await?;
-        let bytes = |value| match value {
-            CachedPart::Bytes(bytes) => bytes,
-            CachedPart::Footer(_) | CachedPart::Index(_) | CachedPart::Grams(_) => Bytes::new(),
-        };
-        Ok(values.into_iter().map(bytes).collect())
+        let values = self
+            .parts(block, requests, FetchHints::default(), |_, bytes| Ok(CachedPart::Bytes(bytes)), counters)
+            .await?;
+        Ok(values.into_iter().map(CachedPart::into_bytes).collect())
     }
 
     /// Returns parts of a block from the cache, from concurrent fetches of other tasks, or from one
     /// fetch for the rest.
-    async fn parts(
+    pub(super) async fn parts(
         &self,
         block: &BlockRef,
         requests: Vec<(BlockPart, Range<u64>)>,
+        hints: FetchHints<'_>,
         decode: impl Fn(BlockPart, Bytes) -> Result<CachedPart, Error>,
         counters: &ScanCounters,
     ) -> Result<Vec<CachedPart>, Error> {
@@ -149,15 +147,23 @@ impl ReaderInner {
             match self.cache.lookup(key(number)) {
                 CacheLookup::Hit(part) => *found = Some(part),
                 CacheLookup::Pending => pending.push(number),
-                CacheLookup::Load(ticket) => loads.push((number, ticket)),
+                CacheLookup::Load(ticket) => match hints.at_hand.and_then(|at_hand| at_hand(&requests[number].1)) {
+                    Some(bytes) => ticket.complete(found.insert(decode(requests[number].0, bytes)?)),
+                    None => loads.push((number, ticket)),
+                },
             }
         }
         let hits = (requests.len() - loads.len()) as u64;
         counters.add(|t| t.cache_hits += hits);
+        let gap = match (self.objects.is_local(), hints.is_sparse) {
+            (true, _) => LOCAL_GAP_BYTES,
+            (false, true) => REMOTE_COLUMN_GAP_BYTES,
+            (false, false) => REMOTE_GAP_BYTES,
+        };
         let wait = async |number: usize| {
             let (part, range) = &requests[number];
             let fetch = async || {
-                let fetched = self.fetch(block, std::slice::from_ref(range), counters).await?.pop();
+                let fetched = self.fetch(block, std::slice::from_ref(range), gap, counters).await?.pop();
                 decode(*part, fetched.unwrap_or_default())
             };
             Ok((number, self.cache.get(key(number), fetch).await?.0))
@@ -167,7 +173,7 @@ impl ReaderInner {
                 return Ok(Vec::new());
             }
             let ranges: Vec<_> = loads.iter().map(|(number, _)| requests[*number].1.clone()).collect();
-            let fetched = self.fetch(block, &ranges, counters).await?;
+            let fetched = self.fetch(block, &ranges, gap, counters).await?;
             let complete = |((number, ticket), bytes): ((usize, LoadTicket<'_>), Bytes)| {
                 let part = decode(requests[number].0, bytes)?;
                 ticket.complete(&part);
@@ -188,11 +194,12 @@ impl ReaderInner {
         &self,
         block: &BlockRef,
         ranges: &[Range<u64>],
+        gap: u64,
         counters: &ScanCounters,
     ) -> Result<Vec<Bytes>, Error> {
         let start = Instant::now();
         let is_near = self.objects.is_local();
-        let merged = coalesce(ranges, if is_near { LOCAL_GAP_BYTES } else { REMOTE_GAP_BYTES });
+        let merged = coalesce(ranges, gap);
         let read = if is_near {
             self.objects.ranges(&block.path, &merged).await?
         } else {

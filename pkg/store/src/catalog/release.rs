@@ -18,7 +18,7 @@ use tailwater_model::{LogId, Seq, TenantId, Timestamp};
 use ulid::Ulid;
 
 use super::{Advance, BatchRange, BlockMeta, Catalog, Change, Committed, Day, HeldRange, Manifest, names};
-use crate::block::{BlockOptions, BlockWriter, BuiltBlock, Entry, Footer, FooterLookup, decode_page};
+use crate::block::{BlockOptions, BlockVersion, BlockWriter, BuiltBlock, Entry, LogEntries, visit_object};
 use crate::entries::Entries;
 use crate::{Error, ErrorKind};
 
@@ -213,24 +213,20 @@ fn overlap(a: BatchRange, b: BatchRange) -> bool {
     a.log == b.log && a.first.max(b.first) <= a.last.min(b.last)
 }
 
-/// Decodes the pages of a block that may have lines of a range, in order.
+/// Decodes the entries of a block that are of the log of a range.
 fn visit_pages(object: &Bytes, range: BatchRange, mut visit: impl FnMut(&Entries)) -> Result<(), Error> {
-    let damaged = || Error::corrupt("a block", "its footer does not fit it");
-    let FooterLookup::Found(footer) = Footer::locate(object, object.len() as u64)? else { return Err(damaged()) };
-    for page in &footer.pages {
-        let log = footer.logs.get(usize::from(page.log)).ok_or_else(damaged)?.log;
-        if overlap(BatchRange { log, first: page.min_seq, last: page.max_seq }, range) {
-            let stream = footer.streams.get(page.stream as usize).ok_or_else(damaged)?;
-            let bytes = object.get(page.range().start as usize..page.range().end as usize).ok_or_else(damaged)?;
-            visit(&decode_page(bytes, page, Arc::clone(&stream.stream))?);
+    let of_log = |LogEntries { log, entries }| {
+        if log == range.log {
+            visit(&entries);
         }
-    }
-    Ok(())
+    };
+    visit_object(object, of_log).map(drop)
 }
 
 /// Encodes a block of one log again, without the lines of some batches.
 fn without_batches(object: &Bytes, range: BatchRange, omitted: &HashSet<Seq>) -> Result<BuiltBlock, Error> {
-    let mut writer = BlockWriter::new(BlockOptions::default());
+    let version = BlockVersion::from_trailer(object).unwrap_or(BlockVersion::V1);
+    let mut writer = BlockWriter::new(BlockOptions { version, ..BlockOptions::default() });
     visit_pages(object, range, |page| {
         for run in &page.runs {
             writer.stream(&run.stream.labels, range.log);

@@ -14,6 +14,7 @@ use super::rewrite::RewriteFilter;
 use super::{BlockCheck, CompactionWorker, RoundBudget};
 use crate::Error;
 use crate::catalog::{Day, Manifest};
+use crate::entries::Run;
 
 /// Minimum percentage of expired line bytes for a rewrite of a block.
 const MIN_EXPIRED_PERCENT: u64 = 10;
@@ -64,22 +65,18 @@ impl CompactionWorker {
             if self.is_checked(block, BlockCheck::Retention, fingerprint) {
                 continue;
             }
-            let Some(input) = self.open(tenant, block).await? else {
+            let mut kept = 0_u64;
+            let mut expired = 0_u64;
+            let add = |run: &Run| {
+                let sum = if retention.keeps(&run.stream.labels, day, now) { &mut kept } else { &mut expired };
+                *sum += run.bytes + u64::from(run.len);
+            };
+            if !self.visit_runs(tenant, block, add).await? {
                 self.mark_checked(block, BlockCheck::Retention, fingerprint);
                 continue;
-            };
-            budget.opened = budget.opened.saturating_sub(1);
-            let (mut kept, mut expired) = (0_u64, 0_u64);
-            for stream in &input.footer.streams {
-                let pages = input.footer.pages.get(stream.pages.start as usize..stream.pages.end as usize);
-                let bytes: u64 = pages.unwrap_or_default().iter().map(|page| page.raw_len()).sum();
-                if retention.keeps(&stream.stream.labels, day, now) {
-                    kept += bytes;
-                } else {
-                    expired += bytes;
-                }
             }
-            drop(input);
+            budget.opened = budget.opened.saturating_sub(1);
+
             let all = kept.saturating_add(expired);
             if kept == 0 && expired > 0 {
                 self.remove(tenant, day, std::slice::from_ref(block), DropReason::Retention).await?;

@@ -63,7 +63,6 @@ enum Step {
 
 impl CompactionWorker {
     /// Returns the work of a pass, unless one is running or there is nothing to convert to.
-    #[expect(dead_code, reason = "rounds call it once the writer writes version 2")]
     pub(super) fn start_conversion(&self) -> Work<'_> {
         let work = Work::new();
         if self.settings.write_version.get() == BlockVersion::V1 {
@@ -209,6 +208,7 @@ impl CompactionWorker {
         let took = started.elapsed();
 
         if let Some(dropped) = replaced {
+            tracing::info!(%tenant, %day, left_of_day = blocks.len() - 1, "converted a block to version 2");
             self.metrics.converted_blocks.inc();
             self.metrics.converted_bytes.inc_by(block.raw_bytes);
             self.metrics.dropped(DropReason::Repeated, dropped.lines, dropped.bytes);

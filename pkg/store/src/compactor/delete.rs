@@ -81,12 +81,11 @@ impl CompactionWorker {
         fingerprint: u64,
         budget: &mut RoundBudget,
     ) -> Result<bool, Error> {
-        let Some(input) = self.open(tenant, block).await? else { return Ok(false) };
+        let mut is_affected = false;
+        if !self.visit_runs(tenant, block, |run| is_affected |= eraser.start_run(run) != DeletedLines::None).await? {
+            return Ok(false);
+        }
         budget.opened = budget.opened.saturating_sub(1);
-        let pages = u32::try_from(input.footer.pages.len()).unwrap_or(u32::MAX);
-        let is_affected =
-            (0..pages).filter_map(|page| input.run(page)).any(|run| eraser.start_run(&run) != DeletedLines::None);
-        drop(input);
         if !is_affected {
             self.mark_checked(block, BlockCheck::Deletes, fingerprint);
             return Ok(true);

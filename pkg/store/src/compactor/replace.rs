@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use tailwater_model::TenantId;
 
-use super::input::BlockInput;
 use super::rewrite::{Dropped, Rewrite, RewriteFilter, RewriteOptions};
 use super::{CompactionWorker, SMALL_REWRITE_BYTES};
-use crate::block::{BlockOptions, BuiltBlock};
+use crate::block::{BlockOptions, BuiltBlock, SequentialReader};
 use crate::catalog::{BlockMeta, Change, Committed, Day};
+use crate::entries::Run;
 use crate::{Error, ErrorKind};
 
 impl CompactionWorker {
@@ -90,13 +90,34 @@ impl CompactionWorker {
     ///
     /// # Errors
     /// The object store is unavailable.
-    pub(super) async fn open(&self, tenant: &TenantId, block: &BlockMeta) -> Result<Option<BlockInput>, Error> {
+    pub(super) async fn open(&self, tenant: &TenantId, block: &BlockMeta) -> Result<Option<SequentialReader>, Error> {
         let path = block.path(tenant);
-        match self.requests.run(|| BlockInput::open(self.catalog.objects(), &path)).await {
+        match self.requests.run(|| SequentialReader::open(self.catalog.objects(), &path)).await {
             Ok(input) => Ok(Some(input)),
             Err(error) if is_damage(&error) => {
                 self.mark_damaged(tenant, block, &error);
                 Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Calls `visit` with the sizes of the streams in a block. Returns false if it is damaged.
+    ///
+    /// # Errors
+    /// The object store is unavailable.
+    pub(super) async fn visit_runs(
+        &self,
+        tenant: &TenantId,
+        block: &BlockMeta,
+        visit: impl FnMut(&Run),
+    ) -> Result<bool, Error> {
+        let Some(input) = self.open(tenant, block).await? else { return Ok(false) };
+        match self.requests.run(|| input.visit_runs(visit)).await {
+            Ok(()) => Ok(true),
+            Err(error) if is_damage(&error) => {
+                self.mark_damaged(tenant, block, &error);
+                Ok(false)
             }
             Err(error) => Err(error),
         }

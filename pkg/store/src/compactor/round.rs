@@ -116,6 +116,7 @@ impl CompactionWorker {
             more |= self.settle(&mut work).await;
         }
         self.metrics.finish_round(started.elapsed(), self.jobs.busy_tenants());
+        work.extend(self.start_conversion());
         Ok((more, work))
     }
 

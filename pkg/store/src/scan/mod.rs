@@ -4,6 +4,9 @@
 mod blocking;
 mod dedup;
 mod evaluator;
+mod filters;
+mod group_overlaps;
+mod group_visit;
 mod overlaps;
 mod page_scheduler;
 mod parsed_literals;
@@ -43,7 +46,7 @@ const MIN_LINES_PER_WORKER: u64 = if cfg!(test) { 20 } else { 20_000 };
 
 /// Runs `work` on a number of threads that suits the number of lines. Returns the result of each
 /// thread.
-fn run_workers<T: Send + Default>(lines: u64, work: impl Fn() -> T + Sync) -> Vec<T> {
+fn run_workers<T: Send>(lines: u64, work: impl Fn() -> T + Sync) -> Vec<T> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_WORKERS);
     let run_workers = usize::try_from(lines / MIN_LINES_PER_WORKER).unwrap_or(cores).clamp(1, cores);
     if run_workers == 1 {
@@ -53,8 +56,10 @@ fn run_workers<T: Send + Default>(lines: u64, work: impl Fn() -> T + Sync) -> Ve
     std::thread::scope(|scope| {
         let others: Vec<_> = (1..run_workers).map(|_| scope.spawn(|| span.in_scope(&work))).collect();
         let mut found = vec![work()];
-        // Workers do not panic. A panic in the calling thread would end the scan anyway.
-        found.extend(others.into_iter().map(|other| other.join().unwrap_or_default()));
+        // Without the result of a worker, the answer would be short.
+        found.extend(
+            others.into_iter().map(|other| other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))),
+        );
         found
     })
 }

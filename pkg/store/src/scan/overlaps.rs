@@ -11,6 +11,7 @@ use tailwater_access::View;
 use tailwater_model::LogId;
 use tailwater_wire::log::{BlockScanStats, LogError};
 
+use super::group_overlaps::GroupExtents;
 use super::page_scheduler::{PageScheduler, ScanPlan, Visit};
 use super::queue::ScanOrder;
 use super::view::ScanView;
@@ -54,22 +55,38 @@ pub(super) fn find_spans(
 ) -> Result<(ByStream<OverlapSpans>, BlockScanStats, Vec<String>), LogError> {
     let selected: Arc<dyn BlockPredicate> = Arc::new(selected);
     let (view, predicate) = (ScanView::of_streams(view.restriction(), |_| false), Arc::clone(&selected));
-    let plan = ScanPlan { order: ScanOrder::Any, predicate, deletions: Arc::default(), detect_level: false, view, log };
+    let plan = ScanPlan {
+        order: ScanOrder::Any,
+        predicate,
+        deletions: Arc::default(),
+        detect_level: false,
+        view: view.clone(),
+        log,
+    };
     let scheduler = PageScheduler::new(units, plan, cancel);
     let (mut matching, mut seen, (first, last)) = (ByStream::default(), StreamRuns::default(), selected.time_range());
+    let mut extents = GroupExtents::default();
     scheduler.run(&|_| false, &mut |visit| {
         match visit {
             Visit::Entries(batch) => {
                 for run in batch.runs.iter().filter(|run| run.overlaps(first, last)) {
                     if *matching.entry(run.stream.id).or_insert_with(|| selected.selects(&run.stream)) {
                         seen.add_log_run(run.stream.hash, run.min, run.max);
+                        extents.add_other(run.min, run.max);
                     }
                 }
             }
-            Visit::Page(page) => seen.add_page(page.stream.hash, page.info.min, page.info.max),
+            Visit::Page(page) => {
+                seen.add_page(page.stream.hash, page.info.min, page.info.max);
+                extents.add_other(page.info.min, page.info.max);
+            }
+            Visit::GroupExtent(opened, item) => extents.add_group(opened, item),
+            Visit::Group(_) | Visit::Totals(..) => {}
         }
         ControlFlow::Continue(())
     });
+    extents.add_runs(view, &scheduler, &mut seen);
+
     let (preliminary, warnings) = scheduler.finish_preliminary()?;
     Ok((seen.spans(), preliminary, warnings))
 }
@@ -95,7 +112,7 @@ impl StreamRuns {
         }
     }
 
-    /// Adds a page of a block.
+    /// Adds a run of a block.
     pub(super) fn add_page(&mut self, hash: u64, min: i64, max: i64) {
         self.0.entry(hash).or_default().push((min, max));
     }

@@ -1,5 +1,5 @@
-//! Distribution of a scan's units to its workers: batches and segments as a whole, blocks page by
-//! page.
+//! Distribution of a scan's units to its workers: batches and segments as a whole, blocks by page
+//! or row group.
 //!
 //! Invariants:
 //! * Every selected page goes to exactly one worker. Deleted entries are skipped.
@@ -24,14 +24,18 @@ use tailwater_model::LogId;
 use tailwater_wire::log::{BlockScanStats, LogError, ScanStats};
 use tracing::Instrument as _;
 
+use super::filters::Filters;
+use super::group_visit::GroupVisit;
 use super::queue::{BlockPages, FetchTask, PageGroup, QueueItem, QueueState, Queued, ReadyUnit, ScanOrder};
-use super::view::{ScanView, ViewFilter, ViewPredicate};
+use super::view::{ScanView, ViewPredicate};
 use super::warnings::Warnings;
 use super::{Cancel, Unit};
 use crate::block::{Columns, PageInfo};
 use crate::block_reader::{Block, BlockPredicate, BlockReader, OpenBlock, PageSelection, Projection, ScanCounters};
-use crate::deletes::{DeleteFilter, Deletion};
+use crate::block_reader::{OpenGroups, OpenPages};
+use crate::deletes::Deletion;
 use crate::entries::Entries;
+use crate::group::StreamTotals;
 use crate::{Error, Stream};
 
 /// Maximum number of concurrent fetches.
@@ -46,6 +50,9 @@ const MAX_FETCH_BYTES: u64 = 4 << 20;
 /// Maximum number of pages per fetch.
 const MAX_FETCH_PAGES: usize = 256;
 
+/// Maximum number of row groups per fetch. One worker reads them all.
+const MAX_FETCH_GROUPS: usize = 32;
+
 /// Divisor of the bytes fetched so far that gives the size of the next fetch in ordered scans.
 const FETCH_DIVISOR: u64 = 8;
 
@@ -56,11 +63,17 @@ const MAX_OPENING: usize = 8;
 const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Item passed to a worker.
-pub(super) enum Visit<'a> {
+pub(super) enum Visit<'a, 'r> {
     /// Entries, some of which may be outside the time range.
     Entries(&'a Entries),
     /// Page that is scanned without its lines.
     Page(PageVisit<'a>),
+    /// Row group.
+    Group(GroupVisit<'a, 'r>),
+    /// Row group of which only the footer is read, by its index among the selected ones.
+    GroupExtent(&'a Arc<OpenGroups>, usize),
+    /// Size of the entries of a stream in a stripe, and the earliest timestamp of the stripe.
+    Totals(&'a Stream, StreamTotals, i64),
 }
 
 /// Page without its lines.
@@ -69,7 +82,7 @@ pub(super) struct PageVisit<'a> {
     pub(super) info: &'a PageInfo,
     /// Times and lengths of the entries in scope, if the scan needs them.
     pub(super) columns: Option<Columns>,
-    opened: &'a OpenBlock,
+    opened: &'a OpenPages,
     selected: &'a PageSelection,
     counters: &'a ScanCounters,
 }
@@ -83,7 +96,7 @@ impl PageVisit<'_> {
 }
 
 /// Callback of a worker for each item.
-pub(super) type Visitor<'a> = dyn FnMut(Visit<'_>) -> ControlFlow<()> + 'a;
+pub(super) type Visitor<'a> = dyn FnMut(Visit<'_, '_>) -> ControlFlow<()> + 'a;
 
 /// Scheduler of one scan, shared by its workers.
 pub(super) struct PageScheduler(Arc<SchedulerShared>);
@@ -94,7 +107,7 @@ struct SchedulerShared {
     predicate: Arc<dyn BlockPredicate>,
     view: Option<Arc<ViewPredicate>>,
     deletions: Arc<[Deletion]>,
-    /// Passed to [`DeleteFilter::new`].
+    /// Passed to [`Filters::new`].
     detect_level: bool,
     cancel: Cancel,
     counters: Arc<ScanCounters>,
@@ -117,24 +130,6 @@ pub(super) struct ScanPlan {
     pub(super) view: Option<ScanView>,
     /// The log that errors name.
     pub(super) log: LogId,
-}
-
-/// Filters of one worker between stored entries and its visitor.
-struct Filters<'a> {
-    eraser: Option<DeleteFilter>,
-    view: Option<(ViewFilter, &'a dyn BlockPredicate)>,
-}
-
-impl Filters<'_> {
-    /// Passes the entries that are neither deleted nor hidden to `visitor`.
-    fn visit(&mut self, entries: &Entries, visitor: &mut Visitor<'_>) -> ControlFlow<()> {
-        let left = self.eraser.as_mut().and_then(|eraser| eraser.kept(entries)).map(|keep| entries.keep(&keep));
-        let Some(entries) = left.as_ref().map_or(Some(entries), Option::as_ref) else {
-            return ControlFlow::Continue(());
-        };
-        let Some((view, predicate)) = &mut self.view else { return visitor(Visit::Entries(entries)) };
-        view.apply(entries, *predicate).map_or(ControlFlow::Continue(()), |visible| visitor(Visit::Entries(&visible)))
-    }
 }
 
 impl PageScheduler {
@@ -181,11 +176,7 @@ impl PageScheduler {
     /// and for all worse ones.
     pub(super) fn run(&self, beyond: &dyn Fn(i64) -> bool, visitor: &mut Visitor<'_>) {
         let shared = &*self.0;
-        let deletions = &shared.deletions;
-        let mut filters = Filters {
-            eraser: (!deletions.is_empty()).then(|| DeleteFilter::new(Arc::clone(deletions), shared.detect_level)),
-            view: shared.view.as_ref().map(|predicate| (ViewFilter::new(predicate.view.clone()), &*predicate.visible)),
-        };
+        let mut filters = Filters::new(&shared.deletions, shared.detect_level, shared.view.as_deref());
         while let Some(next) = self.next_item(beyond) {
             let flow = match next {
                 QueueItem::ReadyUnit(ReadyUnit::Batch(batch)) => self.visit_entries(&batch, &mut filters, visitor),
@@ -203,7 +194,7 @@ impl PageScheduler {
                     }
                     flow
                 }
-                QueueItem::PageGroup(group) => self.visit_group(group, beyond, &mut filters, visitor),
+                QueueItem::PageGroup(group) => self.visit_fetched(group, beyond, &mut filters, visitor),
             };
             if flow.is_break() {
                 self.stop();
@@ -245,6 +236,11 @@ impl PageScheduler {
         blocks
     }
 
+    /// Returns the counts of fetches.
+    pub(super) fn counters(&self) -> &ScanCounters {
+        &self.0.counters
+    }
+
     /// Records an error of a worker.
     pub(super) fn record(&self, error: &Error) {
         self.0.warnings.record(error);
@@ -256,27 +252,22 @@ impl PageScheduler {
     }
 
     /// Counts a batch and visits its entries.
-    fn visit_entries(
-        &self,
-        entries: &Entries,
-        filters: &mut Filters<'_>,
-        visitor: &mut Visitor<'_>,
-    ) -> ControlFlow<()> {
+    fn visit_entries(&self, entries: &Entries, filters: &mut Filters, visitor: &mut Visitor<'_>) -> ControlFlow<()> {
         self.0.batches.fetch_add(1, Ordering::Relaxed);
-        filters.visit(entries, visitor)
+        filters.visit(entries, &mut |entries| visitor(Visit::Entries(entries)))
     }
 
-    fn visit_group(
+    fn visit_fetched(
         &self,
         group: PageGroup,
         beyond: &dyn Fn(i64) -> bool,
-        filters: &mut Filters<'_>,
+        filters: &mut Filters,
         visitor: &mut Visitor<'_>,
     ) -> ControlFlow<()> {
         let shared = &*self.0;
-        let PageGroup { source, pages, task, .. } = group;
+        let PageGroup { source, items, task, .. } = group;
         let fetched = match task {
-            None => vec![Bytes::new(); pages.len()],
+            None => Vec::new(),
             Some(task) => match shared.wait(task, source.opened.block()) {
                 None => return ControlFlow::Continue(()),
                 Some(Ok(fetched)) => fetched,
@@ -286,46 +277,99 @@ impl PageScheduler {
                 }
             },
         };
-        let mut pages: Vec<_> = pages.iter().zip(fetched).collect();
+
+        // Each item with its share of the fetched parts.
+        let mut rest = fetched.as_slice();
+        let mut shares = Vec::with_capacity(items.len());
+        for item in items {
+            let count =
+                if let OpenBlock::Groups(opened) = &source.opened { opened.selected[item].forecast().len() } else { 1 };
+            let (share, later) = rest.split_at_checked(count).unwrap_or_default();
+            shares.push((item, share));
+            rest = later;
+        }
         if shared.order == ScanOrder::Newest {
             // The latest pages of a stream are stored last.
-            pages.reverse();
+            shares.reverse();
         }
-        for (selected, bytes) in pages {
+
+        for (item, parts) in shares {
             if shared.is_stopped() {
                 break;
             }
-            match self.visit_page(&source.opened, selected, &bytes, (beyond, filters, visitor)) {
-                Ok(ControlFlow::Continue(())) => {}
-                Ok(flow) => return flow,
-                Err(error) => shared.warnings.record(&error),
+            if source.opened.times(item).is_none_or(|(min, max)| shared.is_beyond(shared.order.rank(min, max), beyond))
+            {
+                continue;
+            }
+            match &source.opened {
+                OpenBlock::Groups(opened) => self.visit_group(opened, item, parts, filters, visitor)?,
+                OpenBlock::Pages(opened) => {
+                    let bytes = parts.first().cloned().unwrap_or_default();
+                    match self.visit_page(opened, &opened.selected[item], &bytes, filters, visitor) {
+                        Ok(flow) => flow?,
+                        Err(error) => shared.warnings.record(&error),
+                    }
+                }
             }
         }
         ControlFlow::Continue(())
     }
 
+    /// `parts` are those that were fetched ahead.
+    fn visit_group(
+        &self,
+        opened: &Arc<OpenGroups>,
+        item: usize,
+        parts: &[Bytes],
+        filters: &mut Filters,
+        visitor: &mut Visitor<'_>,
+    ) -> ControlFlow<()> {
+        let SchedulerShared { counters, warnings, .. } = &*self.0;
+        let selected = &opened.selected[item];
+        if opened.info(selected).is_none() {
+            let stripe = &selected.stripe;
+            for number in (0..stripe.table.len()).filter(|number| stripe.is_selected[*number as usize]) {
+                if let Some(stream) = filters.stream(&Arc::new(Stream::new(stripe.table.labels(number)))) {
+                    visitor(Visit::Totals(stream, stripe.table.totals(number), stripe.times.0))?;
+                }
+            }
+            return ControlFlow::Continue(());
+        }
+
+        let flow = opened.read(selected, (selected.forecast(), parts), counters, |reader| {
+            let flow = visitor(Visit::Group(GroupVisit { reader, opened, selected, filters, counters, warnings }));
+            let compressed_bytes = reader.loaded_bytes();
+            counters.add(|t| {
+                t.pages += u64::from(compressed_bytes > 0);
+                t.compressed_bytes += compressed_bytes;
+            });
+            flow
+        });
+        flow.unwrap_or_else(|| visitor(Visit::GroupExtent(opened, item)))
+    }
+
     fn visit_page(
         &self,
-        opened: &OpenBlock,
+        opened: &OpenPages,
         selected: &PageSelection,
         bytes: &Bytes,
-        (beyond, filters, visitor): (&dyn Fn(i64) -> bool, &mut Filters<'_>, &mut Visitor<'_>),
+        filters: &mut Filters,
+        visitor: &mut Visitor<'_>,
     ) -> Result<ControlFlow<()>, Error> {
-        let (order, counters) = (self.0.order, &self.0.counters);
+        let counters = &self.0.counters;
         let Some((stream, info)) = opened.page(selected) else { return Ok(ControlFlow::Continue(())) };
-        if order != ScanOrder::Any && beyond(order.best(order.rank(info.min, info.max))) {
-            return Ok(ControlFlow::Continue(()));
-        }
         if selected.projection == Projection::Lines {
             let entries = opened.entries(selected, bytes, counters)?;
-            return Ok(entries.map_or(ControlFlow::Continue(()), |entries| filters.visit(&entries, visitor)));
+            return Ok(entries.map_or(ControlFlow::Continue(()), |entries| {
+                filters.visit(&entries, &mut |entries| visitor(Visit::Entries(entries)))
+            }));
         }
         let columns = if selected.projection == Projection::Columns {
             Some(opened.columns(selected, bytes, counters)?)
         } else {
             None
         };
-        let Some(stream) = filters.view.as_mut().map_or(Some(stream), |(view, _)| view.stream(stream)) else {
+        let Some(stream) = filters.stream(stream) else {
             return Ok(ControlFlow::Continue(()));
         };
         Ok(visitor(Visit::Page(PageVisit { stream, info, columns, opened, selected, counters })))
@@ -388,7 +432,8 @@ impl SchedulerShared {
     /// Starts fetches and opens blocks within the current limits.
     fn schedule(self: &Arc<Self>, state: &mut QueueState, beyond: &dyn Fn(i64) -> bool) {
         let in_order = self.order != ScanOrder::Any;
-        let fetches = if in_order { (2 + state.fetches).min(MAX_FETCHES) } else { MAX_FETCHES };
+        let starts_slowly = in_order && !state.is_narrow;
+        let fetches = if starts_slowly { (2 + state.fetches).min(MAX_FETCHES) } else { MAX_FETCHES };
         while state.in_flight.len() < fetches && state.in_flight_bytes < MAX_FETCHING_BYTES {
             let Some(best) = state.pages.peek() else { break };
             if self.is_beyond(best.rank, beyond) {
@@ -402,7 +447,7 @@ impl SchedulerShared {
                 state.in_flight.push_back(group);
             }
         }
-        let openings = if in_order { 1 + (state.fetches + state.opened) / 2 } else { MAX_OPENING };
+        let openings = if starts_slowly { 1 + (state.fetches + state.opened) / 2 } else { MAX_OPENING };
         while let Some(best) = state.blocks.peek() {
             if self.is_beyond(best.rank, beyond) {
                 state.blocks.clear();
@@ -431,19 +476,26 @@ impl SchedulerShared {
         let max_bytes = match self.order {
             ScanOrder::Any if is_local => MAX_FETCH_BYTES / 4,
             ScanOrder::Any => MAX_FETCH_BYTES,
+            _ if state.is_narrow => MAX_FETCH_BYTES / 4,
             ScanOrder::Oldest | ScanOrder::Newest => (state.fetched / FETCH_DIVISOR).min(MAX_FETCH_BYTES),
         };
-        let len = |number: usize| {
-            source.opened.selected.get(number).map(|selected| source.opened.range(selected)).map(|r| r.end - r.start)
+        let max_items = match source.opened {
+            OpenBlock::Pages(_) => MAX_FETCH_PAGES,
+            // Workers read the groups of a local store themselves.
+            OpenBlock::Groups(_) if is_local => 1,
+            OpenBlock::Groups(_) => MAX_FETCH_GROUPS,
         };
+        let len = |number: usize| source.opened.fetch_bytes(number);
         let mut bytes = len(first).unwrap_or(0);
         let (mut begin, mut end) = (first, first + 1);
         let mut extends = |number: usize, count: usize| {
-            let Some(more) = len(number).filter(|more| bytes + more <= max_bytes && count < MAX_FETCH_PAGES) else {
+            let Some(more) = len(number).filter(|more| bytes + more <= max_bytes && count < max_items) else {
                 return false;
             };
-            let info = source.opened.selected.get(number).and_then(|selected| source.opened.page(selected));
-            let useful = info.is_some_and(|(_, info)| !self.is_beyond(self.order.rank(info.min, info.max), beyond));
+            let useful = source
+                .opened
+                .times(number)
+                .is_some_and(|(min, max)| !self.is_beyond(self.order.rank(min, max), beyond));
             let claimed = useful && source.claim(number);
             bytes += if claimed { more } else { 0 };
             claimed
@@ -460,13 +512,13 @@ impl SchedulerShared {
                 }
             }
         }
-        let pages: Vec<PageSelection> = source.opened.selected.get(begin..end).unwrap_or_default().to_vec();
         let task = (bytes > 0).then(|| {
             let runtime = source.opened.block().reader().runtime().clone();
-            let (source, pages, counters) = (Arc::clone(&source), pages.clone(), Arc::clone(&self.counters));
-            FetchTask(runtime.spawn(async move { source.opened.fetch(&pages, &counters).await }.in_current_span()))
+            let source = Arc::clone(&source);
+            let counters = Arc::clone(&self.counters);
+            FetchTask(runtime.spawn(async move { source.opened.fetch(begin..end, &counters).await }.in_current_span()))
         });
-        PageGroup { source, pages, bytes, task }
+        PageGroup { source, items: begin..end, bytes, task }
     }
 
     /// Waits for a fetch. Returns `None` if the scan was stopped.
@@ -495,7 +547,7 @@ impl OpeningBlock {
         if shared.is_stopped() {
             return;
         }
-        match block.open(&*shared.predicate, &shared.counters) {
+        match block.open(&*shared.predicate, &shared.counters, &|error| shared.warnings.record(&error)) {
             Ok(opened) => shared.state.lock().add_block(opened, shared.order),
             Err(error) => shared.warnings.record(&error),
         }

@@ -1,14 +1,15 @@
 //! Patterns of the lines in a time range.
 
+use parking_lot::Mutex;
 use tailwater_logql::level;
 use tailwater_logql::metric::Steps;
-use tailwater_logql::patterns::{Pattern, PatternMiner};
+use tailwater_logql::patterns::{Groups, Pattern, PatternMiner};
 use tailwater_model::Timestamp;
 use tailwater_wire::log::{LogError, Partial, PatternsRequest};
 
 use super::predicates::StreamDetail;
-use super::streams::{MatchedRun, for_each_run};
-use super::{Cancel, EntrySource};
+use super::streams::{MatchedRun, RunScan};
+use super::{Cancel, EntrySource, run_workers};
 
 /// Number of lines between checks for cancellation.
 const LINES_PER_CANCEL_CHECK: u32 = 1024;
@@ -23,34 +24,49 @@ pub fn patterns(
     cancel: &Cancel,
 ) -> Result<Partial<Vec<Pattern>>, LogError> {
     let series = &request.series;
-    let (start, end, step) = (series.start.nanos(), series.end.nanos(), request.step.max(1));
-    let mut miner = PatternMiner::default();
-    let mut lines = 0;
     let options = (StreamDetail::Lines, source.deletions()?, request.detect_level);
-    let range = (series.start, series.end);
-    let warnings = for_each_run(source, (&series.view, &series.matchers), range, options, cancel, |run| {
+    let scan = RunScan::new(source, (&series.view, &series.matchers), (series.start, series.end), options, cancel)?;
+
+    let miner = Mutex::new(PatternMiner::default());
+    run_workers(scan.lines, || group_lines(&scan, request, &miner, cancel));
+    let warnings = scan.finish()?;
+    if cancel.is_set() {
+        return Ok(Partial::default());
+    }
+
+    let mut patterns = miner.into_inner().finish();
+    patterns.truncate(request.limit);
+    Ok(Partial { value: patterns, warnings })
+}
+
+/// Groups the lines that one worker gets, and passes them to the miner.
+fn group_lines(scan: &RunScan, request: &PatternsRequest, miner: &Mutex<PatternMiner>, cancel: &Cancel) {
+    let series = &request.series;
+    let times = series.start.nanos()..=series.end.nanos();
+    let mut groups = Groups::default();
+    let mut lines = 0_u32;
+
+    scan.work(|run| {
         let MatchedRun::Run(batch, run) = run else { return };
-        for entry in batch.entries(run) {
-            if !(start..=end).contains(&entry.timestamp) {
-                continue;
-            }
-            lines += 1;
-            if lines % LINES_PER_CANCEL_CHECK == 0 && cancel.is_set() {
+        for entry in batch.entries(run).iter().filter(|entry| times.contains(&entry.timestamp)) {
+            lines = lines.wrapping_add(1);
+            if lines.is_multiple_of(LINES_PER_CANCEL_CHECK) && cancel.is_set() {
                 return;
             }
-            let (line, metadata) = (batch.line(entry), batch.metadata(entry));
+
+            let line = batch.line(entry);
+            let metadata = batch.metadata(entry);
             let level = if request.detect_level {
                 level::detect(&run.stream.labels, &metadata, line)
             } else {
                 metadata.iter().find(|(name, _)| *name == level::LABEL).map_or("", |(_, value)| *value)
             };
-            miner.add(level, Steps::floor(Timestamp(entry.timestamp), series.start, step).nanos(), line);
+            let step = Steps::floor(Timestamp(entry.timestamp), series.start, request.step.max(1));
+            groups.add(level, step.nanos(), line);
+            if groups.is_full() {
+                miner.lock().add_groups(std::mem::take(&mut groups));
+            }
         }
-    })?;
-    if cancel.is_set() {
-        return Ok(Partial::default());
-    }
-    let mut patterns = miner.finish();
-    patterns.truncate(request.limit);
-    Ok(Partial { value: patterns, warnings })
+    });
+    miner.lock().add_groups(groups);
 }

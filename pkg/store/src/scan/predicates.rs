@@ -3,20 +3,24 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use tailwater_logql::columnar::Planner;
 use tailwater_logql::matchers::Matchers;
-use tailwater_logql::metric::SampleQuery;
+use tailwater_logql::metric::{Grid, SampleQuery};
 use tailwater_logql::{LogQuery, Prefilter};
 
 use super::overlaps::OverlapSpans;
+use super::samples::parts_for_panes;
 use super::volume::end_of_step;
 use crate::block::PageInfo;
-use crate::block_reader::{BlockPredicate, Projection};
+use crate::block_reader::{BlockPredicate, GroupUse, Projection};
 use crate::deletes::Deletion;
+use crate::group::{ColumnQuery, GroupInfo, Part, StreamCache, StreamTable};
 use crate::{ByStream, Stream};
 
 /// Lines that match a log query.
 pub(super) struct LinePredicate {
     pub(super) query: Arc<LogQuery>,
+    pub(super) detect_level: bool,
     pub(super) times: (i64, i64),
 }
 
@@ -39,6 +43,14 @@ impl BlockPredicate for LinePredicate {
 
     fn projection(&self, _: &Stream, _: &PageInfo, _: bool) -> Option<Projection> {
         Some(Projection::Lines)
+    }
+
+    fn group_use(&self) -> GroupUse {
+        GroupUse::Entries
+    }
+
+    fn column_query(&self) -> Option<ColumnQuery<'_>> {
+        Some(ColumnQuery::new(Planner::of_logs(&self.query, self.detect_level)))
     }
 }
 
@@ -68,12 +80,18 @@ impl BlockPredicate for RunPredicate {
     fn projection(&self, _: &Stream, _: &PageInfo, _: bool) -> Option<Projection> {
         Some(Projection::Table)
     }
+
+    fn group_use(&self) -> GroupUse {
+        GroupUse::Extent
+    }
 }
 
 /// Lines with a sample of a metric query.
 pub(super) struct SamplePredicate {
     pub(super) query: Arc<SampleQuery>,
     pub(super) times: (i64, i64),
+    pub(super) grid: Grid,
+    pub(super) detect_level: bool,
     /// Time spans in which duplicates are possible.
     pub(super) spans: Arc<ByStream<OverlapSpans>>,
     /// True to scan only lines within `spans`.
@@ -114,6 +132,18 @@ impl BlockPredicate for SamplePredicate {
             && !self.columns_insufficient.load(Ordering::Relaxed)
             && !self.deletions.iter().any(may_be_deleted);
         Some(if unread { Projection::Columns } else { Projection::Lines })
+    }
+
+    fn group_use(&self) -> GroupUse {
+        GroupUse::Entries
+    }
+
+    fn column_query(&self) -> Option<ColumnQuery<'_>> {
+        (!self.only_spans).then(|| ColumnQuery::new(Planner::of_samples(&self.query, self.detect_level)))
+    }
+
+    fn group_parts(&self, group: &GroupInfo) -> Vec<Part> {
+        parts_for_panes(&self.grid, self.query.needs_order(), group)
     }
 }
 
@@ -172,5 +202,47 @@ impl BlockPredicate for StreamPredicate {
             StreamDetail::Lines => return Some(Projection::Lines),
         };
         Some(if table { Projection::Table } else { Projection::Columns })
+    }
+
+    fn select_streams(&self, table: &StreamTable, _: &StreamCache) -> Vec<bool> {
+        let mut selected = vec![self.matchers.is_empty(); table.len() as usize];
+        for matchers in &self.matchers {
+            for (is_selected, matches) in selected.iter_mut().zip(table.select(matchers)) {
+                *is_selected |= matches;
+            }
+        }
+        selected
+    }
+
+    fn group_use(&self) -> GroupUse {
+        match self.detail {
+            StreamDetail::Bounds => GroupUse::Extent,
+            StreamDetail::Presence | StreamDetail::Size | StreamDetail::Volume(_) => GroupUse::Parts,
+            StreamDetail::Lines => GroupUse::Entries,
+        }
+    }
+
+    fn takes_totals(&self, (min, max): (i64, i64)) -> bool {
+        let (start, end) = self.times;
+        self.group_use() == GroupUse::Parts && start <= min && max <= end && !self.has_steps_within(min, max)
+    }
+
+    fn group_parts(&self, group: &GroupInfo) -> Vec<Part> {
+        let mut parts = vec![Part::RUNS];
+        if self.detail != StreamDetail::Presence {
+            parts.push(Part::LENGTHS);
+        }
+        if self.has_steps_within(group.min, group.max) {
+            parts.extend([Part::SECONDS, Part::FRACTIONS]);
+        }
+        parts
+    }
+}
+
+impl StreamPredicate {
+    /// Returns true if the scan tells entries in `[min, max]` apart by their time.
+    pub(super) fn has_steps_within(&self, min: i64, max: i64) -> bool {
+        let StreamDetail::Volume(step) = self.detail else { return false };
+        end_of_step(min, self.times, step) != end_of_step(max, self.times, step)
     }
 }

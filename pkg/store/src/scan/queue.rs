@@ -1,6 +1,7 @@
 //! Queue of a scan: items that wait for a worker, and fetches in flight.
 
 use std::collections::{BinaryHeap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -10,7 +11,7 @@ use tokio::task::JoinHandle;
 use super::SegmentEntries;
 use super::page_scheduler::MAX_FETCHES;
 use crate::Error;
-use crate::block_reader::{Block, OpenBlock, PageSelection};
+use crate::block_reader::{Block, OpenBlock};
 use crate::entries::Entries;
 
 /// Number of queued pages above which further blocks are not opened ahead of time.
@@ -89,10 +90,11 @@ impl BlockPages {
     }
 }
 
-/// Pages that are fetched together, in the order of the object.
+/// Pages or row groups that are fetched together.
 pub(super) struct PageGroup {
     pub(super) source: Arc<BlockPages>,
-    pub(super) pages: Vec<PageSelection>,
+    /// Numbers of the items of `source`.
+    pub(super) items: Range<usize>,
     pub(super) bytes: u64,
     /// Fetch of the pages; `None` if no bytes are needed.
     pub(super) task: Option<FetchTask>,
@@ -128,6 +130,8 @@ pub(super) struct QueueState {
     pub(super) fetches: usize,
     pub(super) fetched: u64,
     pub(super) serial: u64,
+    /// True if the scan reads so little of each item that it fetches far ahead from the start.
+    pub(super) is_narrow: bool,
 }
 
 impl QueueState {
@@ -140,11 +144,12 @@ impl QueueState {
     }
 
     pub(super) fn add_block(&mut self, opened: OpenBlock, order: ScanOrder) {
-        let claimed = opened.selected.iter().map(|_| AtomicBool::new(false)).collect();
+        let claimed = (0..opened.len()).map(|_| AtomicBool::new(false)).collect();
+        self.is_narrow |= opened.is_narrow();
         let source = Arc::new(BlockPages { opened, claimed });
-        for (number, selected) in source.opened.selected.iter().enumerate() {
-            let Some((_, info)) = source.opened.page(selected) else { continue };
-            let rank = order.rank(info.min, info.max);
+        for number in 0..source.opened.len() {
+            let Some((min, max)) = source.opened.times(number) else { continue };
+            let rank = order.rank(min, max);
             self.serial += 1;
             self.pages.push(Queued { rank, serial: self.serial, item: (Arc::clone(&source), number) });
         }
@@ -159,7 +164,7 @@ impl QueueState {
         }
         let best = self.ready.last().is_none_or(|other| other.rank <= rank)
             && self.pages.peek().is_none_or(|other| other.rank <= rank);
-        best || (few && self.fetches >= MAX_FETCHES)
+        best || (few && (self.fetches >= MAX_FETCHES || self.is_narrow))
     }
 
     pub(super) fn dequeue(&mut self, number: usize) -> Option<QueueItem> {

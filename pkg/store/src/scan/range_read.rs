@@ -13,6 +13,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use tailwater_logql::columnar::Planner;
 use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{LogError, MatchedBatch, MatchedLine, ReadChunk, ReadRequest};
 
@@ -23,6 +24,7 @@ use super::view::ScanView;
 use super::{Cancel, Evaluator, Unit};
 use crate::deletes::Deletion;
 use crate::entries::{Entries, Run};
+use crate::group::ColumnQuery;
 
 /// Maximum size of the lines in a response, in bytes.
 const MAX_CHUNK_BYTES: usize = 64 << 20;
@@ -35,6 +37,8 @@ const BYTES_PER_LINE: usize = 64;
 
 /// Bytes beyond twice the requested size that are collected before truncation. Tests use few.
 const TRUNCATE_MARGIN: usize = if cfg!(test) { 16 } else { 256 << 10 };
+
+const ALL_TIMES: (i64, i64) = (i64::MIN, i64::MAX);
 
 /// Function that creates the unit of a block for a range of batches.
 pub(crate) type UnitBuilder<'a> = Box<dyn Fn(SeqRange) -> Unit + 'a>;
@@ -80,24 +84,32 @@ pub(crate) fn read(range_read: RangeRead<'_>, request: &ReadRequest, cancel: &Ca
         through: range.through,
     };
     let mut evaluator = Evaluator::without_view(Arc::clone(&request.query), request.detect_level);
+    let mut query = ColumnQuery::new(Planner::of_logs(&request.query, request.detect_level));
     for (first, unit) in blocks {
         if first > found.through || cancel.is_set() {
             break;
         }
         let plan = ScanPlan {
             order: ScanOrder::Any,
-            predicate: Arc::new(LinePredicate { query: Arc::clone(&request.query), times: (i64::MIN, i64::MAX) }),
+            predicate: Arc::new(LinePredicate {
+                query: Arc::clone(&request.query),
+                detect_level: request.detect_level,
+                times: ALL_TIMES,
+            }),
             deletions: Arc::clone(&deletions),
             detect_level: request.detect_level,
             view: ScanView::of_lines(request.view.restriction()),
             log,
         };
         let scheduler = PageScheduler::new([unit(SeqRange { through: found.through, ..range })], plan, cancel);
-        scheduler.run(&|_| false, &mut |visit| {
-            if let Visit::Entries(entries) = visit {
-                found.add_entries(entries, &mut evaluator);
-            }
+        let mut add = |entries: &Entries| {
+            found.add_entries(entries, &mut evaluator);
             ControlFlow::Continue(())
+        };
+        scheduler.run(&|_| false, &mut |visit| match visit {
+            Visit::Entries(entries) => add(entries),
+            Visit::Group(group) => group.attempt(|group| group.visit_candidates(Some(&mut query), ALL_TIMES, &mut add)),
+            _ => ControlFlow::Continue(()),
         });
         let (_, warnings) = scheduler.finish()?;
         if let Some(reason) = warnings.into_iter().next() {

@@ -18,16 +18,20 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tailwater_logql::columnar::Planner;
 use tailwater_model::{LabelSet, Labels, Occurrences, Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{Direction, LogError, MatchedLine, ScanStats, SelectRequest, SelectedLines};
 use tailwater_wire::push::EntrySpan;
 
+use super::group_visit::GroupVisit;
 use super::page_scheduler::{PageScheduler, ScanPlan, Visit};
 use super::predicates::LinePredicate;
 use super::queue::ScanOrder;
 use super::view::ScanView;
 use super::{Cancel, EntrySource, Evaluator, SharedStats, Unit, parsed_literals, run_workers};
+use crate::Error;
 use crate::entries::{Entries, EntryPosition, Run};
+use crate::group::{ColumnQuery, RowNumber};
 
 /// Maximum number of lines kept beyond the limit because they tie with the worst match. An earlier
 /// duplicate found later may replace one of the matches.
@@ -41,6 +45,9 @@ const MAX_PENDING_BYTES: usize = 1 << 20;
 
 /// Candidates are pruned when they have grown by this fraction, so each is sorted only a few times.
 const GROWTH_DIVISOR: usize = 4;
+
+/// Factor by which the rebuilt share of a row group grows while the limit is not reached.
+const REBUILD_GROWTH: usize = 4;
 
 /// Number of lines between checks for cancellation.
 const LINES_PER_CANCEL_CHECK: u32 = 4096;
@@ -88,6 +95,16 @@ struct BestCandidates {
     pruned_len: usize,
     /// The best line that was within the limit, but beyond the memory.
     overflow: Option<Candidate>,
+    /// The best line that was beyond the memory, but only tied with the worst match.
+    dropped_tie: Option<DroppedTie>,
+}
+
+/// Line that was beyond the limit only as long as no match of its time turns out to be a duplicate.
+struct DroppedTie {
+    line: Candidate,
+    /// True if lines of its time and stream came from several batches, so that there may be
+    /// duplicates.
+    has_other_batches: bool,
 }
 
 /// State shared by the workers.
@@ -125,7 +142,11 @@ pub fn select(
             Direction::Forward => ScanOrder::Oldest,
             Direction::Backward => ScanOrder::Newest,
         },
-        predicate: Arc::new(LinePredicate { query: Arc::clone(&request.query), times }),
+        predicate: Arc::new(LinePredicate {
+            query: Arc::clone(&request.query),
+            detect_level: request.detect_level,
+            times,
+        }),
         deletions,
         detect_level: request.detect_level,
         view: ScanView::of_lines(request.view.restriction()),
@@ -148,16 +169,64 @@ pub fn select(
 
 impl SelectScan<'_> {
     fn work(&self) {
-        let mut evaluator = Evaluator::without_view(Arc::clone(&self.request.query), self.request.detect_level);
+        let SelectRequest { query, detect_level, .. } = self.request;
+        let mut evaluator = Evaluator::without_view(Arc::clone(query), *detect_level);
+        let mut column_query = None;
         let mut found = Candidates::default();
         let mut unchecked_lines = 0;
-        self.scheduler.run(&|best| self.is_beyond(best), &mut |visit| {
-            if let Visit::Entries(entries) = visit {
-                self.visit_entries(entries, &mut evaluator, &mut found, &mut unchecked_lines);
-            }
+        let mut visit_entries = |entries: &Entries| {
+            self.visit_entries(entries, &mut evaluator, &mut found, &mut unchecked_lines);
             self.share(&mut found);
             ControlFlow::Continue(())
+        };
+
+        self.scheduler.run(&|best| self.is_beyond(best), &mut |visit| match visit {
+            Visit::Entries(entries) => visit_entries(entries),
+            Visit::Group(group) => {
+                let query =
+                    column_query.get_or_insert_with(|| ColumnQuery::new(Planner::of_logs(query, *detect_level)));
+                group.attempt(|group| self.visit_group(group, query, &mut visit_entries))
+            }
+            _ => ControlFlow::Continue(()),
         });
+    }
+
+    /// Rebuilds the rows that may pass, the best first, until the others are beyond the bound.
+    fn visit_group(
+        &self,
+        group: &mut GroupVisit<'_, '_>,
+        query: &mut ColumnQuery<'_>,
+        visit: &mut dyn FnMut(&Entries) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, Error> {
+        let mut scanned = ScanStats::default();
+        let mut rows =
+            group.candidates(query, self.request.start.nanos(), self.request.end.nanos() - 1, &mut scanned)?;
+        self.scanned.add(scanned);
+        if rows.is_empty() {
+            return Ok(ControlFlow::Continue(()));
+        }
+
+        let times = group.reader.times()?;
+        let worst_first = |row: &RowNumber| match self.request.direction {
+            Direction::Forward => !times[*row as usize],
+            Direction::Backward => times[*row as usize],
+        };
+        let mut count = self.request.limit;
+        loop {
+            rows.retain(|row| !self.is_beyond(times[*row as usize]));
+            if rows.is_empty() || self.scheduler.is_stopped() {
+                return Ok(ControlFlow::Continue(()));
+            }
+
+            let worse = rows.len().saturating_sub(count);
+            rows.select_nth_unstable_by_key(worse, worst_first);
+            let mut best = rows.split_off(worse);
+            best.sort_unstable();
+            if group.visit_entries(&best, visit)?.is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+            count = count.saturating_mul(REBUILD_GROWTH);
+        }
     }
 
     fn visit_entries(
@@ -299,13 +368,25 @@ impl SelectScan<'_> {
             within_memory += 1;
         }
 
-        let first_dropped = lines.drain(within_memory..).next().filter(|_| within_memory < within_limit);
-        if let Some(dropped) = first_dropped
-            && best.overflow.as_ref().is_none_or(|earlier| self.compare_time(&dropped, earlier).is_lt())
-        {
-            // Only better lines can still displace this one and avert the error.
-            self.tighten_bound(dropped.timestamp);
-            best.overflow = Some(dropped);
+        let has_other_batches = |of: &Candidate| {
+            lines.iter().any(|line| self.compare_time(line, of).is_eq() && line.batch_key != of.batch_key)
+        };
+        if let Some(tie) = &mut best.dropped_tie {
+            tie.has_other_batches |= has_other_batches(&tie.line);
+        }
+        let has_other_batches = lines.get(within_memory).is_some_and(has_other_batches);
+
+        if let Some(dropped) = lines.drain(within_memory..).next() {
+            let is_better = |earlier: &Candidate| self.compare_time(&dropped, earlier).is_lt();
+            if within_memory >= within_limit {
+                if best.dropped_tie.as_ref().is_none_or(|tie| is_better(&tie.line)) {
+                    best.dropped_tie = Some(DroppedTie { line: dropped, has_other_batches });
+                }
+            } else if best.overflow.as_ref().is_none_or(is_better) {
+                // Only better lines can still displace this one and avert the error.
+                self.tighten_bound(dropped.timestamp);
+                best.overflow = Some(dropped);
+            }
         }
         best.candidates.bytes = bytes;
         best.pruned_len = within_memory;
@@ -352,7 +433,8 @@ impl SelectScan<'_> {
         found.retain(|c| !c.is_duplicate);
         found.truncate(self.request.limit);
 
-        if let Some(overflow) = &best.overflow {
+        let doubtful_tie = best.dropped_tie.filter(|tie| tie.has_other_batches).map(|tie| tie.line);
+        for overflow in best.overflow.iter().chain(&doubtful_tie) {
             let worst = found.get(self.request.limit - 1);
             if worst.is_none_or(|worst| self.compare_time(worst, overflow).is_ge()) {
                 return Err(LogError::TooLarge { limit: self.request.max_bytes });

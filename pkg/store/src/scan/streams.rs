@@ -8,21 +8,26 @@ use std::collections::{BTreeSet, HashMap};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tailwater_access::View;
 use tailwater_logql::matchers::Matchers;
 use tailwater_model::{Labels, Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{LabelsRequest, LogError, Partial, SeriesRequest, Stats};
 
 use super::dedup::{SeenEntries, find_duplicates};
+use super::group_visit::GroupVisit;
 use super::overlaps::{OverlapSpans, find_spans};
 use super::page_scheduler::{PageScheduler, PageVisit, ScanPlan, Visit};
 use super::predicates::{StreamDetail, StreamPredicate};
 use super::queue::ScanOrder;
 use super::view::ScanView;
-use super::{Cancel, EntrySource};
+use super::{Cancel, EntrySource, Unit};
+use crate::block::{Columns, PageInfo};
+use crate::block_reader::BlockPredicate as _;
 use crate::deletes::Deletion;
 use crate::entries::{Entries, Run};
-use crate::{ByStream, Stream};
+use crate::group::{RowNumber, StreamTotals};
+use crate::{ByStream, Error, Stream};
 
 /// Most entries and bytes of which statistics leave out the duplicates. Finding them means reading
 /// the lines, and clients ask for statistics to learn whether that is expensive.
@@ -36,15 +41,29 @@ const MAX_SEEN_BYTES: usize = 256 << 20;
 pub(super) enum MatchedRun<'a> {
     /// Run with its entries.
     Run(&'a Entries, &'a Run),
-    /// Page without its lines.
-    Page(&'a PageVisit<'a>),
+    /// Entries in a block, without their lines.
+    Sizes(RunSizes<'a>),
+}
+
+/// Sizes of some entries of a stream.
+pub(super) struct RunSizes<'a> {
+    stream: &'a Stream,
+    /// A time that is in the same step as all entries, unless they are listed.
+    pub(super) time: i64,
+    lines: u64,
+    /// Bytes of the lines.
+    pub(super) bytes: u64,
+    /// Bytes of structured metadata.
+    pub(super) metadata_bytes: u64,
+    /// Timestamp and line length of each entry, if some may be outside the time range or the step.
+    pub(super) entries: Option<&'a Columns>,
 }
 
 impl MatchedRun<'_> {
     pub(super) fn stream(&self) -> &Stream {
         match self {
             Self::Run(_, run) => &run.stream,
-            Self::Page(page) => page.stream,
+            Self::Sizes(sizes) => sizes.stream,
         }
     }
 
@@ -52,8 +71,8 @@ impl MatchedRun<'_> {
     fn size_within(&self, start: i64, end: i64) -> (u64, u64) {
         match self {
             Self::Run(entries, run) => entries.size_within(run, start, end),
-            Self::Page(page) => match &page.columns {
-                None => (u64::from(page.info.lines), page.info.bytes),
+            Self::Sizes(sizes) => match sizes.entries {
+                None => (sizes.lines, sizes.bytes),
                 Some(columns) => {
                     let lines = columns.times.iter().zip(&columns.lengths);
                     let inside = lines.filter(|(time, _)| (start..=end).contains(*time));
@@ -70,68 +89,177 @@ impl MatchedRun<'_> {
             Self::Run(entries, run) => {
                 run.within(start, end) || entries.entries(run).iter().any(|e| inside(&e.timestamp))
             }
-            Self::Page(page) => page.columns.as_ref().is_none_or(|columns| columns.times.iter().any(inside)),
+            Self::Sizes(sizes) => sizes.entries.is_none_or(|columns| columns.times.iter().any(inside)),
         }
     }
 }
 
-/// Calls `f` for every run of a selected stream that may have entries in `[start, end]`, with the
-/// data required by `detail`. A stream must match one of `matchers`; an empty list selects all.
-/// Returns warnings about missing parts.
+impl<'a> RunSizes<'a> {
+    fn of_page(page: &'a PageVisit<'a>) -> Self {
+        let PageInfo { min, lines, bytes, .. } = *page.info;
+        Self {
+            stream: page.stream,
+            time: min,
+            lines: lines.into(),
+            bytes,
+            metadata_bytes: 0,
+            entries: page.columns.as_ref(),
+        }
+    }
+
+    fn of_totals(stream: &'a Stream, totals: StreamTotals, time: i64) -> Self {
+        let StreamTotals { lines, bytes, metadata_bytes } = totals;
+        Self {
+            stream,
+            time,
+            lines: lines.into(),
+            bytes: bytes.into(),
+            metadata_bytes: metadata_bytes.into(),
+            entries: None,
+        }
+    }
+}
+
+/// Calls `f` with the sizes of a group's rows in the time range, by stream and step.
+fn visit_sizes(
+    group: &mut GroupVisit<'_, '_>,
+    predicate: &StreamPredicate,
+    f: &mut impl FnMut(MatchedRun<'_>),
+) -> Result<(), Error> {
+    let reader = group.reader;
+    let rows = group.rows(predicate.times.0, predicate.times.1)?;
+    let lengths = if predicate.detail == StreamDetail::Presence { None } else { Some(reader.lengths()?) };
+    let times = if predicate.has_steps_within(reader.info.min, reader.info.max) { reader.times()? } else { &[] };
+    let time_of = |row: RowNumber| times.get(row as usize).copied().unwrap_or(reader.info.min).max(predicate.times.0);
+    let runs = reader.runs()?;
+    let run_of_row = reader.run_of_row()?;
+
+    for mut rows in rows.chunk_by(|a, b| run_of_row[*a as usize] == run_of_row[*b as usize]) {
+        let Some(stream) = group.stream(runs[usize::from(run_of_row[rows[0] as usize])].stream) else { continue };
+        while let [first, later @ ..] = rows {
+            let time = time_of(*first);
+            let in_step;
+            (in_step, rows) =
+                rows.split_at(1 + later.partition_point(|row| !predicate.has_steps_within(time, time_of(*row))));
+
+            let sum = |sizes: &[u32]| in_step.iter().map(|row| u64::from(sizes[*row as usize])).sum();
+            f(MatchedRun::Sizes(RunSizes {
+                stream: &stream,
+                time,
+                lines: in_step.len() as u64,
+                bytes: lengths.map_or(0, |lengths| sum(&lengths.lines)),
+                metadata_bytes: lengths.map_or(0, |lengths| sum(&lengths.metadata)),
+                entries: None,
+            }));
+        }
+    }
+    Ok(())
+}
+
+/// Calls `f` for every run of a [`RunScan`]. Returns warnings about missing parts.
 pub(super) fn for_each_run(
     source: &dyn EntrySource,
-    (view, matchers): (&View, &[Arc<Matchers>]),
-    (start, end): (Timestamp, Timestamp),
-    (detail, deletions, detect_level): (StreamDetail, Arc<[Deletion]>, bool),
+    streams: (&View, &[Arc<Matchers>]),
+    range: (Timestamp, Timestamp),
+    options: (StreamDetail, Arc<[Deletion]>, bool),
     cancel: &Cancel,
-    mut f: impl FnMut(MatchedRun<'_>),
+    f: impl FnMut(MatchedRun<'_>),
 ) -> Result<Vec<String>, LogError> {
-    let (start, end) = (start.nanos(), end.nanos());
-    let mut matching: HashMap<u64, bool> = HashMap::new();
-    let units = source.collect(SeqRange::new(Seq::BEGINNING, Seq::MAX), (start, end))?;
-    let predicate = |detail| StreamPredicate { matchers: matchers.to_vec(), times: (start, end), detail };
-    let (scan_view, log) = (scan_view(view, detail), source.log());
-    let mut duplicates = None;
-    if detail != StreamDetail::Presence && scan_view.as_ref().is_some_and(|view| view.reads_lines) {
-        let (spans, ..) = find_spans(units.iter().cloned(), predicate(StreamDetail::Bounds), view, log, cancel)?;
-        duplicates = Some(DuplicateFilter { spans, seen: SeenEntries::default(), seed: fastrand::u64(..), memory: 0 });
+    let scan = RunScan::new(source, streams, range, options, cancel)?;
+    scan.work(f);
+    scan.finish()
+}
+
+/// Scan of the runs of selected streams that may have entries in a time range.
+pub(super) struct RunScan {
+    scheduler: PageScheduler,
+    selection: StreamPredicate,
+    duplicates: Option<Mutex<DuplicateFilter>>,
+    /// Upper bound of the number of entries.
+    pub(super) lines: u64,
+}
+
+impl RunScan {
+    /// Creates a scan of `[start, end]` whose runs have the data required by `detail`. A stream
+    /// must match one of `matchers`; an empty list selects all.
+    pub(super) fn new(
+        source: &dyn EntrySource,
+        (view, matchers): (&View, &[Arc<Matchers>]),
+        (start, end): (Timestamp, Timestamp),
+        (detail, deletions, detect_level): (StreamDetail, Arc<[Deletion]>, bool),
+        cancel: &Cancel,
+    ) -> Result<Self, LogError> {
+        let times = (start.nanos(), end.nanos());
+        let units = source.collect(SeqRange::new(Seq::BEGINNING, Seq::MAX), times)?;
+        let predicate = |detail| StreamPredicate { matchers: matchers.to_vec(), times, detail };
+        let scan_view = scan_view(view, detail);
+        let log = source.log();
+
+        let mut duplicates = None;
+        if detail != StreamDetail::Presence && scan_view.as_ref().is_some_and(|view| view.reads_lines) {
+            let (spans, ..) = find_spans(units.iter().cloned(), predicate(StreamDetail::Bounds), view, log, cancel)?;
+            let filter = DuplicateFilter { spans, seen: SeenEntries::default(), seed: fastrand::u64(..), memory: 0 };
+            duplicates = Some(Mutex::new(filter));
+        }
+
+        let plan = ScanPlan {
+            order: ScanOrder::Any,
+            predicate: Arc::new(predicate(detail)),
+            deletions,
+            detect_level,
+            view: scan_view,
+            log,
+        };
+        let lines = units.iter().map(Unit::lines).sum();
+        Ok(Self { scheduler: PageScheduler::new(units, plan, cancel), selection: predicate(detail), duplicates, lines })
     }
-    let plan = ScanPlan {
-        order: ScanOrder::Any,
-        predicate: Arc::new(predicate(detail)),
-        deletions,
-        detect_level,
-        view: scan_view,
-        log,
-    };
-    let scheduler = PageScheduler::new(units, plan, cancel);
-    scheduler.run(&|_| false, &mut |visit| {
-        match visit {
-            Visit::Entries(entries) => {
-                let distinct = duplicates.as_mut().and_then(|duplicates| duplicates.distinct(entries));
-                let Some(entries) = distinct.as_ref().map_or(Some(entries), Option::as_ref) else {
-                    return ControlFlow::Continue(());
-                };
+
+    /// Calls `f` with runs until none is left. Several threads may do so at once.
+    pub(super) fn work(&self, mut f: impl FnMut(MatchedRun<'_>)) {
+        let StreamPredicate { times: (start, end), detail, .. } = self.selection;
+        let mut matching: HashMap<u64, bool> = HashMap::new();
+        let mut visit_entries = |entries: &Entries, f: &mut dyn FnMut(MatchedRun<'_>)| {
+            let distinct = self.duplicates.as_ref().and_then(|duplicates| duplicates.lock().distinct(entries));
+            if let Some(entries) = distinct.as_ref().map_or(Some(entries), Option::as_ref) {
                 for run in entries.runs.iter().filter(|run| run.overlaps(start, end)) {
-                    let labels = &run.stream.labels;
-                    let matches = || matchers.is_empty() || matchers.iter().any(|m| m.matches(labels));
-                    if *matching.entry(run.stream.id).or_insert_with(matches) {
+                    if *matching.entry(run.stream.id).or_insert_with(|| self.selection.selects(&run.stream)) {
                         f(MatchedRun::Run(entries, run));
                     }
                 }
             }
-            Visit::Page(page) => f(MatchedRun::Page(&page)),
-        }
-        if duplicates.as_ref().is_some_and(DuplicateFilter::is_full) {
-            ControlFlow::Break(())
-        } else {
+            if self.is_full() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        };
+
+        self.scheduler.run(&|_| false, &mut |visit| {
+            match visit {
+                Visit::Entries(entries) => visit_entries(entries, &mut f)?,
+                Visit::Page(page) => f(MatchedRun::Sizes(RunSizes::of_page(&page))),
+                Visit::Totals(stream, totals, time) => f(MatchedRun::Sizes(RunSizes::of_totals(stream, totals, time))),
+                Visit::Group(group) if detail == StreamDetail::Lines || group.filters.changes_lines() => {
+                    group.attempt(|group| {
+                        group.visit_candidates(None, (start, end), &mut |entries| visit_entries(entries, &mut f))
+                    })?;
+                }
+                Visit::Group(group) => {
+                    group.attempt(|group| visit_sizes(group, &self.selection, &mut f).map(ControlFlow::Continue))?;
+                }
+                Visit::GroupExtent(..) => {}
+            }
             ControlFlow::Continue(())
-        }
-    });
-    if duplicates.as_ref().is_some_and(DuplicateFilter::is_full) {
-        return Err(LogError::TooLarge { limit: MAX_SEEN_BYTES });
+        });
     }
-    Ok(scheduler.finish()?.1)
+
+    fn is_full(&self) -> bool {
+        self.duplicates.as_ref().is_some_and(|duplicates| duplicates.lock().is_full())
+    }
+
+    /// Returns warnings about missing parts.
+    pub(super) fn finish(self) -> Result<Vec<String>, LogError> {
+        if self.is_full() {
+            return Err(LogError::TooLarge { limit: MAX_SEEN_BYTES });
+        }
+        Ok(self.scheduler.finish()?.1)
+    }
 }
 
 fn scan_view(view: &View, detail: StreamDetail) -> Option<ScanView> {
@@ -245,7 +373,7 @@ pub fn stats(source: &dyn EntrySource, request: &SeriesRequest, cancel: &Cancel)
             // All runs of a batch count as one chunk, and so does each page.
             let seq = match &matched {
                 MatchedRun::Run(batch, run) => Some(batch.position(run.first).seq),
-                MatchedRun::Page(_) => None,
+                MatchedRun::Sizes(_) => None,
             };
             stats.chunks += u64::from(seq.is_none() || seq != last);
             last = seq;

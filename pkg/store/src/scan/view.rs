@@ -16,8 +16,9 @@ use tailwater_model::Timestamp;
 use tailwater_wire::push::{EntrySpan, PairSpan, Push};
 
 use crate::block::PageInfo;
-use crate::block_reader::{BlockPredicate, Projection};
+use crate::block_reader::{BlockPredicate, GroupUse, Projection};
 use crate::entries::{Entries, Pairs};
+use crate::group::{ColumnQuery, GroupInfo, Part, StreamCache, StreamTable};
 use crate::{ByStream, Stream};
 
 /// Maximum number of streams whose visible labels are cached.
@@ -207,5 +208,30 @@ impl BlockPredicate for ViewPredicate {
     fn projection(&self, stream: &Stream, page: &PageInfo, is_whole: bool) -> Option<Projection> {
         let projection = self.visible.projection(&self.stream(stream)?, page, is_whole)?;
         Some(if self.view.reads_lines { Projection::Lines } else { projection })
+    }
+
+    fn select_streams(&self, table: &StreamTable, streams: &StreamCache) -> Vec<bool> {
+        let mut selected =
+            self.matchers().map_or_else(|| vec![true; table.len() as usize], |matchers| table.select(matchers));
+        for (stream, is_selected) in (0..).zip(&mut selected).filter(|(_, is_selected)| **is_selected) {
+            *is_selected = self.selects(&streams.get(table, stream));
+        }
+        selected
+    }
+
+    fn group_use(&self) -> GroupUse {
+        if self.view.reads_lines { GroupUse::Entries } else { self.visible.group_use() }
+    }
+
+    fn takes_totals(&self, times: (i64, i64)) -> bool {
+        !self.view.reads_lines && self.visible.takes_totals(times)
+    }
+
+    fn column_query(&self) -> Option<ColumnQuery<'_>> {
+        self.visible.column_query().filter(|_| !self.view.restriction.is_opaque())
+    }
+
+    fn group_parts(&self, group: &GroupInfo) -> Vec<Part> {
+        self.visible.group_parts(group)
     }
 }

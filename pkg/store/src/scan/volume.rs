@@ -68,9 +68,8 @@ pub fn volume(
                 MatchedRun::Run(batch, run) => {
                     batch.entries(run).iter().for_each(|e| count(e.timestamp, batch.bytes(e)))
                 }
-                MatchedRun::Page(page) => match &page.columns {
-                    // The whole page is in one step.
-                    None => count(page.info.min, page.info.bytes),
+                MatchedRun::Sizes(sizes) => match sizes.entries {
+                    None => count(sizes.time, sizes.bytes + sizes.metadata_bytes),
                     Some(columns) => {
                         columns.times.iter().zip(&columns.lengths).for_each(|(time, len)| count(*time, (*len).into()));
                     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use tailwater_model::{Limits, LogId, ManualClock, Seq, TenantId, Timestamp};
 use tailwater_store::Error;
-use tailwater_store::block::{BlockOptions, Footer, FooterLookup, decode_page};
+use tailwater_store::block::{BlockOptions, LogEntries, visit_object};
 use tailwater_store::catalog::{Catalog, Refresh, names};
 use tailwater_store::objects::Objects;
 use tailwater_wire::push::{self, PushEntry};
@@ -175,20 +175,18 @@ impl FlushFixture {
             let held = found.held.iter().map(|block| (block, names::held_block_path(block.id)));
             for (block, path) in found.blocks.iter().map(|block| (block, block.path(&tenant))).chain(held) {
                 let (object, _) = self.objects.get(&path).await.unwrap().unwrap();
-                let FooterLookup::Found(footer) = Footer::locate(&object, object.len() as u64).unwrap() else {
-                    panic!("not all of it")
-                };
-                for info in &footer.pages {
-                    let stream = &footer.streams[info.stream as usize].stream;
-                    let range =
-                        usize::try_from(info.range().start).unwrap()..usize::try_from(info.range().end).unwrap();
-                    let entries = decode_page(&object[range], info, Arc::clone(stream)).unwrap();
-                    for (number, span) in (0..).zip(entries.entries(&entries.runs[0])) {
+                let mut all = Vec::new();
+                visit_object(&object, |entries| all.push(entries)).unwrap();
+                for (LogEntries { log, entries }, run) in
+                    all.iter().flat_map(|of| of.entries.runs.iter().map(move |run| (of, run)))
+                {
+                    let stream = &run.stream;
+                    for (number, span) in (run.first..).zip(entries.entries(run)) {
                         let place = entries.position(number);
                         assert!(block.day.range().contains(&span.timestamp));
                         assert_eq!(place.accepted_at.nanos(), NOW);
-                        if filter(footer.logs[usize::from(info.log)].log, place.seq.get()) {
-                            lines.push(line(&tenant, stream, &entries, span));
+                        if filter(*log, place.seq.get()) {
+                            lines.push(line(&tenant, stream, entries, span));
                         }
                     }
                 }

@@ -1,5 +1,6 @@
 //! Tests of the compactor, and their helpers.
 
+mod convert;
 mod deletes;
 mod isolation;
 mod many;
@@ -17,7 +18,7 @@ use super::{Compactor, Settings};
 use crate::catalog::{Advance, BlockMeta, Catalog, Change, Committed, Day, Refresh};
 use crate::deletes::Deletes;
 
-use crate::block::{BlockOptions, BlockWriter, BuiltBlock, Entry, Footer, FooterLookup, decode_page};
+use crate::block::{BlockOptions, BlockWriter, BuiltBlock, Entry, LogEntries, visit_object};
 use crate::entries::EntryPosition;
 use crate::objects::Objects;
 
@@ -39,9 +40,13 @@ pub(super) fn labels(app: &str) -> Labels {
 
 /// Builds a block with small pages.
 pub(super) fn build(lines: &[Line]) -> BuiltBlock {
+    build_with(lines, BlockOptions { page_bytes: 64, ..BlockOptions::default() })
+}
+
+pub(super) fn build_with(lines: &[Line], options: BlockOptions) -> BuiltBlock {
     let mut lines = lines.to_vec();
     lines.sort();
-    let mut writer = BlockWriter::new(BlockOptions { page_bytes: 64, ..BlockOptions::default() });
+    let mut writer = BlockWriter::new(options);
     let mut current = None;
     for line in &lines {
         if current != Some((&line.app, line.log)) {
@@ -62,21 +67,20 @@ pub(super) fn joined(built: &BuiltBlock) -> Bytes {
 
 /// Returns the lines of a block in stored order.
 pub(super) fn read(object: &[u8]) -> Vec<Line> {
-    let FooterLookup::Found(footer) = Footer::locate(object, object.len() as u64).unwrap() else {
-        panic!("not all of it")
-    };
+    let mut all = Vec::new();
+    visit_object(&Bytes::copy_from_slice(object), |entries| all.push(entries)).unwrap();
+
     let mut lines = Vec::new();
-    for info in &footer.pages {
-        let stream = &footer.streams[info.stream as usize].stream;
-        let range = usize::try_from(info.range().start).unwrap()..usize::try_from(info.range().end).unwrap();
-        let entries = decode_page(&object[range], info, stream.clone()).unwrap();
-        for (number, span) in (0..).zip(entries.entries(&entries.runs[0])) {
+    for (LogEntries { log, entries }, run) in all.iter().flat_map(|of| of.entries.runs.iter().map(move |run| (of, run)))
+    {
+        let stream = &run.stream;
+        for (number, span) in (run.first..).zip(entries.entries(run)) {
             let position = entries.position(number);
             assert_eq!(position.accepted_at.nanos(), i64::try_from(position.seq.get()).unwrap());
             let metadata = entries.metadata(span);
             lines.push(Line {
                 app: stream.labels.get("app").unwrap_or_default().to_owned(),
-                log: footer.logs[usize::from(info.log)].log.as_u128(),
+                log: log.as_u128(),
                 timestamp: span.timestamp,
                 seq: position.seq,
                 index: position.index,

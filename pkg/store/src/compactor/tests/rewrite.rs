@@ -3,16 +3,17 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use bytes::Bytes;
 use proptest::prelude::*;
 
 use tailwater_model::Seq;
 
-use super::{Line, build, joined, memory, read};
-use crate::Error;
-use crate::block::BlockOptions;
-use crate::compactor::input::BlockInput;
+use super::{Line, build, build_with, joined, memory, read};
+use crate::block::{BlockFooter, BlockOptions, BlockVersion, SequentialReader};
 use crate::compactor::rewrite::{Dropped, Rewrite, RewriteFilter, RewriteOptions};
 use crate::deletes::{DeleteFilter, DeleteRequest, Deletion, RequestStatus};
+use crate::group::GroupInfo;
+use crate::{Error, ErrorKind};
 
 /// Rewrites blocks. Returns the lines of each new block and the dropped lines.
 async fn rewrite(
@@ -20,19 +21,34 @@ async fn rewrite(
     filter: RewriteFilter,
     block_bytes: u64,
 ) -> Result<(Vec<Vec<Line>>, Dropped), Error> {
+    let objects = blocks.iter().map(|lines| joined(&build(lines))).collect();
+    let (written, dropped) = rewrite_objects(objects, BlockVersion::V1, filter, block_bytes).await?;
+    Ok((written.iter().map(|object| read(object)).collect(), dropped))
+}
+
+/// Rewrites the objects of blocks. Returns the new objects and the dropped lines.
+async fn rewrite_objects(
+    blocks: Vec<Bytes>,
+    version: BlockVersion,
+    filter: RewriteFilter,
+    block_bytes: u64,
+) -> Result<(Vec<Bytes>, Dropped), Error> {
     let objects = memory();
     let mut inputs = Vec::new();
-    for (number, lines) in blocks.iter().enumerate() {
+    for (number, object) in blocks.into_iter().enumerate() {
         let path = format!("{number}.blk");
-        objects.put(&path, build(lines).parts).await?;
-        inputs.push(BlockInput::open(&objects, &path).await?);
+        objects.put(&path, vec![object]).await?;
+        inputs.push(SequentialReader::open(&objects, &path).await?);
     }
-    let options = RewriteOptions { block: BlockOptions { page_bytes: 96, ..BlockOptions::default() }, block_bytes };
+    let options = RewriteOptions {
+        block: BlockOptions { version, page_bytes: 96, group_rows: 8, stripe_bytes: 3000, ..BlockOptions::default() },
+        block_bytes,
+    };
     let mut rewrite = Rewrite::new(inputs, filter, options, Arc::new(AtomicBool::new(false)));
     let work = move || {
         let mut found = Vec::new();
         while let Some(built) = rewrite.next_block()? {
-            found.push(read(&joined(&built)));
+            found.push(joined(&built));
         }
         Ok((found, rewrite.dropped()))
     };
@@ -93,6 +109,29 @@ proptest! {
     }
 
     #[test]
+    fn columns_keep_every_retained_line_once(all in lines(), block_bytes in 1..2000_u64, start in -5..20_i64) {
+        let text: Vec<Bytes> = all.chunks(40).map(|lines| joined(&build(lines))).collect();
+        let convert = rewrite_objects(text.clone(), BlockVersion::V2, RewriteFilter::nothing(), block_bytes);
+        let (mut mixed, dropped) = run(convert).unwrap();
+        prop_assert_eq!(dropped, Dropped::default());
+
+        // The first lines are now there twice, in both versions.
+        mixed.extend(text.first().cloned());
+        let keeps = Box::new(|labels: &tailwater_model::Labels| labels.get("app") != Some("b"));
+        let filter = RewriteFilter { keeps, eraser: Some(eraser(r#"{app="a"} |= "x""#, start, 20)) };
+        let (merged, dropped) = run(rewrite_objects(mixed, BlockVersion::V1, filter, 1 << 20)).unwrap();
+
+        let is_deleted = |line: &Line| line.app == "a" && line.text.contains('x') && line.timestamp >= start;
+        let mut kept: Vec<Line> = all.iter().filter(|line| line.app != "b" && !is_deleted(line)).cloned().collect();
+        let mut found: Vec<Line> = merged.iter().flat_map(|object| read(object)).collect();
+        kept.sort();
+        found.sort();
+        prop_assert_eq!(dropped.lines as usize, all.len() + all.len().min(40) - kept.len());
+        prop_assert_eq!(found, kept);
+        prop_assert!(merged.iter().all(|object| BlockVersion::from_trailer(object) == Some(BlockVersion::V2)));
+    }
+
+    #[test]
     fn omitted_lines_are_counted(all in lines(), start in -5..20_i64, len in 0..20_i64) {
         let end = start + len;
         let filter = RewriteFilter {
@@ -143,4 +182,68 @@ async fn deleted_stream_is_not_read() {
     let (found, dropped) = rewrite(&[all], filter, 1 << 20).await.unwrap();
     assert!(found.is_empty());
     assert_eq!(dropped.lines, 12);
+}
+
+/// Returns 40 lines of a batch. They fill one stripe, which is large enough to be copied.
+fn full_stripe(app: &str, seq: u64, text: impl Fn(u32) -> String) -> Vec<Line> {
+    let line = |index: u32| Line {
+        app: app.into(),
+        log: 1,
+        timestamp: index.into(),
+        seq: Seq::new(seq),
+        index,
+        text: format!("{:-<30}", text(index)),
+        metadata: Vec::new(),
+    };
+    (0..40).map(line).collect()
+}
+
+/// Returns a block of version 2 with one group, which no rewrite of these tests would write.
+fn one_group(lines: &[Line]) -> Bytes {
+    joined(&build_with(lines, BlockOptions { version: BlockVersion::V2, ..BlockOptions::default() }))
+}
+
+fn groups_of(object: &Bytes) -> Vec<GroupInfo> {
+    let Ok(BlockFooter::Stripes(footer)) = BlockFooter::of_object(object) else { panic!("another version") };
+    footer.groups.clone()
+}
+
+#[tokio::test]
+async fn large_stripes_are_copied_unless_they_lose_lines() {
+    let blocks = ["a", "b", "c"].into_iter().zip(1..).map(|(app, seq)| full_stripe(app, seq, |n| format!("n={n}")));
+    let blocks: Vec<Vec<Line>> = blocks.collect();
+    let objects = blocks.iter().map(|lines| one_group(lines)).collect();
+    let filter = RewriteFilter { keeps: Box::new(|_| true), eraser: Some(eraser(r#"{app="b"} |= "n=7-""#, 0, 100)) };
+    let (written, dropped) = rewrite_objects(objects, BlockVersion::V2, filter, 1 << 20).await.unwrap();
+
+    let mut found = read(&written[0]);
+    found.sort();
+    let mut kept = blocks.concat();
+    kept.retain(|line| line.app != "b" || line.index != 7);
+    assert_eq!((found, dropped.lines), (kept, 1));
+    assert_eq!(groups_of(&written[0]).iter().filter(|group| group.rows == 40).count(), 2);
+}
+
+#[tokio::test]
+async fn copied_groups_are_marked_only_for_equal_entries() {
+    for is_repeated in [false, true] {
+        let first = full_stripe("a", 1, |n| format!("first {n}"));
+        let second = full_stripe("a", 2, |n| format!("{} {n}", if is_repeated && n == 9 { "first" } else { "other" }));
+        let objects = vec![one_group(&first), one_group(&second)];
+        let (written, _) = rewrite_objects(objects, BlockVersion::V2, RewriteFilter::nothing(), 1 << 20).await.unwrap();
+
+        let groups: Vec<_> = groups_of(&written[0]).iter().map(|group| (group.rows, group.overlaps_others)).collect();
+        assert_eq!(groups, [(40, is_repeated); 2]);
+    }
+}
+
+#[tokio::test]
+async fn damaged_stripe_is_not_copied() {
+    let object = one_group(&full_stripe("a", 1, |n| format!("n={n}")));
+    let last_of_parts = groups_of(&object)[0].header.range.start as usize - 1;
+    let mut damaged = object.to_vec();
+    damaged[last_of_parts] ^= 1;
+
+    let result = rewrite_objects(vec![damaged.into()], BlockVersion::V2, RewriteFilter::nothing(), 1 << 20).await;
+    assert_eq!(result.unwrap_err().kind(), ErrorKind::Corrupt);
 }

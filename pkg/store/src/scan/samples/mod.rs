@@ -15,6 +15,7 @@
 //! * Memory: the result, once per worker, within the limit of the request. A scan that exceeds it
 //!   is repeated with one worker. Hashes take another [`SEEN_MEMORY_DIVISOR`]th of the limit.
 
+mod groups;
 mod scan;
 mod slices;
 
@@ -27,6 +28,8 @@ use tailwater_logql::metric::{ColumnFull, MergedSeries};
 use tailwater_model::{Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{LogError, SampledSeries, SamplesRequest, add_warnings};
 
+pub(super) use self::groups::parts_for_panes;
+use self::groups::visit_spans;
 use self::scan::{SampleScan, StreamSelection};
 use self::slices::{Slice, TimeSample};
 use super::dedup::{Partition, SEEN_ENTRY_BYTES, SeenPartition};
@@ -38,6 +41,7 @@ use super::view::ScanView;
 use super::{Cancel, EntrySource, SharedStats, Unit, run_workers};
 use crate::ByStream;
 use crate::deletes::Deletion;
+use crate::entries::Entries;
 
 /// Divisor of the request's memory limit that gives the memory for hashes.
 const SEEN_MEMORY_DIVISOR: usize = 4;
@@ -278,7 +282,7 @@ impl Sampler<'_> {
         self.response.scanned += scan.scanned.sum();
         self.response.late += *scan.late.lock();
         for part in found {
-            self.series.add(part, request.max_bytes).map_err(|ColumnFull { .. }| self.too_large())?;
+            self.series.extend(part, request.max_bytes).map_err(|ColumnFull { .. }| self.too_large())?;
         }
         Ok(Outcome::Counted)
     }
@@ -291,8 +295,7 @@ impl Sampler<'_> {
 
         for pass in [Pass::KnownInSpans, Pass::NewInSpans] {
             let scheduler = self.scheduler(input, pass, Arc::default());
-            scheduler.run(&|_| false, &mut |visit| {
-                let Visit::Entries(batch) = visit else { return ControlFlow::Continue(()) };
+            let mut add = |batch: &Entries| {
                 for run in batch.runs.iter().filter(|run| matching.selects(run)) {
                     let Some(spans) = input.spans.get(&run.stream.hash) else { continue };
                     for entry in batch.entries(run) {
@@ -302,6 +305,11 @@ impl Sampler<'_> {
                     }
                 }
                 ControlFlow::Continue(())
+            };
+            scheduler.run(&|_| false, &mut |visit| match visit {
+                Visit::Entries(batch) => add(batch),
+                Visit::Group(group) => group.attempt(|group| visit_spans(group, &input.spans, (first, last), &mut add)),
+                _ => ControlFlow::Continue(()),
             });
             self.finish_preliminary(&scheduler)?;
         }
@@ -317,6 +325,8 @@ impl Sampler<'_> {
         let predicate = SamplePredicate {
             query: Arc::clone(&self.request.query),
             times: if is_known { occupied(new, *times) } else { *times },
+            grid: self.request.grid,
+            detect_level: self.request.detect_level,
             spans: Arc::clone(&input.spans),
             only_spans: pass != Pass::New,
             deletions: Arc::clone(&deletions),

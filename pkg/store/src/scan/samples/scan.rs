@@ -12,13 +12,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
+use tailwater_logql::columnar::Planner;
 use tailwater_logql::metric::{self, Column, ColumnFull, Pane, SampleRunner, SeriesNumber, memory_of_labels};
 use tailwater_model::{Labels, Timestamp};
 use tailwater_wire::log::{LateLines, SamplesRequest, ScanStats};
 use tailwater_wire::push::EntrySpan;
 
+use super::groups::visit_spans;
 use crate::ByStream;
 use crate::entries::{Entries, Run};
+use crate::group::ColumnQuery;
 use crate::scan::dedup::{SeenFull, SeenPartition, find_duplicates, may_have_duplicates};
 use crate::scan::overlaps::OverlapSpans;
 use crate::scan::page_scheduler::{PageScheduler, PageVisit, Visit};
@@ -82,8 +85,8 @@ pub(super) struct SampleScan<'a> {
 }
 
 /// State of one worker.
-struct SampleWorker<'a> {
-    runner: SampleRunner,
+pub(super) struct SampleWorker<'a> {
+    pub(super) runner: SampleRunner,
     matching: StreamSelection<'a>,
     columns: Vec<Column>,
     /// Number of series whose labels are accounted for.
@@ -93,12 +96,17 @@ struct SampleWorker<'a> {
     bounds: (i64, i64),
     pane: Pane,
     late: LateLines,
-    scanned: ScanStats,
+    pub(super) scanned: ScanStats,
     unchecked_bytes: u32,
 }
 
 /// Early end of the scan.
-struct Stopped;
+#[derive(Clone, Copy)]
+pub(super) struct Stopped;
+
+pub(super) fn flow(result: Result<(), Stopped>) -> ControlFlow<()> {
+    if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+}
 
 impl From<SeenFull> for Stopped {
     fn from(_: SeenFull) -> Self {
@@ -110,12 +118,11 @@ impl SampleScan<'_> {
     /// Records earlier entries that later ones may duplicate.
     pub(super) fn remember(&self, scheduler: &PageScheduler) {
         let mut matching = StreamSelection::new(self.request);
-        scheduler.run(&|_| false, &mut |visit| {
-            let seen = match visit {
-                Visit::Entries(batch) => self.remember_batch(batch, &mut matching),
-                Visit::Page(_) => Ok(()),
-            };
-            if seen.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        let mut remember = |batch: &Entries| flow(self.remember_batch(batch, &mut matching));
+        scheduler.run(&|_| false, &mut |visit| match visit {
+            Visit::Entries(batch) => remember(batch),
+            Visit::Group(group) => group.attempt(|group| visit_spans(group, &self.spans, self.bounds, &mut remember)),
+            _ => ControlFlow::Continue(()),
         });
     }
 
@@ -131,7 +138,7 @@ impl SampleScan<'_> {
         Ok(())
     }
 
-    pub(super) fn work(&self) -> Vec<(Labels, Column)> {
+    pub(super) fn work(&self) -> impl Iterator<Item = (Labels, Column)> + use<> {
         let mut worker = SampleWorker {
             runner: self.request.query.runner(self.request.detect_level),
             matching: StreamSelection::new(self.request),
@@ -145,23 +152,26 @@ impl SampleScan<'_> {
             scanned: ScanStats::default(),
             unchecked_bytes: 0,
         };
+        let mut column_query = None;
         self.scheduler.run(&|_| false, &mut |visit| {
-            let looked = match visit {
-                Visit::Entries(batch) => self.visit_entries(batch, &mut worker),
-                Visit::Page(page) => self.visit_page(&page, &mut worker),
-            };
-            if looked.is_ok() && !self.out_of_memory.load(Ordering::Relaxed) {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
+            match visit {
+                Visit::Entries(batch) => flow(self.visit_entries(batch, &mut worker))?,
+                Visit::Page(page) => flow(self.visit_page(&page, &mut worker))?,
+                Visit::Group(group) => {
+                    let planner = || Planner::of_samples(&self.request.query, self.request.detect_level);
+                    let query = column_query.get_or_insert_with(|| ColumnQuery::new(planner()));
+                    group.attempt(|group| self.visit_group(group, query, &mut worker))?;
+                }
+                Visit::GroupExtent(..) | Visit::Totals(..) => {}
             }
+            flow(if self.out_of_memory.load(Ordering::Relaxed) { Err(Stopped) } else { Ok(()) })
         });
         self.scanned.add(worker.scanned);
         *self.late.lock() += worker.late;
         worker.runner.into_series(worker.columns)
     }
 
-    fn visit_entries(&self, batch: &Entries, worker: &mut SampleWorker<'_>) -> Result<(), Stopped> {
+    pub(super) fn visit_entries(&self, batch: &Entries, worker: &mut SampleWorker<'_>) -> Result<(), Stopped> {
         let (first, last) = self.bounds;
         let query = &self.request.query;
         let may_match = batch.lines() < MIN_LINES_FOR_PREFILTER
@@ -365,7 +375,8 @@ impl SampleScan<'_> {
     }
 
     /// Changes the column of a series after reserving the required memory.
-    fn add(
+    #[inline]
+    pub(super) fn add(
         &self,
         worker: &mut SampleWorker<'_>,
         number: SeriesNumber,
@@ -380,8 +391,14 @@ impl SampleScan<'_> {
     }
 
     /// Creates and accounts for all series up to `number`.
+    #[inline]
     fn charge_series(&self, worker: &mut SampleWorker<'_>, number: SeriesNumber) -> Result<(), Stopped> {
         while worker.columns.len() <= number as usize {
+            // The allocator keeps each outgrown buffer for a while, but unused capacity costs
+            // nothing.
+            if worker.columns.len() == worker.columns.capacity() {
+                worker.columns.reserve(worker.columns.len() * 7);
+            }
             worker.columns.push(self.request.query.column());
         }
         while worker.charged_series <= number {

@@ -9,6 +9,7 @@ use tailwater_model::{Seq, SeqRange};
 
 use super::fixture::{Layout, Line, OWN, RUNTIME, reader};
 use super::*;
+use crate::block::{BlockFooter, FooterLookup};
 
 /// Creates batches of one line per stream and timestamp. Each hundred are one block of small pages.
 fn long(blocks: u64) -> (Vec<Batch>, ScanFixture) {
@@ -22,6 +23,7 @@ fn long(blocks: u64) -> (Vec<Batch>, ScanFixture) {
     };
     let batches: Vec<_> = (1..=blocks * 100).map(batch).collect();
     let layout = Layout {
+        columnar_blocks: 0,
         covered: Seq::MAX,
         cut: Seq::BEGINNING,
         torn: 0,
@@ -120,7 +122,7 @@ fn damaged_grams_exclude_no_pages() {
     for block in 0..2 {
         let path = &fixture.blocks[block].path;
         let (tail, len) = RUNTIME.block_on(fixture.objects.tail(path, 1 << 20)).unwrap();
-        let Ok(crate::block::FooterLookup::Found(footer)) = crate::block::Footer::locate(&tail, len) else { panic!() };
+        let Ok(FooterLookup::Found(BlockFooter::Pages(footer))) = BlockFooter::locate(&tail, len) else { panic!() };
         damage(&fixture, block, |_| footer.grams());
     }
     let found = selected(&fixture, &request);
@@ -227,6 +229,7 @@ fn continued_samples_exclude_other_logs() {
     let earlier = Batch { log: 1, log_seq: Seq::new(5), accepted_at: 1, lines: vec![line(0, 1), line(0, 2)] };
     let own = Batch { log: OWN, log_seq: Seq::new(1), accepted_at: 2, lines: vec![line(0, 2), line(0, 3)] };
     let layout = Layout {
+        columnar_blocks: 0,
         covered: Seq::BEGINNING,
         cut: Seq::BEGINNING,
         torn: 0,

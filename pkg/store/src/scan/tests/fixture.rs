@@ -11,7 +11,7 @@ use tailwater_wire::log::LogError;
 use tailwater_wire::push;
 use tokio::runtime::Runtime;
 
-use crate::block::{BlockOptions, BlockWriter, Entry};
+use crate::block::{BlockOptions, BlockVersion, BlockWriter, Entry};
 use crate::block_reader::{BlockReader, BlockRef, BlockScope};
 use crate::catalog::{Catalog, Refresh};
 use crate::deletes::Deletion;
@@ -151,12 +151,17 @@ pub(super) struct Layout {
     pub(super) merged: bool,
     pub(super) page_bytes: usize,
     pub(super) cache_bytes: usize,
+    /// Bit i is set if the i-th block has version 2.
+    pub(super) columnar_blocks: u8,
 }
 
 pub(super) fn layouts() -> impl Strategy<Value = Layout> {
     let places = (0..14_u64, 0..14_u64, 0..3_u64, 0..14_u64);
-    (places, 0..40_i64, any::<bool>(), 1..120_usize, prop_oneof![Just(0), Just(4 << 10), Just(1 << 20)]).prop_map(
-        |((covered, cut, torn, on_disk), day, merged, page_bytes, cache_bytes)| Layout {
+    let cache_bytes = prop_oneof![Just(0), Just(4 << 10), Just(1 << 20)];
+    let columnar_blocks = prop_oneof![Just(0), Just(u8::MAX), any::<u8>()];
+    (places, 0..40_i64, any::<bool>(), 1..120_usize, cache_bytes, columnar_blocks).prop_map(
+        |((covered, cut, torn, on_disk), day, merged, page_bytes, cache_bytes, columnar_blocks)| Layout {
+            columnar_blocks,
             covered: Seq::new(covered),
             cut: Seq::new(cut.min(covered)),
             torn: Seq::new(torn).get(),
@@ -175,6 +180,7 @@ pub(super) struct ScanFixture {
     pub(super) reader: BlockReader,
     pub(super) blocks: Vec<BlockRef>,
     pub(super) deletions: Arc<[Deletion]>,
+    columnar_blocks: u8,
     covered: Seq,
     on_disk: Seq,
     batches: Vec<(Seq, Arc<Entries>)>,
@@ -197,6 +203,7 @@ impl ScanFixture {
             reader,
             blocks: Vec::new(),
             deletions: Arc::default(),
+            columnar_blocks: layout.columnar_blocks,
             covered: layout.covered,
             on_disk: layout.on_disk,
             batches: Vec::new(),
@@ -236,7 +243,14 @@ impl ScanFixture {
         }
         all.sort_by(|a, b| (&a.0, a.1, a.2, a.3).cmp(&(&b.0, b.1, b.2, b.3)));
         let (Some(min), Some(max)) = (all.iter().map(|e| e.2).min(), all.iter().map(|e| e.2).max()) else { return };
-        let mut writer = BlockWriter::new(BlockOptions { page_bytes, ..BlockOptions::default() });
+        let is_columnar = self.columnar_blocks >> (self.blocks.len() % 8) & 1 == 1;
+        let mut writer = BlockWriter::new(BlockOptions {
+            version: if is_columnar { BlockVersion::V2 } else { BlockVersion::V1 },
+            page_bytes,
+            group_rows: page_bytes / 8,
+            stripe_bytes: page_bytes * 30,
+            ..BlockOptions::default()
+        });
         let mut of = None;
         for (labels, log, timestamp, position, line) in &all {
             if of != Some((labels, log)) {

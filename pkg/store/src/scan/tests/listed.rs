@@ -47,6 +47,7 @@ fn batches() -> Vec<Batch> {
 /// Creates a catalog with blocks of `together` batches of a day each.
 pub(super) fn catalog(batches: &[Batch], together: usize) -> Arc<Catalog> {
     let layout = Layout {
+        columnar_blocks: 0b1010_1101,
         covered: Seq::BEGINNING,
         cut: Seq::BEGINNING,
         torn: Seq::BEGINNING.get(),

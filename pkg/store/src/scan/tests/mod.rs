@@ -2,6 +2,7 @@
 //! entry.
 
 mod boundaries;
+mod columns;
 mod damage;
 mod fixture;
 mod listed;

@@ -1,0 +1,226 @@
+//! Rewrite of blocks of any version as blocks of version 2.
+//!
+//! The writer sorts each stripe itself, so the inputs need no exact merge. Their pages and row
+//! groups are taken by service and time, each input in its own order. Stripes that are large and
+//! lose no entry are copied as they are, so most lines are split into columns only once.
+//!
+//! Invariants:
+//! * Retained entries are unchanged: line, metadata, timestamp, position and log. Omitted entries
+//!   are counted. Entries with the same position in the same log are written once.
+//! * Memory: one compressed stripe or one window per input, one decoded group, the writer, and one
+//!   bit per entry.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use hashbrown::HashMap;
+use tailwater_model::{LogId, Seq};
+use tokio::runtime::Handle;
+
+use super::rewrite::{Dropped, RewriteFilter, RewriteOptions};
+use crate::Error;
+use crate::block::{BlockOptions, BuiltBlock, Entry, LoadedStripe, SequentialReader, StripedWriter};
+use crate::deletes::DeletedLines;
+use crate::entries::{Entries, EntryPosition, Run};
+use crate::group::LogEntries;
+
+/// Divisor of [`BlockOptions::stripe_bytes`] that gives the size from which a stripe is copied.
+const COPIED_STRIPE_DIVISOR: u64 = 4;
+
+/// Fewest entries per stream in a stripe that is copied. With fewer, its table of streams takes
+/// much of the space and of the time of queries.
+const MIN_COPIED_ROWS_PER_STREAM: u64 = 16;
+
+/// The next page or group of an input.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct NextUnit {
+    service: Box<str>,
+    min: i64,
+    input: usize,
+    unit: u32,
+}
+
+/// Positions of the entries that were written, in words of 64 consecutive indexes.
+#[derive(Default)]
+struct WrittenPositions(HashMap<(LogId, Seq, u32), u64>);
+
+impl WrittenPositions {
+    /// Returns false if the position was added before.
+    fn insert(&mut self, log: LogId, position: EntryPosition) -> bool {
+        let word = self.0.entry((log, position.seq, position.index / u64::BITS)).or_default();
+        let bit = 1 << (position.index % u64::BITS);
+        let is_new = *word & bit == 0;
+        *word |= bit;
+        is_new
+    }
+}
+
+/// Rewrite in progress.
+pub(super) struct Regroup {
+    inputs: Vec<SequentialReader>,
+    filter: RewriteFilter,
+    options: RewriteOptions,
+    cancel: Arc<AtomicBool>,
+    runtime: Handle,
+    /// `None` before the first block.
+    next: Option<BinaryHeap<Reverse<NextUnit>>>,
+    /// `None` if the inputs have no batch in common, which is the rule.
+    written: Option<WrittenPositions>,
+    pub(super) dropped: Dropped,
+    /// Index of the input that is damaged.
+    pub(super) unreadable: Option<usize>,
+}
+
+impl Regroup {
+    /// Creates a rewrite. Setting `cancel` ends it with an error.
+    pub(super) fn new(
+        inputs: Vec<SequentialReader>,
+        filter: RewriteFilter,
+        options: RewriteOptions,
+        cancel: Arc<AtomicBool>,
+    ) -> Self {
+        let mut ranges: Vec<_> = inputs.iter().flat_map(SequentialReader::logs).collect();
+        ranges.sort_by_key(|range| (range.log, range.first));
+        let shares_batches = ranges.array_windows().any(|[a, b]| a.log == b.log && b.first <= a.last);
+
+        let written = shares_batches.then(WrittenPositions::default);
+        Self {
+            inputs,
+            filter,
+            options,
+            cancel,
+            runtime: Handle::current(),
+            next: None,
+            written,
+            dropped: Dropped::default(),
+            unreadable: None,
+        }
+    }
+
+    /// Returns the next block, or `None` at the end. Blocks the thread.
+    ///
+    /// # Errors
+    /// An input cannot be read, encoding fails, or the rewrite was cancelled.
+    pub(super) fn next_block(&mut self) -> Result<Option<BuiltBlock>, Error> {
+        let mut next = self.next.take().map_or_else(|| self.first_units(), Ok)?;
+        let mut writer = StripedWriter::new(self.options.block);
+        let mut written = Written::default();
+        while written.bytes < self.options.block_bytes {
+            let Some(Reverse(NextUnit { input, unit, .. })) = next.pop() else { break };
+            std::thread::yield_now();
+            if self.cancel.load(Ordering::Relaxed) {
+                return Err(super::stopped());
+            }
+
+            let next_unit = self.write_unit(input, unit, &mut writer, &mut written);
+            let next_unit = next_unit.inspect_err(|_| self.unreadable = Some(input))?;
+            next.extend(self.describe(input, next_unit)?);
+        }
+
+        self.next = Some(next);
+        if written.lines == 0 { Ok(None) } else { writer.finish().map(Some) }
+    }
+
+    /// Writes a unit, or the whole stripe that starts with it. Returns the next unit of the input.
+    fn write_unit(
+        &mut self,
+        input: usize,
+        unit: u32,
+        writer: &mut StripedWriter,
+        written: &mut Written,
+    ) -> Result<u32, Error> {
+        if self.written.is_none()
+            && let Some(loaded) = self.runtime.block_on(self.inputs[input].stripe_from(unit))?
+            && is_worth_copying(loaded, &self.options.block)
+            && keeps_all(loaded, &mut self.filter)
+        {
+            writer.copy(loaded)?;
+            let table = &loaded.stripe.streams;
+            for totals in (0..table.len()).map(|stream| table.totals(stream)) {
+                written.lines += u64::from(totals.lines);
+                written.bytes += u64::from(totals.bytes) + u64::from(totals.metadata_bytes);
+            }
+            return Ok(loaded.info.groups.end);
+        }
+
+        for LogEntries { log, entries } in self.runtime.block_on(self.inputs[input].unit(unit))? {
+            for run in &entries.runs {
+                self.write_run(log, &entries, run, writer, written);
+            }
+        }
+        Ok(unit + 1)
+    }
+
+    fn first_units(&mut self) -> Result<BinaryHeap<Reverse<NextUnit>>, Error> {
+        (0..self.inputs.len()).filter_map(|input| self.describe(input, 0).transpose()).collect()
+    }
+
+    fn describe(&mut self, input: usize, unit: u32) -> Result<Option<Reverse<NextUnit>>, Error> {
+        let start = self
+            .runtime
+            .block_on(self.inputs[input].unit_start(unit))
+            .inspect_err(|_| self.unreadable = Some(input))?;
+        Ok(start.map(|(service, min)| Reverse(NextUnit { service, min, input, unit })))
+    }
+
+    fn write_run(
+        &mut self,
+        log: LogId,
+        entries: &Entries,
+        run: &Run,
+        writer: &mut StripedWriter,
+        written: &mut Written,
+    ) {
+        let deleted = self.filter.eraser.as_mut().map_or(DeletedLines::None, |eraser| eraser.start_run(run));
+        if deleted == DeletedLines::All || !(self.filter.keeps)(&run.stream.labels) {
+            self.dropped.lines += u64::from(run.len);
+            self.dropped.bytes += run.bytes;
+            return;
+        }
+
+        writer.stream(&run.stream.labels, log);
+        let mut eraser = self.filter.eraser.as_mut().filter(|_| deleted == DeletedLines::Some);
+        for (span, position) in entries.entries(run).iter().zip(entries.positions(run)) {
+            let is_deleted = eraser.as_mut().is_some_and(|eraser| eraser.deletes(run, entries, span));
+            let is_repeated = !is_deleted && self.written.as_mut().is_some_and(|known| !known.insert(log, position));
+            if is_deleted || is_repeated {
+                self.dropped.lines += 1;
+                self.dropped.bytes += u64::from(span.line_len);
+                self.dropped.repeated += u64::from(is_repeated);
+                continue;
+            }
+
+            let metadata = entries.metadata(span);
+            writer.entry(&Entry { timestamp: span.timestamp, line: entries.line(span), metadata: &metadata, position });
+            written.lines += 1;
+            written.bytes += entries.bytes(span);
+        }
+    }
+}
+
+/// Returns true if a stripe would gain little from being joined with others.
+fn is_worth_copying(loaded: LoadedStripe<'_>, options: &BlockOptions) -> bool {
+    let rows: u64 = loaded.groups.iter().map(|group| u64::from(group.rows)).sum();
+    let bytes: u64 = loaded.groups.iter().map(|group| group.bytes).sum();
+    bytes >= options.stripe_bytes as u64 / COPIED_STRIPE_DIVISOR
+        && rows >= u64::from(loaded.info.streams) * MIN_COPIED_ROWS_PER_STREAM
+}
+
+/// Returns true if the filter surely retains all entries of a stripe.
+fn keeps_all(loaded: LoadedStripe<'_>, filter: &mut RewriteFilter) -> bool {
+    let min = loaded.groups.iter().map(|group| group.min).min().unwrap_or(i64::MIN);
+    let max = loaded.groups.iter().map(|group| group.max).max().unwrap_or(i64::MAX);
+    loaded.stripe.streams.runs((min, max)).all(|run| {
+        let deleted = filter.eraser.as_mut().map_or(DeletedLines::None, |eraser| eraser.start_run(&run));
+        deleted == DeletedLines::None && (filter.keeps)(&run.stream.labels)
+    })
+}
+
+/// What a block has so far.
+#[derive(Default)]
+struct Written {
+    lines: u64,
+    bytes: u64,
+}

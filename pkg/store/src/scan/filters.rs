@@ -1,0 +1,59 @@
+//! What stands between stored entries and the visitor of a worker: delete requests and the view.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use super::view::{ViewFilter, ViewPredicate};
+use crate::Stream;
+use crate::block_reader::BlockPredicate;
+use crate::deletes::{DeleteFilter, Deletion};
+use crate::entries::Entries;
+
+/// Filters of one worker.
+pub(super) struct Filters {
+    deletions: Arc<[Deletion]>,
+    eraser: Option<DeleteFilter>,
+    view: Option<(ViewFilter, Arc<dyn BlockPredicate>)>,
+    changes_lines: bool,
+}
+
+impl Filters {
+    /// `detect_level` is passed to [`DeleteFilter::new`].
+    pub(super) fn new(deletions: &Arc<[Deletion]>, detect_level: bool, view: Option<&ViewPredicate>) -> Self {
+        Self {
+            deletions: Arc::clone(deletions),
+            eraser: (!deletions.is_empty()).then(|| DeleteFilter::new(Arc::clone(deletions), detect_level)),
+            view: view.map(|predicate| (ViewFilter::new(predicate.view.clone()), Arc::clone(&predicate.visible))),
+            changes_lines: view.is_some_and(|predicate| predicate.view.reads_lines),
+        }
+    }
+
+    /// Returns true if the view hides or redacts single lines.
+    pub(super) fn changes_lines(&self) -> bool {
+        self.changes_lines
+    }
+
+    /// Returns true if entries in `[first, last]` may be deleted.
+    pub(super) fn may_delete(&self, first: i64, last: i64) -> bool {
+        self.deletions.iter().any(|deletion| deletion.overlaps(first, last))
+    }
+
+    /// Returns a stream as the view shows it; `None` if it is hidden.
+    pub(super) fn stream<'s>(&'s mut self, stored: &'s Arc<Stream>) -> Option<&'s Arc<Stream>> {
+        self.view.as_mut().map_or(Some(stored), |(view, _)| view.stream(stored))
+    }
+
+    /// Passes the entries that are neither deleted nor hidden to `visit`.
+    pub(super) fn visit(
+        &mut self,
+        entries: &Entries,
+        visit: &mut dyn FnMut(&Entries) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        let left = self.eraser.as_mut().and_then(|eraser| eraser.kept(entries)).map(|keep| entries.keep(&keep));
+        let Some(entries) = left.as_ref().map_or(Some(entries), Option::as_ref) else {
+            return ControlFlow::Continue(());
+        };
+        let Some((view, predicate)) = &mut self.view else { return visit(entries) };
+        view.apply(entries, &**predicate).map_or(ControlFlow::Continue(()), |visible| visit(&visible))
+    }
+}

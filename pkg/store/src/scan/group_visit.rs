@@ -1,0 +1,142 @@
+//! A row group as workers see it. They choose rows, run their query on the columns as far as it
+//! goes, and get the other rows as entries.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use tailwater_wire::log::ScanStats;
+
+use super::filters::Filters;
+use super::warnings::Warnings;
+use crate::block_reader::{GroupSelection, OpenGroups, ScanCounters};
+use crate::entries::Entries;
+use crate::group::{ColumnQuery, GroupReader, LogEntries, Outcome, RowNumber, SeriesLookup};
+use crate::{Error, Stream};
+
+/// Removes the rows that must be rebuilt from a list, and returns them.
+type Divert<'a> = dyn FnMut(&mut Vec<RowNumber>) -> Result<Vec<RowNumber>, Error> + 'a;
+
+/// Row group passed to a worker.
+pub(super) struct GroupVisit<'a, 'r> {
+    pub(super) reader: &'a GroupReader<'r>,
+    pub(super) opened: &'a OpenGroups,
+    pub(super) selected: &'a GroupSelection,
+    pub(super) filters: &'a mut Filters,
+    pub(super) counters: &'a ScanCounters,
+    pub(super) warnings: &'a Warnings,
+}
+
+impl GroupVisit<'_, '_> {
+    /// Returns true if some of its entries may be deleted.
+    pub(super) fn may_have_deleted(&self) -> bool {
+        self.filters.may_delete(self.reader.info.min, self.reader.info.max)
+    }
+
+    /// Returns the rows of the selected streams that are in scope and in `[first, last]`.
+    pub(super) fn rows(&self, first: i64, last: i64) -> Result<Vec<RowNumber>, Error> {
+        self.opened.rows(self.selected, self.reader, first, last)
+    }
+
+    /// Returns a stream of the group as the view shows it.
+    pub(super) fn stream(&mut self, number: u32) -> Option<Arc<Stream>> {
+        self.filters.stream(&self.selected.stripe.streams.get(self.reader.streams, number)).cloned()
+    }
+
+    /// Returns the rows in `[first, last]` whose lines may pass a query. The others are added to
+    /// `scanned`.
+    pub(super) fn candidates(
+        &self,
+        query: &mut ColumnQuery<'_>,
+        first: i64,
+        last: i64,
+        scanned: &mut ScanStats,
+    ) -> Result<Vec<RowNumber>, Error> {
+        let outcome = self.run(query, first, last, &mut |_| Ok(Vec::new()), None, scanned)?;
+        Ok(outcome.undecided)
+    }
+
+    /// Runs a query on the rows in `[first, last]`, and adds those that it decides to `scanned`.
+    /// `divert` first removes rows that must be rebuilt, and returns them. They stay undecided.
+    pub(super) fn run(
+        &self,
+        query: &mut ColumnQuery<'_>,
+        first: i64,
+        last: i64,
+        divert: &mut Divert<'_>,
+        series: Option<&mut SeriesLookup<'_>>,
+        scanned: &mut ScanStats,
+    ) -> Result<Outcome, Error> {
+        // No condition is tested on text that a view hides. Its time would tell of that text.
+        if self.filters.changes_lines() {
+            return Ok(Outcome::undecided(self.rows(first, last)?));
+        }
+
+        let lines = query.search_lines(self.reader)?;
+        if lines.fail() {
+            self.counters.add(|t| t.pruned_by_grams += 1);
+            return Ok(Outcome::default());
+        }
+
+        let mut rows = self.rows(first, last)?;
+        let diverted = divert(&mut rows)?;
+        let count = rows.len();
+        let bytes = self.reader.bytes_of(&rows)?;
+        let mut outcome = query.run(self.reader, &lines, rows, series)?;
+
+        let decided = (count - outcome.undecided.len()) as u64;
+        let decided_bytes = bytes.saturating_sub(self.reader.bytes_of(&outcome.undecided)?);
+        self.counters.add(|t| {
+            t.lines += decided;
+            t.decompressed_bytes += decided_bytes;
+        });
+        scanned.lines += decided;
+        scanned.column_lines += decided;
+        scanned.bytes += decided_bytes;
+
+        outcome.undecided.extend(diverted.into_iter().filter(|row| lines.may_pass(*row)));
+        outcome.undecided.sort();
+        Ok(outcome)
+    }
+
+    /// Passes on the entries that may pass a log query, or all of them without one.
+    pub(super) fn visit_candidates(
+        &mut self,
+        query: Option<&mut ColumnQuery<'_>>,
+        (first, last): (i64, i64),
+        visit: &mut dyn FnMut(&Entries) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, Error> {
+        let rows = match query {
+            Some(query) => self.candidates(query, first, last, &mut ScanStats::default())?,
+            None => self.rows(first, last)?,
+        };
+        self.visit_entries(&rows, visit)
+    }
+
+    /// Rebuilds rows, given in ascending order, and passes on those that are neither deleted nor
+    /// hidden.
+    pub(super) fn visit_entries(
+        &mut self,
+        rows: &[RowNumber],
+        visit: &mut dyn FnMut(&Entries) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, Error> {
+        for LogEntries { log, entries } in self.reader.entries(rows, &self.selected.stripe.streams)? {
+            self.counters.add(|t| {
+                t.lines += entries.lines();
+                t.decompressed_bytes += entries.runs.iter().map(|run| run.bytes).sum::<u64>();
+            });
+            let entries = if self.opened.is_own(log) { entries } else { entries.into_earlier_log() };
+            if self.filters.visit(&entries, visit).is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Runs the work of a visitor. After an error the scan warns or fails.
+    pub(super) fn attempt(mut self, work: impl FnOnce(&mut Self) -> Result<ControlFlow<()>, Error>) -> ControlFlow<()> {
+        work(&mut self).unwrap_or_else(|error| {
+            self.warnings.record(&self.opened.damage(error));
+            ControlFlow::Continue(())
+        })
+    }
+}

@@ -1,0 +1,294 @@
+//! Queries on columns give what the pipeline gives on the same entries as text.
+
+use fastrand::Rng;
+use tailwater_model::LogId;
+use tailwater_wire::log::{LogError, ScanStats};
+
+use super::fixture::{RUNTIME, reader};
+use super::*;
+use crate::block::BlockOptions;
+use crate::block_reader::{BlockReader, BlockRef, BlockScope};
+use crate::group::testing::{self, KEYS, LOG, START, TestEntry, pick};
+use crate::objects::Objects;
+
+const SECOND: i64 = 1_000_000_000;
+
+const PARSERS: [&str; 20] = [
+    "| json",
+    "| json",
+    "| logfmt",
+    "| logfmt",
+    "| json | logfmt | drop __error__, __error_details__",
+    "| json | logfmt | drop __error__, __error_details__",
+    "| logfmt | json",
+    "| logfmt --strict",
+    "| logfmt --keep-empty",
+    r#"| logfmt a, n="b""#,
+    r#"| json a="o.a", n, t="o""#,
+    r#"| json a="b[0]", b="a", id"#,
+    r#"| pattern "<a> - [<t>] \"<_> <b> <_>\" <n> <_>""#,
+    r#"| pattern "<a> <b>""#,
+    r#"| pattern "<_>=<n> <a>""#,
+    r#"| pattern "a=<a>1<_>""#,
+    r#"| pattern "<_>\":\"<a>\"""#,
+    r#"| regexp "(?P<n>[0-9]+)""#,
+    r#"| line_format "{{.app}} n=4" | logfmt"#,
+    "",
+];
+
+const OTHER_STAGES: [&str; 9] = [
+    r#"| __error__="""#,
+    r#"| __error__!="""#,
+    "| drop a",
+    r#"| drop b="cart""#,
+    "| keep a, n, app",
+    "| label_format a=b",
+    "| label_format n=app",
+    r#"| detected_level=~"error|warn""#,
+    "| drop __error__",
+];
+
+/// One block as the only source of entries.
+struct OneBlock {
+    reader: BlockReader,
+    block: BlockRef,
+}
+
+impl OneBlock {
+    fn new(entries: &[TestEntry], options: BlockOptions) -> Self {
+        let objects = Objects::open("memory:", &crate::objects::Options::default()).unwrap();
+        RUNTIME.block_on(objects.put("1.blk", vec![testing::block(entries, options)])).unwrap();
+        let times = (entries[0].timestamp, entries[entries.len() - 1].timestamp);
+        Self { reader: reader(&objects, 1 << 20), block: BlockRef::new("1.blk", times, 1) }
+    }
+}
+
+impl EntrySource for OneBlock {
+    fn log(&self) -> LogId {
+        LOG
+    }
+
+    fn collect(&self, range: SeqRange, _: (i64, i64)) -> Result<Vec<Unit>, LogError> {
+        let scope = BlockScope { own_log: LOG, range, other_logs: true, boundaries: Arc::default() };
+        Ok(self.reader.blocks([self.block.clone()], &scope))
+    }
+}
+
+/// Returns bytes as a string of LogQL.
+fn quoted(text: &[u8]) -> String {
+    format!("\"{}\"", text.iter().map(|byte| format!("\\x{byte:02x}")).collect::<String>())
+}
+
+/// Makes queries that often match some of the entries.
+struct Queries<'a> {
+    rng: Rng,
+    entries: &'a [TestEntry],
+}
+
+impl Queries<'_> {
+    fn line(&mut self) -> &[u8] {
+        &self.entries[self.rng.usize(..self.entries.len())].line
+    }
+
+    fn excerpt(&mut self) -> Vec<u8> {
+        let line = self.line().to_vec();
+        let start = self.rng.usize(..=line.len());
+        let len = pick(&mut self.rng, &[1, 2, 3, 4, 6, 9, 16, 36, 70]);
+        line[start..line.len().min(start + len)].to_vec()
+    }
+
+    fn word(&mut self) -> String {
+        let line = String::from_utf8_lossy(self.line()).into_owned();
+        let words: Vec<&str> = line.split(['"', ' ', '=', ',', '}']).map(|word| word.trim_start_matches(':')).collect();
+        pick(&mut self.rng, &words).to_owned()
+    }
+
+    fn name(&mut self) -> &'static str {
+        match self.rng.u8(..8) {
+            0 => pick(&mut self.rng, &["level_extracted", "n_extracted", "o_b", "o_n", "detected_level", "__error__"]),
+            1 | 2 => pick(&mut self.rng, &KEYS[4..9]),
+            _ => pick(&mut self.rng, &KEYS[..4]),
+        }
+    }
+
+    fn line_filter(&mut self) -> String {
+        let word: String = self.word().chars().filter(char::is_ascii_alphanumeric).collect();
+        match self.rng.u8(..7) {
+            0 => format!("!= {}", quoted(&self.excerpt())),
+            1 => format!("|= {} or {}", quoted(&self.excerpt()), quoted(&self.excerpt())),
+            2 => format!("|~ `(?i){}`", word.to_uppercase()),
+            3 => format!("{} `{word}.[a-z0-9]`", pick(&mut self.rng, &["|~", "!~"])),
+            4 => format!("|= {}", quoted(self.word().as_bytes())),
+            _ => format!("|= {}", quoted(&self.excerpt())),
+        }
+    }
+
+    fn label_filter(&mut self) -> String {
+        let name = self.name();
+        let comparison = pick(&mut self.rng, &[">", ">=", "<", "==", "!="]);
+        match self.rng.u8(..10) {
+            0 | 1 => format!("{name}={}", quoted(self.word().as_bytes())),
+            2 => format!("{name}!={}", quoted(self.word().as_bytes())),
+            3 => format!("{name}{}", pick(&mut self.rng, &[r#"!="""#, r#"="""#, r#"=~".*[1a].*""#, r#"=~".+""#])),
+            4 | 5 => format!("{name} {comparison} {}", pick(&mut self.rng, &["0", "12", "200", "25.5", "100000"])),
+            6 => format!("{name} {comparison} {}", pick(&mut self.rng, &["400ms", "1KB"])),
+            7 => format!(r#"{name} = ip("10.0.1.0/24")"#),
+            _ => format!("({} {} {})", self.label_filter(), pick(&mut self.rng, &["and", "or"]), self.label_filter()),
+        }
+    }
+
+    fn logs(&mut self) -> String {
+        let mut stages =
+            vec![pick(&mut self.rng, &[r#"{app=~".+"}"#, r#"{app=~".+"}"#, r#"{app=~"a|b", n=""}"#]).to_owned()];
+        for _ in 0..pick(&mut self.rng, &[0, 0, 1, 1, 2]) {
+            stages.push(self.line_filter());
+        }
+        stages.push(pick(&mut self.rng, &PARSERS).to_owned());
+        for _ in 0..self.rng.u8(..3) {
+            let is_filter = self.rng.u8(..3) > 0;
+            stages.push(if is_filter {
+                format!("| {}", self.label_filter())
+            } else {
+                pick(&mut self.rng, &OTHER_STAGES).to_owned()
+            });
+        }
+        stages.join(" ")
+    }
+
+    fn metric(&mut self) -> String {
+        let logs = self.logs();
+        let grouping = match self.rng.u8(..6) {
+            0 => "by ()".to_owned(),
+            1 => format!("without ({})", self.name()),
+            2 => format!("by ({}, {})", self.name(), self.name()),
+            3 => "by (app, detected_level)".to_owned(),
+            _ => format!("by ({})", self.name()),
+        };
+        let label = self.name();
+        let label = if self.rng.u8(..4) == 0 { format!("duration({label})") } else { label.to_owned() };
+        let unwrap = format!(
+            "| unwrap {label} {}",
+            pick(&mut self.rng, &["", r#"| __error__="""#, r#"| __error__!="""#, "| n > 5"])
+        );
+        match self.rng.u8(..6) {
+            0 => format!("sum {grouping} (bytes_over_time({logs} [R]))"),
+            1 => {
+                format!("{}({logs} {unwrap} [R]) {grouping}", pick(&mut self.rng, &["max_over_time", "last_over_time"]))
+            }
+            2 => format!("quantile_over_time(0.5, {logs} {unwrap} [R]) {grouping}"),
+            _ => format!("sum {grouping} (count_over_time({logs} [R]))"),
+        }
+    }
+}
+
+/// Returns the partial aggregates of each series, errors included, with what was scanned.
+fn sampled(source: &OneBlock, request: &SamplesRequest) -> (BTreeMap<String, String>, ScanStats) {
+    let response = SampledSeries { through: Seq::MAX, ..SampledSeries::default() };
+    let found = samples(source, request, response, 1, &Cancel::default()).unwrap();
+    assert_eq!(found.warnings, Vec::<String>::new());
+
+    // Series with an error have no values, so each is compared under other labels.
+    let values = |(labels, column): (tailwater_model::Labels, _)| {
+        (labels.to_string(), format!("{:?}", worth(request, vec![(super::labels(0), column)])))
+    };
+    let count = found.series.len();
+    let series: BTreeMap<String, String> = found.series.into_iter().map(values).collect();
+    assert_eq!(series.len(), count, "equal labels are one series");
+    (series, found.scanned)
+}
+
+fn samples_request(query: &str, range_ms: i64, steps: Steps) -> SamplesRequest {
+    let query = sample_query(query, range_ms);
+    SamplesRequest {
+        grid: query.grid(steps),
+        query,
+        max_bytes: 1 << 26,
+        ..samples_request_with((0, 1, (0, 1, 1), (0, u64::MAX), None))
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { max_shrink_iters: 0, ..ProptestConfig::default() })]
+
+    #[test]
+    fn log_queries_on_columns_equal_the_pipeline(seed: u64) {
+        let mut rng = Rng::with_seed(seed);
+        let entries = testing::entries(&mut rng);
+        let columns = OneBlock::new(&entries, testing::options(&mut rng));
+        let text = OneBlock::new(&entries, BlockOptions::default());
+        let mut queries = Queries { rng, entries: &entries };
+
+        for _ in 0..8 {
+            let query = queries.logs();
+            let request = SelectRequest {
+                limit: pick(&mut queries.rng, &[3, 1000, 1000]),
+                direction: pick(&mut queries.rng, &[Direction::Forward, Direction::Backward]),
+                start: Timestamp(START + pick(&mut queries.rng, &[0, 5 * SECOND + 1, 7 * SECOND])),
+                detect_level: queries.rng.u8(..4) > 0,
+                ..select_request(&query)
+            };
+            let [found, want] = [&columns, &text].map(|source| select(source, &request, 1, &Cancel::default()).unwrap());
+            prop_assert_eq!(answered(&found), answered(&want), "{}", request.query.canonical());
+            prop_assert!(found.warnings.is_empty());
+        }
+    }
+
+    #[test]
+    fn metric_queries_on_columns_equal_the_pipeline(seed: u64) {
+        let mut rng = Rng::with_seed(seed);
+        let entries = testing::entries(&mut rng);
+        let columns = OneBlock::new(&entries, testing::options(&mut rng));
+        let text = OneBlock::new(&entries, BlockOptions::default());
+        let mut queries = Queries { rng, entries: &entries };
+
+        for _ in 0..8 {
+            let query = queries.metric();
+            let start = Timestamp(START + pick(&mut queries.rng, &[10 * SECOND, 10 * SECOND + MS, 60 * SECOND]));
+            let steps = Steps { start, step: 10 * SECOND, count: pick(&mut queries.rng, &[1, 3]) };
+            let request = samples_request(&query, pick(&mut queries.rng, &[4000, 10_000, 15_000, 60_000]), steps);
+            prop_assert_eq!(sampled(&columns, &request).0, sampled(&text, &request).0, "{}", request.query.canonical());
+        }
+    }
+}
+
+#[test]
+fn usual_queries_rebuild_no_line() {
+    let json =
+        |n: usize| format!(r#"{{"level": "info", "http": {{"path": "\/a\/{n}?b=1", "status": {n}}}, "tags": [{n}]}}"#);
+    let logfmt = |n: usize| format!(r#"ts=10:00:00.{n:03} msg="job \"{n}\" done" http_status={n} took={n}ms"#);
+    let access =
+        |n: usize| format!(r#"10.0.0.{n} - - [01/Jan/2026:00:00:00 +0000] "GET /a/{n} HTTP/1.1" {n} "a b c d""#);
+    let page = "| json | logfmt | drop __error__, __error_details__ | http_status >= 100";
+    let cases: [(&dyn Fn(usize) -> String, &str); 8] = [
+        (&json, "| json | http_status >= 100"),
+        (&json, r#"| json s="http.status" | s >= 100"#),
+        (&json, r#"| json | http_path=~"/a/1\\d\\d.b=1""#),
+        (&json, page),
+        (&logfmt, page),
+        (&logfmt, "| logfmt | took >= 100ms"),
+        (&access, r#"| pattern `<ip> - - [<_>] "<method> <path> <_>" <status> <_>` | status >= 100"#),
+        (&access, r#"|= "GET /a/1" != "/1 " | pattern `<_>/a/<n> <_>` | detected_level="unknown" | app="a""#),
+    ];
+
+    for (line, stages) in cases {
+        let mut entries = testing::entries(&mut Rng::with_seed(0));
+        for (number, entry) in entries.iter_mut().enumerate() {
+            entry.labels = super::labels(0);
+            entry.line = line(number).into_bytes();
+            entry.metadata = vec![("trace".to_owned(), format!("{number:032x}"))];
+        }
+        let columns = OneBlock::new(
+            &entries,
+            BlockOptions { version: crate::block::BlockVersion::V2, ..BlockOptions::default() },
+        );
+        let query = format!(r#"sum by (detected_level, trace) (count_over_time({{app="a"}} {stages} [R]))"#);
+        let request = samples_request(&query, 100_000, Steps::instant(Timestamp(START + 100 * SECOND)));
+
+        let (series, scanned) = sampled(&columns, &request);
+        assert_eq!(series, sampled(&OneBlock::new(&entries, BlockOptions::default()), &request).0, "{stages}");
+        assert!(series.len() >= 50, "{stages}");
+        // A literal of a pattern that may be within a value needs the line.
+        let rebuilt = if stages.contains("<_>/a/") { scanned.matched } else { 0 };
+        assert_eq!((scanned.lines, scanned.column_lines), (150, 150 - rebuilt), "{stages}");
+    }
+}
