@@ -12,6 +12,7 @@ mod demo;
 mod error;
 #[cfg(feature = "kubernetes")]
 mod forwarder;
+mod huge_pages;
 mod manual;
 mod project;
 mod promtail;
@@ -103,7 +104,7 @@ fn main() -> ExitCode {
         return block_on_threads(Some(1), forwarder::run());
     }
     if let Some(invocation) = promtail::Invocation::detect(std::env::args_os()) {
-        avoid_huge_pages();
+        huge_pages::allow(false);
         return block_on(invocation.run());
     }
     let matches = Cli::command().get_matches();
@@ -138,12 +139,6 @@ fn main() -> ExitCode {
         }
         outcome
     })
-}
-
-/// Saves a process with little data about 10 MB, which the allocator would take in pages of 2 MB.
-fn avoid_huge_pages() {
-    #[cfg(target_os = "linux")]
-    let _not_supported = rustix::thread::disable_transparent_huge_pages(true);
 }
 
 /// Runs a command, and reports its error.

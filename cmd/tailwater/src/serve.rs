@@ -6,6 +6,7 @@ use clap::{Args, ValueEnum};
 use tailwater_server::{Config, ErrorKind, LoadedConfig, Server, environment, logging, raise_open_file_limit};
 
 use crate::error::Error;
+use crate::huge_pages;
 use crate::signals::{Hangup, StopSignal};
 use crate::terminal::print_status;
 
@@ -146,7 +147,11 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), Error> {
     // does.
     let mut stop = StopSignal::listen()?;
     let mut hangup = Hangup::listen()?;
+    let may_use_huge_pages = huge_pages::suspend();
     let server = Server::start(config).await?;
+    if may_use_huge_pages {
+        tokio::spawn(huge_pages::allow_during_heavy_ingest(server.ingested_bytes()));
+    }
     let (certificates, access_files) = (server.certificates(), server.access_files());
     tokio::spawn(async move {
         while hangup.next().await {

@@ -182,6 +182,13 @@ impl Server {
         format!("{scheme}://{address}/ui/")
     }
 
+    /// Returns a function that tells the size of the lines that the server has stored, in bytes. It
+    /// returns `None` while the server stores none.
+    pub fn ingested_bytes(&self) -> impl Fn() -> Option<u64> + Send + use<> {
+        let app = Arc::downgrade(&self.app);
+        move || app.upgrade()?.distributor.ingester()?.appended_bytes()
+    }
+
     /// Stores lines while the server runs.
     #[must_use]
     pub fn loader(&self) -> Loader {
