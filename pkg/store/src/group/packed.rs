@@ -1,7 +1,8 @@
 //! Structured metadata with rare names, packed into one value.
 //!
 //! Each name of metadata takes a column, and every query of a group reads the descriptions of all
-//! its columns. If a group has very many names, the entries with rare ones therefore share a column.
+//! its columns. If a group has very many names, the entries with rare ones therefore share a
+//! column.
 
 use std::cmp::Reverse;
 
