@@ -87,3 +87,26 @@ async fn very_many_names_of_metadata_are_left_to_the_pipeline() {
         assert_eq!(one["result"][0]["values"][0][1], "1", "{name}");
     }
 }
+
+#[tokio::test]
+async fn very_many_sets_of_labels_are_left_to_the_pipeline() {
+    let server = Server::start().await;
+    let start = now_ns() / (60 * SECOND) * (60 * SECOND) - 600 * SECOND;
+    let names = ["a0", "a1", "a2", "a3", "a4", "a5", "a6", "a7", "a8"];
+    let mut batch = Batch::new();
+    for set in 1..=300 {
+        let members = (0..).zip(names).filter(|(bit, _)| set >> bit & 1 == 1);
+        let metadata: Vec<_> = members.map(|(_, name)| (name, "value")).collect();
+        batch = batch.with_metadata(r#"{app="a"}"#, start + set, "line", &metadata);
+    }
+    server.client().push_ok(&batch).await;
+    assert_eq!(server.client().send("POST", "/flush", &[], "").await.status, 204);
+
+    let by_all_labels = ask(&server, r#"count(bytes_over_time({app="a"} [1m]))"#, start).await;
+    assert_eq!(by_all_labels["result"][0]["values"][0][1], "300");
+    assert_eq!(by_all_labels["stats"]["tailwater"]["textLines"], 300);
+
+    let total = ask(&server, r#"sum(bytes_over_time({app="a"} [1m]))"#, start).await;
+    assert_eq!(total["result"][0]["values"][0][1], "1200");
+    assert_eq!(total["stats"]["tailwater"]["columnLines"], 300);
+}

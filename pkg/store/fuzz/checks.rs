@@ -1,4 +1,4 @@
-//! What must hold for any input of the block reader.
+//! Invariants of the block reader for any input.
 
 use tailwater_store::block::{LogEntries, visit_object};
 use tailwater_store::{Error, ErrorKind};

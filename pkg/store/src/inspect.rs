@@ -88,7 +88,7 @@ pub async fn check(objects: &Objects, path: String, meta: &BlockMeta) -> Result<
     Ok(checked)
 }
 
-/// What the footer of a block says about its content.
+/// Content of a block according to its footer.
 struct Layout {
     units: Vec<UnitSize>,
     streams: u64,

@@ -1,4 +1,4 @@
-//! What a query does with the lines of one shape, in terms of their values.
+//! Plan of a query for the lines of one shape, in terms of their values.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;

@@ -22,7 +22,7 @@ const METADATA_NAME: u8 = 0xf1;
 const ALPHABET: u8 = 0xf2;
 const TAIL: u8 = 0xf3;
 
-/// What some entries have in common: the shape of their lines and the names of their labels.
+/// Shape of the lines and names of the labels that some entries share.
 #[derive(Clone, Copy, Debug)]
 pub struct Template<'a> {
     /// The shape up to its last slot.

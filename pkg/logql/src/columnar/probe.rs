@@ -24,7 +24,7 @@ const MAX_MARKERS: usize = 0xfffe;
 /// First byte of every marker.
 pub(super) const MARKER_LEAD: u8 = 0xf3;
 
-/// What a marker stands for.
+/// Input that a marker stands for, and its decoding.
 #[derive(Clone, Copy)]
 struct Marker {
     input: Input,
@@ -33,7 +33,7 @@ struct Marker {
     json_role: Option<Role>,
 }
 
-/// What a metric query does after its stages.
+/// Extraction of value and series, which follows the stages of a metric query.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sampling<'q> {
     pub(crate) extractor: &'q Extractor,

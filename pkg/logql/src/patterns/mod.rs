@@ -93,19 +93,9 @@ pub struct PatternMiner {
 type Leaves = HashMap<Vec<u8>, Vec<Cluster>>;
 
 impl PatternMiner {
-    /// Adds a line of a level. `step` is the start time of the step it is counted for.
-    pub fn add(&mut self, level: &str, step: i64, line: &[u8]) {
-        self.groups.add(level, step, line);
-        self.cluster_if_full();
-    }
-
-    /// Adds lines that were grouped elsewhere.
+    /// Adds the lines of some groups.
     pub fn add_groups(&mut self, groups: Groups) {
         self.groups.merge(groups);
-        self.cluster_if_full();
-    }
-
-    fn cluster_if_full(&mut self) {
         if self.groups.is_full() {
             self.cluster_groups();
         }

@@ -5,6 +5,14 @@ use proptest::prelude::*;
 use super::*;
 use crate::pipeline::pattern_filter::PatternFilter;
 
+impl PatternMiner {
+    fn add(&mut self, level: &str, step: i64, line: &[u8]) {
+        let mut groups = Groups::default();
+        groups.add(level, step, line);
+        self.add_groups(groups);
+    }
+}
+
 fn mine(lines: &[&str]) -> Vec<(String, u64)> {
     let mut miner = PatternMiner::default();
     lines.iter().for_each(|line| miner.add("", 0, line.as_bytes()));

@@ -25,7 +25,7 @@ struct Capture {
     until: Option<Box<Finder<'static>>>,
 }
 
-/// What a capture searches.
+/// Delimiter of a capture.
 pub(crate) struct CaptureEnd<'a> {
     /// Literal after the capture; `None` at the end.
     pub(crate) until: Option<&'a [u8]>,

@@ -8,7 +8,7 @@
 //! * Either all slots of a line have a JSON role or none has. In the first case the line is one
 //!   well-formed object, and its keys and every `null` are in the shape.
 //!
-//! Which text becomes a value is otherwise free to change. Splitting takes linear time.
+//! The choice of values is otherwise free to change. Splitting takes linear time.
 
 mod byte_set;
 mod json;
@@ -19,7 +19,7 @@ pub use self::byte_set::ByteSet;
 /// Maximum number of slots in a line.
 pub const MAX_SLOTS: usize = 256;
 
-/// What is known about a value from the place where it was found. The numbers are stored.
+/// Syntactic role of a value, which limits its bytes. The numbers are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
     /// Any text, such as a whole line or a stack trace. It may be empty.
@@ -64,7 +64,7 @@ pub struct Slot {
     pub start: usize,
     /// Offset after the last byte.
     pub end: usize,
-    /// What is known about the value.
+    /// Syntactic role of the value.
     pub role: Role,
 }
 

@@ -126,7 +126,8 @@ impl PageWriter {
         info.stream = (self.streams.len() - 1) as u32;
         let lines = &self.page.lines;
         let shape = self.grams_builder.append(lines, &self.page.columns.lengths, info.len as usize, &mut self.grams);
-        (info.grams_bits, info.grams_fill) = (shape.bits, shape.fill);
+        info.grams_bits = shape.bits;
+        info.grams_fill = shape.fill;
         self.index.page(self.page.metadata.pairs());
         self.sizes.columns += info.columns_len;
         self.sizes.lines += info.len - info.columns_len;
@@ -171,7 +172,10 @@ impl PageWriter {
         }
         footer.index.range = add(section);
         footer.index.raw_len = index.section.len() as u64;
-        (footer.indexed, footer.names, footer.names_complete) = (index.indexed, index.names, index.names_complete);
+        footer.indexed = index.indexed;
+        footer.names = index.names;
+        footer.names_complete = index.names_complete;
+
         let mut end = Vec::new();
         footer.encode(footer.index.range.end, &mut part_writer, &mut end)?;
         sizes.footer = end.len() as u64;

@@ -113,10 +113,12 @@ impl BlockFooter {
             return Err(corrupt("the object has another length than was written"));
         }
         let len = u64::from(trailer.len);
-        let start = (object_len - TRAILER_LEN as u64).checked_sub(len);
-        let Some(start) = start.filter(|_| len.max(trailer.raw_len.into()) <= MAX_FOOTER_BYTES) else {
+        let end = object_len - TRAILER_LEN as u64;
+        if len > end || len.max(trailer.raw_len.into()) > MAX_FOOTER_BYTES {
             return Err(corrupt("its length is impossible"));
-        };
+        }
+
+        let start = end - len;
         let Some(before_len) = before.len().checked_sub(trailer.len as usize) else {
             return Ok(FooterLookup::NeedBytes(start..object_len));
         };

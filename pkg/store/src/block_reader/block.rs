@@ -83,7 +83,7 @@ pub struct Block {
     scope: BlockScope,
 }
 
-/// What a scan needs of row groups.
+/// Level of detail at which a scan reads row groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GroupUse {
     /// Their rows in the footer.

@@ -107,11 +107,13 @@ impl OpenGroups {
             |number: &u32| (BlockPart::Streams(*number), footer.stripes[*number as usize].table.range.clone());
         let mut requests: Vec<_> = numbers.iter().map(request).collect();
         // The headers are stored before the tables. With them, a round trip is saved.
-        for number in numbers.iter().filter(|_| !self.block.reader().is_near()) {
-            let stripe = &footer.stripes[*number as usize];
-            let is_cold = !self.block.reader().0.cache.contains(&self.block.key(BlockPart::Streams(*number)));
-            if is_cold && !predicate.takes_totals(footer.times_of(stripe)) {
-                requests.push((BlockPart::StoredHeaders(*number), footer.headers_of(stripe)));
+        if !self.block.reader().is_near() {
+            for number in &numbers {
+                let stripe = &footer.stripes[*number as usize];
+                let is_cold = !self.block.reader().0.cache.contains(&self.block.key(BlockPart::Streams(*number)));
+                if is_cold && !predicate.takes_totals(footer.times_of(stripe)) {
+                    requests.push((BlockPart::StoredHeaders(*number), footer.headers_of(stripe)));
+                }
             }
         }
         let tables = self.sections(requests, counters, report).await?;

@@ -138,7 +138,8 @@ impl OpenPages {
         if prefilter.fields.is_empty() {
             return Ok(());
         }
-        let (footer, before) = (Arc::clone(&self.footer), self.selected.len());
+        let footer = Arc::clone(&self.footer);
+        let before = self.selected.len();
         let fields: Vec<_> = prefilter.fields.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         // Pages that may have each field as structured metadata.
         let mut sets: Vec<_> = fields.iter().map(|field| footer.pages_without_index(&[*field])).collect();
@@ -183,7 +184,7 @@ impl OpenPages {
         let reader = block.reader();
         // A label of the stream or of structured metadata need not be in the text.
         let probes_of = |info: &PageInfo| {
-            let stream = footer.streams.get(info.stream as usize).filter(|_| !info.has_metadata);
+            let stream = if info.has_metadata { None } else { footer.streams.get(info.stream as usize) };
             let applicable = parsed_probes.iter().filter(move |(literals, _)| {
                 stream.is_some_and(|entry| !literals.exempts_stream(&entry.stream.labels))
             });

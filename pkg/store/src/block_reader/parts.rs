@@ -43,7 +43,7 @@ impl ScanCounters {
 /// Returns a range of an object if it needs no fetch.
 type AtHand<'a> = dyn Fn(&Range<u64>) -> Option<Bytes> + Sync + 'a;
 
-/// What the caller knows about the parts that it asks for.
+/// Hints that save requests or bytes when parts are fetched.
 #[derive(Clone, Copy, Default)]
 pub(super) struct FetchHints<'a> {
     pub(super) at_hand: Option<&'a AtHand<'a>>,

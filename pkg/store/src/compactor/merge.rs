@@ -129,7 +129,8 @@ impl PageMerge {
     /// An input cannot be read, encoding fails, or the rewrite was cancelled.
     pub(super) fn next_block(&mut self) -> Result<Option<BuiltBlock>, Error> {
         let mut writer = BlockWriter::new(self.options.block);
-        let (mut lines, mut bytes) = (0_u64, 0_u64);
+        let mut lines = 0_u64;
+        let mut bytes = 0_u64;
         while bytes < self.options.block_bytes {
             let Some(mut merge) = self.next_merge() else { break };
             writer.stream(&merge.labels, merge.log);
@@ -158,7 +159,10 @@ impl PageMerge {
         let Some(source) = merge.sources.get_mut(number) else { return };
         let key = source.page.as_ref().and_then(OpenPage::key).or_else(|| {
             source.page = None;
-            let input = self.inputs.get(source.input).filter(|_| !source.pages.is_empty())?;
+            if source.pages.is_empty() {
+                return None;
+            }
+            let input = self.inputs.get(source.input)?;
             input.footer.pages()?.pages.get(source.pages.start as usize).map(|info| (info.min, Seq::BEGINNING, 0))
         });
         if let Some(key) = key {
@@ -229,7 +233,7 @@ impl PageMerge {
         bytes: &mut u64,
     ) -> Result<(), Error> {
         let Some(run) = page.entries.runs.first() else { return Ok(()) };
-        let mut eraser = self.filter.eraser.as_mut().filter(|_| page.deleted == DeletedLines::Some);
+        let mut eraser = if page.deleted == DeletedLines::Some { self.filter.eraser.as_mut() } else { None };
         if let Some(eraser) = &mut eraser {
             eraser.start_run(run);
         }

@@ -181,7 +181,7 @@ impl Regroup {
         }
 
         writer.stream(&run.stream.labels, log);
-        let mut eraser = self.filter.eraser.as_mut().filter(|_| deleted == DeletedLines::Some);
+        let mut eraser = if deleted == DeletedLines::Some { self.filter.eraser.as_mut() } else { None };
         for (span, position) in entries.entries(run).iter().zip(entries.positions(run)) {
             let is_deleted = eraser.as_mut().is_some_and(|eraser| eraser.deletes(run, entries, span));
             let is_repeated = !is_deleted && self.written.as_mut().is_some_and(|known| !known.insert(log, position));
@@ -218,7 +218,7 @@ fn keeps_all(loaded: LoadedStripe<'_>, filter: &mut RewriteFilter) -> bool {
     })
 }
 
-/// What a block has so far.
+/// Size of the block that is being written.
 #[derive(Default)]
 struct Written {
     lines: u64,

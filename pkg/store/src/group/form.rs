@@ -48,7 +48,7 @@ pub(super) struct Form<'a> {
     pub(super) suffix: &'a [u8],
 }
 
-/// How a payload is printed.
+/// Print format of a payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Style {
     /// No payload: the prefix is the whole value.

@@ -28,7 +28,7 @@ impl Part {
     pub(crate) const LEVELS: Self = Self(3);
     /// Bytes of each line and of its structured metadata.
     pub(crate) const LENGTHS: Self = Self(4);
-    /// What the timestamps have beyond their seconds.
+    /// Fraction of a second of each timestamp.
     pub(crate) const FRACTIONS: Self = Self(5);
     pub(crate) const POSITIONS: Self = Self(6);
     /// Bitmap of the four-byte sequences in all text payloads.
@@ -61,7 +61,7 @@ pub(super) struct Piece {
     pub(super) column: u32,
 }
 
-/// What the entries of a shape have in common.
+/// Literals and columns that some entries share.
 #[derive(Debug)]
 pub(super) struct Shape {
     /// Ranges of [`GroupHeader::piece_lists`].
@@ -71,7 +71,7 @@ pub(super) struct Shape {
     pub(super) tail: Span,
 }
 
-/// What the values of a column have besides their forms.
+/// Type and statistics of the variable part of the values in a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Payload {
     /// Nothing: the column is a dictionary.
@@ -84,7 +84,7 @@ pub(super) enum Payload {
     Texts { count: u32, alphabet: ByteSet },
 }
 
-/// What numbers are stored relative to.
+/// Base that numbers are stored relative to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Prediction {
     None,

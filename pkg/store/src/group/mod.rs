@@ -28,8 +28,6 @@ pub(crate) mod testing;
 mod tests;
 mod times;
 
-use tailwater_model::LogId;
-
 pub(crate) use self::encode::{EncodedGroup, GroupEncoder, Row};
 pub(crate) use self::header::{GroupHeader, Part};
 pub(crate) use self::query::{ColumnQuery, Outcome, Samples, SeriesLookup};
@@ -47,7 +45,7 @@ pub(crate) const MAX_ROWS: usize = u16::MAX as usize;
 /// Number of a row in its group.
 pub(crate) type RowNumber = u32;
 
-/// What the footer of a block says about a group.
+/// Description of a group in the footer of its block.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupInfo {
     /// Number of entries, at least one.
@@ -95,9 +93,5 @@ impl GroupInfo {
         } else {
             &[Part::RUNS, Part::SECONDS, Part::FRACTIONS]
         }
-    }
-
-    fn log(&self, number: usize) -> Option<LogId> {
-        self.logs.get(number).map(|range| range.log)
     }
 }

@@ -78,12 +78,12 @@ impl GroupReader<'_> {
 
         let positions = self.positions()?;
         let mut all = Vec::new();
-        for number in 0..self.info.logs.len() {
+        for (number, range) in self.info.logs.iter().enumerate() {
             let is_of_log = |row: &&RowNumber| usize::from(positions.batch(**row).log) == number;
             let rows: Vec<RowNumber> = rows.iter().filter(is_of_log).copied().collect();
-            if let Some(log) = self.info.log(number).filter(|_| !rows.is_empty()) {
+            if !rows.is_empty() {
                 let push = self.print(&rows, &columns)?;
-                all.push(LogEntries { log, entries: self.assemble(&rows, push, streams)? });
+                all.push(LogEntries { log: range.log, entries: self.assemble(&rows, push, streams)? });
             }
         }
         Ok(all)
@@ -113,7 +113,9 @@ impl GroupReader<'_> {
             let mut print_piece = |piece: &Piece, body: &mut Vec<u8>| {
                 let value = cursors.take(piece.column);
                 // A damaged shape could repeat a long value without end.
-                if let Some(column) = columns[piece.column as usize].filter(|_| body.len() <= limit) {
+                if body.len() <= limit
+                    && let Some(column) = columns[piece.column as usize]
+                {
                     body.extend_from_slice(header.text(piece.literal));
                     column.write(value, body);
                 }

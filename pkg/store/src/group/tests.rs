@@ -104,7 +104,8 @@ fn typed_values_take_little_more_than_their_entropy() {
     let rng = &mut Rng::with_seed(1);
     let line = |n: u32| {
         let clock = format!("{:02}:{:02}:{:02}", n / 3600, n / 60 % 60, n % 60);
-        let (id, ms) = (rng.u64(..), rng.u16(..));
+        let id = rng.u64(..);
+        let ms = rng.u16(..);
         format!(r#"{{"time":"2026-01-01T{clock}Z","id":"{id:016x}","took":"{ms}ms"}}"#).into_bytes()
     };
     let block = testing::block(&of_lines((0..4000).map(line)), columnar());

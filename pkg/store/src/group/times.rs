@@ -53,8 +53,10 @@ impl RunBounds {
 
         let mut all = Vec::with_capacity(runs.len());
         for run in runs {
-            let of_run;
-            (of_run, rows) = rows.split_at(rows.partition_point(|row| *row < run.rows.end));
+            let len = rows.partition_point(|row| *row < run.rows.end);
+            let of_run = &rows[..len];
+            rows = &rows[len..];
+
             let bounds = |rows: &[RowNumber]| {
                 Some(Self { stream: run.stream, min: time(rows.first()?), max: time(rows.last()?) })
             };

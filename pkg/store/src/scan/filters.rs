@@ -1,4 +1,4 @@
-//! What stands between stored entries and the visitor of a worker: delete requests and the view.
+//! Filters between stored entries and the visitor of a worker: delete requests and the view.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

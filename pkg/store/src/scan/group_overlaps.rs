@@ -63,8 +63,8 @@ impl GroupExtents {
     pub(super) fn add_runs(mut self, view: Option<ScanView>, scheduler: &PageScheduler, runs: &mut StreamRuns) {
         let Some(runtime) = self.blocks.first().map(|opened| opened.runtime().clone()) else { return };
         // Redaction can make streams and entries equal that the writer saw as different.
-        let is_redacted = view.as_ref().is_some_and(|view| view.restriction.is_opaque());
-        let mut view = view.filter(|_| is_redacted).map(ViewFilter::new);
+        let mut view = view.filter(|view| view.restriction.is_opaque()).map(ViewFilter::new);
+        let is_redacted = view.is_some();
         self.mark_meetings();
 
         let mut items = vec![Vec::new(); self.blocks.len()];
@@ -78,7 +78,10 @@ impl GroupExtents {
             .map(|(opened, items)| async move { (opened, items, opened.bounds(items, scheduler.counters()).await) });
         let mut fetches = stream::iter(fetches).buffer_unordered(MAX_CONCURRENT_BLOCKS);
 
-        while let Some((opened, items, bounds)) = runtime.block_on(fetches.next()).filter(|_| !scheduler.is_stopped()) {
+        while let Some((opened, items, bounds)) = runtime.block_on(fetches.next()) {
+            if scheduler.is_stopped() {
+                break;
+            }
             let bounds = bounds.inspect_err(|error| scheduler.record(error)).unwrap_or_default();
             for (item, bounds) in items.iter().zip(bounds) {
                 add_group_runs(opened, *item, &bounds, view.as_mut(), runs);

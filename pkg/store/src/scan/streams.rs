@@ -138,9 +138,9 @@ fn visit_sizes(
         let Some(stream) = group.stream(runs[usize::from(run_of_row[rows[0] as usize])].stream) else { continue };
         while let [first, later @ ..] = rows {
             let time = time_of(*first);
-            let in_step;
-            (in_step, rows) =
-                rows.split_at(1 + later.partition_point(|row| !predicate.has_steps_within(time, time_of(*row))));
+            let len = 1 + later.partition_point(|row| !predicate.has_steps_within(time, time_of(*row)));
+            let in_step = &rows[..len];
+            rows = &rows[len..];
 
             let sum = |sizes: &[u32]| in_step.iter().map(|row| u64::from(sizes[*row as usize])).sum();
             f(MatchedRun::Sizes(RunSizes {

@@ -228,7 +228,7 @@ impl BlockPredicate for ViewPredicate {
     }
 
     fn column_query(&self) -> Option<ColumnQuery<'_>> {
-        self.visible.column_query().filter(|_| !self.view.restriction.is_opaque())
+        if self.view.restriction.is_opaque() { None } else { self.visible.column_query() }
     }
 
     fn group_parts(&self, group: &GroupInfo) -> Vec<Part> {

@@ -176,8 +176,12 @@ impl StripedFooter {
                 group.stripe_offset = stripe.parts.start;
             }
         }
-        self.groups.iter_mut().try_for_each(|group| place(&mut group.header.range))?;
-        self.stripes.iter_mut().try_for_each(|stripe| place(&mut stripe.table.range))?;
+        for group in &mut self.groups {
+            place(&mut group.header.range)?;
+        }
+        for stripe in &mut self.stripes {
+            place(&mut stripe.table.range)?;
+        }
         Some(at)
     }
 }

@@ -29,13 +29,13 @@ struct StreamExtent {
 /// Row that may have an equal one in another group.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Suspect {
-    /// Hash of what has been compared.
+    /// Hash of the fields compared so far.
     key: u64,
     group: u32,
     row: RowNumber,
 }
 
-/// What is remembered of the stripes that were written.
+/// Time ranges of the streams in the stripes written so far.
 #[derive(Default)]
 pub(super) struct RepeatFinder {
     extents: Vec<StreamExtent>,

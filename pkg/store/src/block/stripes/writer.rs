@@ -141,7 +141,9 @@ impl StripedWriter {
 
             // Groups that were cut by size may share a time of one stream.
             let is_tie = |(a, b): (Row<'_>, &Row<'_>)| a.stream == b.stream && a.timestamp == b.timestamp;
-            if let Some(previous) = groups.last_mut().filter(|_| previous_row.zip(rows.first()).is_some_and(is_tie)) {
+            if previous_row.zip(rows.first()).is_some_and(is_tie)
+                && let Some(previous) = groups.last_mut()
+            {
                 previous.info.overlaps_others = true;
                 group.info.overlaps_others = true;
             }

@@ -83,7 +83,7 @@ struct SplitRows {
     candidates: Vec<Candidate>,
 }
 
-/// How the rows of a candidate are stored.
+/// Shape and columns in which the rows of a candidate are stored.
 #[derive(Clone, Default)]
 struct Choice {
     shape: u16,

@@ -18,7 +18,7 @@ const MIN_HEX_NEEDLE: usize = 3;
 /// Style of numbers without a point or leading zeros.
 const WHOLE_NUMBER: Style = Style::Decimal { width: 1, scale: 0 };
 
-/// Whether the values of a form have the needle.
+/// Possible place of the needle in the values of a form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FormMatch {
     Never,

@@ -28,7 +28,7 @@ const MAX_COMBINATIONS_PER_ROW: usize = 4;
 /// does.
 const MAX_EXACT: i64 = 1 << f64::MANTISSA_DIGITS;
 
-/// Where a group has an input of a plan.
+/// Location of a plan's input in a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Source {
     Column(u32),
@@ -303,8 +303,10 @@ pub(super) fn unwrap(
     conversion: Option<Conversion>,
     rows: &[RowNumber],
 ) -> Result<Vec<Result<f64, Verdict>>, Error> {
-    let column = plain_column(reader, sources, value).filter(|_| conversion.is_none());
-    if let Some(floats) = column.and_then(|column| FloatColumn::new(reader, column)) {
+    if conversion.is_none()
+        && let Some(column) = plain_column(reader, sources, value)
+        && let Some(floats) = FloatColumn::new(reader, column)
+    {
         return floats.map(reader, rows, Ok, |text| SampleValue::unwrap(text, None));
     }
 

@@ -26,7 +26,7 @@ pub(super) enum LineSearch {
     Unknown,
 }
 
-/// What the header tells about the result of a search.
+/// Estimate of the result of a search, from the header alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Outlook {
     /// No row passes.

@@ -92,7 +92,7 @@ pub(crate) struct Samples {
     pub(crate) has_values: bool,
 }
 
-/// What is left of the rows of a group.
+/// Samples and undecided rows of a group.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
     /// Rows that must run through the pipeline, in ascending order.
@@ -210,7 +210,11 @@ impl<'q> ColumnQuery<'q> {
         }
         let mut exceptions = HashMap::new();
         for (task, mut rows) in tasks.all.iter().zip(tasks.divide(reader, rows)?) {
-            for text in task.plan.exceptions.iter().filter(|_| !rows.is_empty()).collect::<Vec<_>>() {
+            if rows.is_empty() {
+                continue;
+            }
+
+            for text in &task.plan.exceptions {
                 if !exceptions.contains_key(text) {
                     exceptions.insert(text, line_search::search(reader, &Needle::new(text, false), lines)?);
                 }
@@ -259,7 +263,7 @@ impl<'q> ColumnQuery<'q> {
             let mut plain_task: Option<u16> = None;
             for (number, shape) in reader.header.shapes.iter().enumerate() {
                 let is_plain = !self.planner.reads_lines() && reader.header.metadata_pieces(shape).len() == 0;
-                if let Some(task) = plain_task.filter(|_| is_plain) {
+                if is_plain && let Some(task) = plain_task {
                     all[usize::from(task)].shapes.push(number);
                     numbers.push(task);
                     continue;
@@ -317,7 +321,10 @@ impl Tasks<'_> {
         let mut divided = vec![Vec::new(); self.all.len()];
 
         let mut active = (0..).zip(&self.all).filter(|(_, task)| !rejects_all(&task.plan));
-        if let (1, Some((only, _)), None) = (self.name_sets.len(), active.next(), active.next()) {
+        if self.name_sets.len() == 1
+            && let Some((only, _)) = active.next()
+            && active.next().is_none()
+        {
             retain(&mut rows, |_, row| self.numbers[usize::from(shapes[row as usize])] == only);
             divided[usize::from(only)] = rows;
             return Ok(divided);

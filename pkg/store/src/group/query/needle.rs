@@ -1,7 +1,7 @@
 //! Literals to search in columns.
 //!
-//! Whether a literal can occur in values that are known only by their alphabet is decided with the
-//! Shift-And algorithm: bit *i* of a state is set if the text so far may end with the first *i* + 1
+//! The Shift-And algorithm decides if a literal can occur in values that are known only by their
+//! alphabet: bit *i* of a state is set if the text so far may end with the first *i* + 1
 //! bytes of the literal.
 
 use memchr::memmem::Finder;

@@ -18,7 +18,7 @@ const NO_PANE: u32 = u32::MAX;
 /// Most seconds, or cells of series and panes, per row for which a table is used.
 const MAX_TABLE_ITEMS_PER_ROW: usize = 4;
 
-/// How exactly the times of a group must be known to find the panes of its rows.
+/// Precision of the timestamps that is needed to find the panes of a group's rows.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Precision {
     /// All rows are in this pane.
@@ -201,7 +201,10 @@ impl SampleScan<'_> {
         let all = samples.rows.iter().zip(&samples.series);
 
         if cells > samples.rows.len() * MAX_TABLE_ITEMS_PER_ROW {
-            return all.into_iter().try_for_each(|(row, series)| add(*series, panes.of(*row), 1));
+            for (row, series) in all {
+                add(*series, panes.of(*row), 1)?;
+            }
+            return Ok(());
         }
         let mut counts = vec![0_u32; cells];
         for (row, series) in all {
