@@ -62,7 +62,7 @@ const CAPTURE: &str = "<_>";
 pub struct Pattern {
     /// Operand for `|>`.
     pub text: String,
-    /// Level of its lines, as passed to [`PatternMiner::add`].
+    /// Level of its lines, as passed to [`Groups::add`].
     pub level: String,
     /// Number of lines per step with lines, by start time of the step, sorted by time.
     pub samples: Vec<(i64, u64)>,
