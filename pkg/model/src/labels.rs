@@ -5,14 +5,24 @@
 //! * Names and values of a stream's labels are not empty.
 //! * Names and values are valid UTF-8; pushes are checked for that when they are decoded.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
 use xxhash_rust::xxh64::Xxh64;
 
+/// Bits of a number per character of [`Labels`]. With one more, the character is still ASCII.
+const DIGIT_BITS: u32 = 6;
+
+/// Set in every character of a number but the last.
+const MORE_DIGITS: u8 = 1 << DIGIT_BITS;
+
 /// Labels that identify a stream or a series of a metric query. Cheap to clone.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Labels(Arc<[(Box<str>, Box<str>)]>);
+///
+/// They are one text: the number of labels, and then each name and value after its length. With
+/// many streams, every further allocation would be a cache miss per line.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub struct Labels(Arc<str>);
 
 impl Labels {
     /// Sorts the pairs and drops those with an empty value. The last of repeated names wins.
@@ -29,19 +39,45 @@ impl Labels {
         pairs.sort_by(|a, b| a.0.cmp(&b.0));
         pairs.reverse();
         pairs.dedup_by(|removed, kept| removed.0 == kept.0);
-        pairs.reverse();
-        Self(pairs.into())
+        Self::from_sorted(pairs.iter().rev().map(|(name, value)| (name.as_ref(), value.as_ref())))
     }
 
-    /// The value of the label `name`.
+    /// Takes pairs whose names are unique and sorted. Keeps empty values.
     #[must_use]
+    pub fn from_sorted<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)> + Clone) -> Self {
+        debug_assert!(pairs.clone().is_sorted_by(|a, b| a.0 < b.0));
+
+        let mut count = 0;
+        let mut bytes = 0;
+        for (name, value) in pairs.clone() {
+            count += 1;
+            bytes += name.len() + value.len();
+        }
+
+        let mut text = String::with_capacity(bytes + 4 * count + 1);
+        write_number(count, &mut text);
+        for (name, value) in pairs {
+            write_number(name.len(), &mut text);
+            text.push_str(name);
+            write_number(value.len(), &mut text);
+            text.push_str(value);
+        }
+        Self(text.into())
+    }
+
+    /// The value of the label `name`. The time grows with the number of labels.
+    #[must_use]
+    #[inline]
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.0.binary_search_by(|(n, _)| n.as_ref().cmp(name)).ok().map(|i| self.0[i].1.as_ref())
+        self.iter().find(|(known, _)| *known == name).map(|(_, value)| value)
     }
 
     /// Names and values, sorted by name.
+    #[inline]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &str)> + Clone + '_ {
-        self.0.iter().map(|(n, v)| (n.as_ref(), v.as_ref()))
+        let mut rest = self.0.as_ref();
+        let left = take_number(&mut rest);
+        Pairs { rest, left }
     }
 
     /// Returns true if both share one allocation. If not, they may still be equal.
@@ -58,14 +94,15 @@ impl Labels {
 
     /// Number of labels.
     #[must_use]
+    #[inline]
     pub fn len(&self) -> usize {
-        self.0.len()
+        take_number(&mut self.0.as_ref())
     }
 
     /// Returns true if there are no labels.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.len() == 0
     }
 
     /// xxhash64 over `name 0xff value 0xff …`. Loki returns entries of equal time in the order of
@@ -86,6 +123,77 @@ impl Labels {
             hash.update(&[0xff]);
         }
         hash.digest()
+    }
+}
+
+/// Iterator of [`Labels::iter`].
+#[derive(Clone)]
+struct Pairs<'a> {
+    rest: &'a str,
+    left: usize,
+}
+
+impl<'a> Iterator for Pairs<'a> {
+    type Item = (&'a str, &'a str);
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        self.left = self.left.checked_sub(1)?;
+        let name = take_text(&mut self.rest);
+        let value = take_text(&mut self.rest);
+        Some((name, value))
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        (self.left, Some(self.left))
+    }
+}
+
+impl ExactSizeIterator for Pairs<'_> {}
+
+/// Appends a number to the text of [`Labels`], least significant digit first.
+#[inline]
+fn write_number(mut number: usize, text: &mut String) {
+    while number >= MORE_DIGITS.into() {
+        text.push(char::from((number as u8 % MORE_DIGITS) | MORE_DIGITS));
+        number >>= DIGIT_BITS;
+    }
+    text.push(char::from(number as u8));
+}
+
+/// Removes a number from the start of a text.
+#[inline]
+fn take_number(text: &mut &str) -> usize {
+    let mut number = 0;
+    for (at, digit) in text.bytes().enumerate() {
+        number |= usize::from(digit % MORE_DIGITS) << (at as u32 * DIGIT_BITS);
+        if digit < MORE_DIGITS {
+            *text = text.get(at + 1..).unwrap_or_default();
+            break;
+        }
+    }
+    number
+}
+
+/// Removes a name or a value, with its length, from the start of a text.
+#[inline]
+fn take_text<'a>(text: &mut &'a str) -> &'a str {
+    let len = take_number(text);
+    let (taken, rest) = text.split_at_checked(len).unwrap_or_default();
+    *text = rest;
+    taken
+}
+
+/// The order of the pairs.
+impl Ord for Labels {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.iter().cmp(other.iter())
+    }
+}
+
+impl PartialOrd for Labels {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 
@@ -266,6 +374,28 @@ mod tests {
         let l = labels(&[("b", "1"), ("a", "x"), ("e", ""), ("b", "2")]);
         assert_eq!(l.to_string(), r#"{a="x", b="2"}"#);
         assert_eq!((l.get("b"), l.get("e"), l.len()), (Some("2"), None, 2));
+    }
+
+    #[test]
+    fn texts_and_counts_of_any_size_are_kept() {
+        for size in [0, 1, 31, 32, 63, 64, 2047, 2048, 4096, 5000] {
+            let value = "ä".repeat(size);
+            let names: Vec<String> = (0..size).map(|number| format!("{number:05}")).collect();
+            let mut pairs: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "\0@")).collect();
+            pairs.push(("long", &value));
+
+            let labels = Labels::from_sorted(pairs.iter().copied());
+            assert_eq!(labels.iter().collect::<Vec<_>>(), pairs);
+            assert_eq!(labels.len(), size + 1);
+            assert_eq!(labels.get("long"), Some(value.as_str()));
+        }
+    }
+
+    #[test]
+    fn labels_are_ordered_like_their_pairs() {
+        let sorted: [&[(&str, &str)]; 6] =
+            [&[], &[("a", "x")], &[("a", "x"), ("b", "y")], &[("a", "xx")], &[("a", "y")], &[("aa", "a")]];
+        assert!(sorted.map(labels).is_sorted_by(|a, b| a < b));
     }
 
     #[test]

@@ -137,9 +137,10 @@ impl Capture {
 /// The column `labels` of an entry with structured metadata, which has no column of its own.
 fn with_meta(entry: &Entry<'_>) -> Labels {
     let labels = &entry.stream.labels;
-    let meta = entry.meta_pairs().map(|(name, value)| match labels.get(name) {
-        Some(_) => (format!("{name}_extracted").into(), value.into()),
-        None => (name.into(), value.into()),
+    let names: Vec<&str> = labels.iter().map(|(name, _)| name).collect();
+    let meta = entry.meta_pairs().map(|(name, value)| match names.binary_search(&name) {
+        Ok(_) => (format!("{name}_extracted").into(), value.into()),
+        Err(_) => (name.into(), value.into()),
     });
     Labels::from_pairs_keeping_empty(
         meta.chain(labels.iter().map(|(name, value)| (name.into(), value.into()))).collect(),

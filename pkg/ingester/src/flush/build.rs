@@ -8,15 +8,17 @@
 //! * Entries are written in the order (service, labels, timestamp, sequence number, index).
 //! * Entries up to the position that the manifest covers are omitted.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tailwater_model::{LogId, Seq};
 use tailwater_store::Error;
 use tailwater_store::block::{BlockOptions, BlockWriter, BuiltBlock, Entry};
+use tailwater_store::catalog::Day;
 use tailwater_store::entries::Run;
 
-use super::plan::{DayGroup, RunRef};
+use super::plan::DayGroup;
 use crate::batch::Batch;
 
 /// Bytes of lines after which a block ends. Most flushes are smaller; a single push may be larger.
@@ -32,9 +34,9 @@ const CANCEL_CHECK_ENTRIES: usize = 8192;
 #[derive(Clone, Copy)]
 struct EntryRef {
     timestamp: i64,
-    /// Index of the batch in the plan.
-    batch: u32,
-    /// Index of the entry in the batch, over all runs.
+    /// Index of its run among the references of the stream.
+    run_ref: u32,
+    /// Index of the entry in its run.
     index: u32,
 }
 
@@ -47,8 +49,8 @@ pub(super) struct BlockBuilder {
     cancel: Arc<AtomicBool>,
     /// Last batch whose entries the manifest covers already.
     covered: Seq,
-    /// Index of the next stream's first reference in the group.
-    next_ref: usize,
+    /// References of the current stream in the group.
+    refs: Range<usize>,
     /// Entries of the current stream, sorted.
     entries: Vec<EntryRef>,
     /// Number of `entries` that are written.
@@ -73,7 +75,7 @@ impl BlockBuilder {
             options,
             cancel: Arc::clone(cancel),
             covered,
-            next_ref: 0,
+            refs: 0..0,
             entries: Vec::new(),
             written: 0,
             written_in_total: 0,
@@ -82,7 +84,7 @@ impl BlockBuilder {
 
     /// Returns true if no entries are left to look at.
     pub(super) fn is_done(&self) -> bool {
-        self.written >= self.entries.len() && self.next_ref >= self.group.refs.len()
+        self.written >= self.entries.len() && self.refs.end >= self.group.refs.len()
     }
 
     /// Builds the next block. Returns `None` once all entries are in blocks. Blocks.
@@ -110,19 +112,22 @@ impl BlockBuilder {
         while self.written >= self.entries.len() {
             self.entries.clear();
             self.written = 0;
-            let refs = self.group.refs.get(self.next_ref..).unwrap_or_default();
+            let refs = self.group.refs.get(self.refs.end..).unwrap_or_default();
             let Some(first) = refs.first() else { return false };
             let count = refs.iter().take_while(|run_ref| run_ref.rank == first.rank).count();
             let mut sorted = true;
-            for run_ref in refs.iter().take(count) {
-                sorted &= collect_entries(&self.batches, run_ref, self.covered, &self.group, &mut self.entries);
+            for (number, run_ref) in (0..).zip(&refs[..count]) {
+                let Some((batch, run)) = run_ref.resolve(&self.batches) else { continue };
+                if batch.seq > self.covered {
+                    sorted &= collect_entries(batch, run, number, self.group.day, &mut self.entries);
+                }
             }
             if !sorted {
                 // Entries are in the order (sequence number, index). The stable sort keeps it for
                 // equal timestamps.
                 self.entries.sort_by_key(|entry| entry.timestamp);
             }
-            self.next_ref += count;
+            self.refs = self.refs.end..self.refs.end + count;
         }
         true
     }
@@ -132,8 +137,7 @@ impl BlockBuilder {
     fn write_stream(&mut self, writer: &mut BlockWriter, max_bytes: u64) -> Result<u64, Error> {
         let mut bytes = 0;
         let mut has_stream = false;
-        // Neighbouring entries usually belong to the same run.
-        let mut last_run: Option<(u32, &Run)> = None;
+        let refs = &self.group.refs[self.refs.clone()];
         while let Some(entry) = self.entries.get(self.written) {
             if has_stream && bytes >= max_bytes {
                 break;
@@ -143,16 +147,13 @@ impl BlockBuilder {
             }
             self.written_in_total += 1;
             self.written += 1;
-            let Some(batch) = self.batches.get(entry.batch as usize) else { continue };
-            let same = last_run.filter(|(batch, run)| *batch == entry.batch && contains(run, entry.index));
-            let Some((_, run)) = same.or_else(|| Some((entry.batch, run_at(batch, entry.index)?))) else { continue };
-            last_run = Some((entry.batch, run));
-            let Some(span) = batch.entries(run).get((entry.index - run.first) as usize) else { continue };
+            let Some((batch, run)) = refs[entry.run_ref as usize].resolve(&self.batches) else { continue };
+            let Some(span) = batch.entries(run).get(entry.index as usize) else { continue };
             if !has_stream {
                 writer.stream(&run.stream.labels, self.log);
                 has_stream = true;
             }
-            let position = batch.position(entry.index);
+            let position = batch.position(run.first + entry.index);
             let plain = Entry { timestamp: span.timestamp, line: batch.line(span), metadata: &[], position };
             if span.metadata_len == 0 {
                 writer.entry(&plain);
@@ -173,36 +174,17 @@ impl BlockBuilder {
     }
 }
 
-fn contains(run: &Run, index: u32) -> bool {
-    index.checked_sub(run.first).is_some_and(|offset| offset < run.len)
-}
-
-/// The run that contains the entry with this index in the batch.
-fn run_at(batch: &Batch, index: u32) -> Option<&Run> {
-    let after = batch.runs.partition_point(|run| run.first <= index);
-    after.checked_sub(1).and_then(|i| batch.runs.get(i)).filter(|run| contains(run, index))
-}
-
-/// Appends the uncovered entries of a run that belong to the group. Returns false if `entries` is
-/// no longer sorted by time.
-fn collect_entries(
-    batches: &[Arc<Batch>],
-    run_ref: &RunRef,
-    covered: Seq,
-    group: &DayGroup,
-    entries: &mut Vec<EntryRef>,
-) -> bool {
-    let Some(batch) = batches.get(run_ref.batch as usize).filter(|batch| batch.seq > covered) else { return true };
-    let Some(run) = batch.runs.get(run_ref.run as usize) else { return true };
-    let day = group.day.range();
-    let is_within_day = run.within(*day.start(), *day.end());
+/// Appends the entries of a run that belong to a day. Returns false if `entries` is no longer
+/// sorted by time.
+fn collect_entries(batch: &Batch, run: &Run, run_ref: u32, day: Day, entries: &mut Vec<EntryRef>) -> bool {
+    let day = day.range();
     let mut last = entries.last().map_or(i64::MIN, |entry| entry.timestamp);
     let mut sorted = true;
-    for (i, span) in batch.entries(run).iter().enumerate() {
-        if is_within_day || day.contains(&span.timestamp) {
+    for (index, span) in (0..).zip(batch.entries(run)) {
+        if day.contains(&span.timestamp) {
             sorted &= span.timestamp >= last;
             last = span.timestamp;
-            entries.push(EntryRef { timestamp: span.timestamp, batch: run_ref.batch, index: run.first + i as u32 });
+            entries.push(EntryRef { timestamp: span.timestamp, run_ref, index });
         }
     }
     sorted

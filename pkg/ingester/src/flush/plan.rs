@@ -46,6 +46,15 @@ pub(super) struct RunRef {
     pub(super) run: u32,
 }
 
+impl RunRef {
+    /// Returns the run with its batch, given [`FlushPlan::batches`].
+    #[inline]
+    pub(super) fn resolve<'a>(&self, batches: &'a [Arc<Batch>]) -> Option<(&'a Batch, &'a Run)> {
+        let batch = batches.get(self.batch as usize)?;
+        Some((batch, batch.runs.get(self.run as usize)?))
+    }
+}
+
 /// Runs of one tenant while a plan is built. Streams are numbered in order of appearance.
 #[derive(Default)]
 struct TenantRuns {

@@ -9,10 +9,10 @@ use tailwater_store::Stream;
 use crate::validate::accepted_labels;
 
 /// Maximum number of entries. (Small in tests.)
-const MAX_ENTRIES: usize = if cfg!(test) { 4 } else { 1 << 16 };
+const MAX_ENTRIES: usize = if cfg!(test) { 4 } else { 1 << 18 };
 
 /// Maximum bytes of all keys.
-const MAX_BYTES: usize = 16 << 20;
+const MAX_BYTES: usize = 64 << 20;
 
 /// Maximum bytes of a key. Values with longer keys are not cached.
 const MAX_KEY_BYTES: usize = 64 << 10;

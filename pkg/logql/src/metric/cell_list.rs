@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-/// See the module documentation.
+/// The cells of a series, in the order of their panes.
 #[derive(Clone, Debug)]
 pub(super) enum CellList<T> {
     One(T),

@@ -11,7 +11,8 @@ use super::column::{Column, ColumnFull};
 /// Memory of a series besides its labels and cells, with its entries in indexes, in bytes.
 const SERIES_OVERHEAD: usize = 256;
 
-/// Memory of a label besides its text, in bytes.
+/// Memory of a label besides its text, in bytes. Most of it is taken by the copies in operators and
+/// in messages between members.
 const LABEL_OVERHEAD: usize = 64;
 
 /// Number of series that are looked up together. Their data still fits into the processor's cache.
@@ -114,12 +115,8 @@ impl MergedSeries {
         let by_hash = |hash: &u64| Some(self.positions.find(*hash, |slot| slot.hash == *hash)?.at);
         let mut found: Vec<Option<usize>> = hashes.iter().map(by_hash).collect();
 
-        // These loops only load the labels into the cache.
-        let candidates = || found.iter().flatten().map(|at| &self.series[*at].0);
-        black_box(candidates().map(Labels::len).sum::<usize>());
-        black_box(candidates().flat_map(Labels::iter).map(|(_, value)| value.len()).sum::<usize>());
-        let first_bytes = |(name, value): (&str, &str)| name.bytes().next().max(value.bytes().next());
-        black_box(candidates().flat_map(Labels::iter).map(first_bytes).max());
+        // This loop only loads the labels into the cache.
+        black_box(found.iter().flatten().map(|at| self.series[*at].0.len()).sum::<usize>());
 
         for ((position, (labels, _)), hash) in found.iter_mut().zip(batch).zip(hashes) {
             if position.is_some_and(|at| self.series[at].0 != *labels) {

@@ -19,7 +19,7 @@ use crate::pipeline::names::NameId;
 /// Maximum size of the keys that map lines to series, in bytes.
 pub(super) const MAX_REMEMBERED_BYTES: usize = 16 << 20;
 
-/// See the module documentation.
+/// Assigns numbers to series.
 #[derive(Debug, Default)]
 pub(super) struct SeriesIndex {
     series: Vec<Labels>,
@@ -118,8 +118,8 @@ impl SeriesIndex {
         number
     }
 
-    /// Returns the series with these labels, which are sorted by name. `grouped` are the names that
-    /// lines are grouped by, if they are.
+    /// Returns the series with these labels, whose names are unique and sorted. `grouped` are the
+    /// names that lines are grouped by, if they are.
     #[inline]
     pub(super) fn of_pairs<'a>(
         &mut self,
@@ -144,8 +144,7 @@ impl SeriesIndex {
             }
         }
 
-        let owned = |(name, value): &(&str, &str)| ((*name).into(), (*value).into());
-        self.of_current_key(|| Labels::from_pairs_keeping_empty(pairs.iter().map(owned).collect()))
+        self.of_current_key(|| Labels::from_sorted(pairs.iter().copied()))
     }
 
     /// Returns the series of a line grouped by `names`.
@@ -183,7 +182,7 @@ impl SeriesIndex {
         self.of_current_key(|| {
             let set = labels.finish();
             let kept = set.pairs().iter().filter(|pair| !names.contains(&pair.name));
-            Labels::from_pairs_keeping_empty(kept.map(|pair| (pair.name.clone(), pair.value.clone())).collect())
+            Labels::from_sorted(kept.map(|pair| (pair.name.as_ref(), pair.value.as_ref())))
         })
     }
 
@@ -201,6 +200,11 @@ impl SeriesIndex {
     }
 
     fn number(&mut self, labels: Labels) -> SeriesNumber {
+        // The allocator keeps each outgrown buffer for a while, but unused capacity costs nothing.
+        if self.series.len() == self.series.capacity() {
+            self.series.reserve(self.series.len() * 7);
+        }
+
         if !self.compares_labels {
             self.series.push(labels);
             return (self.series.len() - 1) as SeriesNumber;

@@ -156,6 +156,17 @@ mod tests {
     use crate::LogQuery;
 
     #[test]
+    fn error_replaces_a_stream_label_of_its_name() {
+        let query = Arc::new(LogQuery::parse(r#"{a="b"} | json"#).expect("a query"));
+        let mut runner = query.runner(false);
+        runner.set_stream(&Labels::from_sorted([("__error__", "of the stream"), ("a", "b")].into_iter()));
+
+        let matched = runner.run(Timestamp(0), b"x {", &[]).expect("no filter");
+        let errors = matched.labels.pairs().iter().filter(|pair| pair.name.as_ref() == "__error__");
+        assert_eq!(errors.map(|pair| pair.value.as_ref()).collect::<Vec<_>>(), ["JSONParserErr"]);
+    }
+
+    #[test]
     fn nested_field_names_are_bounded() {
         let query = Arc::new(LogQuery::parse(r#"{a="b"} | json"#).expect("a query"));
         let mut runner = query.runner(false);

@@ -190,7 +190,7 @@ impl StreamTable {
     }
 
     pub(crate) fn labels(&self, stream: u32) -> Labels {
-        Labels::from_pairs(self.pairs(stream).map(|(name, value)| (name.into(), value.into())).collect())
+        Labels::from_sorted(self.pairs(stream))
     }
 
     /// Returns the size of each stream as a run without entries, with these bounds of its times.
@@ -207,7 +207,7 @@ impl StreamTable {
         self.hashes.get_or_init(|| (0..self.len()).map(|stream| Labels::loki_hash_of(self.pairs(stream))).collect())
     }
 
-    fn pairs(&self, stream: u32) -> impl Iterator<Item = (&str, &str)> {
+    fn pairs(&self, stream: u32) -> impl Iterator<Item = (&str, &str)> + Clone {
         let stored = &self.streams[stream as usize];
         let codes = &self.codes[stored.first_code as usize..];
         self.names_of(stored.name_set)

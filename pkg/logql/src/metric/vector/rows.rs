@@ -25,9 +25,7 @@ pub(super) fn no_labels() -> Labels {
 
 /// Returns the labels to keep, including empty ones.
 pub(super) fn restricted(labels: &Labels, keep: impl Fn(&str, &str) -> bool) -> Labels {
-    Labels::from_pairs_keeping_empty(
-        labels.iter().filter(|(n, v)| keep(n, v)).map(|(n, v)| (n.into(), v.into())).collect(),
-    )
+    Labels::from_sorted(labels.iter().filter(|(name, value)| keep(name, value)))
 }
 
 /// Series that is created with its first value.
@@ -60,8 +58,8 @@ pub(super) fn map(series: Vec<Series>, steps: Steps, value: impl Fn(u32, f64) ->
 
 /// Sorts series by their labels. Equal ones keep their order.
 ///
-/// A comparison of labels follows several pointers on each side. Most pairs are therefore decided
-/// by a copy of the first bytes in which the labels can differ.
+/// A comparison of labels follows a pointer on each side. Most pairs are therefore decided by a
+/// copy of the first bytes in which the labels can differ.
 pub(super) fn sorted_by_labels(series: Vec<Series>) -> Vec<Series> {
     if series.is_sorted_by(|a, b| a.labels <= b.labels) {
         return series;

@@ -95,16 +95,17 @@ impl LineLabels {
 
     fn build(&self) -> LabelSet {
         let mut pairs = Vec::with_capacity(self.base().len() + self.touched.len() + 2);
+        let errors = [(ERROR, self.error), (ERROR_DETAILS, self.details)];
+        let is_overruled = |id: &NameId| errors.iter().any(|(name, span)| name == id && span.start != span.end);
+
         for (id, value) in self.base() {
-            if self.flags(*id) & SHADOWS == 0 {
+            if self.flags(*id) & SHADOWS == 0 && !is_overruled(id) {
                 pairs.push(self.pair(*id, value, Category::Stream));
             }
         }
-        let errors = [(ERROR, self.error), (ERROR_DETAILS, self.details)];
         for id in &self.touched {
             let state = self.states[*id as usize];
-            let overruled = errors.iter().any(|(name, span)| name == id && span.start != span.end);
-            if state.flags & PRESENT != 0 && !overruled {
+            if state.flags & PRESENT != 0 && !is_overruled(id) {
                 let category = if state.flags & PARSED != 0 { Category::Parsed } else { Category::Metadata };
                 pairs.push(self.pair(*id, self.span(state.value), category));
             }
