@@ -33,9 +33,9 @@ impl Filters {
         self.changes_lines
     }
 
-    /// Returns true if entries in `[first, last]` may be deleted.
-    pub(super) fn may_delete(&self, first: i64, last: i64) -> bool {
-        self.deletions.iter().any(|deletion| deletion.overlaps(first, last))
+    /// Returns the delete requests that concern times in `[first, last]`.
+    pub(super) fn deletions(&self, first: i64, last: i64) -> impl Iterator<Item = &Deletion> {
+        self.deletions.iter().filter(move |deletion| deletion.overlaps(first, last))
     }
 
     /// Returns a stream as the view shows it; `None` if it is hidden.

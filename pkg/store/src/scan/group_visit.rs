@@ -9,6 +9,7 @@ use tailwater_wire::log::ScanStats;
 use super::filters::Filters;
 use super::warnings::Warnings;
 use crate::block_reader::{GroupSelection, OpenGroups, ScanCounters};
+use crate::deletes::Deletion;
 use crate::entries::Entries;
 use crate::group::{ColumnQuery, GroupReader, LogEntries, Outcome, RowNumber, SeriesLookup};
 use crate::{Error, Stream};
@@ -27,9 +28,22 @@ pub(super) struct GroupVisit<'a, 'r> {
 }
 
 impl GroupVisit<'_, '_> {
-    /// Returns true if some of its entries may be deleted.
-    pub(super) fn may_have_deleted(&self) -> bool {
-        self.filters.may_delete(self.reader.info.min, self.reader.info.max)
+    /// Removes the rows of the streams that a delete request names from a list, and returns them.
+    pub(super) fn take_deletable(&self, rows: &mut Vec<RowNumber>) -> Result<Vec<RowNumber>, Error> {
+        let reader = self.reader;
+        let deletions: Vec<&Deletion> = self.filters.deletions(reader.info.min, reader.info.max).collect();
+        if deletions.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let mut is_named = Vec::new();
+        for run in reader.runs()? {
+            let stream = self.selected.stripe.streams.get(reader.streams, run.stream);
+            is_named.push(deletions.iter().any(|deletion| deletion.query.matchers().matches(&stream.labels)));
+        }
+
+        let run_of_row = reader.run_of_row()?;
+        Ok(rows.extract_if(.., |row| is_named[usize::from(run_of_row[*row as usize])]).collect())
     }
 
     /// Returns the rows of the selected streams that are in scope and in `[first, last]`.

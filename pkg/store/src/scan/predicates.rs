@@ -143,7 +143,11 @@ impl BlockPredicate for SamplePredicate {
     }
 
     fn group_parts(&self, group: &GroupInfo) -> Vec<Part> {
-        parts_for_panes(&self.grid, self.query.needs_order(), group)
+        let mut parts = parts_for_panes(&self.grid, self.query.needs_order(), group);
+        if self.deletions.iter().any(|deletion| deletion.overlaps(group.min, group.max)) {
+            parts.push(Part::RUNS);
+        }
+        parts
     }
 }
 

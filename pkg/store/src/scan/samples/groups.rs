@@ -7,7 +7,7 @@ use tailwater_logql::metric::{Grid, Pane, SampleKey};
 use tailwater_model::Seq;
 
 use super::scan::{SampleScan, SampleWorker, Stopped, flow};
-use crate::group::{ColumnQuery, GroupInfo, GroupReader, Outcome, Part, RowNumber, SECOND, Samples, second_of};
+use crate::group::{ColumnQuery, GroupInfo, GroupReader, Part, RowNumber, SECOND, Samples, second_of};
 use crate::scan::group_visit::GroupVisit;
 use crate::scan::overlaps::OverlapSpans;
 use crate::{ByStream, Error};
@@ -158,6 +158,7 @@ impl SampleScan<'_> {
             }
 
             let mut diverted = take_rows_in_spans(reader, &self.spans, rows)?;
+            diverted.extend(group.take_deletable(rows)?);
             let is_late = |timestamp: i64| timestamp < self.from || timestamp <= self.settled;
             if is_late(reader.info.min) {
                 let times = reader.times()?;
@@ -168,12 +169,8 @@ impl SampleScan<'_> {
 
         let (first, last) = self.bounds;
         let SampleWorker { runner, scanned, .. } = worker;
-        let outcome = if group.may_have_deleted() {
-            let undecided = group.candidates(query, first, last, scanned)?;
-            Outcome::undecided(undecided)
-        } else {
-            group.run(query, first, last, &mut divert, Some(&mut |labels| runner.series_of(labels)), scanned)?
-        };
+        let outcome =
+            group.run(query, first, last, &mut divert, Some(&mut |labels| runner.series_of(labels)), scanned)?;
 
         for samples in &outcome.samples {
             worker.scanned.matched += samples.rows.len() as u64;

@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! * The result equals that of a sequential scan of every line. Duplicates ([`super::dedup`]) count
-//!   once. Their values are equal, so any of them may be counted.
+//!   once. Any of the copies may be the one, and its position then ranks it among the other entries
+//!   of its stream and timestamp.
 //! * Only entries that may have a duplicate are compared: within a page those with a repeated
 //!   timestamp, between runs those in time spans where runs of the stream overlap.
 //!   Streams in order have no such spans.

@@ -52,6 +52,7 @@ const OTHER_STAGES: [&str; 9] = [
 struct OneBlock {
     reader: BlockReader,
     block: BlockRef,
+    deletions: Arc<[Deletion]>,
 }
 
 impl OneBlock {
@@ -59,7 +60,12 @@ impl OneBlock {
         let objects = Objects::open("memory:", &crate::objects::Options::default()).unwrap();
         RUNTIME.block_on(objects.put("1.blk", vec![testing::block(entries, options)])).unwrap();
         let times = (entries[0].timestamp, entries[entries.len() - 1].timestamp);
-        Self { reader: reader(&objects, 1 << 20), block: BlockRef::new("1.blk", times, 1) }
+        Self { reader: reader(&objects, 1 << 20), block: BlockRef::new("1.blk", times, 1), deletions: Arc::default() }
+    }
+
+    /// Applies a delete request with this query to all times.
+    fn deleting(self, query: &str) -> Self {
+        Self { deletions: [deletion(query, i64::MIN, i64::MAX)].into(), ..self }
     }
 }
 
@@ -71,6 +77,10 @@ impl EntrySource for OneBlock {
     fn collect(&self, range: SeqRange, _: (i64, i64)) -> Result<Vec<Unit>, LogError> {
         let scope = BlockScope { own_log: LOG, range, other_logs: true, boundaries: Arc::default() };
         Ok(self.reader.blocks([self.block.clone()], &scope))
+    }
+
+    fn deletions(&self) -> Result<Arc<[Deletion]>, LogError> {
+        Ok(Arc::clone(&self.deletions))
     }
 }
 
@@ -291,4 +301,26 @@ fn usual_queries_rebuild_no_line() {
         let rebuilt = if stages.contains("<_>/a/") { scanned.matched } else { 0 };
         assert_eq!((scanned.lines, scanned.column_lines), (150, 150 - rebuilt), "{stages}");
     }
+}
+
+#[test]
+fn delete_request_takes_only_its_streams_off_the_columns() {
+    let mut entries = testing::entries(&mut Rng::with_seed(0));
+    for (number, entry) in entries.iter_mut().enumerate() {
+        entry.labels = super::labels(number % 2 * 2);
+        entry.line = format!("n={number} half={}", number / 75).into_bytes();
+        entry.metadata.clear();
+    }
+    let options = BlockOptions { version: crate::block::BlockVersion::V2, ..BlockOptions::default() };
+    let delete = r#"{app="b"} |= "half=1""#;
+    let columns = OneBlock::new(&entries, options).deleting(delete);
+    let text = OneBlock::new(&entries, BlockOptions::default()).deleting(delete);
+
+    let query = r#"sum by (app, half) (count_over_time({app=~".+"} | logfmt [R]))"#;
+    let request = samples_request(query, 100_000, Steps::instant(Timestamp(START + 100 * SECOND)));
+    let (series, scanned) = sampled(&columns, &request);
+
+    assert_eq!(series, sampled(&text, &request).0);
+    assert_eq!(series.len(), 3);
+    assert_eq!(scanned.column_lines, 75);
 }
