@@ -22,8 +22,8 @@ mod view;
 mod volume;
 mod warnings;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 
 use parking_lot::Mutex;
 use tailwater_wire::log::ScanStats;
@@ -44,10 +44,13 @@ const MAX_WORKERS: usize = 8;
 /// Minimum number of lines per additional worker. Tests use few.
 const MIN_LINES_PER_WORKER: u64 = if cfg!(test) { 20 } else { 20_000 };
 
+/// Number of processors. Asking for it reads several files, which small queries would notice.
+static CORES: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from));
+
 /// Runs `work` on a number of threads that suits the number of lines. Returns the result of each
 /// thread.
 fn run_workers<T: Send>(lines: u64, work: impl Fn() -> T + Sync) -> Vec<T> {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_WORKERS);
+    let cores = CORES.min(MAX_WORKERS);
     let run_workers = usize::try_from(lines / MIN_LINES_PER_WORKER).unwrap_or(cores).clamp(1, cores);
     if run_workers == 1 {
         return vec![work()];

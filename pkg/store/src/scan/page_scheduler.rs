@@ -53,6 +53,9 @@ const MAX_FETCH_PAGES: usize = 256;
 /// Maximum number of row groups per fetch. One worker reads them all.
 const MAX_FETCH_GROUPS: usize = 32;
 
+/// The same for a search that reads little of each group, and mostly waits for round trips.
+const MAX_SEARCH_GROUPS: usize = 128;
+
 /// Divisor of the bytes fetched so far that gives the size of the next fetch in ordered scans.
 const FETCH_DIVISOR: u64 = 8;
 
@@ -483,6 +486,7 @@ impl SchedulerShared {
             OpenBlock::Pages(_) => MAX_FETCH_PAGES,
             // Workers read the groups of a local store themselves.
             OpenBlock::Groups(_) if is_local => 1,
+            OpenBlock::Groups(_) if state.is_narrow && self.order != ScanOrder::Any => MAX_SEARCH_GROUPS,
             OpenBlock::Groups(_) => MAX_FETCH_GROUPS,
         };
         let len = |number: usize| source.opened.fetch_bytes(number);
