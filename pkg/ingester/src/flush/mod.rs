@@ -61,6 +61,7 @@ mod metrics;
 mod pace;
 mod patience;
 mod plan;
+mod run_queue;
 #[cfg(test)]
 mod tests;
 mod worker;

@@ -8,6 +8,9 @@
 //! large share of the time in which its lines arrived. That estimate uses the measured cost of
 //! earlier flushes in columns. The time of the last flush would not do: a flush of version 1 is
 //! quicker, so the choice would alternate.
+//!
+//! The allowed share is much smaller if the process was short of processors while the lines
+//! arrived, as under a flood of small pushes. The time of a flush is then taken from pushes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,10 +21,18 @@ use tailwater_store::block_version::{IngestLoad, WriteVersion};
 
 use super::FlushReason;
 use super::plan::FlushPlan;
+use super::run_queue::RunQueue;
 
 /// Share of the time that a flusher may spend on building blocks in columns. A detour through
 /// version 1 costs more in total, so it is taken only where flushes could hardly keep up.
 const MAX_BUSY_SHARE: f64 = 0.75;
+
+/// The same share while the process is short of processors.
+const MAX_CONTENDED_BUSY_SHARE: f64 = 0.15;
+
+/// Mean number of waiting threads per processor from which the process is short of them. One sender
+/// that pushes large batches without a pause causes about 0.2, and a saturated machine 0.5.
+const CONTENDED_THREADS: f64 = 0.35;
 
 /// Size of the lines in bytes below which a flush is never behind, and too short to measure.
 const SMALL_FLUSH_BYTES: u64 = 4 << 20;
@@ -69,10 +80,12 @@ pub(super) struct FlushLoad {
     streams: u64,
     /// Time in which the lines were accepted.
     span: Duration,
+    /// Time for which threads have waited for each processor since the previous flush.
+    processor_wait: Duration,
 }
 
 impl FlushLoad {
-    pub(super) fn of(plan: &FlushPlan) -> Self {
+    fn of(plan: &FlushPlan, processor_wait: Duration) -> Self {
         let bytes = plan.batches.iter().map(|batch| batch.line_bytes).sum();
 
         let mut streams = 0;
@@ -84,7 +97,14 @@ impl FlushLoad {
             (Some(first), Some(last)) => last.accepted_at.since(first.accepted_at),
             _ => Duration::ZERO,
         };
-        Self { bytes, streams, span }
+        Self { bytes, streams, span, processor_wait }
+    }
+
+    /// Returns the time that building its blocks in columns may take, in seconds.
+    fn allowed_seconds(&self) -> f64 {
+        let span = self.span.as_secs_f64();
+        let is_contended = self.processor_wait.as_secs_f64() > span * CONTENDED_THREADS;
+        span * if is_contended { MAX_CONTENDED_BUSY_SHARE } else { MAX_BUSY_SHARE }
     }
 }
 
@@ -112,12 +132,18 @@ struct Measurements {
     cost: f64,
     /// Time that the running flush has spent on building blocks.
     build_time: Duration,
+    run_queue: RunQueue,
 }
 
 impl Pace {
     pub(super) fn new(allowed: WriteVersion, ingest_load: IngestLoad) -> Self {
-        let measured = Measurements { cost: INITIAL_COST, build_time: Duration::ZERO };
+        let measured = Measurements { cost: INITIAL_COST, build_time: Duration::ZERO, run_queue: RunQueue::new() };
         Self { allowed, ingest_load, measured: Arc::new(Mutex::new(measured)) }
+    }
+
+    /// Returns the load of a flush that begins now. Blocks.
+    pub(super) fn load_of(&self, plan: &FlushPlan) -> FlushLoad {
+        FlushLoad::of(plan, self.measured.lock().run_queue.take_wait())
     }
 
     /// Chooses the version of a flush that begins now.
@@ -128,7 +154,7 @@ impl Pace {
         let is_behind = match urgency {
             _ if load.bytes < SMALL_FLUSH_BYTES => false,
             Urgency::Requested => false,
-            Urgency::Regular => load.bytes as f64 * measured.cost > load.span.as_secs_f64() * MAX_BUSY_SHARE,
+            Urgency::Regular => load.bytes as f64 * measured.cost > load.allowed_seconds(),
             Urgency::Backlog => true,
         };
         if is_behind {
@@ -138,6 +164,7 @@ impl Pace {
         let allowed = self.allowed.get();
         let has_large_pages = load.bytes >= load.streams.saturating_mul(MIN_STREAM_BYTES);
         let version = if is_behind && has_large_pages { BlockVersion::V1 } else { allowed };
+        tracing::debug!(?load, ?urgency, version = version.number(), "the version of a flush is chosen");
         VersionChoice { version, defers_conversion: version < allowed, is_behind, bytes: load.bytes }
     }
 
@@ -167,7 +194,8 @@ mod tests {
     use super::*;
     use BlockVersion::{V1, V2};
 
-    const CALM: FlushLoad = FlushLoad { bytes: 32 << 20, streams: 100, span: Duration::from_secs(3) };
+    const CALM: FlushLoad =
+        FlushLoad { bytes: 32 << 20, streams: 100, span: Duration::from_secs(3), processor_wait: Duration::ZERO };
     const FLAT_OUT: FlushLoad = FlushLoad { span: Duration::from_millis(100), ..CALM };
 
     fn pace(allowed: BlockVersion) -> Pace {
@@ -222,6 +250,16 @@ mod tests {
         let deferred = (0..1000).take_while(|_| flush(&pace, CALM, quick) == V1).count();
         assert!((10..100).contains(&deferred), "{deferred}");
         assert_eq!(flush(&pace, CALM, quick), V2);
+    }
+
+    #[test]
+    fn heavy_flushes_give_way_only_while_processors_are_short() {
+        let version = |load| pace(V2).begin(load, Urgency::Regular).version;
+        let heavy = FlushLoad { span: Duration::from_millis(600), ..CALM };
+
+        assert_eq!(version(FlushLoad { processor_wait: heavy.span / 5, ..heavy }), V2);
+        assert_eq!(version(FlushLoad { processor_wait: heavy.span / 2, ..heavy }), V1);
+        assert_eq!(version(FlushLoad { processor_wait: CALM.span, ..CALM }), V2, "a light load takes little");
     }
 
     #[test]

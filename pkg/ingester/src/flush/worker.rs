@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 use super::build::BlockBuilder;
 use super::deleted::{FlushDeletes, GroupLines};
 use super::metrics::FlushMetrics;
-use super::pace::{FlushLoad, Pace, Urgency};
+use super::pace::{Pace, Urgency};
 use super::patience::{Patience, StoreProbe, Trouble};
 use super::plan::{DayGroup, FlushPlan};
 use crate::log::ArrivalLog;
@@ -135,17 +135,20 @@ impl FlushWorker {
         // Read after the checkpoint, so it lists all held lines up to there.
         Box::pin(self.catalog.held_now()).await?;
         let log = Arc::clone(&self.log);
-        let (plan, _pinned) = blocking("fetching lines from the log", move || {
+        let pace = self.pace.clone();
+        let (plan, load, _pinned) = blocking("fetching lines from the log", move || {
             let pinned = log.pin_reads();
             let (batches, through) = log.read_batches(after, through, max_bytes)?;
             if let Some(last) = batches.last() {
                 log.sync(last.seq)?;
             }
-            Ok((FlushPlan::new(batches, through), pinned))
+            let plan = FlushPlan::new(batches, through);
+            let load = pace.load_of(&plan);
+            Ok((plan, load, pinned))
         })
         .await?;
         self.after_step(FlushStep::RangeRead).await?;
-        let choice = self.pace.begin(FlushLoad::of(&plan), urgency);
+        let choice = self.pace.begin(load, urgency);
         let options = BlockOptions { version: choice.version, ..self.options };
         let through = plan.through;
         let mut summary = FlushSummary { through, groups: plan.groups.len() as u64, ..FlushSummary::default() };
