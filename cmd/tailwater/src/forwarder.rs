@@ -4,9 +4,7 @@
 //! Nobody watches its output, so it sends its notices of lost lines to the receiver too.
 
 use std::ffi::OsString;
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -52,19 +50,6 @@ pub(crate) fn is_called(arguments: impl Iterator<Item = OsString>) -> bool {
         [program, ..] if Path::new(program).file_name().is_some_and(|name| name == "logtap-forwarder") => true,
         [_, command] => command == "agent" && ["TARGET", "SESSION"].iter().any(|name| variable(name).is_some()),
         _ => false,
-    }
-}
-
-/// Halves the memory of a sidecar: the allocator takes no huge pages, and returns free ones at
-/// once. It reads these settings before `main`, so the process replaces itself. Returns if they are
-/// set, or if that fails.
-pub(crate) fn restart_with_lean_allocator() {
-    const SETTINGS: [(&str, &str); 2] = [("MIMALLOC_PURGE_DELAY", "0"), ("MIMALLOC_ALLOW_THP", "0")];
-    let mut arguments = std::env::args_os();
-    if let (None, Ok(program), Some(name)) =
-        (std::env::var_os(SETTINGS[0].0), std::env::current_exe(), arguments.next())
-    {
-        let _failed = Command::new(program).arg0(name).args(arguments).envs(SETTINGS).exec();
     }
 }
 

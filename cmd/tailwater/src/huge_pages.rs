@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
-/// Interval at which the rate of ingest is measured.
-const INTERVAL: Duration = Duration::from_millis(500);
+use tokio::sync::watch;
+use tokio::time::timeout;
 
-/// Bytes of lines per interval from which ingest is heavy.
-const HEAVY_BYTES: u64 = 4 << 20;
+/// Ingest is heavy if two steps of its volume follow each other within this time.
+const HEAVY_STEP_TIME: Duration = Duration::from_millis(500);
 
-/// Number of intervals for which huge pages stay allowed after heavy ingest.
-const KEPT_INTERVALS: u32 = 10;
+/// Time for which huge pages stay allowed after heavy ingest.
+const KEPT_TIME: Duration = Duration::from_secs(5);
 
 /// Allows or forbids huge pages for this process and those that it starts.
 pub(crate) fn allow(is_allowed: bool) {
@@ -33,49 +33,51 @@ pub(crate) fn suspend() -> bool {
     was_allowed
 }
 
-/// Allows huge pages while ingest is heavy. `ingested_bytes` returns a running total.
-pub(crate) async fn allow_during_heavy_ingest(ingested_bytes: impl Fn() -> Option<u64>) {
-    let mut meter = IngestMeter::default();
-    let mut is_allowed = false;
-    loop {
-        let is_heavy = meter.is_heavy(ingested_bytes());
-        if is_heavy != is_allowed {
-            allow(is_heavy);
-            is_allowed = is_heavy;
-        }
-        tokio::time::sleep(INTERVAL).await;
+/// Calls `set_heavy` when ingest becomes heavy, and when it no longer is. `steps` changes with the
+/// volume of pushes.
+pub(crate) async fn follow_ingest(mut steps: watch::Receiver<()>, set_heavy: impl Fn(bool)) {
+    while wait_until_heavy(&mut steps).await.is_ok() {
+        set_heavy(true);
+        while let Ok(Ok(())) = timeout(KEPT_TIME, wait_until_heavy(&mut steps)).await {}
+        set_heavy(false);
     }
 }
 
-#[derive(Default)]
-struct IngestMeter {
-    total: Option<u64>,
-    /// Intervals for which ingest still counts as heavy.
-    intervals_left: u32,
-}
-
-impl IngestMeter {
-    /// Takes the total at the end of an interval.
-    fn is_heavy(&mut self, total: Option<u64>) -> bool {
-        let added = total.zip(self.total).map_or(0, |(now, before)| now.saturating_sub(before));
-        self.total = total;
-        self.intervals_left = if added >= HEAVY_BYTES { KEPT_INTERVALS } else { self.intervals_left.saturating_sub(1) };
-        self.intervals_left > 0
+async fn wait_until_heavy(steps: &mut watch::Receiver<()>) -> Result<(), watch::error::RecvError> {
+    loop {
+        steps.changed().await?;
+        if let Ok(changed) = timeout(HEAVY_STEP_TIME, steps.changed()).await {
+            return changed;
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::time::sleep;
+
     use super::*;
 
-    #[test]
-    fn ingest_is_heavy_for_a_while_after_a_burst() {
-        let mut meter = IngestMeter::default();
-        assert!(!meter.is_heavy(None));
-        assert!(!meter.is_heavy(Some(10 * HEAVY_BYTES)), "recovered lines do not count");
-        assert!(!meter.is_heavy(Some(11 * HEAVY_BYTES - 1)));
+    #[tokio::test(start_paused = true)]
+    async fn ingest_is_heavy_for_a_while_after_a_burst() {
+        let (steps, step_receiver) = watch::channel(());
+        let (heavy_sender, is_heavy) = watch::channel(false);
+        tokio::spawn(follow_ingest(step_receiver, move |heavy| _ = heavy_sender.send_replace(heavy)));
+        let push = async |count: u32, pause: Duration| {
+            for _ in 0..count {
+                steps.send_replace(());
+                sleep(pause).await;
+            }
+        };
 
-        let heavy = (0..100).take_while(|_| meter.is_heavy(Some(12 * HEAVY_BYTES))).count();
-        assert_eq!(heavy, KEPT_INTERVALS as usize);
+        push(10, 2 * HEAVY_STEP_TIME).await;
+        assert!(!*is_heavy.borrow());
+
+        push(100, HEAVY_STEP_TIME / 2).await;
+        sleep(KEPT_TIME / 2).await;
+        assert!(*is_heavy.borrow());
+
+        push(10, 2 * HEAVY_STEP_TIME).await;
+        assert!(!*is_heavy.borrow());
     }
 }

@@ -2,6 +2,7 @@
 //! Loki's API.
 
 mod agent;
+mod allocator;
 mod bench;
 mod capture;
 mod client;
@@ -39,9 +40,6 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::error::Error;
 use crate::terminal::{Screen, print_status};
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -100,7 +98,7 @@ fn main() -> ExitCode {
     }
     #[cfg(feature = "kubernetes")]
     if forwarder::is_called(std::env::args_os()) {
-        forwarder::restart_with_lean_allocator();
+        allocator::tune_for_sidecar();
         return block_on_threads(Some(1), forwarder::run());
     }
     if let Some(invocation) = promtail::Invocation::detect(std::env::args_os()) {
@@ -110,6 +108,9 @@ fn main() -> ExitCode {
     let matches = Cli::command().get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let given = matches.subcommand().map_or(&matches, |(_, given)| given);
+    if matches!(cli.command, Command::Serve(_)) {
+        allocator::tune_for_server();
+    }
     block_on(async {
         let mut project = None;
         let outcome = match cli.command {

@@ -149,8 +149,8 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), Error> {
     let mut hangup = Hangup::listen()?;
     let may_use_huge_pages = huge_pages::suspend();
     let server = Server::start(config).await?;
-    if may_use_huge_pages {
-        tokio::spawn(huge_pages::allow_during_heavy_ingest(server.ingested_bytes()));
+    if may_use_huge_pages && let Some(steps) = server.push_steps() {
+        tokio::spawn(huge_pages::follow_ingest(steps, huge_pages::allow));
     }
     let (certificates, access_files) = (server.certificates(), server.access_files());
     tokio::spawn(async move {

@@ -22,7 +22,7 @@ use tailwater_wire::log::{
     StateRequest, Stats, StreamVolume, VolumeRequest,
 };
 use tailwater_wire::push::Push;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use crate::error::{PushError, PushErrorKind};
 use crate::flush::{FlushMetrics, Flusher};
@@ -30,6 +30,7 @@ use crate::group::{Follower, TailGroup};
 use crate::log::{Account, ArrivalLog};
 use crate::metrics::{LogCollector, Metrics};
 use crate::push_ack::PushAck;
+use crate::push_volume::PushVolume;
 use crate::quorum::{Quorum, Replication};
 use crate::read::TenantSource;
 use crate::recent_pushes::Fingerprinter;
@@ -104,6 +105,7 @@ pub struct Ingester {
     pub(crate) flush_metrics: FlushMetrics,
     wal_metrics: wal::Metrics,
     pub(crate) readiness: Arc<Readiness>,
+    pub(crate) push_volume: PushVolume,
     pub(crate) quorum: Arc<Quorum>,
     closed: Arc<AtomicBool>,
     reads: Arc<Semaphore>,
@@ -200,6 +202,7 @@ impl Ingester {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Arc::new(Self {
             readiness: Arc::new(Readiness::new(!log.is_durable(), log.bytes_on_disk())),
+            push_volume: PushVolume::default(),
             log,
             flusher: OnceLock::new(),
             flush_metrics: FlushMetrics::new(),
@@ -257,11 +260,10 @@ impl Ingester {
         }
     }
 
-    /// Returns the size of all lines that were added to the log since the start, in bytes, or
-    /// `None` during the recovery.
+    /// Returns a receiver that sees a change after every 4 MiB of pushed lines.
     #[must_use]
-    pub fn appended_bytes(&self) -> Option<u64> {
-        self.readiness.is_ready().then(|| self.log.appended_bytes())
+    pub fn push_steps(&self) -> watch::Receiver<()> {
+        self.push_volume.subscribe()
     }
 
     /// Returns true if the write-ahead log has ever had a batch. It is known before the recovery.

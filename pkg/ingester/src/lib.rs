@@ -17,6 +17,7 @@ mod match_reader;
 mod metrics;
 mod push;
 mod push_ack;
+mod push_volume;
 mod quorum;
 mod read;
 mod recent_pushes;

@@ -230,6 +230,7 @@ fn accept(ingester: &Ingester, id: &TenantId, push: Push, original_body: Option<
     });
     drop(guard);
     let appended = appended?;
+    ingester.push_volume.add(bytes);
     refusals.count(&tenant.metrics);
     let result = |seq| {
         let accepted = Accepted { lines, bytes, seq: Some(seq) };

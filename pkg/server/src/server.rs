@@ -182,11 +182,11 @@ impl Server {
         format!("{scheme}://{address}/ui/")
     }
 
-    /// Returns a function that tells the size of the lines that the server has stored, in bytes. It
-    /// returns `None` while the server stores none.
-    pub fn ingested_bytes(&self) -> impl Fn() -> Option<u64> + Send + use<> {
-        let app = Arc::downgrade(&self.app);
-        move || app.upgrade()?.distributor.ingester()?.appended_bytes()
+    /// Returns a receiver that sees a change after every 4 MiB of lines that the server stores, or
+    /// `None` if it has no ingester.
+    #[must_use]
+    pub fn push_steps(&self) -> Option<watch::Receiver<()>> {
+        self.app.distributor.ingester().map(|ingester| ingester.push_steps())
     }
 
     /// Stores lines while the server runs.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tailwater_wire::log::{LogError, LogFuture, SelectedLines, memory_of_lines};
 
-/// See the module documentation.
+/// A limit in bytes, and the part of it that responses hold.
 pub(super) struct LineBudget {
     limit: usize,
     used: Arc<AtomicUsize>,

@@ -312,7 +312,7 @@ impl Shared {
         let writing = if is_allowed { wanted } else { BlockVersion::V1 };
         self.write_version.set(writing);
 
-        let held_back_by = older_readers.filter(|_| knows_members).unwrap_or_default();
+        let held_back_by = if knows_members { older_readers.unwrap_or_default() } else { Vec::new() };
         self.version_gauge.set(writing.number().into());
         self.held_back_gauge.set(i64::try_from(held_back_by.len()).unwrap_or(i64::MAX));
 
@@ -326,7 +326,7 @@ impl Shared {
 fn log_change(before: &VersionStatus, now: &VersionStatus) {
     let was_held_back = !before.held_back_by.is_empty();
 
-    if let Some(first) = now.held_back_by.first().filter(|_| !was_held_back) {
+    if !was_held_back && let Some(first) = now.held_back_by.first() {
         tracing::warn!(
             member = first.name,
             members = now.held_back_by.len(),

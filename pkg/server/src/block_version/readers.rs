@@ -113,7 +113,7 @@ impl ClusterView<'_> {
 
         if member.name == self.me {
             // The generation of this start is the lower one if the clock was set back.
-            let left_at = record.left_at.filter(|_| member.state == MemberState::Leaving);
+            let left_at = if member.state == MemberState::Leaving { record.left_at } else { None };
             *record = MemberRecord { generation: record.generation, left_at, ..announced };
             return;
         }
