@@ -60,7 +60,7 @@ class Request:
 
 
 def can_answer(product: Product, question: Question) -> bool:
-    return product is not Product.VICTORIALOGS or question.logsql is not None
+    return product is Product.TAILWATER or question.logsql is not None
 
 
 def logql_request(question: Question, period: Period) -> Request:

@@ -34,7 +34,7 @@ class Question:
     shape: Shape
     logql: str
     logsql: str | None
-    """Names its value `v`. It is None if VictoriaLogs has no such function."""
+    """Names its value `v`. It is None for questions that only Tailwater is asked."""
     in_mean: bool = True
     tolerance: float = 1e-9
     """Relative difference up to which the answers of two servers agree."""
