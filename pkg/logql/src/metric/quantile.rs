@@ -3,9 +3,9 @@
 //! Invariants:
 //! * The quantile is that of all samples, without approximation. Memory grows with distinct values,
 //!   or with samples if most values are distinct.
-//! * Equal values are combined once twice as many entries exist as the last pass left, so each
-//!   sample is sorted only a few times. If a pass finds few equal values, there are no further
-//!   passes.
+//! * Equal values are combined once at least twice as many entries exist as the last pass left, so
+//!   each sample is sorted only a few times. If a pass finds few equal values, the next one waits
+//!   longer.
 //! * NaN sorts before all numbers.
 
 use std::cmp::Ordering;
@@ -14,6 +14,9 @@ use super::column::{Cell, SampleKey};
 
 /// Minimum number of entries before equal values are combined.
 const MIN_COMPACT_LEN: usize = 1024;
+
+/// Factor by which the entries grow before the next pass, if nearly all of them were distinct.
+const GROWTH_IF_DISTINCT: usize = 8;
 
 /// Values and their counts, unordered; a value may occur several times.
 #[derive(Clone, Debug, PartialEq)]
@@ -72,7 +75,9 @@ impl ValueCounts {
             equal
         });
         let distinct = self.runs.len();
-        self.limit = if distinct > before / 2 { usize::MAX } else { MIN_COMPACT_LEN.max(2 * distinct) };
+        let growth = if distinct > before - before / 8 { GROWTH_IF_DISTINCT } else { 2 };
+        // The list doubles its capacity, so the rounding costs no memory.
+        self.limit = MIN_COMPACT_LEN.max((growth * distinct).next_power_of_two());
     }
 
     /// Combines equal values if the limit is reached. Returns the growth of the allocation since it
@@ -202,12 +207,22 @@ mod tests {
         }
         assert!(values.runs.len() < 2 * MIN_COMPACT_LEN && bytes < 64 << 10, "{} {bytes}", values.runs.len());
         assert_eq!(values.quantile(0.5), 49.5);
-        // Distinct values are all kept, without repeated passes over them.
+        // Distinct values are all kept, with few passes over them.
         let mut values = ValueCounts::default();
         (0..10_000).for_each(|i| {
             values.add(f64::from(i), SampleKey::default());
         });
-        assert_eq!((values.runs.len(), values.limit), (10_000, usize::MAX));
+        assert_eq!((values.runs.len(), values.limit), (10_000, 65_536));
+    }
+
+    #[test]
+    fn values_that_repeat_late_share_memory() {
+        let mut values = ValueCounts::default();
+        for i in 0..1_000_000 {
+            values.add(f64::from(i % 3000), SampleKey::default());
+        }
+        assert!(values.heap_bytes() <= 128 << 10, "{}", values.heap_bytes());
+        assert_eq!(values.quantile(1.0), 2999.0);
     }
 
     proptest! {
