@@ -302,8 +302,8 @@ impl Footer {
     }
 }
 
-/// Memory of a label besides its text, in bytes.
-const LABEL_OVERHEAD: usize = size_of::<(Box<str>, Box<str>)>();
+/// Memory of a label besides its text, in bytes: its two lengths, and its share of the allocation.
+const LABEL_OVERHEAD: usize = 8;
 
 fn decode_logs(input: &mut Decoder<'_>) -> Result<Vec<BatchRange>, DecodeError> {
     let count = input.count()?;

@@ -6,6 +6,7 @@
 //! * Beyond [`MAX_BULK_BYTES`], memory grows with the decompressed data.
 
 use std::cell::Cell;
+use std::fmt::Display;
 use std::io::{self, Read};
 
 use zstd::bulk::{Compressor, Decompressor};
@@ -71,10 +72,12 @@ pub(crate) fn is_checksum(computed: u32, stored: u32) -> bool {
 }
 
 /// Returns the bytes before the checksum of a part, if the checksum matches.
-pub(crate) fn verify_checksum<'a>(part: &'a [u8], what: &str) -> Result<&'a [u8], Error> {
-    let (bytes, crc) = part.split_last_chunk::<CRC_LEN>().ok_or_else(|| Error::corrupt(what, "it ends early"))?;
+pub(crate) fn verify_checksum(part: &[u8], what: impl Display) -> Result<&[u8], Error> {
+    let Some((bytes, crc)) = part.split_last_chunk::<CRC_LEN>() else {
+        return Err(Error::corrupt(what.to_string(), "it ends early"));
+    };
     if !is_checksum(crc32c::crc32c(bytes), u32::from_le_bytes(*crc)) {
-        return Err(Error::corrupt(what, "its checksum is wrong"));
+        return Err(Error::corrupt(what.to_string(), "its checksum is wrong"));
     }
     Ok(bytes)
 }

@@ -4,19 +4,21 @@
 //! will probably read are fetched ahead, together with those of neighbouring groups.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use tailwater_model::LogId;
 
 use super::block::{Block, BlockPredicate, GroupUse};
 use super::cache::{BlockPart, CachedPart};
+use super::group_parts::GroupParts;
 use super::parts::{FetchHints, ScanCounters};
 use crate::Error;
-use crate::block::{StripedFooter, decode_header, decode_streams, verify_part};
+use crate::block::{StripedFooter, decode_header, decode_streams};
 use crate::group::{
-    ColumnQuery, GroupHeader, GroupInfo, GroupReader, Part, PartSource, RowNumber, RunBounds, StreamCache, StreamTable,
+    ColumnQuery, GroupHeader, GroupInfo, GroupReader, Part, RowNumber, RunBounds, StreamCache, StreamTable,
 };
+use crate::objects::ObjectFile;
 
 /// A stripe with the streams that a scan selects.
 pub(crate) struct OpenStripe {
@@ -48,15 +50,8 @@ pub(crate) struct OpenGroups {
     /// True if the forecast parts are a few columns, and not those that a search of lines reads all
     /// over a stripe.
     is_sparse: bool,
-}
-
-/// The parts of one group.
-struct GroupParts<'a> {
-    opened: &'a OpenGroups,
-    header: &'a GroupHeader,
-    /// Parts that were fetched ahead, sorted, with their bytes.
-    ahead: (&'a [Part], &'a [Bytes]),
-    counters: &'a ScanCounters,
+    /// The block in a folder, once a worker has read from it.
+    pub(super) file: OnceLock<Option<ObjectFile>>,
 }
 
 impl OpenGroups {
@@ -69,7 +64,8 @@ impl OpenGroups {
         counters: &ScanCounters,
         report: &dyn Fn(Error),
     ) -> Result<Self, Error> {
-        let mut opened = Self { block: Arc::clone(block), footer, selected: Vec::new(), is_sparse: true };
+        let file = OnceLock::new();
+        let mut opened = Self { block: Arc::clone(block), footer, selected: Vec::new(), is_sparse: true, file };
         let runtime = block.reader().runtime();
         runtime.block_on(opened.select(predicate, counters, report))?;
 
@@ -286,32 +282,12 @@ impl OpenGroups {
         wanted: &[(&GroupSelection, &[Part])],
         counters: &ScanCounters,
     ) -> Result<Vec<Bytes>, Error> {
-        let mut requests = Vec::new();
+        let mut places = Vec::new();
         for (selected, parts) in wanted {
             let place = |part: Part| selected.header.as_ref().map(|header| header.place(part)).unwrap_or_default();
-            requests.extend(parts.iter().map(|part| request(place(*part))));
+            places.extend(parts.iter().map(|part| place(*part)));
         }
-        self.verified(requests, self.is_sparse, counters).await
-    }
-
-    async fn verified(
-        &self,
-        requests: Vec<(BlockPart, Range<u64>)>,
-        is_sparse: bool,
-        counters: &ScanCounters,
-    ) -> Result<Vec<Bytes>, Error> {
-        let verify = |part: BlockPart, bytes: Bytes| match part {
-            BlockPart::OfGroup { offset } => verify_part(&bytes, offset).map(CachedPart::Bytes),
-            _ => Ok(CachedPart::Bytes(bytes)),
-        };
-        let stored = requests.iter().filter(|(_, place)| !place.is_empty()).cloned().collect();
-        let hints = FetchHints { at_hand: None, is_sparse };
-        let mut parts =
-            self.block.reader().0.parts(self.block.meta(), stored, hints, verify, counters).await?.into_iter();
-        let bytes = |(_, place): &(BlockPart, Range<u64>)| {
-            if place.is_empty() { None } else { parts.next().map(CachedPart::into_bytes) }
-        };
-        Ok(requests.iter().map(bytes).map(Option::unwrap_or_default).collect())
+        self.fetch_places(&places, self.is_sparse, counters).await
     }
 
     /// Calls `read` with a reader of a group whose header was read. `ahead` are parts with their
@@ -355,11 +331,11 @@ impl OpenGroups {
         let readable: Vec<(usize, Arc<GroupHeader>)> =
             missing.into_iter().zip(headers).filter_map(|(index, header)| Some((index, header?))).collect();
 
-        let mut requests = Vec::new();
+        let mut places = Vec::new();
         for (index, header) in &readable {
-            requests.extend(groups[*index].0.parts_for_bounds().iter().map(|part| request(header.place(*part))));
+            places.extend(groups[*index].0.parts_for_bounds().iter().map(|part| header.place(*part)));
         }
-        let fetched = match self.verified(requests, true, counters).await {
+        let fetched = match self.fetch_places(&places, true, counters).await {
             Err(error) if error.kind() == crate::ErrorKind::Corrupt => Vec::new(),
             result => result.map_err(|error| self.block.damage(error))?,
         };
@@ -448,11 +424,6 @@ impl OpenGroups {
     }
 }
 
-/// Returns the request for a part of a group at this place.
-fn request(place: Range<u64>) -> (BlockPart, Range<u64>) {
-    (BlockPart::OfGroup { offset: place.start }, place)
-}
-
 impl OpenStripe {
     /// Returns for each stream that a group may have whether it is selected.
     fn selection_of(&self, group: &GroupInfo) -> &[bool] {
@@ -492,43 +463,5 @@ impl GroupSelection {
             parts.push(Part::RUNS);
         }
         parts
-    }
-}
-
-impl PartSource for GroupParts<'_> {
-    fn fetch(&self, parts: &[Part]) -> Result<Vec<Bytes>, Error> {
-        let Self { opened, header, counters, .. } = *self;
-        let reader = opened.block.reader();
-        let request = |part: Part| request(header.place(part));
-        let at_hand =
-            |part: &Part| match self.ahead.0.binary_search(part).ok().and_then(|index| self.ahead.1.get(index)) {
-                Some(bytes) => Some(bytes.clone()),
-                None => {
-                    let cached = reader.0.cache.peek(&opened.block.key(request(*part).0))?;
-                    counters.add(|t| t.cache_hits += 1);
-                    Some(cached.into_bytes())
-                }
-            };
-        let mut found: Vec<Option<Bytes>> = parts.iter().map(at_hand).collect();
-
-        let mut missing: Vec<Part> =
-            parts.iter().zip(&found).filter(|(_, bytes)| bytes.is_none()).map(|(part, _)| *part).collect();
-        if !missing.is_empty() {
-            // One miss announces more, and each would be a round trip.
-            if !reader.is_near() {
-                let is_unasked =
-                    |part: &Part| *part != Part::GRAMS && !parts.contains(part) && !self.ahead.0.contains(part);
-                missing.extend(header.parts().filter(is_unasked));
-            }
-            let fetched = reader.runtime().block_on(opened.verified(
-                missing.into_iter().map(request).collect(),
-                true,
-                counters,
-            ))?;
-            for (slot, bytes) in found.iter_mut().filter(|bytes| bytes.is_none()).zip(fetched) {
-                *slot = Some(bytes);
-            }
-        }
-        Ok(found.into_iter().flatten().collect())
     }
 }

@@ -10,6 +10,7 @@
 mod block;
 mod blocks_through;
 mod cache;
+mod group_parts;
 mod groups;
 mod metrics;
 mod pages;

@@ -24,7 +24,7 @@ pub(super) const PAGES_PER_GRAMS_GROUP: u32 = 64;
 /// than the bytes in between.
 const REMOTE_GAP_BYTES: u64 = 128 << 10;
 const REMOTE_COLUMN_GAP_BYTES: u64 = 16 << 10;
-const LOCAL_GAP_BYTES: u64 = 4 << 10;
+pub(super) const LOCAL_GAP_BYTES: u64 = 4 << 10;
 
 /// Counts of a scan over blocks.
 #[derive(Debug, Default)]
@@ -190,7 +190,7 @@ impl ReaderInner {
     }
 
     /// Fetches ranges of an object and returns them in the same order.
-    async fn fetch(
+    pub(super) async fn fetch(
         &self,
         block: &BlockRef,
         ranges: &[Range<u64>],
@@ -241,7 +241,7 @@ fn coalesce(ranges: &[Range<u64>], gap: u64) -> Vec<Range<u64>> {
     merged
 }
 
-fn elapsed_nanos(start: Instant) -> u64 {
+pub(super) fn elapsed_nanos(start: Instant) -> u64 {
     u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX)
 }
 

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{Error as Source, ObjectStoreExt, PutPayload, PutResult, UpdateVersion};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
 use crate::Error;
 
@@ -30,6 +30,9 @@ const MAX_DEPTH: usize = 3;
 /// Number of locks for conditional writes. Objects that share one only wait for each other.
 const WRITE_LOCKS: usize = 1024;
 
+/// Maximum number of objects that are [kept open](super::file). Others are read more slowly.
+pub(super) const MAX_OPEN_FILES: usize = 64;
+
 /// An opened storage folder.
 #[derive(Debug)]
 pub(super) struct Folder {
@@ -40,6 +43,7 @@ pub(super) struct Folder {
     /// Lock of a writable folder. Conditional writes hold it too, since they may outlive the
     /// folder.
     lock: Option<Arc<File>>,
+    file_permits: Arc<Semaphore>,
 }
 
 impl Folder {
@@ -78,7 +82,13 @@ impl Folder {
             store: Arc::new(store.with_fsync(true).with_automatic_cleanup(true)),
             write_locks: (0..WRITE_LOCKS).map(|_| Mutex::default()).collect(),
             lock,
+            file_permits: Arc::new(Semaphore::new(MAX_OPEN_FILES)),
         })
+    }
+
+    /// Returns the permit to keep an object open, if one is left.
+    pub(super) fn file_permit(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.file_permits).try_acquire_owned().ok()
     }
 
     /// The folder as an `object_store` backend.

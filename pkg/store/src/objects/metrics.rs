@@ -85,6 +85,8 @@ pub(super) struct ObjectMetrics {
     pub(super) read: Counter,
     /// Operations that hold a slot.
     pub(super) in_flight: Gauge,
+    /// Objects of a folder that are kept open.
+    pub(super) open_files: Gauge,
 }
 
 impl ObjectMetrics {
@@ -97,6 +99,7 @@ impl ObjectMetrics {
             written: Counter::default(),
             read: Counter::default(),
             in_flight: Gauge::default(),
+            open_files: Gauge::default(),
         }
     }
 
@@ -145,6 +148,11 @@ impl ObjectMetrics {
         registry.register("tailwater_objects_written_bytes", "Bytes of objects written", self.written.clone());
         registry.register("tailwater_objects_read_bytes", "Bytes of objects read", self.read.clone());
         registry.register("tailwater_objects_in_flight", "Operations on the store in progress", self.in_flight.clone());
+        registry.register(
+            "tailwater_objects_open_files",
+            "Blocks in a folder that queries keep open. Beyond 64, further ones are read more slowly",
+            self.open_files.clone(),
+        );
         registry.register(
             "tailwater_objects_conditional_writes",
             "1 for the result of the check of conditional writes; `emulated`: the store ignores them, and this process is alone",

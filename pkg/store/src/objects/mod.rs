@@ -3,9 +3,9 @@
 //!
 //! Invariants:
 //! * A write is durable when it returns. Readers see a complete object or none.
-//! * Every operation ends, whatever the server does (see [`Timing`]). Transient errors are retried
-//!   with exponential backoff, and silent requests are sent again on a new connection. Permanent
-//!   errors are returned at once, with operation and URL.
+//! * Every operation on a server ends, whatever that does (see [`Timing`]). Transient errors are
+//!   retried with exponential backoff, and silent requests are sent again on a new connection.
+//!   Permanent errors are returned at once, with operation and URL.
 //! * Nothing is written to a remote storage before its conditional writes were checked (see
 //!   [`Objects::check_conditions`]).
 //! * [`Objects::put_if`] is a compare-and-swap. If the response to a write was lost, the write is
@@ -42,6 +42,7 @@ mod addressing;
 mod conditions;
 mod emulation;
 mod failure;
+mod file;
 mod folder;
 mod listing;
 mod metrics;
@@ -56,6 +57,7 @@ mod transport;
 mod upload;
 mod url;
 
+pub(crate) use file::ObjectFile;
 pub(crate) use folder::make_durably;
 pub use open::{BackendOption, Options, Secret, Timing};
 pub use url::{folder_of, is_endpoint};

@@ -32,7 +32,7 @@ pub(crate) fn decode_header(bytes: &[u8], group: &GroupInfo) -> Result<GroupHead
 
 /// Returns the part of a group at an offset without its checksum, if that matches.
 pub(crate) fn verify_part(bytes: &Bytes, offset: u64) -> Result<Bytes, Error> {
-    frame::verify_checksum(bytes, &format!("part of a row group at {offset}")).map(|part| bytes.slice_ref(part))
+    frame::verify_checksum(bytes, format_args!("part of a row group at {offset}")).map(|part| bytes.slice_ref(part))
 }
 
 /// Bytes of an object from an offset.
