@@ -200,11 +200,6 @@ impl SeriesIndex {
     }
 
     fn number(&mut self, labels: Labels) -> SeriesNumber {
-        // The allocator keeps each outgrown buffer for a while, but unused capacity costs nothing.
-        if self.series.len() == self.series.capacity() {
-            self.series.reserve(self.series.len() * 7);
-        }
-
         if !self.compares_labels {
             self.series.push(labels);
             return (self.series.len() - 1) as SeriesNumber;

@@ -179,6 +179,21 @@ impl<'a> Column<'a> {
         self.references.get(value).map_or(value, |reference| usize::from(*reference))
     }
 
+    /// Returns a number below [`Column::word_count`] that determines a value, unless it has digits
+    /// as its payload. The body must have been read.
+    #[inline]
+    pub(super) fn word(&self, value: usize) -> Option<usize> {
+        match self.form(value).style {
+            Style::Literal => Some(self.code(value)),
+            Style::Text => Some(self.reference(value)).filter(|word| *word < self.text_offsets.len()),
+            _ => None,
+        }
+    }
+
+    pub(super) fn word_count(&self) -> usize {
+        self.forms.len().max(self.text_offsets.len())
+    }
+
     /// Returns a text payload by its number.
     #[inline]
     pub(super) fn text(&self, reference: usize) -> &[u8] {

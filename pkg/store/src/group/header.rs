@@ -15,6 +15,13 @@ use crate::block::codec::{self, DecodeError, Decoder, write_bytes};
 /// Maximum number of forms in a column.
 pub(super) const MAX_FORMS: usize = 256;
 
+/// Memory of a form in a decoded header besides its text, in bytes. Writers choose the type of a
+/// column by it, so it is not taken from the compiler.
+pub(super) const FORM_MEMORY: usize = 16;
+
+/// Fewest values per distinct text of a column that is taken for a dictionary.
+const MIN_VALUES_PER_WORD: u32 = 4;
+
 /// Part of a group that is fetched and verified as a whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Part(pub(crate) u32);
@@ -82,6 +89,14 @@ pub(super) enum Payload {
     Hex { count: u32, width: u8 },
     /// `count` distinct texts that consist of these bytes.
     Texts { count: u32, alphabet: ByteSet },
+}
+
+impl Payload {
+    /// Returns true if a column of `len` values has few distinct texts. Its body is small, and many
+    /// rows have each of them.
+    pub(super) fn has_few_texts(self, len: u32) -> bool {
+        matches!(self, Self::Texts { count, .. } if count <= len / MIN_VALUES_PER_WORD)
+    }
 }
 
 /// Base that numbers are stored relative to.
@@ -209,14 +224,14 @@ impl GroupHeader {
             places: Vec::new(),
         };
 
-        for _ in 0..input.count()? {
+        for _ in 0..make_room(&mut header.columns, input.count()?) {
             header.read_column(&mut input, info)?;
         }
         let start = header.text.len() as u32;
-        for _ in 0..input.count()? {
+        for _ in 0..make_room(&mut header.pieces, input.count()?) {
             header.read_piece(&mut input)?;
         }
-        for _ in 0..input.count()? {
+        for _ in 0..make_room(&mut header.shapes, input.count()?) {
             header.read_shape(&mut input)?;
         }
         header.literals = Span { start, end: header.text.len() as u32 };
@@ -224,7 +239,7 @@ impl GroupHeader {
             return Err(INVALID);
         }
 
-        for _ in 0..Part::head(header.columns.len() as u32).0 {
+        for _ in 0..make_room(&mut header.places, Part::head(header.columns.len() as u32).0 as usize) {
             let len = input.varint_u32()?;
             let start = if len == 0 { 0 } else { info.stripe_offset.checked_add(input.varint()?).ok_or(INVALID)? };
             header.places.push(start..start.checked_add(len.into()).ok_or(INVALID)?);
@@ -233,8 +248,7 @@ impl GroupHeader {
 
         header.text.shrink_to_fit();
         header.forms.shrink_to_fit();
-        header.columns.shrink_to_fit();
-        header.places.shrink_to_fit();
+        header.piece_lists.shrink_to_fit();
         Ok(header)
     }
 
@@ -406,6 +420,13 @@ impl GroupHeader {
     fn piece_list(&self, list: &Range<u32>) -> impl ExactSizeIterator<Item = &Piece> + Clone + use<'_> {
         self.piece_lists[list.start as usize..list.end as usize].iter().map(|number| &self.pieces[*number as usize])
     }
+}
+
+/// Allocates an empty list for `count` items, as far as an intact header may have them. Returns
+/// `count`.
+fn make_room<T>(list: &mut Vec<T>, count: usize) -> usize {
+    list.reserve_exact(count.min(MAX_ROWS));
+    count
 }
 
 fn read_payload(input: &mut Decoder<'_>, len: u32) -> Result<Payload, DecodeError> {

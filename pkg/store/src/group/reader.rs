@@ -303,6 +303,12 @@ impl<'a> GroupReader<'a> {
         self.head_parts(column).chain([Part::body(column)])
     }
 
+    /// Returns true if a column has few distinct texts, which any use of it reads.
+    pub(super) fn has_few_texts(&self, column: u32) -> bool {
+        let info = self.header.column(column);
+        info.payload.has_few_texts(info.len)
+    }
+
     fn follows_time(&self, column: u32) -> bool {
         matches!(self.header.column(column).payload, Payload::Numbers { prediction: Prediction::Timestamp { .. }, .. })
     }

@@ -97,7 +97,7 @@ impl Field {
     fn new(rng: &mut Rng, keys: &[&'static str]) -> Self {
         Self {
             key: pick(rng, keys),
-            kind: rng.u8(..14),
+            kind: rng.u8(..16),
             is_quoted: rng.bool(),
             is_optional: rng.u8(..5) == 0,
             odd: pick(rng, &[0, 0, 0, 3, 50]),
@@ -128,6 +128,8 @@ impl Field {
             10 => format!("10.0.{}.{}", rng.u8(..3), rng.u8(..)),
             11 => format!("/{}/{:04}", pick(rng, &WORDS[3..6]), rng.u32(..20_000)),
             12 => format!("{} took {} of {}", pick(rng, &WORDS), rng.u8(..), rng.u8(..)),
+            // A dictionary that is too large for the header.
+            13 | 14 => format!("{}{}", pick(rng, &WORDS[..5]), "/x-y".repeat(40)),
             _ => (0..rng.usize(1..9)).map(|_| rng.lowercase()).collect(),
         };
         text.into_bytes()

@@ -115,6 +115,27 @@ fn typed_values_take_little_more_than_their_entropy() {
 }
 
 #[test]
+fn large_dictionaries_stay_out_of_the_header() {
+    let header_bytes = |routes: u32| {
+        let word = |n: u32| n.to_string().bytes().map(|digit| char::from(digit - b'0' + b'g')).collect::<String>();
+        let lines: Vec<String> = (0..2000).map(|n| format!(r#"{{"route":"/shop/{}"}}"#, word(n % routes))).collect();
+        let entries = of_lines(lines.into_iter().map(String::into_bytes));
+        assert_round_trip(entries.clone(), columnar());
+
+        let mut rows = Vec::new();
+        for TestEntry { timestamp, position, line, .. } in &entries {
+            let log = testing::LOG;
+            rows.push(Row { stream: 0, timestamp: *timestamp, log, position: *position, line, metadata: &[] });
+        }
+        let group = GroupEncoder::new(1).unwrap().encode(&rows).unwrap();
+        let places: Vec<_> = group.parts.iter().map(|part| 0..part.bytes.len() as u64).collect();
+        group.header(&places).len()
+    };
+
+    assert!(header_bytes(200) < header_bytes(20));
+}
+
+#[test]
 fn every_damaged_byte_is_detected_or_harmless() {
     let entries = &mut testing::entries(&mut Rng::with_seed(3))[..12];
     let block = testing::block(entries, columnar());

@@ -1,7 +1,8 @@
 //! Choice of the type of a column, and its encoding.
 //!
 //! The types are tried from the cheapest to query: clock, dictionary, hexadecimal, number. An
-//! attempt ends as soon as it needs too many forms. Text takes all that remains.
+//! attempt ends as soon as it needs too many forms. Text takes all that remains, and large
+//! dictionaries, because every query decodes the forms of all columns.
 
 use std::hash::Hash;
 
@@ -15,11 +16,17 @@ use crate::Error;
 use crate::block::codec::write_signed;
 use crate::group::column::HEAD_PLANES;
 use crate::group::form::{Form, HexBytes, Style, is_same};
-use crate::group::header::{MAX_FORMS, Payload, Prediction};
+use crate::group::header::{FORM_MEMORY, MAX_FORMS, Payload, Prediction};
 use crate::group::planes::PlaneWriter;
 
 /// Maximum size of the forms of a column in bytes, because they are in the header.
 const MAX_FORM_BYTES: usize = 16 << 10;
+
+/// Maximum memory of a dictionary in a decoded header, in bytes.
+const MAX_DICTIONARY_BYTES: usize = 768;
+
+/// Most possible numbers per distinct one for which numbers take no more space than a dictionary.
+const MAX_RANGE_PER_NUMBER: u64 = 16;
 
 /// Fewest values per form. With fewer, the forms are text that every query would have to read.
 const MIN_VALUES_PER_FORM: usize = 4;
@@ -39,8 +46,6 @@ pub(super) struct Texts {
     /// Each text with a line feed after it.
     pub(super) bytes: Vec<u8>,
     pub(super) lengths: Vec<u32>,
-    /// Their size after compression.
-    pub(super) stored_bytes: usize,
 }
 
 /// Description and parts of a column.
@@ -149,8 +154,15 @@ impl<'a> ColumnEncoder<'_, 'a> {
             return self.numbers(&parsed);
         }
 
-        if let Some(parsed) = parse(values, Form::literal, |_, _| Some(())) {
-            return self.start(&parsed, Payload::None);
+        if let Some(dictionary) = parse(values, Form::literal, |_, _| Some(())) {
+            let memory: usize = dictionary.forms.iter().map(|form| form.prefix.len() + FORM_MEMORY).sum();
+            if memory <= MAX_DICTIONARY_BYTES {
+                return self.start(&dictionary, Payload::None);
+            }
+            let words: Vec<&[u8]> = dictionary.forms.iter().map(|form| form.prefix).collect();
+            if !are_dense_numbers(&words) {
+                return self.dictionary_as_text(&words, &dictionary.codes);
+            }
         }
         if looks_hexadecimal(values)
             && let Some(parsed) = parse(values, Form::of_hex, Style::parse_hex)
@@ -248,15 +260,30 @@ impl<'a> ColumnEncoder<'_, 'a> {
 
     fn text(&mut self) -> Result<EncodedColumn<'a>, Error> {
         let (distinct, references) = deduplicate(&self.column.values);
+        self.distinct_texts(&distinct, &references)
+    }
+
+    /// Same as [`ColumnEncoder::text`] for values that are numbered in the order of first use.
+    fn dictionary_as_text(&mut self, words: &[&[u8]], codes: &[u8]) -> Result<EncodedColumn<'a>, Error> {
+        let mut references = Vec::with_capacity(codes.len());
+        let mut next = 0;
+        for code in codes.iter().copied().map(u16::from) {
+            references.push(next - code);
+            next += u16::from(code == next);
+        }
+        self.distinct_texts(words, &references)
+    }
+
+    fn distinct_texts(&mut self, distinct: &[&[u8]], references: &[u16]) -> Result<EncodedColumn<'a>, Error> {
         let mut head = Vec::new();
-        if !references.is_empty() {
-            self.writer.integers(&references, &mut head)?;
+        if distinct.len() < self.column.values.len() {
+            self.writer.integers(references, &mut head)?;
         }
 
         let start = self.texts.bytes.len();
         let mut line_feeds = Vec::with_capacity(distinct.len());
         let mut is_used = [false; 256];
-        for text in &distinct {
+        for text in distinct {
             for byte in *text {
                 is_used[usize::from(*byte)] = true;
             }
@@ -273,13 +300,21 @@ impl<'a> ColumnEncoder<'_, 'a> {
         let mut body = Vec::new();
         self.writer.integers(&line_feeds, &mut body)?;
         self.writer.text(&self.texts.bytes[start..], &mut body)?;
-        self.texts.stored_bytes += body.len();
 
         let used: Vec<u8> = (0..=u8::MAX).filter(|byte| is_used[usize::from(*byte)]).collect();
         let payload = Payload::Texts { count: distinct.len() as u32, alphabet: ByteSet::of(&used) };
         let form = Form { prefix: &[], style: Style::Text, suffix: &[] };
         Ok(EncodedColumn { forms: vec![form], payload, head, body })
     }
+}
+
+/// Returns true if distinct values are numbers that are close together.
+fn are_dense_numbers(words: &[&[u8]]) -> bool {
+    let Some(parsed) = parse(words, Form::of_number, Style::parse_number) else { return false };
+    let min = parsed.payloads.iter().copied().min().unwrap_or_default();
+    let max = parsed.payloads.iter().copied().max().unwrap_or_default();
+    let is_dense = max.abs_diff(min) <= words.len() as u64 * MAX_RANGE_PER_NUMBER;
+    is_dense && parsed.forms.len() <= FEW_FORMS && words.len() > FEW_FORMS
 }
 
 /// Returns true if one of the first values has hexadecimal digits that are no decimal number.

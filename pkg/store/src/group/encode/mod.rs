@@ -105,10 +105,12 @@ impl GroupEncoder {
             let encoded = ColumnEncoder { rows, column, writer, texts: &mut texts }.encode()?;
             header::write_column(column.role, column.values.len(), &encoded.forms, encoded.payload, &mut header);
 
-            // Bodies come last, because the fewest queries read them.
+            // Large bodies come last, because the fewest queries read them.
             let kind = u64::from(Part::FIXED) + (column.key >> 2);
+            let is_read_with_head = encoded.payload.has_few_texts(column.values.len() as u32);
+            let body_kind = if is_read_with_head { kind } else { kind | 1 << 63 };
             column_parts.push(EncodedPart { kind, bytes: encoded.head });
-            column_parts.push(EncodedPart { kind: kind | 1 << 63, bytes: encoded.body });
+            column_parts.push(EncodedPart { kind: body_kind, bytes: encoded.body });
         }
         layout.write_shapes(&mut header);
 
@@ -122,7 +124,8 @@ impl GroupEncoder {
 
         let mut grams = Vec::new();
         if !texts.lengths.is_empty() {
-            self.grams.append(&texts.bytes, &texts.lengths, texts.stored_bytes, &mut grams);
+            let stored = column_parts.iter().map(|part| part.bytes.len()).sum();
+            self.grams.append(&texts.bytes, &texts.lengths, stored, &mut grams);
             grams.truncate(grams.len().saturating_sub(CRC_LEN));
         }
 

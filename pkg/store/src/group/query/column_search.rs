@@ -55,9 +55,9 @@ impl ColumnSearch {
         Ok(forms.iter().any(|of| *of != FormMatch::Never).then_some(Self { column, forms }))
     }
 
-    /// Returns true if some values have the needle whatever their payload.
-    pub(super) fn is_certain(&self) -> bool {
-        self.forms.contains(&FormMatch::Always)
+    /// Returns true if many values probably have the needle.
+    pub(super) fn is_likely(&self, reader: &GroupReader<'_>) -> bool {
+        self.forms.contains(&FormMatch::Always) || reader.has_few_texts(self.column)
     }
 
     /// Returns the parts that the search needs even if it finds nothing.
@@ -142,7 +142,12 @@ fn match_form(form: &Form<'_>, max: i64, needle: &Needle) -> FormMatch {
         _ => {
             let before = ByteSet::of(form.prefix.last_chunk::<1>().map_or(&[][..], |last| last));
             let after = ByteSet::of(form.suffix.first_chunk::<1>().map_or(&[][..], |first| first));
-            if needle.can_cross(&before, &after) { FormMatch::Anywhere } else { FormMatch::InPayload }
+            if needle.can_cross(&before, &after) {
+                return FormMatch::Anywhere;
+            }
+            let is_too_large = matches!(form.style, Style::Decimal { .. })
+                && WHOLE_NUMBER.parse_number(needle.text()).is_some_and(|number| number > max);
+            if is_too_large { FormMatch::Never } else { FormMatch::InPayload }
         }
     }
 }
@@ -160,7 +165,12 @@ fn search_texts(column: &Column<'_>, len: usize, needle: &Needle) -> Option<Vec<
         has_needle[reference] = from + at + needle.text().len() < end;
         from = end;
     }
-    unless_none((0..len).map(|value| has_needle[column.reference(value)]).collect())
+    values_of_texts(column, len, &has_needle)
+}
+
+/// Returns for each value of a column of texts whether its text matches.
+fn values_of_texts(column: &Column<'_>, len: usize, matches: &[bool]) -> Option<Vec<bool>> {
+    matches.contains(&true).then(|| (0..len).map(|value| matches[column.reference(value)]).collect())
 }
 
 /// Returns the values of the hexadecimal digits in a needle.
@@ -299,12 +309,13 @@ pub(super) fn equal_values(reader: &GroupReader<'_>, column: u32, text: &[u8]) -
             }
             return Ok(compare(reader.column(column)?));
         }
-        Payload::Texts { alphabet, .. } => {
+        Payload::Texts { count, alphabet } => {
             if !text.iter().all(|byte| alphabet.contains(*byte)) || !reader.may_have_text(&Probe::new(text))? {
                 return Ok(None);
             }
             let column = reader.column(column)?;
-            (0..len).map(|value| column.text(column.reference(value)) == text).collect()
+            let is_equal: Vec<bool> = (0..count as usize).map(|reference| column.text(reference) == text).collect();
+            return Ok(values_of_texts(column, len, &is_equal));
         }
         Payload::None if has_literal => {
             let column = reader.column(column)?;

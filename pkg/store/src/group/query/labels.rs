@@ -40,6 +40,7 @@ pub(super) enum Source {
 impl Source {
     pub(super) fn parts(self, reader: &GroupReader<'_>) -> Vec<Part> {
         match self {
+            Self::Column(column) if reader.has_few_texts(column) => reader.column_parts(column).collect(),
             Self::Column(column) => reader.head_parts(column).collect(),
             Self::StreamLabel(_) => vec![Part::RUNS],
             Self::LineLevel => vec![Part::LEVELS],

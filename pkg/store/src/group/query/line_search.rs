@@ -203,7 +203,7 @@ impl Places {
         if !self.shapes.is_empty()
             || !self.stretches.is_empty()
             || has_words
-            || self.columns.iter().any(ColumnSearch::is_certain)
+            || self.columns.iter().any(|search| search.is_likely(reader))
         {
             parts.push(Part::SHAPES);
             Outlook::Likely
@@ -322,8 +322,9 @@ fn search_stretch(
         steps.push((header.text(piece.literal), reader.column(piece.column)?, reader.index(piece.column)?));
     }
 
-    // A stretch of one word of a dictionary is printed once per word.
-    let mut by_form = [None; crate::group::header::MAX_FORMS];
+    // A stretch of one value is printed once per distinct text.
+    let only = if let [(_, column, index)] = &steps[..] { Some((column, index)) } else { None };
+    let mut by_word = vec![None; only.map_or(0, |(column, _)| column.word_count())];
     let mut text = Vec::new();
     for row in rows {
         let mut has_needle = || {
@@ -335,11 +336,9 @@ fn search_stretch(
             text.extend_from_slice(last_literal);
             needle.occurs_in(&text)
         };
-        found[*row as usize] |= match &steps[..] {
-            [(_, column, index)] if column.form(index.of(*row)).style == crate::group::form::Style::Literal => {
-                *by_form[column.code(index.of(*row))].get_or_insert_with(has_needle)
-            }
-            _ => has_needle(),
+        found[*row as usize] |= match only.and_then(|(column, index)| column.word(index.of(*row))) {
+            Some(word) => *by_word[word].get_or_insert_with(has_needle),
+            None => has_needle(),
         };
     }
     Ok(())

@@ -11,6 +11,7 @@ mod column_search;
 mod labels;
 mod line_search;
 mod needle;
+mod series;
 
 use std::sync::Arc;
 
@@ -18,12 +19,12 @@ use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
 use tailwater_logql::columnar::{self, Condition, Input, Plan, Planner, SamplePlan, SampleValue, Template, Verdict};
 use tailwater_logql::level;
-use tailwater_logql::metric::SeriesNumber;
 use tailwater_logql::shape::Role;
 
-use self::labels::{Printer, Source};
+use self::labels::Source;
 use self::line_search::{LineSearch, Outlook};
 use self::needle::Needle;
+pub(crate) use self::series::{RowSeries, SeriesLookup, SeriesRun};
 use super::RowNumber;
 use super::header::{Part, Shape};
 use super::reader::GroupReader;
@@ -80,14 +81,11 @@ impl Verdicts {
     }
 }
 
-/// Returns the number of the series with these labels, which are sorted by name.
-pub(crate) type SeriesLookup<'a> = dyn FnMut(&[(&str, &str)]) -> SeriesNumber + 'a;
-
 /// Samples of some rows, in the order of the rows.
 #[derive(Debug)]
 pub(crate) struct Samples {
     pub(crate) rows: Vec<RowNumber>,
-    pub(crate) series: Vec<SeriesNumber>,
+    pub(crate) series: RowSeries,
     /// True if their values are in [`Outcome::values`]. Otherwise each is 1.
     pub(crate) has_values: bool,
 }
@@ -439,16 +437,7 @@ fn add_samples(
     }
     filter(reader, sources, &plan.conditions, &mut rows, undecided)?;
 
-    let mut texts = vec![String::new(); plan.series.len()];
-    let series_of = |printer: &mut Printer<'_>, row| {
-        for (label, text) in plan.series.iter().zip(&mut texts) {
-            text.clear();
-            printer.print(&label.value, row, text);
-        }
-        let pairs = plan.series.iter().zip(&texts).map(|(label, text)| (&*label.name, text.as_str()));
-        lookup(&pairs.collect::<SmallVec<[_; 4]>>())
-    };
-    let series = Printer::new(reader, sources, plan.series.iter().map(|label| &label.value))?.map(&rows, series_of);
+    let series = RowSeries::new(reader, sources, plan, &rows, lookup)?;
     samples.push(Samples { rows, series, has_values });
     Ok(())
 }

@@ -3,11 +3,13 @@
 
 use std::ops::ControlFlow;
 
-use tailwater_logql::metric::{Grid, Pane, SampleKey};
+use tailwater_logql::metric::{Grid, Pane, SampleKey, SeriesNumber};
 use tailwater_model::Seq;
 
 use super::scan::{SampleScan, SampleWorker, Stopped, flow};
-use crate::group::{ColumnQuery, GroupInfo, GroupReader, Part, RowNumber, SECOND, Samples, second_of};
+use crate::group::{
+    ColumnQuery, GroupInfo, GroupReader, Part, RowNumber, RowSeries, SECOND, Samples, SeriesRun, second_of,
+};
 use crate::scan::group_visit::GroupVisit;
 use crate::scan::overlaps::OverlapSpans;
 use crate::{ByStream, Error};
@@ -95,6 +97,14 @@ impl Panes {
     fn of(&self, row: RowNumber) -> usize {
         self.of_row.get(row as usize).map_or(0, |index| *index as usize)
     }
+
+    /// Returns the number of rows at the start of a list that are in a pane.
+    fn count_while_in(&self, pane: usize, rows: &[RowNumber]) -> usize {
+        if self.of_row.is_empty() {
+            return rows.len();
+        }
+        rows.iter().take_while(|row| self.of(**row) == pane).count()
+    }
 }
 
 /// Removes the rows that are within the overlap spans of their stream, and returns them.
@@ -172,12 +182,15 @@ impl SampleScan<'_> {
         let outcome =
             group.run(query, first, last, &mut divert, Some(&mut |labels| runner.series_of(labels)), scanned)?;
 
-        for samples in &outcome.samples {
-            worker.scanned.matched += samples.rows.len() as u64;
-            let added = if samples.has_values {
-                self.add_values(samples, &outcome.values, &panes, &self.sample_keys(group, samples)?, worker)
-            } else {
-                self.add_counts(samples, &panes, worker)
+        for Samples { rows, series, has_values } in outcome.samples {
+            worker.scanned.matched += rows.len() as u64;
+            let added = match series {
+                _ if has_values => {
+                    let keys = self.sample_keys(group, &rows)?;
+                    self.add_values(&rows, &series.into_each(), &outcome.values, &panes, &keys, worker)
+                }
+                RowSeries::Each(series) => self.add_counts(&rows, &series, &panes, worker),
+                RowSeries::Runs(runs) => self.add_counts_of_runs(&rows, &runs, &panes, worker),
             };
             if added.is_err() {
                 return Ok(ControlFlow::Break(()));
@@ -186,18 +199,50 @@ impl SampleScan<'_> {
         group.visit_entries(&outcome.undecided, &mut |entries| flow(self.visit_entries(entries, worker)))
     }
 
-    fn add_counts(&self, samples: &Samples, panes: &Panes, worker: &mut SampleWorker<'_>) -> Result<(), Stopped> {
-        let mut add = |series: u32, pane: usize, count: u32| {
-            let pane = panes.numbers[pane];
-            self.add(worker, series, |column, memory| column.add_many(pane, count.into(), count.into(), memory))
-        };
-        let low = samples.series.iter().copied().min().unwrap_or_default();
-        let high = samples.series.iter().copied().max().unwrap_or_default();
+    fn add_count(
+        &self,
+        worker: &mut SampleWorker<'_>,
+        series: SeriesNumber,
+        pane: u64,
+        count: u32,
+    ) -> Result<(), Stopped> {
+        self.add(worker, series, |column, memory| column.add_many(pane, count.into(), count.into(), memory))
+    }
+
+    fn add_counts_of_runs(
+        &self,
+        mut rows: &[RowNumber],
+        runs: &[SeriesRun],
+        panes: &Panes,
+        worker: &mut SampleWorker<'_>,
+    ) -> Result<(), Stopped> {
+        for run in runs {
+            let mut of_run = rows.split_off(..run.len).unwrap_or_default();
+            while let Some(first) = of_run.first() {
+                let pane = panes.of(*first);
+                let len = panes.count_while_in(pane, of_run);
+                self.add_count(worker, run.series, panes.numbers[pane], len as u32)?;
+                of_run = &of_run[len..];
+            }
+        }
+        Ok(())
+    }
+
+    fn add_counts(
+        &self,
+        rows: &[RowNumber],
+        series: &[SeriesNumber],
+        panes: &Panes,
+        worker: &mut SampleWorker<'_>,
+    ) -> Result<(), Stopped> {
+        let mut add = |series: u32, pane: usize, count: u32| self.add_count(worker, series, panes.numbers[pane], count);
+        let low = series.iter().copied().min().unwrap_or_default();
+        let high = series.iter().copied().max().unwrap_or_default();
         let width = panes.numbers.len();
         let cells = ((high - low) as usize + 1).saturating_mul(width);
-        let all = samples.rows.iter().zip(&samples.series);
+        let all = rows.iter().zip(series);
 
-        if cells > samples.rows.len() * MAX_TABLE_ITEMS_PER_ROW {
+        if cells > rows.len() * MAX_TABLE_ITEMS_PER_ROW {
             for (row, series) in all {
                 add(*series, panes.of(*row), 1)?;
             }
@@ -216,13 +261,14 @@ impl SampleScan<'_> {
     /// `keys` has the key of each sample, or is empty if their order does not matter.
     fn add_values(
         &self,
-        samples: &Samples,
+        rows: &[RowNumber],
+        series: &[SeriesNumber],
         values: &[f64],
         panes: &Panes,
         keys: &[SampleKey],
         worker: &mut SampleWorker<'_>,
     ) -> Result<(), Stopped> {
-        for (index, (row, series)) in samples.rows.iter().zip(&samples.series).enumerate() {
+        for (index, (row, series)) in rows.iter().zip(series).enumerate() {
             let pane = panes.numbers[panes.of(*row)];
             let key = keys.get(index).copied().unwrap_or_default();
             self.add(worker, *series, |column, memory| column.add(pane, values[*row as usize], key, memory))?;
@@ -230,7 +276,7 @@ impl SampleScan<'_> {
         Ok(())
     }
 
-    fn sample_keys(&self, group: &GroupVisit<'_, '_>, samples: &Samples) -> Result<Vec<SampleKey>, Error> {
+    fn sample_keys(&self, group: &GroupVisit<'_, '_>, rows: &[RowNumber]) -> Result<Vec<SampleKey>, Error> {
         if !self.request.query.needs_order() {
             return Ok(Vec::new());
         }
@@ -250,6 +296,6 @@ impl SampleScan<'_> {
                 index: positions.of(*row).index,
             }
         };
-        Ok(samples.rows.iter().map(key).collect())
+        Ok(rows.iter().map(key).collect())
     }
 }

@@ -394,11 +394,6 @@ impl SampleScan<'_> {
     #[inline]
     fn charge_series(&self, worker: &mut SampleWorker<'_>, number: SeriesNumber) -> Result<(), Stopped> {
         while worker.columns.len() <= number as usize {
-            // The allocator keeps each outgrown buffer for a while, but unused capacity costs
-            // nothing.
-            if worker.columns.len() == worker.columns.capacity() {
-                worker.columns.reserve(worker.columns.len() * 7);
-            }
             worker.columns.push(self.request.query.column());
         }
         while worker.charged_series <= number {
