@@ -15,6 +15,9 @@ use crate::group::reader::GroupReader;
 /// Fewest hexadecimal digits that contain a whole byte wherever they start.
 const MIN_HEX_NEEDLE: usize = 3;
 
+/// Most values of the digits before a needle that get a pass each. With more, dividing is quicker.
+const MAX_PREFIX_PASSES: u64 = 6;
+
 /// Style of numbers without a point or leading zeros.
 const WHOLE_NUMBER: Style = Style::Decimal { width: 1, scale: 0 };
 
@@ -138,18 +141,23 @@ fn match_form(form: &Form<'_>, max: i64, needle: &Needle) -> FormMatch {
     match form.style {
         Style::Literal => FormMatch::Never,
         Style::Text => FormMatch::InPayload,
-        _ if !needle.may_occur_in(form, max) => FormMatch::Never,
-        _ => {
-            let before = ByteSet::of(form.prefix.last_chunk::<1>().map_or(&[][..], |last| last));
-            let after = ByteSet::of(form.suffix.first_chunk::<1>().map_or(&[][..], |first| first));
-            if needle.can_cross(&before, &after) {
-                return FormMatch::Anywhere;
-            }
-            let is_too_large = matches!(form.style, Style::Decimal { .. })
-                && WHOLE_NUMBER.parse_number(needle.text()).is_some_and(|number| number > max);
-            if is_too_large { FormMatch::Never } else { FormMatch::InPayload }
-        }
+        _ => match_payload(form, max, needle),
     }
+}
+
+/// Same as [`match_form`] for a numeric or hexadecimal form whose own texts lack the needle.
+fn match_payload(form: &Form<'_>, max: i64, needle: &Needle) -> FormMatch {
+    let before = ByteSet::of(form.prefix.last_chunk::<1>().map_or(&[][..], |last| last));
+    let after = ByteSet::of(form.suffix.first_chunk::<1>().map_or(&[][..], |first| first));
+    let can_cross = needle.can_cross(&before, &after);
+
+    let is_too_large = matches!(form.style, Style::Decimal { .. })
+        && WHOLE_NUMBER.parse_number(needle.text()).is_some_and(|number| number > max);
+    if (is_too_large && !can_cross) || !needle.may_occur_in(form, max) {
+        return FormMatch::Never;
+    }
+
+    if can_cross { FormMatch::Anywhere } else { FormMatch::InPayload }
 }
 
 fn search_texts(column: &Column<'_>, len: usize, needle: &Needle) -> Option<Vec<bool>> {
@@ -233,13 +241,19 @@ impl DigitSearch {
     /// Returns true if one of the numbers has the digits. None of them exceeds `max`.
     fn occurs_in_any(&self, numbers: &[i64], max: i64) -> bool {
         let numbers = numbers.iter().map(|number| number.cast_unsigned());
-        // One pass without branches for each count of digits that may follow.
+        let max = max.cast_unsigned();
+
+        // Passes without branches, for each count of digits that may follow.
         for unit in POWERS_OF_TEN {
-            let Some(low) = self.wanted.checked_mul(unit).filter(|low| *low <= max.cast_unsigned()) else { break };
-            let is_hit = |number: u64| number.wrapping_sub(low) < unit;
-            let is_found = match self.modulus.checked_mul(unit).filter(|modulus| *modulus <= max.cast_unsigned()) {
-                Some(modulus) => numbers.clone().fold(false, |any, number| any | is_hit(number % modulus)),
-                None => numbers.clone().fold(false, |any, number| any | is_hit(number)),
+            let Some(low) = self.wanted.checked_mul(unit).filter(|low| *low <= max) else { break };
+            let modulus = self.modulus.saturating_mul(unit);
+            let prefixes = (max - low) / modulus + 1;
+
+            let is_found = if prefixes <= MAX_PREFIX_PASSES {
+                let has_range = |low: u64| numbers.clone().fold(false, |any, n| any | (n.wrapping_sub(low) < unit));
+                (0..prefixes).any(|prefix| has_range(low + prefix * modulus))
+            } else {
+                numbers.clone().fold(false, |any, n| any | ((n % modulus).wrapping_sub(low) < unit))
             };
             if is_found {
                 return true;
@@ -336,7 +350,7 @@ mod tests {
         #[test]
         fn digits_are_found_as_in_printed_numbers(
             wanted in 1..200_u32,
-            numbers in prop::collection::vec(prop_oneof![0..100_000_i64, 0..=i64::MAX], 1..4),
+            numbers in prop::collection::vec(prop_oneof![0..1000_i64, 0..100_000_i64, 0..=i64::MAX], 1..4),
         ) {
             let wanted = wanted.to_string();
             let digits = DigitSearch::new(wanted.as_bytes()).unwrap();
