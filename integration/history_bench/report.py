@@ -49,15 +49,19 @@ class Report:
         return next(rivals, self.servers[0])
 
     def disagrees(self, question: Question) -> bool:
-        """Compares all runs. The question's tolerance holds only between different products."""
+        """Compares all runs. Those of Tailwater must be equal; rivals may estimate within the tolerance."""
         answers = {
             (results.contender.product, run.answer)
             for results in self.servers
             if (outcome := answered(results, question))
             for run in outcome.runs
         }
+
+        def tolerance(product: Product, other: Product) -> float:
+            return Question.tolerance if product is other is Product.TAILWATER else question.tolerance
+
         return not all(
-            answer.agrees_with(other, Question.tolerance if product is other_product else question.tolerance)
+            answer.agrees_with(other, tolerance(product, other_product))
             for product, answer in answers
             for other_product, other in answers
         )
