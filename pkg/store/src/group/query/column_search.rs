@@ -2,7 +2,7 @@
 //!
 //! Results have one item per value of the column, and are `None` if no value matches.
 
-use tailwater_logql::shape::ByteSet;
+use fearless_simd::{Level, dispatch};
 
 use super::needle::Needle;
 use crate::Error;
@@ -134,6 +134,12 @@ fn unless_none(matches: Vec<bool>) -> Option<Vec<bool>> {
     matches.iter().fold(false, |any, is_match| any | is_match).then_some(matches)
 }
 
+/// Returns true if a test passes. It runs all of them with the widest vector instructions of this
+/// processor, which is quicker than stopping early when hardly any passes.
+fn any_vectorized(tests: impl Iterator<Item = bool>) -> bool {
+    dispatch!(Level::new(), _simd => tests.fold(false, |any, passes| any | passes))
+}
+
 fn match_form(form: &Form<'_>, max: i64, needle: &Needle) -> FormMatch {
     if needle.occurs_in(form.prefix) || needle.occurs_in(form.suffix) {
         return FormMatch::Always;
@@ -147,9 +153,7 @@ fn match_form(form: &Form<'_>, max: i64, needle: &Needle) -> FormMatch {
 
 /// Same as [`match_form`] for a numeric or hexadecimal form whose own texts lack the needle.
 fn match_payload(form: &Form<'_>, max: i64, needle: &Needle) -> FormMatch {
-    let before = ByteSet::of(form.prefix.last_chunk::<1>().map_or(&[][..], |last| last));
-    let after = ByteSet::of(form.suffix.first_chunk::<1>().map_or(&[][..], |first| first));
-    let can_cross = needle.can_cross(&before, &after);
+    let can_cross = needle.can_cross_bytes(form.prefix.last(), form.suffix.first());
 
     let is_too_large = matches!(form.style, Style::Decimal { .. })
         && WHOLE_NUMBER.parse_number(needle.text()).is_some_and(|number| number > max);
@@ -211,8 +215,7 @@ fn hex_candidates(reader: &GroupReader<'_>, column: u32, digits: &[u8], width: u
 
         let bytes = first.1.iter().zip(second.1.iter()).zip(third.1.iter());
         let passes = bytes.map(|((a, b), c)| (*a == first.0) & (*b == second.0) & (*c == third.0));
-        // A fold is vectorized, and rarely finds something.
-        if !passes.clone().fold(false, |any, passes| any | passes) {
+        if !any_vectorized(passes.clone()) {
             continue;
         }
 
@@ -250,7 +253,7 @@ impl DigitSearch {
             let prefixes = (max - low) / modulus + 1;
 
             let is_found = if prefixes <= MAX_PREFIX_PASSES {
-                let has_range = |low: u64| numbers.clone().fold(false, |any, n| any | (n.wrapping_sub(low) < unit));
+                let has_range = |low: u64| any_vectorized(numbers.clone().map(|n| n.wrapping_sub(low) < unit));
                 (0..prefixes).any(|prefix| has_range(low + prefix * modulus))
             } else {
                 numbers.clone().fold(false, |any, n| any | ((n % modulus).wrapping_sub(low) < unit))

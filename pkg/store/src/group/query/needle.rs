@@ -113,7 +113,19 @@ impl Needle {
     /// Returns true if an occurrence can include one of `before` and the byte after it, or one of
     /// `after` and the byte before it.
     pub(super) fn can_cross(&self, before: &ByteSet, after: &ByteSet) -> bool {
-        self.positions_in(before) & !self.complete != 0 || self.positions_in(after) & !1 != 0
+        self.continues(self.positions_in(before), self.positions_in(after))
+    }
+
+    /// Same as [`Needle::can_cross`] for one byte on either side, or none.
+    pub(super) fn can_cross_bytes(&self, before: Option<&u8>, after: Option<&u8>) -> bool {
+        let positions_of = |byte: Option<&u8>| byte.map_or(0, |byte| self.positions[usize::from(*byte)]);
+        self.continues(positions_of(before), positions_of(after))
+    }
+
+    /// Returns true if the needle goes on after one of the positions `before`, or has begun before
+    /// one of those `after`.
+    fn continues(&self, before: u64, after: u64) -> bool {
+        before & !self.complete != 0 || after & !1 != 0
     }
 
     /// Reads one byte that fits these positions. With `may_start`, a match can start with it.
