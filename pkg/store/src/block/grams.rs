@@ -238,7 +238,7 @@ pub fn decode_grams(bytes: &Bytes, pages: &[PageInfo]) -> Result<Vec<Option<Gram
             continue;
         }
         let part = bytes.get(at..at + len).ok_or_else(|| Error::corrupt(what(), "they end early"))?;
-        let words = verify_checksum(part, &what())?;
+        let words = verify_checksum(part, what())?;
         grams.push(Some(Grams { words: bytes.slice_ref(words) }));
         at += len;
     }
