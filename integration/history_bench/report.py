@@ -49,7 +49,7 @@ class Report:
         return next(rivals, self.servers[0])
 
     def disagrees(self, question: Question) -> bool:
-        """Compares all runs. Those of Tailwater must be equal; rivals may estimate within the tolerance."""
+        """Compares all runs. Those of one product must be equal, except the estimates of VictoriaLogs."""
         answers = {
             (results.contender.product, run.answer)
             for results in self.servers
@@ -58,7 +58,8 @@ class Report:
         }
 
         def tolerance(product: Product, other: Product) -> float:
-            return Question.tolerance if product is other is Product.TAILWATER else question.tolerance
+            must_be_equal = product is other and product is not Product.VICTORIALOGS
+            return Question.tolerance if must_be_equal else question.tolerance
 
         return not all(
             answer.agrees_with(other, tolerance(product, other_product))
