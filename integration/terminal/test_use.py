@@ -223,15 +223,17 @@ class Lines(Case):
         self.push("same", ((now, f"n={n};") for n in range(2500)))
         pane = self.view("", size=(100, 503))
         pane.sees("of 2,500")
-        seen: set[int] = set()
+        unseen = set(range(2500))
 
-        def page_up() -> bool:
+        def scroll_to_unseen() -> bool:
             numbers = [int(n) for n in re.findall(r"n=(\d+);", pane.text())]
-            seen.update(numbers)
-            pane.press("u")
-            return len(seen) == 2500
+            unseen.difference_update(numbers)
+            # On a busy machine one frame answers several keys, so a page can pass without a look.
+            has_passed = max(unseen, default=0) > max(numbers, default=2500)
+            pane.press("d" if has_passed else "u")
+            return not unseen
 
-        eventually(lambda: len(seen), page_up)
+        eventually(lambda: sorted(unseen), scroll_to_unseen)
         pane.sees("shown 2,500 of 2,500")
 
     def test_a_restart_of_the_server_loses_no_line(self) -> None:
