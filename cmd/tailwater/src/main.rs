@@ -29,7 +29,6 @@ mod tail;
 mod terminal;
 #[cfg(test)]
 mod testing;
-mod time_args;
 mod timer;
 mod token;
 mod view;

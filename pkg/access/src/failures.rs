@@ -8,9 +8,9 @@
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
-use tailwater_model::Timestamp;
+use tailwater_model::{Digest, Timestamp};
 
-use crate::{BoundedMap, Digest};
+use crate::BoundedMap;
 
 /// Most addresses with failures, and most pairs of an address and a good credential.
 const MAX_ENTRIES: usize = 100_000;

@@ -1,5 +1,5 @@
 //! Who may see what. A token or JWT proves an [`Identity`]. Its [`Role`] has rights, and gives the
-//! [`View`] through which every read sees a tenant's lines.
+//! [`View`](tailwater_visibility::View) through which every read sees a tenant's lines.
 //!
 //! Invariants: no I/O and no clock; no input causes a panic; no error text and no `Debug` output
 //! contains a token or its hash.
@@ -8,23 +8,26 @@ mod bounded_map;
 mod failures;
 mod identity;
 pub mod jwt;
-pub mod redact;
 mod role;
 pub mod token;
 mod token_list;
-mod view;
 
 pub use bounded_map::BoundedMap;
 pub use failures::FailureLimiter;
-pub use identity::{Digest, Identity, Method, Refusal, Tenants, format_time};
+pub use identity::{Identity, Method, Refusal, Tenants};
 pub use role::{Right, Role, RoleConfig, Roles};
 pub use token_list::{MAX_TOKENS_FILE_BYTES, TokenEntry, TokenList, TokenState, Tokens};
-pub use view::{LineGate, Restriction, View, Views};
 
 /// A role, pattern, key or file that cannot be used. The text says what is wrong.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Error(String);
+
+impl From<tailwater_visibility::Error> for Error {
+    fn from(error: tailwater_visibility::Error) -> Self {
+        Self(error.to_string())
+    }
+}
 
 impl Error {
     fn new(text: impl Into<String>) -> Self {

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tailwater_model::TenantIds;
+use tailwater_visibility::redact::Patterns;
+use tailwater_visibility::{Restriction, RestrictionConfig, Views};
 
-use crate::redact::Patterns;
-use crate::{Error, Restriction, Views};
+use crate::Error;
 
 /// A kind of request that a role may make.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -94,7 +95,14 @@ pub struct Role {
 
 impl Role {
     fn new(name: &str, config: &RoleConfig, patterns: &Patterns) -> Result<Self, Error> {
-        let restriction = Restriction::of_role(config, patterns)?.map(Arc::new);
+        let hidden = RestrictionConfig {
+            select: config.select.clone(),
+            lines: config.lines.clone(),
+            redact: config.redact.clone(),
+            keep_labels: config.keep_labels.clone(),
+            fast_volumes: config.fast_volumes,
+        };
+        let restriction = Restriction::of_role(&hidden, patterns)?.map(Arc::new);
         let role = Self { name: name.to_owned(), config: config.clone(), restriction };
         let is_label = |name: &str| {
             !name.starts_with(|c: char| c.is_ascii_digit())

@@ -2,14 +2,15 @@
 //! (pkg/access/FORMAT.md).
 
 use ring::rand::{SecureRandom as _, SystemRandom};
+use tailwater_visibility::redact::{TOKEN_LENGTH, TOKEN_PREFIX};
 
 use crate::Error;
 
 /// The beginning of every token.
-pub const PREFIX: &str = "twt_";
+pub const PREFIX: &str = TOKEN_PREFIX;
 
 /// The length of a token.
-pub const LENGTH: usize = 50;
+pub const LENGTH: usize = TOKEN_LENGTH;
 
 /// The token of the documentation, which is never accepted.
 pub const EXAMPLE: &str = "twt_4kQ9xT2bExampleExampleExampleExample00001Ns3no";
@@ -54,8 +55,9 @@ pub fn generate() -> Result<String, Error> {
 
 #[cfg(test)]
 mod tests {
+    use tailwater_model::Digest;
+
     use super::*;
-    use crate::Digest;
 
     #[test]
     fn example_has_its_checksum_and_hash() {

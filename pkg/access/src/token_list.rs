@@ -8,11 +8,12 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use serde::Deserialize;
 use serde_saphyr::Spanned;
-use tailwater_model::Timestamp;
+use tailwater_model::format::format_time;
+use tailwater_model::{Digest, Timestamp};
+use tailwater_visibility::redact::Redactor;
 
 use crate::identity::is_name;
-use crate::redact::Redactor;
-use crate::{Digest, Error, Identity, Method, Refusal, Roles, Tenants, format_time, token};
+use crate::{Error, Identity, Method, Refusal, Roles, Tenants, token};
 
 /// Largest tokens file.
 pub const MAX_TOKENS_FILE_BYTES: u64 = 32 << 20;

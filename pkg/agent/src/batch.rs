@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tailwater_access::redact::{Redactor, Scratch};
 use tailwater_logql::level;
 use tailwater_model::{Labels, Timestamp};
 use tailwater_sessions::{Level, source_of};
 use tailwater_source::{Entry, Event, Progress};
+use tailwater_visibility::redact::{Redactor, Scratch};
 use tailwater_wire::compress::BodyLimits;
 use tailwater_wire::push::{RequestBuilder, decode_snappy, encode_snappy, extract};
 

@@ -11,11 +11,11 @@ use std::time::Duration;
 use divan::counter::{BytesCount, ItemsCount};
 use divan::{Bencher, black_box};
 use futures_util::{FutureExt as _, StreamExt as _};
-use tailwater_access::View;
 use tailwater_ingester::{Accepted, Config, Ingester, SyncPolicy, WalConfig};
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LineFilter, LineOp, LineOperand, LogExpr, MatchOp, Matcher, Stage};
 use tailwater_model::{Limits, Seq, SystemClock, TenantId, TenantLimits, Timestamp};
+use tailwater_visibility::View;
 use tailwater_wire::log::{Direction, FollowRequest, FollowStream, LogReader as _, ReadScope, SelectRequest};
 use tailwater_wire::push::{EntrySpan, PairSpan, Push, StreamSpan, encode_snappy, extract};
 

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt as _};
 use prometheus_client::registry::Registry;
-use tailwater_access::redact::{Patterns, Redactor};
 use tailwater_logql::patterns::Pattern;
 use tailwater_model::{Clock, Labels, LogId, TenantId, TenantLimits, Timestamp};
 use tailwater_store::Error;
 use tailwater_store::block_reader::BlockReader;
 use tailwater_store::scan::{self, Cancel};
 use tailwater_store::wal::{self, LocalDisk, OpenSummary, Origin, Wal};
+use tailwater_visibility::redact::{Patterns, Redactor};
 use tailwater_wire::log::{
     FollowRequest, FollowStream, LabelsRequest, LogError, LogFuture, LogReader, LogState, Partial, PatternsRequest,
     ReadChunk, ReadRequest, ReadScope, SampledSeries, SamplesRequest, SelectRequest, SelectedLines, SeriesRequest,
@@ -29,17 +29,17 @@ use crate::flush::{FlushMetrics, Flusher};
 use crate::group::{Follower, TailGroup};
 use crate::log::{Account, ArrivalLog};
 use crate::metrics::{LogCollector, Metrics};
+use crate::push;
 use crate::push_ack::PushAck;
 use crate::push_volume::PushVolume;
 use crate::quorum::{Quorum, Replication};
-use crate::read::TenantSource;
+use crate::read::{self, TenantSource};
 use crate::recent_pushes::Fingerprinter;
-use crate::recover::{Readiness, RecoveryProgress};
+use crate::recover::{self, Readiness, RecoveryProgress};
 use crate::replicas::demote;
 use crate::replication_source::REPLICATION_NEEDS_WAL;
 use crate::tenant::Tenants;
 use crate::validate::Reason;
-use crate::{push, read, recover};
 
 /// Time between two removals of idle streams and tenants.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);

@@ -3,8 +3,8 @@
 //! Whole lines are redacted, before they are truncated. A secret cut in half would match no
 //! pattern.
 
-use tailwater_access::redact::{Redactor, Scratch};
 use tailwater_model::{Limits, selector_text};
+use tailwater_visibility::redact::{Redactor, Scratch};
 use tailwater_wire::labels;
 use tailwater_wire::push::{EntrySpan, Push, PushBuilder, StreamSpan};
 

@@ -1,6 +1,8 @@
-//! Numbers, sizes and durations for people.
+//! Numbers, sizes, times and durations for people.
 
 use std::time::Duration;
+
+use crate::Timestamp;
 
 /// `1234567` as `1,234,567`. Numbers of up to four digits are not grouped.
 #[must_use]
@@ -61,6 +63,12 @@ pub fn format_duration(length: Duration) -> String {
         s if s < 3600.0 => format!("{}m {}s", s as u64 / 60, s as u64 % 60),
         s => format!("{}h {}m", s as u64 / 3600, s as u64 / 60 % 60),
     }
+}
+
+/// Formats a time in RFC 3339, in UTC and whole seconds.
+#[must_use]
+pub fn format_time(time: Timestamp) -> String {
+    format!("{:.0}", jiff::Timestamp::from_nanosecond(time.nanos().into()).unwrap_or_default())
 }
 
 #[cfg(test)]

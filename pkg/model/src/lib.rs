@@ -6,12 +6,14 @@
 
 mod backoff;
 mod clock;
+mod digest;
 pub mod format;
 mod labels;
 mod limits;
 mod log_id;
 mod log_limiter;
 mod occurrences;
+pub mod parse;
 mod seq;
 mod tenant;
 mod timestamp;
@@ -19,6 +21,7 @@ pub mod varint;
 
 pub use backoff::{Backoff, with_jitter};
 pub use clock::{Clock, ManualClock, SystemClock};
+pub use digest::Digest;
 pub use labels::{Category, LabelPair, LabelSet, Labels, selector_text};
 pub use limits::{DeletionMode, Limits, StreamRetention, TenantLimits};
 pub use log_id::LogId;

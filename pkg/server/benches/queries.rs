@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use divan::Bencher;
 use divan::counter::ItemsCount;
-use tailwater_access::Views;
 use tailwater_ingester::{Config, Ingester};
 use tailwater_logql::ast::Expr;
 use tailwater_logql::metric::Steps;
 use tailwater_logql::parse;
 use tailwater_model::{Limits, SystemClock, TenantId, TenantLimits, Timestamp};
 use tailwater_querier::{LogsRequest, MetricRequest, Querier};
+use tailwater_visibility::Views;
 use tailwater_wire::log::{Direction, LogReader};
 use tailwater_wire::push::{EntrySpan, Push, StreamSpan};
 use tokio::runtime::Runtime;

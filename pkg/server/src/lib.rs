@@ -49,7 +49,7 @@ pub use config::{
     AgentsConfig, AuthConfig, ClientAuth, ClientTlsConfig, ClusterConfig, CommonConfig, CompactorConfig, Config,
     ConfigError, ConfigErrors, DistributorConfig, FrontendConfig, ImportedConfig, IngesterConfig, LoadedConfig,
     MemberlistConfig, QuerierConfig, Relocation, RuntimeConfig, S3Config, Secret, ServerConfig, ServerTlsConfig,
-    SessionsConfig, StorageConfig, Target, WalConfig, WalSync, environment, parse_size, read_text,
+    SessionsConfig, StorageConfig, Target, WalConfig, WalSync, environment, read_text,
 };
 pub use open_files::raise_open_file_limit;
 pub use push::loader::Loader;

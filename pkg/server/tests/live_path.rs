@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tailwater_access::Views;
 use tailwater_ingester::{Config as IngesterConfig, Ingester};
 use tailwater_logql::LogQuery;
 use tailwater_model::{Limits, SystemClock, TenantId, TenantIds, TenantLimits, Timestamp};
 use tailwater_querier::{Config, OnSlow, Querier, Session, SessionEvent, TailRequest};
+use tailwater_visibility::Views;
 use tailwater_wire::compress::BodyLimits;
 use tailwater_wire::frame::{TailEncoding, decode_tail};
 use tailwater_wire::log::LogReader;

@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use proptest::prelude::*;
-use tailwater_access::Views;
 use tailwater_ingester::{Config as IngesterConfig, FlusherConfig, Ingester, SyncPolicy, WalConfig};
 use tailwater_logql::ast::Expr;
 use tailwater_logql::metric::{Evaluated, Steps};
@@ -20,6 +19,7 @@ use tailwater_store::catalog::{Catalog, Refresh};
 use tailwater_store::compactor::{Compactor, Settings};
 use tailwater_store::deletes::{Deletes, NewRequest};
 use tailwater_store::objects::Objects;
+use tailwater_visibility::Views;
 use tailwater_wire::compress::BodyLimits;
 use tailwater_wire::log::{BlockStore, Direction, LogReader};
 use tailwater_wire::push::{PushEntry, decode_snappy, encode_request};

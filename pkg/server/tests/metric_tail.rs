@@ -8,12 +8,12 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailwater_access::Views;
 use tailwater_ingester::{Config as IngesterConfig, Ingester};
 use tailwater_logql::ast::{Expr, MetricExpr};
 use tailwater_logql::metric::{Evaluated, Steps};
 use tailwater_model::{Limits, SystemClock, TenantId, TenantLimits, Timestamp};
 use tailwater_querier::{Config, MetricRequest, MetricSession, MetricTailRequest, Querier, SessionEvent};
+use tailwater_visibility::Views;
 use tailwater_wire::compress::BodyLimits;
 use tailwater_wire::log::LogReader;
 use tailwater_wire::push::{PushEntry, decode_snappy, encode_request};

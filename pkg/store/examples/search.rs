@@ -11,7 +11,6 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tailwater_access::View;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::Expr;
 use tailwater_logql::metric::{SampleQuery, Steps, leaves};
@@ -23,6 +22,7 @@ use tailwater_store::catalog::{BatchRange, BlockMeta, Catalog, Change, Committed
 use tailwater_store::entries::EntryPosition;
 use tailwater_store::objects::{self, Objects};
 use tailwater_store::scan::{self, Cancel, EntrySource, Unit};
+use tailwater_visibility::View;
 use tailwater_wire::log::{
     Direction, LogError, ReadScope, SampledSeries, SamplesRequest, ScanStats, SelectRequest, SeriesRequest,
 };

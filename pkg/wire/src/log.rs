@@ -21,12 +21,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_core::Stream;
-use tailwater_access::View;
 use tailwater_logql::LogQuery;
 use tailwater_logql::matchers::Matchers;
 use tailwater_logql::metric::{Column, Grid, SampleQuery};
 use tailwater_logql::patterns::Pattern;
 use tailwater_model::{LabelSet, Labels, LogId, Seq, SeqRange, Timestamp};
+use tailwater_visibility::View;
 
 /// Response of a [`LogReader`] that is on its way.
 pub type LogFuture<T> = Pin<Box<dyn Future<Output = Result<T, LogError>> + Send>>;

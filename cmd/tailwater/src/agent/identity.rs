@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use clap::Args;
-use tailwater_access::redact::{Patterns, Redactor};
 use tailwater_agent::OnDemandOptions;
+use tailwater_model::parse::parse_duration;
 use tailwater_sessions::is_agent_id;
 use tailwater_sessions::protocol::{self, Hello, LabelMap};
 use tailwater_source::Sink;
+use tailwater_visibility::redact::{Patterns, Redactor};
 
 use crate::collect::args::parse_size;
 use crate::error::Error;
-use crate::time_args::parse_duration;
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Sessions")]

@@ -9,9 +9,8 @@ use std::time::Duration;
 
 use futures_util::{SinkExt as _, StreamExt as _};
 use hyper::StatusCode;
-use tailwater_access::format_time;
 use tailwater_agent::{OnDemand, Tally};
-use tailwater_model::format::{format_bytes, format_duration};
+use tailwater_model::format::{format_bytes, format_duration, format_time};
 use tailwater_model::{LogLimiter, Timestamp};
 use tailwater_sessions::protocol::{self, FromAgent, Hello, ToAgent, Welcome};
 use tailwater_source::{NoticeKind, Sink};

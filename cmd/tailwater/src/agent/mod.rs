@@ -12,6 +12,7 @@ use std::time::Duration;
 use clap::{ArgMatches, Args};
 use tailwater_agent::{BatchEncoder, DiskBuffer, Enricher, OnDemand, Processing, Shipper, Stages, Tally};
 use tailwater_model::format::{format_count, format_number};
+use tailwater_model::parse::parse_duration;
 use tailwater_source::{NoticeKind, Options, Sink, Sources};
 
 use self::identity::IdentityArgs;
@@ -26,7 +27,6 @@ use crate::project::state_folder;
 use crate::serve::{ListenAddr, parse_listen_addr};
 use crate::terminal::level::Level;
 use crate::terminal::{Screen, print_status};
-use crate::time_args::parse_duration;
 
 const EXAMPLES: &str = "\
 Examples:

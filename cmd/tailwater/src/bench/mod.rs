@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
+use tailwater_model::parse::parse_duration;
 
 use self::compare::Comparison;
 use self::line::{MAX_STREAMS, MIN_LINE_BYTES};
@@ -26,7 +27,6 @@ use crate::client::ServerArgs;
 use crate::error::Error;
 use crate::signals::StopSignal;
 use crate::terminal::Screen;
-use crate::time_args::parse_duration;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -7,11 +7,11 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use regex::bytes::Regex;
 use tailwater_model::Timestamp;
+use tailwater_model::parse::parse_duration;
 use tailwater_source::lines::EncodingChoice;
 use tailwater_source::{DockerOptions, FileFormat, KubernetesOptions, Multiline, Options, Program, Start};
 
 use crate::push::parse_label;
-use crate::time_args::parse_duration;
 
 pub(crate) const SOURCES_HELP: &str = "\
 Sources:
@@ -238,7 +238,7 @@ impl SourceArgs {
 
 pub(crate) fn parse_size(text: &str) -> Result<usize, String> {
     let size =
-        tailwater_server::parse_size(text).filter(|size| *size >= MIN_SIZE).and_then(|size| size.try_into().ok());
+        tailwater_model::parse::parse_size(text).filter(|size| *size >= MIN_SIZE).and_then(|size| size.try_into().ok());
     size.ok_or_else(|| "write a size of at least 1KiB, for example 64MiB or 2GiB".to_owned())
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use clap::Args;
 use tailwater_model::Timestamp;
+use tailwater_model::parse::parse_duration;
 use tailwater_server::{Config, Server};
 
 use self::shop::DemoShop;
@@ -24,7 +25,6 @@ use crate::tail::reconnect::{ReconnectingTail, TailOptions};
 use crate::terminal::render::{EntryRenderer, TimeFormat};
 use crate::terminal::style::Palette;
 use crate::terminal::{OutputArgs, Screen, print_status};
-use crate::time_args::parse_duration;
 use crate::view::{self, Route};
 
 const EXAMPLES: &str = "\

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use clap::Args;
 use encoding_rs::WINDOWS_1252;
 use tailwater_model::format::{format_bytes, format_count, format_duration, format_number};
+use tailwater_model::parse::parse_duration;
 use tailwater_model::{Backoff, Labels, Timestamp};
 use tailwater_source::lines::{EncodingChoice, Line, LineReader, Windows1252Evidence};
 use tokio::sync::mpsc;
@@ -26,7 +27,6 @@ use crate::error::Error;
 use crate::project;
 use crate::signals::StopSignal;
 use crate::terminal::{Screen, escape, print_status};
-use crate::time_args::parse_duration;
 use crate::timer::wait_until;
 
 const EXAMPLES: &str = "\

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use tailwater_model::Backoff;
-use tailwater_server::parse_size;
+use tailwater_model::parse::parse_size;
 use tokio::time::sleep;
 
 use crate::client::{ClientError, HttpClient, HttpResponse, hint, is_temporary};
@@ -114,11 +114,13 @@ fn refusal_text(response: &HttpResponse) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use tailwater_model::Timestamp;
+
     use super::*;
     use crate::push::batch::LineBatch;
     use crate::testing::FakeLoki;
-    use std::time::Duration;
-    use tailwater_model::Timestamp;
 
     const FAST_RETRIES: RetryPolicy =
         RetryPolicy { backoff: Backoff::new(Duration::from_millis(1), Duration::from_millis(2)), max_retries: 3 };

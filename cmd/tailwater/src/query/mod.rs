@@ -10,6 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_count;
+use tailwater_model::parse::{parse_duration, parse_instant};
 
 use self::batches::{Direction, QueryBatches};
 use self::pages::{Pages, QUERY_RANGE_PATH, Warnings, decode_response};
@@ -20,7 +21,6 @@ use crate::project::{self, ProjectServer};
 use crate::terminal::level::Level;
 use crate::terminal::render::{EntryRenderer, EntryWriter as _, TimeFormat, common_labels};
 use crate::terminal::{OutputArgs, Screen, escape, print_status};
-use crate::time_args::{parse_duration, parse_instant};
 
 const EXAMPLES: &str = "\
 Examples:

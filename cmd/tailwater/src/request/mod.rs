@@ -11,6 +11,7 @@ use clap::Args;
 use tailwater_agent::{CORRELATION_ID, is_id_byte};
 use tailwater_model::Timestamp;
 use tailwater_model::format::{format_count, format_number};
+use tailwater_model::parse::parse_duration;
 
 use self::timeline::Timeline;
 use crate::client::response::LogEntry;
@@ -24,7 +25,6 @@ use crate::tail::event::TailEvent;
 use crate::tail::reconnect::{ReconnectingTail, TailOptions};
 use crate::terminal::render::{EntryRenderer, EntryWriter, TimeFormat};
 use crate::terminal::{OutputArgs, OutputFormat, Screen, escape, print_status};
-use crate::time_args::parse_duration;
 
 const EXAMPLES: &str = "\
 Examples:

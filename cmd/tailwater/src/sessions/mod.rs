@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use tailwater_model::parse::parse_duration;
 
 use self::lists::ListFormat;
 use crate::client::{ClientError, HttpClient, ServerArgs};
 use crate::error::Error;
 use crate::signals::StopSignal;
 use crate::terminal::{OutputArgs, escape, print_status};
-use crate::time_args::parse_duration;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use clap::Args;
 use tailwater_model::Timestamp;
+use tailwater_model::parse::{parse_duration, parse_instant};
 use tailwater_wire::frame::Notice;
 
 use self::event::TailEvent;
@@ -23,7 +24,6 @@ use crate::project::{self, ProjectServer};
 use crate::signals::StopSignal;
 use crate::terminal::render::{EntryRenderer, TimeFormat};
 use crate::terminal::{OutputArgs, Screen, print_status};
-use crate::time_args::{parse_duration, parse_instant};
 
 const EXAMPLES: &str = "\
 Examples:

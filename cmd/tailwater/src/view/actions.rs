@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use tailwater_capture::text::{count, number};
+use tailwater_model::parse::parse_instant;
 use tailwater_model::{Timestamp, selector_text};
 
 use super::app::{App, Effect, Mode, Screen};
@@ -21,7 +22,6 @@ use super::source::{News, end_of, now};
 use super::window::Side;
 use crate::tail::feed::{self, Feed};
 use crate::terminal::print_status;
-use crate::time_args::parse_instant;
 
 /// Terminals cut or ignore longer ones.
 const MAX_COPIED_BYTES: usize = 70_000;

@@ -32,6 +32,7 @@ use clap::Args;
 use jiff::tz::TimeZone;
 use rustix::process::{Signal, getpid, kill_process};
 use tailwater_model::Timestamp;
+use tailwater_model::parse::{parse_duration, parse_instant};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
@@ -49,7 +50,6 @@ use crate::signals::{EndSignals, StopSignal};
 use crate::tail::reconnect::{ReconnectingTail, TailOptions};
 use crate::terminal::render::{EntryRenderer, EntryWriter as _, TimeFormat};
 use crate::terminal::{OutputArgs, Screen, print_status, take_new_status};
-use crate::time_args::{parse_duration, parse_instant};
 
 const DEFAULT_KEPT_LINES: u32 = 200_000;
 /// When it is full, the tail stops reading, and the server keeps the lines.

@@ -3,10 +3,10 @@
 use jiff::tz::TimeZone;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use tailwater_model::Timestamp;
+use tailwater_model::parse::{parse_duration, parse_instant};
 
 use super::filter::{self, Term};
 use super::line::{MINUTE, Place};
-use crate::time_args::{parse_duration, parse_instant};
 
 pub(super) const DEFAULT_SINCE: i64 = 60 * MINUTE;
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b':').remove(b',');

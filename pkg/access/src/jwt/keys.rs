@@ -5,11 +5,12 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use ring::hmac;
 use ring::signature::{ECDSA_P256_SHA256_FIXED, RSA_PKCS1_2048_8192_SHA256, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
+use tailwater_model::Digest;
 use x509_cert::der::Decode as _;
 use x509_cert::der::asn1::{ObjectIdentifier, UintRef};
 use x509_cert::spki::SubjectPublicKeyInfoRef;
 
-use crate::{Digest, Error};
+use crate::Error;
 
 const MIN_SECRET_BYTES: usize = 32;
 const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;

@@ -16,11 +16,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, Visitor};
 use serde_json::{Map, Value};
-use tailwater_model::Timestamp;
+use tailwater_model::{Digest, Timestamp};
 
 pub use self::keys::{Algorithm, Keys};
 use crate::identity::is_name;
-use crate::{Digest, Identity, Method, Refusal, Role, Roles, Tenants};
+use crate::{Identity, Method, Refusal, Role, Roles, Tenants};
 
 const MAX_TOKEN_BYTES: usize = 8 << 10;
 const MAX_NAME_CHARS: usize = 200;

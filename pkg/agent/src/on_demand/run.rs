@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailwater_access::format_time;
 use tailwater_logql::Runner;
 use tailwater_model::Timestamp;
+use tailwater_model::format::format_time;
 use tailwater_sessions::compile_stages;
 use tailwater_sessions::protocol::{Confirmation, FromAgent, Lost, MAX_HISTORY_SECONDS, Order, Progress};
 use tokio::time::Instant;

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Instant;
 
-use tailwater_access::redact::Scratch;
+use tailwater_visibility::redact::Scratch;
 
 pub use self::decode::{MAX_BODY_BYTES, PushFormat, PushRequest};
 use self::redaction::Redaction;

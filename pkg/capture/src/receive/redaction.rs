@@ -1,7 +1,7 @@
 //! The flags `--redact` and `--redact-patterns`.
 
 use serde::Deserialize;
-use tailwater_access::redact::{OwnPattern, Patterns, Redactor};
+use tailwater_visibility::redact::{OwnPattern, Patterns, Redactor};
 
 use crate::Error;
 

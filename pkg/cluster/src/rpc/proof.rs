@@ -5,8 +5,7 @@ use std::ops::RangeInclusive;
 
 use http::HeaderValue;
 use ring::hmac;
-use tailwater_access::Digest;
-use tailwater_model::Timestamp;
+use tailwater_model::{Digest, Timestamp};
 
 use crate::Secret;
 

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quick_cache::sync::Cache;
-use tailwater_access::Restriction;
 use tailwater_logql::LogQuery;
 use tailwater_logql::matchers::Matchers;
 use tailwater_logql::metric::SampleQuery;
+use tailwater_visibility::Restriction;
 use tonic::Status;
 
 /// Maximum number of cached queries of a type.

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tailwater_access::View;
 use tailwater_logql::metric::{Grid, MAX_STEPS, Steps};
 use tailwater_model::{LogId, Seq, SeqRange, TenantId, Timestamp};
+use tailwater_visibility::View;
 use tailwater_wire::log::{
     Direction, FollowRequest, LabelsRequest, LogState, PatternsRequest, ReadRequest, ReadScope, SamplesRequest,
     SelectRequest, SeriesRequest, StateRequest, VolumeRequest,

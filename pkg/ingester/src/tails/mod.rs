@@ -20,9 +20,9 @@ use std::sync::{Arc, OnceLock, Weak};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
-use tailwater_access::Restriction;
 use tailwater_logql::LogQuery;
 use tailwater_model::{AtomicSeq, Labels, Seq};
+use tailwater_visibility::Restriction;
 use tokio::sync::Notify;
 
 use self::literal_index::LiteralIndex;

@@ -3,11 +3,10 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tailwater_access::View;
+use tailwater_model::{Seq, SeqRange};
+use tailwater_visibility::View;
 use tailwater_wire::log::{FollowEvent, Gap, LogError, MatchedLine, ReadRequest, ReadScope, StateRequest};
 use tailwater_wire::push::encode_snappy;
-
-use tailwater_model::{Seq, SeqRange};
 
 use super::*;
 use crate::{PushErrorKind, SyncPolicy};

@@ -17,10 +17,10 @@ mod volumes;
 use std::sync::Arc;
 
 use futures_util::{FutureExt as _, StreamExt as _};
-use tailwater_access::View;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LineFilter, LineOp, LineOperand, LogExpr, MatchOp, Matcher, Stage};
 use tailwater_model::{Clock as _, Limits, ManualClock, Seq, TenantId, Timestamp};
+use tailwater_visibility::View;
 use tailwater_wire::log::{
     Direction, FollowEvent, FollowRequest, FollowStream, LogReader as _, ReadScope, SelectRequest,
 };

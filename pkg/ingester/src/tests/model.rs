@@ -4,11 +4,10 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use tailwater_access::View;
+use tailwater_model::{Seq, SeqRange};
+use tailwater_visibility::View;
 use tailwater_wire::log::{Gap, ReadRequest};
 use tailwater_wire::push::encode_snappy;
-
-use tailwater_model::{Seq, SeqRange};
 
 use super::*;
 use crate::SyncPolicy;

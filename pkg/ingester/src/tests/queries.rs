@@ -3,13 +3,12 @@
 use std::collections::HashSet;
 
 use proptest::prelude::*;
-use tailwater_access::View;
 use tailwater_logql::matchers::Matchers;
+use tailwater_model::{Seq, SeqRange};
+use tailwater_visibility::View;
 use tailwater_wire::log::{
     LabelsRequest, MatchedLine, ReadRequest, ReadScope, ScanStats, SelectedLines, SeriesRequest, Stats,
 };
-
-use tailwater_model::{Seq, SeqRange};
 
 use super::*;
 

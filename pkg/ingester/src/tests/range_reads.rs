@@ -4,10 +4,10 @@
 use std::collections::{HashMap, HashSet};
 
 use proptest::prelude::*;
-use tailwater_access::View;
 use tailwater_logql::ast::Expr;
 use tailwater_logql::metric::{Column, Grid, SampleQuery, Steps, series_at};
 use tailwater_model::{Labels, Seq, SeqRange};
+use tailwater_visibility::View;
 use tailwater_wire::log::{LateLines, ReadScope, SampledSeries, SamplesRequest};
 
 use super::*;

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use tailwater_access::View;
 use tailwater_model::{LogId, Seq, SeqRange};
+use tailwater_visibility::View;
 use tailwater_wire::log::{LogError, LogReader, LogState, MatchedLine, ReadRequest, StateRequest};
 use tailwater_wire::peer::{ReplicaSink, ReplicatedRecord, ReplicationSource, ReplicationStart};
 

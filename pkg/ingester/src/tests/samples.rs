@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, HashSet};
 
 use proptest::prelude::*;
-use tailwater_access::View;
 use tailwater_logql::ast::Expr;
 use tailwater_logql::metric::{Column, SampleKey, SampleQuery, Series, Steps, leaves, series};
 use tailwater_model::{Labels, Seq, SeqRange};
+use tailwater_visibility::View;
 use tailwater_wire::log::{Gap, LogError, ReadScope, SampledSeries, SamplesRequest};
 
 use super::*;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use tailwater_access::View;
 use tailwater_logql::matchers::Matchers;
+use tailwater_visibility::View;
 use tailwater_wire::log::{PatternsRequest, ReadScope, SeriesRequest, VolumeRequest};
 
 use super::*;

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use tailwater_access::Views;
 use tailwater_model::{Clock, Seq, Timestamp};
+use tailwater_visibility::Views;
 use tailwater_wire::log::{LogError, LogReader, add_warnings};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;

@@ -44,11 +44,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use tailwater_access::Views;
 use tailwater_golang::bytes;
 use tailwater_logql::ast::MetricExpr;
 use tailwater_logql::metric::{Grid, Steps, leaves};
 use tailwater_model::{Clock, Limits, LogId, Seq, SeqRange, TenantId, TenantLimits, Timestamp};
+use tailwater_visibility::Views;
 use tailwater_wire::log::{
     BlockStore, LogError, LogFuture, LogReader, ReadScope, SampledSeries, SamplesRequest, StateRequest, add_warnings,
 };

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use serde_json::Value;
-use tailwater_access::Views;
 use tailwater_logql::metric::{Evaluated, Steps};
 use tailwater_model::{Clock, Limits, Seq, TenantIds, TenantLimits, Timestamp};
+use tailwater_visibility::Views;
 use tailwater_wire::log::LogReader;
 
 use super::testing::{BEGIN, SampleBlocks, SampleLine, SampleLog, TokioClock, metric, tenant};

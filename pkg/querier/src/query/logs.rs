@@ -12,11 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tailwater_access::Views;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LogExpr, Matcher, Stage};
 use tailwater_logql::matchers::Matchers;
 use tailwater_model::{Category, LabelPair, LabelSet, Labels, Occurrences, Seq, TenantId, TenantIds, Timestamp};
+use tailwater_visibility::Views;
 use tailwater_wire::log::{
     BlockScanStats, Direction, LogError, MatchedLine, ScanStats, SelectRequest, add_warnings, memory_of_lines,
 };

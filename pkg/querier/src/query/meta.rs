@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tailwater_access::Views;
 use tailwater_logql::ast::Matcher;
 use tailwater_logql::matchers::Matchers;
 use tailwater_model::{Labels, TenantId, Timestamp};
+use tailwater_visibility::Views;
 use tailwater_wire::log::{LabelsRequest, Partial, ReadScope, SeriesRequest, Stats, add_warnings};
 
 use crate::query::logs::{TENANT_LABEL, stream_with_tenant, tenants_of};

@@ -9,7 +9,6 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use tailwater_access::Views;
 use tailwater_golang::duration;
 use tailwater_logql::ast::{MetricExpr, RangeAggregation};
 use tailwater_logql::metric::{
@@ -17,6 +16,7 @@ use tailwater_logql::metric::{
     leaves, series, series_at,
 };
 use tailwater_model::{Labels, Limits, Seq, SeqRange, TenantId, TenantIds, Timestamp};
+use tailwater_visibility::Views;
 use tailwater_wire::log::{LogError, LogReader, SamplesRequest, ScanStats, add_warnings};
 
 use crate::blocking::run_blocking;

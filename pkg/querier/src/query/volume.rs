@@ -148,7 +148,7 @@ mod tests {
         let selectors = vec![matched.iter().map(matcher).collect()];
         let request = VolumeRequest {
             meta: MetaRequest {
-                views: tailwater_access::Views::unrestricted(tenants),
+                views: tailwater_visibility::Views::unrestricted(tenants),
                 selectors,
                 start: Timestamp(0),
                 end: Timestamp(1),

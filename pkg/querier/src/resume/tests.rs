@@ -1,6 +1,6 @@
 use proptest::prelude::*;
-use tailwater_access::View;
 use tailwater_model::LogId;
+use tailwater_visibility::View;
 
 use super::*;
 use crate::tail::checkpoint::Frontier;

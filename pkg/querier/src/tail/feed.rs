@@ -14,9 +14,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tailwater_access::{Restriction, View};
 use tailwater_logql::LogQuery;
 use tailwater_model::{Clock, LabelSet, Labels, Timestamp};
+use tailwater_visibility::{Restriction, View};
 use tailwater_wire::frame::{Dropped, Extras, FrameEncoder, TailEncoding};
 use tailwater_wire::log::{FollowEvent, Gap};
 use tokio::sync::watch;

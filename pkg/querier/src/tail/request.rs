@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailwater_access::Views;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::LogExpr;
 use tailwater_model::Timestamp;
+use tailwater_visibility::Views;
 use tailwater_wire::frame::TailEncoding;
 
 use crate::resume::ResumeToken;

@@ -12,9 +12,9 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use smallvec::SmallVec;
-use tailwater_access::View;
 use tailwater_logql::LogQuery;
 use tailwater_model::{Seq, SeqRange, Timestamp};
+use tailwater_visibility::View;
 use tailwater_wire::log::{
     Direction, FollowRequest, FollowStream, LogFuture, LogReader, ReadChunk, ReadRequest, ReadScope, SelectRequest,
     SelectedLines,

@@ -69,9 +69,8 @@ impl TenantLabels {
 
 #[cfg(test)]
 mod tests {
-    use tailwater_access::View;
-
     use tailwater_model::{Labels, TenantId};
+    use tailwater_visibility::View;
 
     use super::*;
     use crate::tail::sources::Source;

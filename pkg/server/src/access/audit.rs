@@ -11,9 +11,9 @@ use axum::http::StatusCode;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use serde_json::Value;
-use tailwater_access::redact::Redactor;
 use tailwater_model::{Clock, LogLimiter};
 use tailwater_querier::run_blocking;
+use tailwater_visibility::redact::Redactor;
 
 use super::Authenticated;
 use crate::api_error::ApiError;

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use tailwater_access::{Identity, Method, Right, Views};
+use tailwater_access::{Identity, Method, Right};
 use tailwater_model::{TenantId, TenantIds, Timestamp};
+use tailwater_visibility::Views;
 
 use super::signed::SignIn;
 use crate::api_error::ApiError;

@@ -6,7 +6,8 @@ use axum::http::header::{CONTENT_TYPE, SET_COOKIE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
-use tailwater_access::{Refusal, format_time};
+use tailwater_access::Refusal;
+use tailwater_model::format::format_time;
 
 use super::caller::Via;
 use super::session::EXPIRED_COOKIE;

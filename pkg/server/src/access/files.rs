@@ -10,8 +10,8 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use tailwater_access::jwt::{self, Issuer, IssuerConfig, Keys};
-use tailwater_access::{BoundedMap, Digest, Identity, MAX_TOKENS_FILE_BYTES, Refusal, Roles, TokenList, Tokens};
-use tailwater_model::Timestamp;
+use tailwater_access::{BoundedMap, Identity, MAX_TOKENS_FILE_BYTES, Refusal, Roles, TokenList, Tokens};
+use tailwater_model::{Digest, Timestamp};
 
 use super::Access;
 use crate::ConfigError;

@@ -21,8 +21,8 @@ use std::time::Duration;
 use axum::extract::Request;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use tailwater_access::{Digest, FailureLimiter, Identity, Method, Refusal, Right, Roles, Tenants, token};
-use tailwater_model::{Clock, Timestamp};
+use tailwater_access::{FailureLimiter, Identity, Method, Refusal, Right, Roles, Tenants, token};
+use tailwater_model::{Clock, Digest, Timestamp};
 use tokio::sync::watch;
 
 pub(crate) use self::audit::Audit;

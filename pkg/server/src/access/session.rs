@@ -11,7 +11,7 @@ use axum::http::header::{CACHE_CONTROL, HOST, ORIGIN, SET_COOKIE};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
-use tailwater_access::format_time;
+use tailwater_model::format::format_time;
 
 use super::caller::{Authenticated, Via};
 use super::presented::{self, MAX_CREDENTIAL_BYTES};

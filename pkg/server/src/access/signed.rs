@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 use ring::hmac::{self, HMAC_SHA256, Key};
 use ring::rand::SystemRandom;
 use serde::{Deserialize, Serialize};
-use tailwater_access::{BoundedMap, Digest, Identity, Method, Refusal, Roles, Tenants};
-use tailwater_model::Timestamp;
+use tailwater_access::{BoundedMap, Identity, Method, Refusal, Roles, Tenants};
+use tailwater_model::{Digest, Timestamp};
 
 use super::Denial;
 use super::caller::{Authenticated, Via};

@@ -11,9 +11,9 @@ use std::time::Duration;
 use ipnet::IpNet;
 use serde_json::{Map, Value, json};
 use tailwater_access::jwt::{Algorithm, IssuerConfig, RoleMapping};
-use tailwater_access::redact::{OwnPattern, Patterns};
 use tailwater_access::{Right, RoleConfig, Roles, Tenants};
 use tailwater_model::{Limits, TenantId};
+use tailwater_visibility::redact::{OwnPattern, Patterns};
 
 use super::formats::{Choice, Flag, NamedValues, Text, TextList, TimeSpan, ValueFormat, scalar};
 use super::keys::CONFIG_KEYS;

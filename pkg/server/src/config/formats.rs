@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tailwater_golang::duration;
+use tailwater_model::parse::{SIZE_UNITS, parse_size};
 
 use super::ServerConfig;
 use super::yaml::YamlNode;
@@ -307,27 +308,6 @@ where
 
     fn to_json(value: &T) -> Value {
         (*value).try_into().map_or(Value::Null, |n| Value::String(format_size(n)))
-    }
-}
-
-const SIZE_UNITS: [(&str, u64); 6] =
-    [("PB", 1 << 50), ("TB", 1 << 40), ("GB", 1 << 30), ("MB", 1 << 20), ("KB", 1 << 10), ("B", 1)];
-
-/// Parses a size of the configuration, such as `256KB`, into bytes.
-#[must_use]
-pub fn parse_size(text: &str) -> Option<u64> {
-    let text = text.trim();
-    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let unit = unit.trim().to_ascii_uppercase().replace("IB", "B");
-    let unit = if unit.len() == 1 && unit != "B" { unit + "B" } else { unit };
-    let factor = if unit.is_empty() { 1 } else { SIZE_UNITS.iter().find(|(name, _)| *name == unit)?.1 };
-    match number.parse::<u64>() {
-        Ok(n) => n.checked_mul(factor),
-        Err(_) => {
-            let n = number.parse::<f64>().ok()? * factor as f64;
-            (n.is_finite() && n >= 0.0 && n < u64::MAX as f64).then_some(n as u64)
-        }
     }
 }
 

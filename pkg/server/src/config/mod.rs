@@ -34,8 +34,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tailwater_access::redact::Patterns;
 use tailwater_model::{Limits, TenantId};
+use tailwater_visibility::redact::Patterns;
 use tailwater_wire::otlp::DEFAULT_INDEX_ATTRIBUTES;
 
 pub use auth::AuthConfig;
@@ -45,7 +45,6 @@ pub use cluster::{
 use document::Setting;
 pub use file::read_text;
 pub(crate) use file::{decode_text, read_bytes};
-pub use formats::parse_size;
 pub use import::ImportedConfig;
 use loader::Loader;
 pub use overrides::RuntimeConfig;

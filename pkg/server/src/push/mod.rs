@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use axum::extract::Request;
 use tailwater_access::Right;
-use tailwater_access::redact::Patterns;
 use tailwater_model::{LogLimiter, TenantId, TenantLimits};
 use tailwater_sessions::protocol::LabelMap;
 use tailwater_sessions::{AGENT_LABEL, AgentKey};
+use tailwater_visibility::redact::Patterns;
 use tailwater_wire::push::Flaw;
 
 use self::decoder::{PushDecoder, PushFormat};

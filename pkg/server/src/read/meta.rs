@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tailwater_access::{BoundedMap, Digest, Views};
+use tailwater_access::BoundedMap;
 use tailwater_golang::bytes;
 use tailwater_logql::ast::Matcher;
 use tailwater_logql::{parse_match, parse_selector};
-use tailwater_model::Timestamp;
+use tailwater_model::{Digest, Timestamp};
 use tailwater_querier::{MetaRequest, run_blocking};
+use tailwater_visibility::Views;
 use tailwater_wire::log::{Partial, Stats};
 use tailwater_wire::response;
 

@@ -21,19 +21,17 @@ use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
-use tailwater_access::Views;
 use tailwater_model::{Limits, Timestamp};
+use tailwater_visibility::Views;
 use tailwater_wire::frame::TailEncoding;
 use tailwater_wire::log::Partial;
 
 use crate::access::{Audit, Caller};
 use crate::api_error::ApiError;
 use crate::app::App;
-use crate::body;
 use crate::connection::LONG_QUERY;
 use crate::form::{Form, unescape};
-use crate::response;
-
+use crate::{body, response};
 pub(crate) use capture::capture;
 pub(crate) use detected::{detected_fields, detected_labels, field_values, patterns};
 pub(crate) use logs::{instant, legacy_query, range};

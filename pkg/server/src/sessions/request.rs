@@ -7,12 +7,13 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use serde::Deserialize;
 use serde_json::Value;
-use tailwater_access::{Restriction, Right, Tenants};
+use tailwater_access::{Right, Tenants};
 use tailwater_logql::ast::Matcher;
 use tailwater_model::{Labels, TenantId, Timestamp};
 use tailwater_querier::{OnSlow, ResumeMode, TailRequest, run_blocking};
 use tailwater_sessions::protocol::LabelMap;
 use tailwater_sessions::{AGENT_LABEL, Agent, Filter, Session, Table, Target, compile_stages};
+use tailwater_visibility::Restriction;
 use tailwater_wire::frame::TailEncoding;
 
 use crate::access::{Audit, Caller, Denial};
@@ -237,7 +238,7 @@ pub(super) fn check_ready(app: &App) -> Result<(), Denial> {
 }
 
 pub(super) fn time_text(nanos: i64) -> String {
-    tailwater_access::format_time(Timestamp(nanos))
+    tailwater_model::format::format_time(Timestamp(nanos))
 }
 
 /// The fields that name a session in audit records.

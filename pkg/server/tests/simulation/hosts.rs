@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tailwater_access::Views;
 use tailwater_cluster::rpc::{self, Connect, Io, Peers, RpcMetrics, ServeMetrics};
 use tailwater_cluster::{Directory, DirectoryMetrics, Logs, Member, MemberState, Members, Role};
 use tailwater_ingester::{Config as IngesterConfig, Ingester};
@@ -17,6 +16,7 @@ use tailwater_logql::LogQuery;
 use tailwater_model::{Clock, Limits, LogId, TenantId, TenantIds, TenantLimits, Timestamp};
 use tailwater_querier::{Config, EndReason, Ledger, LogSet, OnSlow, Querier, ResumeMode, SessionEvent, TailRequest};
 use tailwater_store::wal::{self, SyncPolicy};
+use tailwater_visibility::Views;
 use tailwater_wire::compress::BodyLimits;
 use tailwater_wire::frame::{TailEncoding, decode_tail};
 use tailwater_wire::log::{LogError, LogFuture, LogReader};

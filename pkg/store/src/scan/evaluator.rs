@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use tailwater_access::View;
 use tailwater_logql::LogQuery;
 use tailwater_logql::pipeline::{MatchedLine, Runner};
 use tailwater_model::Timestamp;
+use tailwater_visibility::View;
 use tailwater_wire::push::EntrySpan;
 
 use super::view::{ScanView, ViewFilter};

@@ -7,8 +7,8 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use tailwater_access::View;
 use tailwater_model::LogId;
+use tailwater_visibility::View;
 use tailwater_wire::log::{BlockScanStats, LogError};
 
 use super::group_overlaps::GroupExtents;

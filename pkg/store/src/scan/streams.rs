@@ -9,9 +9,9 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tailwater_access::View;
 use tailwater_logql::matchers::Matchers;
 use tailwater_model::{Labels, Seq, SeqRange, Timestamp};
+use tailwater_visibility::View;
 use tailwater_wire::log::{LabelsRequest, LogError, Partial, SeriesRequest, Stats};
 
 use super::dedup::{SeenEntries, find_duplicates};

@@ -8,11 +8,11 @@
 
 use std::sync::Arc;
 
-use tailwater_access::redact::Scratch;
-use tailwater_access::{LineGate, Restriction};
 use tailwater_logql::Prefilter;
 use tailwater_logql::matchers::Matchers;
 use tailwater_model::Timestamp;
+use tailwater_visibility::redact::Scratch;
+use tailwater_visibility::{LineGate, Restriction};
 use tailwater_wire::push::{EntrySpan, PairSpan, Push};
 
 use crate::block::PageInfo;

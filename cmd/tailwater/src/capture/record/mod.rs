@@ -24,6 +24,7 @@ use tailwater_capture::text::{parse_size, shell_word, size};
 use tailwater_capture::{Recorder, RecorderOptions, check_free, selector_of};
 use tailwater_model::Timestamp;
 use tailwater_model::format::{format_count, format_duration};
+use tailwater_model::parse::{parse_duration, parse_instant};
 
 use self::overlap::Source;
 use self::sink::Sink;
@@ -38,7 +39,6 @@ use crate::query::pages::Pages;
 use crate::signals::StopSignal;
 use crate::tail::feed::{self, Feed, Item};
 use crate::terminal::{Screen, escape, print_status};
-use crate::time_args::{parse_duration, parse_instant};
 
 const PAGE_LINES: u64 = 5000;
 const MAX_FILE_BYTES: u64 = 64 << 20;

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::{pending, unfold};
 use proptest::prelude::*;
-use tailwater_access::View;
 use tailwater_logql::LogQuery;
 use tailwater_model::{LabelSet, Seq, SeqRange, TenantId, Timestamp};
+use tailwater_visibility::View;
 use tailwater_wire::log::{
     FollowEvent, FollowRequest, FollowStream, HEARTBEAT, LabelsRequest, LogError, LogFuture, LogState, MatchedBatch,
     MatchedLine, Partial, ReadChunk, ReadRequest, StateRequest,

@@ -1,5 +1,5 @@
-use tailwater_access::View;
 use tailwater_logql::matchers::Matchers;
+use tailwater_visibility::View;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 use proptest::prelude::*;
-use tailwater_access::View;
 use tailwater_logql::metric::Grid;
+use tailwater_visibility::View;
 
 use super::lines::{LineReader, LineWriter, MAX_DICTIONARY_BYTES, MAX_ENTRIES, entry_size};
 use super::proto::record::What;

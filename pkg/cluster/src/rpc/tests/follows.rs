@@ -1,4 +1,4 @@
-use tailwater_access::View;
+use tailwater_visibility::View;
 
 use super::*;
 

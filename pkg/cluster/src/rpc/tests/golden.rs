@@ -21,9 +21,9 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
 use prost::Message as _;
-use tailwater_access::View;
 use tailwater_logql::matchers::Matchers;
 use tailwater_logql::metric::Grid;
+use tailwater_visibility::View;
 
 use super::*;
 

@@ -1,6 +1,6 @@
-use tailwater_access::View;
-
 use std::net::Ipv4Addr;
+
+use tailwater_visibility::View;
 
 use super::*;
 

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use proptest::prelude::*;
-use tailwater_access::Views;
 use tailwater_logql::ast::Expr;
 use tailwater_logql::metric::{Column, Evaluated, SampleKey, Steps};
 use tailwater_logql::patterns::Pattern;
 use tailwater_model::{Labels, Limits, LogId, ManualClock, Seq, TenantId, TenantIds, Timestamp};
+use tailwater_visibility::Views;
 use tailwater_wire::log::{
     BlockStore, Direction, LabelsRequest, LogError, LogFuture, LogReader, LogState, MatchedLine, Partial,
     PatternsRequest, ReadScope, SampledSeries, SamplesRequest, SelectRequest, SelectedLines, SeriesRequest,

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use tailwater_access::Views;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LogExpr, MatchOp, Matcher};
 use tailwater_model::{Clock, Limits, Seq, TenantId, TenantIds, TenantLimits, Timestamp};
+use tailwater_visibility::Views;
 
 use crate::tail::tests::session::{SECOND, TailFixture, drain, everything, lines_of, numbers, request, world_with};
 use crate::{Config, EndReason, Error, OnSlow, Session, SessionEvent, TENANT_LABEL, TailRequest};

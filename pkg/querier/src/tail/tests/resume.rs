@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use tailwater_access::Views;
 use tailwater_model::{Clock, Limits, LogId, ManualClock, Seq, TenantIds, Timestamp};
+use tailwater_visibility::Views;
 use tailwater_wire::log::{BlockStore, LogReader, StateRequest};
 
 use crate::tail::tests::session::{SECOND, lines_of, request};

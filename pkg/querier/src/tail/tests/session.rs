@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use tailwater_access::Views;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LogExpr, MatchOp, Matcher};
 use tailwater_model::{Clock, Limits, ManualClock, Seq, TenantIds, TenantLimits, Timestamp};
+use tailwater_visibility::Views;
 use tailwater_wire::frame::TailEncoding;
 use tailwater_wire::log::{Direction, LogReader};
 

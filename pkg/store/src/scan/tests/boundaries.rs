@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::time::Instant;
 
-use tailwater_access::View;
 use tailwater_model::{LogId, Seq, SeqRange};
+use tailwater_visibility::View;
 use tailwater_wire::log::{BlockStore, LogReader, MatchedLine, ReadRequest, StateRequest};
 
 use super::fixture::{OWN, RUNTIME};

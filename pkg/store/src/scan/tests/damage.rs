@@ -2,10 +2,9 @@
 
 use std::ops::Range;
 
-use tailwater_access::View;
-use tailwater_wire::log::{LogError, ReadScope, ScanStats};
-
 use tailwater_model::{Seq, SeqRange};
+use tailwater_visibility::View;
+use tailwater_wire::log::{LogError, ReadScope, ScanStats};
 
 use super::fixture::{Layout, Line, OWN, RUNTIME, reader};
 use super::*;

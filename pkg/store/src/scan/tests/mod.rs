@@ -12,12 +12,12 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use tailwater_access::View;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::Expr;
 use tailwater_logql::matchers::Matchers;
 use tailwater_logql::metric::{SampleQuery, Steps, leaves, series};
 use tailwater_model::{Seq, SeqRange, TenantId, Timestamp};
+use tailwater_visibility::View;
 use tailwater_wire::log::{
     Direction, LabelsRequest, PatternsRequest, ReadScope, SampledSeries, SamplesRequest, SelectRequest, SelectedLines,
     SeriesRequest, Stats, VolumeRequest,

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use self::own::CompiledPattern;
 pub use self::own::{OwnPattern, Patterns};
 use self::quotes::Output;
+pub use self::words::{TOKEN_LENGTH, TOKEN_PREFIX};
 
 /// The name that stands for all built-in patterns.
 pub const ALL: &str = "all";
@@ -73,7 +74,9 @@ impl Redactor {
         Self { built_in: (1 << BUILT_IN.len()) - 1, own: Vec::new() }
     }
 
-    pub(crate) fn only_tokens() -> Self {
+    /// A redactor that hides only the tokens of Tailwater.
+    #[must_use]
+    pub fn only_tokens() -> Self {
         Self { built_in: 1 << (BUILT_IN.len() - 1), own: Vec::new() }
     }
 

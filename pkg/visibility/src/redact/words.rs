@@ -6,7 +6,12 @@ use std::ops::Range;
 use memchr::{memchr2, memchr3, memmem};
 
 use super::{at, run_end, run_start};
-use crate::token;
+
+/// The beginning of every token of Tailwater.
+pub const TOKEN_PREFIX: &str = "twt_";
+
+/// The length of such a token in bytes.
+pub const TOKEN_LENGTH: usize = 50;
 
 /// The keys of `secret`. They may be the end of a longer name, and `_` may be `-`.
 const SECRET_KEYS: [&str; 8] = ["password", "passwd", "pwd", "secret", "token", "api_key", "apikey", "access_key"];
@@ -186,10 +191,10 @@ fn secret_value(text: &[u8], start: usize, is_key_quoted: bool) -> Option<Range<
 
 pub(super) fn tailwater_token(text: &[u8], mut from: usize) -> Option<Range<usize>> {
     loop {
-        let start = from + memmem::find(text.get(from..)?, token::PREFIX.as_bytes())?;
-        from = start + token::PREFIX.len();
+        let start = from + memmem::find(text.get(from..)?, TOKEN_PREFIX.as_bytes())?;
+        from = start + TOKEN_PREFIX.len();
         let end = run_end(text, from, |byte| byte.is_ascii_alphanumeric());
-        if end - start == token::LENGTH {
+        if end - start == TOKEN_LENGTH {
             return Some(start..end);
         }
     }

@@ -18,10 +18,10 @@ use serde::{Deserialize, Serialize};
 use tailwater_logql::ast::Stage;
 use tailwater_logql::matchers::Matchers;
 use tailwater_logql::{LogQuery, Runner};
-use tailwater_model::{Labels, TenantId, TenantIds, Timestamp};
+use tailwater_model::{Digest, Labels, TenantId, TenantIds, Timestamp};
 
+use crate::Error;
 use crate::redact::{OwnPattern, Patterns, Redactor};
-use crate::{Digest, Error, RoleConfig};
 
 /// Precedes the stages of `lines`, which makes them a query.
 const ANY_STREAM: &str = "{a=\"a\"} ";
@@ -73,7 +73,9 @@ impl Views {
         Self { tenants, restriction: None }
     }
 
-    pub(crate) fn new(tenants: TenantIds, restriction: Option<Arc<Restriction>>) -> Self {
+    /// Creates views that all have the same restriction.
+    #[must_use]
+    pub fn new(tenants: TenantIds, restriction: Option<Arc<Restriction>>) -> Self {
         Self { tenants, restriction }
     }
 
@@ -94,6 +96,21 @@ impl Views {
     pub fn restriction(&self) -> Option<&Arc<Restriction>> {
         self.restriction.as_ref()
     }
+}
+
+/// The settings of a role that hide something.
+#[derive(Clone, Debug, Default)]
+pub struct RestrictionConfig {
+    /// Selectors of which a visible stream matches one. Empty: all streams are visible.
+    pub select: Vec<String>,
+    /// LogQL stages that a visible line passes.
+    pub lines: String,
+    /// Names of patterns.
+    pub redact: Vec<String>,
+    /// Labels and fields of structured metadata that are not redacted.
+    pub keep_labels: Vec<String>,
+    /// Volumes and statistics come from indexes, which know only `select`.
+    pub fast_volumes: bool,
 }
 
 /// A restriction as it is sent to other members.
@@ -121,7 +138,10 @@ pub struct Restriction {
 
 impl Restriction {
     /// Compiles the restriction of a role. `None` if it hides nothing.
-    pub(crate) fn of_role(role: &RoleConfig, patterns: &Patterns) -> Result<Option<Self>, Error> {
+    ///
+    /// # Errors
+    /// A selector, a stage or the name of a pattern is invalid.
+    pub fn of_role(role: &RestrictionConfig, patterns: &Patterns) -> Result<Option<Self>, Error> {
         let redactor = patterns.redactor(&role.redact).map_err(|error| error.at("redact"))?;
         if role.select.is_empty() && role.lines.trim().is_empty() && redactor.is_none() {
             return Ok(None);
@@ -290,12 +310,12 @@ mod tests {
     }
 
     fn restriction() -> Restriction {
-        let role = RoleConfig {
+        let role = RestrictionConfig {
             select: vec![r#"{team="shop", host!="10.0.0.9"}"#.to_owned(), r#"{secret!="true", team=""}"#.to_owned()],
             lines: r#"!= "audit" | json | level != "secret""#.to_owned(),
             redact: vec!["ip_v4".to_owned()],
             keep_labels: vec!["instance".to_owned()],
-            ..RoleConfig::default()
+            fast_volumes: false,
         };
         Restriction::of_role(&role, &Patterns::default()).unwrap().unwrap()
     }

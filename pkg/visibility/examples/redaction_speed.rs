@@ -1,12 +1,12 @@
 //! Prints the time that all built-in patterns take per line of some files:
-//! `cargo run --release -p tailwater-access --example redaction_speed -- FILES`.
+//! `cargo run --release -p tailwater-visibility --example redaction_speed -- FILES`.
 
 #![expect(clippy::print_stdout, reason = "the table is the output")]
 
 use std::hint::black_box;
 use std::time::Instant;
 
-use tailwater_access::redact::{Redactor, Scratch};
+use tailwater_visibility::redact::{Redactor, Scratch};
 
 /// Lines per measurement. The best of five is printed.
 const LINES: usize = 200_000;

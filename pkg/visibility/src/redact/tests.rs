@@ -3,7 +3,8 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::token;
+
+const EXAMPLE_TOKEN: &str = "twt_4kQ9xT2bExampleExampleExampleExample00001Ns3no";
 
 fn redact(text: &str) -> String {
     Redactor::all_built_in().redact_str(text).replace("[REDACTED:", "[")
@@ -39,7 +40,7 @@ fn built_in_patterns_replace_their_matches() {
             r#"password=[secret] DB_PASSWD: "[secret]", api-key = [secret]}"#,
         ),
         (r#"token="two words" {\"pwd\":\"x\"}"#, r#"token="[secret]" {\"pwd\":\"[secret]\"}"#),
-        (token::EXAMPLE, "[token]"),
+        (EXAMPLE_TOKEN, "[token]"),
     ] {
         assert_eq!(redact(text), expected);
     }
@@ -117,7 +118,7 @@ fn texts() -> impl Strategy<Value = String> {
     const PARTS: &str = "4539148803436467|4222222222222|4539|555|123|4567|5551234567|078-05-1120|10.0.0.1|1.2|a@b.cd|\
         %40|b.cd|eyJa.eyJb.c|Bearer |Authorization: |abcdefg1|Basic |2001:db8::1|1:2:3:4:5:6:|::|token|PWD|=|:| |.|-|+|\
         (|)|,|[|]|}|\"|'|\\|\n|é|f";
-    let parts: Vec<&str> = PARTS.split('|').chain([token::EXAMPLE]).collect();
+    let parts: Vec<&str> = PARTS.split('|').chain([EXAMPLE_TOKEN]).collect();
     prop::collection::vec(prop::sample::select(parts), 0..12).prop_map(|parts| parts.concat())
 }
 

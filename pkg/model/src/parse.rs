@@ -1,16 +1,18 @@
-//! Durations and times in command-line arguments.
+//! Durations, times and sizes as people write them.
+
+use std::time::Duration;
 
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{Span, SpanRelativeTo};
-use std::time::Duration;
-use tailwater_model::Timestamp;
+
+use crate::Timestamp;
 
 /// Parses `90s`, `1h30m`, `2d`, `1w` or `500ms`. Days have 24 hours.
 ///
 /// # Errors
 /// Describes the format if `text` is not a duration or is negative.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let usage_error = || format!("{text:?} is not a duration; write for example 30s, 15m, 1h30m, 2d or 1w");
     if text.trim() == "0" {
         return Ok(Duration::ZERO);
@@ -31,7 +33,7 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
 ///
 /// # Errors
 /// Describes the formats if `text` is none of them.
-pub(crate) fn parse_instant(text: &str, now: Timestamp, zone: &TimeZone) -> Result<Timestamp, String> {
+pub fn parse_instant(text: &str, now: Timestamp, zone: &TimeZone) -> Result<Timestamp, String> {
     let text = text.trim();
     let usage_error = || {
         format!(
@@ -70,6 +72,28 @@ pub(crate) fn parse_instant(text: &str, now: Timestamp, zone: &TimeZone) -> Resu
         }
     };
     i64::try_from(instant.as_nanosecond()).map(Timestamp).map_err(|_| usage_error())
+}
+
+/// The units of sizes with their bytes, largest first.
+pub const SIZE_UNITS: [(&str, u64); 6] =
+    [("PB", 1 << 50), ("TB", 1 << 40), ("GB", 1 << 30), ("MB", 1 << 20), ("KB", 1 << 10), ("B", 1)];
+
+/// Parses a size, such as `256KB`, into bytes.
+#[must_use]
+pub fn parse_size(text: &str) -> Option<u64> {
+    let text = text.trim();
+    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
+    let (number, unit) = text.split_at(digits);
+    let unit = unit.trim().to_ascii_uppercase().replace("IB", "B");
+    let unit = if unit.len() == 1 && unit != "B" { unit + "B" } else { unit };
+    let factor = if unit.is_empty() { 1 } else { SIZE_UNITS.iter().find(|(name, _)| *name == unit)?.1 };
+    match number.parse::<u64>() {
+        Ok(n) => n.checked_mul(factor),
+        Err(_) => {
+            let n = number.parse::<f64>().ok()? * factor as f64;
+            (n.is_finite() && n >= 0.0 && n < u64::MAX as f64).then_some(n as u64)
+        }
+    }
 }
 
 #[cfg(test)]

@@ -1,0 +1,27 @@
+//! The part of stored lines that a read may see. Every read goes through a [`View`], whose
+//! [`Restriction`] hides streams and lines, and replaces texts with [`redact`].
+//!
+//! A view is a compiled filter, not a credential, so the engine needs no knowledge of tokens.
+//!
+//! Invariants: no I/O and no clock; no input causes a panic.
+
+pub mod redact;
+mod view;
+
+pub use view::{LineGate, Restriction, RestrictionConfig, View, Views};
+
+/// A selector, stage or pattern that cannot be used. The text says what is wrong.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Error(String);
+
+impl Error {
+    fn new(text: impl Into<String>) -> Self {
+        Self(text.into())
+    }
+
+    /// Puts the name of the faulty part before the text.
+    fn at(self, place: impl std::fmt::Display) -> Self {
+        Self(format!("{place}: {}", self.0))
+    }
+}
