@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use tailwater_server::{Config, ImportedConfig, environment};
+use tailwater_config::{Config, ImportedConfig, environment};
 
 use crate::error::Error;
 use crate::terminal::{escape, print_status};

@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use tailwater_server::{Config, ErrorKind, LoadedConfig, Server, environment, logging, raise_open_file_limit};
+use tailwater_config::{Config, LoadedConfig, environment};
+use tailwater_server::{ErrorKind, Server, logging, raise_open_file_limit};
 
 use crate::error::Error;
 use crate::huge_pages;

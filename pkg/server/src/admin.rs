@@ -9,13 +9,13 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde_json::{Value, json};
+use tailwater_config::PrintMode;
 use tailwater_logql::{level, parse, pretty};
 use tailwater_model::TenantId;
 
 use crate::access::Caller;
 use crate::api_error::ApiError;
 use crate::app::App;
-use crate::config::PrintMode;
 use crate::form::Form;
 use crate::read::{parse_form, query_string};
 use crate::response::{self, JSON_UTF8, TEXT};

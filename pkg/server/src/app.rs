@@ -7,12 +7,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tailwater_cluster::MemberState;
+use tailwater_config::Config;
 use tailwater_model::{Clock, TenantLimits};
 use tailwater_querier::Querier;
 use tailwater_store::deletes::Deletes;
 use tokio::sync::{mpsc, watch};
 
-use crate::Config;
 use crate::access::{Access, Audit};
 use crate::cluster::Cluster;
 use crate::metrics::Metrics;

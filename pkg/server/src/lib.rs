@@ -1,4 +1,4 @@
-//! The HTTP and WebSocket server: tenancy, request limits, configuration, metrics, readiness and
+//! The HTTP and WebSocket server: tenancy, request limits, metrics, readiness and
 //! shutdown. It creates all components of the process and is the only crate that communicates with
 //! clients. In a cluster, [`cluster`] connects it with the other members.
 //!
@@ -13,7 +13,6 @@ mod app;
 mod block_version;
 mod body;
 mod cluster;
-mod config;
 mod connection;
 mod delete;
 mod exchange;
@@ -45,12 +44,8 @@ mod ui;
 
 pub use access::AccessFiles;
 pub use admin::STORE_HEADER;
-pub use config::{
-    AgentsConfig, AuthConfig, ClientAuth, ClientTlsConfig, ClusterConfig, CommonConfig, CompactorConfig, Config,
-    ConfigError, ConfigErrors, DistributorConfig, FrontendConfig, ImportedConfig, IngesterConfig, LoadedConfig,
-    MemberlistConfig, QuerierConfig, Relocation, RuntimeConfig, S3Config, Secret, ServerConfig, ServerTlsConfig,
-    SessionsConfig, StorageConfig, Target, WalConfig, WalSync, environment, read_text,
-};
+use tailwater_config::ConfigError;
+
 pub use open_files::raise_open_file_limit;
 pub use push::loader::Loader;
 pub use server::{Addrs, Server};

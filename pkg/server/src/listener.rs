@@ -19,6 +19,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use rustls::ServerConfig;
 use socket2::SockRef;
 use tailwater_cluster::rpc::ConnectionExecutor;
+use tailwater_config::ServerTlsConfig;
 use tailwater_model::LogLimiter;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -32,7 +33,7 @@ use crate::refusal::Refusals;
 use crate::routes::Routes;
 use crate::stream::Stream;
 use crate::tls::{self, Certificates, Reloadable};
-use crate::{Error, ServerTlsConfig, open_files};
+use crate::{Error, open_files};
 
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -9,8 +9,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
-
-use crate::Config;
+use tailwater_config::Config;
 
 /// Clock ticks per second in `/proc`. The value is part of Linux's interface.
 const TICKS_PER_SECOND: f64 = 100.0;

@@ -84,13 +84,14 @@ mod tests {
     use std::time::Duration;
 
     use parking_lot::Mutex;
+    use tailwater_config::Config;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
     use tracing_subscriber::fmt::format::FmtSpan;
     use tracing_subscriber::layer::SubscriberExt;
 
     use super::*;
-    use crate::{Config, Server};
+    use crate::Server;
 
     /// The log output of a test.
     #[derive(Clone, Default)]

@@ -13,11 +13,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ring::rand::{SecureRandom as _, SystemRandom};
+use tailwater_config::Config;
 use tailwater_store::catalog::names::RESUME_SECRET_PATH;
 use tailwater_store::objects::Objects;
 use tailwater_store::wal;
-
-use crate::Config;
 
 /// First line of the object.
 const TITLE: &str = "tailwater resume secret 1";

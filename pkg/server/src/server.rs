@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use prometheus_client::registry::Registry;
+use tailwater_config::{ClientAuth, Config};
 use tailwater_model::{Clock, SystemClock};
 use tailwater_querier::Querier;
 use tokio::sync::watch;
@@ -31,12 +32,11 @@ use crate::pass::Passes;
 use crate::process_metrics::ProcessCollector;
 use crate::push::distributor::Distributor;
 use crate::push::{PushReceiver, grpc};
-use crate::resume_secret;
 use crate::routes::Routes;
 use crate::sessions::Hub;
 use crate::storage::Storage;
 use crate::tls::Certificates;
-use crate::{ClientAuth, Config, Error, Loader};
+use crate::{Error, Loader, resume_secret};
 
 /// Time for tails to deliver their remaining lines during shutdown.
 const TAIL_DRAIN_TIMEOUT: Duration = Duration::from_secs(6);

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus_client::registry::Registry;
+use tailwater_config::{Config, WalSync};
 use tailwater_ingester::{FlushDeletes, FlusherConfig, Ingester, Redaction, ReplicaConfig, ReplicaStore, Replication};
 use tailwater_model::{Clock, TenantLimits};
 use tailwater_querier::{LogSet, StaticLogSet};
@@ -25,10 +26,9 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::Error;
 use crate::block_version::{BlockVersions, DataFolder, VersionOptions};
 use crate::cluster::maintenance::{MaintenanceLeader, OrphanAdoption};
-use crate::config::WalSync;
-use crate::{Config, Error};
 
 /// Longest time for which the catalog is cached where other processes change it as well. Operations
 /// that need a newer state reload it.
@@ -457,5 +457,25 @@ fn options(config: &Config) -> objects::Options {
         timing: objects::Timing::from_request_timeout(config.storage.request_timeout),
         concurrency: defaults.concurrency,
         single_writer: !config.is_clustered(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backend_options_of_loki_open_a_store() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("loki.yaml");
+
+        for store in [
+            "azure: {connection_string: 'AccountName=a;AccountKey=hush;BlobEndpoint=http://127.0.0.1:9/a'}",
+            "aws: {s3: 's3://me:hush@127.0.0.1:9/b', session_token: hush, sse: {type: SSE-KMS, kms_key_id: hush}}",
+        ] {
+            std::fs::write(&file, format!("storage_config: {{{store}}}")).unwrap();
+            let loaded = Config::load(Some(&file), [], &[]).unwrap();
+            open_storage(&loaded.config).unwrap();
+        }
     }
 }

@@ -2,9 +2,9 @@
 
 use axum::http::{HeaderMap, HeaderName, StatusCode};
 use tailwater_access::Tenants;
+use tailwater_config::Config;
 use tailwater_model::{TenantError, TenantId, TenantIds};
 
-use crate::Config;
 use crate::access::{Authenticated, Caller};
 use crate::api_error::ApiError;
 
@@ -161,8 +161,9 @@ impl Tenancy {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use axum::http::{HeaderValue, StatusCode};
+
+    use super::*;
 
     fn headers(tenant: Option<&'static [u8]>) -> HeaderMap {
         let mut headers = HeaderMap::new();

@@ -11,8 +11,9 @@ use clap::Args;
 use tailwater_capture::{
     Capture, Entry, Error, ErrorKind, Faults, Filter, Follower, Importer, POLL_INTERVAL, Period, Time,
 };
+use tailwater_config::Config;
 use tailwater_model::format::format_count;
-use tailwater_server::{Config, Loader, Server};
+use tailwater_server::{Loader, Server};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 

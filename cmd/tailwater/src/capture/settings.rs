@@ -101,7 +101,7 @@ pub(super) fn read_rules<T: DeserializeOwned + Default>(path: Option<PathBuf>) -
 /// `None` for an empty file.
 fn read_yaml<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Failure> {
     File::open(path).map_err(Error::at(path))?;
-    let text = tailwater_server::read_text(path, MAX_FILE_BYTES)
+    let text = tailwater_config::read_text(path, MAX_FILE_BYTES)
         .map_err(|rest| Failure::usage(format!("{} {rest}", path.display())))?;
     serde_saphyr::from_str(&text).map_err(|error| {
         // The further lines quote the file.

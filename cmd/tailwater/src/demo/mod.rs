@@ -10,9 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use tailwater_config::Config;
 use tailwater_model::Timestamp;
 use tailwater_model::parse::parse_duration;
-use tailwater_server::{Config, Server};
+use tailwater_server::Server;
 
 use self::shop::DemoShop;
 use self::source::DemoSource;

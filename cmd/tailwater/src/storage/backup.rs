@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use clap::Args;
+use tailwater_config::Config;
 use tailwater_model::format::{format_bytes, format_count};
 use tailwater_model::{Clock as _, SystemClock};
-use tailwater_server::{Config, open_backup, open_storage, open_storage_read_only};
+use tailwater_server::{open_backup, open_storage, open_storage_read_only};
 use tailwater_store::backup::{self, Progress, Summary};
 use tailwater_store::objects::folder_of;
 

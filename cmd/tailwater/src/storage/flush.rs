@@ -6,8 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::stream::{StreamExt as _, iter};
 use serde::Deserialize;
+use tailwater_config::Config;
 use tailwater_model::format::format_duration;
-use tailwater_server::{Config, STORE_HEADER};
+use tailwater_server::STORE_HEADER;
 
 use crate::client::{ClientError, HttpClient, ServerArgs};
 use crate::error::Error;

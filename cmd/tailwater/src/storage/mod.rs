@@ -10,8 +10,9 @@ mod relocate;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use tailwater_config::{Config, LoadedConfig, environment};
 use tailwater_model::TenantId;
-use tailwater_server::{Config, LoadedConfig, environment, open_storage_read_only};
+use tailwater_server::open_storage_read_only;
 use tailwater_store::catalog::{Catalog, Day, Held, Refresh};
 
 use crate::error::Error;

@@ -15,7 +15,7 @@ use crate::terminal::print_status;
 /// Reads a tokens file. Returns its entries, and whether it has comments.
 pub(super) fn read(path: &Path) -> Result<(TokenList, bool), Error> {
     let failed = |what: String| Error::Failed(format!("{} {what}", path.display()));
-    let text = tailwater_server::read_text(path, MAX_TOKENS_FILE_BYTES).map_err(failed)?;
+    let text = tailwater_config::read_text(path, MAX_TOKENS_FILE_BYTES).map_err(failed)?;
     let list = TokenList::parse(&text).map_err(|error| failed(format!("is invalid: {error}")))?;
     let in_names: usize = list.entries().iter().map(|entry| entry.name.matches('#').count()).sum();
     Ok((list, text.matches('#').count() > in_names))

@@ -9,10 +9,10 @@ use clap::{Args, Subcommand, ValueEnum};
 use jiff::tz::TimeZone;
 use serde_json::json;
 use tailwater_access::{Roles, Tenants, TokenEntry, TokenState};
+use tailwater_config::{Config, environment};
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_time;
 use tailwater_model::parse::{parse_duration, parse_instant};
-use tailwater_server::{Config, environment};
 
 use crate::error::Error;
 use crate::terminal::table::{Align, TextTable};

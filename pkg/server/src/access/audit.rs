@@ -11,13 +11,13 @@ use axum::http::StatusCode;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use serde_json::Value;
+use tailwater_config::{Config, ConfigError};
 use tailwater_model::{Clock, LogLimiter};
 use tailwater_querier::run_blocking;
 use tailwater_visibility::redact::Redactor;
 
 use super::Authenticated;
 use crate::api_error::ApiError;
-use crate::{Config, ConfigError};
 
 /// Longest text of a user in a record.
 const MAX_TEXT_BYTES: usize = 8 << 10;

@@ -11,11 +11,10 @@ use std::time::{Duration, SystemTime};
 use parking_lot::Mutex;
 use tailwater_access::jwt::{self, Issuer, IssuerConfig, Keys};
 use tailwater_access::{BoundedMap, Identity, MAX_TOKENS_FILE_BYTES, Refusal, Roles, TokenList, Tokens};
+use tailwater_config::{AuthConfig, ConfigError, decode_text, read_bytes};
 use tailwater_model::{Digest, Timestamp};
 
 use super::Access;
-use crate::ConfigError;
-use crate::config::{AuthConfig, decode_text, read_bytes};
 
 /// Time between two looks at the files.
 const INTERVAL: Duration = Duration::from_secs(2);

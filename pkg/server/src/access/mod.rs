@@ -22,6 +22,7 @@ use axum::extract::Request;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tailwater_access::{FailureLimiter, Identity, Method, Refusal, Right, Roles, Tenants, token};
+use tailwater_config::{AuthConfig, Config, ConfigError};
 use tailwater_model::{Clock, Digest, Timestamp};
 use tokio::sync::watch;
 
@@ -34,10 +35,9 @@ use self::files::{Credentials, Files};
 use self::presented::Presented;
 pub(crate) use self::presented::is_forwarded_https;
 use self::signed::Signer;
-use crate::config::AuthConfig;
 use crate::metrics::AccessMetrics;
+use crate::origin;
 use crate::pass::Passes;
-use crate::{Config, ConfigError, origin};
 
 /// Longest sleep of an open socket before it looks at the clock, which may have been set.
 const MAX_SLEEP: Duration = Duration::from_secs(600);

@@ -5,10 +5,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
+use tailwater_config::{Config, ConfigError, Secret};
 use tailwater_model::LogId;
 
-use crate::config::Secret;
-use crate::{Config, ConfigError, Error};
+use crate::Error;
 
 /// Time limit for a DNS lookup at startup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);

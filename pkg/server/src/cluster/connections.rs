@@ -115,7 +115,7 @@ pub(crate) struct Dialer {
 }
 
 impl Dialer {
-    /// `name` is [`crate::ClientTlsConfig::server_name`].
+    /// `name` is [`tailwater_config::ClientTlsConfig::server_name`].
     ///
     /// # Errors
     /// `name` is not a valid DNS name or IP address.
@@ -147,10 +147,10 @@ impl Dialer {
 mod tests {
     use std::future::poll_fn;
 
+    use tailwater_config::{ClientAuth, ClientTlsConfig, ServerTlsConfig};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
-    use crate::config::{ClientAuth, ClientTlsConfig, ServerTlsConfig};
     use crate::tls::testing::Authority;
     use crate::tls::{ALPN_GRPC, load_client, load_server};
 

@@ -174,7 +174,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
 }
 
 /// Checks the length of the secret.
-fn gossip_secret(secret: &crate::config::Secret) -> Result<Secret, Error> {
+fn gossip_secret(secret: &tailwater_config::Secret) -> Result<Secret, Error> {
     let short = || Error::Cluster(format!("cluster.secret is too short: {} bytes at least", Secret::MIN_BYTES));
     Secret::new(secret.reveal().as_bytes()).ok_or_else(short)
 }

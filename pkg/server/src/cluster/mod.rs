@@ -24,6 +24,7 @@ use futures_util::future::BoxFuture;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
 use tailwater_cluster::{Member, MemberState, Members, Role};
+use tailwater_config::{Config, Secret, Target};
 use tailwater_ingester::Ingester;
 use tailwater_model::LogId;
 use tailwater_querier::LogSet;
@@ -38,12 +39,11 @@ use tokio::sync::watch;
 pub(crate) use self::connections::{Dialer, IncomingConnections};
 pub(crate) use self::join::join;
 use self::roster_sync::RosterSync;
-use crate::config::{Secret, Target};
+use crate::Error;
 use crate::listener::bind;
 use crate::sessions::SendRecords;
 use crate::storage::Storage;
 use crate::tls::{self, Certificates};
-use crate::{Config, Error};
 
 /// Time limit for leaving the cluster.
 pub(crate) const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -162,7 +162,7 @@ impl JoinOptions {
             "" => &config.server.http_listen_address,
             host => host,
         };
-        let port = config.server.grpc_listen_port.unwrap_or(crate::ServerConfig::DEFAULT_GRPC_PORT);
+        let port = config.server.grpc_listen_port.unwrap_or(tailwater_config::ServerConfig::DEFAULT_GRPC_PORT);
         let listener: TcpListener = bind(host, port).await?;
         let grpc = listener.local_addr().map_err(|error| Error::Cluster(error.to_string()))?;
         let tls = tls::load_server("gRPC", &config.server.grpc_tls, tls::ALPN_GRPC).map_err(Error::tls)?;

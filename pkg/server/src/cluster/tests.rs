@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tailwater_cluster::{Member, MemberState, Members};
+use tailwater_config::Config;
 use tailwater_model::Timestamp;
 use tailwater_querier::StaticLogSet;
 use tailwater_wire::peer::{ForwardedPush, PeerService};
@@ -18,7 +19,7 @@ use tokio::task::JoinHandle;
 
 use super::ClusterHandles;
 use super::forward::{ForwardError, ForwardTarget};
-use crate::{Addrs, Config, Server};
+use crate::{Addrs, Server};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

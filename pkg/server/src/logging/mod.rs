@@ -5,14 +5,13 @@ mod logfmt;
 
 use std::sync::OnceLock;
 
+use tailwater_config::Config;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::layer::SubscriberExt;
-use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{Layer, Registry};
+use tracing_subscriber::{Layer, Registry, reload};
 
 use self::logfmt::Logfmt;
-use crate::Config;
 
 /// Loki's names of the levels.
 const LEVELS: [(&str, LevelFilter); 4] = [

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
+use tailwater_config::Config;
 use tailwater_ingester::{Ingester, PushAck};
 use tailwater_model::{Clock, TenantId};
 use tailwater_wire::compress::BodyLimits;
@@ -24,7 +25,6 @@ use tailwater_wire::push::{self, DecodedPush};
 use tokio::sync::watch;
 
 use super::outcome::PushOutcome;
-use crate::Config;
 use crate::api_error::ApiError;
 use crate::body::{BodyMemory, DecodeBudget, MAX_INLINE_DECODE_BYTES, RequestBody};
 use crate::cluster::forward::PushForwarder;

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use axum::extract::Request;
 use tailwater_access::Right;
+use tailwater_config::{Config, ConfigError};
 use tailwater_model::{LogLimiter, TenantId, TenantLimits};
 use tailwater_sessions::protocol::LabelMap;
 use tailwater_sessions::{AGENT_LABEL, AgentKey};
@@ -25,11 +26,11 @@ use self::distributor::Distributor;
 use self::outcome::PushOutcome;
 use crate::access::{self, Access, Caller, Need};
 use crate::api_error::ApiError;
+use crate::body;
 use crate::metrics::Metrics;
 use crate::request_id::RequestId;
 use crate::sessions::Hub;
 use crate::tenancy::Tenancy;
-use crate::{Config, ConfigError, body};
 
 /// What every push needs, over HTTP and gRPC.
 pub(crate) const NEED: Need = Need::Right(Right::Push);

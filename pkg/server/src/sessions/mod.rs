@@ -27,13 +27,13 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tailwater_access::BoundedMap;
 use tailwater_cluster::Members;
+use tailwater_config::Config;
 use tailwater_model::{Clock, Timestamp};
 use tailwater_sessions::{Agent, AgentKey, Session, Table};
 use tokio::sync::{Notify, watch};
 
 use self::file::RecordFile;
 pub(crate) use self::sync::SendRecords;
-use crate::Config;
 use crate::app::App;
 use crate::metrics::SessionMetrics;
 

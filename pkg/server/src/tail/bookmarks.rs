@@ -13,10 +13,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use serde::{Deserialize, Serialize};
+use tailwater_config::Config;
 use tailwater_model::{Clock, LogLimiter, Timestamp};
 use tokio::sync::Notify;
-
-use crate::Config;
 
 const FILE_NAME: &str = "tail-bookmarks.json";
 const VERSION: u32 = 1;

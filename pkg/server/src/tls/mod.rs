@@ -25,8 +25,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
-
-use crate::config::{ClientAuth, ClientTlsConfig, ServerTlsConfig};
+use tailwater_config::{ClientAuth, ClientTlsConfig, ServerTlsConfig};
 
 /// Interval at which the files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);

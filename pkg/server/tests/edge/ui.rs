@@ -1,7 +1,7 @@
 //! The web page's routes, and what a browser needs to open a tail.
 
 use serde_json::json;
-use tailwater_server::Config;
+use tailwater_config::Config;
 
 use crate::client::{Frame, Tail, TestServer, form};
 

@@ -123,7 +123,7 @@ fn acceptor(chain_file: &Path, key_file: &Path) -> Result<TlsAcceptor, Failure> 
     let invalid = |path: &Path, what: &str| Failure::usage(format!("{} {what}", path.display()));
     let read = |path: &Path| {
         std::fs::File::open(path).map_err(Error::at(path))?;
-        tailwater_server::read_text(path, MAX_PEM_BYTES).map_err(|rest| invalid(path, &rest))
+        tailwater_config::read_text(path, MAX_PEM_BYTES).map_err(|rest| invalid(path, &rest))
     };
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(read(chain_file)?.as_bytes()).collect();
     let chain =

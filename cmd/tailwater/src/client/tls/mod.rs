@@ -256,7 +256,7 @@ mod tests {
             rcgen::CertificateParams::new(vec!["localhost".to_owned()]).unwrap().self_signed(&key_pair).unwrap();
         std::fs::write(&cert, certificate.pem()).unwrap();
         std::fs::write(&key, key_pair.serialize_pem()).unwrap();
-        let mut config = tailwater_server::Config::default();
+        let mut config = tailwater_config::Config::default();
         config.server.http_listen_port = 0;
         (config.server.http_tls.cert_file, config.server.http_tls.key_file) = (cert.clone(), key);
         config.ingester.wal.enabled = false;

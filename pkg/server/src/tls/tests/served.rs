@@ -7,6 +7,7 @@ use std::time::Duration;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use serde_json::json;
+use tailwater_config::Config;
 use tailwater_model::Timestamp;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -15,7 +16,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use crate::tls::testing::Authority;
-use crate::{Certificates, Config, Server};
+use crate::{Certificates, Server};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

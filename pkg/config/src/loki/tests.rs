@@ -6,7 +6,7 @@ use std::time::Duration;
 use tailwater_model::TenantId;
 use tailwater_store::objects::BackendOption;
 
-use crate::config::{Config, LoadedConfig, PrintMode, Target};
+use crate::{Config, LoadedConfig, PrintMode, Target};
 
 fn load_with(text: &str, environment: &[(&str, &str)]) -> Result<LoadedConfig, String> {
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -82,7 +82,6 @@ fn backend_options_are_accepted_and_hidden() {
         let loaded = load_with(&format!("storage_config: {{{store}}}"), &[]).unwrap();
         assert_eq!(loaded.config.storage.backend_options[&option].reveal(), "hush");
         assert!(!format!("{loaded:?}{}", loaded.config.to_yaml(PrintMode::All)).contains("hush"));
-        crate::open_storage(&loaded.config).unwrap();
     }
 }
 

@@ -282,7 +282,7 @@ const KEYS: &[&str] = &[
 ];
 
 /// The beginning of `path` that is a section or key of Loki, if there is one.
-pub(in crate::config) fn root(path: &str) -> Option<&str> {
+pub(crate) fn root(path: &str) -> Option<&str> {
     KEYS.iter().find_map(|known| {
         let rest = path.strip_prefix(known.trim_end_matches('*'))?;
         let rest_of_name = rest.find('.').unwrap_or(rest.len());
@@ -291,12 +291,12 @@ pub(in crate::config) fn root(path: &str) -> Option<&str> {
 }
 
 /// The keys that can be suggested for a misspelt one.
-pub(in crate::config) fn names<'k>() -> impl Iterator<Item = &'k str> + Clone {
+pub(crate) fn names<'k>() -> impl Iterator<Item = &'k str> + Clone {
     KEYS.iter().copied().filter(|key| !key.ends_with('*'))
 }
 
 /// Returns true for keys of this server whose default Loki writes as an empty text.
-pub(in crate::config) fn is_empty_by_default(path: &str) -> bool {
+pub(crate) fn is_empty_by_default(path: &str) -> bool {
     path == "memberlist.cluster_label" || path.ends_with(".client_auth_type")
 }
 

@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::config::document::Setting;
-use crate::config::variables;
-use crate::config::yaml::YamlNode;
+use crate::document::Setting;
+use crate::variables;
+use crate::yaml::YamlNode;
 
 /// Width of comments.
 const COLUMNS: usize = 100;

@@ -1,6 +1,6 @@
 use super::*;
-use crate::config::LoadedConfig;
-use crate::config::relocation::StoredData;
+use crate::LoadedConfig;
+use crate::relocation::StoredData;
 
 const BASE: &str = "auth_enabled: false\ncommon: {path_prefix: /srv/logs}\n";
 

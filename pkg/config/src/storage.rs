@@ -202,7 +202,7 @@ impl Config {
     }
 
     /// Returns true if blocks are in a local folder.
-    pub(crate) fn is_storage_local(&self) -> bool {
+    pub fn is_storage_local(&self) -> bool {
         let url = self.storage_url();
         url.starts_with("file://") || !url.contains("://")
     }

@@ -6,10 +6,10 @@ use jiff::tz::TimeZone;
 use tailwater_store::objects::BackendOption;
 
 use super::{LokiSettings, UNKNOWN_LOCATION, is_true, location, s3};
-use crate::config::Secret;
-use crate::config::document::{Report, Setting};
-use crate::config::loader::Draft;
-use crate::config::yaml::YamlNode;
+use crate::Secret;
+use crate::document::{Report, Setting};
+use crate::loader::Draft;
+use crate::yaml::YamlNode;
 
 const WAY_OUT: &str =
     "set storage.url (--storage-url) to a folder, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";

@@ -1,7 +1,7 @@
 //! The setting `server.allowed_origins`. Origins are kept as browsers send them in the header
 //! `Origin`, so that they can be compared as text.
 
-use axum::http::Uri;
+use http::Uri;
 use serde_json::Value;
 
 use super::formats::{TextList, ValueFormat};

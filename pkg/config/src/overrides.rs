@@ -132,7 +132,7 @@ pub(super) fn load_at_start(config: &Config, environment: &Environment, report: 
 impl Config {
     /// The limits of all tenants. With `runtime_config.file`, a task keeps them current until they
     /// are dropped.
-    pub(crate) fn tenant_limits(&self) -> Arc<dyn TenantLimits> {
+    pub fn tenant_limits(&self) -> Arc<dyn TenantLimits> {
         let limits = Arc::new(ConfiguredLimits { common: Arc::new(self.limits.clone()), tenants: RwLock::default() });
         limits.replace(self.runtime_config.overrides.as_ref().unwrap_or(&self.overrides).clone());
         if !self.runtime_config.files.is_empty() {

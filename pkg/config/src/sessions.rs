@@ -89,6 +89,6 @@ pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
 }
 
 fn is_base_url(url: &str) -> bool {
-    let is_base = |uri: axum::http::Uri| matches!(uri.scheme_str(), Some("http" | "https")) && uri.query().is_none();
+    let is_base = |uri: http::Uri| matches!(uri.scheme_str(), Some("http" | "https")) && uri.query().is_none();
     url.parse().is_ok_and(is_base) && !url.contains(['@', '#'])
 }

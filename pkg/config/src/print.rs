@@ -9,7 +9,7 @@ use super::keys::{CONFIG_KEYS, LIMIT_KEYS};
 
 /// The settings to print.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PrintMode {
+pub enum PrintMode {
     /// All settings.
     All,
     /// All settings with their default values.
@@ -20,7 +20,7 @@ pub(crate) enum PrintMode {
 
 impl Config {
     /// Formats the settings as a configuration file, sorted by key.
-    pub(crate) fn to_yaml(&self, mode: PrintMode) -> String {
+    pub fn to_yaml(&self, mode: PrintMode) -> String {
         let defaults = Self::default();
         let shown = if mode == PrintMode::Defaults { &defaults } else { self };
         let mut root = Map::new();
@@ -72,12 +72,12 @@ fn insert(root: &mut Map<String, Value>, path: &str, value: Value) {
 impl Config {
     /// The limits of a tenant by name.
     #[expect(clippy::unused_self, reason = "the configuration knows how its settings are written")]
-    pub(crate) fn limits_of(&self, limits: &Limits) -> Map<String, Value> {
+    pub fn limits_of(&self, limits: &Limits) -> Map<String, Value> {
         LIMIT_KEYS.iter().map(|key| (key.path.to_owned(), (key.get)(limits))).collect()
     }
 
     /// The limits of a tenant as YAML.
-    pub(crate) fn limits_yaml(&self, limits: &Limits) -> String {
+    pub fn limits_yaml(&self, limits: &Limits) -> String {
         yaml(&Value::Object(self.limits_of(limits)))
     }
 }

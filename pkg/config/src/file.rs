@@ -21,7 +21,7 @@ pub(super) fn read(path: &Path) -> Result<FileText, String> {
 }
 
 /// Reads a file of at most `max` bytes.
-pub(crate) fn read_bytes(path: &Path, max: u64) -> Result<Vec<u8>, String> {
+pub fn read_bytes(path: &Path, max: u64) -> Result<Vec<u8>, String> {
     let unreadable = |e: std::io::Error| format!("cannot be read: {e}");
     // The size in the metadata is not reliable: a device reports none and may never end.
     let mut bytes = Vec::new();
@@ -33,7 +33,8 @@ pub(crate) fn read_bytes(path: &Path, max: u64) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-pub(crate) fn decode_text(bytes: &[u8]) -> Result<String, String> {
+/// Decodes text in UTF-8, UTF-16 or Windows-1252. Errors are those of [`read_text`].
+pub fn decode_text(bytes: &[u8]) -> Result<String, String> {
     decode(bytes).map(|file| file.text)
 }
 

@@ -44,11 +44,11 @@ pub use cluster::{
 };
 use document::Setting;
 pub use file::read_text;
-pub(crate) use file::{decode_text, read_bytes};
+pub use file::{decode_text, read_bytes};
 pub use import::ImportedConfig;
 use loader::Loader;
 pub use overrides::RuntimeConfig;
-pub(crate) use print::PrintMode;
+pub use print::PrintMode;
 pub use relocation::Relocation;
 use relocation::StoredData;
 pub use sessions::{AgentsConfig, SessionsConfig};

@@ -418,7 +418,7 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::PrintMode;
+    use crate::PrintMode;
 
     const JWT: &str = "issuer: i, audience: a, keys_file: k";
 
