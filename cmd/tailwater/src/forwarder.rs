@@ -28,7 +28,7 @@ use crate::client::{Endpoint, HttpClient, TlsArgs};
 use crate::collect::default_state;
 use crate::collect::report::{Outcome, notice_line};
 use crate::error::Error;
-use crate::signals::StopSignal;
+use crate::signals::stop_on_signal;
 use crate::terminal::{Screen, print_status};
 
 const DEFAULT_BUFFER_BYTES: usize = 1 << 20;
@@ -155,7 +155,7 @@ pub(crate) async fn run() -> Result<(), Error> {
         variable("TLS_SKIP_VERIFY").is_some_and(|text| crate::capture::parse_bool(&text) == Ok(true));
     let endpoint =
         Endpoint::parse(&target.url(), HeaderMap::new(), &TlsArgs { skips_verification, ..TlsArgs::default() })?;
-    let (mut signal, screen, started) = (StopSignal::listen()?, Screen::detect(false), Instant::now());
+    let (signal, screen, started) = (stop_on_signal()?, Screen::detect(false), Instant::now());
 
     let kubernetes =
         KubernetesOptions { namespace: Some(namespace.clone()), session: Some(session.clone()), ..Default::default() };
@@ -224,7 +224,7 @@ pub(crate) async fn run() -> Result<(), Error> {
         }
     };
     let ending = async {
-        signal.wait().await;
+        signal.cancelled().await;
         if selectors.is_none() && !Box::pin(await_containers(&options.kubernetes, &pod)).await {
             sink.notify(
                 NoticeKind::Gap,

@@ -8,7 +8,7 @@ use tailwater_server::{ErrorKind, Server, logging, raise_open_file_limit};
 
 use crate::error::Error;
 use crate::huge_pages;
-use crate::signals::{Hangup, StopSignal};
+use crate::signals::{Hangup, stop_on_signal};
 use crate::terminal::print_status;
 
 const EXAMPLES: &str = "\
@@ -146,7 +146,7 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), Error> {
     }
     // Signals must be handled before the server listens, because clients may stop it as soon as it
     // does.
-    let mut stop = StopSignal::listen()?;
+    let stop = stop_on_signal()?;
     let mut hangup = Hangup::listen()?;
     let may_use_huge_pages = huge_pages::suspend();
     let server = Server::start(config).await?;
@@ -162,7 +162,7 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), Error> {
     });
     print_status(&format!("listening {}", server.addrs()));
     print_status(&format!("web page: {}", server.page_url()));
-    server.run_until(async move { stop.wait().await }).await;
+    server.run_until(async move { stop.cancelled().await }).await;
     Ok(())
 }
 

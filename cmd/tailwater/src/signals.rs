@@ -5,56 +5,39 @@ use std::io::{self, IsTerminal as _};
 use std::time::{Duration, Instant};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::error::Error;
 
 /// Exit code after the second signal (128 + SIGINT).
 pub(crate) const INTERRUPTED_EXIT_CODE: u8 = 130;
 
-/// Set once the user asks the command to stop. Cheap to clone.
-#[derive(Clone)]
-pub(crate) struct StopSignal(watch::Receiver<bool>);
+/// Installs the signal handlers, and returns a token that is cancelled once the user asks the
+/// command to stop. Requires a runtime.
+pub(crate) fn stop_on_signal() -> Result<CancellationToken, Error> {
+    let mut interrupt = listen(SignalKind::interrupt())?;
+    let mut terminate = listen(SignalKind::terminate())?;
+    let stop = CancellationToken::new();
+    let requested = stop.clone();
 
-impl StopSignal {
-    /// Installs the signal handlers. Requires a runtime.
-    pub(crate) fn listen() -> Result<Self, Error> {
-        let failed = |e| Error::Failed(format!("cannot listen for signals: {e}"));
-        let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
-        let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
-        let (sender, receiver) = watch::channel(false);
-        tokio::spawn(async move {
-            let mut first = None;
-            loop {
-                tokio::select! {
-                    _ = interrupt.recv() => {}
-                    _ = terminate.recv() => {}
-                }
-                if first.get_or_insert_with(Instant::now).elapsed() > EndSignals::ECHO_TIME {
-                    std::process::exit(INTERRUPTED_EXIT_CODE.into());
-                }
-                sender.send_replace(true);
+    tokio::spawn(async move {
+        let mut first = None;
+        loop {
+            tokio::select! {
+                _ = interrupt.recv() => {}
+                _ = terminate.recv() => {}
             }
-        });
-        Ok(Self(receiver))
-    }
-
-    /// Creates a signal that its sender triggers, for commands with their own end and for tests.
-    pub(crate) fn manual() -> (watch::Sender<bool>, Self) {
-        let (sender, receiver) = watch::channel(false);
-        (sender, Self(receiver))
-    }
-
-    pub(crate) fn is_requested(&self) -> bool {
-        *self.0.borrow()
-    }
-
-    /// Returns once a stop has been requested. Cancel-safe.
-    pub(crate) async fn wait(&mut self) {
-        if self.0.wait_for(|requested| *requested).await.is_err() {
-            std::future::pending::<()>().await;
+            if first.get_or_insert_with(Instant::now).elapsed() > EndSignals::ECHO_TIME {
+                std::process::exit(INTERRUPTED_EXIT_CODE.into());
+            }
+            requested.cancel();
         }
-    }
+    });
+    Ok(stop)
+}
+
+fn listen(kind: SignalKind) -> Result<Signal, Error> {
+    signal(kind).map_err(|error| Error::Failed(format!("cannot listen for signals: {error}")))
 }
 
 /// Each request to end, for commands that must restore the terminal and save their state.
@@ -71,11 +54,14 @@ impl EndSignals {
 
     /// Installs the signal handlers. Requires a runtime.
     pub(crate) fn listen() -> Result<Self, Error> {
-        let [interrupt, terminate, quit, hangup] =
-            [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::quit(), SignalKind::hangup()]
-                .map(|kind| signal(kind).map_err(|e| Error::Failed(format!("cannot listen for signals: {e}"))));
+        let signals = [
+            listen(SignalKind::interrupt())?,
+            listen(SignalKind::terminate())?,
+            listen(SignalKind::quit())?,
+            listen(SignalKind::hangup())?,
+        ];
         let has_terminal = io::stdout().is_terminal() || io::stderr().is_terminal();
-        Ok(Self { signals: [interrupt?, terminate?, quit?, hangup?], has_terminal, last: None })
+        Ok(Self { signals, has_terminal, last: None })
     }
 
     /// Waits for the next request. Cancel-safe.
@@ -101,7 +87,7 @@ pub(crate) struct Hangup(Signal);
 impl Hangup {
     /// Installs the signal handler, so that SIGHUP no longer ends the process. Requires a runtime.
     pub(crate) fn listen() -> Result<Self, Error> {
-        signal(SignalKind::hangup()).map(Self).map_err(|e| Error::Failed(format!("cannot listen for signals: {e}")))
+        listen(SignalKind::hangup()).map(Self)
     }
 
     /// Waits for the next signal. Returns false if there will be none. Cancel-safe.

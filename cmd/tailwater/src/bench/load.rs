@@ -24,12 +24,12 @@ use tailwater_model::Timestamp;
 use tailwater_wire::push::{PushEntry, encode_request};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 
 use super::delivery::{SentLines, new_latency_histogram};
 use super::line::{LineHeader, LineTemplate};
 use crate::client::{ClientError, Endpoint, HttpClient};
 use crate::push::sender::PROTOBUF_CONTENT_TYPE;
-use crate::signals::StopSignal;
 
 const PUSH_PATH: &str = "/loki/api/v1/push";
 const JSON_CONTENT_TYPE: &str = "application/json";
@@ -133,7 +133,7 @@ impl PushSchedule {
 pub(crate) async fn run(
     nodes: &[Arc<Endpoint>],
     options: &LoadOptions,
-    stop: &StopSignal,
+    stop: &CancellationToken,
 ) -> Result<LoadResult, ClientError> {
     let (started, started_at) = (Instant::now(), Timestamp::now().nanos());
     let connections = options.connections.clamp(1, options.streams);
@@ -199,7 +199,7 @@ fn schedules(
     clippy::disallowed_methods,
     reason = "sleeps on a thread of its own, for the precision of the kernel's timers"
 )]
-fn start_pacer(schedules: Vec<PushSchedule>, stop: StopSignal) {
+fn start_pacer(schedules: Vec<PushSchedule>, stop: CancellationToken) {
     let pacer = move || {
         let rounds = schedules.iter().map(|s| s.pushes).max().unwrap_or(0);
         for round in 0..rounds {
@@ -209,7 +209,7 @@ fn start_pacer(schedules: Vec<PushSchedule>, stop: StopSignal) {
                 std::thread::sleep(due.saturating_duration_since(Instant::now()));
                 schedule.due.add_permits(1);
             }
-            if stop.is_requested() {
+            if stop.is_cancelled() {
                 break;
             }
         }
@@ -287,10 +287,10 @@ impl PushWorker {
         mut self,
         schedule: Option<PushSchedule>,
         until: Instant,
-        mut stop: StopSignal,
+        stop: CancellationToken,
     ) -> Result<Self, ClientError> {
         let Some(schedule) = schedule else {
-            while Instant::now() < until && !stop.is_requested() {
+            while Instant::now() < until && !stop.is_cancelled() {
                 self.push(Timestamp::now().nanos()).await?;
             }
             return Ok(self);
@@ -298,7 +298,7 @@ impl PushWorker {
         for index in 0..schedule.pushes {
             tokio::select! {
                 biased;
-                () = stop.wait() => return Ok(self),
+                () = stop.cancelled() => return Ok(self),
                 permit = schedule.due.acquire() => if let Ok(permit) = permit { permit.forget() },
             }
             if Instant::now() > until + LATE_PUSH_MARGIN {
@@ -458,7 +458,7 @@ mod tests {
     #[tokio::test]
     async fn load_pushes_every_number_once_in_order() {
         let loki = FakeLoki::start(vec![], vec![]).await;
-        let (_stop_sender, stop) = StopSignal::manual();
+        let stop = CancellationToken::new();
         let result = run(&[loki.endpoint()], &options(), &stop).await.unwrap();
         assert_eq!((result.accepted, result.refused, result.late), (80, 0, 0));
         let stored = loki.stored();
@@ -478,7 +478,7 @@ mod tests {
     #[tokio::test]
     async fn refused_numbers_are_not_reused() {
         let loki = FakeLoki::start(vec![], vec![(204, ""), (500, "oh")]).await;
-        let (_stop_sender, stop) = StopSignal::manual();
+        let stop = CancellationToken::new();
         let options = LoadOptions { streams: 1, connections: 1, ..options() };
         let result = run(&[loki.endpoint()], &options, &stop).await.unwrap();
         assert_eq!((result.accepted, result.refused), (76, 4));

@@ -25,7 +25,7 @@ use self::report::LoadReport;
 use self::scenario::{Target, measure};
 use crate::client::ServerArgs;
 use crate::error::Error;
-use crate::signals::StopSignal;
+use crate::signals::stop_on_signal;
 use crate::terminal::Screen;
 
 const EXAMPLES: &str = "\
@@ -165,12 +165,12 @@ pub(crate) async fn run(args: BenchArgs) -> Result<(), Error> {
         ));
     }
     let target = Target::new(&args.server, &args.push_addr, &args.pid)?;
-    let stop = StopSignal::listen()?;
+    let stop = stop_on_signal()?;
     let palette = Screen::detect(false).out;
     let is_clean = if let Some(url) = &args.compare {
         let other = Target::new(&args.compared_server(url), &[], &args.compare_pid)?;
         let (mut runs, mut compared_runs) = (Vec::new(), Vec::new());
-        while runs.len() < usize::from(args.rounds) && (runs.is_empty() || !stop.is_requested()) {
+        while runs.len() < usize::from(args.rounds) && (runs.is_empty() || !stop.is_cancelled()) {
             runs.push(measure(&args, &target, &stop).await?);
             compared_runs.push(measure(&args, &other, &stop).await?);
         }

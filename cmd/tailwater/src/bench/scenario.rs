@@ -9,6 +9,7 @@ use tailwater_model::Timestamp;
 use tailwater_model::format::{format_count, format_duration};
 use tokio::sync::watch;
 use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 
 use super::BenchArgs;
 use super::delivery::{SentLines, new_latency_histogram};
@@ -18,7 +19,6 @@ use super::report::{IdleTailsReport, LatencyReport, PushReport, QueryReport, Rep
 use super::tails::{BenchTail, BenchTailOptions, ReadPace, RunPhase, TailOutcome, open_idle, open_stuck};
 use crate::client::{ClientError, Endpoint, HttpClient, ServerArgs, hint};
 use crate::error::Error;
-use crate::signals::StopSignal;
 use crate::terminal::{Screen, escape, print_status};
 
 /// Time between opening idle tails and reading the server's memory.
@@ -62,7 +62,7 @@ impl Target {
 ///
 /// # Errors
 /// The server cannot be reached, or refuses tails, the flush or the query.
-pub(super) async fn measure(args: &BenchArgs, target: &Target, stop: &StopSignal) -> Result<Report, Error> {
+pub(super) async fn measure(args: &BenchArgs, target: &Target, stop: &CancellationToken) -> Result<Report, Error> {
     let (Target { endpoint, nodes, .. }, screen) = (target, Screen::detect(false));
     let server_usage = || target.usage();
     let own_usage = || process::read_usage("self").map_err(Error::Failed);
@@ -222,7 +222,7 @@ async fn wait_for_lines(
     slow: &[BenchTail],
     accepted: u64,
     timeout: Duration,
-    mut stop: StopSignal,
+    stop: CancellationToken,
 ) {
     let expected = accepted.saturating_mul((tails.len() + slow.len()) as u64);
     let (mut seen, mut last) = (0, Instant::now());
@@ -237,7 +237,7 @@ async fn wait_for_lines(
             return;
         }
         tokio::select! {
-            () = stop.wait() => return,
+            () = stop.cancelled() => return,
             () = sleep(POLL_INTERVAL) => {}
         }
     }

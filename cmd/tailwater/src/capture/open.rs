@@ -16,6 +16,7 @@ use tailwater_model::format::format_count;
 use tailwater_server::{Loader, Server};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use super::args::{FilterArgs, JsonArgs, parse_length};
 use super::commands::{Output, print_account, warn, with_capture};
@@ -24,7 +25,7 @@ use super::{LOGTAP, block_on};
 use crate::client::ServerArgs;
 use crate::project::local_config;
 use crate::serve::{ListenAddr, parse_listen_addr};
-use crate::signals::{EndSignals, StopSignal};
+use crate::signals::EndSignals;
 use crate::terminal::{escape, print_status};
 use crate::view::{self, Focus, Route};
 
@@ -122,7 +123,9 @@ pub(super) async fn serve(opening: Opening) -> Result<(), Failure> {
         tempfile::Builder::new().prefix("tailwater-open-").tempdir().map_err(Error::at(&std::env::temp_dir()))?;
     let mut config = config(data.path().to_owned(), &listen);
     (config.storage.max_bytes, config.compactor.retention_enabled) = (max_bytes, max_bytes > 0);
-    let (mut signals, (stop_sender, stop)) = (EndSignals::listen()?, StopSignal::manual());
+    let mut signals = EndSignals::listen()?;
+    let stop_sender = CancellationToken::new();
+    let stop = stop_sender.clone();
     tailwater_server::raise_open_file_limit();
     let server = Box::pin(Server::start(config)).await.map_err(crate::error::Error::from)?;
     let (address, url) = (server.addrs().http, server.page_url());
@@ -165,7 +168,7 @@ pub(super) async fn serve(opening: Opening) -> Result<(), Failure> {
         let mut using = Box::pin(using);
         outcome = tokio::select! {
             used = &mut using => {
-                stop_sender.send_replace(true);
+                stop_sender.cancel();
                 drop(loading.await);
                 used.map_err(Failure::from)
             }
@@ -218,7 +221,7 @@ impl Pace {
 struct Load {
     loader: Loader,
     runtime: Handle,
-    stop: StopSignal,
+    stop: CancellationToken,
     /// The view of all lines. It lets the server accept connections.
     ready: watch::Sender<Option<Route>>,
     /// `None` while a viewer is shown, which needs no addresses.
@@ -269,12 +272,12 @@ impl Load {
     /// Fails if the user stops the command.
     fn wait_until(&mut self, time: Instant) -> Result<(), Error> {
         let is_stopped =
-            self.runtime.block_on(async { tokio::time::timeout_at(time.into(), self.stop.wait()).await.is_ok() });
+            self.runtime.block_on(async { tokio::time::timeout_at(time.into(), self.stop.cancelled()).await.is_ok() });
         if is_stopped { Err(Error::new(ErrorKind::ClosedOutput, "stopped")) } else { Ok(()) }
     }
 
     fn push(&mut self) -> Result<(), Error> {
-        if self.stop.is_requested() {
+        if self.stop.is_cancelled() {
             return self.wait_until(Instant::now());
         }
         let Some(body) = self.importer.take()? else { return Ok(()) };

@@ -15,6 +15,7 @@ use tailwater_agent::Shipper;
 use tailwater_source::{Checkpoints, NoticeKind, Options, Program, Sink, Sources};
 use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::args::CollectArgs;
@@ -22,7 +23,7 @@ use self::report::Outcome;
 use crate::client::{Endpoint, HttpClient};
 use crate::error::Error;
 use crate::project::state_folder;
-use crate::signals::{EndSignals, INTERRUPTED_EXIT_CODE, StopSignal};
+use crate::signals::{EndSignals, INTERRUPTED_EXIT_CODE};
 use crate::terminal::{Screen, print_status};
 
 /// Time for which a server may store nothing at the end.
@@ -72,7 +73,8 @@ impl Collection {
         let (sink, delivery, started) =
             (Arc::clone(&self.shipper.sink), Arc::clone(&self.shipper.delivery), Instant::now());
         let (mut signals, has_program) = (EndSignals::listen()?, self.program.is_some());
-        let (abort, aborted) = StopSignal::manual();
+        let abort = CancellationToken::new();
+        let aborted = abort.clone();
         let mut work = Box::pin(async { Ok::<_, Error>((self.collect(aborted).await?, Some(printing.await))) });
         let mut is_interrupted = false;
         let (exit_code, printed) = loop {
@@ -80,7 +82,7 @@ impl Collection {
                 biased;
                 () = signals.next() => {
                     if sink.is_stopped() {
-                        abort.send_replace(true);
+                        abort.cancel();
                         sink.to_terminal.skip_backlog();
                         let printed = timeout(PATIENCE, &mut work).await.ok().transpose()?.and_then(|(_, printed)| printed);
                         break (INTERRUPTED_EXIT_CODE, printed);
@@ -107,14 +109,15 @@ impl Collection {
     }
 
     /// Reads and delivers everything. Returns the exit code of the program.
-    async fn collect(self, mut aborted: StopSignal) -> Result<u8, Error> {
+    async fn collect(self, aborted: CancellationToken) -> Result<u8, Error> {
         let Self { sources, program, shipper, endpoint, own_paths } = self;
         let sink = Arc::clone(&shipper.sink);
         let own_paths = own_paths.iter().flat_map(|path| [path.clone(), path.with_added_extension("tmp")]);
         let own_paths = own_paths.chain(state_folder()).flat_map(std::path::absolute).collect();
         // Even alone, the signal that has ended a program must arrive before the stop.
         let settle_time = if sources.is_empty() { SETTLE_TIME / 10 } else { SETTLE_TIME };
-        let mut shipping = tokio::spawn(shipper.run(HttpClient::new(endpoint), async move { aborted.wait().await }));
+        let mut shipping =
+            tokio::spawn(shipper.run(HttpClient::new(endpoint), async move { aborted.cancelled().await }));
         let (reading, mut exit_code) = (tokio::spawn(sources.run(Arc::clone(&sink), own_paths)), 0);
         if let Some((program, options)) = program {
             exit_code = program.run(Arc::clone(&sink), options).await;

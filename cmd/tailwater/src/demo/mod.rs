@@ -14,13 +14,14 @@ use tailwater_config::Config;
 use tailwater_model::Timestamp;
 use tailwater_model::parse::parse_duration;
 use tailwater_server::Server;
+use tokio_util::sync::CancellationToken;
 
 use self::shop::DemoShop;
 use self::source::DemoSource;
 use crate::client::{Endpoint, ServerArgs};
 use crate::error::Error;
 use crate::serve::{ListenAddr, parse_listen_addr};
-use crate::signals::StopSignal;
+use crate::signals::stop_on_signal;
 use crate::tail::event::TailEvent;
 use crate::tail::reconnect::{ReconnectingTail, TailOptions};
 use crate::terminal::render::{EntryRenderer, TimeFormat};
@@ -79,12 +80,13 @@ pub(crate) struct DemoArgs {
 /// # Errors
 /// The server cannot listen, the query is refused, or the output cannot be written.
 pub(crate) async fn run(args: DemoArgs) -> Result<(), Error> {
-    let stop = StopSignal::listen()?;
+    let stop = stop_on_signal()?;
     let screen = Screen::detect(args.output.no_color);
     let (server, port_taken) = start_server(args.http_listen.as_ref()).await?;
     let (address, page) = (server.addrs().http, server.page_url());
-    let (stop_server, mut server_stop) = StopSignal::manual();
-    let serving = tokio::spawn(server.run_until(async move { server_stop.wait().await }));
+    let stop_server = CancellationToken::new();
+    let server_stop = stop_server.clone();
+    let serving = tokio::spawn(server.run_until(async move { server_stop.cancelled().await }));
 
     let endpoint = Arc::new(ServerArgs::local(address).endpoint()?);
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000));
@@ -100,16 +102,16 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), Error> {
         let terms = (args.query != ALL_LINES).then(|| view::filter::parse(&args.query));
         let options =
             view::Options { no_color: args.output.no_color, ..view::Options::new(Route { terms, ..Route::default() }) };
-        let mut stop = stop;
+        let stop = stop;
         tokio::select! {
             outcome = Box::pin(view::show(endpoint, options)) => outcome,
-            () = stop.wait() => Ok(()),
+            () = stop.cancelled() => Ok(()),
         }
     } else {
         Box::pin(tail(endpoint, start, args, stop, screen)).await
     };
     pushing.abort();
-    stop_server.send_replace(true);
+    stop_server.cancel();
     // There is no data to lose if the server takes longer.
     let _ended = tokio::time::timeout(DRAIN_TIMEOUT, serving).await;
     outcome
@@ -119,7 +121,7 @@ async fn tail(
     endpoint: Arc<Endpoint>,
     start: Timestamp,
     args: DemoArgs,
-    stop: StopSignal,
+    stop: CancellationToken,
     screen: Screen,
 ) -> Result<(), Error> {
     let options = TailOptions {
@@ -146,17 +148,15 @@ async fn tail(
 }
 
 /// Returns a signal that is also triggered after `duration`.
-fn with_time_limit(mut stop: StopSignal, duration: Option<Duration>) -> StopSignal {
+fn with_time_limit(stop: CancellationToken, duration: Option<Duration>) -> CancellationToken {
     let Some(duration) = duration else { return stop };
-    let (stop_sender, combined) = StopSignal::manual();
+    let limited = stop.child_token();
+    let timer = limited.clone();
     tokio::spawn(async move {
-        tokio::select! {
-            () = stop.wait() => {}
-            () = tokio::time::sleep(duration) => {}
-        }
-        stop_sender.send_replace(true);
+        tokio::time::sleep(duration).await;
+        timer.cancel();
     });
-    combined
+    limited
 }
 
 /// Starts the server. Returns true if it has another port because the default port was in use.

@@ -9,11 +9,11 @@ use bytes::Bytes;
 use tailwater_model::{Backoff, Timestamp};
 use tailwater_wire::push::{PushEntry, encode_request};
 use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
 
 use super::shop::{DemoLine, DemoShop, HISTORY};
 use crate::client::{Endpoint, HttpClient};
 use crate::push::sender::{PushOutcome, PushSender, RetryPolicy};
-use crate::signals::StopSignal;
 use crate::terminal::print_status;
 
 const MAX_PUSH_LINES: usize = 1000;
@@ -26,7 +26,7 @@ pub(super) struct DemoSource {
 }
 
 impl DemoSource {
-    pub(super) fn new(endpoint: Arc<Endpoint>, shop: DemoShop, stop: StopSignal) -> Self {
+    pub(super) fn new(endpoint: Arc<Endpoint>, shop: DemoShop, stop: CancellationToken) -> Self {
         Self { lines: shop.peekable(), sender: PushSender::new(HttpClient::new(endpoint), RETRY_POLICY, stop) }
     }
 
@@ -35,11 +35,11 @@ impl DemoSource {
         while self.push_due(HISTORY, now).await {}
     }
 
-    pub(super) async fn push_live(mut self, mut stop: StopSignal) {
+    pub(super) async fn push_live(mut self, stop: CancellationToken) {
         let start = Instant::now();
         while let Some(due) = self.lines.peek().map(|(at, _)| start + at.saturating_sub(HISTORY)) {
             tokio::select! {
-                () = stop.wait() => return,
+                () = stop.cancelled() => return,
                 () = sleep_until(due) => {}
             }
             // The wall clock is read each time, because it jumps when the machine was suspended.

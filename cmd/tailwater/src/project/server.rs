@@ -10,16 +10,15 @@ use std::time::{Duration, Instant};
 
 use tailwater_config::Config;
 use tailwater_server::Server;
-use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::{DEFAULT_ADDRESS, Project, RETENTION};
 use crate::client::address_file::POLL_INTERVAL;
 use crate::client::{Endpoint, HttpClient};
 use crate::error::Error;
 use crate::serve::ListenAddr;
-use crate::signals::StopSignal;
 use crate::terminal::print_status;
 
 /// Time for a server to start and to recover its log.
@@ -48,7 +47,7 @@ struct Hosted {
 pub(crate) struct ProjectServer {
     pub(crate) address: SocketAddr,
     pub(crate) endpoint: Arc<Endpoint>,
-    stop: watch::Sender<bool>,
+    stop: CancellationToken,
     task: JoinHandle<()>,
 }
 
@@ -78,7 +77,9 @@ impl ProjectServer {
                 None => sleep(POLL_INTERVAL).await,
             }
         };
-        let (endpoint, (stop, stopped)) = (Arc::new(project.endpoint(address)?), StopSignal::manual());
+        let endpoint = Arc::new(project.endpoint(address)?);
+        let stop = CancellationToken::new();
+        let stopped = stop.clone();
         let task = tokio::spawn(attend(project.clone(), hosted, address, is_stream, stopped));
         let mut http = HttpClient::new(Arc::clone(&endpoint));
         let mut is_reported = false;
@@ -98,7 +99,7 @@ impl ProjectServer {
 
     /// Shuts the server down if this process runs it.
     pub(crate) async fn leave(self) {
-        self.stop.send_replace(true);
+        self.stop.cancel();
         let _ended = self.task.await;
     }
 }
@@ -114,18 +115,18 @@ async fn attend(
     mut hosted: Option<Hosted>,
     address: SocketAddr,
     is_stream: bool,
-    mut stop: StopSignal,
+    stop: CancellationToken,
 ) {
-    let mut ended = stop.clone();
+    let ended = stop.clone();
     let marking = async {
-        while is_stream && !ended.is_requested() {
+        while is_stream && !ended.is_cancelled() {
             project.mark_used(address);
-            let _elapsed = timeout(MARK_INTERVAL, ended.wait()).await;
+            let _elapsed = timeout(MARK_INTERVAL, ended.cancelled()).await;
         }
     };
     let serving = async {
         let mut delay = POLL_INTERVAL;
-        while hosted.is_none() && timeout(delay, stop.wait()).await.is_err() {
+        while hosted.is_none() && timeout(delay, stop.cancelled()).await.is_err() {
             hosted = try_host(&project, &listen_at(address), false).await.unwrap_or_else(|error| {
                 print_status(&format!("cannot take over the project's server: {error}"));
                 delay = MARK_INTERVAL;
@@ -133,7 +134,7 @@ async fn attend(
             });
         }
         if let Some(Hosted { server, locks }) = hosted {
-            server.run_until(stop.wait()).await;
+            server.run_until(stop.cancelled()).await;
             // Background tasks may hold the data open until the process ends, and so must the lock.
             let [_address, project_lock] = locks;
             std::mem::forget(project_lock);

@@ -18,7 +18,7 @@ use self::args::{Args, HELP, split_flag};
 use self::transport::HttpTransport;
 use crate::collect::report::{Outcome, notice_line};
 use crate::error::Error;
-use crate::signals::{Hangup, StopSignal};
+use crate::signals::{Hangup, stop_on_signal};
 use crate::terminal::render::{EntryRenderer, TimeFormat};
 use crate::terminal::{OutputArgs, Screen, escape, print_status};
 
@@ -164,7 +164,7 @@ async fn run(words: &[String]) -> Result<(), Error> {
     if args.only_checks {
         return Ok(print_check(&file.0, &config)?);
     }
-    let (mut stop, mut hangup, status) = (StopSignal::listen()?, Hangup::listen()?, Arc::<Status>::default());
+    let (stop, mut hangup, status) = (stop_on_signal()?, Hangup::listen()?, Arc::<Status>::default());
     let (server, mode, screen) = (config.server.clone(), args.overrides.mode, Screen::detect(false));
     let mut printer = Printer { quiet: args.quiet || server.is_quiet, is_json: server.logs_json, screen };
     let (_never_used, mut requests) = tokio::sync::mpsc::channel(1);
@@ -196,7 +196,7 @@ async fn run(words: &[String]) -> Result<(), Error> {
         let end = async {
             while next.is_none() {
                 let request = tokio::select! {
-                    () = stop.wait() => return,
+                    () = stop.cancelled() => return,
                     true = hangup.next(), if !mode.reads_stdin => None,
                     request @ Some(_) = requests.recv() => request,
                 };
@@ -217,7 +217,7 @@ async fn run(words: &[String]) -> Result<(), Error> {
         let outcome =
             Box::pin(tailwater_promtail::run(config, transports, (&args.settings, &status), end, print)).await;
         total.add(&outcome.map_err(|error| Error::Failed(error.to_string()))?);
-        let Some(loaded) = next.filter(|_| !stop.is_requested()) else { break };
+        let Some(loaded) = next.filter(|_| !stop.is_cancelled()) else { break };
         (config, transports) = loaded;
         printer = Printer { quiet: args.quiet || config.server.is_quiet, is_json: config.server.logs_json, screen };
         printer.say(NoticeKind::Info, "config", "the file is read again");

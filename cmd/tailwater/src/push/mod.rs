@@ -18,6 +18,7 @@ use tailwater_model::{Backoff, Labels, Timestamp};
 use tailwater_source::lines::{EncodingChoice, Line, LineReader, Windows1252Evidence};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use self::batch::{BatchLimits, LineBatch};
 use self::input::Input;
@@ -25,7 +26,7 @@ use self::sender::{PushOutcome, PushSender, RetryPolicy};
 use crate::client::{HttpClient, ServerArgs};
 use crate::error::Error;
 use crate::project;
-use crate::signals::StopSignal;
+use crate::signals::stop_on_signal;
 use crate::terminal::{Screen, escape, print_status};
 use crate::timer::wait_until;
 
@@ -117,7 +118,7 @@ impl PushTotals {
 pub(crate) async fn run(args: PushArgs) -> Result<(), Error> {
     let labels = stream_labels(&args.labels)?;
     let endpoint = Arc::new(project::endpoint_for_push(&args.server)?);
-    let stop = StopSignal::listen()?;
+    let stop = stop_on_signal()?;
     let screen = Screen::detect(false);
     let retry_policy = RetryPolicy { backoff: Backoff::new(FIRST_BACKOFF, MAX_BACKOFF), max_retries: args.retries };
     let limits =
@@ -151,7 +152,7 @@ pub(crate) async fn run(args: PushArgs) -> Result<(), Error> {
 struct InputPusher {
     sender: PushSender,
     labels: String,
-    stop: StopSignal,
+    stop: CancellationToken,
     limits: BatchLimits,
     batch: LineBatch,
     encoding: EncodingChoice,
@@ -182,7 +183,7 @@ impl InputPusher {
         loop {
             tokio::select! {
                 biased;
-                () = self.stop.wait() => return Ok(None),
+                () = self.stop.cancelled() => return Ok(None),
                 () = wait_until(self.batch.deadline(self.limits)) => self.send().await?,
                 item = channel.recv() => return Ok(item),
             }

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use tailwater_model::Backoff;
 use tailwater_model::parse::parse_size;
 use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 
 use crate::client::{ClientError, HttpClient, HttpResponse, hint, is_temporary};
-use crate::signals::StopSignal;
 use crate::terminal::escape;
 
 pub(crate) const PUSH_PATH: &str = "/loki/api/v1/push";
@@ -40,14 +40,14 @@ pub(crate) enum PushOutcome {
 pub(crate) struct PushSender {
     http: HttpClient,
     retry_policy: RetryPolicy,
-    stop: StopSignal,
+    stop: CancellationToken,
     retries: u64,
     has_succeeded: bool,
 }
 
 impl PushSender {
     /// Creates a sender. Once `stop` is requested, a failing batch is retried only once.
-    pub(crate) fn new(http: HttpClient, retry_policy: RetryPolicy, stop: StopSignal) -> Self {
+    pub(crate) fn new(http: HttpClient, retry_policy: RetryPolicy, stop: CancellationToken) -> Self {
         Self { http, retry_policy, stop, retries: 0, has_succeeded: false }
     }
 
@@ -87,7 +87,7 @@ impl PushSender {
                 Err(e @ ClientError::Tls { .. }) if !self.has_succeeded => return PushOutcome::GivenUp(e.to_string()),
                 Err(e) => e.to_string(),
             };
-            if attempt >= self.retry_policy.max_retries || (self.stop.is_requested() && attempt > 0) {
+            if attempt >= self.retry_policy.max_retries || (self.stop.is_cancelled() && attempt > 0) {
                 return PushOutcome::GivenUp(reason);
             }
             if !reported {
@@ -99,7 +99,7 @@ impl PushSender {
             }
             self.retries += 1;
             tokio::select! {
-                () = self.stop.wait() => {}
+                () = self.stop.cancelled() => {}
                 () = sleep(backoff.next_delay()) => {}
             }
         }
@@ -127,7 +127,7 @@ mod tests {
 
     async fn send(pushes: Vec<(u16, &'static str)>) -> (PushOutcome, u64, usize, Vec<String>) {
         let loki = FakeLoki::start(vec![], pushes).await;
-        let (_stop_sender, stop) = StopSignal::manual();
+        let stop = CancellationToken::new();
         let mut sender = PushSender::new(HttpClient::new(loki.endpoint()), FAST_RETRIES, stop);
         let mut batch = LineBatch::new();
         batch.push(Bytes::from_static(b"line"), Timestamp(7));

@@ -20,7 +20,7 @@ use crate::error::Error;
 use crate::project::{self, ProjectServer};
 use crate::query::batches::{Direction, QueryBatches};
 use crate::query::pages::Pages;
-use crate::signals::StopSignal;
+use crate::signals::stop_on_signal;
 use crate::tail::event::TailEvent;
 use crate::tail::reconnect::{ReconnectingTail, TailOptions};
 use crate::terminal::render::{EntryRenderer, EntryWriter, TimeFormat};
@@ -212,7 +212,7 @@ impl Search<'_> {
                 print_status(&event.text(self.screen.err));
             }
         };
-        ReconnectingTail::new(Arc::clone(&self.endpoint), options, StopSignal::listen()?, writer)
+        ReconnectingTail::new(Arc::clone(&self.endpoint), options, stop_on_signal()?, writer)
             .run(&mut out, &mut on_event)
             .await
     }

@@ -13,7 +13,7 @@ use tailwater_model::parse::parse_duration;
 use self::lists::ListFormat;
 use crate::client::{ClientError, HttpClient, ServerArgs};
 use crate::error::Error;
-use crate::signals::StopSignal;
+use crate::signals::stop_on_signal;
 use crate::terminal::{OutputArgs, escape, print_status};
 
 const EXAMPLES: &str = "\
@@ -147,7 +147,7 @@ pub(crate) async fn run(args: SessionsArgs) -> Result<(), Error> {
         }
         Action::Agents { output } => lists::agents(&api.get("/api/v1/agents", &[]).await?, output),
         Action::Start(start) => {
-            let stop = StopSignal::listen()?;
+            let stop = stop_on_signal()?;
             let session = api.change("start", &start.body()).await?;
             let id = text(&session["id"]);
             print_status(&format!("{}. Others join with: tailwater sessions watch {id}", describe(&session)));
@@ -156,7 +156,7 @@ pub(crate) async fn run(args: SessionsArgs) -> Result<(), Error> {
             stopped.iter().for_each(|session| print_status(&describe(session)));
             watched.and(stopped.map(drop))
         }
-        Action::Watch { id, output } => watch::run(api.0.endpoint(), &id, &output, StopSignal::listen()?).await,
+        Action::Watch { id, output } => watch::run(api.0.endpoint(), &id, &output, stop_on_signal()?).await,
         Action::Extend { id, timeout } => {
             let session =
                 api.change("extend", &json!({ "session_id": id, "timeout_seconds": seconds(timeout) })).await?;

@@ -10,13 +10,13 @@ use tailwater_model::format::format_count;
 use tailwater_model::{Backoff, LabelSet, Labels, Timestamp};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_tungstenite::tungstenite::Message;
+use tokio_util::sync::CancellationToken;
 
 use super::{failure, text};
 use crate::client::response::LogEntry;
 use crate::client::socket::{self, Socket};
 use crate::client::{ClientError, Endpoint};
 use crate::error::Error;
-use crate::signals::StopSignal;
 use crate::terminal::render::{EntryRenderer, EntryWriter as _, TimeFormat};
 use crate::terminal::{OutputArgs, Screen, escape, print_status};
 
@@ -38,7 +38,12 @@ struct Watch<'a> {
 }
 
 /// Prints until the session ends or `stop` comes.
-pub(super) async fn run(endpoint: &Endpoint, id: &str, output: &OutputArgs, mut stop: StopSignal) -> Result<(), Error> {
+pub(super) async fn run(
+    endpoint: &Endpoint,
+    id: &str,
+    output: &OutputArgs,
+    stop: CancellationToken,
+) -> Result<(), Error> {
     if !id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
         return Err(Error::Usage(format!("{id:?} is no ID of a session; `tailwater sessions` lists them")));
     }
@@ -47,7 +52,7 @@ pub(super) async fn run(endpoint: &Endpoint, id: &str, output: &OutputArgs, mut 
     let mut watch = Watch { id, renderer, screen, resume: "true".to_owned(), has_losses: false };
     tokio::select! {
         ended = watch.follow(endpoint) => ended?,
-        () = stop.wait() => {}
+        () = stop.cancelled() => {}
     }
     if watch.has_losses { Err(Error::AlreadyReported) } else { Ok(()) }
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use tailwater_model::Timestamp;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, block_in_place, spawn_blocking};
+use tokio_util::sync::CancellationToken;
 
 use crate::client::Endpoint;
 use crate::client::response::LogEntry;
 use crate::error::Error;
-use crate::signals::StopSignal;
 use crate::tail::event::TailEvent;
 use crate::tail::reconnect::{ReconnectingTail, TailOptions};
 use crate::terminal::render::EntryWriter;
@@ -29,7 +29,7 @@ pub(crate) enum Item {
 
 pub(crate) struct Feed {
     items: mpsc::Receiver<Item>,
-    stop: watch::Sender<bool>,
+    stop: CancellationToken,
     tail: JoinHandle<Result<(), Error>>,
 }
 
@@ -57,7 +57,9 @@ impl EntryWriter for Sender {
 impl Feed {
     /// Returns once the tail is connected.
     pub(crate) async fn open(endpoint: &Arc<Endpoint>, query: &str, start: Timestamp) -> Result<Self, Error> {
-        let ((sender, items), (stop, stopped)) = (mpsc::channel(QUEUE_ITEMS), StopSignal::manual());
+        let (sender, items) = mpsc::channel(QUEUE_ITEMS);
+        let stop = CancellationToken::new();
+        let stopped = stop.clone();
         let options = TailOptions {
             query: query.to_owned(),
             start,
@@ -104,7 +106,7 @@ impl Feed {
 
 impl Drop for Feed {
     fn drop(&mut self) {
-        self.stop.send_replace(true);
+        self.stop.cancel();
     }
 }
 

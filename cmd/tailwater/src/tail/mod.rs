@@ -21,7 +21,7 @@ use self::reconnect::{ReconnectingTail, TailOptions};
 use crate::client::ServerArgs;
 use crate::error::Error;
 use crate::project::{self, ProjectServer};
-use crate::signals::StopSignal;
+use crate::signals::stop_on_signal;
 use crate::terminal::render::{EntryRenderer, TimeFormat};
 use crate::terminal::{OutputArgs, Screen, print_status};
 
@@ -86,7 +86,7 @@ pub(crate) struct TailArgs {
 /// `--no-reconnect`.
 pub(crate) async fn run(args: TailArgs, server: &mut Option<ProjectServer>) -> Result<(), Error> {
     let endpoint = project::endpoint_for_reading(&args.server, args.quiet, server).await?;
-    let stop = StopSignal::listen()?;
+    let stop = stop_on_signal()?;
     let now = Timestamp::now();
     let start = match &args.from {
         Some(text) => {

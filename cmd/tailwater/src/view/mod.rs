@@ -46,7 +46,7 @@ use crate::client::{Endpoint, ServerArgs};
 use crate::error::Error;
 use crate::project::{self, ProjectServer};
 use crate::query::batches::Direction;
-use crate::signals::{EndSignals, StopSignal};
+use crate::signals::{EndSignals, stop_on_signal};
 use crate::tail::reconnect::{ReconnectingTail, TailOptions};
 use crate::terminal::render::{EntryRenderer, EntryWriter as _, TimeFormat};
 use crate::terminal::{OutputArgs, Screen, print_status, take_new_status};
@@ -196,7 +196,7 @@ async fn print_plain(endpoint: Arc<Endpoint>, route: Route, no_color: bool) -> R
         resume_file: None,
     };
     let renderer = EntryRenderer::new(&OutputArgs::default(), screen, TimeFormat::TimeOnly);
-    ReconnectingTail::new(endpoint, options, StopSignal::listen()?, renderer)
+    ReconnectingTail::new(endpoint, options, stop_on_signal()?, renderer)
         .run(&mut out, &mut |event| print_status(&event.text(screen.err)))
         .await
 }

@@ -12,6 +12,7 @@ use ring::rand::SecureRandom as _;
 use tailwater_capture::text::{count, shell_word};
 use tailwater_capture::{Recorder, RecorderOptions, hex};
 use tailwater_kube::{Cluster, Owner, ReceiverSpec};
+use tokio_util::sync::CancellationToken;
 
 use super::args::{ClusterArgs, DeployArgs};
 use super::commands::{IMAGE_ADVICE, connect, image};
@@ -20,7 +21,7 @@ use crate::capture::commands::{Output, print, warn};
 use crate::capture::failure::{Cause, Failure};
 use crate::capture::recv::handover::LINES_PATH;
 use crate::capture::recv::{Local, Receiver};
-use crate::signals::StopSignal;
+use crate::signals::stop_on_signal;
 use crate::terminal::print_status;
 
 const RECV_NAMESPACE: &str = "logtap";
@@ -173,7 +174,7 @@ pub(in crate::capture) struct InCluster {
 
 pub(in crate::capture) async fn recv(args: InCluster, local: Local, output: Output) -> Result<(), Failure> {
     let cluster = connect(&args.cluster, Some(RECV_NAMESPACE.to_owned()), output).await?;
-    let (mut signal, found) = (StopSignal::listen()?, tailwater_kube::Receiver::find(&cluster).await?);
+    let (mut signal, found) = (stop_on_signal()?, tailwater_kube::Receiver::find(&cluster).await?);
     let ((kube, _), place, is_new) = (output.programs(), args.cluster.flags(&cluster), found.is_none());
     if let Some(reason) = found
         .as_ref()
@@ -200,7 +201,7 @@ pub(in crate::capture) async fn recv(args: InCluster, local: Local, output: Outp
         ));
         let started = tokio::select! {
             result = fetcher.remote.started(&cluster) => result.map_err(Failure::from),
-            () = signal.wait() => Err(Failure::failed("interrupted before the receiver has started")),
+            () = signal.cancelled() => Err(Failure::failed("interrupted before the receiver has started")),
         };
         // Without the right to a tunnel, no line would ever come home.
         let is_refused = |failure: &Failure| failure.cause == Cause::Permission;
@@ -230,8 +231,8 @@ pub(in crate::capture) async fn recv(args: InCluster, local: Local, output: Outp
         shell_word(fetcher.remote.image()),
         if is_owner { "deletes the receiver" } else { "leaves the receiver running" },
     ));
-    let work = async |mut stop: StopSignal| {
-        fetcher.follow(&receiver, stop.wait()).await;
+    let work = async |stop: CancellationToken| {
+        fetcher.follow(&receiver, stop.cancelled()).await;
         fetcher.finish(&receiver, is_owner, PATIENCE).await
     };
     Box::pin(opened.run(&address, output.program, &mut signal, work)).await?.map_err(kept)?;

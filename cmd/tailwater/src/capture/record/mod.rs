@@ -25,6 +25,7 @@ use tailwater_capture::{Recorder, RecorderOptions, check_free, selector_of};
 use tailwater_model::Timestamp;
 use tailwater_model::format::{format_count, format_duration};
 use tailwater_model::parse::{parse_duration, parse_instant};
+use tokio_util::sync::CancellationToken;
 
 use self::overlap::Source;
 use self::sink::Sink;
@@ -36,7 +37,7 @@ use crate::error::Error;
 use crate::project;
 use crate::query::batches::{Direction, QueryBatches};
 use crate::query::pages::Pages;
-use crate::signals::StopSignal;
+use crate::signals::stop_on_signal;
 use crate::tail::feed::{self, Feed, Item};
 use crate::terminal::{Screen, escape, print_status};
 
@@ -128,7 +129,7 @@ pub(super) async fn run(args: RecordArgs, output: Output) -> Result<(), Failure>
     let query = args.query.clone().or(trigger_selector).unwrap_or_default();
     let mut project = None;
     let endpoint = project::endpoint_for_reading(&args.server, false, &mut project).await?;
-    let outcome = record(&args, Server { endpoint, query, stop: StopSignal::listen()? }, output).await;
+    let outcome = record(&args, Server { endpoint, query, stop: stop_on_signal()? }, output).await;
     if let Some(project) = project {
         project.leave().await;
     }
@@ -218,7 +219,7 @@ fn new_folder() -> PathBuf {
 struct Server {
     endpoint: Arc<Endpoint>,
     query: String,
-    stop: StopSignal,
+    stop: CancellationToken,
 }
 
 impl Server {
@@ -242,7 +243,7 @@ impl Server {
         let mut limit = std::pin::pin!(tokio::time::sleep(args.length.unwrap_or(Duration::MAX)));
         let line = loop {
             tokio::select! {
-                () = self.stop.wait() => break None,
+                () = self.stop.cancelled() => break None,
                 () = &mut limit => break None,
                 item = feed.next() => match item? {
                     Item::Line(line) => break Some(line),
@@ -264,7 +265,7 @@ impl Server {
             entries.iter().for_each(|entry| sink.add(entry, source));
             sink.flush()?;
             if source == Source::Past
-                && self.stop.is_requested()
+                && self.stop.is_cancelled()
                 && entries.last().is_some_and(|last| last.timestamp.nanos() + 1 < end.nanos())
             {
                 return Err(Failure::failed("stopped before all lines of the past were saved"));
@@ -288,7 +289,7 @@ impl Server {
         loop {
             tokio::select! {
                 biased;
-                () = self.stop.wait() => break,
+                () = self.stop.cancelled() => break,
                 () = &mut end => break,
                 _ = syncs.tick() => sink.sync(),
                 item = feed.next() => {

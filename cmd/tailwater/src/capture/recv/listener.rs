@@ -18,11 +18,11 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
 
 use super::receiver::Receiver;
 use super::routes;
 use crate::capture::failure::{Cause, Failure};
-use crate::signals::StopSignal;
 use crate::terminal::print_status;
 
 /// Further connections wait.
@@ -71,11 +71,11 @@ impl Listener {
     }
 
     /// Serves until `stop`, and then completes the requests in progress.
-    pub(super) async fn serve(self, receiver: &Arc<Receiver>, mut stop: StopSignal) {
+    pub(super) async fn serve(self, receiver: &Arc<Receiver>, stop: CancellationToken) {
         let mut connections = JoinSet::new();
         loop {
             let accepted = tokio::select! {
-                () = stop.wait() => break,
+                () = stop.cancelled() => break,
                 Some(_) = connections.join_next() => continue,
                 accepted = self.socket.accept(), if connections.len() < MAX_CONNECTIONS => accepted,
             };
@@ -102,7 +102,7 @@ async fn serve_connection(
     socket: impl AsyncRead + AsyncWrite + Unpin,
     receiver: &Arc<Receiver>,
     peer: IpAddr,
-    mut stop: StopSignal,
+    stop: CancellationToken,
 ) {
     let service =
         service_fn(|request| async move { Ok::<_, Infallible>(routes::respond(receiver, peer, request).await) });
@@ -114,7 +114,7 @@ async fn serve_connection(
     let mut connection = Box::pin(connection);
     tokio::select! {
         _ = connection.as_mut() => return,
-        () = stop.wait() => connection.as_mut().graceful_shutdown(),
+        () = stop.cancelled() => connection.as_mut().graceful_shutdown(),
     }
     drop(connection.await);
 }

@@ -20,6 +20,7 @@ use std::time::Duration;
 use clap::{ArgAction, Args};
 use tailwater_capture::text::parse_size;
 use tailwater_capture::{AlertInput, AlertRules, Recorder, RecorderOptions, Redaction};
+use tokio_util::sync::CancellationToken;
 
 use self::listener::Listener;
 pub(super) use self::receiver::Receiver;
@@ -30,7 +31,7 @@ use super::commands::{Output, warn};
 use super::failure::Failure;
 use super::kube::args::ClusterArgs;
 use super::settings::{Settings, read_rules};
-use crate::signals::StopSignal;
+use crate::signals::stop_on_signal;
 use crate::terminal::print_status;
 use crate::view;
 
@@ -166,18 +167,21 @@ impl Opened {
         self,
         address: &str,
         program: &str,
-        signal: &mut StopSignal,
-        work: impl AsyncFnOnce(StopSignal) -> T,
+        signal: &mut CancellationToken,
+        work: impl AsyncFnOnce(CancellationToken) -> T,
     ) -> Result<T, Failure> {
-        let (Self { receiver, dir, rules, is_headless, .. }, (stop_sender, stop)) = (self, StopSignal::manual());
+        let Self { receiver, dir, rules, is_headless, .. } = self;
+        let stop_sender = CancellationToken::new();
+        let stop = stop_sender.clone();
         receiver.webhooks.send("start", None, None);
-        let (ended_sender, mut ended) = StopSignal::manual();
+        let ended_sender = CancellationToken::new();
+        let ended = ended_sender.clone();
         let working = async {
             let result = tokio::select! {
                 result = work(stop) => result,
                 never = tick(&receiver, rules) => match never {},
             };
-            ended_sender.send_replace(true);
+            ended_sender.cancel();
             result
         };
         let ending = async {
@@ -189,11 +193,11 @@ impl Opened {
             // The receiver goes on if its viewer fails.
             if viewed.is_none_or(|viewed| viewed.inspect_err(|failure| warn(&failure.message)).is_err()) {
                 tokio::select! {
-                    () = signal.wait() => {}
-                    () = ended.wait() => {}
+                    () = signal.cancelled() => {}
+                    () = ended.cancelled() => {}
                 }
             }
-            stop_sender.send_replace(true);
+            stop_sender.cancel();
         };
         let (result, ()) = tokio::join!(Box::pin(working), Box::pin(ending));
         let stats = tokio::task::block_in_place(|| receiver.stop());
@@ -244,7 +248,7 @@ pub(super) async fn run(args: RecvArgs, output: Output) -> Result<(), Failure> {
         return in_cluster((cluster, args.image, ttl, flags), local, output).await;
     }
     let listen = args.listen.or_else(|| settings.get("addr")).unwrap_or_else(|| "127.0.0.1:3100".to_owned());
-    let mut signal = StopSignal::listen()?;
+    let signal = stop_on_signal()?;
     tailwater_server::raise_open_file_limit();
     let listener = Listener::bind(&listen, args.tls_cert.zip(args.tls_key)).await?;
     let (opened, shown) = (local.open()?, listener.shown.clone());
@@ -253,7 +257,7 @@ pub(super) async fn run(args: RecvArgs, output: Output) -> Result<(), Failure> {
     }
     print_status(&format!("{} recv listening on {shown}, writing to {}", output.program, opened.dir.display()));
     let receiver = Arc::clone(&opened.receiver);
-    opened.run(&shown, output.program, &mut signal, async |stop| listener.serve(&receiver, stop).await).await
+    opened.run(&shown, output.program, &signal, async |stop| listener.serve(&receiver, stop).await).await
 }
 
 /// A size in the largest unit that divides it.

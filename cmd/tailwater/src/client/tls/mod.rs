@@ -262,8 +262,8 @@ mod tests {
         config.ingester.wal.enabled = false;
         let server = Box::pin(tailwater_server::Server::start(config)).await.unwrap();
         let address = server.addrs().http;
-        let (_stop, mut stopped) = crate::signals::StopSignal::manual();
-        tokio::spawn(server.run_until(async move { stopped.wait().await }));
+        let stopped = tokio_util::sync::CancellationToken::new();
+        tokio::spawn(server.run_until(async move { stopped.cancelled().await }));
 
         let endpoint = |addr: String, tls_ca: Option<PathBuf>| {
             let tls = TlsArgs { tls_ca, ..TlsArgs::default() };

@@ -29,6 +29,7 @@ use tokio::time::{sleep, timeout};
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_util::sync::CancellationToken;
 
 use super::event::TailEvent;
 use super::ledger::Ledger;
@@ -39,7 +40,6 @@ use crate::client::response::{DroppedLines, log_entries};
 use crate::client::socket::{self, Socket};
 use crate::client::{ClientError, Endpoint, hint};
 use crate::error::Error;
-use crate::signals::StopSignal;
 use crate::terminal::escape;
 use crate::terminal::render::EntryWriter;
 use crate::timer::wait_until;
@@ -103,7 +103,7 @@ enum ConnectionEnd {
 pub(crate) struct ReconnectingTail<R> {
     endpoint: Arc<Endpoint>,
     options: TailOptions,
-    stop: StopSignal,
+    stop: CancellationToken,
     renderer: R,
     printed: PrintedLines,
     ledger: Ledger,
@@ -120,7 +120,7 @@ pub(crate) struct ReconnectingTail<R> {
 
 impl<R: EntryWriter> ReconnectingTail<R> {
     /// Creates a tail. It connects in [`Self::run`].
-    pub(crate) fn new(endpoint: Arc<Endpoint>, options: TailOptions, stop: StopSignal, renderer: R) -> Self {
+    pub(crate) fn new(endpoint: Arc<Endpoint>, options: TailOptions, stop: CancellationToken, renderer: R) -> Self {
         Self {
             endpoint,
             options,
@@ -240,7 +240,7 @@ impl<R: EntryWriter> ReconnectingTail<R> {
     /// Waits for `duration`. Returns early with true if the user stops the tail.
     async fn stopped_during(&mut self, duration: Duration) -> bool {
         tokio::select! {
-            () = self.stop.wait() => true,
+            () = self.stop.cancelled() => true,
             () = sleep(duration) => false,
         }
     }
@@ -271,7 +271,7 @@ impl<R: EntryWriter> ReconnectingTail<R> {
             ],
         );
         tokio::select! {
-            () = self.stop.wait() => Ok(None),
+            () = self.stop.cancelled() => Ok(None),
             socket = socket::open(&endpoint, &target, READ_BUFFER_BYTES) => socket.map(Some),
         }
     }
@@ -303,7 +303,7 @@ impl<R: EntryWriter> ReconnectingTail<R> {
         let disconnected = |reason: String| Ok(ConnectionEnd::Disconnected { reason });
         let mut pinged = false;
         loop {
-            if self.stop.is_requested() {
+            if self.stop.is_cancelled() {
                 close(&mut socket).await;
                 return Ok(ConnectionEnd::Stopped);
             }
@@ -319,7 +319,7 @@ impl<R: EntryWriter> ReconnectingTail<R> {
                     }
                     let read_timeout = if pinged { PING_TIMEOUT } else { Duration::MAX };
                     tokio::select! {
-                        () = self.stop.wait() => continue,
+                        () = self.stop.cancelled() => continue,
                         () = wait_until(next_write) => continue,
                         message = timeout(read_timeout, socket.next()) => match message {
                             Ok(message) => message,

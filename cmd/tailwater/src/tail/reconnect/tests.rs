@@ -15,7 +15,8 @@ async fn tail_with_file(
     reconnect: bool,
     resume_file: Option<PathBuf>,
 ) -> (String, Vec<TailEvent>, Ledger, Result<(), Error>) {
-    let (stop_sender, stop) = StopSignal::manual();
+    let stop_sender = CancellationToken::new();
+    let stop = stop_sender.clone();
     let plain = Palette::new(false);
     let screen = Screen { out_is_terminal: false, out: plain, err: plain, err_is_terminal: false };
     let renderer = EntryRenderer::new(
@@ -42,14 +43,14 @@ async fn tail_with_file(
 struct StopAfterLines {
     text: Vec<u8>,
     lines: u64,
-    stop_sender: tokio::sync::watch::Sender<bool>,
+    stop_sender: CancellationToken,
 }
 
 impl Write for StopAfterLines {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         self.text.extend_from_slice(bytes);
         if self.text.iter().filter(|b| **b == b'\n').count() as u64 >= self.lines {
-            self.stop_sender.send_replace(true);
+            self.stop_sender.cancel();
         }
         Ok(bytes.len())
     }
