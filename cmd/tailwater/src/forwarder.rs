@@ -183,7 +183,7 @@ pub(crate) async fn run() -> Result<(), Error> {
     if let Some(address) =
         Some(variable("HEALTH_ADDR").unwrap_or("0.0.0.0:9091".to_owned())).filter(|address| address != "off")
     {
-        let address = crate::serve::parse_listen_addr(&address)
+        let address = tailwater_net::parse_listen_addr(&address)
             .map_err(|error| Error::Usage(format!("LOGTAP_HEALTH_ADDR: {error}")))?;
         // The sidecar of another session may have the port, and answers the probes of both.
         match crate::agent::metrics::serve(&address, &shipper, own_metrics).await {

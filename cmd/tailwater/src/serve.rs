@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use tailwater_config::{Config, LoadedConfig, environment};
+use tailwater_net::{ListenAddr, parse_listen_addr};
 use tailwater_server::{ErrorKind, Server, logging, raise_open_file_limit};
 
 use crate::error::Error;
@@ -110,15 +111,6 @@ enum LogFormat {
     Json,
 }
 
-/// An address to listen on.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ListenAddr {
-    /// Name or address. IPv6 addresses are in brackets.
-    pub(crate) host: String,
-    /// 0 picks a free port.
-    pub(crate) port: u16,
-}
-
 /// Runs the server until it is stopped.
 ///
 /// # Errors
@@ -214,19 +206,6 @@ impl ServeArgs {
         set("server.log_format", name(self.log_format.and_then(|f| f.to_possible_value())));
         settings
     }
-}
-
-/// Parses `host:port`, `[v6]:port` or `:port` (all addresses).
-pub(crate) fn parse_listen_addr(text: &str) -> Result<ListenAddr, String> {
-    let usage_error =
-        || format!("{text:?} is not an address to listen on; write HOST:PORT, for example 127.0.0.1:3100");
-    let (host, port) = text.rsplit_once(':').ok_or_else(usage_error)?;
-    let bracketed = host.starts_with('[') && host.ends_with(']');
-    if host.contains(':') && !bracketed {
-        return Err(usage_error());
-    }
-    let port = port.parse().map_err(|_| usage_error())?;
-    Ok(ListenAddr { host: if host.is_empty() { "0.0.0.0".to_owned() } else { host.to_owned() }, port })
 }
 
 #[cfg(test)]

@@ -50,7 +50,7 @@ pub use open_files::raise_open_file_limit;
 pub use push::loader::Loader;
 pub use server::{Addrs, Server};
 pub use storage::{open_backup, open_storage, open_storage_read_only};
-pub use tls::{Certificates, tls_identity};
+pub use tls::Certificates;
 
 /// Reason why a server does not start.
 #[derive(Debug, thiserror::Error)]

@@ -10,11 +10,11 @@ use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tailwater_agent::{Delivery, Shipper, metrics_text};
+use tailwater_net::ListenAddr;
 use tailwater_source::Sink;
 use tokio::net::TcpListener;
 
 use crate::error::Error;
-use crate::serve::ListenAddr;
 
 /// Further connections wait.
 const MAX_CONNECTIONS: usize = 8;

@@ -13,6 +13,7 @@ use clap::{ArgMatches, Args};
 use tailwater_agent::{BatchEncoder, DiskBuffer, Enricher, OnDemand, Processing, Shipper, Stages, Tally};
 use tailwater_model::format::{format_count, format_number};
 use tailwater_model::parse::parse_duration;
+use tailwater_net::{ListenAddr, parse_listen_addr};
 use tailwater_source::{NoticeKind, Options, Sink, Sources};
 
 use self::identity::IdentityArgs;
@@ -24,7 +25,6 @@ use crate::collect::report::print_notices;
 use crate::collect::{Collection, PATIENCE, conclude, default_state, open_sink};
 use crate::error::Error;
 use crate::project::state_folder;
-use crate::serve::{ListenAddr, parse_listen_addr};
 use crate::terminal::level::Level;
 use crate::terminal::{Screen, print_status};
 

@@ -13,6 +13,7 @@ use tailwater_capture::{
 };
 use tailwater_config::Config;
 use tailwater_model::format::format_count;
+use tailwater_net::{ListenAddr, parse_listen_addr};
 use tailwater_server::{Loader, Server};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -24,7 +25,6 @@ use super::failure::Failure;
 use super::{LOGTAP, block_on};
 use crate::client::ServerArgs;
 use crate::project::local_config;
-use crate::serve::{ListenAddr, parse_listen_addr};
 use crate::signals::EndSignals;
 use crate::terminal::{escape, print_status};
 use crate::view::{self, Focus, Route};

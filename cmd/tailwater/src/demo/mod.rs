@@ -13,6 +13,7 @@ use clap::Args;
 use tailwater_config::Config;
 use tailwater_model::Timestamp;
 use tailwater_model::parse::parse_duration;
+use tailwater_net::{ListenAddr, parse_listen_addr};
 use tailwater_server::Server;
 use tokio_util::sync::CancellationToken;
 
@@ -20,7 +21,6 @@ use self::shop::DemoShop;
 use self::source::DemoSource;
 use crate::client::{Endpoint, ServerArgs};
 use crate::error::Error;
-use crate::serve::{ListenAddr, parse_listen_addr};
 use crate::signals::stop_on_signal;
 use crate::tail::event::TailEvent;
 use crate::tail::reconnect::{ReconnectingTail, TailOptions};

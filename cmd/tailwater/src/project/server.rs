@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tailwater_config::Config;
+use tailwater_net::ListenAddr;
 use tailwater_server::Server;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -18,7 +19,6 @@ use super::{DEFAULT_ADDRESS, Project, RETENTION};
 use crate::client::address_file::POLL_INTERVAL;
 use crate::client::{Endpoint, HttpClient};
 use crate::error::Error;
-use crate::serve::ListenAddr;
 use crate::terminal::print_status;
 
 /// Time for a server to start and to recover its log.

@@ -150,7 +150,7 @@ impl Args {
                 self.set("client.url", &format!("{base}/loki/api/v1/push"));
             }
             "metrics-listen" => {
-                let address = crate::serve::parse_listen_addr(text?)?;
+                let address = tailwater_net::parse_listen_addr(text?)?;
                 self.set("server.http_listen_address", address.host.trim_matches(['[', ']']));
                 self.set("server.http_listen_port", &address.port.to_string());
             }

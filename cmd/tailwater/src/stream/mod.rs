@@ -18,6 +18,7 @@ use clap::{ArgMatches, Args};
 use tailwater_agent::{BatchEncoder, Enricher, Processing, Shipper};
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_number;
+use tailwater_net::{ListenAddr, parse_listen_addr};
 use tailwater_source::{COMPOSE_FILES, Options, Program, Sink, Sources};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -31,7 +32,6 @@ use crate::collect::report::print_notices;
 use crate::collect::{Collection, PATIENCE, conclude, default_state, open_sink};
 use crate::error::Error;
 use crate::project::{Project, ProjectServer, Role, state_folder};
-use crate::serve::{ListenAddr, parse_listen_addr};
 use crate::terminal::render::{EntryRenderer, TimeFormat};
 use crate::terminal::{OutputArgs, OutputFormat, Screen, print_status};
 use crate::view::{self, Route};

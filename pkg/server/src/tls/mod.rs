@@ -19,13 +19,13 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::{Mutex, RwLock};
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tailwater_config::{ClientAuth, ClientTlsConfig, ServerTlsConfig};
+use tailwater_net::tls::provider;
 
 /// Interval at which the files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
@@ -93,33 +93,10 @@ pub(crate) fn client_config(files: &ClientTlsConfig, protocol: &[u8]) -> Result<
     Ok(Arc::new(config))
 }
 
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
-}
-
 fn identity(cert: &Path, key: &Path) -> Result<Arc<SingleCertAndKey>, CertificateError> {
     let chain = certificates(cert)?;
     let key = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(|error| CertificateError::new(key, error))?;
-    tls_identity(chain, key).map_err(|error| CertificateError::new(cert, error))
-}
-
-/// Combines a certificate chain with its key. Unlike rustls it takes certificates of version 1,
-/// which `openssl x509 -req` writes.
-///
-/// # Errors
-/// The key is of an unsupported kind, or does not belong to the first certificate.
-pub fn tls_identity(
-    chain: Vec<CertificateDer<'static>>,
-    key: PrivateKeyDer<'static>,
-) -> Result<Arc<SingleCertAndKey>, &'static str> {
-    let key = provider().key_provider.load_private_key(key);
-    let key = key.map_err(|_| "its key is not supported; allowed: RSA of 2048 to 4096 bits, P-256, P-384, Ed25519")?;
-    if let Some(public) = key.public_key()
-        && !chain.first().is_some_and(|own| own.windows(public.len()).any(|part| *part == *public))
-    {
-        return Err("the key does not belong to the first certificate");
-    }
-    Ok(Arc::new(CertifiedKey::new(chain, key).into()))
+    tailwater_net::tls::identity(chain, key).map_err(|error| CertificateError::new(cert, error))
 }
 
 fn roots(file: &Path) -> Result<RootCertStore, CertificateError> {

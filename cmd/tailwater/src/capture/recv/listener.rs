@@ -130,7 +130,7 @@ fn acceptor(chain_file: &Path, key_file: &Path) -> Result<TlsAcceptor, Failure> 
         chain.ok().filter(|chain| !chain.is_empty()).ok_or_else(|| invalid(chain_file, "has no certificate in PEM"))?;
     let key = PrivateKeyDer::from_pem_slice(read(key_file)?.as_bytes())
         .map_err(|_| invalid(key_file, "has no unencrypted key in PEM"))?;
-    let identity = tailwater_server::tls_identity(chain, key)
+    let identity = tailwater_net::tls::identity(chain, key)
         .map_err(|text| Failure::usage(format!("{}: {text}", key_file.display())))?;
     let builder = rustls::ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
     let builder = builder.with_safe_default_protocol_versions().map_err(|error| Failure::failed(error.to_string()))?;

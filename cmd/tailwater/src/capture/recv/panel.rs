@@ -7,12 +7,12 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use tailwater_capture::text::{count, number, size};
 use tailwater_capture::{Capture, Faults, Filter};
+use tailwater_net::ListenAddr;
 
 use super::metrics::Metrics;
 use super::receiver::Receiver;
 use crate::capture::failure::Failure;
 use crate::capture::open::{Opening, serve};
-use crate::serve::ListenAddr;
 use crate::view::{Options, Route};
 
 const TALKERS: usize = 5;

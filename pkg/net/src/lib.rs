@@ -1,0 +1,6 @@
+//! Network helpers that servers and clients share.
+
+mod address;
+pub mod tls;
+
+pub use address::{ListenAddr, parse_listen_addr};
