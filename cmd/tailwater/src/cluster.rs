@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use clap::{Arg, Args, Subcommand};
 use serde::Deserialize;
+use tailwater_client::{ClientError, HttpClient};
 use tailwater_model::format::format_count;
 use tailwater_store::catalog::HeldDay;
+use tailwater_terminal::style::Palette;
+use tailwater_terminal::{Screen, escape, print_status};
 
-use crate::client::{ClientError, HttpClient, ServerArgs};
 use crate::error::Error;
-use crate::terminal::style::Palette;
-use crate::terminal::{Screen, escape, print_status};
+use crate::flags::ServerArgs;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use tailwater_config::{Config, ImportedConfig, environment};
+use tailwater_terminal::{escape, print_status};
 
 use crate::error::Error;
-use crate::terminal::{escape, print_status};
 
 const IMPORT_HELP: &str = "\
 Example:

@@ -23,7 +23,7 @@ pub(crate) enum Error {
     Output(#[from] io::Error),
     /// The server cannot be reached or refuses the request.
     #[error("{0}")]
-    Client(#[from] crate::client::ClientError),
+    Client(#[from] tailwater_client::ClientError),
 }
 
 impl From<tailwater_source::Error> for Error {
@@ -32,6 +32,23 @@ impl From<tailwater_source::Error> for Error {
             tailwater_source::Error::Usage(text) => Self::Usage(text),
             other => Self::Failed(other.to_string()),
         }
+    }
+}
+
+impl From<tailwater_client::Error> for Error {
+    fn from(error: tailwater_client::Error) -> Self {
+        match error {
+            tailwater_client::Error::Usage(text) => Self::Usage(text),
+            tailwater_client::Error::Failed(text) => Self::Failed(text),
+            tailwater_client::Error::Output(error) => Self::Output(error),
+            tailwater_client::Error::Client(error) => Self::Client(error),
+        }
+    }
+}
+
+impl From<tailwater_terminal::signals::Error> for Error {
+    fn from(error: tailwater_terminal::signals::Error) -> Self {
+        Self::Failed(error.to_string())
     }
 }
 

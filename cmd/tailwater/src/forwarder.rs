@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use hyper::HeaderMap;
 use serde_json::{Value, json};
 use tailwater_agent::{BatchEncoder, Body, Delivery, Destination, Enricher, Processing, Response, Shipper};
+use tailwater_client::{Endpoint, HttpClient, TlsOptions};
 use tailwater_kube::Target;
 use tailwater_model::format::format_number;
 use tailwater_model::{Labels, Timestamp};
@@ -19,17 +20,16 @@ use tailwater_source::kubernetes::{Api, path};
 use tailwater_source::{
     Checkpoints, Chunk, Event, KubernetesOptions, Notice, NoticeKind, Options, Sink, Sources, Start, scrape,
 };
+use tailwater_terminal::signals::stop_on_signal;
+use tailwater_terminal::{Screen, print_status};
 use tailwater_wire::compress::BodyLimits;
 use tailwater_wire::push::decode_snappy;
 use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 
-use crate::client::{Endpoint, HttpClient, TlsArgs};
 use crate::collect::default_state;
 use crate::collect::report::{Outcome, notice_line};
 use crate::error::Error;
-use crate::signals::stop_on_signal;
-use crate::terminal::{Screen, print_status};
 
 const DEFAULT_BUFFER_BYTES: usize = 1 << 20;
 const MIN_BUFFER_BYTES: usize = 64 << 10;
@@ -79,7 +79,7 @@ impl Destination for JsonPushes {
 
     async fn push(&mut self, body: &Body) -> Response {
         match to_json(body) {
-            Some(json) => self.0.push_as("application/json", json.into()).await,
+            Some(json) => tailwater_agent::push_once(&mut self.0, "application/json", json.into()).await,
             None => Response::Refused("a batch cannot be decoded".to_owned(), Some(body.lines)),
         }
     }
@@ -154,7 +154,7 @@ pub(crate) async fn run() -> Result<(), Error> {
     let skips_verification =
         variable("TLS_SKIP_VERIFY").is_some_and(|text| crate::capture::parse_bool(&text) == Ok(true));
     let endpoint =
-        Endpoint::parse(&target.url(), HeaderMap::new(), &TlsArgs { skips_verification, ..TlsArgs::default() })?;
+        Endpoint::parse(&target.url(), HeaderMap::new(), &TlsOptions { skips_verification, ..TlsOptions::default() })?;
     let (signal, screen, started) = (stop_on_signal()?, Screen::detect(false), Instant::now());
 
     let kubernetes =

@@ -5,12 +5,12 @@ mod agent;
 mod allocator;
 mod bench;
 mod capture;
-mod client;
 mod cluster;
 mod collect;
 mod config;
 mod demo;
 mod error;
+mod flags;
 #[cfg(feature = "kubernetes")]
 mod forwarder;
 mod huge_pages;
@@ -22,23 +22,18 @@ mod query;
 mod request;
 mod serve;
 mod sessions;
-mod signals;
 mod storage;
 mod stream;
 mod tail;
-mod terminal;
-#[cfg(test)]
-mod testing;
-mod timer;
 mod token;
 mod view;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use tailwater_terminal::{Screen, print_status};
 
 use crate::error::Error;
-use crate::terminal::{Screen, print_status};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -172,7 +167,7 @@ fn block_on_threads(workers: Option<usize>, command: impl Future<Output = Result
 fn print_error(error: &Error) {
     if let Some(message) = error.message() {
         let screen = Screen::detect(false);
-        print_status(&format!("{} {}", screen.err.failure("error:"), terminal::escape::message(&message)));
+        print_status(&format!("{} {}", screen.err.failure("error:"), tailwater_terminal::escape::message(&message)));
     }
 }
 

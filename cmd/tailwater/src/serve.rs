@@ -6,11 +6,11 @@ use clap::{Args, ValueEnum};
 use tailwater_config::{Config, LoadedConfig, environment};
 use tailwater_net::{ListenAddr, parse_listen_addr};
 use tailwater_server::{ErrorKind, Server, logging, raise_open_file_limit};
+use tailwater_terminal::print_status;
+use tailwater_terminal::signals::{Hangup, stop_on_signal};
 
 use crate::error::Error;
 use crate::huge_pages;
-use crate::signals::{Hangup, stop_on_signal};
-use crate::terminal::print_status;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -205,22 +205,5 @@ impl ServeArgs {
         set("server.log_level", name(self.log_level.and_then(|l| l.to_possible_value())));
         set("server.log_format", name(self.log_format.and_then(|f| f.to_possible_value())));
         settings
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn listen_address_needs_host_and_port() {
-        let listen = |host: &str, port| Ok(ListenAddr { host: host.to_owned(), port });
-        assert_eq!(parse_listen_addr("127.0.0.1:0"), listen("127.0.0.1", 0));
-        assert_eq!(parse_listen_addr("[::1]:3100"), listen("[::1]", 3100));
-        assert_eq!(parse_listen_addr("localhost:80"), listen("localhost", 80));
-        assert_eq!(parse_listen_addr(":3100"), listen("0.0.0.0", 3100));
-        for bad in ["3100", "127.0.0.1", "::1:3100", "host:port", "host:70000", ""] {
-            assert!(parse_listen_addr(bad).is_err(), "{bad}");
-        }
     }
 }

@@ -21,3 +21,20 @@ pub fn parse_listen_addr(text: &str) -> Result<ListenAddr, String> {
     let port = port.parse().map_err(|_| usage_error())?;
     Ok(ListenAddr { host: if host.is_empty() { "0.0.0.0".to_owned() } else { host.to_owned() }, port })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listen_address_needs_host_and_port() {
+        let listen = |host: &str, port| Ok(ListenAddr { host: host.to_owned(), port });
+        assert_eq!(parse_listen_addr("127.0.0.1:0"), listen("127.0.0.1", 0));
+        assert_eq!(parse_listen_addr("[::1]:3100"), listen("[::1]", 3100));
+        assert_eq!(parse_listen_addr("localhost:80"), listen("localhost", 80));
+        assert_eq!(parse_listen_addr(":3100"), listen("0.0.0.0", 3100));
+        for bad in ["3100", "127.0.0.1", "::1:3100", "host:port", "host:70000", ""] {
+            assert!(parse_listen_addr(bad).is_err(), "{bad}");
+        }
+    }
+}

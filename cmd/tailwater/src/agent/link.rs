@@ -10,15 +10,14 @@ use std::time::Duration;
 use futures_util::{SinkExt as _, StreamExt as _};
 use hyper::StatusCode;
 use tailwater_agent::{OnDemand, Tally};
+use tailwater_client::socket::{self, Socket};
+use tailwater_client::{ClientError, Endpoint};
 use tailwater_model::format::{format_bytes, format_duration, format_time};
 use tailwater_model::{LogLimiter, Timestamp};
 use tailwater_sessions::protocol::{self, FromAgent, Hello, ToAgent, Welcome};
 use tailwater_source::{NoticeKind, Sink};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_tungstenite::tungstenite::Message;
-
-use crate::client::socket::{self, Socket};
-use crate::client::{ClientError, Endpoint};
 
 const READ_BUFFER_BYTES: usize = 4 << 10;
 

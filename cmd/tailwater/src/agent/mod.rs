@@ -15,18 +15,18 @@ use tailwater_model::format::{format_count, format_number};
 use tailwater_model::parse::parse_duration;
 use tailwater_net::{ListenAddr, parse_listen_addr};
 use tailwater_source::{NoticeKind, Options, Sink, Sources};
+use tailwater_terminal::level::Level;
+use tailwater_terminal::{Screen, print_status};
 
 use self::identity::IdentityArgs;
 pub(crate) use self::identity::parse_agent_id;
 use self::link::Link;
-use crate::client::ServerArgs;
 use crate::collect::args::{CollectArgs, SOURCES_HELP, SourceArgs, parse_size};
 use crate::collect::report::print_notices;
 use crate::collect::{Collection, PATIENCE, conclude, default_state, open_sink};
 use crate::error::Error;
+use crate::flags::ServerArgs;
 use crate::project::state_folder;
-use crate::terminal::level::Level;
-use crate::terminal::{Screen, print_status};
 
 const EXAMPLES: &str = "\
 Examples:

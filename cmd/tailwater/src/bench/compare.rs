@@ -2,11 +2,11 @@
 
 use serde::Serialize;
 use tailwater_model::format::format_number;
+use tailwater_terminal::escape;
+use tailwater_terminal::style::Palette;
+use tailwater_terminal::table::{Align, TextTable};
 
 use super::report::Report;
-use crate::terminal::escape;
-use crate::terminal::style::Palette;
-use crate::terminal::table::{Align, TextTable};
 
 /// A figure of a report: its name in JSON, its name in the table, and its value if it has one.
 type Figure = (&'static str, &'static str, fn(&Report) -> Option<f64>);

@@ -20,6 +20,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use hdrhistogram::Histogram;
 use hyper::StatusCode;
+use tailwater_client::push::sender::PROTOBUF_CONTENT_TYPE;
+use tailwater_client::{ClientError, Endpoint, HttpClient};
 use tailwater_model::Timestamp;
 use tailwater_wire::push::{PushEntry, encode_request};
 use tokio::sync::Semaphore;
@@ -28,8 +30,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::delivery::{SentLines, new_latency_histogram};
 use super::line::{LineHeader, LineTemplate};
-use crate::client::{ClientError, Endpoint, HttpClient};
-use crate::push::sender::PROTOBUF_CONTENT_TYPE;
 
 const PUSH_PATH: &str = "/loki/api/v1/push";
 const JSON_CONTENT_TYPE: &str = "application/json";
@@ -438,8 +438,9 @@ fn encode_json<'a>(streams: impl Iterator<Item = (&'a str, Vec<&'a [u8]>)>, time
 
 #[cfg(test)]
 mod tests {
+    use tailwater_client::testing::{FakeLoki, lines_of_body};
+
     use super::*;
-    use crate::testing::{FakeLoki, lines_of_body};
 
     fn options() -> LoadOptions {
         LoadOptions {
@@ -488,7 +489,8 @@ mod tests {
 
     #[test]
     fn json_and_protobuf_hold_the_same_lines() {
-        let endpoint = Arc::new(crate::client::ServerArgs::local("127.0.0.1:1".parse().unwrap()).endpoint().unwrap());
+        let endpoint =
+            Arc::new(tailwater_client::EndpointOptions::local("127.0.0.1:1".parse().unwrap()).endpoint().unwrap());
         let worker = |format| {
             PushWorker::new(std::slice::from_ref(&endpoint), &LoadOptions { format, ..options() }, 0, 1).body(1_000)
         };

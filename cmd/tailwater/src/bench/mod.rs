@@ -17,16 +17,16 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 use tailwater_model::parse::parse_duration;
+use tailwater_terminal::Screen;
+use tailwater_terminal::signals::stop_on_signal;
 
 use self::compare::Comparison;
 use self::line::{MAX_STREAMS, MIN_LINE_BYTES};
 use self::load::{LoadOptions, PushFormat};
 use self::report::LoadReport;
 use self::scenario::{Target, measure};
-use crate::client::ServerArgs;
 use crate::error::Error;
-use crate::signals::stop_on_signal;
-use crate::terminal::Screen;
+use crate::flags::ServerArgs;
 
 const EXAMPLES: &str = "\
 Examples:

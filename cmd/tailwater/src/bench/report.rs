@@ -7,9 +7,8 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 use tailwater_model::format::{format_bytes, format_count, format_duration, format_number};
-
-use crate::terminal::escape;
-use crate::terminal::style::Palette;
+use tailwater_terminal::escape;
+use tailwater_terminal::style::Palette;
 
 /// The whole report. Field names are part of the JSON format. Their suffixes name the units.
 #[derive(Debug, Serialize)]

@@ -5,8 +5,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hyper::StatusCode;
+use tailwater_client::{ClientError, Endpoint, HttpClient, hint};
 use tailwater_model::Timestamp;
 use tailwater_model::format::{format_count, format_duration};
+use tailwater_terminal::{Screen, escape, print_status};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -17,9 +19,8 @@ use super::load::{self, LoadResult};
 use super::process::{self, ProcessUsage};
 use super::report::{IdleTailsReport, LatencyReport, PushReport, QueryReport, Report, ServerUsageReport, TailsReport};
 use super::tails::{BenchTail, BenchTailOptions, ReadPace, RunPhase, TailOutcome, open_idle, open_stuck};
-use crate::client::{ClientError, Endpoint, HttpClient, ServerArgs, hint};
 use crate::error::Error;
-use crate::terminal::{Screen, escape, print_status};
+use crate::flags::ServerArgs;
 
 /// Time between opening idle tails and reading the server's memory.
 const IDLE_SETTLE_TIME: Duration = Duration::from_secs(3);

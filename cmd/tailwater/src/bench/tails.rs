@@ -5,6 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt as _;
+use tailwater_client::http::error_chain;
+use tailwater_client::socket::{self, Socket};
+use tailwater_client::{ClientError, Endpoint};
 use tailwater_model::Timestamp;
 use tailwater_wire::frame::decode_tail;
 use tokio::sync::watch;
@@ -14,9 +17,6 @@ use tokio_tungstenite::tungstenite::Message;
 
 use super::delivery::DeliveryTracker;
 use super::line::LineScanner;
-use crate::client::http::error_chain;
-use crate::client::socket::{self, Socket};
-use crate::client::{ClientError, Endpoint};
 
 const TAIL_PATH: &str = "/loki/api/v1/tail";
 const BUSY_READ_BUFFER: usize = 128 << 10;

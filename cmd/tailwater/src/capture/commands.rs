@@ -12,11 +12,11 @@ use tailwater_capture::{
     Bucket, Capture, Diff, Entry, ErrorKind, ExportFormat, Filter, Follower, GrepOptions, MAX_EXPIRY, POLL_INTERVAL,
     Retention, TriageOptions, catalog, collect, extract, merge, write_watched,
 };
+use tailwater_terminal::{escape, print_status};
 
 use super::args::{Command, DiffArgs, ErrorRules, FileFormat, GrepArgs, TriageArgs, UploadArgs};
 use super::failure::{Cause, Failure};
 use super::{LOGTAP, block_on, kube, open, record, recv, settings};
-use crate::terminal::{escape, print_status};
 
 const OUTPUT_BUFFER_BYTES: usize = 64 << 10;
 const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -6,10 +6,10 @@ use std::process::ExitCode;
 use hyper::StatusCode;
 use serde::Serialize;
 use tailwater_capture::ErrorKind;
+use tailwater_client::ClientError;
+use tailwater_terminal::{Screen, escape, print_status};
 
-use crate::client::ClientError;
 use crate::error::Error;
-use crate::terminal::{Screen, escape, print_status};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -108,6 +108,18 @@ impl From<tailwater_capture::Error> for Failure {
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         tailwater_capture::Error::from(error).into()
+    }
+}
+
+impl From<tailwater_client::Error> for Failure {
+    fn from(error: tailwater_client::Error) -> Self {
+        Error::from(error).into()
+    }
+}
+
+impl From<tailwater_terminal::signals::Error> for Failure {
+    fn from(error: tailwater_terminal::signals::Error) -> Self {
+        Error::from(error).into()
     }
 }
 

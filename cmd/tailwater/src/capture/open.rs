@@ -11,10 +11,13 @@ use clap::Args;
 use tailwater_capture::{
     Capture, Entry, Error, ErrorKind, Faults, Filter, Follower, Importer, POLL_INTERVAL, Period, Time,
 };
+use tailwater_client::EndpointOptions;
 use tailwater_config::Config;
 use tailwater_model::format::format_count;
 use tailwater_net::{ListenAddr, parse_listen_addr};
 use tailwater_server::{Loader, Server};
+use tailwater_terminal::signals::EndSignals;
+use tailwater_terminal::{escape, print_status};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -23,10 +26,7 @@ use super::args::{FilterArgs, JsonArgs, parse_length};
 use super::commands::{Output, print_account, warn, with_capture};
 use super::failure::Failure;
 use super::{LOGTAP, block_on};
-use crate::client::ServerArgs;
 use crate::project::local_config;
-use crate::signals::EndSignals;
-use crate::terminal::{escape, print_status};
 use crate::view::{self, Focus, Route};
 
 /// A replay skips the rest of a longer pause.
@@ -158,8 +158,9 @@ pub(super) async fn serve(opening: Opening) -> Result<(), Failure> {
             signals.next().await;
             return Ok(());
         };
-        let endpoint = ServerArgs { addr: Some(url.trim_end_matches("/ui/").to_owned()), ..ServerArgs::local(address) }
-            .endpoint()?;
+        let endpoint =
+            EndpointOptions { addr: Some(url.trim_end_matches("/ui/").to_owned()), ..EndpointOptions::local(address) }
+                .endpoint()?;
         let focus = if viewer.replay_speed.is_some() { Focus::Oldest } else { Focus::Newest };
         Box::pin(view::show(Arc::new(endpoint), view::Options { route: Route { focus, ..route }, ..viewer })).await
     };

@@ -2,7 +2,6 @@
 //! in this order.
 
 pub(crate) mod args;
-mod destination;
 pub(crate) mod flags;
 pub(crate) mod report;
 
@@ -12,7 +11,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tailwater_agent::Shipper;
+use tailwater_client::{Endpoint, HttpClient};
 use tailwater_source::{Checkpoints, NoticeKind, Options, Program, Sink, Sources};
+use tailwater_terminal::signals::{EndSignals, INTERRUPTED_EXIT_CODE};
+use tailwater_terminal::{Screen, print_status};
 use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -20,11 +22,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use self::args::CollectArgs;
 use self::report::Outcome;
-use crate::client::{Endpoint, HttpClient};
 use crate::error::Error;
 use crate::project::state_folder;
-use crate::signals::{EndSignals, INTERRUPTED_EXIT_CODE};
-use crate::terminal::{Screen, print_status};
 
 /// Time for which a server may store nothing at the end.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(5);

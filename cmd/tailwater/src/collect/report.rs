@@ -5,11 +5,10 @@ use std::time::Duration;
 use tailwater_agent::Delivery;
 use tailwater_model::format::{format_bytes, format_count, format_duration, format_number};
 use tailwater_source::{Counts, Event, Ledger, Notice, NoticeKind, Sink};
+use tailwater_terminal::render::{EntryRenderer, RenderOptions, TimeFormat};
+use tailwater_terminal::style::Palette;
+use tailwater_terminal::{Screen, escape, print_status};
 use tokio::runtime::Handle;
-
-use crate::terminal::render::{EntryRenderer, TimeFormat};
-use crate::terminal::style::Palette;
-use crate::terminal::{OutputArgs, Screen, escape, print_status};
 
 const NAME_CELLS: usize = 14;
 /// Further sources are listed only if they have losses.
@@ -106,7 +105,7 @@ impl Outcome {
 
 /// Blocks. Prints the notices of a sink that prints no lines.
 pub(crate) fn print_notices(sink: &Sink, quiet: bool, screen: Screen) {
-    let mut times = EntryRenderer::new(&OutputArgs::default(), screen, TimeFormat::DateAndTime).times;
+    let mut times = EntryRenderer::new(RenderOptions::default(), screen, TimeFormat::DateAndTime).times;
     while Handle::current().block_on(sink.to_terminal.ready(1)) {
         for event in sink.to_terminal.take(usize::MAX) {
             if let Event::Notice(time, notice) = event

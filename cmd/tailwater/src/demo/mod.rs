@@ -10,23 +10,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use tailwater_client::tail::event::TailEvent;
+use tailwater_client::tail::reconnect::{ReconnectingTail, TailOptions};
+use tailwater_client::{Endpoint, EndpointOptions};
 use tailwater_config::Config;
 use tailwater_model::Timestamp;
 use tailwater_model::parse::parse_duration;
 use tailwater_net::{ListenAddr, parse_listen_addr};
 use tailwater_server::Server;
+use tailwater_terminal::render::{EntryRenderer, TimeFormat};
+use tailwater_terminal::report::{event_text, ledger_summary};
+use tailwater_terminal::signals::stop_on_signal;
+use tailwater_terminal::style::Palette;
+use tailwater_terminal::{Screen, print_status};
 use tokio_util::sync::CancellationToken;
 
 use self::shop::DemoShop;
 use self::source::DemoSource;
-use crate::client::{Endpoint, ServerArgs};
 use crate::error::Error;
-use crate::signals::stop_on_signal;
-use crate::tail::event::TailEvent;
-use crate::tail::reconnect::{ReconnectingTail, TailOptions};
-use crate::terminal::render::{EntryRenderer, TimeFormat};
-use crate::terminal::style::Palette;
-use crate::terminal::{OutputArgs, Screen, print_status};
+use crate::flags::OutputArgs;
 use crate::view::{self, Route};
 
 const EXAMPLES: &str = "\
@@ -88,7 +90,7 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), Error> {
     let server_stop = stop_server.clone();
     let serving = tokio::spawn(server.run_until(async move { server_stop.cancelled().await }));
 
-    let endpoint = Arc::new(ServerArgs::local(address).endpoint()?);
+    let endpoint = Arc::new(EndpointOptions::local(address).endpoint()?);
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000));
     let mut source = DemoSource::new(Arc::clone(&endpoint), DemoShop::new(seed, args.rate), stop.clone());
     source.push_history().await;
@@ -132,19 +134,19 @@ async fn tail(
         reconnect: true,
         resume_file: None,
     };
-    let renderer = EntryRenderer::new(&args.output, screen, TimeFormat::TimeOnly);
+    let renderer = EntryRenderer::new(args.output.options(), screen, TimeFormat::TimeOnly);
     let mut tail = ReconnectingTail::new(endpoint, options, stop, renderer);
     let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
     let mut on_event = |event: TailEvent| {
         if event.is_loss() {
-            print_status(&event.text(screen.err));
+            print_status(&event_text(&event, screen.err));
         }
     };
     let outcome = tail.run(&mut out, &mut on_event).await;
     if outcome.is_ok() {
-        print_status(&format!("\n{}\n{}", tail.ledger().summary(screen.err), farewell(screen.err)));
+        print_status(&format!("\n{}\n{}", ledger_summary(tail.ledger(), screen.err), farewell(screen.err)));
     }
-    outcome
+    Ok(outcome?)
 }
 
 /// Returns a signal that is also triggered after `duration`.

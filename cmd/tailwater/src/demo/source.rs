@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tailwater_client::push::sender::{PushOutcome, PushSender, RetryPolicy};
+use tailwater_client::{Endpoint, HttpClient};
 use tailwater_model::{Backoff, Timestamp};
+use tailwater_terminal::{escape, print_status};
 use tailwater_wire::push::{PushEntry, encode_request};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::shop::{DemoLine, DemoShop, HISTORY};
-use crate::client::{Endpoint, HttpClient};
-use crate::push::sender::{PushOutcome, PushSender, RetryPolicy};
-use crate::terminal::print_status;
 
 const MAX_PUSH_LINES: usize = 1000;
 const RETRY_POLICY: RetryPolicy =
@@ -53,10 +53,10 @@ impl DemoSource {
         let due = std::iter::from_fn(|| self.lines.next_if(|(at, _)| *at <= shop_time)).take(MAX_PUSH_LINES);
         let lines: Vec<_> = due.map(|(at, line)| (now.saturating_sub(shop_time - at), line)).collect();
         let Some(body) = encode_push(&lines).ok().filter(|_| !lines.is_empty()) else { return false };
-        match self.sender.send(body, &mut |reason: String| print_status(&reason)).await {
+        match self.sender.send(body, &mut |reason: String| print_status(&escape::message(&reason))).await {
             PushOutcome::Accepted => true,
             PushOutcome::Refused(reason) | PushOutcome::GivenUp(reason) => {
-                print_status(&reason);
+                print_status(&escape::message(&reason));
                 false
             }
         }
@@ -77,8 +77,9 @@ fn encode_push(lines: &[(Timestamp, DemoLine)]) -> Result<Bytes, tailwater_wire:
 
 #[cfg(test)]
 mod tests {
+    use tailwater_client::testing::lines_of_body;
+
     use super::*;
-    use crate::testing::lines_of_body;
 
     #[test]
     fn demo_lines_keep_order_across_streams() {

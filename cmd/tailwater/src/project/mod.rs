@@ -11,14 +11,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tailwater_client::address_file::AddressFile;
+use tailwater_client::{Endpoint, EndpointOptions};
 use tailwater_source::COMPOSE_FILES;
+use tailwater_terminal::{Screen, escape, print_status};
 use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) use self::server::{ProjectServer, Role, local_config};
-use crate::client::address_file::AddressFile;
-use crate::client::{Endpoint, ServerArgs};
 use crate::error::Error;
-use crate::terminal::{Screen, escape, print_status};
+use crate::flags::ServerArgs;
 
 pub(crate) const PRESETS_FILE: &str = ".tailwater.yaml";
 const RETENTION: Duration = Duration::from_secs(24 * 3600);
@@ -68,7 +69,7 @@ impl Project {
     }
 
     fn endpoint(&self, address: SocketAddr) -> Result<Endpoint, Error> {
-        Ok(ServerArgs::local(address).endpoint()?.following(self.address_file()))
+        Ok(EndpointOptions::local(address).endpoint()?.following(self.address_file()))
     }
 
     /// Takes the right to open the data. `None` if another process has it.

@@ -8,18 +8,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use tailwater_client::address_file::POLL_INTERVAL;
+use tailwater_client::{Endpoint, HttpClient};
 use tailwater_config::Config;
 use tailwater_net::ListenAddr;
 use tailwater_server::Server;
+use tailwater_terminal::print_status;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{DEFAULT_ADDRESS, Project, RETENTION};
-use crate::client::address_file::POLL_INTERVAL;
-use crate::client::{Endpoint, HttpClient};
 use crate::error::Error;
-use crate::terminal::print_status;
 
 /// Time for a server to start and to recover its log.
 const START_TIMEOUT: Duration = Duration::from_secs(60);

@@ -13,14 +13,14 @@ use tailwater_model::Timestamp;
 use tailwater_model::format::{format_count, format_number};
 use tailwater_promtail::{Config, Finding, Severity, Status, is_promtail_file};
 use tailwater_source::{Notice, NoticeKind, read_text};
+use tailwater_terminal::render::{EntryRenderer, RenderOptions, TimeFormat};
+use tailwater_terminal::signals::{Hangup, stop_on_signal};
+use tailwater_terminal::{Screen, escape, print_status};
 
 use self::args::{Args, HELP, split_flag};
 use self::transport::HttpTransport;
 use crate::collect::report::{Outcome, notice_line};
 use crate::error::Error;
-use crate::signals::{Hangup, stop_on_signal};
-use crate::terminal::render::{EntryRenderer, TimeFormat};
-use crate::terminal::{OutputArgs, Screen, escape, print_status};
 
 /// A call with a Promtail file.
 pub(crate) struct Invocation {
@@ -129,7 +129,8 @@ struct Printer {
 
 impl Printer {
     fn print(self, time: Timestamp, notice: &Notice) {
-        let clock = EntryRenderer::new(&OutputArgs::default(), self.screen, TimeFormat::DateAndTime).times.short(time);
+        let clock =
+            EntryRenderer::new(RenderOptions::default(), self.screen, TimeFormat::DateAndTime).times.short(time);
         let Some(line) = notice_line(&clock, notice, self.quiet, self.screen.err) else { return };
         if !self.is_json {
             return print_status(&line);

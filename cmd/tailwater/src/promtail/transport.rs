@@ -8,10 +8,9 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue, PROXY_AUTHORIZATION};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use tailwater_client::push::sender::PROTOBUF_CONTENT_TYPE;
+use tailwater_client::{Endpoint, HttpClient, HttpResponse, TlsOptions};
 use tailwater_promtail::{Authorization, Client, OAuth2, Reply, Tls, Transport};
-
-use crate::client::{Endpoint, HttpClient, HttpResponse, TlsArgs};
-use crate::push::sender::PROTOBUF_CONTENT_TYPE;
 
 /// A token is renewed this long before its end.
 const TOKEN_MARGIN: Duration = Duration::from_secs(10);
@@ -60,8 +59,8 @@ impl Target {
         }
         let Tls { ca_file: tls_ca, cert_file: tls_cert, key_file: tls_key, server_name, skips_verification } =
             tls.clone();
-        let tls = TlsArgs { tls_ca, tls_cert, tls_key, server_name, skips_verification };
-        let in_our_words = |error: crate::error::Error| {
+        let tls = TlsOptions { tls_ca, tls_cert, tls_key, server_name, skips_verification };
+        let in_our_words = |error: tailwater_client::Error| {
             let names =
                 [("--tls-ca", "ca_file"), ("--tls-cert", "cert_file"), ("--tls-key", "key_file"), ("--addr", "url")];
             names.iter().fold(error.to_string(), |text, (flag, key)| text.replace(flag, key))

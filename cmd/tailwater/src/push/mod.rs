@@ -1,8 +1,6 @@
 //! `tailwater push`: sends the lines of files or of standard input to a server.
 
-pub(crate) mod batch;
 mod input;
-pub(crate) mod sender;
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;
@@ -12,23 +10,24 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use clap::Args;
 use encoding_rs::WINDOWS_1252;
+use tailwater_client::HttpClient;
+use tailwater_client::push::batch::{BatchLimits, LineBatch};
+use tailwater_client::push::sender::{PushOutcome, PushSender, RetryPolicy};
+use tailwater_client::timer::wait_until;
 use tailwater_model::format::{format_bytes, format_count, format_duration, format_number};
 use tailwater_model::parse::parse_duration;
 use tailwater_model::{Backoff, Labels, Timestamp};
 use tailwater_source::lines::{EncodingChoice, Line, LineReader, Windows1252Evidence};
+use tailwater_terminal::signals::stop_on_signal;
+use tailwater_terminal::{Screen, escape, print_status};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use self::batch::{BatchLimits, LineBatch};
 use self::input::Input;
-use self::sender::{PushOutcome, PushSender, RetryPolicy};
-use crate::client::{HttpClient, ServerArgs};
 use crate::error::Error;
+use crate::flags::ServerArgs;
 use crate::project;
-use crate::signals::stop_on_signal;
-use crate::terminal::{Screen, escape, print_status};
-use crate::timer::wait_until;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -270,7 +269,7 @@ impl InputPusher {
         let (screen, progress) = (self.screen, self.progress);
         let mut notice = |text: String| {
             clear_progress_line(progress);
-            print_status(&screen.err.warning(text).to_string());
+            print_status(&screen.err.warning(escape::message(&text)).to_string());
         };
         let outcome = self.sender.send(body, &mut notice).await;
         self.totals.batches += 1;
@@ -280,6 +279,7 @@ impl InputPusher {
                 self.totals.bytes += bytes;
             }
             PushOutcome::Refused(reason) => {
+                let reason = escape::message(&reason);
                 self.record_refusal(
                     lines,
                     &format!(
@@ -289,6 +289,7 @@ impl InputPusher {
                 );
             }
             PushOutcome::GivenUp(reason) => {
+                let reason = escape::message(&reason);
                 self.record_refusal(
                     lines,
                     &format!(

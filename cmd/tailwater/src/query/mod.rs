@@ -1,26 +1,27 @@
 //! `tailwater query`: prints lines of the past or the result of a metric query.
 
-pub(crate) mod batches;
-pub(crate) mod pages;
 mod series;
 
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
 
 use clap::Args;
+use tailwater_client::HttpClient;
+use tailwater_client::query::batches::{Direction, QueryBatches};
+use tailwater_client::query::pages::{Pages, QUERY_RANGE_PATH, Warnings, decode_response};
+use tailwater_client::response::QueryResult;
+use tailwater_client::tail::writer::EntryWriter as _;
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_count;
 use tailwater_model::parse::{parse_duration, parse_instant};
+use tailwater_terminal::level::Level;
+use tailwater_terminal::render::{EntryRenderer, TimeFormat, common_labels};
+use tailwater_terminal::report::printed_warnings;
+use tailwater_terminal::{Screen, escape, print_status};
 
-use self::batches::{Direction, QueryBatches};
-use self::pages::{Pages, QUERY_RANGE_PATH, Warnings, decode_response};
-use crate::client::response::QueryResult;
-use crate::client::{HttpClient, ServerArgs};
 use crate::error::Error;
+use crate::flags::{OutputArgs, ServerArgs};
 use crate::project::{self, ProjectServer};
-use crate::terminal::level::Level;
-use crate::terminal::render::{EntryRenderer, EntryWriter as _, TimeFormat, common_labels};
-use crate::terminal::{OutputArgs, Screen, escape, print_status};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -100,14 +101,15 @@ pub(crate) async fn run(args: QueryArgs, server: &mut Option<ProjectServer>) -> 
             .level
             .and_then(Level::filter_stage)
             .map_or(args.query.clone(), |stage| format!("{}\n{stage}", args.query));
-        let printed = print_lines(Pages::new(http, &query, batches, screen), &args, screen, &mut out).await?;
+        let printed =
+            print_lines(Pages::new(http, &query, batches, printed_warnings(screen)), &args, screen, &mut out).await?;
         if let Some(server) = server.as_ref().filter(|_| printed == 0 && !args.quiet) {
             print_services(HttpClient::new(server.endpoint.clone()), start, screen).await;
         }
     } else if args.level.is_some() {
         return Err(Error::Usage("--level needs a log query, such as '{service_name=~\".+\"}'".to_owned()));
     } else {
-        let mut result = run_metric_query(http, &args, start, end, &mut Warnings::new(screen)).await?;
+        let mut result = run_metric_query(http, &args, start, end, &mut printed_warnings(screen)).await?;
         series::rank(&mut result, &args.query, args.output.output);
         let count = series::write_result(&result, args.output.output, screen.out, &zone, &mut out)?;
         if count == 0 && !args.quiet {
@@ -138,7 +140,8 @@ async fn print_lines(
     screen: Screen,
     out: &mut impl Write,
 ) -> Result<u64, Error> {
-    let (mut renderer, mut printed) = (EntryRenderer::new(&args.output, screen, TimeFormat::DateAndTime), 0_u64);
+    let (mut renderer, mut printed) =
+        (EntryRenderer::new(args.output.options(), screen, TimeFormat::DateAndTime), 0_u64);
     while let Some(entries) = pages.next().await? {
         if printed == 0 && !entries.is_empty() {
             let common = common_labels(&entries);
@@ -177,7 +180,7 @@ async fn run_metric_query(
     } else {
         http.get(QUERY_PATH, &[("query", &args.query), ("time", &end)]).await?
     };
-    decode_response(&http, &body, warnings)
+    Ok(decode_response(&http, &body, warnings)?)
 }
 
 /// Returns true if a query returns lines.

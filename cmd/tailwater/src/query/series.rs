@@ -4,11 +4,10 @@ use std::fmt::Write as _;
 use std::io::{self, Write};
 
 use serde_json::json;
-
-use crate::client::response::{MetricSample, MetricSeries, QueryResult};
-use crate::terminal::render::LabelsAsJson;
-use crate::terminal::style::Palette;
-use crate::terminal::{OutputFormat, escape};
+use tailwater_client::response::{MetricSample, MetricSeries, QueryResult};
+use tailwater_terminal::render::LabelsAsJson;
+use tailwater_terminal::style::Palette;
+use tailwater_terminal::{OutputFormat, escape};
 
 /// Sorts the table of a `topk` or `bottomk` by value, as its reader expects. Servers sort by
 /// labels, and output for programs keeps that order.
@@ -111,8 +110,9 @@ fn format_time(sample: &MetricSample, zone: &jiff::tz::TimeZone) -> String {
 
 #[cfg(test)]
 mod tests {
+    use tailwater_client::response::decode_query_response;
+
     use super::*;
-    use crate::client::response::decode_query_response;
 
     fn printed(result: &str, kind: &str, output: OutputFormat) -> String {
         let body = format!(r#"{{"data":{{"resultType":"{kind}","result":{result}}}}}"#);

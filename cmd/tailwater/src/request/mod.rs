@@ -9,22 +9,25 @@ use std::time::Duration;
 
 use clap::Args;
 use tailwater_agent::{CORRELATION_ID, is_id_byte};
+use tailwater_client::query::batches::{Direction, QueryBatches};
+use tailwater_client::query::pages::Pages;
+use tailwater_client::response::LogEntry;
+use tailwater_client::tail::event::TailEvent;
+use tailwater_client::tail::reconnect::{ReconnectingTail, TailOptions};
+use tailwater_client::tail::writer::EntryWriter;
+use tailwater_client::{Endpoint, HttpClient};
 use tailwater_model::Timestamp;
 use tailwater_model::format::{format_count, format_number};
 use tailwater_model::parse::parse_duration;
+use tailwater_terminal::render::{EntryRenderer, TimeFormat};
+use tailwater_terminal::report::{event_text, printed_warnings};
+use tailwater_terminal::signals::stop_on_signal;
+use tailwater_terminal::{OutputFormat, Screen, escape, print_status};
 
 use self::timeline::Timeline;
-use crate::client::response::LogEntry;
-use crate::client::{Endpoint, HttpClient, ServerArgs};
 use crate::error::Error;
+use crate::flags::{OutputArgs, ServerArgs};
 use crate::project::{self, ProjectServer};
-use crate::query::batches::{Direction, QueryBatches};
-use crate::query::pages::Pages;
-use crate::signals::stop_on_signal;
-use crate::tail::event::TailEvent;
-use crate::tail::reconnect::{ReconnectingTail, TailOptions};
-use crate::terminal::render::{EntryRenderer, EntryWriter, TimeFormat};
-use crate::terminal::{OutputArgs, OutputFormat, Screen, escape, print_status};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -123,7 +126,8 @@ impl Search<'_> {
                 PAGE_LINES,
                 Direction::Forward,
             );
-            let mut pages = Pages::new(HttpClient::new(Arc::clone(&self.endpoint)), &query, batches, self.screen);
+            let mut pages =
+                Pages::new(HttpClient::new(Arc::clone(&self.endpoint)), &query, batches, printed_warnings(self.screen));
             while let Some(page) = pages.next().await? {
                 entries.extend(page);
             }
@@ -209,12 +213,13 @@ impl Search<'_> {
             NewEntries { printed: entries.into_iter().map(|entry| (entry.timestamp, entry.line)).collect(), writer };
         let mut on_event = |event: TailEvent| {
             if event.is_loss() || !self.args.quiet {
-                print_status(&event.text(self.screen.err));
+                print_status(&event_text(&event, self.screen.err));
             }
         };
         ReconnectingTail::new(Arc::clone(&self.endpoint), options, stop_on_signal()?, writer)
             .run(&mut out, &mut on_event)
-            .await
+            .await?;
+        Ok(())
     }
 }
 
@@ -264,7 +269,7 @@ pub(crate) async fn run(args: RequestArgs, server: &mut Option<ProjectServer>) -
         return Box::pin(search.print(
             &id,
             entries,
-            EntryRenderer::new(&args.output, screen, TimeFormat::DateAndTime),
+            EntryRenderer::new(args.output.options(), screen, TimeFormat::DateAndTime),
             out,
         ))
         .await;

@@ -4,15 +4,15 @@ use std::collections::HashSet;
 use std::io::{self, Write};
 use std::time::Duration;
 
+use tailwater_client::response::LogEntry;
+use tailwater_client::tail::writer::EntryWriter;
 use tailwater_model::Timestamp;
 use tailwater_model::format::{format_count, format_duration};
+use tailwater_terminal::escape;
+use tailwater_terminal::level::Level;
+use tailwater_terminal::render::{cut_to_cells, source_name};
+use tailwater_terminal::style::{Palette, SourceColours};
 use unicode_width::UnicodeWidthStr as _;
-
-use crate::client::response::LogEntry;
-use crate::terminal::escape;
-use crate::terminal::level::Level;
-use crate::terminal::render::{EntryWriter, cut_to_cells, source_name};
-use crate::terminal::style::{Palette, SourceColours};
 
 const OFFSET_CELLS: usize = 8;
 const MAX_SOURCE_CELLS: usize = 32;

@@ -5,12 +5,12 @@ use std::io::{self, IsTerminal as _, Write as _};
 use clap::ValueEnum;
 use serde_json::Value;
 use tailwater_model::format::{format_bytes, format_count};
+use tailwater_terminal::print_status;
+use tailwater_terminal::table::Align::{Left, Right};
+use tailwater_terminal::table::{Align, TextTable};
 
 use super::text;
 use crate::error::Error;
-use crate::terminal::print_status;
-use crate::terminal::table::Align::{self, Left, Right};
-use crate::terminal::table::TextTable;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(super) enum ListFormat {

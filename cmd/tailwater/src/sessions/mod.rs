@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use tailwater_client::{ClientError, HttpClient};
 use tailwater_model::parse::parse_duration;
+use tailwater_terminal::signals::stop_on_signal;
+use tailwater_terminal::{escape, print_status};
 
 use self::lists::ListFormat;
-use crate::client::{ClientError, HttpClient, ServerArgs};
 use crate::error::Error;
-use crate::signals::stop_on_signal;
-use crate::terminal::{OutputArgs, escape, print_status};
+use crate::flags::{OutputArgs, ServerArgs};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -217,6 +218,6 @@ impl Api {
     async fn change(&mut self, verb: &str, body: &Value) -> Result<Value, Error> {
         let response =
             self.0.post(&format!("/api/v1/stream/{verb}"), "application/json", body.to_string().into()).await;
-        Ok(self.decode(response.and_then(crate::client::HttpResponse::success_body))?["session"].clone())
+        Ok(self.decode(response.and_then(tailwater_client::HttpResponse::success_body))?["session"].clone())
     }
 }

@@ -6,19 +6,21 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use hyper::StatusCode;
 use serde_json::Value;
+use tailwater_client::response::LogEntry;
+use tailwater_client::socket::{self, Socket};
+use tailwater_client::tail::writer::EntryWriter as _;
+use tailwater_client::{ClientError, Endpoint};
 use tailwater_model::format::format_count;
 use tailwater_model::{Backoff, LabelSet, Labels, Timestamp};
+use tailwater_terminal::render::{EntryRenderer, TimeFormat};
+use tailwater_terminal::{Screen, escape, print_status};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_tungstenite::tungstenite::Message;
 use tokio_util::sync::CancellationToken;
 
 use super::{failure, text};
-use crate::client::response::LogEntry;
-use crate::client::socket::{self, Socket};
-use crate::client::{ClientError, Endpoint};
 use crate::error::Error;
-use crate::terminal::render::{EntryRenderer, EntryWriter as _, TimeFormat};
-use crate::terminal::{OutputArgs, Screen, escape, print_status};
+use crate::flags::OutputArgs;
 
 const READ_BUFFER_BYTES: usize = 64 << 10;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
@@ -48,7 +50,7 @@ pub(super) async fn run(
         return Err(Error::Usage(format!("{id:?} is no ID of a session; `tailwater sessions` lists them")));
     }
     let screen = Screen::detect(output.no_color);
-    let renderer = EntryRenderer::new(output, screen, TimeFormat::TimeOnly);
+    let renderer = EntryRenderer::new(output.options(), screen, TimeFormat::TimeOnly);
     let mut watch = Watch { id, renderer, screen, resume: "true".to_owned(), has_losses: false };
     tokio::select! {
         ended = watch.follow(endpoint) => ended?,

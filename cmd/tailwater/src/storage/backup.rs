@@ -12,13 +12,13 @@ use tailwater_model::{Clock as _, SystemClock};
 use tailwater_server::{open_backup, open_storage, open_storage_read_only};
 use tailwater_store::backup::{self, Progress, Summary};
 use tailwater_store::objects::folder_of;
+use tailwater_terminal::{Screen, escape, print_status};
 
 use super::check::print_progress;
 use super::ls::format_utc;
 use super::{StoreArgs, flush, relocate};
-use crate::client::ServerArgs;
 use crate::error::Error;
-use crate::terminal::{Screen, escape, print_status};
+use crate::flags::ServerArgs;
 
 const BACKUP_HELP: &str = "\
 Examples:

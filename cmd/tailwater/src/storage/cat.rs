@@ -4,16 +4,18 @@ use std::io::{self, BufWriter, Write};
 use std::ops::ControlFlow;
 
 use clap::Args;
+use tailwater_client::response::LogEntry;
+use tailwater_client::tail::writer::EntryWriter as _;
 use tailwater_model::TenantId;
 use tailwater_model::format::format_count;
 use tailwater_store::catalog::{Day, names};
 use tailwater_store::inspect::{self, BlockLine};
+use tailwater_terminal::render::{EntryRenderer, TimeFormat};
+use tailwater_terminal::{Screen, escape, print_status};
 
 use super::StoreArgs;
-use crate::client::response::LogEntry;
 use crate::error::Error;
-use crate::terminal::render::{EntryRenderer, EntryWriter as _, TimeFormat};
-use crate::terminal::{OutputArgs, Screen, escape, print_status};
+use crate::flags::OutputArgs;
 
 #[derive(Args, Debug)]
 pub(super) struct CatArgs {
@@ -42,7 +44,7 @@ pub(super) async fn run(args: CatArgs) -> Result<(), Error> {
     let catalog = args.store.open()?;
     let screen = Screen::detect(args.output.no_color);
     let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
-    let mut renderer = EntryRenderer::new(&args.output, screen, TimeFormat::DateAndTime);
+    let mut renderer = EntryRenderer::new(args.output.options(), screen, TimeFormat::DateAndTime);
     let mut unreadable_blocks = 0;
     let mut blocks = 0_u64;
     let (start, end) = args.day.map_or((i64::MIN, i64::MAX), |day| day.range().into_inner());

@@ -13,10 +13,10 @@ use tailwater_store::block_version::MarkerFile;
 use tailwater_store::catalog::names::{BlockName, held_block_path, tenant_folder};
 use tailwater_store::catalog::{BlockMeta, Catalog};
 use tailwater_store::inspect;
+use tailwater_terminal::{Screen, escape, print_status};
 
 use super::StoreArgs;
 use crate::error::Error;
-use crate::terminal::{Screen, escape, print_status};
 
 #[derive(Args, Debug)]
 pub(super) struct CheckArgs {

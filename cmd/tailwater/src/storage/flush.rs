@@ -6,13 +6,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::stream::{StreamExt as _, iter};
 use serde::Deserialize;
+use tailwater_client::{ClientError, HttpClient};
 use tailwater_config::Config;
 use tailwater_model::format::format_duration;
 use tailwater_server::STORE_HEADER;
+use tailwater_terminal::{escape, print_status};
 
-use crate::client::{ClientError, HttpClient, ServerArgs};
 use crate::error::Error;
-use crate::terminal::{escape, print_status};
+use crate::flags::ServerArgs;
 
 /// Number of ingesters that are asked concurrently.
 const MAX_CONCURRENT_FLUSHES: usize = 32;

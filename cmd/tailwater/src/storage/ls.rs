@@ -10,11 +10,11 @@ use tailwater_model::TenantId;
 use tailwater_model::format::{format_bytes, format_number};
 use tailwater_store::catalog::names::held_block_path;
 use tailwater_store::catalog::{BlockMeta, Catalog, Day, Held};
+use tailwater_terminal::table::{Align, TextTable};
+use tailwater_terminal::{Screen, print_status};
 
 use super::StoreArgs;
 use crate::error::Error;
-use crate::terminal::table::{Align, TextTable};
-use crate::terminal::{Screen, print_status};
 
 #[derive(Args, Debug)]
 pub(super) struct LsArgs {

@@ -14,9 +14,9 @@ use tailwater_config::{Config, LoadedConfig, environment};
 use tailwater_model::TenantId;
 use tailwater_server::open_storage_read_only;
 use tailwater_store::catalog::{Catalog, Day, Held, Refresh};
+use tailwater_terminal::{escape, print_status};
 
 use crate::error::Error;
-use crate::terminal::{escape, print_status};
 
 const EXAMPLES: &str = "\
 Examples:

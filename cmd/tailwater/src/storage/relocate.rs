@@ -14,10 +14,10 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use tailwater_server::open_storage;
 use tailwater_store::objects::{Objects, PutOutcome};
+use tailwater_terminal::print_status;
 
 use super::StoreArgs;
 use crate::error::Error;
-use crate::terminal::print_status;
 
 /// Files that a server locks: in a log, and in a folder of blocks.
 const LOCK_FILES: [&str; 2] = ["lock", ".lock"];

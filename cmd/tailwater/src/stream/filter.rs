@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use clap::Args;
 use regex::bytes::{Regex, RegexBuilder};
 use tailwater_agent::{Enricher, Stages};
+use tailwater_client::response::LogEntry;
 use tailwater_model::Timestamp;
 use tailwater_source::{Entry, Stream};
+use tailwater_terminal::level::Level;
 
-use crate::client::response::LogEntry;
 use crate::error::Error;
-use crate::terminal::level::Level;
 use crate::view;
 use crate::view::filter::{Kind, Term};
 

@@ -20,20 +20,20 @@ use tailwater_model::Timestamp;
 use tailwater_model::format::format_number;
 use tailwater_net::{ListenAddr, parse_listen_addr};
 use tailwater_source::{COMPOSE_FILES, Options, Program, Sink, Sources};
+use tailwater_terminal::render::{EntryRenderer, TimeFormat};
+use tailwater_terminal::{OutputFormat, Screen, print_status};
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::filter::{Filter, FilterArgs};
 use self::keys::Keyboard;
 use self::printer::Printer;
 use self::status::StatusLine;
-use crate::client::ServerArgs;
 use crate::collect::args::{CollectArgs, SOURCES_HELP, SourceArgs};
 use crate::collect::report::print_notices;
 use crate::collect::{Collection, PATIENCE, conclude, default_state, open_sink};
 use crate::error::Error;
+use crate::flags::{OutputArgs, ServerArgs};
 use crate::project::{Project, ProjectServer, Role, state_folder};
-use crate::terminal::render::{EntryRenderer, TimeFormat};
-use crate::terminal::{OutputArgs, OutputFormat, Screen, print_status};
 use crate::view::{self, Route};
 
 const EXAMPLES: &str = "\
@@ -157,7 +157,7 @@ pub(crate) async fn run(args: StreamArgs, given: &ArgMatches, joined: &mut Optio
         prompt: None,
         state: status::State::default(),
     };
-    let mut renderer = EntryRenderer::new(&args.output, screen, TimeFormat::DateUnlessToday);
+    let mut renderer = EntryRenderer::new(args.output.options(), screen, TimeFormat::DateUnlessToday);
     renderer.shows_time = !args.no_time;
     let printer = Printer {
         sink: Arc::clone(&sink),

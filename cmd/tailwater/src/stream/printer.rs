@@ -7,18 +7,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tailwater_agent::CORRELATION_ID;
+use tailwater_client::response::LogEntry;
 use tailwater_model::format::format_count;
 use tailwater_model::{LabelSet, Timestamp};
 use tailwater_source::{Entry, Event, NoticeKind, Sink};
+use tailwater_terminal::render::{Annotations, EntryRenderer};
+use tailwater_terminal::{Screen, escape, print_status};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use super::filter::Filter;
 use super::status::{REFRESH_INTERVAL, StatusLine, columns};
-use crate::client::response::LogEntry;
 use crate::collect::report::notice_line;
-use crate::terminal::render::{Annotations, EntryRenderer};
-use crate::terminal::{Screen, escape, print_status};
 
 /// Lines that are printed between two looks at the keys.
 const STEP_BYTES: usize = 256 << 10;

@@ -9,11 +9,10 @@ use parking_lot::Mutex;
 use tailwater_agent::Delivery;
 use tailwater_model::format::{format_count, format_number};
 use tailwater_source::Sink;
+use tailwater_terminal::escape;
+use tailwater_terminal::render::cut_to_cells;
+use tailwater_terminal::style::Palette;
 use unicode_width::UnicodeWidthStr as _;
-
-use crate::terminal::escape;
-use crate::terminal::render::cut_to_cells;
-use crate::terminal::style::Palette;
 
 pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 const DEFAULT_COLUMNS: usize = 80;

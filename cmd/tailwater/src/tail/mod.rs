@@ -1,29 +1,23 @@
 //! `tailwater tail`: prints lines as they arrive, and continues after a broken connection.
 
-pub(crate) mod event;
-pub(crate) mod feed;
-pub(crate) mod ledger;
-pub(crate) mod printed;
-pub(crate) mod reconnect;
-pub(crate) mod resume_file;
-
 use std::io::{self, BufWriter};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use tailwater_client::tail::event::TailEvent;
+use tailwater_client::tail::reconnect::{ReconnectingTail, TailOptions};
 use tailwater_model::Timestamp;
 use tailwater_model::parse::{parse_duration, parse_instant};
+use tailwater_terminal::render::{EntryRenderer, TimeFormat};
+use tailwater_terminal::report::{event_text, ledger_summary};
+use tailwater_terminal::signals::stop_on_signal;
+use tailwater_terminal::{Screen, print_status};
 use tailwater_wire::frame::Notice;
 
-use self::event::TailEvent;
-use self::reconnect::{ReconnectingTail, TailOptions};
-use crate::client::ServerArgs;
 use crate::error::Error;
+use crate::flags::{OutputArgs, ServerArgs};
 use crate::project::{self, ProjectServer};
-use crate::signals::stop_on_signal;
-use crate::terminal::render::{EntryRenderer, TimeFormat};
-use crate::terminal::{OutputArgs, Screen, print_status};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -114,18 +108,22 @@ pub(crate) async fn run(args: TailArgs, server: &mut Option<ProjectServer>) -> R
             _ => true,
         };
         if (!quiet && is_relevant) || event.is_loss() {
-            print_status(&event.text(screen.err));
+            print_status(&event_text(&event, screen.err));
         }
     };
     let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
-    let mut tail =
-        ReconnectingTail::new(endpoint, options, stop, EntryRenderer::new(&args.output, screen, TimeFormat::TimeOnly));
-    let outcome = tail.run(&mut out, &mut on_event).await;
+    let mut tail = ReconnectingTail::new(
+        endpoint,
+        options,
+        stop,
+        EntryRenderer::new(args.output.options(), screen, TimeFormat::TimeOnly),
+    );
+    let outcome = tail.run(&mut out, &mut on_event).await.map_err(Error::from);
     let has_content = outcome.is_ok() || tail.ledger().lines > 0 || tail.ledger().reconnects > 0;
     if !quiet && has_content && !matches!(outcome, Err(Error::Output(_))) {
         // Starts a new line after the `^C` that the terminal shows.
         let begin = if screen.err_is_terminal { "\n" } else { "" };
-        print_status(&format!("{begin}{}", tail.ledger().summary(screen.err)));
+        print_status(&format!("{begin}{}", ledger_summary(tail.ledger(), screen.err)));
     }
     outcome
 }

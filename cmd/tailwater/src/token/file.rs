@@ -8,9 +8,9 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use tailwater_access::{MAX_TOKENS_FILE_BYTES, TokenList};
+use tailwater_terminal::print_status;
 
 use crate::error::Error;
-use crate::terminal::print_status;
 
 /// Reads a tokens file. Returns its entries, and whether it has comments.
 pub(super) fn read(path: &Path) -> Result<(TokenList, bool), Error> {

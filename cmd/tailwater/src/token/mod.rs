@@ -13,10 +13,10 @@ use tailwater_config::{Config, environment};
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_time;
 use tailwater_model::parse::{parse_duration, parse_instant};
+use tailwater_terminal::table::{Align, TextTable};
+use tailwater_terminal::{escape, print_status};
 
 use crate::error::Error;
-use crate::terminal::table::{Align, TextTable};
-use crate::terminal::{escape, print_status};
 
 const EXAMPLES: &str = "\
 Examples:

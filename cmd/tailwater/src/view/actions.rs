@@ -4,8 +4,10 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use tailwater_capture::text::{count, number};
+use tailwater_client::tail::feed::{self, Feed};
 use tailwater_model::parse::parse_instant;
 use tailwater_model::{Timestamp, selector_text};
+use tailwater_terminal::print_status;
 
 use super::app::{App, Effect, Mode, Screen};
 use super::commands::{self, Command};
@@ -20,8 +22,6 @@ use super::route::{Focus, Link, Route};
 use super::save::{as_text, save};
 use super::source::{News, end_of, now};
 use super::window::Side;
-use crate::tail::feed::{self, Feed};
-use crate::terminal::print_status;
 
 /// Terminals cut or ignore longer ones.
 const MAX_COPIED_BYTES: usize = 70_000;

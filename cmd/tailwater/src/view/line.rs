@@ -3,10 +3,9 @@
 
 use std::collections::HashSet;
 
+use tailwater_client::response::LogEntry;
 use tailwater_model::{Category, LabelSet};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-use crate::client::response::LogEntry;
 
 /// Worst first. An index into this list is a rank.
 pub(super) const LEVELS: [&str; 5] = ["fatal", "error", "warn", "info", "debug"];

@@ -31,8 +31,16 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use jiff::tz::TimeZone;
 use rustix::process::{Signal, getpid, kill_process};
+use tailwater_client::Endpoint;
+use tailwater_client::query::batches::Direction;
+use tailwater_client::tail::reconnect::{ReconnectingTail, TailOptions};
+use tailwater_client::tail::writer::EntryWriter as _;
 use tailwater_model::Timestamp;
 use tailwater_model::parse::{parse_duration, parse_instant};
+use tailwater_terminal::render::{EntryRenderer, RenderOptions, TimeFormat};
+use tailwater_terminal::report::event_text;
+use tailwater_terminal::signals::{EndSignals, stop_on_signal};
+use tailwater_terminal::{Screen, print_status, take_new_status};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
@@ -42,14 +50,9 @@ pub(crate) use self::route::{Focus, Route};
 use self::source::{Source, end_of, now};
 use self::tty::Terminal;
 pub(crate) use self::tty::is_available;
-use crate::client::{Endpoint, ServerArgs};
 use crate::error::Error;
+use crate::flags::ServerArgs;
 use crate::project::{self, ProjectServer};
-use crate::query::batches::Direction;
-use crate::signals::{EndSignals, stop_on_signal};
-use crate::tail::reconnect::{ReconnectingTail, TailOptions};
-use crate::terminal::render::{EntryRenderer, EntryWriter as _, TimeFormat};
-use crate::terminal::{OutputArgs, Screen, print_status, take_new_status};
 
 const DEFAULT_KEPT_LINES: u32 = 200_000;
 /// When it is full, the tail stops reading, and the server keeps the lines.
@@ -179,7 +182,7 @@ async fn print_plain(endpoint: Arc<Endpoint>, route: Route, no_color: bool) -> R
     let (_, query) = source.translate(&route.terms.unwrap_or_default(), start, end_of(route.to)).await?;
     let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
     if let Some(end) = route.to {
-        let mut renderer = EntryRenderer::new(&OutputArgs::default(), screen, TimeFormat::DateAndTime);
+        let mut renderer = EntryRenderer::new(RenderOptions::default(), screen, TimeFormat::DateAndTime);
         let mut pages = source.pages(&query, start, end, 0, Direction::Forward);
         while let Some(entries) = pages.next().await? {
             renderer.widen_source_column(&entries);
@@ -195,10 +198,11 @@ async fn print_plain(endpoint: Arc<Endpoint>, route: Route, no_color: bool) -> R
         reconnect: true,
         resume_file: None,
     };
-    let renderer = EntryRenderer::new(&OutputArgs::default(), screen, TimeFormat::TimeOnly);
+    let renderer = EntryRenderer::new(RenderOptions::default(), screen, TimeFormat::TimeOnly);
     ReconnectingTail::new(endpoint, options, stop_on_signal()?, renderer)
-        .run(&mut out, &mut |event| print_status(&event.text(screen.err)))
-        .await
+        .run(&mut out, &mut |event| print_status(&event_text(&event, screen.err)))
+        .await?;
+    Ok(())
 }
 
 /// Shows the viewer until the user quits or a signal arrives. Messages of [`print_status`] appear

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tailwater_client::Error;
+
 use super::filter::shape::{ranked, shape_of, title_of};
 use super::filter::{Term, to_logql};
 use super::line::{ERROR, Line, MINUTE, SECOND};
@@ -11,7 +13,6 @@ use super::source::{
     self, Counts, News, Source, Steps, Task, Trouble, add_counts, errors_of, rise_of, step_end, sum_steps,
 };
 use super::window::Side;
-use crate::error::Error;
 
 const SINCE: i64 = 15 * MINUTE;
 const REFRESH_INTERVAL: Duration = Duration::from_secs(15);

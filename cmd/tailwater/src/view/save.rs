@@ -7,15 +7,15 @@ use std::path::{Path, PathBuf};
 
 use tailwater_capture::text::count;
 use tailwater_capture::{Batch, Converter, Recorder, RecorderOptions, Time};
+use tailwater_client::Error;
+use tailwater_client::query::batches::Direction;
 use tailwater_model::Timestamp;
+use tailwater_terminal::escape;
+use tailwater_terminal::render::source_name;
 use tokio::task::block_in_place;
 
 use super::line::{LEVEL_LABEL, Line, Lines};
 use super::source::{News, Source};
-use crate::error::Error;
-use crate::query::batches::Direction;
-use crate::terminal::escape;
-use crate::terminal::render::source_name;
 
 const MAX_FILE_BYTES: u64 = 64 << 20;
 

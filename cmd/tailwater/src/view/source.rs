@@ -5,7 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::StatusCode;
+use tailwater_client::query::batches::{Direction, QueryBatches};
+use tailwater_client::query::pages::{Pages, decode_response};
+use tailwater_client::response::{MetricSeries, QueryResult};
+use tailwater_client::tail::event::TailEvent;
+use tailwater_client::tail::feed::{Feed, Item};
+use tailwater_client::{ClientError, Endpoint, Error, HttpClient};
 use tailwater_model::Timestamp;
+use tailwater_terminal::Screen;
+use tailwater_terminal::report::printed_warnings;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
@@ -14,14 +22,6 @@ use super::filter::{Kind, Schema, Term, escape_regex, label_name, quote, to_logq
 use super::line::{LEVEL_LABEL, LEVELS, Line, Lines, MILLISECOND, MINUTE, SECOND, rank_of};
 use super::overview::Summary;
 use super::window::Side;
-use crate::client::response::{MetricSeries, QueryResult};
-use crate::client::{ClientError, Endpoint, HttpClient};
-use crate::error::Error;
-use crate::query::batches::{Direction, QueryBatches};
-use crate::query::pages::{Pages, Warnings, decode_response};
-use crate::tail::event::TailEvent;
-use crate::tail::feed::{Feed, Item};
-use crate::terminal::Screen;
 
 /// Lines may come from a clock that is ahead.
 const CLOCK_LEAD: i64 = 10 * MINUTE;
@@ -228,7 +228,7 @@ impl Source {
             self.http(),
             query,
             QueryBatches::new(Timestamp(start), Timestamp(end), limit, PAGE_LINES, direction),
-            Screen::detect(true),
+            printed_warnings(Screen::detect(true)),
         )
     }
 
@@ -302,7 +302,7 @@ impl Source {
     async fn series(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Vec<MetricSeries>, Error> {
         let mut http = self.http();
         let body = http.get(path, parameters).await?;
-        match decode_response(&http, &body, &mut Warnings::new(Screen::detect(true)))? {
+        match decode_response(&http, &body, &mut printed_warnings(Screen::detect(true)))? {
             QueryResult::Vector(series) | QueryResult::Matrix(series) => Ok(series),
             _ => Ok(Vec::new()),
         }

@@ -8,15 +8,15 @@ use std::time::Duration;
 use hyper::HeaderMap;
 use serde::Serialize;
 use tailwater_capture::text::shell_word;
+use tailwater_client::{Endpoint, HttpClient, TlsOptions};
 use tailwater_kube::{Choice, Cluster, ErrorKind, Forwarder, Kind, Probe, Sidecar, TapOptions, UntapOptions};
 use tailwater_source::KubernetesOptions;
+use tailwater_terminal::{escape, print_status};
 
 use super::args::{ClusterArgs, ForwarderArg, KubeCommand, TapArgs, UntapArgs, WorkloadArgs};
 use crate::capture::commands::{Output, print, warn};
 use crate::capture::failure::{Cause, Failure};
 use crate::capture::settings::Settings;
-use crate::client::{Endpoint, HttpClient, TlsArgs};
-use crate::terminal::{escape, print_status};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,12 +41,12 @@ struct HttpProbe;
 impl Probe for HttpProbe {
     async fn metrics(&self, url: &str) -> Result<String, String> {
         // The request has no secret, and pods may trust a certificate that this machine does not.
-        let tls = TlsArgs { skips_verification: true, ..TlsArgs::default() };
+        let tls = TlsOptions { skips_verification: true, ..TlsOptions::default() };
         let mut client =
             HttpClient::new(Arc::new(Endpoint::parse(url, HeaderMap::new(), &tls).map_err(|e| e.to_string())?));
         let response = tokio::time::timeout(PROBE_TIMEOUT, client.get_response("/metrics", &[])).await;
         let first_line =
-            |error: crate::client::ClientError| error.to_string().lines().next().unwrap_or_default().to_owned();
+            |error: tailwater_client::ClientError| error.to_string().lines().next().unwrap_or_default().to_owned();
         Ok(response.map_err(|_| "no answer within 5 s")?.map_err(first_line)?.text())
     }
 }

@@ -12,15 +12,15 @@ use hyper::header::{AUTHORIZATION, HeaderMap};
 use serde::{Deserialize, Serialize};
 use tailwater_capture::text::count;
 use tailwater_capture::{Cursor, Origin, PushFormat};
+use tailwater_client::{Endpoint, HttpClient, HttpResponse, TlsOptions};
 use tailwater_kube::{Cluster, ErrorKind, Tunnel};
 use tailwater_model::Backoff;
+use tailwater_terminal::print_status;
 
 use crate::capture::commands::warn;
 use crate::capture::failure::{Cause, Failure};
 use crate::capture::recv::Receiver;
 use crate::capture::recv::handover::{CLOSE_PATH, CURSOR_HEADER, LINES_PATH, MISSING_HEADER};
-use crate::client::{Endpoint, HttpClient, HttpResponse, TlsArgs};
-use crate::terminal::print_status;
 
 const STATE_FILE: &str = ".receiver.json";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -77,7 +77,7 @@ impl<'a> Fetcher<'a> {
         let client = HttpClient::new(Arc::new(Endpoint::parse(
             &url,
             HeaderMap::from_iter([(AUTHORIZATION, token)]),
-            &TlsArgs::default(),
+            &TlsOptions::default(),
         )?));
         if State::is_newer(dir) {
             return Err(Failure::failed(format!("{}: a newer version wrote it", dir.join(STATE_FILE).display())));
@@ -123,7 +123,7 @@ impl<'a> Fetcher<'a> {
         if !piece.body.is_empty() {
             let origin = Origin { address: Ipv4Addr::LOCALHOST.into(), format: PushFormat::Raw, began: Instant::now() };
             match local.store(origin, HeaderMap::new(), piece.body.clone()).await {
-                Err(refusal) if crate::client::is_temporary(refusal.status) => {
+                Err(refusal) if tailwater_client::is_temporary(refusal.status) => {
                     return Err(Failure::failed(refusal.text));
                 }
                 Err(refusal) => {

@@ -12,6 +12,8 @@ use ring::rand::SecureRandom as _;
 use tailwater_capture::text::{count, shell_word};
 use tailwater_capture::{Recorder, RecorderOptions, hex};
 use tailwater_kube::{Cluster, Owner, ReceiverSpec};
+use tailwater_terminal::print_status;
+use tailwater_terminal::signals::stop_on_signal;
 use tokio_util::sync::CancellationToken;
 
 use super::args::{ClusterArgs, DeployArgs};
@@ -21,8 +23,6 @@ use crate::capture::commands::{Output, print, warn};
 use crate::capture::failure::{Cause, Failure};
 use crate::capture::recv::handover::LINES_PATH;
 use crate::capture::recv::{Local, Receiver};
-use crate::signals::stop_on_signal;
-use crate::terminal::print_status;
 
 const RECV_NAMESPACE: &str = "logtap";
 const RECV_PORT: u16 = 9000;
@@ -235,7 +235,7 @@ pub(in crate::capture) async fn recv(args: InCluster, local: Local, output: Outp
         fetcher.follow(&receiver, stop.cancelled()).await;
         fetcher.finish(&receiver, is_owner, PATIENCE).await
     };
-    Box::pin(opened.run(&address, output.program, &mut signal, work)).await?.map_err(kept)?;
+    Box::pin(opened.run(&address, output.program, &signal, work)).await?.map_err(kept)?;
     if is_owner {
         fetcher.remote.delete(&cluster).await?;
         fetcher.forget();

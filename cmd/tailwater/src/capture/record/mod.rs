@@ -22,9 +22,16 @@ use jiff::tz::TimeZone;
 use serde::Serialize;
 use tailwater_capture::text::{parse_size, shell_word, size};
 use tailwater_capture::{Recorder, RecorderOptions, check_free, selector_of};
+use tailwater_client::query::batches::{Direction, QueryBatches};
+use tailwater_client::query::pages::Pages;
+use tailwater_client::tail::feed::{Feed, Item};
+use tailwater_client::{Endpoint, HttpClient};
 use tailwater_model::Timestamp;
 use tailwater_model::format::{format_count, format_duration};
 use tailwater_model::parse::{parse_duration, parse_instant};
+use tailwater_terminal::report::{print_event, printed_warnings};
+use tailwater_terminal::signals::stop_on_signal;
+use tailwater_terminal::{Screen, escape, print_status};
 use tokio_util::sync::CancellationToken;
 
 use self::overlap::Source;
@@ -32,14 +39,9 @@ use self::sink::Sink;
 use super::args::JsonArgs;
 use super::commands::Output;
 use super::failure::Failure;
-use crate::client::{Endpoint, HttpClient, ServerArgs};
 use crate::error::Error;
+use crate::flags::ServerArgs;
 use crate::project;
-use crate::query::batches::{Direction, QueryBatches};
-use crate::query::pages::Pages;
-use crate::signals::stop_on_signal;
-use crate::tail::feed::{self, Feed, Item};
-use crate::terminal::{Screen, escape, print_status};
 
 const PAGE_LINES: u64 = 5000;
 const MAX_FILE_BYTES: u64 = 64 << 20;
@@ -224,7 +226,12 @@ struct Server {
 
 impl Server {
     fn pages(&self, batches: QueryBatches) -> Pages<'_> {
-        Pages::new(HttpClient::new(Arc::clone(&self.endpoint)), &self.query, batches, Screen::detect(false))
+        Pages::new(
+            HttpClient::new(Arc::clone(&self.endpoint)),
+            &self.query,
+            batches,
+            printed_warnings(Screen::detect(false)),
+        )
     }
 
     async fn newest(&self, start: Timestamp, end: Timestamp) -> Result<Option<Timestamp>, Error> {
@@ -247,7 +254,7 @@ impl Server {
                 () = &mut limit => break None,
                 item = feed.next() => match item? {
                     Item::Line(line) => break Some(line),
-                    Item::Event(event) => feed::report(&event),
+                    Item::Event(event) => print_event(&event),
                 },
             }
         };

@@ -4,10 +4,9 @@
 
 use std::collections::HashMap;
 
+use tailwater_client::response::LogEntry;
 use tailwater_model::{Category, Timestamp};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-use crate::client::response::LogEntry;
 
 /// The last 400,000 to 800,000 lines are remembered.
 const GENERATION_LINES: usize = 400_000;

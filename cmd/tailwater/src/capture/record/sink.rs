@@ -3,16 +3,17 @@
 use std::time::Duration;
 
 use tailwater_capture::{Batch, Converter, Error, Event, Recorder, Stats};
+use tailwater_client::response::LogEntry;
+use tailwater_client::tail::event::TailEvent;
+use tailwater_client::tail::feed::Item;
 use tailwater_model::Timestamp;
+use tailwater_terminal::report::{event_text, print_event};
+use tailwater_terminal::style::Palette;
 use tokio::task::block_in_place;
 
 use super::overlap::{Overlap, Source};
 use crate::capture::commands::warn;
 use crate::capture::failure::Failure;
-use crate::client::response::LogEntry;
-use crate::tail::event::TailEvent;
-use crate::tail::feed::{self, Item};
-use crate::terminal::style::Palette;
 
 const BATCH_BYTES: usize = 1 << 20;
 /// Lines of several senders reach a tail this much out of order.
@@ -53,14 +54,14 @@ impl Sink {
                 self.add(&entry, Source::Tail);
             }
             Item::Event(event) => {
-                feed::report(&event);
+                print_event(&event);
                 if event.is_loss() {
                     let lines = if let TailEvent::Dropped(dropped) = &event {
                         dropped.iter().map(|part| part.count).sum()
                     } else {
                         0
                     };
-                    self.add_gap(lines, &event.text(Palette::new(false)));
+                    self.add_gap(lines, &event_text(&event, Palette::new(false)));
                 }
             }
         }

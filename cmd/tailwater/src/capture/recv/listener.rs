@@ -13,6 +13,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tailwater_capture::Error;
+use tailwater_terminal::print_status;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -23,7 +24,6 @@ use tokio_util::sync::CancellationToken;
 use super::receiver::Receiver;
 use super::routes;
 use crate::capture::failure::{Cause, Failure};
-use crate::terminal::print_status;
 
 /// Further connections wait.
 const MAX_CONNECTIONS: usize = 4096;

@@ -20,6 +20,8 @@ use std::time::Duration;
 use clap::{ArgAction, Args};
 use tailwater_capture::text::parse_size;
 use tailwater_capture::{AlertInput, AlertRules, Recorder, RecorderOptions, Redaction};
+use tailwater_terminal::print_status;
+use tailwater_terminal::signals::stop_on_signal;
 use tokio_util::sync::CancellationToken;
 
 use self::listener::Listener;
@@ -31,8 +33,6 @@ use super::commands::{Output, warn};
 use super::failure::Failure;
 use super::kube::args::ClusterArgs;
 use super::settings::{Settings, read_rules};
-use crate::signals::stop_on_signal;
-use crate::terminal::print_status;
 use crate::view;
 
 const DEFAULT_MAX_DISK: u64 = 50 << 30;
@@ -167,7 +167,7 @@ impl Opened {
         self,
         address: &str,
         program: &str,
-        signal: &mut CancellationToken,
+        signal: &CancellationToken,
         work: impl AsyncFnOnce(CancellationToken) -> T,
     ) -> Result<T, Failure> {
         let Self { receiver, dir, rules, is_headless, .. } = self;

@@ -10,6 +10,7 @@ use hyper::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
 use tailwater_capture::text::size;
 use tailwater_capture::{Error, ErrorKind, Event, Listing, Origin, PushRequest, Received, Recorder, Redaction, Stats};
+use tailwater_terminal::{escape, print_status};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -17,7 +18,6 @@ use tokio::time::timeout;
 use super::metrics::Metrics;
 use super::webhooks::Webhooks;
 use crate::capture::commands::warn;
-use crate::terminal::{escape, print_status};
 
 /// The memory limit for the bodies of all pushes in progress.
 const BODY_MEMORY_BYTES: usize = 256 << 20;

@@ -60,7 +60,7 @@ pub(super) async fn respond(receiver: &Arc<Receiver>, address: IpAddr, request: 
         Err(refusal) => {
             receiver.note_refusal(origin, &refusal).await;
             let mut response = response(refusal.status, TEXT, refusal.text + "\n");
-            if crate::client::is_temporary(refusal.status) {
+            if tailwater_client::is_temporary(refusal.status) {
                 response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
             }
             response

@@ -14,14 +14,14 @@ use parking_lot::Mutex;
 use ring::hmac;
 use serde::Serialize;
 use tailwater_capture::{Stats, Time, hex};
+use tailwater_client::tls::TlsOptions;
+use tailwater_client::{ClientError, Endpoint, HttpClient};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::capture::commands::warn;
 use crate::capture::failure::Failure;
-use crate::client::tls::TlsArgs;
-use crate::client::{ClientError, Endpoint, HttpClient};
 
 pub(super) const EVENTS: [&str; 6] = ["start", "stop", "rotation", "error", "disk-warning", "alert"];
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -168,7 +168,7 @@ fn parse_url(url: &str) -> Option<(Endpoint, String)> {
         headers.insert(AUTHORIZATION, format!("Basic {credentials}").parse().ok()?);
     }
     let mut endpoint =
-        Endpoint::parse(&format!("{}://{host}", uri.scheme_str()?), headers, &TlsArgs::default()).ok()?;
+        Endpoint::parse(&format!("{}://{host}", uri.scheme_str()?), headers, &TlsOptions::default()).ok()?;
     endpoint.use_proxy().ok()?;
     Some((endpoint, uri.query().map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path()))))
 }

@@ -4,11 +4,11 @@ use std::ops::Range;
 
 use anstyle::{AnsiColor, Style};
 use tailwater_capture::text::{count, number};
+use tailwater_terminal::render::source_name;
+use tailwater_terminal::style::SourceColour;
 
 use super::row::{BOLD, DIM, PLAIN, Row, coloured};
 use super::{Clock, Settings, level_style};
-use crate::terminal::render::source_name;
-use crate::terminal::style::SourceColour;
 use crate::view::fields::{self, LEVEL_NAMES, MESSAGE_NAMES, TIME_NAMES, fields_of, is_among};
 use crate::view::line::{Line, MILLISECOND, SECOND};
 use crate::view::log::Log;

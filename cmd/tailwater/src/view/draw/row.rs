@@ -6,9 +6,9 @@ use std::fmt::Write as _;
 
 use anstyle::{AnsiColor, Color, Effects, Style};
 use regex::Regex;
+use tailwater_terminal::escape;
 use unicode_width::UnicodeWidthChar as _;
 
-use crate::terminal::escape;
 use crate::view::line::Place;
 
 pub(super) const PLAIN: Style = Style::new();

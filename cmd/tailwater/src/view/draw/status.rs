@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
 use tailwater_capture::text::{count, number};
+use tailwater_client::tail::reconnect::TOO_MANY_TAILS;
 
 use super::chart::Chart;
 use super::row::{BOLD, DIM, PLAIN, Row, coloured};
 use super::{Settings, dialog};
-use crate::tail::reconnect::TOO_MANY_TAILS;
 use crate::view::app::{App, Mode, Screen};
 use crate::view::line::SECOND;
 use crate::view::log::{Connection, Log};

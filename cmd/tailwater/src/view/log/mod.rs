@@ -11,7 +11,13 @@ mod moves;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use tailwater_client::tail::event::TailEvent;
+use tailwater_client::tail::feed::Feed;
+use tailwater_client::tail::reconnect::TOO_MANY_TAILS;
+use tailwater_client::{ClientError, Error};
 use tailwater_model::{Backoff, Timestamp};
+use tailwater_terminal::report::event_text;
+use tailwater_terminal::style::Palette;
 use tailwater_wire::frame::Notice;
 
 pub(super) use self::moves::{Replay, Search, Sought};
@@ -22,12 +28,6 @@ use super::source::{
     self, Counts, News, Page, Source, Steps, Task, Trouble, add_counts, end_of, step_end, step_for, sum_steps,
 };
 use super::window::{Side, Window};
-use crate::client::ClientError;
-use crate::error::Error;
-use crate::tail::event::TailEvent;
-use crate::tail::feed::Feed;
-use crate::tail::reconnect::TOO_MANY_TAILS;
-use crate::terminal::style::Palette;
 
 const PAGE_LINES: usize = 1000;
 /// A page is requested when the eye is this near to an open edge.
@@ -427,7 +427,7 @@ impl Log {
         if event.is_loss() {
             let time =
                 self.window.lines.back().filter(|_| !self.window.has_newer).map_or_else(source::now, |line| line.time);
-            self.notes.insert(time, event.text(Palette::new(false)));
+            self.notes.insert(time, event_text(&event, Palette::new(false)));
             if self.notes.len() > MAX_NOTES {
                 self.notes.pop_first();
             }

@@ -16,11 +16,11 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use parking_lot::Mutex;
 use rustix::termios::{self, InputModes, LocalModes, OptionalActions, SpecialCodeIndex, Termios};
+use tailwater_terminal::{divert_status, restore_status};
 use tokio::sync::mpsc;
 
 pub(super) use self::input::Key;
 use self::output::Painter;
-use crate::terminal::{divert_status, restore_status};
 
 /// The alternate screen, no cursor, no wrapping, the wheel as arrow keys, and marked pastes.
 const ENTER: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l\x1b[?1007h\x1b[?2004h";

@@ -1,0 +1,124 @@
+//! Requests the lines of a log query page by page, and reports the server's warnings.
+
+use super::batches::{Batch, BatchRequest, QueryBatches};
+use crate::response::{LogEntry, QueryResult, decode_query_response};
+use crate::{ClientError, Error, HttpClient};
+
+/// The route of range queries.
+pub const QUERY_RANGE_PATH: &str = "/loki/api/v1/query_range";
+/// Header by which a server confirms the parameter `skip`.
+const SKIP_HEADER: &str = "x-tailwater-skip";
+const MAX_REMEMBERED_WARNINGS: usize = 100;
+
+/// A running log query.
+pub struct Pages<'a> {
+    http: HttpClient,
+    query: &'a str,
+    batches: QueryBatches,
+    warnings: Warnings,
+    /// False if the server could not return some lines.
+    pub is_complete: bool,
+}
+
+impl<'a> Pages<'a> {
+    /// Creates the query. Its first request is sent by [`Self::next`].
+    pub fn new(http: HttpClient, query: &'a str, batches: QueryBatches, warnings: Warnings) -> Self {
+        Self { http, query, batches, warnings, is_complete: true }
+    }
+
+    /// The warnings that have been reported.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings.reported
+    }
+
+    /// The next entries, or `None` after the last.
+    pub async fn next(&mut self) -> Result<Option<Vec<LogEntry>>, Error> {
+        while let Some(request) = self.batches.next_request() {
+            let (entries, has_skipped) = match self.request_batch(request).await {
+                Err(Error::Client(error)) if reduce(&mut self.batches, request, &error) => continue,
+                response => response?,
+            };
+            let Batch { entries, incomplete } = self.batches.accept_response(request, entries, has_skipped);
+            if let Some(at) = incomplete {
+                self.is_complete = false;
+                self.warnings.add(format!(
+                    "lines may be missing: {} or more have the timestamp {}, and this server cannot page within one \
+                     timestamp; narrow the query, or raise its limits_config.max_entries_limit_per_query",
+                    request.limit,
+                    at.nanos()
+                ));
+            }
+            return Ok(Some(entries));
+        }
+        Ok(None)
+    }
+
+    /// Returns the entries, and whether the server has applied `skip`.
+    async fn request_batch(&mut self, request: BatchRequest) -> Result<(Vec<LogEntry>, bool), Error> {
+        let skip = request.skip.to_string();
+        let parameters = [
+            ("query", self.query),
+            ("start", &request.start.nanos().to_string()),
+            ("end", &request.end.nanos().to_string()),
+            ("limit", &request.limit.to_string()),
+            ("direction", request.direction.name()),
+        ];
+        let parameters: Vec<_> = parameters.into_iter().chain((request.skip > 0).then_some(("skip", &*skip))).collect();
+        let response = self.http.get_response(QUERY_RANGE_PATH, &parameters).await?;
+        let has_skipped = response.headers.get(SKIP_HEADER).is_some_and(|applied| *applied == skip);
+        match decode_response(&self.http, &response.success_body()?, &mut self.warnings)? {
+            QueryResult::Streams(entries) => Ok((entries, has_skipped)),
+            _ => Err(Error::Failed("the server answered a log query with metrics instead of lines".to_owned())),
+        }
+    }
+}
+
+/// Makes later requests smaller if `error` says that `request` was too large. Returns false if that
+/// does not help.
+fn reduce(batches: &mut QueryBatches, request: BatchRequest, error: &ClientError) -> bool {
+    match error {
+        ClientError::Refused { text, .. } if text.contains("max entries limit per query exceeded") => {
+            // The text contains `(5001 > 5000)`.
+            batches.reduce(request, text.split(" > ").find_map(|part| part.split_once(')')?.0.parse().ok()))
+        }
+        ClientError::Refused { text, .. } if text.contains("the lines of the query need more than") => {
+            batches.reduce(request, None)
+        }
+        ClientError::TooLarge => batches.reduce(request, None),
+        _ => false,
+    }
+}
+
+/// The warnings of a query. Each is reported once.
+pub struct Warnings {
+    report: Box<dyn Fn(&str) + Send + Sync>,
+    reported: Vec<String>,
+}
+
+impl Warnings {
+    /// `report` gets the text as the server has sent it, and must escape it for a terminal.
+    pub fn new(report: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        Self { report: Box::new(report), reported: Vec::new() }
+    }
+
+    fn add(&mut self, text: String) {
+        if self.reported.contains(&text) {
+            return;
+        }
+
+        (self.report)(&text);
+        if self.reported.len() < MAX_REMEMBERED_WARNINGS {
+            self.reported.push(text);
+        }
+    }
+}
+
+/// Decodes the answer to a query, and reports its warnings.
+pub fn decode_response(http: &HttpClient, body: &[u8], warnings: &mut Warnings) -> Result<QueryResult, Error> {
+    let (result, texts) = decode_query_response(body)
+        .map_err(|reason| ClientError::InvalidResponse { address: http.endpoint().address(), reason })?;
+    for text in texts {
+        warnings.add(text);
+    }
+    Ok(result)
+}

@@ -1,0 +1,9 @@
+//! Tails that continue after a broken connection, and deliver each line once.
+
+pub mod event;
+pub mod feed;
+pub mod ledger;
+mod printed;
+pub mod reconnect;
+mod resume_file;
+pub mod writer;

@@ -1,0 +1,133 @@
+//! Escaping of foreign text, because log lines may hold control sequences for the terminal.
+//!
+//! Invariant: the output has no C0 or C1 control character except tab and the line breaks that a
+//! function permits, no DEL and no bidirectional control. They are written as `\x1b` or
+//! `\u{202e}`.
+
+use std::fmt::Write as _;
+
+/// Appends `text` for display. Lines after the first are indented by `indent` columns. Colour codes
+/// (`ESC [ … m`) are removed.
+pub fn display(text: &str, indent: usize, out: &mut String) {
+    let mut rest = text;
+    while let Some(at) = rest.find(is_dangerous) {
+        out.push_str(&rest[..at]);
+        rest = &rest[at..];
+        if let Some(after) = skip_colour_code(rest) {
+            rest = after;
+            continue;
+        }
+        let mut chars = rest.chars();
+        match chars.next() {
+            Some('\n') => {
+                out.push('\n');
+                out.extend(std::iter::repeat_n(' ', indent));
+            }
+            Some('\r') if chars.as_str().starts_with('\n') => {}
+            Some(c) => escape(c, out),
+            None => {}
+        }
+        rest = chars.as_str();
+    }
+    out.push_str(rest);
+}
+
+/// Appends `text` with all control characters escaped, line breaks and colour codes included.
+pub fn strict(text: &str, out: &mut String) {
+    for c in text.chars() {
+        if is_dangerous(c) { escape(c, out) } else { out.push(c) }
+    }
+}
+
+/// Like [`strict`], as a new text.
+pub fn one_line(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    strict(text, &mut out);
+    out
+}
+
+/// Escapes the control characters of a server's message for standard error. Line breaks stay.
+pub fn message(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for c in text.chars() {
+        if c != '\n' && is_dangerous(c) { escape(c, &mut out) } else { out.push(c) }
+    }
+    out
+}
+
+/// Appends JSON and escapes the control characters that JSON permits (DEL, C1, bidirectional). The
+/// JSON value stays the same.
+pub fn json(text: &str, out: &mut String) {
+    for c in text.chars() {
+        if is_dangerous(c) {
+            // All of them are in the basic multilingual plane. JSON has already escaped C0.
+            let _infallible = write!(out, "\\u{:04x}", u32::from(c));
+        } else {
+            out.push(c);
+        }
+    }
+}
+
+fn is_dangerous(c: char) -> bool {
+    (c.is_control() && c != '\t')
+        || matches!(c, '\u{200e}' | '\u{200f}' | '\u{061c}' | '\u{2028}' | '\u{2029}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+fn escape(c: char, out: &mut String) {
+    let code = u32::from(c);
+    let _infallible = match c {
+        '\n' => write!(out, "\\n"),
+        '\r' => write!(out, "\\r"),
+        _ if code < 0x100 => write!(out, "\\x{code:02x}"),
+        _ => write!(out, "\\u{{{code:x}}}"),
+    };
+}
+
+/// Text after the colour code at the start of `text`. `None` if there is no colour code.
+fn skip_colour_code(text: &str) -> Option<&str> {
+    let body = text.strip_prefix("\x1b[")?;
+    let end = body.find(|c: char| !matches!(c, '0'..='9' | ';' | ':'))?;
+    body[end..].strip_prefix('m')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn displayed(text: &str) -> String {
+        let mut out = String::new();
+        display(text, 4, &mut out);
+        out
+    }
+
+    #[test]
+    fn control_characters_are_escaped() {
+        assert_eq!(displayed("a\x1b]0;title\x07b"), "a\\x1b]0;title\\x07b");
+        assert_eq!(displayed("a\u{9b}31mb\x7f\x08"), "a\\x9b31mb\\x7f\\x08");
+        assert_eq!(displayed("a\x1b[2Jb"), "a\\x1b[2Jb");
+        assert_eq!(displayed("\u{202e}cod"), "\\u{202e}cod");
+        assert_eq!(displayed("a\tb ä 漢"), "a\tb ä 漢");
+        for c in (0..0x3000).filter_map(char::from_u32) {
+            assert!(!displayed(&format!("x{c}y")).contains(|c: char| c.is_control() && !"\n\t".contains(c)), "{c:?}");
+            let mut strictly = String::new();
+            strict(&c.to_string(), &mut strictly);
+            assert!(!strictly.contains(|c: char| c.is_control() && c != '\t'), "{c:?}");
+        }
+    }
+
+    #[test]
+    fn colour_codes_are_removed_and_lines_indented() {
+        assert_eq!(displayed("\x1b[1;31mERR\x1b[0m ok"), "ERR ok");
+        assert_eq!(displayed("\x1b[31"), "\\x1b[31");
+        assert_eq!(displayed("panic\r\n at x\n at y\rz"), "panic\n     at x\n     at y\\rz");
+    }
+
+    #[test]
+    fn escaped_json_keeps_its_value() {
+        let text = "del\u{7f} c1\u{9b} bidi\u{202e} q\"\n";
+        let mut safe = String::new();
+        json(&serde_json::to_string(text).unwrap(), &mut safe);
+        assert!(!safe.contains(is_dangerous), "{safe:?}");
+        assert_eq!(serde_json::from_str::<String>(&safe).unwrap(), text);
+    }
+}

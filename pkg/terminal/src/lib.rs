@@ -1,0 +1,94 @@
+//! Output to people and programs: colours on a terminal, plain text in a pipe, foreign control
+//! characters escaped.
+
+pub mod escape;
+pub mod level;
+pub mod render;
+pub mod report;
+pub mod signals;
+pub mod style;
+pub mod table;
+
+use std::io::{self, IsTerminal as _, Write as _};
+
+use clap::ValueEnum;
+use parking_lot::Mutex;
+
+use self::style::Palette;
+
+/// The limit of kept messages. Beyond it, those in the middle are dropped.
+const MAX_DIVERTED: usize = 200;
+
+/// Format of log entries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum OutputFormat {
+    /// Time, level, source and line in aligned columns
+    #[default]
+    Default,
+    /// The line alone
+    Raw,
+    /// One JSON object per line: labels, line, timestamp
+    Jsonl,
+}
+
+/// Capabilities of standard output and standard error.
+#[derive(Clone, Copy, Debug)]
+pub struct Screen {
+    /// False if standard output is a pipe or a file.
+    pub out_is_terminal: bool,
+    /// Colours for standard output.
+    pub out: Palette,
+    /// Colours for standard error.
+    pub err: Palette,
+    /// False if standard error is a pipe or a file.
+    pub err_is_terminal: bool,
+}
+
+impl Screen {
+    /// Checks the streams of the process and `NO_COLOR`, `CLICOLOR_FORCE` and `TERM`.
+    pub fn detect(no_color: bool) -> Self {
+        let set = |name: &str| std::env::var_os(name).is_some_and(|v| !v.is_empty());
+        let forbidden = no_color || set("NO_COLOR") || std::env::var_os("TERM").is_some_and(|t| t == "dumb");
+        let forced = set("CLICOLOR_FORCE") && std::env::var_os("CLICOLOR_FORCE").is_some_and(|v| v != "0");
+        let (out, err) = (io::stdout().is_terminal(), io::stderr().is_terminal());
+        let palette = |terminal: bool| Palette::new(!forbidden && (terminal || forced));
+        Self { out_is_terminal: out, out: palette(out), err: palette(err), err_is_terminal: err }
+    }
+}
+
+/// The messages that wait while a viewer has the screen, and how many of them it has taken.
+static DIVERTED: Mutex<Option<(Vec<String>, usize)>> = Mutex::new(None);
+
+/// Prints a message to standard error. Write errors are ignored, because standard error may be
+/// closed.
+pub fn print_status(message: &str) {
+    if let Some((messages, taken)) = DIVERTED.lock().as_mut() {
+        if messages.len() >= MAX_DIVERTED {
+            messages.remove(MAX_DIVERTED / 2);
+            *taken = (*taken).min(messages.len());
+        }
+        messages.push(message.to_owned());
+        if io::stderr().is_terminal() {
+            return;
+        }
+    }
+    let _closed = writeln!(io::stderr().lock(), "{message}");
+}
+
+/// Keeps messages from the screen until [`restore_status`].
+pub fn divert_status() {
+    DIVERTED.lock().get_or_insert_default();
+}
+
+/// The newest kept message, if it is new.
+pub fn take_new_status() -> Option<String> {
+    let mut diverted = DIVERTED.lock();
+    let (messages, taken) = diverted.as_mut()?;
+    messages.last().filter(|_| std::mem::replace(taken, messages.len()) < messages.len()).cloned()
+}
+
+/// Prints the kept messages.
+pub fn restore_status() {
+    let diverted = DIVERTED.lock().take().filter(|_| io::stderr().is_terminal());
+    diverted.into_iter().flat_map(|(messages, _)| messages).for_each(|message| print_status(&message));
+}

@@ -1,0 +1,465 @@
+//! Log entries as text: aligned columns for people, raw lines or JSON for programs.
+
+use std::fmt::Write as _;
+use std::io::{self, Write};
+
+use jiff::tz::TimeZone;
+use serde::Serialize;
+use tailwater_client::response::LogEntry;
+use tailwater_client::tail::writer::EntryWriter;
+use tailwater_model::{Category, LabelSet, Timestamp};
+use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
+
+use super::level::Level;
+use super::style::{Palette, SourceColour, SourceColours};
+use super::{OutputFormat, Screen, escape};
+
+/// Maximum width. The column grows up to this with the longest name seen.
+const MAX_SOURCE_CELLS: usize = 24;
+const MIN_SOURCE_CELLS: usize = 10;
+/// As wide as a time of day.
+const UNDATED: &str = "     earlier";
+const LEVEL_CELLS: usize = 5;
+/// Labels that may name the source, in order of preference.
+const SOURCE_LABELS: [&str; 9] =
+    ["service_name", "service", "app", "container", "component", "job", "pod", "filename", "host"];
+/// Loki's name for services that it does not know.
+const NO_SERVICE: &str = "unknown_service";
+/// Tenant of a line in queries of several tenants. It is shown after the name of the source.
+const TENANT_LABEL: &str = "__tenant_id__";
+/// Labels that the level column already shows.
+const LEVEL_LABELS: [&str; 2] = ["level", "detected_level"];
+
+/// The parts of a time that are printed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TimeFormat {
+    /// Hours to milliseconds, for live lines.
+    TimeOnly,
+    /// Date and time, for lines of the past.
+    DateAndTime,
+    /// For live lines after a history of any age.
+    DateUnlessToday,
+}
+
+/// The user's choices for printed entries.
+#[derive(Clone, Debug)]
+pub struct RenderOptions {
+    /// Columns, the line alone, or JSON.
+    pub format: OutputFormat,
+    /// Omits all labels, also from JSON.
+    pub no_labels: bool,
+    /// Prints every label of every line.
+    pub include_common_labels: bool,
+    /// Time zone of the printed times.
+    pub zone: TimeZone,
+}
+
+impl Default for RenderOptions {
+    fn default() -> Self {
+        Self { format: OutputFormat::Default, no_labels: false, include_common_labels: false, zone: TimeZone::system() }
+    }
+}
+
+/// Labels in front of the line.
+#[derive(Clone, Debug)]
+enum LabelDisplay {
+    None,
+    Source,
+    /// The name of the source, and the labels that are not in this set.
+    SourceAndVarying(LabelSet),
+    All,
+}
+
+/// Knowledge of a collected entry beyond its labels.
+#[derive(Clone, Copy, Default)]
+pub struct Annotations<'a> {
+    /// Replaces the name of the source.
+    pub name: Option<&'a str>,
+    /// Follows the line.
+    pub id: Option<&'a str>,
+    /// True if the time would make an old line look new.
+    pub is_undated: bool,
+}
+
+impl EntryWriter for EntryRenderer {
+    fn widen_source_column(&mut self, entries: &[LogEntry]) {
+        for entry in entries {
+            self.widen_to(&source_name(&entry.labels));
+        }
+    }
+
+    fn write(&mut self, out: &mut impl Write, entry: &LogEntry) -> io::Result<()> {
+        self.write_as(out, entry, Annotations::default())
+    }
+}
+
+/// Writes log entries and adapts the column widths to them.
+pub struct EntryRenderer {
+    output: OutputFormat,
+    label_display: LabelDisplay,
+    labels_in_json: bool,
+    palette: Palette,
+    to_terminal: bool,
+    /// Formats the time column.
+    pub times: TimeFormatter,
+    /// False hides the time column.
+    pub shows_time: bool,
+    source_cells: usize,
+    source_colours: SourceColours,
+    text: String,
+    scratch: String,
+}
+
+impl EntryRenderer {
+    /// Creates a renderer for standard output.
+    pub fn new(options: RenderOptions, screen: Screen, clock: TimeFormat) -> Self {
+        let label_display = match (options.no_labels, options.include_common_labels) {
+            (true, _) => LabelDisplay::None,
+            (_, true) => LabelDisplay::All,
+            _ => LabelDisplay::Source,
+        };
+        Self {
+            output: options.format,
+            label_display,
+            labels_in_json: !options.no_labels,
+            palette: screen.out,
+            to_terminal: screen.out_is_terminal,
+            times: TimeFormatter::new(options.zone, clock),
+            shows_time: true,
+            source_cells: MIN_SOURCE_CELLS,
+            source_colours: SourceColours::default(),
+            text: String::new(),
+            scratch: String::new(),
+        }
+    }
+
+    /// Shows only labels that are not in `common`, besides the source.
+    pub fn hide_common(&mut self, common: LabelSet) {
+        if !matches!(self.label_display, LabelDisplay::None | LabelDisplay::All) {
+            self.label_display = LabelDisplay::SourceAndVarying(common);
+        }
+    }
+
+    /// Shows or hides the column of sources.
+    pub fn toggle_sources(&mut self) {
+        self.label_display =
+            if matches!(self.label_display, LabelDisplay::None) { LabelDisplay::Source } else { LabelDisplay::None };
+    }
+
+    /// Writes an entry. Only the format with columns shows the annotations.
+    pub fn write_as(&mut self, out: &mut impl Write, entry: &LogEntry, notes: Annotations<'_>) -> io::Result<()> {
+        self.text.clear();
+        match self.output {
+            OutputFormat::Default => self.columns(entry, notes),
+            OutputFormat::Raw if !self.to_terminal => {
+                // Raw output in a pipe is exact, so nothing is escaped.
+                out.write_all(entry.line.strip_suffix('\n').unwrap_or(&entry.line).as_bytes())?;
+                return out.write_all(b"\n");
+            }
+            OutputFormat::Raw => escape::display(entry.line.trim_end_matches('\n'), 0, &mut self.text),
+            OutputFormat::Jsonl => self.json(entry)?,
+        }
+        self.text.push('\n');
+        out.write_all(self.text.as_bytes())
+    }
+
+    fn columns(&mut self, entry: &LogEntry, notes: Annotations<'_>) {
+        let palette = self.palette;
+        let level = Level::detect(&entry.labels, &entry.line);
+        let (time, gap) = match (self.shows_time, notes.is_undated && self.to_terminal) {
+            (true, false) => (self.times.short(entry.timestamp), " "),
+            (true, true) => (UNDATED.to_owned(), " "),
+            (false, _) => (String::new(), ""),
+        };
+        let tag = level.tag();
+        let mut indent = time.len() + gap.len() + LEVEL_CELLS + 1;
+        let text = &mut self.text;
+        let _infallible = write!(
+            text,
+            "{}{gap}{}{:pad$} ",
+            palette.dim(time),
+            palette.level(level, tag),
+            "",
+            pad = LEVEL_CELLS - tag.len()
+        );
+        if matches!(self.label_display, LabelDisplay::Source | LabelDisplay::SourceAndVarying(_)) {
+            let shorten = if notes.name.is_some() { cut_middle } else { cut_to_cells };
+            let name = notes.name.map_or_else(|| source_name(&entry.labels), escape::one_line);
+            self.widen_to(&name);
+            let cut = shorten(&name, self.source_cells);
+            let pad = self.source_cells.saturating_sub(cut.width());
+            let _infallible =
+                write!(self.text, "{}{:pad$} ", self.palette.source(self.source_colours.colour_of(&name), &cut), "");
+            indent += self.source_cells + 1;
+        }
+        let labels = match &self.label_display {
+            LabelDisplay::SourceAndVarying(common) => differing_labels(&entry.labels, common),
+            LabelDisplay::All => entry.labels.to_string(),
+            _ => String::new(),
+        };
+        if !labels.is_empty() {
+            self.scratch.clear();
+            escape::strict(&labels, &mut self.scratch);
+            let _infallible = write!(self.text, "{} ", self.palette.dim(&self.scratch));
+        }
+        self.scratch.clear();
+        escape::display(entry.line.trim_end(), indent, &mut self.scratch);
+        let _infallible = write!(self.text, "{}", self.palette.line(level, &self.scratch));
+        if let Some(id) = notes.id {
+            let _infallible = write!(self.text, "  {}", palette.source(SourceColour::of(id), escape::one_line(id)));
+        }
+    }
+
+    fn json(&mut self, entry: &LogEntry) -> io::Result<()> {
+        let labels = self.labels_in_json.then_some(LabelsAsJson(&entry.labels));
+        let line = JsonLine { labels, line: &entry.line, timestamp: self.times.rfc3339_nano(entry.timestamp) };
+        escape::json(&serde_json::to_string(&line)?, &mut self.text);
+        Ok(())
+    }
+
+    /// Widens the source column for a name, up to its maximum.
+    pub fn widen_to(&mut self, name: &str) {
+        self.source_cells = self.source_cells.max(name.width()).min(MAX_SOURCE_CELLS);
+    }
+}
+
+#[derive(Serialize)]
+struct JsonLine<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    labels: Option<LabelsAsJson<'a>>,
+    line: &'a str,
+    timestamp: String,
+}
+
+/// Serializes a label set as a JSON object.
+pub struct LabelsAsJson<'a>(pub &'a LabelSet);
+
+impl Serialize for LabelsAsJson<'_> {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.pairs().iter().map(|p| (&p.name, &p.value)))
+    }
+}
+
+/// Name of a line's source, escaped for display.
+pub fn source_name(labels: &LabelSet) -> String {
+    let named = SOURCE_LABELS.iter().filter_map(|name| labels.get(name)).find(|v| !v.is_empty() && *v != NO_SERVICE);
+    let first = || {
+        labels
+            .in_category(Category::Stream)
+            .find(|p| !LEVEL_LABELS.contains(&&*p.name) && &*p.name != TENANT_LABEL && &*p.value != NO_SERVICE)
+            .map(|p| &*p.value)
+    };
+    let mut name = String::new();
+    escape::strict(named.or_else(first).unwrap_or("-"), &mut name);
+    if let Some(tenant) = labels.get(TENANT_LABEL) {
+        name.push('@');
+        escape::strict(tenant, &mut name);
+    }
+    name
+}
+
+/// Labels that are neither common nor in a column of their own, as a selector. Empty if there are
+/// none.
+fn differing_labels(labels: &LabelSet, common: &LabelSet) -> String {
+    let source = SOURCE_LABELS.iter().find(|name| labels.get(name).is_some());
+    let pairs = labels.pairs().iter().filter(|p| {
+        common.get(&p.name) != Some(&*p.value)
+            && !LEVEL_LABELS.contains(&&*p.name)
+            && &*p.name != TENANT_LABEL
+            && Some(&&*p.name) != source
+    });
+    let rest = LabelSet::from_pairs(pairs.cloned().collect());
+    if rest.pairs().is_empty() { String::new() } else { rest.to_string() }
+}
+
+/// Labels that all entries share.
+pub fn common_labels(entries: &[LogEntry]) -> LabelSet {
+    let Some((first, rest)) = entries.split_first() else { return LabelSet::from_pairs(Vec::new()) };
+    let mut common = first.labels.pairs().to_vec();
+    let mut last = &first.labels;
+    for entry in rest {
+        if !entry.labels.ptr_eq(last) {
+            last = &entry.labels;
+            common.retain(|p| last.get(&p.name) == Some(&*p.value));
+        }
+    }
+    LabelSet::from_pairs(common)
+}
+
+/// Shortens `text` to `cells` cells, with an ellipsis at the end.
+pub fn cut_to_cells(text: &str, cells: usize) -> String {
+    if text.width() <= cells {
+        return text.to_owned();
+    }
+    let mut cut = String::new();
+    let mut used = 0;
+    for c in text.chars() {
+        used += c.width().unwrap_or(0);
+        if used + 1 > cells {
+            break;
+        }
+        cut.push(c);
+    }
+    cut.push('…');
+    cut
+}
+
+/// Shortens `text` in the middle, because the names of pods and files differ at their ends.
+fn cut_middle(text: &str, cells: usize) -> String {
+    if text.width() <= cells {
+        return text.to_owned();
+    }
+    let ends = text.char_indices().rev().map(|(at, _)| &text[at..]);
+    let end = ends.take_while(|end| end.width() <= cells * 2 / 3).last().unwrap_or_default();
+    cut_to_cells(text, cells - end.width()) + end
+}
+
+/// Formats times. The text of the last second is cached, because lines are mostly in order of time.
+pub struct TimeFormatter {
+    zone: TimeZone,
+    clock: TimeFormat,
+    second: Option<i64>,
+    second_text: String,
+}
+
+impl TimeFormatter {
+    fn new(zone: TimeZone, clock: TimeFormat) -> Self {
+        Self { zone, clock, second: None, second_text: String::new() }
+    }
+
+    /// `12:34:56.789`, after the date if the format has one.
+    pub fn short(&mut self, at: Timestamp) -> String {
+        let second = at.nanos().div_euclid(1_000_000_000);
+        if self.second != Some(second) {
+            let format = match self.clock {
+                TimeFormat::TimeOnly => "%H:%M:%S",
+                TimeFormat::DateUnlessToday if self.zoned(at).date() == self.zoned(Timestamp::now()).date() => {
+                    "%H:%M:%S"
+                }
+                TimeFormat::DateAndTime | TimeFormat::DateUnlessToday => "%Y-%m-%d %H:%M:%S",
+            };
+            self.second_text = self.zoned(at).strftime(format).to_string();
+            self.second = Some(second);
+        }
+        format!("{}.{:03}", self.second_text, at.nanos().rem_euclid(1_000_000_000) / 1_000_000)
+    }
+
+    /// RFC 3339 with as many fractional digits as needed, like Go's `RFC3339Nano`.
+    fn rfc3339_nano(&self, at: Timestamp) -> String {
+        let zoned = self.zoned(at);
+        if zoned.offset().is_zero() {
+            zoned.timestamp().to_string()
+        } else {
+            zoned.strftime("%Y-%m-%dT%H:%M:%S%.f%:z").to_string()
+        }
+    }
+
+    fn zoned(&self, at: Timestamp) -> jiff::Zoned {
+        // Every `i64` of nanoseconds is in jiff's range.
+        jiff::Timestamp::from_nanosecond(at.nanos().into()).unwrap_or_default().to_zoned(self.zone.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tailwater_model::LabelPair;
+
+    use super::*;
+
+    fn entry(labels: &[(&str, &str)], line: &str) -> LogEntry {
+        let pair =
+            |(n, v): &(&str, &str)| LabelPair { name: (*n).into(), value: (*v).into(), category: Category::Stream };
+        LogEntry {
+            timestamp: Timestamp(1_500_000_000),
+            line: line.to_owned(),
+            labels: LabelSet::from_pairs(labels.iter().map(pair).collect()),
+        }
+    }
+
+    fn renderer(output: OutputFormat, terminal: bool) -> EntryRenderer {
+        let palette = Palette::new(terminal);
+        let screen = Screen { out_is_terminal: terminal, out: palette, err: palette, err_is_terminal: terminal };
+        let options = RenderOptions { format: output, zone: TimeZone::UTC, ..RenderOptions::default() };
+        EntryRenderer::new(options, screen, TimeFormat::TimeOnly)
+    }
+
+    fn text(renderer: &mut EntryRenderer, entry: &LogEntry) -> String {
+        let mut out = Vec::new();
+        renderer.write(&mut out, entry).unwrap();
+        String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn columns_stay_aligned_for_multiline_entries() {
+        let mut plain = renderer(OutputFormat::Default, false);
+        assert_eq!(
+            text(&mut plain, &entry(&[("service_name", "web"), ("level", "info")], "started  \n")),
+            "00:00:01.500 INFO  web        started\n"
+        );
+        assert_eq!(
+            text(&mut plain, &entry(&[("app", "a-very-long-service-name-indeed"), ("level", "fatal")], "x\ny")),
+            "00:00:01.500 FATAL a-very-long-service-nam… x\n                                            y\n"
+        );
+        assert_eq!(
+            text(&mut plain, &entry(&[("service_name", "unknown_service"), ("a", "漢字")], "x")),
+            "00:00:01.500       漢字                     x\n"
+        );
+    }
+
+    #[test]
+    fn terminal_output_escapes_foreign_codes() {
+        let evil = entry(&[("app", "w\u{1b}eb"), ("level", "error")], "bo\u{1b}[2Jom");
+        let coloured = text(&mut renderer(OutputFormat::Default, true), &evil);
+        assert!(coloured.contains("\u{1b}[31mbo\\x1b[2Jom\u{1b}[0m"), "{coloured:?}");
+        assert!(coloured.contains("w\\x1beb"), "{coloured:?}");
+        assert_eq!(text(&mut renderer(OutputFormat::Raw, true), &evil), "bo\\x1b[2Jom\n");
+        assert!(!text(&mut renderer(OutputFormat::Jsonl, true), &evil).contains('\u{1b}'));
+    }
+
+    #[test]
+    fn raw_output_in_pipe_is_byte_exact() {
+        assert_eq!(text(&mut renderer(OutputFormat::Raw, false), &entry(&[], "a\u{1b}[0m\r\n")), "a\u{1b}[0m\r\n");
+        assert_eq!(text(&mut renderer(OutputFormat::Raw, false), &entry(&[], "  a\t ")), "  a\t \n");
+    }
+
+    #[test]
+    fn json_output_matches_logcli() {
+        assert_eq!(
+            text(&mut renderer(OutputFormat::Jsonl, false), &entry(&[("b", "2"), ("a", "1")], "q\"")),
+            "{\"labels\":{\"a\":\"1\",\"b\":\"2\"},\"line\":\"q\\\"\",\"timestamp\":\"1970-01-01T00:00:01.5Z\"}\n"
+        );
+    }
+
+    #[test]
+    fn varying_labels_are_shown_after_source() {
+        let entries = [
+            entry(&[("app", "a"), ("env", "x"), ("pod", "1"), ("level", "info")], "m"),
+            entry(&[("app", "a"), ("env", "x"), ("pod", "2"), ("level", "warn")], "n"),
+        ];
+        let common = common_labels(&entries);
+        assert_eq!(common.to_string(), r#"{app="a", env="x"}"#);
+        let mut plain = renderer(OutputFormat::Default, false);
+        plain.hide_common(common);
+        assert_eq!(text(&mut plain, &entries[1]), "00:00:01.500 WARN  a          {pod=\"2\"} n\n");
+    }
+
+    #[test]
+    fn tenant_is_shown_after_source() {
+        let mut plain = renderer(OutputFormat::Default, false);
+        plain.hide_common(LabelSet::default());
+        let of_both = entry(&[("__tenant_id__", "blue"), ("app", "a")], "m");
+        assert_eq!(text(&mut plain, &of_both), "00:00:01.500       a@blue     m\n");
+        let nameless = entry(&[("__tenant_id__", "blue")], "m");
+        assert_eq!(text(&mut plain, &nameless), "00:00:01.500       -@blue     m\n");
+    }
+
+    #[test]
+    fn times_use_the_given_zone() {
+        let zone = TimeZone::fixed(jiff::tz::offset(2));
+        let mut times = TimeFormatter::new(zone, TimeFormat::DateAndTime);
+        assert_eq!(times.short(Timestamp(0)), "1970-01-01 02:00:00.000");
+        assert_eq!(times.short(Timestamp(-1)), "1970-01-01 01:59:59.999");
+        assert_eq!(times.rfc3339_nano(Timestamp(1)), "1970-01-01T02:00:00.000000001+02:00");
+        assert_eq!(times.rfc3339_nano(Timestamp(i64::MIN)).len(), "1677-09-21T02:12:43.145224192+02:00".len());
+    }
+}

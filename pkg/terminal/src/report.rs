@@ -1,0 +1,165 @@
+//! Texts for standard error about what a client has met: events of tails, ledgers and warnings.
+
+use std::time::Duration;
+
+use tailwater_client::query::pages::Warnings;
+use tailwater_client::response::DroppedLines;
+use tailwater_client::tail::event::TailEvent;
+use tailwater_client::tail::ledger::Ledger;
+use tailwater_model::format::{format_bytes, format_count, format_duration, format_number};
+use tailwater_wire::frame::Notice;
+
+use crate::style::Palette;
+use crate::{Screen, escape, print_status};
+
+/// Warnings of queries that are printed as they arrive. `--quiet` does not hide them, because they
+/// report missing lines.
+pub fn printed_warnings(screen: Screen) -> Warnings {
+    Warnings::new(move |text| print_status(&format!("{} {}", screen.err.warning("warning:"), escape::message(text))))
+}
+
+/// Prints an event, unless it only reports the lag.
+pub fn print_event(event: &TailEvent) {
+    if !matches!(event, TailEvent::Behind(_)) {
+        print_status(&event_text(event, Screen::detect(false).err));
+    }
+}
+
+/// One line for standard error.
+pub fn event_text(event: &TailEvent, palette: Palette) -> String {
+    match event {
+        TailEvent::Connected => palette.dim("tailing; press Ctrl-C to stop").to_string(),
+        TailEvent::Disconnected { reason } => {
+            palette.warning(format!("connection lost ({}); reconnecting", escape::message(reason))).to_string()
+        }
+        TailEvent::Reconnected => palette.good("reconnected; the tail continues where it stopped").to_string(),
+        TailEvent::Dropped(dropped) => palette.failure(dropped_text(dropped)).to_string(),
+        TailEvent::Gap => palette
+            .failure("lines may be missing here: the server no longer has the last lines that were printed")
+            .to_string(),
+        TailEvent::TokenRejected => palette
+            .warning("the server no longer knows the position of this tail; it continues by time, lines may be missing")
+            .to_string(),
+        TailEvent::StaleToken { lines, may_repeat: 0 } => {
+            let lines = format_count(*lines, "line");
+            palette.dim(format!("resuming {lines} back; lines that were already printed are skipped")).to_string()
+        }
+        TailEvent::StaleToken { lines, may_repeat } => {
+            let (lines, may_repeat) = (format_count(*lines, "line"), format_count(*may_repeat, "line"));
+            palette.warning(format!("resuming {lines} back; up to {may_repeat} may be printed twice")).to_string()
+        }
+        TailEvent::ResumeFileBehind { lines } => {
+            let lines = format_count(*lines, "line");
+            palette
+                .warning(format!("--resume-file does not cover the last {lines}: the next run prints them again"))
+                .to_string()
+        }
+        TailEvent::NoPosition => palette
+            .warning("the server has given no position for --resume-file: the next run may miss lines")
+            .to_string(),
+        TailEvent::Behind(lag) => palette.dim(format!("{} s behind", lag.as_secs())).to_string(),
+        TailEvent::Notice(notice) => notice_text(notice, palette),
+        TailEvent::InvalidFrame(error) => {
+            let error = escape::message(error);
+            palette
+                .failure(format!("lines are missing here: a frame of the server cannot be read: {error}"))
+                .to_string()
+        }
+    }
+}
+
+fn dropped_text(dropped: &[DroppedLines]) -> String {
+    let lines = format_count(dropped.iter().map(|d| d.count).sum(), "line");
+    if let Some(reason) = dropped.iter().find_map(|d| d.reason.as_deref()) {
+        let reason = escape::message(reason);
+        return format!(
+            "{lines} or more are missing here, whether or not they match: the server could not read them ({reason})"
+        );
+    }
+    let first = dropped.first().map(|d| escape::message(&d.labels)).unwrap_or_default();
+    format!("the server dropped {lines} because this tail is too slow; the first one is from {first}")
+}
+
+fn notice_text(notice: &Notice, palette: Palette) -> String {
+    match notice {
+        Notice::NoToken { reason } => {
+            let reason = escape::message(reason);
+            palette.warning(format!("the server cannot save the position of this tail for now ({reason})")).to_string()
+        }
+        Notice::Away { reason, .. } if reason.starts_with(Notice::INCOMPLETE_HISTORY) => {
+            palette.warning(format!("{}; query that time again later", escape::message(reason))).to_string()
+        }
+        Notice::Away { what, reason } if reason == Notice::ENDED_LOG => {
+            palette.warning(format!("{} does not return: {reason}", escape::message(what))).to_string()
+        }
+        Notice::Away { what, reason } => {
+            let (what, reason) = (escape::message(what), escape::message(reason));
+            palette.warning(format!("{what} is unavailable ({reason}); its lines will follow later")).to_string()
+        }
+        Notice::Back { what } => palette.good(format!("{} is available again", escape::message(what))).to_string(),
+        Notice::Draining { nodes } if nodes.is_empty() => palette.dim("the server is shutting down").to_string(),
+        Notice::Draining { .. } => {
+            palette.dim("the server is shutting down; the tail continues on another node").to_string()
+        }
+    }
+}
+
+/// Formats the counters in one line.
+pub fn ledger_summary(ledger: &Ledger, palette: Palette) -> String {
+    summary_after(ledger, ledger.elapsed(), palette)
+}
+
+fn summary_after(ledger: &Ledger, length: Duration, palette: Palette) -> String {
+    let rate = ledger.lines as f64 / length.as_secs_f64().max(0.001);
+    let rate = if rate < 100.0 { format!("{rate:.1}") } else { format_number(rate as u64) };
+    let mut parts = vec![
+        palette.bold(format_count(ledger.lines, "line")).to_string(),
+        format_bytes(ledger.bytes),
+        format!("in {}", format_duration(length)),
+        format!("{rate} lines/s"),
+    ];
+    let bound = if ledger.has_uncounted { "at least " } else { "" };
+    let dropped = format!("{bound}{} dropped", format_number(ledger.dropped));
+    parts.push(if ledger.dropped == 0 {
+        palette.good(dropped).to_string()
+    } else {
+        palette.failure(dropped).to_string()
+    });
+    parts.push(format_count(ledger.reconnects, "reconnect"));
+    if ledger.repeats > 0 {
+        parts.push(format!("{} skipped", format_count(ledger.repeats, "repeat")));
+    }
+    if ledger.gaps > 0 {
+        parts.push(palette.failure(format_count(ledger.gaps, "possible gap")).to_string());
+    }
+    format!("{} {}", palette.dim("ledger:"), parts.join(&palette.dim(" · ").to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stale_token_says_how_far_the_tail_goes_back() {
+        let text = event_text(&TailEvent::StaleToken { lines: 3, may_repeat: 0 }, Palette::new(false));
+        assert!(text.contains("resuming 3 lines back"), "{text}");
+    }
+
+    #[test]
+    fn ledger_summary_counts_received_and_missing_lines() {
+        let mut ledger = Ledger::default();
+        ledger.lines = 1500;
+        ledger.bytes = 2048;
+        let plain = Palette::new(false);
+        assert_eq!(
+            summary_after(&ledger, Duration::from_secs(10), plain),
+            "ledger: 1500 lines · 2.0 KiB · in 10.0 s · 150 lines/s · 0 dropped · 0 reconnects"
+        );
+        ledger.dropped = 7;
+        ledger.reconnects = 1;
+        ledger.repeats = 2;
+        ledger.gaps = 1;
+        let text = summary_after(&ledger, Duration::from_secs(10), plain);
+        assert!(text.ends_with("7 dropped · 1 reconnect · 2 repeats skipped · 1 possible gap"), "{text}");
+    }
+}
