@@ -52,6 +52,12 @@ impl From<tailwater_terminal::signals::Error> for Error {
     }
 }
 
+impl From<tailwater_viewer::Error> for Error {
+    fn from(error: tailwater_viewer::Error) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
 impl Error {
     pub(crate) fn exit_code(&self) -> ExitCode {
         match self {

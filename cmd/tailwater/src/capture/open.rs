@@ -18,6 +18,7 @@ use tailwater_net::{ListenAddr, parse_listen_addr};
 use tailwater_server::{Loader, Server};
 use tailwater_terminal::signals::EndSignals;
 use tailwater_terminal::{escape, print_status};
+use tailwater_viewer::{Focus, Route};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -27,7 +28,6 @@ use super::commands::{Output, print_account, warn, with_capture};
 use super::failure::Failure;
 use super::{LOGTAP, block_on};
 use crate::project::local_config;
-use crate::view::{self, Focus, Route};
 
 /// A replay skips the rest of a longer pause.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
@@ -88,17 +88,17 @@ pub(super) fn run(args: OpenArgs, output: Output) -> Result<(), Failure> {
     }
     let capture = Capture::open(&args.dir)?;
     let (filter, faults) = prepare(&capture)?;
-    let shows_viewer = !args.headless && view::is_available();
+    let shows_viewer = !args.headless && tailwater_viewer::is_available();
     let speed = args.speed.unwrap_or(if shows_viewer && output.program == LOGTAP { 1.0 } else { 0.0 });
     let speed = Some(speed).filter(|speed| *speed > 0.0);
     let is_logtap = output.program == LOGTAP;
     let note = Some("The capture is incomplete; `inspect` says what it lacks".to_owned());
     let note = note.filter(|_| shows_viewer && capture.data_period().is_ok() && !capture.account().problems.is_empty());
-    let viewer = shows_viewer.then(|| view::Options {
+    let viewer = shows_viewer.then(|| tailwater_viewer::Options {
         is_logtap,
         replay_speed: speed,
         note,
-        ..view::Options::new(Route::default())
+        ..tailwater_viewer::Options::new(Route::default())
     });
     let pace = speed.filter(|_| !shows_viewer).map(|speed| Pace { speed, due: Instant::now(), newest: None });
     block_on(serve(Opening { capture, filter, faults, pace, listen: args.http_listen.clone(), max_bytes: 0, viewer }))
@@ -114,7 +114,7 @@ pub(super) struct Opening {
     /// The size limit of the server's blocks; 0 for no limit.
     pub(super) max_bytes: u64,
     /// It gets the capture's range. Without it, a signal ends the server.
-    pub(super) viewer: Option<view::Options>,
+    pub(super) viewer: Option<tailwater_viewer::Options>,
 }
 
 pub(super) async fn serve(opening: Opening) -> Result<(), Failure> {
@@ -162,7 +162,12 @@ pub(super) async fn serve(opening: Opening) -> Result<(), Failure> {
             EndpointOptions { addr: Some(url.trim_end_matches("/ui/").to_owned()), ..EndpointOptions::local(address) }
                 .endpoint()?;
         let focus = if viewer.replay_speed.is_some() { Focus::Oldest } else { Focus::Newest };
-        Box::pin(view::show(Arc::new(endpoint), view::Options { route: Route { focus, ..route }, ..viewer })).await
+        Box::pin(tailwater_viewer::show(
+            Arc::new(endpoint),
+            tailwater_viewer::Options { route: Route { focus, ..route }, ..viewer },
+        ))
+        .await
+        .map_err(crate::error::Error::from)
     };
     let mut outcome = Ok(());
     let ending = async {

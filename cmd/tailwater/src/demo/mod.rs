@@ -23,13 +23,13 @@ use tailwater_terminal::report::{event_text, ledger_summary};
 use tailwater_terminal::signals::stop_on_signal;
 use tailwater_terminal::style::Palette;
 use tailwater_terminal::{Screen, print_status};
+use tailwater_viewer::Route;
 use tokio_util::sync::CancellationToken;
 
 use self::shop::DemoShop;
 use self::source::DemoSource;
 use crate::error::Error;
 use crate::flags::OutputArgs;
-use crate::view::{self, Route};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -100,13 +100,15 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), Error> {
     print_status(&welcome(screen.err, address, &page, port_taken, seed, &args));
     let pushing = tokio::spawn(source.push_live(stop.clone()));
 
-    let outcome = if args.view && view::is_available() {
-        let terms = (args.query != ALL_LINES).then(|| view::filter::parse(&args.query));
-        let options =
-            view::Options { no_color: args.output.no_color, ..view::Options::new(Route { terms, ..Route::default() }) };
+    let outcome = if args.view && tailwater_viewer::is_available() {
+        let terms = (args.query != ALL_LINES).then(|| tailwater_viewer::filter::parse(&args.query));
+        let options = tailwater_viewer::Options {
+            no_color: args.output.no_color,
+            ..tailwater_viewer::Options::new(Route { terms, ..Route::default() })
+        };
         let stop = stop;
         tokio::select! {
-            outcome = Box::pin(view::show(endpoint, options)) => outcome,
+            outcome = Box::pin(tailwater_viewer::show(endpoint, options)) => outcome.map_err(Error::from),
             () = stop.cancelled() => Ok(()),
         }
     } else {

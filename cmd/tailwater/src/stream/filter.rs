@@ -9,10 +9,9 @@ use tailwater_client::response::LogEntry;
 use tailwater_model::Timestamp;
 use tailwater_source::{Entry, Stream};
 use tailwater_terminal::level::Level;
+use tailwater_viewer::filter::{Kind, Term};
 
 use crate::error::Error;
-use crate::view;
-use crate::view::filter::{Kind, Term};
 
 const MAX_LISTED_SERVICES: usize = 50;
 
@@ -88,7 +87,8 @@ impl FilterArgs {
             .map(|text| Term::pattern(Kind::Regex, text, false))
             .into_iter()
             .chain(hidden.map(|text| Term::pattern(Kind::Regex, text, true)));
-        let level = self.level.iter().flat_map(|level| view::filter::parse(&format!("level>={}", level.tag())));
+        let level =
+            self.level.iter().flat_map(|level| tailwater_viewer::filter::parse(&format!("level>={}", level.tag())));
         query.chain(services).chain(level).chain(patterns).collect()
     }
 

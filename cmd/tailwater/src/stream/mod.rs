@@ -22,6 +22,7 @@ use tailwater_net::{ListenAddr, parse_listen_addr};
 use tailwater_source::{COMPOSE_FILES, Options, Program, Sink, Sources};
 use tailwater_terminal::render::{EntryRenderer, TimeFormat};
 use tailwater_terminal::{OutputFormat, Screen, print_status};
+use tailwater_viewer::Route;
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::filter::{Filter, FilterArgs};
@@ -34,7 +35,6 @@ use crate::collect::{Collection, PATIENCE, conclude, default_state, open_sink};
 use crate::error::Error;
 use crate::flags::{OutputArgs, ServerArgs};
 use crate::project::{Project, ProjectServer, Role, state_folder};
-use crate::view::{self, Route};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -119,7 +119,7 @@ pub(crate) async fn run(args: StreamArgs, given: &ArgMatches, joined: &mut Optio
         let server = Box::pin(ProjectServer::join(project.clone(), Role::Stream(args.http_listen.clone()))).await?;
         (Arc::clone(&joined.insert(server).endpoint), project.folder.join("positions"))
     };
-    let shows_viewer = args.view && view::is_available();
+    let shows_viewer = args.view && tailwater_viewer::is_available();
     let sink = open_state(&args, &sources, default_state(&folder, sources.keys()), !shows_viewer)?;
     let page = joined.as_ref().map(|server| format!("http://{}/ui/", server.address));
     if !collect.quiet && !collect.no_follow {
@@ -190,10 +190,10 @@ pub(crate) async fn run(args: StreamArgs, given: &ArgMatches, joined: &mut Optio
 async fn show(collection: Collection, args: &StreamArgs, screen: Screen) -> Result<(), Error> {
     let (sink, quiet) = (Arc::clone(&collection.shipper.sink), args.collect.quiet);
     let route = Route { terms: Some(args.filter.terms()), ..Route::default() };
-    let options = view::Options { no_color: args.output.no_color, ..view::Options::new(route) };
+    let options = tailwater_viewer::Options { no_color: args.output.no_color, ..tailwater_viewer::Options::new(route) };
     let (endpoint, noticed) = (Arc::clone(&collection.endpoint), Arc::clone(&sink));
     let viewing = async {
-        let shown = Box::pin(view::show(endpoint, options)).await;
+        let shown = Box::pin(tailwater_viewer::show(endpoint, options)).await.map_err(Error::from);
         sink.stop();
         shown
     };

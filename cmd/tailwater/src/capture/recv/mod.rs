@@ -33,7 +33,6 @@ use super::commands::{Output, warn};
 use super::failure::Failure;
 use super::kube::args::ClusterArgs;
 use super::settings::{Settings, read_rules};
-use crate::view;
 
 const DEFAULT_MAX_DISK: u64 = 50 << 30;
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
@@ -185,7 +184,7 @@ impl Opened {
             result
         };
         let ending = async {
-            let viewed = if is_headless || !view::is_available() {
+            let viewed = if is_headless || !tailwater_viewer::is_available() {
                 None
             } else {
                 Some(panel::show(&receiver, address, &dir, program == LOGTAP).await)

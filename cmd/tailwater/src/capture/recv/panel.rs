@@ -8,12 +8,12 @@ use parking_lot::Mutex;
 use tailwater_capture::text::{count, number, size};
 use tailwater_capture::{Capture, Faults, Filter};
 use tailwater_net::ListenAddr;
+use tailwater_viewer::{Options, Route};
 
 use super::metrics::Metrics;
 use super::receiver::Receiver;
 use crate::capture::failure::Failure;
 use crate::capture::open::{Opening, serve};
-use crate::view::{Options, Route};
 
 const TALKERS: usize = 5;
 

@@ -32,32 +32,43 @@ static TERM: LazyLock<Regex> = LazyLock::new(|| {
     fixed(&format!(r"^(?<whole>(?<prefix>id|like|logql):(?<operand>{value})|{field}|{text}|\S+)(?:\s|$)"))
 });
 
+/// The way in which a pattern is compared with a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
+    /// The line contains the text.
     Text,
+    /// The line matches a regular expression.
     Regex,
     /// An expression for the line or the value of any label, as in logtap.
     Anywhere,
+    /// The line belongs to a request with this ID.
     Id,
+    /// The line has the shape of this text.
     Like,
+    /// A query of LogQL, as the user wrote it.
     Logql,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Pattern {
-    pub(crate) kind: Kind,
-    pub(crate) value: String,
+pub struct Pattern {
+    pub kind: Kind,
+    pub value: String,
     pub(crate) any_case: bool,
-    pub(crate) not: bool,
+    pub not: bool,
 }
 
 /// A condition on lines. A filter is a list of them, which must all hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Term {
+pub enum Term {
+    /// A condition on the text of the line.
     Pattern(Pattern),
+    /// A comparison of a label or a field of the line.
     Field {
+        /// Name of the label or field.
         name: String,
+        /// The operator as it is typed, such as `=` or `>=`.
         op: &'static str,
+        /// The values to compare with.
         values: Vec<String>,
     },
     /// One bit per rank.
@@ -65,7 +76,8 @@ pub(crate) enum Term {
 }
 
 impl Term {
-    pub(crate) fn pattern(kind: Kind, value: impl Into<String>, not: bool) -> Self {
+    /// A condition on the text, which `not` inverts.
+    pub fn pattern(kind: Kind, value: impl Into<String>, not: bool) -> Self {
         Self::Pattern(Pattern { kind, value: value.into(), any_case: false, not })
     }
 
@@ -153,7 +165,7 @@ fn read_term(found: &Captures<'_>, not: bool) -> Term {
 }
 
 /// Every text is a valid filter.
-pub(crate) fn parse(text: &str) -> Vec<Term> {
+pub fn parse(text: &str) -> Vec<Term> {
     let (mut rest, mut terms) = (text.trim(), Vec::new());
     if rest.starts_with('{') {
         return vec![Term::pattern(Kind::Logql, rest, false)];

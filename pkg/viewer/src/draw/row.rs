@@ -9,7 +9,7 @@ use regex::Regex;
 use tailwater_terminal::escape;
 use unicode_width::UnicodeWidthChar as _;
 
-use crate::view::line::Place;
+use crate::line::Place;
 
 pub(super) const PLAIN: Style = Style::new();
 pub(super) const BOLD: Style = Style::new().bold();

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use regex::{Captures, Regex};
 
 use super::fixed;
-use crate::view::fields::{CAUSE_NAMES, LEVEL_NAMES, MESSAGE_NAMES, is_among, strip_colours};
+use crate::fields::{CAUSE_NAMES, LEVEL_NAMES, MESSAGE_NAMES, is_among, strip_colours};
 
 const BLANK: &str = "<_>";
 const MAX_BYTES: usize = 400;

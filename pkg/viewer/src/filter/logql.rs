@@ -1,7 +1,7 @@
 //! Translation of filters to LogQL. Values enter a query only as quoted strings.
 
 use super::{ALL_LEVELS, Kind, Pattern, Term, levels_of, quote};
-use crate::view::line::{DETECTED_LEVELS, INFO};
+use crate::line::{DETECTED_LEVELS, INFO};
 
 const SERVICE_LABELS: [&str; 6] = ["service_name", "app", "service", "job", "container", "namespace"];
 /// Both parsers, because one field may be JSON in one service and logfmt in the next.

@@ -13,9 +13,11 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'
 
 /// Where a view begins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Focus {
+pub enum Focus {
+    /// The end of the range.
     #[default]
     Newest,
+    /// The start of the range.
     Oldest,
     /// The first line at or after a time.
     Time(i64),
@@ -29,25 +31,33 @@ impl Focus {
     }
 }
 
+/// Filter, time range and position of a view. Times are Unix nanoseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Route {
+pub struct Route {
     /// `None` for the first screen.
-    pub(crate) terms: Option<Vec<Term>>,
+    pub terms: Option<Vec<Term>>,
     /// Nanoseconds before the opening, unless `from` is set.
-    pub(crate) since: Option<i64>,
-    pub(crate) from: Option<i64>,
+    pub since: Option<i64>,
+    /// Inclusive.
+    pub from: Option<i64>,
     /// Exclusive. Without it the view is live.
-    pub(crate) to: Option<i64>,
-    pub(crate) focus: Focus,
+    pub to: Option<i64>,
+    /// The line at which the view opens.
+    pub focus: Focus,
 }
 
-pub(super) struct Link {
-    pub(super) server: String,
-    pub(super) tenant: Option<String>,
-    pub(super) route: Route,
+/// A link of the web page.
+pub struct Link {
+    /// URL of the server.
+    pub server: String,
+    /// The tenant, if the link names one.
+    pub tenant: Option<String>,
+    /// The view that the link opens.
+    pub route: Route,
 }
 
-pub(super) fn nanos(length: std::time::Duration) -> i64 {
+/// Converts a duration to nanoseconds, saturating.
+pub fn nanos(length: std::time::Duration) -> i64 {
     i64::try_from(length.as_nanos()).unwrap_or(i64::MAX)
 }
 
@@ -63,7 +73,7 @@ fn parse_focus(text: &str) -> Option<Focus> {
 
 impl Link {
     /// Unknown parameters are labels.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         let (address, parameters) = text.trim().split_once('?').unwrap_or((text.trim(), ""));
         let server = address.trim_end_matches('/').trim_end_matches("/ui").to_owned();
         let (mut route, mut tenant) = (Route::default(), None);

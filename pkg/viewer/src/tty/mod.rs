@@ -40,7 +40,7 @@ fn keyboard() -> io::Result<File> {
 }
 
 /// Returns true if there is a terminal that can show the viewer.
-pub(crate) fn is_available() -> bool {
+pub fn is_available() -> bool {
     io::stdout().is_terminal() && std::env::var_os("TERM").is_none_or(|name| name != "dumb") && keyboard().is_ok()
 }
 

@@ -9,9 +9,9 @@ use tailwater_client::tail::reconnect::TOO_MANY_TAILS;
 use super::chart::Chart;
 use super::row::{BOLD, DIM, PLAIN, Row, coloured};
 use super::{Settings, dialog};
-use crate::view::app::{App, Mode, Screen};
-use crate::view::line::SECOND;
-use crate::view::log::{Connection, Log};
+use crate::app::{App, Mode, Screen};
+use crate::line::SECOND;
+use crate::log::{Connection, Log};
 
 const GOOD: Style = coloured(AnsiColor::Green).bold();
 const NOTABLE: Style = coloured(AnsiColor::Yellow).bold();

@@ -1,7 +1,7 @@
 //! Lists that cover the screen, and the field at the bottom.
 
 use super::row::{BOLD, DIM, PLAIN, REVERSE, Row};
-use crate::view::dialog::{Field, Picker};
+use crate::dialog::{Field, Picker};
 
 pub(super) fn picker(picker: &Picker, width: usize, height: usize) -> Vec<Row> {
     let items = Vec::from_iter(picker.matching());

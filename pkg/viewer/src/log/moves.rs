@@ -5,11 +5,11 @@ use std::time::Instant;
 use regex::{Regex, RegexBuilder};
 
 use super::{Connection, Hold, Log};
-use crate::view::filter::{self, Kind, Pattern, Term, to_logql};
-use crate::view::line::{ERROR, Line, Place, SECOND};
-use crate::view::route::Focus;
-use crate::view::source::{News, end_of};
-use crate::view::window::Side;
+use crate::filter::{self, Kind, Pattern, Term, to_logql};
+use crate::line::{ERROR, Line, Place, SECOND};
+use crate::route::Focus;
+use crate::source::{News, end_of};
+use crate::window::Side;
 
 /// Longer stack traces are several entries.
 const MAX_ENTRY_LINES: usize = 1000;
