@@ -58,6 +58,17 @@ impl From<tailwater_viewer::Error> for Error {
     }
 }
 
+impl From<tailwater_bench::Error> for Error {
+    fn from(error: tailwater_bench::Error) -> Self {
+        match error {
+            tailwater_bench::Error::Usage(text) => Self::Usage(text),
+            tailwater_bench::Error::Options(error) => error.into(),
+            tailwater_bench::Error::Failed(text) => Self::Failed(text),
+            tailwater_bench::Error::Client(error) => Self::Client(error),
+        }
+    }
+}
+
 impl Error {
     pub(crate) fn exit_code(&self) -> ExitCode {
         match self {

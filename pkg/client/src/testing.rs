@@ -15,7 +15,7 @@ use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tailwater_wire::compress::{self, BodyLimits};
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
@@ -26,7 +26,7 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role};
 use crate::{Endpoint, EndpointOptions};
 
 /// Script of one tail connection.
-pub(crate) enum TailScript {
+pub enum TailScript {
     /// Refuses the tail with a status and a text.
     Refuse(u16, &'static str),
     /// Sends frames, then drops the connection without a close frame.
@@ -80,6 +80,7 @@ impl FakeLoki {
         Self { address, state, _tasks: tasks }
     }
 
+    /// The endpoint of this server.
     pub fn endpoint(&self) -> Arc<Endpoint> {
         Arc::new(EndpointOptions::local(self.address).endpoint().unwrap())
     }
@@ -97,20 +98,22 @@ impl FakeLoki {
 
 /// A port that refuses connections until this value is dropped, because it is bound and nobody
 /// listens.
-pub(crate) struct RefusingPort(TcpSocket);
+#[cfg(test)]
+pub(crate) struct RefusingPort(tokio::net::TcpSocket);
 
+#[cfg(test)]
 impl RefusingPort {
-    pub fn new() -> Self {
-        let socket = TcpSocket::new_v4().unwrap();
+    pub(crate) fn new() -> Self {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
         Self(socket)
     }
 
-    pub fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         self.0.local_addr().unwrap()
     }
 
-    pub fn endpoint(&self) -> Arc<Endpoint> {
+    pub(crate) fn endpoint(&self) -> Arc<Endpoint> {
         Arc::new(EndpointOptions::local(self.address()).endpoint().unwrap())
     }
 }

@@ -49,11 +49,15 @@ pub enum Kind {
     Logql,
 }
 
+/// A condition on the text of a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pattern {
+    /// The way of comparing.
     pub kind: Kind,
+    /// The text or expression to look for.
     pub value: String,
     pub(crate) any_case: bool,
+    /// True if matching lines are left out.
     pub not: bool,
 }
 
@@ -281,7 +285,7 @@ mod tests {
     #[test]
     fn cases_of_the_web_page_give_the_same_logql() {
         let file: serde_json::Value =
-            serde_json::from_str(include_str!("../../../../../pkg/ui/tests/filter-cases.json")).unwrap();
+            serde_json::from_str(include_str!("../../../ui/tests/filter-cases.json")).unwrap();
         let labels = serde_json::from_value(file["schema"]["labels"].clone()).unwrap();
         let schema = Schema { labels, service: file["schema"]["service"].as_str().unwrap().to_owned() };
         for case in file["cases"].as_array().unwrap() {

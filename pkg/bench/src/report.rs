@@ -12,7 +12,7 @@ use tailwater_terminal::style::Palette;
 
 /// The whole report. Field names are part of the JSON format. Their suffixes name the units.
 #[derive(Debug, Serialize)]
-pub(crate) struct Report {
+pub struct Report {
     /// URL of the server.
     pub(crate) addr: String,
     /// Value of the label `bench`, which identifies the run.
@@ -170,7 +170,7 @@ impl From<&Histogram<u64>> for LatencyReport {
 
 impl Report {
     /// Returns true if every acknowledged line arrived once, in order and undamaged.
-    pub(crate) fn is_clean(&self) -> bool {
+    pub fn is_clean(&self) -> bool {
         let clean = |t: &TailsReport| {
             t.lost == 0
                 && t.duplicates == 0
@@ -187,7 +187,8 @@ impl Report {
             && (self.push.accepted > 0 || self.load.duration_seconds == 0.0)
     }
 
-    pub(crate) fn table(&self, palette: Palette) -> String {
+    /// The report for people.
+    pub fn table(&self, palette: Palette) -> String {
         let mut out = String::new();
         let mut row = |name: &str, text: &str| {
             let _infallible = writeln!(out, "  {} {text}", palette.bold(format!("{name:<9}")));
@@ -340,7 +341,7 @@ fn format_problems(palette: Palette, number: u64, what: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::testing::report;
+    use crate::testing::report;
 
     #[test]
     fn report_table_shows_all_results() {

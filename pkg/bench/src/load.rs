@@ -44,7 +44,7 @@ const MAX_REASONS: usize = 8;
 
 /// Encoding of a push.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum PushFormat {
+pub enum PushFormat {
     /// Protobuf, snappy-compressed
     Protobuf,
     /// JSON

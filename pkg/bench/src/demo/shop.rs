@@ -26,7 +26,7 @@ const MAX_DELAY_SECONDS: f64 = 86_400.0;
 
 /// A line and the labels of its stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct DemoLine {
+pub struct DemoLine {
     pub(super) app: &'static str,
     pub(super) pod: String,
     pub(super) text: String,
@@ -34,7 +34,7 @@ pub(super) struct DemoLine {
 
 impl DemoLine {
     /// Creates a line of a random pod.
-    pub(super) fn new(random: &mut Rng, app: &'static str, text: String) -> Self {
+    pub(crate) fn new(random: &mut Rng, app: &'static str, text: String) -> Self {
         Self { app, pod: format!("{app}-{}", pick(random, &["x7k2p", "m4qzd", "9fwhj"])), text }
     }
 
@@ -48,7 +48,7 @@ pub(super) fn pick(random: &mut Rng, from: &[&'static str]) -> &'static str {
 }
 
 /// An endless iterator over lines in time order. Times count from the start of the history.
-pub(super) struct DemoShop {
+pub struct DemoShop {
     random: Rng,
     rate: f64,
     next_event: Duration,
@@ -69,7 +69,7 @@ impl Iterator for DemoShop {
 
 impl DemoShop {
     /// Creates a shop that writes about `rate` lines per second.
-    pub(super) fn new(seed: u64, rate: f64) -> Self {
+    pub fn new(seed: u64, rate: f64) -> Self {
         Self { random: Rng::with_seed(seed), rate, next_event: Duration::ZERO, scheduled: BTreeMap::new() }
     }
 

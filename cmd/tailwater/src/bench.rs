@@ -1,30 +1,15 @@
 //! `tailwater bench`: measures the speed of a server and checks that every line arrives.
 
-mod compare;
-mod delivery;
-mod line;
-mod load;
-mod process;
-mod report;
-mod scenario;
-mod tails;
-#[cfg(test)]
-mod testing;
-
 use std::io::{self, Write as _};
 use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
+use tailwater_bench::{Comparison, MAX_STREAMS, MIN_LINE_BYTES, PushFormat, Scenario, Target, measure};
 use tailwater_model::parse::parse_duration;
 use tailwater_terminal::Screen;
 use tailwater_terminal::signals::stop_on_signal;
 
-use self::compare::Comparison;
-use self::line::{MAX_STREAMS, MIN_LINE_BYTES};
-use self::load::{LoadOptions, PushFormat};
-use self::report::LoadReport;
-use self::scenario::{Target, measure};
 use crate::error::Error;
 use crate::flags::ServerArgs;
 
@@ -57,10 +42,7 @@ stream, 100 tails (Loki: 10). To raise them, in its configuration:
     max_concurrent_tail_requests: 0
     max_global_streams_per_user: 0";
 
-/// Target for the default batch size.
-const PUSHES_PER_SECOND: u32 = 100;
 const MAX_BATCH_LINES: u32 = 100_000;
-const MAX_DEFAULT_BATCH_LINES: u32 = 1000;
 
 /// Measure a server: throughput, latency, and whether every line arrives
 #[derive(Args, Debug)]
@@ -164,21 +146,22 @@ pub(crate) async fn run(args: BenchArgs) -> Result<(), Error> {
             "--tenants measures only pushes: add --tails 0, and use no other tails or --query".into(),
         ));
     }
-    let target = Target::new(&args.server, &args.push_addr, &args.pid)?;
+    let target = Target::new(&args.server.options(), &args.push_addr, &args.pid)?;
     let stop = stop_on_signal()?;
+    let scenario = args.scenario();
     let palette = Screen::detect(false).out;
     let is_clean = if let Some(url) = &args.compare {
-        let other = Target::new(&args.compared_server(url), &[], &args.compare_pid)?;
+        let other = Target::new(&args.compared_server(url).options(), &[], &args.compare_pid)?;
         let (mut runs, mut compared_runs) = (Vec::new(), Vec::new());
         while runs.len() < usize::from(args.rounds) && (runs.is_empty() || !stop.is_cancelled()) {
-            runs.push(measure(&args, &target, &stop).await?);
-            compared_runs.push(measure(&args, &other, &stop).await?);
+            runs.push(measure(&scenario, &target, &stop).await?);
+            compared_runs.push(measure(&scenario, &other, &stop).await?);
         }
         let comparison = Comparison::new(runs, compared_runs);
         print(&comparison, &comparison.table(palette), args.json)?;
         comparison.is_clean()
     } else {
-        let report = measure(&args, &target, &stop).await?;
+        let report = measure(&scenario, &target, &stop).await?;
         print(&report, &report.table(palette), args.json)?;
         report.is_clean()
     };
@@ -199,39 +182,29 @@ impl BenchArgs {
         }
     }
 
-    fn load(&self, tag: &str) -> LoadOptions {
-        let rate = match self.rate {
-            TargetRate::Lines(lines) => Some(lines),
-            TargetRate::Max => None,
-        };
-        let chosen =
-            rate.map_or(MAX_DEFAULT_BATCH_LINES, |r| (r / PUSHES_PER_SECOND).clamp(1, MAX_DEFAULT_BATCH_LINES));
-        LoadOptions {
-            tag: tag.to_owned(),
-            streams: self.streams,
-            tenants: self.tenants,
-            connections: self.connections.min(self.streams),
-            batch: self.batch.unwrap_or(chosen),
-            size: self.size,
-            rate,
+    fn scenario(&self) -> Scenario {
+        Scenario {
+            rate: match self.rate {
+                TargetRate::Lines(lines) => Some(lines),
+                TargetRate::Max => None,
+            },
             duration: self.duration,
+            streams: self.streams,
+            connections: self.connections,
+            batch: self.batch,
+            size: self.size,
             format: self.format,
-        }
-    }
-
-    fn load_report(&self, options: &LoadOptions) -> LoadReport {
-        LoadReport {
-            streams: options.streams,
-            tenants: options.tenants,
-            connections: options.connections,
-            batch: options.batch,
-            size: options.size,
-            rate: options.rate,
-            duration_seconds: options.duration.as_secs_f64(),
-            format: if options.format == PushFormat::Json { "json" } else { "protobuf" },
-            delay_for: self.delay_for,
-            stuck_tails: self.stuck_tails,
+            tails: self.tails,
+            slow_tails: self.slow_tails,
+            idle_tails: self.idle_tails,
             filter_tails: self.filter_tails,
+            stuck_tails: self.stuck_tails,
+            tenants: self.tenants,
+            flush: self.flush,
+            delay_for: self.delay_for,
+            warmup: self.warmup,
+            settle: self.settle,
+            query: self.query.clone(),
         }
     }
 }

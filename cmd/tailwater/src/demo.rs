@@ -1,15 +1,12 @@
 //! `tailwater demo`: runs a server, a source of logs and a tail in one terminal.
 
-mod request;
-mod shop;
-mod source;
-
 use std::io::{self, BufWriter};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use tailwater_bench::demo::{DemoShop, DemoSource};
 use tailwater_client::tail::event::TailEvent;
 use tailwater_client::tail::reconnect::{ReconnectingTail, TailOptions};
 use tailwater_client::{Endpoint, EndpointOptions};
@@ -26,8 +23,6 @@ use tailwater_terminal::{Screen, print_status};
 use tailwater_viewer::Route;
 use tokio_util::sync::CancellationToken;
 
-use self::shop::DemoShop;
-use self::source::DemoSource;
 use crate::error::Error;
 use crate::flags::OutputArgs;
 

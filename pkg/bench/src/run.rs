@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use tailwater_client::{ClientError, Endpoint, HttpClient, hint};
+use tailwater_client::{ClientError, Endpoint, EndpointOptions, HttpClient, hint};
 use tailwater_model::Timestamp;
 use tailwater_model::format::{format_count, format_duration};
 use tailwater_terminal::{Screen, escape, print_status};
@@ -13,14 +13,13 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::BenchArgs;
+use super::Error;
 use super::delivery::{SentLines, new_latency_histogram};
 use super::load::{self, LoadResult};
 use super::process::{self, ProcessUsage};
 use super::report::{IdleTailsReport, LatencyReport, PushReport, QueryReport, Report, ServerUsageReport, TailsReport};
+use super::scenario::Scenario;
 use super::tails::{BenchTail, BenchTailOptions, ReadPace, RunPhase, TailOutcome, open_idle, open_stuck};
-use crate::error::Error;
-use crate::flags::ServerArgs;
 
 /// Time between opening idle tails and reading the server's memory.
 const IDLE_SETTLE_TIME: Duration = Duration::from_secs(3);
@@ -31,7 +30,7 @@ const QUERY_RUNS: usize = 5;
 const RUN_SELECTOR: &str = "{run}";
 
 /// A server to measure.
-pub(super) struct Target {
+pub struct Target {
     url: String,
     endpoint: Arc<Endpoint>,
     /// Nodes that take the pushes.
@@ -40,12 +39,15 @@ pub(super) struct Target {
 }
 
 impl Target {
+    /// Checks the addresses and the processes.
+    ///
     /// # Errors
     /// An address is invalid, or a process does not exist.
-    pub(super) fn new(server: &ServerArgs, push_addrs: &[String], pids: &[u32]) -> Result<Self, Error> {
-        let endpoint = Arc::new(server.endpoint()?);
-        let to = |addr: &String| ServerArgs { addr: Some(addr.clone()), ..server.clone() }.endpoint().map(Arc::new);
-        let mut nodes = push_addrs.iter().map(to).collect::<Result<Vec<_>, _>>()?;
+    pub fn new(server: &EndpointOptions, push_addrs: &[String], pids: &[u32]) -> Result<Self, Error> {
+        let endpoint = Arc::new(server.endpoint().map_err(Error::Options)?);
+        let to =
+            |addr: &String| EndpointOptions { addr: Some(addr.clone()), ..server.clone() }.endpoint().map(Arc::new);
+        let mut nodes = push_addrs.iter().map(to).collect::<Result<Vec<_>, _>>().map_err(Error::Options)?;
         if nodes.is_empty() {
             nodes.push(Arc::clone(&endpoint));
         }
@@ -59,11 +61,11 @@ impl Target {
     }
 }
 
-/// Runs the scenario of the arguments once.
+/// Runs a scenario once.
 ///
 /// # Errors
 /// The server cannot be reached, or refuses tails, the flush or the query.
-pub(super) async fn measure(args: &BenchArgs, target: &Target, stop: &CancellationToken) -> Result<Report, Error> {
+pub async fn measure(scenario: &Scenario, target: &Target, stop: &CancellationToken) -> Result<Report, Error> {
     let (Target { endpoint, nodes, .. }, screen) = (target, Screen::detect(false));
     let server_usage = || target.usage();
     let own_usage = || process::read_usage("self").map_err(Error::Failed);
@@ -75,49 +77,53 @@ pub(super) async fn measure(args: &BenchArgs, target: &Target, stop: &Cancellati
     };
     let (phase, phases) = watch::channel(RunPhase::Pushing);
 
-    let idle_tails = if args.idle_tails > 0 {
-        print_progress(&format!("opening {}", format_count(args.idle_tails.into(), "idle tail")));
-        Some(measure_idle_tails(endpoint, args, &tag, &phases, &server_usage).await?)
+    let idle_tails = if scenario.idle_tails > 0 {
+        print_progress(&format!("opening {}", format_count(scenario.idle_tails.into(), "idle tail")));
+        Some(measure_idle_tails(endpoint, scenario, &tag, &phases, &server_usage).await?)
     } else {
         None
     };
 
     let query = format!("{{app=\"tailwater-bench\", bench=\"{tag}\"}}");
-    let filters = (0..args.filter_tails).map(|number| format!("{query} |= \"request_id={number:08x}\""));
+    let filters = (0..scenario.filter_tails).map(|number| format!("{query} |= \"request_id={number:08x}\""));
     let filtering = open_idle(endpoint, filters, &phases).await.map_err(too_many_files)?;
-    let _stuck = open_stuck(endpoint, &query, args.stuck_tails).await.map_err(too_many_files)?;
-    let options = BenchTailOptions { query: &query, tag: &tag, streams: args.streams, delay_for: args.delay_for };
-    let tails = open_tails(endpoint, &options, args.tails, ReadPace::Full, &phases).await?;
-    let slow = open_tails(endpoint, &options, args.slow_tails, ReadPace::Slow, &phases).await?;
-    sleep(args.warmup).await;
+    let _stuck = open_stuck(endpoint, &query, scenario.stuck_tails).await.map_err(too_many_files)?;
+    let options =
+        BenchTailOptions { query: &query, tag: &tag, streams: scenario.streams, delay_for: scenario.delay_for };
+    let tails = open_tails(endpoint, &options, scenario.tails, ReadPace::Full, &phases).await?;
+    let slow = open_tails(endpoint, &options, scenario.slow_tails, ReadPace::Slow, &phases).await?;
+    sleep(scenario.warmup).await;
     check_open(&filtering, "filter tail")?;
     if tails.iter().chain(&slow).any(BenchTail::has_ended) {
         phase.send_replace(RunPhase::Over);
-        return Err(refused_tails(tails.into_iter().chain(slow), args).await);
+        return Err(refused_tails(tails.into_iter().chain(slow), scenario).await);
     }
 
-    let (load, started_at) = (args.load(&tag), Timestamp::now());
+    let (load, started_at) = (scenario.load(&tag), Timestamp::now());
     let (server_before, own_before) = (server_usage()?, own_usage()?);
-    print_progress(&format!("pushing to {} for {}", target.url, format_duration(args.duration)));
-    let load_result =
-        if args.duration.is_zero() { LoadResult::empty(args.streams) } else { load::run(nodes, &load, stop).await? };
+    print_progress(&format!("pushing to {} for {}", target.url, format_duration(scenario.duration)));
+    let load_result = if scenario.duration.is_zero() {
+        LoadResult::empty(scenario.streams)
+    } else {
+        load::run(nodes, &load, stop).await?
+    };
     phase.send_replace(RunPhase::Settling);
     print_progress("waiting for the last lines");
-    wait_for_lines(&tails, &slow, load_result.accepted, args.settle, stop.clone()).await;
-    for node in nodes.iter().filter(|_| args.flush) {
+    wait_for_lines(&tails, &slow, load_result.accepted, scenario.settle, stop.clone()).await;
+    for node in nodes.iter().filter(|_| scenario.flush) {
         HttpClient::new(Arc::clone(node)).post("/flush", "text/plain", Bytes::new()).await?.success_body()?;
     }
     let (server_after, own_after) = (server_usage()?, own_usage()?);
     phase.send_replace(RunPhase::Over);
 
-    let query = match &args.query {
+    let query = match &scenario.query {
         Some(text) => Some(time_query(endpoint, &text.replace(RUN_SELECTOR, &query), started_at).await?),
         None => None,
     };
     let report = Report {
         addr: target.url.clone(),
-        load: args.load_report(&load),
-        push: push_report(&load_result, args.size),
+        load: scenario.load_report(&load),
+        push: push_report(&load_result, scenario.size),
         tails: tails_report(tails, &load_result.sent).await,
         slow_tails: tails_report(slow, &load_result.sent).await,
         idle_tails,
@@ -158,7 +164,7 @@ fn check_open(tasks: &[tokio::task::JoinHandle<()>], what: &str) -> Result<(), E
 
 async fn measure_idle_tails(
     endpoint: &Arc<Endpoint>,
-    args: &BenchArgs,
+    scenario: &Scenario,
     tag: &str,
     phases: &watch::Receiver<RunPhase>,
     read_usage: &impl Fn() -> Result<Option<ProcessUsage>, Error>,
@@ -166,14 +172,14 @@ async fn measure_idle_tails(
     let query = format!("{{app=\"tailwater-bench\", bench=\"{tag}-idle\"}}");
     let before = read_usage()?;
     let tasks =
-        open_idle(endpoint, (0..args.idle_tails).map(|_| query.clone()), phases).await.map_err(too_many_files)?;
+        open_idle(endpoint, (0..scenario.idle_tails).map(|_| query.clone()), phases).await.map_err(too_many_files)?;
     sleep(IDLE_SETTLE_TIME).await;
     let after = read_usage()?;
     check_open(&tasks, "idle tail")?;
     let grown = before.zip(after).map(|(b, a)| a.resident.saturating_sub(b.resident));
     Ok(IdleTailsReport {
-        count: args.idle_tails,
-        resident_bytes_each: grown.map(|bytes| bytes / u64::from(args.idle_tails)),
+        count: scenario.idle_tails,
+        resident_bytes_each: grown.map(|bytes| bytes / u64::from(scenario.idle_tails)),
     })
 }
 
@@ -201,7 +207,7 @@ fn too_many_files(error: ClientError) -> Error {
 }
 
 /// Describes why the server closed tails before the first push.
-async fn refused_tails(tails: impl Iterator<Item = BenchTail>, args: &BenchArgs) -> Error {
+async fn refused_tails(tails: impl Iterator<Item = BenchTail>, scenario: &Scenario) -> Error {
     let (mut closed, mut last_reason) = (0_u32, String::new());
     for tail in tails {
         if let Some(reason) = tail.end(0).await.closed {
@@ -210,7 +216,7 @@ async fn refused_tails(tails: impl Iterator<Item = BenchTail>, args: &BenchArgs)
         }
     }
     let advice = hint(StatusCode::BAD_REQUEST, &last_reason);
-    let all = args.tails.saturating_add(args.slow_tails);
+    let all = scenario.tails.saturating_add(scenario.slow_tails);
     Error::Failed(format!(
         "the server closed {closed} of {all} tails at once: {}{advice}",
         escape::message(&last_reason)

@@ -38,7 +38,7 @@ fn pushed(report: &Report) -> Option<&Report> {
 
 /// The report of `--compare`. Field names are part of the JSON format.
 #[derive(Debug, Serialize)]
-pub(super) struct Comparison {
+pub struct Comparison {
     figures: Vec<ComparedFigure>,
     /// Runs against `--addr`.
     runs: Vec<Report>,
@@ -60,7 +60,8 @@ struct ComparedFigure {
 }
 
 impl Comparison {
-    pub(super) fn new(runs: Vec<Report>, compared_runs: Vec<Report>) -> Self {
+    /// Compares the runs against the first server with those against the second.
+    pub fn new(runs: Vec<Report>, compared_runs: Vec<Report>) -> Self {
         let figures = FIGURES.into_iter().filter_map(|(name, title, of)| {
             let [value, compared] = [&runs, &compared_runs].map(|runs| median(runs.iter().filter_map(of).collect()));
             let ratio = compared.zip(value).map(|(compared, value)| compared / value).filter(|ratio| ratio.is_finite());
@@ -70,11 +71,12 @@ impl Comparison {
     }
 
     /// Returns true if no run against `--addr` had a problem.
-    pub(super) fn is_clean(&self) -> bool {
+    pub fn is_clean(&self) -> bool {
         self.runs.iter().all(Report::is_clean)
     }
 
-    pub(super) fn table(&self, palette: Palette) -> String {
+    /// The medians and their ratios, for people.
+    pub fn table(&self, palette: Palette) -> String {
         let mut table = TextTable::new(&[
             ("median", Align::Left),
             ("A", Align::Right),
@@ -118,7 +120,7 @@ fn number(value: Option<f64>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::testing::report;
+    use crate::testing::report;
 
     fn run(cpu_us_per_line: f64, lost: u64) -> Report {
         let mut report = report();

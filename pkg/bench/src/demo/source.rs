@@ -20,22 +20,26 @@ const MAX_PUSH_LINES: usize = 1000;
 const RETRY_POLICY: RetryPolicy =
     RetryPolicy { backoff: Backoff::new(Duration::from_millis(50), Duration::from_secs(1)), max_retries: 5 };
 
-pub(super) struct DemoSource {
+/// Pushes the lines of a shop to a server.
+pub struct DemoSource {
     lines: Peekable<DemoShop>,
     sender: PushSender,
 }
 
 impl DemoSource {
-    pub(super) fn new(endpoint: Arc<Endpoint>, shop: DemoShop, stop: CancellationToken) -> Self {
+    /// Creates a source. Once `stop` is cancelled, a failing push is retried only once.
+    pub fn new(endpoint: Arc<Endpoint>, shop: DemoShop, stop: CancellationToken) -> Self {
         Self { lines: shop.peekable(), sender: PushSender::new(HttpClient::new(endpoint), RETRY_POLICY, stop) }
     }
 
-    pub(super) async fn push_history(&mut self) {
+    /// Pushes the shop's past at once.
+    pub async fn push_history(&mut self) {
         let now = Timestamp::now();
         while self.push_due(HISTORY, now).await {}
     }
 
-    pub(super) async fn push_live(mut self, stop: CancellationToken) {
+    /// Pushes each line at its time, until `stop` is cancelled.
+    pub async fn push_live(mut self, stop: CancellationToken) {
         let start = Instant::now();
         while let Some(due) = self.lines.peek().map(|(at, _)| start + at.saturating_sub(HISTORY)) {
             tokio::select! {

@@ -17,8 +17,10 @@ const TAG_LEN: usize = 8;
 const PREFIX_LEN: usize = 3 + TAG_LEN + 1;
 const NUMBER_AT: usize = PREFIX_LEN + STREAM_DIGITS + 1;
 const TIME_AT: usize = NUMBER_AT + NUMBER_DIGITS + 1;
-pub(crate) const MIN_LINE_BYTES: usize = TIME_AT + TIME_DIGITS + 1;
-pub(crate) const MAX_STREAMS: u32 = 100_000;
+/// The shortest line that has room for its number and its time.
+pub const MIN_LINE_BYTES: usize = TIME_AT + TIME_DIGITS + 1;
+/// The most streams that the numbering of lines can tell apart.
+pub const MAX_STREAMS: u32 = 100_000;
 /// Text like that of real lines, so that compression and level detection have realistic work.
 const PADDING: &str = "level=info caller=handler.go:217 method=GET path=/api/v1/orders status=200 duration=12.7ms \
                        user=u48151623 msg=request_completed region=eu-west-1 ";

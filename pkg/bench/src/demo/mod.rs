@@ -1,0 +1,8 @@
+//! The logs of a small shop, and their pushes to a server.
+
+mod request;
+mod shop;
+mod source;
+
+pub use shop::{DemoLine, DemoShop};
+pub use source::DemoSource;
