@@ -15,8 +15,9 @@ use tailwater_integration::server::command;
 use tailwater_integration::{ReservedPort, binary, eventually};
 
 /// Pages, each with the commands that come before its own.
-const PAGES: [(&str, &str); 12] = [
+const PAGES: [(&str, &str); 13] = [
     ("README.md", ""),
+    ("docs/tutorial.md", SERVER),
     ("docs/install.md", "echo 'common: {path_prefix: loki}' > loki.yaml"),
     ("docs/send-logs.md", SERVER),
     ("docs/operations.md", SERVER),
