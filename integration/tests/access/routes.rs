@@ -1,6 +1,6 @@
 //! Every route with every built-in role, with the right tenant, a wrong one, and no credential.
 //!
-//! The routes are those of the table in `docs/access.md`, which a test of the server keeps equal to
+//! The routes are those of the table in `docs/api.md`, which a test of the server keeps equal to
 //! its router.
 
 use tailwater_integration::client::target;
@@ -41,7 +41,7 @@ struct Route {
 }
 
 fn routes() -> Vec<Route> {
-    let document = std::fs::read_to_string(binary::workspace().join("docs/access.md")).unwrap();
+    let document = std::fs::read_to_string(binary::workspace().join("docs/api.md")).unwrap();
     let section = document.split_once("\n## Routes\n").unwrap().1.split("\n#").next().unwrap();
     let mut routes = Vec::new();
     for row in section.lines().filter(|line| line.starts_with("| `")) {

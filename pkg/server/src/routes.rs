@@ -302,8 +302,7 @@ mod tests {
     /// The tests of the binary walk the table of the documentation.
     #[test]
     fn routes_need_what_the_documentation_says() {
-        let text =
-            include_str!("../../../docs/access.md").split("\n## ").find(|part| part.starts_with("Routes")).unwrap();
+        let text = include_str!("../../../docs/api.md").split("\n## ").find(|part| part.starts_with("Routes")).unwrap();
         let rows = text
             .lines()
             .filter(|line| line.starts_with("| `"))
