@@ -37,6 +37,18 @@ cert elsewhere localhost self $ca subjectAltName=DNS:logs.test
 cert other-common logs.test root
 cert client localhost root extendedKeyUsage=clientAuth
 cert critical localhost root 1.2.3.4=critical,ASN1:NULL
+cert pinned dev.test self basicConstraints=CA:FALSE subjectAltName=DNS:dev.test
+cert short-root short-root self $ca,pathlen:0
+cert below-short below-short short-root $ca
+cert client-root client-root self $ca extendedKeyUsage=clientAuth
+cert no-sign-root no-sign-root self $ca keyUsage=digitalSignature
+cert no-sign no-sign root $ca keyUsage=digitalSignature
+cert policies policies self $ca policyConstraints=critical,requireExplicitPolicy:0 inhibitAnyPolicy=critical,0
+for above in pinned expired-ca below-short client-root no-sign-root no-sign policies; do
+    cert modern-by-$above x $above $here
+done
+cert lists x root $here keyUsage=cRLSign
+cert listed x root $here crlDistributionPoints=critical,URI:http://logs.test/list
 openssl x509 -in root.pem -addtrust serverAuth -out trusted.pem
 openssl x509 -in root.pem -addreject serverAuth -out rejected.pem
 { printf '\357\273\277'; cat root.pem namesake.pem | sed 's/$/\r/'; } > windows.pem
@@ -44,7 +56,7 @@ sleep 1
 "#;
 
 /// The server's certificate, the trusted file, and a part of the error; empty if there is none.
-const CASES: [(&str, &str, &str); 26] = [
+const CASES: [(&str, &str, &str); 35] = [
     ("own-ca", "own-ca", ""),
     ("v1", "v1", ""),
     ("common", "common", ""),
@@ -71,6 +83,16 @@ const CASES: [(&str, &str, &str); 26] = [
     ("other-common", "root", "not valid for the name localhost"),
     ("client", "root", "serverAuth"),
     ("critical", "root", "1.2.3.4"),
+    ("modern-by-policies", "policies", ""),
+    ("listed", "root", ""),
+    // rustls accepts these.
+    ("modern-by-pinned", "pinned", "is no CA"),
+    ("modern-by-expired-ca", "expired-ca", "has expired"),
+    ("modern-by-below-short", "short-root", "pathlen"),
+    ("modern-by-client-root", "client-root", "serverAuth"),
+    ("modern-by-no-sign-root", "no-sign-root", "is no CA"),
+    ("modern-by-no-sign", "root", "is no CA"),
+    ("lists", "root", "keyUsage"),
 ];
 
 #[tokio::test]

@@ -12,14 +12,19 @@ use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, NameCon
 use x509_cert::spki::AlgorithmIdentifierOwned;
 use x509_cert::{TbsCertificate, Version};
 
-/// Extensions that may be critical. Policies restrict nothing, because none is requested.
-const UNDERSTOOD: [ObjectIdentifier; 6] = [
+/// Extensions that may be critical. Policies and revocation lists restrict nothing, because curl
+/// asks for neither.
+const UNDERSTOOD: [ObjectIdentifier; 10] = [
     BasicConstraints::OID,
     KeyUsage::OID,
     ExtendedKeyUsage::OID,
     SubjectAltName::OID,
     NameConstraints::OID,
     rfc5280::ID_CE_CERTIFICATE_POLICIES,
+    rfc5280::ID_CE_POLICY_CONSTRAINTS,
+    rfc5280::ID_CE_POLICY_MAPPINGS,
+    rfc5280::ID_CE_INHIBIT_ANY_POLICY,
+    rfc5280::ID_CE_CRL_DISTRIBUTION_POINTS,
 ];
 
 pub(super) type Algorithms = [&'static dyn SignatureVerificationAlgorithm];

@@ -56,19 +56,17 @@ impl TlsOptions {
         let name = ServerName::try_from(host.to_owned());
         let name = name.map_err(|_| Error::Usage(format!("--addr: {host:?} is not a valid host name for TLS")))?;
         let non_empty = |file: &Option<PathBuf>| file.clone().filter(|file| !file.as_os_str().is_empty());
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let algorithms = provider.signature_verification_algorithms;
         let verifier = match non_empty(&self.tls_ca) {
-            _ if self.skips_verification => Verifier::trusting_all(algorithms),
-            Some(file) => Verifier::new(read_certificates("--tls-ca", &file)?, algorithms)
+            _ if self.skips_verification => Verifier::trusting_all(),
+            Some(file) => Verifier::with_named(read_certificates("--tls-ca", &file)?)
                 .ok_or_else(|| file_error("--tls-ca", &file, "its certificates are damaged"))?,
             // Unreadable certificates of the machine are skipped. If one of them is needed, the
             // connection reports it.
-            None => Verifier::new(rustls_native_certs::load_native_certs().certs, algorithms).ok_or_else(|| {
+            None => Verifier::with_system_roots(rustls_native_certs::load_native_certs().certs).ok_or_else(|| {
                 Error::Usage("this machine has no CA certificates; name a file with --tls-ca FILE".to_owned())
             })?,
         };
-        let builder = ClientConfig::builder_with_provider(provider)
+        let builder = ClientConfig::builder_with_provider(tailwater_net::tls::provider())
             .with_safe_default_protocol_versions()
             .map_err(|e| Error::Failed(format!("TLS: {e}")))?
             .dangerous()

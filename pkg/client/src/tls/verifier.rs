@@ -1,10 +1,11 @@
-//! Verification of a server's certificate by the rules of curl with OpenSSL.
+//! Verification of a server's certificate (docs/adr/0027-certificates.md).
 //!
-//! rustls implements the stricter rules of the public web, and is asked first. Private servers
-//! often have certificates that it refuses: self-signed ones that are marked as CA, those of
-//! version 1, those with a common name only, and those that the user trusts without their issuer.
+//! Exactly one set of rules judges a chain, and a refusal is final. With the roots of this machine
+//! these are the rules of rustls. With certificates that the user names, they are the rules of curl
+//! with OpenSSL. These accept the old certificates of private servers, and unlike rustls they also
+//! check what the trusted certificate itself may do.
 //!
-//! Invariants, whichever rules accept a certificate:
+//! Invariants of an accepted certificate:
 //! * It names the host and has not expired.
 //! * It is trusted itself, or valid signatures of authorities lead from it to a trusted one.
 //! * The server has signed the handshake with its key.
@@ -25,45 +26,86 @@ const MAX_SIGNATURES: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct Verifier {
-    trusted: Vec<CertificateDer<'static>>,
-    roots: RootCertStore,
+    trust: Trust,
     algorithms: WebPkiSupportedAlgorithms,
-    trusts_all: bool,
+}
+
+#[derive(Debug)]
+enum Trust {
+    /// The roots of this machine.
+    System(RootCertStore),
+    /// Certificates that the user has named.
+    Named(Vec<CertificateDer<'static>>),
+    /// Every certificate. Only the last invariant holds.
+    Everything,
 }
 
 impl Verifier {
-    /// Creates a verifier. `None` if none of the certificates can be read.
-    pub(super) fn new(trusted: Vec<CertificateDer<'static>>, algorithms: WebPkiSupportedAlgorithms) -> Option<Self> {
+    /// Trusts the roots of this machine. `None` if none of them can be read.
+    pub(super) fn with_system_roots(certificates: Vec<CertificateDer<'static>>) -> Option<Self> {
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(trusted.iter().cloned());
-        (!roots.is_empty() || !parse_all(&trusted).is_empty()).then_some(Self {
-            trusted,
-            roots,
-            algorithms,
-            trusts_all: false,
-        })
+        roots.add_parsable_certificates(certificates);
+        if roots.is_empty() { None } else { Some(Self::new(Trust::System(roots))) }
     }
 
-    /// A verifier for which only the last invariant holds.
-    pub(super) fn trusting_all(algorithms: WebPkiSupportedAlgorithms) -> Self {
-        Self { trusted: Vec::new(), roots: RootCertStore::empty(), algorithms, trusts_all: true }
+    /// Trusts the certificates of a file. `None` if none of them can be read.
+    pub(super) fn with_named(certificates: Vec<CertificateDer<'static>>) -> Option<Self> {
+        if parse_all(&certificates).is_empty() { None } else { Some(Self::new(Trust::Named(certificates))) }
+    }
+
+    pub(super) fn trusting_all() -> Self {
+        Self::new(Trust::Everything)
+    }
+
+    fn new(trust: Trust) -> Self {
+        Self { trust, algorithms: tailwater_net::tls::provider().signature_verification_algorithms }
+    }
+
+    fn verify_with_rustls(&self, roots: &RootCertStore, server: &Server<'_>, now: UnixTime) -> Result<(), Error> {
+        let own = ParsedCertificate::try_from(server.own)?;
+        verify_server_cert_signed_by_trust_anchor(&own, roots, server.sent, now, self.algorithms.all)?;
+        verify_server_name(&own, server.name)
     }
 
     fn verify_like_curl(
         &self,
-        own: &[u8],
-        sent: &[CertificateDer<'_>],
-        host: &str,
+        trusted: &[CertificateDer<'_>],
+        server: &Server<'_>,
         now: UnixTime,
     ) -> Result<(), String> {
-        let own = Certificate::parse(own)?;
+        let own = Certificate::parse(server.own)?;
+        let host = server.name.to_str();
         let mut hosts = own.hosts()?;
-        hosts.push(Host::parse(host));
-        let (trusted, sent) = (parse_all(&self.trusted), parse_all(sent));
-        let search = ChainSearch { trusted, sent, hosts, now, algorithms: self.algorithms.all };
+        hosts.push(Host::parse(&host));
+
+        let search = ChainSearch {
+            trusted: parse_all(trusted),
+            sent: parse_all(server.sent),
+            hosts,
+            now,
+            algorithms: self.algorithms.all,
+        };
         search.reach_trusted(&own, 0, &mut 0)?;
-        own.check_server(host)
+
+        own.check_server(&host)
     }
+}
+
+/// The name that was asked for, and the certificates that came back.
+struct Server<'a> {
+    name: &'a ServerName<'a>,
+    own: &'a CertificateDer<'a>,
+    sent: &'a [CertificateDer<'a>],
+}
+
+/// Explains why rustls has refused a certificate.
+fn explain(error: &Error, own: &[u8]) -> String {
+    if let Ok(own) = Certificate::parse(own)
+        && (own.names_as_issuer(&own) || *error == CertificateError::UnknownIssuer.into())
+    {
+        return own.untrusted();
+    }
+    format!("{error}; if the certificate is from a private CA, name the file of that CA with --tls-ca")
 }
 
 fn parse_all<'a>(certificates: &'a [CertificateDer<'_>]) -> Vec<Certificate<'a>> {
@@ -123,14 +165,13 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.trusts_all {
-            return Ok(ServerCertVerified::assertion());
-        }
-        let strict = ParsedCertificate::try_from(own).and_then(|own| {
-            verify_server_cert_signed_by_trust_anchor(&own, &self.roots, sent, now, self.algorithms.all)?;
-            verify_server_name(&own, name)
-        });
-        strict.or_else(|_| self.verify_like_curl(own, sent, &name.to_str(), now).map_err(refusal))?;
+        let server = Server { name, own, sent };
+        let verdict = match &self.trust {
+            Trust::System(roots) => self.verify_with_rustls(roots, &server, now).map_err(|error| explain(&error, own)),
+            Trust::Named(trusted) => self.verify_like_curl(trusted, &server, now),
+            Trust::Everything => Ok(()),
+        };
+        verdict.map_err(refusal)?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -178,6 +219,32 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn system_roots_are_judged_by_rustls_alone() {
+        let root_key = rcgen::KeyPair::generate().unwrap();
+        let mut root = rcgen::CertificateParams::new([]).unwrap();
+        root.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        let root = rcgen::CertifiedIssuer::self_signed(root, root_key).unwrap();
+        let issue = |names: &[String]| {
+            let mut params = rcgen::CertificateParams::new(names).unwrap();
+            params.distinguished_name.push(rcgen::DnType::CommonName, "localhost");
+            params.signed_by(&rcgen::KeyPair::generate().unwrap(), &root).unwrap().der().clone()
+        };
+        let verify = |verifier: &Verifier, own: &CertificateDer<'_>| {
+            verifier.verify_server_cert(own, &[], &"localhost".try_into().unwrap(), &[], UnixTime::now())
+        };
+        let system = Verifier::with_system_roots(vec![root.der().clone()]).unwrap();
+        let named = Verifier::with_named(vec![root.der().clone()]).unwrap();
+
+        let modern = issue(&["localhost".to_owned()]);
+        assert!(verify(&system, &modern).is_ok());
+        assert!(verify(&named, &modern).is_ok());
+
+        let only_common_name = issue(&[]);
+        assert!(format!("{:?}", verify(&system, &only_common_name).unwrap_err()).contains("--tls-ca"));
+        assert!(verify(&named, &only_common_name).is_ok());
+    }
+
     #[tokio::test]
     async fn handshake_needs_the_key_of_the_certificate() {
         let [own, other] = [(); 2].map(|()| rcgen::KeyPair::generate().unwrap());
@@ -188,7 +255,7 @@ mod tests {
         let chain = vec![params.self_signed(&own).unwrap().der().clone()];
         assert!(ParsedCertificate::try_from(&chain[0]).is_err());
         let provider = crypto::ring::default_provider();
-        let verifier = Arc::new(Verifier::new(chain.clone(), provider.signature_verification_algorithms).unwrap());
+        let verifier = Arc::new(Verifier::with_named(chain.clone()).unwrap());
         let client = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier);
         let connector = TlsConnector::from(Arc::new(client.with_no_client_auth()));
         for version in rustls::ALL_VERSIONS {
