@@ -15,230 +15,73 @@ use tailwater_integration::binary;
 /// Maximum number of lines of a file without its tests.
 const MAX_FILE_LINES: usize = 600;
 
-/// Crates of the workspace that each crate may depend on.
+/// Each crate of the workspace with those that it may depend on, without the prefix `tailwater-`.
+/// docs/architecture.md has the diagram.
 ///
-/// * {model, golang} ← logql ← access ← wire ← {cluster, store ← ingester, querier} ← server ← the
-///   binary.
 /// * wire depends on logql because the trait between queriers and ingesters uses compiled queries
 ///   (docs/adr/0002-log-reader-trait.md).
-/// * model ← source ← agent ← the binary. Neither knows the server.
-/// * logql ← sessions ← {server, agent}: what both say to each other.
-/// * wire ← capture ← {server, the binary}. It knows neither the store nor the querier.
-/// * ui holds only the files of the web page, which server serves.
+/// * No client knows the server, and capture knows neither the store nor the querier.
 /// * The integration tests depend on no crate, so they use the product like a client.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 19] = [
-    ("tailwater-model", &[]),
-    ("tailwater-golang", &[]),
-    ("tailwater-ui", &[]),
-    ("tailwater-logql", &["tailwater-golang", "tailwater-model"]),
-    ("tailwater-access", &["tailwater-golang", "tailwater-logql", "tailwater-model"]),
-    ("tailwater-sessions", &["tailwater-golang", "tailwater-logql", "tailwater-model"]),
-    ("tailwater-wire", &["tailwater-access", "tailwater-golang", "tailwater-logql", "tailwater-model"]),
-    ("tailwater-cluster", &["tailwater-access", "tailwater-logql", "tailwater-model", "tailwater-wire"]),
-    ("tailwater-store", &["tailwater-access", "tailwater-logql", "tailwater-model", "tailwater-wire"]),
+const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
+    ("model", ""),
+    ("golang", ""),
+    ("net", ""),
+    ("ui", ""),
+    ("logql", "golang model"),
+    ("visibility", "golang logql model"),
+    ("sessions", "golang logql model"),
+    ("access", "logql model visibility"),
+    ("wire", "golang logql model visibility"),
+    ("cluster", "logql model visibility wire"),
+    ("store", "logql model visibility wire"),
+    ("capture", "golang logql model visibility wire"),
+    ("ingester", "golang logql model store visibility wire"),
+    ("querier", "golang logql model visibility wire"),
+    ("config", "access golang ingester logql model store visibility wire"),
     (
-        "tailwater-capture",
-        &["tailwater-access", "tailwater-golang", "tailwater-logql", "tailwater-model", "tailwater-wire"],
+        "server",
+        "access capture cluster config golang ingester logql model net querier sessions store ui visibility wire",
     ),
-    (
-        "tailwater-ingester",
-        &[
-            "tailwater-access",
-            "tailwater-golang",
-            "tailwater-logql",
-            "tailwater-model",
-            "tailwater-store",
-            "tailwater-wire",
-        ],
-    ),
-    (
-        "tailwater-querier",
-        &["tailwater-access", "tailwater-golang", "tailwater-logql", "tailwater-model", "tailwater-wire"],
-    ),
-    (
-        "tailwater-server",
-        &[
-            "tailwater-access",
-            "tailwater-capture",
-            "tailwater-cluster",
-            "tailwater-golang",
-            "tailwater-ingester",
-            "tailwater-logql",
-            "tailwater-model",
-            "tailwater-querier",
-            "tailwater-sessions",
-            "tailwater-store",
-            "tailwater-ui",
-            "tailwater-wire",
-        ],
-    ),
-    ("tailwater-source", &["tailwater-model"]),
-    (
-        "tailwater-agent",
-        &[
-            "tailwater-access",
-            "tailwater-logql",
-            "tailwater-model",
-            "tailwater-sessions",
-            "tailwater-source",
-            "tailwater-wire",
-        ],
-    ),
-    (
-        "tailwater-promtail",
-        &[
-            "tailwater-agent",
-            "tailwater-golang",
-            "tailwater-logql",
-            "tailwater-model",
-            "tailwater-source",
-            "tailwater-wire",
-        ],
-    ),
-    ("tailwater-kube", &["tailwater-model", "tailwater-source"]),
+    ("client", "model net sessions wire"),
+    ("terminal", "client model wire"),
+    ("bench", "client model terminal wire"),
+    ("source", "model"),
+    ("kube", "model source"),
+    ("agent", "client logql model sessions source visibility wire"),
+    ("promtail", "agent golang logql model source wire"),
+    ("viewer", "agent capture client model terminal wire"),
     (
         "tailwater",
-        &[
-            "tailwater-access",
-            "tailwater-agent",
-            "tailwater-capture",
-            "tailwater-kube",
-            "tailwater-model",
-            "tailwater-promtail",
-            "tailwater-server",
-            "tailwater-sessions",
-            "tailwater-source",
-            "tailwater-store",
-            "tailwater-wire",
-        ],
+        "access agent bench capture client config kube model net promtail server sessions source store terminal \
+         viewer visibility wire",
     ),
-    ("tailwater-integration", &[]),
+    ("integration", ""),
 ];
 
-/// All crates of the product except `tailwater-cluster`.
-const ALL_BUT_CLUSTER: [&str; 15] = [
-    "tailwater-capture",
-    "tailwater-sessions",
-    "tailwater-access",
-    "tailwater-agent",
-    "tailwater-source",
-    "tailwater-ui",
-    "tailwater-model",
-    "tailwater-golang",
-    "tailwater-logql",
-    "tailwater-wire",
-    "tailwater-store",
-    "tailwater-ingester",
-    "tailwater-querier",
-    "tailwater-server",
-    "tailwater",
+/// External crates, each with the only crates of the workspace that may depend on it.
+const CONFINED_DEPENDENCIES: &[(&str, &str)] = &[
+    // Traits of chitchat, which cluster implements, return it.
+    ("anyhow", "cluster"),
+    ("axum", "server"),
+    ("chitchat", "cluster"),
+    ("hyper", "agent bench client cluster integration promtail server source tailwater viewer"),
+    ("object_store", "capture store"),
+    ("pest", "logql"),
+    ("snap", "integration wire"),
+    ("tantivy", "store"),
+    ("tonic", "cluster"),
 ];
 
-/// External crates, each with the crates of the workspace that must not depend on it.
-const FORBIDDEN_DEPENDENCIES: [(&str, &[&str]); 10] = [
-    ("chitchat", &ALL_BUT_CLUSTER),
-    ("tonic", &ALL_BUT_CLUSTER),
-    (
-        "tokio",
-        &[
-            "tailwater-access",
-            "tailwater-sessions",
-            "tailwater-model",
-            "tailwater-golang",
-            "tailwater-logql",
-            "tailwater-wire",
-        ],
-    ),
-    (
-        "hyper",
-        &[
-            "tailwater-model",
-            "tailwater-golang",
-            "tailwater-logql",
-            "tailwater-wire",
-            "tailwater-ingester",
-            "tailwater-querier",
-        ],
-    ),
-    (
-        "axum",
-        &[
-            "tailwater-cluster",
-            "tailwater-model",
-            "tailwater-golang",
-            "tailwater-logql",
-            "tailwater-wire",
-            "tailwater-ingester",
-            "tailwater-querier",
-            "tailwater",
-        ],
-    ),
-    (
-        "pest",
-        &[
-            "tailwater-cluster",
-            "tailwater-model",
-            "tailwater-golang",
-            "tailwater-wire",
-            "tailwater-ingester",
-            "tailwater-querier",
-            "tailwater-server",
-            "tailwater",
-        ],
-    ),
-    (
-        "snap",
-        &[
-            "tailwater-model",
-            "tailwater-golang",
-            "tailwater-logql",
-            "tailwater-ingester",
-            "tailwater-querier",
-            "tailwater-server",
-        ],
-    ),
-    (
-        "tantivy",
-        &[
-            "tailwater-cluster",
-            "tailwater-model",
-            "tailwater-golang",
-            "tailwater-logql",
-            "tailwater-wire",
-            "tailwater-ingester",
-            "tailwater-querier",
-            "tailwater-server",
-            "tailwater",
-        ],
-    ),
-    (
-        "object_store",
-        &[
-            "tailwater-cluster",
-            "tailwater-model",
-            "tailwater-golang",
-            "tailwater-logql",
-            "tailwater-wire",
-            "tailwater-ingester",
-            "tailwater-querier",
-            "tailwater-server",
-            "tailwater",
-        ],
-    ),
-    (
-        // Traits of chitchat, which cluster implements, return it.
-        "anyhow",
-        &[
-            "tailwater-model",
-            "tailwater-golang",
-            "tailwater-logql",
-            "tailwater-wire",
-            "tailwater-ingester",
-            "tailwater-querier",
-            "tailwater-server",
-        ],
-    ),
-];
+/// Crates that run without an asynchronous runtime.
+const WITHOUT_TOKIO: &str = "access golang logql model sessions visibility wire";
+
+fn short_name(name: &str) -> &str {
+    name.strip_prefix("tailwater-").unwrap_or(name)
+}
+
+fn lists(names: &str, name: &str) -> bool {
+    names.split_whitespace().any(|listed| listed == name)
+}
 
 fn packages() -> Vec<Value> {
     let output = binary::cargo().args(["metadata", "--no-deps", "--format-version", "1"]).output().unwrap();
@@ -255,22 +98,23 @@ fn dependencies(package: &Value) -> BTreeSet<String> {
 
 #[test]
 fn crates_depend_only_on_lower_crates() {
-    let allowed: BTreeMap<_, _> = ALLOWED_DEPENDENCIES.into_iter().collect();
+    let allowed: BTreeMap<_, _> = ALLOWED_DEPENDENCIES.iter().copied().collect();
     let packages = packages();
-    let names: BTreeSet<_> = packages.iter().map(|p| p["name"].as_str().unwrap()).collect();
+    let members: BTreeSet<_> = packages.iter().map(|package| package["name"].as_str().unwrap()).collect();
+    let names: BTreeSet<_> = members.iter().copied().map(short_name).collect();
     assert_eq!(names, allowed.keys().copied().collect(), "the crates of the workspace and the table of edges differ");
+
     let mut wrong = Vec::new();
     for package in &packages {
-        let name = package["name"].as_str().unwrap();
-        let dependencies = dependencies(package);
-        for used in dependencies.iter().filter(|used| names.contains(used.as_str())) {
-            if !allowed[name].contains(&used.as_str()) {
+        let name = short_name(package["name"].as_str().unwrap());
+        for used in dependencies(package) {
+            let is_allowed = match CONFINED_DEPENDENCIES.iter().find(|(confined, _)| *confined == used) {
+                Some((_, users)) => lists(users, name),
+                None if members.contains(used.as_str()) => lists(allowed[name], short_name(&used)),
+                None => used != "tokio" || !lists(WITHOUT_TOKIO, name),
+            };
+            if !is_allowed {
                 wrong.push(format!("{name} must not use {used}"));
-            }
-        }
-        for (forbidden, crates) in FORBIDDEN_DEPENDENCIES {
-            if crates.contains(&name) && dependencies.contains(forbidden) {
-                wrong.push(format!("{name} must not use {forbidden}"));
             }
         }
     }
