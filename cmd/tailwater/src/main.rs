@@ -13,6 +13,7 @@ mod error;
 mod flags;
 #[cfg(feature = "kubernetes")]
 mod forwarder;
+mod help;
 mod huge_pages;
 mod manual;
 mod project;
@@ -99,7 +100,7 @@ fn main() -> ExitCode {
         huge_pages::allow(false);
         return block_on(invocation.run());
     }
-    let matches = Cli::command().get_matches();
+    let matches = help::with_groups(Cli::command()).get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let given = matches.subcommand().map_or(&matches, |(_, given)| given);
     if matches!(cli.command, Command::Serve(_)) {

@@ -70,7 +70,14 @@ fn command(program: &'static str) -> clap::Command {
     if program == KUBE {
         return KubeArgs::augment_args(command);
     }
-    let command = CaptureArgs::augment_args(command).version(env!("CARGO_PKG_VERSION"));
+
+    let mut command = CaptureArgs::augment_args(command).version(env!("CARGO_PKG_VERSION"));
+    if program != LOGTAP {
+        // These exist for scripts of logtap. Others find them under `tailwater kube`.
+        for alias in KubeArgs::augment_args(clap::Command::new(KUBE)).get_subcommands() {
+            command = command.mut_subcommand(alias.get_name(), |below| below.hide(true));
+        }
+    }
     command.after_help(args::EXAMPLES.replace("tailwater capture", program))
 }
 
@@ -128,6 +135,16 @@ mod tests {
         );
         assert_eq!(normal("inspect x --json=1"), ("inspect x --json".into(), true));
         assert_eq!([normal("diff --format json").1, normal("grep --format json").1], [true, false]);
-        [LOGTAP, KUBE].map(command).into_iter().for_each(clap::Command::debug_assert);
+        for program in [LOGTAP, KUBE, "tailwater capture"] {
+            command(program).debug_assert();
+        }
+    }
+
+    #[test]
+    fn only_logtap_lists_the_commands_of_kube() {
+        let lists_untap = |program| !command(program).find_subcommand("untap").unwrap().is_hide_set();
+
+        assert!(lists_untap(LOGTAP));
+        assert!(!lists_untap("tailwater capture"));
     }
 }
