@@ -12,20 +12,10 @@ pub(super) fn nearest<'k>(name: &str, known: impl Iterator<Item = &'k str> + Clo
     (distance <= (2 + name.len() / 4).min(name.len() / 2)).then_some(best)
 }
 
-/// Levenshtein distance.
-fn distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, ca) in a.chars().take(MAX_NAME_CHARS).enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, cb) in b.iter().enumerate() {
-            let change = diagonal + usize::from(ca != *cb);
-            diagonal = row[j + 1];
-            row[j + 1] = change.min(row[j] + 1).min(row[j + 1] + 1);
-        }
-    }
-    row[b.len()]
+/// Levenshtein distance from the start of a name to a key.
+fn distance(name: &str, key: &str) -> usize {
+    let start: String = name.chars().take(MAX_NAME_CHARS).collect();
+    strsim::levenshtein(&start, key)
 }
 
 /// Longest compared prefix of a name, in characters.
