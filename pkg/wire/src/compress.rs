@@ -39,12 +39,6 @@ impl BodyLimits {
         Ok(())
     }
 
-    /// Error for output that reached the limit, whose full size is unknown.
-    fn exceeded(&self) -> Error {
-        let max = self.max_decompressed;
-        Error::TooLarge(format!("decompressed message size too large than max ({} vs {max})", max + 1).into())
-    }
-
     fn check_decompressed(&self, size: u64) -> Result<(), Error> {
         if size > self.max_decompressed as u64 {
             let text = format!("decompressed message size too large than max ({size} vs {})", self.max_decompressed);
@@ -194,18 +188,20 @@ pub fn deflate(body: &[u8], limits: &BodyLimits) -> Result<Vec<u8>, Error> {
 /// # Errors
 /// [`Error::Malformed`] for corrupt input, [`Error::TooLarge`] for output above the limit.
 pub fn zstd(body: &[u8], limits: &BodyLimits) -> Result<Vec<u8>, Error> {
-    let corrupt = |_| Error::malformed("zstd: corrupt input");
-    let (mut rest, mut out) = (body, Vec::new());
-    while !rest.is_empty() {
-        let frame = ruzstd::decoding::StreamingDecoder::new(&mut rest).map_err(corrupt)?;
-        let remaining = BodyLimits { max_decompressed: limits.max_decompressed - out.len(), ..*limits };
-        let part = read_limited(frame, body.len(), &remaining, "zstd: corrupt input").map_err(|e| match e {
-            Error::TooLarge(_) => limits.exceeded(),
-            other => other,
-        })?;
-        out.extend_from_slice(&part);
+    const CORRUPT: &str = "zstd: corrupt input";
+    /// A frame names the window that its decoder reserves. 128 MiB is that of the highest level.
+    const MAX_WINDOW_LOG: u32 = 27;
+
+    if body.is_empty() {
+        return Ok(Vec::new());
     }
-    Ok(out)
+
+    let mut decoder = zstd::Decoder::with_buffer(body).map_err(|_| Error::malformed(CORRUPT))?;
+    decoder.window_log_max(MAX_WINDOW_LOG).map_err(|_| Error::malformed(CORRUPT))?;
+    read_limited(decoder, body.len(), limits, CORRUPT).map_err(|error| match error {
+        Error::TooLarge(_) => error,
+        _ => Error::malformed(CORRUPT),
+    })
 }
 
 /// Decompresses LZ4's frame format.
@@ -267,7 +263,7 @@ mod tests {
     }
 
     fn zst(body: &[u8]) -> Vec<u8> {
-        ruzstd::encoding::compress_to_vec(body, ruzstd::encoding::CompressionLevel::Fastest)
+        ::zstd::encode_all(body, 1).unwrap()
     }
 
     fn lz(body: &[u8]) -> Vec<u8> {
