@@ -2,27 +2,26 @@
 
 use std::borrow::Cow;
 
+use tailwater_model::format::NumberStyle;
+
 const UNITS: [&str; 5] = ["B", "KB", "MB", "GB", "TB"];
 
 /// `1,069`.
 #[must_use]
 pub fn number(value: u64) -> String {
-    if value < 1000 { value.to_string() } else { format!("{},{:03}", number(value / 1000), value % 1000) }
+    NumberStyle::CAPTURE.number(value)
 }
 
 /// `1 line`, `1,069 lines`.
 #[must_use]
 pub fn count(value: u64, what: &str) -> String {
-    format!("{} {what}{}", number(value), if value == 1 { "" } else { "s" })
+    NumberStyle::CAPTURE.count(value, what)
 }
 
 /// `4.2 KB`, in powers of 1024.
 #[must_use]
 pub fn size(bytes: u64) -> String {
-    match (bytes.max(1).ilog2() as usize / 10).min(UNITS.len() - 1) {
-        0 => format!("{bytes} B"),
-        unit => format!("{:.1} {}", bytes as f64 / (1u64 << (10 * unit)) as f64, UNITS[unit]),
-    }
+    NumberStyle::CAPTURE.bytes(bytes)
 }
 
 /// Parses `256MB`, `1.5gb`, `10G`, `1MiB` or a number of bytes.

@@ -4,50 +4,83 @@ use std::time::Duration;
 
 use crate::Timestamp;
 
+/// A way to write numbers and sizes.
+#[derive(Clone, Copy, Debug)]
+pub struct NumberStyle {
+    /// The smallest number whose digits are grouped.
+    grouped_from: u64,
+    /// Names of the powers of 1024, from the first.
+    units: &'static [&'static str],
+}
+
+impl NumberStyle {
+    /// `1069` and `KiB`.
+    pub const DEFAULT: Self = Self { grouped_from: 10_000, units: &["KiB", "MiB", "GiB", "TiB", "PiB"] };
+    /// `1,069` and `KB`, which scripts expect from the commands of captures.
+    pub const CAPTURE: Self = Self { grouped_from: 1000, units: &["KB", "MB", "GB", "TB"] };
+
+    /// `1234567` as `1,234,567`.
+    #[must_use]
+    pub fn number(self, number: u64) -> String {
+        let digits = number.to_string();
+        if number < self.grouped_from {
+            return digits;
+        }
+
+        let mut text = String::with_capacity(digits.len() + digits.len() / 3);
+        for (i, digit) in digits.chars().enumerate() {
+            if i > 0 && (digits.len() - i).is_multiple_of(3) {
+                text.push(',');
+            }
+            text.push(digit);
+        }
+        text
+    }
+
+    /// `1 line`, `12,345 lines`.
+    #[must_use]
+    pub fn count(self, number: u64, what: &str) -> String {
+        let plural = match number {
+            1 => "",
+            _ if what.ends_with("ch") => "es",
+            _ => "s",
+        };
+        format!("{} {what}{plural}", self.number(number))
+    }
+
+    /// `512 B`, `1.5 MiB`.
+    #[must_use]
+    pub fn bytes(self, bytes: u64) -> String {
+        if bytes < 1024 {
+            return format!("{bytes} B");
+        }
+
+        let mut value = bytes as f64 / 1024.0;
+        let mut unit = 0;
+        while value >= 1024.0 && unit + 1 < self.units.len() {
+            value /= 1024.0;
+            unit += 1;
+        }
+        format!("{value:.1} {}", self.units[unit])
+    }
+}
+
 /// `1234567` as `1,234,567`. Numbers of up to four digits are not grouped.
 #[must_use]
 pub fn format_number(number: u64) -> String {
-    let digits = number.to_string();
-    if number < 10_000 {
-        return digits;
-    }
-    let mut text = String::with_capacity(digits.len() + digits.len() / 3);
-    for (i, digit) in digits.chars().enumerate() {
-        if i > 0 && (digits.len() - i).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
+    NumberStyle::DEFAULT.number(number)
 }
 
 /// `1 line`, `12,345 lines`.
 #[must_use]
 pub fn format_count(number: u64, what: &str) -> String {
-    let plural = if number == 1 {
-        ""
-    } else if what.ends_with("ch") {
-        "es"
-    } else {
-        "s"
-    };
-    format!("{} {what}{plural}", format_number(number))
+    NumberStyle::DEFAULT.count(number, what)
 }
 
 /// `512 B`, `1.5 MiB`.
 #[must_use]
 pub fn format_bytes(bytes: u64) -> String {
-    const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
-    if bytes < 1024 {
-        return format!("{bytes} B");
-    }
-    let mut value = bytes as f64 / 1024.0;
-    let mut unit = 0;
-    while value >= 1024.0 && unit + 1 < UNITS.len() {
-        value /= 1024.0;
-        unit += 1;
-    }
-    format!("{value:.1} {}", UNITS[unit])
+    NumberStyle::DEFAULT.bytes(bytes)
 }
 
 /// `1.2 s`, `350 ms`, `2m 5s`: about three significant digits.
