@@ -47,8 +47,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("bench", "client model terminal wire"),
     ("source", "model"),
     ("kube", "model source"),
-    ("agent", "client logql model sessions source visibility wire"),
-    ("promtail", "agent golang logql model source wire"),
+    ("agent", "client logql model net sessions source visibility wire"),
+    ("promtail", "agent golang logql model net source wire"),
     ("viewer", "agent capture client model terminal wire"),
     (
         "tailwater",

@@ -16,6 +16,7 @@ use tailwater_client::{Endpoint, HttpClient, TlsOptions};
 use tailwater_kube::Target;
 use tailwater_model::format::format_number;
 use tailwater_model::{Labels, Timestamp};
+use tailwater_net::prometheus::Page;
 use tailwater_source::kubernetes::{Api, path};
 use tailwater_source::{
     Checkpoints, Chunk, Event, KubernetesOptions, Notice, NoticeKind, Options, Sink, Sources, Start, scrape,
@@ -115,17 +116,15 @@ fn to_json(body: &Body) -> Option<Vec<u8>> {
     Some(out)
 }
 
-fn own_metrics(sink: &Sink, delivery: &Delivery) -> String {
+fn own_metrics(page: &mut Page, sink: &Sink, delivery: &Delivery) {
     let drops = delivery.refused + sink.ledger().sum(|counts| counts.dropped);
-    [
-        ("retries_total", "counter", "Pushes that were repeated.", delivery.retries),
-        ("buffer_usage_bytes", "gauge", "Lines that wait for the receiver.", sink.to_server.bytes() as u64),
-        ("drops_total", "counter", "Lines known to be lost.", drops),
-    ]
-    .map(|(name, kind, help, value)| {
-        format!("# HELP logtap_forwarder_{name} {help}\n# TYPE logtap_forwarder_{name} {kind}\nlogtap_forwarder_{name} {value}\n")
-    })
-    .concat()
+    for (name, help, value) in [
+        ("retries_total", "Pushes that were repeated.", delivery.retries),
+        ("buffer_usage_bytes", "Lines that wait for the receiver.", sink.to_server.bytes() as u64),
+        ("drops_total", "Lines known to be lost.", drops),
+    ] {
+        page.counter_or_gauge(&format!("logtap_forwarder_{name}"), help).sample(&[], value as f64);
+    }
 }
 
 /// The positions of an earlier run of this container, and a warning if none can be saved.

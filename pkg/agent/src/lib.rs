@@ -25,7 +25,7 @@ pub use disk_buffer::DiskBuffer;
 pub use enrich::{Enricher, Enrichment, Metadata};
 pub use fanout::{Fanout, Route};
 pub use http::push_once;
-pub use metrics::{Delivery, metrics_text};
+pub use metrics::{Delivery, write_metrics};
 pub use on_demand::{OnDemand, OnDemandOptions};
 pub use sender::{Destination, Response};
 pub use shipper::Shipper;

@@ -1,7 +1,6 @@
 //! Counters of delivery, and all counters in the text format of Prometheus.
 
-use std::fmt::Write as _;
-
+use tailwater_net::prometheus::Page;
 use tailwater_source::{Counts, Sink};
 
 /// The fate of the lines that have left the queue.
@@ -28,12 +27,14 @@ pub struct Delivery {
 impl Delivery {
     /// Adds the counters of another server or run.
     pub fn add(&mut self, other: &Self) {
-        let Self { sent, filtered, refused, postponed, lost, pushes, retries, disk_bytes } = self;
-        let own = [sent, filtered, refused, postponed, lost, pushes, retries, disk_bytes];
-        let Self { sent, filtered, refused, postponed, lost, pushes, retries, disk_bytes } = other;
-        own.into_iter()
-            .zip([sent, filtered, refused, postponed, lost, pushes, retries, disk_bytes])
-            .for_each(|(a, b)| *a += b);
+        self.sent += other.sent;
+        self.filtered += other.filtered;
+        self.refused += other.refused;
+        self.postponed += other.postponed;
+        self.lost += other.lost;
+        self.pushes += other.pushes;
+        self.retries += other.retries;
+        self.disk_bytes += other.disk_bytes;
     }
 }
 
@@ -49,20 +50,16 @@ const SOURCE_COUNTERS: [SourceCounter; 6] = [
     ("source_errors_total", "Failed attempts to read", |counts| counts.errors),
 ];
 
-/// The body of `/metrics`.
-pub fn metrics_text(sink: &Sink, delivery: &Delivery) -> String {
-    let (mut text, ledger) = (String::new(), sink.ledger());
-    let mut family = |name: &str, help: &str, samples: Vec<(String, u64)>| {
-        let (kind, name) =
-            (if name.ends_with("_total") { "counter" } else { "gauge" }, format!("tailwater_agent_{name}"));
-        let _infallible = writeln!(text, "# HELP {name} {help}.\n# TYPE {name} {kind}");
-        text.extend(samples.iter().map(|(labels, value)| format!("{name}{labels} {value}\n")));
-    };
-    let labels =
-        |name: &str| format!("{{source=\"{}\"}}", name.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"));
+/// Adds the agent's metrics to a page.
+pub fn write_metrics(page: &mut Page, sink: &Sink, delivery: &Delivery) {
+    let ledger = sink.ledger();
     for (name, help, value) in SOURCE_COUNTERS {
-        family(name, help, ledger.iter().map(|(source, counts)| (labels(source), value(counts))).collect());
+        page.counter_or_gauge(&format!("tailwater_agent_{name}"), &format!("{help}."));
+        for (source, counts) in ledger.iter() {
+            page.sample(&[("source", source)], value(counts) as f64);
+        }
     }
+
     for (name, help, value) in [
         ("sent_lines_total", "Lines that the server stored", delivery.sent),
         ("filtered_lines_total", "Lines that stages dropped", delivery.filtered),
@@ -72,7 +69,6 @@ pub fn metrics_text(sink: &Sink, delivery: &Delivery) -> String {
         ("buffer_bytes", "Lines that wait in memory", sink.to_server.bytes() as u64),
         ("disk_buffer_bytes", "Batches that wait on disk", delivery.disk_bytes),
     ] {
-        family(name, help, vec![(String::new(), value)]);
+        page.counter_or_gauge(&format!("tailwater_agent_{name}"), &format!("{help}.")).sample(&[], value as f64);
     }
-    text
 }

@@ -1,6 +1,7 @@
 //! Network helpers that servers and clients share.
 
 mod address;
+pub mod prometheus;
 pub mod tls;
 
 pub use address::{ListenAddr, parse_listen_addr};

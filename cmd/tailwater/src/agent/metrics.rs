@@ -9,8 +9,9 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use tailwater_agent::{Delivery, Shipper, metrics_text};
+use tailwater_agent::{Delivery, Shipper, write_metrics};
 use tailwater_net::ListenAddr;
+use tailwater_net::prometheus::Page;
 use tailwater_source::Sink;
 use tokio::net::TcpListener;
 
@@ -25,7 +26,7 @@ const ERROR_DELAY: Duration = Duration::from_secs(1);
 pub(crate) async fn serve(
     listen: &ListenAddr,
     shipper: &Shipper,
-    more: fn(&Sink, &Delivery) -> String,
+    more: fn(&mut Page, &Sink, &Delivery),
 ) -> Result<SocketAddr, Error> {
     let address = format!("{}:{}", listen.host, listen.port);
     let failed = |error| Error::Failed(format!("--metrics-listen: cannot listen on {address}: {error}"));
@@ -36,7 +37,12 @@ pub(crate) async fn serve(
         let respond = move |request: Request<_>| {
             let delivery = *delivery.lock();
             let (status, body) = match request.uri().path() {
-                "/metrics" => (StatusCode::OK, metrics_text(&sink, &delivery) + &more(&sink, &delivery)),
+                "/metrics" => {
+                    let mut page = Page::default();
+                    write_metrics(&mut page, &sink, &delivery);
+                    more(&mut page, &sink, &delivery);
+                    (StatusCode::OK, page.into_text())
+                }
                 "/ready" | "/healthz" => (StatusCode::OK, "ready\n".to_owned()),
                 _ => (StatusCode::NOT_FOUND, "the agent serves /metrics and /ready\n".to_owned()),
             };

@@ -203,10 +203,7 @@ pub(crate) async fn run(args: AgentArgs, given: &ArgMatches) -> Result<(), Error
     };
     let (quiet, screen) = (args.collect.quiet, Screen::detect(false));
     if let Some(listen) = &args.metrics_listen {
-        print_status(&format!(
-            "metrics: http://{}/metrics",
-            metrics::serve(listen, &shipper, |_, _| String::new()).await?
-        ));
+        print_status(&format!("metrics: http://{}/metrics", metrics::serve(listen, &shipper, |_, _, _| ()).await?));
     }
     if !quiet {
         let state = own_paths.first().map(|path| format!(", state in {}", path.display())).unwrap_or_default();

@@ -9,11 +9,11 @@ use parking_lot::Mutex;
 use tailwater_agent::pipeline::{Record, Shared};
 use tailwater_golang::{duration, number};
 use tailwater_model::Labels;
+use tailwater_net::prometheus::{BUCKETS, Histogram, Page};
 use tokio::time::Instant;
 
 use super::{BoxedStage, Scope, change};
 use crate::config::item::{Item, is_label_name};
-use crate::status::text::{BUCKETS, Histogram, Page};
 
 /// Further label sets of a metric are not counted, until some are idle.
 const MAX_SERIES: usize = 100_000;

@@ -1,7 +1,5 @@
 //! Promtail's pages and metrics. Counters of clients last through a reload.
 
-pub(crate) mod text;
-
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,12 +8,12 @@ use std::time::Duration;
 use hyper::Method;
 use parking_lot::Mutex;
 use tailwater_agent::{Body, Fanout, Response};
+use tailwater_net::prometheus::{BUCKETS, Histogram, Page};
 use tailwater_source::scrape::{FileStatus, FileTarget, Job};
 use tailwater_source::{Counts, Sink};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use self::text::{BUCKETS, Histogram, Page};
 use crate::stages::{LINE_TOO_LONG, Registry, STREAM_LIMITED};
 use crate::{Error, Server};
 
@@ -209,7 +207,7 @@ impl Status {
         page.family("tailwater_agent_disk_buffer_bytes", "gauge", "Batches that wait on disk.")
             .sample(&[], disk_bytes as f64);
         running.metrics.write(&mut page);
-        page.text
+        page.into_text()
     }
 }
 

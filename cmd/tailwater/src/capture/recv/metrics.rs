@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use tailwater_capture::Stats;
+use tailwater_net::prometheus::{BUCKETS, Histogram, Page};
 
 /// Lines of further sources are not counted by name.
 const MAX_TALKERS: usize = 1000;
-const BUCKET_SECONDS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
 #[derive(Clone, Default)]
 pub(super) struct Metrics {
@@ -28,10 +28,7 @@ pub(super) struct Metrics {
     pub(super) redactions: BTreeMap<String, u64>,
     /// Lines by the name of their source.
     pub(super) talkers: BTreeMap<String, u64>,
-    pub(super) pushes: u64,
-    pub(super) push_seconds: f64,
-    /// Cumulative.
-    pub(super) push_buckets: [u64; BUCKET_SECONDS.len()],
+    pub(super) push_seconds: Histogram,
 }
 
 impl Metrics {
@@ -41,7 +38,9 @@ impl Metrics {
                 *self.talkers.entry(name).or_default() += lines;
             }
         }
-        hits.into_iter().for_each(|(name, hits)| *self.redactions.entry(name).or_default() += hits);
+        for (name, hits) in hits {
+            *self.redactions.entry(name).or_default() += hits;
+        }
     }
 
     /// Returns true for the first refusal with this status.
@@ -52,51 +51,40 @@ impl Metrics {
     }
 
     pub(super) fn end_push(&mut self, took: Duration) {
-        let seconds = took.as_secs_f64();
-        (self.active_pushes, self.pushes, self.push_seconds) =
-            (self.active_pushes - 1, self.pushes + 1, self.push_seconds + seconds);
-        self.push_buckets
-            .iter_mut()
-            .zip(BUCKET_SECONDS)
-            .for_each(|(count, bound)| *count += u64::from(seconds <= bound));
+        self.active_pushes -= 1;
+        self.push_seconds.observe(&BUCKETS, took.as_secs_f64());
     }
 }
 
 /// Prometheus text.
 impl Display for Metrics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let head = |f: &mut fmt::Formatter<'_>, name: &str, kind, help| {
-            writeln!(f, "# HELP logtap_{name} {help}\n# TYPE logtap_{name} {kind}")
-        };
-        for (name, labels, help, value) in [
-            ("logs_received_total", "", "Lines stored.", self.stats.lines_written),
-            ("logs_dropped_total", "", "Lines refused with 429 or 503, which senders retry.", self.dropped),
-            ("backpressure_events_total", "", "Pushes refused with 429.", self.backpressure_events),
-            ("bytes_written_total", "", "Uncompressed bytes stored.", self.stats.bytes_written),
-            ("disk_usage_bytes", "", "Size of the capture.", self.stats.disk_usage),
-            ("active_connections", "", "Pushes in progress.", self.active_pushes),
-            ("writer_queue_length", "", "Lines that wait for the disk.", self.queue_length as u64),
-            ("rotation_total", r#"{reason="size"}"#, "Files rotated.", self.rotations),
-            ("rotation_errors_total", "", "Files that were not compressed or indexed.", self.rotation_errors),
-            ("webhook_errors_total", "", "Events that a webhook did not get.", self.unsent_webhooks),
+        let mut page = Page::default();
+        for (name, help, value) in [
+            ("logs_received_total", "Lines stored.", self.stats.lines_written),
+            ("logs_dropped_total", "Lines refused with 429 or 503, which senders retry.", self.dropped),
+            ("backpressure_events_total", "Pushes refused with 429.", self.backpressure_events),
+            ("bytes_written_total", "Uncompressed bytes stored.", self.stats.bytes_written),
+            ("disk_usage_bytes", "Size of the capture.", self.stats.disk_usage),
+            ("active_connections", "Pushes in progress.", self.active_pushes),
+            ("writer_queue_length", "Lines that wait for the disk.", self.queue_length as u64),
+            ("rotation_errors_total", "Files that were not compressed or indexed.", self.rotation_errors),
+            ("webhook_errors_total", "Events that a webhook did not get.", self.unsent_webhooks),
         ] {
-            head(f, name, if name.ends_with("_total") { "counter" } else { "gauge" }, help)?;
-            writeln!(f, "logtap_{name}{labels} {value}")?;
+            page.counter_or_gauge(&format!("logtap_{name}"), help).sample(&[], value as f64);
         }
-        head(f, "redactions_total", "counter", "Replacements by pattern.")?;
+
+        page.counter_or_gauge("logtap_rotation_total", "Files rotated.");
+        page.sample(&[("reason", "size")], self.rotations as f64);
+
+        page.counter_or_gauge("logtap_redactions_total", "Replacements by pattern.");
         for (name, hits) in &self.redactions {
-            let name = name.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-            writeln!(f, "logtap_redactions_total{{pattern=\"{name}\"}} {hits}")?;
+            page.sample(&[("pattern", name)], *hits as f64);
         }
-        head(f, "push_duration_seconds", "histogram", "Time to answer a push.")?;
-        for (bound, count) in BUCKET_SECONDS.iter().zip(self.push_buckets) {
-            writeln!(f, "logtap_push_duration_seconds_bucket{{le=\"{bound}\"}} {count}")?;
-        }
-        writeln!(f, "logtap_push_duration_seconds_bucket{{le=\"+Inf\"}} {}", self.pushes)?;
-        writeln!(
-            f,
-            "logtap_push_duration_seconds_sum {}\nlogtap_push_duration_seconds_count {}",
-            self.push_seconds, self.pushes
-        )
+
+        page.family("logtap_push_duration_seconds", "histogram", "Time to answer a push.");
+        page.histogram(&[], &BUCKETS, &self.push_seconds);
+
+        f.write_str(&page.into_text())
     }
 }

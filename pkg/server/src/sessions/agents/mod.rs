@@ -3,7 +3,6 @@
 pub(crate) mod connection;
 mod orders;
 
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 use axum::extract::{Path, Request, State};
@@ -12,6 +11,7 @@ use axum::response::Response;
 use serde_json::{Value, json};
 use tailwater_access::Right;
 use tailwater_model::TenantId;
+use tailwater_net::prometheus::{self, Page};
 use tailwater_sessions::protocol::{AGENT_HEADER, KEEP_STREAMS_HEADER};
 use tailwater_sessions::{Agent, AgentKey, Level, SourceCounts, Table, is_agent_id};
 
@@ -177,34 +177,36 @@ pub(crate) async fn metrics(State(app): State<Arc<App>>, headers: HeaderMap) -> 
     let hub = &app.sessions;
     let agents: Vec<_> = hub.read(|table| table.agents().filter(|a| a.member == hub.member()).cloned().collect());
     let text = tailwater_querier::run_blocking(|| metrics_text(&agents));
-    response::ok_compressed("text/plain; version=0.0.4; charset=utf-8", text.into(), response::accepts_gzip(&headers))
-        .await
+    response::ok_compressed(prometheus::CONTENT_TYPE, text.into(), response::accepts_gzip(&headers)).await
 }
 
 fn metrics_text(agents: &[Agent]) -> String {
-    let escape = |value: &str| value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-    let head = |name: &str, kind: &str, help: &str| {
-        format!("# HELP tailwater_agent_{name} {help}.\n# TYPE tailwater_agent_{name} {kind}\n")
-    };
-    let mut up = head("up", "gauge", "1 while the agent is connected");
-    let mut lines = head("lines_total", "counter", "Lines that the agent has read");
-    let mut bytes = head("bytes_total", "counter", "Bytes of the lines that the agent has read");
-    // Writing to a `String` cannot fail.
+    // The samples of one metric must stand together.
+    let mut up = Page::default();
+    let mut lines = Page::default();
+    let mut bytes = Page::default();
+    up.counter_or_gauge("tailwater_agent_up", "1 while the agent is connected.");
+    lines.counter_or_gauge("tailwater_agent_lines_total", "Lines that the agent has read.");
+    bytes.counter_or_gauge("tailwater_agent_bytes_total", "Bytes of the lines that the agent has read.");
+
     for agent in agents {
-        let labels =
-            format!(r#"tenant="{}",agent="{}",name="{}""#, escape(&agent.tenant), agent.id, escape(&agent.name));
-        let _written = writeln!(up, "tailwater_agent_up{{{labels}}} {}", u8::from(agent.is_connected));
-        // A repeated series would fail the whole scrape.
+        let labels = [("tenant", &*agent.tenant), ("agent", &*agent.id), ("name", &*agent.name)];
+        up.sample(&labels, f64::from(u8::from(agent.is_connected)));
+
         let mut seen = std::collections::HashSet::new();
-        for SourceCounts { name, totals: [total, by_level @ ..], .. } in
-            agent.sources.iter().filter(|s| seen.insert(&s.name))
-        {
-            let labels = format!(r#"{labels},source="{}""#, escape(name));
-            let _written = writeln!(bytes, "tailwater_agent_bytes_total{{{labels}}} {total}");
+        for SourceCounts { name, totals: [total, by_level @ ..], .. } in agent.sources.iter() {
+            // A repeated series would fail the whole scrape.
+            if !seen.insert(name) {
+                continue;
+            }
+
+            let labels = [&labels[..], &[("source", name)]].concat();
+            bytes.sample(&labels, *total as f64);
             for (level, count) in Level::COUNTED.iter().zip(by_level).filter(|(_, count)| **count > 0) {
-                let _written = writeln!(lines, r#"tailwater_agent_lines_total{{{labels},level="{level}"}} {count}"#);
+                lines.sample(&[&labels[..], &[("level", &level.to_string())]].concat(), *count as f64);
             }
         }
     }
-    up + &lines + &bytes
+
+    [up, lines, bytes].map(Page::into_text).concat()
 }
