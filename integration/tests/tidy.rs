@@ -64,7 +64,7 @@ const CONFINED_DEPENDENCIES: &[(&str, &str)] = &[
     ("anyhow", "cluster"),
     ("axum", "server"),
     ("chitchat", "cluster"),
-    ("hyper", "agent bench client cluster integration promtail server source tailwater viewer"),
+    ("hyper", "agent bench client cluster integration net promtail server source tailwater viewer"),
     ("object_store", "capture store"),
     ("pest", "logql"),
     ("snap", "integration wire"),

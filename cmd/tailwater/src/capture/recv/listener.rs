@@ -1,23 +1,16 @@
 //! The connections of a receiver: HTTP/1.1, with or without TLS.
 
-use std::convert::Infallible;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tailwater_capture::Error;
+use tailwater_net::http::{Limits, Server};
 use tailwater_terminal::print_status;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
@@ -25,13 +18,7 @@ use super::receiver::Receiver;
 use super::routes;
 use crate::capture::failure::{Cause, Failure};
 
-/// Further connections wait.
-const MAX_CONNECTIONS: usize = 4096;
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Between requests, and for the head of one.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-const ACCEPT_ERROR_DELAY: Duration = Duration::from_millis(100);
+const LIMITS: Limits = Limits { connections: 4096, single_request: None };
 const MAX_PEM_BYTES: u64 = 1 << 20;
 
 pub(super) struct Listener {
@@ -72,51 +59,19 @@ impl Listener {
 
     /// Serves until `stop`, and then completes the requests in progress.
     pub(super) async fn serve(self, receiver: &Arc<Receiver>, stop: CancellationToken) {
-        let mut connections = JoinSet::new();
-        loop {
-            let accepted = tokio::select! {
-                () = stop.cancelled() => break,
-                Some(_) = connections.join_next() => continue,
-                accepted = self.socket.accept(), if connections.len() < MAX_CONNECTIONS => accepted,
-            };
-            let Ok((socket, peer)) = accepted else {
-                sleep(ACCEPT_ERROR_DELAY).await;
-                continue;
-            };
-            drop(socket.set_nodelay(true));
-            let (receiver, tls, stop) = (Arc::clone(receiver), self.tls.clone(), stop.clone());
-            connections.spawn(async move {
-                let Some(tls) = tls else { return serve_connection(socket, &receiver, peer.ip(), stop).await };
-                if let Ok(Ok(socket)) = timeout(HANDSHAKE_TIMEOUT, Box::pin(tls.accept(socket))).await {
-                    serve_connection(Box::new(socket), &receiver, peer.ip(), stop).await;
-                }
-            });
-        }
-        drop(self.socket);
-        print_status("shutting down...");
-        drop(timeout(SHUTDOWN_TIMEOUT, connections.join_all()).await);
-    }
-}
+        let server = Server { listener: self.socket, tls: self.tls, limits: LIMITS, stop: stop.clone() };
+        let receiver = Arc::clone(receiver);
+        let serving = server.serve(move |peer, request| {
+            let receiver = Arc::clone(&receiver);
+            async move { routes::respond(&receiver, peer, request).await }
+        });
 
-async fn serve_connection(
-    socket: impl AsyncRead + AsyncWrite + Unpin,
-    receiver: &Arc<Receiver>,
-    peer: IpAddr,
-    stop: CancellationToken,
-) {
-    let service =
-        service_fn(|request| async move { Ok::<_, Infallible>(routes::respond(receiver, peer, request).await) });
-    let mut builder = http1::Builder::new();
-    let connection = builder
-        .timer(TokioTimer::new())
-        .header_read_timeout(IDLE_TIMEOUT)
-        .serve_connection(TokioIo::new(socket), service);
-    let mut connection = Box::pin(connection);
-    tokio::select! {
-        _ = connection.as_mut() => return,
-        () = stop.cancelled() => connection.as_mut().graceful_shutdown(),
+        let announcing = async {
+            stop.cancelled().await;
+            print_status("shutting down...");
+        };
+        tokio::join!(biased; serving, announcing);
     }
-    drop(connection.await);
 }
 
 fn acceptor(chain_file: &Path, key_file: &Path) -> Result<TlsAcceptor, Failure> {
@@ -132,7 +87,7 @@ fn acceptor(chain_file: &Path, key_file: &Path) -> Result<TlsAcceptor, Failure> 
         .map_err(|_| invalid(key_file, "has no unencrypted key in PEM"))?;
     let identity = tailwater_net::tls::identity(chain, key)
         .map_err(|text| Failure::usage(format!("{}: {text}", key_file.display())))?;
-    let builder = rustls::ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let builder = rustls::ServerConfig::builder_with_provider(tailwater_net::tls::provider());
     let builder = builder.with_safe_default_protocol_versions().map_err(|error| Failure::failed(error.to_string()))?;
     Ok(Arc::new(builder.with_no_client_auth().with_cert_resolver(identity)).into())
 }
