@@ -71,7 +71,6 @@ fn insert(root: &mut Map<String, Value>, path: &str, value: Value) {
 
 impl Config {
     /// The limits of a tenant by name.
-    #[expect(clippy::unused_self, reason = "the configuration knows how its settings are written")]
     pub fn limits_of(&self, limits: &Limits) -> Map<String, Value> {
         LIMIT_KEYS.iter().map(|key| (key.path.to_owned(), (key.get)(limits))).collect()
     }

@@ -427,7 +427,7 @@ impl Log {
         if event.is_loss() {
             let time =
                 self.window.lines.back().filter(|_| !self.window.has_newer).map_or_else(source::now, |line| line.time);
-            self.notes.insert(time, event_text(&event, Palette::new(false)));
+            self.notes.insert(time, event_text(event, Palette::new(false)));
             if self.notes.len() > MAX_NOTES {
                 self.notes.pop_first();
             }

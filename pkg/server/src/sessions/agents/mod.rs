@@ -203,7 +203,7 @@ fn metrics_text(agents: &[Agent]) -> String {
             let labels = [&labels[..], &[("source", name)]].concat();
             bytes.sample(&labels, *total as f64);
             for (level, count) in Level::COUNTED.iter().zip(by_level).filter(|(_, count)| **count > 0) {
-                lines.sample(&[&labels[..], &[("level", &level.to_string())]].concat(), *count as f64);
+                lines.sample(&[&labels[..], &[("level", level)]].concat(), *count as f64);
             }
         }
     }
