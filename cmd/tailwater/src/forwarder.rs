@@ -154,7 +154,9 @@ pub(crate) async fn run() -> Result<(), Error> {
         variable("TLS_SKIP_VERIFY").is_some_and(|text| crate::capture::parse_bool(&text) == Ok(true));
     let endpoint =
         Endpoint::parse(&target.url(), HeaderMap::new(), &TlsOptions { skips_verification, ..TlsOptions::default() })?;
-    let (signal, screen, started) = (stop_on_signal()?, Screen::detect(false), Instant::now());
+    let signal = stop_on_signal()?;
+    let screen = Screen::detect(false);
+    let started = Instant::now();
 
     let kubernetes =
         KubernetesOptions { namespace: Some(namespace.clone()), session: Some(session.clone()), ..Default::default() };

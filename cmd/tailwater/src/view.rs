@@ -66,8 +66,12 @@ pub(crate) async fn run(mut args: ViewArgs, server: &mut Option<ProjectServer>) 
         };
         Ok::<_, Error>(text.as_ref().map(parse).transpose()?.map(Timestamp::nanos))
     };
-    route.from = time("--from", &args.from)?.or(route.from.filter(|_| args.since.is_none()));
-    (route.to, route.since) = (time("--to", &args.to)?.or(route.to), args.since.map(nanos).or(route.since));
+    if args.since.is_some() {
+        route.from = None;
+    }
+    route.from = time("--from", &args.from)?.or(route.from);
+    route.to = time("--to", &args.to)?.or(route.to);
+    route.since = args.since.map(nanos).or(route.since);
     if route.since == Some(0) || route.from.zip(route.to).is_some_and(|(from, to)| from >= to) {
         return Err(Error::Usage("the range ends before it begins".to_owned()));
     }

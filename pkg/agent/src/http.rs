@@ -30,7 +30,8 @@ pub async fn push_once(client: &mut HttpClient, content_type: &'static str, body
         Ok(response) => response,
         Err(error) => return Response::Failed(first_line(&error.to_string())),
     };
-    let (status, body) = (response.status, response.text());
+    let status = response.status;
+    let body = response.text();
     let text = format!("{status}: {}{}", first_line(&body), hint(status, &body).replace("\n ", ";"));
     let number = |name: &str| response.headers.get(name).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
     let refused = number("x-tailwater-refused-lines");

@@ -99,7 +99,8 @@ pub async fn measure(scenario: &Scenario, target: &Target, stop: &CancellationTo
         return Err(refused_tails(tails.into_iter().chain(slow), scenario).await);
     }
 
-    let (load, started_at) = (scenario.load(&tag), Timestamp::now());
+    let load = scenario.load(&tag);
+    let started_at = Timestamp::now();
     let (server_before, own_before) = (server_usage()?, own_usage()?);
     print_progress(&format!("pushing to {} for {}", target.url, format_duration(scenario.duration)));
     let load_result = if scenario.duration.is_zero() {
@@ -110,8 +111,10 @@ pub async fn measure(scenario: &Scenario, target: &Target, stop: &CancellationTo
     phase.send_replace(RunPhase::Settling);
     print_progress("waiting for the last lines");
     wait_for_lines(&tails, &slow, load_result.accepted, scenario.settle, stop.clone()).await;
-    for node in nodes.iter().filter(|_| scenario.flush) {
-        HttpClient::new(Arc::clone(node)).post("/flush", "text/plain", Bytes::new()).await?.success_body()?;
+    if scenario.flush {
+        for node in nodes {
+            HttpClient::new(Arc::clone(node)).post("/flush", "text/plain", Bytes::new()).await?.success_body()?;
+        }
     }
     let (server_after, own_after) = (server_usage()?, own_usage()?);
     phase.send_replace(RunPhase::Over);

@@ -52,9 +52,8 @@ pub struct Scenario {
 
 impl Scenario {
     pub(crate) fn load(&self, tag: &str) -> LoadOptions {
-        let rate = self.rate;
         let chosen =
-            rate.map_or(MAX_DEFAULT_BATCH_LINES, |r| (r / PUSHES_PER_SECOND).clamp(1, MAX_DEFAULT_BATCH_LINES));
+            self.rate.map_or(MAX_DEFAULT_BATCH_LINES, |r| (r / PUSHES_PER_SECOND).clamp(1, MAX_DEFAULT_BATCH_LINES));
         LoadOptions {
             tag: tag.to_owned(),
             streams: self.streams,
@@ -62,7 +61,7 @@ impl Scenario {
             connections: self.connections.min(self.streams),
             batch: self.batch.unwrap_or(chosen),
             size: self.size,
-            rate,
+            rate: self.rate,
             duration: self.duration,
             format: self.format,
         }

@@ -310,7 +310,8 @@ mod tests {
         let mut documented: Vec<_> = rows
             .flat_map(|cells| cells[1..].iter().map(|path| format!("{path} {}", cells[0])).collect::<Vec<_>>())
             .collect();
-        let (config, clock) = (tailwater_config::Config::default(), Arc::new(tailwater_model::SystemClock) as _);
+        let config = tailwater_config::Config::default();
+        let clock = Arc::new(tailwater_model::SystemClock) as _;
         let mut registry = prometheus_client::registry::Registry::default();
         let metrics = crate::metrics::Metrics::register(&mut registry);
         let gates = (None, crate::sessions::Hub::open(&config, &clock, &mut registry));

@@ -45,7 +45,8 @@ pub fn event_text(event: &TailEvent, palette: Palette) -> String {
             palette.dim(format!("resuming {lines} back; lines that were already printed are skipped")).to_string()
         }
         TailEvent::StaleToken { lines, may_repeat } => {
-            let (lines, may_repeat) = (format_count(*lines, "line"), format_count(*may_repeat, "line"));
+            let lines = format_count(*lines, "line");
+            let may_repeat = format_count(*may_repeat, "line");
             palette.warning(format!("resuming {lines} back; up to {may_repeat} may be printed twice")).to_string()
         }
         TailEvent::ResumeFileBehind { lines } => {
@@ -93,7 +94,8 @@ fn notice_text(notice: &Notice, palette: Palette) -> String {
             palette.warning(format!("{} does not return: {reason}", escape::message(what))).to_string()
         }
         Notice::Away { what, reason } => {
-            let (what, reason) = (escape::message(what), escape::message(reason));
+            let what = escape::message(what);
+            let reason = escape::message(reason);
             palette.warning(format!("{what} is unavailable ({reason}); its lines will follow later")).to_string()
         }
         Notice::Back { what } => palette.good(format!("{} is available again", escape::message(what))).to_string(),

@@ -104,14 +104,20 @@ impl Options {
 /// end.
 pub async fn show(endpoint: Arc<Endpoint>, options: Options) -> Result<(), Error> {
     let listen = |number: Signal| signal(SignalKind::from_raw(number.as_raw()));
-    let (mut ends, mut resizes, mut suspends) = (EndSignals::listen()?, listen(Signal::WINCH)?, listen(Signal::TSTP)?);
+    let mut ends = EndSignals::listen()?;
+    let mut resizes = listen(Signal::WINCH)?;
+    let mut suspends = listen(Signal::TSTP)?;
     let (sender, mut news) = mpsc::channel(MAX_QUEUED_NEWS);
     let mut app = App::new(Source { endpoint, news: sender }, options);
     let mut terminal = Terminal::open()?;
-    let (mut due, mut drawn, mut is_after_key) = (Instant::now(), Instant::now(), false);
+    let mut due = Instant::now();
+    let mut drawn = Instant::now();
+    let mut is_after_key = false;
     loop {
         if Instant::now() >= due {
-            take_new_status().into_iter().for_each(|text| app.say(text));
+            if let Some(text) = take_new_status() {
+                app.say(text);
+            }
             app.size = tty::size();
             app.tick(is_after_key);
             let (width, height) = app.size;
@@ -126,7 +132,8 @@ pub async fn show(endpoint: Arc<Endpoint>, options: Options) -> Result<(), Error
             key = terminal.keys.recv() => {
                 let Some(key) = key else { return Ok(()) };
                 app.press(&key);
-                (due, is_after_key) = (drawn, true);
+                due = drawn;
+                is_after_key = true;
             }
             _ = resizes.recv() => {
                 terminal.forget_screen();
@@ -138,7 +145,8 @@ pub async fn show(endpoint: Arc<Endpoint>, options: Options) -> Result<(), Error
                 let mut continued = listen(Signal::CONT)?;
                 kill_process(getpid(), Signal::STOP).map_err(io::Error::from)?;
                 continued.recv().await;
-                (terminal, due) = (Terminal::open()?, drawn);
+                terminal = Terminal::open()?;
+                due = drawn;
                 terminal.take_clicks(app.takes_clicks);
             }
             Some(letter) = news.recv() => {

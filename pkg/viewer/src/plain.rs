@@ -21,8 +21,8 @@ const PLAIN_HISTORY_LINES: u32 = 10;
 
 /// A past range is printed, and a live one is tailed.
 pub async fn print_plain(endpoint: Arc<Endpoint>, route: Route, no_color: bool) -> Result<(), Error> {
-    let (source, screen) =
-        (Source { endpoint: Arc::clone(&endpoint), news: mpsc::channel(1).0 }, Screen::detect(no_color));
+    let source = Source { endpoint: Arc::clone(&endpoint), news: mpsc::channel(1).0 };
+    let screen = Screen::detect(no_color);
     let start = route.from.unwrap_or(route.to.unwrap_or_else(now).saturating_sub(route.since.unwrap_or(DEFAULT_SINCE)));
     let (_, query) = source.translate(&route.terms.unwrap_or_default(), start, end_of(route.to)).await?;
     let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());

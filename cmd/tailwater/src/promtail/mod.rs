@@ -165,7 +165,9 @@ async fn run(words: &[String]) -> Result<(), Error> {
     if args.only_checks {
         return Ok(print_check(&file.0, &config)?);
     }
-    let (stop, mut hangup, status) = (stop_on_signal()?, Hangup::listen()?, Arc::<Status>::default());
+    let stop = stop_on_signal()?;
+    let mut hangup = Hangup::listen()?;
+    let status = Arc::<Status>::default();
     let (server, mode, screen) = (config.server.clone(), args.overrides.mode, Screen::detect(false));
     let mut printer = Printer { quiet: args.quiet || server.is_quiet, is_json: server.logs_json, screen };
     let (_never_used, mut requests) = tokio::sync::mpsc::channel(1);
@@ -218,7 +220,10 @@ async fn run(words: &[String]) -> Result<(), Error> {
         let outcome =
             Box::pin(tailwater_promtail::run(config, transports, (&args.settings, &status), end, print)).await;
         total.add(&outcome.map_err(|error| Error::Failed(error.to_string()))?);
-        let Some(loaded) = next.filter(|_| !stop.is_cancelled()) else { break };
+        if stop.is_cancelled() {
+            break;
+        }
+        let Some(loaded) = next else { break };
         (config, transports) = loaded;
         printer = Printer { quiet: args.quiet || config.server.is_quiet, is_json: config.server.logs_json, screen };
         printer.say(NoticeKind::Info, "config", "the file is read again");

@@ -140,8 +140,8 @@ async fn print_lines(
     screen: Screen,
     out: &mut impl Write,
 ) -> Result<u64, Error> {
-    let (mut renderer, mut printed) =
-        (EntryRenderer::new(args.output.options(), screen, TimeFormat::DateAndTime), 0_u64);
+    let mut renderer = EntryRenderer::new(args.output.options(), screen, TimeFormat::DateAndTime);
+    let mut printed = 0_u64;
     while let Some(entries) = pages.next().await? {
         if printed == 0 && !entries.is_empty() {
             let common = common_labels(&entries);

@@ -174,7 +174,8 @@ pub(in crate::capture) struct InCluster {
 
 pub(in crate::capture) async fn recv(args: InCluster, local: Local, output: Output) -> Result<(), Failure> {
     let cluster = connect(&args.cluster, Some(RECV_NAMESPACE.to_owned()), output).await?;
-    let (signal, found) = (stop_on_signal()?, tailwater_kube::Receiver::find(&cluster).await?);
+    let signal = stop_on_signal()?;
+    let found = tailwater_kube::Receiver::find(&cluster).await?;
     let ((kube, _), place, is_new) = (output.programs(), args.cluster.flags(&cluster), found.is_none());
     if let Some(reason) = found
         .as_ref()

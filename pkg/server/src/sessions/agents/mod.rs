@@ -123,7 +123,7 @@ fn describe(hub: &Hub, asker: &Asker, agent: &Agent, sessions: usize) -> Value {
         "labels": agent.labels.iter().map(|(name, value)| (name, asker.redacted(name, value))).collect::<Value>(),
         "on_demand": !agent.always_sends,
         "sessions": sessions,
-        "counted_at": agent.counted_at().filter(|_| sees_all).map(tailwater_model::format::format_time),
+        "counted_at": if sees_all { agent.counted_at().map(tailwater_model::format::format_time) } else { None },
         "rates": agent.sources.iter().filter(|_| sees_all && is_online).filter_map(rate).collect::<Value>(),
     })
 }
