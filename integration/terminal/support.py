@@ -56,7 +56,7 @@ class Case(unittest.TestCase):
             "LANG": "C.UTF-8",
             "TERM": "xterm",
             "SHELL": "/bin/bash",
-            # A shell would save its history after tmux has ended, while the folder is being removed.
+            # A shell saves its history after tmux has ended, while the folder is being removed.
             "HISTFILE": "/dev/null",
         }
         self.url = "http://127.0.0.1:0"
