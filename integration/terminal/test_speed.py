@@ -13,27 +13,27 @@ SHARE = 1 if IS_LONG else 10
 
 
 class Speed(Case):
-    def test_t1_first_line(self) -> None:
+    def test_first_line(self) -> None:
         self.push_numbered(0, 5000)
         delays = []
         for _ in range(5):
             began = time.monotonic()
             self.view("app=load").sees("n=4999;")
             delays.append(time.monotonic() - began)
-        report("T1 first line", statistics.median(delays) * 1000, 150, "ms")
+        report("first line", statistics.median(delays) * 1000, 150, "ms")
 
-    def test_t2_a_busy_log_costs_little(self) -> None:
+    def test_a_busy_log_costs_little(self) -> None:
         pane, rate, seconds = self.view(""), 20_000 // SHARE, min(SECONDS, 10)
         pane.sees("Live")
         output, cpu, began = pane.output(), pane.cpu_seconds(), time.monotonic()
         self.flood(rate, seconds).join()
         pane.sees(f"of {rate * seconds:,} ")
         took, written = time.monotonic() - began, output.read_bytes()
-        report("T2 processor", (pane.cpu_seconds() - cpu) / took * 100, 25, "% of a core")
-        report("T2 frames", written.count(b"\x1b[?2026h") / took, 10, "per second")
-        report("T2 output", len(written) / took / 1000, 200, "KB/s")
+        report("processor", (pane.cpu_seconds() - cpu) / took * 100, 25, "% of a core")
+        report("frames", written.count(b"\x1b[?2026h") / took, 10, "per second")
+        report("output", len(written) / took / 1000, 200, "KB/s")
 
-    def test_t3_t4_a_flood_is_counted_and_delays_no_key(self) -> None:
+    def test_a_flood_is_counted_and_delays_no_key(self) -> None:
         pane, rate = self.view("", f"--keep={200_000 if IS_LONG else 5000}"), 50_000 // SHARE
         pane.sees("Live")
         flood, delays = self.flood(rate, SECONDS), []
@@ -44,11 +44,11 @@ class Speed(Case):
                 delays.append(time.monotonic() - began)
                 time.sleep(0.3)
         pane.sees(rf"n={rate * SECONDS - 1};[\s\S]* of {rate * SECONDS:,}  late 0  missing 0")
-        report("T3 answer to a key, with two calls of tmux", statistics.median(delays) * 1000, 50, "ms")
-        report("T4 memory", pane.megabytes(), 200, "MB")
+        report("answer to a key, with two calls of tmux", statistics.median(delays) * 1000, 50, "ms")
+        report("memory", pane.megabytes(), 200, "MB")
         pane.press("g", "g").sees("n=0;")
 
-    def test_t5_an_idle_screen_writes_nothing(self) -> None:
+    def test_an_idle_screen_writes_nothing(self) -> None:
         self.push_numbered(0, 10)
         pane = self.view("")
         pane.sees("Live   0 lines/s   shown 10 of 10")
@@ -57,7 +57,7 @@ class Speed(Case):
         time.sleep(SECONDS * 0.9)
         assert output.read_bytes() == b""
 
-    def test_t11_a_slow_link_delays_no_key_and_loses_no_line(self) -> None:
+    def test_a_slow_link_delays_no_key_and_loses_no_line(self) -> None:
         _viewer, terminal = self.open_pty(self.view_command(""))
         rate, seconds, seen = 50_000 // SHARE, min(SECONDS * 2, 20), bytearray()
 
@@ -90,4 +90,4 @@ class Speed(Case):
         eventually(
             lambda: seen[-500:], lambda: os.write(terminal, b" ") and read_until(b"missing 0") and counts in seen
         )
-        report("T11 slowest answer to a key", max(delays) * 1000, 1000, "ms")
+        report("slowest answer to a key", max(delays) * 1000, 1000, "ms")

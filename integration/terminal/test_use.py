@@ -35,7 +35,7 @@ class Shop(Case):
         pane.sees(r"^> 120 errors .* since \d\d:\d\d:\d\d, first in checkout\n +120  .*payment <_> refused")
         return pane
 
-    def test_t12_errors_and_services_are_a_few_keys_away(self) -> None:
+    def test_errors_and_services_are_a_few_keys_away(self) -> None:
         pane = self.first_screen()
         pane.press("Enter").sees(r"^checkout  level>=error[\s\S]*payment 598 [\s\S]*shown 120 of 120")
         pane.press("Escape").sees("^> 120 errors")
@@ -43,7 +43,7 @@ class Shop(Case):
         self.first_screen().press("Space", "Down", "Space", "Enter").sees(r"^checkout gateway [\s\S]*shown 721 of 721")
         self.first_screen().press("l", "api").sees("service_name +api")
 
-    def test_t12_a_pause_holds_still_and_leaves_no_gap(self) -> None:
+    def test_a_pause_holds_still_and_leaves_no_gap(self) -> None:
         pane = self.view("app=checkout")
         pane.sees("shown 121 of 121")
         pane.press("Space").sees("Paused")
@@ -53,7 +53,7 @@ class Shop(Case):
         assert pane.text().splitlines()[2:-1] == before
         pane.press("Space").sees(r"payment 598 .*\n.*you paused here.*\n.*first new\n.*second new\nLive")
 
-    def test_t12_find_context_request_and_hide(self) -> None:
+    def test_find_context_request_and_hide(self) -> None:
         pane = self.view("app=checkout,api")
         pane.sees("shown 421 of 421")
         pane.press("/", "warmed", "Enter", "c").sees(
@@ -72,13 +72,13 @@ class Shop(Case):
         pane.press("z").sees(r"300  .*order <_> taken")
         pane.press("Escape", "F").sees(r"app +71%  api")
 
-    def test_t12_the_histogram_zooms_to_the_start_of_the_errors(self) -> None:
+    def test_the_histogram_zooms_to_the_start_of_the_errors(self) -> None:
         pane = self.view("app=checkout,api")
         pane.sees("error 120")
         pane.press("h", "S-Right", "Enter").sees(r"payment 360 [\s\S]*^.*\d\d:\d\d:\d\d to .*, \d+ lines")
         pane.lacks("order 598|order 100 ")
 
-    def test_t9_t12_copies_reach_the_outer_terminal_and_links_open(self) -> None:
+    def test_copies_reach_the_outer_terminal_and_links_open(self) -> None:
         pane = self.view("app=api")
         _client, outer = self.open_pty(f"tmux -S {self.folder}/tmux attach -t '{pane.name}'")
         os.set_blocking(outer, False)
@@ -130,7 +130,7 @@ class Shop(Case):
         pane.sees(r"order 0 taken[\s\S]*Replay 0.5x")
         pane.press(*"]" * 12).sees(r"order 598 [\s\S]*The replay is complete")
 
-    def test_t6_a_resized_screen_equals_a_fresh_one(self) -> None:
+    def test_a_resized_screen_equals_a_fresh_one(self) -> None:
         arguments = ["", f"--from={time.time_ns() - 700 * SECOND}", f"--to={time.time_ns()}"]
         pane, rng = self.view(*arguments), random.Random(6)
         for step in range(200):
@@ -157,7 +157,7 @@ class Shop(Case):
         assert "ended" not in pane.text(), pane.text()
         pane.press("C-c").sees("ended 0")
 
-    def test_t8_the_terminal_is_as_before(self) -> None:
+    def test_the_terminal_is_as_before(self) -> None:
         pane = Pane(self, "PS1='ready ' bash --norc")
         pane.sees("^ready")
 
@@ -182,7 +182,7 @@ class Shop(Case):
         pane.press("q").sees("^ready")
         assert state() == before
 
-    def test_t10_simple_terminals_get_what_they_can_show(self) -> None:
+    def test_simple_terminals_get_what_they_can_show(self) -> None:
         pane = Pane(self, f"NO_COLOR=1 LC_ALL=C {self.view_command('')}")
         pane.sees("error 120")
         assert pane.text().isascii() and not re.search(r"\x1b\[[\d;]*\b[39][0-7]m", pane.text("-e"))
@@ -193,7 +193,7 @@ class Shop(Case):
 
 
 class Lines(Case):
-    def test_t7_odd_text_touches_no_other_row(self) -> None:
+    def test_odd_text_touches_no_other_row(self) -> None:
         odd = [
             "👩‍👩‍👧" * 60,
             "e\u0301" * 200,

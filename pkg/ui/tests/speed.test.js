@@ -198,9 +198,9 @@ test('first load', async (t) => {
     let size = 0;
     for (const url of files)
       size += Number((await fetch(url, { method: 'HEAD' })).headers.get('Content-Length') ?? Number.NaN);
-    await report(t, `W1 ${name}, size`, size / 1000, 100, 'KB');
-    await report(t, `W1 ${name}, requests for files`, files.size, 16);
-    await report(t, `W2 ${name}, first line`, median(times), 300, 'ms');
+    await report(t, `${name}, size`, size / 1000, 100, 'KB');
+    await report(t, `${name}, requests for files`, files.size, 16);
+    await report(t, `${name}, first line`, median(times), 300, 'ms');
   }
 });
 
@@ -214,10 +214,10 @@ test('20,000 lines/s, then 200,000 lines at rest', async (t) => {
   const sent = await stop();
   const pushed = Math.max(sent, KEPT);
   await server.pushNumbered('load', sent, pushed);
-  await report(t, 'W4 main thread per frame', live.ms, 3, 'ms');
-  await report(t, 'W4 late frames', live.late, empty.late + 2, '%');
+  await report(t, 'main thread per frame', live.ms, 3, 'ms');
+  await report(t, 'late frames', live.late, empty.late + 2, '%');
   await watch(10);
-  await report(t, 'W6 memory 10 s after the last line', await memory(), 250, 'MB');
+  await report(t, 'memory 10 s after the last line', await memory(), 250, 'MB');
 
   await tab.shows(KEPT, pushed);
   await tab.page.mouse.move(700, 500);
@@ -225,8 +225,8 @@ test('20,000 lines/s, then 200,000 lines at rest', async (t) => {
     for (let event = 1; event <= (LONG ? 300 : 100); event++)
       await tab.page.mouse.wheel(0, event % 20 ? -120 : -250_000);
   });
-  await report(t, 'W3 main thread per frame', scrolling.ms, 6, 'ms');
-  await report(t, 'W3 late frames', scrolling.late, empty.late + 2, '%');
+  await report(t, 'main thread per frame', scrolling.ms, 6, 'ms');
+  await report(t, 'late frames', scrolling.late, empty.late + 2, '%');
   await eventually(async () => assert(numbersIn((await tab.visibleRows())[0].text)[0] < pushed - 50_000));
 
   await tab.press('/');
@@ -237,13 +237,13 @@ test('20,000 lines/s, then 200,000 lines at rest', async (t) => {
     '^[1-9]',
     '^2,000 found(?! …)',
   );
-  await report(t, 'W11 first match', first, 50, 'ms');
-  await report(t, 'W11 all matches', all, 300, 'ms');
+  await report(t, 'first match', first, 50, 'ms');
+  await report(t, 'all matches', all, 300, 'ms');
   await memory();
-  await report(t, 'W6 most memory', peak.memory, 400, 'MB');
-  await report(t, 'W7 most nodes', peak.nodes, 2000);
+  await report(t, 'most memory', peak.memory, 400, 'MB');
+  await report(t, 'most nodes', peak.nodes, 2000);
   await tab.press('Escape');
-  await t.test(`W4 none of ${pushed} lines is missing or repeated`, () => isExact(pushed));
+  await t.test(`none of ${pushed} lines is missing or repeated`, () => isExact(pushed));
 });
 
 test('50,000 lines/s', async (t) => {
@@ -260,14 +260,14 @@ test('50,000 lines/s', async (t) => {
   const pushed = await stop();
   await report(
     t,
-    `W5 ${LONG ? 'slowest' : 'median'} answer to a key`,
+    `${LONG ? 'slowest' : 'median'} answer to a key`,
     LONG ? Math.max(...times) : median(times),
     100,
     'ms',
   );
-  await report(t, 'W6 most memory', peak.memory, 400, 'MB');
-  await report(t, 'W7 most nodes', peak.nodes, 2000);
-  await t.test(`W5 the counts of ${pushed} lines are exact`, () => isExact(pushed));
+  await report(t, 'most memory', peak.memory, 400, 'MB');
+  await report(t, 'most nodes', peak.nodes, 2000);
+  await t.test(`the counts of ${pushed} lines are exact`, () => isExact(pushed));
 });
 
 test('paused at 50,000 lines/s', async (t) => {
@@ -291,9 +291,9 @@ test('paused at 50,000 lines/s', async (t) => {
     assert(Math.abs(Number(count) / (pushed - lastSeen - 1) - 1) <= 0.01, `${count} of ${pushed - lastSeen - 1}`);
   });
   await eventually(async () => assert.doesNotMatch(await server.tails(), /load/));
-  await report(t, 'W8 growth of memory', (await memory('Pss_Anon')) - before, 40, 'MB');
+  await report(t, 'growth of memory', (await memory('Pss_Anon')) - before, 40, 'MB');
   const top = (await tab.visibleRows()).find(({ text }) => text === rows[0].text)?.top ?? Number.NaN;
-  await report(t, 'W8 movement of the top line', Math.abs(top - rows[0].top), 0, 'px');
+  await report(t, 'movement of the top line', Math.abs(top - rows[0].top), 0, 'px');
 
   await tab.press('Space');
   await tab.sees('.log', new RegExp(`n=${pushed - 1} `));
@@ -313,11 +313,11 @@ if (LONG) {
     // Garbage collection makes a sawtooth, so medians are compared, with room for its noise.
     await report(
       t,
-      'W20 growth of memory from minute 5 on',
+      'growth of memory from minute 5 on',
       median(sizes.slice(-180)) - median(sizes.slice(240, 420)),
       10,
       'MB',
     );
-    await report(t, 'W7 most nodes', peak.nodes, 2000);
+    await report(t, 'most nodes', peak.nodes, 2000);
   });
 }

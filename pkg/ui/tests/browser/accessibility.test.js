@@ -1,4 +1,4 @@
-// W15 to W17: the rules of axe-core, contrast, and small screens.
+// The rules of axe-core, contrast, and small screens.
 
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
@@ -45,7 +45,7 @@ function luminance(token) {
 }
 
 for (const colorScheme of /** @type {const} */ (['light', 'dark'])) {
-  test(`W15 axe-core finds nothing in the ${colorScheme} theme`, async (t) => {
+  test(`axe-core finds nothing in the ${colorScheme} theme`, async (t) => {
     const tab = await Tab.create(browser, t, { colorScheme, viewport: { width: 1100, height: 700 } });
     const findings = [];
     for (const [name, show] of Object.entries(VIEWS)) {
@@ -60,7 +60,7 @@ for (const colorScheme of /** @type {const} */ (['light', 'dark'])) {
     assert.deepEqual(findings, []);
   });
 
-  test(`W16 the colours of the ${colorScheme} theme have enough contrast`, async (t) => {
+  test(`the colours of the ${colorScheme} theme have enough contrast`, async (t) => {
     const { page } = await (await Tab.create(browser, t, { colorScheme })).overview(server);
     for (const [colours, grounds, least] of CONTRASTS) {
       for (const pair of colours.flatMap((colour) => grounds.map((ground) => [colour, ground]))) {
@@ -90,7 +90,7 @@ for (const { name, screen, fontSize } of [
   { name: 'a phone of 320 px', screen: { ...PHONE, viewport: { width: 320, height: 640 } }, fontSize: 16 },
   { name: '320 px with text of 200 %', screen: { viewport: { width: 320, height: 900 } }, fontSize: 32 },
 ]) {
-  test(`W17 every view fits ${name}`, async (t) => {
+  test(`every view fits ${name}`, async (t) => {
     const tab = await Tab.create(browser, t, screen);
     const session = await tab.page.context().newCDPSession(tab.page);
     await session.send('Page.setFontSizes', { fontSizes: { standard: fontSize } });
@@ -104,7 +104,7 @@ for (const { name, screen, fontSize } of [
   });
 }
 
-test('W17 touch alone leads from the overview to the link of a line', async (t) => {
+test('touch alone leads from the overview to the link of a line', async (t) => {
   const tab = await (await Tab.create(browser, t, PHONE)).overview(server);
   await tab.page.getByText('Open errors').tap();
   await tab.page.getByRole('button', { name: 'Pause' }).tap();

@@ -34,7 +34,7 @@ async function hasAll(tab, count) {
   assertSequence(numbersIn(await tab.save(/loaded/)), 0, count);
 }
 
-test('W9 a socket that is cut again and again loses and repeats nothing', async (t) => {
+test('a socket that is cut again and again loses and repeats nothing', async (t) => {
   const { server, proxy, tab } = await setUp(t);
   await tab.follow(proxy, '');
   const stop = server.flood('a', 5000, 10);
@@ -48,11 +48,11 @@ test('W9 a socket that is cut again and again loses and repeats nothing', async 
   }
   await hasAll(tab, await stop());
   outages.sort((a, b) => b - a);
-  t.diagnostic(`W9 longest of ${outages.length} outages: ${outages[0].toFixed()} ms`);
+  t.diagnostic(`longest of ${outages.length} outages: ${outages[0].toFixed()} ms`);
   assert(outages[LONG ? 0 : outages.length >> 1] <= 1000);
 });
 
-test('W18 the page works below a prefix, and keeps its lines while signed out', async (t) => {
+test('the page works below a prefix, and keeps its lines while signed out', async (t) => {
   const { server, proxy, tab } = await setUp(t);
   await tab.page.goto(`${proxy.url}/?app=a`);
   await tab.sees('.status', /^Live.* of /);
@@ -68,7 +68,7 @@ test('W18 the page works below a prefix, and keeps its lines while signed out', 
   await hasAll(tab, 351);
 });
 
-test('W18 without WebSockets the page polls, says so, and finds late lines', async (t) => {
+test('without WebSockets the page polls, says so, and finds late lines', async (t) => {
   const { server, proxy, tab } = await setUp(t);
   proxy.fault = 'no-upgrade';
   await tab.follow(proxy, '');

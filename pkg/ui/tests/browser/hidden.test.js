@@ -1,4 +1,4 @@
-// W20: a hidden tab. This test waits for a minute, so it has a file of its own to run beside others.
+// A hidden tab. This test waits for a minute, so it has a file of its own to run beside others.
 
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
@@ -18,7 +18,7 @@ function setHidden(value) {
   document.dispatchEvent(new Event('visibilitychange'));
 }
 
-test('W20 a hidden tab closes its tail, keeps its alert, and returns without a gap', async (t) => {
+test('a hidden tab closes its tail, keeps its alert, and returns without a gap', async (t) => {
   await server.pushNumbered('viewed', 0, 10);
   const tab = await (await Tab.create(browser, t)).follow(server, 'app=watched');
   await tab.press('A');

@@ -43,7 +43,7 @@ async function scrollThrough(last) {
   return { texts, faults };
 }
 
-test('W10 lines of one nanosecond appear once each', async (t) => {
+test('lines of one nanosecond appear once each', async (t) => {
   const [tab, time] = [await Tab.create(browser, t, { viewport: { width: 800, height: 3000 } }), Date.now() - 1000];
   for (const count of [4000, 12_000]) {
     const values = Array.from({ length: count + 20 }, (_, n) => [
@@ -76,7 +76,7 @@ test('a saved capture has the lines of the filter', async (t) => {
   assertSequence(numbersIn(String(entries)), 0, 300);
 });
 
-test('W12 rows of mixed lines join exactly at five widths', async (t) => {
+test('rows of mixed lines join exactly at five widths', async (t) => {
   const count = LONG ? 10_000 : 250;
   const pieces = [
     'word ',
@@ -109,7 +109,7 @@ test('W12 rows of mixed lines join exactly at five widths', async (t) => {
   }
 });
 
-test('W13 hostile lines and labels stay text', async (t) => {
+test('hostile lines and labels stay text', async (t) => {
   const markup = '<img src=/stolen onerror=alert(1)><script>alert(2)</script>';
   const app = `${markup}"} |= "\\\u202e`;
   const texts = [
@@ -163,7 +163,7 @@ test('W13 hostile lines and labels stay text', async (t) => {
   await tab.sees('.chosen mark', /calc/);
 });
 
-test('W19 a link shows the same line in another profile and time zone', async (t) => {
+test('a link shows the same line in another profile and time zone', async (t) => {
   await server.pushNumbered('linked', 0, 5000);
   const tab = await (await Tab.create(browser, t)).follow(server, 'app=linked');
   await tab.enter('/', '"n=1234 "');

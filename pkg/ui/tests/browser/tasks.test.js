@@ -1,4 +1,4 @@
-// W14: ten common tasks, each within its number of steps, by mouse and by keys alone.
+// Ten common tasks, each within its number of steps, by mouse and by keys alone.
 
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
@@ -177,7 +177,7 @@ const TASKS = [
 ];
 
 for (const [index, device] of /** @type {const} */ (['mouse', 'keys']).entries()) {
-  test(`W14 tasks by ${device}`, async (t) => {
+  test(`tasks by ${device}`, async (t) => {
     const tab = await Tab.create(browser, t);
     await startIncident();
     t.after(() => server.close());
