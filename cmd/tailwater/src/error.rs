@@ -40,6 +40,7 @@ impl From<tailwater_client::Error> for Error {
         match error {
             tailwater_client::Error::Usage(text) => Self::Usage(text),
             tailwater_client::Error::Failed(text) => Self::Failed(text),
+            error @ tailwater_client::Error::TailClosed { .. } => Self::Failed(error.to_string()),
             tailwater_client::Error::Output(error) => Self::Output(error),
             tailwater_client::Error::Client(error) => Self::Client(error),
         }

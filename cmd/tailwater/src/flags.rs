@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use jiff::tz::TimeZone;
-use tailwater_client::{DEFAULT_URL, Endpoint, EndpointOptions, TlsOptions};
+use tailwater_client::{DEFAULT_URL, Endpoint, EndpointOptions, SettingNames, TlsOptions};
 use tailwater_terminal::OutputFormat;
 use tailwater_terminal::render::RenderOptions;
 
@@ -47,8 +47,10 @@ impl ServerArgs {
     pub(crate) fn options(&self) -> EndpointOptions {
         let Self { addr, org_id, username, password, bearer_token, bearer_token_file, headers, tls } = self.clone();
         let TlsArgs { tls_ca, tls_cert, tls_key } = tls;
+
         let tls = TlsOptions { tls_ca, tls_cert, tls_key, ..TlsOptions::default() };
-        EndpointOptions { addr, org_id, username, password, bearer_token, bearer_token_file, headers, tls }
+        let names = SettingNames::default();
+        EndpointOptions { addr, org_id, username, password, bearer_token, bearer_token_file, headers, tls, names }
     }
 
     /// Validates the flags. Errors are [`Error::Usage`].

@@ -262,7 +262,7 @@ impl PushWorker {
             sent: SentLines::default(),
         };
         Self {
-            http: nodes.front().cloned().map(HttpClient::new),
+            http: nodes.front().cloned().map(HttpClient::with_dedicated_connection),
             nodes,
             template: LineTemplate::new(&options.tag, options.size),
             format: options.format,
@@ -365,7 +365,7 @@ impl PushWorker {
     fn switch_node(&mut self) {
         if self.nodes.len() > 1 {
             self.nodes.rotate_left(1);
-            self.http = self.nodes.front().cloned().map(HttpClient::new);
+            self.http = self.nodes.front().cloned().map(HttpClient::with_dedicated_connection);
         }
     }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use tailwater_client::{ClientError, Endpoint, EndpointOptions, HttpClient, hint};
+use tailwater_client::{ClientError, ConnectError, Endpoint, EndpointOptions, HttpClient, RefusalCause, hint};
 use tailwater_model::Timestamp;
 use tailwater_model::format::{format_count, format_duration};
 use tailwater_terminal::{Screen, escape, print_status};
@@ -161,7 +161,7 @@ fn check_open(tasks: &[tokio::task::JoinHandle<()>], what: &str) -> Result<(), E
     if closed == 0 {
         return Ok(());
     }
-    let advice = hint(StatusCode::BAD_REQUEST, "max concurrent tail requests limit exceeded");
+    let advice = RefusalCause::TooManyTails.hint();
     Err(Error::Failed(format!("the server closed {} of {}{advice}", format_count(closed as u64, what), tasks.len())))
 }
 
@@ -202,7 +202,7 @@ async fn open_tails(
 
 fn too_many_files(error: ClientError) -> Error {
     match error {
-        ClientError::Connect { address, reason } if reason.contains("os error 24") => Error::Failed(format!(
+        ClientError::Connect { address, reason: ConnectError::TooManyFiles(reason) } => Error::Failed(format!(
             "cannot connect to {address}: {reason}\n  the limit of open files is reached; raise it with `ulimit -n 65536`"
         )),
         other => other.into(),

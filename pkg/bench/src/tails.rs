@@ -5,9 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt as _;
-use tailwater_client::http::error_chain;
 use tailwater_client::socket::{self, Socket};
-use tailwater_client::{ClientError, Endpoint};
+use tailwater_client::{ClientError, Endpoint, error_chain};
 use tailwater_model::Timestamp;
 use tailwater_wire::frame::decode_tail;
 use tokio::sync::watch;

@@ -4,26 +4,47 @@ use std::path::PathBuf;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
+use bytes::Bytes;
+use hyper::header::{AUTHORIZATION, HOST, HeaderMap, HeaderName, HeaderValue, USER_AGENT};
+use hyper::{Method, Request, Uri};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tailwater_sessions::protocol::{AGENT_HEADER, Hello, KEEP_STREAMS_HEADER};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
 
-use super::address_file::AddressFile;
-use super::proxy::Proxy;
-use super::tls::{MaybeTlsStream, Tls, TlsOptions, handshake_failure};
-use super::{CONNECT_TIMEOUT, ClientError};
-use crate::Error;
+use crate::address_file::AddressFile;
+use crate::proxy::Proxy;
+use crate::tls::{Tls, TlsOptions};
+use crate::{ClientError, ConnectError, Error, TransportError};
 
 /// Characters that are escaped in the value of a query parameter.
 const ESCAPED_IN_QUERY_VALUE: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 /// The server that commands use unless they are given another.
 pub const DEFAULT_URL: &str = "http://127.0.0.1:3100";
-const DEFAULT_HTTP_PORT: u16 = 80;
+pub(crate) const DEFAULT_HTTP_PORT: u16 = 80;
 const DEFAULT_HTTPS_PORT: u16 = 443;
+const TENANT_HEADER: &str = "x-scope-orgid";
+const USER_AGENT_VALUE: &str = concat!("tailwater/", env!("CARGO_PKG_VERSION"));
 
-/// The server to connect to, and the credentials for it. Errors name the flags of the commands.
+/// The names under which the user knows the settings that errors of [`EndpointOptions::endpoint`]
+/// mention. The defaults are the flags of the commands.
+#[derive(Clone, Copy, Debug)]
+pub struct SettingNames {
+    /// The name of [`EndpointOptions::addr`].
+    pub addr: &'static str,
+    /// The name of [`TlsOptions::tls_ca`].
+    pub tls_ca: &'static str,
+    /// The name of [`TlsOptions::tls_cert`].
+    pub tls_cert: &'static str,
+    /// The name of [`TlsOptions::tls_key`].
+    pub tls_key: &'static str,
+}
+
+impl Default for SettingNames {
+    fn default() -> Self {
+        Self { addr: "--addr", tls_ca: "--tls-ca", tls_cert: "--tls-cert", tls_key: "--tls-key" }
+    }
+}
+
+/// The server to connect to, and the credentials for it.
 #[derive(Clone, Debug, Default)]
 pub struct EndpointOptions {
     /// URL of the server. Without it, the server is on this machine.
@@ -42,6 +63,8 @@ pub struct EndpointOptions {
     pub headers: Vec<String>,
     /// Used if the URL begins with `https`.
     pub tls: TlsOptions,
+    /// The names of these settings in errors.
+    pub names: SettingNames,
 }
 
 impl EndpointOptions {
@@ -60,70 +83,86 @@ impl EndpointOptions {
     /// # Errors
     /// [`Error::Usage`] if the URL or the combination of credentials is invalid.
     pub fn endpoint(&self) -> Result<Endpoint, Error> {
+        let headers = self.header_map()?;
+        let endpoint = Endpoint::parse_with_names(self.url(), headers, &self.tls, &self.names)?;
+
+        // A pipe can be read only once.
+        let token_file = self.bearer_token_file.clone().filter(|path| path.is_file());
+        Ok(Endpoint { token_file, ..endpoint })
+    }
+
+    fn header_map(&self) -> Result<HeaderMap, Error> {
         let mut headers = HeaderMap::new();
-        let value = |what: &str, text: &str| {
-            HeaderValue::from_str(text)
-                .map_err(|_| Error::Usage(format!("{what} contains a character that headers cannot have")))
-        };
-        if let Some(tenant) = self.org_id.as_deref().filter(|t| !t.is_empty()) {
-            headers.insert("x-scope-orgid", value("--org-id", tenant)?);
+        if let Some(tenant) = non_empty(self.org_id.as_deref()) {
+            headers.insert(TENANT_HEADER, header_value("--org-id", tenant)?);
         }
-        if let Some(mut secret) = self.authorization()? {
+
+        if let Some(credentials) = self.authorization()? {
+            let mut secret = header_value("the bearer token", &credentials)?;
             secret.set_sensitive(true);
             headers.insert(AUTHORIZATION, secret);
         }
+
         for header in &self.headers {
-            let (name, text) = header
-                .split_once(':')
-                .ok_or_else(|| Error::Usage(format!("--header {header:?} has no colon; write 'Name: value'")))?;
-            let name: HeaderName = name.trim().parse().map_err(|_| {
-                Error::Usage(format!("--header {header:?}: {:?} is not a valid header name", name.trim()))
-            })?;
-            headers.append(name, value("--header", text.trim())?);
+            let Some((name, value)) = header.split_once(':') else {
+                return Err(Error::Usage(format!("--header {header:?} has no colon; write 'Name: value'")));
+            };
+            let name = name.trim();
+            let Ok(name) = name.parse::<HeaderName>() else {
+                return Err(Error::Usage(format!("--header {header:?}: {name:?} is not a valid header name")));
+            };
+            headers.append(name, header_value("--header", value.trim())?);
         }
-        let token_file = self.bearer_token_file.clone().filter(|path| path.is_file());
-        Ok(Endpoint { token_file, ..Endpoint::parse(self.url(), headers, &self.tls)? })
+        Ok(headers)
     }
 
-    fn authorization(&self) -> Result<Option<HeaderValue>, Error> {
-        let non_empty = |s: &Option<String>| s.clone().filter(|s| !s.is_empty());
-        let from_file = match self.bearer_token_file.as_deref().filter(|p| !p.as_os_str().is_empty()) {
-            Some(path) => {
-                let text = std::fs::read_to_string(path)
-                    .map_err(|e| Error::Usage(format!("--bearer-token-file {}: {e}", path.display())))?;
-                Some(text.trim().to_owned())
+    /// Returns the value of the header `Authorization`.
+    fn authorization(&self) -> Result<Option<String>, Error> {
+        let usage_error = |text: &str| Err(Error::Usage(text.to_owned()));
+        let username = non_empty(self.username.as_deref());
+        let password = non_empty(self.password.as_deref());
+        let token = non_empty(self.bearer_token.as_deref());
+        let token_from_file = self.read_token_file()?;
+
+        match (username, password, token, token_from_file.as_deref()) {
+            (None, None, None, None) => Ok(None),
+            (Some(username), Some(password), None, None) => {
+                Ok(Some(format!("Basic {}", BASE64_STANDARD.encode(format!("{username}:{password}")))))
             }
-            None => None,
-        };
-        let text =
-            match (non_empty(&self.username), non_empty(&self.password), non_empty(&self.bearer_token), from_file) {
-                (None, None, None, None) => return Ok(None),
-                (Some(user), Some(password), None, None) => {
-                    format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}")))
-                }
-                (None, None, Some(token), None) | (None, None, None, Some(token)) => format!("Bearer {token}"),
-                (Some(_), None, None, None) => {
-                    return Err(Error::Usage(
-                        "--username (LOKI_USERNAME) also needs --password (LOKI_PASSWORD)".to_owned(),
-                    ));
-                }
-                (None, Some(_), None, None) => {
-                    return Err(Error::Usage(
-                        "--password (LOKI_PASSWORD) also needs --username (LOKI_USERNAME)".to_owned(),
-                    ));
-                }
-                _ => {
-                    return Err(Error::Usage(
-                        "use only one of --username/--password, --bearer-token and --bearer-token-file \
-                     (LOKI_USERNAME, LOKI_PASSWORD, LOKI_BEARER_TOKEN and LOKI_BEARER_TOKEN_FILE count too)"
-                            .to_owned(),
-                    ));
-                }
-            };
-        HeaderValue::from_str(&text)
-            .map(Some)
-            .map_err(|_| Error::Usage("the bearer token contains a character that headers cannot have".to_owned()))
+            (None, None, Some(token), None) | (None, None, None, Some(token)) => Ok(Some(format!("Bearer {token}"))),
+            (Some(_), None, None, None) => {
+                usage_error("--username (LOKI_USERNAME) also needs --password (LOKI_PASSWORD)")
+            }
+            (None, Some(_), None, None) => {
+                usage_error("--password (LOKI_PASSWORD) also needs --username (LOKI_USERNAME)")
+            }
+            _ => usage_error(
+                "use only one of --username/--password, --bearer-token and --bearer-token-file \
+                 (LOKI_USERNAME, LOKI_PASSWORD, LOKI_BEARER_TOKEN and LOKI_BEARER_TOKEN_FILE count too)",
+            ),
+        }
     }
+
+    fn read_token_file(&self) -> Result<Option<String>, Error> {
+        let Some(path) = self.bearer_token_file.as_deref().filter(|path| !path.as_os_str().is_empty()) else {
+            return Ok(None);
+        };
+
+        match std::fs::read_to_string(path) {
+            Ok(text) => Ok(Some(text.trim().to_owned())),
+            Err(error) => Err(Error::Usage(format!("--bearer-token-file {}: {error}", path.display()))),
+        }
+    }
+}
+
+/// Treats an empty text as unset, which is how an empty variable of the environment arrives.
+fn non_empty(text: Option<&str>) -> Option<&str> {
+    text.filter(|text| !text.is_empty())
+}
+
+fn header_value(setting: &str, text: &str) -> Result<HeaderValue, Error> {
+    HeaderValue::from_str(text)
+        .map_err(|_| Error::Usage(format!("{setting} contains a character that headers cannot have")))
 }
 
 /// Address of a server, and the headers of all requests to it.
@@ -147,10 +186,8 @@ impl Endpoint {
     /// The endpoint of another node of the same cluster, with the same headers. `None` if `addr` is
     /// not a valid URL.
     pub(crate) fn with_addr(&self, addr: &str) -> Option<Self> {
-        Some(Self {
-            token_file: self.token_file.clone(),
-            ..Self::parse(addr, self.headers.clone(), &self.tls_options).ok()?
-        })
+        let endpoint = Self::parse(addr, self.headers.clone(), &self.tls_options).ok()?;
+        Some(Self { token_file: self.token_file.clone(), ..endpoint })
     }
 
     /// This endpoint for a server that moves between processes.
@@ -161,7 +198,7 @@ impl Endpoint {
     /// This endpoint with the tenant of servers without authentication, unless it has one.
     pub(crate) fn with_default_tenant(&self) -> Self {
         let mut endpoint = self.clone();
-        endpoint.headers.entry("x-scope-orgid").or_insert(HeaderValue::from_static("fake"));
+        endpoint.headers.entry(TENANT_HEADER).or_insert(HeaderValue::from_static("fake"));
         endpoint
     }
 
@@ -172,7 +209,8 @@ impl Endpoint {
 
     /// Like [`Self::use_proxy`], with other variables.
     pub fn use_proxy_of(&mut self, get: impl Fn(&str) -> Option<String>) -> Result<Option<String>, Error> {
-        self.proxy = Proxy::find(&self.host, self.tls.is_some(), get).map_err(Error::Usage)?;
+        let origin: Uri = self.origin().parse().expect("host and port come from a valid URL");
+        self.proxy = Proxy::find(&origin, get)?;
         Ok(self.proxy.as_ref().map(|proxy| proxy.address.clone()))
     }
 
@@ -187,16 +225,21 @@ impl Endpoint {
     }
 
     /// Replaces the tenant, unless headers cannot have its name.
-    pub(super) fn set_tenant(&mut self, tenant: &str) {
+    pub(crate) fn set_tenant(&mut self, tenant: &str) {
         if let Ok(tenant) = HeaderValue::from_str(tenant) {
-            self.headers.insert("x-scope-orgid", tenant);
+            self.headers.insert(TENANT_HEADER, tenant);
         }
     }
 
     /// Creates an endpoint from a URL. Errors are [`Error::Usage`].
     pub fn parse(addr: &str, headers: HeaderMap, tls: &TlsOptions) -> Result<Self, Error> {
-        let usage_error = |problem: &str| Error::Usage(format!("--addr {addr:?}: {problem}"));
-        let uri: hyper::Uri =
+        Self::parse_with_names(addr, headers, tls, &SettingNames::default())
+    }
+
+    fn parse_with_names(addr: &str, headers: HeaderMap, tls: &TlsOptions, names: &SettingNames) -> Result<Self, Error> {
+        let usage_error = |problem: &str| Error::Usage(format!("{} {addr:?}: {problem}", names.addr));
+
+        let uri: Uri =
             addr.trim().parse().map_err(|_| usage_error("not a URL; write for example http://127.0.0.1:3100"))?;
         let is_https = match uri.scheme_str() {
             Some("http") => false,
@@ -211,11 +254,12 @@ impl Endpoint {
         if uri.query().is_some() {
             return Err(usage_error("the URL must not have a query part"));
         }
-        let port = if is_https { DEFAULT_HTTPS_PORT } else { DEFAULT_HTTP_PORT };
+
+        let default_port = if is_https { DEFAULT_HTTPS_PORT } else { DEFAULT_HTTP_PORT };
         Ok(Self {
-            tls: is_https.then(|| tls.for_host(authority.host())).transpose()?,
+            tls: if is_https { Some(tls.for_host(authority.host(), names)?) } else { None },
             host: authority.host().to_owned(),
-            port: authority.port_u16().unwrap_or(port),
+            port: authority.port_u16().unwrap_or(default_port),
             // The configurations of other agents have the whole URL of pushes.
             prefix: uri.path().trim_end_matches('/').trim_end_matches("/loki/api/v1/push").to_owned(),
             headers,
@@ -228,12 +272,18 @@ impl Endpoint {
 
     /// The URL of the server, without a slash at its end.
     pub fn url(&self) -> String {
-        format!("{}://{}{}", if self.tls.is_some() { "https" } else { "http" }, self.address(), self.prefix)
+        self.origin() + &self.prefix
+    }
+
+    /// `scheme://host:port`
+    pub(crate) fn origin(&self) -> String {
+        let scheme = if self.tls.is_some() { "https" } else { "http" };
+        format!("{scheme}://{}:{}", self.host, self.port)
     }
 
     /// The tenant that requests name, if there is one.
     pub fn tenant(&self) -> Option<String> {
-        Some(self.headers.get("x-scope-orgid")?.to_str().ok()?.to_owned())
+        Some(self.headers.get(TENANT_HEADER)?.to_str().ok()?.to_owned())
     }
 
     /// `host:port`, for messages and the `Host` header.
@@ -241,21 +291,21 @@ impl Endpoint {
         format!("{}:{}", self.host, self.port)
     }
 
-    #[cfg(test)]
-    fn headers(&self) -> &HeaderMap {
-        &self.headers
+    /// The host without the brackets of IPv6, and the port.
+    pub(crate) fn host_and_port(&self) -> (&str, u16) {
+        (self.host.trim_matches(['[', ']']), self.port)
     }
 
-    /// Adds the headers to a request. The token of the start stands in for a file that is
-    /// unreadable.
-    pub(super) fn add_headers(&self, to: &mut HeaderMap) {
-        self.headers.iter().for_each(|(name, value)| _ = to.append(name.clone(), value.clone()));
-        let text = self.token_file.as_ref().and_then(|path| std::fs::read_to_string(path).ok());
-        let token = text.as_deref().map(str::trim).filter(|token| !token.is_empty());
-        if let Some(Ok(mut value)) = token.map(|token| HeaderValue::try_from(format!("Bearer {token}"))) {
-            value.set_sensitive(true);
-            to.insert(AUTHORIZATION, value);
-        }
+    pub(crate) fn tls(&self) -> Option<&Tls> {
+        self.tls.as_ref()
+    }
+
+    pub(crate) fn proxy(&self) -> Option<&Proxy> {
+        self.proxy.as_ref()
+    }
+
+    pub(crate) fn address_file(&self) -> Option<&AddressFile> {
+        self.address_file.as_ref()
     }
 
     /// Builds path and query of a request: the path of the server's URL, `path` and the escaped
@@ -271,32 +321,50 @@ impl Endpoint {
         target
     }
 
-    /// Opens a connection without Nagle's algorithm.
-    ///
-    /// # Errors
-    /// [`ClientError::Connect`], [`ClientError::Tls`].
-    pub async fn connect(&self) -> Result<MaybeTlsStream, ClientError> {
-        let connect_error = |reason: String| ClientError::Connect { address: self.address(), reason };
-        let host = self.host.trim_start_matches('[').trim_end_matches(']');
-        let connecting = async {
-            let tcp = match (&self.address_file, &self.proxy) {
-                (Some(file), _) => file.connect().await,
-                (None, Some(proxy)) => proxy.connect(&self.address()).await?,
-                (None, None) => TcpStream::connect((host, self.port)).await?,
-            };
-            tcp.set_nodelay(true)?;
-            match &self.tls {
-                None => Ok(MaybeTlsStream::Plain(tcp)),
-                Some(tls) => tls.connect(tcp).await,
-            }
-        };
-        timeout(CONNECT_TIMEOUT, connecting)
-            .await
-            .map_err(|_| connect_error(format!("no answer within {} s", CONNECT_TIMEOUT.as_secs())))?
-            .map_err(|e| match handshake_failure(&e) {
-                Some(reason) => ClientError::Tls { address: self.address(), reason },
-                None => connect_error(e.to_string()),
-            })
+    /// Builds a request with `headers`, followed by those of all requests to this server.
+    pub(crate) fn request(
+        &self,
+        method: Method,
+        target: &str,
+        headers: impl IntoIterator<Item = (HeaderName, HeaderValue)>,
+        body: Bytes,
+    ) -> Result<Request<Bytes>, ClientError> {
+        let mut request = Request::builder()
+            .method(method)
+            .uri(target)
+            .header(HOST, self.address())
+            .header(USER_AGENT, USER_AGENT_VALUE)
+            .body(body)
+            .map_err(|error| self.transport_error(TransportError::Broken(error.to_string())))?;
+
+        for (name, value) in headers {
+            request.headers_mut().append(name, value);
+        }
+        for (name, value) in &self.headers {
+            request.headers_mut().append(name, value.clone());
+        }
+        // The token of the start stands in for a file that is unreadable.
+        if let Some(token) = self.current_token() {
+            request.headers_mut().insert(AUTHORIZATION, token);
+        }
+        Ok(request)
+    }
+
+    fn current_token(&self) -> Option<HeaderValue> {
+        let text = std::fs::read_to_string(self.token_file.as_ref()?).ok()?;
+        let token = non_empty(Some(text.trim()))?;
+
+        let mut value = HeaderValue::try_from(format!("Bearer {token}")).ok()?;
+        value.set_sensitive(true);
+        Some(value)
+    }
+
+    pub(crate) fn connect_error(&self, reason: ConnectError) -> ClientError {
+        ClientError::Connect { address: self.address(), reason }
+    }
+
+    pub(crate) fn transport_error(&self, reason: TransportError) -> ClientError {
+        ClientError::Transport { address: self.address(), reason }
     }
 }
 
@@ -304,13 +372,13 @@ impl Endpoint {
 mod tests {
     use super::*;
 
-    fn args(addr: &str) -> EndpointOptions {
-        EndpointOptions { addr: Some(addr.to_owned()), ..EndpointOptions::local("127.0.0.1:1".parse().unwrap()) }
+    fn options(addr: &str) -> EndpointOptions {
+        EndpointOptions { addr: Some(addr.to_owned()), ..EndpointOptions::default() }
     }
 
     #[test]
     fn url_path_is_kept_and_values_escaped() {
-        let endpoint = args("http://[::1]:80/loki-proxy/").endpoint().unwrap();
+        let endpoint = options("http://[::1]:80/loki-proxy/").endpoint().unwrap();
         assert_eq!(endpoint.address(), "[::1]:80");
         assert_eq!(
             endpoint.target("/loki/api/v1/tail", &[("query", "{a=\"b c\"} |= `&`"), ("limit", "5")]),
@@ -328,27 +396,42 @@ mod tests {
             ("ftp://x", "\"ftp\" is not supported"),
             ("not a url", "not a URL"),
         ] {
-            let error = args(addr).endpoint().unwrap_err();
+            let error = options(addr).endpoint().unwrap_err();
             assert!(error.to_string().contains(expected), "{addr}: {error}");
             assert!(matches!(error, Error::Usage(_)));
         }
     }
 
     #[test]
+    fn errors_use_the_names_of_the_settings() {
+        let names = SettingNames { addr: "url", tls_ca: "ca_file", tls_cert: "cert_file", tls_key: "key_file" };
+        let error_of = |options| EndpointOptions { names, ..options }.endpoint().unwrap_err().to_string();
+
+        assert!(error_of(options("ftp://x")).starts_with("url \"ftp://x\": "));
+
+        let tls = TlsOptions { tls_key: Some("key.pem".into()), skips_verification: true, ..TlsOptions::default() };
+        assert_eq!(error_of(EndpointOptions { tls, ..options("https://x") }), "key_file also needs cert_file");
+    }
+
+    #[test]
     fn credentials_become_headers_and_exclude_each_other() {
-        let mut a = args("http://x");
-        a.username = Some("user".into());
-        assert!(a.endpoint().unwrap_err().to_string().contains("--password"));
-        a.password = Some("pass".into());
-        a.org_id = Some("team-a".into());
-        a.headers = vec!["X-Extra: 1".into()];
-        let headers = a.endpoint().unwrap().headers().clone();
+        let mut options = options("http://x");
+        options.username = Some("user".into());
+        assert!(options.endpoint().unwrap_err().to_string().contains("--password"));
+
+        options.password = Some("pass".into());
+        options.org_id = Some("team-a".into());
+        options.headers = vec!["X-Extra: 1".into()];
+        let headers = options.endpoint().unwrap().headers;
         assert_eq!(headers["authorization"], "Basic dXNlcjpwYXNz");
         assert_eq!(headers["x-scope-orgid"], "team-a");
         assert_eq!(headers["x-extra"], "1");
-        a.bearer_token = Some("t".into());
-        assert!(a.endpoint().unwrap_err().to_string().contains("use only one of"));
-        (a.username, a.password) = (None, None);
-        assert_eq!(a.endpoint().unwrap().headers()["authorization"], "Bearer t");
+
+        options.bearer_token = Some("t".into());
+        assert!(options.endpoint().unwrap_err().to_string().contains("use only one of"));
+
+        options.username = None;
+        options.password = None;
+        assert_eq!(options.endpoint().unwrap().headers["authorization"], "Bearer t");
     }
 }

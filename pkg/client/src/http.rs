@@ -1,22 +1,25 @@
-//! HTTP/1.1 client with one connection, which is opened on demand.
+//! Requests over HTTP/1.1 whose responses are read to their end.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderValue, USER_AGENT};
+use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Request, StatusCode};
-use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 
-use super::{ClientError, Endpoint};
+use crate::transport::Transport;
+use crate::{ClientError, Endpoint, TransportError};
 
-pub(crate) const USER_AGENT_VALUE: &str = concat!("tailwater/", env!("CARGO_PKG_VERSION"));
 /// Longer than the default query timeout of servers, which is one minute.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(90);
-pub(super) const MAX_RESPONSE_BYTES: usize = 256 << 20;
+pub(crate) const MAX_RESPONSE_BYTES: usize = 256 << 20;
+
+/// The header that makes servers separate structured metadata from labels.
+pub(crate) fn categorize_labels() -> (HeaderName, HeaderValue) {
+    (HeaderName::from_static("x-loki-response-encoding-flags"), HeaderValue::from_static("categorize-labels"))
+}
 
 /// A response that has been read to its end.
 #[derive(Clone, Debug)]
@@ -42,22 +45,28 @@ impl HttpResponse {
         }
     }
 
-    /// Body as text, without trailing white space.
+    /// Returns the body as text, without trailing white space.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).trim_end().to_owned()
     }
 }
 
-/// A client that sends its requests one after the other.
+/// A client that sends its requests one after the other. It shares no connection with others.
 pub struct HttpClient {
     endpoint: Arc<Endpoint>,
-    connection: Option<SendRequest<Full<Bytes>>>,
+    transport: Transport,
 }
 
 impl HttpClient {
     /// Creates a client. It connects with the first request.
     pub fn new(endpoint: Arc<Endpoint>) -> Self {
-        Self { endpoint, connection: None }
+        Self { endpoint, transport: Transport::default() }
+    }
+
+    /// Creates a client that has exactly one connection and no pool, for callers that count their
+    /// connections, their memory or the cost of a request.
+    pub fn with_dedicated_connection(endpoint: Arc<Endpoint>) -> Self {
+        Self { endpoint, transport: Transport::dedicated() }
     }
 
     /// The server that gets the requests.
@@ -68,6 +77,12 @@ impl HttpClient {
     /// Sends further requests as this tenant.
     pub fn set_tenant(&mut self, tenant: &str) {
         Arc::make_mut(&mut self.endpoint).set_tenant(tenant);
+    }
+
+    /// Opens the connection before a request needs it.
+    pub async fn connect_early(&mut self) {
+        // The next request tries again, and reports a failure.
+        let _connected = self.transport.connect(&self.endpoint).await;
     }
 
     /// Sends a `GET` request. Its header makes servers separate structured metadata from labels.
@@ -81,9 +96,7 @@ impl HttpClient {
     /// Like [`Self::get`], but a refusal is a response.
     pub async fn get_response(&mut self, path: &str, parameters: &[(&str, &str)]) -> Result<HttpResponse, ClientError> {
         let target = self.endpoint.target(path, parameters);
-        let request = self.request(Method::GET, &target, Bytes::new(), |r| {
-            r.header("x-loki-response-encoding-flags", "categorize-labels")
-        })?;
+        let request = self.endpoint.request(Method::GET, &target, [categorize_labels()], Bytes::new())?;
         self.send(request).await
     }
 
@@ -93,7 +106,7 @@ impl HttpClient {
     /// [`ClientError`], also if the server refuses the request.
     pub async fn delete(&mut self, path: &str, parameters: &[(&str, &str)]) -> Result<Bytes, ClientError> {
         let target = self.endpoint.target(path, parameters);
-        let request = self.request(Method::DELETE, &target, Bytes::new(), |r| r)?;
+        let request = self.endpoint.request(Method::DELETE, &target, [], Bytes::new())?;
         self.send(request).await?.success_body()
     }
 
@@ -109,98 +122,37 @@ impl HttpClient {
         body: Bytes,
     ) -> Result<HttpResponse, ClientError> {
         let target = self.endpoint.target(path, &[]);
-        let content_type = HeaderValue::from_static(content_type);
-        let request = self.request(Method::POST, &target, body, |r| r.header(CONTENT_TYPE, content_type))?;
+        let headers = [(CONTENT_TYPE, HeaderValue::from_static(content_type))];
+        let request = self.endpoint.request(Method::POST, &target, headers, body)?;
         self.send(request).await
     }
 
-    /// Like [`Self::post`], to a path with its query, and with the caller's headers.
+    /// Like [`Self::post`], to a path with its query. The caller's headers replace the endpoint's.
     pub async fn post_to(
         &mut self,
         target: &str,
         headers: HeaderMap,
         body: Bytes,
     ) -> Result<HttpResponse, ClientError> {
-        let mut request = self.request(Method::POST, target, body, |r| r)?;
+        let mut request = self.endpoint.request(Method::POST, target, [], body)?;
         request.headers_mut().extend(headers);
         self.send(request).await
     }
 
-    fn request(
-        &self,
-        method: Method,
-        target: &str,
-        body: Bytes,
-        add_headers: impl FnOnce(hyper::http::request::Builder) -> hyper::http::request::Builder,
-    ) -> Result<Request<Full<Bytes>>, ClientError> {
-        let builder = Request::builder()
-            .method(method)
-            .uri(target)
-            .header(HOST, self.endpoint.address())
-            .header(USER_AGENT, USER_AGENT_VALUE);
-        let mut request =
-            add_headers(builder).body(Full::new(body)).map_err(|e| self.transport_error(e.to_string()))?;
-        self.endpoint.add_headers(request.headers_mut());
-        Ok(request)
-    }
-
-    async fn send(&mut self, request: Request<Full<Bytes>>) -> Result<HttpResponse, ClientError> {
-        let mut sender = self.ready_sender().await?;
-        let exchange = async {
-            let response = sender.send_request(request).await.map_err(|e| self.transport_error(error_chain(&e)))?;
-            let (head, body) = response.into_parts();
-            let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(|e| {
-                if e.is::<LengthLimitError>() { ClientError::TooLarge } else { self.transport_error(e.to_string()) }
-            })?;
-            Ok(HttpResponse { status: head.status, headers: head.headers, body: body.to_bytes() })
-        };
-        let response = timeout(RESPONSE_TIMEOUT, exchange)
-            .await
-            .map_err(|_| self.transport_error(format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs())))??;
-        self.connection = Some(sender);
-        Ok(response)
-    }
-
-    /// Opens the connection before a request needs it. That request reports a failure.
-    pub async fn connect_early(&mut self) {
-        self.connection = self.ready_sender().await.ok();
-    }
-
-    /// Returns the open connection, or opens a new one.
-    async fn ready_sender(&mut self) -> Result<SendRequest<Full<Bytes>>, ClientError> {
-        if let Some(mut sender) = self.connection.take()
-            && sender.ready().await.is_ok()
-        {
-            return Ok(sender);
+    async fn send(&mut self, request: Request<Bytes>) -> Result<HttpResponse, ClientError> {
+        match timeout(RESPONSE_TIMEOUT, self.exchange(request)).await {
+            Ok(result) => result,
+            Err(_) => Err(self.endpoint.transport_error(TransportError::Timeout(RESPONSE_TIMEOUT))),
         }
-        let stream = self.endpoint.connect().await?;
-        let (mut sender, connection) =
-            http1::handshake(TokioIo::new(stream)).await.map_err(|e| self.transport_error(error_chain(&e)))?;
-        tokio::spawn(async move {
-            // Errors of the connection also fail the pending request, which reports them.
-            let _ended = connection.await;
-        });
-        sender.ready().await.map_err(|e| self.transport_error(error_chain(&e)))?;
-        Ok(sender)
     }
 
-    fn transport_error(&self, reason: String) -> ClientError {
-        let hint =
-            if reason.contains("invalid HTTP version") { "; if the server uses TLS, write https://" } else { "" };
-        ClientError::Transport { address: self.endpoint.address(), reason: reason + hint }
-    }
-}
+    async fn exchange(&mut self, request: Request<Bytes>) -> Result<HttpResponse, ClientError> {
+        let (head, body) = self.transport.send(&self.endpoint, request).await?.into_parts();
 
-/// Text of an error and of its causes, without repetitions.
-pub fn error_chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(inner) = cause {
-        let cause_text = inner.to_string();
-        if !text.contains(&cause_text) {
-            text = format!("{text}: {cause_text}");
+        match Limited::new(body, MAX_RESPONSE_BYTES).collect().await {
+            Ok(body) => Ok(HttpResponse { status: head.status, headers: head.headers, body: body.to_bytes() }),
+            Err(error) if error.is::<LengthLimitError>() => Err(ClientError::TooLarge),
+            Err(error) => Err(self.endpoint.transport_error(TransportError::of_body(&*error))),
         }
-        cause = inner.source();
     }
-    text
 }

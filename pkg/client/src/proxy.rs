@@ -1,61 +1,77 @@
 //! Tunnels through an HTTP proxy that the environment names.
-
-use std::io;
+//!
+//! Plain HTTP uses a tunnel too. Every status that a request gets is therefore the server's, and a
+//! refusal by the proxy is a failure to connect, after which senders keep their lines.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use hyper::Uri;
+use hyper_util::client::proxy::matcher::Matcher;
 use percent_encoding::percent_decode_str;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+
+use crate::endpoint::DEFAULT_HTTP_PORT;
+use crate::{ConnectError, Error};
 
 const MAX_HEAD_BYTES: usize = 16 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Proxy {
     /// `host:port`
-    pub address: String,
+    pub(crate) address: String,
     /// The line of the header with its credentials, or nothing.
     authorization: String,
 }
 
 impl Proxy {
-    /// The proxy for a host: that of `HTTPS_PROXY` or `HTTP_PROXY`, unless `NO_PROXY` has the host.
+    /// Returns the proxy of `HTTPS_PROXY` or `HTTP_PROXY`, unless `NO_PROXY` covers the server.
     ///
     /// # Errors
     /// The variable has no URL of an HTTP proxy. The text does not quote it: it may have a
     /// password.
-    pub(crate) fn find(
-        host: &str,
-        is_https: bool,
-        get: impl Fn(&str) -> Option<String>,
-    ) -> Result<Option<Self>, String> {
-        let get = |name: &str| get(name).or_else(|| get(&name.to_lowercase())).filter(|value| !value.is_empty());
-        let (name, host) = (if is_https { "HTTPS_PROXY" } else { "HTTP_PROXY" }, host.trim_matches(['[', ']']));
-        let names_host = |entry: &str| {
-            let entry = entry.trim().trim_start_matches('.');
-            entry == "*"
-                || host.eq_ignore_ascii_case(entry)
-                || (!entry.is_empty() && host.ends_with(&format!(".{entry}")))
-        };
-        let Some(url) = get(name).filter(|_| !get("NO_PROXY").unwrap_or_default().split(',').any(names_host)) else {
+    pub(crate) fn find(server: &Uri, variable: impl Fn(&str) -> Option<String>) -> Result<Option<Self>, Error> {
+        let variable = |name: &str| variable(name).or_else(|| variable(&name.to_lowercase())).unwrap_or_default();
+        let name = if server.scheme_str() == Some("https") { "HTTPS_PROXY" } else { "HTTP_PROXY" };
+
+        let url = variable(name);
+        if url.is_empty() || is_exempt(server, &variable("NO_PROXY")) {
             return Ok(None);
+        }
+
+        let proxy = Self::parse(&url).ok_or_else(|| Error::Usage(format!("{name} must be http://HOST:PORT")))?;
+        Ok(Some(proxy))
+    }
+
+    fn parse(url: &str) -> Option<Self> {
+        let uri: Uri = url.parse().ok()?;
+        if uri.scheme_str().is_some_and(|scheme| scheme != "http") {
+            return None;
+        }
+        let authority = uri.authority()?;
+
+        // A user without a password is sent without a colon.
+        let authorization = match authority.as_str().rsplit_once('@') {
+            Some((credentials, _)) => {
+                let decoded: Vec<u8> = percent_decode_str(credentials).collect();
+                format!("Proxy-Authorization: Basic {}\r\n", BASE64_STANDARD.encode(decoded))
+            }
+            None => String::new(),
         };
-        let uri = url.parse::<hyper::Uri>().ok().filter(|uri| uri.scheme_str().is_none_or(|scheme| scheme == "http"));
-        let authority =
-            uri.as_ref().and_then(hyper::Uri::authority).ok_or(format!("{name} must be http://HOST:PORT"))?;
-        let credentials = authority.as_str().rsplit_once('@').map(|(user, _)| Vec::from_iter(percent_decode_str(user)));
-        let authorization =
-            credentials.map(|text| format!("Proxy-Authorization: Basic {}\r\n", BASE64_STANDARD.encode(text)));
-        let address = format!("{}:{}", authority.host(), authority.port_u16().unwrap_or(80));
-        Ok(Some(Self { address, authorization: authorization.unwrap_or_default() }))
+
+        let port = authority.port_u16().unwrap_or(DEFAULT_HTTP_PORT);
+        Some(Self { address: format!("{}:{port}", authority.host()), authorization })
     }
 
     /// Opens a tunnel to `host:port`.
-    pub(crate) async fn connect(&self, target: &str) -> io::Result<TcpStream> {
-        let failed = |what: String| io::Error::other(format!("the proxy {}: {what}", self.address));
-        let mut tcp = TcpStream::connect(&self.address).await.map_err(|error| failed(error.to_string()))?;
-        tcp.write_all(format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n{}\r\n", self.authorization).as_bytes())
-            .await?;
+    pub(crate) async fn connect(&self, target: &str) -> Result<TcpStream, ConnectError> {
+        let mut tcp = TcpStream::connect(&self.address)
+            .await
+            .map_err(|error| ConnectError::ProxyUnreachable { proxy: self.address.clone(), error })?;
+
+        let request = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n{}\r\n", self.authorization);
+        tcp.write_all(request.as_bytes()).await?;
+
         // The server behind it is silent until the client speaks, so nothing follows the head.
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
@@ -63,30 +79,71 @@ impl Proxy {
                 break;
             }
         }
+
         let head = String::from_utf8_lossy(&head);
-        let status = head.lines().next().and_then(|line| line.split_once(' ')).map_or("nothing", |(_, status)| status);
-        if status.starts_with('2') { Ok(tcp) } else { Err(failed(format!("it answers {status:.100}"))) }
+        let status_line = head.lines().next().unwrap_or_default();
+        let status = status_line.split_once(' ').map_or("nothing", |(_version, status)| status);
+        if !status.starts_with('2') {
+            return Err(ConnectError::TunnelRefused { proxy: self.address.clone(), status: status.to_owned() });
+        }
+        Ok(tcp)
     }
+}
+
+/// Returns true if a list in the syntax of `NO_PROXY` has the server's name, domain or network.
+fn is_exempt(server: &Uri, no_proxy: &str) -> bool {
+    // The matcher applies `*` only to names, not to addresses.
+    if no_proxy.split(',').any(|entry| entry.trim() == "*") {
+        return true;
+    }
+
+    // The matcher needs some proxy to tell whether it applies. No connection is made to it.
+    let matcher = Matcher::builder().all("http://proxy.invalid").no(no_proxy).build();
+    matcher.intercept(server).is_none()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_environment_names_the_proxy_and_its_exceptions() {
-        let get = |name: &str| match name {
-            "https_proxy" => Some("http://me:p%40ss@proxy.example:3128/".to_owned()),
-            "NO_PROXY" => Some("localhost, .inner.example".to_owned()),
+    fn find(server: &str, https_proxy: &str, no_proxy: &str) -> Result<Option<Proxy>, Error> {
+        Proxy::find(&server.parse().unwrap(), |name| match name {
+            "https_proxy" => Some(https_proxy.to_owned()),
+            "NO_PROXY" => Some(no_proxy.to_owned()),
             _ => None,
+        })
+    }
+
+    #[test]
+    fn proxy_url_gives_address_and_credentials() {
+        let proxy = find("https://logs.example", "http://me:p%40ss@proxy.example:3128/", "").unwrap().unwrap();
+        assert_eq!(proxy.address, "proxy.example:3128");
+        assert_eq!(proxy.authorization, "Proxy-Authorization: Basic bWU6cEBzcw==\r\n");
+
+        let proxy = find("https://logs.example", "me@proxy.example", "").unwrap().unwrap();
+        assert_eq!(proxy.address, "proxy.example:80");
+        assert_eq!(proxy.authorization, "Proxy-Authorization: Basic bWU=\r\n");
+
+        assert_eq!(find("http://logs.example", "proxy.example", "").unwrap(), None);
+
+        let error = find("https://logs.example", "socks5://me:secret@proxy.example", "").unwrap_err();
+        assert_eq!(error.to_string(), "HTTPS_PROXY must be http://HOST:PORT");
+    }
+
+    #[test]
+    fn no_proxy_covers_names_domains_and_networks() {
+        let is_direct = |host: &str, no_proxy| {
+            let proxy = find(&format!("https://{host}:3100"), "proxy.example", no_proxy);
+            proxy.unwrap().is_none()
         };
-        let proxy = Proxy::find("logs.example", true, get).unwrap().unwrap();
-        assert_eq!(
-            (&*proxy.address, &*proxy.authorization),
-            ("proxy.example:3128", "Proxy-Authorization: Basic bWU6cEBzcw==\r\n")
-        );
-        for (host, is_https) in [("logs.example", false), ("localhost", true), ("a.inner.example", true)] {
-            assert_eq!(Proxy::find(host, is_https, get), Ok(None), "{host}");
+        let list = "localhost, .inner.example,10.0.0.0/8,::1";
+
+        for host in ["localhost", "inner.example", "a.inner.example", "10.2.3.4", "[::1]"] {
+            assert!(is_direct(host, list), "{host}");
+        }
+        for host in ["logs.example", "winner.example", "192.0.2.1"] {
+            assert!(!is_direct(host, list), "{host}");
+            assert!(is_direct(host, "localhost, *"), "{host}");
         }
     }
 }

@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper::client::conn::http1;
+use http_body_util::{BodyExt as _, Limited};
 use hyper::header::{
-    CONNECTION, HOST, RETRY_AFTER, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE, USER_AGENT,
+    CONNECTION, HeaderValue, RETRY_AFTER, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE,
 };
-use hyper::{Request, StatusCode};
+use hyper::upgrade::Upgraded;
+use hyper::{Method, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
@@ -17,9 +17,9 @@ use tokio_tungstenite::tungstenite::handshake::client::generate_key;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
-use super::http::{USER_AGENT_VALUE, error_chain};
-use super::tls::MaybeTlsStream;
-use super::{ClientError, Endpoint};
+use crate::http::categorize_labels;
+use crate::transport::{ResponseBody, Transport};
+use crate::{ClientError, Endpoint, TransportError};
 
 /// Servers read the history of a tail only after the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -27,7 +27,7 @@ const MAX_MESSAGE_BYTES: usize = 64 << 20;
 const MAX_REFUSAL_BYTES: usize = 64 << 10;
 
 /// An open WebSocket.
-pub type Socket = WebSocketStream<MaybeTlsStream>;
+pub type Socket = WebSocketStream<TokioIo<Upgraded>>;
 
 /// Opens a WebSocket on a target (path and query).
 ///
@@ -46,67 +46,60 @@ pub async fn open_or_wait(
     target: &str,
     read_buffer: usize,
 ) -> Result<Socket, (ClientError, Option<Duration>)> {
-    let (address, mut retry_after) = (endpoint.address(), None);
-    let stream = endpoint.connect().await.map_err(|error| (error, None))?;
-    let opened = timeout(HANDSHAKE_TIMEOUT, handshake(endpoint, stream, target, read_buffer, &mut retry_after)).await;
-    let reason = format!("no answer to the WebSocket handshake within {} s", HANDSHAKE_TIMEOUT.as_secs());
-    opened.unwrap_or(Err(ClientError::Transport { address, reason })).map_err(|error| (error, retry_after))
+    let mut retry_after = None;
+    let upgraded = match timeout(HANDSHAKE_TIMEOUT, upgrade(endpoint, target, &mut retry_after)).await {
+        Ok(result) => result,
+        Err(_) => Err(endpoint.transport_error(TransportError::UpgradeTimeout(HANDSHAKE_TIMEOUT))),
+    };
+    let upgraded = upgraded.map_err(|error| (error, retry_after))?;
+
+    let config = WebSocketConfig::default()
+        .read_buffer_size(read_buffer)
+        .max_message_size(Some(MAX_MESSAGE_BYTES))
+        .max_frame_size(Some(MAX_MESSAGE_BYTES));
+    Ok(WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Client, Some(config)).await)
 }
 
-async fn handshake(
+/// Performs the handshake. A refusal sets `retry_after`, even if its body never ends.
+async fn upgrade(
     endpoint: &Endpoint,
-    stream: MaybeTlsStream,
     target: &str,
-    read_buffer: usize,
     retry_after: &mut Option<Duration>,
-) -> Result<Socket, ClientError> {
-    let transport_error = |reason: String| ClientError::Transport { address: endpoint.address(), reason };
-    let (mut sender, connection) =
-        http1::handshake(TokioIo::new(stream)).await.map_err(|e| transport_error(error_chain(&e)))?;
-    let connection_task = tokio::spawn(async move {
-        // Errors of the connection also fail the pending handshake, which reports them.
-        let _ended = connection.with_upgrades().await;
-    });
+) -> Result<Upgraded, ClientError> {
     let key = generate_key();
-    let mut request = Request::builder()
-        .uri(target)
-        .header(HOST, endpoint.address())
-        .header(USER_AGENT, USER_AGENT_VALUE)
-        .header(CONNECTION, "Upgrade")
-        .header(UPGRADE, "websocket")
-        .header(SEC_WEBSOCKET_VERSION, "13")
-        .header(SEC_WEBSOCKET_KEY, &key)
-        .header("x-loki-response-encoding-flags", "categorize-labels")
-        .body(Empty::<Bytes>::new())
-        .map_err(|e| transport_error(e.to_string()))?;
-    endpoint.add_headers(request.headers_mut());
-    let response = sender.send_request(request).await.map_err(|e| transport_error(error_chain(&e)))?;
-    let status = response.status();
-    if status != StatusCode::SWITCHING_PROTOCOLS {
+    let headers = [
+        (CONNECTION, HeaderValue::from_static("Upgrade")),
+        (UPGRADE, HeaderValue::from_static("websocket")),
+        (SEC_WEBSOCKET_VERSION, HeaderValue::from_static("13")),
+        (SEC_WEBSOCKET_KEY, HeaderValue::from_str(&key).expect("Base64 is valid in a header")),
+        categorize_labels(),
+    ];
+    let request = endpoint.request(Method::GET, target, headers, Bytes::new())?;
+
+    let mut transport = Transport::default();
+    let response = transport.send(endpoint, request).await?;
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         let seconds = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
         *retry_after = seconds.map(Duration::from_secs);
-        let body = Limited::new(response.into_body(), MAX_REFUSAL_BYTES).collect().await;
-        connection_task.abort();
-        let text = body.map(|b| String::from_utf8_lossy(&b.to_bytes()).trim_end().to_owned()).unwrap_or_default();
-        return Err(ClientError::Refused { status, text });
+        return Err(read_refusal(response).await);
     }
-    if response.headers().get(SEC_WEBSOCKET_ACCEPT).map(|v| v.as_bytes())
-        != Some(derive_accept_key(key.as_bytes()).as_bytes())
-    {
+
+    let expected = derive_accept_key(key.as_bytes());
+    if response.headers().get(SEC_WEBSOCKET_ACCEPT).is_none_or(|accept| *accept != expected) {
         return Err(ClientError::InvalidResponse {
             address: endpoint.address(),
             reason: "the WebSocket handshake has a wrong Sec-WebSocket-Accept".to_owned(),
         });
     }
-    let upgraded = hyper::upgrade::on(response).await.map_err(|e| transport_error(error_chain(&e)))?;
-    let parts = upgraded
-        .downcast::<TokioIo<MaybeTlsStream>>()
-        .map_err(|_| transport_error("the upgraded connection is not the one that was opened".to_owned()))?;
-    let config = WebSocketConfig::default()
-        .read_buffer_size(read_buffer)
-        .max_message_size(Some(MAX_MESSAGE_BYTES))
-        .max_frame_size(Some(MAX_MESSAGE_BYTES));
-    let stream = parts.io.into_inner();
-    let already_read = parts.read_buf.to_vec();
-    Ok(WebSocketStream::from_partially_read(stream, already_read, Role::Client, Some(config)).await)
+
+    hyper::upgrade::on(response).await.map_err(|error| endpoint.transport_error(TransportError::of(&error)))
+}
+
+async fn read_refusal(response: Response<ResponseBody>) -> ClientError {
+    let status = response.status();
+    let text = match Limited::new(response.into_body(), MAX_REFUSAL_BYTES).collect().await {
+        Ok(body) => String::from_utf8_lossy(&body.to_bytes()).trim_end().to_owned(),
+        Err(_) => String::new(),
+    };
+    ClientError::Refused { status, text }
 }

@@ -8,6 +8,7 @@ use hyper::StatusCode;
 use tailwater_client::query::batches::{Direction, QueryBatches};
 use tailwater_client::query::pages::{Pages, decode_response};
 use tailwater_client::response::{MetricSeries, QueryResult};
+use tailwater_client::tail::TailUnavailable;
 use tailwater_client::tail::event::TailEvent;
 use tailwater_client::tail::feed::{Feed, Item};
 use tailwater_client::{ClientError, Endpoint, Error, HttpClient};
@@ -82,7 +83,7 @@ pub(super) enum News {
     },
     Tailed(Vec<Line>),
     /// The tail was refused with this text, so new lines are polled.
-    Polling(String),
+    Polling(TailUnavailable),
     /// Filters, and the lines that there are without each.
     Alternatives(Vec<(String, u64)>),
     Event(TailEvent),
@@ -278,7 +279,7 @@ impl Source {
     }
 
     /// Stands in for a tail. It misses lines that arrive more than [`POLL_OVERLAP`] late.
-    pub(super) async fn poll(&self, query: &str, opened: i64, refusal: String) -> Result<News, Error> {
+    pub(super) async fn poll(&self, query: &str, opened: i64, refusal: TailUnavailable) -> Result<News, Error> {
         self.send(News::Polling(refusal)).await;
         let (mut start, mut known) = (opened, HashMap::<u64, usize>::new());
         loop {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::stream::{StreamExt as _, iter};
 use serde::Deserialize;
-use tailwater_client::{ClientError, HttpClient};
+use tailwater_client::{ClientError, HttpClient, RefusalCause};
 use tailwater_config::Config;
 use tailwater_model::format::format_duration;
 use tailwater_server::STORE_HEADER;
@@ -17,9 +17,6 @@ use crate::flags::ServerArgs;
 
 /// Number of ingesters that are asked concurrently.
 const MAX_CONCURRENT_FLUSHES: usize = 32;
-
-/// Part of the response to a flush after which all lines are in blocks, some of them in held ones.
-const HELD: &str = "lines are held back";
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -122,10 +119,12 @@ const fn is_running(error: &ClientError) -> bool {
 async fn flush_one(mut http: HttpClient) -> Result<Option<String>, ClientError> {
     let response = http.post("/flush", "text/plain", Bytes::new()).await?;
     let store = response.headers.get(STORE_HEADER).map(|store| String::from_utf8_lossy(store.as_bytes()).into_owned());
-    if !response.text().contains(HELD) {
-        response.success_body()?;
+
+    match response.success_body() {
+        Err(error) if error.refusal_cause() != Some(RefusalCause::LinesHeld) => Err(error),
+        // Held blocks are in the store, so the backup has their lines.
+        _ => Ok(store),
     }
-    Ok(store)
 }
 
 fn reason(error: &ClientError) -> String {

@@ -2,7 +2,7 @@
 
 use super::batches::{Batch, BatchRequest, QueryBatches};
 use crate::response::{LogEntry, QueryResult, decode_query_response};
-use crate::{ClientError, Error, HttpClient};
+use crate::{ClientError, Error, HttpClient, RefusalCause};
 
 /// The route of range queries.
 pub const QUERY_RANGE_PATH: &str = "/loki/api/v1/query_range";
@@ -76,16 +76,10 @@ impl<'a> Pages<'a> {
 /// Makes later requests smaller if `error` says that `request` was too large. Returns false if that
 /// does not help.
 fn reduce(batches: &mut QueryBatches, request: BatchRequest, error: &ClientError) -> bool {
-    match error {
-        ClientError::Refused { text, .. } if text.contains("max entries limit per query exceeded") => {
-            // The text contains `(5001 > 5000)`.
-            batches.reduce(request, text.split(" > ").find_map(|part| part.split_once(')')?.0.parse().ok()))
-        }
-        ClientError::Refused { text, .. } if text.contains("the lines of the query need more than") => {
-            batches.reduce(request, None)
-        }
-        ClientError::TooLarge => batches.reduce(request, None),
-        _ => false,
+    match error.refusal_cause() {
+        Some(RefusalCause::TooManyEntries { limit }) => batches.reduce(request, limit),
+        Some(RefusalCause::QueryMemory) => batches.reduce(request, None),
+        _ => matches!(error, ClientError::TooLarge) && batches.reduce(request, None),
     }
 }
 

@@ -6,4 +6,7 @@ pub mod ledger;
 mod printed;
 pub mod reconnect;
 mod resume_file;
+mod unavailable;
 pub mod writer;
+
+pub use unavailable::TailUnavailable;

@@ -1,28 +1,25 @@
 //! TLS of client connections.
 
 mod certificate;
+mod pem;
 mod verifier;
 
+use std::error::Error as StdError;
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::sync::{Arc, LazyLock};
 use std::{fmt, io};
 
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{AlertDescription, CertificateError, ClientConfig};
-use tailwater_net::tls::identity as tls_identity;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use rustls::pki_types::ServerName;
+use rustls::sign::SingleCertAndKey;
+use rustls::{AlertDescription, CertificateError, ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use x509_cert::der::oid::ObjectIdentifier;
-use x509_cert::der::oid::db::rfc5280;
-use x509_cert::der::{AnyRef, Decode as _, Reader as _, SliceReader, Tag, Tagged as _};
 
+use self::pem::PemFile;
 use self::verifier::Verifier;
-use crate::Error;
+use crate::error::causes;
+use crate::{Error, SettingNames};
 
 /// The certificates that a client trusts and shows.
 #[derive(Clone, Debug, Default)]
@@ -39,66 +36,95 @@ pub struct TlsOptions {
     pub skips_verification: bool,
 }
 
-/// TLS settings for one host.
-#[derive(Clone)]
-pub struct Tls {
-    connector: TlsConnector,
-    name: ServerName<'static>,
-}
-
 impl TlsOptions {
     /// Creates the TLS settings for a host.
     ///
     /// # Errors
     /// [`Error::Usage`] if a file is invalid or no CA certificate is available.
-    pub(crate) fn for_host(&self, host: &str) -> Result<Tls, Error> {
+    pub(crate) fn for_host(&self, host: &str, names: &SettingNames) -> Result<Tls, Error> {
         let host = self.server_name.as_deref().unwrap_or(host).trim_start_matches('[').trim_end_matches(']');
-        let name = ServerName::try_from(host.to_owned());
-        let name = name.map_err(|_| Error::Usage(format!("--addr: {host:?} is not a valid host name for TLS")))?;
-        let non_empty = |file: &Option<PathBuf>| file.clone().filter(|file| !file.as_os_str().is_empty());
-        let verifier = match non_empty(&self.tls_ca) {
-            _ if self.skips_verification => Verifier::trusting_all(),
-            Some(file) => Verifier::with_named(read_certificates("--tls-ca", &file)?)
-                .ok_or_else(|| file_error("--tls-ca", &file, "its certificates are damaged"))?,
-            // Unreadable certificates of the machine are skipped. If one of them is needed, the
-            // connection reports it.
-            None => Verifier::with_system_roots(rustls_native_certs::load_native_certs().certs).ok_or_else(|| {
-                Error::Usage("this machine has no CA certificates; name a file with --tls-ca FILE".to_owned())
-            })?,
+        let Ok(name) = ServerName::try_from(host.to_owned()) else {
+            return Err(Error::Usage(format!("{}: {host:?} is not a valid host name for TLS", names.addr)));
         };
-        let builder = ClientConfig::builder_with_provider(tailwater_net::tls::provider())
-            .with_safe_default_protocol_versions()
-            .map_err(|e| Error::Failed(format!("TLS: {e}")))?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
-        let config = match (non_empty(&self.tls_cert), non_empty(&self.tls_key)) {
-            (None, None) => builder.with_no_client_auth(),
-            (Some(cert), key) => {
-                let chain = read_certificates("--tls-cert", &cert)?;
-                let key = match key {
-                    Some(key) => PrivateKeyDer::from_pem_slice(read_pem("--tls-key", &key)?.as_bytes())
-                        .map_err(|e| file_error("--tls-key", &key, format!("no unencrypted private key: {e}")))?,
-                    None => PrivateKeyDer::from_pem_slice(read_pem("--tls-cert", &cert)?.as_bytes())
-                        .map_err(|_| Error::Usage("--tls-cert also needs --tls-key".to_owned()))?,
-                };
-                builder.with_client_cert_resolver(
-                    tls_identity(chain, key).map_err(|e| file_error("--tls-cert", &cert, e))?,
-                )
-            }
-            (None, Some(_)) => return Err(Error::Usage("--tls-key also needs --tls-cert".to_owned())),
+
+        let verifier = Arc::new(self.verifier(names)?);
+        let builder = config_builder().dangerous().with_custom_certificate_verifier(verifier);
+        let config = match self.identity(names)? {
+            Some(identity) => builder.with_client_cert_resolver(identity),
+            None => builder.with_no_client_auth(),
         };
-        Ok(Tls { connector: TlsConnector::from(Arc::new(config)), name })
+
+        Ok(Tls { config: Arc::new(config), name, has_other_name: self.server_name.is_some() })
     }
+
+    fn verifier(&self, names: &SettingNames) -> Result<Verifier, Error> {
+        if self.skips_verification {
+            return Ok(Verifier::trusting_all());
+        }
+
+        if let Some(path) = non_empty(self.tls_ca.as_deref()) {
+            let file = PemFile::read(names.tls_ca, path)?;
+            return Verifier::with_named(file.certificates()?)
+                .ok_or_else(|| file.error("its certificates are damaged"));
+        }
+
+        // Unreadable certificates of the machine are skipped. If one of them is needed, the
+        // connection reports it.
+        Verifier::with_system_roots(rustls_native_certs::load_native_certs().certs).ok_or_else(|| {
+            Error::Usage(format!("this machine has no CA certificates; name a file with {} FILE", names.tls_ca))
+        })
+    }
+
+    /// Loads the client certificate with its key.
+    fn identity(&self, names: &SettingNames) -> Result<Option<Arc<SingleCertAndKey>>, Error> {
+        let also_needs = |given: &str, missing: &str| Error::Usage(format!("{given} also needs {missing}"));
+        let key_path = non_empty(self.tls_key.as_deref());
+        let Some(cert_path) = non_empty(self.tls_cert.as_deref()) else {
+            return if key_path.is_some() { Err(also_needs(names.tls_key, names.tls_cert)) } else { Ok(None) };
+        };
+
+        let cert_file = PemFile::read(names.tls_cert, cert_path)?;
+        let chain = cert_file.certificates()?;
+        let key = match key_path {
+            Some(path) => PemFile::read(names.tls_key, path)?.private_key()?,
+            None => cert_file.private_key().map_err(|_| also_needs(names.tls_cert, names.tls_key))?,
+        };
+
+        let identity = tailwater_net::tls::identity(chain, key).map_err(|reason| cert_file.error(reason))?;
+        Ok(Some(identity))
+    }
+}
+
+fn non_empty(path: Option<&Path>) -> Option<&Path> {
+    path.filter(|path| !path.as_os_str().is_empty())
+}
+
+fn config_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
+    ClientConfig::builder_with_provider(tailwater_net::tls::provider())
+        .with_safe_default_protocol_versions()
+        .expect("ring has cipher suites for the default versions")
+}
+
+/// Returns a configuration that trusts nobody, for clients that speak only plain HTTP.
+pub(crate) fn unused_config() -> ClientConfig {
+    static CONFIG: LazyLock<ClientConfig> =
+        LazyLock::new(|| config_builder().with_root_certificates(RootCertStore::empty()).with_no_client_auth());
+    CONFIG.clone()
+}
+
+/// TLS settings for one host.
+#[derive(Clone)]
+pub(crate) struct Tls {
+    pub(crate) config: Arc<ClientConfig>,
+    name: ServerName<'static>,
+    /// The user has chosen `name`, so it may differ from the host of the URL.
+    pub(crate) has_other_name: bool,
 }
 
 impl Tls {
     /// Performs the TLS handshake.
-    ///
-    /// # Errors
-    /// The server's certificate is not trusted, or the server does not speak TLS.
-    pub async fn connect(&self, tcp: TcpStream) -> io::Result<MaybeTlsStream> {
-        let stream = self.connector.connect(self.name.clone(), tcp).await?;
-        Ok(MaybeTlsStream::Tls(Box::new(stream)))
+    pub(crate) async fn connect(&self, tcp: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        TlsConnector::from(Arc::clone(&self.config)).connect(self.name.clone(), tcp).await
     }
 }
 
@@ -108,171 +134,116 @@ impl fmt::Debug for Tls {
     }
 }
 
-/// The cause of a failed handshake. `None` if it is one of the network.
-pub(super) fn handshake_failure(error: &io::Error) -> Option<String> {
-    Some(match error.get_ref()?.downcast_ref()? {
-        rustls::Error::InvalidCertificate(CertificateError::Other(reason)) => reason.to_string(),
-        rustls::Error::InvalidMessage(_) => "the server does not answer with TLS; try http:// in --addr".to_owned(),
-        rustls::Error::AlertReceived(AlertDescription::HandshakeFailure) => "the server ends the TLS handshake: it \
-            needs a client certificate (--tls-cert), or its key is none of RSA, P-256, P-384 and Ed25519"
-            .to_owned(),
-        other => format!("TLS: {other}"),
-    })
+/// The reason why a TLS handshake failed.
+#[derive(Debug, thiserror::Error)]
+pub enum HandshakeError {
+    /// The server's certificate is refused. The text says why, and what to do.
+    #[error("{0}")]
+    Certificate(String),
+    /// The answer is not TLS.
+    #[error("the server does not answer with TLS; try http:// in --addr")]
+    NotTls,
+    /// The server has sent the alert `handshake_failure`, which has several causes.
+    #[error(
+        "the server ends the TLS handshake: it needs a client certificate (--tls-cert), or its key is none of RSA, \
+         P-256, P-384 and Ed25519"
+    )]
+    RefusedByServer,
+    /// Any other error of the protocol.
+    #[error("TLS: {0}")]
+    Other(String),
 }
 
-fn read_pem(flag: &str, file: &Path) -> Result<String, Error> {
-    let bytes = std::fs::read(file).map_err(|e| file_error(flag, file, e))?;
-    Ok(String::from_utf8_lossy(&bytes).replace('\u{feff}', ""))
-}
+impl HandshakeError {
+    /// Looks for an error of TLS among the causes of `error`. `None` if the network has failed.
+    pub(crate) fn find(error: &(dyn StdError + 'static)) -> Option<Self> {
+        let error = causes(error).find_map(|cause| cause.downcast_ref::<rustls::Error>())?;
 
-/// Removes the settings that OpenSSL appends in a `TRUSTED CERTIFICATE`. `None` if they do not
-/// allow it for servers.
-fn without_trust_settings(der: CertificateDer<'static>) -> Option<CertificateDer<'static>> {
-    let length = SliceReader::new(&der).and_then(|mut reader| reader.tlv_bytes()).map_or(der.len(), <[u8]>::len);
-    if length == der.len() {
-        return Some(der);
-    }
-    let mut settings = Vec::<AnyRef<'_>>::from_der(&der[length..]).ok()?.into_iter();
-    let is_allowed = settings.all(|purposes| {
-        let lists = |id: &ObjectIdentifier| memchr::memmem::find(purposes.value(), id.as_bytes()).is_some();
-        let has_servers = [rfc5280::ID_KP_SERVER_AUTH, rfc5280::ANY_EXTENDED_KEY_USAGE].iter().any(lists);
-        // The sequence has the trusted purposes, the tagged list the rejected ones.
-        match purposes.tag() {
-            Tag::Sequence => has_servers,
-            Tag::ContextSpecific { .. } => !has_servers,
-            _ => true,
-        }
-    });
-    is_allowed.then(|| der[..length].to_vec().into())
-}
-
-fn read_certificates(flag: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let text = read_pem(flag, file)?.replace(" TRUSTED CERT", " CERT").replace(" X509 CERT", " CERT");
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-    let all: Vec<_> =
-        all.map_err(|e| file_error(flag, file, e))?.into_iter().filter_map(without_trust_settings).collect();
-    if all.is_empty() { Err(file_error(flag, file, "the file contains no certificate")) } else { Ok(all) }
-}
-
-fn file_error(flag: &str, file: &Path, reason: impl fmt::Display) -> Error {
-    Error::Usage(format!("{flag} {}: {reason}", file.display()))
-}
-
-/// A connection with or without TLS.
-#[derive(Debug)]
-pub enum MaybeTlsStream {
-    /// For `http`.
-    Plain(TcpStream),
-    /// For `https`.
-    Tls(Box<TlsStream<TcpStream>>),
-}
-
-impl AsyncRead for MaybeTlsStream {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(tcp) => Pin::new(tcp).poll_read(cx, buf),
-            Self::Tls(tls) => Pin::new(tls).poll_read(cx, buf),
-        }
-    }
-}
-
-impl AsyncWrite for MaybeTlsStream {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Plain(tcp) => Pin::new(tcp).poll_write(cx, buf),
-            Self::Tls(tls) => Pin::new(tls).poll_write(cx, buf),
-        }
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bufs: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Plain(tcp) => Pin::new(tcp).poll_write_vectored(cx, bufs),
-            Self::Tls(tls) => Pin::new(tls).poll_write_vectored(cx, bufs),
-        }
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        true
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(tcp) => Pin::new(tcp).poll_flush(cx),
-            Self::Tls(tls) => Pin::new(tls).poll_flush(cx),
-        }
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(tcp) => Pin::new(tcp).poll_shutdown(cx),
-            Self::Tls(tls) => Pin::new(tls).poll_shutdown(cx),
-        }
+        Some(match error {
+            rustls::Error::InvalidCertificate(CertificateError::Other(reason)) => Self::Certificate(reason.to_string()),
+            rustls::Error::InvalidMessage(_) => Self::NotTls,
+            rustls::Error::AlertReceived(AlertDescription::HandshakeFailure) => Self::RefusedByServer,
+            other => Self::Other(other.to_string()),
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{ClientError, EndpointOptions, HttpClient, socket};
+
+    /// Writes a self-signed certificate for `localhost` and its key, and returns their paths.
+    fn write_identity(folder: &Path) -> (PathBuf, PathBuf) {
+        let key = rcgen::KeyPair::generate().unwrap();
+        let certificate = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap().self_signed(&key).unwrap();
+
+        let cert_path = folder.join("cert.pem");
+        let key_path = folder.join("key.pem");
+        std::fs::write(&cert_path, certificate.pem()).unwrap();
+        std::fs::write(&key_path, key.serialize_pem()).unwrap();
+        (cert_path, key_path)
+    }
 
     #[test]
     fn unusable_tls_file_is_named_in_error() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = dir.path().join("ca.pem");
-        let args = TlsOptions { tls_ca: Some(file.clone()), ..TlsOptions::default() };
-        let text = args.for_host("localhost").unwrap_err().to_string();
+        let check = |options: &TlsOptions, host| {
+            options.for_host(host, &SettingNames::default()).map_err(|error| error.to_string())
+        };
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("cert.pem");
+        let options = TlsOptions { tls_ca: Some(file.clone()), ..TlsOptions::default() };
+        let text = check(&options, "localhost").unwrap_err();
         assert!(text.starts_with(&format!("--tls-ca {}", file.display())), "{text}");
+
         std::fs::write(&file, "nothing").unwrap();
-        assert!(args.for_host("localhost").unwrap_err().to_string().ends_with("the file contains no certificate"));
-        let key = rcgen::KeyPair::generate().unwrap();
-        let cert = rcgen::CertificateParams::new(vec!["localhost".to_owned()]).unwrap().self_signed(&key).unwrap();
-        std::fs::write(&file, cert.pem()).unwrap();
-        assert!(args.for_host("localhost").is_ok() && args.for_host("[::1]").is_ok());
-        assert!(args.for_host("not a name").is_err());
-        let without_key = TlsOptions { tls_cert: Some(file), ..args };
-        assert!(without_key.for_host("localhost").unwrap_err().to_string().contains("also needs --tls-key"));
-        std::fs::write(dir.path().join("key.pem"), key.serialize_pem()).unwrap();
-        let with_key = TlsOptions { tls_key: Some(dir.path().join("key.pem")), ..without_key };
-        assert!(with_key.for_host("localhost").is_ok());
+        assert!(check(&options, "localhost").unwrap_err().ends_with("the file contains no certificate"));
+
+        let (cert, key) = write_identity(folder.path());
+        assert!(check(&options, "localhost").is_ok());
+        assert!(check(&options, "[::1]").is_ok());
+        assert!(check(&options, "not a name").is_err());
+
+        let without_key = TlsOptions { tls_cert: Some(cert), ..options };
+        assert!(check(&without_key, "localhost").unwrap_err().contains("also needs --tls-key"));
+
+        let with_key = TlsOptions { tls_key: Some(key), ..without_key };
+        assert!(check(&with_key, "localhost").is_ok());
     }
 
     #[tokio::test]
     async fn tls_connects_only_to_trusted_servers() {
-        let dir = tempfile::tempdir().unwrap();
-        let (cert, key) = (dir.path().join("cert.pem"), dir.path().join("key.pem"));
-        let key_pair = rcgen::KeyPair::generate().unwrap();
-        let certificate =
-            rcgen::CertificateParams::new(vec!["localhost".to_owned()]).unwrap().self_signed(&key_pair).unwrap();
-        std::fs::write(&cert, certificate.pem()).unwrap();
-        std::fs::write(&key, key_pair.serialize_pem()).unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        let (cert, key) = write_identity(folder.path());
         let mut config = tailwater_config::Config::default();
         config.server.http_listen_port = 0;
-        (config.server.http_tls.cert_file, config.server.http_tls.key_file) = (cert.clone(), key);
+        config.server.http_tls.cert_file = cert.clone();
+        config.server.http_tls.key_file = key;
         config.ingester.wal.enabled = false;
         let server = Box::pin(tailwater_server::Server::start(config)).await.unwrap();
-        let address = server.addrs().http;
-        let stopped = tokio_util::sync::CancellationToken::new();
-        tokio::spawn(server.run_until(async move { stopped.cancelled().await }));
+        let port = server.addrs().http.port();
+        tokio::spawn(server.run_until(std::future::pending()));
 
-        let endpoint = |addr: String, tls_ca: Option<PathBuf>| {
-            let tls = TlsOptions { tls_ca, ..TlsOptions::default() };
-            crate::EndpointOptions { addr: Some(addr), tls, ..crate::EndpointOptions::local(address) }
-                .endpoint()
-                .map(Arc::new)
+        let endpoint = |host: &str, server_name: Option<&str>| {
+            let server_name = server_name.map(str::to_owned);
+            let tls = TlsOptions { tls_ca: Some(cert.clone()), server_name, ..TlsOptions::default() };
+            let addr = Some(format!("https://{host}:{port}"));
+            Arc::new(EndpointOptions { addr, tls, ..EndpointOptions::default() }.endpoint().unwrap())
         };
-        let localhost = format!("https://localhost:{}", address.port());
-        let trusted = endpoint(localhost, Some(cert.clone())).unwrap();
-        let mut http = crate::HttpClient::new(Arc::clone(&trusted));
-        assert_eq!(&http.get("/ready", &[]).await.unwrap()[..], b"ready\n");
-        let target = trusted.target("/loki/api/v1/tail", &[("query", "{a=\"b\"}")]);
-        let socket = crate::socket::open(&trusted, &target, 1024).await;
-        assert!(socket.is_ok(), "{:?}", socket.err());
-        // The certificate is valid for the name only, not for the address.
-        let untrusted = endpoint(format!("https://{address}"), Some(cert)).unwrap();
-        let refused = crate::HttpClient::new(untrusted).get("/ready", &[]).await.unwrap_err().to_string();
-        assert!(refused.starts_with("cannot connect to"), "{refused}");
+
+        for trusted in [endpoint("localhost", None), endpoint("127.0.0.1", Some("localhost"))] {
+            let mut http = HttpClient::new(Arc::clone(&trusted));
+            assert_eq!(&http.get("/ready", &[]).await.unwrap()[..], b"ready\n");
+
+            let target = trusted.target("/loki/api/v1/tail", &[("query", "{a=\"b\"}")]);
+            let socket = socket::open(&trusted, &target, 1024).await;
+            assert!(socket.is_ok(), "{:?}", socket.err());
+        }
+
+        // The certificate is valid for this one name, and not for the address.
+        for untrusted in [endpoint("127.0.0.1", None), endpoint("localhost", Some("logs.test"))] {
+            let error = HttpClient::new(untrusted).get("/ready", &[]).await.unwrap_err();
+            assert!(matches!(error, ClientError::Tls { reason: HandshakeError::Certificate(_), .. }), "{error}");
+        }
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
 use tailwater_capture::text::{count, number};
-use tailwater_client::tail::reconnect::TOO_MANY_TAILS;
+use tailwater_client::tail::TailUnavailable;
 
 use super::chart::Chart;
 use super::row::{BOLD, DIM, PLAIN, Row, coloured};
@@ -51,7 +51,7 @@ fn state(log: &Log, settings: &Settings) -> (String, Style) {
             (format!("Back. {} since the connection was lost", count(log.arrived - before, "line")), GOOD)
         }
         (Connection::Polling(refusal), ..) => {
-            let is_limit = refusal.contains(TOO_MANY_TAILS);
+            let is_limit = *refusal == TailUnavailable::TooManyTails;
             (
                 format!(
                     "Live through polling every 2 s: {}",

@@ -11,10 +11,9 @@ mod moves;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use tailwater_client::tail::TailUnavailable;
 use tailwater_client::tail::event::TailEvent;
 use tailwater_client::tail::feed::Feed;
-use tailwater_client::tail::reconnect::TOO_MANY_TAILS;
-use tailwater_client::{ClientError, Error};
 use tailwater_model::{Backoff, Timestamp};
 use tailwater_terminal::report::event_text;
 use tailwater_terminal::style::Palette;
@@ -45,7 +44,7 @@ pub(super) enum Connection {
     Connecting(Instant),
     Open,
     /// With the answer to the request for a tail.
-    Polling(String),
+    Polling(TailUnavailable),
     Lost(Instant),
     /// Since when, and the lines that had arrived by then.
     Back(Instant, u64),
@@ -196,14 +195,13 @@ impl Log {
                 return Ok(News::Opened { schema, query });
             }
             let feed = match Feed::open(&source.endpoint, &query, Timestamp(opened)).await {
-                // An invalid query fails again with the first poll.
-                Err(Error::Client(ClientError::Refused { text, .. })) => Err(text),
-                feed => Ok(feed?),
+                Ok(feed) => Ok(feed),
+                Err(error) => Err(TailUnavailable::when_opening(&error).ok_or(error)?),
             };
             source.send(News::Opened { schema, query: query.clone() }).await;
             let refusal = match feed {
                 Ok(feed) => match source.follow(feed).await {
-                    Err(Error::Failed(text)) if text.contains(TOO_MANY_TAILS) => text,
+                    Err(error) => TailUnavailable::when_following(&error).ok_or(error)?,
                     ended => return ended,
                 },
                 Err(refusal) => refusal,

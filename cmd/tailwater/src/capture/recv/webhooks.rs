@@ -185,7 +185,7 @@ async fn deliver(
         let mut http = HttpClient::new(Arc::clone(&endpoint));
         let failure = match timeout(TIMEOUT, http.post_to(&target, headers, body)).await {
             Ok(Ok(response)) => (!response.status.is_success()).then(|| format!("it answered {}", response.status)),
-            Ok(Err(ClientError::Connect { reason, .. })) => Some(reason),
+            Ok(Err(ClientError::Connect { reason, .. })) => Some(reason.to_string()),
             Ok(Err(error)) => Some(error.to_string()),
             Err(_) => Some("no answer within 5 s".to_owned()),
         };

@@ -22,7 +22,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::{FutureExt as _, StreamExt as _};
-use hyper::StatusCode;
 use tailwater_model::{Backoff, Timestamp};
 use tailwater_wire::frame::{Notice, decode_tail};
 use tokio::time::{sleep, timeout};
@@ -35,12 +34,11 @@ use super::event::TailEvent;
 use super::ledger::Ledger;
 use super::printed::{PrintDecision, PrintedLines};
 use super::resume_file::ResumeFile;
-use crate::http::error_chain;
 use crate::response::{DroppedLines, log_entries};
 use crate::socket::{self, Socket};
 use crate::tail::writer::EntryWriter;
 use crate::timer::wait_until;
-use crate::{ClientError, Endpoint, Error, hint};
+use crate::{ClientError, CloseCause, Endpoint, Error, RefusalCause, error_chain};
 
 const TAIL_PATH: &str = "/loki/api/v1/tail";
 const READ_BUFFER_BYTES: usize = 128 << 10;
@@ -54,25 +52,8 @@ const STABLE_CONNECTION_TIME: Duration = Duration::from_secs(5);
 /// Loki and Tailwater ping every second.
 const PING_TIMEOUT: Duration = Duration::from_secs(15);
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
-/// Loki's close reason for a tail at its maximum duration. The client may reconnect at once.
-const MAX_DURATION_REASON: &str = "reached tail max duration limit";
-/// Parts of close reasons that a retry cannot change.
-const PERMANENT_REASONS: [&str; 7] = [
-    "the token is revoked",
-    "only log selector is supported",
-    "max streams matchers",
-    "exceeds the limit",
-    "no longer available",
-    "parse error",
-    "could not parse",
-];
-/// Part of every refusal of a resume token.
-const TOKEN_REFUSED: &str = "the resume token is";
-const TOKEN_OF_OTHER_QUERY: &str = "the resume token is of another query";
 /// Bound on the nodes that are taken from a draining notice.
 const MAX_NODES: usize = 64;
-/// The close reason for a tenant that has reached its limit of tails.
-pub const TOO_MANY_TAILS: &str = "max concurrent tail requests limit exceeded";
 
 /// Query and options of a tail.
 #[derive(Clone, Debug)]
@@ -206,10 +187,10 @@ impl<R: EntryWriter> ReconnectingTail<R> {
                         ConnectionEnd::Disconnected { reason } => reason,
                     }
                 }
-                Err(ClientError::Refused { text, .. }) if self.token_unconfirmed && text.contains(TOKEN_REFUSED) => {
-                    if text.contains(TOKEN_OF_OTHER_QUERY) {
-                        return Err(Error::Failed(self.other_query_message()));
-                    }
+                Err(error) if self.token_is_refused(&error, RefusalCause::ResumeTokenOfOtherQuery) => {
+                    return Err(Error::Failed(self.other_query_message()));
+                }
+                Err(error) if self.token_is_refused(&error, RefusalCause::ResumeTokenInvalid) => {
                     self.token = None;
                     on_event(TailEvent::TokenRejected);
                     continue;
@@ -219,16 +200,17 @@ impl<R: EntryWriter> ReconnectingTail<R> {
                 Err(e) if self.first_connected.is_some() && e.is_temporary() => e.to_string(),
                 Err(e) => return Err(e.into()),
             };
-            if PERMANENT_REASONS.iter().any(|part| reason.contains(part))
-                || (reason.contains(TOO_MANY_TAILS) && self.ledger.reconnects == 0)
-            {
-                let hint = hint(StatusCode::BAD_REQUEST, &reason);
-                return Err(Error::Failed(format!("the server ended the tail: {reason}{hint}")));
+
+            let cause = CloseCause::of(&reason);
+            // After a reconnect, the server may still count this tail's earlier connection.
+            let has_no_room = cause == CloseCause::TooManyTails && self.ledger.reconnects == 0;
+            if cause == CloseCause::Permanent || has_no_room {
+                return Err(Error::TailClosed { cause, reason });
             }
             if !self.options.reconnect {
                 return Err(Error::Failed(format!("the tail ended: {reason}")));
             }
-            if reason == MAX_DURATION_REASON {
+            if cause == CloseCause::MaxDuration {
                 continue;
             }
             if !std::mem::replace(&mut disconnect_reported, true) {
@@ -238,6 +220,10 @@ impl<R: EntryWriter> ReconnectingTail<R> {
                 return Ok(());
             }
         }
+    }
+
+    fn token_is_refused(&self, error: &ClientError, cause: RefusalCause) -> bool {
+        self.token_unconfirmed && error.refusal_cause() == Some(cause)
     }
 
     /// Waits for `duration`. Returns early with true if the user stops the tail.

@@ -199,7 +199,7 @@ async fn resume_file_continues_tail_of_previous_run() {
     let scripts = vec![
         TailScript::ThenStay(vec![first]),
         TailScript::ThenStay(vec![second]),
-        TailScript::Refuse(400, TOKEN_OF_OTHER_QUERY),
+        TailScript::Refuse(400, "the resume token is of another query"),
     ];
     let loki = FakeLoki::start(scripts, vec![]).await;
     for (text, token) in [("a\n", "t-1"), ("b\n", "t-2")] {
@@ -229,7 +229,7 @@ async fn tail_reconnects_at_once_after_max_duration() {
         r#"{"streams":[],"dropped_entries":[{"timestamp":"7","labels":{"app":"x"}},{"timestamp":"8","labels":{}}]}"#;
     let loki = FakeLoki::start(
         vec![
-            TailScript::ThenClose(vec![frame(&[(5, "a")]), dropped.to_owned()], MAX_DURATION_REASON),
+            TailScript::ThenClose(vec![frame(&[(5, "a")]), dropped.to_owned()], "reached tail max duration limit"),
             TailScript::ThenStay(vec![frame(&[(5, "a"), (6, "b")])]),
         ],
         vec![],
