@@ -27,6 +27,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("golang", ""),
     ("net", ""),
     ("ui", ""),
+    ("yaml", ""),
     ("logql", "golang model"),
     ("visibility", "golang logql model"),
     ("sessions", "golang logql model"),
@@ -37,7 +38,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("capture", "golang logql model visibility wire"),
     ("ingester", "golang logql model store visibility wire"),
     ("querier", "golang logql model visibility wire"),
-    ("config", "access golang ingester logql model store visibility wire"),
+    ("config", "access golang ingester logql model store visibility wire yaml"),
     (
         "server",
         "access capture cluster config golang ingester logql model net querier sessions store ui visibility wire",
@@ -45,10 +46,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("client", "model net sessions wire"),
     ("terminal", "client model wire"),
     ("bench", "client model terminal wire"),
-    ("source", "model"),
+    ("source", "model yaml"),
     ("kube", "model source"),
     ("agent", "client logql model net sessions source visibility wire"),
-    ("promtail", "agent golang logql model net source wire"),
+    ("promtail", "agent golang logql model net source wire yaml"),
     ("viewer", "agent capture client model terminal wire"),
     (
         "tailwater",
@@ -73,7 +74,7 @@ const CONFINED_DEPENDENCIES: &[(&str, &str)] = &[
 ];
 
 /// Crates that run without an asynchronous runtime.
-const WITHOUT_TOKIO: &str = "access golang logql model sessions visibility wire";
+const WITHOUT_TOKIO: &str = "access golang logql model sessions visibility wire yaml";
 
 fn short_name(name: &str) -> &str {
     name.strip_prefix("tailwater-").unwrap_or(name)

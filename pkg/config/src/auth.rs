@@ -14,10 +14,10 @@ use tailwater_access::jwt::{Algorithm, IssuerConfig, RoleMapping};
 use tailwater_access::{Right, RoleConfig, Roles, Tenants};
 use tailwater_model::{Limits, TenantId};
 use tailwater_visibility::redact::{OwnPattern, Patterns};
+use tailwater_yaml::Yaml;
 
 use super::formats::{Choice, Flag, NamedValues, Text, TextList, TimeSpan, ValueFormat, scalar};
 use super::keys::CONFIG_KEYS;
-use super::yaml::YamlNode;
 use super::{ClientAuth, Config};
 
 const MAX_LEEWAY: Duration = Duration::from_secs(300);
@@ -89,11 +89,11 @@ impl Config {
 
 /// Calls `set` with each key of a map and its value. `set` returns `None` for an unknown key.
 fn read_map(
-    node: &YamlNode,
+    node: &Yaml,
     allowed: &str,
-    mut set: impl FnMut(&str, &YamlNode) -> Option<Result<(), String>>,
+    mut set: impl FnMut(&str, &Yaml) -> Option<Result<(), String>>,
 ) -> Result<(), String> {
-    let YamlNode::Map(pairs) = node else { return Err(format!("found {}; allowed: {allowed}", node.kind())) };
+    let Yaml::Map(pairs) = node else { return Err(format!("found {}; allowed: {allowed}", node.kind())) };
     pairs.iter().try_for_each(|(key, value)| {
         let key = key.value.text().unwrap_or("~");
         let result = set(key, &value.value).ok_or_else(|| format!("unknown key {key:?}; allowed: {allowed}"))?;
@@ -101,10 +101,10 @@ fn read_map(
     })
 }
 
-fn read_list<T>(node: &YamlNode, read: impl Fn(&YamlNode) -> Result<T, String>) -> Result<Vec<T>, String> {
+fn read_list<T>(node: &Yaml, read: impl Fn(&Yaml) -> Result<T, String>) -> Result<Vec<T>, String> {
     match node {
-        YamlNode::Null => Ok(Vec::new()),
-        YamlNode::List(items) => {
+        Yaml::Null => Ok(Vec::new()),
+        Yaml::List(items) => {
             let numbered = items.iter().zip(1..);
             numbered.map(|(item, number)| read(&item.value).map_err(|what| format!("entry {number}: {what}"))).collect()
         }
@@ -126,8 +126,8 @@ pub(super) struct Choices<T>(std::marker::PhantomData<T>);
 impl<T: NamedValues> ValueFormat for Choices<T> {
     type Value = Vec<T>;
 
-    fn parse(node: &YamlNode) -> Result<Vec<T>, String> {
-        TextList::parse(node)?.into_iter().map(|name| Choice::parse(&YamlNode::Scalar(name))).collect()
+    fn parse(node: &Yaml) -> Result<Vec<T>, String> {
+        TextList::parse(node)?.into_iter().map(|name| Choice::parse(&Yaml::Scalar(name))).collect()
     }
 
     fn to_json(value: &Vec<T>) -> Value {
@@ -141,7 +141,7 @@ pub(super) struct RoleConfigs;
 impl ValueFormat for RoleConfigs {
     type Value = BTreeMap<String, RoleConfig>;
 
-    fn parse(node: &YamlNode) -> Result<Self::Value, String> {
+    fn parse(node: &Yaml) -> Result<Self::Value, String> {
         let mut roles = BTreeMap::new();
         read_map(node, "a map of role names", |name, role| {
             Some(read_role(role).map(|role| drop(roles.insert(name.to_owned(), role))))
@@ -164,10 +164,10 @@ impl ValueFormat for RoleConfigs {
     }
 }
 
-fn read_role(node: &YamlNode) -> Result<RoleConfig, String> {
+fn read_role(node: &Yaml) -> Result<RoleConfig, String> {
     const QUOTED: &str = "a text in quotes, such as '{team=\"shop\"}'";
     let mut role = RoleConfig::default();
-    let not_empty = |node: &YamlNode, allowed: &str| match scalar(node, allowed)?.trim() {
+    let not_empty = |node: &Yaml, allowed: &str| match scalar(node, allowed)?.trim() {
         "" => Err(format!("it is empty; allowed: {allowed}")),
         text => Ok(text.to_owned()),
     };
@@ -177,15 +177,15 @@ fn read_role(node: &YamlNode) -> Result<RoleConfig, String> {
         |key, value| {
             Some(match (key, value) {
                 ("rights", _) => Choices::parse(value).map(|rights| role.rights = rights),
-                ("select", YamlNode::List(items)) if !items.is_empty() => {
+                ("select", Yaml::List(items)) if !items.is_empty() => {
                     read_list(value, |item| not_empty(item, QUOTED)).map(|select| role.select = select)
                 }
-                ("select", YamlNode::List(_)) => Err("it is empty; leave it out for all streams".to_owned()),
+                ("select", Yaml::List(_)) => Err("it is empty; leave it out for all streams".to_owned()),
                 ("select", _) => not_empty(value, QUOTED).map(|selector| role.select = vec![selector]),
                 ("lines", _) => {
                     not_empty(value, "stages in quotes, such as '!= \"audit\"'").map(|lines| role.lines = lines)
                 }
-                ("redact", YamlNode::Null) => Err("it is empty; allowed: a list of patterns, such as [all]".to_owned()),
+                ("redact", Yaml::Null) => Err("it is empty; allowed: a list of patterns, such as [all]".to_owned()),
                 ("redact", _) => TextList::parse(value).map(|names| role.redact = names),
                 ("keep_labels", _) => TextList::parse(value).map(|names| role.keep_labels = names),
                 ("fast_volumes", _) => Flag::parse(value).map(|flag| role.fast_volumes = flag),
@@ -209,7 +209,7 @@ pub(super) struct RoleMap;
 impl ValueFormat for RoleMap {
     type Value = Vec<RoleMapping>;
 
-    fn parse(node: &YamlNode) -> Result<Self::Value, String> {
+    fn parse(node: &Yaml) -> Result<Self::Value, String> {
         read_list(node, |entry| {
             let mut mapping = RoleMapping { claim: String::new(), role: String::new(), tenants: None };
             let tenants = |names: Vec<String>| Tenants::parse(&names).map_err(|error| error.to_string());
@@ -247,7 +247,7 @@ impl Issuers {
 impl ValueFormat for Issuers {
     type Value = Vec<IssuerConfig>;
 
-    fn parse(node: &YamlNode) -> Result<Self::Value, String> {
+    fn parse(node: &Yaml) -> Result<Self::Value, String> {
         let keys = || CONFIG_KEYS.iter().filter_map(|key| Some((key.path.strip_prefix(Self::PREFIX)?, key)));
         let allowed = keys().map(|(name, _)| name).collect::<Vec<_>>().join(", ");
         read_list(node, |entry| {
@@ -280,7 +280,7 @@ pub(super) struct Networks;
 impl ValueFormat for Networks {
     type Value = Vec<IpNet>;
 
-    fn parse(node: &YamlNode) -> Result<Self::Value, String> {
+    fn parse(node: &Yaml) -> Result<Self::Value, String> {
         let network = |text: &String| {
             let parsed = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
             parsed.map_err(|_| format!("{text:?} is no address or network; allowed: 10.0.0.7, 10.0.0.0/8, fd00::/8"))
@@ -299,7 +299,7 @@ pub(super) struct OwnPatterns;
 impl ValueFormat for OwnPatterns {
     type Value = Patterns;
 
-    fn parse(node: &YamlNode) -> Result<Patterns, String> {
+    fn parse(node: &Yaml) -> Result<Patterns, String> {
         let own = read_list(node, |entry| {
             let mut own = OwnPattern::default();
             read_map(entry, "name, pattern, replacement", |key, value| {

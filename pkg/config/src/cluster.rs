@@ -8,11 +8,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::Value;
+use tailwater_yaml::Yaml;
 
 use super::Config;
 use super::formats::{Choice, NamedValues, TextList, ValueFormat};
 use super::storage::Secret;
-use super::yaml::YamlNode;
 
 /// Default port of gossip, the same as in Loki.
 pub(super) const GOSSIP_PORT: u16 = 7946;
@@ -51,7 +51,7 @@ pub(super) struct Targets;
 impl ValueFormat for Targets {
     type Value = Target;
 
-    fn parse(node: &YamlNode) -> Result<Target, String> {
+    fn parse(node: &Yaml) -> Result<Target, String> {
         let names = TextList::parse(node)?;
         let has = |wanted: &[&str]| names.iter().any(|name| wanted.contains(&name.to_ascii_lowercase().as_str()));
         match (has(&["all", "ingester", "write"]), has(&["all", "querier", "read", "backend"])) {

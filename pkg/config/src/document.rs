@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use serde_saphyr::Spanned;
+use tailwater_yaml::{Node, Pair, Yaml};
 
 use super::variables::{self, Environment};
-use super::yaml::YamlNode;
 use super::{ConfigError, suggest};
 
 /// Most errors that are reported. A file with more is no configuration.
@@ -56,7 +55,7 @@ impl Report {
     /// Warns if a setting that is in use refers to variables without a value.
     pub(super) fn warn_if_unset(&mut self, setting: &Setting) {
         if let Some(unset) = setting.unset_text() {
-            let effect = if setting.value == YamlNode::Null { "the default applies" } else { "it is left out" };
+            let effect = if setting.value == Yaml::Null { "the default applies" } else { "it is left out" };
             self.warn(setting, &format!("{unset}, so {effect}"));
         }
     }
@@ -81,7 +80,7 @@ pub(super) struct Setting {
     /// Dotted key.
     pub(super) path: String,
     /// Value with variables expanded.
-    pub(super) value: YamlNode,
+    pub(super) value: Yaml,
     /// Source and position of the value.
     pub(super) at: String,
     /// Source and position of the key.
@@ -98,7 +97,7 @@ impl Setting {
     pub(super) fn new(path: &str, value: &str, at: &str) -> Self {
         Self {
             path: path.to_owned(),
-            value: YamlNode::Scalar(value.to_owned()),
+            value: Yaml::Scalar(value.to_owned()),
             at: at.to_owned(),
             key_at: at.to_owned(),
             unexpanded: None,
@@ -119,15 +118,12 @@ impl Setting {
     }
 }
 
-/// A key of a map with its value.
-pub(super) type Pair = (Spanned<YamlNode>, Spanned<YamlNode>);
-
 /// A parsed file.
 pub(super) struct Document<'a> {
     name: &'a str,
     lines: Vec<&'a str>,
     environment: &'a Environment,
-    root: YamlNode,
+    root: Yaml,
     /// True if references are hidden instead of expanded, for an import.
     pub(super) hides_references: bool,
 }
@@ -135,22 +131,12 @@ pub(super) struct Document<'a> {
 impl<'a> Document<'a> {
     /// Parses a file. One that is not YAML is reported, and has no settings.
     pub(super) fn parse(text: &'a str, name: &'a str, environment: &'a Environment, report: &mut Report) -> Self {
-        let root = serde_saphyr::from_str::<Option<YamlNode>>(&variables::mask(text)).unwrap_or_else(|error| {
-            let at =
-                error.location().map_or_else(|| name.to_owned(), |l| format!("{name}:{}:{}", l.line(), l.column()));
-            // Text from web pages has these, and the parser fails at a later place.
-            let invisible = text.lines().position(|line| line.contains('\u{a0}'));
-            let hint = invisible.map_or(String::new(), |index| format!("; line {} has a no-break space", index + 1));
-            report.error(&at, format!("not YAML: {}{hint}", error.without_snippet()));
-            None
+        let root = variables::parse_document(text).unwrap_or_else(|error| {
+            let at = if error.position.is_known() { format!("{name}:{}", error.position) } else { name.to_owned() };
+            report.error(&at, format!("not YAML: {error}{}", tailwater_yaml::no_break_space_hint(text)));
+            Yaml::Null
         });
-        Self {
-            name,
-            lines: text.lines().collect(),
-            environment,
-            root: root.unwrap_or(YamlNode::Null),
-            hides_references: false,
-        }
+        Self { name, lines: text.lines().collect(), environment, root, hides_references: false }
     }
 
     /// The keys at the top level.
@@ -188,7 +174,7 @@ impl<'a> Document<'a> {
         Setting {
             path,
             value,
-            at: self.position(if written.referenced.line() > 0 { written } else { key }),
+            at: self.position(if written.position.is_known() { written } else { key }),
             key_at: self.position(key),
             unexpanded: written.value.text().filter(|text| text.contains("${")).map(str::to_owned),
             spelling: self.spelling(written),
@@ -201,23 +187,23 @@ impl<'a> Document<'a> {
         Setting { value: pair.1.value.clone(), unexpanded: None, unset: BTreeSet::new(), ..self.setting(path, pair) }
     }
 
-    pub(super) fn position(&self, node: &Spanned<YamlNode>) -> String {
-        format!("{}:{}:{}", self.name, node.referenced.line(), node.referenced.column())
+    pub(super) fn position(&self, node: &Node) -> String {
+        format!("{}:{}", self.name, node.position)
     }
 
-    fn spelling(&self, node: &Spanned<YamlNode>) -> Option<String> {
+    fn spelling(&self, node: &Node) -> Option<String> {
         node.value.text()?.parse::<f64>().ok()?;
-        let line = self.lines.get((node.defined.line() as usize).checked_sub(1)?)?;
-        let rest = line.chars().skip((node.defined.column() as usize).checked_sub(1)?);
+        let line = self.lines.get(node.definition.line.checked_sub(1)?)?;
+        let rest = line.chars().skip(node.definition.column.checked_sub(1)?);
         let word: String = rest.take_while(|c| c.is_ascii_alphanumeric() || "+-._".contains(*c)).collect();
         (!word.is_empty()).then_some(word)
     }
 }
 
-fn pairs(node: &YamlNode) -> Result<&[Pair], String> {
+fn pairs(node: &Yaml) -> Result<&[Pair], String> {
     match node {
-        YamlNode::Null => Ok(&[]),
-        YamlNode::Map(pairs) => Ok(pairs),
+        Yaml::Null => Ok(&[]),
+        Yaml::Map(pairs) => Ok(pairs),
         other => Err(format!("found {} where settings are expected", other.kind())),
     }
 }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use serde_json::Value;
 use tailwater_golang::duration;
 use tailwater_model::parse::{SIZE_UNITS, parse_size};
+use tailwater_yaml::Yaml;
 
 use super::ServerConfig;
-use super::yaml::YamlNode;
 
 /// A value format.
 pub(super) trait ValueFormat {
@@ -17,13 +17,13 @@ pub(super) trait ValueFormat {
     type Value;
 
     /// Parses a value. The error states what is wrong and what is allowed.
-    fn parse(node: &YamlNode) -> Result<Self::Value, String>;
+    fn parse(node: &Yaml) -> Result<Self::Value, String>;
 
     /// Formats a value as in the configuration file.
     fn to_json(value: &Self::Value) -> Value;
 }
 
-pub(super) fn scalar<'n>(node: &'n YamlNode, allowed: &str) -> Result<&'n str, String> {
+pub(super) fn scalar<'n>(node: &'n Yaml, allowed: &str) -> Result<&'n str, String> {
     node.text().ok_or_else(|| format!("found {}; allowed: {allowed}", node.kind()))
 }
 
@@ -33,7 +33,7 @@ pub(super) struct Flag;
 impl ValueFormat for Flag {
     type Value = bool;
 
-    fn parse(node: &YamlNode) -> Result<bool, String> {
+    fn parse(node: &Yaml) -> Result<bool, String> {
         const ALLOWED: &str = "true or false";
         match scalar(node, ALLOWED)?.to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" => Ok(true),
@@ -53,8 +53,8 @@ pub(super) struct OptionalFlag;
 impl ValueFormat for OptionalFlag {
     type Value = Option<bool>;
 
-    fn parse(node: &YamlNode) -> Result<Option<bool>, String> {
-        if *node == YamlNode::Null { Ok(None) } else { Flag::parse(node).map(Some) }
+    fn parse(node: &Yaml) -> Result<Option<bool>, String> {
+        if *node == Yaml::Null { Ok(None) } else { Flag::parse(node).map(Some) }
     }
 
     fn to_json(value: &Option<bool>) -> Value {
@@ -68,8 +68,8 @@ pub(super) struct Text;
 impl ValueFormat for Text {
     type Value = String;
 
-    fn parse(node: &YamlNode) -> Result<String, String> {
-        if *node == YamlNode::Null { Ok(String::new()) } else { scalar(node, "a text").map(str::to_owned) }
+    fn parse(node: &Yaml) -> Result<String, String> {
+        if *node == Yaml::Null { Ok(String::new()) } else { scalar(node, "a text").map(str::to_owned) }
     }
 
     fn to_json(value: &String) -> Value {
@@ -83,7 +83,7 @@ pub(super) struct Keyword;
 impl ValueFormat for Keyword {
     type Value = String;
 
-    fn parse(node: &YamlNode) -> Result<String, String> {
+    fn parse(node: &Yaml) -> Result<String, String> {
         Text::parse(node).map(|text| text.trim().to_ascii_lowercase())
     }
 
@@ -98,7 +98,7 @@ pub(super) struct LogLevel;
 impl ValueFormat for LogLevel {
     type Value = String;
 
-    fn parse(node: &YamlNode) -> Result<String, String> {
+    fn parse(node: &Yaml) -> Result<String, String> {
         Keyword::parse(node).map(|level| if level == "warning" { "warn".to_owned() } else { level })
     }
 
@@ -113,8 +113,8 @@ pub(super) struct FilePath;
 impl ValueFormat for FilePath {
     type Value = PathBuf;
 
-    fn parse(node: &YamlNode) -> Result<PathBuf, String> {
-        if *node == YamlNode::Null { Ok(PathBuf::new()) } else { scalar(node, "a folder").map(PathBuf::from) }
+    fn parse(node: &Yaml) -> Result<PathBuf, String> {
+        if *node == Yaml::Null { Ok(PathBuf::new()) } else { scalar(node, "a folder").map(PathBuf::from) }
     }
 
     fn to_json(value: &PathBuf) -> Value {
@@ -135,7 +135,7 @@ pub(super) struct Choice<T>(std::marker::PhantomData<T>);
 impl<T: NamedValues> ValueFormat for Choice<T> {
     type Value = T;
 
-    fn parse(node: &YamlNode) -> Result<T, String> {
+    fn parse(node: &Yaml) -> Result<T, String> {
         let allowed = T::ALL.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
         let text = scalar(node, &allowed)?;
         let found = T::ALL.iter().find(|(name, _)| name.eq_ignore_ascii_case(text));
@@ -153,14 +153,14 @@ pub(super) struct TextList;
 impl ValueFormat for TextList {
     type Value = Vec<String>;
 
-    fn parse(node: &YamlNode) -> Result<Vec<String>, String> {
+    fn parse(node: &Yaml) -> Result<Vec<String>, String> {
         match node {
-            YamlNode::Null => Ok(Vec::new()),
-            YamlNode::Scalar(text) => {
+            Yaml::Null => Ok(Vec::new()),
+            Yaml::Scalar(text) => {
                 Ok(text.split(',').map(str::trim).filter(|t| !t.is_empty()).map(str::to_owned).collect())
             }
-            YamlNode::List(items) => items.iter().map(|item| Text::parse(&item.value)).collect(),
-            YamlNode::Map(_) => Err("found a map of keys; allowed: a list of texts".to_owned()),
+            Yaml::List(items) => items.iter().map(|item| Text::parse(&item.value)).collect(),
+            Yaml::Map(_) => Err("found a map of keys; allowed: a list of texts".to_owned()),
         }
     }
 
@@ -178,7 +178,7 @@ where
 {
     type Value = T;
 
-    fn parse(node: &YamlNode) -> Result<T, String> {
+    fn parse(node: &Yaml) -> Result<T, String> {
         let allowed = || format!("a whole number from 0 to {}", largest::<T>());
         let text = scalar(node, &allowed())?;
         text.parse::<u64>()
@@ -199,8 +199,8 @@ pub(super) struct OptionalPort;
 impl ValueFormat for OptionalPort {
     type Value = Option<u16>;
 
-    fn parse(node: &YamlNode) -> Result<Option<u16>, String> {
-        if *node == YamlNode::Null { Ok(None) } else { Integer::parse(node).map(Some) }
+    fn parse(node: &Yaml) -> Result<Option<u16>, String> {
+        if *node == Yaml::Null { Ok(None) } else { Integer::parse(node).map(Some) }
     }
 
     fn to_json(value: &Option<u16>) -> Value {
@@ -214,7 +214,7 @@ pub(super) struct GrpcPort;
 impl ValueFormat for GrpcPort {
     type Value = Option<u16>;
 
-    fn parse(node: &YamlNode) -> Result<Option<u16>, String> {
+    fn parse(node: &Yaml) -> Result<Option<u16>, String> {
         OptionalPort::parse(node)
     }
 
@@ -254,7 +254,7 @@ pub(super) struct Mebibytes;
 impl ValueFormat for Mebibytes {
     type Value = f64;
 
-    fn parse(node: &YamlNode) -> Result<f64, String> {
+    fn parse(node: &Yaml) -> Result<f64, String> {
         const ALLOWED: &str = "a number of megabytes, such as 4 or 0.5";
         let text = scalar(node, ALLOWED)?;
         match text.parse::<f64>() {
@@ -274,7 +274,7 @@ pub(super) struct TimeSpan;
 impl ValueFormat for TimeSpan {
     type Value = Duration;
 
-    fn parse(node: &YamlNode) -> Result<Duration, String> {
+    fn parse(node: &Yaml) -> Result<Duration, String> {
         const ALLOWED: &str = "a duration such as 500ms, 30s, 1m30s, 721h or 7d";
         let text = scalar(node, ALLOWED)?;
         let bad = || format!("{text:?} is not a duration; allowed: {ALLOWED}");
@@ -298,7 +298,7 @@ where
 {
     type Value = T;
 
-    fn parse(node: &YamlNode) -> Result<T, String> {
+    fn parse(node: &Yaml) -> Result<T, String> {
         const ALLOWED: &str = "a size such as 65536, 256KB, 4MB or 1.5GB";
         let text = scalar(node, ALLOWED)?;
         parse_size(text)
@@ -321,8 +321,8 @@ fn format_size(bytes: u64) -> String {
 mod tests {
     use super::*;
 
-    fn text(t: &str) -> YamlNode {
-        YamlNode::Scalar(t.to_owned())
+    fn text(t: &str) -> Yaml {
+        Yaml::Scalar(t.to_owned())
     }
 
     #[test]
@@ -358,7 +358,7 @@ mod tests {
         for bad in ["", "-5s", "x", "5", "1y1"] {
             assert!(TimeSpan::parse(&text(bad)).unwrap_err().contains("allowed: a duration"), "{bad}");
         }
-        assert!(TimeSpan::parse(&YamlNode::List(Vec::new())).unwrap_err().starts_with("found a list"));
+        assert!(TimeSpan::parse(&Yaml::List(Vec::new())).unwrap_err().starts_with("found a list"));
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! The setting `server.allowed_hosts`, for which an empty list differs from no value.
 
 use serde_json::Value;
+use tailwater_yaml::Yaml;
 
 use super::formats::{TextList, ValueFormat};
-use super::yaml::YamlNode;
 
 /// Value format of an optional list of host names.
 pub(super) struct Hosts;
@@ -11,8 +11,8 @@ pub(super) struct Hosts;
 impl ValueFormat for Hosts {
     type Value = Option<Vec<String>>;
 
-    fn parse(node: &YamlNode) -> Result<Self::Value, String> {
-        if *node == YamlNode::Null {
+    fn parse(node: &Yaml) -> Result<Self::Value, String> {
+        if *node == Yaml::Null {
             return Ok(None);
         }
         TextList::parse(node)?.iter().map(|text| normalise(text)).collect::<Result<_, _>>().map(Some)

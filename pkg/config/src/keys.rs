@@ -3,6 +3,7 @@
 
 use serde_json::Value;
 use tailwater_model::Limits;
+use tailwater_yaml::Yaml;
 
 use super::Config;
 use super::auth::{Choices, Issuers, Networks, OwnPatterns, RoleConfigs, RoleMap};
@@ -15,7 +16,6 @@ use super::hosts::Hosts;
 use super::origins::Origins;
 use super::retention::RetentionRules;
 use super::storage::{OptionalBlockVersion, Secret};
-use super::yaml::YamlNode;
 
 /// A setting in `T`.
 pub(super) struct Key<T> {
@@ -27,7 +27,7 @@ pub(super) struct Key<T> {
     /// Returns the value as in the file.
     pub(super) get: fn(&T) -> Value,
     /// Parses a value from the file.
-    pub(super) set: fn(&mut T, &YamlNode) -> Result<(), String>,
+    pub(super) set: fn(&mut T, &Yaml) -> Result<(), String>,
 }
 
 macro_rules! keys {
@@ -37,7 +37,7 @@ macro_rules! keys {
             #[cfg(test)]
             format: stringify!($unit),
             get: |c: &$of| <$unit as ValueFormat>::to_json(&c.$($field).+),
-            set: |c: &mut $of, node: &YamlNode| <$unit as ValueFormat>::parse(node).map(|value| c.$($field).+ = value),
+            set: |c: &mut $of, node: &Yaml| <$unit as ValueFormat>::parse(node).map(|value| c.$($field).+ = value),
         } ),*]
     };
 }

@@ -27,7 +27,6 @@ mod sessions;
 mod storage;
 mod suggest;
 mod variables;
-mod yaml;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -8,13 +8,14 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use super::document::{Document, Pair, Report, Setting};
+use tailwater_yaml::{Pair, Yaml};
+
+use super::document::{Document, Report, Setting};
 use super::keys::{CONFIG_KEYS, LIMIT_KEYS};
 use super::loki::{self, LokiSettings};
 use super::overrides::{self, TenantSettings};
 use super::relocation::{self, StoredData};
 use super::variables::Environment;
-use super::yaml::YamlNode;
 use super::{Config, ConfigErrors, LoadedConfig, auth, check, cluster};
 
 /// Prefix of environment variables for settings: `server.http_listen_port` is
@@ -58,7 +59,7 @@ impl Draft {
         } else {
             return report.unknown(setting, path, PATHS.iter().map(String::as_str).chain(loki::keys::names()));
         };
-        let is_null = setting.value == YamlNode::Null;
+        let is_null = setting.value == Yaml::Null;
         match result.and_then(|()| check::check_value(&config, path)) {
             Ok(()) => {
                 // An empty variable must not mean "all addresses" or "no labels".
@@ -141,10 +142,10 @@ impl Loader {
     fn pair(&mut self, document: &Document<'_>, path: String, pair: &Pair) {
         let is_lokis = !PATHS.contains(&path) && loki::keys::root(&path).is_some();
         let is_section = PATHS.iter().any(|known| known.strip_prefix(&path).is_some_and(|rest| rest.starts_with('.')));
-        let is_list = PATHS.contains(&path) && matches!(pair.1.value, YamlNode::List(_));
+        let is_list = PATHS.contains(&path) && matches!(pair.1.value, Yaml::List(_));
         if path == "overrides" {
             self.tenant_settings.read(document, pair, &mut self.report);
-        } else if (is_section && !is_lokis && !is_list) || (is_lokis && matches!(pair.1.value, YamlNode::Map(_))) {
+        } else if (is_section && !is_lokis && !is_list) || (is_lokis && matches!(pair.1.value, Yaml::Map(_))) {
             for below in document.section(&path, pair, &mut self.report) {
                 self.pair(document, format!("{path}.{}", document.key(below)), below);
             }
@@ -156,7 +157,7 @@ impl Loader {
         } else {
             let mut setting = document.setting(path, pair);
             if SECRET_KEYS.contains(&setting.path.as_str())
-                && (setting.unset_text().is_some() || setting.value == YamlNode::Null)
+                && (setting.unset_text().is_some() || setting.value == Yaml::Null)
                 && let Some(text) = &setting.unexpanded
             {
                 self.report.warn(&setting, "a variable in it has no value, so the secret is the text as it stands");

@@ -3,9 +3,9 @@
 
 use http::Uri;
 use serde_json::Value;
+use tailwater_yaml::Yaml;
 
 use super::formats::{TextList, ValueFormat};
-use super::yaml::YamlNode;
 
 /// Value format of a list of origins.
 pub(super) struct Origins;
@@ -13,7 +13,7 @@ pub(super) struct Origins;
 impl ValueFormat for Origins {
     type Value = Vec<String>;
 
-    fn parse(node: &YamlNode) -> Result<Vec<String>, String> {
+    fn parse(node: &Yaml) -> Result<Vec<String>, String> {
         const ALLOWED: &str =
             "SCHEME://HOST or SCHEME://HOST:PORT in ASCII, without a path or wildcard, or '*' for all";
         let origin =

@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use tailwater_model::{Limits, TenantId, TenantLimits};
+use tailwater_yaml::{Pair, Yaml};
 
-use super::document::{Document, Pair, Report, Setting};
+use super::document::{Document, Report, Setting};
 use super::file::{self, FileText};
 use super::keys::{Key, LIMIT_KEYS};
 use super::variables::{self, Environment};
-use super::yaml::YamlNode;
 use super::{Config, ConfigErrors, auth, check, loki};
 
 /// Shortest interval between two reads of the files.
@@ -75,7 +75,7 @@ impl TenantSettings {
             let mut limits = all.get(&tenant).unwrap_or(&config.limits).clone();
             match (key.set)(&mut limits, &setting.value).and_then(|()| check::check_limit(&limits, key.path)) {
                 Ok(()) => drop(all.insert(tenant, limits)),
-                Err(_) if setting.value == YamlNode::Null => {}
+                Err(_) if setting.value == Yaml::Null => {}
                 Err(what) => report.invalid(&setting, &what),
             }
             if auth::is_guarding(&setting.path) && setting.unset_text().is_some() {

@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 use tailwater_logql::matchers::Matchers;
 use tailwater_logql::parse_selector;
 use tailwater_model::{DeletionMode, StreamRetention};
+use tailwater_yaml::{Node, Yaml};
 
 use super::formats::{NamedValues, TimeSpan, ValueFormat, scalar};
-use super::yaml::YamlNode;
 
 /// Shortest period of a rule, the same as in Loki.
 const MIN_PERIOD: Duration = Duration::from_secs(24 * 3600);
@@ -19,11 +19,11 @@ pub(super) struct RetentionRules;
 impl ValueFormat for RetentionRules {
     type Value = Vec<StreamRetention>;
 
-    fn parse(node: &YamlNode) -> Result<Vec<StreamRetention>, String> {
+    fn parse(node: &Yaml) -> Result<Vec<StreamRetention>, String> {
         match node {
-            YamlNode::Null => Ok(Vec::new()),
-            YamlNode::List(items) => {
-                let rule = |(index, item): (usize, &serde_saphyr::Spanned<YamlNode>)| {
+            Yaml::Null => Ok(Vec::new()),
+            Yaml::List(items) => {
+                let rule = |(index, item): (usize, &Node)| {
                     rule(&item.value).map_err(|what| format!("rule {}: {what}", index + 1))
                 };
                 items.iter().enumerate().map(rule).collect()
@@ -38,8 +38,8 @@ impl ValueFormat for RetentionRules {
     }
 }
 
-fn rule(node: &YamlNode) -> Result<StreamRetention, String> {
-    let YamlNode::Map(pairs) = node else {
+fn rule(node: &Yaml) -> Result<StreamRetention, String> {
+    let Yaml::Map(pairs) = node else {
         return Err(format!("found {}; allowed: {{selector, priority, period}}", node.kind()));
     };
     let (mut selector, mut priority, mut period) = (None, 0, None);
@@ -57,7 +57,7 @@ fn rule(node: &YamlNode) -> Result<StreamRetention, String> {
     Ok(StreamRetention { selector, priority, period })
 }
 
-fn read_selector(node: &YamlNode) -> Result<String, String> {
+fn read_selector(node: &Yaml) -> Result<String, String> {
     let text = scalar(node, "a stream selector such as '{app=\"x\"}'")?;
     parse_selector(text)
         .and_then(|matchers| Matchers::new(&matchers))
@@ -65,12 +65,12 @@ fn read_selector(node: &YamlNode) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-fn read_priority(node: &YamlNode) -> Result<i32, String> {
+fn read_priority(node: &Yaml) -> Result<i32, String> {
     let text = scalar(node, "a whole number")?;
     text.parse().map_err(|_| format!("{text:?} is not a whole number; the higher goes before"))
 }
 
-fn read_period(node: &YamlNode) -> Result<Duration, String> {
+fn read_period(node: &Yaml) -> Result<Duration, String> {
     let period = TimeSpan::parse(node)?;
     if period < MIN_PERIOD { Err("it is too short; allowed: 24h and more".to_owned()) } else { Ok(period) }
 }

@@ -11,10 +11,10 @@ use std::time::Duration;
 use serde_json::Value;
 use tailwater_store::block::BlockVersion;
 use tailwater_store::objects::{self, BackendOption};
+use tailwater_yaml::Yaml;
 
 use super::Config;
 use super::formats::{NamedValues, ValueFormat, scalar};
-use super::yaml::YamlNode;
 
 /// Replacement for a secret in the output.
 const HIDDEN: &str = "********";
@@ -58,10 +58,10 @@ pub(super) struct OptionalBlockVersion;
 impl ValueFormat for OptionalBlockVersion {
     type Value = Option<BlockVersion>;
 
-    fn parse(node: &YamlNode) -> Result<Self::Value, String> {
+    fn parse(node: &Yaml) -> Result<Self::Value, String> {
         const ALLOWED: &str = "1 or 2";
 
-        if *node == YamlNode::Null {
+        if *node == Yaml::Null {
             return Ok(None);
         }
 
@@ -269,8 +269,8 @@ impl fmt::Debug for Secret {
 impl ValueFormat for Secret {
     type Value = Self;
 
-    fn parse(node: &YamlNode) -> Result<Self, String> {
-        if *node == YamlNode::Null {
+    fn parse(node: &Yaml) -> Result<Self, String> {
+        if *node == Yaml::Null {
             return Ok(Self::default());
         }
         match scalar(node, "a text")? {

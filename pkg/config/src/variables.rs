@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 
-use super::yaml::YamlNode;
+use tailwater_yaml::{Dialect, Yaml};
 
 /// Environment variables by name.
 pub(super) type Environment = BTreeMap<String, String>;
@@ -73,13 +73,42 @@ fn translate(text: &str, from: [char; 7], to: [char; 7]) -> impl Iterator<Item =
     text.chars().map(move |c| from.iter().position(|known| *known == c).map_or(c, |index| to[index]))
 }
 
+/// Parses a document whose references are not expanded yet.
+pub(super) fn parse_document(text: &str) -> Result<Yaml, tailwater_yaml::Error> {
+    parse_masked(&mask(text))
+}
+
+fn parse_masked(text: &str) -> Result<Yaml, tailwater_yaml::Error> {
+    let mut root = tailwater_yaml::parse(text, Dialect::Checked)?.value;
+    unmask_all(&mut root);
+    Ok(root)
+}
+
+fn unmask_all(node: &mut Yaml) {
+    match node {
+        Yaml::Null => {}
+        Yaml::Scalar(text) => *text = unmask(text),
+        Yaml::List(items) => {
+            for item in items {
+                unmask_all(&mut item.value);
+            }
+        }
+        Yaml::Map(pairs) => {
+            for (key, value) in pairs {
+                unmask_all(&mut key.value);
+                unmask_all(&mut value.value);
+            }
+        }
+    }
+}
+
 /// Prepares a document for the YAML parser.
-pub(super) fn mask(document: &str) -> String {
+fn mask(document: &str) -> String {
     replace(document, |_, reference, out| out.extend(translate(reference.text, MASKED, MASKS)))
 }
 
 /// A scalar of a masked document as it was written.
-pub(super) fn unmask(text: &str) -> String {
+fn unmask(text: &str) -> String {
     translate(text, MASKS, MASKED).collect()
 }
 
@@ -98,25 +127,25 @@ pub(super) fn expand_text(text: &str, environment: &Environment, unset: &mut BTr
 }
 
 /// Expands the references in all values of a node. A value that becomes empty is null.
-pub(super) fn expand(node: &mut YamlNode, environment: &Environment, unset: &mut BTreeSet<String>) {
+pub(super) fn expand(node: &mut Yaml, environment: &Environment, unset: &mut BTreeSet<String>) {
     match node {
-        YamlNode::Scalar(text) if text.contains("${") => {
+        Yaml::Scalar(text) if text.contains("${") => {
             let text = expand_text(text, environment, unset);
             let bracketed = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
             *node = if matches!(text.as_str(), "" | "null") {
-                YamlNode::Null
+                Yaml::Null
             } else if bracketed.is_some_and(|inside| inside.parse::<Ipv6Addr>().is_err()) {
-                serde_saphyr::from_str(&text).unwrap_or(YamlNode::Scalar(text))
+                parse_masked(&text).unwrap_or(Yaml::Scalar(text))
             } else {
-                YamlNode::Scalar(text)
+                Yaml::Scalar(text)
             };
         }
-        YamlNode::List(items) => items.retain_mut(|item| {
+        Yaml::List(items) => items.retain_mut(|item| {
             expand(&mut item.value, environment, unset);
-            item.value != YamlNode::Null
+            item.value != Yaml::Null
         }),
-        YamlNode::Map(pairs) => pairs.iter_mut().for_each(|(_, value)| expand(&mut value.value, environment, unset)),
-        YamlNode::Scalar(_) | YamlNode::Null => {}
+        Yaml::Map(pairs) => pairs.iter_mut().for_each(|(_, value)| expand(&mut value.value, environment, unset)),
+        Yaml::Scalar(_) | Yaml::Null => {}
     }
 }
 
@@ -130,22 +159,22 @@ pub(super) fn hide_text(text: &str) -> String {
 }
 
 /// Applies [`hide_text`] to all values of a node.
-pub(super) fn hide(node: &mut YamlNode) {
+pub(super) fn hide(node: &mut Yaml) {
     match node {
-        YamlNode::Scalar(text) => *text = hide_text(text),
-        YamlNode::List(items) => items.iter_mut().for_each(|item| hide(&mut item.value)),
-        YamlNode::Map(pairs) => pairs.iter_mut().for_each(|(_, value)| hide(&mut value.value)),
-        YamlNode::Null => {}
+        Yaml::Scalar(text) => *text = hide_text(text),
+        Yaml::List(items) => items.iter_mut().for_each(|item| hide(&mut item.value)),
+        Yaml::Map(pairs) => pairs.iter_mut().for_each(|(_, value)| hide(&mut value.value)),
+        Yaml::Null => {}
     }
 }
 
 /// Returns true if a value of the node has a hidden reference.
-pub(super) fn has_hidden(node: &YamlNode) -> bool {
+pub(super) fn has_hidden(node: &Yaml) -> bool {
     match node {
-        YamlNode::Scalar(text) => text.contains(HIDDEN),
-        YamlNode::List(items) => items.iter().any(|item| has_hidden(&item.value)),
-        YamlNode::Map(pairs) => pairs.iter().any(|(_, value)| has_hidden(&value.value)),
-        YamlNode::Null => false,
+        Yaml::Scalar(text) => text.contains(HIDDEN),
+        Yaml::List(items) => items.iter().any(|item| has_hidden(&item.value)),
+        Yaml::Map(pairs) => pairs.iter().any(|(_, value)| has_hidden(&value.value)),
+        Yaml::Null => false,
     }
 }
 

@@ -9,11 +9,11 @@ use parking_lot::Mutex;
 use tailwater_model::format::format_count;
 use tailwater_source::scrape::{self, Discovered, FileTarget};
 use tailwater_source::{KubernetesOptions, NoticeKind, Sink};
+use tailwater_yaml::Dialect;
 use tokio::sync::watch;
 use tokio::task::block_in_place;
 
 use crate::config::item::{Findings, Item};
-use crate::config::yaml::Node;
 use crate::relabel::{self, Rules};
 
 /// Interval at which the files of `file_sd_configs` are read.
@@ -157,7 +157,8 @@ impl Discovery {
 }
 
 fn listed_targets(file: &str, text: &str) -> Result<Vec<Discovered>, String> {
-    let root = Node::parse(text).map_err(|((line, column), problem)| format!("{file}:{line}:{column}: {problem}"))?;
+    let root = tailwater_yaml::parse(text, Dialect::Verbatim)
+        .map_err(|error| format!("{file}:{}: {error}", error.position))?;
     let findings = Findings::new(file);
     let mut targets: Vec<_> = findings.root(&root).list().iter().flat_map(targets_of).collect();
     targets.iter_mut().for_each(|target| drop(target.insert("__meta_filepath".to_owned(), file.to_owned())));

@@ -12,10 +12,11 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tailwater_source::scrape::ForeignPositions;
 use tailwater_source::{Checkpoints, NoticeKind, Sink};
+use tailwater_yaml::{Dialect, Yaml};
 
 use crate::Error;
 use crate::config::PositionsConfig;
-use crate::config::yaml::{Kind, Node, yaml_text};
+use crate::config::yaml::yaml_text;
 
 type Entries = BTreeMap<String, String>;
 
@@ -30,15 +31,22 @@ fn header(body: &str) -> String {
 }
 
 fn parse(text: &str) -> Result<Entries, String> {
-    let root = Node::parse(text).map_err(|((line, _), problem)| format!("line {line}: {problem}"))?;
-    let positions = match (&root.kind, root.get("positions")) {
-        (Kind::Null, _) => return Ok(Entries::new()),
-        (_, Some(positions @ Node { kind: Kind::Map(_) | Kind::Null, .. })) => positions,
-        _ => return Err("it has no map `positions`".to_owned()),
+    let root = tailwater_yaml::parse(text, Dialect::Verbatim)
+        .map_err(|error| format!("line {}: {error}", error.position.line))?;
+    if root.value == Yaml::Null {
+        return Ok(Entries::new());
+    }
+    let Some(positions @ (Yaml::Map(_) | Yaml::Null)) = root.value.get("positions") else {
+        return Err("it has no map `positions`".to_owned());
     };
-    let entry =
-        |(key, value): &(Node, Node)| Some((key.text()?.to_owned(), value.text().unwrap_or_default().to_owned()));
-    Ok(positions.pairs().iter().filter_map(entry).collect())
+
+    let mut entries = Entries::new();
+    for (key, node) in positions.pairs() {
+        if let Some(key) = key.value.text() {
+            entries.insert(key.to_owned(), node.value.text().unwrap_or_default().to_owned());
+        }
+    }
+    Ok(entries)
 }
 
 #[derive(Default)]

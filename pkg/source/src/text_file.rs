@@ -30,9 +30,7 @@ pub fn read_yaml<T: DeserializeOwned + Default>(path: &Path) -> Result<T, Error>
     // Otherwise the label value `no` would become `false`.
     let options = serde_saphyr::options! { strict_booleans: true };
     serde_saphyr::from_str_with_options::<Option<T>>(&text, options).map(Option::unwrap_or_default).map_err(|error| {
-        // Text from web pages has these, and the parser fails at a later place.
-        let invisible = text.lines().position(|line| line.contains('\u{a0}'));
-        let hint = invisible.map_or(String::new(), |index| format!("; line {} has a no-break space", index + 1));
+        let hint = tailwater_yaml::no_break_space_hint(&text);
         Error::Usage(format!("{}: {}{hint}", path.display(), error.without_snippet()))
     })
 }

@@ -12,6 +12,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use tailwater_yaml::Yaml;
+
 use self::output::Output;
 use super::document::{Report, Setting};
 use super::formats::{Choice, ValueFormat as _};
@@ -19,7 +21,6 @@ use super::loader::{self, Draft, Loader};
 use super::loki::{self, LokiSettings};
 use super::overrides::TenantSettings;
 use super::variables::{self, Environment};
-use super::yaml::YamlNode;
 use super::{Config, ConfigError, ConfigErrors, auth, check, cluster, file};
 
 /// Keys of Loki that decide how others are translated. Their variables are expanded.
@@ -145,7 +146,7 @@ fn translate_store(loki: &mut LokiSettings, draft: &mut Draft, report: &mut Repo
         written.insert(setting.path.clone(), setting.clone());
         let sample = SAMPLES.iter().find(|(key, _)| setting.path.ends_with(key));
         if let Some((_, sample)) = sample.filter(|_| variables::has_hidden(&setting.value)) {
-            setting.value = YamlNode::Scalar((*sample).to_owned());
+            setting.value = Yaml::Scalar((*sample).to_owned());
         }
     }
     let (mut translated, mut locations) = (draft.clone(), Report::default());

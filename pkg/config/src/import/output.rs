@@ -4,9 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tailwater_yaml::Yaml;
+
 use crate::document::Setting;
 use crate::variables;
-use crate::yaml::YamlNode;
 
 /// Width of comments.
 const COLUMNS: usize = 100;
@@ -121,14 +122,14 @@ fn written(setting: &Setting) -> String {
 }
 
 /// A node in one line.
-pub(super) fn flow(node: &YamlNode) -> String {
+pub(super) fn flow(node: &Yaml) -> String {
     match node {
-        YamlNode::Null => "null".to_owned(),
-        YamlNode::Scalar(text) => scalar(text),
-        YamlNode::List(items) => {
+        Yaml::Null => "null".to_owned(),
+        Yaml::Scalar(text) => scalar(text),
+        Yaml::List(items) => {
             format!("[{}]", items.iter().map(|item| flow(&item.value)).collect::<Vec<_>>().join(", "))
         }
-        YamlNode::Map(pairs) => {
+        Yaml::Map(pairs) => {
             let pairs: Vec<_> =
                 pairs.iter().map(|(key, value)| format!("{}: {}", flow(&key.value), flow(&value.value))).collect();
             format!("{{{}}}", pairs.join(", "))
@@ -160,9 +161,10 @@ fn scalar(text: &str) -> String {
 }
 
 /// Reads a text as an item of a list, where YAML is strictest.
-fn parse(text: &str) -> Option<YamlNode> {
-    let YamlNode::List(mut items) = serde_saphyr::from_str(&variables::mask(&format!("[{text}]"))).ok()? else {
-        return None;
-    };
-    items.pop().filter(|_| items.is_empty() && text != "-").map(|item| item.value)
+fn parse(text: &str) -> Option<Yaml> {
+    let Ok(Yaml::List(items)) = variables::parse_document(&format!("[{text}]")) else { return None };
+    match &items[..] {
+        [item] if text != "-" => Some(item.value.clone()),
+        _ => None,
+    }
 }

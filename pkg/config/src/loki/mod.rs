@@ -12,10 +12,11 @@ mod tests;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
+use tailwater_yaml::Yaml;
+
 use super::document::{Report, Setting};
 use super::formats::{Flag, TimeSpan, ValueFormat};
 use super::loader::Draft;
-use super::yaml::YamlNode;
 
 pub(super) const UNKNOWN_LOCATION: &str =
     "the location of the data is unknown; set the variable, or write ${NAME:-default}";
@@ -46,7 +47,7 @@ pub(super) struct LokiSettings(BTreeMap<String, (Setting, Cell<bool>)>);
 
 impl LokiSettings {
     pub(super) fn insert(&mut self, setting: Setting) {
-        let is_empty = setting.value == YamlNode::Null || setting.value.text() == Some("");
+        let is_empty = setting.value == Yaml::Null || setting.value.text() == Some("");
         if !is_empty || setting.unset_text().is_some() {
             self.0.insert(setting.path.clone(), (setting, Cell::new(false)));
         }
@@ -177,8 +178,8 @@ pub(super) fn apply_equivalents(loki: &LokiSettings, draft: &mut Draft, report: 
 
 fn derive(setting: &Setting, to: &str, draft: &mut Draft, report: &mut Report) {
     match &setting.value {
-        YamlNode::Null => {}
-        YamlNode::Scalar(text) => draft.derive(to, text, setting, report),
+        Yaml::Null => {}
+        Yaml::Scalar(text) => draft.derive(to, text, setting, report),
         other => report.invalid(setting, &format!("found {}; allowed: a single value", other.kind())),
     }
 }
@@ -219,7 +220,7 @@ fn apply_retention(loki: &LokiSettings, draft: &mut Draft, report: &mut Report) 
     let deletes = is_true(loki.take("table_manager.retention_deletes_enabled"));
     let Some(period) = loki.take("table_manager.retention_period") else { return };
     let (config, own) = (&draft.config, "limits_config.retention_period");
-    if is_zero(period) || period.value == YamlNode::Null {
+    if is_zero(period) || period.value == Yaml::Null {
         return;
     }
     if !deletes {

@@ -4,12 +4,12 @@
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use tailwater_store::objects::BackendOption;
+use tailwater_yaml::Yaml;
 
 use super::{LokiSettings, UNKNOWN_LOCATION, is_true, location, s3};
 use crate::Secret;
 use crate::document::{Report, Setting};
 use crate::loader::Draft;
-use crate::yaml::YamlNode;
 
 const WAY_OUT: &str =
     "set storage.url (--storage-url) to a folder, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";
@@ -84,19 +84,19 @@ fn sections(parents: &[&str], kind: &str) -> Vec<String> {
 /// which must not change with the date.
 fn last_period<'l>(loki: &'l LokiSettings, report: &mut Report) -> Option<(String, &'l Setting)> {
     let setting = loki.peek("schema_config.configs")?;
-    let YamlNode::List(items) = &setting.value else {
+    let Yaml::List(items) = &setting.value else {
         report.invalid(
             setting,
             &format!("found {}; allowed: a list of periods, each after a dash", setting.value.kind()),
         );
         return None;
     };
-    if setting.unset_text().is_some() && items.last()?.value.get("object_store") == Some(&YamlNode::Null) {
+    if setting.unset_text().is_some() && items.last()?.value.get("object_store") == Some(&Yaml::Null) {
         report.invalid(setting, UNKNOWN_LOCATION);
         return None;
     }
     let periods = items.iter().filter_map(|item| {
-        let text = |key| item.value.get(key).and_then(YamlNode::text).filter(|text| !text.is_empty());
+        let text = |key| item.value.get(key).and_then(Yaml::text).filter(|text| !text.is_empty());
         // Without `object_store`, Loki keeps chunks in the database of the index.
         let database = text("store").filter(|store| !matches!(*store, "tsdb" | "boltdb" | "boltdb-shipper"));
         let from = text("from").and_then(|from| from.get(..10)?.parse::<Date>().ok());

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tailwater_model::{Backoff, Labels};
+use tailwater_yaml::Node;
 
 use super::Overrides;
 use super::item::{Findings, Item};
-use super::yaml::Node;
 
 /// The keys that all of Prometheus's HTTP clients have.
 pub(super) const HTTP_KEYS: &str = "basic_auth bearer_token bearer_token_file authorization oauth2 tls_config proxy_url \
@@ -210,7 +210,7 @@ impl Client {
 /// The clients of the file, and that of the flags.
 pub(super) fn parse_all(root: &Item<'_>, overrides: &Overrides, findings: &Findings) -> Vec<Client> {
     let (mut flags, single) = (Node::default(), root.get("client"));
-    overrides.client.iter().for_each(|(path, value)| flags.set(&format!("client.{path}"), value));
+    overrides.client.iter().for_each(|(path, value)| flags.value.set(&format!("client.{path}"), value));
     let (mut items, flags) = (root.get("clients").list(), findings.root(&flags).get("client"));
     items.extend([single, flags].into_iter().filter(|item| item.get("url").is_set()));
     if items.is_empty() && !overrides.mode.is_dry_run {

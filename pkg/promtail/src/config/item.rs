@@ -8,8 +8,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use tailwater_golang::duration;
-
-use super::yaml::{Kind, Node, Place};
+use tailwater_yaml::{Node, Position, Yaml};
 
 /// Further findings are left out.
 const MAX_FINDINGS: usize = 200;
@@ -34,7 +33,7 @@ pub struct Finding {
     pub place: String,
     /// The key and the remark.
     pub text: String,
-    order: Place,
+    position: Position,
 }
 
 impl fmt::Display for Finding {
@@ -54,23 +53,29 @@ impl Findings {
         Self { file: file.to_owned(), all: RefCell::default() }
     }
 
-    pub(crate) fn add(&self, severity: Severity, order @ (line, column): Place, text: String) {
-        let place = if line == 0 { "command line".to_owned() } else { format!("{}:{line}:{column}", self.file) };
+    pub(crate) fn add(&self, severity: Severity, position: Position, text: String) {
+        let place = if position.is_known() { format!("{}:{position}", self.file) } else { "command line".to_owned() };
         let mut all = self.all.borrow_mut();
         if all.iter().filter(|known| known.severity == severity).count() < MAX_FINDINGS {
-            all.push(Finding { severity, place, text, order });
+            all.push(Finding { severity, place, text, position });
         }
     }
 
     pub(crate) fn root<'a>(&'a self, node: &'a Node) -> Item<'a> {
-        Item { node: Some(node), place: (1, 1), path: String::new(), is_lenient: false, findings: self }
+        Item {
+            node: Some(node),
+            place: Position { line: 1, column: 1 },
+            path: String::new(),
+            is_lenient: false,
+            findings: self,
+        }
     }
 
     /// The findings in the order of the file.
     pub(crate) fn finish(self) -> Vec<Finding> {
         let mut all = self.all.into_inner();
-        all.sort_by_key(|finding| finding.order);
-        all.dedup_by(|a, b| a.order == b.order && a.text == b.text);
+        all.sort_by_key(|finding| finding.position);
+        all.dedup_by(|a, b| a.position == b.position && a.text == b.text);
         all
     }
 }
@@ -79,7 +84,7 @@ impl Findings {
 #[derive(Clone)]
 pub(crate) struct Item<'a> {
     node: Option<&'a Node>,
-    place: Place,
+    place: Position,
     path: String,
     /// True inside a stage, where Promtail ignores unknown keys and the case of known ones.
     is_lenient: bool,
@@ -123,7 +128,7 @@ impl<'a> Item<'a> {
         Self { path: format!("{} {name:?}", self.path), ..self.clone() }
     }
 
-    fn child(&self, key: &str, node: Option<&'a Node>, place: Place) -> Self {
+    fn child(&self, key: &str, node: Option<&'a Node>, place: Position) -> Self {
         let separator = if self.path.is_empty() { "" } else { "." };
         Self { node, place, path: format!("{}{separator}{key}", self.path), ..*self }
     }
@@ -134,11 +139,16 @@ impl<'a> Item<'a> {
     }
 
     pub(crate) fn is_set(&self) -> bool {
-        self.node.is_some_and(|node| !matches!(node.kind, Kind::Null))
+        self.value().is_some()
+    }
+
+    /// The value, unless it is missing or null.
+    fn value(&self) -> Option<&'a Yaml> {
+        self.node.map(|node| &node.value).filter(|value| **value != Yaml::Null)
     }
 
     pub(crate) fn is_list(&self) -> bool {
-        self.node.is_some_and(|node| matches!(node.kind, Kind::List(_)))
+        self.node.is_some_and(|node| matches!(node.value, Yaml::List(_)))
     }
 
     fn is_key(&self, name: &str, key: &str) -> bool {
@@ -146,23 +156,22 @@ impl<'a> Item<'a> {
     }
 
     pub(crate) fn get(&self, key: &str) -> Self {
-        let found = self
-            .node
-            .iter()
-            .flat_map(|node| node.pairs())
-            .find(|(name, _)| self.is_key(name.text().unwrap_or(""), key));
-        self.child(key, found.map(|(_, value)| value), found.map_or(self.place, |(name, _)| name.place))
+        let pairs = self.node.map_or(&[][..], |node| node.value.pairs());
+        match pairs.iter().find(|(name, _)| self.is_key(name.value.text().unwrap_or(""), key)) {
+            Some((name, value)) => self.child(key, Some(value), name.position),
+            None => self.child(key, None, self.place),
+        }
     }
 
     pub(crate) fn pairs(&self) -> Vec<(&'a str, Self)> {
-        let Some(node) = self.node.filter(|_| self.is_set()) else { return Vec::new() };
-        if !matches!(node.kind, Kind::Map(_)) {
+        let Some(map) = self.value() else { return Vec::new() };
+        if !matches!(map, Yaml::Map(_)) {
             self.error("write keys with values here");
         }
         let (mut pairs, mut seen) = (Vec::new(), HashSet::new());
-        for (key, value) in node.pairs() {
-            let name = key.text().unwrap_or_default();
-            let child = self.child(name, Some(value), key.place);
+        for (key, value) in map.pairs() {
+            let name = key.value.text().unwrap_or_default();
+            let child = self.child(name, Some(value), key.position);
             if seen.insert(name) { pairs.push((name, child)) } else { child.error("the key stands twice") }
         }
         pairs
@@ -189,10 +198,10 @@ impl<'a> Item<'a> {
         if self.is_set() && !self.is_list() {
             self.error("write a list here, each item after a dash");
         }
-        let items = self.node.iter().flat_map(|node| node.items()).enumerate();
+        let items = self.node.iter().flat_map(|node| node.value.items()).enumerate();
         let item = |(index, node): (usize, &'a Node)| Self {
             node: Some(node),
-            place: node.place,
+            place: node.position,
             path: format!("{}[{index}]", self.path),
             ..*self
         };
@@ -200,7 +209,7 @@ impl<'a> Item<'a> {
     }
 
     pub(crate) fn text(&self) -> Option<&'a str> {
-        self.node.filter(|_| self.is_set())?.text().or_else(|| self.fail("write a single value here"))
+        self.value()?.text().or_else(|| self.fail("write a single value here"))
     }
 
     /// The text, unless it is empty.

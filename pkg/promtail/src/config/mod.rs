@@ -11,11 +11,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tailwater_yaml::{Dialect, Node, Position};
+
 pub use self::client::{Authorization, Client, OAuth2, Secret, Tls};
 pub use self::item::{Finding, Severity};
 use self::item::{Findings, Item};
 use self::job::JobConfig;
-use self::yaml::Node;
 use crate::Error;
 use crate::stages::{Limits, Registry, Surroundings};
 
@@ -30,8 +31,12 @@ const SERVER_KEYS: &str = "http_listen_port http_listen_address http_listen_netw
 pub fn is_promtail_file(text: &str) -> bool {
     const MARKS: [&str; 3] = ["scrape_configs", "clients", "client"];
     // Variables may make the text invalid until they are replaced.
-    text.lines().any(|line| line.split_once(':').is_some_and(|(key, _)| MARKS.contains(&key)))
-        || Node::parse(text).is_ok_and(|root| MARKS.iter().any(|key| root.get(key).is_some()))
+    if text.lines().any(|line| line.split_once(':').is_some_and(|(key, _)| MARKS.contains(&key))) {
+        return true;
+    }
+
+    let root = tailwater_yaml::parse(text, Dialect::Verbatim).unwrap_or_default();
+    MARKS.iter().any(|key| root.value.get(key).is_some())
 }
 
 /// The ways of running that differ from the usual one.
@@ -136,8 +141,8 @@ impl Config {
     }
 
     fn read(node: &Node, overrides: &Overrides, findings: &Findings) -> Self {
-        let (root, mode, mut shown) = (findings.root(node), overrides.mode, String::new());
-        node.render("", 0, &mut shown);
+        let root = findings.root(node);
+        let mode = overrides.mode;
         root.keys(KEYS);
         for (key, reason) in [
             ("wal", "positions move only when a server has the lines, and a disk buffer holds the others"),
@@ -181,7 +186,7 @@ impl Config {
             ignores_invalid: positions.get("ignore_invalid_yaml").is_true(),
         };
         let (server, metrics) = (Server::parse(&root.get("server")), surroundings.metrics);
-        Self { server, clients, findings: Vec::new(), shown, positions, jobs, mode, metrics }
+        Self { server, clients, findings: Vec::new(), shown: yaml::render(&node.value), positions, jobs, mode, metrics }
     }
 
     /// The file of Promtail's positions.
@@ -206,44 +211,70 @@ impl Config {
 
 /// The tree of the file, with variables replaced and flags applied.
 fn document(text: &str, overrides: &Overrides, findings: &Findings) -> Option<Node> {
-    let refuse = |place, problem| findings.add(Severity::Error, place, problem);
-    let mut expanded = None;
-    if overrides.expands_variables {
-        for (line, number) in text.lines().zip(1..).filter(|(line, _)| !line.trim_start().starts_with('#')) {
-            let is_group =
-                |at: &usize| line[at + 2..].starts_with(|c: char| c.is_ascii_digit()) && !line[..*at].ends_with('$');
-            if let Some(at) = line.match_indices("${").map(|(at, _)| at).find(is_group) {
-                let text = "-config.expand-env makes ${1} empty; write $${1} or $1 for a group".to_owned();
-                findings.add(Severity::Warning, (number, at + 1), text);
+    let expanded = if overrides.expands_variables {
+        warn_of_expanded_groups(text, findings);
+        match variables::expand(text, &|name| std::env::var(name).ok()) {
+            Ok(expanded) => expanded,
+            Err((line, problem)) => {
+                findings.add(Severity::Error, Position { line, column: 1 }, problem);
+                return None;
             }
         }
-        let get = |name: &str| std::env::var(name).ok();
-        expanded = Some(variables::expand(text, &get).map_err(|(line, problem)| refuse((line, 1), problem)).ok()?);
     } else {
-        // A variable in a URL has a warning of its own.
-        let is_plain = |line: &str| !line.trim_start().starts_with('#') && !line.contains("url:");
-        for (line, number) in text.lines().zip(1..).filter(|(line, _)| is_plain(line)) {
-            let is_variable = |at: &usize| line[at + 2..].starts_with(|c: char| c.is_ascii_uppercase());
-            if let Some(at) = line.match_indices("${").map(|(at, _)| at).find(is_variable) {
-                let text = "this variable stays text, unless -config.expand-env=true is given".to_owned();
-                findings.add(Severity::Warning, (number, at + 1), text);
-            }
-        }
-    }
-    let invisible = text.lines().position(|line| line.contains('\u{a0}'));
-    let hint = invisible.map_or(String::new(), |index| format!("; line {} has a no-break space", index + 1));
-    let parsed = Node::parse(expanded.as_deref().unwrap_or(text));
-    let explain = |(place, problem): (_, String)| {
-        let hint = if problem.contains("escape") { "; put a text with backslashes in single quotes" } else { &hint };
-        refuse(place, format!("invalid YAML: {problem}{hint}"));
+        warn_of_unexpanded_variables(text, findings);
+        text.to_owned()
     };
-    let mut root = parsed.map_err(explain).ok()?;
-    overrides.values.iter().for_each(|(path, value)| root.set(path, value));
+
+    let mut root = match tailwater_yaml::parse(&expanded, Dialect::Verbatim) {
+        Ok(root) => root,
+        Err(error) => {
+            let hint = if error.message.contains("escape") {
+                "; put a text with backslashes in single quotes".to_owned()
+            } else {
+                tailwater_yaml::no_break_space_hint(text)
+            };
+            findings.add(Severity::Error, error.position, format!("invalid YAML: {error}{hint}"));
+            return None;
+        }
+    };
+
+    for (path, value) in &overrides.values {
+        root.value.set(path, value);
+    }
     // Without a URL of their own, the flags of a client are those of the file's single one.
-    if root.get("client").is_some() && !overrides.client.iter().any(|(path, _)| path == "url") {
-        overrides.client.iter().for_each(|(path, value)| root.set(&format!("client.{path}"), value));
+    if root.value.get("client").is_some() && !overrides.client.iter().any(|(path, _)| path == "url") {
+        for (path, value) in &overrides.client {
+            root.value.set(&format!("client.{path}"), value);
+        }
     }
     Some(root)
+}
+
+/// The lines that are no comments, with their numbers.
+fn setting_lines(text: &str) -> impl Iterator<Item = (&str, usize)> {
+    text.lines().zip(1..).filter(|(line, _)| !line.trim_start().starts_with('#'))
+}
+
+fn warn_of_expanded_groups(text: &str, findings: &Findings) {
+    for (line, number) in setting_lines(text) {
+        let is_group =
+            |at: &usize| line[at + 2..].starts_with(|c: char| c.is_ascii_digit()) && !line[..*at].ends_with('$');
+        if let Some(at) = line.match_indices("${").map(|(at, _)| at).find(is_group) {
+            let text = "-config.expand-env makes ${1} empty; write $${1} or $1 for a group".to_owned();
+            findings.add(Severity::Warning, Position { line: number, column: at + 1 }, text);
+        }
+    }
+}
+
+fn warn_of_unexpanded_variables(text: &str, findings: &Findings) {
+    // A variable in a URL has a warning of its own.
+    for (line, number) in setting_lines(text).filter(|(line, _)| !line.contains("url:")) {
+        let is_variable = |at: &usize| line[at + 2..].starts_with(|c: char| c.is_ascii_uppercase());
+        if let Some(at) = line.match_indices("${").map(|(at, _)| at).find(is_variable) {
+            let text = "this variable stays text, unless -config.expand-env=true is given".to_owned();
+            findings.add(Severity::Warning, Position { line: number, column: at + 1 }, text);
+        }
+    }
 }
 
 #[cfg(test)]
