@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tailwater_source::kubernetes::{Api, path};
-use tailwater_source::{Failure, KubernetesOptions, request_target};
+use tailwater_source::{KubernetesOptions, SourceError, request_target};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{Error, ErrorKind};
@@ -130,7 +130,7 @@ impl Cluster {
         let attempts = async {
             loop {
                 match self.api.call(method, target, body, right).await {
-                    Err(Failure { status: Some(429), delay, .. }) => {
+                    Err(SourceError { status: Some(429), delay, .. }) => {
                         sleep(delay.unwrap_or(Duration::from_secs(1))).await
                     }
                     result => return result,

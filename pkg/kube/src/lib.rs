@@ -68,8 +68,8 @@ impl Error {
     }
 }
 
-impl From<tailwater_source::Failure> for Error {
-    fn from(failure: tailwater_source::Failure) -> Self {
+impl From<tailwater_source::SourceError> for Error {
+    fn from(failure: tailwater_source::SourceError) -> Self {
         let kind = match failure.status {
             Some(401 | 403) => ErrorKind::Permission,
             Some(404) => ErrorKind::NotFound,

@@ -21,7 +21,7 @@ static HOST: LazyLock<String> = LazyLock::new(|| rustix::system::uname().nodenam
 
 /// A failed request or attempt to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct SourceError {
     /// The cause, for people.
     pub text: String,
     /// The HTTP status of a refusal.
@@ -30,7 +30,7 @@ pub struct Failure {
     pub delay: Option<Duration>,
 }
 
-impl Failure {
+impl SourceError {
     pub(crate) fn temporary(text: impl Into<String>) -> Self {
         Self { text: text.into(), status: None, delay: None }
     }
@@ -44,7 +44,7 @@ impl Failure {
     }
 
     /// A failure that somebody must repair.
-    pub(crate) fn lasting(text: impl Into<String>) -> Self {
+    pub(crate) fn permanent(text: impl Into<String>) -> Self {
         Self { delay: Some(REFUSAL_DELAY), ..Self::temporary(text) }
     }
 }
@@ -121,7 +121,7 @@ impl Context {
     }
 
     /// Reports a failure and waits for the next attempt. Returns false if there is to be none.
-    pub(crate) async fn retry(&self, name: &str, failure: Failure, backoff: &mut Backoff) -> bool {
+    pub(crate) async fn retry(&self, name: &str, failure: SourceError, backoff: &mut Backoff) -> bool {
         self.sink.notify(failure.kind(), name, &failure.text);
         (self.options.follow || failure.is_throttled())
             && self.pause(failure.delay.unwrap_or_else(|| backoff.next_delay())).await

@@ -9,7 +9,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 
-use crate::context::Failure;
+use crate::context::SourceError;
 use crate::lines::{EncodingChoice, LineReader};
 
 /// Time limit for the head of a response, and for each part of a body that is not a stream.
@@ -40,32 +40,36 @@ pub(crate) fn nullable<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>
     Ok(Option::deserialize(value)?.unwrap_or_default())
 }
 
-pub(crate) struct Body(UnsyncBoxBody<Bytes, Failure>);
+pub(crate) struct Body(UnsyncBoxBody<Bytes, SourceError>);
 
 impl Body {
     pub(crate) fn new(body: impl hyper::body::Body<Data = Bytes, Error: std::error::Error> + Send + 'static) -> Self {
         Self(
-            body.map_err(|error| Failure::temporary(format!("connection lost: {}", root_cause(&error)))).boxed_unsync(),
+            body.map_err(|error| SourceError::temporary(format!("connection lost: {}", root_cause(&error))))
+                .boxed_unsync(),
         )
     }
 
     /// The next bytes, or `None` at a normal end. Cancel-safe.
-    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, SourceError> {
         Ok(self.0.frame().await.transpose()?.map(|frame| frame.into_data().unwrap_or_default()))
     }
 
-    async fn bytes(mut self) -> Result<Vec<u8>, Failure> {
-        let (mut all, late) = (Vec::new(), |_| Failure::temporary("the response has stalled"));
+    async fn bytes(mut self) -> Result<Vec<u8>, SourceError> {
+        let (mut all, late) = (Vec::new(), |_| SourceError::temporary("the response has stalled"));
         while let Some(bytes) = tokio::time::timeout(TIMEOUT, self.next()).await.map_err(late)?? {
             all.extend_from_slice(&bytes);
             if all.len() > MAX_DOCUMENT_BYTES {
-                return Err(Failure::lasting(format!("a response is larger than {} MiB", MAX_DOCUMENT_BYTES >> 20)));
+                return Err(SourceError::permanent(format!(
+                    "a response is larger than {} MiB",
+                    MAX_DOCUMENT_BYTES >> 20
+                )));
             }
         }
         Ok(all)
     }
 
-    pub(crate) async fn json<T: DeserializeOwned>(self) -> Result<T, Failure> {
+    pub(crate) async fn json<T: DeserializeOwned>(self) -> Result<T, SourceError> {
         parse(&self.bytes().await?)
     }
 
@@ -81,8 +85,8 @@ impl Body {
     }
 }
 
-pub(crate) fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, Failure> {
-    serde_json::from_slice(json).map_err(|error| Failure::temporary(format!("a response cannot be read: {error}")))
+pub(crate) fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, SourceError> {
+    serde_json::from_slice(json).map_err(|error| SourceError::temporary(format!("a response cannot be read: {error}")))
 }
 
 /// A body with one JSON document per line.
@@ -94,7 +98,7 @@ impl JsonLines {
     }
 
     /// The next document, or `None` at a normal end. Cancel-safe.
-    pub(crate) async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Failure> {
+    pub(crate) async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, SourceError> {
         loop {
             match self.1.next_line() {
                 Ok(Some(line)) if line.text.trim_ascii().is_empty() => {}

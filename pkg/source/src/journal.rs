@@ -12,7 +12,7 @@ use tokio::process::Command;
 
 use crate::assembler::{Assembler, ClockCheck, UniqueTimesByStream, wait_until};
 use crate::checkpoint::{JournalPosition, Position};
-use crate::context::{BACKOFF, Context, Failure, first_of};
+use crate::context::{BACKOFF, Context, SourceError, first_of};
 use crate::lines::{EncodingChoice, LineReader};
 use crate::notice::{clock_time, gap_text};
 use crate::pipe::READ_BYTES;
@@ -295,10 +295,10 @@ impl Journal {
     }
 
     /// Runs `journalctl` once. Returns an error if it is to be run again.
-    async fn read(&mut self) -> Result<(), Failure> {
+    async fn read(&mut self) -> Result<(), SourceError> {
         let follow = self.context.options.follow && self.mode != Mode::History;
         let mut child = self.command(follow).spawn().map_err(|error| {
-            Failure::lasting(format!("cannot run journalctl: {error}; it is part of the package systemd"))
+            SourceError::permanent(format!("cannot run journalctl: {error}; it is part of the package systemd"))
         })?;
         let (Some(out), Some(mut err)) = (child.stdout.take(), child.stderr.take()) else { return Ok(()) };
         let errors = tokio::spawn(async move {
@@ -313,7 +313,10 @@ impl Journal {
             Some(Ok(status)) if status.success() && !follow => Ok(()),
             Some(_) => {
                 let errors = errors.await.unwrap_or_default();
-                Err(Failure::temporary(format!("journalctl has ended: {}", first_of(&[&errors, "no reason given"]))))
+                Err(SourceError::temporary(format!(
+                    "journalctl has ended: {}",
+                    first_of(&[&errors, "no reason given"])
+                )))
             }
         }
     }

@@ -36,7 +36,7 @@ mod timed;
 
 pub use checkpoint::{Checkpoints, Progress};
 pub use chunk::{Chunk, Entry, Stream};
-pub use context::Failure;
+pub use context::SourceError;
 pub use docker::compose::COMPOSE_FILES;
 pub use http::target as request_target;
 pub use ledger::{Counts, Ledger};

@@ -10,7 +10,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use futures_util::{SinkExt as _, StreamExt as _};
-use tailwater_source::Failure;
+use tailwater_source::SourceError;
 use tailwater_source::kubernetes::{Api, Connection, path};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -86,7 +86,7 @@ async fn forward(api: &Api, target: &str, port: u16, socket: &mut TcpStream) -> 
     let copied = match api.upgrade("GET", &format!("{target}?ports={port}"), &headers, RIGHT).await {
         Ok(connection) => copy_websocket(connection, socket).await,
         // A WebSocket also needs the right `get`, which roles made for kubectl lack.
-        Err(Failure { status: Some(400 | 403 | 405), .. }) => {
+        Err(SourceError { status: Some(400 | 403 | 405), .. }) => {
             spdy::copy(api.upgrade("POST", target, &spdy::HEADERS, RIGHT).await?, port, socket).await
         }
         Err(failure) => return Err(failure.into()),

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 
-use crate::context::Failure;
+use crate::context::SourceError;
 
 const STANDARD_SOCKET: &str = "/var/run/docker.sock";
 
@@ -47,7 +47,7 @@ fn json_text(file: &Path, pointer: &str) -> Option<String> {
 }
 
 impl Address {
-    pub(super) fn find(flag: Option<&str>) -> Result<Self, Failure> {
+    pub(super) fn find(flag: Option<&str>) -> Result<Self, SourceError> {
         let config = variable("DOCKER_CONFIG").map(PathBuf::from);
         let config = config.unwrap_or_else(|| std::env::home_dir().unwrap_or_default().join(".docker"));
         if let Some(url) = flag.map(str::to_owned).or_else(|| variable("DOCKER_HOST")) {
@@ -62,26 +62,28 @@ impl Address {
             let url = json_text(&config.join(format!("contexts/meta/{hash}/meta.json")), "/Endpoints/docker/Host");
             let unknown = format!("the Docker context {name:?} does not exist; \"docker context ls\" lists them");
             let certificates = Some(config.join(format!("contexts/tls/{hash}/docker"))).filter(|path| path.exists());
-            return Ok(Self { url: url.ok_or(Failure::lasting(unknown))?, certificates });
+            return Ok(Self { url: url.ok_or(SourceError::permanent(unknown))?, certificates });
         }
         let existing = |path: &str| Some(PathBuf::from(path)).filter(|path| path.exists());
         let socket = existing(STANDARD_SOCKET).or_else(user_socket).or_else(|| existing("/run/podman/podman.sock"));
         Ok(Self { url: format!("unix://{}", socket.unwrap_or(STANDARD_SOCKET.into()).display()), certificates: None })
     }
 
-    pub(super) async fn connect(&self) -> Result<Box<dyn Connection>, Failure> {
+    pub(super) async fn connect(&self) -> Result<Box<dyn Connection>, SourceError> {
         let (url, failed) = (&self.url, |error| self.failure(&error));
         let authority = match url.split_once("://") {
             Some(("unix", path)) => return Ok(Box::new(UnixStream::connect(path).await.map_err(failed)?)),
             Some(("tcp" | "http" | "https", authority)) => authority.trim_end_matches('/'),
             Some(("ssh", host)) => {
-                return Err(Failure::lasting(format!(
+                return Err(SourceError::permanent(format!(
                     "{url} is not supported. Forward the socket with ssh -L /tmp/docker.sock:{STANDARD_SOCKET} {host}, \
                      then set DOCKER_HOST=unix:///tmp/docker.sock"
                 )));
             }
             _ => {
-                return Err(Failure::lasting(format!("{url} is not supported; write unix:///PATH or tcp://HOST:PORT")));
+                return Err(SourceError::permanent(format!(
+                    "{url} is not supported; write unix:///PATH or tcp://HOST:PORT"
+                )));
             }
         };
         let with_port = authority.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
@@ -90,40 +92,41 @@ impl Address {
         let tcp = TcpStream::connect((host, port)).await.map_err(failed)?;
         let Some(folder) = &self.certificates else { return Ok(Box::new(tcp)) };
         let name =
-            ServerName::try_from(host.to_owned()).map_err(|error| Failure::lasting(format!("{url}: {error}")))?;
+            ServerName::try_from(host.to_owned()).map_err(|error| SourceError::permanent(format!("{url}: {error}")))?;
         Ok(Box::new(tls_connector(folder)?.connect(name, tcp).await.map_err(failed)?))
     }
 
-    fn failure(&self, error: &io::Error) -> Failure {
+    fn failure(&self, error: &io::Error) -> SourceError {
         let url = &self.url;
         match error.kind() {
-            io::ErrorKind::NotFound => Failure::temporary(format!(
+            io::ErrorKind::NotFound => SourceError::temporary(format!(
                 "no Docker engine at {url}: is it installed and running? DOCKER_HOST or \"docker context use\" name another."
             )),
             io::ErrorKind::ConnectionRefused => {
-                Failure::temporary(format!("the Docker engine at {url} is not running."))
+                SourceError::temporary(format!("the Docker engine at {url} is not running."))
             }
             io::ErrorKind::PermissionDenied => {
                 let path = url.trim_start_matches("unix://");
                 let rootless = user_socket().filter(|other| other != Path::new(path)).map(|other| {
                     format!(" Also, a rootless engine is at {0}: DOCKER_HOST=unix://{0}", other.display())
                 });
-                Failure::lasting(format!(
+                SourceError::permanent(format!(
                     "no permission for {path}. Join its group: sudo usermod -aG docker $USER, then log in again. \
                      (Members of it are root in effect.){}",
                     rootless.unwrap_or_default()
                 ))
             }
-            _ => Failure::temporary(format!("cannot connect to the Docker engine at {url}: {error}")),
+            _ => SourceError::temporary(format!("cannot connect to the Docker engine at {url}: {error}")),
         }
     }
 }
 
-fn tls_connector(folder: &Path) -> Result<TlsConnector, Failure> {
+fn tls_connector(folder: &Path) -> Result<TlsConnector, SourceError> {
     let invalid = |name: &str, error: &dyn std::fmt::Display| {
-        Failure::lasting(format!("{}: {error}", folder.join(name).display()))
+        SourceError::permanent(format!("{}: {error}", folder.join(name).display()))
     };
-    let read = |name: &str| crate::read_text(&folder.join(name)).map_err(|error| Failure::lasting(error.to_string()));
+    let read =
+        |name: &str| crate::read_text(&folder.join(name)).map_err(|error| SourceError::permanent(error.to_string()));
     let certificates = |name: &str| {
         CertificateDer::pem_slice_iter(read(name)?.as_bytes())
             .collect::<Result<Vec<_>, _>>()
@@ -133,7 +136,7 @@ fn tls_connector(folder: &Path) -> Result<TlsConnector, Failure> {
     roots.add_parsable_certificates(certificates("ca.pem")?);
     let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
-        .map_err(|error| Failure::lasting(format!("TLS: {error}")))?
+        .map_err(|error| SourceError::permanent(format!("TLS: {error}")))?
         .with_root_certificates(roots);
     if !folder.join("cert.pem").exists() {
         return Ok(Arc::new(builder.with_no_client_auth()).into());

@@ -12,7 +12,7 @@ use super::compose;
 use super::decoder::Decoder;
 use super::engine::{Details, Engine, LabelMap, label};
 use super::rotation::{FirstRead, RotationGuard, Verdict};
-use crate::context::{BACKOFF, Context, Failure, first_of};
+use crate::context::{BACKOFF, Context, SourceError, first_of};
 use crate::notice::ordinal;
 use crate::timed::{End, TimedInput, parse_time};
 use crate::{NoticeKind, Stream};
@@ -22,7 +22,7 @@ const EVENT_DELAY: Duration = Duration::from_millis(500);
 
 /// The supervisor's knowledge of a container. Each change wakes its reader.
 #[derive(Clone)]
-pub(super) struct News {
+pub(super) struct ContainerInfo {
     pub(super) engine: Arc<Engine>,
     pub(super) name: String,
     /// True if its compose service has several containers.
@@ -52,7 +52,7 @@ pub(super) struct ContainerReader {
     context: Arc<Context>,
     id: String,
     input: TimedInput,
-    news: watch::Receiver<News>,
+    info: watch::Receiver<ContainerInfo>,
     /// True if the container is named after its compose service.
     is_service: bool,
     existed: bool,
@@ -70,7 +70,7 @@ impl ContainerReader {
     pub(super) fn new(
         context: &Arc<Context>,
         id: &str,
-        news: watch::Receiver<News>,
+        info: watch::Receiver<ContainerInfo>,
         is_service: bool,
         existed: bool,
     ) -> Self {
@@ -78,12 +78,12 @@ impl ContainerReader {
         if let Some(lines) = input.tail.and(context.options.docker.stored_tail) {
             (input.tail, input.repeats_history) = (Some(lines), true);
         }
-        input.position.name.clone_from(&news.borrow().name);
+        input.position.name.clone_from(&info.borrow().name);
         Self {
             context: Arc::clone(context),
             id: id.to_owned(),
             input,
-            news,
+            info,
             is_service,
             existed,
             guard: RotationGuard::default(),
@@ -103,7 +103,7 @@ impl ContainerReader {
         }
         (self.input.repeats_history, self.existed) = (false, self.context.is_resumed);
         if !self.context.is_resumed && self.context.options.follow {
-            self.context.sink.until_stopped(self.news.changed()).await;
+            self.context.sink.until_stopped(self.info.changed()).await;
         }
     }
 
@@ -125,9 +125,9 @@ impl ContainerReader {
                     permit = None;
                     Duration::MAX
                 }
-                Err(Failure { status: Some(404 | 409), .. }) => return self.report_removal().await,
+                Err(SourceError { status: Some(404 | 409), .. }) => return self.report_removal().await,
                 // Podman answers 500.
-                Err(Failure { status: Some(status), .. })
+                Err(SourceError { status: Some(status), .. })
                     if status == 501 || self.details.host_config.log_config.driver == "none" =>
                 {
                     let driver = &self.details.host_config.log_config.driver;
@@ -146,7 +146,7 @@ impl ContainerReader {
                 return;
             }
             if let Some(Ok(Err(_removed))) =
-                context.sink.until_stopped(tokio::time::timeout(delay, self.news.changed())).await
+                context.sink.until_stopped(tokio::time::timeout(delay, self.info.changed())).await
             {
                 return self.report_removal().await;
             }
@@ -154,9 +154,9 @@ impl ContainerReader {
     }
 
     /// Looks at the container and reads one response.
-    async fn step(&mut self) -> Result<Step, Failure> {
-        let (news, context) = (self.news.borrow_and_update().clone(), Arc::clone(&self.context));
-        let Some(details) = context.sink.until_stopped(news.engine.inspect(&self.id)).await else {
+    async fn step(&mut self) -> Result<Step, SourceError> {
+        let (info, context) = (self.info.borrow_and_update().clone(), Arc::clone(&self.context));
+        let Some(details) = context.sink.until_stopped(info.engine.inspect(&self.id)).await else {
             return Ok(Step::Stop);
         };
         self.details = details?;
@@ -168,11 +168,11 @@ impl ContainerReader {
         }
         self.input.note_creation(parse_time(self.details.created.as_bytes()));
         self.set_streams();
-        self.announce_run(&news, is_active);
+        self.announce_run(&info, is_active);
         let is_history = self.input.repeats_history;
         let follow = is_active && context.options.follow && !is_history;
-        let (history_end, requested) = (news.engine.now(), Instant::now());
-        let Some(body) = context.sink.until_stopped(news.engine.logs(&self.id, self.input.request(), follow)).await
+        let (history_end, requested) = (info.engine.now(), Instant::now());
+        let Some(body) = context.sink.until_stopped(info.engine.logs(&self.id, self.input.request(), follow)).await
         else {
             return Ok(Step::Stop);
         };
@@ -182,7 +182,7 @@ impl ContainerReader {
             body => body?,
         };
         self.guard.begin(if follow { history_end } else { Timestamp::MAX });
-        let end = self.read(body, &news.engine, is_active).await;
+        let end = self.read(body, &info.engine, is_active).await;
         self.input.position.ended |= end == End::Closed && !is_active && !is_history;
         self.input.finish();
         self.last_end = Some(end);
@@ -190,7 +190,7 @@ impl ContainerReader {
             End::Stopped => Step::Stop,
             End::Reopen => Step::Continue,
             _ if is_history => Step::Continue,
-            End::Broken if !context.options.follow => return Err(Failure::temporary("connection lost")),
+            End::Broken if !context.options.follow => return Err(SourceError::temporary("connection lost")),
             End::Broken => {
                 self.input.report_lost_connection();
                 Step::Pause
@@ -234,8 +234,8 @@ impl ContainerReader {
                     return end;
                 }
             }
-            if self.news.has_changed().unwrap_or(false) {
-                self.details.name.clone_from(&self.news.borrow_and_update().name);
+            if self.info.has_changed().unwrap_or(false) {
+                self.details.name.clone_from(&self.info.borrow_and_update().name);
                 self.set_streams();
             }
             decoder.restarted_before = has_ended_before.then(|| engine.now());
@@ -273,13 +273,13 @@ impl ContainerReader {
     }
 
     fn set_streams(&mut self) {
-        if let Some(streams) = &self.news.borrow().streams {
+        if let Some(streams) = &self.info.borrow().streams {
             return self.input.set_streams(streams);
         }
         let (name, all) = (self.details.name.trim_start_matches('/'), &self.details.config.labels);
         let (service, number) = (label(all, compose::SERVICE), label(all, compose::NUMBER));
         let shown = match self.is_service && !compose::is_oneoff(all) {
-            true if self.news.borrow().is_scaled => format!("{service}-{number}"),
+            true if self.info.borrow().is_scaled => format!("{service}-{number}"),
             true => service.to_owned(),
             false => name.to_owned(),
         };
@@ -304,7 +304,7 @@ impl ContainerReader {
         }));
     }
 
-    fn announce_run(&mut self, news: &News, is_active: bool) {
+    fn announce_run(&mut self, info: &ContainerInfo, is_active: bool) {
         let started = &self.details.state.started_at;
         // The end of an earlier run matters only if its lines are shown as history.
         let mut is_old = false;
@@ -312,7 +312,7 @@ impl ContainerReader {
             Some((known, _)) if known == started => return,
             Some(_) => {
                 self.restarts = self.details.restart_count.max(self.restarts + 1);
-                let code = news.exit_code.as_ref().map(|code| format!(" (exit code {code})")).unwrap_or_default();
+                let code = info.exit_code.as_ref().map(|code| format!(" (exit code {code})")).unwrap_or_default();
                 self.input.notify(NoticeKind::Info, format!("restarted{code}, {} time", ordinal(self.restarts)));
             }
             None if self.existed => is_old = !is_active && self.context.is_resumed && !self.input.repeats_history,
@@ -331,8 +331,8 @@ impl ContainerReader {
 
     async fn report_removal(&mut self) {
         let _late =
-            tokio::time::timeout(EVENT_DELAY, self.news.wait_for(|news| news.exit_code.is_some())).await.is_err();
-        let News { exit_code, has_started, .. } = self.news.borrow().clone();
+            tokio::time::timeout(EVENT_DELAY, self.info.wait_for(|info| info.exit_code.is_some())).await.is_err();
+        let ContainerInfo { exit_code, has_started, .. } = self.info.borrow().clone();
         if self.last_end.map_or(has_started, |end| end != End::Closed || self.input.incomplete.is_some()) {
             self.input.notify(
                 NoticeKind::Gap,

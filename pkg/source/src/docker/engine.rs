@@ -12,7 +12,7 @@ use serde::Deserialize;
 use tailwater_model::Timestamp;
 
 use super::address::{Address, variable};
-use crate::context::Failure;
+use crate::context::SourceError;
 use crate::http::{self, Body, JsonLines, nullable, root_cause, target};
 use crate::scrape::{Discovered, meta_label};
 use crate::{Options, Start};
@@ -200,7 +200,7 @@ fn seconds(time: Timestamp) -> String {
 
 impl Engine {
     /// Finds the engine and agrees on a version of the API.
-    pub(super) async fn connect(options: &Options) -> Result<Self, Failure> {
+    pub(super) async fn connect(options: &Options) -> Result<Self, SourceError> {
         let address = Address::find(options.docker.host.as_deref())?;
         let mut engine =
             Self { address, prefix: String::new(), is_podman: false, repeats_lines: false, clock_offset: 0 };
@@ -227,28 +227,28 @@ impl Engine {
         Timestamp(Timestamp::now().0.saturating_add(self.clock_offset))
     }
 
-    pub(super) async fn list(&self) -> Result<Vec<Summary>, Failure> {
+    pub(super) async fn list(&self) -> Result<Vec<Summary>, SourceError> {
         self.get("/containers/json?all=1").await?.into_body().json().await
     }
 
     /// The containers that pass the engine's filters, which are JSON.
-    pub(super) async fn list_filtered(&self, filters: &str) -> Result<Vec<Summary>, Failure> {
+    pub(super) async fn list_filtered(&self, filters: &str) -> Result<Vec<Summary>, SourceError> {
         self.get(&target("/containers/json", &[("all", "1"), ("filters", filters)])).await?.into_body().json().await
     }
 
-    pub(super) async fn inspect(&self, id: &str) -> Result<Details, Failure> {
+    pub(super) async fn inspect(&self, id: &str) -> Result<Details, SourceError> {
         self.get(&format!("/containers/{}/json", http::escape(id))).await?.into_body().json().await
     }
 
     /// The events from a moment ago on.
-    pub(super) async fn events(&self) -> Result<JsonLines, Failure> {
+    pub(super) async fn events(&self) -> Result<JsonLines, SourceError> {
         let since = seconds(self.now().saturating_sub(DATE_MARGIN));
         Ok(JsonLines::new(
             self.get(&target("/events", &[("since", &since), ("filters", EVENT_FILTERS)])).await?.into_body(),
         ))
     }
 
-    pub(super) async fn logs(&self, id: &str, start: Start, follow: bool) -> Result<Body, Failure> {
+    pub(super) async fn logs(&self, id: &str, start: Start, follow: bool) -> Result<Body, SourceError> {
         let parameters = [
             ("stdout", "1"),
             ("stderr", "1"),
@@ -261,10 +261,10 @@ impl Engine {
     }
 
     /// Sends a request on a connection of its own.
-    async fn get(&self, path: &str) -> Result<Response<Body>, Failure> {
+    async fn get(&self, path: &str) -> Result<Response<Body>, SourceError> {
         let url = &self.address.url;
         let failed = |error: &dyn std::error::Error| {
-            Failure::temporary(format!("the Docker engine at {url} does not answer: {}", root_cause(error)))
+            SourceError::temporary(format!("the Docker engine at {url} does not answer: {}", root_cause(error)))
         };
         let exchange = async {
             let socket = TokioIo::new(self.address.connect().await?);
@@ -285,7 +285,8 @@ impl Engine {
         if text.contains("client version") && variable("DOCKER_API_VERSION").is_some() {
             text.push_str("; unset DOCKER_API_VERSION");
         }
-        let failure = if status.is_client_error() { Failure::lasting(text) } else { Failure::temporary(text) };
-        Err(Failure { status: Some(status.as_u16()), ..failure })
+        let failure =
+            if status.is_client_error() { SourceError::permanent(text) } else { SourceError::temporary(text) };
+        Err(SourceError { status: Some(status.as_u16()), ..failure })
     }
 }

@@ -20,9 +20,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use self::compose::Project;
-use self::container::{ContainerReader, News, service_name};
+use self::container::{ContainerInfo, ContainerReader, service_name};
 use self::engine::{Engine, Event, LabelMap, Summary, label};
-use crate::context::{BACKOFF, Context, Failure};
+use crate::context::{BACKOFF, Context, SourceError};
 use crate::sink::Claim;
 use crate::timed::forget_missing;
 use crate::{Error, NoticeKind, Options, scrape};
@@ -127,7 +127,7 @@ impl Selection {
 
 /// A container that has a reader.
 struct Known {
-    news: watch::Sender<News>,
+    info: watch::Sender<ContainerInfo>,
     /// Its compose service and number.
     replica: (String, String),
     _claim: Claim,
@@ -168,14 +168,14 @@ pub(crate) async fn run(context: Arc<Context>, selection: Selection) {
 
 impl Supervisor {
     /// Follows the engine until the connection fails.
-    async fn watch(&mut self, is_retry: bool) -> Result<(), Failure> {
+    async fn watch(&mut self, is_retry: bool) -> Result<(), SourceError> {
         let engine = Arc::new(Engine::connect(&self.context.options).await?);
         if !self.context.options.follow {
             return self.compare_list(&engine).await;
         }
         let mut events = match engine.events().await {
             // A proxy before the socket may allow only the requests that Promtail makes.
-            Err(Failure { status: Some(403 | 404), .. }) if self.context.options.job.is_some() => loop {
+            Err(SourceError { status: Some(403 | 404), .. }) if self.context.options.job.is_some() => loop {
                 self.compare_list(&engine).await?;
                 tokio::time::sleep(POLL_INTERVAL).await;
             },
@@ -183,7 +183,7 @@ impl Supervisor {
         };
         if is_retry {
             self.context.sink.notify(NoticeKind::Info, &self.context.name, "connected to the engine");
-            self.known.values().for_each(|known| known.news.send_modify(|news| news.engine = Arc::clone(&engine)));
+            self.known.values().for_each(|known| known.info.send_modify(|info| info.engine = Arc::clone(&engine)));
         }
         self.compare_list(&engine).await?;
         let mut lists = tokio::time::interval_at(tokio::time::Instant::now() + LIST_INTERVAL, LIST_INTERVAL);
@@ -203,13 +203,13 @@ impl Supervisor {
                             self.compare_list(&engine).await?;
                         }
                     }
-                    _ => return Err(Failure::temporary("connection to the engine lost, retrying")),
+                    _ => return Err(SourceError::temporary("connection to the engine lost, retrying")),
                 },
             }
         }
     }
 
-    async fn compare_list(&mut self, engine: &Arc<Engine>) -> Result<(), Failure> {
+    async fn compare_list(&mut self, engine: &Arc<Engine>) -> Result<(), SourceError> {
         let (now, all, is_first) = (engine.now(), engine.list().await?, self.first_listed.is_none());
         let ids: HashSet<_> = all.iter().map(|found| found.id.as_str()).collect();
         self.known.retain(|id, _| ids.contains(id.as_str()));
@@ -246,7 +246,7 @@ impl Supervisor {
         for found in selected {
             match self.known.get(&found.id) {
                 Some(known) if found.is_active() => {
-                    known.news.send_modify(|news| found.name().clone_into(&mut news.name))
+                    known.info.send_modify(|info| found.name().clone_into(&mut info.name))
                 }
                 Some(_) => {}
                 None => new.extend(
@@ -254,7 +254,7 @@ impl Supervisor {
                 ),
             }
             if let Some(known) = self.known.get(&found.id).filter(|_| found.is_active()) {
-                known.news.send_modify(|news| news.has_started = true);
+                known.info.send_modify(|info| info.has_started = true);
             }
         }
         for (mut reader, is_active) in new {
@@ -289,9 +289,9 @@ impl Supervisor {
         let reader = is_new.then(|| self.add(engine, &found.id, found.name(), &found.labels)).flatten();
         if let Some(known) = self.known.get(&found.id) {
             let streams = Some(labels.map(|labels| scrape::stream(found.name(), labels)));
-            known.news.send_if_modified(|news| {
-                news.has_started |= found.is_active();
-                std::mem::replace(&mut news.streams, streams) != news.streams || found.is_active()
+            known.info.send_if_modified(|info| {
+                info.has_started |= found.is_active();
+                std::mem::replace(&mut info.streams, streams) != info.streams || found.is_active()
             });
         }
         if let Some(reader) = reader {
@@ -340,11 +340,11 @@ impl Supervisor {
         let reader = (is_new && self.selection.matches(id, name, &actor.attributes))
             .then(|| self.add(engine, id, name, &actor.attributes));
         if let Some(known) = self.known.get(id) {
-            known.news.send_modify(|news| {
-                name.clone_into(&mut news.name);
-                news.has_started |= action == "start" && Some(Timestamp(*time)) >= self.first_listed;
+            known.info.send_modify(|info| {
+                name.clone_into(&mut info.name);
+                info.has_started |= action == "start" && Some(Timestamp(*time)) >= self.first_listed;
                 if action == "die" {
-                    news.exit_code = actor.attributes.get("exitCode").cloned();
+                    info.exit_code = actor.attributes.get("exitCode").cloned();
                 }
             });
         }
@@ -361,14 +361,14 @@ impl Supervisor {
         let claim = self.context.sink.claim(id)?;
         let (service, number) = (label(labels, compose::SERVICE), label(labels, compose::NUMBER));
         let (is_service, mut is_scaled) = (self.selection.project().is_some(), false);
-        for Known { news, replica, .. } in self.known.values().filter(|_| is_service && !number.is_empty()) {
+        for Known { info, replica, .. } in self.known.values().filter(|_| is_service && !number.is_empty()) {
             if replica.0 == service && ![number, ""].contains(&replica.1.as_str()) {
-                news.send_modify(|news| news.is_scaled = true);
+                info.send_modify(|info| info.is_scaled = true);
                 is_scaled = true;
             }
         }
         let is_scaled = is_scaled || !matches!(number, "" | "1");
-        let news = News {
+        let info = ContainerInfo {
             engine: Arc::clone(engine),
             name: name.to_owned(),
             is_scaled,
@@ -376,9 +376,9 @@ impl Supervisor {
             has_started: false,
             streams: None,
         };
-        let (news, receiver) = watch::channel(news);
+        let (info, receiver) = watch::channel(info);
         self.known
-            .insert(id.to_owned(), Known { news, replica: (service.to_owned(), number.to_owned()), _claim: claim });
+            .insert(id.to_owned(), Known { info, replica: (service.to_owned(), number.to_owned()), _claim: claim });
         Some(ContainerReader::new(&self.context, id, receiver, is_service, self.first_listed.is_none()))
     }
 }

@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 
 use super::objects::PodList;
 use crate::KubernetesOptions;
-use crate::context::Failure;
+use crate::context::SourceError;
 use crate::http::{self, Body, escape, root_cause, target};
 
 /// Most requests that wait for the head of their response.
@@ -48,7 +48,7 @@ pub fn path(group: &str, namespace: &str, plural: &str) -> String {
     }
 }
 
-async fn load(options: &KubernetesOptions) -> Result<Config, Failure> {
+async fn load(options: &KubernetesOptions) -> Result<Config, SourceError> {
     if let Some(server) = &options.server {
         let file = json!({
             "clusters": [{"name": "c", "cluster": server.cluster}],
@@ -56,7 +56,8 @@ async fn load(options: &KubernetesOptions) -> Result<Config, Failure> {
             "contexts": [{"name": "c", "context": {"cluster": "c", "user": "c"}}],
             "current-context": "c",
         });
-        let invalid = |error: &dyn std::error::Error| Failure::lasting(format!("the API server's settings: {error}"));
+        let invalid =
+            |error: &dyn std::error::Error| SourceError::permanent(format!("the API server's settings: {error}"));
         let file = serde_json::from_value(file).map_err(|error| invalid(&error))?;
         return Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await.map_err(|e| invalid(&e));
     }
@@ -69,14 +70,14 @@ async fn load(options: &KubernetesOptions) -> Result<Config, Failure> {
     let names = files.iter().map(|file| file.display().to_string()).collect::<Vec<_>>().join(", ");
     if options.kubeconfig.is_none() && !files.iter().any(|file| file.exists()) {
         return Config::incluster().map_err(|error| {
-            Failure::lasting(format!(
+            SourceError::permanent(format!(
                 "no kubeconfig at {names}, and not in a cluster ({error}); --kubeconfig names a file"
             ))
         });
     }
     // The lines after the first quote the file, which holds secrets.
     let invalid = |error: String| {
-        Failure::lasting(format!("the kubeconfig {names}: {}", error.lines().next().unwrap_or_default()))
+        SourceError::permanent(format!("the kubeconfig {names}: {}", error.lines().next().unwrap_or_default()))
     };
     let mut merged = Kubeconfig::default();
     for file in files.iter().filter(|file| options.kubeconfig.is_some() || file.exists()) {
@@ -91,7 +92,7 @@ async fn load(options: &KubernetesOptions) -> Result<Config, Failure> {
     Config::from_custom_kubeconfig(merged, &choice).await.map_err(|error| invalid(error.to_string()))
 }
 
-async fn log_in(mut config: Config) -> Result<Client, Failure> {
+async fn log_in(mut config: Config) -> Result<Client, SourceError> {
     let _already_installed = rustls::crypto::ring::default_provider().install_default();
     // Retries are reported, so they are ours.
     config.default_retry = false;
@@ -102,14 +103,14 @@ async fn log_in(mut config: Config) -> Result<Client, Failure> {
         }
         _ => String::new(),
     };
-    let failed = |error: String| Failure::lasting(format!("cannot log in to the cluster{means}: {error}"));
+    let failed = |error: String| SourceError::permanent(format!("cannot log in to the cluster{means}: {error}"));
     let client = tokio::task::spawn_blocking(|| Client::try_from(config).map_err(|error| error.to_string())).await;
     client.map_err(|error| error.to_string()).flatten().map_err(failed)
 }
 
 impl Api {
     /// Finds the cluster as kubectl does, and logs in.
-    pub async fn connect(options: &KubernetesOptions) -> Result<Self, Failure> {
+    pub async fn connect(options: &KubernetesOptions) -> Result<Self, SourceError> {
         let config = load(options).await?;
         let namespace = options.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
         let mut api = Self {
@@ -133,7 +134,7 @@ impl Api {
     }
 
     /// The client, with new credentials if the old ones were refused or have expired.
-    async fn client(&self) -> Result<Client, Failure> {
+    async fn client(&self) -> Result<Client, SourceError> {
         let known = self.client.lock().clone();
         if let Some(client) = known.filter(|client| client.valid_until().is_none_or(|end| end > jiff::Timestamp::now()))
         {
@@ -141,19 +142,27 @@ impl Api {
         }
         let config = load(&self.options).await?;
         if config.cluster_url.to_string() != self.url {
-            return Err(Failure::lasting("the current context has moved to another cluster; name one with --context"));
+            return Err(SourceError::permanent(
+                "the current context has moved to another cluster; name one with --context",
+            ));
         }
         let client = log_in(config).await?;
         Ok(self.client.lock().insert(client).clone())
     }
 
     /// Sends a request that needs a `right`, such as `get pods/log`, in a namespace.
-    pub(super) async fn get(&self, target: &str, right: &str, namespace: &str) -> Result<Body, Failure> {
+    pub(super) async fn get(&self, target: &str, right: &str, namespace: &str) -> Result<Body, SourceError> {
         Ok(Body::new(self.send(Request::get(target), Vec::new(), right, namespace).await?.into_body()))
     }
 
     /// Sends JSON, if there is any, and returns the JSON of the response. A refusal names `right`.
-    pub async fn call(&self, method: &str, target: &str, body: Option<&Value>, right: &str) -> Result<Value, Failure> {
+    pub async fn call(
+        &self,
+        method: &str,
+        target: &str,
+        body: Option<&Value>,
+        right: &str,
+    ) -> Result<Value, SourceError> {
         let mut request = Request::builder().method(method).uri(target);
         if body.is_some() {
             request = request.header(CONTENT_TYPE, "application/json");
@@ -169,14 +178,14 @@ impl Api {
         target: &str,
         headers: &[(&str, &str)],
         right: &str,
-    ) -> Result<Connection, Failure> {
+    ) -> Result<Connection, SourceError> {
         let request = Request::builder().method(method).uri(target).header("connection", "Upgrade");
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
         let response = self.send(request, Vec::new(), right, &self.namespace).await?;
         let upgraded = hyper::upgrade::on(response).await;
         upgraded
             .map(TokioIo::new)
-            .map_err(|error| Failure::temporary(format!("the cluster does not upgrade the connection: {error}")))
+            .map_err(|error| SourceError::temporary(format!("the cluster does not upgrade the connection: {error}")))
     }
 
     async fn send(
@@ -185,9 +194,9 @@ impl Api {
         body: Vec<u8>,
         right: &str,
         namespace: &str,
-    ) -> Result<Response<kube::client::Body>, Failure> {
+    ) -> Result<Response<kube::client::Body>, SourceError> {
         let failed = |error: &dyn std::error::Error| {
-            Failure::temporary(format!("cannot reach the cluster at {}: {}", self.url, root_cause(error)))
+            SourceError::temporary(format!("cannot reach the cluster at {}: {}", self.url, root_cause(error)))
         };
         let _permit = self.opening.acquire().await;
         let body = if body.is_empty() { kube::client::Body::empty() } else { body.into() };
@@ -202,23 +211,26 @@ impl Api {
         let failure = match head.status.as_u16() {
             401 => {
                 *self.client.lock() = None;
-                Failure::lasting(format!("the cluster refuses the credentials ({message}); log in again"))
+                SourceError::permanent(format!("the cluster refuses the credentials ({message}); log in again"))
             }
             403 => {
                 let scope = if namespace.is_empty() { "-A".to_owned() } else { format!("-n {namespace}") };
-                Failure::lasting(format!("{message}. Check with: kubectl auth can-i {right} {scope}"))
+                SourceError::permanent(format!("{message}. Check with: kubectl auth can-i {right} {scope}"))
             }
             _ => {
                 let seconds = head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
                 let delay = seconds.map(|seconds| Duration::from_secs(seconds.clamp(1, MAX_RETRY_AFTER)));
-                Failure { delay, ..Failure::temporary(format!("the cluster answers {}: {message}", head.status)) }
+                SourceError {
+                    delay,
+                    ..SourceError::temporary(format!("the cluster answers {}: {message}", head.status))
+                }
             }
         };
-        Err(Failure { status: Some(head.status.as_u16()), ..failure })
+        Err(SourceError { status: Some(head.status.as_u16()), ..failure })
     }
 
     /// All pages of the pods that have the labels and fields.
-    pub(super) async fn list_pods(&self, selector: &str, fields: &str) -> Result<PodList, Failure> {
+    pub(super) async fn list_pods(&self, selector: &str, fields: &str) -> Result<PodList, SourceError> {
         let mut all = PodList::default();
         loop {
             let parameters = [

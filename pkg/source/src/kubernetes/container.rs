@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::api::{Api, path};
 use super::objects::{ContainerStatus, Pod, StateDetails};
 use crate::checkpoint::TimePosition;
-use crate::context::{BACKOFF, Context, Failure};
+use crate::context::{BACKOFF, Context, SourceError};
 use crate::http::{Body, escape, target};
 use crate::lines::{EncodingChoice, LineReader};
 use crate::notice::ordinal;
@@ -185,8 +185,8 @@ impl ContainerReader {
                     Ok(End::Broken) => self.input.report_lost_connection(),
                     Ok(_) => {}
                     // The watch is about to report another state, or the deletion.
-                    Err(Failure { status: Some(400), text, .. }) if text.contains(" in pod ") => {}
-                    Err(Failure { status: Some(404), text, .. })
+                    Err(SourceError { status: Some(400), text, .. }) if text.contains(" in pod ") => {}
+                    Err(SourceError { status: Some(404), text, .. })
                         if text.contains(&format!("{:?}", pod.metadata.name)) => {}
                     Err(failure) => {
                         let name = if failure.status.is_some() { &self.input.position.name } else { &context.name };
@@ -227,7 +227,7 @@ impl ContainerReader {
     }
 
     /// Reads the rest of the previous run if there is one, and then the current run.
-    async fn read_runs(&mut self, status: &ContainerStatus) -> Result<End, Failure> {
+    async fn read_runs(&mut self, status: &ContainerStatus) -> Result<End, SourceError> {
         if self.announced.is_some() || self.is_deleted() {
             self.check_identity().await?;
         }
@@ -270,7 +270,7 @@ impl ContainerReader {
             match self.read(previous).await {
                 Ok(Some(End::Closed) | None) => {}
                 Ok(Some(end)) => return Ok(end),
-                Err(Failure { status: Some(200 | 400), text, .. }) => {
+                Err(SourceError { status: Some(200 | 400), text, .. }) => {
                     self.input.notify(NoticeKind::Gap, format!("lines of the previous run may be missing: {text}"));
                 }
                 Err(failure) => return Err(failure),
@@ -294,7 +294,7 @@ impl ContainerReader {
     }
 
     /// Reads the current run, which may be the one after that of the status.
-    async fn read_current(&mut self, mut run: Run) -> Result<End, Failure> {
+    async fn read_current(&mut self, mut run: Run) -> Result<End, SourceError> {
         if let Some(end) = self.read(run).await? {
             return Ok(end);
         }
@@ -312,19 +312,19 @@ impl ContainerReader {
     }
 
     /// Fails if another pod has taken the name, or the pod is gone.
-    async fn check_identity(&self) -> Result<(), Failure> {
+    async fn check_identity(&self) -> Result<(), SourceError> {
         let metadata = &self.pod.metadata;
         let present: Pod = match self.api.get(&self.pod_path(), "get pods", &metadata.namespace).await {
-            Err(Failure { status: Some(403), .. }) if !self.is_deleted() => return Ok(()),
+            Err(SourceError { status: Some(403), .. }) if !self.is_deleted() => return Ok(()),
             body => body?.json().await?,
         };
         let replaced =
-            Failure { status: Some(404), ..Failure::temporary(format!("{:?} is another pod", metadata.name)) };
+            SourceError { status: Some(404), ..SourceError::temporary(format!("{:?} is another pod", metadata.name)) };
         if present.metadata.uid == metadata.uid { Ok(()) } else { Err(replaced) }
     }
 
     /// Reads one response. Returns `None` if it was left because of [`Run::may_be_later`].
-    async fn read(&mut self, run: Run) -> Result<Option<End>, Failure> {
+    async fn read(&mut self, run: Run) -> Result<Option<End>, SourceError> {
         let (start, is_history) = (self.input.request(), self.input.repeats_history);
         let follow = self.context.options.follow && !run.has_ended && !is_history && !self.is_deleted();
         let since = start.since.and_then(|since| jiff::Timestamp::from_second(since.0 / 1_000_000_000).ok());
@@ -361,7 +361,7 @@ impl ContainerReader {
         result
     }
 
-    async fn read_lines(&mut self, mut body: Body, run: Run, follow: bool) -> Result<Option<End>, Failure> {
+    async fn read_lines(&mut self, mut body: Body, run: Run, follow: bool) -> Result<Option<End>, SourceError> {
         let mut lines = LineReader::new(EncodingChoice::Raw, self.context.options.max_line_bytes + TIME_BYTES);
         let (replace_at, mut is_closed, mut error) = (Instant::now() + with_jitter(CONNECTION_LIFE), false, None);
         let mut previous = None;
@@ -402,8 +402,10 @@ impl ContainerReader {
                 self.input.push(0, time, text, line.size() - (line.text.len() - text.len()) as u64);
             }
         }
-        let failure =
-            error.map(|text| Failure { status: Some(200), ..Failure::temporary(format!("the node reports: {text}")) });
+        let failure = error.map(|text| SourceError {
+            status: Some(200),
+            ..SourceError::temporary(format!("the node reports: {text}"))
+        });
         failure.map_or(Ok(Some(End::Closed)), Err)
     }
 

@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 
 use super::api::{Api, path};
 use super::{GONE, LIST_INTERVAL, WATCH_MARGIN, WATCH_TIME};
-use crate::context::{BACKOFF, Failure};
+use crate::context::{BACKOFF, SourceError};
 use crate::http::{JsonLines, target};
 use crate::scrape::{Discovered, meta_label};
 use crate::{KubernetesOptions, Sink};
@@ -39,7 +39,7 @@ pub async fn discover_pods(
     }
 }
 
-async fn follow(pods: &PodDiscovery, report: &mut impl FnMut(Vec<Discovered>)) -> Result<Infallible, Failure> {
+async fn follow(pods: &PodDiscovery, report: &mut impl FnMut(Vec<Discovered>)) -> Result<Infallible, SourceError> {
     let api = Api::connect(&pods.options).await?;
     let (path, selectors) =
         (path("", &api.namespace, "pods"), [("labelSelector", &*pods.labels), ("fieldSelector", &pods.fields)]);
@@ -52,7 +52,7 @@ async fn follow(pods: &PodDiscovery, report: &mut impl FnMut(Vec<Discovered>)) -
         let watch = [("watch", "true"), ("resourceVersion", &*version), ("timeoutSeconds", &seconds)];
         let opened = tokio::time::Instant::now();
         match api.get(&target(&path, &[&selectors[..], &watch].concat()), "watch pods", &api.namespace).await {
-            Err(Failure { status: Some(403 | 405 | GONE), .. }) => {}
+            Err(SourceError { status: Some(403 | 405 | GONE), .. }) => {}
             body => {
                 let mut events = JsonLines::new(body?);
                 // Any other event, and the end, lead to a new list.

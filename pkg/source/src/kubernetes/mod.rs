@@ -26,7 +26,7 @@ pub use self::discovery::{PodDiscovery, discover_pods};
 use self::objects::Pod;
 pub use self::objects::selector_text;
 pub(crate) use self::selection::Selection;
-use crate::context::{BACKOFF, Context, Failure};
+use crate::context::{BACKOFF, Context, SourceError};
 use crate::http::{JsonLines, parse, target};
 use crate::sink::Claim;
 use crate::timed::forget_missing;
@@ -110,7 +110,7 @@ pub(crate) async fn run(context: Arc<Context>, selection: Selection) {
 
 impl Supervisor {
     /// Follows the pods until a request fails.
-    async fn follow(&mut self) -> Result<(), Failure> {
+    async fn follow(&mut self) -> Result<(), SourceError> {
         let api = match &self.api {
             Some(api) => Arc::clone(api),
             None => Arc::clone(self.api.insert(Arc::new(Api::connect(&self.context.options.kubernetes).await?))),
@@ -124,7 +124,7 @@ impl Supervisor {
                     continue;
                 }
                 Ok(version) => match self.watch(&api, &selector, version).await {
-                    Err(Failure { status: Some(403 | 405), text, .. }) => {
+                    Err(SourceError { status: Some(403 | 405), text, .. }) => {
                         let text = format!("listing the pods every 5 s, without the right to watch them: {text}");
                         self.context.sink.notify(NoticeKind::Warning, &self.context.name, text);
                         self.may_watch = false;
@@ -143,7 +143,7 @@ impl Supervisor {
     }
 
     /// Returns the version of the list.
-    async fn compare_list(&mut self, api: &Arc<Api>, selector: &str) -> Result<String, Failure> {
+    async fn compare_list(&mut self, api: &Arc<Api>, selector: &str) -> Result<String, SourceError> {
         let list = api.list_pods(selector, &self.selection.field_selector()).await?;
         let uids: HashSet<_> = list.items.iter().map(|pod| pod.metadata.uid.as_str()).collect();
         self.pods.retain(|uid, _| uids.contains(uid.as_str()));
@@ -180,7 +180,7 @@ impl Supervisor {
         api: &Arc<Api>,
         selector: &str,
         mut version: String,
-    ) -> Result<std::convert::Infallible, Failure> {
+    ) -> Result<std::convert::Infallible, SourceError> {
         loop {
             let parameters = [
                 ("watch", "true"),
@@ -198,9 +198,9 @@ impl Supervisor {
             {
                 if kind == "ERROR" {
                     let Status { code, message } = parse(object.get().as_bytes())?;
-                    return Err(Failure {
+                    return Err(SourceError {
                         status: Some(code),
-                        ..Failure::temporary(format!("the watch has failed: {message}"))
+                        ..SourceError::temporary(format!("the watch has failed: {message}"))
                     });
                 }
                 let pod: Pod = parse(object.get().as_bytes())?;
@@ -221,7 +221,7 @@ impl Supervisor {
     }
 
     /// Passes the state of a pod to its readers, and starts those that it lacks.
-    async fn apply(&mut self, api: &Arc<Api>, pod: Pod) -> Result<(), Failure> {
+    async fn apply(&mut self, api: &Arc<Api>, pod: Pod) -> Result<(), SourceError> {
         while self.readers.try_join_next().is_some() {}
         if self.handovers.len() > self.readers.len() + MAX_IDLE_HANDOVERS {
             self.handovers.retain(|_, handover| Arc::strong_count(handover) > 1);

@@ -4,7 +4,7 @@ use globset::{Glob, GlobMatcher};
 
 use super::api::{Api, path};
 use super::objects::{Pod, Workload};
-use crate::context::Failure;
+use crate::context::SourceError;
 use crate::http::escape;
 
 /// The short name, plural and API group of each kind of workload.
@@ -30,7 +30,7 @@ pub(crate) enum Selection {
     },
 }
 
-async fn workload(api: &Api, group: &str, namespace: &str, plural: &str, name: &str) -> Result<Workload, Failure> {
+async fn workload(api: &Api, group: &str, namespace: &str, plural: &str, name: &str) -> Result<Workload, SourceError> {
     let target = format!("{}/{}", path(group, namespace, plural), escape(name));
     api.get(&target, &format!("get {plural}"), namespace).await?.json().await
 }
@@ -55,20 +55,20 @@ impl Selection {
     }
 
     /// The part of the selection that the server applies.
-    pub(super) async fn label_selector(&self, api: &Api) -> Result<String, Failure> {
+    pub(super) async fn label_selector(&self, api: &Api) -> Result<String, SourceError> {
         match self {
             Self::Labels(selector) => Ok(selector.clone()),
             Self::Name(_) | Self::Pod(_) => Ok(String::new()),
             Self::Workload { .. } if api.namespace.is_empty() => {
-                Err(Failure::lasting("a workload is in one namespace; name it with -n instead of -A"))
+                Err(SourceError::permanent("a workload is in one namespace; name it with -n instead of -A"))
             }
             Self::Workload { plural, group, name } => match workload(api, group, &api.namespace, plural, name).await {
-                Err(Failure { status: Some(404), text, .. }) => {
+                Err(SourceError { status: Some(404), text, .. }) => {
                     let pods = api.list_pods("", "").await.unwrap_or_default().items;
                     let owners: std::collections::BTreeSet<_> =
                         pods.iter().map(Pod::workload).filter(|o| !o.is_empty()).collect();
                     let known = if owners.is_empty() { "none".to_owned() } else { Vec::from_iter(owners).join(", ") };
-                    Err(Failure::temporary(format!(
+                    Err(SourceError::temporary(format!(
                         "{text}; workloads in the namespace {} (-n): {known}",
                         api.namespace
                     )))
@@ -83,7 +83,7 @@ impl Selection {
     }
 
     /// The part of the selection that the server cannot apply.
-    pub(super) async fn includes(&self, api: &Api, pod: &Pod) -> Result<bool, Failure> {
+    pub(super) async fn includes(&self, api: &Api, pod: &Pod) -> Result<bool, SourceError> {
         match self {
             Self::Pod(name) => Ok(pod.metadata.name == *name),
             Self::Name(pattern) => Ok(pattern.is_match(&pod.metadata.name)),
@@ -92,7 +92,7 @@ impl Selection {
                     return Ok(false);
                 };
                 match workload(api, group, &pod.metadata.namespace, "jobs", &job.name).await {
-                    Err(Failure { status: Some(404), .. }) => Ok(pod.workload() == name),
+                    Err(SourceError { status: Some(404), .. }) => Ok(pod.workload() == name),
                     job => Ok(job?
                         .metadata
                         .owner_references

@@ -4,7 +4,7 @@ use std::io::{self, Read};
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
-use super::UnsupportedEncoding;
+use super::UnsupportedEncodingError;
 
 /// Number of bytes that [`of_start`] examines.
 pub(super) const START_BYTES: usize = 4;
@@ -48,9 +48,9 @@ pub(super) fn is_short_line(start: &[u8]) -> bool {
 pub(crate) fn of_start(
     start: &[u8],
     choice: EncodingChoice,
-) -> Result<(&'static Encoding, usize), UnsupportedEncoding> {
+) -> Result<(&'static Encoding, usize), UnsupportedEncodingError> {
     let unmarked = match (start, choice) {
-        ([0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..], _) => return Err(UnsupportedEncoding),
+        ([0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..], _) => return Err(UnsupportedEncodingError),
         (_, EncodingChoice::Named(encoding)) => encoding,
         ([b' '..=b'~', 0, b' '..=b'~', 0, ..], _) => UTF_16LE,
         ([0, b' '..=b'~', 0, b' '..=b'~', ..], _) => UTF_16BE,

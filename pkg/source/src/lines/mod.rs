@@ -115,7 +115,7 @@ impl Notice {
 /// The input is in an encoding that cannot be converted.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("UTF-32 is not supported; convert it with iconv -f UTF-32 -t UTF-8")]
-pub struct UnsupportedEncoding;
+pub struct UnsupportedEncodingError;
 
 /// The state of one input.
 pub struct LineReader {
@@ -205,7 +205,7 @@ impl LineReader {
     }
 
     /// Removes the next complete line.
-    pub fn next_line(&mut self) -> Result<Option<Line>, UnsupportedEncoding> {
+    pub fn next_line(&mut self) -> Result<Option<Line>, UnsupportedEncodingError> {
         if self.encoding.is_none() {
             self.examine_start()?;
         }
@@ -237,7 +237,7 @@ impl LineReader {
     }
 
     /// Determines the encoding, if enough bytes have arrived.
-    fn examine_start(&mut self) -> Result<(), UnsupportedEncoding> {
+    fn examine_start(&mut self) -> Result<(), UnsupportedEncodingError> {
         if self.pending.len() < encoding::START_BYTES && !self.has_ended && !encoding::is_short_line(&self.pending) {
             return Ok(());
         }

@@ -62,7 +62,7 @@ fn named_encodings_are_converted() {
         assert_eq!(texts(&read(input, EncodingChoice::parse(name).unwrap()).0), [line.as_bytes()]);
     }
     assert!(EncodingChoice::parse("ebcdic").is_err());
-    assert_eq!(encoding::of_start(b"\xff\xfe\0\0", Auto), Err(UnsupportedEncoding));
+    assert_eq!(encoding::of_start(b"\xff\xfe\0\0", Auto), Err(UnsupportedEncodingError));
 }
 
 #[test]

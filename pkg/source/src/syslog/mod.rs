@@ -26,7 +26,7 @@ use self::frames::Frames;
 pub use self::job::tls_config;
 use self::message::{Header, Message};
 use crate::assembler::{ClockCheck, UniqueTimesByStream, fit};
-use crate::context::{BACKOFF, Context, Failure, first_of};
+use crate::context::{BACKOFF, Context, SourceError, first_of};
 use crate::{Chunk, NoticeKind, Stream, scrape};
 
 const NAME: &str = "syslog";
@@ -76,7 +76,7 @@ impl Address {
         }
     }
 
-    fn failure(&self, error: &io::Error) -> Failure {
+    fn failure(&self, error: &io::Error) -> SourceError {
         let (scheme, address) = match self {
             Self::Udp(address) => ("udp", address),
             Self::Tcp(address) => ("tcp", address),
@@ -84,9 +84,9 @@ impl Address {
         };
         let text = format!("cannot listen on {scheme}://{address}: {error}");
         if error.kind() == io::ErrorKind::PermissionDenied && scheme != "unix" {
-            return Failure::lasting(format!("{text}. Ports below 1024 need root; use {DEFAULT_PORT}"));
+            return SourceError::permanent(format!("{text}. Ports below 1024 need root; use {DEFAULT_PORT}"));
         }
-        Failure::temporary(text)
+        SourceError::temporary(text)
     }
 }
 
@@ -271,7 +271,7 @@ impl Receiver {
                 accepted = listener.accept(), if has_room => match accepted {
                     Ok((socket, from)) => drop(connections.spawn(Arc::clone(self).read_connection(socket, from.ip()))),
                     Err(error) => {
-                        let failure = Failure::temporary(format!("cannot accept a connection: {error}"));
+                        let failure = SourceError::temporary(format!("cannot accept a connection: {error}"));
                         self.context.retry(NAME, failure, &mut backoff).await;
                     }
                 },
