@@ -84,8 +84,13 @@ fn size_and_depth_are_bounded() {
     let nested = "[".repeat(200) + &"]".repeat(200);
 
     assert!(parse(&multiplied, Verbatim).unwrap_err().message.contains("too large"));
+    assert!(parse(&nested, Verbatim).is_err());
+
+    // Without optimization, the 64 levels of the deserializer exceed the stack of a test's thread.
+    let thread = std::thread::Builder::new().stack_size(8 << 20).spawn(move || parse(&nested, Checked));
+    assert!(thread.unwrap().join().unwrap().is_err());
+
     for dialect in [Checked, Verbatim] {
-        assert!(parse(&nested, dialect).is_err());
         assert!(parse("a: &x [*x]", dialect).is_err());
     }
 }
