@@ -34,6 +34,7 @@ impl UniqueTimes {
             *count += 1;
             return Timestamp(time.0.saturating_add(*count));
         }
+
         self.recent.rotate_right(1);
         self.recent[0] = (time, 0);
         time
@@ -55,6 +56,7 @@ impl UniqueTimesByStream {
         if self.current.len() >= Self::MAX_COUNTS {
             self.previous = std::mem::take(&mut self.current);
         }
+
         let key = (labels.loki_hash(), time);
         let count = self.current.entry(key).or_insert_with(|| self.previous.remove(&key).unwrap_or(0));
         *count += 1;
@@ -79,11 +81,16 @@ impl ClockCheck {
         if time > self.limit {
             self.limit = Timestamp::now().saturating_add(MAX_AHEAD);
         }
-        let difference = match expected.since(time) {
-            _ if time > self.limit => format!("{} ahead", format_duration(time.since(Timestamp::now()))),
-            behind if behind > MAX_BEHIND => format!("{} behind", format_duration(behind)),
-            _ => return,
+
+        let behind = expected.since(time);
+        let difference = if time > self.limit {
+            format!("{} ahead", format_duration(time.since(Timestamp::now())))
+        } else if behind > MAX_BEHIND {
+            format!("{} behind", format_duration(behind))
+        } else {
+            return;
         };
+
         self.has_reported = true;
         let text = format!("the time of a line is {difference}, so a clock is wrong; times are sent as they are");
         context.sink.notify(NoticeKind::Warning, name, text);
@@ -96,6 +103,7 @@ pub(crate) fn fit<'a>(context: &Context, name: &str, text: &'a [u8], size: u64) 
     if text.len() <= limit && size <= text.len() as u64 {
         return text.into();
     }
+
     context.sink.count(name, |counts| counts.cut += 1);
     let has_flag = context.options.job.is_none() && context.options.kubernetes.session.is_none();
     let advice = if has_flag { "; --max-line-size raises this" } else { "" };
@@ -134,6 +142,7 @@ impl<M: Copy> Assembler<M> {
         if self.outputs.iter().map(|output| &output.stream).eq(streams) {
             return;
         }
+
         self.release_all();
         self.outputs.clear();
         self.outputs.extend(streams.iter().map(|stream| Output {
@@ -149,24 +158,30 @@ impl<M: Copy> Assembler<M> {
 
     /// Adds a line to an output that [`Self::set_streams`] has created. See [`fit`] for `size`.
     pub(crate) fn push(&mut self, output: usize, time: Timestamp, text: &[u8], size: u64, mark: M) {
-        let (options, output) = (&self.context.options, &mut self.outputs[output]);
+        let options = &self.context.options;
+        let output = &mut self.outputs[output];
         let text = fit(&self.context, &output.stream.name, text, size);
         let has_room = (1..multiline::MAX_LINES).contains(&output.marks.len())
             && output.text.len() + text.len() < options.max_line_bytes;
+
         if has_room && let Some(section) = options.multiline.follow(output.section, &text) {
             output.section = section;
             output.text.push(b'\n');
         } else {
             output.release(&mut self.chunk, &mut self.marks);
-            (output.section, output.first_time) = (options.multiline.begin(&text), time);
+            output.section = options.multiline.begin(&text);
+            output.first_time = time;
             if output.section == Section::Complete {
                 self.marks.push(mark);
-                return self.chunk.push(&output.stream, time, &text);
+                self.chunk.push(&output.stream, time, &text);
+                return;
             }
         }
+
         output.text.extend_from_slice(&text);
         output.marks.push(mark);
-        (output.last_time, output.deadline) = (time, None);
+        output.last_time = time;
+        output.deadline = None;
         if output.section == Section::Complete {
             output.release(&mut self.chunk, &mut self.marks);
         }
@@ -176,10 +191,10 @@ impl<M: Copy> Assembler<M> {
     pub(crate) fn deadline(&mut self) -> Option<Instant> {
         let rule = &self.context.options.multiline;
         let held = self.outputs.iter_mut().filter(|output| !output.marks.is_empty());
-        held.map(|Output { deadline, section, text, marks, .. }| {
+        let deadlines = held.map(|Output { deadline, section, text, marks, .. }| {
             *deadline.get_or_insert_with(|| Instant::now() + rule.wait(*section, text, marks.len()))
-        })
-        .min()
+        });
+        deadlines.min()
     }
 
     /// Completes the entries that have waited long enough.
@@ -193,7 +208,8 @@ impl<M: Copy> Assembler<M> {
         let has_whole_seconds = time.0 % 1_000_000_000 == 0;
         let shortest = if has_whole_seconds { Duration::from_secs(1) } else { multiline::SHORT_WAIT };
         for output in self.outputs.iter_mut().filter(|output| !output.marks.is_empty()) {
-            let (pause, rule) = (time.since(output.last_time), &self.context.options.multiline);
+            let pause = time.since(output.last_time);
+            let rule = &self.context.options.multiline;
             if pause > shortest && pause > rule.wait(output.section, &output.text, output.marks.len()) {
                 output.release(&mut self.chunk, &mut self.marks);
             }
@@ -249,7 +265,8 @@ pub(crate) struct Pieces {
 impl Pieces {
     pub(crate) fn add(&mut self, time: Timestamp, piece: &[u8], max_bytes: usize) {
         self.time.get_or_insert(time);
-        self.text.extend_from_slice(&piece[..piece.len().min(max_bytes.saturating_sub(self.text.len()))]);
+        let room = max_bytes.saturating_sub(self.text.len());
+        self.text.extend_from_slice(&piece[..piece.len().min(room)]);
         self.size += piece.len() as u64;
     }
 }
@@ -271,7 +288,10 @@ mod tests {
         let context = testing::context(|options| options.multiline = multiline);
         let mut assembler = Assembler::new(&context);
         assembler.set_streams(&[context.stream("a", &[], &[])]);
-        text.split('\n').for_each(|line| assembler.push(0, Timestamp(1), line.as_bytes(), 0, ()));
+        for line in text.split('\n') {
+            assembler.push(0, Timestamp(1), line.as_bytes(), 0, ());
+        }
+
         assembler.deadline();
         assembler.release_all();
         assembler.take().0.entries().map(|entry| String::from_utf8_lossy(entry.line).into_owned()).collect()

@@ -16,14 +16,14 @@ pub struct Stream {
     pub labels: Labels,
     /// Structured metadata of each line.
     pub metadata: Vec<(String, String)>,
-    /// See [`Options::group`](crate::Options::group).
+    /// The caller's number for the source, from [`Options::group`](crate::Options::group).
     pub group: usize,
 }
 
 /// A line, or several joined lines.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
-    /// Its labels and metadata.
+    /// Labels and metadata, shared with neighbouring entries.
     pub stream: &'a Arc<Stream>,
     /// The time to send.
     pub time: Timestamp,
@@ -70,10 +70,14 @@ impl Chunk {
     pub fn push(&mut self, stream: &Arc<Stream>, time: Timestamp, line: &[u8]) {
         // Inputs alternate between at most two streams.
         let mut recent = self.streams.iter().enumerate().rev().take(2);
-        let index = recent.find(|(_, known)| Arc::ptr_eq(known, stream)).map(|(index, _)| index).unwrap_or_else(|| {
-            self.streams.push(Arc::clone(stream));
-            self.streams.len() - 1
-        });
+        let index = match recent.find(|(_, known)| Arc::ptr_eq(known, stream)) {
+            Some((index, _)) => index,
+            None => {
+                self.streams.push(Arc::clone(stream));
+                self.streams.len() - 1
+            }
+        };
+
         let start = self.text.len() as u32;
         self.text.extend_from_slice(line);
         self.spans.push(Span { time, text: start..self.text.len() as u32, stream: index as u32 });

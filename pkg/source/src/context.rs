@@ -35,6 +35,11 @@ impl SourceError {
         Self { text: text.into(), status: None, delay: None }
     }
 
+    /// Adds the HTTP status of the response that has caused the error.
+    pub(crate) fn with_status(self, status: u16) -> Self {
+        Self { status: Some(status), ..self }
+    }
+
     pub(crate) fn is_throttled(&self) -> bool {
         self.status == Some(429)
     }
@@ -43,7 +48,7 @@ impl SourceError {
         if self.is_throttled() { NoticeKind::Warning } else { NoticeKind::Error }
     }
 
-    /// A failure that somebody must repair.
+    /// An error that somebody must repair, so it is retried only rarely.
     pub(crate) fn permanent(text: impl Into<String>) -> Self {
         Self { delay: Some(REFUSAL_DELAY), ..Self::temporary(text) }
     }
@@ -73,13 +78,16 @@ impl Context {
             Some(Position::Source { since }) => (Start { tail: None, since: since.map(Timestamp) }, true),
             _ => (options.start, false),
         };
+
         let streams = Semaphore::new(options.max_streams.min(Semaphore::MAX_PERMITS));
         Arc::new(Self { sink, options, name, key, start, is_resumed, started: Timestamp::now(), target: None, streams })
     }
 
     /// The context of one target of a job.
     pub(crate) fn of_target(&self, name: String, labels: Labels) -> Arc<Self> {
-        let (sink, options, key) = (Arc::clone(&self.sink), Arc::clone(&self.options), self.key.clone());
+        let sink = Arc::clone(&self.sink);
+        let options = Arc::clone(&self.options);
+        let key = self.key.clone();
         Arc::new(Self { sink, options, name, key, target: Some(labels), streams: Semaphore::new(0), ..*self })
     }
 
@@ -94,16 +102,18 @@ impl Context {
     /// Creates a stream with `host` and the user's labels. Empty values are left out.
     pub(crate) fn stream(&self, name: &str, labels: &[(&str, &str)], metadata: &[(&str, &str)]) -> Arc<Stream> {
         if let Some(target) = &self.target {
-            let file = labels.iter().copied().filter(|(name, _)| *name == "filename");
-            let pairs = target.iter().filter(|(name, _)| *name != "filename" || file.clone().count() == 0);
-            let pairs = pairs.chain(file.clone()).map(|(name, value)| (name.into(), value.into()));
+            let filename = labels.iter().copied().find(|(name, _)| *name == "filename");
+            let inherited = target.iter().filter(|(name, _)| *name != "filename" || filename.is_none());
+            let pairs = inherited.chain(filename).map(|(name, value)| (name.into(), value.into()));
             return scrape::stream(name, Some(Labels::from_pairs(pairs.collect())));
         }
+
         let mut all = BTreeMap::from([("host".to_owned(), HOST.as_str())]);
         all.extend(
             labels.iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| (label_name(name), *value)),
         );
         all.extend(self.options.labels.iter().map(|(name, value)| (name.clone(), value.as_str())));
+
         let shorten = |value: &str| value[..value.floor_char_boundary(MAX_LABEL_VALUE_BYTES)].into();
         let metadata = metadata.iter().filter(|(_, value)| !value.is_empty());
         Arc::new(Stream {
@@ -123,8 +133,12 @@ impl Context {
     /// Reports a failure and waits for the next attempt. Returns false if there is to be none.
     pub(crate) async fn retry(&self, name: &str, failure: SourceError, backoff: &mut Backoff) -> bool {
         self.sink.notify(failure.kind(), name, &failure.text);
-        (self.options.follow || failure.is_throttled())
-            && self.pause(failure.delay.unwrap_or_else(|| backoff.next_delay())).await
+        if !self.options.follow && !failure.is_throttled() {
+            return false;
+        }
+
+        let delay = failure.delay.unwrap_or_else(|| backoff.next_delay());
+        self.pause(delay).await
     }
 
     /// Waits. Returns false if the source must stop.
@@ -137,6 +151,7 @@ impl Context {
         if let Ok(permit) = self.streams.try_acquire() {
             return Some(permit);
         }
+
         if self.options.follow {
             let text =
                 format!("waits: the limit of containers is {}; --max-streams raises it", self.options.max_streams);

@@ -56,7 +56,8 @@ impl Body {
     }
 
     async fn bytes(mut self) -> Result<Vec<u8>, SourceError> {
-        let (mut all, late) = (Vec::new(), |_| SourceError::temporary("the response has stalled"));
+        let mut all = Vec::new();
+        let late = |_| SourceError::temporary("the response has stalled");
         while let Some(bytes) = tokio::time::timeout(TIMEOUT, self.next()).await.map_err(late)?? {
             all.extend_from_slice(&bytes);
             if all.len() > MAX_DOCUMENT_BYTES {
@@ -76,11 +77,12 @@ impl Body {
     /// The reason of a refusal: the field `message`, or else the text.
     pub(crate) async fn message(self) -> String {
         #[derive(Deserialize)]
-        struct Refusal {
+        struct ErrorBody {
             message: String,
         }
+
         let bytes = self.bytes().await.unwrap_or_default();
-        let text = parse::<Refusal>(&bytes).map_or_else(|_| String::from_utf8_lossy(&bytes).into(), |r| r.message);
+        let text = parse::<ErrorBody>(&bytes).map_or_else(|_| String::from_utf8_lossy(&bytes).into(), |r| r.message);
         text.trim().chars().take(MAX_MESSAGE_CHARS).collect()
     }
 }
@@ -90,21 +92,24 @@ pub(crate) fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, SourceError> 
 }
 
 /// A body with one JSON document per line.
-pub(crate) struct JsonLines(Body, LineReader);
+pub(crate) struct JsonLines {
+    body: Body,
+    lines: LineReader,
+}
 
 impl JsonLines {
     pub(crate) fn new(body: Body) -> Self {
-        Self(body, LineReader::new(EncodingChoice::Raw, MAX_DOCUMENT_BYTES))
+        Self { body, lines: LineReader::new(EncodingChoice::Raw, MAX_DOCUMENT_BYTES) }
     }
 
     /// The next document, or `None` at a normal end. Cancel-safe.
     pub(crate) async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, SourceError> {
         loop {
-            match self.1.next_line() {
+            match self.lines.next_line() {
                 Ok(Some(line)) if line.text.trim_ascii().is_empty() => {}
                 Ok(Some(line)) => return parse(&line.text).map(Some),
-                _ => match self.0.next().await? {
-                    Some(bytes) => self.1.push_bytes(&bytes),
+                _ => match self.body.next().await? {
+                    Some(bytes) => self.lines.push_bytes(&bytes),
                     None => return Ok(None),
                 },
             }

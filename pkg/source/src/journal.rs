@@ -26,12 +26,17 @@ const FIELDS: &str = "--output-fields=MESSAGE,PRIORITY,SYSLOG_IDENTIFIER,UNIT,_S
 /// Groups that may read the whole journal.
 const READERS: [&str; 4] = ["root", "systemd-journal", "adm", "wheel"];
 
-/// Arguments of `journalctl` that select entries.
-pub(crate) struct Filter(Vec<String>, Option<scrape::Journal>);
+/// The entries that a source selects.
+pub(crate) struct Filter {
+    /// Arguments of `journalctl`.
+    arguments: Vec<String>,
+    /// The settings, if the source is a job of a Promtail file.
+    job: Option<scrape::Journal>,
+}
 
 impl Filter {
     pub(crate) fn of_job(settings: scrape::Journal) -> Self {
-        Self(settings.matches.clone(), Some(settings))
+        Self { arguments: settings.matches.clone(), job: Some(settings) }
     }
 
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
@@ -41,11 +46,9 @@ impl Filter {
             }
             (key, _) => Err(format!("{key:?} is no filter; write a unit, or identifier=, priority= or user-unit=")),
         };
-        text.split(',')
-            .filter(|part| !part.is_empty())
-            .map(argument)
-            .collect::<Result<_, _>>()
-            .map(|all| Self(all, None))
+
+        let arguments = text.split(',').filter(|part| !part.is_empty()).map(argument).collect::<Result<_, _>>()?;
+        Ok(Self { arguments, job: None })
     }
 }
 
@@ -121,7 +124,8 @@ struct Origin {
 
 impl Origin {
     fn stream(&self, context: &Context) -> Arc<crate::Stream> {
-        let (pid, identifier) = (self.pid.text(), self.syslog_identifier.text());
+        let pid = self.pid.text();
+        let identifier = self.syslog_identifier.text();
         let unit =
             first_of(&[if pid == "1" { self.subject.text() } else { "" }, self.user_unit.text(), self.unit.text()]);
         let service = first_of(&[unit.trim_end_matches(".service"), identifier, self.command.text(), "journal"]);
@@ -132,6 +136,7 @@ impl Origin {
             ("syslog_identifier", identifier),
             ("host", self.host.text()),
         ];
+
         let level = self.priority.text().parse().map_or("", syslog::level);
         let metadata =
             [("level", level), ("pid", pid), ("transport", self.transport.text()), ("boot_id", self.boot_id.text())];
@@ -147,10 +152,12 @@ fn scraped(
     time: Timestamp,
 ) -> (Arc<crate::Stream>, Option<Vec<u8>>) {
     const KEYWORDS: [&str; 8] = ["emerg", "alert", "crit", "error", "warning", "notice", "info", "debug"];
+
     if Timestamp::now().since(time) > settings.max_age {
         context.sink.notify(NoticeKind::Warning, &context.name, "an entry is left out, since it is older than max_age");
         return (scrape::stream(&context.name, None), None);
     }
+
     let fields: BTreeMap<String, Value> = serde_json::from_slice(json).unwrap_or_default();
     let fields = fields.iter().filter(|(name, _)| !name.starts_with("__"));
     let fields: BTreeMap<_, _> =
@@ -159,7 +166,11 @@ fn scraped(
     let mut discovered: scrape::Discovered =
         fields.into_iter().map(|(name, value)| (format!("__journal_{}", name.to_ascii_lowercase()), value)).collect();
     let keyword = discovered.get("__journal_priority").and_then(|number| KEYWORDS.get(number.parse::<usize>().ok()?));
-    discovered.extend(keyword.map(|keyword| ("__journal_priority_keyword".to_owned(), (*keyword).to_owned())));
+
+    if let Some(keyword) = keyword {
+        discovered.insert("__journal_priority_keyword".to_owned(), (*keyword).to_owned());
+    }
+
     let labels = context.options.job.as_ref().and_then(|job| job.relabel(discovered));
     if labels.as_ref().is_some_and(tailwater_model::Labels::is_empty) {
         let text = "an entry is left out, since it has no label; `labels` of the journal gives each one some";
@@ -189,8 +200,8 @@ struct Journal {
     position: JournalPosition,
     /// The positions after each entry that has not been sent.
     unsent: Vec<JournalPosition>,
-    /// The time and count of the saved position, at which the numbering of equal times continues.
-    resumed_at: (i64, i64),
+    /// The position at the start, at which the numbering of equal times continues.
+    resumed_at: JournalPosition,
     /// The start of the history that the user asked for, once it has been read again.
     backlog_until: Option<Timestamp>,
     origin: Option<(Origin, Arc<crate::Stream>)>,
@@ -210,13 +221,17 @@ pub(crate) async fn run(context: Arc<Context>, filter: Filter) {
             JournalPosition { time: scrape::cursor_time(&cursor), cursor, ..JournalPosition::default() }
         }
     };
-    context.options.job.iter().for_each(|job| job.set_ready());
+
+    if let Some(job) = &context.options.job {
+        job.set_ready();
+    }
+
     let mut journal = Journal {
         context: Arc::clone(&context),
         filter,
         key,
         mode: Mode::History,
-        resumed_at: (position.time, position.count),
+        resumed_at: position.clone(),
         position,
         unsent: Vec::new(),
         backlog_until: None,
@@ -225,21 +240,25 @@ pub(crate) async fn run(context: Arc<Context>, filter: Filter) {
         times: UniqueTimesByStream::default(),
         clock: ClockCheck::default(),
     };
+
     if context.options.repeats_history && !journal.position.cursor.is_empty() {
         journal.backlog_until = Some(context.started);
         let _reported_by_the_next_run = journal.read().await;
         journal.times = UniqueTimesByStream::default();
     }
+
     let mut backoff = BACKOFF;
     loop {
         let before = journal.position.cursor.clone();
         if journal.mode != Mode::Time {
             journal.mode = if before.is_empty() { Mode::New } else { Mode::Cursor };
         }
+
         let Err(failure) = journal.read().await else { return };
         if journal.position.cursor != before {
             backoff.reset();
         }
+
         if journal.mode == Mode::Cursor && failure.text.contains("cursor") {
             let time = clock_time(Timestamp(journal.position.time));
             let text = format!("the journal does not know the saved cursor; going on by time at {time}");
@@ -249,6 +268,12 @@ pub(crate) async fn run(context: Arc<Context>, filter: Filter) {
             return;
         }
     }
+}
+
+/// Gives the following entries another stream, whose memory counts for the chunk.
+fn switch_stream(assembler: &mut Assembler<()>, stream: &Arc<crate::Stream>) {
+    assembler.set_streams(std::slice::from_ref(stream));
+    assembler.chunk.stream_bytes += syslog::STREAM_BYTES;
 }
 
 /// Warns users who see only their own entries. `journalctl --quiet` does not.
@@ -268,13 +293,18 @@ impl Journal {
     fn command(&self, follow: bool) -> Command {
         let options = &self.context.options;
         let mut command = Command::new("journalctl");
+
         // Without --merge, --follow leaves out earlier boots.
-        command.args(["--output=json", "--all", "--quiet", "--no-pager", "--merge"]).args(&self.filter.0);
-        command.args(self.filter.1.is_none().then_some(FIELDS));
-        let oldest = self.filter.1.as_ref().map(|job| Timestamp::now().saturating_sub(job.max_age));
+        command.args(["--output=json", "--all", "--quiet", "--no-pager", "--merge"]).args(&self.filter.arguments);
+        if self.filter.job.is_none() {
+            command.arg(FIELDS);
+        }
+
+        let oldest = self.filter.job.as_ref().map(|job| Timestamp::now().saturating_sub(job.max_age));
         if let Some(directory) = &options.journal_directory {
             command.arg("--directory").arg(directory);
         }
+
         let start = match self.mode {
             Mode::History => options.start,
             Mode::Cursor => Start::default(),
@@ -283,12 +313,23 @@ impl Journal {
             Mode::New if self.context.start.tail == Some(0) => Start { tail: None, since: Some(self.context.started) },
             Mode::New => self.context.start,
         };
-        let microseconds = start.since.map(|since| since.0.max(0) / 1000);
-        command
-            .arg(start.tail.map_or("--no-tail".to_owned(), |lines| format!("--lines={}", lines.min(i32::MAX as u64))))
-            .args(microseconds.map(|time| format!("--since=@{}.{:06}", time / 1_000_000, time % 1_000_000)))
-            .args((self.mode == Mode::Cursor).then(|| format!("--cursor={}", self.position.cursor)))
-            .args(follow.then_some("--follow"));
+
+        match start.tail {
+            Some(lines) => command.arg(format!("--lines={}", lines.min(i32::MAX as u64))),
+            None => command.arg("--no-tail"),
+        };
+
+        if let Some(since) = start.since {
+            let microseconds = since.0.max(0) / 1000;
+            command.arg(format!("--since=@{}.{:06}", microseconds / 1_000_000, microseconds % 1_000_000));
+        }
+        if self.mode == Mode::Cursor {
+            command.arg(format!("--cursor={}", self.position.cursor));
+        }
+        if follow {
+            command.arg("--follow");
+        }
+
         // Its own process group keeps Ctrl-C from ending it first.
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0).kill_on_drop(true);
         command
@@ -300,13 +341,15 @@ impl Journal {
         let mut child = self.command(follow).spawn().map_err(|error| {
             SourceError::permanent(format!("cannot run journalctl: {error}; it is part of the package systemd"))
         })?;
-        let (Some(out), Some(mut err)) = (child.stdout.take(), child.stderr.take()) else { return Ok(()) };
+        let Some(out) = child.stdout.take() else { return Ok(()) };
+        let Some(mut err) = child.stderr.take() else { return Ok(()) };
         let errors = tokio::spawn(async move {
             let mut text = Vec::new();
             let _partial = (&mut err).take(MAX_ERROR_BYTES).read_to_end(&mut text).await;
             let _discarded = tokio::io::copy(&mut err, &mut tokio::io::sink()).await;
             String::from_utf8_lossy(&text).trim().to_owned()
         });
+
         self.read_output(out).await;
         match self.context.sink.until_stopped(child.wait()).await {
             None => Ok(()),
@@ -323,7 +366,8 @@ impl Journal {
 
     async fn read_output(&mut self, mut out: impl AsyncRead + Unpin) {
         let sink = Arc::clone(&self.context.sink);
-        let (mut reader, mut buffer) = (LineReader::new(EncodingChoice::Raw, MAX_ENTRY_BYTES), vec![0; READ_BYTES]);
+        let mut reader = LineReader::new(EncodingChoice::Raw, MAX_ENTRY_BYTES);
+        let mut buffer = vec![0; READ_BYTES];
         loop {
             tokio::select! {
                 biased;
@@ -334,15 +378,18 @@ impl Journal {
                 },
                 () = wait_until(self.assembler.deadline()) => self.assembler.release_due(),
             }
+
             while let Ok(Some(line)) = reader.next_line() {
                 match serde_json::from_slice(&line.text) {
                     Ok(record) => self.push(record, &line.text),
                     Err(_) => sink.report_dropped(&self.context.name, 1, "an entry is damaged or larger than 64 MiB"),
                 }
             }
+
             self.send();
             sink.room().await;
         }
+
         self.assembler.release_all();
         self.send();
     }
@@ -357,7 +404,10 @@ impl Journal {
         match self.mode {
             Mode::History if time > previous => return,
             Mode::Time if time <= previous => return,
-            Mode::Cursor if cursor == self.position.cursor => return self.mode = Mode::New,
+            Mode::Cursor if cursor == self.position.cursor => {
+                self.mode = Mode::New;
+                return;
+            }
             Mode::Cursor => {
                 let text = gap_text(previous, time, "the journal has deleted entries");
                 context.sink.notify(NoticeKind::Gap, &context.name, text);
@@ -365,30 +415,28 @@ impl Journal {
             _ => {}
         }
         let mut whole = None;
-        if let Some(settings) = &self.filter.1 {
-            let stream;
-            (stream, whole) = scraped(context, settings, json, time);
-            self.origin.take_if(|(_, known)| known.labels != stream.labels);
-            self.origin.get_or_insert_with(|| {
-                self.assembler.set_streams(std::slice::from_ref(&stream));
-                self.assembler.chunk.stream_bytes += syslog::STREAM_BYTES;
-                (Origin::default(), stream)
-            });
-        } else {
-            self.origin.take_if(|(known, _)| *known != origin);
+        if let Some(settings) = &self.filter.job {
+            let (stream, line) = scraped(context, settings, json, time);
+            whole = line;
+            if self.origin.as_ref().is_none_or(|(_, known)| known.labels != stream.labels) {
+                switch_stream(&mut self.assembler, &stream);
+                self.origin = Some((Origin::default(), stream));
+            }
+        } else if self.origin.as_ref().is_some_and(|(known, _)| *known != origin) {
+            self.origin = None;
         }
         let (_, stream) = self.origin.get_or_insert_with(|| {
             let stream = origin.stream(context);
-            self.assembler.set_streams(std::slice::from_ref(&stream));
-            self.assembler.chunk.stream_bytes += syslog::STREAM_BYTES;
+            switch_stream(&mut self.assembler, &stream);
             (origin, stream)
         });
+
         let mut unique = self.times.next(&stream.labels, time);
         if self.mode != Mode::History {
             self.mode = Mode::New;
             self.clock.check(context, &context.name, time, previous);
-            if time.0 == self.resumed_at.0 {
-                unique.0 = unique.0.saturating_add(self.resumed_at.1);
+            if time.0 == self.resumed_at.time {
+                unique.0 = unique.0.saturating_add(self.resumed_at.count);
             }
             let count = if time == previous { self.position.count + 1 } else { 1 };
             let first = if self.position.cursor.is_empty() { time.0 } else { self.position.first };
@@ -408,6 +456,36 @@ impl Journal {
             chunk.backlog_until = self.backlog_until;
             chunk.progress = Progress::to(&self.key, Position::Journal(position));
         }
+
         self.context.sink.send(chunk);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn filters_become_arguments() {
+        assert_eq!(Filter::parse("nginx,priority=3").unwrap().arguments, ["--unit=nginx", "--priority=3"]);
+        assert!(Filter::parse("").unwrap().arguments.is_empty());
+        assert!(Filter::parse("output=cat").is_err());
+    }
+
+    #[test]
+    fn messages_may_be_text_bytes_or_repeated() {
+        for (json, expected) in
+            [(r#""a""#, &b"a"[..]), ("[97,255]", b"a\xff"), (r#"["a",[98]]"#, b"a\nb"), ("null", b"")]
+        {
+            let json = format!(r#"{{"__CURSOR":"c","__REALTIME_TIMESTAMP":"1","MESSAGE":{json}}}"#);
+            let record: Record = serde_json::from_str(&json).unwrap();
+            assert_eq!(record.message.bytes(), expected);
+        }
+    }
+
+    #[test]
+    fn cursors_contain_their_time() {
+        assert_eq!(scrape::cursor_time("s=ab;i=1;t=ff;x=2"), 255_000);
+        assert_eq!(scrape::cursor_time("s=ab"), 0);
     }
 }

@@ -11,7 +11,7 @@ const OTHERS: &str = "others";
 pub struct Counts {
     /// Entries read.
     pub lines: u64,
-    /// Their bytes.
+    /// Bytes of the entries that were read.
     pub bytes: u64,
     /// Lines that are known to be lost.
     pub dropped: u64,
@@ -49,9 +49,12 @@ impl Ledger {
     pub fn add(&mut self, other: &Self) {
         for (name, more) in other.iter() {
             self.update(name, |own| {
-                (own.lines, own.bytes, own.dropped) =
-                    (own.lines + more.lines, own.bytes + more.bytes, own.dropped + more.dropped);
-                (own.cut, own.gaps, own.errors) = (own.cut + more.cut, own.gaps + more.gaps, own.errors + more.errors);
+                own.lines += more.lines;
+                own.bytes += more.bytes;
+                own.dropped += more.dropped;
+                own.cut += more.cut;
+                own.gaps += more.gaps;
+                own.errors += more.errors;
             });
         }
     }

@@ -13,6 +13,8 @@ mod chunk;
 mod context;
 mod docker;
 mod file;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
 mod http;
 mod journal;
 #[cfg(feature = "kubernetes")]

@@ -70,6 +70,7 @@ impl Multiline {
         if let Self::StartsWith(start) = self {
             return (!start.is_match(line)).then_some(Section::Text);
         }
+
         match (section, line) {
             (Section::Go { empty_lines: 0 }, []) => Some(Section::Go { empty_lines: 1 }),
             (Section::Go { .. }, []) => Some(Section::Complete),

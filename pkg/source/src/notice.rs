@@ -32,7 +32,7 @@ pub enum NoticeKind {
 /// A message about a source.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Notice {
-    /// Its meaning.
+    /// The kind, which determines how the notice is shown and counted.
     pub kind: NoticeKind,
     /// Name of the source or input.
     pub source: String,
@@ -71,6 +71,7 @@ impl Repeats {
                 let text = format!("{} ({})", notice.text, format_count(*repeats, "more time"));
                 due.push(Notice { text, ..notice.clone() });
             }
+
             *since = Instant::now();
             std::mem::take(repeats) > 0
         });

@@ -61,12 +61,14 @@ impl PipeLines {
 
     /// Takes the result of a read. No bytes mean the end of that pipe.
     pub(crate) fn push(&mut self, output: usize, bytes: &[u8]) {
-        let (reader, now) = (&mut self.readers[output], Timestamp::now());
+        let reader = &mut self.readers[output];
+        let now = Timestamp::now();
         if bytes.is_empty() {
-            reader.end()
+            reader.end();
         } else {
-            reader.push_bytes(bytes)
+            reader.push_bytes(bytes);
         }
+
         loop {
             let line = match reader.next_line() {
                 Ok(Some(line)) => line,
@@ -80,9 +82,11 @@ impl PipeLines {
                     continue;
                 }
             };
+
             let text = if self.is_terminal { last_overwrite(&line.text) } else { &line.text };
             self.last_time = now.max(Timestamp(self.last_time.0 + 1));
-            self.assembler.push(output, self.last_time, text, if line.is_partial { line.size() } else { 0 }, ());
+            let size = if line.is_partial { line.size() } else { 0 };
+            self.assembler.push(output, self.last_time, text, size, ());
         }
     }
 
@@ -93,7 +97,9 @@ impl PipeLines {
 
     /// All remaining entries, including unfinished lines.
     pub(crate) fn finish(mut self) -> Chunk {
-        (0..self.readers.len()).for_each(|output| self.push(output, &[]));
+        for output in 0..self.readers.len() {
+            self.push(output, &[]);
+        }
         self.assembler.release_all();
         self.take()
     }
@@ -106,31 +112,43 @@ pub(crate) fn last_overwrite(text: &[u8]) -> &[u8] {
 /// Reads a named pipe or standard input to its end. The writer waits if the server is slow, as in
 /// any pipeline.
 pub(crate) async fn run(context: Arc<Context>, path: Option<PathBuf>) {
-    let name = path
-        .as_ref()
-        .and_then(|path| path.file_name())
-        .map_or("stdin".into(), |name| name.to_string_lossy().into_owned());
+    let name = match path.as_ref().and_then(|path| path.file_name()) {
+        Some(name) => name.to_string_lossy().into_owned(),
+        None => "stdin".to_owned(),
+    };
     let stream = context.stream(&name, &[("service_name", &name), ("job", "stdin")], &[]);
-    let (mut lines, sink) = (PipeLines::new(&context, &[stream]), &context.sink);
+    let mut lines = PipeLines::new(&context, &[stream]);
+    let sink = &context.sink;
     let (sender, mut reads) = mpsc::channel(MAX_QUEUED_READS);
+
     // With a writer of our own, a named pipe outlasts the others. That of `<(command)` must end.
     let stays_open =
         context.options.follow && path.as_ref().is_some_and(|path| !path.is_symlink() && !path.starts_with("/dev"));
     let open =
         move |path: PathBuf| File::options().read(true).write(stays_open).open(&path).or_else(|_| File::open(path));
+
     // Opening and reading block, and cannot be cancelled.
     let reading = tokio::task::spawn_blocking(move || -> io::Result<()> {
-        let mut file = path.map_or_else(|| io::stdin().as_fd().try_clone_to_owned().map(File::from), open)?;
+        let mut file = match path {
+            Some(path) => open(path)?,
+            None => File::from(io::stdin().as_fd().try_clone_to_owned()?),
+        };
+
         let mut buffer = vec![0; READ_BYTES];
-        while let length @ 1.. = file.read(&mut buffer)?
-            && sender.blocking_send(buffer[..length].to_vec()).is_ok()
-        {}
+        loop {
+            let length = file.read(&mut buffer)?;
+            if length == 0 || sender.blocking_send(buffer[..length].to_vec()).is_err() {
+                break;
+            }
+        }
         Ok(())
     });
+
     loop {
         if sink.is_stopped() {
             reads.close();
         }
+
         tokio::select! {
             biased;
             bytes = reads.recv() => match bytes {
@@ -140,9 +158,11 @@ pub(crate) async fn run(context: Arc<Context>, path: Option<PathBuf>) {
             () = wait_until(lines.assembler.deadline()) => lines.assembler.release_due(),
             () = sink.stopped() => {}
         }
+
         sink.send(lines.take());
         sink.room().await;
     }
+
     if let Some(Ok(Err(error))) = sink.until_stopped(reading).await {
         sink.notify(NoticeKind::Error, &lines.name, format!("cannot be read: {error}"));
     }

@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep};
 use crate::assembler::wait_until;
 use crate::context::{BACKOFF, Context};
 use crate::pipe::{PipeLines, READ_BYTES, last_overwrite};
+use crate::queue::Retention;
 use crate::{Event, NoticeKind, Options, Sink};
 
 const KILL_DELAY: Duration = Duration::from_secs(5);
@@ -38,9 +39,9 @@ const NOT_FOUND: u8 = 127;
 /// A program to run.
 #[derive(Clone, Debug)]
 pub struct Program {
-    /// Its name or path.
+    /// A path, or a name that is searched for on the `PATH`.
     pub path: OsString,
-    /// Its arguments, which no shell interprets.
+    /// The arguments, which no shell interprets.
     pub arguments: Vec<OsString>,
     /// It shares our standard input.
     pub has_input: bool,
@@ -57,17 +58,23 @@ struct Phase {
     has_exited: bool,
 }
 
-struct Signals([unix::Signal; 3]);
+struct Signals {
+    interrupt: unix::Signal,
+    terminate: unix::Signal,
+    hangup: unix::Signal,
+}
 
 impl Signals {
     fn listen() -> io::Result<Self> {
-        let [interrupt, terminate, hangup] =
-            [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()].map(unix::signal);
-        Ok(Self([interrupt?, terminate?, hangup?]))
+        Ok(Self {
+            interrupt: unix::signal(SignalKind::interrupt())?,
+            terminate: unix::signal(SignalKind::terminate())?,
+            hangup: unix::signal(SignalKind::hangup())?,
+        })
     }
 
     async fn next(&mut self) -> Signal {
-        let [interrupt, terminate, hangup] = &mut self.0;
+        let Self { interrupt, terminate, hangup } = self;
         tokio::select! {
             _ = interrupt.recv() => Signal::INT,
             _ = terminate.recv() => Signal::TERM,
@@ -92,6 +99,7 @@ impl Program {
                 }
                 _ => (NOT_EXECUTABLE, error.to_string()),
             };
+
             let text = format!("cannot run {}: {reason}", self.path.display());
             context.sink.notify(NoticeKind::Error, &context.name, text);
             code
@@ -99,14 +107,18 @@ impl Program {
     }
 
     async fn run_and_restart(&self, context: &Arc<Context>) -> io::Result<u8> {
-        let (mut signals, mut backoff) = (Signals::listen()?, BACKOFF);
+        let mut signals = Signals::listen()?;
+        let mut backoff = BACKOFF;
         loop {
-            let ((mut child, pipes), started) = (self.spawn()?, Instant::now());
+            let (mut child, pipes) = self.spawn()?;
+            let started = Instant::now();
             let phase = watch::Sender::new(Phase::default());
             let reading = self.read(context, child.id().unwrap_or_default(), pipes, phase.subscribe());
             let (code, ()) = tokio::join!(supervise(context, &mut child, &mut signals, &phase), reading);
-            let (code, restarts) = (code?, self.restart && !phase.borrow().is_interrupted);
+            let code = code?;
+            let restarts = self.restart && !phase.borrow().is_interrupted;
             let next = if restarts { ", restarting it" } else { "" };
+
             context.sink.notify(NoticeKind::Ended, &context.name, format!("ended with exit code {code}{next}"));
             if started.elapsed() > STABLE_RUN {
                 backoff.reset();
@@ -119,7 +131,8 @@ impl Program {
 
     fn spawn(&self) -> io::Result<(Child, [Receiver; 2])> {
         let pipe = || io::pipe().map(|(ours, theirs)| (OwnedFd::from(ours), OwnedFd::from(theirs)));
-        let ((out, child_out), (err, child_err)) = (if self.pty { open_pty()? } else { pipe()? }, pipe()?);
+        let (out, child_out) = if self.pty { open_pty()? } else { pipe()? };
+        let (err, child_err) = pipe()?;
         let mut command = Command::new(&self.path);
         command
             .args(&self.arguments)
@@ -129,32 +142,36 @@ impl Program {
         if std::env::var_os("PYTHONUNBUFFERED").is_none() {
             command.env("PYTHONUNBUFFERED", "1");
         }
-        let [out, err] = [out, err].map(|ours| {
-            rustix::io::ioctl_fionbio(&ours, true)?;
-            Receiver::from_owned_fd_unchecked(ours)
-        });
-        let pipes = [out?, err?];
+
+        let pipes = [receiver(out)?, receiver(err)?];
         Ok((command.spawn()?, pipes))
     }
 
     async fn read(&self, context: &Arc<Context>, pid: u32, pipes: [Receiver; 2], mut phase: watch::Receiver<Phase>) {
-        let (name, sink, pid) = (&context.name, &context.sink, pid.to_string());
+        let name = &context.name;
+        let sink = &context.sink;
+        let pid = pid.to_string();
         let streams = ["stdout", "stderr"].map(|output| {
             context.stream(name, &[("service_name", name), ("job", "process"), ("stream", output)], &[("pid", &pid)])
         });
         let mut lines = PipeLines::new(context, &streams);
+
         lines.is_terminal = self.pty;
-        let ([mut out, mut err], mut is_open) = (pipes, [true; 2]);
+        let [mut out, mut err] = pipes;
+        let mut is_open = [true; 2];
         let mut buffers = [vec![0; READ_BYTES], vec![0; READ_BYTES]];
         let mut hint_at = (!self.pty).then(|| Instant::now() + SILENCE_HINT_DELAY);
-        let (mut prompt_of, mut leave_at) = (None, None);
+        let mut prompt_of = None;
+        let mut leave_at = None;
         let is_interactive = self.has_input && io::stdin().is_terminal();
+
         while is_open.contains(&true) && leave_at.is_none_or(|at| Instant::now() < at) {
             let Phase { is_interrupted, has_exited } = *phase.borrow_and_update();
             if is_interrupted && has_exited {
                 // A daemon that keeps writing must not outlast Ctrl-C.
                 leave_at.get_or_insert(Instant::now() + DRAIN_SILENCE);
             }
+
             let [out_buffer, err_buffer] = &mut buffers;
             let either = async {
                 tokio::select! {
@@ -162,27 +179,30 @@ impl Program {
                     length = err.read(err_buffer), if is_open[1] => (1, length),
                 }
             };
+
             tokio::select! {
-                biased;
-                (output, length) = either => {
-                    // The end of a pseudo-terminal is an error.
-                    let length = length.unwrap_or(0);
-                    lines.push(output, &buffers[output][..length]);
-                    (is_open[output], hint_at) = (length > 0, None);
-                    prompt_of = (is_interactive && !lines.readers[output].unfinished().is_empty()).then_some(output);
-                }
-                () = wait_until(lines.assembler.deadline()) => {}
-                _ = phase.changed() => {}
-                () = sleep(DRAIN_SILENCE), if has_exited => break,
-                () = sleep(PROMPT_DELAY), if prompt_of.is_some() => {
-                    let text = last_overwrite(lines.readers[prompt_of.take().unwrap_or(0)].unfinished());
-                    sink.to_terminal.push(Event::Prompt(String::from_utf8_lossy(text).into_owned()), false);
-                }
-                () = wait_until(hint_at) => {
-                    hint_at = None;
-                    sink.notify(NoticeKind::Info, name, "no output yet; some programs hold it back in a pipe, --pty helps");
-                }
-            }
+                            biased;
+                            (output, length) = either => {
+                                // The end of a pseudo-terminal is an error.
+                                let length = length.unwrap_or(0);
+                                lines.push(output, &buffers[output][..length]);
+            is_open[output] = length > 0;
+            hint_at = None;
+                                prompt_of = (is_interactive && !lines.readers[output].unfinished().is_empty()).then_some(output);
+                            }
+                            () = wait_until(lines.assembler.deadline()) => {}
+                            _ = phase.changed() => {}
+                            () = sleep(DRAIN_SILENCE), if has_exited => break,
+                            () = sleep(PROMPT_DELAY), if prompt_of.is_some() => {
+                                let text = last_overwrite(lines.readers[prompt_of.take().unwrap_or(0)].unfinished());
+                                sink.to_terminal.push(Event::Prompt(String::from_utf8_lossy(text).into_owned()), Retention::Kept);
+                            }
+                            () = wait_until(hint_at) => {
+                                hint_at = None;
+                                sink.notify(NoticeKind::Info, name, "no output yet; some programs hold it back in a pipe, --pty helps");
+                            }
+                        }
+
             lines.assembler.release_due();
             if context.options.blocks_when_full && !is_interrupted {
                 sink.send(lines.take());
@@ -194,8 +214,14 @@ impl Program {
                 sink.send_evictable(lines.take()).await;
             }
         }
+
         sink.send(lines.finish());
     }
+}
+
+fn receiver(pipe: OwnedFd) -> io::Result<Receiver> {
+    rustix::io::ioctl_fionbio(&pipe, true)?;
+    Receiver::from_owned_fd_unchecked(pipe)
 }
 
 /// Passes signals on until the program has ended and its outputs are read. Returns its exit code.
@@ -205,7 +231,8 @@ async fn supervise(
     signals: &mut Signals,
     phase: &watch::Sender<Phase>,
 ) -> io::Result<u8> {
-    let (mut status, mut kill_at) = (None, None);
+    let mut status = None;
+    let mut kill_at = None;
     loop {
         let was_interrupted = phase.borrow().is_interrupted;
         let signal = tokio::select! {
@@ -220,17 +247,23 @@ async fn supervise(
             }
             () = phase.closed(), if status.is_some() => break,
         };
+
         phase.send_modify(|phase| phase.is_interrupted = true);
-        if signal != Signal::INT {
-            kill_at = (signal != Signal::KILL).then(|| kill_at.unwrap_or(Instant::now() + KILL_DELAY));
+        if signal == Signal::KILL {
+            kill_at = None;
+        } else if signal != Signal::INT {
+            kill_at.get_or_insert(Instant::now() + KILL_DELAY);
         }
+
         if (signal != Signal::INT || !is_in_foreground())
             && let Some(pid) = child.id().and_then(|pid| Pid::from_raw(pid.try_into().ok()?))
         {
             let _already_ended = rustix::process::kill_process(pid, signal);
         }
     }
-    Ok(status.and_then(|status| status.code().or(status.signal().map(|signal| 128 + signal))).unwrap_or(1) as u8)
+
+    let code = status.and_then(|status| status.code().or(status.signal().map(|signal| 128 + signal)));
+    Ok(code.unwrap_or(1) as u8)
 }
 
 /// Returns true if a terminal sends its Ctrl-C to our whole process group.
@@ -244,6 +277,7 @@ fn open_pty() -> io::Result<(OwnedFd, OwnedFd)> {
     rustix::io::fcntl_setfd(&ours, rustix::io::FdFlags::CLOEXEC)?;
     pty::grantpt(&ours)?;
     pty::unlockpt(&ours)?;
+
     let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
     let theirs = rustix::fs::open(pty::ptsname(&ours, Vec::new())?, flags, Mode::empty())?;
     let default_size = termios::Winsize { ws_row: 24, ws_col: 120, ws_xpixel: 0, ws_ypixel: 0 };

@@ -30,10 +30,18 @@ pub enum Event {
     Prompt(String),
 }
 
+/// The fate of an event while the consumer is stalled and the queue is full.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Retention {
+    Kept,
+    /// For lines whose source cannot pause.
+    Evictable,
+}
+
 struct Item {
     event: Event,
     bytes: usize,
-    is_evictable: bool,
+    retention: Retention,
 }
 
 #[derive(Default)]
@@ -47,7 +55,7 @@ struct State {
     is_closed: bool,
 }
 
-/// See the module documentation.
+/// The events that wait for the server, or for the terminal.
 pub struct Queue {
     state: Mutex<State>,
     /// Size at which sources pause.
@@ -84,22 +92,24 @@ impl Queue {
         }
     }
 
-    pub(crate) fn push(&self, event: Event, is_evictable: bool) {
-        let bytes = size_of::<Item>()
-            + match &event {
-                Event::Lines(chunk) => chunk.bytes(),
-                Event::Notice(_, Notice { text, .. }) | Event::Prompt(text) => text.len(),
-            };
+    pub(crate) fn push(&self, event: Event, retention: Retention) {
+        let content_bytes = match &event {
+            Event::Lines(chunk) => chunk.bytes(),
+            Event::Notice(_, Notice { text, .. }) | Event::Prompt(text) => text.len(),
+        };
+        let bytes = size_of::<Item>() + content_bytes;
         let mut state = self.state.lock();
+
         // Notices that nobody reads must not accumulate. Losses remain in the ledger.
         if state.is_closed || (!matches!(event, Event::Lines(_)) && state.bytes / 2 > self.limit) {
             return;
         }
-        if is_evictable && state.is_stalled && state.bytes >= self.limit {
+        if retention == Retention::Evictable && state.is_stalled && state.bytes >= self.limit {
             state.evict(self.limit - self.limit / EVICTED_SHARE);
         }
+
         state.bytes += bytes;
-        state.items.push_back(Item { event, bytes, is_evictable });
+        state.items.push_back(Item { event, bytes, retention });
         if state.bytes >= state.wanted {
             drop(state);
             self.filled.notify_waiters();
@@ -133,14 +143,19 @@ impl Queue {
     /// Removes the oldest events until they reach `bytes`.
     pub fn take(&self, bytes: usize) -> Vec<Event> {
         let mut state = self.state.lock();
-        let (mut events, rest) = (Vec::new(), state.bytes.saturating_sub(bytes));
+        let mut events = Vec::new();
+        let rest = state.bytes.saturating_sub(bytes);
+
         while state.bytes > rest
             && let Some(item) = state.items.pop_front()
         {
             state.bytes -= item.bytes;
             events.push(item.event);
         }
-        state.is_stalled &= state.bytes > self.limit / 4 * 3;
+
+        if state.bytes <= self.limit / 4 * 3 {
+            state.is_stalled = false;
+        }
         drop(state);
         self.drained.notify_waiters();
         events
@@ -160,9 +175,11 @@ impl Queue {
 impl State {
     fn evict(&mut self, target: usize) {
         self.items.retain(|item| match &item.event {
-            Event::Lines(chunk) if item.is_evictable && self.bytes > target => {
+            Event::Lines(chunk) if item.retention == Retention::Evictable && self.bytes > target => {
                 self.bytes -= item.bytes;
-                chunk.totals().for_each(|(name, lines, _)| self.evicted.update(name, |counts| counts.dropped += lines));
+                for (name, lines, _) in chunk.totals() {
+                    self.evicted.update(name, |counts| counts.dropped += lines);
+                }
                 false
             }
             _ => true,

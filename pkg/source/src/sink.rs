@@ -10,7 +10,9 @@ use tailwater_model::Timestamp;
 use tailwater_model::format::format_count;
 use tokio::sync::watch;
 
+use crate::checkpoint::Save;
 use crate::notice::Repeats;
+use crate::queue::Retention;
 use crate::{Checkpoints, Chunk, Counts, Event, Ledger, Notice, NoticeKind, Queue};
 
 /// Sources that keep their lines gain little from reading further ahead of the server.
@@ -18,7 +20,7 @@ const SERVER_READ_AHEAD: usize = 16 << 20;
 /// Small, because all of it is printed after Ctrl-C.
 const TERMINAL_READ_AHEAD: usize = 1 << 20;
 
-/// See the module documentation.
+/// The destination that all sources of a command share, and their signal to stop.
 pub struct Sink {
     /// Lines for the server.
     pub to_server: Queue,
@@ -35,11 +37,14 @@ pub struct Sink {
 }
 
 /// The exclusive right to read an input that several sources select.
-pub(crate) struct Claim(Arc<Sink>, String);
+pub(crate) struct Claim {
+    sink: Arc<Sink>,
+    input: String,
+}
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        self.0.claims.lock().remove(&self.1);
+        self.sink.claims.lock().remove(&self.input);
     }
 }
 
@@ -93,14 +98,16 @@ impl Sink {
 
     /// Waits until sources that can pause may continue, or must stop. Cancel-safe.
     pub async fn room(&self) {
-        while let Some(full) = self.queues().find(|queue| !queue.has_room())
-            && self.until_stopped(full.room()).await.is_some()
-        {}
+        while let Some(full) = self.queues().find(|queue| !queue.has_room()) {
+            if self.until_stopped(full.room()).await.is_none() {
+                return;
+            }
+        }
     }
 
     /// Adds a chunk that is never evicted. Its source waits for room before it reads on.
     pub fn send(&self, chunk: Chunk) {
-        self.push(chunk, false);
+        self.push(chunk, Retention::Kept);
     }
 
     /// Adds a chunk of a source that cannot pause.
@@ -108,21 +115,28 @@ impl Sink {
         for queue in self.queues() {
             queue.room_or_stall().await;
         }
-        self.push(chunk, true);
+        self.push(chunk, Retention::Evictable);
     }
 
-    fn push(&self, mut chunk: Chunk, is_evictable: bool) {
+    fn push(&self, mut chunk: Chunk, retention: Retention) {
         if chunk.is_empty() && chunk.progress.is_none() {
             return;
         }
+
         chunk.shrink();
         let mut ledger = self.ledger.lock();
         for (name, lines, bytes) in chunk.totals() {
-            ledger.update(name, |counts| (counts.lines, counts.bytes) = (counts.lines + lines, counts.bytes + bytes));
+            ledger.update(name, |counts| {
+                counts.lines += lines;
+                counts.bytes += bytes;
+            });
         }
+
         drop(ledger);
         let event = Event::Lines(Arc::new(chunk));
-        self.queues().for_each(|queue| queue.push(event.clone(), is_evictable));
+        for queue in self.queues() {
+            queue.push(event.clone(), retention);
+        }
     }
 
     /// Reports an event of a source. Repeats are merged.
@@ -132,6 +146,7 @@ impl Sink {
             NoticeKind::Error => self.count(source, |counts| counts.errors += 1),
             _ => {}
         }
+
         let notice = Notice { kind, source: source.to_owned(), text: text.into() };
         if self.repeats.lock().admit(&notice) {
             self.print(notice);
@@ -145,7 +160,7 @@ impl Sink {
     }
 
     fn print(&self, notice: Notice) {
-        self.to_terminal.push(Event::Notice(Timestamp::now(), notice), false);
+        self.to_terminal.push(Event::Notice(Timestamp::now(), notice), Retention::Kept);
     }
 
     pub(crate) fn count(&self, source: &str, change: impl FnOnce(&mut Counts)) {
@@ -169,24 +184,30 @@ impl Sink {
     /// Returns `None` if another source reads the input.
     pub(crate) fn claim(self: &Arc<Self>, input: &str) -> Option<Claim> {
         let is_free = self.claims.lock().insert(input.to_owned());
-        is_free.then(|| Claim(Arc::clone(self), input.to_owned()))
+        is_free.then(|| Claim { sink: Arc::clone(self), input: input.to_owned() })
     }
 
     /// Saves the positions, and reports evictions and repeats. To be called once a second and at
     /// the end. It writes to a file.
     pub fn maintain(&self, is_last: bool) {
-        if let Err(error) = self.checkpoints.save(is_last) {
+        let extent = if is_last { Save::Snapshot } else { Save::Changes };
+        if let Err(error) = self.checkpoints.save(extent) {
             self.notify(NoticeKind::Warning, "state", format!("{error}; a restart may repeat lines"));
         }
+
         for (name, counts) in self.to_server.take_evicted().iter() {
             self.report_dropped(name, counts.dropped, "the server is too slow (--buffer, --when-full block)");
         }
+
         for (name, counts) in self.to_terminal.take_evicted().iter() {
             self.unprinted.fetch_add(counts.dropped, Ordering::Relaxed);
             let lines = format_count(counts.dropped, "line");
             self.notify(NoticeKind::Warning, name, format!("{lines} not printed, the output is too slow"));
         }
+
         let due = self.repeats.lock().take_due(is_last);
-        due.into_iter().for_each(|notice| self.print(notice));
+        for notice in due {
+            self.print(notice);
+        }
     }
 }

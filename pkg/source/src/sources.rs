@@ -37,7 +37,8 @@ struct Source {
 impl Source {
     /// The identity of the source in the state file. `None` if it has no positions.
     fn key(&self) -> Option<String> {
-        let (text, options) = (&self.text, &self.options);
+        let text = &self.text;
+        let options = &self.options;
         let path = |path: &Option<PathBuf>| {
             path.as_ref().and_then(|path| std::path::absolute(path).ok()).map(|path| path.display().to_string())
         };
@@ -69,7 +70,7 @@ impl Source {
     }
 }
 
-/// See the module documentation.
+/// The sources that the arguments of a command name, each once.
 #[derive(Default)]
 pub struct Sources(Vec<Source>);
 
@@ -97,6 +98,7 @@ impl Sources {
                 _ => Kind::Files(file::Pattern::parse(text, &options.excludes).map_err(invalid)?),
             },
         };
+
         let source = Source { text: text.to_owned(), kind, options: Arc::clone(options) };
         if !self.0.iter().any(|known| known.text == text && known.key() == source.key()) {
             self.0.push(source);
@@ -149,25 +151,32 @@ impl Sources {
     /// Reads all sources until they end or the sink is stopped. Files below `own_paths` are never
     /// read, because reading makes them grow.
     pub async fn run(self, sink: Arc<Sink>, own_paths: Vec<PathBuf>) {
-        let (mut tasks, mut patterns) = (JoinSet::new(), Vec::new());
+        let mut tasks = JoinSet::new();
+        let mut patterns = Vec::new();
         let max_open_files = if self.is_empty() { 0 } else { raise_file_limit() / 2 };
+
         for source in self.0 {
             let key = source.key().unwrap_or_default();
             let context = Context::new(Arc::clone(&sink), source.options, source.text, key);
             match source.kind {
-                Kind::Files(pattern) => patterns.push((pattern, context)),
-                Kind::Pipe(path) => drop(tasks.spawn(pipe::run(context, path))),
-                Kind::Docker(selection) => drop(tasks.spawn(docker::run(context, selection))),
+                Kind::Files(pattern) => {
+                    patterns.push((pattern, context));
+                    continue;
+                }
+                Kind::Pipe(path) => tasks.spawn(pipe::run(context, path)),
+                Kind::Docker(selection) => tasks.spawn(docker::run(context, selection)),
                 #[cfg(feature = "kubernetes")]
-                Kind::Kubernetes(selection) => drop(tasks.spawn(kubernetes::run(context, selection))),
-                Kind::Journal(filter) => drop(tasks.spawn(journal::run(context, filter))),
-                Kind::Syslog(addresses) => drop(tasks.spawn(syslog::run(context, addresses))),
-            }
+                Kind::Kubernetes(selection) => tasks.spawn(kubernetes::run(context, selection)),
+                Kind::Journal(filter) => tasks.spawn(journal::run(context, filter)),
+                Kind::Syslog(addresses) => tasks.spawn(syslog::run(context, addresses)),
+            };
         }
+
         if !patterns.is_empty() {
             let files = file::Files::new(Arc::clone(&sink), patterns, None, own_paths, max_open_files);
             tasks.spawn_blocking(move || files.run());
         }
+
         while let Some(result) = tasks.join_next().await {
             if let Err(error) = result {
                 sink.notify(NoticeKind::Error, "tailwater", format!("a source has ended early: {error}"));
@@ -181,7 +190,8 @@ pub(crate) fn raise_file_limit() -> usize {
     // The second is the most that macOS allows.
     for wanted in [65_536, 10_240] {
         let mut limit = getrlimit(Resource::Nofile);
-        limit.current = limit.current.map(|current| current.max(limit.maximum.map_or(wanted, |max| max.min(wanted))));
+        let allowed = limit.maximum.map_or(wanted, |maximum| maximum.min(wanted));
+        limit.current = limit.current.map(|current| current.max(allowed));
         let _refused = setrlimit(Resource::Nofile, limit);
     }
     getrlimit(Resource::Nofile).current.and_then(|limit| limit.try_into().ok()).unwrap_or(usize::MAX)

@@ -11,16 +11,24 @@ pub(crate) fn context(change: impl FnOnce(&mut Options)) -> Arc<Context> {
     Context::new(Sink::new(Checkpoints::default(), 64 << 20, false), Arc::new(options), "test".into(), "test".into())
 }
 
-/// Takes the waiting entries as a server would. Without `acknowledge`, its response is lost.
-pub(crate) fn deliver(sink: &Sink, acknowledge: bool) -> Vec<(i64, String)> {
+/// Takes the waiting entries as a server would. It acknowledges all of them.
+pub(crate) fn deliver(sink: &Sink) -> Vec<(i64, String)> {
     let mut entries = Vec::new();
     for event in sink.to_server.take(usize::MAX) {
         let Event::Lines(chunk) = event else { continue };
         sink.checkpoints.before_send(&chunk.progress);
         entries.extend(chunk.entries().map(|entry| (entry.time.0, String::from_utf8_lossy(entry.line).into_owned())));
-        if acknowledge {
-            sink.checkpoints.acknowledge(&chunk.progress);
-        }
+        sink.checkpoints.acknowledge(&chunk.progress);
     }
     entries
+}
+
+/// Takes the texts of the waiting notices.
+#[cfg(feature = "kubernetes")]
+pub(crate) fn notices(sink: &Sink) -> Vec<String> {
+    let text = |event| match event {
+        Event::Notice(_, notice) => Some(notice.text),
+        _ => None,
+    };
+    sink.to_terminal.take(usize::MAX).into_iter().filter_map(text).collect()
 }

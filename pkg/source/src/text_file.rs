@@ -16,12 +16,15 @@ pub fn read_text(path: &Path) -> Result<String, Error> {
     let invalid = |what: &dyn std::fmt::Display| Error::Usage(format!("{}: {what}", path.display()));
     let mut bytes = Vec::new();
     let read = std::fs::File::open(path).and_then(|file| file.take(MAX_BYTES + 1).read_to_end(&mut bytes));
-    if read.map_err(|error| invalid(&error))? as u64 > MAX_BYTES {
+    let length = read.map_err(|error| invalid(&error))?;
+    if length as u64 > MAX_BYTES {
         return Err(invalid(&format!("the file is larger than {} MiB", MAX_BYTES >> 20)));
     }
+
     let (detected, mark) = encoding::of_start(&bytes, EncodingChoice::Auto).map_err(|error| invalid(&error))?;
     let encoding = if detected == UTF_8 && str::from_utf8(&bytes).is_err() { WINDOWS_1252 } else { detected };
-    Ok(encoding.decode_without_bom_handling(&bytes[mark..]).0.replace("\r\n", "\n").replace('\r', "\n"))
+    let (text, _) = encoding.decode_without_bom_handling(&bytes[mark..]);
+    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 /// Reads a YAML file. An empty one gives the default.

@@ -46,6 +46,25 @@ pub(crate) enum End {
     Stopped,
 }
 
+/// The age of an input compared with that of its source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// It existed when the source started, so the user's start applies to it.
+    Existing,
+    /// It has appeared since, and is read from its first line.
+    New,
+}
+
+/// The relation of a response to the known lines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Overlap {
+    /// It continues their log, so lines are missing unless one of them comes back.
+    Required,
+    /// It comes from another log.
+    #[cfg_attr(not(feature = "kubernetes"), expect(dead_code, reason = "only pods have a log for each run"))]
+    NotExpected,
+}
+
 /// The state of one response.
 #[derive(Default)]
 struct Connection {
@@ -88,13 +107,17 @@ pub(crate) struct TimedInput {
 impl TimedInput {
     /// Continues at the saved position. Without one, only an input that existed at the start of
     /// the source may begin after its first line.
-    pub(crate) fn new(context: &Arc<Context>, id: &str, existed: bool) -> Self {
+    pub(crate) fn new(context: &Arc<Context>, id: &str, origin: Origin) -> Self {
         let key: Arc<str> = format!("{}#{id}", context.key).into();
+        let existed = origin == Origin::Existing;
         let start = if existed { context.start } else { Start::default() };
         let first =
             if start.tail == Some(0) { context.started.0 } else { start.since.map_or(0, |since| since.0.max(0)) };
-        let inherited = context.options.job.as_ref().and_then(|job| job.take_second(id));
-        let first = inherited.map_or(first, |second| second.saturating_mul(1_000_000_000));
+        let first = match context.options.job.as_ref().and_then(|job| job.take_second(id)) {
+            Some(second) => second.saturating_mul(1_000_000_000),
+            None => first,
+        };
+
         let (position, tail) = match context.sink.checkpoints.get(&key) {
             Some(Position::Time(position)) => (position, None),
             _ => (TimePosition { first, from: first, ..TimePosition::default() }, start.tail.filter(|tail| *tail > 0)),
@@ -119,7 +142,9 @@ impl TimedInput {
 
     /// Reads the input from its beginning if it was created after the source had started.
     pub(crate) fn note_creation(&mut self, created: Option<Timestamp>) {
-        self.tail.take_if(|_| created > Some(self.context.started));
+        if created > Some(self.context.started) {
+            self.tail = None;
+        }
     }
 
     /// Sets the stream of each output.
@@ -133,7 +158,7 @@ impl TimedInput {
     }
 
     pub(crate) fn report_lost_connection(&self) {
-        let time = Some(self.position.latest).filter(|latest| *latest > 0).map_or(self.context.started, Timestamp);
+        let time = if self.position.latest > 0 { Timestamp(self.position.latest) } else { self.context.started };
         self.notify(NoticeKind::Info, format!("connection lost, going on at {}", clock_time(time)));
     }
 
@@ -145,23 +170,29 @@ impl TimedInput {
         Start { tail: self.tail, since: (self.position.from > 0).then_some(Timestamp(self.position.from)) }
     }
 
-    /// Prepares for the response to [`Self::request`]. `must_overlap` is false if it comes from
-    /// another log than the known lines.
-    pub(crate) fn begin(&mut self, must_overlap: bool) {
+    /// Prepares for the response to [`Self::request`].
+    pub(crate) fn begin(&mut self, overlap: Overlap) {
         if self.repeats_history {
             self.backlog_until.get_or_insert(self.context.started);
         }
+
         let mut known = HashMap::new();
-        self.position.recent.iter().for_each(|line| *known.entry(*line).or_default() += 1);
-        let newest = known.keys().any(|(time, _)| *time >= self.position.from).then_some(self.position.latest);
+        for line in &self.position.recent {
+            *known.entry(*line).or_default() += 1;
+        }
+
+        let can_overlap = known.keys().any(|(time, _)| *time >= self.position.from);
+        let must_overlap = overlap == Overlap::Required && can_overlap && !self.repeats_history;
         self.connection = Connection {
             from: self.position.from,
-            awaits_overlap: newest.filter(|_| must_overlap && !self.repeats_history),
+            awaits_overlap: must_overlap.then_some(self.position.latest),
             known,
             times: Default::default(),
             sets_first: !self.repeats_history && self.tail.take().is_some(),
         };
-        (self.new_lines, self.was_paused, self.has_overlapped) = (0, false, false);
+        self.new_lines = 0;
+        self.was_paused = false;
+        self.has_overlapped = false;
     }
 
     /// Returns true if a line at `time` would show that known lines have been deleted.
@@ -174,9 +205,11 @@ impl TimedInput {
         if self.repeats_history || self.position.latest <= now.0 {
             return;
         }
+
         self.clock.check(&self.context, &self.position.name, time, Timestamp(self.position.latest));
         self.position.recent.retain(|(known, _)| *known <= time.0);
-        (self.position.latest, self.position.from) = (time.0, self.position.from.min(time.0));
+        self.position.latest = time.0;
+        self.position.from = self.position.from.min(time.0);
         self.connection.from = self.connection.from.min(time.0);
     }
 
@@ -186,35 +219,51 @@ impl TimedInput {
             self.connection.awaits_overlap = None;
             self.notify(NoticeKind::Gap, gap_text(Timestamp(self.position.latest), time, "its log was rotated"));
         }
-        let (connection, position) = (&mut self.connection, &mut self.position);
+
+        let connection = &mut self.connection;
+        let position = &mut self.position;
         let unique = connection.times[output].next(time);
         let seen = (time.0, xxh3_64_with_seed(text, output as u64));
-        let count = connection.known.get_mut(&seen).filter(|count| **count > 0);
-        self.has_overlapped |= count.is_some();
-        let is_known = count.map(|count| *count -= 1).is_some() || time.0 < connection.from;
+
+        let mut is_known = time.0 < connection.from;
+        if let Some(count) = connection.known.get_mut(&seen)
+            && *count > 0
+        {
+            *count -= 1;
+            is_known = true;
+            self.has_overlapped = true;
+        }
+
         if is_known {
             connection.awaits_overlap = None;
         }
         if self.repeats_history {
             self.backlog_until = self.backlog_until.min(Some(time));
         }
+
+        // History consists of the known lines, and any other response of the new ones.
         if is_known != self.repeats_history {
             return;
         }
+
         if !is_known {
             if std::mem::take(&mut connection.sets_first) {
-                (position.first, position.from) = (time.0, time.0);
+                position.first = time.0;
+                position.from = time.0;
             }
+
             // Known lines come first. An older line after this one is new, from a clock set back.
             if time.since(Timestamp(connection.from)) > Duration::from_secs(1) && time.0 > position.latest {
                 connection.from = i64::MIN;
             }
             self.clock.check(&self.context, &position.name, time, Timestamp(position.latest));
-            (position.latest, position.ended) = (position.latest.max(time.0), false);
+            position.latest = position.latest.max(time.0);
+            position.ended = false;
             position.recent.push_back(seen);
             position.known_run = position.run;
             self.new_lines += 1;
         }
+
         let shown = text.strip_suffix(b"\r").unwrap_or(text);
         self.assembler.release_before(time);
         self.assembler.push(output, unique, shown, size - (text.len() - shown.len()) as u64, seen);
@@ -234,14 +283,17 @@ impl TimedInput {
                     deadline += now.elapsed();
                 }
             }
+
             if self.context.sink.is_stopped() {
                 return Err(End::Stopped);
             }
+
             let wake = if self.assembler.chunk.is_empty() {
                 self.assembler.deadline().unwrap_or(deadline)
             } else {
                 self.send_at
             };
+
             tokio::select! {
                 biased;
                 bytes = body.next() => return bytes.map_err(|_| End::Broken)?.ok_or(End::Closed),
@@ -275,6 +327,7 @@ impl TimedInput {
             seen.retain(|(time, _)| *time >= self.position.from);
             chunk.progress = Progress::to(&self.key, Position::Time(self.position.with_recent(seen.into())));
         }
+
         self.send_at = Instant::now() + LINGER;
         // Empty responses must not fill the queue while the server is away.
         if !chunk.is_empty() || self.context.sink.has_room() {
@@ -316,7 +369,7 @@ mod tests {
     const SECOND: i64 = 1_000_000_000;
 
     fn input(context: &Arc<Context>) -> TimedInput {
-        let mut input = TimedInput::new(context, "1", true);
+        let mut input = TimedInput::new(context, "1", Origin::Existing);
         input.set_streams(&["out", "err"].map(|name| context.stream("a", &[("stream", name)], &[])));
         input
     }
@@ -325,32 +378,39 @@ mod tests {
     fn each_line_arrives_once_through_reconnects_and_crashes() {
         for seed in 0..100 {
             let mut random = fastrand::Rng::with_seed(seed);
-            let (precision, mut now) = ([1000, SECOND][seed as usize % 2], 1000 * SECOND);
+            let precision = [1000, SECOND][seed as usize % 2];
+            let mut now = 1000 * SECOND;
+
             // Equal texts and times, and one output that is stamped a little earlier.
             let log = [(); 300].map(|()| {
                 now += random.i64(0..4) * 20_000_000;
                 let output = random.usize(..2);
                 (output, now / precision * precision - output as i64 * 30_000_000, format!("{output}"))
             });
+
             let context = testing::context(|options| options.multiline = Multiline::StackTraces);
-            let (mut reader, mut stored) = (input(&context), Vec::new());
+            let mut reader = input(&context);
+            let mut stored = Vec::new();
             for end in (0..=log.len()).filter(|end| *end == log.len() || random.u8(..10) == 0) {
                 let since = reader.request().since.map_or(0, |since| since.0 / SECOND * SECOND);
-                reader.begin(true);
+                reader.begin(Overlap::Required);
                 for (output, time, text) in log[..end].iter().filter(|(_, time, _)| *time >= since) {
                     reader.push(*output, Timestamp(*time), text.as_bytes(), 1);
                 }
+
                 let crashes = end % 2 == 1;
                 if crashes {
                     reader.send()
                 } else {
                     reader.finish()
                 }
-                stored.extend(testing::deliver(&context.sink, true));
+
+                stored.extend(testing::deliver(&context.sink));
                 if crashes {
                     reader = input(&context);
                 }
             }
+
             assert_eq!((stored.len(), BTreeSet::from_iter(&stored).len()), (300, 300), "seed {seed}");
             assert_eq!(context.sink.ledger().sum(|counts| counts.gaps), 0, "seed {seed}");
         }
@@ -361,10 +421,13 @@ mod tests {
         let context = testing::context(|_| {});
         let mut reader = input(&context);
         for seconds in [[1, 2], [5, 6]] {
-            reader.begin(true);
-            seconds.into_iter().for_each(|second| reader.push(0, Timestamp(second * SECOND), b"a", 1));
+            reader.begin(Overlap::Required);
+            for second in seconds {
+                reader.push(0, Timestamp(second * SECOND), b"a", 1);
+            }
             reader.finish();
         }
+
         assert_eq!(context.sink.ledger().sum(|counts| counts.gaps), 1);
     }
 }

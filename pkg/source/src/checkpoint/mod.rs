@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-pub(crate) use self::position::{FilePosition, JournalPosition, Position, SeenLine, TimePosition, TimedRange};
+pub(crate) use self::position::{FilePosition, Inode, JournalPosition, Position, SeenLine, TimePosition, TimedRange};
 use self::state_file::StateFile;
 use crate::{Chunk, Error, Sources};
 
@@ -67,6 +67,14 @@ struct State {
     awaited: Option<PathBuf>,
 }
 
+/// The extent of a write to the state file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Save {
+    /// Appends the changes, unless there are so many that a snapshot is due.
+    Changes,
+    Snapshot,
+}
+
 /// The positions of all inputs. The default keeps them in memory only.
 #[derive(Default)]
 pub struct Checkpoints(Mutex<State>);
@@ -81,21 +89,24 @@ impl Checkpoints {
     /// Like [`Self::open`], for a folder with one file per set of sources. An input continues where
     /// the last command with any other set has left it.
     pub fn open_among_others(path: &Path, sources: &Sources) -> Result<(Self, Option<String>), Error> {
-        let (siblings, keys) = (state_file::newer_siblings(path), sources.keys());
+        let siblings = state_file::newer_siblings(path);
+        let keys = sources.keys();
         let (mut checkpoints, warning) = Self::open(path)?;
-        let path_of =
-            |position: &Position| if let Position::File(file) = position { Some(file.path.clone()) } else { None };
+        let own = &mut checkpoints.0.get_mut().positions;
+
         for mut other in siblings {
             other.retain(|key, position| match position {
                 Position::File(file) => sources.selects(Path::new(&file.path)),
                 _ => keys.contains(&**key) || key.rsplit_once('#').is_some_and(|(source, _)| keys.contains(source)),
             });
-            let (own, paths) =
-                (&mut checkpoints.0.get_mut().positions, BTreeSet::from_iter(other.values().filter_map(path_of)));
-            own.retain(|_, position| path_of(position).is_none_or(|path| !paths.contains(&path)));
+
+            // The keys of files are random, so only the path shows that two positions compete.
+            let paths: BTreeSet<_> = other.values().filter_map(Position::file_path).collect();
+            own.retain(|_, position| position.file_path().is_none_or(|path| !paths.contains(path)));
             own.append(&mut other);
         }
-        checkpoints.save(true)?;
+
+        checkpoints.save(Save::Snapshot)?;
         Ok((checkpoints, warning))
     }
 
@@ -109,7 +120,8 @@ impl Checkpoints {
         let state = &mut *self.0.lock();
         let Some(file) = &mut state.file else { return Ok(new) };
         let id = file.agent_id.get_or_insert(new).clone();
-        file.rewrite(&state.positions).map(|()| id)
+        file.rewrite(&state.positions)?;
+        Ok(id)
     }
 
     /// Unlocks the state file. Later changes are not saved.
@@ -135,12 +147,13 @@ impl Checkpoints {
     /// Removes the positions for which `is_outdated` is true.
     pub(crate) fn discard(&self, is_outdated: impl Fn(&str, &Position) -> bool) -> Result<(), Error> {
         self.0.lock().positions.retain(|key, position| !is_outdated(key, position));
-        self.save(true)
+        self.save(Save::Snapshot)
     }
 
     /// Saves the first position of an input.
     pub(crate) fn insert(&self, key: &str, position: Position) {
-        let (mut state, key) = (self.0.lock(), Arc::from(key));
+        let mut state = self.0.lock();
+        let key = Arc::from(key);
         state.positions.insert(Arc::clone(&key), position);
         state.append(&BTreeSet::from([key]));
     }
@@ -148,9 +161,11 @@ impl Checkpoints {
     /// Saves the times of lines that have none of their own. After a crash they get the same times
     /// again, so the server counts them once.
     pub fn before_send<'a>(&self, batch: impl IntoIterator<Item = &'a Progress>) {
-        let (mut state, mut keys) = (self.0.lock(), BTreeSet::new());
+        let mut state = self.0.lock();
+        let mut keys = BTreeSet::new();
         for Progress { key, position } in batch {
-            if let (Some(Position::File(saved)), Some(Position::File(next))) = (state.positions.get_mut(key), position)
+            if let Some(Position::File(saved)) = state.positions.get_mut(key)
+                && let Some(Position::File(next)) = position
             {
                 saved.head = next.head;
                 for range in &next.sent {
@@ -181,22 +196,26 @@ impl Checkpoints {
                 }
                 (_, next) => next.clone(),
             };
-            state.positions.extend(next.map(|next| (Arc::clone(key), next)));
+
+            if let Some(next) = next {
+                state.positions.insert(Arc::clone(key), next);
+            }
             state.changed.insert(Arc::clone(key));
         }
     }
 
     /// Writes the changed positions.
-    pub(crate) fn save(&self, is_last: bool) -> Result<(), Error> {
+    pub(crate) fn save(&self, extent: Save) -> Result<(), Error> {
         let state = &mut *self.0.lock();
         if let Some(Ok((file, ..))) = state.awaited.as_deref().map(StateFile::open) {
             state.awaited = None;
             return state.file.insert(file).rewrite(&state.positions);
         }
+
         let changed = std::mem::take(&mut state.changed);
         state.append(&changed);
         match &mut state.file {
-            Some(file) if is_last || file.needs_rewrite() => file.rewrite(&state.positions),
+            Some(file) if extent == Save::Snapshot || file.needs_rewrite() => file.rewrite(&state.positions),
             _ => Ok(()),
         }
     }
@@ -227,6 +246,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("state");
         std::fs::write(&path, text).unwrap();
+
         let (checkpoints, warning) = Checkpoints::open(&path).unwrap();
         assert!(matches!(Checkpoints::open(&path), Err(Error::StateInUse(_))));
         let keys = checkpoints.with_prefix("").iter().map(|(key, _)| key.to_string()).collect();

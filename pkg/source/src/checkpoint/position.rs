@@ -22,9 +22,41 @@ pub(crate) enum Position {
     /// The number of stored lines of a compressed file.
     Lines {
         path: String,
-        inode: (u64, u64, i64),
+        inode: Inode,
         lines: u64,
     },
+}
+
+impl Position {
+    /// The path, if this is the position of a file that is followed.
+    pub(super) fn file_path(&self) -> Option<&str> {
+        match self {
+            Self::File(file) => Some(&file.path),
+            _ => None,
+        }
+    }
+}
+
+/// The identity of a file in its file system. The state file has it as a list of three numbers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(from = "(u64, u64, i64)", into = "(u64, u64, i64)")]
+pub(crate) struct Inode {
+    pub(crate) device: u64,
+    pub(crate) number: u64,
+    /// The time of creation, or 0 if the file system does not have it.
+    pub(crate) created: i64,
+}
+
+impl From<(u64, u64, i64)> for Inode {
+    fn from((device, number, created): (u64, u64, i64)) -> Self {
+        Self { device, number, created }
+    }
+}
+
+impl From<Inode> for (u64, u64, i64) {
+    fn from(inode: Inode) -> Self {
+        (inode.device, inode.number, inode.created)
+    }
 }
 
 /// The identity of a file, and the end of its last stored line.
@@ -32,8 +64,7 @@ pub(crate) enum Position {
 pub(crate) struct FilePosition {
     /// The path before any rotation.
     pub(crate) path: String,
-    /// Device, inode, and the time of creation or 0.
-    pub(crate) inode: (u64, u64, i64),
+    pub(crate) inode: Inode,
     /// Length and hash of the first bytes.
     pub(crate) head: (usize, u64),
     /// The time at which the file was found.
@@ -91,7 +122,9 @@ impl TimePosition {
 
     /// Moves `from` forward, but not past the oldest line that is still incomplete.
     pub(crate) fn advance(&mut self, incomplete: Option<i64>) {
-        self.from = self.from.max(self.latest.saturating_sub(OVERLAP_NANOS).min(incomplete.unwrap_or(i64::MAX)));
+        let overlap_start = self.latest.saturating_sub(OVERLAP_NANOS);
+        let limit = overlap_start.min(incomplete.unwrap_or(i64::MAX));
+        self.from = self.from.max(limit);
         self.trim();
     }
 
@@ -100,6 +133,7 @@ impl TimePosition {
         while self.recent.len() > MAX_RECENT || self.recent.front().is_some_and(|(time, _)| !wanted.contains(time)) {
             self.recent.pop_front();
         }
+
         if self.recent.capacity() > 1024 + 4 * self.recent.len() {
             self.recent.shrink_to_fit();
         }

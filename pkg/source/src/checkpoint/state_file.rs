@@ -42,12 +42,16 @@ impl StateFile {
         if fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
             return Err(failed(io::Error::other("it is not a regular file")));
         }
-        path.parent().map_or(Ok(()), fs::create_dir_all).map_err(failed)?;
+        if let Some(folder) = path.parent() {
+            fs::create_dir_all(folder).map_err(failed)?;
+        }
+
         let lock = File::create(path.with_added_extension("lock")).map_err(failed)?;
         lock.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => Error::StateInUse(path.to_owned()),
             TryLockError::Error(error) => failed(error),
         })?;
+
         let mut agent_id = None;
         let (positions, warning) = match File::open(path).and_then(|file| read(file, &mut agent_id)) {
             Ok(positions) => (positions, None),
@@ -55,11 +59,16 @@ impl StateFile {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 let aside = path.with_added_extension(format!("damaged-{}", Timestamp::now().0 / 1_000_000));
                 fs::rename(path, &aside).map_err(failed)?;
-                let (path, aside) = (path.display(), aside.display());
-                (Positions::new(), Some(format!("{path} {error}; it is kept as {aside}, and all sources begin as new")))
+                let warning = format!(
+                    "{} {error}; it is kept as {}, and all sources begin as new",
+                    path.display(),
+                    aside.display()
+                );
+                (Positions::new(), Some(warning))
             }
             Err(error) => return Err(failed(error)),
         };
+
         let mut file =
             Self { path: path.to_owned(), agent_id, file: None, snapshot_bytes: 0, appended_bytes: 0, _lock: lock };
         file.rewrite(&positions)?;
@@ -69,9 +78,15 @@ impl StateFile {
     /// Appends changes. After a failure, [`Self::rewrite`] is due and reports the error.
     pub(super) fn append<'a>(&mut self, records: impl Iterator<Item = (&'a str, Option<&'a Position>)>) {
         let mut text = Vec::new();
-        records.for_each(|record| write_line(&mut text, &record));
+        for record in records {
+            write_line(&mut text, &record);
+        }
         self.appended_bytes += text.len();
-        self.file.take_if(|file| file.write_all(&text).is_err());
+        if let Some(file) = &mut self.file
+            && file.write_all(&text).is_err()
+        {
+            self.file = None;
+        }
     }
 
     pub(super) fn needs_rewrite(&self) -> bool {
@@ -84,15 +99,21 @@ impl StateFile {
             &mut text,
             &Header { tailwater_state: VERSION, records: positions.len(), agent_id: self.agent_id.clone() },
         );
-        positions.iter().for_each(|(key, position)| write_line(&mut text, &(&**key, position)));
+        for (key, position) in positions {
+            write_line(&mut text, &(&**key, position));
+        }
+
         let temporary = self.path.with_added_extension("tmp");
         let replaced = File::create(&temporary).and_then(|mut file| {
             file.write_all(&text)?;
             file.sync_data()?;
-            fs::rename(&temporary, &self.path).map(|()| file)
+            fs::rename(&temporary, &self.path)?;
+            Ok(file)
         });
+
         self.file = Some(replaced.map_err(|source| Error::State { path: self.path.clone(), source })?);
-        (self.snapshot_bytes, self.appended_bytes) = (text.len(), 0);
+        self.snapshot_bytes = text.len();
+        self.appended_bytes = 0;
         Ok(())
     }
 }
@@ -105,10 +126,12 @@ fn write_line(text: &mut Vec<u8>, value: &impl Serialize) {
 /// The positions in the other state files of a folder that are newer and not in use, oldest first.
 pub(super) fn newer_siblings(path: &Path) -> impl Iterator<Item = Positions> {
     let modified = |path: &Path| fs::metadata(path).and_then(|metadata| metadata.modified()).ok();
-    let (own, entries) = (modified(path), path.parent().into_iter().flat_map(fs::read_dir).flatten().flatten());
+    let own = modified(path);
+    let entries = path.parent().into_iter().flat_map(fs::read_dir).flatten().flatten();
     let mut siblings: Vec<_> = entries.map(|entry| (modified(&entry.path()), entry.path())).collect();
     siblings.retain(|(time, sibling)| *time > own && sibling.extension() == path.extension());
     siblings.sort();
+
     let is_free =
         |path: &Path| File::open(path.with_added_extension("lock")).is_ok_and(|lock| lock.try_lock_shared().is_ok());
     siblings
@@ -119,14 +142,18 @@ pub(super) fn newer_siblings(path: &Path) -> impl Iterator<Item = Positions> {
 
 fn read(file: File, agent_id: &mut Option<String>) -> io::Result<Positions> {
     let invalid = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what);
-    let (mut file, mut header, mut positions) = (BufReader::new(file), Vec::new(), Positions::new());
+    let mut file = BufReader::new(file);
+    let mut header = Vec::new();
+    let mut positions = Positions::new();
     if file.by_ref().take(MAX_HEADER_BYTES).read_until(b'\n', &mut header)? == 0 {
         return Ok(positions);
     }
+
     let header: Header = serde_json::from_slice(&header).map_err(|_| invalid("is damaged or not a state file"))?;
     if header.tailwater_state != VERSION {
         return Err(invalid(&format!("has the unknown version {}", header.tailwater_state)));
     }
+
     *agent_id = header.agent_id;
     let mut records = 0;
     for line in file.split(b'\n') {
@@ -138,5 +165,6 @@ fn read(file: File, agent_id: &mut Option<String>) -> io::Result<Positions> {
         };
         records += 1;
     }
+
     if records < header.records { Err(invalid("is damaged")) } else { Ok(positions) }
 }

@@ -31,7 +31,8 @@ pub(super) struct Address {
 
 /// The first socket of rootless Docker, Docker Desktop or Podman that exists.
 fn user_socket() -> Option<PathBuf> {
-    let (runtime, home) = (variable("XDG_RUNTIME_DIR").map(PathBuf::from), std::env::home_dir());
+    let runtime = variable("XDG_RUNTIME_DIR").map(PathBuf::from);
+    let home = std::env::home_dir();
     let places = [
         (&runtime, "docker.sock"),
         (&home, ".docker/run/docker.sock"),
@@ -55,22 +56,29 @@ impl Address {
             let certificates = has_tls.then(|| variable("DOCKER_CERT_PATH").map_or(config, PathBuf::from));
             return Ok(Self { url, certificates });
         }
+
         let context = variable("DOCKER_CONTEXT").or_else(|| json_text(&config.join("config.json"), "/currentContext"));
         if let Some(name) = context.filter(|name| name != "default") {
             let digest = ring::digest::digest(&ring::digest::SHA256, name.as_bytes());
             let hash = digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat();
-            let url = json_text(&config.join(format!("contexts/meta/{hash}/meta.json")), "/Endpoints/docker/Host");
-            let unknown = format!("the Docker context {name:?} does not exist; \"docker context ls\" lists them");
+            let description = config.join(format!("contexts/meta/{hash}/meta.json"));
+            let Some(url) = json_text(&description, "/Endpoints/docker/Host") else {
+                let text = format!("the Docker context {name:?} does not exist; \"docker context ls\" lists them");
+                return Err(SourceError::permanent(text));
+            };
+
             let certificates = Some(config.join(format!("contexts/tls/{hash}/docker"))).filter(|path| path.exists());
-            return Ok(Self { url: url.ok_or(SourceError::permanent(unknown))?, certificates });
+            return Ok(Self { url, certificates });
         }
+
         let existing = |path: &str| Some(PathBuf::from(path)).filter(|path| path.exists());
         let socket = existing(STANDARD_SOCKET).or_else(user_socket).or_else(|| existing("/run/podman/podman.sock"));
         Ok(Self { url: format!("unix://{}", socket.unwrap_or(STANDARD_SOCKET.into()).display()), certificates: None })
     }
 
     pub(super) async fn connect(&self) -> Result<Box<dyn Connection>, SourceError> {
-        let (url, failed) = (&self.url, |error| self.failure(&error));
+        let url = &self.url;
+        let failed = |error| self.failure(&error);
         let authority = match url.split_once("://") {
             Some(("unix", path)) => return Ok(Box::new(UnixStream::connect(path).await.map_err(failed)?)),
             Some(("tcp" | "http" | "https", authority)) => authority.trim_end_matches('/'),
@@ -86,6 +94,7 @@ impl Address {
                 )));
             }
         };
+
         let with_port = authority.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
         let (host, port) = with_port.unwrap_or((authority, if self.certificates.is_some() { 2376 } else { 2375 }));
         let host = host.trim_matches(['[', ']']);
@@ -132,16 +141,19 @@ fn tls_connector(folder: &Path) -> Result<TlsConnector, SourceError> {
             .collect::<Result<Vec<_>, _>>()
             .map_err(|e| invalid(name, &e))
     };
+
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(certificates("ca.pem")?);
     let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(|error| SourceError::permanent(format!("TLS: {error}")))?
         .with_root_certificates(roots);
+
     if !folder.join("cert.pem").exists() {
         return Ok(Arc::new(builder.with_no_client_auth()).into());
     }
+
     let key = PrivateKeyDer::from_pem_slice(read("key.pem")?.as_bytes()).map_err(|error| invalid("key.pem", &error))?;
-    Ok(Arc::new(builder.with_client_auth_cert(certificates("cert.pem")?, key).map_err(|e| invalid("cert.pem", &e))?)
-        .into())
+    let config = builder.with_client_auth_cert(certificates("cert.pem")?, key).map_err(|e| invalid("cert.pem", &e))?;
+    Ok(Arc::new(config).into())
 }

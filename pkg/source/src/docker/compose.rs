@@ -53,7 +53,9 @@ fn setting(folder: &Path, name: &str) -> Option<String> {
     variable(name).or_else(|| {
         let text = read_text(&folder.join(".env")).ok()?;
         let mut pairs = text.lines().filter_map(|line| line.trim().trim_start_matches("export ").split_once('='));
-        let value = pairs.rfind(|(key, _)| key.trim() == name)?.1.split(" #").next()?.trim().trim_matches(['"', '\'']);
+        let (_, written) = pairs.rfind(|(key, _)| key.trim() == name)?;
+        let without_comment = written.split(" #").next()?;
+        let value = without_comment.trim().trim_matches(['"', '\'']);
         (!value.is_empty()).then(|| value.to_owned())
     })
 }
@@ -63,6 +65,7 @@ fn default_files() -> Vec<PathBuf> {
     if let Some(files) = setting(&here, "COMPOSE_FILE") {
         return std::env::split_paths(&files).collect();
     }
+
     let found =
         here.ancestors().flat_map(|folder| COMPOSE_FILES.map(|name| folder.join(name))).find(|file| file.is_file());
     let with_overrides = found
@@ -74,16 +77,20 @@ fn default_files() -> Vec<PathBuf> {
 impl Project {
     pub(super) fn find(selected: Vec<String>, options: &DockerOptions) -> Result<Self, Error> {
         let files = if options.compose_files.is_empty() { default_files() } else { options.compose_files.clone() };
-        let (mut name, mut declared) = (None, Some(BTreeSet::new()));
+        let mut name = None;
+        let mut declared = Some(BTreeSet::new());
         for path in &files {
             let file: ComposeFile =
                 read_yaml(path).map_err(|error| Error::Usage(format!("the compose file {error}")))?;
             name = file.name.or(name);
-            declared.take_if(|_| file.include.is_some());
+            if file.include.is_some() {
+                declared = None;
+            }
             if let Some(declared) = &mut declared {
                 declared.extend(file.services.unwrap_or_default().into_keys());
             }
         }
+
         let (name, file) = match (&options.project, files.first().and_then(|file| std::path::absolute(file).ok())) {
             (Some(name), _) => (name.clone(), None),
             (None, Some(file)) => (project_name(&file, name.as_deref()), file.canonicalize().ok()),
@@ -94,6 +101,7 @@ impl Project {
                 )));
             }
         };
+
         Ok(Self {
             name,
             file,
@@ -122,6 +130,7 @@ fn project_name(file: &Path, in_file: Option<&str>) -> String {
         let group = |index| found.get(index).map(|group| group.as_str());
         group(1).or(group(2)).and_then(|name| setting(folder, name)).unwrap_or(group(3).unwrap_or_default().to_owned())
     };
+
     let name = setting(folder, "COMPOSE_PROJECT_NAME")
         .or_else(|| Some(VARIABLE.replace_all(in_file?, expand).into_owned()).filter(|name| !name.is_empty()))
         .or_else(|| Some(folder.canonicalize().ok()?.file_name()?.to_string_lossy().into_owned()));
@@ -138,6 +147,7 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let folder = parent.path().join("My Shop.v2");
         std::fs::create_dir(&folder).unwrap();
+
         let name = |dotenv: &str, in_file| {
             std::fs::write(folder.join(".env"), dotenv).unwrap();
             project_name(&folder.join("compose.yaml"), in_file)

@@ -14,7 +14,7 @@ use super::engine::{Details, Engine, LabelMap, label};
 use super::rotation::{FirstRead, RotationGuard, Verdict};
 use crate::context::{BACKOFF, Context, SourceError, first_of};
 use crate::notice::ordinal;
-use crate::timed::{End, TimedInput, parse_time};
+use crate::timed::{End, Origin, Overlap, TimedInput, parse_time};
 use crate::{NoticeKind, Stream};
 
 /// Time for the event with the exit code of a container that has been removed.
@@ -27,6 +27,8 @@ pub(super) struct ContainerInfo {
     pub(super) name: String,
     /// True if its compose service has several containers.
     pub(super) is_scaled: bool,
+    /// True if it is named after its compose service.
+    pub(super) is_service: bool,
     /// The exit code of the last run.
     pub(super) exit_code: Option<String>,
     /// True if it has run since the source started.
@@ -48,35 +50,34 @@ enum Step {
     Stop,
 }
 
+/// The last run that the user has been told of.
+struct AnnouncedRun {
+    started_at: String,
+    /// True if its end has been announced, or is of no interest.
+    has_ended: bool,
+}
+
 pub(super) struct ContainerReader {
     context: Arc<Context>,
     id: String,
     input: TimedInput,
     info: watch::Receiver<ContainerInfo>,
-    /// True if the container is named after its compose service.
-    is_service: bool,
-    existed: bool,
+    origin: Origin,
     guard: RotationGuard,
     first_read: Option<FirstRead>,
     details: Details,
-    /// The start of the last run that was announced, and whether its end was.
-    run: Option<(String, bool)>,
+    run: Option<AnnouncedRun>,
     restarts: u64,
     /// The end of the last response, if a run may have unread lines.
     last_end: Option<End>,
 }
 
 impl ContainerReader {
-    pub(super) fn new(
-        context: &Arc<Context>,
-        id: &str,
-        info: watch::Receiver<ContainerInfo>,
-        is_service: bool,
-        existed: bool,
-    ) -> Self {
-        let mut input = TimedInput::new(context, id, existed);
+    pub(super) fn new(context: &Arc<Context>, id: &str, info: watch::Receiver<ContainerInfo>, origin: Origin) -> Self {
+        let mut input = TimedInput::new(context, id, origin);
         if let Some(lines) = input.tail.and(context.options.docker.stored_tail) {
-            (input.tail, input.repeats_history) = (Some(lines), true);
+            input.tail = Some(lines);
+            input.repeats_history = true;
         }
         input.position.name.clone_from(&info.borrow().name);
         Self {
@@ -84,8 +85,7 @@ impl ContainerReader {
             id: id.to_owned(),
             input,
             info,
-            is_service,
-            existed,
+            origin,
             guard: RotationGuard::default(),
             first_read: None,
             details: Details::default(),
@@ -99,24 +99,30 @@ impl ContainerReader {
     pub(super) async fn skip_history(&mut self) {
         let position = &mut self.input.position;
         if self.input.tail.take().is_some() {
-            (position.first, position.from) = (self.context.started.0, self.context.started.0);
+            position.first = self.context.started.0;
+            position.from = self.context.started.0;
         }
-        (self.input.repeats_history, self.existed) = (false, self.context.is_resumed);
+        self.input.repeats_history = false;
+        self.origin = if self.context.is_resumed { Origin::Existing } else { Origin::New };
         if !self.context.is_resumed && self.context.options.follow {
             self.context.sink.until_stopped(self.info.changed()).await;
         }
     }
 
     pub(super) async fn run(mut self) {
-        let (context, mut backoff, mut permit) = (Arc::clone(&self.context), BACKOFF, None);
+        let context = Arc::clone(&self.context);
+        let mut backoff = BACKOFF;
+        let mut permit = None;
         while !context.sink.is_stopped() {
             if permit.is_none() {
                 permit = context.stream_permit(&self.input.position.name).await;
             }
+
             let step = self.step().await;
             if std::mem::take(&mut self.input.new_lines) > 0 {
                 backoff.reset();
             }
+
             let delay = match step {
                 Ok(Step::Continue) => continue,
                 Ok(Step::Stop) => return,
@@ -142,12 +148,14 @@ impl ContainerReader {
                     failure.delay.unwrap_or_else(|| backoff.next_delay())
                 }
             };
+
             if !context.options.follow {
                 return;
             }
-            if let Some(Ok(Err(_removed))) =
-                context.sink.until_stopped(tokio::time::timeout(delay, self.info.changed())).await
-            {
+
+            let change = context.sink.until_stopped(tokio::time::timeout(delay, self.info.changed())).await;
+            // The supervisor drops its end of the channel when the container is removed.
+            if matches!(change, Some(Ok(Err(_)))) {
                 return self.report_removal().await;
             }
         }
@@ -155,25 +163,31 @@ impl ContainerReader {
 
     /// Looks at the container and reads one response.
     async fn step(&mut self) -> Result<Step, SourceError> {
-        let (info, context) = (self.info.borrow_and_update().clone(), Arc::clone(&self.context));
+        let info = self.info.borrow_and_update().clone();
+        let context = Arc::clone(&self.context);
         let Some(details) = context.sink.until_stopped(info.engine.inspect(&self.id)).await else {
             return Ok(Step::Stop);
         };
+
         self.details = details?;
         let state = &self.details.state;
         let is_active = state.running || state.restarting || state.paused;
         if state.status == "created" {
-            (self.existed, self.input.tail) = (false, None);
+            self.origin = Origin::New;
+            self.input.tail = None;
             return Ok(Step::Wait);
         }
+
         self.input.note_creation(parse_time(self.details.created.as_bytes()));
         self.set_streams();
         self.announce_run(&info, is_active);
+
         let is_history = self.input.repeats_history;
         let follow = is_active && context.options.follow && !is_history;
-        let (history_end, requested) = (info.engine.now(), Instant::now());
-        let Some(body) = context.sink.until_stopped(info.engine.logs(&self.id, self.input.request(), follow)).await
-        else {
+        let history_end = info.engine.now();
+        let requested = Instant::now();
+        let request = info.engine.logs(&self.id, self.input.request(), follow);
+        let Some(body) = context.sink.until_stopped(request).await else {
             return Ok(Step::Stop);
         };
         let body = match body {
@@ -181,9 +195,12 @@ impl ContainerReader {
             Err(_) if follow && requested.elapsed() >= crate::http::TIMEOUT => return Ok(Step::Continue),
             body => body?,
         };
+
         self.guard.begin(if follow { history_end } else { Timestamp::MAX });
         let end = self.read(body, &info.engine, is_active).await;
-        self.input.position.ended |= end == End::Closed && !is_active && !is_history;
+        if end == End::Closed && !is_active && !is_history {
+            self.input.position.ended = true;
+        }
         self.input.finish();
         self.last_end = Some(end);
         Ok(match end {
@@ -214,14 +231,19 @@ impl ContainerReader {
             max_line_bytes: self.context.options.max_line_bytes,
             ..Decoder::default()
         };
+
         self.guard.file_bytes = self.details.host_config.log_config.rotation_bytes();
         self.guard.drops_repeats = engine.repeats_lines;
         let is_first = self.input.position.latest == 0
-            && (!self.existed || self.context.is_resumed)
+            && (self.origin == Origin::New || self.context.is_resumed)
             && !self.input.repeats_history;
-        let full_bytes = self.details.host_config.log_config.full_bytes().filter(|_| is_first);
-        self.first_read = full_bytes.map(|bytes| FirstRead::new(bytes, engine.now()));
-        self.input.begin(true);
+
+        self.first_read = match self.details.host_config.log_config.full_bytes() {
+            Some(bytes) if is_first => Some(FirstRead::new(bytes, engine.now())),
+            _ => None,
+        };
+        self.input.begin(Overlap::Required);
+
         while !decoder.has_ended {
             match self.input.receive(&mut body, Instant::now() + self.guard.idle_limit()).await {
                 Ok(bytes) => decoder.buffer.extend_from_slice(&bytes),
@@ -234,11 +256,13 @@ impl ContainerReader {
                     return end;
                 }
             }
+
             if self.info.has_changed().unwrap_or(false) {
                 self.details.name.clone_from(&self.info.borrow_and_update().name);
                 self.set_streams();
             }
             decoder.restarted_before = has_ended_before.then(|| engine.now());
+
             let end = self.push_lines(&mut decoder, engine);
             self.input.incomplete = decoder.incomplete();
             if let Some(end) = end {
@@ -258,16 +282,22 @@ impl ContainerReader {
                     return Some(End::Broken);
                 }
             };
+
             match self.guard.check(&line, self.input.was_paused, || engine.now()) {
                 Verdict::Reopen => return Some(End::Reopen),
                 Verdict::Repeat => continue,
                 Verdict::ClockSetBack => self.input.rewind(line.time, engine.now()),
                 Verdict::Accept => {}
             }
-            if self.first_read.take_if(|first| first.is_full_with(&line)).is_some() {
-                self.input
-                    .notify(NoticeKind::Gap, "its first lines may be missing (its log was full before it was read)");
+
+            if let Some(first_read) = &mut self.first_read
+                && first_read.is_full_with(&line)
+            {
+                self.first_read = None;
+                let text = "its first lines may be missing (its log was full before it was read)";
+                self.input.notify(NoticeKind::Gap, text);
             }
+
             self.input.push(line.output, line.time, line.text, line.size);
         }
     }
@@ -276,13 +306,20 @@ impl ContainerReader {
         if let Some(streams) = &self.info.borrow().streams {
             return self.input.set_streams(streams);
         }
-        let (name, all) = (self.details.name.trim_start_matches('/'), &self.details.config.labels);
-        let (service, number) = (label(all, compose::SERVICE), label(all, compose::NUMBER));
-        let shown = match self.is_service && !compose::is_oneoff(all) {
-            true if self.info.borrow().is_scaled => format!("{service}-{number}"),
-            true => service.to_owned(),
-            false => name.to_owned(),
+
+        let name = self.details.name.trim_start_matches('/');
+        let all = &self.details.config.labels;
+        let service = label(all, compose::SERVICE);
+        let number = label(all, compose::NUMBER);
+        let ContainerInfo { is_service, is_scaled, .. } = *self.info.borrow();
+        let shown = if !is_service || compose::is_oneoff(all) {
+            name.to_owned()
+        } else if is_scaled {
+            format!("{service}-{number}")
+        } else {
+            service.to_owned()
         };
+
         self.context.sink.rename(&self.input.position.name, &shown);
         let metadata =
             [("container_id", self.id.as_str()), ("image", &self.details.config.image), ("container_number", number)];
@@ -309,21 +346,29 @@ impl ContainerReader {
         // The end of an earlier run matters only if its lines are shown as history.
         let mut is_old = false;
         match &self.run {
-            Some((known, _)) if known == started => return,
+            Some(known) if known.started_at == *started => return,
             Some(_) => {
                 self.restarts = self.details.restart_count.max(self.restarts + 1);
                 let code = info.exit_code.as_ref().map(|code| format!(" (exit code {code})")).unwrap_or_default();
                 self.input.notify(NoticeKind::Info, format!("restarted{code}, {} time", ordinal(self.restarts)));
             }
-            None if self.existed => is_old = !is_active && self.context.is_resumed && !self.input.repeats_history,
+            None if self.origin == Origin::Existing => {
+                is_old = !is_active && self.context.is_resumed && !self.input.repeats_history;
+            }
             None => self.input.notify(NoticeKind::Started, "container started"),
         }
-        self.input.position.ended &= !is_active;
-        self.run = Some((started.clone(), is_old));
+
+        if is_active {
+            self.input.position.ended = false;
+        }
+        self.run = Some(AnnouncedRun { started_at: started.clone(), has_ended: is_old });
     }
 
     fn announce_end(&mut self, code: &str) {
-        if self.run.as_mut().is_some_and(|(_, is_announced)| !std::mem::replace(is_announced, true)) {
+        if let Some(run) = &mut self.run
+            && !run.has_ended
+        {
+            run.has_ended = true;
             let reason = if self.details.state.oom_killed { " (out of memory)" } else { "" };
             self.input.notify(NoticeKind::Ended, format!("container ended with exit code {code}{reason}"));
         }
@@ -333,11 +378,14 @@ impl ContainerReader {
         let _late =
             tokio::time::timeout(EVENT_DELAY, self.info.wait_for(|info| info.exit_code.is_some())).await.is_err();
         let ContainerInfo { exit_code, has_started, .. } = self.info.borrow().clone();
-        if self.last_end.map_or(has_started, |end| end != End::Closed || self.input.incomplete.is_some()) {
-            self.input.notify(
-                NoticeKind::Gap,
-                "lines may be missing: the container was removed before it was read to its end",
-            );
+        let may_have_unread_lines = match self.last_end {
+            Some(end) => end != End::Closed || self.input.incomplete.is_some(),
+            None => has_started,
+        };
+
+        if may_have_unread_lines {
+            let text = "lines may be missing: the container was removed before it was read to its end";
+            self.input.notify(NoticeKind::Gap, text);
         }
         if let Some(code) = exit_code {
             self.announce_end(&code);

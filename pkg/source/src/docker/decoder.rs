@@ -13,6 +13,9 @@ use crate::assembler::Pieces;
 use crate::timed::split_time;
 
 const HEADER_BYTES: usize = 8;
+/// The first byte of a header. The outputs have 1 and 2.
+const STDIN_FRAME: u8 = 0;
+const ERROR_FRAME: u8 = 3;
 const MAX_FRAME_BYTES: usize = 1 << 20;
 const PIECE_BYTES: usize = 16_384;
 /// The timestamp with nine digits, and its space.
@@ -59,40 +62,49 @@ impl Decoder {
             pieces.text.clear();
             pieces.size = 0;
         }
+
         let output = if self.has_terminal { self.read_text()? } else { self.read_frames()? };
         let last = || self.pieces.iter().position(|pieces| self.has_ended && pieces.time.is_some());
         let Some(output) = output.or_else(last) else { return Ok(None) };
         let Pieces { time, text, size } = &mut self.pieces[output];
-        if let Some(time) = time.filter(|_| self.is_podman && self.has_terminal) {
+        let Some(time) = time.take() else { return Ok(None) };
+
+        if self.is_podman && self.has_terminal {
             *size -= remove_piece_times(text, time) as u64;
         }
-        Ok(time.take().map(|time| Line { output, time, text, size: *size }))
+        Ok(Some(Line { output, time, text, size: *size }))
     }
 
     /// Reads until a line is complete, and returns its output.
     fn read_frames(&mut self) -> Result<Option<usize>, String> {
         while let Some(&[kind, a, b, c, ref length @ ..]) = self.buffer.first_chunk::<HEADER_BYTES>() {
             let length = u32::from_be_bytes(*length) as usize;
-            if kind > 3 || [a, b, c] != [0; 3] || length > MAX_FRAME_BYTES {
+            if kind > ERROR_FRAME || [a, b, c] != [0; 3] || length > MAX_FRAME_BYTES {
                 return Err("the engine sends an invalid frame".to_owned());
             }
+
             let Some(frame) = self.buffer.get(HEADER_BYTES..HEADER_BYTES + length) else { break };
-            let mut complete = None;
-            if kind == 3 {
+            if kind == ERROR_FRAME {
                 return Err(format!("the engine reports: {}", String::from_utf8_lossy(frame).trim()));
-            } else if kind > 0 && length > 0 {
-                let (output, (time, piece)) =
-                    (usize::from(kind) - 1, split_time(frame).ok_or_else(|| without_time(frame))?);
-                let (text, pieces) = (piece.strip_suffix(b"\n"), &mut self.pieces[output]);
-                pieces.add(time, text.unwrap_or(piece), self.max_line_bytes);
-                // Shorter text without a newline is the last line of a run.
-                let is_piece =
-                    if self.is_podman { pieces.size >= PIECE_BYTES as u64 / 2 } else { piece.len() == PIECE_BYTES };
-                complete = (text.is_some() || !is_piece).then_some(output);
             }
+            if kind == STDIN_FRAME || length == 0 {
+                self.buffer.advance(HEADER_BYTES + length);
+                continue;
+            }
+
+            let output = usize::from(kind) - 1;
+            let (time, piece) = split_time(frame).ok_or_else(|| without_time(frame))?;
+            let whole = piece.strip_suffix(b"\n");
+            let pieces = &mut self.pieces[output];
+            pieces.add(time, whole.unwrap_or(piece), self.max_line_bytes);
+
+            // Shorter text without a newline is the last line of a run.
+            let is_piece =
+                if self.is_podman { pieces.size >= PIECE_BYTES as u64 / 2 } else { piece.len() == PIECE_BYTES };
+            let is_complete = whole.is_some() || !is_piece;
             self.buffer.advance(HEADER_BYTES + length);
-            if complete.is_some() {
-                return Ok(complete);
+            if is_complete {
+                return Ok(Some(output));
             }
         }
         Ok(None)
@@ -100,28 +112,29 @@ impl Decoder {
 
     fn read_text(&mut self) -> Result<Option<usize>, String> {
         while !self.buffer.is_empty() {
-            let (window, pieces) =
-                (&self.buffer[..self.buffer.len().min(TIME_BYTES + PIECE_BYTES)], &mut self.pieces[0]);
+            let window = &self.buffer[..self.buffer.len().min(TIME_BYTES + PIECE_BYTES)];
+            let pieces = &mut self.pieces[0];
             let newline = memchr::memchr(b'\n', window);
             if newline.is_none() && window.len() < TIME_BYTES + PIECE_BYTES && !self.has_ended {
                 break;
             }
+
             let piece = &window[..newline.unwrap_or(window.len())];
             let (time, text) = match (pieces.time, split_time(piece)) {
                 (Some(first), Some((time, text))) if time == first => (time, text),
                 (Some(first), _) => (first, piece),
                 (None, found) => found.ok_or_else(|| without_time(piece))?,
             };
-            let next_run = self.restarted_before.and_then(|now| {
-                let is_later =
-                    |at: &usize| split_time(&text[*at..]).is_some_and(|(next, _)| time < next && next <= now);
-                TIME.find_iter(text).filter(|found| found.len() == TIME_BYTES).map(|found| found.start()).find(is_later)
-            });
+
+            let next_run = self.restarted_before.and_then(|now| find_next_run(text, time, now));
             pieces.add(time, &text[..next_run.unwrap_or(text.len())], self.max_line_bytes);
-            let used =
-                next_run.map_or(piece.len() + usize::from(newline.is_some()), |at| piece.len() - text.len() + at);
+            let used = match next_run {
+                Some(at) => piece.len() - text.len() + at,
+                None => piece.len() + usize::from(newline.is_some()),
+            };
+
             self.buffer.advance(used);
-            if newline.or(next_run).is_some() {
+            if newline.is_some() || next_run.is_some() {
                 return Ok(Some(0));
             }
         }
@@ -129,11 +142,19 @@ impl Decoder {
     }
 }
 
+/// The offset of the first timestamp in the text of a line that can begin a later run.
+fn find_next_run(text: &[u8], line_time: Timestamp, now: Timestamp) -> Option<usize> {
+    let is_later = |at: &usize| split_time(&text[*at..]).is_some_and(|(next, _)| line_time < next && next <= now);
+    TIME.find_iter(text).filter(|found| found.len() == TIME_BYTES).map(|found| found.start()).find(is_later)
+}
+
 /// Removes the times that Podman puts before each read of a terminal, and returns their size.
 fn remove_piece_times(text: &mut Vec<u8>, line_time: Timestamp) -> usize {
     /// Near the start of a line, an equal time is more likely the program's own.
     const KEPT_BYTES: usize = 1024;
-    let (size, mut at) = (text.len(), KEPT_BYTES.min(text.len()));
+
+    let size = text.len();
+    let mut at = KEPT_BYTES.min(text.len());
     while let Some(found) = TIME.find_at(text, at).map(|found| found.range()) {
         let is_piece = |(time, _): (Timestamp, _)| time >= line_time && time.since(line_time).as_secs() <= 1;
         at = found.end;
@@ -167,6 +188,7 @@ mod tests {
                     lines.push(String::from_utf8(line.text.to_vec()).unwrap());
                 }
             }
+
             assert_eq!(lines, expected);
         }
     }
@@ -179,6 +201,7 @@ mod tests {
                 [&[kind, 0, 0, 0], &((TIME_BYTES + text.len()) as u32).to_be_bytes(), FIRST.as_bytes(), text.as_bytes()]
                     .concat()
             });
+
         assert_lines(false, &frames.concat(), &["error", &format!("{piece}y"), "last", "first"]);
         let text = format!("{FIRST}{piece}{FIRST}y\n{FIRST}last{SECOND}at {FIRST}\n{SECOND}end");
         assert_lines(true, text.as_bytes(), &[&format!("{piece}y"), "last", &format!("at {FIRST}"), "end"]);

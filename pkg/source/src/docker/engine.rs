@@ -62,11 +62,13 @@ impl Summary {
     /// The labels of Prometheus's discovery, with the first network and port.
     pub(super) fn discovered(&self) -> Discovered {
         use serde_json::Value;
+
         let other = |name: &str| self.others.get(name).unwrap_or(&Value::Null);
         let network = other("NetworkSettings")["Networks"].as_object().and_then(|networks| networks.iter().next());
         let (network, address) = network.map_or(("", &Value::Null), |(name, address)| (name, address));
         let port = other("Ports").as_array().into_iter().flatten().find(|port| port["Type"] == "tcp");
-        let (port, name) = (port.unwrap_or(&Value::Null), Value::from(format!("/{}", self.name())));
+        let port = port.unwrap_or(&Value::Null);
+        let name = Value::from(format!("/{}", self.name()));
         let fields = [
             ("container_id", &Value::from(self.id.as_str())),
             ("container_name", &name),
@@ -78,6 +80,7 @@ impl Summary {
             ("port_public", &port["PublicPort"]),
             ("port_public_ip", &port["IP"]),
         ];
+
         let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let given = fields.into_iter().filter(|(_, value)| !value.is_null());
         let own =
@@ -207,15 +210,22 @@ impl Engine {
         let (head, body) = engine.get("/version").await?.into_parts();
         let date = head.headers.get(DATE).and_then(|date| jiff::fmt::rfc2822::parse(date.to_str().ok()?).ok());
         let offset = date.map(|date| date.timestamp().duration_since(jiff::Timestamp::now()));
-        engine.clock_offset =
-            offset.filter(|offset| offset.unsigned_abs() > DATE_MARGIN).map_or(0, |o| o.as_nanos() as i64);
+
+        if let Some(offset) = offset
+            && offset.unsigned_abs() > DATE_MARGIN
+        {
+            engine.clock_offset = offset.as_nanos() as i64;
+        }
+
         let version: Version = body.json().await?;
         let parse = |text: &str| {
             text.split_once('.').and_then(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?)))
         };
         let newest = parse(&version.api_version).unwrap_or(PREFERRED_VERSION);
-        let (major, minor) = PREFERRED_VERSION.min(newest).max(parse(&version.min_api_version).unwrap_or_default());
+        let oldest = parse(&version.min_api_version).unwrap_or_default();
+        let (major, minor) = PREFERRED_VERSION.min(newest).max(oldest);
         let chosen = variable("DOCKER_API_VERSION").unwrap_or(format!("{major}.{minor}"));
+
         engine.prefix = format!("/v{}", http::escape(chosen.trim_start_matches('v')));
         engine.is_podman = version.components.iter().any(|component| component["Name"] == "Podman Engine");
         engine.repeats_lines = newest < REWORKED_VERSION && !engine.is_podman;
@@ -243,9 +253,8 @@ impl Engine {
     /// The events from a moment ago on.
     pub(super) async fn events(&self) -> Result<JsonLines, SourceError> {
         let since = seconds(self.now().saturating_sub(DATE_MARGIN));
-        Ok(JsonLines::new(
-            self.get(&target("/events", &[("since", &since), ("filters", EVENT_FILTERS)])).await?.into_body(),
-        ))
+        let response = self.get(&target("/events", &[("since", &since), ("filters", EVENT_FILTERS)])).await?;
+        Ok(JsonLines::new(response.into_body()))
     }
 
     pub(super) async fn logs(&self, id: &str, start: Start, follow: bool) -> Result<Body, SourceError> {
@@ -270,23 +279,44 @@ impl Engine {
             let socket = TokioIo::new(self.address.connect().await?);
             let (mut sender, connection) =
                 hyper::client::conn::http1::handshake(socket).await.map_err(|e| failed(&e))?;
+
             // It ends with the response, which also reports its errors.
             tokio::spawn(connection);
             let request = Request::get(format!("{}{path}", self.prefix)).header(HOST, "docker");
             let request = request.body(Empty::<Bytes>::new()).map_err(|error| failed(&error))?;
             sender.send_request(request).await.map_err(|error| failed(&error))
         };
+
         let response = tokio::time::timeout(http::TIMEOUT, exchange).await.map_err(|e| failed(&e))??.map(Body::new);
         let status = response.status();
         if status.is_success() {
             return Ok(response);
         }
+
         let mut text = format!("the Docker engine answers {status}: {}", response.into_body().message().await);
         if text.contains("client version") && variable("DOCKER_API_VERSION").is_some() {
             text.push_str("; unset DOCKER_API_VERSION");
         }
+
         let failure =
             if status.is_client_error() { SourceError::permanent(text) } else { SourceError::temporary(text) };
-        Err(SourceError { status: Some(status.as_u16()), ..failure })
+        Err(failure.with_status(status.as_u16()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_of_logs_follow_the_driver_and_its_options() {
+        let config = |json: &str| serde_json::from_str::<LogConfig>(json).unwrap();
+
+        assert_eq!(config(r#"{"Type":"json-file","Config":null}"#).rotation_bytes(), None);
+        assert_eq!(config(r#"{"Type":"local"}"#).full_bytes(), Some(80e6));
+
+        let single_file = config(r#"{"Type":"json-file","Config":{"max-size":"1.5K"}}"#);
+        assert_eq!(single_file.rotation_bytes(), Some(1500.0));
+        assert_eq!(single_file.full_bytes(), None);
     }
 }

@@ -4,6 +4,8 @@
 //! missed. The list is read again regularly, because events do get lost.
 
 mod address;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod checks;
 pub(crate) mod compose;
 mod container;
 mod decoder;
@@ -24,7 +26,7 @@ use self::container::{ContainerInfo, ContainerReader, service_name};
 use self::engine::{Engine, Event, LabelMap, Summary, label};
 use crate::context::{BACKOFF, Context, SourceError};
 use crate::sink::Claim;
-use crate::timed::forget_missing;
+use crate::timed::{Origin, forget_missing};
 use crate::{Error, NoticeKind, Options, scrape};
 
 const LIST_INTERVAL: Duration = Duration::from_secs(30);
@@ -69,9 +71,10 @@ impl Selection {
 
     pub(crate) async fn compose(services: &str, options: &Options) -> Result<Self, Error> {
         let project = Project::find(split_list(services), &options.docker)?;
-        if let Some(mut known) =
-            project.declared.clone().filter(|known| project.selected.iter().any(|s| !known.contains(s)))
+        if let Some(declared) = &project.declared
+            && project.selected.iter().any(|service| !declared.contains(service))
         {
+            let mut known = declared.clone();
             // Files that we were not told of may add services.
             let running = list(options).await.into_iter().flatten().filter(|found| project.contains(&found.labels));
             known.extend(running.map(|found| label(&found.labels, compose::SERVICE).to_owned()));
@@ -80,6 +83,7 @@ impl Selection {
                 return Err(Error::Usage(format!("unknown service {unknown:?}; {} has: {known}", project.name)));
             }
         }
+
         Ok(Self::Compose(project))
     }
 
@@ -113,6 +117,7 @@ impl Selection {
             Self::Compose(project) => project.selected.iter().cloned().collect(),
             Self::Job(_) => return None,
         };
+
         for found in list(options).await.iter().flatten().filter(|c| self.matches(&c.id, c.name(), &c.labels)) {
             known.insert(service_name(found.name(), &found.labels).to_owned());
             match (self, label(&found.labels, compose::SERVICE), label(&found.labels, compose::NUMBER)) {
@@ -128,8 +133,10 @@ impl Selection {
 /// A container that has a reader.
 struct Known {
     info: watch::Sender<ContainerInfo>,
-    /// Its compose service and number.
-    replica: (String, String),
+    /// The compose service, or nothing.
+    service: String,
+    /// The number among the containers of `service`, or nothing.
+    number: String,
     _claim: Claim,
 }
 
@@ -147,22 +154,24 @@ struct Supervisor {
 
 pub(crate) async fn run(context: Arc<Context>, selection: Selection) {
     context.mark_started();
-    let (known, readers, ignored) = (HashMap::new(), JoinSet::new(), HashSet::new());
     let mut supervisor = Supervisor {
         context: Arc::clone(&context),
         selection,
-        known,
-        readers,
-        ignored,
+        known: HashMap::new(),
+        readers: JoinSet::new(),
+        ignored: HashSet::new(),
         first_listed: None,
         backoff: BACKOFF,
     };
+
     let mut is_retry = false;
-    while let Some(Err(failure)) = context.sink.until_stopped(supervisor.watch(is_retry)).await
-        && context.retry(&context.name, failure, &mut supervisor.backoff).await
-    {
+    while let Some(Err(failure)) = context.sink.until_stopped(supervisor.watch(is_retry)).await {
+        if !context.retry(&context.name, failure, &mut supervisor.backoff).await {
+            break;
+        }
         is_retry = true;
     }
+
     while supervisor.readers.join_next().await.is_some() {}
 }
 
@@ -173,6 +182,7 @@ impl Supervisor {
         if !self.context.options.follow {
             return self.compare_list(&engine).await;
         }
+
         let mut events = match engine.events().await {
             // A proxy before the socket may allow only the requests that Promtail makes.
             Err(SourceError { status: Some(403 | 404), .. }) if self.context.options.job.is_some() => loop {
@@ -181,13 +191,18 @@ impl Supervisor {
             },
             events => events?,
         };
+
         if is_retry {
             self.context.sink.notify(NoticeKind::Info, &self.context.name, "connected to the engine");
-            self.known.values().for_each(|known| known.info.send_modify(|info| info.engine = Arc::clone(&engine)));
+            for known in self.known.values() {
+                known.info.send_modify(|info| info.engine = Arc::clone(&engine));
+            }
         }
+
         self.compare_list(&engine).await?;
         let mut lists = tokio::time::interval_at(tokio::time::Instant::now() + LIST_INTERVAL, LIST_INTERVAL);
         lists.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
         loop {
             tokio::select! {
                 _ = lists.tick() => {
@@ -210,24 +225,33 @@ impl Supervisor {
     }
 
     async fn compare_list(&mut self, engine: &Arc<Engine>) -> Result<(), SourceError> {
-        let (now, all, is_first) = (engine.now(), engine.list().await?, self.first_listed.is_none());
+        let now = engine.now();
+        let all = engine.list().await?;
+        let is_first = self.first_listed.is_none();
         let ids: HashSet<_> = all.iter().map(|found| found.id.as_str()).collect();
         self.known.retain(|id, _| ids.contains(id.as_str()));
+
         if let Selection::Job(filters) = &self.selection {
             let filtered = if filters.is_empty() { None } else { Some(engine.list_filtered(filters).await?) };
             if is_first {
                 forget_missing(&self.context, |id| ids.contains(id));
             }
             self.ignored.retain(|id| ids.contains(id.as_str()));
-            filtered.as_ref().unwrap_or(&all).iter().for_each(|found| self.apply_rules(engine, found));
+            for found in filtered.as_ref().unwrap_or(&all) {
+                self.apply_rules(engine, found);
+            }
+
             self.first_listed.get_or_insert(now);
             return Ok(());
         }
+
         if is_first && let Selection::Compose(project) = &mut self.selection {
             // Under the default name, a project from another folder may run.
-            let own = all.iter().find(|found| project.is_from_file(&found.labels));
-            project.name = own.map_or(project.name.as_str(), |own| label(&own.labels, compose::PROJECT)).to_owned();
+            if let Some(own) = all.iter().find(|found| project.is_from_file(&found.labels)) {
+                project.name = label(&own.labels, compose::PROJECT).to_owned();
+            }
         }
+
         let selected: Vec<_> =
             all.iter().filter(|found| self.selection.matches(&found.id, found.name(), &found.labels)).collect();
         if is_first {
@@ -238,25 +262,37 @@ impl Supervisor {
             }
             self.announce(&all, selected.iter().filter(|found| found.is_active()).count());
         }
+
+        self.update_readers(engine, &selected);
+        self.first_listed.get_or_insert(now);
+        Ok(())
+    }
+
+    /// Starts the readers that the selected containers lack, and wakes those of active ones.
+    fn update_readers(&mut self, engine: &Arc<Engine>, selected: &[&Summary]) {
         // A machine has many containers that ended long ago.
         let is_any =
             matches!(&self.selection, Selection::Containers { names, labels } if names.is_empty() && labels.is_empty());
-        let skips_ended = is_first && is_any && self.context.options.start.tail.is_some();
+        let skips_ended = self.first_listed.is_none() && is_any && self.context.options.start.tail.is_some();
+
         let mut new = Vec::new();
         for found in selected {
-            match self.known.get(&found.id) {
-                Some(known) if found.is_active() => {
-                    known.info.send_modify(|info| found.name().clone_into(&mut info.name))
-                }
-                Some(_) => {}
-                None => new.extend(
-                    self.add(engine, &found.id, found.name(), &found.labels).map(|reader| (reader, found.is_active())),
-                ),
+            if !self.known.contains_key(&found.id)
+                && let Some(reader) = self.add(engine, &found.id, found.name(), &found.labels)
+            {
+                new.push((reader, found.is_active()));
             }
-            if let Some(known) = self.known.get(&found.id).filter(|_| found.is_active()) {
-                known.info.send_modify(|info| info.has_started = true);
+            if found.is_active()
+                && let Some(known) = self.known.get(&found.id)
+            {
+                known.info.send_modify(|info| {
+                    found.name().clone_into(&mut info.name);
+                    info.has_started = true;
+                });
             }
         }
+
+        // Readers start last, because their names depend on the other containers of a service.
         for (mut reader, is_active) in new {
             self.readers.spawn(async move {
                 if skips_ended && !is_active {
@@ -265,8 +301,6 @@ impl Supervisor {
                 reader.run().await;
             });
         }
-        self.first_listed.get_or_insert(now);
-        Ok(())
     }
 
     /// Gives a container the streams of a job, and reads it unless the rules drop both.
@@ -274,26 +308,32 @@ impl Supervisor {
         let context = Arc::clone(&self.context);
         let Some(job) = &context.options.job else { return };
         let has_position = || context.sink.checkpoints.get(&format!("{}#{}", context.key, found.id)).is_some();
+
         if found.is_active() {
             self.ignored.remove(&found.id);
         } else if self.ignored.contains(&found.id) || (self.first_listed.is_none() && !has_position()) {
             self.ignored.insert(found.id.clone());
             return;
         }
+
         let labels = ["stdout", "stderr"].map(|output| {
             let mut discovered = found.discovered();
             discovered.insert("__meta_docker_container_log_stream".to_owned(), output.to_owned());
             job.relabel(discovered)
         });
+
         let is_new = labels.iter().any(Option::is_some) && !self.known.contains_key(&found.id);
-        let reader = is_new.then(|| self.add(engine, &found.id, found.name(), &found.labels)).flatten();
+        let reader = if is_new { self.add(engine, &found.id, found.name(), &found.labels) } else { None };
         if let Some(known) = self.known.get(&found.id) {
             let streams = Some(labels.map(|labels| scrape::stream(found.name(), labels)));
             known.info.send_if_modified(|info| {
                 info.has_started |= found.is_active();
-                std::mem::replace(&mut info.streams, streams) != info.streams || found.is_active()
+                let has_changed = info.streams != streams;
+                info.streams = streams;
+                has_changed || found.is_active()
             });
         }
+
         if let Some(reader) = reader {
             job.set_ready();
             self.readers.spawn(reader.run());
@@ -301,8 +341,10 @@ impl Supervisor {
     }
 
     fn announce(&self, all: &[Summary], running: usize) {
-        let (sink, follow) = (&self.context.sink, self.context.options.follow);
+        let sink = &self.context.sink;
+        let follow = self.context.options.follow;
         let name = self.selection.project().unwrap_or(&self.context.name);
+
         if let Selection::Containers { names, .. } = &self.selection {
             for wanted in
                 names.iter().filter(|wanted| !all.iter().any(|found| has_name(&found.id, found.name(), wanted)))
@@ -314,31 +356,35 @@ impl Supervisor {
                 sink.notify(kind, wanted, format!("no container has this name{next}; there are: {known}"));
             }
         }
-        let command = if self.selection.project().is_some() { "docker compose up" } else { "docker run" };
-        let start = self.context.start.tail.map(|lines| {
-            let lines = format_count(self.context.options.docker.stored_tail.unwrap_or(lines), "line");
-            format!(", storing up to {lines} of history each (--since for more)")
-        });
-        match running {
-            _ if !follow => {}
-            0 => sink.notify(NoticeKind::Info, name, format!("no containers yet, waiting ({command} starts them)")),
-            _ => sink.notify(
-                NoticeKind::Started,
-                name,
-                format!("following {}{}", format_count(running as u64, "container"), start.unwrap_or_default()),
-            ),
+
+        if !follow {
+            return;
         }
+
+        if running == 0 {
+            let command = if self.selection.project().is_some() { "docker compose up" } else { "docker run" };
+            sink.notify(NoticeKind::Info, name, format!("no containers yet, waiting ({command} starts them)"));
+            return;
+        }
+
+        let mut text = format!("following {}", format_count(running as u64, "container"));
+        if let Some(lines) = self.context.start.tail {
+            let lines = format_count(self.context.options.docker.stored_tail.unwrap_or(lines), "line");
+            text += &format!(", storing up to {lines} of history each (--since for more)");
+        }
+        sink.notify(NoticeKind::Started, name, text);
     }
 
     fn handle(&mut self, engine: &Arc<Engine>, Event { action, actor, time }: &Event) {
-        let (id, name) = (&actor.id, label(&actor.attributes, "name").trim_start_matches('/'));
+        let id = &actor.id;
+        let name = label(&actor.attributes, "name").trim_start_matches('/');
         // The list has covered the events that the engine replays.
         if (1..self.first_listed.map_or(0, Timestamp::nanos)).contains(time) && self.known.contains_key(id) {
             return;
         }
         let is_new = matches!(action.as_str(), "start" | "rename") && !self.known.contains_key(id);
-        let reader = (is_new && self.selection.matches(id, name, &actor.attributes))
-            .then(|| self.add(engine, id, name, &actor.attributes));
+        let is_wanted = is_new && self.selection.matches(id, name, &actor.attributes);
+        let reader = if is_wanted { self.add(engine, id, name, &actor.attributes) } else { None };
         if let Some(known) = self.known.get(id) {
             known.info.send_modify(|info| {
                 name.clone_into(&mut info.name);
@@ -348,7 +394,7 @@ impl Supervisor {
                 }
             });
         }
-        if let Some(reader) = reader.flatten() {
+        if let Some(reader) = reader {
             self.readers.spawn(reader.run());
         }
         if action == "destroy" || action == "remove" {
@@ -359,16 +405,22 @@ impl Supervisor {
     /// Creates the reader of a container, unless another source reads it.
     fn add(&mut self, engine: &Arc<Engine>, id: &str, name: &str, labels: &LabelMap) -> Option<ContainerReader> {
         let claim = self.context.sink.claim(id)?;
-        let (service, number) = (label(labels, compose::SERVICE), label(labels, compose::NUMBER));
-        let (is_service, mut is_scaled) = (self.selection.project().is_some(), false);
-        for Known { info, replica, .. } in self.known.values().filter(|_| is_service && !number.is_empty()) {
-            if replica.0 == service && ![number, ""].contains(&replica.1.as_str()) {
-                info.send_modify(|info| info.is_scaled = true);
-                is_scaled = true;
+        let service = label(labels, compose::SERVICE);
+        let number = label(labels, compose::NUMBER);
+        let is_service = self.selection.project().is_some();
+
+        let mut is_scaled = !matches!(number, "" | "1");
+        if is_service && !number.is_empty() {
+            for known in self.known.values() {
+                if known.service == service && known.number != number && !known.number.is_empty() {
+                    known.info.send_modify(|info| info.is_scaled = true);
+                    is_scaled = true;
+                }
             }
         }
-        let is_scaled = is_scaled || !matches!(number, "" | "1");
+
         let info = ContainerInfo {
+            is_service,
             engine: Arc::clone(engine),
             name: name.to_owned(),
             is_scaled,
@@ -376,9 +428,34 @@ impl Supervisor {
             has_started: false,
             streams: None,
         };
+
         let (info, receiver) = watch::channel(info);
-        self.known
-            .insert(id.to_owned(), Known { info, replica: (service.to_owned(), number.to_owned()), _claim: claim });
-        Some(ContainerReader::new(&self.context, id, receiver, is_service, self.first_listed.is_none()))
+        self.known.insert(
+            id.to_owned(),
+            Known { info, service: service.to_owned(), number: number.to_owned(), _claim: claim },
+        );
+
+        let origin = if self.first_listed.is_none() { Origin::Existing } else { Origin::New };
+        Some(ContainerReader::new(&self.context, id, receiver, origin))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn selections_need_any_name_and_all_labels() {
+        let labels = LabelMap::from([("team".to_owned(), "shop".to_owned())]);
+        let matches = |text: &str| Selection::parse(text).unwrap().matches("0123abcd", "api", &labels);
+
+        for text in ["", "db, api", "0123", "label=team", "api,label=team=shop"] {
+            assert!(matches(text), "{text}");
+        }
+
+        for text in ["db", "012", "label=team=search", "label=team,label=tier"] {
+            assert!(!matches(text), "{text}");
+        }
+        assert!(Selection::parse("team=shop").is_err());
     }
 }

@@ -51,14 +51,20 @@ pub(super) struct RotationGuard {
 
 impl RotationGuard {
     pub(super) fn begin(&mut self, history_end: Timestamp) {
-        (self.history_end, self.previous) = (history_end.max(self.suspect), Default::default());
+        self.history_end = history_end.max(self.suspect);
+        self.previous = Default::default();
     }
 
     /// The silence after which the connection is opened again.
     pub(super) fn idle_limit(&self) -> Duration {
-        let bytes = self.file_bytes.filter(|_| self.previous.contains(&self.latest) && self.latest > self.suspect);
-        let limit = bytes.and_then(|bytes| Duration::try_from_secs_f64(bytes * SUSPICIOUS_SHARE / self.rate).ok());
-        limit.unwrap_or(MAX_IDLE).clamp(MIN_IDLE, MAX_IDLE)
+        let has_unchecked_line = self.previous.contains(&self.latest) && self.latest > self.suspect;
+        match self.file_bytes {
+            Some(bytes) if has_unchecked_line => {
+                let limit = Duration::try_from_secs_f64(bytes * SUSPICIOUS_SHARE / self.rate);
+                limit.unwrap_or(MAX_IDLE).clamp(MIN_IDLE, MAX_IDLE)
+            }
+            _ => MAX_IDLE,
+        }
     }
 
     /// Notes that a new request checks the silence after the last line.
@@ -70,9 +76,11 @@ impl RotationGuard {
     pub(super) fn check(&mut self, line: &Line<'_>, was_paused: bool, now: impl FnOnce() -> Timestamp) -> Verdict {
         let previous = std::mem::replace(&mut self.previous[line.output], line.time);
         let hash = (line.output, if self.drops_repeats { xxh3_64(line.text) } else { 0 });
-        if std::mem::replace(&mut self.previous_hash, hash) == hash && self.drops_repeats && line.time == previous {
+        let previous_hash = std::mem::replace(&mut self.previous_hash, hash);
+        if self.drops_repeats && hash == previous_hash && line.time == previous {
             return Verdict::Repeat;
         }
+
         if line.time < previous {
             // A step back that a second request shows as well is in the log itself.
             if self.history_end == Timestamp::MAX
@@ -82,9 +90,11 @@ impl RotationGuard {
                 self.latest = line.time;
                 return Verdict::ClockSetBack;
             }
+
             self.suspect = previous;
             return Verdict::Reopen;
         }
+
         let pause = line.time.since(self.latest).as_secs_f64();
         if let Some(bytes) = self.file_bytes
             && line.time > self.history_end
@@ -94,6 +104,7 @@ impl RotationGuard {
             self.suspect = line.time;
             return Verdict::Reopen;
         }
+
         if line.time > self.latest {
             self.rate = (self.rate * RATE_SECONDS + line.size as f64 + LINE_OVERHEAD) / (RATE_SECONDS + pause);
             self.latest = line.time;
@@ -135,6 +146,7 @@ mod tests {
         let mut guard = RotationGuard { file_bytes: Some(100e3), drops_repeats: true, ..RotationGuard::default() };
         assert!((1..1000).all(|time| check(&mut guard, time) == Verdict::Accept));
         assert_eq!([999, 2000].map(|time| check(&mut guard, time)), [Verdict::Repeat, Verdict::Reopen]);
+
         for last in [Verdict::Reopen, Verdict::ClockSetBack] {
             guard.begin(Timestamp(0));
             assert_eq!(

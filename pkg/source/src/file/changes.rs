@@ -19,11 +19,14 @@ mod inotify {
     /// The kernel's default length of the queue.
     const MAX_EVENTS: usize = 16_384;
 
-    pub(crate) struct Watch(Arc<OwnedFd>, i32);
+    pub(crate) struct Watch {
+        queue: Arc<OwnedFd>,
+        descriptor: i32,
+    }
 
     impl Drop for Watch {
         fn drop(&mut self) {
-            let _already_removed = inotify::remove_watch(&self.0, self.1);
+            let _already_removed = inotify::remove_watch(&self.queue, self.descriptor);
         }
     }
 
@@ -42,8 +45,10 @@ mod inotify {
 
         /// Returns `None` beyond the system's limits.
         pub(crate) fn watch(&self, file: &File) -> Option<Watch> {
-            let (queue, path) = (self.queue.as_ref()?, format!("/proc/self/fd/{}", file.as_raw_fd()));
-            Some(Watch(Arc::clone(queue), inotify::add_watch(queue, path, WatchFlags::MODIFY).ok()?))
+            let queue = self.queue.as_ref()?;
+            let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+            let descriptor = inotify::add_watch(queue, path, WatchFlags::MODIFY).ok()?;
+            Some(Watch { queue: Arc::clone(queue), descriptor })
         }
 
         /// Takes the hints since the last call.
@@ -56,7 +61,7 @@ mod inotify {
         }
 
         pub(crate) fn includes(&self, watch: &Watch) -> bool {
-            self.changed.contains(&watch.1)
+            self.changed.contains(&watch.descriptor)
         }
     }
 }

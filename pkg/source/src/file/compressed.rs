@@ -11,9 +11,9 @@ use tailwater_model::Timestamp;
 use tokio::runtime::Handle;
 
 use super::Targets;
-use super::identity::{Inode, Version, inode, modified, version};
+use super::identity::{Version, inode, modified, version};
 use crate::assembler::fit;
-use crate::checkpoint::Position;
+use crate::checkpoint::{Inode, Position};
 use crate::context::Context;
 use crate::pipe::{READ_BYTES, line_reader};
 use crate::scrape::{Compression, Decompression};
@@ -21,34 +21,53 @@ use crate::{Chunk, NoticeKind, Progress};
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The result of the last attempt to read a file.
+#[derive(Clone, Copy)]
+struct Attempt {
+    version: Version,
+    sent_lines: u64,
+}
+
 /// Reads until the sink is stopped, or all files are read once. It blocks.
 pub(crate) fn run(mut targets: Targets, Decompression { format, initial_delay }: Decompression) {
     let context = Arc::clone(&targets.context);
-    let (sink, prefix) = (&context.sink, format!("{}#compressed#", context.key));
+    let sink = &context.sink;
+    let prefix = format!("{}#compressed#", context.key);
     for (key, position) in sink.checkpoints.with_prefix(&prefix) {
         if matches!(&position, Position::Lines { path, .. } if !Path::new(path).exists()) {
             sink.send(Progress::removal(&key));
         }
     }
     // A file that was incomplete is read again when it has changed.
-    let (mut sources, mut read) = (Vec::new(), HashMap::<Inode, (Version, u64)>::new());
+    let mut sources = Vec::new();
+    let mut read = HashMap::<Inode, Attempt>::new();
     loop {
-        sources = targets.changed().unwrap_or(sources);
+        if let Some(changed) = targets.changed() {
+            sources = changed;
+        }
         let mut present = HashMap::new();
         for (pattern, context) in &sources {
             for (path, metadata) in pattern.list().files {
-                let (identity, key) = (inode(&metadata), Arc::from(format!("{prefix}{}", path.display())));
+                let identity = inode(&metadata);
+                let key = Arc::from(format!("{prefix}{}", path.display()));
                 let is_young = Timestamp::now().since(Timestamp(modified(&metadata))) < initial_delay;
-                let mut state = read.get(&identity).or(present.get(&identity)).copied();
-                if !is_young && state.is_none_or(|(known, _)| known != version(&metadata)) && !sink.is_stopped() {
-                    let mut lines = state.map_or_else(|| saved_lines(context, &key, &path, identity), |state| state.1);
-                    if let Err(error) = read_file(context, format, (&path, identity), &key, &mut lines) {
+                let mut attempt = read.get(&identity).or(present.get(&identity)).copied();
+                let has_changed = attempt.is_none_or(|attempt| attempt.version != version(&metadata));
+
+                if has_changed && !is_young && !sink.is_stopped() {
+                    let mut lines = match attempt {
+                        Some(attempt) => attempt.sent_lines,
+                        None => saved_lines(context, &key, &path, identity),
+                    };
+                    if let Err(error) = read_file(context, format, &path, identity, &key, &mut lines) {
                         let text = format!("cannot be unpacked after {lines} lines: {error}");
                         sink.notify(NoticeKind::Error, &path.to_string_lossy(), text);
                     }
-                    state = Some((version(&metadata), lines));
+                    attempt = Some(Attempt { version: version(&metadata), sent_lines: lines });
                 }
-                present.extend(state.map(|state| (identity, state)));
+                if let Some(attempt) = attempt {
+                    present.insert(identity, attempt);
+                }
             }
         }
         read = present;
@@ -72,39 +91,53 @@ fn saved_lines(context: &Context, key: &str, path: &Path, identity: Inode) -> u6
 fn read_file(
     context: &Context,
     format: Compression,
-    (path, inode): (&Path, Inode),
+    path: &Path,
+    inode: Inode,
     key: &Arc<str>,
     sent: &mut u64,
 ) -> io::Result<()> {
-    let (file, path) = (io::BufReader::new(File::open(path)?), path.to_string_lossy().into_owned());
+    let file = io::BufReader::new(File::open(path)?);
+    let path = path.to_string_lossy().into_owned();
     let mut unpacked: Box<dyn Read> = match format {
         Compression::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(file)),
         Compression::Zlib => Box::new(flate2::bufread::ZlibDecoder::new(file)),
         Compression::Bzip2 => Box::new(bzip2::bufread::MultiBzDecoder::new(file)),
     };
-    let (stream, mut reader) = (context.stream(&path, &[("filename", &path)], &[]), line_reader(context));
+
+    let stream = context.stream(&path, &[("filename", &path)], &[]);
+    let mut reader = line_reader(context);
     let gauges = context.options.job.as_ref().map(|job| job.add_file(&path, inode, *sent));
-    let (mut buffer, mut lines, mut time) = (vec![0; READ_BYTES], 0, Timestamp::now());
+    let mut buffer = vec![0; READ_BYTES];
+    let mut lines = 0;
+    let mut time = Timestamp::now();
+
     while !context.sink.is_stopped() {
-        let (length, mut chunk) = (unpacked.read(&mut buffer)?, Chunk::default());
+        let length = unpacked.read(&mut buffer)?;
+        let mut chunk = Chunk::default();
         if length == 0 {
-            reader.end()
+            reader.end();
         } else {
-            reader.push_bytes(&buffer[..length])
+            reader.push_bytes(&buffer[..length]);
         }
+
         while let Some(line) = reader.next_line().map_err(io::Error::other)? {
-            (lines, time) = (lines + 1, Timestamp(time.0 + 1));
+            lines += 1;
+            time = Timestamp(time.0 + 1);
             if lines > *sent {
                 chunk.push(&stream, time, &fit(context, &path, &line.text, line.size()));
             }
         }
+
         if lines > *sent || length == 0 {
             *sent = lines.max(*sent);
-            gauges.iter().for_each(|gauges| gauges.count(chunk.entries().len(), *sent));
+            if let Some(gauges) = &gauges {
+                gauges.count(chunk.entries().len(), *sent);
+            }
             chunk.progress = Progress::to(key, Position::Lines { path: path.clone(), inode, lines: *sent });
             context.sink.send(chunk);
             Handle::current().block_on(context.sink.room());
         }
+
         if length == 0 {
             break;
         }

@@ -44,8 +44,17 @@ impl PodFile {
         let is_generated = |part: &str| {
             part.parse::<u64>().is_ok() || (part.len() >= 5 && !part.contains(['a', 'e', 'i', 'o', 'u', 'y']))
         };
-        (0..2)
-            .fold(&self.pod, |name, _| name.rsplit_once('-').filter(|(_, end)| is_generated(end)).map_or(name, |p| p.0))
+
+        // A Deployment adds two parts, other controllers one.
+        let mut name = self.pod.as_str();
+        for _ in 0..2 {
+            if let Some((start, end)) = name.rsplit_once('-')
+                && is_generated(end)
+            {
+                name = start;
+            }
+        }
+        name
     }
 
     pub(super) fn stream(&self, context: &Context, filename: &str, output: &str) -> Arc<Stream> {
@@ -60,6 +69,7 @@ impl PodFile {
             ("node_name", &node),
             ("stream", output),
         ];
+
         let mut metadata = vec![("pod_uid", self.uid.as_str()), ("restart", &self.restart)];
         let per_pod = if context.options.kubernetes.pod_as_metadata { &mut metadata } else { &mut labels };
         per_pod.extend([("pod", self.pod.as_str()), ("filename", filename)]);
@@ -85,18 +95,61 @@ impl<'a> Record<'a> {
             stream: &'a str,
             time: &'a str,
         }
+
         let output = |name: &[u8]| [b"stdout", b"stderr"].iter().position(|known| *known == name);
         if line.starts_with(b"{") {
             let Json { log, stream, time } = serde_json::from_slice(line).ok()?;
             let mut text = log.into_bytes();
             let is_last_piece = text.pop_if(|last| *last == b'\n').is_some();
-            text.pop_if(|last| is_last_piece && *last == b'\r');
-            let (time, output) = (parse_time(time.as_bytes())?, output(stream.as_bytes())?);
+            if is_last_piece && text.ends_with(b"\r") {
+                text.pop();
+            }
+
+            let time = parse_time(time.as_bytes())?;
+            let output = output(stream.as_bytes())?;
             return Some(Self { time, output, text: text.into(), is_last_piece });
         }
+
         let (time, rest) = split_time(line)?;
         let mut fields = rest.splitn(3, |byte| *byte == b' ');
-        let (output, is_last_piece) = (output(fields.next()?)?, !fields.next()?.starts_with(b"P"));
+        let output = output(fields.next()?)?;
+        let is_last_piece = !fields.next()?.starts_with(b"P");
         Some(Self { time, output, text: fields.next().unwrap_or_default().into(), is_last_piece })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_of_the_kubelet_name_pod_and_app() {
+        for (pod, app) in [("web-7d9f8b6c5-x2x9z", "web"), ("db-0", "db"), ("kube-proxy", "kube-proxy")] {
+            let file = PodFile::parse(Path::new(&format!("/var/log/pods/shop_{pod}_1/app/3.log.20260102"))).unwrap();
+            assert_eq!(file.app(), app);
+            assert_eq!(file.name(), format!("{pod}/app"));
+            assert_eq!(file.restart, "3");
+        }
+        assert!(PodFile::parse(Path::new("/srv/a_b_c/app/0.log")).is_none());
+    }
+
+    #[test]
+    fn records_of_both_formats_have_output_and_pieces() {
+        let parse = |line: &str| {
+            let record = Record::parse(line.as_bytes())?;
+            let end = if record.is_last_piece { "last" } else { "piece" };
+            Some(format!("{} {} {end}:{}", record.time.0, record.output, String::from_utf8_lossy(&record.text)))
+        };
+
+        let json =
+            |log: &str| format!(r#"{{"log":"{log}","stream":"stderr","time":"1970-01-01T00:00:00.000000007Z"}}"#);
+
+        assert_eq!(parse("1970-01-01T00:00:00.000000007Z stdout P a  b").unwrap(), "7 0 piece:a  b");
+        assert_eq!(parse("1970-01-01T00:00:00.000000007Z stderr F").unwrap(), "7 1 last:");
+        assert_eq!(parse(&json(r"a\r\n")).unwrap(), "7 1 last:a");
+        assert_eq!(parse(&json(r"a\r")).unwrap(), "7 1 piece:a\r");
+        for text in ["", "plain text", r#"{"log":"a"}"#, "1970-01-01T00:00:00Z INFO a b"] {
+            assert_eq!(parse(text), None, "{text}");
+        }
     }
 }

@@ -8,23 +8,25 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::checkpoint::FilePosition;
+use crate::checkpoint::{FilePosition, Inode};
 use crate::lines::{self, EncodingChoice};
 
 pub(super) const HEAD_BYTES: usize = 1024;
 pub(super) const MARK_BYTES: usize = 64;
 
-/// Device, inode, and the time of creation where the file system has it.
-pub(crate) type Inode = (u64, u64, i64);
-/// Size and time of modification.
-pub(super) type Version = (u64, i64);
+/// The state of a file that shows whether it has been written to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Version {
+    size: u64,
+    modified: i64,
+}
 
 fn nanos(time: io::Result<SystemTime>) -> i64 {
     time.ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()).map_or(0, |time| time.as_nanos() as i64)
 }
 
 pub(crate) fn inode(metadata: &Metadata) -> Inode {
-    (metadata.dev(), metadata.ino(), nanos(metadata.created()))
+    Inode { device: metadata.dev(), number: metadata.ino(), created: nanos(metadata.created()) }
 }
 
 pub(super) fn modified(metadata: &Metadata) -> i64 {
@@ -32,7 +34,7 @@ pub(super) fn modified(metadata: &Metadata) -> i64 {
 }
 
 pub(super) fn version(metadata: &Metadata) -> Version {
-    (metadata.len(), modified(metadata))
+    Version { size: metadata.len(), modified: modified(metadata) }
 }
 
 pub(super) fn read_at(file: &File, offset: u64, length: usize) -> io::Result<Vec<u8>> {
@@ -54,7 +56,8 @@ pub(super) fn before(file: &File, offset: u64) -> io::Result<Vec<u8>> {
 
 impl FilePosition {
     pub(super) fn has_head(&self, head: &[u8]) -> bool {
-        head.get(..self.head.0).is_some_and(|head| xxh3_64(head) == self.head.1)
+        let (length, hash) = self.head;
+        head.get(..length).is_some_and(|head| xxh3_64(head) == hash)
     }
 
     /// Returns true if `file` has the same beginning, and the same bytes before the offset.
@@ -64,7 +67,11 @@ impl FilePosition {
 
     pub(super) fn move_to(&mut self, file: &File, offset: u64) -> io::Result<()> {
         let head = head(file)?;
-        (self.head, self.offset, self.mark) = ((head.len(), xxh3_64(&head)), offset, xxh3_64(&before(file, offset)?));
+        let mark = xxh3_64(&before(file, offset)?);
+
+        self.head = (head.len(), xxh3_64(&head));
+        self.offset = offset;
+        self.mark = mark;
         Ok(())
     }
 }
@@ -75,17 +82,20 @@ pub(super) fn is_copy(copy: &File, size: u64, original: &File) -> io::Result<boo
 }
 
 /// The reason why a file with this beginning is not read.
-pub(super) fn refusal(head: &[u8], choice: EncodingChoice, is_named: bool) -> Option<String> {
+pub(super) fn skip_reason(head: &[u8], choice: EncodingChoice, is_named: bool) -> Option<String> {
     const COMPRESSED: [&[u8]; 4] = [b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"BZh", b"\xfd7zXZ"];
+
     if COMPRESSED.iter().any(|magic| head.starts_with(magic)) {
         let advice = if is_named { "; unpack it into the source -, as in: zcat FILE | tailwater stream -" } else { "" };
         return Some(format!("is compressed and is skipped{advice}"));
     }
+
     if choice != EncodingChoice::Raw
         && let Err(error) = lines::encoding::of_start(head, choice)
     {
         return Some(format!("is skipped: {error}"));
     }
+
     // Leading zeros are the hole that truncation leaves.
     let has_zero = head.iter().skip_while(|byte| **byte == 0).any(|byte| *byte == 0);
     (has_zero && !is_named && lines::newline_of(head, choice).len() == 1).then(|| "is binary and is skipped".to_owned())
@@ -94,6 +104,7 @@ pub(super) fn refusal(head: &[u8], choice: EncodingChoice, is_named: bool) -> Op
 /// The offset of the last `lines` complete lines of a file of `size` bytes.
 pub(super) fn tail_offset(file: &File, size: u64, newline: &[u8], mut lines: u64) -> io::Result<u64> {
     const BLOCK_BYTES: u64 = 16 << 10;
+
     let mut end = size - size % newline.len() as u64;
     while end > 0 {
         let start = end.saturating_sub(BLOCK_BYTES);

@@ -28,12 +28,12 @@ use tailwater_model::format::format_bytes;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use self::identity::{Inode, Version};
+use self::identity::Version;
 pub(crate) use self::pattern::Pattern;
 use self::reader::Shared;
 pub(crate) use self::targets::Targets;
 use self::tracked::{Status, Tracked};
-use crate::checkpoint::{FilePosition, Position};
+use crate::checkpoint::{FilePosition, Inode, Position};
 use crate::context::Context;
 use crate::{NoticeKind, Progress, Sink};
 
@@ -78,8 +78,11 @@ impl Files {
         // Each job reads its files for itself.
         let key_prefix = targets.as_ref().map_or(KEY_PREFIX.to_owned(), Targets::key_prefix);
         let saved = sink.checkpoints.with_prefix(&key_prefix).into_iter();
-        let unselected = saved
-            .filter_map(|(key, position)| if let Position::File(file) = position { Some((key, file)) } else { None });
+        let unselected = saved.filter_map(|(key, position)| match position {
+            Position::File(file) => Some((key, file)),
+            _ => None,
+        });
+
         let mut files = Self {
             unselected: unselected.collect(),
             sink,
@@ -94,6 +97,7 @@ impl Files {
             shared: Shared::new(),
             scans: 0,
         };
+
         files.update_targets();
         files.track_saved();
         for (key, _) in files.unselected.extract_if(.., |(_, position)| !Path::new(&position.path).exists()) {
@@ -118,19 +122,16 @@ impl Files {
         let contexts = self.sources.iter().map(|(_, context)| context);
         let follows = contexts.chain(self.targets.as_ref().map(|targets| &targets.context)).any(|c| c.options.follow);
         self.scan();
-        self.sources.iter().for_each(|(_, context)| context.mark_started());
-        for file in &mut self.tracked {
-            if let Some(reader) = &mut file.reader {
-                reader.old_end = reader.file.metadata().map_or(0, |metadata| metadata.len());
-            }
-            let is_resumed = file.context.is_resumed || file.position.found < file.context.started.0;
-            if is_resumed && file.context.options.repeats_history && file.is_readable() {
-                let _reported_by_the_next_look = file.repeat_history(&mut self.shared);
-            }
+        for (_, context) in &self.sources {
+            context.mark_started();
         }
+
+        self.prepare_existing_files();
+
         let mut next_scan = Instant::now() + MIN_SCAN_INTERVAL;
         loop {
-            let (now, is_last) = (Instant::now(), self.sink.is_stopped());
+            let now = Instant::now();
+            let is_last = self.sink.is_stopped();
             if self.has_replaced() || (follows && (is_last || now >= next_scan)) {
                 self.update_targets();
                 self.scan();
@@ -138,22 +139,46 @@ impl Files {
                 let interval = (now.elapsed() * SCAN_SHARE).clamp(MIN_SCAN_INTERVAL, MAX_SCAN_INTERVAL);
                 next_scan = now + interval.max(now.elapsed() * 4);
             }
+
             if is_last {
-                self.tracked.iter_mut().for_each(|file| file.next_look = now);
+                for file in &mut self.tracked {
+                    file.next_look = now;
+                }
             }
+
             let has_more = self.look() || self.has_replaced();
             if is_last || (!follows && !has_more) {
-                return self.close();
+                self.close();
+                return;
             }
+
             let pause = async { if has_more { self.sink.room().await } else { self.sink.stopped().await } };
             let _elapsed = Handle::current().block_on(async { tokio::time::timeout(TICK, pause).await });
         }
     }
 
+    /// Notes which lines were written before the start, and prints their history again if wanted.
+    fn prepare_existing_files(&mut self) {
+        for file in &mut self.tracked {
+            if let Some(reader) = &mut file.reader {
+                reader.old_end = reader.file.metadata().map_or(0, |metadata| metadata.len());
+            }
+
+            let is_resumed = file.context.is_resumed || file.position.found < file.context.started.0;
+            if is_resumed && file.context.options.repeats_history && file.is_readable() {
+                let _reported_by_the_next_look = file.repeat_history(&mut self.shared);
+            }
+        }
+    }
+
     fn close(&mut self) {
-        self.tracked.iter_mut().for_each(Tracked::close);
+        for file in &mut self.tracked {
+            file.close();
+        }
+
         let behind = self.tracked.iter().filter(|file| file.is_readable());
-        if let unread @ 1.. = behind.map(|file| file.size.saturating_sub(file.position.offset)).sum() {
+        let unread: u64 = behind.map(|file| file.size.saturating_sub(file.position.offset)).sum();
+        if unread > 0 {
             self.sink.notify(NoticeKind::Info, "files", format!("{} are left for the next run", format_bytes(unread)));
         }
     }
@@ -168,13 +193,19 @@ impl Files {
 
     /// Reads once from each file that is due. Returns true if there is more to read.
     fn look(&mut self) -> bool {
-        let (now, mut open) = (Instant::now(), self.open_files());
+        let now = Instant::now();
+        let mut open = self.open_files();
         self.shared.changes.update();
-        self.tracked.iter_mut().for_each(|file| file.take_hint(&self.shared.changes, now));
+        for file in &mut self.tracked {
+            file.take_hint(&self.shared.changes, now);
+        }
+
         let is_crowded = open >= self.max_open;
         let mut due: Vec<_> =
             self.tracked.iter_mut().filter(|file| file.is_readable() && file.next_look <= now).collect();
-        let (mut behind, mut errors) = (HashSet::new(), Vec::new());
+        let mut behind = HashSet::new();
+        let mut errors = Vec::new();
+
         if due.iter().any(|file| file.version.is_none()) {
             // Families take turns when there is not room for all. The sort keeps the order in each.
             let turn = fastrand::u64(..);
@@ -182,22 +213,27 @@ impl Files {
                 xxhash_rust::xxh3::xxh3_64_with_seed(file.family.as_os_str().as_encoded_bytes(), turn)
             });
         }
+
         let mut has_room = true;
         for file in due {
             has_room = self.sink.has_room();
             if !has_room {
                 break;
             }
+
             let mut result = Ok(());
             if file.reader.is_none() && (open < self.max_open || behind.is_empty()) {
-                (result, open) = (file.open(), open + 1);
+                result = file.open();
+                open += 1;
             }
             if behind.is_empty() || !behind.contains(&file.family) {
                 result = result.and_then(|()| file.look(&mut self.shared, now));
             }
+
             if let Err(error) = result {
                 file.close();
-                (file.version, file.next_look) = (None, now + ERROR_DELAY);
+                file.version = None;
+                file.next_look = now + ERROR_DELAY;
                 errors.push((file.location.clone(), error));
             } else if file.version.is_none() {
                 behind.insert(Arc::clone(&file.family));
@@ -205,7 +241,10 @@ impl Files {
                 file.close();
             }
         }
-        errors.into_iter().for_each(|(path, error)| self.report_error(path, &error));
+
+        for (path, error) in errors {
+            self.report_error(path, &error);
+        }
         !has_room || !behind.is_empty()
     }
 
@@ -214,6 +253,7 @@ impl Files {
         if error.kind() == io::ErrorKind::NotFound || self.reported.insert(path.clone(), Instant::now()).is_some() {
             return;
         }
+
         let text = match error.kind() {
             io::ErrorKind::PermissionDenied => format!("cannot be read: no permission. {}", permission_advice(&path)),
             _ => format!("cannot be read: {error}"),
@@ -225,11 +265,14 @@ impl Files {
 /// Names the group or user that may read a path, or the folder that hides it.
 fn permission_advice(path: &Path) -> String {
     const GROUP_MAY_READ: u32 = 0o040;
+
     let name = |table: &str, id: u32| {
-        let (table, id) = (std::fs::read_to_string(table).unwrap_or_default(), id.to_string());
+        let table = std::fs::read_to_string(table).unwrap_or_default();
+        let id = id.to_string();
         let row = table.lines().find(|row| row.split(':').nth(2) == Some(&id));
         row.and_then(|row| row.split(':').next()).unwrap_or(&id).to_owned()
     };
+
     match path.ancestors().find_map(|path| Some((path, path.metadata().ok()?))) {
         Some((_, metadata)) if metadata.mode() & GROUP_MAY_READ != 0 && metadata.gid() != 0 => {
             format!("Join its group: sudo usermod -aG {} $USER, then log in again", name("/etc/group", metadata.gid()))

@@ -47,9 +47,14 @@ fn glob(text: &str) -> Result<GlobMatcher, String> {
 
 impl Pattern {
     pub(crate) fn parse(text: &str, excludes: &[String]) -> Result<Self, String> {
-        let wildcard = text.find(['*', '?', '{', '[']).filter(|_| !Path::new(text).exists());
-        let (root, rest) =
-            text.split_at(wildcard.map_or(text.len(), |at| text[..at].rfind('/').map_or(0, |at| at + 1)));
+        // An existing path is taken as it is, also if it has such characters.
+        let wildcard = if Path::new(text).exists() { None } else { text.find(['*', '?', '{', '[']) };
+        let root_length = match wildcard {
+            Some(at) => text[..at].rfind('/').map_or(0, |slash| slash + 1),
+            None => text.len(),
+        };
+
+        let (root, rest) = text.split_at(root_length);
         // A shell does not expand the tilde of a quoted pattern.
         let in_home = root.strip_prefix("~/").and_then(|root| Some(std::env::home_dir()?.join(root)));
         let root = std::path::absolute(in_home.unwrap_or_else(|| Path::new(".").join(root)));
@@ -59,6 +64,7 @@ impl Pattern {
             glob(&format!("{anywhere}{}", text.trim_start_matches("./").trim_end_matches('/')))
                 .map_err(|what| format!("--exclude {text}: {what}"))
         };
+
         Ok(Self {
             path: root.join(rest).components().collect(),
             root,
@@ -72,7 +78,7 @@ impl Pattern {
 
     /// A pattern as Promtail reads it: it selects files only, hidden ones included.
     pub(crate) fn exact(text: &str, exclude: &str) -> Result<Self, String> {
-        let excludes = Vec::from_iter((!exclude.is_empty()).then(|| exclude.to_owned()));
+        let excludes = if exclude.is_empty() { Vec::new() } else { vec![exclude.to_owned()] };
         Ok(Self { includes_hidden: true, is_exact: true, ..Self::parse(text, &excludes)? })
     }
 
@@ -91,13 +97,15 @@ impl Pattern {
             let is_match = self.glob.as_ref().map_or(relative.as_os_str().is_empty(), |glob| glob.is_match(relative));
             return is_match && !self.is_excluded(path);
         }
+
         let mut parts = relative.ancestors().filter(|part| !part.as_os_str().is_empty());
         self.glob.as_ref().is_none_or(|glob| parts.any(|part| glob.is_match(part))) && !self.is_excluded(path)
     }
 
     /// Returns true if the folder that the user named is missing, as before a late mount.
     pub(super) fn is_unavailable(&self, file: &Path) -> bool {
-        self.matches(file) && !file.parent().filter(|_| file == self.root).unwrap_or(&self.root).exists()
+        let folder = if file == self.root { file.parent().unwrap_or(file) } else { &self.root };
+        self.matches(file) && !folder.exists()
     }
 
     /// The name of a selected file for people.
@@ -123,7 +131,10 @@ impl Pattern {
     fn visit(&self, path: PathBuf, is_selected: bool, depth: usize, listing: &mut Listing) {
         let result = match fs::metadata(&path) {
             _ if self.is_excluded(&path) => Ok(()),
-            Ok(metadata) if metadata.is_file() && is_selected => return listing.files.push((path, metadata)),
+            Ok(metadata) if metadata.is_file() && is_selected => {
+                listing.files.push((path, metadata));
+                return;
+            }
             Ok(metadata) if metadata.is_dir() && self.is_exact && (self.glob.is_none() || depth >= self.depth) => {
                 Ok(())
             }
@@ -137,7 +148,11 @@ impl Pattern {
             Ok(_) if depth == 0 => Err(io::Error::other("it is not a file or folder")),
             other => other.map(drop),
         };
-        listing.errors.extend(result.err().filter(|error| error.kind() != io::ErrorKind::NotFound).map(|e| (path, e)));
+        if let Err(error) = result
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            listing.errors.push((path, error));
+        }
     }
 
     fn visit_folder(&self, folder: &Path, is_selected: bool, depth: usize, listing: &mut Listing) -> io::Result<()> {
@@ -146,10 +161,12 @@ impl Pattern {
             if listing.entries > MAX_ENTRIES {
                 return Err(io::Error::other("the pattern visits more than a million files; narrow it"));
             }
+
             let entry = entry?;
             if entry.file_name().as_encoded_bytes().starts_with(b".") && !self.includes_hidden {
                 continue;
             }
+
             let path = entry.path();
             let is_match = |glob: &GlobMatcher| glob.is_match(path.strip_prefix(&self.root).unwrap_or(&path));
             let is_selected = is_selected || self.glob.as_ref().is_some_and(is_match);
@@ -182,8 +199,8 @@ fn is_rotation_suffix(suffix: &[u8]) -> bool {
 }
 
 pub(super) fn is_rotation_of(path: &Path, original: &Path) -> bool {
-    let [path, original] = [path, original].map(|path| path.as_os_str().as_encoded_bytes());
-    path.strip_prefix(original).is_some_and(is_rotation_suffix)
+    let suffix = path.as_os_str().as_encoded_bytes().strip_prefix(original.as_os_str().as_encoded_bytes());
+    suffix.is_some_and(is_rotation_suffix)
 }
 
 /// The path that a file and all its rotations have in common.
@@ -196,4 +213,37 @@ pub(super) fn without_rotation(path: &Path) -> PathBuf {
 /// The name of a file without its extension and rotation.
 pub(super) fn service_name(path: &Path) -> String {
     without_rotation(path).file_stem().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rotations_have_numbers_dates_or_known_suffixes() {
+        let original = Path::new("/logs/app.log");
+        for rotated in ["/logs/app.log.1", "/logs/app.log-20260102", "/logs/app.log.2026-01-02T15", "/logs/app.log.old"]
+        {
+            assert!(is_rotation_of(Path::new(rotated), original), "{rotated}");
+            assert_eq!(without_rotation(Path::new(rotated)), original);
+        }
+
+        for other in ["/logs/app.log", "/logs/app.log.1.gz", "/logs/app.logs"] {
+            assert!(!is_rotation_of(Path::new(other), original), "{other}");
+        }
+    }
+
+    #[test]
+    fn matching_folders_select_their_files_unless_exact() {
+        let folder = tempfile::tempdir().unwrap();
+        let text = format!("{}/a*", folder.path().display());
+        let pattern = Pattern::parse(&text, &["*.tmp".to_owned()]).unwrap();
+        let exact = Pattern::exact(&text, "").unwrap();
+
+        assert!(pattern.matches(&folder.path().join("app/x.log")));
+        assert!(!pattern.matches(&folder.path().join("app/x.tmp")));
+        assert!(!pattern.matches(&folder.path().join("b.log")));
+        assert!(exact.matches(&folder.path().join("a.log")));
+        assert!(!exact.matches(&folder.path().join("app/x.log")));
+    }
 }

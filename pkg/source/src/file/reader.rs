@@ -94,9 +94,11 @@ pub(super) fn has_records(context: &Context, path: &Path) -> bool {
 
 impl FileReader {
     pub(super) fn new(context: &Arc<Context>, name: &str, file: File, position: &FilePosition) -> io::Result<Self> {
-        let (path, options) = (Path::new(&position.path), &context.options);
+        let path = Path::new(&position.path);
+        let options = &context.options;
         let records = has_records(context, path).then(Records::default);
-        let (pod, service) = (records.as_ref().and_then(|_| PodFile::of(path)), service_name(path));
+        let pod = records.as_ref().and_then(|_| PodFile::of(path));
+        let service = service_name(path);
         let stream = |output: &&str| match &pod {
             Some(pod) => pod.stream(context, &position.path, output),
             None => context.stream(
@@ -105,10 +107,13 @@ impl FileReader {
                 &[],
             ),
         };
+
         let outputs: &[&str] = if records.is_some() { &["stdout", "stderr"] } else { &[""] };
         let mut assembler = Assembler::new(context);
         assembler.set_streams(&outputs.iter().map(stream).collect::<Vec<_>>());
-        let (mut lines, head) = (line_reader(context), identity::head(&file)?);
+
+        let mut lines = line_reader(context);
+        let head = identity::head(&file)?;
         if !options.follow && options.encoding == EncodingChoice::Auto && Windows1252Evidence::of(&file)?.holds() {
             lines.assume(WINDOWS_1252);
         }
@@ -139,10 +144,13 @@ impl FileReader {
         let head = identity::head(&self.file)?;
         let is_same_head =
             head.starts_with(&self.head) && head.len() as u64 >= (start + length as u64).min(HEAD_BYTES as u64);
+
         if !is_same_head || !shared.buffer[..length].starts_with(&self.last_bytes) {
             return Ok(Read::Replaced);
         }
-        (position.head, self.head) = ((head.len(), xxh3_64(&head)), head);
+
+        position.head = (head.len(), xxh3_64(&head));
+        self.head = head;
         let used = known + self.push_bytes(&shared.buffer[known..length]);
         self.offset = start + used as u64;
         shared.buffer[used.saturating_sub(MARK_BYTES)..used].clone_into(&mut self.last_bytes);
@@ -165,8 +173,11 @@ impl FileReader {
                 self.lines.seek(&self.head, self.offset + zeros as u64);
                 return zeros;
             }
-            bytes = memchr::memmem::find(bytes, b"\n\0").map_or(bytes, |at| &bytes[..=at]);
+            if let Some(newline) = memchr::memmem::find(bytes, b"\n\0") {
+                bytes = &bytes[..=newline];
+            }
         }
+
         self.assembler.chunk.reserve(bytes.len() + self.lines.unfinished().len());
         self.lines.push_bytes(bytes);
         bytes.len()
@@ -175,13 +186,19 @@ impl FileReader {
     fn push_lines(&mut self, shared: &mut Shared) {
         shared.next_time = shared.next_time.max(Timestamp::now().0);
         while let Ok(Some(line)) = self.lines.next_line() {
-            let (start, end) = (line.source.start, line.source.end);
-            if self.push_record(&line).is_some() {
+            let start = line.source.start;
+            let end = line.source.end;
+            if self.push_record(&line) {
                 continue;
             }
+
             while self.sent.pop_front_if(|range| range.end <= start).is_some() {}
             let sent = self.sent.front().filter(|range| range.start <= start);
-            let time = sent.map_or(shared.next_time, |range| range.time.saturating_add_unsigned(start - range.start));
+            let time = match sent {
+                Some(range) => range.time.saturating_add_unsigned(start - range.start),
+                None => shared.next_time,
+            };
+
             shared.next_time += (end - start).min(MAX_TIME_STEP) as i64;
             let mark = TimedRange { start, end, time, ends_entry: false };
             self.assembler.push(0, Timestamp(time), &line.text, line.size(), mark);
@@ -189,16 +206,18 @@ impl FileReader {
                 self.assembler.release_all();
             }
         }
+
         report_encoding(&self.context, &self.name, &mut self.lines);
     }
 
-    /// Returns `None` if the line is plain text.
-    fn push_record(&mut self, line: &Line) -> Option<()> {
-        let records = self.records.as_mut()?;
-        let Record { time, output, text, is_last_piece } = Record::parse(&line.text)?;
+    /// Returns false if the line is plain text.
+    fn push_record(&mut self, line: &Line) -> bool {
+        let Some(records) = &mut self.records else { return false };
+        let Some(Record { time, output, text, is_last_piece }) = Record::parse(&line.text) else { return false };
         if records.latest.0 != time {
             records.latest = (time, line.source.start);
         }
+
         let (pieces, start) = &mut records.pieces[output];
         if pieces.time.is_none() {
             *start = line.source.start;
@@ -207,24 +226,28 @@ impl FileReader {
         if is_last_piece {
             self.complete_record(output);
         }
-        Some(())
+        true
     }
 
     /// Completes the lines whose last piece is missing, as at the end of a container.
     pub(super) fn complete_records(&mut self) {
-        (0..2).for_each(|output| self.complete_record(output));
+        for output in 0..2 {
+            self.complete_record(output);
+        }
     }
 
     fn complete_record(&mut self, output: usize) {
         let Some(records) = &mut self.records else { return };
         let (pieces, start) = &mut records.pieces[output];
-        let since = self.context.start.since.filter(|_| !self.context.is_resumed);
+        let since = if self.context.is_resumed { None } else { self.context.start.since };
+
         if let Some(time) = pieces.time.take().filter(|time| Some(*time) >= since) {
             // The range is empty, because a record's own time need not be saved.
             let mark = TimedRange { start: *start, end: *start, time: 0, ends_entry: false };
             self.assembler.release_before(time);
             self.assembler.push(output, records.times[output].next(time), &pieces.text, pieces.size, mark);
         }
+
         pieces.text.clear();
         pieces.size = 0;
     }
@@ -245,23 +268,38 @@ impl FileReader {
 
     /// The offset before which all lines are in complete entries.
     fn complete_offset(&self) -> u64 {
-        let records = self.records.iter().flat_map(|records| {
-            let incomplete = records.pieces.iter().filter_map(|(pieces, start)| pieces.time.map(|_| *start));
-            // Equal times are numbered from the first of them on.
-            incomplete.chain((!self.is_at_end).then_some(records.latest.1))
-        });
-        self.assembler.held().map(|mark| mark.start).chain(records).fold(self.lines.offset(), u64::min)
+        let mut offset = self.assembler.held().map(|mark| mark.start).fold(self.lines.offset(), u64::min);
+        let Some(records) = &self.records else { return offset };
+
+        for (pieces, start) in &records.pieces {
+            if pieces.time.is_some() {
+                offset = offset.min(*start);
+            }
+        }
+
+        // Equal times are numbered from the first of them on.
+        if !self.is_at_end {
+            let (_, first_with_latest_time) = records.latest;
+            offset = offset.min(first_with_latest_time);
+        }
+        offset
     }
 
     /// Moves the position. `recent` are the bytes before the next read.
     fn advance(&self, position: &mut FilePosition, recent: &[u8]) {
         let offset = self.complete_offset();
-        if offset > position.offset {
-            let end = recent.len().checked_sub((self.offset - offset) as usize);
-            let range = end.and_then(|end| Some(end.checked_sub(offset.min(MARK_BYTES as u64) as usize)?..end));
-            let from_file = || xxh3_64(&identity::before(&self.file, offset).unwrap_or_default());
-            (position.offset, position.mark) = (offset, range.map_or_else(from_file, |range| xxh3_64(&recent[range])));
+        if offset <= position.offset {
+            return;
         }
+
+        // The bytes of the mark are read from the file only if `recent` lacks them.
+        let mark_bytes = offset.min(MARK_BYTES as u64) as usize;
+        let end = recent.len().checked_sub((self.offset - offset) as usize);
+        position.mark = match end {
+            Some(end) if end >= mark_bytes => xxh3_64(&recent[end - mark_bytes..end]),
+            _ => xxh3_64(&identity::before(&self.file, offset).unwrap_or_default()),
+        };
+        position.offset = offset;
     }
 
     /// Removes the complete entries, and returns them with their times. Moves `position` past them.
@@ -272,12 +310,15 @@ impl FileReader {
         ranges.dedup_by(|next, range| {
             let continues =
                 next.time.wrapping_sub_unsigned(next.start) == range.time.wrapping_sub_unsigned(range.start);
-            range.end = if continues { next.end } else { range.end };
+            if continues {
+                range.end = next.end;
+            }
             continues
         });
         ranges.shrink_to_fit();
         if let Some(last) = ranges.last_mut() {
-            (last.ends_entry, chunk.is_undated) = (true, last.end <= self.old_end);
+            last.ends_entry = true;
+            chunk.is_undated = last.end <= self.old_end;
         }
         (chunk, ranges)
     }

@@ -11,11 +11,12 @@ use tailwater_model::Timestamp;
 use tailwater_model::format::format_bytes;
 use tokio::time::Instant;
 
-use super::identity::{self, Inode, inode, modified, version};
+use super::identity::{self, inode, modified, version};
 use super::pattern::{is_rotation_of, without_rotation};
 use super::reader::Shared;
 use super::tracked::{Status, Tracked};
 use crate::NoticeKind;
+use crate::checkpoint::Inode;
 
 /// The times of files come from a coarse clock.
 pub(super) const CLOCK_SLACK_NANOS: i64 = 10_000_000;
@@ -38,7 +39,9 @@ impl Folders {
     }
 
     fn read_parent(&mut self, origin: &Path) {
-        if let Some(folder) = origin.parent().filter(|folder| self.read.insert(folder.to_path_buf())) {
+        if let Some(folder) = origin.parent()
+            && self.read.insert(folder.to_path_buf())
+        {
             self.first_read.get_or_insert_with(Timestamp::now);
             for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
                 self.by_inode.insert(entry.ino(), entry.path());
@@ -53,6 +56,7 @@ impl Folders {
         let family = self.by_family.get(&without_rotation(origin)).into_iter().flatten();
         let paths = family.filter(|path| *path == origin || is_rotation_of(path, origin));
         self.has_rotations |= paths.clone().any(|path| path != origin);
+
         let mut files: Vec<_> = paths.filter_map(|path| with_metadata(path)).collect();
         files.sort_by_cached_key(|(path, metadata)| age_order(path, metadata));
         files
@@ -74,26 +78,38 @@ impl Tracked {
     pub(super) fn relocate(&mut self, folders: &mut Folders, taken: &mut HashSet<Inode>, shared: &mut Shared) -> bool {
         let known = self.position.inode;
         folders.read_parent(self.origin());
-        let renamed = folders.by_inode.get(&known.1).and_then(|path| with_metadata(path));
+        let renamed = folders.by_inode.get(&known.number).and_then(|path| with_metadata(path));
+
         // Some file systems list other numbers than their files have.
         let is_found =
             self.status != Status::Replaced && renamed.as_ref().is_some_and(|(_, metadata)| inode(metadata) == known);
         let rotations = if is_found { Vec::new() } else { folders.rotations(self.origin()) };
         let renamed = renamed.iter().chain(&rotations).find(|(_, metadata)| inode(metadata) == known);
-        if let Some((path, metadata)) = renamed.filter(|_| self.status != Status::Replaced) {
+
+        if self.status != Status::Replaced
+            && let Some((path, metadata)) = renamed
+        {
             self.location.clone_from(path);
-            self.version.take_if(|known| *known != version(metadata));
+            if self.version != Some(version(metadata)) {
+                self.version = None;
+            }
             return true;
         }
-        let mut free =
-            rotations.iter().filter(|(_, metadata)| inode(metadata) != known && !taken.contains(&inode(metadata)));
-        free.any(|(path, metadata)| self.continue_in(path, metadata, shared).unwrap_or(false))
-            && taken.insert(self.position.inode)
+
+        for (path, metadata) in &rotations {
+            let is_free = inode(metadata) != known && !taken.contains(&inode(metadata));
+            if is_free && self.continue_in(path, metadata, shared).unwrap_or(false) {
+                return taken.insert(self.position.inode);
+            }
+        }
+        false
     }
 
     /// Marks the file as replaced if its content has changed before the position.
     pub(super) fn check_content(&mut self) {
-        if self.reader.as_ref().is_some_and(|reader| self.position.is_in(&reader.file).is_ok_and(|is_in| !is_in)) {
+        if let Some(reader) = &self.reader
+            && matches!(self.position.is_in(&reader.file), Ok(false))
+        {
             self.status = Status::Replaced;
         }
     }
@@ -107,8 +123,12 @@ impl Tracked {
 
     /// Moves on to `path` if it is a copy of what has been read.
     fn continue_in(&mut self, path: &Path, metadata: &Metadata, shared: &mut Shared) -> io::Result<bool> {
-        let (copy, size, position) = (File::open(path)?, metadata.len(), &self.position);
-        let (head, is_origin) = (identity::head(&copy)?, path == self.origin());
+        let copy = File::open(path)?;
+        let size = metadata.len();
+        let position = &self.position;
+        let head = identity::head(&copy)?;
+        let is_origin = path == self.origin();
+
         // Older rotations may begin with the same lines.
         let is_recent = is_origin || modified(metadata) >= position.found.saturating_sub(CLOCK_SLACK_NANOS);
         let has_head =
@@ -116,6 +136,7 @@ impl Tracked {
         if (is_origin && position.ended) || inode(&copy.metadata()?) != inode(metadata) {
             return Ok(false);
         }
+
         if size < self.reader.as_ref().map_or(position.offset, |reader| reader.offset) {
             // Lines were read between the copy and the truncation.
             if is_origin || !is_recent || !has_head || size == 0 {
@@ -126,9 +147,13 @@ impl Tracked {
         } else if !(is_recent || size == position.offset) || !position.is_in(&copy)? {
             return Ok(false);
         }
+
         self.status = if is_origin { Status::Listed } else { Status::Unlisted };
-        (self.location, self.position.inode, self.next_look) = (path.to_owned(), inode(metadata), Instant::now());
-        (self.reader, self.version) = (None, None);
+        self.location = path.to_owned();
+        self.position.inode = inode(metadata);
+        self.next_look = Instant::now();
+        self.reader = None;
+        self.version = None;
         let _reported_by_the_next_look = self.open();
         Ok(true)
     }

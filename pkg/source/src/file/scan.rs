@@ -15,11 +15,12 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use super::Files;
-use super::identity::{self, Inode, inode, modified, version};
-use super::pattern::{is_rotation_of, without_rotation};
+use super::identity::{self, inode, modified, version};
+use super::pattern::{Pattern, is_rotation_of, without_rotation};
 use super::rotation::{CLOCK_SLACK_NANOS, Folders, age_order};
 use super::tracked::{Status, Tracked, start_offset};
-use crate::checkpoint::{FilePosition, Position};
+use crate::checkpoint::{FilePosition, Inode, Position};
+use crate::context::Context;
 use crate::{NoticeKind, Start};
 
 const MANY_FILES: usize = 1000;
@@ -40,6 +41,25 @@ struct Candidate {
     source: usize,
 }
 
+/// Tells the user if a pattern selects no files at the start, or surprisingly many.
+fn report_first_listing(pattern: &Pattern, context: &Context, files: usize) {
+    let notify = |kind, text: &str| context.sink.notify(kind, &context.name, text);
+
+    if pattern.is_only_a_folder() {
+        notify(NoticeKind::Warning, "is a folder, which selects no file; add /*.log to __path__");
+    } else if files > MANY_FILES {
+        notify(NoticeKind::Info, &format_count(files as u64, "file"));
+    } else if files == 0 && !pattern.path.exists() {
+        if context.options.follow {
+            notify(NoticeKind::Warning, "does not exist yet, waiting");
+        } else {
+            notify(NoticeKind::Error, "does not exist");
+        }
+    } else if files == 0 && context.options.follow {
+        notify(NoticeKind::Info, "has no files to read yet, waiting");
+    }
+}
+
 impl Files {
     pub(super) fn scan(&mut self) {
         self.tracked.retain(|file| file.status != Status::Forgotten);
@@ -54,25 +74,32 @@ impl Files {
 
     /// Returns false if a rotation is in progress, whose renames may have hidden files.
     fn try_scan(&mut self, attempt: u32) -> bool {
-        let (mut listed, mut folders) = (self.list(), Folders::default());
+        let mut listed = self.list();
+        let mut folders = Folders::default();
         self.skipped.retain(|inode, _| listed.contains_key(inode));
         listed.retain(|inode, file| self.skipped.get(inode) != Some(&version(&file.metadata)));
-        let mut missing = self.update_tracked(&mut listed, attempt > 1 || self.scans.is_multiple_of(SEARCH_EVERY));
+
+        let searches_all = attempt > 1 || self.scans.is_multiple_of(SEARCH_EVERY);
+        let mut missing = self.update_tracked(&mut listed, searches_all);
+
         // An empty file may have been filled, copied and truncated between two runs.
         let was_empty = |file: &&Tracked| self.scans == 0 && file.position.offset == 0;
         let mut renewed: Vec<_> = self.tracked.iter().filter(was_empty).map(|file| file.origin().to_owned()).collect();
         if missing.is_empty() && listed.is_empty() && renewed.is_empty() {
             return true;
         }
+
         let present = self.tracked.iter().filter(|file| file.status != Status::Replaced);
         let mut taken: HashSet<_> = present.map(|file| file.position.inode).collect();
         missing.retain(|index| !self.tracked[*index].relocate(&mut folders, &mut taken, &mut self.shared));
+
         let mut new: Vec<_> = listed.into_values().filter(|file| taken.insert(inode(&file.metadata))).collect();
         renewed.extend(new.iter().map(|file| file.path.clone()));
         new.extend(self.missed_rotations(&renewed, &mut folders, &mut taken));
         if (folders.has_rotations || !missing.is_empty()) && attempt < MAX_ATTEMPTS && !folders.are_settled() {
             return false;
         }
+
         for index in missing {
             let file = &mut self.tracked[index];
             let may_return = file.origin().try_exists().is_err()
@@ -83,32 +110,27 @@ impl Files {
                 file.forget();
             }
         }
+
         self.adopt_all(new);
         true
     }
 
     fn list(&mut self) -> HashMap<Inode, Candidate> {
-        let (mut listed, mut errors) = (HashMap::new(), Vec::new());
+        let mut listed = HashMap::new();
+        let mut errors = Vec::new();
         for (source, (pattern, context)) in self.sources.iter().enumerate() {
             let listing = pattern.list();
-            let notify = |kind, text: &str| self.sink.notify(kind, &context.name, text);
-            match (listing.files.len(), pattern.path.exists(), context.options.follow) {
-                _ if self.scans > 0 || !listing.errors.is_empty() => {}
-                _ if pattern.is_only_a_folder() => {
-                    notify(NoticeKind::Warning, "is a folder, which selects no file; add /*.log to __path__")
-                }
-                (0, false, true) => notify(NoticeKind::Warning, "does not exist yet, waiting"),
-                (0, false, false) => notify(NoticeKind::Error, "does not exist"),
-                (0, true, true) => notify(NoticeKind::Info, "has no files to read yet, waiting"),
-                (files, ..) if files > MANY_FILES => notify(NoticeKind::Info, &format_count(files as u64, "file")),
-                _ => {}
+            if self.scans == 0 && listing.errors.is_empty() {
+                report_first_listing(pattern, context, listing.files.len());
             }
             errors.extend(listing.errors);
+
             for (path, metadata) in listing.files {
                 let bytes = path.as_os_str().as_encoded_bytes();
                 let is_own = |own: &PathBuf| {
                     matches!(bytes.strip_prefix(own.as_os_str().as_encoded_bytes()), Some([] | [b'/', ..]))
                 };
+
                 if !self.own_paths.iter().any(is_own) {
                     listed.entry(inode(&metadata)).or_insert(Candidate {
                         origin: path.clone(),
@@ -119,7 +141,11 @@ impl Files {
                 }
             }
         }
-        errors.into_iter().for_each(|(path, error)| self.report_error(path, &error));
+
+        for (path, error) in errors {
+            self.report_error(path, &error);
+        }
+
         // Reading our own output would never end.
         let outputs = [io::stdout().as_fd().try_clone_to_owned(), io::stderr().as_fd().try_clone_to_owned()];
         for output in outputs.into_iter().flatten().flat_map(|output| File::from(output).metadata()) {
@@ -130,17 +156,23 @@ impl Files {
 
     /// Removes the known files from `listed`. Returns those that have to be searched for.
     fn update_tracked(&mut self, listed: &mut HashMap<Inode, Candidate>, searches_all: bool) -> Vec<usize> {
-        let (mut missing, mut open, now) = (Vec::new(), self.open_files(), Instant::now());
+        let mut missing = Vec::new();
+        let mut open = self.open_files();
+        let now = Instant::now();
         let is_paused = !self.sink.has_room();
+
         for (index, file) in self.tracked.iter_mut().enumerate() {
             let was_listed = file.status == Status::Listed;
             match listed.get(&file.position.inode) {
                 _ if file.status == Status::Replaced => {}
                 Some(found) => {
                     if file.location.as_os_str() != found.path.as_os_str() {
-                        (file.location, file.next_look, file.changed_at) = (found.path.clone(), now, now);
+                        file.location = found.path.clone();
+                        file.next_look = now;
+                        file.changed_at = now;
                     }
                     file.status = Status::Listed;
+
                     if file.reader.is_none() && file.version != Some(version(&found.metadata)) {
                         file.version = None;
                         if open < self.max_open && file.open().is_ok() {
@@ -149,15 +181,24 @@ impl Files {
                     } else if is_paused && file.size != found.metadata.len() {
                         // A truncation must be noticed although nothing is read.
                         file.check_content();
-                        file.size = if file.status == Status::Listed { found.metadata.len() } else { file.size };
+                        if file.status == Status::Listed {
+                            file.size = found.metadata.len();
+                        }
                     }
                 }
-                None if was_listed => (file.status, file.next_look, file.changed_at) = (Status::Unlisted, now, now),
+                None if was_listed => {
+                    file.status = Status::Unlisted;
+                    file.next_look = now;
+                    file.changed_at = now;
+                }
                 None => {}
             }
+
             let is_due = was_listed || file.version.is_none() || searches_all;
             match file.status {
-                Status::Listed => drop(listed.remove(&file.position.inode)),
+                Status::Listed => {
+                    listed.remove(&file.position.inode);
+                }
                 Status::Unlisted if file.reader.is_some() || !is_due => {}
                 _ => missing.push(index),
             }
@@ -172,13 +213,21 @@ impl Files {
         folders: &mut Folders,
         taken: &mut HashSet<Inode>,
     ) -> Vec<Candidate> {
+        let is_resumed = self.sources.iter().any(|(_, context)| context.is_resumed);
+        if self.scans == 0 && !is_resumed {
+            return Vec::new();
+        }
+
         let found: HashMap<_, _> = self.tracked.iter().map(|file| (file.origin(), file.position.found)).collect();
         let mut missed = Vec::new();
-        for origin in renewed.iter().filter(|_| self.scans > 0 || self.sources.iter().any(|source| source.1.is_resumed))
-        {
+        for origin in renewed {
             let Some(source) = self.sources.iter().position(|(pattern, _)| pattern.matches(origin)) else { continue };
             let (pattern, context) = &self.sources[source];
-            let started = context.start.since.filter(|_| context.is_resumed).unwrap_or(context.started);
+            let started = match context.start.since {
+                Some(since) if context.is_resumed => since,
+                _ => context.started,
+            };
+
             let since = found.get(origin.as_path()).unwrap_or(&started.0).saturating_sub(CLOCK_SLACK_NANOS);
             for (path, metadata) in folders.rotations(origin) {
                 let is_unwanted = pattern.is_excluded(&path)
@@ -198,6 +247,7 @@ impl Files {
         for (index, file) in self.tracked.iter().enumerate() {
             families.entry(Arc::clone(&file.family)).or_default().push(index);
         }
+
         let mut open = self.open_files();
         for mut candidate in new {
             let mut family = families.get(without_rotation(&candidate.path).as_path()).into_iter().flatten();
@@ -215,9 +265,12 @@ impl Files {
                     continue;
                 }
             }
+
             match self.adopt(&candidate) {
                 Ok(Some(mut file)) => {
-                    open += usize::from(open < self.max_open && file.open().is_ok());
+                    if open < self.max_open && file.open().is_ok() {
+                        open += 1;
+                    }
                     self.tracked.push(file);
                 }
                 Ok(None) => {}
@@ -228,12 +281,15 @@ impl Files {
 
     /// Gives a new file its first position. Returns `None` if it is not to be read.
     fn adopt(&mut self, Candidate { path, origin, metadata, source }: &Candidate) -> io::Result<Option<Tracked>> {
-        let (source @ (pattern, context), file) = (&self.sources[*source], File::open(path)?);
+        let source = &self.sources[*source];
+        let (pattern, context) = source;
+        let file = File::open(path)?;
         if inode(&file.metadata()?) != inode(metadata) {
             return Ok(None);
         }
-        let (name, is_named) = (pattern.name_of(path), pattern.path == *origin);
-        if let Some(reason) = identity::refusal(&identity::head(&file)?, context.options.encoding, is_named) {
+        let name = pattern.name_of(path);
+        let is_named = pattern.path == *origin;
+        if let Some(reason) = identity::skip_reason(&identity::head(&file)?, context.options.encoding, is_named) {
             if self.skipped.insert(inode(metadata), version(metadata)).is_none() {
                 self.sink.notify(if is_named { NoticeKind::Error } else { NoticeKind::Info }, &name, reason);
             }
@@ -254,7 +310,8 @@ impl Files {
         let key = format!("{}{:016x}", self.key_prefix, fastrand::u64(..));
         self.sink.checkpoints.insert(&key, Position::File(position.clone()));
         let mut tracked = Tracked::new(source, key.into(), position);
-        (tracked.location, tracked.size) = (path.clone(), metadata.len());
+        tracked.location = path.clone();
+        tracked.size = metadata.len();
         Ok(Some(tracked))
     }
 }

@@ -27,10 +27,13 @@ impl Targets {
 
     /// The patterns, if they have changed since the last call.
     pub(super) fn changed(&mut self) -> Option<Vec<(Pattern, Arc<Context>)>> {
-        let (targets, context) = (self.updates.borrow_and_update(), &self.context);
-        if std::mem::replace(&mut self.is_known, true) && !targets.has_changed() {
+        let targets = self.updates.borrow_and_update();
+        let context = &self.context;
+        if self.is_known && !targets.has_changed() {
             return None;
         }
+
+        self.is_known = true;
         context.mark_started();
         let compile = |FileTarget { path, exclude, labels }: &FileTarget| match Pattern::exact(path, exclude) {
             Ok(pattern) => Some((pattern, context.of_target(path.clone(), labels.clone()))),
@@ -55,7 +58,8 @@ impl Files {
                 && file.location.exists()
             {
                 file.close();
-                (file.context, file.version) = (Arc::clone(context), None);
+                file.context = Arc::clone(context);
+                file.version = None;
             }
         }
         self.track_saved();

@@ -1,6 +1,6 @@
 //! A known file through its life: growing, rotated, closed, truncated or deleted.
 
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -24,6 +24,8 @@ use crate::{NoticeKind, Progress, Start, lines};
 const QUIET: Duration = Duration::from_secs(5);
 /// Silence after which the writer is taken to have left a rotated file.
 const ROTATED_LIFE: Duration = Duration::from_secs(60);
+/// Time between two looks at a file whose writes the kernel reports.
+const HINTED_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Lines of a file that began before `--since` and has changed after it.
 const LINES_WITHOUT_TIME: u64 = 10;
 
@@ -67,13 +69,22 @@ pub(super) struct Tracked {
     pub(super) next_look: Instant,
 }
 
+/// Time between two looks at a file that has not changed for the time `quiet`.
+fn poll_interval(quiet: Duration) -> Duration {
+    match quiet.as_secs() {
+        ..10 => Duration::from_millis(50),
+        10..600 => Duration::from_millis(250),
+        _ => Duration::from_secs(1),
+    }
+}
+
 /// The offset at which reading begins.
 pub(super) fn start_offset(context: &Context, name: &str, path: &Path, file: &File, start: Start) -> io::Result<u64> {
     let metadata = file.metadata()?;
     let tail = match start.since {
         Some(since) if identity::modified(&metadata) < since.0 => Some(0),
         Some(since)
-            if start.tail.is_none() && identity::inode(&metadata).2 < since.0 && !has_records(context, path) =>
+            if start.tail.is_none() && identity::inode(&metadata).created < since.0 && !has_records(context, path) =>
         {
             let text =
                 format!("--since cannot select lines of a file; beginning with the last {LINES_WITHOUT_TIME} (--tail)");
@@ -82,13 +93,15 @@ pub(super) fn start_offset(context: &Context, name: &str, path: &Path, file: &Fi
         }
         _ => start.tail,
     };
+
     let newline = lines::newline_of(&identity::head(file)?, context.options.encoding);
     tail.map_or(Ok(0), |lines| identity::tail_offset(file, metadata.len(), newline, lines))
 }
 
 impl Tracked {
     pub(super) fn new((pattern, context): &(Pattern, Arc<Context>), key: Arc<str>, position: FilePosition) -> Self {
-        let (location, now) = (PathBuf::from(&position.path), Instant::now());
+        let location = PathBuf::from(&position.path);
+        let now = Instant::now();
         Self {
             context: Arc::clone(context),
             key,
@@ -134,6 +147,7 @@ impl Tracked {
         if identity::inode(&file.metadata()?) != self.position.inode {
             return Err(io::ErrorKind::NotFound.into());
         }
+
         let reader = FileReader::new(&self.context, &self.name, file, &self.position)?;
         if self.position.is_in(&reader.file)? {
             self.reader = Some(reader);
@@ -148,50 +162,83 @@ impl Tracked {
         if let Some(FileReader { watch: Some(Some(watch)), .. }) = &self.reader
             && changes.includes(watch)
         {
-            (self.has_hint, self.next_look) = (true, now);
+            self.has_hint = true;
+            self.next_look = now;
         }
     }
 
     /// Reads once if the file has changed, and plans the next look.
     pub(super) fn look(&mut self, shared: &mut Shared, now: Instant) -> io::Result<()> {
-        let (is_rotated, options) = (self.is_rotated(), &self.context.options);
         let Some(reader) = &mut self.reader else { return Ok(()) };
         reader.watch.get_or_insert_with(|| shared.changes.watch(&reader.file));
+
         let metadata = reader.file.metadata()?;
-        let version = Some(identity::version(&metadata));
-        if version == self.version {
+        if self.version == Some(identity::version(&metadata)) {
             reader.assembler.release_due();
         } else {
-            if reader.offset == 0
-                && identity::refusal(&identity::head(&reader.file)?, options.encoding, self.is_named).is_some()
-            {
-                // It was empty when it was found. The next scan reports it.
-                self.forget();
+            self.read_change(shared, &metadata, now)?;
+        }
+
+        if !matches!(self.status, Status::Replaced | Status::Forgotten) {
+            self.finish_look(shared, &metadata, now);
+        }
+        Ok(())
+    }
+
+    /// Reads the next bytes. The status shows afterwards if the file has turned out to be unusable.
+    fn read_change(&mut self, shared: &mut Shared, metadata: &Metadata, now: Instant) -> io::Result<()> {
+        let Some(reader) = &mut self.reader else { return Ok(()) };
+        let encoding = self.context.options.encoding;
+        if reader.offset == 0
+            && identity::skip_reason(&identity::head(&reader.file)?, encoding, self.is_named).is_some()
+        {
+            // It was empty when it was found. The next scan reports it.
+            self.forget();
+            return Ok(());
+        }
+
+        // A chunk is backlog as a whole or not at all, so a read stops at the end of the backlog.
+        let start = reader.offset;
+        let end = if start < self.backlog_end { self.backlog_end.min(metadata.len()) } else { metadata.len() };
+        let read = reader.read(shared, end, &mut self.position)?;
+        if reader.offset == self.backlog_end {
+            reader.assembler.release_all();
+        }
+
+        self.version = match read {
+            Read::End if reader.offset == end && end < metadata.len() => None,
+            Read::More => None,
+            Read::End => Some(identity::version(metadata)),
+            Read::Replaced => {
+                self.status = Status::Replaced;
                 return Ok(());
             }
-            let end =
-                if reader.offset < self.backlog_end { self.backlog_end.min(metadata.len()) } else { metadata.len() };
-            let (offset, read) = (reader.offset, reader.read(shared, end, &mut self.position)?);
-            if reader.offset == self.backlog_end {
-                reader.assembler.release_all();
-            }
-            self.version = match read {
-                Read::End if reader.offset == end && end < metadata.len() => None,
-                Read::More => None,
-                Read::End => version,
-                Read::Replaced => {
-                    self.status = Status::Replaced;
-                    return Ok(());
-                }
-            };
-            self.is_still_written |= self.position.ended && reader.offset > offset;
-            self.trusts_hints = std::mem::take(&mut self.has_hint);
-            (self.size, self.changed_at) = (metadata.len(), now);
-            self.gauges.iter().for_each(|gauges| gauges.set_size(self.size));
+        };
+
+        if self.position.ended && reader.offset > start {
+            self.is_still_written = true;
         }
-        let (quiet, is_at_end) = (now - self.changed_at, self.version.is_some());
+        self.trusts_hints = std::mem::take(&mut self.has_hint);
+        self.size = metadata.len();
+        self.changed_at = now;
+        if let Some(gauges) = &self.gauges {
+            gauges.set_size(self.size);
+        }
+        Ok(())
+    }
+
+    /// Completes the lines that have waited long enough, sends them, and closes a finished file.
+    fn finish_look(&mut self, shared: &mut Shared, metadata: &Metadata, now: Instant) {
+        let is_rotated = self.is_rotated();
+        let options = &self.context.options;
+        let Some(reader) = &mut self.reader else { return };
+
+        let quiet = now - self.changed_at;
+        let is_at_end = self.version.is_some();
         let has_ended = is_rotated && is_at_end && (!self.is_still_written || quiet >= ROTATED_LIFE);
-        let has_just_ended = !std::mem::replace(&mut self.position.ended, has_ended) && has_ended;
+        let has_just_ended = has_ended && !self.position.ended;
+        self.position.ended = has_ended;
+
         if is_at_end && (!options.follow || (is_rotated && quiet >= QUIET)) && reader.has_unfinished() {
             reader.finish(shared);
         } else if has_just_ended {
@@ -199,76 +246,101 @@ impl Tracked {
         } else if is_at_end && quiet >= QUIET {
             reader.complete_records();
         }
+
         let holds_entry = reader.assembler.deadline().is_some();
-        let interval = match quiet.as_secs() {
-            _ if !is_at_end => 0,
-            _ if self.trusts_hints && !holds_entry && !is_rotated => 2000,
-            ..10 => 50,
-            10..600 => 250,
-            _ => 1000,
+        let interval = if !is_at_end {
+            Duration::ZERO
+        } else if self.trusts_hints && !holds_entry && !is_rotated {
+            HINTED_POLL_INTERVAL
+        } else {
+            poll_interval(quiet)
         };
-        self.next_look = now + Duration::from_millis(interval);
+
+        self.next_look = now + interval;
         let is_done = is_at_end && (!options.follow || (is_rotated && quiet >= ROTATED_LIFE));
-        self.send(has_just_ended);
+        if has_just_ended {
+            self.send_position();
+        } else {
+            self.send_entries();
+        }
+
         if is_rotated && metadata.nlink() == 0 && quiet >= QUIET {
             self.forget();
         } else if is_done {
             self.close();
         }
-        Ok(())
     }
 
-    /// Sends the complete entries with the position after them.
-    pub(super) fn send(&mut self, even_if_empty: bool) {
-        if let Some(reader) = self.reader.as_mut().filter(|reader| even_if_empty || !reader.assembler.chunk.is_empty())
-        {
-            let (mut chunk, sent) = reader.take(&mut self.position);
-            self.gauges.iter().for_each(|gauges| gauges.count(chunk.entries().len(), self.position.offset));
-            chunk.backlog_until = (self.backlog_end > 0 && reader.offset <= self.backlog_end).then_some(Timestamp::MAX);
-            let position = FilePosition { sent, path: self.position.path.clone(), ..self.position };
-            chunk.progress = Progress::to(&self.key, Position::File(position));
-            self.context.sink.send(chunk);
+    /// Sends the complete entries with the position after them, if there are any.
+    fn send_entries(&mut self) {
+        if self.reader.as_ref().is_some_and(|reader| !reader.assembler.chunk.is_empty()) {
+            self.send_position();
         }
+    }
+
+    /// Sends the position, together with the complete entries before it.
+    fn send_position(&mut self) {
+        let Some(reader) = &mut self.reader else { return };
+        let (mut chunk, sent) = reader.take(&mut self.position);
+        if let Some(gauges) = &self.gauges {
+            gauges.count(chunk.entries().len(), self.position.offset);
+        }
+
+        let is_backlog = self.backlog_end > 0 && reader.offset <= self.backlog_end;
+        chunk.backlog_until = is_backlog.then_some(Timestamp::MAX);
+        let position = FilePosition { sent, path: self.position.path.clone(), ..self.position };
+        chunk.progress = Progress::to(&self.key, Position::File(position));
+        self.context.sink.send(chunk);
     }
 
     /// Closes the file. An unfinished line is read again when it is opened.
     pub(super) fn close(&mut self) {
         // In the middle of a file, the next line may continue the held entry.
-        if let Some(reader) = self.reader.as_mut().filter(|_| self.version.is_some()) {
+        if self.version.is_some()
+            && let Some(reader) = &mut self.reader
+        {
             reader.assembler.release_all();
         }
-        self.send(false);
+
+        self.send_entries();
         self.reader = None;
     }
 
     /// Closes a file that cannot be read again, and sends all that was read.
     pub(super) fn abandon(&mut self, shared: &mut Shared) {
-        self.reader.iter_mut().for_each(|reader| reader.finish(shared));
+        if let Some(reader) = &mut self.reader {
+            reader.finish(shared);
+        }
         self.close();
     }
 
     pub(super) fn forget(&mut self) {
-        (self.reader, self.status) = (None, Status::Forgotten);
+        self.reader = None;
+        self.status = Status::Forgotten;
         self.context.sink.send(Progress::removal(&self.key));
     }
 
     /// Yields the lines between the user's start and the position again, for printing.
     pub(super) fn repeat_history(&mut self, shared: &mut Shared) -> io::Result<()> {
-        let (context, file) = (&self.context, File::open(&self.location)?);
+        let context = &self.context;
+        let file = File::open(&self.location)?;
         let start = start_offset(context, &self.name, self.origin(), &file, context.options.start)?;
         self.backlog_end = start;
         if self.status != Status::Listed {
             return Ok(());
         }
+
         let mut position = FilePosition { offset: start, ..self.position.clone() };
         let mut reader = FileReader::new(context, &self.name, file, &position)?;
         reader.old_end = u64::MAX;
+
         for (end, stored_from) in [(self.position.first, None), (self.position.offset, Some(Timestamp::MIN))] {
             while reader.offset < end && !context.sink.is_stopped() {
                 let read = reader.read(shared, end, &mut position)?;
                 if read != Read::More {
                     reader.finish(shared);
                 }
+
                 let (mut chunk, _) = reader.take(&mut position);
                 chunk.stored_from = stored_from;
                 context.sink.send(chunk);
@@ -278,11 +350,12 @@ impl Tracked {
                 }
             }
         }
+
         // After an interruption, the next run has to send the earlier lines.
         if reader.offset >= self.position.first {
             self.position.first = self.position.first.min(start);
         }
-        self.send(true);
+        self.send_position();
         Ok(())
     }
 }

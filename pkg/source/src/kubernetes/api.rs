@@ -56,17 +56,20 @@ async fn load(options: &KubernetesOptions) -> Result<Config, SourceError> {
             "contexts": [{"name": "c", "context": {"cluster": "c", "user": "c"}}],
             "current-context": "c",
         });
+
         let invalid =
             |error: &dyn std::error::Error| SourceError::permanent(format!("the API server's settings: {error}"));
         let file = serde_json::from_value(file).map_err(|error| invalid(&error))?;
         return Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await.map_err(|e| invalid(&e));
     }
+
     let listed = std::env::var_os("KUBECONFIG").filter(|list| !list.is_empty());
     let files: Vec<PathBuf> = match (&options.kubeconfig, listed) {
         (Some(file), _) => vec![file.clone()],
         (None, Some(list)) => std::env::split_paths(&list).collect(),
         (None, None) => vec![std::env::home_dir().unwrap_or_default().join(".kube/config")],
     };
+
     let names = files.iter().map(|file| file.display().to_string()).collect::<Vec<_>>().join(", ");
     if options.kubeconfig.is_none() && !files.iter().any(|file| file.exists()) {
         return Config::incluster().map_err(|error| {
@@ -75,19 +78,23 @@ async fn load(options: &KubernetesOptions) -> Result<Config, SourceError> {
             ))
         });
     }
+
     // The lines after the first quote the file, which holds secrets.
     let invalid = |error: String| {
         SourceError::permanent(format!("the kubeconfig {names}: {}", error.lines().next().unwrap_or_default()))
     };
     let mut merged = Kubeconfig::default();
+
     for file in files.iter().filter(|file| options.kubeconfig.is_some() || file.exists()) {
         merged = Kubeconfig::read_from(file).and_then(|next| merged.merge(next)).map_err(|e| invalid(e.to_string()))?;
     }
+
     let contexts: Vec<_> = merged.contexts.iter().map(|context| context.name.as_str()).collect();
     let wanted = options.context.as_deref().or(merged.current_context.as_deref()).unwrap_or_default();
     if !contexts.contains(&wanted) {
         return Err(invalid(format!("it has no context {wanted:?}; --context takes: {}", contexts.join(", "))));
     }
+
     let choice = KubeConfigOptions { context: options.context.clone(), ..KubeConfigOptions::default() };
     Config::from_custom_kubeconfig(merged, &choice).await.map_err(|error| invalid(error.to_string()))
 }
@@ -96,6 +103,7 @@ async fn log_in(mut config: Config) -> Result<Client, SourceError> {
     let _already_installed = rustls::crypto::ring::default_provider().install_default();
     // Retries are reported, so they are ours.
     config.default_retry = false;
+
     let means = match (&config.auth_info.exec, &config.auth_info.auth_provider) {
         (Some(exec), _) => format!(" with the program {:?}", exec.command.as_deref().unwrap_or_default()),
         (_, Some(provider)) => {
@@ -103,24 +111,31 @@ async fn log_in(mut config: Config) -> Result<Client, SourceError> {
         }
         _ => String::new(),
     };
+
     let failed = |error: String| SourceError::permanent(format!("cannot log in to the cluster{means}: {error}"));
     let client = tokio::task::spawn_blocking(|| Client::try_from(config).map_err(|error| error.to_string())).await;
     client.map_err(|error| error.to_string()).flatten().map_err(failed)
 }
 
 impl Api {
+    pub(super) fn new(client: Client, options: &KubernetesOptions, url: String, namespace: String) -> Self {
+        Self {
+            client: Mutex::new(Some(client)),
+            options: options.clone(),
+            url,
+            namespace: if options.all_namespaces { String::new() } else { namespace },
+            misses_rotations: false,
+            opening: Semaphore::new(MAX_OPENING),
+        }
+    }
+
     /// Finds the cluster as kubectl does, and logs in.
     pub async fn connect(options: &KubernetesOptions) -> Result<Self, SourceError> {
         let config = load(options).await?;
         let namespace = options.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
-        let mut api = Self {
-            options: options.clone(),
-            url: config.cluster_url.to_string(),
-            namespace: if options.all_namespaces { String::new() } else { namespace },
-            client: Mutex::new(Some(log_in(config).await?)),
-            misses_rotations: false,
-            opening: Semaphore::new(MAX_OPENING),
-        };
+        let url = config.cluster_url.to_string();
+        let mut api = Self::new(log_in(config).await?, options, url, namespace);
+
         match api.get("/version", "", "").await {
             Ok(body) => {
                 let version: serde_json::Value = body.json().await.unwrap_or_default();
@@ -140,12 +155,14 @@ impl Api {
         {
             return Ok(client);
         }
+
         let config = load(&self.options).await?;
         if config.cluster_url.to_string() != self.url {
             return Err(SourceError::permanent(
                 "the current context has moved to another cluster; name one with --context",
             ));
         }
+
         let client = log_in(config).await?;
         Ok(self.client.lock().insert(client).clone())
     }
@@ -179,8 +196,11 @@ impl Api {
         headers: &[(&str, &str)],
         right: &str,
     ) -> Result<Connection, SourceError> {
-        let request = Request::builder().method(method).uri(target).header("connection", "Upgrade");
-        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        let mut request = Request::builder().method(method).uri(target).header("connection", "Upgrade");
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+
         let response = self.send(request, Vec::new(), right, &self.namespace).await?;
         let upgraded = hyper::upgrade::on(response).await;
         upgraded
@@ -203,9 +223,11 @@ impl Api {
         let request = request.body(body).map_err(|error| failed(&error))?;
         let response = tokio::time::timeout(http::TIMEOUT, self.client().await?.send(request)).await;
         let response = response.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
+
         if response.status().is_success() || response.status() == StatusCode::SWITCHING_PROTOCOLS {
             return Ok(response);
         }
+
         let (head, body) = response.into_parts();
         let message = Body::new(body).message().await;
         let failure = match head.status.as_u16() {
@@ -226,7 +248,7 @@ impl Api {
                 }
             }
         };
-        Err(SourceError { status: Some(head.status.as_u16()), ..failure })
+        Err(failure.with_status(head.status.as_u16()))
     }
 
     /// All pages of the pods that have the labels and fields.
@@ -239,6 +261,7 @@ impl Api {
                 ("limit", PAGE_SIZE),
                 ("continue", &all.metadata.next_page),
             ];
+
             let target = target(&path("", &self.namespace, "pods"), &parameters);
             let page: PodList = self.get(&target, "list pods", &self.namespace).await?.json().await?;
             all.metadata = page.metadata;

@@ -29,7 +29,7 @@ pub(crate) use self::selection::Selection;
 use crate::context::{BACKOFF, Context, SourceError};
 use crate::http::{JsonLines, parse, target};
 use crate::sink::Claim;
-use crate::timed::forget_missing;
+use crate::timed::{Origin, forget_missing};
 use crate::{NoticeKind, Options};
 
 /// The server is asked to end a watch after this time. One that lasts much longer is dead.
@@ -79,9 +79,12 @@ struct Supervisor {
 
 /// The names of the selected services and pods. `None` if they cannot be known.
 pub(crate) async fn services(selection: &Selection, options: &Options) -> Option<BTreeSet<String>> {
-    let (api, mut names) = (Api::connect(&options.kubernetes).await.ok()?, BTreeSet::new());
-    for pod in api.list_pods(&selection.label_selector(&api).await.ok()?, &selection.field_selector()).await.ok()?.items
-    {
+    let api = Api::connect(&options.kubernetes).await.ok()?;
+    let selector = selection.label_selector(&api).await.ok()?;
+    let pods = api.list_pods(&selector, &selection.field_selector()).await.ok()?;
+
+    let mut names = BTreeSet::new();
+    for pod in pods.items {
         if selection.includes(&api, &pod).await.ok()? {
             names.extend([pod.service_name().to_owned(), pod.metadata.name]);
         }
@@ -91,24 +94,31 @@ pub(crate) async fn services(selection: &Selection, options: &Options) -> Option
 
 pub(crate) async fn run(context: Arc<Context>, selection: Selection) {
     context.mark_started();
-    let mut supervisor = Supervisor {
-        context: Arc::clone(&context),
-        selection,
-        api: None,
-        pods: HashMap::new(),
-        handovers: HashMap::new(),
-        readers: JoinSet::new(),
-        has_listed: false,
-        may_watch: true,
-        backoff: BACKOFF,
-    };
-    while let Some(Err(failure)) = context.sink.until_stopped(Box::pin(supervisor.follow())).await
-        && context.retry(&context.name, failure, &mut supervisor.backoff).await
-    {}
+    let mut supervisor = Supervisor::new(&context, selection);
+
+    while let Some(Err(failure)) = context.sink.until_stopped(Box::pin(supervisor.follow())).await {
+        if !context.retry(&context.name, failure, &mut supervisor.backoff).await {
+            break;
+        }
+    }
     while supervisor.readers.join_next().await.is_some() {}
 }
 
 impl Supervisor {
+    fn new(context: &Arc<Context>, selection: Selection) -> Self {
+        Self {
+            context: Arc::clone(context),
+            selection,
+            api: None,
+            pods: HashMap::new(),
+            handovers: HashMap::new(),
+            readers: JoinSet::new(),
+            has_listed: false,
+            may_watch: true,
+            backoff: BACKOFF,
+        }
+    }
+
     /// Follows the pods until a request fails.
     async fn follow(&mut self) -> Result<(), SourceError> {
         let api = match &self.api {
@@ -116,6 +126,7 @@ impl Supervisor {
             None => Arc::clone(self.api.insert(Arc::new(Api::connect(&self.context.options.kubernetes).await?))),
         };
         let selector = self.selection.label_selector(&api).await?;
+
         loop {
             let failure = match self.compare_list(&api, &selector).await {
                 Ok(_) if !self.context.options.follow => return Ok(()),
@@ -134,9 +145,11 @@ impl Supervisor {
                 },
                 Err(failure) => failure,
             };
+
             if failure.status != Some(GONE) {
                 return Err(failure);
             }
+
             // The version is too old. Only a new list shows the deletions since.
             sleep(self.backoff.next_delay()).await;
         }
@@ -147,31 +160,37 @@ impl Supervisor {
         let list = api.list_pods(selector, &self.selection.field_selector()).await?;
         let uids: HashSet<_> = list.items.iter().map(|pod| pod.metadata.uid.as_str()).collect();
         self.pods.retain(|uid, _| uids.contains(uid.as_str()));
+
         if !self.has_listed {
             forget_missing(&self.context, |id| uids.contains(id.split('/').next().unwrap_or(id)));
             if self.context.options.kubernetes.only_new {
                 self.pods.extend(old_pods(&list.items).map(|pod| (pod.metadata.uid.clone(), None)));
             }
         }
+
         for pod in list.items {
             self.apply(api, pod).await?;
         }
-        if !std::mem::replace(&mut self.has_listed, true) {
-            let place = if api.namespace.is_empty() {
-                "all namespaces".to_owned()
-            } else {
-                format!("the namespace {}", api.namespace)
-            };
-            let (kind, text) = match self.pods.values().flatten().filter(|known| !known.containers.is_empty()).count() {
-                0 if self.context.options.follow => {
-                    (NoticeKind::Info, format!("no pods match in {place} yet, waiting"))
-                }
-                0 => (NoticeKind::Warning, format!("no pods match in {place}")),
-                pods => (NoticeKind::Started, format!("reading {} in {place}", format_count(pods as u64, "pod"))),
-            };
-            self.context.sink.notify(kind, &self.context.name, text);
+
+        if !self.has_listed {
+            self.has_listed = true;
+            self.announce(&api.namespace);
         }
         Ok(list.metadata.resource_version)
+    }
+
+    /// Tells the user what the first list has found.
+    fn announce(&self, namespace: &str) {
+        let place =
+            if namespace.is_empty() { "all namespaces".to_owned() } else { format!("the namespace {namespace}") };
+        let pods = self.pods.values().flatten().filter(|known| !known.containers.is_empty()).count();
+
+        let (kind, text) = match pods {
+            0 if self.context.options.follow => (NoticeKind::Info, format!("no pods match in {place} yet, waiting")),
+            0 => (NoticeKind::Warning, format!("no pods match in {place}")),
+            _ => (NoticeKind::Started, format!("reading {} in {place}", format_count(pods as u64, "pod"))),
+        };
+        self.context.sink.notify(kind, &self.context.name, text);
     }
 
     /// Watches from `version` on, over any number of connections.
@@ -190,19 +209,20 @@ impl Supervisor {
                 ("resourceVersion", &version),
                 ("timeoutSeconds", &WATCH_TIME.as_secs().to_string()),
             ];
+
             let body =
                 api.get(&target(&path("", &api.namespace, "pods"), &parameters), "watch pods", &api.namespace).await?;
-            let (mut events, opened) = (JsonLines::new(body), Instant::now());
+            let mut events = JsonLines::new(body);
+            let opened = Instant::now();
+
             while let Ok(Ok(Some(WatchEvent { kind, object }))) =
                 timeout(WATCH_TIME + WATCH_MARGIN, events.next()).await
             {
                 if kind == "ERROR" {
                     let Status { code, message } = parse(object.get().as_bytes())?;
-                    return Err(SourceError {
-                        status: Some(code),
-                        ..SourceError::temporary(format!("the watch has failed: {message}"))
-                    });
+                    return Err(SourceError::temporary(format!("the watch has failed: {message}")).with_status(code));
                 }
+
                 let pod: Pod = parse(object.get().as_bytes())?;
                 let uid = pod.metadata.uid.clone();
                 version.clone_from(&pod.metadata.resource_version);
@@ -214,6 +234,7 @@ impl Supervisor {
                     self.pods.remove(&uid);
                 }
             }
+
             if opened.elapsed() < LIST_INTERVAL {
                 sleep(self.backoff.next_delay()).await;
             }
@@ -226,30 +247,43 @@ impl Supervisor {
         if self.handovers.len() > self.readers.len() + MAX_IDLE_HANDOVERS {
             self.handovers.retain(|_, handover| Arc::strong_count(handover) > 1);
         }
-        let (pod, options) = (Arc::new(pod), &self.context.options.kubernetes);
-        let (uid, spec) = (&pod.metadata.uid, &pod.spec);
+
+        let pod = Arc::new(pod);
+        let options = &self.context.options.kubernetes;
+        let uid = &pod.metadata.uid;
+        let spec = &pod.spec;
+
         if !self.pods.contains_key(uid) {
-            let known = || Known { pod: watch::Sender::new(Arc::clone(&pod)), containers: HashMap::new() };
-            self.pods.insert(uid.clone(), self.selection.includes(api, &pod).await?.then(known));
+            let is_selected = self.selection.includes(api, &pod).await?;
+            let known =
+                is_selected.then(|| Known { pod: watch::Sender::new(Arc::clone(&pod)), containers: HashMap::new() });
+            self.pods.insert(uid.clone(), known);
         }
+
         let Some(Some(known)) = self.pods.get_mut(uid) else { return Ok(()) };
         known.pod.send_replace(Arc::clone(&pod));
         let init = spec
             .init_containers
             .iter()
             .filter(|init| !options.no_init || init.restart_policy.as_deref() == Some("Always"));
-        for name in init.chain(&spec.containers).chain(&spec.ephemeral_containers).map(|container| &container.name) {
-            if (options.containers.is_empty() || options.containers.contains(name))
-                && !(options.session.is_some() && name.starts_with(FORWARDER_PREFIX))
-                && let Some(claim) = self.context.sink.claim(&format!("{uid}/{name}"))
-            {
-                let handover = Arc::clone(self.handovers.entry(format!("{uid}/{name}")).or_default());
-                known.containers.insert(name.clone(), claim);
-                self.readers.spawn(
-                    ContainerReader::new(&self.context, api, known.pod.subscribe(), name, !self.has_listed)
-                        .run(handover),
-                );
+
+        let origin = if self.has_listed { Origin::New } else { Origin::Existing };
+        for container in init.chain(&spec.containers).chain(&spec.ephemeral_containers) {
+            let name = &container.name;
+            let is_wanted = options.containers.is_empty() || options.containers.contains(name);
+            let belongs_to_tap = options.session.is_some() && name.starts_with(FORWARDER_PREFIX);
+            if !is_wanted || belongs_to_tap {
+                continue;
             }
+
+            // The claim fails if this source or another one reads the container already.
+            let id = format!("{uid}/{name}");
+            let Some(claim) = self.context.sink.claim(&id) else { continue };
+            known.containers.insert(name.clone(), claim);
+
+            let handover = Arc::clone(self.handovers.entry(id).or_default());
+            let reader = ContainerReader::new(&self.context, api, known.pod.subscribe(), name, origin);
+            self.readers.spawn(reader.run(handover));
         }
         Ok(())
     }
@@ -264,8 +298,14 @@ fn old_pods(pods: &[Pod]) -> impl Iterator<Item = &Pod> {
         let created = revisions.entry(pod.revision()).or_insert(&pod.metadata.creation_timestamp);
         *created = (*created).min(&pod.metadata.creation_timestamp);
     }
+
     pods.iter().filter(move |pod| {
         let revisions = &workloads[&(&pod.metadata.namespace, pod.workload())];
         revisions.len() == 1 || revisions.values().any(|created| *created > revisions[pod.revision()])
     })
 }
+
+#[cfg(test)]
+mod testing;
+#[cfg(test)]
+mod tests;

@@ -210,11 +210,8 @@ impl Selector {
                 "DoesNotExist" => format!("!{key}"),
                 _ => format!("{key} {} ({})", operator.to_lowercase(), values.join(",")),
             });
-        self.match_labels
-            .iter()
-            .map(|(key, value)| format!("{key}={value}"))
-            .chain(expressions)
-            .collect::<Vec<_>>()
-            .join(",")
+
+        let labels = self.match_labels.iter().map(|(key, value)| format!("{key}={value}"));
+        labels.chain(expressions).collect::<Vec<_>>().join(",")
     }
 }

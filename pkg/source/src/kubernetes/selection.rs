@@ -40,14 +40,17 @@ impl Selection {
         if text.is_empty() || text.contains(['=', '!', '(']) {
             return Ok(Self::Labels(text.to_owned()));
         }
+
         let (kind, name) = text.split_once('/').unwrap_or(("pod", text));
         let kind = kind.split('.').next().unwrap_or(kind).to_lowercase();
         let is = |short: &str, plural: &str| {
             !name.is_empty() && [short, plural, &plural[..plural.len() - 1]].contains(&&*kind)
         };
+
         if is("po", "pods") {
             return Ok(Self::Name(Glob::new(name).map_err(|error| error.to_string())?.compile_matcher()));
         }
+
         let known = KINDS.into_iter().find(|(short, plural, _)| is(short, plural));
         let (_, plural, group) =
             known.ok_or("write KIND/NAME with pod, deploy, sts, ds, rs, job or cronjob, or labels as app=web")?;
@@ -93,11 +96,10 @@ impl Selection {
                 };
                 match workload(api, group, &pod.metadata.namespace, "jobs", &job.name).await {
                     Err(SourceError { status: Some(404), .. }) => Ok(pod.workload() == name),
-                    job => Ok(job?
-                        .metadata
-                        .owner_references
-                        .iter()
-                        .any(|owner| owner.kind == "CronJob" && owner.name == *name)),
+                    job => {
+                        let owners = job?.metadata.owner_references;
+                        Ok(owners.iter().any(|owner| owner.kind == "CronJob" && owner.name == *name))
+                    }
                 }
             }
             _ => Ok(true),

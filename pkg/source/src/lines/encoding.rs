@@ -72,7 +72,8 @@ pub struct Windows1252Evidence {
 impl Windows1252Evidence {
     /// Reads an input as far as it matters.
     pub fn of(mut input: impl Read) -> io::Result<Self> {
-        let (mut evidence, mut chunk) = (Self::default(), Vec::new());
+        let mut evidence = Self::default();
+        let mut chunk = Vec::new();
         while !evidence.is_refuted && input.by_ref().take(64 << 10).read_to_end(&mut chunk)? > 0 {
             evidence.add(&chunk);
             chunk.clear();
@@ -87,8 +88,10 @@ impl Windows1252Evidence {
         if let Some(last) = bytes.last_chunk()
             && bytes.iter().fold(true, |all, byte| all & is_plain(*byte))
         {
-            return self.recent = u32::from_be_bytes(*last);
+            self.recent = u32::from_be_bytes(*last);
+            return;
         }
+
         self.is_refuted = self.is_refuted || bytes.iter().any(|byte| self.refutes(*byte));
     }
 

@@ -66,8 +66,10 @@ fn line_ending(encoding: &'static Encoding) -> &'static [u8] {
 
 /// The bytes of a newline in an input with this beginning.
 pub(crate) fn newline_of(start: &[u8], choice: EncodingChoice) -> &'static [u8] {
-    let detected = encoding::of_start(start, choice).ok().filter(|_| choice != EncodingChoice::Raw);
-    let crlf = line_ending(detected.map_or(UTF_8, |(encoding, _)| encoding));
+    let crlf = match encoding::of_start(start, choice) {
+        Ok((encoding, _)) if choice != EncodingChoice::Raw => line_ending(encoding),
+        _ => line_ending(UTF_8),
+    };
     &crlf[crlf.len() / 2..]
 }
 
@@ -164,7 +166,10 @@ impl LineReader {
             self.encoding = Some(encoding::of_start(start, self.choice).map_or(UTF_8, |(encoding, _)| encoding));
         }
         self.pending.clear();
-        (self.offset, self.searched, self.dropped, self.has_ended) = (offset, 0, 0, false);
+        self.offset = offset;
+        self.searched = 0;
+        self.dropped = 0;
+        self.has_ended = false;
     }
 
     /// Offset of the next line in the input.
@@ -179,7 +184,8 @@ impl LineReader {
 
     /// Frees the buffers, so that thousands of idle inputs take little memory.
     pub(crate) fn shrink(&mut self) {
-        (self.pending, self.converted) = (BytesMut::from(&self.pending[..]), BytesMut::new());
+        self.pending = BytesMut::from(&self.pending[..]);
+        self.converted = BytesMut::new();
     }
 
     /// Adds the next bytes of the input.
@@ -209,6 +215,7 @@ impl LineReader {
         if self.encoding.is_none() {
             self.examine_start()?;
         }
+
         let Some(encoding) = self.encoding else { return Ok(None) };
         let crlf = line_ending(encoding);
         let (carriage_return, newline) = crlf.split_at(crlf.len() / 2);
@@ -217,11 +224,15 @@ impl LineReader {
             None if self.has_ended && !self.pending.is_empty() => (self.pending.len(), 0),
             None => return Ok(None),
         };
+
         let mut text = self.pending.split_to(length + ending);
         let source = self.offset..self.offset + text.len() as u64 + self.dropped;
         let is_partial = self.dropped > 0 || length > self.max_line_bytes;
-        (self.offset, self.searched, self.dropped) = (source.end, 0, 0);
+        self.offset = source.end;
+        self.searched = 0;
+        self.dropped = 0;
         text.truncate(length.min(self.max_line_bytes));
+
         if self.choice != EncodingChoice::Raw {
             if ending > 0 && !is_partial && text.ends_with(carriage_return) {
                 text.truncate(length - carriage_return.len());
@@ -232,6 +243,7 @@ impl LineReader {
                 self.note(Notice::OnlyReturns);
             }
         }
+
         self.has_lines = true;
         Ok(Some(Line { text: text.freeze(), source, is_partial }))
     }
@@ -241,9 +253,11 @@ impl LineReader {
         if self.pending.len() < encoding::START_BYTES && !self.has_ended && !encoding::is_short_line(&self.pending) {
             return Ok(());
         }
+
         let (encoding, mark) = encoding::of_start(&self.pending, self.choice)?;
         self.pending.advance(mark);
-        (self.encoding, self.offset) = (Some(encoding), mark as u64);
+        self.encoding = Some(encoding);
+        self.offset = mark as u64;
         if encoding == UTF_8 && mark > 0 {
             self.note(Notice::MarkRemoved);
         } else if encoding != UTF_8 && self.choice != EncodingChoice::Named(encoding) {
@@ -259,9 +273,11 @@ impl LineReader {
             [byte] => memchr(*byte, rest),
             _ => rest.chunks_exact(2).position(|unit| unit == newline).map(|units| units * 2),
         };
+
         if let Some(found) = found {
             return Some(self.searched + found);
         }
+
         self.searched += rest.len() - rest.len() % newline.len();
         if let Some(excess @ 1..) = self.searched.checked_sub(self.max_line_bytes) {
             self.pending.copy_within(self.searched.., self.max_line_bytes);
@@ -275,17 +291,20 @@ impl LineReader {
     fn decode(&mut self, line: BytesMut, encoding: &'static Encoding, is_partial: bool) -> BytesMut {
         /// Size of the blocks of memory that converted lines share.
         const BUFFER_BYTES: usize = 64 << 10;
+
         if encoding == UTF_8 {
             if !is_partial && Encoding::utf8_valid_up_to(&line) < line.len() {
                 self.note(Notice::Invalid(encoding));
             }
             return line;
         }
+
         let mut decoder = encoding.new_decoder_without_bom_handling();
         let needed = decoder.max_utf8_buffer_length(line.len()).expect("the length of a line is bounded");
         if self.converted.len() < needed {
             self.converted = BytesMut::zeroed(needed.max(BUFFER_BYTES));
         }
+
         let (_, _, written, has_errors) = decoder.decode_to_utf8(&line, &mut self.converted, !is_partial);
         if has_errors {
             self.note(Notice::Invalid(encoding));

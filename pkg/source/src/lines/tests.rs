@@ -6,18 +6,23 @@ const MAX_LINE: usize = 32;
 /// Reads an input in chunks of every size, which must make no difference.
 fn read(input: &[u8], choice: EncodingChoice) -> (Vec<Line>, Vec<Notice>) {
     let in_chunks = |size| {
-        let (mut reader, mut lines) = (LineReader::new(choice, MAX_LINE), Vec::new());
+        let mut reader = LineReader::new(choice, MAX_LINE);
+        let mut lines = Vec::new();
         for chunk in input.chunks(size) {
             reader.push_bytes(chunk);
             lines.extend(std::iter::from_fn(|| reader.next_line().unwrap()));
             assert!(reader.pending.len() <= MAX_LINE + 1);
         }
+
         reader.end();
         lines.extend(std::iter::from_fn(|| reader.next_line().unwrap()));
         (lines, reader.take_notices().to_vec())
     };
+
     let expected = in_chunks(1);
-    (2..=input.len()).for_each(|size| assert_eq!(in_chunks(size), expected, "{input:?} by {size}"));
+    for size in 2..=input.len() {
+        assert_eq!(in_chunks(size), expected, "{input:?} by {size}");
+    }
     assert!(expected.0.windows(2).all(|pair| pair[0].source.end == pair[1].source.start));
     assert!(expected.0.last().is_none_or(|last| last.source.end == input.len() as u64));
     expected
@@ -33,6 +38,7 @@ fn marks_and_returns_are_removed_unless_raw() {
     let (lines, notices) = read(input, Auto);
     assert_eq!(texts(&lines), [&b"a\r"[..], b"", b"b\rc\xff", b"last"]);
     assert_eq!(notices, [Notice::MarkRemoved, Notice::ReturnsRemoved, Notice::Invalid(UTF_8)]);
+
     let (lines, notices) = read(input, Raw);
     assert_eq!((texts(&lines).join(&b'\n'), notices), (input.to_vec(), vec![]));
     assert_eq!(read(b"a\rb\r", Auto).1, [Notice::OnlyReturns]);

@@ -15,8 +15,8 @@ use tokio::sync::watch;
 
 pub use self::positions::ForeignPositions;
 pub(crate) use self::positions::cursor_time;
+use crate::checkpoint::Inode;
 use crate::context::Context;
-use crate::file::identity::Inode;
 use crate::{NoticeKind, Options, Sink, Stream, docker, file, journal, pipe, syslog};
 
 /// The only label of a stream whose entries the rules have dropped.
@@ -69,7 +69,7 @@ pub enum Compression {
 /// Settings for compressed files.
 #[derive(Clone, Copy, Debug)]
 pub struct Decompression {
-    /// Their format.
+    /// The format of all files of the job.
     pub format: Compression,
     /// The time for which a file must be unchanged before it is read.
     pub initial_delay: Duration,
@@ -202,12 +202,16 @@ impl Job {
     pub fn files(&self) -> BTreeMap<String, FileStatus> {
         let mut all = BTreeMap::<_, FileStatus>::new();
         for file in self.files.lock().iter().filter_map(Weak::upgrade) {
-            let [offset, size, lines] = [&file.offset, &file.size, &file.lines].map(|n| n.load(Ordering::Relaxed));
+            let offset = file.offset.load(Ordering::Relaxed);
+            let size = file.size.load(Ordering::Relaxed);
+            let lines = file.lines.load(Ordering::Relaxed);
             let is_present = !all.contains_key(&file.path) || positions::inode_at(&file.path) == Some(file.inode);
             let status = all.entry(file.path.clone()).or_default();
+
             status.lines += lines;
             if is_present {
-                (status.offset, status.size) = (offset, size.max(offset));
+                status.offset = offset;
+                status.size = size.max(offset);
             }
         }
         all
@@ -220,6 +224,7 @@ impl Job {
         if files.len() == files.capacity() {
             files.retain(|file| file.strong_count() > 0);
         }
+
         files.push(Arc::downgrade(&gauges));
         self.set_ready();
         gauges
@@ -252,14 +257,17 @@ pub async fn run(input: Input, options: Options, sink: Arc<Sink>, own_paths: Vec
     let host = options.docker.host.as_ref().map(|host| format!(" {host}")).unwrap_or_default();
     let key = format!("{}{host}", job_key(&name));
     let context = Context::new(Arc::clone(&sink), Arc::new(options), name.clone(), key);
+
     match input {
         Input::Files(updates, decompression) => {
-            let (targets, files_sink) = (file::Targets::new(context, updates), Arc::clone(&sink));
+            let targets = file::Targets::new(context, updates);
+            let files_sink = Arc::clone(&sink);
             let max_open = (crate::sources::raise_file_limit() / 2 / shares.max(1)).max(1);
             let reading = tokio::task::spawn_blocking(move || match decompression {
                 Some(settings) => file::compressed::run(targets, settings),
                 None => file::Files::new(files_sink, Vec::new(), Some(targets), own_paths, max_open).run(),
             });
+
             if let Err(error) = reading.await {
                 sink.notify(NoticeKind::Error, &name, format!("reading has ended early: {error}"));
             }

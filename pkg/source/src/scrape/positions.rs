@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use super::job_key;
-use crate::checkpoint::Position;
-use crate::file::identity::{Inode, inode};
+use crate::checkpoint::{Inode, Position};
+use crate::file::identity::inode;
 use crate::{Checkpoints, Error};
 
 const CURSOR: &str = "cursor-";
@@ -50,11 +50,14 @@ impl ForeignPositions {
     /// those of files that were created after `written`, in nanoseconds.
     pub fn new(entries: impl IntoIterator<Item = (String, String)>, written: Option<i64>) -> Self {
         let mut all = Self::default();
-        let inode_at = |path: &str| inode_at(path).filter(|inode| written.is_none_or(|time| inode.2 <= time));
+        let inode_at = |path: &str| inode_at(path).filter(|inode| written.is_none_or(|time| inode.created <= time));
         for (key, value) in entries {
-            match key.strip_prefix(CURSOR).or(key.strip_prefix("journal-")) {
-                Some(name) => drop(all.others.insert(name.to_owned(), value)),
-                None => all.files.extend(inode_at(&key).zip(value.parse().ok()).map(|position| (key, position))),
+            if let Some(name) = key.strip_prefix(CURSOR).or(key.strip_prefix("journal-")) {
+                all.others.insert(name.to_owned(), value);
+            } else if let Some(inode) = inode_at(&key)
+                && let Ok(offset) = value.parse()
+            {
+                all.files.insert(key, (inode, offset));
             }
         }
         all
@@ -93,10 +96,12 @@ impl ForeignPositions {
     /// The entries of a `positions.yaml` from which Promtail continues after the acknowledged
     /// lines. Inputs that no job has read keep the entries of the start.
     pub fn export(&self, checkpoints: &Checkpoints, jobs: &[&str]) -> BTreeMap<String, String> {
-        let (mut numbers, mut entries) = (BTreeMap::<String, u64>::new(), BTreeMap::new());
+        let mut numbers = BTreeMap::<String, u64>::new();
+        let mut entries = BTreeMap::new();
         let mut lower = |key: String, value: u64| {
             numbers.entry(key).and_modify(|known| *known = value.min(*known)).or_insert(value);
         };
+
         for job in jobs {
             for (key, position) in checkpoints.with_prefix(&job_key(job)) {
                 match position {
@@ -106,15 +111,19 @@ impl ForeignPositions {
                     Position::Time(time) if time.latest > 0 => {
                         lower(format!("{CURSOR}{}", container_of(&key)), (time.latest / NANOS_PER_SECOND) as u64);
                     }
-                    Position::Journal(journal) => drop(entries.insert(format!("{CURSOR}{job}"), journal.cursor)),
+                    Position::Journal(journal) => {
+                        entries.insert(format!("{CURSOR}{job}"), journal.cursor);
+                    }
                     _ => {}
                 }
             }
         }
+
         entries.extend(numbers.into_iter().map(|(key, value)| (key, value.to_string())));
         for (path, (_, offset)) in self.files.iter().filter(|(path, (inode, _))| inode_at(path) == Some(*inode)) {
             entries.entry(path.clone()).or_insert_with(|| offset.to_string());
         }
+
         for (name, value) in &self.others {
             entries.entry(format!("{CURSOR}{name}")).or_insert_with(|| value.clone());
         }

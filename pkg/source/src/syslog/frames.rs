@@ -17,17 +17,26 @@ impl Frames {
     pub(super) fn next(&mut self) -> Result<Option<BytesMut>, &'static str> {
         let separators = self.buffer.iter().take_while(|byte| matches!(byte, b'\n' | b'\r' | 0)).count();
         self.buffer.advance(separators);
+
         let digits = self.buffer.iter().take(MAX_DIGITS).take_while(|byte| byte.is_ascii_digit()).count();
-        if digits == 0 {
-            // Python and glibc end their messages with a zero instead.
-            let rest = &self.buffer[self.searched..];
-            let is_end = |at: &usize| matches!(rest[*at..], [b'\n', ..] | [0] | [0, b'<', ..]);
-            let Some(found) = memchr::memchr2_iter(b'\n', 0, rest).find(is_end) else {
-                self.searched = self.buffer.len();
-                return if self.searched > MAX_FRAME_BYTES { Err("a message is longer than 1 MiB") } else { Ok(None) };
-            };
-            return Ok(Some(self.buffer.split_to(std::mem::take(&mut self.searched) + found)));
-        }
+        if digits == 0 { self.next_delimited() } else { self.next_counted(digits) }
+    }
+
+    fn next_delimited(&mut self) -> Result<Option<BytesMut>, &'static str> {
+        // Python and glibc end their messages with a zero instead of a newline.
+        let rest = &self.buffer[self.searched..];
+        let is_end = |at: &usize| matches!(rest[*at..], [b'\n', ..] | [0] | [0, b'<', ..]);
+        let Some(found) = memchr::memchr2_iter(b'\n', 0, rest).find(is_end) else {
+            self.searched = self.buffer.len();
+            return if self.searched > MAX_FRAME_BYTES { Err("a message is longer than 1 MiB") } else { Ok(None) };
+        };
+
+        let length = std::mem::take(&mut self.searched) + found;
+        Ok(Some(self.buffer.split_to(length)))
+    }
+
+    /// Reads a message whose length stands in the first `digits` bytes.
+    fn next_counted(&mut self, digits: usize) -> Result<Option<BytesMut>, &'static str> {
         let length = self.buffer[..digits].iter().fold(0, |length, digit| length * 10 + usize::from(digit - b'0'));
         match self.buffer.get(digits) {
             _ if length > MAX_FRAME_BYTES => Err("the length of a frame is over 1 MiB"),
@@ -49,11 +58,13 @@ mod tests {
     fn messages_do_not_depend_on_the_reads() {
         let input = b"6 <1>a\nb<2>c\n5 <3>d\n\nplain\0<5>e\n9 <4>";
         for size in 1..input.len() {
-            let (mut frames, mut messages) = (Frames::default(), Vec::new());
+            let mut frames = Frames::default();
+            let mut messages = Vec::new();
             for bytes in input.chunks(size) {
                 frames.buffer.extend_from_slice(bytes);
                 messages.extend(std::iter::from_fn(|| frames.next().unwrap()));
             }
+
             assert_eq!(messages, ["<1>a\nb", "<2>c", "<3>d\n", "plain", "<5>e"]);
             assert_eq!(frames.buffer, "9 <4>");
         }

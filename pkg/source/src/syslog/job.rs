@@ -38,17 +38,23 @@ impl Labeler {
             ("proc_id", header.pid),
             ("msg_id", header.id),
         ];
+
         let given = fields.into_iter().filter(|(_, value)| !value.is_empty());
         let mut labels: Discovered =
             given.map(|(name, value)| (meta_label("__syslog_message_", name), value.into())).collect();
-        let data = header.data.iter().filter(|_| self.settings.labels_structured_data);
-        labels.extend(data.map(|(name, value)| (meta_label("__syslog_message_sd_", name), value.clone())));
+        if self.settings.labels_structured_data {
+            for (name, value) in &header.data {
+                labels.insert(meta_label("__syslog_message_sd_", name), value.clone());
+            }
+        }
+
         if let Some(address) = sender.map(|address| address.to_canonical()) {
             labels.insert("__syslog_connection_ip_address".to_owned(), address.to_string());
             if self.settings.resolves_senders {
                 labels.insert("__syslog_connection_hostname".to_owned(), self.name_of(address));
             }
         }
+
         scrape::stream(&context.name, context.options.job.as_ref().and_then(|job| job.relabel(labels)))
     }
 
@@ -72,6 +78,7 @@ pub fn tls_config(certificate: &Path, key: &Path, authorities: Option<&Path>) ->
         let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text(path)?.as_bytes()).collect();
         all.map_err(|error| invalid(path, &error))
     };
+
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?;
@@ -84,6 +91,7 @@ pub fn tls_config(certificate: &Path, key: &Path, authorities: Option<&Path>) ->
             builder.with_client_cert_verifier(verifier.map_err(|error| invalid(path, &error))?)
         }
     };
+
     let private = PrivateKeyDer::from_pem_slice(text(key)?.as_bytes()).map_err(|error| invalid(key, &error))?;
     builder.with_single_cert(certificates(certificate)?, private).map(Arc::new).map_err(|e| invalid(certificate, &e))
 }

@@ -14,10 +14,10 @@ const FACILITIES: [&str; 24] = [
     "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp", "ntp",
     "security", "console", "clock", "local0", "local1", "local2", "local3", "local4", "local5", "local6", "local7",
 ];
-const MAX_WORD_BYTES: usize = 255;
+pub(super) const MAX_WORD_BYTES: usize = 255;
 /// Servers refuse entries with much more metadata. Larger structured data remains in the text.
-const MAX_PARAMETERS: usize = 100;
-const MAX_DATA_BYTES: usize = 16 << 10;
+pub(super) const MAX_PARAMETERS: usize = 100;
+pub(super) const MAX_DATA_BYTES: usize = 16 << 10;
 
 /// The fields that determine the stream and its metadata. Absent ones are empty.
 #[derive(Debug, Default, PartialEq, Eq, Hash)]
@@ -71,13 +71,22 @@ fn word(bytes: &[u8]) -> Option<(&str, &[u8])> {
 }
 
 fn rfc5424(priority: u8, bytes: &[u8]) -> Option<Message<'_>> {
-    let (mut rest, mut fields) = (bytes.strip_prefix(b"1 ")?, [""; 5]);
-    for field in &mut fields {
-        (*field, rest) = word(rest)?;
-    }
-    let [time, host, app, pid, id] = fields.map(|field| if field == "-" { "" } else { field });
+    let mut rest = bytes.strip_prefix(b"1 ")?;
+    let mut next_field = || {
+        let (field, after) = word(rest)?;
+        rest = after;
+        Some(if field == "-" { "" } else { field })
+    };
+
+    let time = next_field()?;
+    let host = next_field()?;
+    let app = next_field()?;
+    let pid = next_field()?;
+    let id = next_field()?;
+
     let time = if time.is_empty() { None } else { Some(parse_time(time.as_bytes())?) };
     let (data, mut text) = structured_data(rest).unwrap_or((Vec::new(), rest));
+
     // The separator, the space that rsyslog adds, and the byte-order mark.
     for prefix in [" ", " ", "\u{feff}"] {
         text = text.strip_prefix(prefix.as_bytes()).unwrap_or(text);
@@ -88,27 +97,33 @@ fn rfc5424(priority: u8, bytes: &[u8]) -> Option<Message<'_>> {
 type Parameters = Vec<(String, String)>;
 
 fn structured_data(bytes: &[u8]) -> Option<(Parameters, &[u8])> {
-    let (mut data, mut size, mut rest) = (Parameters::new(), 0, bytes);
+    let mut data = Parameters::new();
+    let mut size = 0;
+    let mut rest = bytes;
     if let [b'-'] | [b'-', b' ', ..] = bytes {
         return Some((data, &bytes[1..]));
     }
+
     while let Some(element) = rest.strip_prefix(b"[") {
-        let id;
-        (id, rest) = element.split_at(memchr::memchr2(b' ', b']', element)?);
+        let (id, parameters) = element.split_at(memchr::memchr2(b' ', b']', element)?);
+        rest = parameters;
         while let Some(parameter) = rest.strip_prefix(b" ") {
             let (name, quoted) = parameter.split_at(memchr::memchr(b'=', parameter)?);
-            let value;
-            (value, rest) = unescape(quoted.strip_prefix(b"=\"")?)?;
+            let (value, after) = unescape(quoted.strip_prefix(b"=\"")?)?;
+            rest = after;
+
             let name = format!("{}_{}", str::from_utf8(id).ok()?, str::from_utf8(name).ok()?);
             size += name.len() + value.len();
             match data.iter_mut().find(|(known, _)| *known == name) {
                 Some((_, values)) => values.extend([",", &value]),
                 None => data.push((name, value)),
             }
+
             if data.len() > MAX_PARAMETERS || size > MAX_DATA_BYTES {
                 return None;
             }
         }
+
         rest = rest.strip_prefix(b"]")?;
     }
     Some((data, rest))
@@ -133,18 +148,24 @@ fn rfc3164<'a>(priority: u8, bytes: &'a [u8], now: &Zoned) -> Message<'a> {
     let mut header = Header { priority, ..Header::default() };
     let (time, rest) = local_time(bytes, now).or_else(|| split_time(bytes)).unzip();
     let mut text = rest.unwrap_or(bytes);
+
     // Local senders leave the host out.
     if time.is_some()
         && let Some((host, rest @ [_, ..])) = word(text)
         && tag(host).is_none()
     {
-        (header.host, text) = (host, rest);
+        header.host = host;
+        text = rest;
     }
+
     if let Some((first, rest)) = word(text)
         && let Some((app, pid)) = tag(first)
     {
-        (header.app, header.pid, text) = (app, pid, rest);
+        header.app = app;
+        header.pid = pid;
+        text = rest;
     }
+
     Message { header, time, text }
 }
 
@@ -161,13 +182,15 @@ fn local_time<'a>(bytes: &'a [u8], now: &Zoned) -> Option<(Timestamp, &'a [u8])>
     let month = MONTHS.iter().position(|name| name.eq_ignore_ascii_case(month))? as i8 + 1;
     let (day, rest) = word(rest.trim_ascii_start())?;
     let (clock, rest) = word(rest).filter(|(clock, _)| clock.contains(':'))?;
-    let (day, clock): (i8, Time) = (day.parse().ok()?, clock.trim_end_matches(':').parse().ok()?);
+    let day: i8 = day.parse().ok()?;
+    let clock: Time = clock.trim_end_matches(':').parse().ok()?;
     let dates = (now.year() - 1..=now.year() + 1).filter_map(|year| Date::new(year, month, day).ok());
     let candidates = dates.flat_map(|date| {
         // An hour occurs twice at the end of summer time.
         let time = now.time_zone().to_ambiguous_timestamp(date.to_datetime(clock));
         [time.earlier(), time.later()].into_iter().flatten()
     });
+
     let nearest = candidates.min_by_key(|time| time.duration_since(now.timestamp()).abs())?;
     Some((Timestamp(nearest.as_nanosecond().try_into().ok()?), rest))
 }
@@ -199,7 +222,8 @@ mod tests {
         for (input, expected) in CASES {
             let Message { header, time, text } = Message::parse(input.as_bytes(), &now());
             let time = time.map(|time| jiff::Timestamp::from_nanosecond(time.0.into()).unwrap().to_string());
-            let (time, text) = (time.unwrap_or_default(), str::from_utf8(text).unwrap());
+            let time = time.unwrap_or_default();
+            let text = str::from_utf8(text).unwrap();
             assert_eq!([header.facility(), header.host, header.app, header.pid, &time, text].join("|"), expected);
         }
     }
@@ -213,7 +237,8 @@ mod tests {
 
     #[test]
     fn the_text_of_a_damaged_message_is_its_end() {
-        let (mut random, now) = (fastrand::Rng::with_seed(1), now());
+        let mut random = fastrand::Rng::with_seed(1);
+        let now = now();
         for (input, _) in CASES.iter().cycle().take(5000) {
             let mut bytes = input.as_bytes()[..random.usize(1..input.len())].to_vec();
             bytes.insert(random.usize(..bytes.len()), random.u8(b' '..));

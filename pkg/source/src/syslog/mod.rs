@@ -1,5 +1,7 @@
 //! Receives syslog over UDP, TCP and Unix datagram sockets.
 
+#[cfg(any(test, fuzzing))]
+pub(crate) mod checks;
 mod frames;
 mod job;
 mod message;
@@ -66,6 +68,7 @@ impl Address {
             _ if rest.bytes().all(|byte| byte.is_ascii_digit()) => ("", rest),
             _ => (rest, ""),
         };
+
         let port = first_of(&[port, DEFAULT_PORT]).parse::<u16>();
         match (scheme, port.map(|port| format!("{}:{port}", first_of(&[host, DEFAULT_HOST])))) {
             ("unix", _) if !rest.is_empty() => Ok(vec![Self::Unix(rest.to_owned())]),
@@ -82,6 +85,7 @@ impl Address {
             Self::Tcp(address) => ("tcp", address),
             Self::Unix(path) => ("unix", path),
         };
+
         let text = format!("cannot listen on {scheme}://{address}: {error}");
         if error.kind() == io::ErrorKind::PermissionDenied && scheme != "unix" {
             return SourceError::permanent(format!("{text}. Ports below 1024 need root; use {DEFAULT_PORT}"));
@@ -95,7 +99,8 @@ pub(crate) async fn run(context: Arc<Context>, addresses: Vec<Address>) {
 }
 
 pub(crate) async fn run_job(context: Arc<Context>, settings: scrape::Syslog) {
-    let address = if settings.is_udp { Address::Udp } else { Address::Tcp }(settings.address.clone());
+    let address = settings.address.clone();
+    let address = if settings.is_udp { Address::Udp(address) } else { Address::Tcp(address) };
     listen_on(context, vec![address], Some(settings)).await;
 }
 
@@ -103,16 +108,19 @@ async fn listen_on(context: Arc<Context>, addresses: Vec<Address>, job: Option<s
     if !context.options.follow {
         return context.sink.notify(NoticeKind::Error, NAME, "has no earlier lines for --no-follow to read");
     }
+
     let tls = job.as_ref().and_then(|job| job.tls.clone()).map(TlsAcceptor::from);
     let decoder = Mutex::new(Decoder { job: job.map(job::Labeler::new), ..Decoder::default() });
     let receiver = &Arc::new(Receiver { context, decoder, tls });
-    futures_util::future::join_all(addresses.iter().map(|address| async move {
+    let listeners = addresses.iter().map(|address| async move {
         let mut backoff = BACKOFF;
-        while let Err(error) = receiver.listen(address).await
-            && receiver.context.retry(NAME, address.failure(&error), &mut backoff).await
-        {}
-    }))
-    .await;
+        while let Err(error) = receiver.listen(address).await {
+            if !receiver.context.retry(NAME, address.failure(&error), &mut backoff).await {
+                break;
+            }
+        }
+    });
+    futures_util::future::join_all(listeners).await;
 }
 
 /// The state that all connections share, because a sender may open one for each message.
@@ -128,12 +136,15 @@ struct Decoder {
 impl Decoder {
     fn push(&mut self, context: &Context, chunk: &mut Chunk, bytes: &[u8], sender: Option<IpAddr>, now: &Zoned) {
         let Message { mut header, mut time, mut text } = Message::parse(bytes, now);
-        if let Some(scrape::Syslog { uses_incoming_time, keeps_header, .. }) =
-            self.job.as_ref().map(|job| &job.settings)
-        {
-            time = time.filter(|_| *uses_incoming_time);
-            text = if *keeps_header { bytes.trim_ascii_end() } else { text };
+        if let Some(job) = &self.job {
+            if !job.settings.uses_incoming_time {
+                time = None;
+            }
+            if job.settings.keeps_header {
+                text = bytes.trim_ascii_end();
+            }
         }
+
         let ours = Timestamp::now();
         let mut time = time.unwrap_or(ours);
         if self.job.is_none() && time.since(ours).max(ours.since(time)) > MAX_CLOCK_ERROR {
@@ -141,9 +152,11 @@ impl Decoder {
             header.data.push(("sender_time".to_owned(), theirs.to_string()));
             time = ours;
         }
+
         if self.streams.len() >= MAX_CACHED_STREAMS {
             self.streams.clear();
         }
+
         let stream = self.streams.entry(self.hasher.hash_one((&header, sender))).or_insert_with(|| {
             chunk.stream_bytes += STREAM_BYTES + bytes.len() - text.len();
             match &mut self.job {
@@ -151,8 +164,10 @@ impl Decoder {
                 None => stream(context, &header, sender),
             }
         });
+
         self.clock.check(context, &stream.name, time, ours);
-        chunk.push(stream, self.times.next(&stream.labels, time), &fit(context, &stream.name, text, text.len() as u64));
+        let time = self.times.next(&stream.labels, time);
+        chunk.push(stream, time, &fit(context, &stream.name, text, text.len() as u64));
     }
 }
 
@@ -166,6 +181,7 @@ fn stream(context: &Context, header: &Header<'_>, sender: Option<IpAddr>) -> Arc
         ("app", header.app),
         ("facility", header.facility()),
     ];
+
     let mut metadata = vec![("level", level(header.priority)), ("pid", header.pid), ("msgid", header.id)];
     metadata.extend(header.data.iter().map(|(name, value)| (name.as_str(), value.as_str())));
     context.stream(service, &labels, &metadata)
@@ -181,9 +197,12 @@ impl Receiver {
     async fn listen(self: &Arc<Self>, address: &Address) -> io::Result<()> {
         let sink = &self.context.sink;
         let announce = |url: String| {
-            self.context.options.job.iter().for_each(|job| job.set_ready());
+            if let Some(job) = &self.context.options.job {
+                job.set_ready();
+            }
             sink.notify(NoticeKind::Started, NAME, format!("listening on {url}"));
         };
+
         let mut buffer = vec![0; MAX_DATAGRAM_BYTES];
         match address {
             Address::Tcp(address) => {
@@ -195,6 +214,7 @@ impl Receiver {
                 let socket = UdpSocket::bind(address).await?;
                 let _limited = SockRef::from(&socket).set_recv_buffer_size(RECEIVE_BUFFER_BYTES);
                 announce(format!("udp://{}", socket.local_addr()?));
+
                 let receive = |buffer: &mut [u8]| socket.try_recv_from(buffer).map(|(n, from)| (n, Some(from.ip())));
                 let reading = async {
                     while sink.until_stopped(socket.readable()).await.is_some() {
@@ -210,12 +230,14 @@ impl Receiver {
                 if is_socket && UnixDatagram::unbound()?.connect(path).is_err_and(is_refused) {
                     fs::remove_file(path)?;
                 }
+
                 let socket = UnixDatagram::bind(path)?;
                 announce(format!("unix://{path}"));
                 let receive = |buffer: &mut [u8]| socket.try_recv(buffer).map(|length| (length, None));
                 while sink.until_stopped(socket.readable()).await.is_some() {
                     self.read_datagrams(&mut buffer, receive).await;
                 }
+
                 let _already_removed = fs::remove_file(path);
                 self.read_datagrams(&mut buffer, receive).await;
             }
@@ -230,7 +252,8 @@ impl Receiver {
         receive: impl Fn(&mut [u8]) -> io::Result<(usize, Option<IpAddr>)>,
     ) {
         for _ in 0..2 * RECEIVE_BUFFER_BYTES / Chunk::TARGET_BYTES {
-            let (mut chunk, now) = (Chunk::default(), Zoned::now());
+            let mut chunk = Chunk::default();
+            let now = Zoned::now();
             {
                 let mut decoder = self.decoder.lock();
                 while !chunk.is_full()
@@ -239,6 +262,7 @@ impl Receiver {
                     decoder.push(&self.context, &mut chunk, &buffer[..length], sender, &now);
                 }
             }
+
             if chunk.is_empty() {
                 return;
             }
@@ -248,28 +272,35 @@ impl Receiver {
     }
 
     async fn report_system_drops(&self, socket: &UdpSocket) {
-        let (mut reported, mut is_running) = (0, true);
+        let mut reported = 0;
+        let mut is_running = true;
         while is_running {
             is_running = self.context.pause(Duration::from_secs(1)).await;
             if let Some(drops) = system_drops(socket).filter(|drops| *drops > reported) {
                 let reason = "the receive buffer of UDP was full; raise net.core.rmem_max, or send over TCP";
-                self.context.sink.report_dropped(NAME, drops - std::mem::replace(&mut reported, drops), reason);
+                self.context.sink.report_dropped(NAME, drops - reported, reason);
+                reported = drops;
             }
         }
     }
 
     async fn accept(self: &Arc<Self>, listener: &TcpListener) {
-        let (sink, mut connections, mut backoff) = (&self.context.sink, JoinSet::new(), BACKOFF);
+        let sink = &self.context.sink;
+        let mut connections = JoinSet::new();
+        let mut backoff = BACKOFF;
         loop {
             let has_room = connections.len() < MAX_CONNECTIONS;
             if !has_room {
                 sink.notify(NoticeKind::Warning, NAME, format!("{MAX_CONNECTIONS} connections are open, others wait"));
             }
+
             tokio::select! {
                 () = sink.stopped() => break,
                 Some(_) = connections.join_next() => {}
                 accepted = listener.accept(), if has_room => match accepted {
-                    Ok((socket, from)) => drop(connections.spawn(Arc::clone(self).read_connection(socket, from.ip()))),
+                    Ok((socket, from)) => {
+                        connections.spawn(Arc::clone(self).read_connection(socket, from.ip()));
+                    }
                     Err(error) => {
                         let failure = SourceError::temporary(format!("cannot accept a connection: {error}"));
                         self.context.retry(NAME, failure, &mut backoff).await;
@@ -277,6 +308,7 @@ impl Receiver {
                 },
             }
         }
+
         while connections.join_next().await.is_some() {}
     }
 
@@ -293,29 +325,44 @@ impl Receiver {
     }
 
     async fn read_frames(&self, mut socket: impl AsyncRead + Unpin, sender: IpAddr) {
-        let (sink, mut frames) = (&self.context.sink, Frames::default());
+        let sink = &self.context.sink;
+        let mut frames = Frames::default();
+
         // After a stop, the bytes that have arrived are still read.
-        let mut last_reads = 0..RECEIVE_BUFFER_BYTES / TCP_READ_BYTES;
+        let mut reads_after_stop = RECEIVE_BUFFER_BYTES / TCP_READ_BYTES;
         let mut reason = None;
         while reason.is_none() {
             frames.buffer.reserve(TCP_READ_BYTES);
-            let read = sink.until_stopped(socket.read_buf(&mut frames.buffer)).await;
-            let mut last_read = || tokio::task::unconstrained(socket.read_buf(&mut frames.buffer)).now_or_never();
-            let Some(Ok(1..)) = read.or_else(|| last_reads.next().and_then(|_| last_read())) else { break };
-            let (mut chunk, now) = (Chunk::default(), Zoned::now());
+            let mut read = sink.until_stopped(socket.read_buf(&mut frames.buffer)).await;
+            if read.is_none() && reads_after_stop > 0 {
+                reads_after_stop -= 1;
+                read = tokio::task::unconstrained(socket.read_buf(&mut frames.buffer)).now_or_never();
+            }
+
+            let Some(Ok(1..)) = read else { break };
+            let mut chunk = Chunk::default();
+            let now = Zoned::now();
             {
                 let mut decoder = self.decoder.lock();
-                while let Ok(Some(frame)) = frames.next().inspect_err(|error| reason = Some(*error)) {
-                    decoder.push(&self.context, &mut chunk, &frame, Some(sender), &now);
-                }
+                reason = loop {
+                    match frames.next() {
+                        Ok(Some(frame)) => decoder.push(&self.context, &mut chunk, &frame, Some(sender), &now),
+                        Ok(None) => break None,
+                        Err(error) => break Some(error),
+                    }
+                };
             }
             self.send(chunk).await;
         }
+
         if !frames.buffer.is_empty() {
-            let reason = reason.map_or("its last message is unfinished".to_owned(), |error| {
-                sink.count(NAME, |counts| counts.gaps += 1);
-                format!("{error}; later messages on it are lost too")
-            });
+            let reason = match reason {
+                Some(error) => {
+                    sink.count(NAME, |counts| counts.gaps += 1);
+                    format!("{error}; later messages on it are lost too")
+                }
+                None => "its last message is unfinished".to_owned(),
+            };
             sink.report_dropped(NAME, 1, &format!("the connection from {sender} is closed: {reason}"));
         }
     }
@@ -338,4 +385,22 @@ fn system_drops(socket: &UdpSocket) -> Option<u64> {
     let table = fs::read_to_string(table).ok()?;
     let row = table.lines().find(|row| row.split_whitespace().nth(INODE_COLUMN) == Some(&inode))?;
     row.split_whitespace().last()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_get_the_default_host_and_port() {
+        let both = |address: &str| vec![Address::Udp(address.to_owned()), Address::Tcp(address.to_owned())];
+
+        assert_eq!(Address::parse(""), Ok(both("127.0.0.1:1514")));
+        assert_eq!(Address::parse("514"), Ok(both("127.0.0.1:514")));
+        assert_eq!(Address::parse("tcp://[::1]"), Ok(vec![Address::Tcp("[::1]:1514".to_owned())]));
+        assert_eq!(Address::parse("unix:///run/a"), Ok(vec![Address::Unix("/run/a".to_owned())]));
+        for text in ["udp://:70000", "tls://localhost", "unix://"] {
+            assert!(Address::parse(text).is_err(), "{text}");
+        }
+    }
 }

@@ -21,7 +21,7 @@ use crate::checkpoint::TimePosition;
 use crate::context::{BACKOFF, Context, SourceError};
 use crate::http::escape;
 use crate::notice::ordinal;
-use crate::timed::{End, TimedInput, parse_time, split_time};
+use crate::timed::{End, Origin, Overlap, TimedInput, parse_time, split_time};
 
 /// A run that ended within this time before the first look is read too.
 const RECENT_CRASH: Duration = Duration::from_secs(600);
@@ -49,7 +49,7 @@ pub(super) struct ContainerReader {
     pod: Arc<Pod>,
     name: String,
     input: TimedInput,
-    existed: bool,
+    origin: Origin,
     /// The run and container ID at the last look.
     announced: Option<(u64, String)>,
     /// The last notice about a waiting container.
@@ -67,16 +67,21 @@ pub(super) struct ContainerReader {
     usual_pause: Duration,
 }
 
+/// Returns true if a run has ended within [`RECENT_CRASH`], or at an unknown time.
+fn is_recent(end: &StateDetails) -> bool {
+    parse_time(end.finished_at.as_bytes()).is_none_or(|time| Timestamp::now().since(time) < RECENT_CRASH)
+}
+
 impl ContainerReader {
     pub(super) fn new(
         context: &Arc<Context>,
         api: &Arc<Api>,
         updates: watch::Receiver<Arc<Pod>>,
         name: &str,
-        existed: bool,
+        origin: Origin,
     ) -> Self {
         let pod = Arc::clone(&updates.borrow());
-        let mut input = TimedInput::new(context, &format!("{}/{name}", pod.metadata.uid), existed);
+        let mut input = TimedInput::new(context, &format!("{}/{name}", pod.metadata.uid), origin);
         input.position.name = format!("{}/{name}", pod.metadata.name);
         input.note_creation(parse_time(pod.metadata.creation_timestamp.as_bytes()));
         Self {
@@ -86,7 +91,7 @@ impl ContainerReader {
             pod,
             name: name.to_owned(),
             input,
-            existed,
+            origin,
             announced: None,
             waiting_notice: String::new(),
             is_caught_up: true,
@@ -101,9 +106,12 @@ impl ContainerReader {
     pub(super) async fn run(mut self, handover: Handover) {
         let mut handover = handover.lock().await;
         if let Some(position) = handover.take() {
-            (self.input.position, self.existed) = (position, true);
+            self.input.position = position;
+            self.origin = Origin::Existing;
         }
-        let (context, mut updates) = (Arc::clone(&self.context), self.updates.clone());
+
+        let context = Arc::clone(&self.context);
+        let mut updates = self.updates.clone();
         let grace = self.pod.spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS);
         let expiry = async {
             while updates.changed().await.is_ok() {}
@@ -111,6 +119,7 @@ impl ContainerReader {
             // Lines that wait for a slow server cannot be asked for again.
             while !context.sink.has_room() && context.pause(GRACE_MARGIN).await {}
         };
+
         tokio::select! {
             () = Box::pin(self.follow()) => {}
             () = expiry => self.is_caught_up = self.is_reading && !self.input.was_paused,
@@ -118,6 +127,7 @@ impl ContainerReader {
         }
         self.input.finish();
         self.set_open(false);
+
         if self.is_deleted() && !context.sink.is_stopped() {
             self.push_unfinished();
             if !self.is_caught_up {
@@ -126,6 +136,7 @@ impl ContainerReader {
             } else if !self.input.position.ended && self.announced.is_some() {
                 self.input.notify(NoticeKind::Ended, "pod deleted");
             }
+
             self.input.forget();
             *handover = Some(self.input.position);
         }
@@ -133,17 +144,18 @@ impl ContainerReader {
 
     fn set_open(&mut self, is_open: bool) {
         let open_logs = &self.context.options.kubernetes.open_logs;
-        match (std::mem::replace(&mut self.is_open, is_open), is_open) {
-            (false, true) => open_logs.fetch_add(1, Ordering::Relaxed),
-            (true, false) => open_logs.fetch_sub(1, Ordering::Relaxed),
-            _ => 0,
-        };
+        if is_open && !self.is_open {
+            open_logs.fetch_add(1, Ordering::Relaxed);
+        } else if !is_open && self.is_open {
+            open_logs.fetch_sub(1, Ordering::Relaxed);
+        }
+        self.is_open = is_open;
     }
 
     fn push_unfinished(&mut self) {
         if let Some((time, text)) = split_time(&std::mem::take(&mut self.unfinished)) {
             let has_ended = self.input.position.ended;
-            self.input.begin(false);
+            self.input.begin(Overlap::NotExpected);
             self.input.push(0, time, text, text.len() as u64);
             self.input.position.ended = has_ended;
             self.input.finish();
@@ -155,23 +167,30 @@ impl ContainerReader {
     }
 
     async fn follow(&mut self) {
-        let (context, mut backoff, mut permit) = (Arc::clone(&self.context), BACKOFF, None);
+        let context = Arc::clone(&self.context);
+        let mut backoff = BACKOFF;
+        let mut permit = None;
         loop {
             let is_last = self.is_deleted() || !context.options.follow;
             let pod = Arc::clone(&self.updates.borrow_and_update());
             self.pod = Arc::clone(&pod);
-            let (status, latest, mut delay) = (pod.status_of(&self.name), self.input.position.latest, Duration::MAX);
+
+            let status = pod.status_of(&self.name);
+            let latest = self.input.position.latest;
+            let mut delay = Duration::MAX;
             if let Some(status) = status.filter(|status| self.has_unread_lines(status)) {
                 if permit.is_none() {
                     self.is_caught_up = false;
                     permit = context.stream_permit(&self.input.position.name).await;
                     continue;
                 }
+
                 let result = self.read_runs(status).await;
                 if self.input.position.latest > latest {
                     backoff.reset();
                 }
                 delay = backoff.next_delay();
+
                 match result {
                     Ok(End::Reopen) => continue,
                     Ok(End::Broken) if !context.options.follow => {
@@ -187,7 +206,10 @@ impl ContainerReader {
                         let name = if failure.status.is_some() { &self.input.position.name } else { &context.name };
                         context.sink.notify(failure.kind(), name, &failure.text);
                         self.is_caught_up = false;
-                        if let Some(pause) = failure.delay.filter(|_| !is_last || failure.is_throttled()) {
+
+                        if let Some(pause) = failure.delay
+                            && (!is_last || failure.is_throttled())
+                        {
                             sleep(pause).await;
                             continue;
                         }
@@ -195,12 +217,17 @@ impl ContainerReader {
                 }
             } else if self.input.position.run.is_none() {
                 // Its first run begins after our start.
-                (self.existed, self.input.tail, self.input.repeats_history) = (false, None, false);
+                self.origin = Origin::New;
+                self.input.tail = None;
+                self.input.repeats_history = false;
             }
+
             if !status.is_some_and(|status| self.has_unread_lines(status)) {
                 permit = None;
             }
-            status.inspect(|status| self.report_waiting(status));
+            if let Some(status) = status {
+                self.report_waiting(status);
+            }
             if is_last {
                 return;
             }
@@ -226,42 +253,49 @@ impl ContainerReader {
         if self.announced.is_some() || self.is_deleted() {
             self.check_identity().await?;
         }
-        let (count, is_waiting) = (status.restart_count, status.state.waiting.is_some());
-        let is_recent = |end: &&StateDetails| {
-            parse_time(end.finished_at.as_bytes()).is_none_or(|time| Timestamp::now().since(time) < RECENT_CRASH)
-        };
-        let has_crashed = status.last_state.terminated.as_ref().filter(is_recent).is_some();
-        let previous = Run { number: count.saturating_sub(1), is_previous: true, has_ended: true, may_be_later: false };
+
+        let count = status.restart_count;
+        let is_waiting = status.state.waiting.is_some();
+        let has_crashed = status.last_state.terminated.as_ref().is_some_and(is_recent);
+        let has_failed = status.state.terminated.as_ref().is_some_and(|end| is_recent(end) && end.exit_code != 0);
         let has_ended = status.state.running.is_none() || self.has_pod_ended();
+        let previous = Run { number: count.saturating_sub(1), is_previous: true, has_ended: true, may_be_later: false };
         let mut current = Run { number: count, is_previous: false, has_ended, may_be_later: true };
+
         if self.input.repeats_history {
+            // The end of each response ends the history, but this one has two parts.
             if has_crashed && !is_waiting && self.read(previous).await.is_ok() {
                 self.input.repeats_history = true;
             }
             self.read(current).await?;
         }
-        if has_crashed || status.state.terminated.as_ref().filter(is_recent).is_some_and(|end| end.exit_code != 0) {
+
+        // The cause of a crash may precede the last lines, so such runs are read whole.
+        if has_crashed || has_failed {
             self.input.tail = None;
         }
-        if self.announced.is_none() && !self.existed {
+
+        if self.announced.is_none() && self.origin == Origin::New {
             self.input.notify(NoticeKind::Started, "container started");
         }
+
         let (announced, id) = self.announced.get_or_insert_with(|| (count, status.container_id.clone())).clone();
+
         // While a container waits, both requests return the same run.
         let oldest_readable = if is_waiting { count } else { previous.number };
-        let position = &self.input.position;
-        let oldest_unread = position.run.map(|run| run + u64::from(position.ended)).or((!self.existed).then_some(0));
-        if let Some(missed @ 1..) = oldest_unread.map(|unread| oldest_readable.saturating_sub(unread)) {
-            let text = format!(
-                "{} could not be read: it restarted more than once between two looks",
-                format_count(missed, "run")
-            );
-            self.input.notify(NoticeKind::Gap, text);
-            (self.input.position.run, self.input.position.ended) = (Some(oldest_readable), false);
-        }
-        if oldest_readable < count
-            && oldest_unread.map_or(has_crashed || self.context.is_resumed, |unread| unread < count)
+        let oldest_unread = self.oldest_unread_run();
+        if let Some(unread) = oldest_unread
+            && unread < oldest_readable
         {
+            self.skip_runs(unread, oldest_readable);
+        }
+
+        let wants_previous = match oldest_unread {
+            Some(unread) => unread < count,
+            None => has_crashed || self.context.is_resumed,
+        };
+
+        if wants_previous && oldest_readable < count {
             match self.read(previous).await {
                 Ok(Some(End::Closed) | None) => {}
                 Ok(Some(end)) => return Ok(end),
@@ -271,21 +305,54 @@ impl ContainerReader {
                 Err(failure) => return Err(failure),
             }
         }
+
         if announced < count || (has_crashed && !is_waiting && oldest_unread.is_none_or(|unread| unread < count)) {
-            let reason = status.last_state.terminated.as_ref().map(|end| format!(" ({})", end.exit_text()));
-            self.input
-                .notify(NoticeKind::Info, format!("restarted{}, {} time", reason.unwrap_or_default(), ordinal(count)));
+            self.report_restart(status);
         } else if id != status.container_id {
             self.input.position.known_run = None;
         }
         self.announced = Some((count, status.container_id.clone()));
+
+        // The position is ahead of a status that lags behind a restart.
         current.number = count.max(self.input.position.run.unwrap_or(0));
         current.has_ended &= current.number == count;
+
         let end = self.read_current(current).await?;
-        if let Some(ended) = status.state.terminated.as_ref().filter(|_| self.input.position.ended) {
+
+        if self.input.position.ended
+            && let Some(ended) = &status.state.terminated
+        {
             self.input.notify(NoticeKind::Ended, format!("container ended with {}", ended.exit_text()));
         }
         Ok(end)
+    }
+
+    /// The first run with unread lines. `None` before the first look at an existing container.
+    fn oldest_unread_run(&self) -> Option<u64> {
+        let position = &self.input.position;
+        match position.run {
+            Some(run) if position.ended => Some(run + 1),
+            Some(run) => Some(run),
+            None => (self.origin == Origin::New).then_some(0),
+        }
+    }
+
+    /// Reports the runs that the API no longer returns, and moves the position past them.
+    fn skip_runs(&mut self, oldest_unread: u64, oldest_readable: u64) {
+        let runs = format_count(oldest_readable - oldest_unread, "run");
+        let text = format!("{runs} could not be read: it restarted more than once between two looks");
+        self.input.notify(NoticeKind::Gap, text);
+
+        self.input.position.run = Some(oldest_readable);
+        self.input.position.ended = false;
+    }
+
+    fn report_restart(&self, status: &ContainerStatus) {
+        let reason = match &status.last_state.terminated {
+            Some(end) => format!(" ({})", end.exit_text()),
+            None => String::new(),
+        };
+        self.input.notify(NoticeKind::Info, format!("restarted{reason}, {} time", ordinal(status.restart_count)));
     }
 
     /// Reads the current run, which may be the one after that of the status.
@@ -293,12 +360,17 @@ impl ContainerReader {
         if let Some(end) = self.read(run).await? {
             return Ok(end);
         }
+
         // If the previous run has the known lines, this was a restart and not a rotation.
         match self.read(Run { is_previous: true, has_ended: true, ..run }).await {
-            Ok(Some(End::Closed)) if self.input.has_overlapped => (run.number, run.has_ended) = (run.number + 1, false),
+            Ok(Some(End::Closed)) if self.input.has_overlapped => {
+                run.number += 1;
+                run.has_ended = false;
+            }
             Ok(Some(End::Broken)) => return Ok(End::Broken),
             _ => {}
         }
+
         Ok(self.read(Run { may_be_later: false, ..run }).await?.unwrap_or(End::Reopen))
     }
 
@@ -313,9 +385,11 @@ impl ContainerReader {
             Err(SourceError { status: Some(403), .. }) if !self.is_deleted() => return Ok(()),
             body => body?.json().await?,
         };
-        let replaced =
-            SourceError { status: Some(404), ..SourceError::temporary(format!("{:?} is another pod", metadata.name)) };
-        if present.metadata.uid == metadata.uid { Ok(()) } else { Err(replaced) }
+
+        if present.metadata.uid != metadata.uid {
+            return Err(SourceError::temporary(format!("{:?} is another pod", metadata.name)).with_status(404));
+        }
+        Ok(())
     }
 
     /// Explains once per change why a container does not run.
@@ -335,9 +409,13 @@ impl ContainerReader {
             }
             _ => format!("cannot start: {reason}: {message}").trim_end_matches([':', ' ']).to_owned(),
         };
+
         if text != self.waiting_notice {
             self.input.notify(NoticeKind::Warning, &text);
             self.waiting_notice = text;
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

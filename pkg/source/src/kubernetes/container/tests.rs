@@ -1,0 +1,167 @@
+use serde_json::{Value, json};
+
+use super::*;
+use crate::kubernetes::testing::Call::{CurrentLog, FollowLog, GetPod, PreviousLog};
+use crate::kubernetes::testing::{SCRIPT_TIME, Script, Step};
+use crate::testing;
+
+/// A pod whose container `app` has this status.
+fn pod(mut status: Value) -> Arc<Pod> {
+    status["name"] = "app".into();
+    let pod = json!({
+        "metadata": {"name": "web", "namespace": "shop", "uid": "1"},
+        "status": {"phase": "Running", "containerStatuses": [status]},
+    });
+    Arc::new(serde_json::from_value(pod).unwrap())
+}
+
+fn running() -> Arc<Pod> {
+    pod(json!({"state": {"running": {}}}))
+}
+
+fn restarted(count: u64) -> Arc<Pod> {
+    pod(json!({"restartCount": count, "state": {"running": {}}, "lastState": {"terminated": {"exitCode": 1}}}))
+}
+
+/// A log in which each line begins with its second, such as `1 a\n2 b\n`.
+fn log(lines: &str) -> String {
+    lines.split_inclusive('\n').map(|line| format!("2024-01-01T00:00:0{}", line.replacen(' ', "Z ", 1))).collect()
+}
+
+fn identity(uid: &str) -> Step {
+    (GetPod, 200, json!({"metadata": {"uid": uid}}).to_string())
+}
+
+struct Outcome {
+    lines: Vec<String>,
+    notices: Vec<String>,
+    gaps: u64,
+    requests: Vec<String>,
+}
+
+/// Runs a reader until the script has ended.
+async fn follow(updates: watch::Receiver<Arc<Pod>>, origin: Origin, steps: Vec<Step>) -> Outcome {
+    let context = testing::context(|_| {});
+    let script = Script::new(steps);
+    let reader = ContainerReader::new(&context, &script.api(), updates, "app", origin);
+    let _still_reading = timeout(SCRIPT_TIME, Box::pin(reader.run(Handover::default()))).await;
+
+    Outcome {
+        requests: script.finish(),
+        lines: testing::deliver(&context.sink).into_iter().map(|(_, line)| line).collect(),
+        notices: testing::notices(&context.sink),
+        gaps: context.sink.ledger().sum(|counts| counts.gaps),
+    }
+}
+
+/// Like [`follow`], for a pod that existed at the start and does not change.
+async fn follow_existing(pod: Arc<Pod>, steps: Vec<Step>) -> Outcome {
+    let sender = watch::Sender::new(pod);
+    follow(sender.subscribe(), Origin::Existing, steps).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn reconnect_overlaps_without_repeats() {
+    let steps = vec![(FollowLog, 200, log("1 a\n2 b\n")), identity("1"), (FollowLog, 200, log("1 a\n2 b\n3 c\n"))];
+    let outcome = follow_existing(running(), steps).await;
+
+    assert_eq!(outcome.lines, ["a", "b", "c"]);
+    assert_eq!(outcome.gaps, 0);
+    assert!(outcome.requests[2].ends_with("sinceTime=2024-01-01T00%3A00%3A01Z"), "{:?}", outcome.requests);
+}
+
+#[tokio::test(start_paused = true)]
+async fn response_that_ends_within_a_line_is_completed() {
+    let steps = vec![(FollowLog, 200, log("1 a\n2 ha")), identity("1"), (FollowLog, 200, log("1 a\n2 half\n"))];
+
+    assert_eq!(follow_existing(running(), steps).await.lines, ["a", "half"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn restart_before_its_status_loses_no_line() {
+    let steps = vec![
+        (FollowLog, 200, log("1 a\n")),
+        identity("1"),
+        (FollowLog, 200, log("5 next run\n")),
+        (PreviousLog, 200, log("1 a\n2 last words\n")),
+        (FollowLog, 200, log("5 next run\n")),
+    ];
+
+    let outcome = follow_existing(running(), steps).await;
+
+    assert_eq!(outcome.lines, ["a", "last words", "next run"]);
+    assert_eq!(outcome.gaps, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rotation_past_the_known_lines_is_a_gap() {
+    let steps = vec![
+        (FollowLog, 200, log("1 a\n")),
+        identity("1"),
+        (FollowLog, 200, log("5 e\n")),
+        (PreviousLog, 400, "previous terminated container not found".to_owned()),
+        (FollowLog, 200, log("5 e\n")),
+    ];
+
+    let outcome = follow_existing(running(), steps).await;
+
+    assert_eq!(outcome.lines, ["a", "e"]);
+    assert_eq!(outcome.gaps, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn recent_crash_is_read_before_the_current_run() {
+    let steps = vec![(PreviousLog, 200, log("1 panic\n")), (FollowLog, 200, log("2 starting\n"))];
+    let outcome = follow_existing(restarted(1), steps).await;
+
+    assert_eq!(outcome.lines, ["panic", "starting"]);
+    assert_eq!(outcome.notices, ["restarted (exit code 1), 1st time"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn runs_that_the_api_has_forgotten_are_a_gap() {
+    let sender = watch::Sender::new(restarted(3));
+    let steps = vec![(PreviousLog, 200, log("1 third\n")), (FollowLog, 200, log("2 fourth\n"))];
+    let outcome = follow(sender.subscribe(), Origin::New, steps).await;
+
+    assert_eq!(outcome.lines, ["third", "fourth"]);
+    assert_eq!(outcome.gaps, 1);
+    assert!(outcome.notices[1].starts_with("2 runs could not be read"), "{:?}", outcome.notices);
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleted_log_of_the_previous_run_is_a_gap() {
+    let steps = vec![(PreviousLog, 200, "unable to retrieve logs".to_owned()), (FollowLog, 200, log("2 b\n"))];
+    let outcome = follow_existing(restarted(1), steps).await;
+
+    assert_eq!(outcome.lines, ["b"]);
+    assert_eq!(outcome.gaps, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn ended_container_is_read_once_to_its_last_byte() {
+    let ended = pod(json!({"state": {"terminated": {"exitCode": 137, "reason": "OOMKilled"}}}));
+    let outcome = follow_existing(ended, vec![(CurrentLog, 200, log("1 a\n2 no newline"))]).await;
+
+    assert_eq!(outcome.lines, ["a", "no newline"]);
+    assert_eq!(outcome.notices, ["container ended with exit code 137, OOMKilled"]);
+    assert_eq!(outcome.requests.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_pod_with_the_same_name_is_not_read() {
+    let of_deleted_pod = watch::Sender::new(running()).subscribe();
+    let outcome = follow(of_deleted_pod, Origin::Existing, vec![identity("2")]).await;
+
+    assert_eq!(outcome.requests.len(), 1);
+    assert_eq!(outcome.notices, ["lines may be missing: the pod was deleted before it was read to its end"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_container_is_explained_without_requests() {
+    let waiting = pod(json!({"state": {"waiting": {"reason": "ErrImagePull", "message": "no such image"}}}));
+    let outcome = follow_existing(waiting, Vec::new()).await;
+
+    assert_eq!(outcome.notices, ["cannot start: ErrImagePull: no such image"]);
+    assert!(outcome.requests.is_empty());
+}
