@@ -8,6 +8,8 @@
 mod client;
 mod config;
 mod discovery;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
 mod http;
 mod positions;
 mod receivers;

@@ -25,7 +25,13 @@ enum Action {
     LabelKeep,
 }
 
-/// The first [`WITH_TARGET`] need a `target_label`.
+impl Action {
+    fn needs_target(self) -> bool {
+        use Action::{DropEqual, HashMod, KeepEqual, Lowercase, Replace, Uppercase};
+        matches!(self, Replace | Lowercase | Uppercase | HashMod | KeepEqual | DropEqual)
+    }
+}
+
 const ACTIONS: [(&str, Action); 11] = [
     ("replace", Action::Replace),
     ("lowercase", Action::Lowercase),
@@ -39,7 +45,6 @@ const ACTIONS: [(&str, Action); 11] = [
     ("labeldrop", Action::LabelDrop),
     ("labelkeep", Action::LabelKeep),
 ];
-const WITH_TARGET: usize = 6;
 
 struct Rule {
     action: Action,
@@ -57,15 +62,16 @@ impl Rule {
         let text = |key: &str, default: &str| {
             if item.get(key).exists() { item.get(key).text().unwrap_or_default() } else { default }.to_owned()
         };
-        let index =
-            if item.get("action").is_set() { item.get("action").choice(&ACTIONS.map(|(name, _)| name))? } else { 0 };
-        let (action, modulus, pattern) =
-            (ACTIONS[index].1, item.get("modulus").number().unwrap_or(0), text("regex", "(.*)"));
+        let action = if item.get("action").is_set() { item.get("action").choose(&ACTIONS)? } else { Action::Replace };
+        let modulus = item.get("modulus").number().unwrap_or(0);
+        let pattern = text("regex", "(.*)");
+
         if action == Action::HashMod && modulus == 0 {
             item.error("hashmod needs a modulus");
         }
-        let target = if index < WITH_TARGET { item.get("target_label").required()? } else { "" };
-        if index < WITH_TARGET && !(action == Action::Replace && target.contains('$')) {
+
+        let target = if action.needs_target() { item.get("target_label").required()? } else { "" };
+        if action.needs_target() && !(action == Action::Replace && target.contains('$')) {
             item.get("target_label").check_label_name(target);
         }
         item.get("regex").check(tailwater_golang::regex::validate(&pattern))?;
@@ -122,12 +128,13 @@ impl Rule {
                 mapped.map(|([name], value)| [name, value.clone()]).collect()
             }
         };
+
         for [name, value] in changes.into_iter().filter(|[name, _]| is_label_name(name)) {
             if value.is_empty() {
-                labels.remove(&name)
+                labels.remove(&name);
             } else {
-                labels.insert(name, value)
-            };
+                labels.insert(name, value);
+            }
         }
         true
     }

@@ -53,7 +53,7 @@ pub struct OAuth2 {
     pub token_url: String,
     /// The name of the client.
     pub client_id: String,
-    /// Its password.
+    /// The password of the client.
     pub client_secret: Secret,
     /// Further fields of the request.
     pub parameters: Vec<(String, String)>,
@@ -74,10 +74,13 @@ pub enum Authorization {
 
 impl Authorization {
     pub(super) fn parse(item: &Item<'_>) -> Option<Self> {
-        let (basic, own, oauth2) = (item.get("basic_auth"), item.get("authorization"), item.get("oauth2"));
+        let basic = item.get("basic_auth");
+        let own = item.get("authorization");
+        let oauth2 = item.get("oauth2");
         basic.keys("username username_file password password_file");
         own.keys("type credentials credentials_file");
         oauth2.keys("client_id client_secret client_secret_file token_url scopes endpoint_params tls_config");
+
         let or_empty = |item: &Item<'_>, key| Secret::parse(item, key).unwrap_or(Secret::Text(String::new()));
         let scopes = Some(oauth2.get("scopes").texts().join(" ")).filter(|scopes| !scopes.is_empty());
         let parameters = oauth2.get("endpoint_params").pairs().into_iter();
@@ -97,6 +100,7 @@ impl Authorization {
                 }))
             }),
         ];
+
         if all.iter().flatten().count() > 1 {
             item.error("use only one of basic_auth, bearer_token, authorization and oauth2");
         }
@@ -111,7 +115,7 @@ pub struct Tls {
     pub ca_file: Option<PathBuf>,
     /// The client's certificate.
     pub cert_file: Option<PathBuf>,
-    /// Its key.
+    /// The private key of `cert_file`.
     pub key_file: Option<PathBuf>,
     /// The name in the server's certificate, if it is not the host.
     pub server_name: Option<String>,
@@ -125,11 +129,15 @@ impl Tls {
         for key in ["ca", "cert", "key"].into_iter().filter(|key| item.get(key).string().is_some()) {
             item.get(key).error(format!("is not supported. Save it in a file, and name that with {key}_file"));
         }
-        let [ca_file, cert_file, key_file] =
-            ["ca_file", "cert_file", "key_file"].map(|key| item.get(key).string().map(PathBuf::from));
-        let (server_name, skips_verification) =
-            (item.get("server_name").string(), item.get("insecure_skip_verify").is_true());
-        Self { ca_file, cert_file, key_file, server_name, skips_verification }
+
+        let path = |key| item.get(key).string().map(PathBuf::from);
+        Self {
+            ca_file: path("ca_file"),
+            cert_file: path("cert_file"),
+            key_file: path("key_file"),
+            server_name: item.get("server_name").string(),
+            skips_verification: item.get("insecure_skip_verify").is_true(),
+        }
     }
 }
 
@@ -140,9 +148,9 @@ pub struct Client {
     pub url: String,
     /// The tenant of entries that have none.
     pub tenant: Option<String>,
-    /// Its credentials.
+    /// The credentials, unless the URL has them.
     pub authorization: Option<Authorization>,
-    /// Its TLS settings.
+    /// The settings for `https` URLs.
     pub tls: Tls,
     /// The URL of an HTTP proxy.
     pub proxy: Option<String>,
@@ -160,11 +168,14 @@ pub struct Client {
 
 impl Client {
     fn parse(item: &Item<'_>, overrides: &Overrides) -> Option<Self> {
-        let (url, backoff) = (item.keys(&format!("{KEYS} {HTTP_KEYS}")).get("url"), item.get("backoff_config"));
+        item.keys(&format!("{KEYS} {HTTP_KEYS}"));
+        let url = item.get("url");
+        let backoff = item.get("backoff_config");
         backoff.keys("min_period max_period max_retries");
         if backoff.get("max_retries").number::<u64>().is_some() {
             backoff.get("max_retries").note("has no effect: a batch is sent until the server decides on it");
         }
+
         match url.required() {
             Some(text) if text.contains("${") && !overrides.expands_variables => {
                 url.warn("has a variable, which only -config.expand-env=true replaces");
@@ -177,6 +188,7 @@ impl Client {
             }
             _ => {}
         }
+
         let first =
             backoff.get("min_period").duration().unwrap_or(Duration::from_millis(500)).max(Duration::from_millis(1));
         let longest = backoff.get("max_period").duration().unwrap_or(MAX_BACKOFF).min(MAX_BACKOFF).max(first);
@@ -184,6 +196,7 @@ impl Client {
         let labels: std::collections::BTreeMap<_, _> =
             labels.map(|(name, value)| (name.into(), value.into())).collect();
         let headers = item.get("headers").pairs().into_iter();
+
         Some(Self {
             tenant: item.get("tenant_id").string(),
             authorization: Authorization::parse(item),
@@ -209,9 +222,14 @@ impl Client {
 
 /// The clients of the file, and that of the flags.
 pub(super) fn parse_all(root: &Item<'_>, overrides: &Overrides, findings: &Findings) -> Vec<Client> {
-    let (mut flags, single) = (Node::default(), root.get("client"));
-    overrides.client.iter().for_each(|(path, value)| flags.value.set(&format!("client.{path}"), value));
-    let (mut items, flags) = (root.get("clients").list(), findings.root(&flags).get("client"));
+    let mut flags = Node::default();
+    let single = root.get("client");
+    for (path, value) in &overrides.client {
+        flags.value.set(&format!("client.{path}"), value);
+    }
+
+    let mut items = root.get("clients").list();
+    let flags = findings.root(&flags).get("client");
     items.extend([single, flags].into_iter().filter(|item| item.get("url").is_set()));
     if items.is_empty() && !overrides.mode.is_dry_run {
         root.get("clients").error("there is no client; name a server with `clients: [{url: …}]` or -client.url");

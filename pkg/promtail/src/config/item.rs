@@ -13,6 +13,8 @@ use tailwater_yaml::{Node, Position, Yaml};
 /// Further findings are left out.
 const MAX_FINDINGS: usize = 200;
 
+/// The part of an unknown name that is compared with the known ones.
+const MAX_COMPARED_BYTES: usize = 64;
 /// The weight of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
@@ -27,7 +29,7 @@ pub enum Severity {
 /// A remark on a place in a file.
 #[derive(Clone, Debug)]
 pub struct Finding {
-    /// Its weight.
+    /// The effect on loading the file.
     pub severity: Severity,
     /// The file with line and column, or the command line.
     pub place: String,
@@ -38,7 +40,11 @@ pub struct Finding {
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let severity = ["note", "warning", "error"][self.severity as usize];
+        let severity = match self.severity {
+            Severity::Note => "note",
+            Severity::Warning => "warning",
+            Severity::Error => "error",
+        };
         write!(f, "{}: {severity}: {}", self.place, self.text)
     }
 }
@@ -168,11 +174,17 @@ impl<'a> Item<'a> {
         if !matches!(map, Yaml::Map(_)) {
             self.error("write keys with values here");
         }
-        let (mut pairs, mut seen) = (Vec::new(), HashSet::new());
+
+        let mut pairs = Vec::new();
+        let mut seen = HashSet::new();
         for (key, value) in map.pairs() {
             let name = key.value.text().unwrap_or_default();
             let child = self.child(name, Some(value), key.position);
-            if seen.insert(name) { pairs.push((name, child)) } else { child.error("the key stands twice") }
+            if seen.insert(name) {
+                pairs.push((name, child));
+            } else {
+                child.error("the key stands twice");
+            }
         }
         pairs
     }
@@ -185,10 +197,16 @@ impl<'a> Item<'a> {
             (_, Some(suffix)) => name.ends_with(suffix),
             _ => self.is_key(name, key),
         };
-        for (name, item) in self.pairs().iter().filter(|(name, _)| !known.split(' ').any(|key| is_match(name, key))) {
-            match self.is_lenient {
-                true => item.warn(format!("unknown key, ignored as in Promtail{}", suggestion(name, known))),
-                false => item.error(format!("unknown key{}", suggestion(name, known))),
+
+        for (name, item) in self.pairs() {
+            if known.split(' ').any(|key| is_match(name, key)) {
+                continue;
+            }
+
+            if self.is_lenient {
+                item.warn(format!("unknown key, ignored as in Promtail{}", suggestion(name, known)));
+            } else {
+                item.error(format!("unknown key{}", suggestion(name, known)));
             }
         }
         self
@@ -198,6 +216,7 @@ impl<'a> Item<'a> {
         if self.is_set() && !self.is_list() {
             self.error("write a list here, each item after a dash");
         }
+
         let items = self.node.iter().flat_map(|node| node.value.items()).enumerate();
         let item = |(index, node): (usize, &'a Node)| Self {
             node: Some(node),
@@ -229,11 +248,18 @@ impl<'a> Item<'a> {
         self.list().iter().filter_map(Self::text).map(str::to_owned).collect()
     }
 
-    /// One of `choices`, as its index.
-    pub(crate) fn choice(&self, choices: &[&str]) -> Option<usize> {
+    /// One of `names`, in any case.
+    pub(crate) fn choice(&self, names: &[&'static str]) -> Option<&'static str> {
         let text = self.string()?;
-        let index = choices.iter().position(|choice| choice.eq_ignore_ascii_case(&text));
-        index.or_else(|| self.fail(format!("{text:?} is none of {}", choices.join(", "))))
+        let found = names.iter().copied().find(|name| name.eq_ignore_ascii_case(&text));
+        found.or_else(|| self.fail(format!("{text:?} is none of {}", names.join(", "))))
+    }
+
+    /// The value that `choices` has for the text.
+    pub(crate) fn choose<T: Copy>(&self, choices: &[(&'static str, T)]) -> Option<T> {
+        let names: Vec<_> = choices.iter().map(|(name, _)| *name).collect();
+        let chosen = self.choice(&names)?;
+        choices.iter().find(|(name, _)| *name == chosen).map(|(_, value)| *value)
     }
 
     pub(crate) fn flag(&self) -> Option<bool> {
@@ -259,6 +285,7 @@ impl<'a> Item<'a> {
         if text.parse::<i64>().is_ok_and(|number| (1..1_000_000).contains(&number)) {
             self.warn(format!("{text} has no unit and means nanoseconds; write for example {text}s"));
         }
+
         let nanos = duration::parse_go(text).ok().or_else(|| text.parse().ok());
         let parsed = nanos.map(|nanos| Duration::from_nanos(nanos.max(0) as u64));
         parsed
@@ -271,8 +298,10 @@ impl<'a> Item<'a> {
         let text = self.text()?.to_ascii_lowercase();
         let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
         let exponent = ["", "k", "m", "g", "t"].iter().position(|known| *known == unit.trim_end_matches(['b', 'i']));
-        let size = number.trim().parse::<f64>().ok().zip(exponent).map(|(n, e)| (n * 1024_f64.powi(e as i32)) as usize);
-        size.or_else(|| self.fail(format!("{text:?} is no size; write for example 256KB")))
+        match (number.trim().parse::<f64>(), exponent) {
+            (Ok(number), Some(exponent)) => Some((number * 1024_f64.powi(exponent as i32)) as usize),
+            _ => self.fail(format!("{text:?} is no size; write for example 256KB")),
+        }
     }
 
     /// Labels with valid names. Those without a value are empty.
@@ -297,17 +326,8 @@ pub(crate) fn is_label_name(name: &str) -> bool {
 
 /// The question whether a similar one of the `known` names was meant, or all of them.
 pub(crate) fn suggestion(name: &str, known: &str) -> String {
-    let distance = |known: &str| {
-        let mut row: Vec<_> = (0..=known.len()).collect();
-        for (index, a) in name.bytes().take(64).enumerate() {
-            let mut diagonal = std::mem::replace(&mut row[0], index + 1);
-            for (at, b) in known.bytes().enumerate() {
-                let best = (diagonal + usize::from(a != b)).min(row[at] + 1).min(row[at + 1] + 1);
-                diagonal = std::mem::replace(&mut row[at + 1], best);
-            }
-        }
-        row[known.len()]
-    };
+    let name = name.bytes().take(MAX_COMPARED_BYTES).collect::<Vec<_>>();
+    let distance = |known: &str| strsim::generic_levenshtein(&name, &known.as_bytes().to_vec());
     let names = || known.split(' ').filter(|key| !key.is_empty() && !key.contains('*'));
     match names().min_by_key(|key| distance(key)) {
         Some(key) if distance(key) <= 1 + key.len() / 4 => format!("; did you mean {key}?"),

@@ -1,5 +1,6 @@
 //! An item of `scrape_configs`: its source, its rules and its stages.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,13 +74,14 @@ pub(crate) struct JobConfig {
 impl JobConfig {
     pub(super) fn parse(item: &Item<'_>, surroundings: &Surroundings) -> Option<Self> {
         let name = item.get("job_name").required().unwrap_or_default();
-        let (item, rules) = (&item.named(name), item.named(name).get("relabel_configs"));
+        let item = &item.named(name);
         item.keys(KEYS);
         if item.get("entry_parser").is_set() {
             item.get("entry_parser").note("is ignored; the stages `docker` and `cri` parse the files of containers");
         }
-        let (rules, has_key) = (Rules::parse(&rules), |key: &&str| is_given(&item.get(key)));
-        let key = SOURCES.into_iter().find(has_key);
+
+        let rules = Rules::parse(&item.get("relabel_configs"));
+        let key = SOURCES.into_iter().find(|key| is_given(&item.get(key)));
         let mut labels = key.filter(|key| !key.ends_with("_configs")).map(|key| item.get(key).get("labels").labels());
         let source = match key {
             _ if surroundings.mode.reads_stdin => {
@@ -94,50 +96,40 @@ impl JobConfig {
             }
             None => item.fail("the job has no source; add static_configs, journal, syslog or docker_sd_configs"),
         };
+
         let labels =
             labels.unwrap_or_else(|| if surroundings.mode.reads_stdin { stdin_labels() } else { Discovered::new() });
         let mut scope = Scope::new(name, surroundings);
         scope.has_plain_lines = matches!(source, Some(Source::Docker(_)));
         scope.values.extend(labels.keys().cloned().chain(rules.targets()));
         scope.has_unknown_values = rules.maps_labels() || matches!(source, Some(Source::Push(_)));
+
         if let Some(Source::Files(discovery, _)) = &source {
             scope
                 .values
                 .extend(discovery.fixed.iter().flat_map(Discovered::keys).cloned().chain(["filename".to_owned()]));
             scope.has_unknown_values |= !discovery.files.is_empty();
         }
+
         let before_stages = scope.values.clone();
         scope.parse_stages(&item.get("pipeline_stages"));
-        for label in item.get("relabel_configs").list().iter().flat_map(|rule| rule.get("source_labels").list()) {
-            match label.text().unwrap_or_default() {
-                "__meta_docker_image" | "__meta_docker_container_image" => {
-                    label.warn("Docker's discovery has no such label")
-                }
-                name if name
-                    .strip_prefix("__syslog_")
-                    .is_some_and(|rest| !rest.starts_with("message_") && !rest.starts_with("connection_")) =>
-                {
-                    label.warn(
-                        "syslog has no such label; its names begin with __syslog_message_ or __syslog_connection_",
-                    );
-                }
-                name if scope.labels.contains(name) && !before_stages.contains(name) => {
-                    label.warn(format!("{name} is empty here: rules run before the stage that sets it"));
-                }
-                _ => {}
-            }
-        }
+        warn_of_empty_source_labels(&item.get("relabel_configs"), &scope.labels, &before_stages);
+
         let encoding = item.get("encoding");
         let encoding = encoding.string().and_then(|name| encoding.check(EncodingChoice::parse(&name)));
         let (stage_names, pipeline) = scope.finish();
-        let (name, rules, encoding) = (name.to_owned(), Arc::new(rules), encoding.unwrap_or(EncodingChoice::Auto));
+        let name = name.to_owned();
+        let rules = Arc::new(rules);
+        let encoding = encoding.unwrap_or(EncodingChoice::Auto);
         Some(Self { name, source: source?, labels, rules, encoding, pipeline, stage_names })
     }
 
     /// The job for standard input if the file has none.
     pub(super) fn of_stdin(surroundings: &Surroundings) -> Self {
-        let ((stage_names, pipeline), rules) = (Scope::new("stdin", surroundings).finish(), Arc::default());
-        let (name, encoding) = ("stdin".to_owned(), EncodingChoice::Auto);
+        let (stage_names, pipeline) = Scope::new("stdin", surroundings).finish();
+        let rules = Arc::default();
+        let name = "stdin".to_owned();
+        let encoding = EncodingChoice::Auto;
         Self { name, source: Source::Stdin, labels: stdin_labels(), rules, encoding, pipeline, stage_names }
     }
 
@@ -157,6 +149,24 @@ impl JobConfig {
             Source::Stdin => "standard input".to_owned(),
         };
         if self.stage_names.is_empty() { source } else { format!("{source}; stages: {}", self.stage_names.join(", ")) }
+    }
+}
+
+/// Warns of rules that read a label which can never have a value when they run.
+fn warn_of_empty_source_labels(rules: &Item<'_>, set_by_stages: &BTreeSet<String>, before_stages: &BTreeSet<String>) {
+    for label in rules.list().iter().flat_map(|rule| rule.get("source_labels").list()) {
+        let name = label.text().unwrap_or_default();
+        let is_unknown_to_syslog = name
+            .strip_prefix("__syslog_")
+            .is_some_and(|rest| !rest.starts_with("message_") && !rest.starts_with("connection_"));
+
+        if matches!(name, "__meta_docker_image" | "__meta_docker_container_image") {
+            label.warn("Docker's discovery has no such label");
+        } else if is_unknown_to_syslog {
+            label.warn("syslog has no such label; its names begin with __syslog_message_ or __syslog_connection_");
+        } else if set_by_stages.contains(name) && !before_stages.contains(name) {
+            label.warn(format!("{name} is empty here: rules run before the stage that sets it"));
+        }
     }
 }
 
@@ -184,33 +194,17 @@ fn refuse_unsupported(job: &Item<'_>) -> bool {
 }
 
 fn parse_source(job: &Item<'_>, key: &str, rules: &Rules) -> Option<Source> {
-    let (item, is_files) = (job.get(key), SOURCES[..FILE_SOURCES].contains(&key));
+    let item = job.get(key);
+    let is_files = SOURCES[..FILE_SOURCES].contains(&key);
     let others = SOURCES[FILE_SOURCES..].iter().chain(&["windows_events"]);
     for other in others.filter(|other| **other != key && is_given(&job.get(other))) {
         job.get(other).warn(format!("is left out, as in Promtail: a job has one source, and {key} comes first"));
     }
+
     let listener = |address| Listener { address, uses_incoming_time: item.get("use_incoming_timestamp").is_true() };
     Some(match key {
         _ if is_files => parse_files(job, rules)?,
-        "journal" => {
-            item.keys("path max_age matches labels json");
-            let matches =
-                item.get("matches").text().unwrap_or_default().split_whitespace().map(str::to_owned).collect();
-            let max_age = item.get("max_age").duration().unwrap_or(Duration::from_secs(7 * 3600));
-            let journal = scrape::Journal { matches, max_age, is_json: item.get("json").is_true() };
-            if !journal
-                .matches
-                .iter()
-                .all(|one| one.starts_with(|c: char| c == '_' || c.is_alphanumeric()) && one.contains('='))
-            {
-                item.get("matches").error("write FIELD=value, with spaces between several");
-            }
-            let path = std::env::var_os("PATH").unwrap_or_default();
-            if !std::env::split_paths(&path).any(|folder| folder.join("journalctl").exists()) {
-                item.warn("needs the program journalctl, which is not on the PATH");
-            }
-            Source::Journal(journal, item.get("path").string().map(PathBuf::from))
-        }
+        "journal" => parse_journal(&item),
         "syslog" => Source::Syslog(parse_syslog(&item, rules)?),
         "loki_push_api" => {
             item.keys("server labels use_incoming_timestamp max_send_msg_size");
@@ -224,6 +218,25 @@ fn parse_source(job: &Item<'_>, key: &str, rules: &Rules) -> Option<Source> {
     })
 }
 
+fn parse_journal(item: &Item<'_>) -> Source {
+    item.keys("path max_age matches labels json");
+    let matches = item.get("matches").text().unwrap_or_default().split_whitespace().map(str::to_owned).collect();
+    let max_age = item.get("max_age").duration().unwrap_or(Duration::from_secs(7 * 3600));
+    let journal = scrape::Journal { matches, max_age, is_json: item.get("json").is_true() };
+
+    let is_match = |one: &String| one.starts_with(|c: char| c == '_' || c.is_alphanumeric()) && one.contains('=');
+    if !journal.matches.iter().all(is_match) {
+        item.get("matches").error("write FIELD=value, with spaces between several");
+    }
+
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    if !std::env::split_paths(&path).any(|folder| folder.join("journalctl").exists()) {
+        item.warn("needs the program journalctl, which is not on the PATH");
+    }
+
+    Source::Journal(journal, item.get("path").string().map(PathBuf::from))
+}
+
 /// An address without a host stands for all interfaces.
 fn with_host(address: &str) -> String {
     if address.starts_with(':') { format!("0.0.0.0{address}") } else { address.to_owned() }
@@ -234,11 +247,14 @@ fn parse_syslog(item: &Item<'_>, rules: &Rules) -> Option<scrape::Syslog> {
         "listen_address listen_protocol syslog_format idle_timeout max_message_length labels use_incoming_timestamp \
          use_rfc5424_message label_structured_data tls_config",
     );
+
     // Every form and length is taken, and keepalives find dead connections.
     item.get("syslog_format").choice(&["rfc5424", "rfc3164"]);
     item.get("idle_timeout").duration();
     item.get("max_message_length").size();
-    let (is_udp, settings) = (item.get("listen_protocol").choice(&["tcp", "udp"]) == Some(1), item.get("tls_config"));
+
+    let is_udp = item.get("listen_protocol").choice(&["tcp", "udp"]) == Some("udp");
+    let settings = item.get("tls_config");
     let tls = match Tls::parse(&settings) {
         Tls { cert_file: Some(certificate), key_file: Some(key), ca_file, .. } if !is_udp => {
             settings.check(scrape::syslog_tls(&certificate, &key, ca_file.as_deref()))
@@ -246,6 +262,7 @@ fn parse_syslog(item: &Item<'_>, rules: &Rules) -> Option<scrape::Syslog> {
         Tls { cert_file: None, key_file: None, ca_file: None, .. } => None,
         _ => settings.fail("needs cert_file, key_file and TCP"),
     };
+
     Some(scrape::Syslog {
         is_udp,
         uses_incoming_time: item.get("use_incoming_timestamp").is_true(),
@@ -263,13 +280,14 @@ fn parse_engine(item: &Item<'_>) -> Option<(String, String)> {
     if item.get("tls_config").is_set() || Authorization::parse(item).is_some() {
         item.error("credentials and TLS are not supported here. Set DOCKER_TLS_VERIFY and DOCKER_CERT_PATH instead");
     }
-    let mut filters = std::collections::BTreeMap::<_, Vec<_>>::new();
+
+    let mut filters = BTreeMap::<_, Vec<_>>::new();
     for filter in item.get("filters").list() {
-        filters
-            .entry(filter.keys("name values").get("name").required()?)
-            .or_default()
-            .extend(filter.get("values").texts());
+        filter.keys("name values");
+        let name = filter.get("name").required()?;
+        filters.entry(name).or_default().extend(filter.get("values").texts());
     }
+
     let filters = if filters.is_empty() { String::new() } else { serde_json::to_string(&filters).ok()? };
     Some((item.get("host").required()?.replacen("http://", "tcp://", 1), filters))
 }
@@ -283,26 +301,35 @@ fn parse_files(job: &Item<'_>, rules: &Rules) -> Option<Source> {
         }
         discovery.fixed.extend(targets);
     }
+
     for item in job.get("file_sd_configs").list() {
         item.keys("files refresh_interval").get("refresh_interval").duration();
         discovery.files.extend(item.get("files").texts());
     }
+
     for item in job.get("kubernetes_sd_configs").list() {
         discovery.pods.extend(parse_cluster(&item).unwrap_or_default());
         if !rules.targets().any(|name| name == "__path__") {
             item.warn("no rule of relabel_configs makes __path__, so no file is read");
         }
     }
+
     let item = job.get("decompression");
     item.keys("enabled format initial_delay");
     let mut decompression = None;
     if item.get("enabled").is_true() {
         item.get("format").required()?;
-        let formats = [Compression::Gzip, Compression::Gzip, Compression::Zlib, Compression::Bzip2];
-        let format = formats[item.get("format").choice(&["gz", "tar.gz", "z", "bz2"])?];
+        let format = item.get("format").choose(&[
+            ("gz", Compression::Gzip),
+            ("tar.gz", Compression::Gzip),
+            ("z", Compression::Zlib),
+            ("bz2", Compression::Bzip2),
+        ])?;
+
         decompression =
             Some(Decompression { format, initial_delay: item.get("initial_delay").duration().unwrap_or_default() });
     }
+
     Some(Source::Files(discovery, decompression))
 }
 
@@ -315,17 +342,25 @@ fn parse_cluster(item: &Item<'_>) -> Option<Vec<Pods>> {
     if item.get("attach_metadata").get("node").is_true() {
         item.get("attach_metadata").warn("is ignored, so the labels of the node are empty");
     }
+
     let server = item.get("api_server").string().map(|url| api_server(item, url));
-    let (mut labels, mut fields) = (Vec::new(), vec![format!("spec.nodeName={}", discovery::host_name())]);
+    let mut labels = Vec::new();
+    let mut fields = vec![format!("spec.nodeName={}", discovery::host_name())];
     for selector in item.get("selectors").list() {
         labels.extend(selector.keys("role label field").get("label").string());
         fields.extend(selector.get("field").string());
     }
+
     let namespaces = item.get("namespaces");
     let mut names: Vec<_> = namespaces.keys("names own_namespace").get("names").texts().into_iter().map(Some).collect();
-    names.extend(namespaces.get("own_namespace").is_true().then_some(None));
-    let all_namespaces = names.is_empty();
-    names.extend(all_namespaces.then_some(None));
+    let has_own = namespaces.get("own_namespace").is_true();
+    let all_namespaces = names.is_empty() && !has_own;
+
+    // An entry without a name stands for the own namespace, or for all.
+    if has_own || all_namespaces {
+        names.push(None);
+    }
+
     let kubeconfig = item.get("kubeconfig_file").string().map(PathBuf::from);
     let options = KubernetesOptions { server, kubeconfig, all_namespaces, ..KubernetesOptions::default() };
     let pods = |namespace| (KubernetesOptions { namespace, ..options.clone() }, labels.join(","), fields.join(","));
@@ -333,7 +368,8 @@ fn parse_cluster(item: &Item<'_>) -> Option<Vec<Pods>> {
 }
 
 fn api_server(item: &Item<'_>, url: String) -> ApiServer {
-    let (tls, path) = (Tls::parse(&item.get("tls_config")), |path: &Path| path.display().to_string());
+    let tls = Tls::parse(&item.get("tls_config"));
+    let path = |path: &Path| path.display().to_string();
     let map = |fields: &[(&str, Option<String>)]| -> Map<_, _> {
         fields.iter().filter_map(|(name, value)| Some(((*name).to_owned(), Value::from(value.clone()?)))).collect()
     };
@@ -343,11 +379,13 @@ fn api_server(item: &Item<'_>, url: String) -> ApiServer {
         ("tls-server-name", tls.server_name),
         ("proxy-url", item.get("proxy_url").string()),
     ]);
+
     cluster.insert("insecure-skip-tls-verify".to_owned(), tls.skips_verification.into());
     let mut user = vec![
         ("client-certificate", tls.cert_file.as_deref().map(path)),
         ("client-key", tls.key_file.as_deref().map(path)),
     ];
+
     match Authorization::parse(item) {
         Some(Authorization::Token(_, Secret::Text(token))) => user.push(("token", Some(token))),
         Some(Authorization::Token(_, Secret::File(file))) => user.push(("tokenFile", Some(path(&file)))),
@@ -357,5 +395,6 @@ fn api_server(item: &Item<'_>, url: String) -> ApiServer {
         Some(Authorization::OAuth2(_)) => item.error("oauth2 is not supported here; use kubeconfig_file"),
         None => {}
     }
+
     ApiServer { cluster, user: map(&user) }
 }

@@ -30,6 +30,7 @@ const SERVER_KEYS: &str = "http_listen_port http_listen_address http_listen_netw
 /// Returns true if a text has the keys of a Promtail file at its top.
 pub fn is_promtail_file(text: &str) -> bool {
     const MARKS: [&str; 3] = ["scrape_configs", "clients", "client"];
+
     // Variables may make the text invalid until they are replaced.
     if text.lines().any(|line| line.split_once(':').is_some_and(|(key, _)| MARKS.contains(&key))) {
         return true;
@@ -61,7 +62,7 @@ pub struct Overrides {
     pub client: Vec<(String, String)>,
     /// Labels for all clients.
     pub labels: BTreeMap<String, String>,
-    /// The way of running.
+    /// Standard input, dry run and inspection.
     pub mode: Mode,
 }
 
@@ -87,14 +88,22 @@ impl Server {
         if item.get("http_tls_config").get("cert_file").string().is_some() {
             item.get("http_tls_config").error("TLS is not supported on this port. Remove it, and put a proxy in front");
         }
-        let (host, port) = (item.get("http_listen_address").string(), item.get("http_listen_port").number::<u16>());
-        let host =
-            host.map_or("0.0.0.0".to_owned(), |host| if host.contains(':') { format!("[{host}]") } else { host });
+
+        let host = item.get("http_listen_address").string();
+        let port = item.get("http_listen_port").number::<u16>();
+        let host = match host {
+            None => "0.0.0.0".to_owned(),
+            Some(host) if host.contains(':') => format!("[{host}]"),
+            Some(host) => host,
+        };
+
+        let levels = [("debug", false), ("info", false), ("warn", true), ("error", true)];
+
         Self {
             address: (!item.get("disable").is_true()).then(|| format!("{host}:{}", port.unwrap_or(80))),
             has_port: port.is_some(),
-            is_quiet: item.get("log_level").choice(&["debug", "info", "warn", "error"]) > Some(1),
-            logs_json: item.get("log_format").choice(&["logfmt", "json"]) == Some(1),
+            is_quiet: item.get("log_level").choose(&levels).unwrap_or(false),
+            logs_json: item.get("log_format").choice(&["logfmt", "json"]) == Some("json"),
             prefix: item.get("http_path_prefix").string().unwrap_or_default().trim_matches('/').to_owned(),
             allows_reload: item.get("enable_runtime_reload").is_true(),
             checks_targets: item.get("health_check_target").flag().unwrap_or(true),
@@ -134,9 +143,10 @@ impl Config {
         let findings = Findings::new(name);
         let config = document(text, overrides, &findings).map(|root| Self::read(&root, overrides, &findings));
         let findings = findings.finish();
-        match config.filter(|_| findings.iter().all(|finding| finding.severity != Severity::Error)) {
-            Some(config) => Ok(Self { findings, ..config }),
-            None => Err(Error::Config(findings)),
+        let has_errors = findings.iter().any(|finding| finding.severity == Severity::Error);
+        match config {
+            Some(config) if !has_errors => Ok(Self { findings, ..config }),
+            _ => Err(Error::Config(findings)),
         }
     }
 
@@ -144,6 +154,7 @@ impl Config {
         let root = findings.root(node);
         let mode = overrides.mode;
         root.keys(KEYS);
+
         for (key, reason) in [
             ("wal", "positions move only when a server has the lines, and a disk buffer holds the others"),
             ("target_config", "new files are found within a second"),
@@ -155,6 +166,7 @@ impl Config {
                 root.get(key).note(format!("is ignored: {reason}"));
             }
         }
+
         let clients = client::parse_all(&root, overrides, findings);
         let limits = root.get(if root.get("limit_config").is_set() { "limit_config" } else { "limits_config" });
         let surroundings = Surroundings {
@@ -163,21 +175,28 @@ impl Config {
             mode,
             labels: clients.first().map(|client| client.labels.clone()),
         };
-        let (mut names, mut items) = (HashSet::new(), root.get("scrape_configs").list());
+
+        let mut names = HashSet::new();
+        let mut items = root.get("scrape_configs").list();
         for item in items.iter().map(|item| item.get("job_name")) {
-            if let Some(name) = item.text().filter(|name| !names.insert(*name)) {
+            if let Some(name) = item.text()
+                && !names.insert(name)
+            {
                 item.error(format!("two jobs have the name {name:?}"));
             }
         }
+
         if mode.reads_stdin {
             items.truncate(1);
         }
+
         let mut jobs: Vec<_> = items.iter().filter_map(|item| JobConfig::parse(item, &surroundings)).collect();
-        match (items.is_empty(), mode.reads_stdin) {
-            (true, true) => jobs.push(JobConfig::of_stdin(&surroundings)),
-            (true, false) => root.get("scrape_configs").warn("there is no job, so nothing is read"),
-            _ => {}
+        if items.is_empty() && mode.reads_stdin {
+            jobs.push(JobConfig::of_stdin(&surroundings));
+        } else if items.is_empty() {
+            root.get("scrape_configs").warn("there is no job, so nothing is read");
         }
+
         let positions = root.get("positions");
         positions.keys("filename sync_period ignore_invalid_yaml");
         let positions = PositionsConfig {
@@ -185,7 +204,9 @@ impl Config {
             sync_period: positions.get("sync_period").duration().unwrap_or(Duration::from_secs(10)),
             ignores_invalid: positions.get("ignore_invalid_yaml").is_true(),
         };
-        let (server, metrics) = (Server::parse(&root.get("server")), surroundings.metrics);
+
+        let server = Server::parse(&root.get("server"));
+        let metrics = surroundings.metrics;
         Self { server, clients, findings: Vec::new(), shown: yaml::render(&node.value), positions, jobs, mode, metrics }
     }
 
@@ -202,9 +223,9 @@ impl Config {
             rows.push(("client".to_owned(), format!("{}{tenant}", yaml::without_credentials(&client.url))));
         }
         rows.push(("positions".to_owned(), self.positions.file.display().to_string()));
-        rows.extend(
-            self.server.address.iter().map(|address| ("metrics".to_owned(), format!("http://{address}/metrics"))),
-        );
+        if let Some(address) = &self.server.address {
+            rows.push(("metrics".to_owned(), format!("http://{address}/metrics")));
+        }
         rows
     }
 }
@@ -241,6 +262,7 @@ fn document(text: &str, overrides: &Overrides, findings: &Findings) -> Option<No
     for (path, value) in &overrides.values {
         root.value.set(path, value);
     }
+
     // Without a URL of their own, the flags of a client are those of the file's single one.
     if root.value.get("client").is_some() && !overrides.client.iter().any(|(path, _)| path == "url") {
         for (path, value) in &overrides.client {
@@ -302,6 +324,7 @@ scrape_configs:
     pipeline_stages:
       - regex: {expression: '(x'}
 ";
+
         let found = findings(text);
         let expected = [
             "p.yaml:1:34: error: clients[0].batchwait: \"soon\" is no duration",
@@ -330,6 +353,7 @@ scrape_configs:
       - replace: {expression: '(password)=x', replace: '${1}=hidden'}
       - replace: {expression: 'secret', replace: ''}
 ";
+
         let lines: Vec<_> = findings(text).iter().map(|text| text.split(':').nth(1).unwrap().to_owned()).collect();
         assert_eq!(lines, ["1", "6", "7", "9", "12", "13", "14"], "{:#?}", findings(text));
     }

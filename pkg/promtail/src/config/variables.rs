@@ -1,6 +1,7 @@
 //! The substitution of `${NAME}` that `-config.expand-env` asks for.
 
 const MAX_DEPTH: usize = 16;
+const UNCLOSED: &str = "`${` has no `}`; write $$ for a $";
 
 /// Replaces the variables in a text, and `$$`, `\\` and `\/` by their second character.
 ///
@@ -23,8 +24,10 @@ fn expand_part(mut rest: &str, get: &dyn Fn(&str) -> Option<String>, depth: usiz
         rest = &rest[at..];
         let used = match rest.as_bytes() {
             [b'$', b'{', ..] => {
-                let end =
-                    closing_brace(rest).filter(|_| depth < MAX_DEPTH).ok_or("`${` has no `}`; write $$ for a $")?;
+                let end = closing_brace(rest).ok_or(UNCLOSED)?;
+                if depth >= MAX_DEPTH {
+                    return Err(UNCLOSED.to_owned());
+                }
                 out.push_str(&evaluate(&rest[2..end], get, depth + 1)?);
                 end + 1
             }
@@ -44,26 +47,34 @@ fn expand_part(mut rest: &str, get: &dyn Fn(&str) -> Option<String>, depth: usiz
 
 fn closing_brace(text: &str) -> Option<usize> {
     let mut depth = 0;
-    text.bytes().enumerate().position(|(at, byte)| {
-        depth += i32::from(byte == b'{' && text[..at].ends_with('$')) - i32::from(byte == b'}');
-        byte == b'}' && depth == 0
-    })
+    for (at, byte) in text.bytes().enumerate() {
+        match byte {
+            b'{' if text[..at].ends_with('$') => depth += 1,
+            b'}' if depth == 1 => return Some(at),
+            b'}' => depth -= 1,
+            _ => {}
+        }
+    }
+    None
 }
 
 fn evaluate(expression: &str, get: &dyn Fn(&str) -> Option<String>, depth: usize) -> Result<String, String> {
     if let Some(name) = expression.strip_prefix('#') {
         return Ok(get(name).unwrap_or_default().len().to_string());
     }
+
     let end = expression.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(expression.len());
     let (name, rest) = expression.split_at(end);
-    let (value, invalid) =
-        (get(name).unwrap_or_default(), || format!("${{{expression}}} is no known form of a variable"));
+    let value = get(name).unwrap_or_default();
+    let invalid = || format!("${{{expression}}} is no known form of a variable");
     let operators =
         [":-", ":=", ":+", ":?", "^^", ",,", "//", "/#", "/%", "##", "%%", "-", "=", "^", ",", ":", "/", "#", "%", ""];
     let operator = operators.into_iter().find(|operator| rest.starts_with(operator)).unwrap_or_default();
-    let (raw, first) = (&rest[operator.len()..], value.chars().next().map_or(0, char::len_utf8));
+    let raw = &rest[operator.len()..];
+    let first = value.chars().next().map_or(0, char::len_utf8);
     let argument = || expand_part(raw, get, depth);
     let boundaries = || (0..=value.len()).filter(|at| value.is_char_boundary(*at));
+
     Ok(match operator {
         "" if name.is_empty() || !raw.is_empty() => return Err(invalid()),
         ":-" | ":=" | ":?" | "-" | "=" if value.is_empty() => argument()?,
@@ -72,19 +83,13 @@ fn evaluate(expression: &str, get: &dyn Fn(&str) -> Option<String>, depth: usize
         ",," => value.to_lowercase(),
         "^" => value[..first].to_uppercase() + &value[first..],
         "," => value[..first].to_lowercase() + &value[first..],
-        ":" => {
-            let (argument, length) = (argument()?, value.chars().count() as i64);
-            let mut numbers = argument.split(':').map(|number| number.trim().parse::<i64>().map_err(|_| invalid()));
-            let (start, count) =
-                (numbers.next().transpose()?.unwrap_or(0), numbers.next().transpose()?.unwrap_or(length));
-            let start = if start < 0 { (length + start).max(0) } else { start };
-            let count = if count < 0 { length.saturating_add(count).saturating_sub(start).max(0) } else { count };
-            value.chars().skip(start as usize).take(count as usize).collect()
-        }
+        ":" => substring(&value, &argument()?).ok_or_else(invalid)?,
         "/" | "//" | "/#" | "/%" => {
             let slash = raw.match_indices('/').map(|(at, _)| at).find(|at| !raw[..*at].ends_with('\\'));
             let (old, new) = slash.map_or((raw, ""), |at| (&raw[..at], &raw[at + 1..]));
-            let (old, new) = (expand_part(old, get, depth)?, expand_part(new, get, depth)?);
+            let old = expand_part(old, get, depth)?;
+            let new = expand_part(new, get, depth)?;
+
             match operator {
                 "/" => value.replacen(&old, &new, 1),
                 "//" => value.replace(&old, &new),
@@ -95,15 +100,29 @@ fn evaluate(expression: &str, get: &dyn Fn(&str) -> Option<String>, depth: usize
         "#" | "##" => {
             let pattern = argument()?;
             let mut ends = boundaries().filter(|at| is_match(&pattern, &value[..*at]));
-            value[if operator == "#" { ends.next() } else { ends.next_back() }.unwrap_or(0)..].to_owned()
+            let end = if operator == "#" { ends.next() } else { ends.next_back() };
+            value[end.unwrap_or(0)..].to_owned()
         }
         "%" | "%%" => {
             let pattern = argument()?;
             let mut starts = boundaries().filter(|at| is_match(&pattern, &value[*at..]));
-            value[..if operator == "%" { starts.next_back() } else { starts.next() }.unwrap_or(value.len())].to_owned()
+            let start = if operator == "%" { starts.next_back() } else { starts.next() };
+            value[..start.unwrap_or(value.len())].to_owned()
         }
         _ => value,
     })
+}
+
+/// The characters that `START` or `START:COUNT` selects. Negative numbers count from the end.
+fn substring(value: &str, range: &str) -> Option<String> {
+    let length = value.chars().count() as i64;
+    let mut numbers = range.split(':').map(|number| number.trim().parse::<i64>());
+    let start = numbers.next().unwrap_or(Ok(0)).ok()?;
+    let count = numbers.next().unwrap_or(Ok(length)).ok()?;
+
+    let start = if start < 0 { (length + start).max(0) } else { start };
+    let count = if count < 0 { length.saturating_add(count).saturating_sub(start).max(0) } else { count };
+    Some(value.chars().skip(start as usize).take(count as usize).collect())
 }
 
 /// Matches a whole text against a pattern in which `*` stands for any text.
@@ -132,6 +151,7 @@ mod tests {
         ] {
             assert_eq!(expand(text, &get).unwrap(), expected);
         }
+
         assert_eq!(expand("# ${\na: ${A", &get).unwrap_err().0, 2);
     }
 }

@@ -58,10 +58,12 @@ impl Receiver {
             (&Method::POST, "/promtail/api/v1/raw") => None,
             _ => return (404, "POST to /loki/api/v1/push or /promtail/api/v1/raw\n".to_owned()),
         };
+
         let permit = self.requests.acquire().await;
         if permit.is_err() || timeout(TIMEOUT, self.sink.room()).await.is_err() || self.sink.is_stopped() {
             return (503, "the agent cannot take lines now; send them again\n".to_owned());
         }
+
         let body = match timeout(TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect()).await {
             Ok(Ok(body)) => body.to_bytes(),
             Ok(Err(_)) => {
@@ -69,6 +71,7 @@ impl Receiver {
             }
             Err(_) => return (408, "the body has stalled\n".to_owned()),
         };
+
         let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
         let result = match endpoint {
             None => {
@@ -84,27 +87,33 @@ impl Receiver {
                     })
             }
         };
-        result.map_or_else(
-            |problem| {
+
+        match result {
+            Ok(()) => (204, String::new()),
+            Err(problem) => {
                 self.sink.notify(NoticeKind::Warning, self.job.name(), format!("a push is refused: {problem:.300}"));
                 (400, problem + "\n")
-            },
-            |()| (204, String::new()),
-        )
+            }
+        }
     }
 
     fn take_lines(&self, body: &[u8]) {
         let stream = scrape::stream(self.job.name(), self.job.relabel(Discovered::new()));
         let lines = || body.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty());
-        let (first, mut chunk) = (arrival_times(lines().count()), Chunk::default());
-        lines().zip(first.0..).for_each(|(line, time)| self.add(&mut chunk, &stream, Timestamp(time), line));
+        let first = arrival_times(lines().count());
+        let mut chunk = Chunk::default();
+        for (line, time) in lines().zip(first.0..) {
+            self.add(&mut chunk, &stream, Timestamp(time), line);
+        }
         self.sink.send(chunk);
     }
 
     /// Takes the valid streams, and returns the problem of an invalid one.
     fn take_push(&self, push: &Push) -> Result<(), String> {
-        let (mut chunk, mut result, text) =
-            (Chunk::default(), Ok(()), |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned());
+        let mut chunk = Chunk::default();
+        let mut result = Ok(());
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+
         for span in push.streams() {
             let matchers = match tailwater_logql::parse_matchers(&text(push.labels(span))) {
                 Ok(matchers) => matchers,
@@ -113,13 +122,17 @@ impl Receiver {
                     continue;
                 }
             };
+
             let labels =
                 self.job.relabel(matchers.into_iter().map(|one| (one.name, text(one.value.as_bytes()))).collect());
-            let (plain, entries) = (scrape::stream(self.job.name(), labels), push.entries(span));
+            let plain = scrape::stream(self.job.name(), labels);
+            let entries = push.entries(span);
+
             for (entry, now) in entries.iter().zip(arrival_times(entries.len()).0..) {
                 let metadata: Vec<_> = push.metadata(entry).map(|(name, value)| (text(name), text(value))).collect();
                 chunk.stream_bytes +=
                     metadata.iter().map(|(name, value)| STREAM_BYTES + name.len() + value.len()).sum::<usize>();
+
                 let own = (!metadata.is_empty()).then(|| {
                     Arc::new(Stream { name: Arc::clone(&plain.name), labels: plain.labels.clone(), metadata, group: 0 })
                 });
@@ -128,6 +141,7 @@ impl Receiver {
                 self.add(&mut chunk, own.as_ref().unwrap_or(&plain), Timestamp(time), push.line(entry));
             }
         }
+
         self.sink.send(chunk);
         result
     }

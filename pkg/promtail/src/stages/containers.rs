@@ -38,15 +38,16 @@ struct Joiner<F> {
 
 impl<F: Unwrap> Stage for Joiner<F> {
     fn run(&mut self, record: &mut Record, shared: &mut Shared) -> Verdict {
-        let Some(is_last) = (self.unwrap)(record, shared).filter(|is_last| !is_last || !self.pieces.is_empty()) else {
+        let Some(is_last) = (self.unwrap)(record, shared) else { return Verdict::Next };
+        if is_last && self.pieces.is_empty() {
             return Verdict::Next;
-        };
+        }
+
         let labels = shared.labels(record);
         match self.pieces.remove(&labels) {
             Some((mut joined, _)) => {
-                joined.extend_line(
-                    &record.line()[..record.line.len().min(self.max_bytes.saturating_sub(joined.line.len()))],
-                );
+                let room = self.max_bytes.saturating_sub(joined.line.len());
+                joined.extend_line(&record.line()[..record.line.len().min(room)]);
                 joined.time = record.time;
                 joined.set_value(self.value, Value::Text(joined.line));
                 *record = joined;
@@ -54,9 +55,11 @@ impl<F: Unwrap> Stage for Joiner<F> {
             None if !is_last => record.line = record.line.part(0..record.line.len().min(self.max_bytes)),
             None => {}
         }
+
         if is_last || record.line.len() >= MAX_JOINED_BYTES || self.pieces.len() >= MAX_STREAMS {
             return Verdict::Next;
         }
+
         self.pieces.insert(labels, (std::mem::take(record), shared.now + PIECE_TIMEOUT));
         Verdict::Hold
     }
@@ -66,9 +69,8 @@ impl<F: Unwrap> Stage for Joiner<F> {
     }
 
     fn release(&mut self, now: Option<Instant>, released: &mut Vec<Record>) {
-        released.extend(
-            self.pieces.extract_if(|_, (_, due)| now.is_none_or(|now| *due <= now)).map(|(_, (record, _))| record),
-        );
+        let due = self.pieces.extract_if(|_, (_, due)| now.is_none_or(|now| *due <= now));
+        released.extend(due.map(|(_, (record, _))| record));
     }
 }
 
@@ -84,13 +86,18 @@ pub(super) fn docker(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStag
     if scope.has_plain_lines {
         item.warn("has no use here: the lines of docker_sd_configs are plain already");
     }
+
     let keys = [("output", "log"), ("stream", "stream"), ("timestamp", "time")];
     scope.values.extend(keys.map(|(name, _)| name.to_owned()));
-    let (mut extractor, mut setter) = (Extractor::of_keys(&keys), TimeSetter::rfc3339("timestamp"));
+    let mut extractor = Extractor::of_keys(&keys);
+    let mut setter = TimeSetter::rfc3339("timestamp");
     Some(joiner("output", usize::MAX, move |record, shared| {
         extractor.run(record, record.line, &mut shared.scratch);
-        record.value_span("stream").into_iter().for_each(|stream| record.set_label("stream", stream));
+        if let Some(stream) = record.value_span("stream") {
+            record.set_label("stream", stream);
+        }
         setter.run(record, shared);
+
         let text = record.value_span("output")?;
         let has_newline = record.text(text).ends_with(b"\n");
         record.line = text.part(0..text.len() - usize::from(has_newline));
@@ -100,20 +107,31 @@ pub(super) fn docker(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStag
 }
 
 pub(super) fn cri(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStage> {
-    item.keys("max_partial_lines max_partial_line_size max_partial_line_size_truncate")
-        .get("max_partial_lines")
-        .number::<u64>();
-    let max_bytes = item.get("max_partial_line_size").size().filter(|size| *size > 0);
-    let max_bytes = max_bytes.filter(|_| item.get("max_partial_line_size_truncate").is_true());
+    item.keys("max_partial_lines max_partial_line_size max_partial_line_size_truncate");
+    // It has no effect, but must be a number.
+    item.get("max_partial_lines").number::<u64>();
+
+    let max_bytes = match item.get("max_partial_line_size").size() {
+        Some(size) if size > 0 && item.get("max_partial_line_size_truncate").is_true() => size,
+        _ => usize::MAX,
+    };
     scope.values.extend(["time", "stream", "flags", "content"].map(str::to_owned));
-    Some(joiner("content", max_bytes.unwrap_or(usize::MAX), |record, _| {
-        let (line, text) = (record.line, record.line());
+    Some(joiner("content", max_bytes, |record, _| {
+        let line = record.line;
+        let text = record.line();
         let time = memchr::memchr(b' ', text).filter(|at| *at > 0)?;
-        let [b"stdout " | b"stderr "] = [text[time + 1..].first_chunk()?] else { return None };
-        let flags = time + 8..time + 8 + text[time + 8..].iter().position(|byte| *byte == b' ').filter(|at| *at > 0)?;
-        let (is_last, parsed) = (text[flags.clone()] != *b"P", parse_rfc3339(&text[..time]));
-        (record.time, record.line) = (parsed.unwrap_or(record.time), line.part(flags.end + 1..line.len()));
-        let stream = line.part(time + 1..time + 7);
+        if !matches!(text[time + 1..].first_chunk(), Some(b"stdout " | b"stderr ")) {
+            return None;
+        }
+
+        let flags_start = time + " stdout ".len();
+        let flags_length = text[flags_start..].iter().position(|byte| *byte == b' ').filter(|at| *at > 0)?;
+        let flags = flags_start..flags_start + flags_length;
+        let is_last = text[flags.clone()] != *b"P";
+
+        record.time = parse_rfc3339(&text[..time]).unwrap_or(record.time);
+        record.line = line.part(flags.end + 1..line.len());
+        let stream = line.part(time + 1..flags_start - 1);
         record.set_label("stream", stream);
         for (name, span) in
             [("time", line.part(0..time)), ("stream", stream), ("flags", line.part(flags)), ("content", record.line)]

@@ -17,18 +17,23 @@ const PLACEHOLDER: &str = "{any=\"x\",";
 /// Compiles the stages inside into the scope. The caller puts the result before them.
 pub(super) fn match_stage(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStage> {
     let selector = item.keys("selector stages action drop_counter_reason pipeline_name").get("selector");
-    let (drops, before) = (item.get("action").choice(&["keep", "drop"]) == Some(1), scope.stages.len());
+    let drops = item.get("action").choice(&["keep", "drop"]) == Some("drop");
+    let before = scope.stages.len();
     scope.parse_stages(&item.get("stages"));
     if drops != item.get("stages").list().is_empty() {
         item.error("needs either `stages` or `action: drop`");
     }
-    let (text, inner) = (selector.required()?, scope.stages.len() - before);
+
+    let text = selector.required()?;
+    let inner = scope.stages.len() - before;
+
     // The error of the text as it was written has the right columns.
     let parsed = tailwater_logql::parse_log(&text.replacen('{', PLACEHOLDER, 1));
     let expression = selector.check(parsed.map_err(|error| tailwater_logql::parse_log(text).err().unwrap_or(error)))?;
     let matchers = selector.check(Matchers::new(expression.selector.get(1..).unwrap_or_default()))?;
     let query = Arc::new(selector.check(LogQuery::compile(&expression))?);
     let mut runner = query.has_pipeline().then(|| query.runner(false));
+
     Some(decide(item.get("drop_counter_reason").string(), move |record, shared| {
         let labels = shared.labels(record);
         let is_match = matchers.matches(&labels)
@@ -36,10 +41,13 @@ pub(super) fn match_stage(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<Boxe
                 runner.set_stream(&labels);
                 runner.run(record.time, record.line(), &[]).is_some()
             });
-        match (is_match, drops) {
-            (true, true) => Verdict::Drop("match_stage"),
-            (true, false) => Verdict::Next,
-            (false, _) => Verdict::Skip(inner),
+
+        if !is_match {
+            Verdict::Skip(inner)
+        } else if drops {
+            Verdict::Drop("match_stage")
+        } else {
+            Verdict::Next
         }
     }))
 }
@@ -48,7 +56,9 @@ pub(super) fn match_stage(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<Boxe
 fn join(record: &Record, names: &[String], separator: &str, out: &mut Vec<u8>) -> Option<()> {
     out.clear();
     for (index, name) in names.iter().filter(|name| record.has_value(name)).enumerate() {
-        out.extend_from_slice(if index > 0 { separator.as_bytes() } else { b"" });
+        if index > 0 {
+            out.extend_from_slice(separator.as_bytes());
+        }
         out.extend_from_slice(record.value(name)?);
     }
     Some(())
@@ -58,30 +68,39 @@ pub(super) fn drop_stage(item: &Item<'_>, _: &mut Scope<'_>) -> Option<BoxedStag
     let source =
         item.keys("source value expression separator older_than longer_than drop_counter_reason").get("source");
     let sources = if source.is_list() { source.texts() } else { Vec::from_iter(source.string()) };
-    let (value, expression) = (item.get("value").text().map(str::to_owned), item.get("expression"));
+    let value = item.get("value").text().map(str::to_owned);
+    let expression = item.get("expression");
     let pattern = expression.text().and_then(|pattern| expression.check(compile_unanchored(pattern)));
-    let (age, length) = (item.get("older_than").duration(), item.get("longer_than").size());
+    let age = item.get("older_than").duration();
+    let length = item.get("longer_than").size();
     let separator = item.get("separator").text().unwrap_or(";").to_owned();
+
     if value.is_some() && expression.is_set() {
         return item.fail("takes `value` or `expression`, not both");
     }
     if ["source", "expression", "older_than", "longer_than"].iter().all(|key| !item.get(key).is_set()) {
         return item.fail("needs one of source, expression, older_than and longer_than");
     }
+
     Some(filter("drop_stage", item.get("drop_counter_reason").string(), move |record, shared| {
         let is_match = |text: &[u8]| {
             value.as_ref().is_none_or(|value| value.as_bytes() == text)
                 && pattern.as_ref().is_none_or(|p| p.is_match(text))
         };
-        length.is_none_or(|length| record.line.len() > length)
-            && age.is_none_or(|age| Timestamp::now().since(record.time) > age)
-            && match (sources.is_empty(), value.is_some() || pattern.is_some()) {
-                (true, _) => is_match(record.line()),
-                (false, false) => sources.iter().all(|name| record.has_value(name)),
-                (false, true) => {
-                    join(record, &sources, &separator, &mut shared.scratch).is_some() && is_match(&shared.scratch)
-                }
-            }
+        if length.is_some_and(|length| record.line.len() <= length) {
+            return false;
+        }
+        if age.is_some_and(|age| Timestamp::now().since(record.time) <= age) {
+            return false;
+        }
+
+        if sources.is_empty() {
+            is_match(record.line())
+        } else if value.is_none() && pattern.is_none() {
+            sources.iter().all(|name| record.has_value(name))
+        } else {
+            join(record, &sources, &separator, &mut shared.scratch).is_some() && is_match(&shared.scratch)
+        }
     }))
 }
 

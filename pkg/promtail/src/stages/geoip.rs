@@ -37,16 +37,22 @@ const ASN: [Field; 2] = [
 
 pub(super) fn parse(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStage> {
     let file = item.keys("db source db_type").get("db");
-    ["source", "db_type"].into_iter().for_each(|key| _ = item.get(key).required());
+    item.get("source").required();
+    item.get("db_type").required();
+
     let source = scope.source(&item.get("source"), "no address is looked up");
     let path = file.required()?;
     let reader = file.check(Reader::open_readfile(path).map_err(|error| format!("cannot read {path}: {error}")));
-    let fields: &[Field] = if item.get("db_type").choice(&["city", "asn"])? == 0 { &CITY } else { &ASN };
+    let fields: &[Field] = if item.get("db_type").choice(&["city", "asn"])? == "city" { &CITY } else { &ASN };
     scope.values.extend(fields.iter().map(|(name, ..)| (*name).to_owned()));
-    let (source, reader) = (source?, reader?);
+
+    let source = source?;
+    let reader = reader?;
     change(move |record, shared| {
         let address: IpAddr = str::from_utf8(record.value(&source)?).ok()?.parse().ok()?;
-        let (found, out) = (reader.lookup(address.to_canonical()).ok()?, &mut shared.scratch);
+        let found = reader.lookup(address.to_canonical()).ok()?;
+        let out = &mut shared.scratch;
+
         for (name, kind, path) in fields {
             out.clear();
             let written = match kind {
@@ -54,6 +60,7 @@ pub(super) fn parse(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStage
                 Kind::Coordinate => found.decode_path::<f64>(path).ok().flatten().map(|number| write!(out, "{number}")),
                 Kind::Number => found.decode_path::<u32>(path).ok().flatten().map(|number| write!(out, "{number}")),
             };
+
             if written.is_some() && !out.is_empty() {
                 let value = record.set_value_text(name, out);
                 record.set_label(name, value);

@@ -17,9 +17,11 @@ fn time_text(time: Timestamp) -> String {
 /// The last stage of a dry run.
 pub(super) fn printer(job: &str, labels: Option<Labels>) -> BoxedStage {
     let route = Route { labels: labels.unwrap_or_else(|| Labels::from_pairs(Vec::new())), batch_bytes: 0 };
-    let (job, is_terminal) = (job.to_owned(), io::stdout().is_terminal());
+    let job = job.to_owned();
+    let is_terminal = io::stdout().is_terminal();
     decide(None, move |record, shared| {
-        let (labels, mut line) = (shared.labels(record), String::from_utf8_lossy(record.line()));
+        let labels = shared.labels(record);
+        let mut line = String::from_utf8_lossy(record.line());
         let extras = labels.get(TENANT_LABEL).map(|tenant| ("tenant", tenant)).into_iter().chain(record.metadata());
         let extras: String = extras.map(|(name, value)| format!(" {name}={value:?}")).collect();
         if is_terminal {
@@ -27,7 +29,9 @@ pub(super) fn printer(job: &str, labels: Option<Labels>) -> BoxedStage {
                 |c: char| if c.is_control() && !"\n\t".contains(c) { c.escape_default().to_string() } else { c.into() };
             line = line.chars().map(escape).collect::<String>().into();
         }
-        let (time, labels) = (time_text(record.time), route.sent_labels(&labels, &job));
+
+        let time = time_text(record.time);
+        let labels = route.sent_labels(&labels, &job);
         let _closed = writeln!(io::stdout(), "{time}\t{labels}{extras}\t{line}");
         Verdict::Next
     })
@@ -67,11 +71,12 @@ impl Stage for Inspected {
                     let changed = a.iter().filter(|(name, value)| b.get(*name) != Some(value));
                     changed.map(|(name, value)| format!("\n  {sign} {}: {value:?}", name.escape_debug())).collect()
                 };
-                Some(only(&before, &after, '-') + &only(&after, &before, '+'))
-                    .filter(|text| !text.is_empty())
-                    .unwrap_or(" none".into())
+
+                let text = only(&before, &after, '-') + &only(&after, &before, '+');
+                if text.is_empty() { " none".to_owned() } else { text }
             }
         };
+
         let _closed = writeln!(io::stdout(), "[inspect: {} stage]:{changes}", self.name);
         verdict
     }

@@ -32,10 +32,20 @@ fn add_steps(ast: &Ast, steps: &mut Vec<Step>) -> Option<()> {
     match ast {
         Ast::Field { name, .. } => steps.push(Step::Key(name.clone())),
         Ast::Index { idx, .. } if !steps.is_empty() => steps.push(Step::Index(usize::try_from(*idx).ok()?)),
-        Ast::Subexpr { lhs, rhs, .. } => add_steps(lhs, steps).and_then(|()| add_steps(rhs, steps))?,
+        Ast::Subexpr { lhs, rhs, .. } => {
+            add_steps(lhs, steps)?;
+            add_steps(rhs, steps)?;
+        }
         _ => return None,
     }
     Some(())
+}
+
+/// The place of a value in an object or array.
+#[derive(Clone, Copy, PartialEq)]
+enum Member<'a> {
+    Key(&'a str),
+    Index(usize),
 }
 
 /// Calls a function with the key or index, and the text, of each member of an object or array.
@@ -44,7 +54,7 @@ struct Members<F>(F);
 #[derive(serde::Deserialize)]
 struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
 
-impl<'de, F: FnMut(Result<&str, usize>, &'de str)> Visitor<'de> for Members<F> {
+impl<'de, F: FnMut(Member<'_>, &'de str)> Visitor<'de> for Members<F> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -53,7 +63,7 @@ impl<'de, F: FnMut(Result<&str, usize>, &'de str)> Visitor<'de> for Members<F> {
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<(), A::Error> {
         while let Some((Key(key), value)) = map.next_entry::<Key<'de>, &RawValue>()? {
-            self.0(Ok(&key), value.get());
+            self.0(Member::Key(&key), value.get());
         }
         Ok(())
     }
@@ -61,7 +71,7 @@ impl<'de, F: FnMut(Result<&str, usize>, &'de str)> Visitor<'de> for Members<F> {
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<(), A::Error> {
         let mut index = 0;
         while let Some(value) = items.next_element::<&RawValue>()? {
-            self.0(Err(index), value.get());
+            self.0(Member::Index(index), value.get());
             index += 1;
         }
         Ok(())
@@ -69,23 +79,31 @@ impl<'de, F: FnMut(Result<&str, usize>, &'de str)> Visitor<'de> for Members<F> {
 }
 
 /// Returns `None` if the text is no valid object or array.
-fn visit<'a>(json: &'a str, each: impl FnMut(Result<&str, usize>, &'a str)) -> Option<()> {
+fn visit<'a>(json: &'a str, each: impl FnMut(Member<'_>, &'a str)) -> Option<()> {
+    if !json.trim_start().starts_with(['{', '[']) {
+        return None;
+    }
+
     let mut reader = serde_json::Deserializer::from_str(json);
-    json.trim_start().starts_with(['{', '[']).then_some(())?;
-    reader.deserialize_any(Members(each)).and_then(|()| reader.end()).ok()
+    reader.deserialize_any(Members(each)).ok()?;
+    reader.end().ok()
 }
 
 impl Step {
-    fn is(&self, member: Result<&str, usize>) -> bool {
+    fn is(&self, member: Member<'_>) -> bool {
         match self {
-            Self::Key(key) => member == Ok(key),
-            Self::Index(index) => member == Err(*index),
+            Self::Key(key) => member == Member::Key(key),
+            Self::Index(index) => member == Member::Index(*index),
         }
     }
 
     fn follow<'a>(&self, json: &'a str) -> Option<&'a str> {
         let mut found = None;
-        visit(json, |member, value| found = if self.is(member) { Some(value) } else { found });
+        visit(json, |member, value| {
+            if self.is(member) {
+                found = Some(value);
+            }
+        });
         found
     }
 }
@@ -107,7 +125,10 @@ impl Extractor {
 
     /// Returns `None`, and changes no value, if the text is no object.
     pub(super) fn run(&mut self, record: &mut Record, mut source: Span, scratch: &mut Vec<u8>) -> Option<()> {
-        record.text(source).trim_ascii_start().starts_with(b"{").then_some(())?;
+        if !record.text(source).trim_ascii_start().starts_with(b"{") {
+            return None;
+        }
+
         let json = match str::from_utf8(record.text(source)) {
             Ok(json) => json,
             Err(_) => {
@@ -116,6 +137,7 @@ impl Extractor {
                 str::from_utf8(record.text(source)).ok()?
             }
         };
+
         self.found.clear();
         self.found.resize(self.expressions.len(), None);
         visit(json, |member, value| {
@@ -124,12 +146,14 @@ impl Extractor {
                     && steps[0].is(member)
                 {
                     let inner = steps[1..].iter().try_fold(value, |value, step| step.follow(value));
-                    *found = inner
-                        .map(|inner| (inner.as_ptr().addr() - json.as_ptr().addr(), inner.len()))
-                        .map(|(at, n)| at..at + n);
+                    *found = inner.map(|inner| {
+                        let start = inner.as_ptr().addr() - json.as_ptr().addr();
+                        start..start + inner.len()
+                    });
                 }
             }
         })?;
+
         let needs_tree = self.expressions.iter().any(|(_, expression)| matches!(expression, Expression::Other(_)));
         let tree = needs_tree.then(|| jmespath::Variable::from_json(json).ok()).flatten().map(jmespath::Rcvar::new);
         for ((name, expression), found) in self.expressions.iter().zip(&mut self.found) {
@@ -158,7 +182,9 @@ fn text_of(record: &mut Record, raw: Span, scratch: &mut Vec<u8>) -> Value {
         [b'"', inner @ .., b'"'] if memchr::memchr(b'\\', inner).is_none() => {
             return Value::Text(raw.part(1..raw.len() - 1));
         }
-        [b'"', inner @ .., b'"'] => drop(unescape(inner, scratch)),
+        [b'"', inner @ .., b'"'] => {
+            unescape(inner, scratch);
+        }
         b"true" | b"false" => return Value::Text(raw),
         digits if digits.iter().all(|byte| byte.is_ascii_digit() || *byte == b'-') => return Value::Text(raw),
         other => match serde_json::Value::deserialize(&mut serde_json::Deserializer::from_slice(other)) {
@@ -180,11 +206,18 @@ pub(super) fn unescape(mut rest: &[u8], out: &mut Vec<u8>) -> Option<()> {
                 let character = char::decode_utf16(units).next()?.unwrap_or(char::REPLACEMENT_CHARACTER);
                 (character, 6 * character.len_utf16())
             }
-            byte => (char::from(b"\"\\/\x08\x0c\n\r\t"[b"\"\\/bfnrt".iter().position(|known| *known == byte)?]), 2),
+            byte @ (b'"' | b'\\' | b'/') => (char::from(byte), 2),
+            b'b' => ('\x08', 2),
+            b'f' => ('\x0c', 2),
+            b'n' => ('\n', 2),
+            b'r' => ('\r', 2),
+            b't' => ('\t', 2),
+            _ => return None,
         };
         out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
         rest = &rest[at + length..];
     }
+
     out.extend_from_slice(rest);
     Some(())
 }
@@ -194,11 +227,15 @@ pub(crate) fn write_json(value: &serde_json::Value, out: &mut Vec<u8>) {
     use serde_json::Value;
     match value {
         Value::String(text) => quote::write_json(text.as_bytes(), true, out),
-        Value::Number(number) if number.is_f64() => drop(write!(out, "{}", number.as_f64().unwrap_or_default())),
+        Value::Number(number) if number.is_f64() => {
+            let _infallible = write!(out, "{}", number.as_f64().unwrap_or_default());
+        }
         Value::Array(items) => {
             out.push(b'[');
             for (index, item) in items.iter().enumerate() {
-                out.extend((index > 0).then_some(b','));
+                if index > 0 {
+                    out.push(b',');
+                }
                 write_json(item, out);
             }
             out.push(b']');
@@ -206,45 +243,58 @@ pub(crate) fn write_json(value: &serde_json::Value, out: &mut Vec<u8>) {
         Value::Object(members) => {
             out.push(b'{');
             for (index, (key, member)) in members.iter().enumerate() {
-                out.extend((index > 0).then_some(b','));
+                if index > 0 {
+                    out.push(b',');
+                }
                 quote::write_json(key.as_bytes(), true, out);
                 out.push(b':');
                 write_json(member, out);
             }
             out.push(b'}');
         }
-        other => drop(write!(out, "{other}")),
+        other => {
+            let _infallible = write!(out, "{other}");
+        }
     }
 }
 
 pub(super) fn parse(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStage> {
     /// The parser of JMESPath recurses for each operator.
     const MAX_EXPRESSION_BYTES: usize = 1000;
+
     item.keys("expressions source drop_malformed");
-    let (source, mut expressions) = (scope.source(&item.get("source"), "nothing is parsed"), Vec::new());
+    let source = scope.source(&item.get("source"), "nothing is parsed");
+    let mut expressions = Vec::new();
     let drops_malformed = item.get("drop_malformed").is_true();
     if item.get("expressions").pairs().is_empty() {
         return item.fail("needs `expressions`, such as {level: level}");
     }
+
     for (name, given) in item.get("expressions").pairs() {
-        let (text, mut steps) = (given.string().unwrap_or(name.to_owned()), Vec::new());
-        let expression = match (text.len() <= MAX_EXPRESSION_BYTES).then(|| jmespath::compile(&text)) {
-            Some(Ok(compiled)) if add_steps(compiled.as_ast(), &mut steps).is_some() => Expression::Path(steps),
-            Some(Ok(compiled)) => Expression::Other(compiled),
-            Some(Err(_)) if text == name => Expression::Path(vec![Step::Key(text)]),
-            Some(Err(error)) => {
+        let text = given.string().unwrap_or(name.to_owned());
+        let mut steps = Vec::new();
+        if text.len() > MAX_EXPRESSION_BYTES {
+            return given.fail(format!("is longer than {MAX_EXPRESSION_BYTES} bytes"));
+        }
+
+        let expression = match jmespath::compile(&text) {
+            Ok(compiled) if add_steps(compiled.as_ast(), &mut steps).is_some() => Expression::Path(steps),
+            Ok(compiled) => Expression::Other(compiled),
+            Err(_) if text == name => Expression::Path(vec![Step::Key(text)]),
+            Err(error) => {
                 let advice = "a key with -, @ or . needs double quotes inside the text";
                 given.error(format!("{text:?} is no JMESPath: {}; {advice}", error.reason));
                 continue;
             }
-            None => return given.fail(format!("is longer than {MAX_EXPRESSION_BYTES} bytes")),
         };
         scope.values.insert(name.to_owned());
         expressions.push((name.to_owned(), expression));
     }
+
     let mut extractor = Extractor { expressions, found: Vec::new() };
     Some(filter("malformed_json", None, move |record, shared| {
-        let source = record.source(source.as_deref());
-        source.is_some_and(|source| extractor.run(record, source, &mut shared.scratch).is_none()) && drops_malformed
+        let Some(source) = record.source(source.as_deref()) else { return false };
+        let is_malformed = extractor.run(record, source, &mut shared.scratch).is_none();
+        is_malformed && drops_malformed
     }))
 }

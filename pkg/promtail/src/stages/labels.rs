@@ -15,21 +15,24 @@ const MANY_VALUES: usize = 1000;
 
 /// Names with the values that they are taken from.
 fn mapping(item: &Item<'_>) -> Option<Vec<(String, String)>> {
-    let pairs = item
-        .labels()
-        .into_iter()
-        .map(|(name, source)| if source.is_empty() { (name.clone(), name) } else { (name, source) });
-    Some(pairs.collect::<Vec<_>>())
-        .filter(|pairs| !pairs.is_empty())
-        .or_else(|| item.fail("needs names, such as {level: }"))
+    let labels = item.labels();
+    if labels.is_empty() {
+        return item.fail("needs names, such as {level: }");
+    }
+
+    let with_source =
+        |(name, source): (String, String)| if source.is_empty() { (name.clone(), name) } else { (name, source) };
+    Some(labels.into_iter().map(with_source).collect())
 }
 
 fn names(item: &Item<'_>) -> Option<Vec<String>> {
-    Some(item.texts()).filter(|names| !names.is_empty()).or_else(|| item.fail("needs a list of labels"))
+    let names = item.texts();
+    if names.is_empty() { item.fail("needs a list of labels") } else { Some(names) }
 }
 
 pub(super) fn labels(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStage> {
     type Seen = HashSet<u64, foldhash::fast::RandomState>;
+
     let mut mapping: Vec<_> =
         mapping(item)?.into_iter().map(|(name, source)| (name, source, Some(Seen::default()))).collect();
     for (name, source, _) in &mapping {
@@ -40,7 +43,11 @@ pub(super) fn labels(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStag
         for (name, source, seen) in &mut mapping {
             let Some(value) = record.value_span(source) else { continue };
             record.set_label(name, value);
-            if seen.take_if(|seen| seen.insert(xxh3_64(record.text(value))) && seen.len() > MANY_VALUES).is_some() {
+            if let Some(hashes) = seen
+                && hashes.insert(xxh3_64(record.text(value)))
+                && hashes.len() > MANY_VALUES
+            {
+                *seen = None;
                 shared.notices.push(format!(
                     "the label {name} has more than 1,000 values, and each is a stream; make it structured_metadata"
                 ));
@@ -51,7 +58,8 @@ pub(super) fn labels(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStag
 }
 
 pub(super) fn metadata(item: &Item<'_>, _: &mut Scope<'_>) -> Option<BoxedStage> {
-    let (mapping, mut taken) = (mapping(item)?, Vec::new());
+    let mapping = mapping(item)?;
+    let mut taken = Vec::new();
     change(move |record, shared| {
         for (index, (name, source)) in mapping.iter().enumerate() {
             let value = record.value_span(source).or_else(|| {
@@ -59,10 +67,16 @@ pub(super) fn metadata(item: &Item<'_>, _: &mut Scope<'_>) -> Option<BoxedStage>
                 Some(record.add(&shared.scratch))
             });
             let Some(value) = value else { continue };
+
             record.set_metadata(name, value);
-            taken.extend((record.label(source) == Some(record.text(value))).then_some(index));
+            if record.label(source) == Some(record.text(value)) {
+                taken.push(index);
+            }
         }
-        taken.drain(..).for_each(|index| record.set_label(&mapping[index].1, Span::default()));
+
+        for index in taken.drain(..) {
+            record.set_label(&mapping[index].1, Span::default());
+        }
         Some(())
     })
 }
@@ -72,7 +86,9 @@ pub(super) fn fixed(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStage
     let labels: Vec<_> = item.labels().into_iter().filter(|(_, value)| !value.is_empty()).collect();
     scope.labels.extend(labels.iter().map(|(name, _)| name.clone()));
     change(move |record, _| {
-        labels.iter().for_each(|(name, value)| record.set_label_text(name, value.as_bytes()));
+        for (name, value) in &labels {
+            record.set_label_text(name, value.as_bytes());
+        }
         Some(())
     })
 }
@@ -80,7 +96,9 @@ pub(super) fn fixed(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStage
 pub(super) fn drop_labels(item: &Item<'_>, _: &mut Scope<'_>) -> Option<BoxedStage> {
     let names = names(item)?;
     change(move |record, _| {
-        names.iter().for_each(|name| record.set_label(name, Span::default()));
+        for name in &names {
+            record.set_label(name, Span::default());
+        }
         Some(())
     })
 }
@@ -91,23 +109,25 @@ pub(super) fn allow_labels(item: &Item<'_>, _: &mut Scope<'_>) -> Option<BoxedSt
         let labels = shared.labels(record);
         // The tenant is no label for the user, and must not be lost with the others.
         let others = labels.iter().filter(|(name, _)| *name != TENANT_LABEL && !names.iter().any(|kept| kept == name));
-        others.for_each(|(name, _)| record.set_label(name, Span::default()));
+        for (name, _) in others {
+            record.set_label(name, Span::default());
+        }
         Some(())
     })
 }
 
 pub(super) fn tenant(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStage> {
     let source = scope.source(&item.keys("source label value").get("source"), "the tenant stays");
-    let (label, value) = (item.get("label").string(), item.get("value").string());
+    let label = item.get("label").string();
+    let value = item.get("value").string();
     if [&source, &label, &value].into_iter().flatten().count() != 1 {
         return item.fail("needs exactly one of source, label and value");
     }
+
     change(move |record, shared| {
         let found = source.as_ref().and_then(|name| record.value(name)).or_else(|| record.label(label.as_ref()?));
-        found
-            .or(value.as_deref().map(str::as_bytes))
-            .filter(|tenant| !tenant.is_empty())?
-            .clone_into(&mut shared.scratch);
+        let tenant = found.or(value.as_deref().map(str::as_bytes)).filter(|tenant| !tenant.is_empty())?;
+        tenant.clone_into(&mut shared.scratch);
         record.set_label_text(TENANT_LABEL, &shared.scratch);
         Some(())
     })
@@ -117,7 +137,9 @@ pub(super) fn pack(item: &Item<'_>, _: &mut Scope<'_>) -> Option<BoxedStage> {
     let mut names = item.keys("labels ingest_timestamp").get("labels").texts();
     names.sort();
     names.dedup();
-    let (takes_now, mut last) = (item.get("ingest_timestamp").flag().unwrap_or(true), Timestamp::MIN);
+
+    let takes_now = item.get("ingest_timestamp").flag().unwrap_or(true);
+    let mut last = Timestamp::MIN;
     change(move |record, shared| {
         let out = &mut shared.scratch;
         b"{".as_slice().clone_into(out);
@@ -129,6 +151,7 @@ pub(super) fn pack(item: &Item<'_>, _: &mut Scope<'_>) -> Option<BoxedStage> {
             out.push(b',');
             record.set_label(name, Span::default());
         }
+
         out.extend_from_slice(b"\"_entry\":");
         write_json(record.line(), true, out);
         out.push(b'}');

@@ -38,11 +38,12 @@ impl Bucket {
     /// Returns true if the entry is to be dropped. Otherwise it may ask for a pause after it.
     fn exceeds(&mut self, shared: &mut Shared) -> bool {
         let elapsed = shared.now.saturating_duration_since(self.filled_at).as_secs_f64();
-        (self.tokens, self.filled_at) =
-            (self.burst.min(self.tokens + elapsed * self.rate), self.filled_at.max(shared.now));
+        self.tokens = self.burst.min(self.tokens + elapsed * self.rate);
+        self.filled_at = self.filled_at.max(shared.now);
         if self.drops && self.tokens < 1.0 {
             return true;
         }
+
         self.tokens -= 1.0;
         let pause = Duration::try_from_secs_f64((1.0 - self.tokens).max(0.0) / self.rate).unwrap_or(MAX_PAUSE);
         if !self.drops && pause >= MIN_PAUSE {
@@ -54,15 +55,19 @@ impl Bucket {
 
 pub(super) fn parse(item: &Item<'_>, _: &mut Scope<'_>) -> Option<BoxedStage> {
     item.keys("rate burst drop by_label_name max_distinct_labels").get("max_distinct_labels").number::<u64>();
-    let [rate, burst] = ["rate", "burst"].map(|key| item.get(key).number::<f64>().filter(|number| *number > 0.0));
+    let positive = |key| item.get(key).number::<f64>().filter(|number| *number > 0.0);
+    let rate = positive("rate");
+    let burst = positive("burst");
     let (Some(rate), Some(burst)) = (rate, burst) else { return item.fail("needs a rate and a burst above 0") };
     let mut bucket = Bucket::new(rate, burst, item.get("drop").is_true());
     let Some(label) = item.get("by_label_name").string() else {
         return Some(filter("ratelimit_drop_stage", None, move |_, shared| bucket.exceeds(shared)));
     };
+
     if !bucket.drops {
         return item.fail("by_label_name needs `drop: true`");
     }
+
     let mut buckets = HashMap::<Vec<u8>, Bucket, RandomState>::default();
     Some(filter("ratelimit_drop_stage", None, move |record, shared| {
         let Some(value) = record.label(&label) else { return false };
@@ -79,10 +84,16 @@ pub(super) fn parse(item: &Item<'_>, _: &mut Scope<'_>) -> Option<BoxedStage> {
 /// The streams of all jobs since a moment.
 type RecentStreams = (Instant, HashSet<Labels, RandomState>);
 
+#[derive(Clone, Copy)]
+struct LineSize {
+    size: usize,
+    /// True if longer lines are cut instead of dropped.
+    cuts: bool,
+}
+
 /// The limits that all jobs share. Each that is set takes an uncontended lock per line.
 pub(crate) struct Limits {
-    /// The size, and true if longer lines are cut instead of dropped.
-    line_size: Option<(usize, bool)>,
+    line_size: Option<LineSize>,
     rate: Option<Arc<Mutex<Bucket>>>,
     streams: Option<(usize, Arc<Mutex<RecentStreams>>)>,
 }
@@ -93,12 +104,15 @@ impl Limits {
             "max_line_size max_line_size_truncate readline_rate_enabled readline_rate readline_burst readline_rate_drop \
              max_streams",
         );
-        let [rate, burst] = ["readline_rate", "readline_burst"].map(|key| item.get(key).number().unwrap_or(10_000.0));
+
+        let rate = item.get("readline_rate").number().unwrap_or(10_000.0);
+        let burst = item.get("readline_burst").number().unwrap_or(10_000.0);
         let bucket = Bucket::new(rate, burst, item.get("readline_rate_drop").flag().unwrap_or(true));
         let streams = item.get("max_streams").number().filter(|max| *max > 0);
         let cuts = item.get("max_line_size_truncate").is_true();
+
         Self {
-            line_size: item.get("max_line_size").size().filter(|size| *size > 0).map(|size| (size, cuts)),
+            line_size: item.get("max_line_size").size().filter(|size| *size > 0).map(|size| LineSize { size, cuts }),
             rate: item.get("readline_rate_enabled").is_true().then(|| Arc::new(Mutex::new(bucket))),
             streams: streams.map(|max| (max, Arc::new(Mutex::new((Instant::now(), HashSet::default()))))),
         }
@@ -109,20 +123,22 @@ impl Limits {
             let stage = filter("global_rate_limiter_drop", None, move |_, shared| bucket.lock().exceeds(shared));
             (stage, "readline_rate")
         });
-        let line_size = self.line_size.map(|(size, cuts)| {
+        let line_size = self.line_size.map(|LineSize { size, cuts }| {
             let stage = filter(LINE_TOO_LONG, None, move |record, _| {
                 if cuts && record.line.len() > size {
                     let starts_character = |at: &usize| record.line()[*at] & 0xc0 != 0x80;
-                    record.line =
-                        record.line.part(0..(size.saturating_sub(3)..=size).rfind(starts_character).unwrap_or(size));
+                    let end = (size.saturating_sub(3)..=size).rfind(starts_character).unwrap_or(size);
+                    record.line = record.line.part(0..end);
                 }
                 record.line.len() > size
             });
             (stage, "max_line_size")
         });
+
         let streams = self.streams.clone().map(|(max, recent)| {
             let stage = filter(STREAM_LIMITED, None, move |record, shared| {
-                let ((since, streams), labels) = (&mut *recent.lock(), shared.labels(record));
+                let (since, streams) = &mut *recent.lock();
+                let labels = shared.labels(record);
                 if shared.now.saturating_duration_since(*since) > STREAM_WINDOW {
                     *since = shared.now;
                     streams.clear();
@@ -140,7 +156,11 @@ fn reported(mut stage: BoxedStage, key: &'static str) -> BoxedStage {
     let mut notice = Some(format!("limits_config.{key} drops lines; /metrics counts them"));
     super::decide(None, move |record, shared| {
         let verdict = stage.run(record, shared);
-        shared.notices.extend(notice.take_if(|_| verdict != tailwater_agent::pipeline::Verdict::Next));
+        if verdict != tailwater_agent::pipeline::Verdict::Next
+            && let Some(notice) = notice.take()
+        {
+            shared.notices.push(notice);
+        }
         verdict
     })
 }

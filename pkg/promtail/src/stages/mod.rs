@@ -88,10 +88,21 @@ pub(crate) struct Scope<'a> {
 
 impl<'a> Scope<'a> {
     pub(crate) fn new(job: &'a str, surroundings: &'a Surroundings) -> Self {
-        let skips_empty =
-            surroundings.mode.reads_stdin.then(|| filter("empty_line", None, |record, _| record.line.is_empty()));
-        let (stages, (names, values, labels)) = (Vec::from_iter(skips_empty), Default::default());
-        Self { job, surroundings, stages, names, values, labels, has_unknown_values: false, has_plain_lines: false }
+        let mut stages = Vec::new();
+        if surroundings.mode.reads_stdin {
+            stages.push(filter("empty_line", None, |record, _| record.line.is_empty()));
+        }
+
+        Self {
+            job,
+            surroundings,
+            stages,
+            names: Vec::new(),
+            values: BTreeSet::new(),
+            labels: BTreeSet::new(),
+            has_unknown_values: false,
+            has_plain_lines: false,
+        }
     }
 
     pub(crate) fn parse_stages(&mut self, list: &Item<'_>) {
@@ -100,7 +111,9 @@ impl<'a> Scope<'a> {
                 item.error("an item must be one single stage; put a dash before each, and indent its settings");
                 continue;
             };
-            let (settings, at) = (settings.lenient(), self.stages.len());
+            let settings = settings.lenient();
+            let at = self.stages.len();
+
             self.names.push((*name).to_owned());
             let stage = match STAGES.iter().find(|(known, _)| known == name) {
                 Some((_, parse)) => parse(&settings, self),
@@ -110,10 +123,12 @@ impl<'a> Scope<'a> {
                     settings.fail(format!("unknown stage{}", suggestion(name, &known)))
                 }
             };
-            let inspects = self.surroundings.mode.inspects;
-            stage
-                .into_iter()
-                .for_each(|stage| self.stages.insert(at, if inspects { inspect::wrap(name, stage) } else { stage }));
+
+            let Some(mut stage) = stage else { continue };
+            if self.surroundings.mode.inspects {
+                stage = inspect::wrap(name, stage);
+            }
+            self.stages.insert(at, stage);
         }
     }
 
@@ -121,7 +136,9 @@ impl<'a> Scope<'a> {
     pub(crate) fn finish(mut self) -> (Vec<String>, Pipeline) {
         let Surroundings { limits, mode, labels, .. } = self.surroundings;
         self.stages.extend(limits.stages());
-        self.stages.extend(mode.is_dry_run.then(|| inspect::printer(self.job, labels.clone())));
+        if mode.is_dry_run {
+            self.stages.push(inspect::printer(self.job, labels.clone()));
+        }
         (self.names, Pipeline::new(self.stages))
     }
 

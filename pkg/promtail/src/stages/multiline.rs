@@ -29,7 +29,8 @@ impl Block {
         std::mem::swap(&mut self.record, out);
         self.record.copy_without_line(out);
         // Equal parts with equal times would count as one.
-        (self.record.time, self.lines) = (Timestamp(out.time.0.saturating_add(1)), 0);
+        self.record.time = Timestamp(out.time.0.saturating_add(1));
+        self.lines = 0;
     }
 }
 
@@ -42,33 +43,44 @@ struct Multiline {
 
 impl Stage for Multiline {
     fn run(&mut self, record: &mut Record, shared: &mut Shared) -> Verdict {
-        let (labels, is_first, due) =
-            (shared.labels(record), self.first_line.is_match(record.line()), shared.now + self.wait);
-        let Some(block) = self.blocks.get_mut(&labels).filter(|_| self.max_lines > 1) else {
+        if self.max_lines <= 1 {
+            return Verdict::Next;
+        }
+
+        let labels = shared.labels(record);
+        let is_first = self.first_line.is_match(record.line());
+        let due = shared.now + self.wait;
+        let Some(block) = self.blocks.get_mut(&labels) else {
             if is_first && self.blocks.len() >= MAX_STREAMS {
                 self.blocks.retain(|_, block| block.lines > 0);
             }
-            if !is_first || self.max_lines <= 1 || self.blocks.len() >= MAX_STREAMS {
+            if !is_first || self.blocks.len() >= MAX_STREAMS {
                 return Verdict::Next;
             }
+
             self.blocks.insert(labels, Block { record: std::mem::take(record), lines: 1, due });
             return Verdict::Hold;
         };
+
         block.due = due;
         if is_first {
             std::mem::swap(&mut block.record, record);
-            return if std::mem::replace(&mut block.lines, 1) > 0 { Verdict::Next } else { Verdict::Hold };
+            let has_held_entry = block.lines > 0;
+            block.lines = 1;
+            return if has_held_entry { Verdict::Next } else { Verdict::Hold };
         }
+
         if block.lines == 0 {
-            block.record.set_chunk_of(record)
+            block.record.set_chunk_of(record);
         } else {
-            block.record.extend_line(b"\n")
+            block.record.extend_line(b"\n");
         }
         block.record.extend_line(record.line());
         block.lines += 1;
         if block.lines < self.max_lines && block.record.line.len() < MAX_ENTRY_BYTES {
             return Verdict::Hold;
         }
+
         block.take(record);
         Verdict::Next
     }

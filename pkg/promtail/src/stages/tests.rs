@@ -18,8 +18,13 @@ fn run(stages: &str, lines: &[&[u8]]) -> Vec<String> {
     let mut pipeline =
         Config::parse("t", &text, &Overrides::default()).unwrap_or_else(|e| panic!("{e}")).jobs.remove(0).pipeline;
     let stream: Arc<_> = scrape::stream("j", Some(Labels::from_pairs(vec![("job".into(), "j".into())])));
-    let (mut chunk, mut entries) = (Chunk::default(), Vec::new());
-    lines.iter().for_each(|line| chunk.push(&stream, Timestamp(0), line));
+    let mut chunk = Chunk::default();
+    let mut entries = Vec::new();
+
+    for line in lines {
+        chunk.push(&stream, Timestamp(0), line);
+    }
+
     let mut show = |record: &Record, labels: Labels| {
         let labels = labels.iter().filter(|pair| *pair != ("job", "j")).map(|(name, value)| format!("{name}={value} "));
         let metadata = record.metadata().into_iter().map(|(name, value)| format!("{name}:{value} "));
@@ -28,8 +33,11 @@ fn run(stages: &str, lines: &[&[u8]]) -> Vec<String> {
             labels.chain(metadata).chain(time).collect::<String>() + "| " + &String::from_utf8_lossy(record.line()),
         );
     };
+
     for entry in chunk.entries() {
-        pipeline.run(entry, &[]).into_iter().for_each(|(record, labels)| show(record, labels));
+        if let Some((record, labels)) = pipeline.run(entry, &[]) {
+            show(record, labels);
+        }
     }
     pipeline.release(true, &mut show);
     entries
@@ -51,6 +59,7 @@ fn json_values_become_text() {
     ] {
         check(stages, &[&format!(r#"{{"a":{{"b":[0,{value}]}}}}"#)], &[&format!("| {expected}")]);
     }
+
     let stages = "json: {expressions: {v: 'x || length(y)'}, drop_malformed: true}, output: {source: v}";
     check(stages, &[r#"{"y":[1,2]}"#, r#"{"x":"a"} b"#, "[1]"], &["| 2"]);
 }
@@ -85,7 +94,8 @@ fn pieces_of_containers_are_joined_for_each_output() {
     let lines =
         ["1970-01-01T00:00:01Z stdout P a", "1970-01-01T00:00:02Z stderr P b", "1970-01-01T00:00:03Z stdout F c"];
     check("cri: {}", &lines, &["stream=stdout @3000000000 | ac", "stream=stderr @2000000000 | b"]);
-    let (piece, record) = ("x".repeat(16 << 10), |log: &str| format!(r#"{{"log":"{log}","stream":"stdout"}}"#));
+    let piece = "x".repeat(16 << 10);
+    let record = |log: &str| format!(r#"{{"log":"{log}","stream":"stdout"}}"#);
     check("docker: {}", &[&record(&piece), &record("y\\n")], &[&format!("stream=stdout | {piece}y")]);
 }
 
@@ -123,6 +133,7 @@ fn damaged_lines_leave_every_stage() {
         line.insert(random.usize(..=line.len()), *random.choice(b"\\\" =\xff\n:.").unwrap());
         line
     };
+
     let lines: Vec<_> = seeds.iter().cycle().take(3000).map(damage).collect();
     assert_eq!(run(stages, &Vec::from_iter(lines.iter().map(Vec::as_slice))).len(), lines.len());
 }

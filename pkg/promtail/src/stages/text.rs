@@ -16,18 +16,28 @@ const MAX_RESULT_BYTES: usize = 32 << 20;
 /// Further lines of a Windows event are not looked at.
 const MAX_EVENT_FIELDS: usize = 256;
 
-/// The next key at or after `at` with its value, and true if that has escapes. `None` at the end of
-/// the line, and where it is broken.
-fn next_pair(text: &[u8], at: &mut usize) -> Option<(Range<usize>, Range<usize>, bool)> {
+/// The places of a key and its value in a line of logfmt.
+struct Pair {
+    key: Range<usize>,
+    value: Range<usize>,
+    has_escapes: bool,
+}
+
+/// Reads the next pair at or after `at`. Returns `None` at the end of the line, and where it is
+/// broken.
+fn next_pair(text: &[u8], at: &mut usize) -> Option<Pair> {
     let word_end = |from: usize| {
         text[from..].iter().position(|b| matches!(b, 0..=b' ' | b'=' | b'"')).map_or(text.len(), |n| from + n)
     };
     let start = *at + text[*at..].iter().position(|byte| *byte > b' ')?;
     let key = start..word_end(start);
-    let (value, has_escapes);
+
+    if key.is_empty() {
+        return None;
+    }
+
     match text[key.end..] {
-        _ if key.is_empty() => return None,
-        [b'"', ..] => return None,
+        [b'"', ..] => None,
         [b'=', b'"', ..] => {
             let mut end = key.end + 2;
             loop {
@@ -37,17 +47,24 @@ fn next_pair(text: &[u8], at: &mut usize) -> Option<(Range<usize>, Range<usize>,
                 }
                 end += 2;
             }
-            (value, *at) = (key.end + 2..end, end + 1);
-            has_escapes = text[value.clone()].contains(&b'\\');
+
+            *at = end + 1;
+
+            let value = key.end + 2..end;
+            Some(Pair { key, has_escapes: text[value.clone()].contains(&b'\\'), value })
         }
         [b'=', ..] => {
             *at = word_end(key.end + 1);
-            text.get(*at).is_none_or(|byte| *byte <= b' ').then_some(())?;
-            (value, has_escapes) = (key.end + 1..*at, false);
+            if text.get(*at).is_some_and(|byte| *byte > b' ') {
+                return None;
+            }
+            Some(Pair { value: key.end + 1..*at, key, has_escapes: false })
         }
-        _ => (value, has_escapes, *at) = (key.end..key.end, false, key.end),
+        _ => {
+            *at = key.end;
+            Some(Pair { value: key.end..key.end, key, has_escapes: false })
+        }
     }
-    Some((key, value, has_escapes))
 }
 
 pub(super) fn logfmt(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStage> {
@@ -58,15 +75,18 @@ pub(super) fn logfmt(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStag
     if mapping.is_empty() {
         return item.fail("needs `mapping`, such as {level: level}");
     }
+
     scope.values.extend(mapping.iter().map(|(name, _)| name.clone()));
     change(move |record, shared| {
-        let (source, mut at) = (record.source(source.as_deref())?, 0);
+        let source = record.source(source.as_deref())?;
+        let mut at = 0;
         loop {
-            let (key, value, has_escapes) = next_pair(record.text(source), &mut at)?;
+            let Pair { key, value, has_escapes } = next_pair(record.text(source), &mut at)?;
             for (name, wanted) in &mapping {
                 if record.text(source.part(key.clone())) != wanted.as_bytes() {
                     continue;
                 }
+
                 let mut value = source.part(value.clone());
                 if has_escapes {
                     shared.scratch.clear();
@@ -94,10 +114,14 @@ pub(super) fn regex(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStage
     if names.is_empty() {
         item.get("expression").warn("has no named group, so it sets no value; write (?P<name>…)");
     }
+
     let mut groups = regex.groups();
     change(move |record, _| {
         let source = record.source(source.as_deref())?;
-        regex.find(record.text(source), &mut groups).then_some(())?;
+        if !regex.find(record.text(source), &mut groups) {
+            return None;
+        }
+
         for (index, name) in &names {
             record.set_value(name, Value::Text(source.part(groups.get(*index).unwrap_or_default())));
         }
@@ -121,8 +145,13 @@ impl LabelLookup for Values<'_> {
     }
 
     fn each(&self, visit: &mut dyn FnMut(&[u8], &[u8])) {
-        self.record.values().for_each(|(name, value)| visit(name, value));
-        self.value.into_iter().for_each(|value| visit(b"Value", value));
+        for (name, value) in self.record.values() {
+            visit(name, value);
+        }
+
+        if let Some(value) = self.value {
+            visit(b"Value", value);
+        }
         visit(b"Entry", self.record.line());
     }
 
@@ -135,28 +164,35 @@ impl LabelLookup for Values<'_> {
     }
 }
 
-/// A template, and whether it needs the clock.
-struct Formula(Template, bool);
+struct Formula {
+    template: Template,
+    /// False if the template cannot ask for the time, which saves reading the clock for each line.
+    needs_clock: bool,
+}
 
 impl Formula {
     fn parse(item: &Item<'_>) -> Option<Self> {
         let text = item.text().unwrap_or_default();
-        Some(Self(item.check(Template::parse_with_sprig("template", text))?, text.contains("now")))
+        let template = item.check(Template::parse_with_sprig("template", text))?;
+        Some(Self { template, needs_clock: text.contains("now") })
     }
 
     fn append(&self, record: &Record, value: Option<&[u8]>, out: &mut Vec<u8>) -> Option<()> {
-        let (labels, now) = (&Values { record, value }, if self.1 { Timestamp::now().0 } else { 0 });
-        self.0.execute(&TemplateData { labels, line: record.line(), timestamp: record.time.0, now }, out).ok()
+        let labels = &Values { record, value };
+        let now = if self.needs_clock { Timestamp::now().0 } else { 0 };
+        self.template.execute(&TemplateData { labels, line: record.line(), timestamp: record.time.0, now }, out).ok()
     }
 }
 
 pub(super) fn replace(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStage> {
     let name = scope.source(&item.keys("expression source replace").get("source"), "nothing is replaced");
-    let (formula, (regex, names)) = (Formula::parse(&item.get("replace")), expression(item, scope)?);
+    let formula = Formula::parse(&item.get("replace"));
+    let (regex, names) = expression(item, scope)?;
     let count = regex.group_count();
     if count == 0 {
         item.get("expression").warn("has no group, and only groups are replaced; put it in parentheses");
     }
+
     if item
         .get("replace")
         .text()
@@ -164,12 +200,24 @@ pub(super) fn replace(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedSta
     {
         item.get("replace").warn("$1 is plain text here, and replaces each group; put only the secret in a group");
     }
+
+    let formula = formula?;
+    let mut groups = regex.groups();
+
     // The ranges of the groups of the first match in the result.
-    let (formula, mut groups, mut first) = (formula?, regex.groups(), Vec::<(usize, Range<usize>)>::new());
+    let mut first = Vec::<(usize, Range<usize>)>::new();
     change(move |record, shared| {
-        let (source, out) = (record.source(name.as_deref())?, &mut shared.scratch);
-        let (text, mut copied, mut matches, mut is_valid) = (record.text(source), 0, 0, true);
-        regex.find(text, &mut groups).then_some(())?;
+        let source = record.source(name.as_deref())?;
+        let out = &mut shared.scratch;
+        let text = record.text(source);
+        let mut copied = 0;
+        let mut matches = 0;
+        let mut is_valid = true;
+
+        if !regex.find(text, &mut groups) {
+            return None;
+        }
+
         out.clear();
         first.clear();
         regex.for_each(text, |groups| {
@@ -179,32 +227,42 @@ pub(super) fn replace(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedSta
                     out.extend_from_slice(&text[copied..range.start]);
                     let start = out.len();
                     is_valid &= formula.append(record, Some(&text[range.clone()]), out).is_some();
-                    first.extend((matches == 0).then_some((index, start..out.len())));
+                    if matches == 0 {
+                        first.push((index, start..out.len()));
+                    }
                     copied = range.end;
                 }
             }
-            (matches, is_valid) = (matches + 1, is_valid && out.len() <= MAX_RESULT_BYTES);
+
+            matches += 1;
+            is_valid &= out.len() <= MAX_RESULT_BYTES;
             is_valid
         });
-        is_valid.then_some(())?;
+        if !is_valid {
+            return None;
+        }
+
         out.extend_from_slice(&text[copied..]);
         let result = record.add(out);
         match &name {
             Some(name) => record.set_value(name, Value::Text(result)),
             None => record.line = result,
         }
+
         for (index, name) in &names {
-            let range = first.iter().find(|(known, _)| known == index).map(|(_, range)| range.clone());
-            range.into_iter().for_each(|range| record.set_value(name, Value::Text(result.part(range))));
+            if let Some((_, range)) = first.iter().find(|(known, _)| known == index) {
+                record.set_value(name, Value::Text(result.part(range.clone())));
+            }
         }
         Some(())
     })
 }
 
 pub(super) fn template(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStage> {
-    let (name, formula) =
-        (item.keys("source template").get("source").required(), Formula::parse(&item.get("template")));
-    let (name, formula) = (name?.to_owned(), formula?);
+    let name = item.keys("source template").get("source").required();
+    let formula = Formula::parse(&item.get("template"));
+    let name = name?.to_owned();
+    let formula = formula?;
     scope.values.insert(name.clone());
     change(move |record, shared| {
         shared.scratch.clear();
@@ -218,21 +276,27 @@ pub(super) fn template(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedSt
 pub(super) fn output(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStage> {
     item.keys("source").get("source").required()?;
     let name = scope.source(&item.get("source"), "the line stays as it is")?;
-    change(move |record, _| record.value_span(&name).map(|line| record.line = line))
+    change(move |record, _| {
+        record.line = record.value_span(&name)?;
+        Some(())
+    })
 }
 
 pub(super) fn decolorize(_: &Item<'_>, _: &mut Scope<'_>) -> Option<BoxedStage> {
     change(|record, shared| {
-        tailwater_logql::pipeline::decolorize(record.line(), &mut shared.scratch)
-            .then(|| record.line = record.add(&shared.scratch))
+        if tailwater_logql::pipeline::decolorize(record.line(), &mut shared.scratch) {
+            record.line = record.add(&shared.scratch);
+        }
+        Some(())
     })
 }
 
 pub(super) fn event_message(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStage> {
     let source = item.keys("source overwrite_existing drop_invalid_labels").get("source").string();
-    let (overwrites, drops_invalid) =
-        (item.get("overwrite_existing").is_true(), item.get("drop_invalid_labels").is_true());
+    let overwrites = item.get("overwrite_existing").is_true();
+    let drops_invalid = item.get("drop_invalid_labels").is_true();
     scope.has_unknown_values = true;
+
     let mut name = String::new();
     change(move |record, _| {
         let mut rest: Span = record.value_span(source.as_deref().unwrap_or("message"))?;
@@ -240,18 +304,30 @@ pub(super) fn event_message(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<Bo
             let end = memchr::memchr(b'\n', record.text(rest)).unwrap_or(rest.len());
             let line = &record.text(rest)[..end];
             if let Some(colon) = memchr::memchr(b':', line) {
-                let (key, value) = (String::from_utf8_lossy(&line[..colon]), &line[colon + 1..]);
+                let key = String::from_utf8_lossy(&line[..colon]);
+                let value = &line[colon + 1..];
                 let start = end - value.trim_ascii_start().len();
-                let (value, is_wanted) =
-                    (rest.part(start..start + value.trim_ascii().len()), !drops_invalid || is_label_name(&key));
+                let value = rest.part(start..start + value.trim_ascii().len());
+                let is_wanted = !drops_invalid || is_label_name(&key);
+
                 name.clear();
                 let is_valid = |at: usize, c: char| c.is_ascii_alphabetic() || (at > 0 && c.is_ascii_digit());
                 name.extend(key.char_indices().map(|(at, c)| if is_valid(at, c) { c } else { '_' }));
-                name.push_str(if name.is_empty() { "_" } else { "" });
-                name.push_str(if !overwrites && record.has_value(&name) { "_extracted" } else { "" });
-                is_wanted.then(|| record.set_value(&name, Value::Text(value)));
+                if name.is_empty() {
+                    name.push('_');
+                }
+                if !overwrites && record.has_value(&name) {
+                    name.push_str("_extracted");
+                }
+                if is_wanted {
+                    record.set_value(&name, Value::Text(value));
+                }
             }
-            rest = (end < rest.len()).then(|| rest.part(end + 1..rest.len()))?;
+
+            if end == rest.len() {
+                break;
+            }
+            rest = rest.part(end + 1..rest.len());
         }
         Some(())
     })

@@ -41,6 +41,7 @@ pub(super) fn parse_rfc3339(text: &[u8]) -> Option<Timestamp> {
         else {
             return None;
         };
+
         let two = |a: &u8, b: &u8| digits(&[*a, *b]).map(|number| number as i8);
         let date = jiff::civil::Date::new(digits(&[*y1, *y2, *y3, *y4])? as i16, two(m1, m2)?, two(d1, d2)?).ok()?;
         let time = jiff::civil::Time::new(two(h1, h2)?, two(n1, n2)?, two(s1, s2)?, 0).ok()?;
@@ -59,7 +60,9 @@ fn digits(text: &[u8]) -> Option<i64> {
 /// The nanoseconds of the digits after a point.
 fn nanos(fraction: &[u8]) -> Option<i64> {
     let (kept, rest) = fraction.split_at(fraction.len().min(9));
-    (!kept.is_empty() && rest.iter().all(u8::is_ascii_digit)).then_some(())?;
+    if kept.is_empty() || !rest.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
     Some(digits(kept)? * 10_i64.pow(9 - kept.len() as u32))
 }
 
@@ -73,6 +76,7 @@ impl Format {
         // The machine's zone gives letters their meaning, but is not that of times without any.
         let own = || if layout.contains("MST") { Zone::Named(jiff::tz::TimeZone::system()) } else { Zone::Utc };
         let zone = location.cloned().unwrap_or_else(own);
+
         match name {
             "RFC3339" | "RFC3339Nano" => Self::Rfc3339,
             "Unix" => Self::Unix(1_000_000_000),
@@ -89,12 +93,14 @@ impl Format {
         match self {
             Self::Rfc3339 => parse_rfc3339(text),
             Self::Unix(unit) => {
-                let point = memchr::memchr(b'.', text).filter(|_| *unit == 1_000_000_000);
+                // Only seconds may have a fraction.
+                let point = if *unit == 1_000_000_000 { memchr::memchr(b'.', text) } else { None };
                 let whole: i64 = str::from_utf8(&text[..point.unwrap_or(text.len())]).ok()?.parse().ok()?;
-                whole
-                    .checked_mul(*unit)?
-                    .checked_add(point.map_or(Some(0), |at| nanos(&text[at + 1..]))?)
-                    .map(Timestamp)
+                let fraction = match point {
+                    Some(at) => nanos(&text[at + 1..])?,
+                    None => 0,
+                };
+                whole.checked_mul(*unit)?.checked_add(fraction).map(Timestamp)
             }
             Self::Layout(layout, zone) => instant(&layout::parse(layout.as_bytes(), text, zone.clone())?),
             Self::WithoutYear(layout, zone) => {
@@ -109,12 +115,14 @@ impl Format {
                     scratch.extend_from_slice(text);
                     layout::parse(layout.as_bytes(), scratch, zone.clone())
                 };
+
                 let time = in_year(today.year())?;
-                match (today.month(), [1, 12].contains(&today.month()).then(|| time.civil().month)) {
-                    (1, Some(12)) => instant(&in_year(today.year() - 1)?),
-                    (12, Some(1)) => instant(&in_year(today.year() + 1)?),
-                    _ => instant(&time),
-                }
+                let year = match today.month() {
+                    1 if time.civil().month == 12 => today.year() - 1,
+                    12 if time.civil().month == 1 => today.year() + 1,
+                    _ => return instant(&time),
+                };
+                instant(&in_year(year)?)
             }
         }
     }
@@ -145,15 +153,19 @@ impl TimeSetter {
         let parsed = text.and_then(|text| {
             self.formats.iter().find_map(|format| format.parse(text, Timestamp::now, &mut shared.scratch))
         });
-        if let (Some(text), None) = (text, parsed)
+
+        if parsed.is_none()
+            && let Some(text) = text
             && let Some(formats) = self.unreported.take()
         {
             let text = String::from_utf8_lossy(&text[..text.len().min(100)]);
             shared.notices.push(format!("timestamp: {text:?} does not match {formats}; further ones are not reported"));
         }
+
         record.time = parsed.unwrap_or(record.time);
         let last = self.last.as_mut().filter(|last| parsed.is_some() || !last.is_empty())?;
         let labels = shared.labels(record);
+
         match (last.get_mut(&labels), parsed) {
             (Some(known), _) => {
                 *known = parsed.unwrap_or(Timestamp(known.0.saturating_add(1)));
@@ -172,17 +184,19 @@ impl TimeSetter {
 
 pub(super) fn parse(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStage> {
     item.keys("source format fallback_formats location action_on_failure").get("source").required();
-    let (source, location) =
-        (scope.source(&item.get("source"), "entries keep the time of reading"), item.get("location"));
+    let source = scope.source(&item.get("source"), "entries keep the time of reading");
+    let location = item.get("location");
     let zone = location.string().and_then(|name| match &*name {
         "Local" => Some(Zone::Named(jiff::tz::TimeZone::system())),
         _ => Zone::load(name.as_bytes())
             .or_else(|| location.fail(format!("{name:?} is no time zone; write one like Europe/Berlin"))),
     });
-    let last = (item.get("action_on_failure").choice(&["fudge", "skip"]) != Some(1)).then(HashMap::default);
+
+    let last = (item.get("action_on_failure").choice(&["fudge", "skip"]) != Some("skip")).then(HashMap::default);
     let first = item.get("format").required()?;
     let names = Vec::from_iter(std::iter::once(first.to_owned()).chain(item.get("fallback_formats").texts()));
     let formats = Vec::from_iter(names.iter().map(|name| Format::new(name, zone.as_ref())));
+
     if let Format::Layout(layout, _) | Format::WithoutYear(layout, _) = &formats[0]
         && !["04", "02", "_2"].iter().any(|element| layout.contains(element))
     {
@@ -190,6 +204,7 @@ pub(super) fn parse(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStage
             "write Go's reference time, 2006-01-02 15:04:05 -0700, as your lines would, or a name such as RFC3339";
         item.get("format").warn(format!("{first:?} is no layout of a time; {advice}"));
     }
+
     let unreported = Some(Vec::from_iter(names.iter().map(|name| format!("{name:?}"))).join(" or "));
     let mut setter = TimeSetter { source: source?, formats, last, unreported };
     change(move |record, shared| setter.run(record, shared))
@@ -201,7 +216,8 @@ mod tests {
 
     #[test]
     fn formats_are_parsed_with_their_zone_and_year() {
-        let (berlin, at) = (Zone::load(b"Europe/Berlin"), |text: &str| parse_rfc3339(text.as_bytes()));
+        let berlin = Zone::load(b"Europe/Berlin");
+        let at = |text: &str| parse_rfc3339(text.as_bytes());
         for (format, text, now, expected) in [
             ("Jan _2 15:04:05", "Dec 31 23:00:00", "2025-01-02T00:00:00Z", "2024-12-31T22:00:00Z"),
             ("Jan _2 15:04:05", "Jan  1 01:00:00.5", "2025-12-31T00:00:00Z", "2026-01-01T00:00:00.5Z"),
