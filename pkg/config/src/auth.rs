@@ -87,18 +87,29 @@ impl Config {
     }
 }
 
-/// Calls `set` with each key of a map and its value. `set` returns `None` for an unknown key.
+/// The result of setting one key of a map.
+enum Field {
+    Set,
+    Unknown,
+}
+
+/// Calls `set` with each key of a map and its value.
 fn read_map(
     node: &Yaml,
     allowed: &str,
-    mut set: impl FnMut(&str, &Yaml) -> Option<Result<(), String>>,
+    mut set: impl FnMut(&str, &Yaml) -> Result<Field, String>,
 ) -> Result<(), String> {
     let Yaml::Map(pairs) = node else { return Err(format!("found {}; allowed: {allowed}", node.kind())) };
-    pairs.iter().try_for_each(|(key, value)| {
+
+    for (key, node) in pairs {
         let key = key.value.text().unwrap_or("~");
-        let result = set(key, &value.value).ok_or_else(|| format!("unknown key {key:?}; allowed: {allowed}"))?;
-        result.map_err(|what| format!("{key}: {what}"))
-    })
+        match set(key, &node.value) {
+            Ok(Field::Set) => {}
+            Ok(Field::Unknown) => return Err(format!("unknown key {key:?}; allowed: {allowed}")),
+            Err(what) => return Err(format!("{key}: {what}")),
+        }
+    }
+    Ok(())
 }
 
 fn read_list<T>(node: &Yaml, read: impl Fn(&Yaml) -> Result<T, String>) -> Result<Vec<T>, String> {
@@ -144,7 +155,8 @@ impl ValueFormat for RoleConfigs {
     fn parse(node: &Yaml) -> Result<Self::Value, String> {
         let mut roles = BTreeMap::new();
         read_map(node, "a map of role names", |name, role| {
-            Some(read_role(role).map(|role| drop(roles.insert(name.to_owned(), role))))
+            roles.insert(name.to_owned(), read_role(role)?);
+            Ok(Field::Set)
         })?;
         Ok(roles)
     }
@@ -156,8 +168,11 @@ impl ValueFormat for RoleConfigs {
                 "redact": role.redact, "keep_labels": role.keep_labels, "fast_volumes": role.fast_volumes,
                 "set_labels": role.set_labels, "max_session": role.max_session.as_ref().map(TimeSpan::to_json),
             });
+
             let defaults = [json!([]), json!({}), json!(""), json!(false), json!(null)];
-            keys.as_object_mut().into_iter().for_each(|keys| keys.retain(|_, value| !defaults.contains(value)));
+            if let Some(keys) = keys.as_object_mut() {
+                keys.retain(|_, value| !defaults.contains(value));
+            }
             keys
         };
         Value::Object(value.iter().map(|(name, config)| (name.clone(), role(config))).collect())
@@ -165,42 +180,49 @@ impl ValueFormat for RoleConfigs {
 }
 
 fn read_role(node: &Yaml) -> Result<RoleConfig, String> {
-    const QUOTED: &str = "a text in quotes, such as '{team=\"shop\"}'";
+    const KEYS: &str = "rights, select, lines, redact, keep_labels, fast_volumes, set_labels, max_session";
+
     let mut role = RoleConfig::default();
-    let not_empty = |node: &Yaml, allowed: &str| match scalar(node, allowed)?.trim() {
+    read_map(node, KEYS, |key, value| set_role_field(&mut role, key, value))?;
+    Ok(role)
+}
+
+fn set_role_field(role: &mut RoleConfig, key: &str, value: &Yaml) -> Result<Field, String> {
+    const QUOTED: &str = "a text in quotes, such as '{team=\"shop\"}'";
+
+    match (key, value) {
+        ("rights", _) => role.rights = Choices::parse(value)?,
+        ("select", Yaml::List(items)) if items.is_empty() => {
+            return Err("it is empty; leave it out for all streams".to_owned());
+        }
+        ("select", Yaml::List(_)) => role.select = read_list(value, |item| not_empty(item, QUOTED))?,
+        ("select", _) => role.select = vec![not_empty(value, QUOTED)?],
+        ("lines", _) => role.lines = not_empty(value, "stages in quotes, such as '!= \"audit\"'")?,
+        ("redact", Yaml::Null) => return Err("it is empty; allowed: a list of patterns, such as [all]".to_owned()),
+        ("redact", _) => role.redact = TextList::parse(value)?,
+        ("keep_labels", _) => role.keep_labels = TextList::parse(value)?,
+        ("fast_volumes", _) => role.fast_volumes = Flag::parse(value)?,
+        ("max_session", _) => {
+            let longest = TimeSpan::parse(value)?;
+            if longest < Duration::from_secs(1) {
+                return Err("it is too short; allowed: 1s and more".to_owned());
+            }
+            role.max_session = Some(longest);
+        }
+        ("set_labels", _) => read_map(value, "a map of labels", |name, value| {
+            role.set_labels.insert(name.to_owned(), not_empty(value, "a text")?);
+            Ok(Field::Set)
+        })?,
+        _ => return Ok(Field::Unknown),
+    }
+    Ok(Field::Set)
+}
+
+fn not_empty(node: &Yaml, allowed: &str) -> Result<String, String> {
+    match scalar(node, allowed)?.trim() {
         "" => Err(format!("it is empty; allowed: {allowed}")),
         text => Ok(text.to_owned()),
-    };
-    read_map(
-        node,
-        "rights, select, lines, redact, keep_labels, fast_volumes, set_labels, max_session",
-        |key, value| {
-            Some(match (key, value) {
-                ("rights", _) => Choices::parse(value).map(|rights| role.rights = rights),
-                ("select", Yaml::List(items)) if !items.is_empty() => {
-                    read_list(value, |item| not_empty(item, QUOTED)).map(|select| role.select = select)
-                }
-                ("select", Yaml::List(_)) => Err("it is empty; leave it out for all streams".to_owned()),
-                ("select", _) => not_empty(value, QUOTED).map(|selector| role.select = vec![selector]),
-                ("lines", _) => {
-                    not_empty(value, "stages in quotes, such as '!= \"audit\"'").map(|lines| role.lines = lines)
-                }
-                ("redact", Yaml::Null) => Err("it is empty; allowed: a list of patterns, such as [all]".to_owned()),
-                ("redact", _) => TextList::parse(value).map(|names| role.redact = names),
-                ("keep_labels", _) => TextList::parse(value).map(|names| role.keep_labels = names),
-                ("fast_volumes", _) => Flag::parse(value).map(|flag| role.fast_volumes = flag),
-                ("max_session", _) => TimeSpan::parse(value).and_then(|longest| {
-                    role.max_session = Some(longest);
-                    if longest.as_secs() > 0 { Ok(()) } else { Err("it is too short; allowed: 1s and more".to_owned()) }
-                }),
-                ("set_labels", _) => read_map(value, "a map of labels", |name, value| {
-                    Some(not_empty(value, "a text").map(|value| drop(role.set_labels.insert(name.to_owned(), value))))
-                }),
-                _ => return None,
-            })
-        },
-    )?;
-    Ok(role)
+    }
 }
 
 /// `auth.jwt.role_map`
@@ -212,16 +234,17 @@ impl ValueFormat for RoleMap {
     fn parse(node: &Yaml) -> Result<Self::Value, String> {
         read_list(node, |entry| {
             let mut mapping = RoleMapping { claim: String::new(), role: String::new(), tenants: None };
-            let tenants = |names: Vec<String>| Tenants::parse(&names).map_err(|error| error.to_string());
             read_map(entry, "claim, role, tenants", |key, value| {
-                Some(match key {
-                    "claim" => Text::parse(value).map(|claim| mapping.claim = claim),
-                    "role" => Text::parse(value).map(|role| mapping.role = role),
+                match key {
+                    "claim" => mapping.claim = Text::parse(value)?,
+                    "role" => mapping.role = Text::parse(value)?,
                     "tenants" => {
-                        TextList::parse(value).and_then(tenants).map(|tenants| mapping.tenants = Some(tenants))
+                        let names = TextList::parse(value)?;
+                        mapping.tenants = Some(Tenants::parse(&names).map_err(|error| error.to_string())?);
                     }
-                    _ => return None,
-                })
+                    _ => return Ok(Field::Unknown),
+                }
+                Ok(Field::Set)
             })?;
             if mapping.claim.is_empty() { Err("it has no claim".to_owned()) } else { Ok(mapping) }
         })
@@ -230,7 +253,9 @@ impl ValueFormat for RoleMap {
     fn to_json(value: &Self::Value) -> Value {
         let entry = |mapping: &RoleMapping| {
             let mut entry = json!({ "claim": mapping.claim, "role": mapping.role });
-            mapping.tenants.iter().for_each(|tenants| entry["tenants"] = tenants.names().into());
+            if let Some(tenants) = &mapping.tenants {
+                entry["tenants"] = tenants.names().into();
+            }
             entry
         };
         value.iter().map(entry).collect()
@@ -253,7 +278,9 @@ impl ValueFormat for Issuers {
         read_list(node, |entry| {
             let mut config = Config::default();
             read_map(entry, &allowed, |wanted, value| {
-                Some((keys().find(|(name, _)| *name == wanted)?.1.set)(&mut config, value))
+                let Some((_, key)) = keys().find(|(name, _)| *name == wanted) else { return Ok(Field::Unknown) };
+                (key.set)(&mut config, value)?;
+                Ok(Field::Set)
             })?;
             Ok(config.auth.jwt)
         })
@@ -307,9 +334,10 @@ impl ValueFormat for OwnPatterns {
                     "name" => &mut own.name,
                     "pattern" => &mut own.pattern,
                     "replacement" => &mut own.replacement,
-                    _ => return None,
+                    _ => return Ok(Field::Unknown),
                 };
-                Some(Text::parse(value).map(|text| *field = text).map_err(|what| format!("{what} in quotes")))
+                *field = Text::parse(value).map_err(|what| format!("{what} in quotes"))?;
+                Ok(Field::Set)
             })?;
             Ok(own)
         })?;
@@ -340,26 +368,28 @@ pub(super) fn check_redact<'a>(
 
 /// Checks combinations of settings. Each error contains the setting to change.
 pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)> {
-    let (auth, mut errors) = (&config.auth, Vec::new());
+    let auth = &config.auth;
+    let mut errors = Vec::new();
     let overrides = config.runtime_config.overrides.as_ref().unwrap_or(&config.overrides);
     match config.redaction_patterns.redactor(&config.limits.redact) {
         Err(error) => errors.push(("limits_config.redact", error.to_string())),
         Ok(_) => errors.extend(check_redact(config, overrides).map(|what| ("overrides", what))),
     }
+
     match config.roles() {
         Err(error) => errors.push(("auth.roles", error.to_string())),
         Ok(roles) => {
-            let faults = auth
-                .jwt_list
-                .iter()
-                .zip(1..)
-                .filter_map(|(issuer, number)| Some((number, check_issuer(issuer, &roles)?)));
-            errors.extend(faults.map(|(number, (path, what))| {
-                ("auth.jwt", format!("entry {number}: {}: {what}", &path[Issuers::PREFIX.len()..]))
-            }));
-            errors.extend(check_issuer(&auth.jwt, &roles).filter(|_| auth.jwt != IssuerConfig::default()));
+            for (issuer, number) in auth.jwt_list.iter().zip(1..) {
+                if let Some((path, what)) = check_issuer(issuer, &roles) {
+                    errors.push(("auth.jwt", format!("entry {number}: {}: {what}", &path[Issuers::PREFIX.len()..])));
+                }
+            }
+            if auth.jwt != IssuerConfig::default() {
+                errors.extend(check_issuer(&auth.jwt, &roles));
+            }
         }
     }
+
     if auth.audit_required && matches!(auth.audit_file.as_str(), "off" | "false") {
         errors.push(("auth.audit_required", "auth.audit_file is off; leave one of them out".to_owned()));
     }
@@ -370,12 +400,14 @@ pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)>
 }
 
 fn check_issuer(jwt: &IssuerConfig, roles: &Roles) -> Option<(&'static str, String)> {
-    let (has_keys, has_secret) = (!jwt.keys_file.as_os_str().is_empty(), !jwt.secret_file.as_os_str().is_empty());
+    let has_keys = !jwt.keys_file.as_os_str().is_empty();
+    let has_secret = !jwt.secret_file.as_os_str().is_empty();
     let claims = [
         ("auth.jwt.name_claim", &jwt.name_claim),
         ("auth.jwt.tenants_claim", &jwt.tenants_claim),
         ("auth.jwt.role_claim", &jwt.role_claim),
     ];
+
     let (path, what) = if jwt.issuer.is_empty() {
         ("auth.jwt.issuer", "it is missing; set it to the claim iss of the tokens")
     } else if jwt.audience.iter().all(String::is_empty) {
@@ -427,6 +459,7 @@ mod tests {
         let rest = "  roles: {r: {rights: [read, push], select: '{a=\"b\", c=\"d\"}', redact: [all, n], set_labels: {a: b}}}\n  \
                     trusted_proxies: [10.0.0.1, 'fd00::/8']\nredaction: {patterns: [{name: n, pattern: 'x(?P<y>y)', replacement: '<${y}>'}]}";
         let map = "role_map: [{claim: c, role: r, tenants: [t]}]";
+
         for jwt in [format!("{{{JWT}, {map}}}"), format!("[{{{JWT}}}, {{{JWT}, {map}}}]")] {
             let config = Config::parse(&format!("auth:\n  jwt: {jwt}\n{rest}"), "test").unwrap().config;
             assert_eq!(config.redaction_patterns.own().next().unwrap().replacement, "<${y}>");

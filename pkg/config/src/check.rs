@@ -23,13 +23,17 @@ pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
             Err(format!("{value:?} is not known; allowed: {}", allowed.join(", ")))
         }
     };
+
     let not_zero =
         |zero: bool, what: &str| if zero { Err(format!("0 is too little; allowed: {what}")) } else { Ok(()) };
     let some_time = |time: Duration| not_zero(time.is_zero(), "more than 0s");
     let within = |value: u32, most: u32| {
         if (1..=most).contains(&value) { Ok(()) } else { Err(format!("{value} is out of range; allowed: 1 to {most}")) }
     };
-    let (server, ingester, storage) = (&config.server, &config.ingester, &config.storage);
+    let server = &config.server;
+    let ingester = &config.ingester;
+    let storage = &config.storage;
+
     match path {
         "no_auth_tenant" => TenantId::parse(&config.no_auth_tenant).map(drop).map_err(|e| e.to_string()),
         "data_dir" if config.data_dir.as_os_str().is_empty() => Err("it is empty; allowed: a folder".to_owned()),
@@ -80,11 +84,14 @@ pub(super) fn check_limit(limits: &Limits, name: &str) -> Result<(), String> {
 /// Checks combinations of settings. Each error contains the setting to change.
 pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)> {
     let mut errors = Vec::new();
-    let (ingester, wal, s3) = (&config.ingester, &config.ingester.wal, &config.storage.s3);
+    let ingester = &config.ingester;
+    let wal = &config.ingester.wal;
+    let s3 = &config.storage.s3;
     if !wal.enabled && wal.flush_on_shutdown == Some(true) {
         let what = "without ingester.wal.enabled there are no blocks, so lines would be lost all the same; leave one of them out";
         errors.push(("ingester.wal.flush_on_shutdown", what.to_owned()));
     }
+
     let least = u64::from(wal.keep_mb.max(ingester.target_block_mb)) + 2 * u64::from(wal.segment_mb);
     if wal.max_mb > 0 && u64::from(wal.max_mb) < least {
         let what = format!(
@@ -95,11 +102,13 @@ pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)>
         );
         errors.push(("ingester.wal.max_mb", what));
     }
+
     let storage = config.storage_url();
     if storage.strip_prefix("file://").unwrap_or(&storage) == config.wal_dir().to_string_lossy() {
         errors.push(("ingester.wal.dir", "it is the folder of storage.url; give each a folder of its own".to_owned()));
     }
-    let of_s3 = [
+
+    let s3_keys = [
         ("storage.s3.endpoint", !s3.endpoint.is_empty()),
         ("storage.s3.region", !s3.region.is_empty()),
         ("storage.s3.force_path_style", s3.force_path_style.is_some()),
@@ -107,12 +116,14 @@ pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)>
         ("storage.s3.access_key_id", !s3.access_key_id.is_empty()),
         ("storage.s3.secret_access_key", !s3.secret_access_key.is_empty()),
     ];
+
     if !config.storage.url.starts_with("s3://")
-        && let Some((path, _)) = of_s3.into_iter().find(|(_, set)| *set)
+        && let Some((path, _)) = s3_keys.into_iter().find(|(_, set)| *set)
     {
         let what = "storage.url names no bucket of S3; set storage.url: s3://BUCKET/PREFIX, or leave this out";
         errors.push((path, what.to_owned()));
     }
+
     match (s3.access_key_id.is_empty(), s3.secret_access_key.is_empty()) {
         (false, true) => {
             let what = "it has no storage.s3.secret_access_key; set both, or neither and AWS_* in the environment";
@@ -124,6 +135,7 @@ pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)>
         }
         _ => {}
     }
+
     if s3.endpoint.starts_with("http://") && s3.allow_http == Some(false) {
         let what = "it is without TLS; if that is meant set storage.s3.allow_http: true, otherwise use https://";
         errors.push(("storage.s3.endpoint", what.to_owned()));
@@ -133,7 +145,7 @@ pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)>
 
 /// The reason why a setting has no effect, if it has none.
 pub(super) fn reason_without_effect(config: &Config, path: &str) -> Option<&'static str> {
-    let of_disk = (path == "data_dir" && !config.auth.is_on())
+    let needs_disk = (path == "data_dir" && !config.auth.is_on())
         || path.starts_with("storage.")
         || path.starts_with("compactor.")
         || (path.starts_with("ingester.wal.") && path != "ingester.wal.enabled")
@@ -141,27 +153,32 @@ pub(super) fn reason_without_effect(config: &Config, path: &str) -> Option<&'sta
             path,
             "ingester.max_block_age" | "ingester.target_block_mb" | "ingester.min_block_mb" | "ingester.max_held_mb"
         );
+
     if path.starts_with("auth.") && !config.auth.is_on() {
         return Some("neither auth.tokens_file nor auth.jwt.issuer is set: anybody can read and write everything");
     }
+
     if cluster::applies_only_in_cluster(path) && !config.is_clustered() {
         return Some(
             "this process is alone: a cluster is on with memberlist.join_members, memberlist.bind_addr or a target",
         );
     }
+
     if path.starts_with("server.grpc_") && !config.is_clustered() && config.server.grpc_listen_port.is_none() {
         return Some("server.grpc_listen_port is not set and this process is alone");
     }
     if path == "server.otlp_grpc_listen_address" && config.server.otlp_grpc_listen_port.is_none() {
         return Some("server.otlp_grpc_listen_port is not set");
     }
-    if !config.ingester.wal.enabled && of_disk {
+    if !config.ingester.wal.enabled && needs_disk {
         return Some("ingester.wal.enabled is false: lines are in memory only");
     }
-    let of_log = path.starts_with("ingester.wal.") || path.starts_with("ingester.log_");
-    if of_log && config.target == Target::Querier {
+
+    let needs_log = path.starts_with("ingester.wal.") || path.starts_with("ingester.log_");
+    if needs_log && config.target == Target::Querier {
         return Some("target is querier: it keeps no log");
     }
-    let of_retention = matches!(path, "limits_config.retention_period" | "limits_config.retention_stream");
-    (of_retention && !config.compactor.retention_enabled).then_some("compactor.retention_enabled is false")
+
+    let is_retention = matches!(path, "limits_config.retention_period" | "limits_config.retention_stream");
+    (is_retention && !config.compactor.retention_enabled).then_some("compactor.retention_enabled is false")
 }

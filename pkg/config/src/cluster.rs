@@ -241,6 +241,7 @@ fn seed(member: &str, port: u16) -> String {
         }
         _ => {}
     }
+
     // `::1:7946` is a valid address too, but means an address with the usual port.
     if host.parse::<Ipv6Addr>().is_ok() && !host.ends_with(&format!(":{port}")) {
         format!("[{host}]:{port}")
@@ -253,13 +254,16 @@ fn seed(member: &str, port: u16) -> String {
 
 /// Checks the value of a setting.
 pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
-    let (common, memberlist, cluster) = (&config.common, &config.memberlist, &config.cluster);
+    let common = &config.common;
+    let memberlist = &config.memberlist;
+    let cluster = &config.cluster;
     let host_port = |text: &str| {
-        let fine = text
+        let is_valid = text
             .rsplit_once(':')
             .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|p| p > 0));
-        if fine { Ok(()) } else { Err(format!("{text:?} is no address; allowed: HOST:PORT")) }
+        if is_valid { Ok(()) } else { Err(format!("{text:?} is no address; allowed: HOST:PORT")) }
     };
+
     match path {
         "common.replication_factor" if !(1..=MAX_REPLICATION).contains(&common.replication_factor) => {
             Err(format!("{} is out of range; allowed: 1 to {MAX_REPLICATION}", common.replication_factor))
@@ -278,8 +282,9 @@ pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
         }
         "cluster.http_advertise_url" if !cluster.http_advertise_url.is_empty() => {
             let url = &cluster.http_advertise_url;
-            let fine = ["http://", "https://"].iter().any(|s| url.strip_prefix(s).is_some_and(|rest| !rest.is_empty()));
-            if fine {
+            let is_valid =
+                ["http://", "https://"].iter().any(|s| url.strip_prefix(s).is_some_and(|rest| !rest.is_empty()));
+            if is_valid {
                 Ok(())
             } else {
                 Err(format!("{url:?} is no URL; allowed: http://HOST:PORT or https://HOST:PORT"))
@@ -299,28 +304,33 @@ pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
 pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)> {
     let mut errors = Vec::new();
     let wrong = |path, what: &str| (path, what.to_owned());
-    let copies = config.common.replication_factor > 1;
-    if copies && !config.ingester.wal.enabled {
+    let has_replicas = config.common.replication_factor > 1;
+
+    if has_replicas && !config.ingester.wal.enabled {
         errors.push(wrong(
             "common.replication_factor",
             "copies are copies of the write-ahead log, and ingester.wal.enabled is false; leave one of them out",
         ));
     }
-    if copies && !config.is_clustered() {
+
+    if has_replicas && !config.is_clustered() {
         errors.push(wrong(
             "common.replication_factor",
             "there is nobody to keep copies; name other members with memberlist.join_members (--join), or leave it out",
         ));
     }
+
     if config.target == Target::Querier && !config.ingester.wal.enabled {
         errors.push(wrong(
             "target",
             "a querier reads lines from blocks, and with ingester.wal.enabled: false there are none; leave one of them out",
         ));
     }
+
     if !config.cluster.secret.is_empty() && !config.cluster.secret_file.as_os_str().is_empty() {
         errors.push(wrong("cluster.secret_file", "there is cluster.secret as well; give one of them"));
     }
+
     for (tls, cert, key, ca, auth) in [
         (
             &config.server.http_tls,
@@ -343,19 +353,23 @@ pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)>
             (false, true) => errors.push((key, format!("it has no {cert}; set both"))),
             _ => {}
         }
-        let asks = tls.client_auth_type != ClientAuth::NoClientCert;
-        if asks && !given(&tls.client_ca_file) {
+
+        let verifies_clients = tls.client_auth_type != ClientAuth::NoClientCert;
+        if verifies_clients && !given(&tls.client_ca_file) {
             errors.push((auth, format!("nobody says whose certificates are right; set {ca}")));
         }
-        if given(&tls.client_ca_file) && !asks {
+
+        if given(&tls.client_ca_file) && !verifies_clients {
             let what =
                 format!("nobody is asked for a certificate; set {auth}: RequireAndVerifyClientCert, or leave it out");
             errors.push((ca, what));
         }
-        if asks && !tls.is_on() {
+
+        if verifies_clients && !tls.is_on() {
             errors.push((auth, format!("there is no TLS without a certificate; set {cert} and {key}")));
         }
     }
+
     let tls = &config.cluster.tls;
     let given = |file: &PathBuf| !file.as_os_str().is_empty();
     match (given(&tls.cert_file), given(&tls.key_file)) {
@@ -363,10 +377,12 @@ pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)>
         (false, true) => errors.push(wrong("cluster.tls.key_file", "it has no cluster.tls.cert_file; set both")),
         _ => {}
     }
+
     if !tls.is_on() && (given(&tls.cert_file) || !tls.server_name.is_empty()) {
         let path = if given(&tls.cert_file) { "cluster.tls.cert_file" } else { "cluster.tls.server_name" };
         errors.push(wrong(path, "calls use TLS only with cluster.tls.ca_file; set that, too"));
     }
+
     if config.is_clustered() && tls.is_on() != config.server.grpc_tls.is_on() {
         let (path, what) = if tls.is_on() {
             (

@@ -37,6 +37,7 @@ impl Report {
         if self.errors.len() >= MAX_ERRORS {
             return;
         }
+
         let hint = match setting.path.as_str() {
             "scrape_configs" | "clients" | "positions" => "; this is a key of Promtail, not of a server".to_owned(),
             "apiVersion" => "; of a Kubernetes manifest, only the text below `data` is a configuration".to_owned(),
@@ -60,14 +61,17 @@ impl Report {
         }
     }
 
-    /// Adds another report. Its errors become warnings if `tolerated`.
-    pub(super) fn merge(&mut self, other: Self, tolerated: bool) {
+    /// Turns the errors into warnings, for settings that must not stop a server that has data.
+    pub(super) fn tolerate_errors(&mut self) {
+        let tolerated = std::mem::take(&mut self.errors)
+            .into_iter()
+            .map(|error| format!("{error}; the server continues with its data, without this setting"));
+        self.warnings.splice(0..0, tolerated);
+    }
+
+    pub(super) fn merge(&mut self, other: Self) {
         for error in other.errors {
-            if tolerated {
-                self.warnings.push(format!("{error}; the server continues with its data, without this setting"));
-            } else {
-                self.error(&error.at, error.what);
-            }
+            self.error(&error.at, error.what);
         }
         self.warnings.extend(other.warnings);
         self.ignored.extend(other.ignored);
@@ -156,21 +160,25 @@ impl<'a> Document<'a> {
     }
 
     pub(super) fn key(&self, (key, _): &Pair) -> String {
-        let (written, mut unset) = (key.value.text().unwrap_or("~"), BTreeSet::new());
+        let written = key.value.text().unwrap_or("~");
+        let mut unset = BTreeSet::new();
         if self.hides_references {
             return variables::hide_text(written);
         }
+
         let expanded = variables::expand_text(written, self.environment, &mut unset);
         if unset.is_empty() { expanded } else { written.to_owned() }
     }
 
     pub(super) fn setting(&self, path: String, (key, written): &Pair) -> Setting {
-        let (mut value, mut unset) = (written.value.clone(), BTreeSet::new());
+        let mut value = written.value.clone();
+        let mut unset = BTreeSet::new();
         if self.hides_references && !super::import::SELECTORS.contains(&path.as_str()) {
             variables::hide(&mut value);
         } else {
             variables::expand(&mut value, self.environment, &mut unset);
         }
+
         Setting {
             path,
             value,

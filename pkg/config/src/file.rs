@@ -27,6 +27,7 @@ pub fn read_bytes(path: &Path, max: u64) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     let file = std::fs::File::open(path).map_err(unreadable)?;
     let size = file.take(max + 1).read_to_end(&mut bytes).map_err(unreadable)? as u64;
+
     if size > max {
         return Err(format!("is too long; allowed are at most {max} bytes"));
     }
@@ -53,6 +54,7 @@ fn decode(bytes: &[u8]) -> Result<FileText, String> {
         [0, 1..=0x7f, ..] => Some((UTF_16BE, 0)),
         _ => None,
     });
+
     let mut file = FileText { text: String::new(), warning: None };
     if let Some((encoding, mark)) = declared {
         let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes[mark..]);
@@ -70,6 +72,7 @@ fn decode(bytes: &[u8]) -> Result<FileText, String> {
             }
         }
     }
+
     if file.text.contains('\0') {
         return Err("is not text in UTF-8, UTF-16 or Windows-1252; save it as UTF-8".to_owned());
     }
@@ -89,6 +92,7 @@ mod tests {
                 assert_eq!(decode(&bytes), Ok(FileText { text: text.to_owned(), warning: None }));
             }
         }
+
         let mixed = decode(b"# 5 \x80\na: caf\xc3\xa9").unwrap();
         assert_eq!((mixed.text.as_str(), mixed.warning.is_some()), ("# 5 €\na: café", true));
         for binary in [&b"\xff\xfea"[..], b"\xff\xfe\0\0a\0\0\0", b"\x1f\x8b\x08\0"] {

@@ -276,6 +276,7 @@ impl ValueFormat for TimeSpan {
 
     fn parse(node: &Yaml) -> Result<Duration, String> {
         const ALLOWED: &str = "a duration such as 500ms, 30s, 1m30s, 721h or 7d";
+
         let text = scalar(node, ALLOWED)?;
         let bad = || format!("{text:?} is not a duration; allowed: {ALLOWED}");
         if let Ok(nanos) = duration::parse_go(text) {
@@ -355,6 +356,7 @@ mod tests {
         {
             assert_eq!(TimeSpan::parse(&text(written)), Ok(Duration::from_millis(millis)), "{written}");
         }
+
         for bad in ["", "-5s", "x", "5", "1y1"] {
             assert!(TimeSpan::parse(&text(bad)).unwrap_err().contains("allowed: a duration"), "{bad}");
         }

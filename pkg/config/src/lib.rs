@@ -42,8 +42,7 @@ pub use cluster::{
     ClientAuth, ClientTlsConfig, ClusterConfig, CommonConfig, MemberlistConfig, ServerTlsConfig, Target,
 };
 use document::Setting;
-pub use file::read_text;
-pub use file::{decode_text, read_bytes};
+pub use file::{decode_text, read_bytes, read_text};
 pub use import::ImportedConfig;
 use loader::Loader;
 pub use overrides::RuntimeConfig;
@@ -375,9 +374,12 @@ impl Config {
             let name = path.display().to_string();
             let content =
                 file::read(path).map_err(|what| ConfigErrors(vec![ConfigError { at: name.clone(), what }]))?;
-            loader.report.warnings.extend(content.warning.map(|what| format!("{name}: {what}")));
+            if let Some(what) = content.warning {
+                loader.report.warnings.push(format!("{name}: {what}"));
+            }
             loader.file(&content.text, &name, environment);
         }
+
         loader.environment(environment);
         for (path, value) in overrides {
             loader.set(&Setting::new(path, value, &format!("flag for {path}")));
@@ -391,7 +393,8 @@ impl Config {
     /// # Errors
     /// Like [`Config::load`].
     pub fn parse(text: &str, name: &str) -> Result<LoadedConfig, ConfigErrors> {
-        let (mut loader, environment) = (Loader::default(), BTreeMap::new());
+        let mut loader = Loader::default();
+        let environment = BTreeMap::new();
         loader.file(text, name, &environment);
         loader.finish(&environment, |_| StoredData::default())
     }

@@ -59,6 +59,7 @@ impl Draft {
         } else {
             return report.unknown(setting, path, PATHS.iter().map(String::as_str).chain(loki::keys::names()));
         };
+
         let is_null = setting.value == Yaml::Null;
         match result.and_then(|()| check::check_value(&config, path)) {
             Ok(()) => {
@@ -74,6 +75,7 @@ impl Draft {
                 return report.invalid(setting, &what);
             }
         }
+
         self.origins.insert(path.to_owned(), setting.clone());
     }
 
@@ -105,6 +107,15 @@ impl Draft {
     }
 }
 
+/// The combinations of settings that must be valid.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Checks {
+    #[default]
+    All,
+    /// For commands that only need the locations of data, and lack the flags of a cluster.
+    WithoutCluster,
+}
+
 #[derive(Default)]
 pub(super) struct Loader {
     pub(super) draft: Draft,
@@ -113,7 +124,7 @@ pub(super) struct Loader {
     /// limits.
     pub(super) tenant_settings: TenantSettings,
     file_name: String,
-    storage_only: bool,
+    checks: Checks,
     hides_references: bool,
     pub(super) report: Report,
 }
@@ -121,7 +132,7 @@ pub(super) struct Loader {
 impl Loader {
     /// A loader that does not check combinations of cluster settings.
     pub(super) fn storage_only() -> Self {
-        Self { storage_only: true, ..Self::default() }
+        Self { checks: Checks::WithoutCluster, ..Self::default() }
     }
 
     /// A loader that keeps references to variables, in hidden form.
@@ -143,6 +154,7 @@ impl Loader {
         let is_lokis = !PATHS.contains(&path) && loki::keys::root(&path).is_some();
         let is_section = PATHS.iter().any(|known| known.strip_prefix(&path).is_some_and(|rest| rest.starts_with('.')));
         let is_list = PATHS.contains(&path) && matches!(pair.1.value, Yaml::List(_));
+
         if path == "overrides" {
             self.tenant_settings.read(document, pair, &mut self.report);
         } else if (is_section && !is_lokis && !is_list) || (is_lokis && matches!(pair.1.value, Yaml::Map(_))) {
@@ -190,7 +202,7 @@ impl Loader {
         environment: &Environment,
         find_data: impl FnOnce(&Config) -> StoredData,
     ) -> Result<LoadedConfig, ConfigErrors> {
-        let Self { mut draft, loki, tenant_settings, file_name, storage_only, mut report, .. } = self;
+        let Self { mut draft, loki, tenant_settings, file_name, checks, mut report, .. } = self;
         let mut locations = Report::default();
         for (path, setting) in &draft.origins {
             if LOCATION_KEYS.contains(&path.as_str()) && setting.unset_text().is_some() {
@@ -201,14 +213,18 @@ impl Loader {
                 report.warn_if_unset(setting);
             }
         }
+
         let earlier = draft.with_unexpanded_locations();
         let stored = find_data(&earlier);
         loki::apply_locations(&loki, &mut draft, &mut locations);
+
         let is_stranded = !locations.errors.is_empty() && stored.is_complete();
         if is_stranded {
             relocation::copy_locations(&earlier, &mut draft.config);
+            locations.tolerate_errors();
         }
-        report.merge(locations, is_stranded);
+        report.merge(locations);
+
         if is_stranded {
             report.warnings.push(format!(
                 "existing data stays in use: the log in {} and the blocks in {}; once the configuration names a \
@@ -217,6 +233,7 @@ impl Loader {
                 earlier.storage_url()
             ));
         }
+
         let kept = stored.locations_to_keep(&earlier, &draft.config);
         draft.config.has_unmoved_data = is_stranded || kept.is_some();
 
@@ -229,14 +246,19 @@ impl Loader {
         if draft.is_set("ingester.target_block_mb") && !draft.is_set("ingester.min_block_mb") {
             draft.config.ingester.min_block_mb = draft.config.ingester.target_block_mb;
         }
+
         let config = &mut draft.config;
         cluster::complete_join_members(&mut config.memberlist);
         config.limits.out_of_order_window = config.ingester.max_chunk_age / 2;
         config.overrides = tenant_settings.apply(config, &mut report);
         config.runtime_config.overrides = overrides::load_at_start(config, environment, &mut translated);
-        report.merge(translated, stored.is_complete());
+        if stored.is_complete() {
+            translated.tolerate_errors();
+        }
+
+        report.merge(translated);
         loki.report_rest(&mut report);
-        check_draft(&draft, storage_only, &mut report);
+        check_draft(&draft, checks, &mut report);
 
         let Report { errors, mut warnings, ignored } = report;
         if !errors.is_empty() {
@@ -246,38 +268,56 @@ impl Loader {
             let keys = Vec::from_iter(ignored).join(", ");
             warnings.push(format!("{file_name}: settings of Loki that have no effect here: {keys}"));
         }
+
         let relocation = kept.map(|kept| relocation::keep(&kept, &mut draft.config));
-        if let Some((path, why)) = cluster::find_warning(&draft.config) {
-            warnings.push(format!("{}: {path}: {why}", draft.position(path)));
-        }
-        warnings.extend(
-            auth::warnings(&draft.config).iter().map(|what| format!("{}: {what}", draft.position("auth.roles"))),
-        );
-        let is_local = |seed: &String| ["127.", "localhost:", "[::1]"].iter().any(|host| seed.starts_with(host));
-        if !draft.config.memberlist.join_members.iter().all(is_local)
-            && !["server.http_listen_address", "server.grpc_listen_address"]
-                .iter()
-                .any(|path| draft.origins.contains_key(*path))
-        {
-            let what = "other machines cannot reach this member on 127.0.0.1; set it to 0.0.0.0 (--http-listen)";
-            warnings.push(format!("defaults: server.http_listen_address: {what}"));
-        }
+        warnings.extend(find_likely_mistakes(&draft));
         Ok(LoadedConfig { config: draft.config, warnings, relocation })
     }
 }
 
+/// Warnings about valid settings that are hardly meant.
+fn find_likely_mistakes(draft: &Draft) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if let Some((path, why)) = cluster::find_warning(&draft.config) {
+        warnings.push(format!("{}: {path}: {why}", draft.position(path)));
+    }
+
+    for what in auth::warnings(&draft.config) {
+        warnings.push(format!("{}: {what}", draft.position("auth.roles")));
+    }
+
+    let is_local = |seed: &String| ["127.", "localhost:", "[::1]"].iter().any(|host| seed.starts_with(host));
+    let has_remote_members = !draft.config.memberlist.join_members.iter().all(is_local);
+    let has_address = ["server.http_listen_address", "server.grpc_listen_address"]
+        .iter()
+        .any(|path| draft.origins.contains_key(*path));
+
+    if has_remote_members && !has_address {
+        let what = "other machines cannot reach this member on 127.0.0.1; set it to 0.0.0.0 (--http-listen)";
+        warnings.push(format!("defaults: server.http_listen_address: {what}"));
+    }
+    warnings
+}
+
 /// Reports invalid combinations, and settings that others make ineffective.
-pub(super) fn check_draft(draft: &Draft, storage_only: bool, report: &mut Report) {
-    let of_cluster = if storage_only { Vec::new() } else { cluster::check_combinations(&draft.config) };
-    let of_access = auth::check_combinations(&draft.config)
-        .into_iter()
-        .chain(auth::check_cluster(&draft.config).filter(|_| !storage_only));
-    for (path, what) in check::check_combinations(&draft.config).into_iter().chain(of_cluster).chain(of_access) {
+pub(super) fn check_draft(draft: &Draft, checks: Checks, report: &mut Report) {
+    let config = &draft.config;
+    let mut errors = check::check_combinations(config);
+    if checks == Checks::All {
+        errors.extend(cluster::check_combinations(config));
+    }
+    errors.extend(auth::check_combinations(config));
+    if checks == Checks::All {
+        errors.extend(auth::check_cluster(config));
+    }
+
+    for (path, what) in errors {
         // A combination with a refused value is a consequence of that error.
         if !draft.invalid.keys().any(|invalid| what.contains(invalid)) {
             report.error(draft.position(path), format!("{path}: {what}"));
         }
     }
+
     for (path, setting) in &draft.origins {
         if is_changed(&draft.config, path)
             && let Some(why) = check::reason_without_effect(&draft.config, path)

@@ -30,11 +30,15 @@ fn normalise(text: &str) -> Option<String> {
     if text == "*" {
         return Some(text.to_owned());
     }
+
     let uri: Uri = text.trim_end_matches('/').to_ascii_lowercase().parse().ok()?;
-    let (scheme, authority, host) = (uri.scheme_str()?, uri.authority()?, uri.host()?);
+    let scheme = uri.scheme_str()?;
+    let authority = uri.authority()?;
+    let host = uri.host()?;
     if text.contains(['*', '@', '?', '#']) || uri.path() != "/" || scheme.is_empty() || host.is_empty() {
         return None;
     }
+
     let port = if authority.as_str() == host { None } else { Some(authority.port_u16()?) };
     Some(match (scheme, port) {
         (_, None) | ("http", Some(80)) | ("https", Some(443)) => format!("{scheme}://{host}"),

@@ -74,10 +74,13 @@ impl TenantSettings {
         for (tenant, key, setting) in self.0 {
             let mut limits = all.get(&tenant).unwrap_or(&config.limits).clone();
             match (key.set)(&mut limits, &setting.value).and_then(|()| check::check_limit(&limits, key.path)) {
-                Ok(()) => drop(all.insert(tenant, limits)),
+                Ok(()) => {
+                    all.insert(tenant, limits);
+                }
                 Err(_) if setting.value == Yaml::Null => {}
                 Err(what) => report.invalid(&setting, &what),
             }
+
             if auth::is_guarding(&setting.path) && setting.unset_text().is_some() {
                 report.invalid(&setting, auth::INCOMPLETE);
             }
@@ -105,11 +108,14 @@ fn parse_files(files: &Files, config: &Config, environment: &Environment, report
         for pair in document.top(report) {
             match document.key(pair).as_str() {
                 "overrides" => settings.read(&document, pair, report),
-                key @ ("configs" | "multi_kv_config") => drop(report.ignored.insert(format!("{key} in {name}"))),
+                key @ ("configs" | "multi_kv_config") => {
+                    report.ignored.insert(format!("{key} in {name}"));
+                }
                 key => report.unknown(&document.setting(key.to_owned(), pair), key, ["overrides"].into_iter()),
             }
         }
     }
+
     if config.has_unmoved_data {
         for (_, _, setting) in settings.0.extract_if(.., |(_, key, _)| key.path.starts_with("retention_")) {
             report.warn(&setting, loki::DEFERRED);
@@ -162,20 +168,27 @@ impl ConfiguredLimits {
         if files == *previous {
             return files;
         }
+
         let mut report = Report::default();
         for (name, content) in &files {
             if let Err(what) = content {
                 report.error(name, what.clone());
             }
         }
+
         let overrides = parse_files(&files, config, &variables::environment().collect(), &mut report);
-        auth::check_redact(config, &overrides).into_iter().for_each(|what| report.error("overrides", what));
+        if let Some(what) = auth::check_redact(config, &overrides) {
+            report.error("overrides", what);
+        }
+
         if !report.errors.is_empty() {
             let error = ConfigErrors(report.errors).to_string();
             tracing::warn!(error, "runtime_config.file cannot be used; the limits of tenants stay as they are");
         } else if self.replace(overrides) {
             tracing::info!("the limits of tenants were read again");
-            report.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+            for warning in &report.warnings {
+                tracing::warn!("{warning}");
+            }
         }
         files
     }
@@ -191,7 +204,8 @@ async fn watch(config: Arc<Config>, limits: Weak<ConfiguredLimits>) {
     let mut files = Files::new();
     loop {
         tokio::time::sleep(config.runtime_config.period.max(MIN_PERIOD)).await;
-        let (Some(limits), config) = (limits.upgrade(), Arc::clone(&config)) else { return };
+        let Some(limits) = limits.upgrade() else { return };
+        let config = Arc::clone(&config);
         files = tokio::task::spawn_blocking(move || limits.reload(&config, &files)).await.unwrap_or_default();
     }
 }

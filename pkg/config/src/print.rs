@@ -30,12 +30,14 @@ impl Config {
                 insert(&mut root, key.path, value);
             }
         }
+
         for key in LIMIT_KEYS {
             let value = (key.get)(&shown.limits);
             if mode != PrintMode::Diff || value != (key.get)(&defaults.limits) {
                 insert(&mut root, &format!("limits_config.{}", key.path), value);
             }
         }
+
         for (tenant, limits) in &shown.overrides {
             let mut own = Map::new();
             for key in LIMIT_KEYS {
@@ -44,11 +46,13 @@ impl Config {
                     own.insert(key.path.to_owned(), value);
                 }
             }
+
             // Tenant ids may contain dots, so they cannot be part of a path.
             if let Value::Object(all) = root.entry("overrides").or_insert_with(|| Value::Object(Map::new())) {
                 all.insert(tenant.to_string(), Value::Object(own));
             }
         }
+
         if root.is_empty() {
             return "{}\n".to_owned();
         }

@@ -30,6 +30,7 @@ impl StoredData {
         if !config.ingester.wal.enabled {
             return Self::default();
         }
+
         let log = has_file(&config.wal_dir(), 0, "wal");
         let folder = config.storage_folder();
         Self {
@@ -55,6 +56,7 @@ impl StoredData {
             kept.data_dir.clone_from(&earlier.data_dir);
             kept.ingester.wal.dir.clone_from(&earlier.ingester.wal.dir);
         }
+
         let relocation = Relocation { current: Box::new(kept), wanted: Box::new(wanted.clone()) };
         (relocation.blocks().is_some() || !relocation.logs().is_empty()).then_some(*relocation.current)
     }

@@ -42,7 +42,10 @@ fn rule(node: &Yaml) -> Result<StreamRetention, String> {
     let Yaml::Map(pairs) = node else {
         return Err(format!("found {}; allowed: {{selector, priority, period}}", node.kind()));
     };
-    let (mut selector, mut priority, mut period) = (None, 0, None);
+    let mut selector = None;
+    let mut priority = 0;
+    let mut period = None;
+
     for (key, value) in pairs {
         let value = &value.value;
         match key.value.text().unwrap_or("~") {
@@ -52,6 +55,7 @@ fn rule(node: &Yaml) -> Result<StreamRetention, String> {
             other => return Err(format!("unknown key {other:?}; allowed: selector, priority, period")),
         }
     }
+
     let selector = selector.ok_or("it has no selector; which streams is it about?")?;
     let period = period.ok_or("it has no period; how long are the lines kept?")?;
     Ok(StreamRetention { selector, priority, period })

@@ -68,7 +68,8 @@ const MAX_TIME: Duration = Duration::from_secs(7 * 86_400);
 
 /// Checks the value of a setting of sessions or agents. Other paths are valid.
 pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
-    let (sessions, agents) = (&config.sessions, &config.agents);
+    let sessions = &config.sessions;
+    let agents = &config.agents;
     let url = config.server.public_url.as_str();
     let time = match path {
         "sessions.default_timeout" => sessions.default_timeout,
@@ -84,6 +85,7 @@ pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
         }
         _ => return Ok(()),
     };
+
     let is_allowed = (Duration::from_secs(1)..=MAX_TIME).contains(&time);
     if is_allowed { Ok(()) } else { Err("it is out of range; allowed: 1s to 7d".to_owned()) }
 }

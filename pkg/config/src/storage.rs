@@ -213,10 +213,12 @@ impl StorageConfig {
     pub(super) fn check_url(&self) -> Result<(), String> {
         const ALLOWED: &str =
             "a folder, file:///FOLDER, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";
+
         let Some((scheme, rest)) = self.url.split_once("://") else {
             let forgotten = ["file:", "s3:", "gs:", "az:"].iter().any(|scheme| self.url.starts_with(scheme));
             return if forgotten { Err(format!("{:?} is no place; allowed: {ALLOWED}", self.url)) } else { Ok(()) };
         };
+
         // The text before an `@` may contain a secret, so it is not repeated in the error.
         let root = rest.split('/').next().unwrap_or_default();
         if root.contains('@') && scheme != "az" {
@@ -224,6 +226,7 @@ impl StorageConfig {
                         in the environment";
             return Err(what.to_owned());
         }
+
         match scheme {
             "file" if rest.starts_with('/') => Ok(()),
             "s3" | "gs" | "az" if !root.is_empty() => Ok(()),

@@ -8,6 +8,7 @@ pub(super) fn nearest<'k>(name: &str, known: impl Iterator<Item = &'k str> + Clo
     if let Some(same) = known.clone().find(|path| last(path) == wanted) {
         return Some(same);
     }
+
     let (distance, best) = known.map(|path| (distance(name, path), path)).min_by_key(|(distance, _)| *distance)?;
     (distance <= (2 + name.len() / 4).min(name.len() / 2)).then_some(best)
 }

@@ -42,6 +42,7 @@ limits_config:
 ruler:
   alertmanager_url: http://localhost:9093
 "#;
+
     let loaded = Config::parse(text, "loki.yaml").unwrap();
     let config = loaded.config;
     assert_eq!(config.auth_enabled, Some(false));
@@ -160,6 +161,7 @@ fn invalid_values_are_reported_with_the_allowed_ones() {
         ("[1, 2]", "found a list where settings are expected"),
         ("just text", "found a single value where settings are expected"),
     ];
+
     for (text, wanted) in cases {
         let error = error(text);
         assert!(error.starts_with("c.yaml"), "{text}: {error}");
@@ -186,6 +188,7 @@ fn flags_override_environment_and_file() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("t.yaml");
     std::fs::write(&file, "server: {http_listen_port: 1, log_level: warn}\nauth_enabled: true\n").unwrap();
+
     let environment = [
         ("TAILWATER_SERVER_HTTP_LISTEN_PORT".to_owned(), "2".to_owned()),
         ("TAILWATER_SERVER_LOG_LEVEL".to_owned(), "error".to_owned()),
@@ -193,6 +196,7 @@ fn flags_override_environment_and_file() {
         ("TAILWATER_NONSENSE".to_owned(), "1".to_owned()),
         ("HOME".to_owned(), "/".to_owned()),
     ];
+
     let flags = [("server.http_listen_port".to_owned(), "3".to_owned())];
     let loaded = Config::load(Some(&file), environment, &flags).unwrap();
     assert_eq!(loaded.config.server.http_listen_port, 3);
@@ -216,6 +220,7 @@ fn overrides_start_from_the_common_limits() {
     );
     let limits = config.tenant_limits();
     let of = |tenant: &str| limits.limits(&TenantId::parse(tenant).unwrap());
+
     assert_eq!((of("t1").max_line_size, of("t1").max_query_series), (1024, 7));
     assert_eq!((of("t.2").ingestion_rate_mb, of("t.2").max_line_size), (9.0, 256 << 10));
     assert_eq!(of("other").max_query_series, 7);
@@ -238,6 +243,7 @@ fn configuration_round_trips_through_yaml() {
     assert_eq!(load(&config.to_yaml(PrintMode::All)), config);
     assert_eq!(load(&config.to_yaml(PrintMode::Diff)), config);
     assert_eq!(load(&config.to_yaml(PrintMode::Defaults)), load("server: {grpc_listen_port: 9095}"));
+
     let diff = config.to_yaml(PrintMode::Diff);
     assert!(diff.contains("auth_enabled: true") && diff.contains("max_line_size"), "{diff}");
     assert!(!diff.contains("max_query_lookback"), "{diff}");
@@ -259,16 +265,19 @@ limits_config:
 overrides:
   t1: {retention_stream: [], retention_period: 0s, deletion_mode: disabled}
 "#;
+
     let loaded = Config::parse(text, "c.yaml").unwrap();
     assert_eq!(loaded.warnings, [""; 0]);
     let days = |n: u64| Duration::from_secs(n * 86_400);
     let limits = &loaded.config.limits;
     assert_eq!((limits.retention_period, limits.deletion_mode), (days(31), DeletionMode::FilterOnly));
+
     let rule = |selector: &str, priority, period| StreamRetention { selector: selector.to_owned(), priority, period };
     assert_eq!(
         limits.retention_stream,
         [rule(r#"{namespace="dev"}"#, 1, days(1)), rule(r#"{app=~"a|b", env!="prod"}"#, 0, days(14))]
     );
+
     let own = &loaded.config.overrides[&TenantId::parse("t1").unwrap()];
     assert_eq!((own.retention_period, own.retention_stream.len()), (Duration::ZERO, 0));
     assert_eq!(own.deletion_mode, DeletionMode::Disabled);
@@ -300,6 +309,7 @@ fn paths_default_to_the_data_folder() {
     };
     assert_eq!(places(""), ("./data/wal".to_owned(), "./data/store".to_owned()));
     assert_eq!(places("data_dir: /d"), ("/d/wal".to_owned(), "/d/store".to_owned()));
+
     let own = "data_dir: /d\ningester: {wal: {dir: /fast}}\nstorage: {url: 's3://bucket/logs'}\n";
     assert_eq!(places(own), ("/fast".to_owned(), "s3://bucket/logs".to_owned()));
     let flags = [("data_dir".to_owned(), "/flag".to_owned())];
@@ -314,10 +324,12 @@ fn secrets_are_not_printed() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("t.yaml");
     std::fs::write(&file, text).unwrap();
+
     let config = Config::load(Some(&file), environment, &[]).unwrap().config;
     assert_eq!(config.storage.s3.secret_access_key.reveal(), "sesame");
     let shown = format!("{}{}{config:?}", config.to_yaml(PrintMode::All), config.to_yaml(PrintMode::Diff));
     assert!(!shown.contains("sesame") && shown.contains("********"), "{shown}");
+
     let error = error("storage: {url: 's3://me:sesame@bucket/x'}");
     assert!(error.contains("storage.s3.access_key_id") && !error.contains("sesame"), "{error}");
     let bad = [("TAILWATER_STORAGE_S3_ACCESS_KEY_ID".to_owned(), "x".to_owned())];
@@ -386,6 +398,7 @@ cluster:
 ingester: {replication_timeout: 7s, orphan_after: 3m}
 querier: {allow_partial: false, resume_secret: hush}
 ";
+
     let loaded = Config::parse(text, "c.yaml").unwrap();
     assert_eq!(loaded.warnings, [""; 0]);
     let config = loaded.config;
@@ -393,9 +406,11 @@ querier: {allow_partial: false, resume_secret: hush}
     assert_eq!((config.server.grpc_listen_address.as_str(), config.server.grpc_listen_port), ("0.0.0.0", Some(9097)));
     assert_eq!(config.server.http_tls.client_auth_type, ClientAuth::RequireAndVerifyClientCert);
     assert!(config.server.grpc_tls.is_on() && config.cluster.tls.is_on());
+
     let common = &config.common;
     assert_eq!((common.replication_factor, common.instance_addr.as_str()), (3, "10.0.0.7"));
     assert_eq!(common.instance_availability_zone, "b");
+
     let members = &config.memberlist;
     assert_eq!((members.cluster_label.as_str(), members.bind_port, members.advertise_port), ("prod", 7947, 17));
     assert_eq!(
@@ -416,6 +431,7 @@ fn local_storage_in_a_cluster_is_reported() {
     let warnings = |text: &str| Config::parse(text, "c.yaml").unwrap().warnings;
     let found = warnings("target: ingester\n");
     assert!(found.len() == 1 && found[0].starts_with("defaults: storage.url: blocks are in a folder"), "{found:?}");
+
     let found = warnings("target: querier\nstorage: {url: /shared}\ningester: {log_memory_mb: 7}\n");
     assert_eq!(found.len(), 2, "{found:?}");
     assert!(found[0].contains("target is querier: it keeps no log"), "{found:?}");

@@ -39,14 +39,11 @@ struct Reference<'t> {
 impl<'t> Reference<'t> {
     /// Parses the reference at the start of `text`.
     fn parse(text: &'t str) -> Option<Self> {
-        let mut depth = 0;
-        let end = text.bytes().take(MAX_REFERENCE_BYTES).take_while(|byte| *byte != b'\n').position(|byte| {
-            depth += i32::from(byte == b'{') - i32::from(byte == b'}');
-            byte == b'}' && depth == 0
-        })?;
+        let end = closing_brace(text)?;
         let inside = &text[2..end];
-        let (name, rest) =
-            inside.split_at(inside.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(inside.len()));
+        let name_length = inside.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(inside.len());
+        let (name, rest) = inside.split_at(name_length);
+
         let default = if rest.is_empty() || rest.starts_with(":?") {
             None
         } else {
@@ -54,6 +51,21 @@ impl<'t> Reference<'t> {
         };
         name.starts_with(|c: char| !c.is_ascii_digit()).then_some(Self { text: &text[..=end], name, default })
     }
+}
+
+/// The offset of the brace that closes the first one, in the same line.
+fn closing_brace(text: &str) -> Option<usize> {
+    let mut depth = 0;
+    for (at, byte) in text.bytes().take(MAX_REFERENCE_BYTES).enumerate() {
+        match byte {
+            b'\n' => break,
+            b'{' => depth += 1,
+            b'}' if depth == 1 => return Some(at),
+            b'}' => depth -= 1,
+            _ => {}
+        }
+    }
+    None
 }
 
 /// Copies a text, and lets `write` append the replacement of each reference.
@@ -122,7 +134,9 @@ pub(super) fn expand_text(text: &str, environment: &Environment, unset: &mut BTr
             let quoted = ['"', '\''].iter().find_map(|quote| default.strip_prefix(*quote)?.strip_suffix(*quote));
             out.push_str(&expand_text(quoted.unwrap_or(default), environment, unset));
         }
-        (_, None) => drop(unset.insert(reference.name.to_owned())),
+        (_, None) => {
+            unset.insert(reference.name.to_owned());
+        }
     })
 }
 
@@ -144,7 +158,11 @@ pub(super) fn expand(node: &mut Yaml, environment: &Environment, unset: &mut BTr
             expand(&mut item.value, environment, unset);
             item.value != Yaml::Null
         }),
-        Yaml::Map(pairs) => pairs.iter_mut().for_each(|(_, value)| expand(&mut value.value, environment, unset)),
+        Yaml::Map(pairs) => {
+            for (_, value) in pairs {
+                expand(&mut value.value, environment, unset);
+            }
+        }
         Yaml::Scalar(_) | Yaml::Null => {}
     }
 }
@@ -162,8 +180,16 @@ pub(super) fn hide_text(text: &str) -> String {
 pub(super) fn hide(node: &mut Yaml) {
     match node {
         Yaml::Scalar(text) => *text = hide_text(text),
-        Yaml::List(items) => items.iter_mut().for_each(|item| hide(&mut item.value)),
-        Yaml::Map(pairs) => pairs.iter_mut().for_each(|(_, value)| hide(&mut value.value)),
+        Yaml::List(items) => {
+            for item in items {
+                hide(&mut item.value);
+            }
+        }
+        Yaml::Map(pairs) => {
+            for (_, value) in pairs {
+                hide(&mut value.value);
+            }
+        }
         Yaml::Null => {}
     }
 }
@@ -186,9 +212,13 @@ pub(super) fn reveal(text: &str) -> String {
         let reference = String::from_utf8(bytes.collect::<Option<_>>()?).ok()?;
         reference.starts_with("${").then(|| reference + rest)
     };
+
     let mut parts = text.split(HIDDEN);
-    let first = parts.next().unwrap_or_default().to_owned();
-    parts.fold(first, |out, part| out + &decode(part).unwrap_or_else(|| format!("{HIDDEN}{part}")))
+    let mut revealed = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        revealed += &decode(part).unwrap_or_else(|| format!("{HIDDEN}{part}"));
+    }
+    revealed
 }
 
 #[cfg(test)]
@@ -212,6 +242,7 @@ mod tests {
         ] {
             assert_eq!(expand_text(text, &environment, &mut unset), expanded);
         }
+
         assert_eq!(Vec::from_iter(unset), ["MISSING"]);
     }
 

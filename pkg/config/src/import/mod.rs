@@ -17,7 +17,7 @@ use tailwater_yaml::Yaml;
 use self::output::Output;
 use super::document::{Report, Setting};
 use super::formats::{Choice, ValueFormat as _};
-use super::loader::{self, Draft, Loader};
+use super::loader::{self, Checks, Draft, Loader};
 use super::loki::{self, LokiSettings};
 use super::overrides::TenantSettings;
 use super::variables::{self, Environment};
@@ -101,7 +101,10 @@ fn import(
     if is_empty && report.errors.is_empty() {
         report.error(name, "has no settings".to_owned());
     }
-    report.warnings.extend(encoding.map(|what| format!("{name}: {what}")));
+    if let Some(what) = encoding {
+        report.warnings.push(format!("{name}: {what}"));
+    }
+
     let mut output = Output::default();
     translate_store(&mut loki, &mut draft, &mut report, &mut output);
     loki::apply_equivalents(&loki, &mut draft, &mut report);
@@ -111,19 +114,25 @@ fn import(
             report.warn(setting, "it is read with the present values of its variables; import again if they change");
         }
     }
+
     // The value of a variable is not known yet, so it is not wrong.
     let tenants = tenant_settings.0.iter().map(|(_, _, setting)| setting);
     let variable = draft.invalid.values().chain(tenants).filter(|setting| variables::has_hidden(&setting.value));
     let variable: BTreeSet<_> = variable.map(|setting| setting.at.clone()).collect();
     let knows_effects = !SWITCHES.iter().any(|path| draft.invalid.contains_key(*path));
+
     add_settings(&mut draft, knows_effects, &mut output);
     add_overrides(tenant_settings, &mut draft.config, knows_effects, &mut report, &mut output);
     let Report { mut errors, warnings, ignored } = report;
     errors.retain(|error| !variable.contains(&error.at));
+
     if !errors.is_empty() {
-        errors.iter_mut().for_each(|error| error.what = variables::reveal(&error.what));
+        for error in &mut errors {
+            error.what = variables::reveal(&error.what);
+        }
         return Err(ConfigErrors(errors));
     }
+
     let decisions = warnings.into_iter().chain(find_decisions(&draft, knows_effects));
     let decisions: Vec<_> = decisions.map(|decision| variables::reveal(&decision)).collect();
     Ok(ImportedConfig { yaml: output.finish(name, &decisions, &ignored), decisions })
@@ -135,36 +144,44 @@ fn has_variable_store(text: &str, setting: &Setting) -> bool {
     setting.path == SELECTORS[0] && text.lines().any(is_variable)
 }
 
-fn is_of_store(setting: &Setting) -> bool {
+fn is_store_setting(setting: &Setting) -> bool {
     ["storage_config.", "common.storage."].iter().any(|section| setting.path.starts_with(section))
 }
 
 /// Applies the locations. Their errors are decisions, since the rest of the file is still of use.
 fn translate_store(loki: &mut LokiSettings, draft: &mut Draft, report: &mut Report, output: &mut Output) {
     let mut written = BTreeMap::new();
-    for setting in loki.iter_mut().filter(|setting| is_of_store(setting)) {
+    for setting in loki.iter_mut().filter(|setting| is_store_setting(setting)) {
         written.insert(setting.path.clone(), setting.clone());
         let sample = SAMPLES.iter().find(|(key, _)| setting.path.ends_with(key));
-        if let Some((_, sample)) = sample.filter(|_| variables::has_hidden(&setting.value)) {
+        if let Some((_, sample)) = sample
+            && variables::has_hidden(&setting.value)
+        {
             setting.value = Yaml::Scalar((*sample).to_owned());
         }
     }
-    let (mut translated, mut locations) = (draft.clone(), Report::default());
+
+    let mut translated = draft.clone();
+    let mut locations = Report::default();
     loki::apply_locations(loki, &mut translated, &mut locations);
+
     let used: Vec<_> = loki.used().filter_map(|setting| written.get(&setting.path)).collect();
     let is_opaque = |setting: &&Setting| {
         let key = setting.path.rsplit('.').next().unwrap_or_default();
         variables::has_hidden(&setting.value) && !PLAIN_STORE_KEYS.contains(&key)
     };
+
     let reason = if translated.config.storage.backend_options.is_empty() {
         used.iter().any(is_opaque).then_some("their meaning depends on variables")
     } else {
         Some("some have no equivalent")
     };
+
     let has_failed = !locations.errors.is_empty();
     if has_failed || reason.is_some() {
         translated.origins.retain(|path, _| !path.starts_with("storage.") || draft.origins.contains_key(path));
     }
+
     if has_failed {
         translated.config.storage = draft.config.storage.clone();
     } else if let Some(reason) = reason {
@@ -180,6 +197,7 @@ fn translate_store(loki: &mut LokiSettings, draft: &mut Draft, report: &mut Repo
             output.set(["data_dir"], &Setting::new("data_dir", &translated.config.data_dir.to_string_lossy(), ""));
         }
     }
+
     *draft = translated;
     report.warnings.append(&mut locations.warnings);
     let instead = "until then, blocks are in the folder store of data_dir";
@@ -198,24 +216,30 @@ fn without_store_name(path: &str) -> String {
 fn add_settings(draft: &mut Draft, knows_effects: bool, output: &mut Output) {
     let config = &draft.config;
     for (path, setting) in draft.origins.iter().chain(&draft.invalid) {
-        // Of two keys for one setting, the later one in the file counts.
+        // The later key in the file counts if a setting has two.
         let common = &config.common;
         let value = [
             (".instance_addr", &common.instance_addr),
             (".instance_availability_zone", &common.instance_availability_zone),
         ];
+
         let is_replaced =
             |(key, value): &(&str, &String)| path.ends_with(key) && setting.value.text().unwrap_or_default() != *value;
         let is_variable = draft.invalid.contains_key(path);
         if !is_variable && value.iter().any(is_replaced) {
             continue;
         }
+
         let keys = path.split('.');
         let why = check::reason_without_effect(config, path);
-        if let Some(why) = why.filter(|_| knows_effects && (is_variable || loader::is_changed(config, path))) {
+        if let Some(why) = why
+            && knows_effects
+            && (is_variable || loader::is_changed(config, path))
+        {
             output.leave_out(keys, setting, why);
             continue;
         }
+
         let target = Choice::to_json(&config.target);
         match target.as_str().filter(|name| path == "target" && !is_variable && *name != setting.text()) {
             Some(name) => {
@@ -224,12 +248,17 @@ fn add_settings(draft: &mut Draft, knows_effects: bool, output: &mut Output) {
             }
             None => output.set(keys.clone(), setting),
         }
+
         if setting.path != *path {
             // One key of a store stands for all as the origin.
-            let section = setting.path.rsplit_once('.').filter(|_| path.starts_with("storage.s3."));
-            output.remark(path.split('.'), &format!("from {}", section.map_or(&*setting.path, |(section, _)| section)));
+            let origin = match setting.path.rsplit_once('.') {
+                Some((section, _)) if path.starts_with("storage.s3.") => section,
+                _ => &setting.path,
+            };
+            output.remark(path.split('.'), &format!("from {origin}"));
         }
     }
+
     if !draft.origins.contains_key(LISTEN_KEY) {
         output.set(LISTEN_KEY.split('.'), &Setting::new(LISTEN_KEY, &config.server.http_listen_address, ""));
         output.remark(LISTEN_KEY.split('.'), "DECIDE: see above");
@@ -246,11 +275,12 @@ fn add_overrides(
 ) {
     for (tenant, key, setting) in &settings.0 {
         let keys = ["overrides", tenant.as_str(), key.path];
-        match check::reason_without_effect(config, &format!("limits_config.{}", key.path)).filter(|_| knows_effects) {
-            Some(why) => output.leave_out(keys, setting, why),
-            None => output.set(keys, setting),
+        match check::reason_without_effect(config, &format!("limits_config.{}", key.path)) {
+            Some(why) if knows_effects => output.leave_out(keys, setting, why),
+            _ => output.set(keys, setting),
         }
     }
+
     let mut applied = Report::default();
     config.overrides = settings.apply(config, &mut applied);
     report.errors.append(&mut applied.errors);
@@ -258,10 +288,12 @@ fn add_overrides(
 
 /// Finds invalid combinations, and defaults that differ from Loki's.
 fn find_decisions(draft: &Draft, knows_effects: bool) -> Vec<String> {
-    let (config, mut checked) = (&draft.config, Report::default());
+    let config = &draft.config;
+    let mut checked = Report::default();
     if knows_effects {
-        loader::check_draft(draft, false, &mut checked);
+        loader::check_draft(draft, Checks::All, &mut checked);
     }
+
     let mut decisions = Vec::new();
     // An error that quotes a variable may not apply to its value.
     for error in checked.errors.iter().filter(|error| variables::reveal(&error.what) == error.what) {
@@ -270,6 +302,7 @@ fn find_decisions(draft: &Draft, knows_effects: bool) -> Vec<String> {
         decisions
             .push(format!("{error}; {}", if is_left_out { "it is left out" } else { "the server refuses to start" }));
     }
+
     decisions.extend(cluster::find_warning(config).map(|(path, why)| format!("{path}: {why}")));
     decisions.extend(auth::warnings(config));
     let mut unless_set = |path: &str, what: &str| {
@@ -277,16 +310,19 @@ fn find_decisions(draft: &Draft, knows_effects: bool) -> Vec<String> {
             decisions.push(format!("{path}: {what}"));
         }
     };
+
     unless_set(LISTEN_KEY, "Loki listens on all addresses; write 0.0.0.0 if other machines must reach this server");
     unless_set("auth_enabled", "Loki requires a tenant by default, and here it is optional; write true to require it");
     if config.is_clustered() {
         unless_set("common.replication_factor", "Loki keeps 3 copies by default, and Tailwater 1");
     }
+
     let folders = [
         ("data_dir", config.data_dir != Config::default().data_dir),
         ("storage.url", !config.storage.url.is_empty() && config.is_storage_local()),
         ("ingester.wal.dir", !config.ingester.wal.dir.as_os_str().is_empty()),
     ];
+
     let shared: Vec<_> = folders.iter().filter(|(_, is_of_loki)| *is_of_loki).map(|(path, _)| *path).collect();
     if !shared.is_empty() {
         let advice = "these folders are Loki's; name new ones if Loki goes on running, or if you will delete its data";

@@ -31,7 +31,11 @@ pub(super) struct Output {
 impl Output {
     fn at<'k>(&mut self, keys: impl IntoIterator<Item = &'k str>) -> &mut Self {
         let mut keys = keys.into_iter();
-        let node = keys.by_ref().take(MAX_DEPTH).fold(self, |node, key| node.below.entry(key.to_owned()).or_default());
+        let mut node = self;
+        for key in keys.by_ref().take(MAX_DEPTH) {
+            node = node.below.entry(key.to_owned()).or_default();
+        }
+
         let rest = keys.collect::<Vec<_>>().join(".");
         if rest.is_empty() { node } else { node.below.entry(rest).or_default() }
     }
@@ -61,10 +65,14 @@ impl Output {
             out.push_str("#\n");
             wrap(&mut out, "", &format!("DECIDE: {decision}."));
         }
+
         if !ignored.is_empty() {
             out.push_str("#\n# Ignored, because they have no effect here:\n");
-            ignored.iter().for_each(|key| wrap(&mut out, "", &format!("- {key}")));
+            for key in ignored {
+                wrap(&mut out, "", &format!("- {key}"));
+            }
         }
+
         // Single values come before the sections.
         let (values, sections): (Vec<_>, Vec<_>) = self.below.iter().partition(|(_, node)| node.value.is_some());
         for (number, (key, node)) in values.into_iter().chain(sections).enumerate() {
@@ -90,8 +98,11 @@ impl Output {
         if !self.remark.is_empty() {
             out.extend(["  # ", &printable(&self.remark)]);
         }
+
         out.push('\n');
-        self.below.iter().for_each(|(key, node)| node.write(out, &format!("{indent}  "), key));
+        for (key, node) in &self.below {
+            node.write(out, &format!("{indent}  "), key);
+        }
     }
 }
 
@@ -108,6 +119,7 @@ fn wrap(out: &mut String, indent: &str, text: &str) {
         }
         line.extend([" ", word]);
     }
+
     if !line.is_empty() {
         out.extend([indent, "#", &line, "\n"]);
     }
@@ -147,6 +159,7 @@ fn scalar(text: &str) -> String {
     {
         return text;
     }
+
     let mut quoted = String::from('"');
     for c in text.chars() {
         match c {

@@ -61,7 +61,8 @@ fn import_keeps_the_meaning_without_warnings() {
     for (text, parts) in cases {
         let text = format!("{BASE}{text}");
         let yaml = imported(&text).yaml;
-        let (before, after) = (load(&text), load(&yaml));
+        let before = load(&text);
+        let after = load(&yaml);
         assert!(
             after.warnings.is_empty() && parts.iter().all(|part| yaml.contains(part)),
             "{:?}\n{yaml}",

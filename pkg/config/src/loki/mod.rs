@@ -82,7 +82,10 @@ impl LokiSettings {
     /// Reports the unused settings, each by its largest section in which nothing is used.
     pub(super) fn report_rest(&self, report: &mut Report) {
         let used: Vec<_> = self.used().collect();
-        used.iter().for_each(|setting| report.warn_if_unset(setting));
+        for setting in &used {
+            report.warn_if_unset(setting);
+        }
+
         for (path, _) in self.0.iter().filter(|(_, (_, used))| !used.get()) {
             let shortest = keys::root(path).map_or(0, str::len);
             let mut ends = path.match_indices('.').map(|(end, _)| end).filter(|end| *end >= shortest);
@@ -125,6 +128,7 @@ pub(super) fn apply_locations(loki: &LokiSettings, draft: &mut Draft, report: &m
     if !draft.config.ingester.wal.enabled {
         return;
     }
+
     if let Some(prefix) = loki.take("common.path_prefix") {
         if draft.is_set("data_dir") {
             report.warn(prefix, &format!("data_dir takes precedence: {}", draft.config.data_dir.display()));
@@ -132,11 +136,14 @@ pub(super) fn apply_locations(loki: &LokiSettings, draft: &mut Draft, report: &m
             draft.derive("data_dir", folder, prefix, report);
         }
     }
+
     if draft.is_set("storage.url") {
         return;
     }
+
     store::apply(loki, draft, report);
-    if let Some(store) = draft.origins.get("storage.url").filter(|_| draft.is_set("storage.url"))
+    if let Some(store) = draft.origins.get("storage.url")
+        && draft.is_set("storage.url")
         && draft.config.target.ingests()
         && !draft.is_set("data_dir")
         && !draft.is_set("ingester.wal.dir")
@@ -167,6 +174,7 @@ pub(super) fn apply_equivalents(loki: &LokiSettings, draft: &mut Draft, report: 
             derive(setting, to, draft, report);
         }
     }
+
     apply_replication(loki, draft, report);
     apply_retention(loki, draft, report);
     for (path, advice) in ADVICE {
@@ -192,11 +200,13 @@ fn apply_replication(loki: &LokiSettings, draft: &mut Draft, report: &mut Report
         {
             report.warn(store, "this process runs alone; members find each other by memberlist.join_members");
         }
+
         let Some(factor) = loki.take(&format!("{ring}.replication_factor")) else { continue };
         let config = &draft.config;
         if factor.text().parse() == Ok(config.common.replication_factor) {
             continue;
         }
+
         if draft.is_set("common.replication_factor") {
             report.warn(factor, "common.replication_factor takes precedence");
         } else if !config.is_clustered() || !config.ingester.wal.enabled {
@@ -217,12 +227,15 @@ fn apply_retention(loki: &LokiSettings, draft: &mut Draft, report: &mut Report) 
         Some(lookback) => derive(lookback, "limits_config.max_query_lookback", draft, report),
         None => {}
     }
+
     let deletes = is_true(loki.take("table_manager.retention_deletes_enabled"));
     let Some(period) = loki.take("table_manager.retention_period") else { return };
-    let (config, own) = (&draft.config, "limits_config.retention_period");
+    let config = &draft.config;
+    let own = "limits_config.retention_period";
     if is_zero(period) || period.value == Yaml::Null {
         return;
     }
+
     if !deletes {
         report.warn(period, "has no effect while table_manager.retention_deletes_enabled is false");
     } else if is_deferred {

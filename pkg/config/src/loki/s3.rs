@@ -23,6 +23,7 @@ impl<'t> S3Url<'t> {
         let Some((scheme, rest)) = text.split_once("://") else {
             return (!text.contains('@')).then(|| Self { bucket: text, ..Self::default() });
         };
+
         // Secrets often contain a slash that nobody has escaped.
         let (user, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
         let (key, secret) = user.split_once(':').unwrap_or((user, ""));
@@ -34,6 +35,7 @@ impl<'t> S3Url<'t> {
             "s3" => (String::new(), host),
             _ => return None,
         };
+
         let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
         Some(Self { key: decode(key), secret: decode(secret), endpoint, region, bucket })
     }
@@ -48,15 +50,18 @@ pub(super) fn apply(store: &mut Store<'_>) -> Option<()> {
             .or_else(|| store.refuse(setting, "it is no URL of S3; allowed: s3://KEY:SECRET@REGION_OR_HOST/BUCKET"))?,
         None => S3Url::default(),
     };
+
     let (buckets, origin) = match (store.get(&["bucketnames", "bucket_name"]), url_setting) {
         (Some(setting), _) => (location(setting, store.report)?, setting),
         (None, Some(setting)) if !url.bucket.is_empty() => (url.bucket, setting),
         _ => return store.missing("s3", if store.is_thanos { "bucket_name" } else { "bucketnames" }),
     };
+
     let bucket = buckets.split(',').next().unwrap_or_default().trim();
     if bucket != buckets {
         store.report.warn(origin, &format!("all blocks go to the first bucket, {bucket}"));
     }
+
     let has_bucket = store.set_bucket("s3", bucket, origin);
 
     let insecure = is_true(store.get(&["insecure"]));
@@ -67,21 +72,25 @@ pub(super) fn apply(store: &mut Store<'_>) -> Option<()> {
         (None, Some(setting)) if !url.endpoint.is_empty() => store.endpoint(&url.endpoint, insecure, setting)?,
         _ => String::new(),
     };
+
     let regions = [store.text(&["region"]), url.region, aws_region(&endpoint).unwrap_or_default()];
     let region = regions.into_iter().find(|region| !region.is_empty()).unwrap_or_default().to_owned();
     if !region.is_empty() && !is_name(&region) {
         return store.refuse(store.get(&["region"]).unwrap_or(origin), &format!("{region:?} is no name of a region"));
     }
+
     let (key, secret) = match (store.text(&["access_key_id"]), store.text(&["secret_access_key"])) {
         ("", "") => (url.key.as_str(), url.secret.as_str()),
         pair => pair,
     };
     let has = |value: &str, own: &str| !value.is_empty() || store.draft.is_set(own);
+
     if has(key, "storage.s3.access_key_id") != has(secret, "storage.s3.secret_access_key") {
         let lacking = store.get(&[if key.is_empty() { "access_key_id" } else { "secret_access_key" }]);
         let what = "set both access_key_id and secret_access_key, or neither and AWS_* in the environment";
         return store.refuse(lacking.unwrap_or(origin), what);
     }
+
     has_bucket?;
 
     let forces_path = is_true(store.get(&["s3forcepathstyle"]));
@@ -94,8 +103,10 @@ pub(super) fn apply(store: &mut Store<'_>) -> Option<()> {
         && !["storage.s3.endpoint", "storage.s3.force_path_style"].iter().any(|own| store.draft.is_set(own))
         && let Some(hosted) = virtual_host(&endpoint, bucket)
     {
-        (endpoint, path_style) = (hosted, "false");
+        endpoint = hosted;
+        path_style = "false";
     }
+
     for (name, value) in [
         ("endpoint", endpoint.as_str()),
         ("allow_http", if endpoint.starts_with("http://") { "true" } else { "" }),
@@ -115,6 +126,7 @@ fn apply_options(store: &mut Store<'_>) {
     if is_true(store.get(&["http_config.insecure_skip_verify", "http.insecure_skip_verify"])) {
         store.option(BackendOption::SkipVerification, "true");
     }
+
     let encryption = match store.get(&["sse.type"]) {
         Some(kind) if kind.text() == "SSE-KMS" => {
             store.option(BackendOption::S3KmsKeyId, store.text(&["sse.kms_key_id"]));

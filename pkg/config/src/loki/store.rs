@@ -41,10 +41,17 @@ pub(super) struct Store<'a> {
 pub(super) fn apply(loki: &LokiSettings, draft: &mut Draft, report: &mut Report) {
     let Some((name, selector)) = last_period(loki, report).or_else(|| only_store(loki, report)) else { return };
     let prefers_thanos = is_true(loki.take("storage_config.use_thanos_objstore"));
+
     // The default of `use_thanos_objstore` depends on Loki's version, so the other form counts too.
-    let [preferred, other] = [prefers_thanos, !prefers_thanos].map(|thanos| (find(loki, &name, thanos), thanos));
-    let exists = |sections: &[String]| sections.iter().any(|section| loki.below(section).next().is_some());
-    let ((kind, sections), is_thanos) = if exists(&preferred.0.1) || !exists(&other.0.1) { preferred } else { other };
+    let is_configured = |thanos| {
+        let (_, sections) = find(loki, &name, thanos);
+        sections.iter().any(|section| loki.below(section).next().is_some())
+    };
+
+    let uses_other_form = !is_configured(prefers_thanos) && is_configured(!prefers_thanos);
+    let is_thanos = if uses_other_form { !prefers_thanos } else { prefers_thanos };
+
+    let (kind, sections) = find(loki, &name, is_thanos);
     let mut store = Store { loki, sections, selector, is_thanos, draft, report };
     let _applied = match kind {
         "filesystem" => store.filesystem(),
@@ -71,6 +78,7 @@ fn find<'n>(loki: &LokiSettings, name: &'n str, thanos: bool) -> (&'n str, Vec<S
             return (kind, vec![section]);
         }
     }
+
     let kind = if name == "aws" { "s3" } else { name };
     (kind, sections(&parents, kind))
 }
@@ -91,10 +99,12 @@ fn last_period<'l>(loki: &'l LokiSettings, report: &mut Report) -> Option<(Strin
         );
         return None;
     };
+
     if setting.unset_text().is_some() && items.last()?.value.get("object_store") == Some(&Yaml::Null) {
         report.invalid(setting, UNKNOWN_LOCATION);
         return None;
     }
+
     let periods = items.iter().filter_map(|item| {
         let text = |key| item.value.get(key).and_then(Yaml::text).filter(|text| !text.is_empty());
         // Without `object_store`, Loki keeps chunks in the database of the index.
@@ -102,6 +112,7 @@ fn last_period<'l>(loki: &'l LokiSettings, report: &mut Report) -> Option<(Strin
         let from = text("from").and_then(|from| from.get(..10)?.parse::<Date>().ok());
         Some((from, text("object_store").or(database)?))
     });
+
     let (_, last) = periods.clone().max_by_key(|(from, _)| *from)?;
     let today = TimeZone::UTC.to_datetime(jiff::Timestamp::now()).date();
     let begun = periods.filter(|(from, _)| *from <= Some(today)).max_by_key(|(from, _)| *from);
@@ -122,12 +133,14 @@ fn only_store<'l>(loki: &'l LokiSettings, report: &mut Report) -> Option<(String
             |section: &String| LOCATION_KEYS.iter().any(|k| loki.peek(&format!("{section}.{k}")).is_some());
         found.retain(|(kind, _)| sections(&parents, kind).iter().any(has_location));
     }
+
     if let [(one, _), (another, setting), ..] = found[..] {
         let what =
             format!("both {one} and {another} are configured; name one as object_store in schema_config, or {WAY_OUT}");
         report.invalid(setting, &what);
         return None;
     }
+
     found.first().map(|(kind, setting)| ((*kind).to_owned(), *setting))
 }
 
@@ -179,6 +192,7 @@ impl<'a> Store<'a> {
         } else {
             self.loki.take("storage_config.object_prefix")
         };
+
         let url = match prefix {
             Some(prefix) => format!("{root}/{}", location(prefix, self.report)?.trim_matches('/')),
             None => root.to_owned(),
@@ -197,6 +211,7 @@ impl<'a> Store<'a> {
                 None => Some(()),
             };
         };
+
         let folder = location(setting, self.report)?;
         self.set_url(folder, setting)
     }
@@ -209,6 +224,7 @@ impl<'a> Store<'a> {
             let url = self.endpoint(url, false, endpoint)?;
             self.option(BackendOption::Endpoint, &url);
         }
+
         let bucket = location(setting, self.report)?;
         self.set_bucket("gs", bucket, setting)
     }
@@ -219,39 +235,46 @@ impl<'a> Store<'a> {
             let mut parts = connection.split(';').filter_map(|part| part.trim().split_once('='));
             parts.find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value)
         };
+
         let origin = self.get(&["account_name", "connection_string"]).unwrap_or(self.selector);
         let account = part("AccountName").unwrap_or(self.text(&["account_name"]));
         let account = match (account, part("BlobEndpoint")) {
             ("", Some(url)) => url.split(['/', '.']).nth(2).unwrap_or_default(),
             _ => account,
         };
+
         if !is_name(account) {
             return self.refuse(
                 origin,
                 &format!("the store is azure, but it has no valid account_name; set it, or {WAY_OUT}"),
             );
         }
+
         self.option(BackendOption::AzureAccount, account);
         self.option(BackendOption::AzureKey, part("AccountKey").unwrap_or(self.text(&["account_key"])));
         self.option(BackendOption::AzureSignature, part("SharedAccessSignature").unwrap_or_default());
         self.option(BackendOption::AzureClientId, self.text(&["client_id", "user_assigned_id"]));
         self.option(BackendOption::AzureClientSecret, self.text(&["client_secret"]));
         self.option(BackendOption::AzureTenantId, self.text(&["tenant_id"]));
+
         // The kind of authentication follows from the credentials and the environment.
         for implied in ["use_managed_identity", "use_federated_token", "use_service_principal"] {
             self.get(&[implied]);
         }
+
         let (cloud, authority) = match self.text(&["environment"]) {
             "AzureChinaCloud" => ("core.chinacloudapi.cn", "https://login.chinacloudapi.cn"),
             "AzureUSGovernment" => ("core.usgovcloudapi.net", "https://login.microsoftonline.us"),
             _ => ("core.windows.net", ""),
         };
+
         self.option(BackendOption::AzureAuthority, authority);
         let endpoint = match (part("BlobEndpoint"), self.text(&["endpoint_suffix"])) {
             (Some(url), _) => url.to_owned(),
             (None, "") => format!("{account}.blob.{}", part("EndpointSuffix").unwrap_or(cloud)),
             (None, suffix) => format!("{account}.{suffix}"),
         };
+
         let endpoint = self.endpoint(&endpoint, false, origin)?;
         self.option(BackendOption::Endpoint, &endpoint);
         match self.get(&["container_name"]) {

@@ -137,6 +137,7 @@ fn values_are_accepted_in_lokis_forms() {
     {
         assert_eq!(load(&format!("target: {names}")).target, target);
     }
+
     assert_eq!(load("server: {log_level: WARNING, http_listen_port: null}"), load("server: {log_level: warn}"));
     assert!(load("common: {path_prefix: /p}\ningester: {wal: {enabled: false}}").ingester.wal.enabled);
 }
@@ -156,9 +157,11 @@ fn equivalents_take_effect_unless_overridden() {
     assert_eq!(load(RETENTION), load("compactor: {retention_enabled: true}\nlimits_config: {retention_period: 2d}"));
     assert_eq!(load(&RETENTION.replace("true", "false")), Config::default());
     assert!(!load(&format!("{RETENTION}limits_config: {{retention_period: 1d}}")).compactor.retention_enabled);
+
     let timeout = "limits_config: {query_timeout: 7s}";
     assert_eq!(load("querier: {engine: {timeout: 7s}}"), load(timeout));
     assert_eq!(load(&format!("{timeout}\nquerier: {{query_timeout: 9s}}")), load(timeout));
+
     let ring = "ingester: {lifecycler: {join_after: 1s, ring: {replication_factor: 2}}}\n";
     assert_eq!(load(&format!("{ring}target: write")).common.replication_factor, 2);
     assert!(warnings(ring).contains("one copy is kept"));
@@ -172,6 +175,7 @@ fn existing_data_keeps_its_place_and_lines() {
         std::fs::create_dir_all(data.path().join(Path::new(file).parent().unwrap())).unwrap();
         std::fs::write(data.path().join(file), "").unwrap();
     };
+
     let text = format!("{RETENTION}data_dir: {}\nstorage_config: {{gcs: {{bucket_name: b}}}}", data.path().display());
     create("wal/1.wal");
     assert_eq!(load(&text).storage_url(), "gs://b", "the log belongs to this configuration");
@@ -191,14 +195,18 @@ async fn overrides_file_is_reloaded_unless_invalid() {
         |series: &str| std::fs::write(&file, format!("overrides: {{a: {{max_query_series: {series}}}}}")).unwrap();
     let text = format!("runtime_config: {{file: {}}}\noverrides: {{a: {{max_line_size: 5}}}}", file.path().display());
     write("1");
-    let (limits, tenant) = (load(&text).tenant_limits(), TenantId::parse("a").unwrap());
+
+    let limits = load(&text).tenant_limits();
+    let tenant = TenantId::parse("a").unwrap();
     assert_eq!(limits.limits(&tenant).max_query_series, 1);
+
     for series in ["2", "many"] {
         write(series);
         tokio::time::sleep(Duration::from_secs(25)).await;
         let limits = limits.limits(&tenant);
         assert_eq!((limits.max_query_series, limits.max_line_size), (2, 5));
     }
+
     assert!(load_with(&text, &[]).unwrap_err().contains("overrides.a.max_query_series"));
     drop(file);
     assert!(warnings(&text).contains("cannot be read"));
