@@ -10,6 +10,7 @@ use tailwater_model::{Timestamp, selector_text};
 use tailwater_terminal::print_status;
 
 use super::app::{App, Effect, Mode, Screen};
+use super::backend::{News, end_of, now};
 use super::commands::{self, Command};
 use super::dialog::{Choice, Item, Picker, Purpose};
 use super::draw::{Chart, Clock};
@@ -20,7 +21,6 @@ use super::line::{Line, Lines, MILLISECOND, MINUTE, SECOND};
 use super::log::{Connection, Log, Replay, Search, Sought};
 use super::route::{Focus, Link, Route};
 use super::save::{as_text, save};
-use super::source::{News, end_of, now};
 use super::window::Side;
 
 /// Terminals cut or ignore longer ones.

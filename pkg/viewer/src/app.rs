@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use jiff::tz::TimeZone;
 
+use super::backend::{Letter, News, Source, Task};
 use super::commands::{self, Command};
 use super::dialog::{Choice, Field, Item, Picker, Prompt, Purpose};
 use super::draw::{Charset, Chart, Clock, Settings};
@@ -12,7 +13,6 @@ use super::filter::{self, Term};
 use super::log::{Connection, Log, Replay};
 use super::overview::Overview;
 use super::route::{Focus, Route};
-use super::source::{Letter, News, Source, Task};
 use super::tty::Key;
 use super::{Options, Panel};
 

@@ -10,6 +10,7 @@
 
 mod actions;
 mod app;
+mod backend;
 mod commands;
 mod dialog;
 mod draw;
@@ -21,7 +22,6 @@ mod overview;
 mod plain;
 mod route;
 mod save;
-mod source;
 mod tty;
 mod window;
 
@@ -37,9 +37,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use self::app::{App, Effect};
+use self::backend::Source;
 pub use self::plain::print_plain;
 pub use self::route::{Focus, Link, Route, nanos};
-use self::source::Source;
 use self::tty::Terminal;
 pub use self::tty::is_available;
 
@@ -152,7 +152,7 @@ pub async fn show(endpoint: Arc<Endpoint>, options: Options) -> Result<(), Error
             Some(letter) = news.recv() => {
                 let is_busy = app.log().is_some_and(|log| log.lines_per_second() >= BUSY_LINES_PER_SECOND);
                 let interval = match letter.1 {
-                    source::News::Pages(_) | source::News::Summary(_) => Duration::ZERO,
+                    backend::News::Pages(_) | backend::News::Summary(_) => Duration::ZERO,
                     _ => FRAME_INTERVAL * (1 + u32::from(is_busy)),
                 };
                 app.take_news(letter);

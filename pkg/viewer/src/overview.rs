@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use tailwater_client::Error;
 
+use super::backend::{
+    self, Counts, News, Source, Steps, Task, Trouble, add_counts, errors_of, rise_of, step_end, sum_steps,
+};
 use super::filter::shape::{ranked, shape_of, title_of};
 use super::filter::{Term, to_logql};
 use super::line::{ERROR, Line, MINUTE, SECOND};
 use super::route::Route;
-use super::source::{
-    self, Counts, News, Source, Steps, Task, Trouble, add_counts, errors_of, rise_of, step_end, sum_steps,
-};
 use super::window::Side;
 
 const SINCE: i64 = 15 * MINUTE;
@@ -62,9 +62,9 @@ fn total_of<'a>(steps: impl Iterator<Item = &'a Counts>) -> Counts {
 }
 
 async fn summarize(source: &Source, route: &Route) -> Result<Summary, Error> {
-    let end = route.to.unwrap_or_else(source::now);
+    let end = route.to.unwrap_or_else(backend::now);
     let start = route.from.unwrap_or(end.saturating_sub(route.since.unwrap_or(SINCE)));
-    let step = source::step_for(end.saturating_sub(start));
+    let step = backend::step_for(end.saturating_sub(start));
     let (schema, all) = source.translate(&[], start, end).await?;
     let errors = to_logql(&[Term::minimum_level(ERROR)], &schema);
     let (counted, errors, newest) = tokio::try_join!(

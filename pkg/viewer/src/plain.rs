@@ -14,8 +14,8 @@ use tailwater_terminal::signals::stop_on_signal;
 use tailwater_terminal::{Screen, print_status};
 use tokio::sync::mpsc;
 
+use super::backend::{Source, end_of, now};
 use super::route::{DEFAULT_SINCE, Route};
-use super::source::{Source, end_of, now};
 
 const PLAIN_HISTORY_LINES: u32 = 10;
 

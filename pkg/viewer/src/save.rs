@@ -14,8 +14,8 @@ use tailwater_terminal::escape;
 use tailwater_terminal::render::source_name;
 use tokio::task::block_in_place;
 
+use super::backend::{News, Source};
 use super::line::{LEVEL_LABEL, Line, Lines};
-use super::source::{News, Source};
 
 const MAX_FILE_BYTES: u64 = 64 << 20;
 

@@ -5,9 +5,9 @@ use tailwater_capture::text::number;
 
 use super::level_style;
 use super::row::{DIM, PLAIN, Row, coloured};
+use crate::backend::{Counts, Steps, add_counts, errors_of, rise_of, step_end};
 use crate::line::{LEVELS, WARN};
 use crate::log::Log;
-use crate::source::{Counts, Steps, add_counts, errors_of, rise_of, step_end};
 
 const MAX_BARS: usize = 120;
 const LEGEND_CELLS: usize = 38;

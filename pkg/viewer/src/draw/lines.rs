@@ -9,10 +9,10 @@ use tailwater_terminal::style::SourceColour;
 
 use super::row::{BOLD, DIM, PLAIN, Row, coloured};
 use super::{Clock, Settings, level_style};
+use crate::backend::now;
 use crate::fields::{self, LEVEL_NAMES, MESSAGE_NAMES, TIME_NAMES, fields_of, is_among};
 use crate::line::{Line, MILLISECOND, SECOND};
 use crate::log::Log;
-use crate::source::now;
 
 /// The display limits of a closed line and of an opened one.
 const MAX_SHOWN_BYTES: usize = 16 << 10;

@@ -59,7 +59,7 @@ impl Settings {
             let is_same_day = self.format(time, "%F") == self.format(earlier, "%F");
             self.format(time, &if is_same_day { clock.to_owned() } else { format!("%F {clock}") })
         };
-        let first = point(from, super::source::now());
+        let first = point(from, super::backend::now());
         to.map_or_else(|| format!("since {first}"), |to| format!("{first} to {}", point(to, from)))
     }
 }

@@ -5,10 +5,10 @@ use tailwater_capture::text::{count, number};
 use super::chart::{Chart, legend};
 use super::row::{BOLD, DIM, PLAIN, Row};
 use super::{Settings, length_text, level_style};
+use crate::backend::errors_of;
 use crate::fields::strip_colours;
 use crate::line::ERROR;
 use crate::overview::{Overview, Summary};
-use crate::source::errors_of;
 
 const MAX_NAME_CELLS: usize = 24;
 

@@ -21,12 +21,12 @@ use tailwater_terminal::style::Palette;
 use tailwater_wire::frame::Notice;
 
 pub(super) use self::moves::{Replay, Search, Sought};
+use super::backend::{
+    self, Counts, News, Page, Source, Steps, Task, Trouble, add_counts, end_of, step_end, step_for, sum_steps,
+};
 use super::filter::{Schema, Term, to_logql};
 use super::line::{LEVEL_LABEL, Line, Place};
 use super::route::{DEFAULT_SINCE, Focus, Route};
-use super::source::{
-    self, Counts, News, Page, Source, Steps, Task, Trouble, add_counts, end_of, step_end, step_for, sum_steps,
-};
 use super::window::{Side, Window};
 
 const PAGE_LINES: usize = 1000;
@@ -122,7 +122,7 @@ pub(super) struct Log {
 
 impl Log {
     pub(super) fn open(source: &Source, route: Route, max_lines: usize) -> Self {
-        let end = route.to.unwrap_or_else(source::now);
+        let end = route.to.unwrap_or_else(backend::now);
         let start = route.from.unwrap_or(end.saturating_sub(route.since.unwrap_or(DEFAULT_SINCE)));
         let start = route
             .focus
@@ -188,7 +188,7 @@ impl Log {
     pub(super) fn connect(&mut self) {
         self.stop();
         (self.connection, self.counted_until) =
-            (Connection::Connecting(Instant::now()), self.route.to.unwrap_or_else(source::now));
+            (Connection::Connecting(Instant::now()), self.route.to.unwrap_or_else(backend::now));
         let (terms, start, to, opened) = (self.terms().to_vec(), self.start, self.route.to, self.counted_until);
         self.tail = Some(self.source.spawn(|source| async move {
             let (schema, query) = Box::pin(source.translate(&terms, start, end_of(to))).await?;
@@ -214,7 +214,7 @@ impl Log {
 
     pub(super) fn stop(&mut self) {
         (self.tail, self.loading, self.counting, self.connection) =
-            (None, None, None, Connection::Stopped(source::now()));
+            (None, None, None, Connection::Stopped(backend::now()));
     }
 
     /// The lines of the range.
@@ -426,7 +426,7 @@ impl Log {
         }
         if event.is_loss() {
             let time =
-                self.window.lines.back().filter(|_| !self.window.has_newer).map_or_else(source::now, |line| line.time);
+                self.window.lines.back().filter(|_| !self.window.has_newer).map_or_else(backend::now, |line| line.time);
             self.notes.insert(time, event_text(event, Palette::new(false)));
             if self.notes.len() > MAX_NOTES {
                 self.notes.pop_first();

@@ -5,10 +5,10 @@ use std::time::Instant;
 use regex::{Regex, RegexBuilder};
 
 use super::{Connection, Hold, Log};
+use crate::backend::{News, end_of};
 use crate::filter::{self, Kind, Pattern, Term, to_logql};
 use crate::line::{ERROR, Line, Place, SECOND};
 use crate::route::Focus;
-use crate::source::{News, end_of};
 use crate::window::Side;
 
 /// Longer stack traces are several entries.
