@@ -29,12 +29,13 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("ui", ""),
     ("logql", "golang model"),
     ("visibility", "golang logql model"),
-    ("sessions", "golang logql model"),
+    ("filter", "logql"),
+    ("sessions", "filter golang logql model"),
     ("access", "logql model visibility"),
     ("wire", "golang logql model visibility"),
     ("cluster", "logql model visibility wire"),
     ("store", "logql model visibility wire"),
-    ("capture", "golang logql model visibility wire"),
+    ("capture", "filter golang logql model visibility wire"),
     ("ingester", "golang logql model store visibility wire"),
     ("querier", "golang logql model visibility wire"),
     ("config", "access golang ingester logql model store visibility wire"),
@@ -49,10 +50,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("kube", "model source"),
     ("agent", "client logql model net sessions source visibility wire"),
     ("promtail", "agent golang logql model net source wire"),
-    ("viewer", "agent capture client model terminal wire"),
+    ("viewer", "agent capture client filter model terminal wire"),
     (
         "tailwater",
-        "access agent bench capture client config kube model net promtail server sessions source store terminal \
+        "access agent bench capture client config filter kube model net promtail server sessions source store terminal \
          viewer visibility wire",
     ),
     ("integration", ""),
@@ -73,7 +74,7 @@ const CONFINED_DEPENDENCIES: &[(&str, &str)] = &[
 ];
 
 /// Crates that run without an asynchronous runtime.
-const WITHOUT_TOKIO: &str = "access golang logql model sessions visibility wire";
+const WITHOUT_TOKIO: &str = "access filter golang logql model sessions visibility wire";
 
 fn short_name(name: &str) -> &str {
     name.strip_prefix("tailwater-").unwrap_or(name)

@@ -2,14 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tailwater_golang::quote::quote;
+use tailwater_filter::{Condition, MatchOp, Stage, TextMatch, escape_regex, one_of};
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LogExpr, Matcher};
 
 use crate::line::{NO_SERVICE, NO_SOURCE};
 use crate::{Error, Level};
 
-/// Longest filter as JSON. It is part of records and resume tokens.
+/// The size limit of a filter as JSON, which is part of records and resume tokens.
 const MAX_BYTES: usize = 2 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,12 +40,10 @@ impl Filter {
     /// # Errors
     /// A field has the wrong type, a level is unknown, or the expression is invalid.
     pub fn parse(json: &Value) -> Result<Self, Error> {
-        fn field<'a, T: Deserialize<'a>>(json: &'a Value, name: &str, expected: &str) -> Result<Option<T>, Error> {
-            Option::deserialize(&json[name]).map_err(|_| Error(format!("the filter's {name} must be {expected}")))
-        }
         if !json.is_object() && !json.is_null() {
             return Err(Error(r#"a filter is an object such as {"level":"warn"}"#.to_owned()));
         }
+
         let filter = Self {
             level: field(json, "level", "a level or a list of levels")?,
             source: field(json, "source", "a text; sources takes a list")?,
@@ -53,6 +51,7 @@ impl Filter {
             pattern: field(json, "pattern", "a text")?,
             regex: field(json, "regex", "a text")?,
         };
+
         if filter.to_json().to_string().len() > MAX_BYTES {
             return Err(Error(format!("a filter has at most {MAX_BYTES} bytes")));
         }
@@ -63,10 +62,12 @@ impl Filter {
         }
         let regex = filter.regex.as_deref().unwrap_or_default();
         tailwater_golang::regex::validate(regex).map_err(|error| Error(format!("the filter's regex: {error}")))?;
-        compile_stages(Vec::new(), &filter.stages(true)).map(|_| filter)
+        compile_stages(Vec::new(), &filter.stages(true))?;
+
+        Ok(filter)
     }
 
-    /// The filter as the client sent it.
+    /// Returns the filter as the client sent it.
     #[must_use]
     pub fn to_json(&self) -> Value {
         serde_json::to_value(self).unwrap_or_default()
@@ -78,21 +79,23 @@ impl Filter {
         self.level_stage().is_some()
     }
 
-    /// The stages of LogQL. Without `with_text` they leave out `pattern` and `regex`.
+    /// Returns the stages of LogQL. Without `with_text` they leave out `pattern` and `regex`.
     #[must_use]
     pub fn stages(&self, with_text: bool) -> String {
-        let sources = [self.source.as_slice(), self.sources.as_deref().unwrap_or_default()];
-        let texts = [("|=", &self.pattern), ("|~", &self.regex)].into_iter().filter(|_| with_text);
-        let texts = texts.filter_map(|(operator, text)| {
-            text.as_ref().filter(|text| !text.is_empty()).map(|text| format!("{operator} {}", quote(text)))
-        });
-        sources
-            .into_iter()
-            .filter_map(source_stage)
-            .chain(self.level_stage())
-            .chain(texts)
-            .collect::<Vec<_>>()
-            .join(" ")
+        let mut filter = tailwater_filter::Filter::all_streams();
+        filter.extend(source_stage(self.source.as_slice()));
+        filter.extend(source_stage(self.sources.as_deref().unwrap_or_default()));
+        filter.extend(self.level_stage());
+
+        if with_text {
+            if let Some(pattern) = self.pattern.clone().filter(|text| !text.is_empty()) {
+                filter.push(Stage::Keep(TextMatch::Contains(pattern)));
+            }
+            if let Some(regex) = self.regex.clone().filter(|text| !text.is_empty()) {
+                filter.push(Stage::Keep(TextMatch::Regex(regex)));
+            }
+        }
+        filter.stages_to_logql()
     }
 
     fn level_names(&self) -> &[String] {
@@ -103,56 +106,95 @@ impl Filter {
         }
     }
 
-    fn level_stage(&self) -> Option<String> {
+    fn level_stage(&self) -> Option<Stage> {
         let named: Vec<_> = self.level_names().iter().filter_map(|name| Level::parse(name)).collect();
         let lowest = *named.first()?;
         let is_threshold = matches!(self.level, Some(Levels::AtLeast(_)));
         let is_wanted = |level: Level| if is_threshold { level >= lowest } else { named.contains(&level) };
+
         // Every value that is no known level counts as unknown, so the others are listed then.
         let lists_wanted = !is_wanted(Level::Unknown);
         let listed = Level::ALL.into_iter().filter(|level| is_wanted(*level) == lists_wanted);
         let values: Vec<_> =
             listed.map(|level| if level == Level::Fatal { "fatal|critical" } else { level.name() }).collect();
-        let operator = if lists_wanted { "=~" } else { "!~" };
-        (!values.is_empty()).then(|| format!("| detected_level{operator}\"{}\"", values.join("|")))
+        if values.is_empty() {
+            return None;
+        }
+
+        let op = if lists_wanted { MatchOp::Re } else { MatchOp::NotRe };
+        Some(Stage::Labels(Condition::label("detected_level", op, &values.join("|"))))
     }
 }
 
-/// The stage that passes lines whose [`crate::source_of`] is one of these.
-fn source_stage(sources: &[String]) -> Option<String> {
-    let escape = |name: &str| {
-        let escaped = name.chars().flat_map(|c| r"\.+*?()|[]{}^$".contains(c).then_some('\\').into_iter().chain([c]));
-        escaped.collect::<String>()
-    };
-    let sources: Vec<_> = sources.iter().filter(|name| !name.is_empty()).collect();
-    let names =
-        Some(sources.iter().map(|name| escape(name)).collect::<Vec<_>>().join("|")).filter(|n| !n.is_empty())?;
-    let file = |name: &&String| {
-        // A name with a dot is the stem only of files with a further extension.
-        let optional = if name.rfind('.').is_some_and(|dot| dot > 0) { "" } else { "?" };
-        (!name.contains('/')).then(|| format!(r"{}(\.[^./]*){optional}", escape(name)))
-    };
-    let files = sources.iter().filter_map(file).collect::<Vec<_>>().join("|");
-    let jobs = if sources.iter().any(|name| *name == NO_SOURCE) { format!("{names}|") } else { names.clone() };
-    // The anchors keep an expression from being read as a search for a text.
-    let [names, files, jobs] = [names, format!("(.*/)?({files})"), jobs].map(|any| quote(&format!("(?s)^({any})$")));
-    Some(format!(
-        "| (service_name=~{names} and service_name!=\"{NO_SERVICE}\") or ((service_name=\"\" or \
-         service_name=\"{NO_SERVICE}\") and ((filename!=\"\" and filename=~{files}) or (filename=\"\" and job=~{jobs})))"
-    ))
+fn field<'a, T: Deserialize<'a>>(json: &'a Value, name: &str, expected: &str) -> Result<Option<T>, Error> {
+    Option::deserialize(&json[name]).map_err(|_| Error(format!("the filter's {name} must be {expected}")))
 }
 
-/// The stages that pass what the `select` and `lines` of a role admit.
+/// Returns the stage that passes lines whose [`crate::source_of`] is one of these.
+fn source_stage(sources: &[String]) -> Option<Stage> {
+    let sources: Vec<&str> = sources.iter().map(String::as_str).filter(|name| !name.is_empty()).collect();
+    if sources.is_empty() {
+        return None;
+    }
+
+    let names = one_of(&sources);
+    let file_names: Vec<_> = sources.iter().filter_map(|name| file_name_regex(name)).collect();
+    let paths = format!("(.*/)?({})", file_names.join("|"));
+    let jobs = if sources.contains(&NO_SOURCE) { format!("{names}|") } else { names.clone() };
+
+    let is = |label, value| Condition::label(label, MatchOp::Eq, value);
+    let is_not = |label, value| Condition::label(label, MatchOp::Neq, value);
+    // The anchors keep an expression from being read as a search for a text.
+    let matches = |label, regex: &str| Condition::label(label, MatchOp::Re, &format!("(?s)^({regex})$"));
+
+    let by_service = Condition::All(vec![matches("service_name", &names), is_not("service_name", NO_SERVICE)]);
+    let has_no_service = Condition::Any(vec![is("service_name", ""), is("service_name", NO_SERVICE)]);
+    let by_file = Condition::All(vec![is_not("filename", ""), matches("filename", &paths)]);
+    let by_job = Condition::All(vec![is("filename", ""), matches("job", &jobs)]);
+    let by_file_or_job = Condition::All(vec![has_no_service, Condition::Any(vec![by_file, by_job])]);
+
+    Some(Stage::Labels(Condition::Any(vec![by_service, by_file_or_job])))
+}
+
+/// Returns an expression for the names of files with this stem, unless no file can have it.
+fn file_name_regex(stem: &str) -> Option<String> {
+    if stem.contains('/') {
+        return None;
+    }
+
+    // A name with a dot is the stem only of files with a further extension.
+    let optional = if stem.rfind('.').is_some_and(|dot| dot > 0) { "" } else { "?" };
+    Some(format!(r"{}(\.[^./]*){optional}", escape_regex(stem)))
+}
+
+/// Returns the stages that pass what the `select` and `lines` of a role admit.
 #[must_use]
 pub fn scope_stages(select: &[String], lines: &str) -> String {
-    let all_of = |selector: &String| {
-        let matchers = tailwater_logql::parse_matchers(selector).ok().filter(|matchers| !matchers.is_empty())?;
-        Some(format!("({})", matchers.iter().map(Matcher::to_string).collect::<Vec<_>>().join(" and ")))
-    };
-    let any = select.iter().map(all_of).collect::<Option<Vec<_>>>().filter(|any| !any.is_empty());
+    let mut filter = tailwater_filter::Filter::all_streams();
+
+    let selectors: Option<Vec<_>> = select.iter().map(|selector| selector_condition(selector)).collect();
+    if let Some(selectors) = selectors
+        && !selectors.is_empty()
+    {
+        filter.push(Stage::Labels(Condition::Any(selectors)));
+    }
+
     // The parsers come last, so that their labels change no other condition.
-    let lines = Some(lines.trim()).filter(|lines| !lines.is_empty()).map(|lines| format!("{lines}\n| __error__=\"\""));
-    any.map(|any| format!("| {}", any.join(" or "))).into_iter().chain(lines).collect::<Vec<_>>().join(" ")
+    let lines = lines.trim();
+    if !lines.is_empty() {
+        filter.push(Stage::Written(lines.to_owned()));
+        filter.push(Stage::without_errors());
+    }
+    filter.stages_to_logql()
+}
+
+/// Returns `None` for a selector without matchers, and for an invalid one.
+fn selector_condition(selector: &str) -> Option<Condition> {
+    let matchers = tailwater_logql::parse_matchers(selector).ok()?;
+    if matchers.is_empty() {
+        return None;
+    }
+    Some(Condition::All(matchers.into_iter().map(Condition::Label).collect()))
 }
 
 /// Compiles stages behind a selector. An empty selector matches all streams.
@@ -160,14 +202,13 @@ pub fn scope_stages(select: &[String], lines: &str) -> String {
 /// # Errors
 /// The stages are invalid.
 pub fn compile_stages(selector: Vec<Matcher>, stages: &str) -> Result<(LogExpr, LogQuery), Error> {
-    let compile = || {
-        let stages = tailwater_logql::parse_log(&format!("{{a=\"a\"}} {stages}"))?.stages;
-        let selector =
-            if selector.is_empty() { tailwater_logql::parse_matchers("{service_name=~\"(?s).*\"}")? } else { selector };
-        let expr = LogExpr { selector, stages };
-        LogQuery::compile(&expr).map(|query| (expr, query))
-    };
-    compile().map_err(|error: tailwater_logql::Error| Error(error.to_string()))
+    let invalid = |error: tailwater_filter::Error| Error(error.to_string());
+    let mut filter = tailwater_filter::Filter::new(selector);
+    filter.push(Stage::Written(stages.to_owned()));
+
+    let expr = filter.to_expr().map_err(invalid)?;
+    let query = LogQuery::compile(&expr).map_err(invalid)?;
+    Ok((expr, query))
 }
 
 #[cfg(test)]
@@ -229,12 +270,26 @@ mod tests {
             source_of(|name| labels.iter().find(|(known, _)| *known == name).map(|(_, value)| *value))
         };
         for wanted in streams.map(source).into_iter().chain(["a", "API", NO_SERVICE]) {
-            let (one, two) = (stages(&json!({ "source": wanted })), stages(&json!({ "sources": ["zz", wanted] })));
+            let single = stages(&json!({ "source": wanted }));
+            let listed = stages(&json!({ "sources": ["zz", wanted] }));
             for labels in streams {
                 let expected = source(labels) == wanted;
-                assert_eq!([passes(&one, labels, ""), passes(&two, labels, "")], [expected; 2], "{wanted} {labels:?}");
+                assert_eq!(passes(&single, labels, ""), expected, "{wanted} {labels:?}");
+                assert_eq!(passes(&listed, labels, ""), expected, "{wanted} {labels:?}");
             }
         }
+    }
+
+    #[test]
+    fn stages_keep_their_released_text() {
+        let expected = concat!(
+            r#"| (service_name=~"(?s)^(a)$" and service_name!="unknown_service") or "#,
+            r#"((service_name="" or service_name="unknown_service") and "#,
+            r#"((filename!="" and filename=~"(?s)^((.*/)?(a(\\.[^./]*)?))$") or (filename="" and job=~"(?s)^(a)$"))) "#,
+            r#"| detected_level=~"error" |= "b" |~ "c""#,
+        );
+        assert_eq!(stages(&json!({ "source": "a", "level": ["error"], "pattern": "b", "regex": "c" })), expected);
+        assert_eq!(scope_stages(&[r#"{a="b"}"#.to_owned()], "| json"), "| (a=\"b\") | json\n| __error__=\"\"");
     }
 
     #[test]
@@ -242,7 +297,8 @@ mod tests {
         let pattern = "\" or \"a\\ `(\n# ü";
         let filter = Filter::parse(&json!({ "pattern": pattern, "regex": "^x", "other": 1 })).unwrap();
         assert!(passes(&filter.stages(true), &[], &format!("x{pattern}")));
-        assert!(!passes(&filter.stages(true), &[], pattern) && !passes(&filter.stages(true), &[], "xa"));
+        assert!(!passes(&filter.stages(true), &[], pattern));
+        assert!(!passes(&filter.stages(true), &[], "xa"));
         assert_eq!(filter.stages(false), "");
     }
 
@@ -264,7 +320,8 @@ mod tests {
     fn a_scope_passes_what_its_role_sees() {
         let select = [r#"{team="shop"}"#.to_owned(), r#"{team="pay", env=~"dev|test"}"#.to_owned()];
         let scope = scope_stages(&select, r#"| json | kind != "secret" # a comment"#);
-        assert!(passes(&scope, &[("team", "shop")], "{}") && passes(&scope, &[("team", "pay"), ("env", "dev")], "{}"));
+        assert!(passes(&scope, &[("team", "shop")], "{}"));
+        assert!(passes(&scope, &[("team", "pay"), ("env", "dev")], "{}"));
         assert!(!passes(&scope, &[("team", "pay")], "{}"));
         assert!(!passes(&scope, &[("team", "shop")], r#"{"kind":"secret"}"#));
         assert!(!passes(&scope, &[("team", "shop")], "no JSON"));

@@ -35,6 +35,7 @@ pub struct Selection {
 #[derive(Debug, Default)]
 pub struct Filter {
     range: Option<RangeInclusive<i64>>,
+    /// Names as they were recorded, which need not be valid in LogQL, with their values.
     labels: Vec<(String, String)>,
     pattern: Option<Matcher>,
     selectors: Vec<LogQuery>,
@@ -51,52 +52,83 @@ impl Filter {
     /// A part is invalid.
     pub fn new(selection: &Selection, capture: &Capture) -> Result<Self, Error> {
         let mut filter = Self { salvages: selection.salvage, ..Self::default() };
-        let logql = |flag, text: &str| LogQuery::parse(text).map_err(|error| Error::usage(format!("{flag}: {error}")));
+
         for text in &selection.labels {
-            if !text.trim_start().starts_with('{') {
+            if text.trim_start().starts_with('{') {
+                filter.selectors.push(compile_selector(text)?);
+            } else {
                 filter.labels.extend(parse_labels(text)?);
-                continue;
             }
-            let selector = logql("--label", text)?;
-            if selector.has_pipeline() {
-                return Err(Error::usage("--label takes a selector; give a query with stages to --query"));
-            }
-            filter.selectors.push(selector);
         }
         if let Some(query) = &selection.query {
-            filter.query = Some(Arc::new(logql("--query", query)?));
+            filter.query = Some(Arc::new(compile_query("--query", query)?));
         }
         if let Some(pattern) = &selection.grep {
             let pattern = compile_pattern(pattern)?;
-            filter.candidates = candidates(&pattern).filter(|_| !selection.salvage);
+            if !selection.salvage {
+                filter.candidates = candidates(&pattern);
+            }
             filter.pattern = Some(pattern);
         }
         filter.range = parse_range(selection.from.as_deref(), selection.to.as_deref(), capture)?;
+
         Ok(filter)
     }
 
-    /// A filter that reads like this one, and leaves nothing out.
+    /// Returns a filter that reads like this one, and leaves nothing out.
     pub(crate) fn selecting_all(&self) -> Self {
         Self { salvages: self.salvages, ..Self::default() }
     }
 
     /// Returns false if no entry of the file is selected.
     pub(super) fn may_select(&self, index: &IndexEntry) -> bool {
-        let may_have = |(name, value): &(String, String)| match index.label_counts().and_then(|counts| counts.get(name))
+        if let Some(range) = &self.range
+            && (index.from.nanos > *range.end() || index.to.nanos < *range.start())
         {
-            Some(values) => value.is_empty() || values.is_empty() || values.contains_key(value),
-            None => true,
-        };
-        self.range.as_ref().is_none_or(|range| index.from.nanos <= *range.end() && index.to.nanos >= *range.start())
-            && self.labels.iter().all(may_have)
+            return false;
+        }
+
+        self.labels.iter().all(|(name, value)| {
+            let Some(values) = index.label_counts().and_then(|counts| counts.get(name)) else { return true };
+            value.is_empty() || values.is_empty() || values.contains_key(value)
+        })
     }
+
+    /// Returns `None` if no entry of this entry's stream is selected.
+    fn select_stream(&self, entry: &Entry<'_>) -> Option<SelectedStream> {
+        let labels = &entry.stream.labels;
+        if !self.labels.iter().all(|(name, value)| labels.get(name).unwrap_or_default() == value) {
+            return None;
+        }
+
+        let queryable = entry.stream.queryable_labels();
+        let mut selectors = self.selectors.iter().chain(self.query.as_deref());
+        if !selectors.all(|query| query.matchers().matches(&queryable)) {
+            return None;
+        }
+
+        let is_in_labels = |pattern: &Matcher| labels.iter().any(|(_, value)| pattern.is_match(value.as_bytes()));
+        Some(SelectedStream { has_matching_label: self.pattern.as_ref().is_some_and(is_in_labels), queryable })
+    }
+}
+
+fn compile_query(flag: &str, text: &str) -> Result<LogQuery, Error> {
+    tailwater_filter::Filter::from_logql(text).compile().map_err(|error| Error::usage(format!("{flag}: {error}")))
+}
+
+fn compile_selector(text: &str) -> Result<LogQuery, Error> {
+    let selector = compile_query("--label", text)?;
+    if selector.has_pipeline() {
+        return Err(Error::usage("--label takes a selector; give a query with stages to --query"));
+    }
+    Ok(selector)
 }
 
 pub(crate) fn compile_pattern(pattern: &str) -> Result<Matcher, Error> {
     compile_unanchored(pattern).map_err(|error| Error::usage(format!("invalid pattern {pattern:?}: {error}")))
 }
 
-/// A comma belongs to the value unless another `name=` follows.
+/// Reads `name=value` pairs. A comma belongs to the value unless another `name=` follows.
 fn parse_labels(text: &str) -> Result<Vec<(String, String)>, Error> {
     let mut labels: Vec<(String, String)> = Vec::new();
     for part in text.split(',') {
@@ -118,24 +150,26 @@ fn candidates(pattern: &Matcher) -> Option<regex::bytes::Regex> {
     let (literals, ignores_case) = sets
         .filter(|(literals, _)| literals.iter().all(is_verbatim))
         .max_by_key(|(literals, _)| literals.iter().map(Vec::len).min())?;
+
     let escaped =
         literals.iter().map(|literal| literal.iter().map(|byte| format!("\\x{byte:02x}")).collect::<String>());
     let flags = if ignores_case { "i" } else { "" };
-    regex::bytes::Regex::new(&format!(r"(?{flags}-u:{})|\\u|\\/", escaped.collect::<Vec<_>>().join("|"))).ok()
+    let alternatives = escaped.collect::<Vec<_>>().join("|");
+    regex::bytes::Regex::new(&format!(r"(?{flags}-u:{alternatives})|\\u|\\/")).ok()
 }
 
 /// Applies a filter, and remembers what it found out about streams.
 pub(crate) struct Sieve<'f> {
     pub(super) filter: &'f Filter,
     /// `None` for streams that are not selected.
-    streams: ByStream<Option<Selected>>,
+    streams: ByStream<Option<SelectedStream>>,
     runner: Option<Runner>,
     needs_stream: bool,
 }
 
-struct Selected {
-    /// The pattern matches the value of a label.
-    matches: bool,
+struct SelectedStream {
+    /// True if the pattern matches the value of a label, and so selects every line.
+    has_matching_label: bool,
     queryable: Labels,
 }
 
@@ -163,21 +197,16 @@ impl<'f> Sieve<'f> {
         if !self.needs_stream {
             return each(entry);
         }
-        let select = || {
-            let (labels, queryable) = (&entry.stream.labels, entry.stream.queryable_labels());
-            let mut selectors = filter.selectors.iter().chain(filter.query.as_deref());
-            let is_selected = filter.labels.iter().all(|(name, value)| labels.get(name).unwrap_or_default() == value)
-                && selectors.all(|query| query.matchers().matches(&queryable));
-            let matches = |pattern: &Matcher| labels.iter().any(|(_, value)| pattern.is_match(value.as_bytes()));
-            is_selected.then(|| Selected { matches: filter.pattern.as_ref().is_some_and(matches), queryable })
-        };
-        let Some(stream) = self.streams.cached(entry.stream, select) else { return };
-        if let Some(pattern) = filter.pattern.as_ref().filter(|_| !stream.matches)
+
+        let Some(stream) = self.streams.cached(entry.stream, || filter.select_stream(entry)) else { return };
+        if let Some(pattern) = &filter.pattern
+            && !stream.has_matching_label
             && !pattern.is_match(entry.line.as_bytes())
             && !entry.meta.iter().any(|(_, value)| pattern.is_match(value.as_bytes()))
         {
             return;
         }
+
         let Some(runner) = &mut self.runner else { return each(entry) };
         runner.set_stream(&stream.queryable);
         let meta: Vec<_> = entry.meta_pairs().collect();

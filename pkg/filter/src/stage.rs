@@ -1,0 +1,141 @@
+//! The stages of a filter, and the LogQL of each.
+
+use std::fmt;
+
+use tailwater_logql::ast::{MatchOp, Text};
+
+use crate::{Condition, escape_regex, matcher};
+
+/// The label that holds what [`Stage::LineOr`] has found in the line.
+const FOUND_LABEL: &str = "in_line";
+
+/// One step of a filter.
+#[derive(Clone, Debug)]
+pub enum Stage {
+    /// Keeps the lines that match.
+    Keep(TextMatch),
+    /// Leaves out the lines that match.
+    Drop(TextMatch),
+    /// Keeps the lines whose labels meet the condition.
+    Labels(Condition),
+    /// Keeps the lines whose text matches, and those whose labels meet the condition.
+    LineOr {
+        /// A regular expression for a part of the line.
+        regex: String,
+        /// The alternative to a match.
+        labels: Condition,
+    },
+    /// Makes labels of the fields of JSON and logfmt lines, and keeps other lines as they are.
+    ParseFields,
+    /// Keeps the lines in which a label has a value of the operand's kind that compares as given.
+    Compare {
+        /// The label.
+        name: String,
+        /// The relation of the label's value to the operand.
+        comparison: Comparison,
+        /// A number, duration or size, which LogQL takes without quotes.
+        operand: String,
+    },
+    /// Stages of LogQL as a user wrote them.
+    Written(String),
+}
+
+impl Stage {
+    /// Leaves out the lines at which an earlier stage has failed.
+    #[must_use]
+    pub fn without_errors() -> Self {
+        Self::Labels(Condition::label("__error__", MatchOp::Eq, ""))
+    }
+}
+
+/// A test of a line's text.
+#[derive(Clone, Debug)]
+pub enum TextMatch {
+    /// The line contains this text.
+    Contains(String),
+    /// A part of the line matches this regular expression.
+    Regex(String),
+    /// The line has this pattern of LogQL, in which `<_>` stands for any text.
+    Pattern(String),
+}
+
+impl TextMatch {
+    /// Ignores the case of letters. A pattern stays as it is, and so does a text without letters,
+    /// which the server finds faster than an expression.
+    #[must_use]
+    pub fn ignoring_case(self) -> Self {
+        let has_case = |text: &str| text.to_lowercase() != text.to_uppercase();
+        match self {
+            Self::Contains(text) if has_case(&text) => Self::Regex(format!("(?i){}", escape_regex(&text))),
+            Self::Regex(regex) if has_case(&regex) => Self::Regex(format!("(?i){regex}")),
+            unchanged => unchanged,
+        }
+    }
+
+    fn write(&self, sign: char, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Contains(text) => write!(f, "{sign}= {}", quoted(text)),
+            Self::Regex(regex) => write!(f, "{sign}~ {}", quoted(regex)),
+            Self::Pattern(pattern) => write!(f, "{sign}> {}", quoted(pattern)),
+        }
+    }
+}
+
+/// An order between numbers, durations or sizes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Comparison {
+    /// `<`
+    Less,
+    /// `<=`
+    AtMost,
+    /// `>=`
+    AtLeast,
+    /// `>`
+    Greater,
+}
+
+impl Comparison {
+    /// Returns the operator of LogQL.
+    #[must_use]
+    pub fn symbol(self) -> &'static str {
+        match self {
+            Self::Less => "<",
+            Self::AtMost => "<=",
+            Self::AtLeast => ">=",
+            Self::Greater => ">",
+        }
+    }
+}
+
+impl fmt::Display for Stage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Keep(text) => text.write('|', f),
+            Self::Drop(text) => text.write('!', f),
+            Self::Labels(condition) => write!(f, "| {condition}"),
+            Self::LineOr { regex, labels } => {
+                // A line filter cannot be one side of an `or`, so the match becomes a label first.
+                let capture = quoted(&format!("(?P<{FOUND_LABEL}>{regex})"));
+                let is_found = matcher(FOUND_LABEL, MatchOp::Neq, "");
+                write!(f, "| regexp {capture} | {is_found} or ")?;
+                match labels {
+                    Condition::All(_) => write!(f, "({labels})")?,
+                    Condition::Label(_) | Condition::Any(_) => write!(f, "{labels}")?,
+                }
+                write!(f, " | drop {FOUND_LABEL}")
+            }
+            // Both parsers run, because one field may be JSON in one service and logfmt in another.
+            Self::ParseFields => f.write_str("| json | logfmt | drop __error__, __error_details__"),
+            Self::Compare { name, comparison, operand } => {
+                // LogQL keeps a line whose value is no number, and marks it as an error.
+                write!(f, "| {name} {} {operand} {}", comparison.symbol(), Self::without_errors())
+            }
+            Self::Written(stages) => f.write_str(stages),
+        }
+    }
+}
+
+/// Returns a value that is displayed as a string of LogQL.
+fn quoted(text: &str) -> Text {
+    Text::from(text)
+}
