@@ -13,10 +13,11 @@ pub fn display(text: &str, indent: usize, out: &mut String) {
     while let Some(at) = rest.find(is_dangerous) {
         out.push_str(&rest[..at]);
         rest = &rest[at..];
-        if let Some(after) = skip_colour_code(rest) {
+        if let Some((_, after)) = rest.strip_prefix('\x1b').and_then(split_colour_code) {
             rest = after;
             continue;
         }
+
         let mut chars = rest.chars();
         match chars.next() {
             Some('\n') => {
@@ -39,7 +40,7 @@ pub fn strict(text: &str, out: &mut String) {
     }
 }
 
-/// Like [`strict`], as a new text.
+/// Escapes like [`strict`], into a new text.
 pub fn one_line(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     strict(text, &mut out);
@@ -69,8 +70,10 @@ pub fn json(text: &str, out: &mut String) {
 }
 
 fn is_dangerous(c: char) -> bool {
-    (c.is_control() && c != '\t')
-        || matches!(c, '\u{200e}' | '\u{200f}' | '\u{061c}' | '\u{2028}' | '\u{2029}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    let is_line_break = matches!(c, '\u{2028}' | '\u{2029}');
+    let is_bidirectional =
+        matches!(c, '\u{200e}' | '\u{200f}' | '\u{061c}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    (c.is_control() && c != '\t') || is_line_break || is_bidirectional
 }
 
 fn escape(c: char, out: &mut String) {
@@ -83,11 +86,13 @@ fn escape(c: char, out: &mut String) {
     };
 }
 
-/// Text after the colour code at the start of `text`. `None` if there is no colour code.
-fn skip_colour_code(text: &str) -> Option<&str> {
-    let body = text.strip_prefix("\x1b[")?;
+/// Splits the text after an ESC into the parameters of a colour code and the rest. Returns `None`
+/// if the ESC begins no colour code.
+pub fn split_colour_code(after_escape: &str) -> Option<(&str, &str)> {
+    let body = after_escape.strip_prefix('[')?;
     let end = body.find(|c: char| !matches!(c, '0'..='9' | ';' | ':'))?;
-    body[end..].strip_prefix('m')
+    let rest = body[end..].strip_prefix('m')?;
+    Some((&body[..end], rest))
 }
 
 #[cfg(test)]

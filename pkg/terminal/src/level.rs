@@ -28,12 +28,16 @@ pub enum Level {
 impl Level {
     /// Finds the level in the labels, or else in the line.
     pub fn detect(labels: &LabelSet, line: &str) -> Self {
-        let from_labels = LEVEL_LABELS.iter().filter_map(|name| labels.get(name)).map(Self::from_name);
-        let from_label = from_labels.into_iter().find(|level| *level != Self::Unknown);
-        from_label.unwrap_or_else(|| Self::from_line(line, labels.get("detected_level").is_some()))
+        let mut from_labels = LEVEL_LABELS.iter().filter_map(|name| labels.get(name)).map(Self::from_name);
+        if let Some(level) = from_labels.find(|level| *level != Self::Unknown) {
+            return level;
+        }
+
+        let needs_capitals = labels.get("detected_level").is_some();
+        Self::from_line(line, needs_capitals)
     }
 
-    /// Name of at most five characters.
+    /// Returns a name of at most five characters.
     pub fn tag(self) -> &'static str {
         match self {
             Self::Unknown => "",
@@ -46,7 +50,7 @@ impl Level {
         }
     }
 
-    /// The LogQL stage for this level and above. Lines without a level count as info.
+    /// Returns the LogQL stage for this level and above. Lines without a level count as info.
     pub fn filter_stage(self) -> Option<&'static str> {
         match self {
             Self::Unknown | Self::Trace => None,
@@ -60,9 +64,10 @@ impl Level {
 
     /// Parses the value of a flag.
     pub fn parse(text: &str) -> Result<Self, &'static str> {
-        Some(Self::from_name(text))
-            .filter(|level| *level != Self::Unknown)
-            .ok_or("write trace, debug, info, warn, error or fatal")
+        match Self::from_name(text) {
+            Self::Unknown => Err("write trace, debug, info, warn, error or fatal"),
+            level => Ok(level),
+        }
     }
 
     fn from_name(name: &str) -> Self {
@@ -94,7 +99,8 @@ impl Level {
             let end = start + word.len();
             let level = line.get(start..end).map_or(Self::Unknown, Self::from_name);
             let is_prose = needs_capitals && word.iter().any(u8::is_ascii_lowercase);
-            if level != Self::Unknown && !is_prose && !matches!(bytes[end..], [b'=', ..] | [b'"', b':', ..]) {
+            let is_field_name = matches!(bytes[end..], [b'=', ..] | [b'"', b':', ..]);
+            if level != Self::Unknown && !is_prose && !is_field_name {
                 return level;
             }
             start = end + 1;

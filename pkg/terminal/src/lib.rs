@@ -50,28 +50,40 @@ impl Screen {
         let set = |name: &str| std::env::var_os(name).is_some_and(|v| !v.is_empty());
         let forbidden = no_color || set("NO_COLOR") || std::env::var_os("TERM").is_some_and(|t| t == "dumb");
         let forced = set("CLICOLOR_FORCE") && std::env::var_os("CLICOLOR_FORCE").is_some_and(|v| v != "0");
-        let (out, err) = (io::stdout().is_terminal(), io::stderr().is_terminal());
-        let palette = |terminal: bool| Palette::new(!forbidden && (terminal || forced));
-        Self { out_is_terminal: out, out: palette(out), err: palette(err), err_is_terminal: err }
+        let palette = |is_terminal: bool| Palette::new(!forbidden && (is_terminal || forced));
+
+        let out_is_terminal = io::stdout().is_terminal();
+        let err_is_terminal = io::stderr().is_terminal();
+        Self { out_is_terminal, out: palette(out_is_terminal), err: palette(err_is_terminal), err_is_terminal }
     }
 }
 
-/// The messages that wait while a viewer has the screen, and how many of them it has taken.
-static DIVERTED: Mutex<Option<(Vec<String>, usize)>> = Mutex::new(None);
+/// The messages that wait while a viewer has the screen.
+#[derive(Default)]
+struct Diverted {
+    messages: Vec<String>,
+    /// True if the viewer has not taken the last message yet.
+    has_new: bool,
+}
+
+static DIVERTED: Mutex<Option<Diverted>> = Mutex::new(None);
 
 /// Prints a message to standard error. Write errors are ignored, because standard error may be
 /// closed.
 pub fn print_status(message: &str) {
-    if let Some((messages, taken)) = DIVERTED.lock().as_mut() {
-        if messages.len() >= MAX_DIVERTED {
-            messages.remove(MAX_DIVERTED / 2);
-            *taken = (*taken).min(messages.len());
+    if let Some(diverted) = DIVERTED.lock().as_mut() {
+        if diverted.messages.len() >= MAX_DIVERTED {
+            diverted.messages.remove(MAX_DIVERTED / 2);
         }
-        messages.push(message.to_owned());
+        diverted.messages.push(message.to_owned());
+        diverted.has_new = true;
+
+        // A file or pipe gets the message at once, because it does not disturb the screen there.
         if io::stderr().is_terminal() {
             return;
         }
     }
+
     let _closed = writeln!(io::stderr().lock(), "{message}");
 }
 
@@ -80,15 +92,25 @@ pub fn divert_status() {
     DIVERTED.lock().get_or_insert_default();
 }
 
-/// The newest kept message, if it is new.
+/// Returns the newest kept message, if it is new.
 pub fn take_new_status() -> Option<String> {
-    let mut diverted = DIVERTED.lock();
-    let (messages, taken) = diverted.as_mut()?;
-    messages.last().filter(|_| std::mem::replace(taken, messages.len()) < messages.len()).cloned()
+    let mut guard = DIVERTED.lock();
+    let diverted = guard.as_mut()?;
+    if !diverted.has_new {
+        return None;
+    }
+
+    diverted.has_new = false;
+    diverted.messages.last().cloned()
 }
 
 /// Prints the kept messages.
 pub fn restore_status() {
-    let diverted = DIVERTED.lock().take().filter(|_| io::stderr().is_terminal());
-    diverted.into_iter().flat_map(|(messages, _)| messages).for_each(|message| print_status(&message));
+    let Some(diverted) = DIVERTED.lock().take() else { return };
+
+    if io::stderr().is_terminal() {
+        for message in &diverted.messages {
+            print_status(message);
+        }
+    }
 }

@@ -14,10 +14,10 @@ use super::level::Level;
 use super::style::{Palette, SourceColour, SourceColours};
 use super::{OutputFormat, Screen, escape};
 
-/// Maximum width. The column grows up to this with the longest name seen.
+/// The width up to which the column of sources grows with the longest name seen.
 const MAX_SOURCE_CELLS: usize = 24;
 const MIN_SOURCE_CELLS: usize = 10;
-/// As wide as a time of day.
+/// The text in place of an unknown time, as wide as a time of day.
 const UNDATED: &str = "     earlier";
 const LEVEL_CELLS: usize = 5;
 /// Labels that may name the source, in order of preference.
@@ -113,11 +113,14 @@ pub struct EntryRenderer {
 impl EntryRenderer {
     /// Creates a renderer for standard output.
     pub fn new(options: RenderOptions, screen: Screen, clock: TimeFormat) -> Self {
-        let label_display = match (options.no_labels, options.include_common_labels) {
-            (true, _) => LabelDisplay::None,
-            (_, true) => LabelDisplay::All,
-            _ => LabelDisplay::Source,
+        let label_display = if options.no_labels {
+            LabelDisplay::None
+        } else if options.include_common_labels {
+            LabelDisplay::All
+        } else {
+            LabelDisplay::Source
         };
+
         Self {
             output: options.format,
             label_display,
@@ -166,32 +169,24 @@ impl EntryRenderer {
     fn columns(&mut self, entry: &LogEntry, notes: Annotations<'_>) {
         let palette = self.palette;
         let level = Level::detect(&entry.labels, &entry.line);
-        let (time, gap) = match (self.shows_time, notes.is_undated && self.to_terminal) {
-            (true, false) => (self.times.short(entry.timestamp), " "),
-            (true, true) => (UNDATED.to_owned(), " "),
-            (false, _) => (String::new(), ""),
-        };
+
+        let mut indent = LEVEL_CELLS + 1;
+        if self.shows_time {
+            let is_undated = notes.is_undated && self.to_terminal;
+            let time = if is_undated { UNDATED.to_owned() } else { self.times.short(entry.timestamp) };
+            indent += time.len() + 1;
+            let _infallible = write!(self.text, "{} ", palette.dim(time));
+        }
+
         let tag = level.tag();
-        let mut indent = time.len() + gap.len() + LEVEL_CELLS + 1;
-        let text = &mut self.text;
-        let _infallible = write!(
-            text,
-            "{}{gap}{}{:pad$} ",
-            palette.dim(time),
-            palette.level(level, tag),
-            "",
-            pad = LEVEL_CELLS - tag.len()
-        );
+        let pad = LEVEL_CELLS - tag.len();
+        let _infallible = write!(self.text, "{}{:pad$} ", palette.level(level, tag), "");
+
         if matches!(self.label_display, LabelDisplay::Source | LabelDisplay::SourceAndVarying(_)) {
-            let shorten = if notes.name.is_some() { cut_middle } else { cut_to_cells };
-            let name = notes.name.map_or_else(|| source_name(&entry.labels), escape::one_line);
-            self.widen_to(&name);
-            let cut = shorten(&name, self.source_cells);
-            let pad = self.source_cells.saturating_sub(cut.width());
-            let _infallible =
-                write!(self.text, "{}{:pad$} ", self.palette.source(self.source_colours.colour_of(&name), &cut), "");
+            self.source_column(entry, notes.name);
             indent += self.source_cells + 1;
         }
+
         let labels = match &self.label_display {
             LabelDisplay::SourceAndVarying(common) => differing_labels(&entry.labels, common),
             LabelDisplay::All => entry.labels.to_string(),
@@ -202,12 +197,24 @@ impl EntryRenderer {
             escape::strict(&labels, &mut self.scratch);
             let _infallible = write!(self.text, "{} ", self.palette.dim(&self.scratch));
         }
+
         self.scratch.clear();
         escape::display(entry.line.trim_end(), indent, &mut self.scratch);
         let _infallible = write!(self.text, "{}", self.palette.line(level, &self.scratch));
         if let Some(id) = notes.id {
             let _infallible = write!(self.text, "  {}", palette.source(SourceColour::of(id), escape::one_line(id)));
         }
+    }
+
+    fn source_column(&mut self, entry: &LogEntry, given_name: Option<&str>) {
+        let name = given_name.map_or_else(|| source_name(&entry.labels), escape::one_line);
+        self.widen_to(&name);
+
+        let shorten = if given_name.is_some() { cut_middle } else { cut_to_cells };
+        let shown = shorten(&name, self.source_cells);
+        let pad = self.source_cells.saturating_sub(shown.width());
+        let colour = self.source_colours.colour_of(&name);
+        let _infallible = write!(self.text, "{}{:pad$} ", self.palette.source(colour, &shown), "");
     }
 
     fn json(&mut self, entry: &LogEntry) -> io::Result<()> {
@@ -240,7 +247,7 @@ impl Serialize for LabelsAsJson<'_> {
     }
 }
 
-/// Name of a line's source, escaped for display.
+/// Returns the name of a line's source, escaped for display.
 pub fn source_name(labels: &LabelSet) -> String {
     let named = SOURCE_LABELS.iter().filter_map(|name| labels.get(name)).find(|v| !v.is_empty() && *v != NO_SERVICE);
     let first = || {
@@ -249,8 +256,8 @@ pub fn source_name(labels: &LabelSet) -> String {
             .find(|p| !LEVEL_LABELS.contains(&&*p.name) && &*p.name != TENANT_LABEL && &*p.value != NO_SERVICE)
             .map(|p| &*p.value)
     };
-    let mut name = String::new();
-    escape::strict(named.or_else(first).unwrap_or("-"), &mut name);
+
+    let mut name = escape::one_line(named.or_else(first).unwrap_or("-"));
     if let Some(tenant) = labels.get(TENANT_LABEL) {
         name.push('@');
         escape::strict(tenant, &mut name);
@@ -258,8 +265,8 @@ pub fn source_name(labels: &LabelSet) -> String {
     name
 }
 
-/// Labels that are neither common nor in a column of their own, as a selector. Empty if there are
-/// none.
+/// Returns the labels that are neither common nor in a column of their own, as a selector. The text
+/// is empty if there are none.
 fn differing_labels(labels: &LabelSet, common: &LabelSet) -> String {
     let source = SOURCE_LABELS.iter().find(|name| labels.get(name).is_some());
     let pairs = labels.pairs().iter().filter(|p| {
@@ -268,13 +275,15 @@ fn differing_labels(labels: &LabelSet, common: &LabelSet) -> String {
             && &*p.name != TENANT_LABEL
             && Some(&&*p.name) != source
     });
+
     let rest = LabelSet::from_pairs(pairs.cloned().collect());
     if rest.pairs().is_empty() { String::new() } else { rest.to_string() }
 }
 
-/// Labels that all entries share.
+/// Returns the labels that all entries share.
 pub fn common_labels(entries: &[LogEntry]) -> LabelSet {
     let Some((first, rest)) = entries.split_first() else { return LabelSet::from_pairs(Vec::new()) };
+
     let mut common = first.labels.pairs().to_vec();
     let mut last = &first.labels;
     for entry in rest {
@@ -291,6 +300,7 @@ pub fn cut_to_cells(text: &str, cells: usize) -> String {
     if text.width() <= cells {
         return text.to_owned();
     }
+
     let mut cut = String::new();
     let mut used = 0;
     for c in text.chars() {
@@ -309,6 +319,7 @@ fn cut_middle(text: &str, cells: usize) -> String {
     if text.width() <= cells {
         return text.to_owned();
     }
+
     let ends = text.char_indices().rev().map(|(at, _)| &text[at..]);
     let end = ends.take_while(|end| end.width() <= cells * 2 / 3).last().unwrap_or_default();
     cut_to_cells(text, cells - end.width()) + end
@@ -327,7 +338,7 @@ impl TimeFormatter {
         Self { zone, clock, second: None, second_text: String::new() }
     }
 
-    /// `12:34:56.789`, after the date if the format has one.
+    /// Formats a time as `12:34:56.789`, after the date if the format has one.
     pub fn short(&mut self, at: Timestamp) -> String {
         let second = at.nanos().div_euclid(1_000_000_000);
         if self.second != Some(second) {
@@ -341,10 +352,12 @@ impl TimeFormatter {
             self.second_text = self.zoned(at).strftime(format).to_string();
             self.second = Some(second);
         }
-        format!("{}.{:03}", self.second_text, at.nanos().rem_euclid(1_000_000_000) / 1_000_000)
+
+        let milliseconds = at.nanos().rem_euclid(1_000_000_000) / 1_000_000;
+        format!("{}.{milliseconds:03}", self.second_text)
     }
 
-    /// RFC 3339 with as many fractional digits as needed, like Go's `RFC3339Nano`.
+    /// Formats a time in RFC 3339 with as many fractional digits as needed, like Go's `RFC3339Nano`.
     fn rfc3339_nano(&self, at: Timestamp) -> String {
         let zoned = self.zoned(at);
         if zoned.offset().is_zero() {

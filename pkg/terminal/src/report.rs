@@ -12,7 +12,7 @@ use tailwater_wire::frame::Notice;
 use crate::style::Palette;
 use crate::{Screen, escape, print_status};
 
-/// Warnings of queries that are printed as they arrive. `--quiet` does not hide them, because they
+/// Prints the warnings of queries as they arrive. `--quiet` does not hide them, because they
 /// report missing lines.
 pub fn printed_warnings(screen: Screen) -> Warnings {
     Warnings::new(move |text| print_status(&format!("{} {}", screen.err.warning("warning:"), escape::message(text))))
@@ -25,7 +25,7 @@ pub fn print_event(event: &TailEvent) {
     }
 }
 
-/// One line for standard error.
+/// Describes an event in one line for standard error.
 pub fn event_text(event: &TailEvent, palette: Palette) -> String {
     match event {
         TailEvent::Connected => palette.dim("tailing; press Ctrl-C to stop").to_string(),
@@ -77,6 +77,7 @@ fn dropped_text(dropped: &[DroppedLines]) -> String {
             "{lines} or more are missing here, whether or not they match: the server could not read them ({reason})"
         );
     }
+
     let first = dropped.first().map(|d| escape::message(&d.labels)).unwrap_or_default();
     format!("the server dropped {lines} because this tail is too slow; the first one is from {first}")
 }
@@ -120,13 +121,11 @@ fn summary_after(ledger: &Ledger, length: Duration, palette: Palette) -> String 
         format!("in {}", format_duration(length)),
         format!("{rate} lines/s"),
     ];
+
     let bound = if ledger.has_uncounted { "at least " } else { "" };
     let dropped = format!("{bound}{} dropped", format_number(ledger.dropped));
-    parts.push(if ledger.dropped == 0 {
-        palette.good(dropped).to_string()
-    } else {
-        palette.failure(dropped).to_string()
-    });
+    let dropped = if ledger.dropped == 0 { palette.good(dropped) } else { palette.failure(dropped) };
+    parts.push(dropped.to_string());
     parts.push(format_count(ledger.reconnects, "reconnect"));
     if ledger.repeats > 0 {
         parts.push(format!("{} skipped", format_count(ledger.repeats, "repeat")));
@@ -134,7 +133,9 @@ fn summary_after(ledger: &Ledger, length: Duration, palette: Palette) -> String 
     if ledger.gaps > 0 {
         parts.push(palette.failure(format_count(ledger.gaps, "possible gap")).to_string());
     }
-    format!("{} {}", palette.dim("ledger:"), parts.join(&palette.dim(" · ").to_string()))
+
+    let separator = palette.dim(" · ").to_string();
+    format!("{} {}", palette.dim("ledger:"), parts.join(&separator))
 }
 
 #[cfg(test)]

@@ -30,7 +30,9 @@ pub fn stop_on_signal() -> Result<CancellationToken, Error> {
                 _ = interrupt.recv() => {}
                 _ = terminate.recv() => {}
             }
-            if first.get_or_insert_with(Instant::now).elapsed() > EndSignals::ECHO_TIME {
+
+            let first = first.get_or_insert_with(Instant::now);
+            if first.elapsed() > EndSignals::ECHO_TIME {
                 std::process::exit(INTERRUPTED_EXIT_CODE.into());
             }
             requested.cancel();
@@ -45,39 +47,44 @@ fn listen(kind: SignalKind) -> Result<Signal, Error> {
 
 /// Each request to end, for commands that must restore the terminal and save their state.
 pub struct EndSignals {
-    signals: [Signal; 4],
-    /// Under `nohup` neither output is a terminal, and SIGHUP is ignored.
+    interrupt: Signal,
+    terminate: Signal,
+    quit: Signal,
+    hangup: Signal,
+    /// False under `nohup`, where SIGHUP is ignored.
     has_terminal: bool,
     last: Option<Instant>,
 }
 
 impl EndSignals {
-    /// `timeout` and shells send one signal both to the process and to its group.
+    /// The time within which two signals count as one. `timeout` and shells send one signal both to
+    /// the process and to its group.
     const ECHO_TIME: Duration = Duration::from_millis(100);
 
     /// Installs the signal handlers. Requires a runtime.
     pub fn listen() -> Result<Self, Error> {
-        let signals = [
-            listen(SignalKind::interrupt())?,
-            listen(SignalKind::terminate())?,
-            listen(SignalKind::quit())?,
-            listen(SignalKind::hangup())?,
-        ];
-        let has_terminal = io::stdout().is_terminal() || io::stderr().is_terminal();
-        Ok(Self { signals, has_terminal, last: None })
+        Ok(Self {
+            interrupt: listen(SignalKind::interrupt())?,
+            terminate: listen(SignalKind::terminate())?,
+            quit: listen(SignalKind::quit())?,
+            hangup: listen(SignalKind::hangup())?,
+            has_terminal: io::stdout().is_terminal() || io::stderr().is_terminal(),
+            last: None,
+        })
     }
 
     /// Waits for the next request. Cancel-safe.
     pub async fn next(&mut self) {
-        let [interrupt, terminate, quit, hangup] = &mut self.signals;
         loop {
             tokio::select! {
-                _ = interrupt.recv() => {}
-                _ = terminate.recv() => {}
-                _ = quit.recv() => {}
-                _ = hangup.recv(), if self.has_terminal => {}
+                _ = self.interrupt.recv() => {}
+                _ = self.terminate.recv() => {}
+                _ = self.quit.recv() => {}
+                _ = self.hangup.recv(), if self.has_terminal => {}
             }
-            if self.last.replace(Instant::now()).is_none_or(|last| last.elapsed() > Self::ECHO_TIME) {
+
+            let previous = self.last.replace(Instant::now());
+            if previous.is_none_or(|previous| previous.elapsed() > Self::ECHO_TIME) {
                 return;
             }
         }

@@ -36,10 +36,14 @@ pub struct Palette {
 pub struct SourceColour(pub AnsiColor);
 
 impl SourceColour {
-    /// The colour of a name that may share it with others.
+    /// Returns the colour of a name, which other names may have too.
     pub fn of(name: &str) -> Self {
-        Self(SOURCE_COLOURS[(xxh3_64(name.as_bytes()) % SOURCE_COLOURS.len() as u64) as usize])
+        Self(SOURCE_COLOURS[preferred_index(name)])
     }
+}
+
+fn preferred_index(name: &str) -> usize {
+    (xxh3_64(name.as_bytes()) % SOURCE_COLOURS.len() as u64) as usize
 }
 
 /// Assigns colours to sources. A name prefers the same colour in every run. Different names get
@@ -50,15 +54,17 @@ pub struct SourceColours {
 }
 
 impl SourceColours {
-    /// The colour of a source, which stays the same for its name.
+    /// Returns the colour of a source, which stays the same for its name.
     pub fn colour_of(&mut self, name: &str) -> SourceColour {
-        let preferred = (xxh3_64(name.as_bytes()) % SOURCE_COLOURS.len() as u64) as usize;
         if let Some(index) = self.assigned.get(name) {
             return SourceColour(SOURCE_COLOURS[*index]);
         }
+
+        let preferred = preferred_index(name);
         if self.assigned.len() >= MAX_SOURCES {
             return SourceColour(SOURCE_COLOURS[preferred]);
         }
+
         let free = (0..SOURCE_COLOURS.len())
             .map(|step| (preferred + step) % SOURCE_COLOURS.len())
             .find(|index| !self.assigned.values().any(|used| used == index));
@@ -86,8 +92,7 @@ impl Palette {
         Self { coloured }
     }
 
-    /// Debug is cyan, info green, warn yellow, error bold red and fatal bold magenta. Others are
-    /// dim.
+    /// Colours the name of a level.
     pub fn level<T: fmt::Display>(self, level: Level, text: T) -> Styled<T> {
         let style = match level {
             Level::Trace | Level::Unknown => Style::new().dimmed(),
@@ -109,17 +114,17 @@ impl Palette {
         }
     }
 
-    /// For the name of a source.
+    /// Colours the name of a source.
     pub fn source<T: fmt::Display>(self, source: SourceColour, text: T) -> Styled<T> {
         self.styled(colour(source.0), text)
     }
 
-    /// For secondary text, such as times and hints.
+    /// Marks secondary text, such as times and hints.
     pub fn dim<T: fmt::Display>(self, text: T) -> Styled<T> {
         self.styled(Style::new().dimmed(), text)
     }
 
-    /// For titles and main figures.
+    /// Marks titles and main figures.
     pub fn bold<T: fmt::Display>(self, text: T) -> Styled<T> {
         self.styled(Style::new().bold(), text)
     }
@@ -129,17 +134,17 @@ impl Palette {
         self.styled(Style::new().invert(), text)
     }
 
-    /// For success.
+    /// Marks success.
     pub fn good<T: fmt::Display>(self, text: T) -> Styled<T> {
         self.styled(colour(AnsiColor::Green), text)
     }
 
-    /// For something that may need attention.
+    /// Marks something that may need attention.
     pub fn warning<T: fmt::Display>(self, text: T) -> Styled<T> {
         self.styled(colour(AnsiColor::Yellow), text)
     }
 
-    /// For errors and lost lines.
+    /// Marks errors and lost lines.
     pub fn failure<T: fmt::Display>(self, text: T) -> Styled<T> {
         self.styled(colour(AnsiColor::Red).bold(), text)
     }

@@ -36,12 +36,15 @@ impl TextTable {
             }
             return Ok(());
         }
-        let width = |i: usize| {
-            let cells = self.rows.iter().filter_map(|row| row.get(i)).map(|cell| cell.chars().count());
-            cells.chain(self.columns.get(i).map(|(name, _)| name.chars().count())).max().unwrap_or(0)
-        };
-        let widths: Vec<_> = (0..self.columns.len()).map(width).collect();
+
         let names: Vec<_> = self.columns.iter().map(|(name, _)| (*name).to_owned()).collect();
+        let mut widths = vec![0; names.len()];
+        for row in std::iter::once(&names).chain(&self.rows) {
+            for (width, cell) in widths.iter_mut().zip(row) {
+                *width = cell.chars().count().max(*width);
+            }
+        }
+
         for row in std::iter::once(&names).chain(&self.rows) {
             let mut line = String::new();
             for ((cell, width), (_, align)) in row.iter().zip(&widths).zip(self.columns) {
