@@ -6,7 +6,7 @@ use clap::Args;
 use jiff::tz::TimeZone;
 use tailwater_model::Timestamp;
 use tailwater_model::parse::{parse_duration, parse_instant};
-use tailwater_viewer::{DEFAULT_KEPT_LINES, Link, Options, Route, filter, is_available, nanos, print_plain, show};
+use tailwater_viewer::{DEFAULT_KEPT_LINES, Link, Options, Route, filter, is_available, print_plain, show};
 
 use crate::error::Error;
 use crate::flags::ServerArgs;
@@ -59,22 +59,21 @@ pub(crate) async fn run(mut args: ViewArgs, server: &mut Option<ProjectServer>) 
         Some(link) if link.starts_with("http://") || link.starts_with("https://") => open_link(link, &mut args.server)?,
         query => Route { terms: query.map(filter::parse), ..Route::default() },
     };
-    let time = |flag, text: &Option<String>| {
-        let parse = |text: &String| {
-            parse_instant(text, Timestamp::now(), &TimeZone::system())
-                .map_err(|error| Error::Usage(format!("{flag}: {error}")))
-        };
-        Ok::<_, Error>(text.as_ref().map(parse).transpose()?.map(Timestamp::nanos))
-    };
+
     if args.since.is_some() {
+        route.since = args.since;
         route.from = None;
     }
-    route.from = time("--from", &args.from)?.or(route.from);
-    route.to = time("--to", &args.to)?.or(route.to);
-    route.since = args.since.map(nanos).or(route.since);
-    if route.since == Some(0) || route.from.zip(route.to).is_some_and(|(from, to)| from >= to) {
+    if let Some(from) = &args.from {
+        route.from = Some(parse_time("--from", from)?);
+    }
+    if let Some(to) = &args.to {
+        route.to = Some(parse_time("--to", to)?);
+    }
+    if route.since == Some(Duration::ZERO) || route.from.zip(route.to).is_some_and(|(from, to)| from >= to) {
         return Err(Error::Usage("the range ends before it begins".to_owned()));
     }
+
     let endpoint = project::endpoint_for_reading(&args.server, false, server).await?;
     if args.plain || !is_available() {
         return Ok(Box::pin(print_plain(endpoint, route, args.no_color)).await?);
@@ -84,17 +83,25 @@ pub(crate) async fn run(mut args: ViewArgs, server: &mut Option<ProjectServer>) 
     Ok(show(endpoint, options).await?)
 }
 
-/// The link names the server, unless the user does.
+fn parse_time(flag: &str, text: &str) -> Result<Timestamp, Error> {
+    parse_instant(text, Timestamp::now(), &TimeZone::system()).map_err(|error| Error::Usage(format!("{flag}: {error}")))
+}
+
+/// Returns the view of a link, and takes the server from it unless the user has named one.
 fn open_link(text: &str, args: &mut ServerArgs) -> Result<Route, Error> {
     let Link { server, tenant, route } =
         Link::parse(text).map_err(|cause| Error::Usage(format!("the link cannot be opened: {cause}")))?;
+
     let has_secret = args.password.is_some() || args.bearer_token.is_some() || args.bearer_token_file.is_some();
     if args.addr.is_none() && has_secret {
         return Err(Error::Usage(format!(
             "a link does not decide where credentials go; to send them there, add --addr {server}"
         )));
     }
+
     args.addr.get_or_insert(server);
-    args.org_id = tenant.or(args.org_id.take());
+    if tenant.is_some() {
+        args.org_id = tenant;
+    }
     Ok(route)
 }

@@ -1,21 +1,21 @@
 //! The commands with their keys and names. They are those of the web page.
 
-use super::dialog::{Choice, Item};
-use super::log::Sought;
-use super::tty::Key;
-use super::window::Side;
+use crate::dialog::{Choice, Item};
+use crate::log::Sought;
+use crate::tty::Key;
+use crate::window::Side;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Command {
+pub(crate) enum Command {
     Pause,
     Move(isize),
-    /// In halves of the screen.
+    /// A move by halves of the screen.
     Page(isize),
     Newest,
     Oldest,
     Find,
     Seek(Sought, Side),
-    /// With the rank of the least severe level.
+    /// A filter by the rank of the least severe level.
     Levels(usize),
     Labels,
     Time,
@@ -51,94 +51,114 @@ pub(super) enum Command {
     Quit,
 }
 
-/// `g` is pressed twice.
-const COMMANDS: &[(&[&str], &str, Command)] = &[
-    (&["Space", "f"], "Pause, resume", Command::Pause),
-    (&["j", "Down"], "Next line", Command::Move(1)),
-    (&["k", "Up"], "Previous line", Command::Move(-1)),
-    (&["d"], "Half a page down", Command::Page(1)),
-    (&["u"], "Half a page up", Command::Page(-1)),
-    (&["PgDn"], "A page down", Command::Page(2)),
-    (&["PgUp"], "A page up", Command::Page(-2)),
-    (&["G", "End"], "Newest line, and follow", Command::Newest),
-    (&["gg", "Home"], "Start of the range", Command::Oldest),
-    (&["/"], "Find a text; /!text hides, /=text keeps only, /app=api filters", Command::Find),
-    (&["n"], "Next match", Command::Seek(Sought::Match, Side::Newer)),
-    (&["N"], "Previous match", Command::Seek(Sought::Match, Side::Older)),
-    (&["e"], "Next error", Command::Seek(Sought::Error, Side::Newer)),
-    (&["E"], "Previous error", Command::Seek(Sought::Error, Side::Older)),
-    (&["1"], "Errors only", Command::Levels(1)),
-    (&["2"], "Warnings and worse", Command::Levels(2)),
-    (&["3"], "Info and worse", Command::Levels(3)),
-    (&["4"], "All levels", Command::Levels(4)),
-    (&["l"], "Choose services and labels", Command::Labels),
-    (&["t"], "Go to a time", Command::Time),
-    (&["h"], "Choose a range in the histogram", Command::Histogram),
-    (&["Enter"], "Open the entry, close it", Command::Open),
-    (&["c"], "Context: the lines of its stream; again: of all", Command::Context),
-    (&["r"], "Follow the request of this line", Command::Request),
-    (&["x"], "Hide lines alike", Command::HideAlike),
-    (&["z"], "Group lines alike", Command::Shapes),
-    (&["F"], "Fields and columns", Command::Fields),
-    (&["V"], "Select lines", Command::Select(0)),
-    (&["Shift-Down"], "Select down", Command::Select(1)),
-    (&["Shift-Up"], "Select up", Command::Select(-1)),
-    (&["y"], "Copy the line or the selection", Command::Copy),
-    (&[], "Copy all loaded lines", Command::CopyAll),
-    (&["Y"], "Copy a link to the line", Command::CopyLink),
-    (&[], "Show and edit the LogQL", Command::ShowLogql),
-    (&["m"], "Set a mark: m and a letter", Command::Mark),
-    (&["'"], "Go to a mark: ' and its letter; '' to where you paused", Command::GoToMark),
-    (&["s"], "Save as text, JSON lines or CSV", Command::Save),
-    (&[], "Save as capture", Command::SaveCapture),
-    (&["A"], "Alert on this filter, or end the alert", Command::Alert),
-    (&["w"], "Wrap lines", Command::Wrap),
-    (&["p"], "Lay out JSON and logfmt", Command::LayOut),
-    (&["Right"], "Scroll right", Command::Sideways(1)),
-    (&["Left"], "Scroll left", Command::Sideways(-1)),
-    (&["T"], "Time: local, UTC, ago, since the last line", Command::Clock),
-    (&[], "Mouse: clicks choose lines, or select text again", Command::Mouse),
-    (&["C"], "Clear; again within 5 s: undo", Command::Clear),
-    (&["S"], "Stop, start again", Command::Stop),
-    (&["]"], "Replay from this line; faster", Command::Faster),
-    (&["["], "Replay more slowly", Command::Slower),
-    (&[":", "Ctrl-k"], "Every command by name", Command::Palette),
-    (&["Esc"], "Close; take back the last filter", Command::Back),
-    (&["?"], "All keys", Command::Keys),
-    (&["q"], "Quit", Command::Quit),
+/// The key that must be pressed twice.
+pub(crate) const DOUBLED_KEY: Key = Key::Char('g');
+
+struct Binding {
+    keys: &'static [Key],
+    description: &'static str,
+    command: Command,
+}
+
+const fn bind(keys: &'static [Key], description: &'static str, command: Command) -> Binding {
+    Binding { keys, description, command }
+}
+
+const COMMANDS: &[Binding] = &[
+    bind(&[Key::Char(' '), Key::Char('f')], "Pause, resume", Command::Pause),
+    bind(&[Key::Char('j'), Key::Down], "Next line", Command::Move(1)),
+    bind(&[Key::Char('k'), Key::Up], "Previous line", Command::Move(-1)),
+    bind(&[Key::Char('d')], "Half a page down", Command::Page(1)),
+    bind(&[Key::Char('u')], "Half a page up", Command::Page(-1)),
+    bind(&[Key::PageDown], "A page down", Command::Page(2)),
+    bind(&[Key::PageUp], "A page up", Command::Page(-2)),
+    bind(&[Key::Char('G'), Key::End], "Newest line, and follow", Command::Newest),
+    bind(&[Key::Char('g'), Key::Home], "Start of the range", Command::Oldest),
+    bind(&[Key::Char('/')], "Find a text; /!text hides, /=text keeps only, /app=api filters", Command::Find),
+    bind(&[Key::Char('n')], "Next match", Command::Seek(Sought::Match, Side::Newer)),
+    bind(&[Key::Char('N')], "Previous match", Command::Seek(Sought::Match, Side::Older)),
+    bind(&[Key::Char('e')], "Next error", Command::Seek(Sought::Error, Side::Newer)),
+    bind(&[Key::Char('E')], "Previous error", Command::Seek(Sought::Error, Side::Older)),
+    bind(&[Key::Char('1')], "Errors only", Command::Levels(1)),
+    bind(&[Key::Char('2')], "Warnings and worse", Command::Levels(2)),
+    bind(&[Key::Char('3')], "Info and worse", Command::Levels(3)),
+    bind(&[Key::Char('4')], "All levels", Command::Levels(4)),
+    bind(&[Key::Char('l')], "Choose services and labels", Command::Labels),
+    bind(&[Key::Char('t')], "Go to a time", Command::Time),
+    bind(&[Key::Char('h')], "Choose a range in the histogram", Command::Histogram),
+    bind(&[Key::Enter], "Open the entry, close it", Command::Open),
+    bind(&[Key::Char('c')], "Context: the lines of its stream; again: of all", Command::Context),
+    bind(&[Key::Char('r')], "Follow the request of this line", Command::Request),
+    bind(&[Key::Char('x')], "Hide lines alike", Command::HideAlike),
+    bind(&[Key::Char('z')], "Group lines alike", Command::Shapes),
+    bind(&[Key::Char('F')], "Fields and columns", Command::Fields),
+    bind(&[Key::Char('V')], "Select lines", Command::Select(0)),
+    bind(&[Key::ShiftDown], "Select down", Command::Select(1)),
+    bind(&[Key::ShiftUp], "Select up", Command::Select(-1)),
+    bind(&[Key::Char('y')], "Copy the line or the selection", Command::Copy),
+    bind(&[], "Copy all loaded lines", Command::CopyAll),
+    bind(&[Key::Char('Y')], "Copy a link to the line", Command::CopyLink),
+    bind(&[], "Show and edit the LogQL", Command::ShowLogql),
+    bind(&[Key::Char('m')], "Set a mark: m and a letter", Command::Mark),
+    bind(&[Key::Char('\'')], "Go to a mark: ' and its letter; '' to where you paused", Command::GoToMark),
+    bind(&[Key::Char('s')], "Save as text, JSON lines or CSV", Command::Save),
+    bind(&[], "Save as capture", Command::SaveCapture),
+    bind(&[Key::Char('A')], "Alert on this filter, or end the alert", Command::Alert),
+    bind(&[Key::Char('w')], "Wrap lines", Command::Wrap),
+    bind(&[Key::Char('p')], "Lay out JSON and logfmt", Command::LayOut),
+    bind(&[Key::Right], "Scroll right", Command::Sideways(1)),
+    bind(&[Key::Left], "Scroll left", Command::Sideways(-1)),
+    bind(&[Key::Char('T')], "Time: local, UTC, ago, since the last line", Command::Clock),
+    bind(&[], "Mouse: clicks choose lines, or select text again", Command::Mouse),
+    bind(&[Key::Char('C')], "Clear; again within 5 s: undo", Command::Clear),
+    bind(&[Key::Char('S')], "Stop, start again", Command::Stop),
+    bind(&[Key::Char(']')], "Replay from this line; faster", Command::Faster),
+    bind(&[Key::Char('[')], "Replay more slowly", Command::Slower),
+    bind(&[Key::Char(':'), Key::Ctrl('k')], "Every command by name", Command::Palette),
+    bind(&[Key::Escape], "Close; take back the last filter", Command::Back),
+    bind(&[Key::Char('?')], "All keys", Command::Keys),
+    bind(&[Key::Char('q')], "Quit", Command::Quit),
 ];
 
-pub(super) fn name_of(key: &Key) -> String {
-    match key {
-        Key::Char(' ') => "Space".to_owned(),
-        Key::Char(c) => c.to_string(),
-        Key::Ctrl(c) => format!("Ctrl-{c}"),
-        Key::Named(name) => (*name).to_owned(),
-        Key::Paste(_) | Key::Click(_) => String::new(),
+impl Binding {
+    fn keys(&self, is_logtap: bool) -> &'static [Key] {
+        match self.command {
+            // In logtap, `w` saves.
+            Command::Wrap if is_logtap => &[Key::Char('W')],
+            Command::SaveCapture if is_logtap => &[Key::Char('w')],
+            _ => self.keys,
+        }
+    }
+
+    fn item(&self, is_logtap: bool) -> Item {
+        let name = |key: &Key| if *key == DOUBLED_KEY { format!("{key}{key}") } else { key.to_string() };
+        let names: Vec<_> = self.keys(is_logtap).iter().map(name).collect();
+        Item::new(names.join(" "), self.description, Choice::Command(self.command))
     }
 }
 
-/// In logtap, `w` saves.
-fn keys_of(keys: &'static [&'static str], command: Command, is_logtap: bool) -> &'static [&'static str] {
-    match command {
-        Command::Wrap if is_logtap => &["W"],
-        Command::SaveCapture if is_logtap => &["w"],
-        _ => keys,
+pub(crate) fn find(key: &Key, is_logtap: bool) -> Option<Command> {
+    let binding = COMMANDS.iter().find(|binding| binding.keys(is_logtap).contains(key))?;
+    Some(binding.command)
+}
+
+/// Returns the rows of the list of keys.
+pub(crate) fn items(is_logtap: bool) -> Vec<Item> {
+    COMMANDS.iter().map(|binding| binding.item(is_logtap)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_key_has_two_commands() {
+        for is_logtap in [false, true] {
+            for binding in COMMANDS {
+                for key in binding.keys(is_logtap) {
+                    assert!(find(key, is_logtap) == Some(binding.command), "{key}");
+                }
+            }
+        }
     }
-}
-
-pub(super) fn find(name: &str, is_logtap: bool) -> Option<Command> {
-    COMMANDS
-        .iter()
-        .find(|(keys, _, command)| keys_of(keys, *command, is_logtap).contains(&name))
-        .map(|(.., command)| *command)
-}
-
-pub(super) fn items(is_logtap: bool) -> Vec<Item> {
-    COMMANDS
-        .iter()
-        .map(|(keys, name, command)| {
-            Item::new(keys_of(keys, *command, is_logtap).join(" "), *name, Choice::Command(*command))
-        })
-        .collect()
 }

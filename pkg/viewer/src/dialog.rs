@@ -1,51 +1,63 @@
 //! The state of a text field and of a list to choose from.
 
-use super::commands::Command;
-use super::filter::Term;
-use super::tty::Key;
+use std::ops::Range;
+
+use crate::commands::Command;
+use crate::filter::Term;
+use crate::tty::Key;
 
 const MAX_TYPED_BYTES: usize = 16 << 10;
 
 #[derive(Default)]
-pub(super) struct Field {
-    pub(super) text: String,
-    /// A position in the text.
-    pub(super) cursor: usize,
+pub(crate) struct Field {
+    pub(crate) text: String,
+    /// A byte offset in the text.
+    pub(crate) cursor: usize,
 }
 
 impl Field {
-    pub(super) fn new(text: String) -> Self {
+    pub(crate) fn new(text: String) -> Self {
         Self { cursor: text.len(), text }
     }
 
-    pub(super) fn edit(&mut self, key: &Key) {
+    pub(crate) fn edit(&mut self, key: &Key) {
         let (before, after) = self.text.split_at(self.cursor);
         let previous = before.char_indices().next_back().map_or(0, |(at, _)| at);
         let next = self.cursor + after.chars().next().map_or(0, char::len_utf8);
-        let (range, text) = match key {
-            Key::Char(c) => (self.cursor..self.cursor, c.to_string()),
-            Key::Paste(text) => {
-                (self.cursor..self.cursor, text.trim_end_matches(['\r', '\n']).replace(['\r', '\n'], " "))
+
+        match key {
+            Key::Char(c) => self.insert(&c.to_string()),
+            Key::Paste(text) => self.insert(&text.trim_end_matches(['\r', '\n']).replace(['\r', '\n'], " ")),
+            Key::Backspace => self.delete(previous..self.cursor),
+            Key::Delete => self.delete(self.cursor..next),
+            Key::Ctrl('u') => self.delete(0..self.cursor),
+            Key::Ctrl('w') => {
+                let word_start = before.trim_end().rfind(' ').map_or(0, |at| at + 1);
+                self.delete(word_start..self.cursor);
             }
-            Key::Named("Backspace") => (previous..self.cursor, String::new()),
-            Key::Named("Delete") => (self.cursor..next, String::new()),
-            Key::Ctrl('u') => (0..self.cursor, String::new()),
-            Key::Ctrl('w') => (before.trim_end().rfind(' ').map_or(0, |at| at + 1)..self.cursor, String::new()),
-            Key::Named("Left") => (previous..previous, String::new()),
-            Key::Named("Right") => (next..next, String::new()),
-            Key::Named("Home") | Key::Ctrl('a') => (0..0, String::new()),
-            Key::Named("End") | Key::Ctrl('e') => (self.text.len()..self.text.len(), String::new()),
-            _ => return,
-        };
-        if self.text.len() + text.len() <= MAX_TYPED_BYTES {
-            self.cursor = range.start + text.len();
-            self.text.replace_range(range, &text);
+            Key::Left => self.cursor = previous,
+            Key::Right => self.cursor = next,
+            Key::Home | Key::Ctrl('a') => self.cursor = 0,
+            Key::End | Key::Ctrl('e') => self.cursor = self.text.len(),
+            _ => {}
         }
+    }
+
+    fn insert(&mut self, text: &str) {
+        if self.text.len() + text.len() <= MAX_TYPED_BYTES {
+            self.text.insert_str(self.cursor, text);
+            self.cursor += text.len();
+        }
+    }
+
+    fn delete(&mut self, range: Range<usize>) {
+        self.cursor = range.start;
+        self.text.replace_range(range, "");
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(crate) enum Purpose {
     Find,
     Time,
     Save,
@@ -54,7 +66,7 @@ pub(super) enum Purpose {
 }
 
 impl Purpose {
-    pub(super) fn label(self) -> &'static str {
+    pub(crate) fn label(self) -> &'static str {
         match self {
             Self::Find => "/",
             Self::Time => "Go to (14:32, -10m, a date): ",
@@ -64,84 +76,106 @@ impl Purpose {
     }
 }
 
-pub(super) struct Prompt {
-    pub(super) purpose: Purpose,
-    pub(super) field: Field,
-    /// The text is a proposal, which the first typed character replaces.
-    pub(super) is_proposal: bool,
+pub(crate) struct Prompt {
+    pub(crate) purpose: Purpose,
+    pub(crate) field: Field,
+    /// True if the text is a proposal, which the first typed character replaces.
+    pub(crate) is_proposal: bool,
     /// The position in the history, counted from its end.
-    pub(super) recalled: usize,
+    pub(crate) recalled: usize,
 }
 
 #[derive(Clone)]
-pub(super) enum Choice {
+pub(crate) enum Choice {
     Command(Command),
     Filter(Term),
 }
 
-pub(super) struct Item {
+pub(crate) struct Item {
     /// The first column.
-    pub(super) key: String,
-    pub(super) text: String,
-    pub(super) choice: Choice,
-    pub(super) is_collected: bool,
+    pub(crate) key: String,
+    pub(crate) text: String,
+    pub(crate) choice: Choice,
+    pub(crate) is_collected: bool,
 }
 
 impl Item {
-    pub(super) fn new(key: impl Into<String>, text: impl Into<String>, choice: Choice) -> Self {
+    pub(crate) fn new(key: impl Into<String>, text: impl Into<String>, choice: Choice) -> Self {
         Self { key: key.into(), text: text.into(), choice, is_collected: false }
     }
 }
 
-pub(super) struct Picker {
-    pub(super) title: String,
-    pub(super) hint: &'static str,
-    pub(super) items: Vec<Item>,
-    /// Letters narrow the list. Otherwise they are keys.
-    pub(super) takes_text: bool,
-    pub(super) typed: String,
-    /// Among the matching items.
-    pub(super) cursor: usize,
+pub(crate) struct Picker {
+    pub(crate) title: String,
+    pub(crate) hint: &'static str,
+    pub(crate) items: Vec<Item>,
+    /// True if letters narrow the list. Otherwise they are keys.
+    pub(crate) takes_text: bool,
+    pub(crate) typed: String,
+    /// The position among the matching items.
+    pub(crate) cursor: usize,
 }
 
 impl Picker {
-    pub(super) fn new(title: impl Into<String>, hint: &'static str, items: Vec<Item>, takes_text: bool) -> Self {
-        Self { title: title.into(), hint, items, takes_text, typed: String::new(), cursor: 0 }
+    /// Creates a list in which letters are keys.
+    pub(crate) fn new(title: impl Into<String>, hint: &'static str, items: Vec<Item>) -> Self {
+        Self { title: title.into(), hint, items, takes_text: false, typed: String::new(), cursor: 0 }
+    }
+
+    /// Creates a list that typed text narrows.
+    pub(crate) fn searchable(title: &str, hint: &'static str, items: Vec<Item>) -> Self {
+        Self { takes_text: true, ..Self::new(title, hint, items) }
     }
 
     fn indexes(&self) -> impl Iterator<Item = usize> {
         let typed = self.typed.to_lowercase();
         (0..self.items.len()).filter(move |index| {
-            let text = format!("{} {}", self.items[*index].key, self.items[*index].text).to_lowercase();
+            let item = &self.items[*index];
+            let text = format!("{} {}", item.key, item.text).to_lowercase();
             typed.split(' ').all(|word| text.contains(word))
         })
     }
 
-    pub(super) fn matching(&self) -> impl Iterator<Item = &Item> {
+    pub(crate) fn matching(&self) -> impl Iterator<Item = &Item> {
         self.indexes().map(|index| &self.items[index])
     }
 
-    pub(super) fn chosen(&mut self) -> Option<&mut Item> {
+    pub(crate) fn chosen(&mut self) -> Option<&mut Item> {
         let index = self.indexes().nth(self.cursor)?;
         self.items.get_mut(index)
     }
 
-    pub(super) fn edit(&mut self, key: &Key, page: isize) {
+    /// Returns one term for each name among the collected fields.
+    pub(crate) fn collected_terms(&self) -> Vec<Term> {
+        let mut fields: Vec<(&str, Vec<String>)> = Vec::new();
+        for item in self.items.iter().filter(|item| item.is_collected) {
+            let Choice::Filter(Term::Field { name, values, .. }) = &item.choice else { continue };
+            match fields.iter_mut().find(|(earlier, _)| *earlier == name.as_str()) {
+                Some((_, earlier_values)) => earlier_values.extend_from_slice(values),
+                None => fields.push((name, values.clone())),
+            }
+        }
+        fields.into_iter().map(|(name, values)| Term::field(name, values)).collect()
+    }
+
+    pub(crate) fn edit(&mut self, key: &Key, page: isize) {
         let rows = match key {
-            Key::Char(_) | Key::Paste(_) | Key::Named("Backspace") | Key::Ctrl('u' | 'w') if self.takes_text => {
+            Key::Char(_) | Key::Paste(_) | Key::Backspace | Key::Ctrl('u' | 'w') if self.takes_text => {
                 let mut field = Field::new(std::mem::take(&mut self.typed));
                 field.edit(key);
                 self.typed = field.text;
                 isize::MIN
             }
-            Key::Named("Up") | Key::Char('k') | Key::Ctrl('p') => -1,
-            Key::Named("Down") | Key::Char('j') | Key::Ctrl('n') => 1,
-            Key::Named("PgUp") | Key::Char('u') => -page,
-            Key::Named("PgDn") | Key::Char('d') => page,
-            Key::Named("Home") | Key::Char('g') => isize::MIN,
-            Key::Named("End") | Key::Char('G') => isize::MAX,
+            Key::Up | Key::Char('k') | Key::Ctrl('p') => -1,
+            Key::Down | Key::Char('j') | Key::Ctrl('n') => 1,
+            Key::PageUp | Key::Char('u') => -page,
+            Key::PageDown | Key::Char('d') => page,
+            Key::Home | Key::Char('g') => isize::MIN,
+            Key::End | Key::Char('G') => isize::MAX,
             _ => 0,
         };
-        self.cursor = self.cursor.saturating_add_signed(rows).min(self.indexes().count().saturating_sub(1));
+
+        let last = self.indexes().count().saturating_sub(1);
+        self.cursor = self.cursor.saturating_add_signed(rows).min(last);
     }
 }

@@ -5,16 +5,17 @@ use std::sync::LazyLock;
 use regex::Regex;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
+use tailwater_filter::label_name;
 
-use super::filter::{fixed, label_name, unquote};
-use super::line::Line;
+use crate::filter::{fixed, unquote};
+use crate::line::Line;
 
-pub(super) const MESSAGE_NAMES: [&str; 7] = ["msg", "message", "event", "log", "body", "@m", "@message"];
-pub(super) const LEVEL_NAMES: [&str; 5] = ["level", "lvl", "severity", "levelname", "log.level"];
-pub(super) const CAUSE_NAMES: [&str; 3] = ["err", "error", "reason"];
-pub(super) const TIME_NAMES: [&str; 5] = ["time", "ts", "t", "timestamp", "@timestamp"];
-/// In the order of their precedence.
-pub(super) const ID_NAMES: [&str; 10] = [
+pub(crate) const MESSAGE_NAMES: [&str; 7] = ["msg", "message", "event", "log", "body", "@m", "@message"];
+pub(crate) const LEVEL_NAMES: [&str; 5] = ["level", "lvl", "severity", "levelname", "log.level"];
+pub(crate) const CAUSE_NAMES: [&str; 3] = ["err", "error", "reason"];
+pub(crate) const TIME_NAMES: [&str; 5] = ["time", "ts", "t", "timestamp", "@timestamp"];
+/// The names of request IDs, in the order of their precedence.
+pub(crate) const ID_NAMES: [&str; 10] = [
     "request_id",
     "requestId",
     "req_id",
@@ -30,13 +31,13 @@ pub(super) const ID_NAMES: [&str; 10] = [
 const MAX_PARSED_BYTES: usize = 64 << 10;
 const MAX_PREFIX_BYTES: usize = 100;
 
-pub(super) type Field = (String, String);
+pub(crate) type Field = (String, String);
 
-pub(super) fn is_among(name: &str, names: &[&str]) -> bool {
+pub(crate) fn is_among(name: &str, names: &[&str]) -> bool {
     names.iter().any(|known| known.eq_ignore_ascii_case(name))
 }
 
-pub(super) fn strip_colours(text: &str) -> String {
+pub(crate) fn strip_colours(text: &str) -> String {
     static COLOUR: LazyLock<Regex> = LazyLock::new(|| fixed(r"\x1b\[[0-9;:]*m"));
     COLOUR.replace_all(text, "").into_owned()
 }
@@ -65,38 +66,53 @@ impl<'a> Visitor<'a> for Members<'a> {
     }
 }
 
-/// Nested fields are named `a.b`.
+/// Returns the fields of a JSON object. Nested fields are named `a.b`.
 fn json_fields(text: &str, prefix: &str) -> Option<Vec<Field>> {
-    let Members(members) = serde_json::from_str(text).ok().filter(|_| prefix.len() < MAX_PREFIX_BYTES)?;
-    let flatten = |(name, value): (String, &RawValue)| {
-        let nested =
-            value.get().starts_with('{').then(|| json_fields(value.get(), &format!("{prefix}{name}."))).flatten();
-        nested
-            .filter(|fields| !fields.is_empty())
-            .unwrap_or_else(|| vec![(format!("{prefix}{name}"), unquote(value.get()))])
-    };
-    Some(members.into_iter().flat_map(flatten).collect())
+    if !text.starts_with('{') || prefix.len() >= MAX_PREFIX_BYTES {
+        return None;
+    }
+    let Members(members) = serde_json::from_str(text).ok()?;
+
+    let mut fields = Vec::new();
+    for (name, value) in members {
+        match json_fields(value.get(), &format!("{prefix}{name}.")) {
+            Some(nested) if !nested.is_empty() => fields.extend(nested),
+            _ => fields.push((format!("{prefix}{name}"), unquote(value.get()))),
+        }
+    }
+    Some(fields)
 }
 
-/// The fields of a text, and whether it consists of them alone.
-pub(super) fn parse(text: &str) -> (Vec<Field>, bool) {
+#[derive(Default)]
+pub(crate) struct Parsed {
+    pub(crate) fields: Vec<Field>,
+    /// True if the text consists of the fields alone.
+    pub(crate) is_whole: bool,
+}
+
+pub(crate) fn parse(text: &str) -> Parsed {
     static PAIR: LazyLock<Regex> =
         LazyLock::new(|| fixed(r#"(?:^|\s)([A-Za-z_@][[:word:].@-]*)=("[^"\\]*(?:\\.[^"\\]*)*"|\S*)"#));
+
     if text.len() > MAX_PARSED_BYTES {
-        return (Vec::new(), false);
+        return Parsed::default();
     }
-    if let Some(fields) = text.starts_with('{').then(|| json_fields(text, "")).flatten() {
-        return (fields, true);
+    if let Some(fields) = json_fields(text, "") {
+        return Parsed { fields, is_whole: true };
     }
-    let fields = PAIR.captures_iter(text).map(|found| (found[1].to_owned(), unquote(&found[2]))).collect();
-    (fields, PAIR.split(text).all(|between| between.trim().is_empty()))
+
+    Parsed {
+        fields: PAIR.captures_iter(text).map(|found| (found[1].to_owned(), unquote(&found[2]))).collect(),
+        is_whole: PAIR.split(text).all(|between| between.trim().is_empty()),
+    }
 }
 
-/// Labels, metadata and fields of a line, by their names in LogQL.
-pub(super) fn fields_of(line: &Line) -> Vec<Field> {
+/// Returns the labels, metadata and fields of a line, by their names in LogQL.
+pub(crate) fn fields_of(line: &Line) -> Vec<Field> {
     let mut all: Vec<Field> =
         line.labels.pairs().iter().map(|pair| (pair.name.to_string(), pair.value.to_string())).collect();
-    for (name, value) in parse(&line.text).0 {
+
+    for (name, value) in parse(&line.text).fields {
         let name = label_name(&name);
         match line.labels.get(&name) {
             Some(same) if same == value => {}
@@ -107,50 +123,52 @@ pub(super) fn fields_of(line: &Line) -> Vec<Field> {
     all
 }
 
-/// The id of the request that a line belongs to.
-pub(super) fn correlation_id(line: &Line) -> Option<String> {
+/// Returns the ID of the request that a line belongs to.
+pub(crate) fn correlation_id(line: &Line) -> Option<String> {
     static PATTERNS: LazyLock<[Regex; 4]> = LazyLock::new(|| {
-        let named = format!(r#"(?i-u)\b(?:{})"?[=: ] ?"?([\w.-]*\w)"#, ID_NAMES.join("|"));
-        // Dates and numbers in brackets are no ids.
-        [
-            &named,
-            r"(?-u)\b[\da-f]{2}-([\da-f]{32})-[\da-f]{16}-",
-            r"(?-u)^\[([\w.-]*[A-Za-z_][\w.-]*)\]",
-            r"(?i-u)\b([\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12})\b",
-        ]
-        .map(fixed)
+        let named = fixed(&format!(r#"(?i-u)\b(?:{})"?[=: ] ?"?([\w.-]*\w)"#, ID_NAMES.join("|")));
+        let traceparent = fixed(r"(?-u)\b[\da-f]{2}-([\da-f]{32})-[\da-f]{16}-");
+        // Dates and numbers in brackets are no IDs.
+        let in_brackets = fixed(r"(?-u)^\[([\w.-]*[A-Za-z_][\w.-]*)\]");
+        let uuid = fixed(r"(?i-u)\b([\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12})\b");
+        [named, traceparent, in_brackets, uuid]
     });
-    let (fields, text) =
-        (fields_of(line), strip_colours(&line.text[..line.text.floor_char_boundary(MAX_PARSED_BYTES)]));
+
+    let fields = fields_of(line);
     let field = |name: &str| fields.iter().find(|(own, _)| *own == label_name(name)).map(|(_, value)| value.as_str());
-    let named = line.labels.get("correlation_id").into_iter().chain(ID_NAMES.into_iter().filter_map(field));
-    let written = PATTERNS
-        .iter()
-        .flat_map(|pattern| pattern.captures_iter(&text))
-        .filter_map(|found| Some(found.get(1)?.as_str()));
-    let is_id = |id: &&str| {
-        (6..=128).contains(&id.len())
-            && id.bytes().all(tailwater_agent::is_id_byte)
-            && id.contains(|c: char| c.is_ascii_digit())
-    };
-    named.chain(written).find(is_id).map(str::to_owned)
+    let in_fields = line.labels.get("correlation_id").into_iter().chain(ID_NAMES.into_iter().filter_map(field));
+
+    let text = strip_colours(&line.text[..line.text.floor_char_boundary(MAX_PARSED_BYTES)]);
+    let matches = PATTERNS.iter().flat_map(|pattern| pattern.captures_iter(&text));
+    let in_text = matches.filter_map(|found| Some(found.get(1)?.as_str()));
+
+    in_fields.chain(in_text).find(|text| is_id(text)).map(str::to_owned)
+}
+
+fn is_id(text: &str) -> bool {
+    (6..=128).contains(&text.len())
+        && text.bytes().all(tailwater_agent::is_id_byte)
+        && text.contains(|c: char| c.is_ascii_digit())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn joined(parsed: &Parsed) -> String {
+        let fields: Vec<_> = parsed.fields.iter().map(|(name, value)| format!("{name}:{value}")).collect();
+        fields.join(" ")
+    }
+
     #[test]
     fn fields_keep_their_order_and_spelling() {
-        let joined = |text| {
-            let (fields, is_whole) = parse(text);
-            (Vec::from_iter(fields.iter().map(|(name, value)| format!("{name}:{value}"))).join(" "), is_whole)
-        };
-        assert_eq!(
-            joined(r#"{"z":12345678901234567890123,"a":{"b":"\u00e9","c":[1]}}"#),
-            ("z:12345678901234567890123 a.b:é a.c:[1]".into(), true)
-        );
-        assert_eq!(joined(r#"done a=1 b="x y""#), ("a:1 b:x y".into(), false));
+        let json = parse(r#"{"z":12345678901234567890123,"a":{"b":"\u00e9","c":[1]}}"#);
+        assert_eq!(joined(&json), "z:12345678901234567890123 a.b:é a.c:[1]");
+        assert!(json.is_whole);
+
+        let logfmt = parse(r#"done a=1 b="x y""#);
+        assert_eq!(joined(&logfmt), "a:1 b:x y");
+        assert!(!logfmt.is_whole);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The viewer of logs: the web page's twin in a terminal.
 //!
 //! ```text
-//! server ─▶ source (tasks) ─▶ app: log or overview ─▶ draw ─▶ tty ─▶ terminal ─▶ keys ─▶ app
+//! server ─▶ backend (tasks) ─▶ app: log or overview ─▶ draw ─▶ tty ─▶ terminal ─▶ keys ─▶ app
 //! ```
 //!
 //! Invariants:
@@ -12,16 +12,21 @@ mod actions;
 mod app;
 mod backend;
 mod commands;
+mod counts;
 mod dialog;
 mod draw;
 mod fields;
 pub mod filter;
+mod keys;
 mod line;
 mod log;
 mod overview;
+mod pickers;
 mod plain;
+mod prompts;
 mod route;
 mod save;
+mod time;
 mod tty;
 mod window;
 
@@ -37,22 +42,22 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use self::app::{App, Effect};
-use self::backend::Source;
+use self::backend::{Backend, Event};
 pub use self::plain::print_plain;
-pub use self::route::{Focus, Link, Route, nanos};
-use self::tty::Terminal;
+pub use self::route::{Focus, Link, Route};
 pub use self::tty::is_available;
+use self::tty::{Size, Terminal};
 
 /// Lines that the viewer keeps in memory unless the user chooses another number.
 pub const DEFAULT_KEPT_LINES: u32 = 200_000;
-/// When it is full, the tail stops reading, and the server keeps the lines.
-const MAX_QUEUED_NEWS: usize = 16;
+/// The limit of waiting events. At the limit, the tail stops reading, and the server keeps lines.
+const MAX_QUEUED_EVENTS: usize = 16;
 const FRAME_INTERVAL: Duration = Duration::from_millis(105);
-/// From this rate on, frames come half as often.
+/// The rate from which frames come half as often.
 const BUSY_LINES_PER_SECOND: f64 = 50.0;
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Why the viewer cannot run. It shows the errors of requests itself.
+/// A failure that keeps the viewer from running. It shows the errors of requests itself.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The terminal cannot be opened or set up.
@@ -63,7 +68,7 @@ pub enum Error {
     Signals(#[from] signals::Error),
 }
 
-/// Returns rows that stand above the viewer.
+/// A function that returns the rows that stand above the viewer.
 pub(crate) type Panel = Box<dyn Fn() -> Vec<String> + Send>;
 
 /// The first screen of the viewer, and its settings.
@@ -74,7 +79,7 @@ pub struct Options {
     pub max_lines: usize,
     /// Uses no colours.
     pub no_color: bool,
-    /// Keys and patterns are those of logtap where they differ.
+    /// Takes the keys and patterns of logtap where they differ.
     pub is_logtap: bool,
     /// Rows of the calling command, above the lines.
     pub panel: Option<Panel>,
@@ -85,7 +90,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// The default settings for a route.
+    /// Returns the default settings for a route.
     pub fn new(route: Route) -> Self {
         Self {
             route,
@@ -103,63 +108,54 @@ impl Options {
 /// [`tailwater_terminal::print_status`] appear in its status line, and on standard error at its
 /// end.
 pub async fn show(endpoint: Arc<Endpoint>, options: Options) -> Result<(), Error> {
-    let listen = |number: Signal| signal(SignalKind::from_raw(number.as_raw()));
     let mut ends = EndSignals::listen()?;
     let mut resizes = listen(Signal::WINCH)?;
     let mut suspends = listen(Signal::TSTP)?;
-    let (sender, mut news) = mpsc::channel(MAX_QUEUED_NEWS);
-    let mut app = App::new(Source { endpoint, news: sender }, options);
+
+    let (event_sender, mut events) = mpsc::channel(MAX_QUEUED_EVENTS);
+    let mut app = App::new(Backend { endpoint, events: event_sender }, options);
     let mut terminal = Terminal::open()?;
-    let mut due = Instant::now();
-    let mut drawn = Instant::now();
+
+    let mut last_frame = Instant::now();
+    let mut next_frame = last_frame;
     let mut is_after_key = false;
     loop {
-        if Instant::now() >= due {
-            if let Some(text) = take_new_status() {
-                app.say(text);
-            }
-            app.size = tty::size();
-            app.tick(is_after_key);
-            let (width, height) = app.size;
-            terminal.show(draw::draw(&mut app, width, height), std::mem::take(&mut is_after_key));
+        if Instant::now() >= next_frame {
+            draw_frame(&mut app, &terminal, is_after_key);
+            is_after_key = false;
+
             let is_replaying = app.log().is_some_and(|log| log.replay.is_some());
-            drawn = Instant::now();
-            due = drawn + if is_replaying { FRAME_INTERVAL } else { IDLE_INTERVAL };
+            last_frame = Instant::now();
+            next_frame = last_frame + if is_replaying { FRAME_INTERVAL } else { IDLE_INTERVAL };
         }
+
         tokio::select! {
             biased;
             () = ends.next() => return Ok(()),
             key = terminal.keys.recv() => {
                 let Some(key) = key else { return Ok(()) };
                 app.press(&key);
-                due = drawn;
                 is_after_key = true;
+                next_frame = last_frame;
             }
             _ = resizes.recv() => {
                 terminal.forget_screen();
-                due = drawn;
+                next_frame = last_frame;
             }
             _ = suspends.recv() => {
                 drop(terminal);
-                // Another thread may get the signal, and this one runs on for a moment.
-                let mut continued = listen(Signal::CONT)?;
-                kill_process(getpid(), Signal::STOP).map_err(io::Error::from)?;
-                continued.recv().await;
+                suspend_process().await?;
                 terminal = Terminal::open()?;
-                due = drawn;
                 terminal.take_clicks(app.takes_clicks);
+                next_frame = last_frame;
             }
-            Some(letter) = news.recv() => {
-                let is_busy = app.log().is_some_and(|log| log.lines_per_second() >= BUSY_LINES_PER_SECOND);
-                let interval = match letter.1 {
-                    backend::News::Pages(_) | backend::News::Summary(_) => Duration::ZERO,
-                    _ => FRAME_INTERVAL * (1 + u32::from(is_busy)),
-                };
-                app.take_news(letter);
-                due = due.min(drawn + interval);
+            Some(report) = events.recv() => {
+                next_frame = next_frame.min(last_frame + frame_delay(&mut app, &report.event));
+                app.handle(report);
             }
-            () = tokio::time::sleep_until(due.into()) => {}
+            () = tokio::time::sleep_until(next_frame.into()) => {}
         }
+
         for effect in app.effects.drain(..) {
             match effect {
                 Effect::Copy(text) => terminal.copy(text),
@@ -169,4 +165,40 @@ pub async fn show(endpoint: Arc<Endpoint>, options: Options) -> Result<(), Error
             }
         }
     }
+}
+
+fn draw_frame(app: &mut App, terminal: &Terminal, is_after_key: bool) {
+    if let Some(text) = take_new_status() {
+        app.say(text);
+    }
+    app.size = Size::of_terminal();
+    app.tick(is_after_key);
+
+    terminal.show(draw::draw(app), is_after_key);
+}
+
+/// Returns the time after the last frame at which the effect of an event is drawn.
+fn frame_delay(app: &mut App, event: &Event) -> Duration {
+    let is_busy = app.log().is_some_and(|log| log.statistics.lines_per_second() >= BUSY_LINES_PER_SECOND);
+
+    match event {
+        // The user waits for these.
+        Event::Pages(_) | Event::Summary(_) => Duration::ZERO,
+        _ if is_busy => 2 * FRAME_INTERVAL,
+        _ => FRAME_INTERVAL,
+    }
+}
+
+fn listen(number: Signal) -> io::Result<tokio::signal::unix::Signal> {
+    signal(SignalKind::from_raw(number.as_raw()))
+}
+
+/// Stops the process, and returns once the shell has continued it.
+async fn suspend_process() -> io::Result<()> {
+    let mut continued = listen(Signal::CONT)?;
+    kill_process(getpid(), Signal::STOP)?;
+
+    // Another thread may get the signal, and this one runs on for a moment.
+    continued.recv().await;
+    Ok(())
 }

@@ -2,72 +2,101 @@
 //! agree.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use tailwater_client::response::LogEntry;
-use tailwater_model::{Category, LabelSet};
+use tailwater_model::{Category, LabelSet, Timestamp};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Worst first. An index into this list is a rank.
-pub(super) const LEVELS: [&str; 5] = ["fatal", "error", "warn", "info", "debug"];
-pub(super) const ERROR: usize = 1;
-pub(super) const WARN: usize = 2;
-pub(super) const INFO: usize = 3;
+/// The levels, worst first. An index into this list is a rank.
+pub(crate) const LEVELS: [&str; 5] = ["fatal", "error", "warn", "info", "debug"];
+pub(crate) const ERROR: usize = 1;
+pub(crate) const WARN: usize = 2;
+pub(crate) const INFO: usize = 3;
 /// Values of `detected_level` by rank. Every other value counts as info.
-pub(super) const DETECTED_LEVELS: [&[&str]; 5] =
+pub(crate) const DETECTED_LEVELS: [&[&str]; 5] =
     [&["fatal", "critical"], &["error"], &["warn"], &["info"], &["debug", "trace"]];
-pub(super) const LEVEL_LABEL: &str = "detected_level";
+pub(crate) const LEVEL_LABEL: &str = "detected_level";
 
-pub(super) const MILLISECOND: i64 = 1_000_000;
-pub(super) const SECOND: i64 = 1000 * MILLISECOND;
-pub(super) const MINUTE: i64 = 60 * SECOND;
 const MAX_SHARED_LABEL_SETS: usize = 10_000;
+/// The longest time between two lines of one stack trace.
+const MAX_CONTINUATION_GAP: Duration = Duration::from_millis(10);
+const FNV_OFFSET: u32 = 0x811c_9dc5;
+const FNV_PRIME: u32 = 0x0100_0193;
 
-pub(super) fn rank_of(level: &str) -> usize {
+pub(crate) fn rank_of(level: &str) -> usize {
     DETECTED_LEVELS.iter().position(|names| names.contains(&level)).unwrap_or(INFO)
 }
 
-/// The place of a line: its time, and its order among the lines of that time.
-pub(super) type Place = (i64, i64);
+/// The position of a line, which stays valid while other lines are loaded or forgotten.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Place {
+    pub(crate) time: Timestamp,
+    /// The order among the lines of that time.
+    order: i64,
+}
+
+impl Place {
+    pub(crate) const BEFORE_ALL: Self = Self::before(Timestamp::MIN);
+    pub(crate) const AFTER_ALL: Self = Self { time: Timestamp::MAX, order: i64::MAX };
+
+    /// Returns the place before all lines of a time.
+    pub(crate) const fn before(time: Timestamp) -> Self {
+        Self { time, order: i64::MIN }
+    }
+}
 
 #[derive(Clone, Debug)]
-pub(super) struct Line {
-    pub(super) time: i64,
-    /// The window assigns it.
-    pub(super) order: i64,
-    pub(super) text: Box<str>,
-    pub(super) labels: LabelSet,
-    /// Equal for equal lines.
-    pub(super) identity: u64,
-    pub(super) rank: u8,
-    /// The memory of its labels, unless it shares them.
+pub(crate) struct Line {
+    pub(crate) time: Timestamp,
+    /// The order among the lines of its time, which the window assigns.
+    pub(crate) order: i64,
+    pub(crate) text: Box<str>,
+    pub(crate) labels: LabelSet,
+    /// A hash that is equal for equal lines.
+    pub(crate) identity: u64,
+    rank: u8,
+    /// The memory of its labels, unless it shares them with an earlier line.
     label_bytes: u32,
-    /// A tail has delivered it.
-    pub(super) is_tailed: bool,
+    /// True if a tail has delivered it.
+    pub(crate) is_tailed: bool,
 }
 
 /// Makes lines that share equal labels.
 #[derive(Default)]
-pub(super) struct Lines(HashSet<LabelSet>);
+pub(crate) struct LineBuilder {
+    label_sets: HashSet<LabelSet>,
+}
 
-impl Lines {
-    pub(super) fn make(&mut self, LogEntry { timestamp, line, labels }: LogEntry) -> Line {
-        if self.0.len() >= MAX_SHARED_LABEL_SETS {
-            self.0.clear();
+impl LineBuilder {
+    pub(crate) fn build(&mut self, entry: LogEntry) -> Line {
+        if self.label_sets.len() >= MAX_SHARED_LABEL_SETS {
+            self.label_sets.clear();
         }
-        let (labels, label_bytes) =
-            self.0.get(&labels).map_or_else(|| (labels.clone(), labels.heap_bytes()), |shared| (shared.clone(), 0));
-        self.0.extend((label_bytes > 0).then(|| labels.clone()));
-        let values = labels.in_category(Category::Stream).map(|pair| &*pair.value).chain([&*line]);
-        let identity = values.fold(timestamp.nanos() as u64, |hash, text| xxh3_64_with_seed(text.as_bytes(), hash));
-        let rank = rank_of(labels.get(LEVEL_LABEL).unwrap_or_default()) as u8;
+
+        let mut labels = entry.labels;
+        let mut label_bytes = 0;
+        if let Some(shared) = self.label_sets.get(&labels) {
+            labels = shared.clone();
+        } else {
+            label_bytes = labels.heap_bytes() as u32;
+            self.label_sets.insert(labels.clone());
+        }
+
+        let mut identity = entry.timestamp.nanos() as u64;
+        for pair in labels.in_category(Category::Stream) {
+            identity = xxh3_64_with_seed(pair.value.as_bytes(), identity);
+        }
+        identity = xxh3_64_with_seed(entry.line.as_bytes(), identity);
+
         Line {
-            time: timestamp.nanos(),
+            time: entry.timestamp,
             order: 0,
-            text: line.into(),
+            text: entry.line.into(),
+            rank: rank_of(labels.get(LEVEL_LABEL).unwrap_or_default()) as u8,
             labels,
             identity,
-            rank,
-            label_bytes: label_bytes as u32,
+            label_bytes,
             is_tailed: false,
         }
     }
@@ -75,28 +104,29 @@ impl Lines {
 
 impl Line {
     #[cfg(test)]
-    pub(super) fn of(time: i64, text: &str) -> Self {
-        Lines::default().make(LogEntry {
-            timestamp: tailwater_model::Timestamp(time),
-            line: text.to_owned(),
-            labels: LabelSet::default(),
-        })
+    pub(crate) fn of(nanos: i64, text: &str) -> Self {
+        let entry = LogEntry { timestamp: Timestamp(nanos), line: text.to_owned(), labels: LabelSet::default() };
+        LineBuilder::default().build(entry)
     }
 
-    pub(super) fn place(&self) -> Place {
-        (self.time, self.order)
+    pub(crate) fn place(&self) -> Place {
+        Place { time: self.time, order: self.order }
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.text.len() + self.label_bytes as usize
     }
 
-    pub(super) fn is_error(&self) -> bool {
-        usize::from(self.rank) <= ERROR
+    pub(crate) fn rank(&self) -> usize {
+        self.rank.into()
     }
 
-    /// The word in the level column. A line without a level has none.
-    pub(super) fn level_word(&self) -> String {
+    pub(crate) fn is_error(&self) -> bool {
+        self.rank() <= ERROR
+    }
+
+    /// Returns the word in the level column, which is empty for a line without a level.
+    pub(crate) fn level_word(&self) -> String {
         match self.labels.get(LEVEL_LABEL).unwrap_or_default() {
             "critical" => "CRIT".to_owned(),
             level if DETECTED_LEVELS.iter().any(|names| names.contains(&level)) => level.to_uppercase(),
@@ -104,20 +134,21 @@ impl Line {
         }
     }
 
-    pub(super) fn stream(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn stream(&self) -> impl Iterator<Item = (&str, &str)> {
         self.labels.in_category(Category::Stream).map(|pair| (&*pair.name, &*pair.value))
     }
 
     /// Returns true if both are one entry, as the lines of a stack trace are.
-    pub(super) fn continues(&self, before: &Self) -> bool {
-        (self.text.starts_with([' ', '\t']) || self.text.starts_with("at ") || self.text.starts_with("Caused by"))
-            && self.time.saturating_sub(before.time) <= 10 * MILLISECOND
-            && self.stream().eq(before.stream())
+    pub(crate) fn continues(&self, before: &Self) -> bool {
+        let looks_like_trace =
+            self.text.starts_with([' ', '\t']) || self.text.starts_with("at ") || self.text.starts_with("Caused by");
+        looks_like_trace && self.time.since(before.time) <= MAX_CONTINUATION_GAP && self.stream().eq(before.stream())
     }
 
-    /// The hash in links: FNV-1a of labels and text. Links are kept, so it must not change.
-    pub(super) fn link_hash(&self) -> u32 {
-        let texts = self.stream().flat_map(|(name, value)| [name, "\0", value, "\0"]).chain([&*self.text]);
-        texts.flat_map(str::bytes).fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
+    /// Returns the hash in links: FNV-1a of labels and text. Links are kept, so it must not change.
+    pub(crate) fn link_hash(&self) -> u32 {
+        let labels = self.stream().flat_map(|(name, value)| [name, "\0", value, "\0"]);
+        let bytes = labels.chain([&*self.text]).flat_map(str::bytes);
+        bytes.fold(FNV_OFFSET, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(FNV_PRIME))
     }
 }

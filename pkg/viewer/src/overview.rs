@@ -4,172 +4,207 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tailwater_client::Error;
+use tailwater_model::Timestamp;
 
-use super::backend::{
-    self, Counts, News, Source, Steps, Task, Trouble, add_counts, errors_of, rise_of, step_end, sum_steps,
-};
-use super::filter::shape::{ranked, shape_of, title_of};
-use super::filter::{Term, to_logql};
-use super::line::{ERROR, Line, MINUTE, SECOND};
-use super::route::Route;
-use super::window::Side;
+use crate::backend::{Backend, Event, Page, RequestError, Task};
+use crate::counts::{Counts, Steps, errors_of, lines_of, rise_of, sum_counts, sum_steps};
+use crate::filter::shape::{ranked, shape_of, title_of};
+use crate::filter::{Term, to_logql};
+use crate::line::{ERROR, Line};
+use crate::route::Route;
+use crate::time::{MINUTE, NANOSECOND, SECOND, TimeRange, step_end};
+use crate::window::Side;
 
-const SINCE: i64 = 15 * MINUTE;
+const DEFAULT_SINCE: Duration = Duration::from_mins(15);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(15);
-/// While there is nothing to show.
+/// The interval while there is nothing to show.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const SAMPLE_LINES: usize = 1000;
 const SHOWN_SHAPES: usize = 3;
 
-pub(super) struct Service {
-    pub(super) name: String,
-    pub(super) steps: Steps,
-    pub(super) errors: u64,
-    pub(super) errors_per_minute: f64,
-    pub(super) lines_per_second: f64,
-    pub(super) newest: Option<Line>,
+pub(crate) struct Service {
+    pub(crate) name: String,
+    pub(crate) steps: Steps,
+    errors: u64,
+    pub(crate) errors_per_minute: f64,
+    pub(crate) lines_per_second: f64,
+    pub(crate) newest: Option<Line>,
 }
 
-pub(super) struct Summary {
+/// The time at which errors began to rise, and the service that had the most of them then.
+pub(crate) struct Rise {
+    pub(crate) time: Timestamp,
+    pub(crate) service: String,
+}
+
+pub(crate) struct Summary {
     /// The label that names a service.
-    pub(super) label: String,
-    pub(super) range: (i64, i64),
-    pub(super) step: i64,
-    pub(super) steps: Steps,
-    pub(super) total: Counts,
-    /// When errors began to rise, and in which service.
-    pub(super) rise: Option<(i64, String)>,
-    /// The most frequent shapes of the newest errors.
-    pub(super) shapes: Vec<(String, u64)>,
-    pub(super) services: Vec<Service>,
+    pub(crate) label: String,
+    pub(crate) range: TimeRange,
+    pub(crate) step: Duration,
+    pub(crate) steps: Steps,
+    pub(crate) total: Counts,
+    pub(crate) rise: Option<Rise>,
+    /// The most frequent shapes of the newest errors, with their counts.
+    pub(crate) shapes: Vec<(String, u64)>,
+    pub(crate) services: Vec<Service>,
 }
 
-pub(super) struct Overview {
-    pub(super) route: Route,
-    pub(super) summary: Option<Summary>,
-    pub(super) trouble: Option<Trouble>,
+pub(crate) struct Overview {
+    pub(crate) route: Route,
+    pub(crate) summary: Option<Summary>,
+    pub(crate) error: Option<RequestError>,
     /// The name of a service. Without one, the cursor is on the errors, or else on the first
     /// service.
     chosen: Option<String>,
-    pub(super) collected: BTreeSet<String>,
-    pub(super) task: Task,
+    pub(crate) collected: BTreeSet<String>,
+    pub(crate) task: Task,
 }
 
-fn total_of<'a>(steps: impl Iterator<Item = &'a Counts>) -> Counts {
-    let mut total = Counts::default();
-    steps.for_each(|counts| add_counts(&mut total, counts));
-    total
-}
+async fn summarize(backend: &Backend, route: &Route) -> Result<Summary, Error> {
+    let range = route.range(DEFAULT_SINCE);
+    let step = range.step();
+    let schema = backend.schema(range).await?;
 
-async fn summarize(source: &Source, route: &Route) -> Result<Summary, Error> {
-    let end = route.to.unwrap_or_else(backend::now);
-    let start = route.from.unwrap_or(end.saturating_sub(route.since.unwrap_or(SINCE)));
-    let step = backend::step_for(end.saturating_sub(start));
-    let (schema, all) = source.translate(&[], start, end).await?;
-    let errors = to_logql(&[Term::minimum_level(ERROR)], &schema);
-    let (counted, errors, newest) = tokio::try_join!(
-        Box::pin(source.count_steps(&all, &schema.service, (start, end), step)),
-        Box::pin(source.page(&errors, start, end, SAMPLE_LINES, Side::Older)),
-        Box::pin(source.page(&all, start, end, SAMPLE_LINES, Side::Older)),
+    let all_query = to_logql(&[], &schema);
+    let error_query = to_logql(&[Term::minimum_level(ERROR)], &schema);
+    let (steps_by_service, errors, newest) = tokio::try_join!(
+        Box::pin(backend.count_steps(&all_query, &schema.service, range, step)),
+        Box::pin(backend.page(&error_query, range, SAMPLE_LINES, Side::Older)),
+        Box::pin(backend.page(&all_query, range, SAMPLE_LINES, Side::Older)),
     )?;
-    let steps = sum_steps(counted.values());
+    let steps = sum_steps(steps_by_service.values());
+
     // Rates are those of about the last minute, or of all of a past range.
-    let recent = if route.to.is_some() { start } else { (step_end(end - MINUTE, step) - step).max(start) };
-    let seconds = (end - recent).max(SECOND) as f64 / SECOND as f64;
-    let service = |(name, steps): (String, Steps)| {
-        let lately = total_of(steps.range(recent + i64::from(route.to.is_none())..).map(|(_, counts)| counts));
-        let own = |lines: &[Line]| lines.iter().rfind(|line| line.labels.get(&schema.service) == Some(&name)).cloned();
-        Service {
-            errors: errors_of(&total_of(steps.values())),
-            errors_per_minute: errors_of(&lately) as f64 * 60.0 / seconds,
-            lines_per_second: lately.iter().sum::<u64>() as f64 / seconds,
-            newest: own(&newest.lines).or_else(|| own(&errors.lines)),
+    let mut recent = range;
+    let mut first_recent_step = range.start;
+    if route.to.is_none() {
+        recent.start = step_end(range.end.saturating_sub(MINUTE), step).saturating_sub(step).max(range.start);
+        first_recent_step = recent.start.saturating_add(NANOSECOND);
+    }
+    let seconds = recent.length().max(SECOND).as_secs_f64();
+
+    let mut services = Vec::new();
+    for (name, steps) in steps_by_service {
+        let recent_counts = sum_counts(steps.range(first_recent_step..).map(|(_, counts)| counts));
+        let is_own = |line: &&Line| line.labels.get(&schema.service) == Some(&name);
+        let newest = newest.lines.iter().rfind(is_own).or_else(|| errors.lines.iter().rfind(is_own));
+        services.push(Service {
+            errors: steps.values().map(errors_of).sum(),
+            errors_per_minute: errors_of(&recent_counts) as f64 * 60.0 / seconds,
+            lines_per_second: lines_of(&recent_counts) as f64 / seconds,
+            newest: newest.cloned(),
             name,
             steps,
-        }
-    };
-    let mut services: Vec<_> = counted.into_iter().map(service).collect();
+        });
+    }
     services.sort_by(|a, b| b.errors.cmp(&a.errors).then(b.lines_per_second.total_cmp(&a.lines_per_second)));
-    let rise = rise_of(&steps, (start, end), step).and_then(|time| {
-        let first = services.iter().rev().max_by_key(|service| service.steps.get(&time).map_or(0, errors_of))?;
-        let line = errors
-            .lines
-            .iter()
-            .find(|line| line.time > time - step)
-            .filter(|_| errors.lines[0].time <= time - step || !errors.has_more);
-        Some((line.map_or(time - step, |line| line.time), first.name.clone()))
-    });
+
+    let rise = rise_of(&steps, range, step).and_then(|end| describe_rise(end, step, &services, &errors));
     let mut shapes = ranked(errors.lines.iter().map(|line| title_of(&shape_of(&line.text))));
     shapes.truncate(SHOWN_SHAPES);
-    Ok(Summary {
-        label: schema.service.clone(),
-        range: (start, end),
-        step,
-        total: total_of(steps.values()),
-        steps,
-        rise,
-        shapes,
-        services,
-    })
+
+    let total = sum_counts(steps.values());
+    Ok(Summary { label: schema.service, range, step, steps, total, rise, shapes, services })
+}
+
+/// Describes a rise within the step that ends at `end`.
+fn describe_rise(end: Timestamp, step: Duration, services: &[Service], errors: &Page) -> Option<Rise> {
+    let worst = services.iter().rev().max_by_key(|service| service.steps.get(&end).map_or(0, errors_of))?;
+
+    // The sample gives the exact time only if it reaches back to the start of the step.
+    let start = end.saturating_sub(step);
+    let is_sampled = !errors.has_more || errors.lines.first().is_some_and(|oldest| oldest.time <= start);
+    let time = match errors.lines.iter().find(|line| line.time > start) {
+        Some(first_error) if is_sampled => first_error.time,
+        _ => start,
+    };
+    Some(Rise { time, service: worst.name.clone() })
+}
+
+async fn refresh_for_ever(backend: Backend, route: Route) -> Result<Event, Error> {
+    loop {
+        let summary = Box::pin(summarize(&backend, &route)).await;
+        let has_lines = summary.as_ref().is_ok_and(|summary| !summary.services.is_empty());
+
+        let event = match summary {
+            Ok(summary) => Event::Summary(Box::new(summary)),
+            Err(error) => Event::Failed(error.into()),
+        };
+        backend.send(event).await;
+
+        tokio::time::sleep(if has_lines { REFRESH_INTERVAL } else { RETRY_INTERVAL }).await;
+    }
 }
 
 impl Overview {
-    pub(super) fn open(source: &Source, route: Route) -> Self {
-        let shown = route.clone();
-        let task = source.spawn(|source| async move {
-            loop {
-                let summary = Box::pin(summarize(&source, &shown)).await;
-                let has_lines = summary.as_ref().is_ok_and(|summary| !summary.services.is_empty());
-                source
-                    .send(
-                        summary
-                            .map_or_else(|error| News::Failed(error.into()), |summary| News::Summary(summary.into())),
-                    )
-                    .await;
-                tokio::time::sleep(if has_lines { REFRESH_INTERVAL } else { RETRY_INTERVAL }).await;
-            }
-        });
-        Self { route, summary: None, trouble: None, chosen: None, collected: BTreeSet::new(), task }
+    pub(crate) fn open(backend: &Backend, route: Route) -> Self {
+        let task = backend.spawn(|backend| refresh_for_ever(backend, route.clone()));
+        Self { route, summary: None, error: None, chosen: None, collected: BTreeSet::new(), task }
     }
 
-    pub(super) fn since(&self) -> i64 {
-        self.route.since.unwrap_or(SINCE)
+    pub(crate) fn handle(&mut self, event: Event) {
+        match event {
+            Event::Summary(summary) => {
+                self.summary = Some(*summary);
+                self.error = None;
+            }
+            Event::Failed(error) => self.error = Some(error),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn since(&self) -> Duration {
+        self.route.since.unwrap_or(DEFAULT_SINCE)
     }
 
     fn services(&self) -> &[Service] {
         self.summary.as_ref().map_or(&[], |summary| &summary.services)
     }
 
-    /// The row of the chosen service. `None` while the cursor is on the errors.
-    pub(super) fn cursor(&self) -> Option<usize> {
+    /// Returns the row of the chosen service, or `None` while the cursor is on the errors.
+    pub(crate) fn cursor(&self) -> Option<usize> {
         let chosen = self.services().iter().position(|service| Some(&service.name) == self.chosen.as_ref());
-        chosen.or(self.services().first().filter(|worst| worst.errors == 0).map(|_| 0))
+        let has_no_errors = self.services().first().is_some_and(|worst| worst.errors == 0);
+        chosen.or(has_no_errors.then_some(0))
     }
 
-    pub(super) fn move_cursor(&mut self, rows: isize) {
-        let row =
-            self.cursor().map_or(-1, |row| row as isize).saturating_add(rows).min(self.services().len() as isize - 1);
+    /// Returns the service under the cursor. On the errors, that is the worst one.
+    fn chosen_service(&self) -> Option<&Service> {
+        self.services().get(self.cursor().unwrap_or(0))
+    }
+
+    pub(crate) fn move_cursor(&mut self, rows: isize) {
+        // The errors are in row -1.
+        let current = self.cursor().map_or(-1, |row| row as isize);
+        let last = self.services().len() as isize - 1;
+        let row = current.saturating_add(rows).min(last);
+
         self.chosen = usize::try_from(row).ok().map(|row| self.services()[row].name.clone());
     }
 
-    /// On the errors, it collects the worst service.
-    pub(super) fn collect(&mut self) {
-        self.chosen = self.services().get(self.cursor().unwrap_or(0)).map(|service| service.name.clone());
-        if let Some(name) = self.chosen.clone().filter(|name| !self.collected.remove(name)) {
-            self.collected.insert(name);
+    /// Adds the chosen service to the collected ones, or removes it.
+    pub(crate) fn collect(&mut self) {
+        self.chosen = self.chosen_service().map(|service| service.name.clone());
+
+        let Some(name) = &self.chosen else { return };
+        let was_collected = self.collected.remove(name);
+        if !was_collected {
+            self.collected.insert(name.clone());
         }
     }
 
-    /// The filter that Enter opens.
-    pub(super) fn choice(&self) -> Vec<Term> {
-        let Some((summary, service)) = self.summary.as_ref().zip(self.services().get(self.cursor().unwrap_or(0)))
-        else {
-            return Vec::new();
-        };
+    /// Returns the filter that Enter opens.
+    pub(crate) fn choice(&self) -> Vec<Term> {
+        let Some((summary, service)) = self.summary.as_ref().zip(self.chosen_service()) else { return Vec::new() };
         if !self.collected.is_empty() {
             return vec![Term::field(&summary.label, self.collected.iter().cloned().collect())];
         }
-        let errors = self.cursor().is_none().then(|| Term::minimum_level(ERROR));
-        [Term::field(&summary.label, vec![service.name.clone()])].into_iter().chain(errors).collect()
+
+        let mut terms = vec![Term::field(&summary.label, vec![service.name.clone()])];
+        if self.cursor().is_none() {
+            terms.push(Term::minimum_level(ERROR));
+        }
+        terms
     }
 }

@@ -1,43 +1,49 @@
 //! Lines one after the other, for pipes and screen readers.
 
-use std::io::{self, BufWriter};
+use std::io::{self, BufWriter, Write as _};
 use std::sync::Arc;
 
-use tailwater_client::query::batches::Direction;
 use tailwater_client::tail::reconnect::{ReconnectingTail, TailOptions};
 use tailwater_client::tail::writer::EntryWriter as _;
 use tailwater_client::{Endpoint, Error};
-use tailwater_model::Timestamp;
 use tailwater_terminal::render::{EntryRenderer, RenderOptions, TimeFormat};
 use tailwater_terminal::report::event_text;
 use tailwater_terminal::signals::stop_on_signal;
 use tailwater_terminal::{Screen, print_status};
 use tokio::sync::mpsc;
 
-use super::backend::{Source, end_of, now};
-use super::route::{DEFAULT_SINCE, Route};
+use crate::backend::Backend;
+use crate::route::{DEFAULT_SINCE, Route};
+use crate::time::{TimeRange, end_of};
 
 const PLAIN_HISTORY_LINES: u32 = 10;
 
-/// A past range is printed, and a live one is tailed.
+/// Prints a past range, or tails a live one.
 pub async fn print_plain(endpoint: Arc<Endpoint>, route: Route, no_color: bool) -> Result<(), Error> {
-    let source = Source { endpoint: Arc::clone(&endpoint), news: mpsc::channel(1).0 };
+    // No request runs as a task here, so nothing is sent to the channel.
+    let backend = Backend { endpoint: Arc::clone(&endpoint), events: mpsc::channel(1).0 };
+    let range = TimeRange::new(route.range(DEFAULT_SINCE).start, end_of(route.to));
+    let schema = backend.schema(range).await?;
+    let query = backend.translate(&route.terms.unwrap_or_default(), &schema, range).await?;
+
     let screen = Screen::detect(no_color);
-    let start = route.from.unwrap_or(route.to.unwrap_or_else(now).saturating_sub(route.since.unwrap_or(DEFAULT_SINCE)));
-    let (_, query) = source.translate(&route.terms.unwrap_or_default(), start, end_of(route.to)).await?;
     let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
-    if let Some(end) = route.to {
+
+    if route.to.is_some() {
         let mut renderer = EntryRenderer::new(RenderOptions::default(), screen, TimeFormat::DateAndTime);
-        let mut pages = source.pages(&query, start, end, 0, Direction::Forward);
+        let mut pages = backend.all_pages(&query, range);
         while let Some(entries) = pages.next().await? {
             renderer.widen_source_column(&entries);
-            entries.iter().try_for_each(|entry| renderer.write(&mut out, entry))?;
+            for entry in &entries {
+                renderer.write(&mut out, entry)?;
+            }
         }
-        return Ok(io::Write::flush(&mut out)?);
+        return Ok(out.flush()?);
     }
+
     let options = TailOptions {
         query,
-        start: Timestamp(start),
+        start: range.start,
         limit: PLAIN_HISTORY_LINES,
         delay_for: 0,
         reconnect: true,

@@ -5,114 +5,149 @@
 //! * A line that both a page and the tail deliver is there once.
 
 use std::collections::{HashMap, VecDeque};
+use std::ops::Range;
 
-use super::line::{Line, Place};
+use tailwater_model::Timestamp;
+
+use crate::line::{Line, Place};
 
 const MAX_BYTES: usize = 128 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Side {
+pub(crate) enum Side {
     Older,
     Newer,
 }
 
-pub(super) struct Window {
-    pub(super) lines: VecDeque<Line>,
-    /// The range has lines before the first one, or may have.
-    pub(super) has_older: bool,
-    pub(super) has_newer: bool,
+pub(crate) struct Window {
+    pub(crate) lines: VecDeque<Line>,
+    /// True if the range has lines before the first one, or may have. That side is then open.
+    pub(crate) has_older: bool,
+    pub(crate) has_newer: bool,
     max_lines: usize,
     bytes: usize,
-    orders: i64,
-    /// No page has had a later line.
-    paged_until: i64,
+    /// The lines that were ever inserted. No assigned order is further from 0.
+    inserted: i64,
+    /// The time of the newest line that a page has had.
+    paged_until: Timestamp,
 }
 
 impl Window {
-    /// Nothing is known yet of either side.
-    pub(super) fn new(max_lines: usize) -> Self {
+    /// Creates a window that is open at both sides.
+    pub(crate) fn new(max_lines: usize) -> Self {
         Self {
             lines: VecDeque::new(),
             has_older: true,
             has_newer: true,
             max_lines,
             bytes: 0,
-            orders: 0,
-            paged_until: i64::MIN,
+            inserted: 0,
+            paged_until: Timestamp::MIN,
         }
     }
 
-    pub(super) fn reset(&mut self) {
-        *self = Self { orders: self.orders, ..Self::new(self.max_lines) };
+    pub(crate) fn reset(&mut self) {
+        *self = Self { inserted: self.inserted, ..Self::new(self.max_lines) };
     }
 
-    pub(super) fn has_more(&self, side: Side) -> bool {
-        if side == Side::Older { self.has_older } else { self.has_newer }
+    /// Returns true if all lines of the range are loaded.
+    pub(crate) fn is_whole(&self) -> bool {
+        !self.has_older && !self.has_newer
     }
 
-    /// The index of the line at a place, or else of the next one, or else of the last.
-    pub(super) fn index_of(&self, place: Place) -> Option<usize> {
-        Some(self.lines.partition_point(|line| line.place() < place).min(self.lines.len().checked_sub(1)?))
+    /// Returns the index of the line at a place, or else of the next one, or else of the last.
+    pub(crate) fn index_of(&self, place: Place) -> Option<usize> {
+        let last = self.lines.len().checked_sub(1)?;
+        Some(self.lines.partition_point(|line| line.place() < place).min(last))
     }
 
-    pub(super) fn at_time(&self, time: i64) -> std::ops::Range<usize> {
+    pub(crate) fn at_time(&self, time: Timestamp) -> Range<usize> {
         self.lines.partition_point(|line| line.time < time)..self.lines.partition_point(|line| line.time <= time)
     }
 
-    pub(super) fn edge(&self, side: Side) -> Option<&Line> {
-        if side == Side::Older { self.lines.front() } else { self.lines.back() }
+    /// Returns the time of the outermost line of a side.
+    pub(crate) fn edge(&self, side: Side) -> Option<Timestamp> {
+        let line = match side {
+            Side::Older => self.lines.front(),
+            Side::Newer => self.lines.back(),
+        };
+        line.map(|line| line.time)
     }
 
     /// Adds a page in order of time. It may overlap the window.
-    pub(super) fn add_page(&mut self, mut page: Vec<Line>, side: Side) {
-        let Some((first, last)) = page.first().zip(page.last()).map(|(first, last)| (first.time, last.time)) else {
-            return;
-        };
-        let mut known = HashMap::<u64, u32>::new();
-        self.lines
-            .range(self.at_time(first).start..self.at_time(last).end)
-            .for_each(|line| *known.entry(line.identity).or_default() += 1);
-        page.retain(|line| {
-            known.get_mut(&line.identity).filter(|count| **count > 0).map(|count| *count -= 1).is_none()
+    pub(crate) fn add_page(&mut self, mut page: Vec<Line>, side: Side) {
+        let Some((first, last)) = page.first().zip(page.last()) else { return };
+        let overlap = self.at_time(first.time).start..self.at_time(last.time).end;
+        self.paged_until = self.paged_until.max(last.time);
+
+        // Equal lines may be several, so each loaded one cancels one of the page.
+        let mut loaded = HashMap::<u64, u32>::new();
+        for line in self.lines.range(overlap) {
+            *loaded.entry(line.identity).or_default() += 1;
+        }
+        page.retain(|line| match loaded.get_mut(&line.identity) {
+            Some(count) if *count > 0 => {
+                *count -= 1;
+                false
+            }
+            _ => true,
         });
-        self.paged_until = self.paged_until.max(last);
+
         self.insert(page, side);
     }
 
     /// Adds lines of the tail. Returns those that lie beyond an open side.
-    pub(super) fn add_tailed(&mut self, mut lines: Vec<Line>) -> Vec<Line> {
-        let bound =
-            |side, none| if self.has_more(side) { self.edge(side).map_or(none, |line| line.time) } else { !none };
-        let inside = bound(Side::Older, i64::MAX)..=bound(Side::Newer, i64::MIN);
+    pub(crate) fn add_tailed(&mut self, mut lines: Vec<Line>) -> Vec<Line> {
+        let oldest = if self.has_older { self.edge(Side::Older).unwrap_or(Timestamp::MAX) } else { Timestamp::MIN };
+        let newest = self.edge(Side::Newer).unwrap_or(Timestamp::MIN);
         // At an open newer edge, lines of the edge's time may lie beyond lines that are not loaded.
-        let is_outside = |line: &Line| !inside.contains(&line.time) || (self.has_newer && line.time == *inside.end());
-        let outside = lines.extract_if(.., |line| is_outside(line)).collect();
+        let is_outside = |line: &mut Line| line.time < oldest || (self.has_newer && line.time >= newest);
+        let outside = lines.extract_if(.., is_outside).collect();
+
         lines.retain_mut(|line| {
             line.is_tailed = true;
-            let same_time = if line.time <= self.paged_until { self.at_time(line.time) } else { 0..0 };
-            let paged =
-                self.lines.range_mut(same_time).find(|known| !known.is_tailed && known.identity == line.identity);
-            paged.map(|known| known.is_tailed = true).is_none()
+            !self.mark_paged_twin(line)
         });
         lines.sort_by_key(|line| line.time);
         self.insert(lines, Side::Newer);
+
         outside
     }
 
-    /// `side` says on which side of the loaded lines of their time the new ones stand.
-    fn insert(&mut self, mut new: Vec<Line>, side: Side) {
-        let first_order = if side == Side::Older { -self.orders - new.len() as i64 } else { self.orders };
-        self.orders += new.len() as i64;
-        for (line, order) in new.iter_mut().zip(first_order..) {
-            (line.order, self.bytes) = (order, self.bytes + line.bytes());
+    /// Marks an equal line that only a page has delivered as tailed. Returns false without one.
+    fn mark_paged_twin(&mut self, line: &Line) -> bool {
+        if line.time > self.paged_until {
+            return false;
         }
-        let Some((first, last)) = new.first().zip(new.last()).map(|(first, last)| (first.place(), last.place())) else {
-            return;
+
+        let same_time = self.at_time(line.time);
+        for loaded in self.lines.range_mut(same_time) {
+            if !loaded.is_tailed && loaded.identity == line.identity {
+                loaded.is_tailed = true;
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Inserts sorted lines on one side of the loaded lines of their time.
+    fn insert(&mut self, mut new: Vec<Line>, side: Side) {
+        let first_order = match side {
+            Side::Older => -self.inserted - new.len() as i64,
+            Side::Newer => self.inserted,
         };
-        let start = self.lines.partition_point(|line| line.place() < first);
-        let end = self.lines.partition_point(|line| line.place() < last);
+        self.inserted += new.len() as i64;
+        for (line, order) in new.iter_mut().zip(first_order..) {
+            line.order = order;
+            self.bytes += line.bytes();
+        }
+
+        let Some((first, last)) = new.first().zip(new.last()) else { return };
+        let start = self.lines.partition_point(|line| line.place() < first.place());
+        let end = self.lines.partition_point(|line| line.place() < last.place());
         new.extend(self.lines.drain(start..end));
         new.sort_by_key(Line::place);
+
         // Rotating moves only the shorter side.
         let after = self.lines.len() - start;
         self.lines.rotate_right(after);
@@ -120,15 +155,14 @@ impl Window {
         self.lines.rotate_left(after);
     }
 
-    /// Forgets the lines that are furthest from `eye`, or without one the oldest.
-    pub(super) fn trim(&mut self, eye: Option<Place>) {
-        let is_over = |window: &Self| {
-            window.lines.len() > window.max_lines || (window.bytes > MAX_BYTES && window.lines.len() > 2)
-        };
-        let mut before = eye.and_then(|eye| self.index_of(eye)).unwrap_or(usize::MAX);
-        while is_over(self) {
-            let line = if before > self.lines.len() / 2 {
-                (self.has_older, before) = (true, before - 1);
+    /// Forgets the lines that are furthest from the anchor, or without one the oldest.
+    pub(crate) fn trim(&mut self, anchor: Option<Place>) {
+        let mut lines_before_anchor = anchor.and_then(|anchor| self.index_of(anchor)).unwrap_or(usize::MAX);
+
+        while self.is_overfull() {
+            let line = if lines_before_anchor > self.lines.len() / 2 {
+                lines_before_anchor -= 1;
+                self.has_older = true;
                 self.lines.pop_front()
             } else {
                 self.has_newer = true;
@@ -136,6 +170,10 @@ impl Window {
             };
             self.bytes -= line.map_or(0, |line| line.bytes());
         }
+    }
+
+    fn is_overfull(&self) -> bool {
+        self.lines.len() > self.max_lines || (self.bytes > MAX_BYTES && self.lines.len() > 2)
     }
 }
 
@@ -158,21 +196,28 @@ mod tests {
         window.add_page(lines(4..12), Side::Older);
         window.has_newer = false;
         assert!(window.add_tailed(early).is_empty());
+
         window.add_page(lines(0..6), Side::Older);
         window.add_page(lines(12..17), Side::Newer);
         assert!(window.add_tailed(lines(14..20)).is_empty());
         assert_eq!(numbers(&window), Vec::from_iter(0..20));
+
         window.add_tailed(lines([19, 7]));
         assert_eq!(window.lines.len(), 21, "a second 19 is new; the paged 7 had not been tailed");
     }
 
     #[test]
-    fn lines_far_from_the_eye_go_first() {
+    fn lines_far_from_the_anchor_go_first() {
         let mut window = Window::new(10);
         window.add_page(lines(0..30), Side::Newer);
-        (window.has_older, window.has_newer) = (false, false);
+        window.has_older = false;
+        window.has_newer = false;
+
         window.trim(Some(window.lines[2].place()));
-        assert_eq!((numbers(&window), window.has_older, window.has_newer), (Vec::from_iter(0..10), false, true));
+
+        assert_eq!(numbers(&window), Vec::from_iter(0..10));
+        assert!(!window.has_older);
+        assert!(window.has_newer);
         assert_eq!(window.add_tailed(lines(30..33)).len(), 3);
     }
 }

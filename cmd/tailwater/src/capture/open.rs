@@ -13,6 +13,7 @@ use tailwater_capture::{
 };
 use tailwater_client::EndpointOptions;
 use tailwater_config::Config;
+use tailwater_model::Timestamp;
 use tailwater_model::format::format_count;
 use tailwater_net::{ListenAddr, parse_listen_addr};
 use tailwater_server::{Loader, Server};
@@ -329,7 +330,7 @@ impl Load {
             ));
         }
         self.loader.set_first_view(view);
-        let (from, to) = range.map(|(from, to)| (from.nanos, to.nanos)).unzip();
+        let (from, to) = range.map(|(from, to)| (Timestamp(from.nanos), Timestamp(to.nanos))).unzip();
         self.ready.send_replace(Some(Route {
             terms: Some(Vec::new()),
             from,

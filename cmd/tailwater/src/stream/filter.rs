@@ -6,10 +6,11 @@ use clap::Args;
 use regex::bytes::{Regex, RegexBuilder};
 use tailwater_agent::{Enricher, Stages};
 use tailwater_client::response::LogEntry;
+use tailwater_filter::{MatchOp, Stage, matcher};
 use tailwater_model::Timestamp;
 use tailwater_source::{Entry, Stream};
 use tailwater_terminal::level::Level;
-use tailwater_viewer::filter::{Kind, Term};
+use tailwater_viewer::filter::{Kind, Operator, Term};
 
 use crate::error::Error;
 
@@ -45,64 +46,92 @@ impl FilterArgs {
     pub(super) fn check_services(&self, known: &BTreeSet<String>) -> Result<(), Error> {
         let mut names = self.services.iter().map(|name| name.trim().trim_start_matches('!'));
         let Some(unknown) = names.find(|name| !known.contains(*name)) else { return Ok(()) };
-        let more = (known.len() > MAX_LISTED_SERVICES).then_some("…");
-        let known: Vec<_> = known.iter().map(String::as_str).take(MAX_LISTED_SERVICES).chain(more).collect();
-        Err(Error::Usage(format!("unknown service {unknown:?}; there are: {}", known.join(", "))))
+
+        let mut listed: Vec<_> = known.iter().map(String::as_str).take(MAX_LISTED_SERVICES).collect();
+        if known.len() > MAX_LISTED_SERVICES {
+            listed.push("…");
+        }
+        Err(Error::Usage(format!("unknown service {unknown:?}; there are: {}", listed.join(", "))))
     }
 
-    /// The filters in a few words. Empty if there are none.
+    /// Describes the filters in a few words. The text is empty if there are none.
     pub(super) fn summary(&self) -> String {
         let mut parts = self.services.clone();
-        parts.extend(self.level.map(|level| format!("{}+", level.tag().to_lowercase())));
+        if let Some(level) = self.level {
+            parts.push(format!("{}+", level.tag().to_lowercase()));
+        }
         parts.extend(self.pattern.iter().map(|pattern| format!("/{pattern}/")));
         parts.extend(self.exclude_pattern.iter().map(|pattern| format!("not /{pattern}/")));
-        parts.extend(self.no_health_checks.then(|| "no health checks".to_owned()));
-        parts.extend(self.query.clone());
+        if self.no_health_checks {
+            parts.push("no health checks".to_owned());
+        }
+        if let Some(query) = &self.query {
+            parts.push(query.clone());
+        }
         parts.join(", ")
     }
 
-    /// The same conditions for the viewer.
+    /// Returns the same conditions for the viewer, which shows each and can take it back.
     pub(super) fn terms(&self) -> Vec<Term> {
+        let mut terms = Vec::new();
+        if let Some(stages) = &self.query {
+            let mut query = tailwater_filter::Filter::new(vec![matcher("service_name", MatchOp::Re, ".+")]);
+            query.push(Stage::Written(stages.clone()));
+            terms.push(Term::pattern(Kind::Logql, query.to_logql()));
+        }
+
         let (hidden, shown): (Vec<_>, Vec<_>) = self.services.iter().partition(|name| name.starts_with('!'));
-        let services =
-            [("=", shown), ("!=", hidden)].into_iter().filter(|(_, names)| !names.is_empty()).map(|(op, names)| {
-                Term::Field {
-                    name: "service_name".to_owned(),
-                    op,
-                    values: names.into_iter().map(|name| name.trim_start_matches('!').to_owned()).collect(),
-                }
-            });
-        let expression = |regex: &Regex| format!("(?{}m:{regex})", if has_capitals(regex.as_str()) { "" } else { "i" });
-        let kept = Some(Vec::from_iter(self.pattern.iter().map(expression)).join("|")).filter(|text| !text.is_empty());
-        let hidden = self
-            .exclude_pattern
-            .iter()
-            .map(expression)
-            .chain(self.no_health_checks.then(|| HEALTH_CHECK.replace("(?-u)", "")));
-        let query = self
-            .query
-            .iter()
-            .map(|stages| Term::pattern(Kind::Logql, format!(r#"{{service_name=~".+"}} {stages}"#), false));
-        let patterns = kept
-            .map(|text| Term::pattern(Kind::Regex, text, false))
-            .into_iter()
-            .chain(hidden.map(|text| Term::pattern(Kind::Regex, text, true)));
-        let level =
-            self.level.iter().flat_map(|level| tailwater_viewer::filter::parse(&format!("level>={}", level.tag())));
-        query.chain(services).chain(level).chain(patterns).collect()
+        terms.extend(services_term(MatchOp::Eq, &shown));
+        terms.extend(services_term(MatchOp::Neq, &hidden));
+
+        if let Some(level) = self.level {
+            terms.extend(tailwater_viewer::filter::parse(&format!("level>={}", level.tag())));
+        }
+
+        if !self.pattern.is_empty() {
+            let alternatives: Vec<_> = self.pattern.iter().map(with_inline_flags).collect();
+            terms.push(Term::pattern(Kind::Regex, alternatives.join("|")));
+        }
+        for pattern in &self.exclude_pattern {
+            terms.push(Term::excluding(Kind::Regex, with_inline_flags(pattern)));
+        }
+        if self.no_health_checks {
+            terms.push(Term::excluding(Kind::Regex, HEALTH_CHECK.replace("(?-u)", "")));
+        }
+        terms
     }
 
     fn admits(&self, stream: &Stream) -> bool {
-        // Inputs of Kubernetes are named `POD/CONTAINER`.
-        let names = [Some(&*stream.name), stream.name.split('/').next()];
-        let has = |name: &str| {
-            names.contains(&Some(name))
-                || ["service_name", "compose_service"].iter().any(|key| stream.labels.get(key) == Some(name))
-        };
         let services = self.services.iter().map(|name| name.trim());
-        let mut wanted = services.clone().filter(|name| !name.starts_with('!')).peekable();
-        (wanted.peek().is_none() || wanted.any(has)) && !services.filter_map(|name| name.strip_prefix('!')).any(has)
+        let mut hidden = services.clone().filter_map(|name| name.strip_prefix('!'));
+        let mut wanted = services.filter(|name| !name.starts_with('!')).peekable();
+
+        let is_wanted = wanted.peek().is_none() || wanted.any(|name| is_of_service(stream, name));
+        is_wanted && !hidden.any(|name| is_of_service(stream, name))
     }
+}
+
+fn is_of_service(stream: &Stream, service: &str) -> bool {
+    // Inputs of Kubernetes are named `POD/CONTAINER`.
+    &*stream.name == service
+        || stream.name.split('/').next() == Some(service)
+        || stream.labels.get("service_name") == Some(service)
+        || stream.labels.get("compose_service") == Some(service)
+}
+
+fn services_term(op: MatchOp, names: &[&String]) -> Option<Term> {
+    if names.is_empty() {
+        return None;
+    }
+
+    let values = names.iter().map(|name| name.trim_start_matches('!').to_owned()).collect();
+    Some(Term::Field { name: "service_name".to_owned(), op: Operator::Match(op), values })
+}
+
+/// Writes an expression with the flags that [`parse_pattern`] has set.
+fn with_inline_flags(regex: &Regex) -> String {
+    let case = if has_capitals(regex.as_str()) { "" } else { "i" };
+    format!("(?{case}m:{regex})")
 }
 
 pub(super) struct Filter {
@@ -117,7 +146,10 @@ pub(super) struct Filter {
 impl Filter {
     pub(super) fn new(mut args: FilterArgs, since: Option<Timestamp>, enricher: Enricher) -> Result<Self, Error> {
         let stages = |text: &str| Stages::parse(text, true).map_err(|error| Error::Usage(format!("--query: {error}")));
-        args.exclude_pattern.extend(args.no_health_checks.then(|| Regex::new(HEALTH_CHECK).ok()).flatten());
+        if args.no_health_checks {
+            args.exclude_pattern.push(Regex::new(HEALTH_CHECK).expect("a test compiles this expression"));
+        }
+
         Ok(Self {
             labelling: stages("")?,
             query: args.query.as_deref().map(stages).transpose()?,
@@ -133,21 +165,28 @@ impl Filter {
         if Some(entry.time) < self.since || !args.admits(entry.stream) {
             return false;
         }
+
         let found = self.enricher.enrich(entry);
         let matches_any = |patterns: &[Regex]| patterns.iter().any(|pattern| pattern.is_match(found.plain));
-        if !(args.pattern.is_empty() || matches_any(&args.pattern)) || matches_any(&args.exclude_pattern) {
+        let is_wanted = args.pattern.is_empty() || matches_any(&args.pattern);
+        if !is_wanted || matches_any(&args.exclude_pattern) {
             return false;
         }
+
         if let Some(least) = args.level
             && let Some(labelled) = self.labelling.run(entry, &found)
         {
             let level = Level::detect(&labelled.labels, &String::from_utf8_lossy(found.plain));
-            if least > if level == Level::Unknown { Level::Info } else { level } {
+            let level = if level == Level::Unknown { Level::Info } else { level };
+            if level < least {
                 return false;
             }
         }
-        let Some(result) = self.query.as_mut().unwrap_or(&mut self.labelling).run(entry, &found) else { return false };
-        (shown.timestamp, shown.labels) = (entry.time, result.labels);
+
+        let stages = self.query.as_mut().unwrap_or(&mut self.labelling);
+        let Some(result) = stages.run(entry, &found) else { return false };
+        shown.timestamp = entry.time;
+        shown.labels = result.labels;
         shown.line.clear();
         shown.line.push_str(&String::from_utf8_lossy(result.line));
         true
@@ -157,11 +196,13 @@ impl Filter {
 fn has_capitals(pattern: &str) -> bool {
     // The letter of an escape such as `\S` is no capital.
     let mut is_escaped = false;
-    pattern.chars().any(|c| {
-        let is_capital = !is_escaped && c.is_uppercase();
+    for c in pattern.chars() {
+        if !is_escaped && c.is_uppercase() {
+            return true;
+        }
         is_escaped = !is_escaped && c == '\\';
-        is_capital
-    })
+    }
+    false
 }
 
 fn parse_pattern(text: &str) -> Result<Regex, regex::Error> {
@@ -174,11 +215,13 @@ mod tests {
 
     #[test]
     fn health_checks_are_whole_paths() {
-        let is_check = |line: &str| Regex::new(HEALTH_CHECK).unwrap().is_match(line.as_bytes());
-        assert_eq!(
-            ["\"GET /healthz HTTP/1.1\"", "GET /ping?a", r#"{"method":"GET","path":"/ready"}"#].map(is_check),
-            [true; 3]
-        );
-        assert_eq!(["GET /healthcare", "GET /metrics/orders", "POST /ping"].map(is_check), [false; 3]);
+        let health_check = Regex::new(HEALTH_CHECK).unwrap();
+
+        for line in ["\"GET /healthz HTTP/1.1\"", "GET /ping?a", r#"{"method":"GET","path":"/ready"}"#] {
+            assert!(health_check.is_match(line.as_bytes()), "{line}");
+        }
+        for line in ["GET /healthcare", "GET /metrics/orders", "POST /ping"] {
+            assert!(!health_check.is_match(line.as_bytes()), "{line}");
+        }
     }
 }

@@ -1,34 +1,58 @@
 //! Counts over time as one row of bars.
 
+use std::time::Duration;
+
 use anstyle::AnsiColor;
 use tailwater_capture::text::number;
+use tailwater_model::Timestamp;
 
-use super::level_style;
-use super::row::{DIM, PLAIN, Row, coloured};
-use crate::backend::{Counts, Steps, add_counts, errors_of, rise_of, step_end};
+use super::LEVEL_STYLES;
+use super::row::{DIM, PLAIN, REVERSE, Row, coloured};
+use crate::counts::{Counts, Steps, add_counts, errors_of, lines_of, rise_of};
 use crate::line::{LEVELS, WARN};
 use crate::log::Log;
+use crate::time::{NANOSECOND, TimeRange, multiple, round_down, step_end, whole_steps};
+use crate::window::Side;
 
 const MAX_BARS: usize = 120;
 const LEGEND_CELLS: usize = 38;
 
-/// Bars of equal lengths of time.
+/// A choice of bars, by the start times of those at its ends.
+#[derive(Clone, Copy)]
+pub(crate) struct Brush {
+    pub(crate) fixed: Timestamp,
+    pub(crate) moving: Timestamp,
+}
+
+impl Brush {
+    pub(crate) fn at(bar_start: Timestamp) -> Self {
+        Self { fixed: bar_start, moving: bar_start }
+    }
+
+    fn first(self) -> Timestamp {
+        self.fixed.min(self.moving)
+    }
+
+    fn last(self) -> Timestamp {
+        self.fixed.max(self.moving)
+    }
+}
+
+/// Bars of equal lengths of time. There is at least one.
 pub(crate) struct Chart {
-    start: i64,
-    pub(crate) length: i64,
-    pub(crate) bars: Vec<Counts>,
+    start: Timestamp,
+    bar_length: Duration,
+    bars: Vec<Counts>,
 }
 
 impl Chart {
-    pub(super) fn new(steps: &Steps, (start, end): (i64, i64), step: i64, most: usize) -> Self {
-        let start = start.div_euclid(step) * step;
-        let count = (step_end(end - 1, step).saturating_sub(start) / step).max(1) as usize;
-        let merged = count.div_ceil(most.max(1));
-        let mut chart = Self {
-            start,
-            length: step.saturating_mul(merged as i64),
-            bars: vec![Counts::default(); count.div_ceil(merged)],
-        };
+    pub(super) fn new(steps: &Steps, range: TimeRange, step: Duration, max_bars: usize) -> Self {
+        let start = round_down(range.start, step);
+        let step_count = whole_steps(step_end(range.last(), step).since(start), step).max(1);
+        let steps_per_bar = step_count.div_ceil(max_bars.max(1) as u64);
+        let bars = vec![Counts::default(); step_count.div_ceil(steps_per_bar) as usize];
+
+        let mut chart = Self { start, bar_length: multiple(step, steps_per_bar), bars };
         for (time, counts) in steps {
             let bar = chart.bar_of(*time);
             add_counts(&mut chart.bars[bar], counts);
@@ -36,70 +60,96 @@ impl Chart {
         chart
     }
 
-    /// Only whole bars, because a part of one would look like a drop.
-    pub(super) fn of_whole_bars(steps: &Steps, (start, end): (i64, i64), step: i64, most: usize) -> Self {
-        let last = step_end(end, step) - step;
-        let count = ((last - step_end(start, step)) / step).max(1);
-        let per_bar = (count as u64).div_ceil(most as u64) as i64;
-        let first = last - (count - count % per_bar - 1) * step;
-        Self::new(
-            &steps.range(first..=last).map(|(time, counts)| (*time, *counts)).collect(),
-            (first - 1, last),
-            step,
-            most,
-        )
+    /// Leaves out incomplete bars at both ends, because they would look like a drop.
+    pub(super) fn of_whole_bars(steps: &Steps, range: TimeRange, step: Duration, max_bars: usize) -> Self {
+        let last = step_end(range.end, step).saturating_sub(step);
+        let step_count = whole_steps(last.since(step_end(range.start, step)), step).max(1);
+        let steps_per_bar = step_count.div_ceil(max_bars as u64);
+        let shown_count = step_count - step_count % steps_per_bar;
+        let first = last.saturating_sub(multiple(step, shown_count - 1));
+
+        let shown = steps.range(first..=last).map(|(time, counts)| (*time, *counts)).collect();
+        Self::new(&shown, TimeRange::new(first.saturating_sub(NANOSECOND), last), step, max_bars)
     }
 
-    /// It ends with the newest line, so that it stands still while nothing arrives.
+    /// Returns the histogram of a view. It ends with the newest line, so that it stands still while
+    /// nothing arrives.
     pub(crate) fn of(log: &Log, width: usize) -> Self {
-        let end = log.steps.keys().next_back().map_or(log.counted_until, |newest| log.counted_until.max(*newest));
-        Self::new(
-            &log.steps,
-            (log.start, end),
-            log.step,
-            width.saturating_sub(LEGEND_CELLS).max(width / 2).min(MAX_BARS),
-        )
+        let statistics = &log.statistics;
+        let mut range = log.counted_range();
+        if let Some(newest) = statistics.newest_step() {
+            range.end = range.end.max(newest);
+        }
+
+        let max_bars = width.saturating_sub(LEGEND_CELLS).max(width / 2).min(MAX_BARS);
+        Self::new(&statistics.steps, range, statistics.step, max_bars)
     }
 
-    /// The bar of the chosen line, else where errors begin to rise, else the last one with lines.
-    pub(crate) fn first_choice(&self, log: &Log) -> usize {
-        let end = log.steps.keys().next_back().copied().unwrap_or(log.counted_until);
-        let chosen = log.hold.and_then(|hold| hold.cursor).map(|(time, _)| time);
-        self.bar_of(chosen.or(rise_of(&log.steps, (log.start, end), log.step)).unwrap_or(end))
+    /// Returns the start of the bar that has the chosen line, or else the rise of errors, or else
+    /// the newest line.
+    pub(crate) fn first_choice(&self, log: &Log) -> Timestamp {
+        let statistics = &log.statistics;
+        let end = statistics.newest_step().unwrap_or(statistics.counted_until);
+        let chosen = log.viewport.cursor().map(|place| place.time);
+        let rise = || rise_of(&statistics.steps, TimeRange::new(log.start, end), statistics.step);
+
+        self.start_of(self.bar_of(chosen.or_else(rise).unwrap_or(end)))
     }
 
-    /// The bar of the step that ends at this time.
-    fn bar_of(&self, time: i64) -> usize {
-        ((time.saturating_sub(self.start).saturating_sub(1) / self.length).max(0) as usize).min(self.bars.len() - 1)
+    /// Returns the start of the bar beside the one with this start, within the chart.
+    pub(crate) fn neighbour(&self, bar_start: Timestamp, side: Side) -> Timestamp {
+        let start = match side {
+            Side::Older => bar_start.saturating_sub(self.bar_length),
+            Side::Newer => bar_start.saturating_add(self.bar_length),
+        };
+        start.clamp(self.start, self.start_of(self.bars.len() - 1))
     }
 
-    pub(crate) fn start_of(&self, bar: usize) -> i64 {
-        self.start.saturating_add(self.length.saturating_mul(bar as i64))
+    pub(crate) fn range_of(&self, brush: Brush) -> TimeRange {
+        TimeRange::new(brush.first(), brush.last().saturating_add(self.bar_length))
     }
 
-    /// Errors have a scale of their own, so that a few stay visible among many lines.
-    pub(super) fn row(&self, value: impl Fn(&Counts) -> u64, is_chosen: impl Fn(usize) -> bool) -> Row {
-        let [highest, most_errors] =
-            [&value as &dyn Fn(&Counts) -> u64, &errors_of].map(|of| self.bars.iter().map(of).max().unwrap_or(0));
-        self.bars.iter().enumerate().fold(Row::default(), |row, (bar, counts)| {
+    /// Returns the bar of the step that ends at this time.
+    fn bar_of(&self, time: Timestamp) -> usize {
+        let offset = time.saturating_sub(NANOSECOND).since(self.start);
+        (whole_steps(offset, self.bar_length) as usize).min(self.bars.len() - 1)
+    }
+
+    fn start_of(&self, bar: usize) -> Timestamp {
+        self.start.saturating_add(multiple(self.bar_length, bar as u64))
+    }
+
+    /// Draws the bars with `value` as their height. The colour of errors has a scale of its own, so
+    /// that a few stay visible among many lines.
+    pub(super) fn row(&self, value: fn(&Counts) -> u64, brush: Option<Brush>) -> Row {
+        let highest = self.bars.iter().map(value).max().unwrap_or(0);
+        let most_errors = self.bars.iter().map(errors_of).max().unwrap_or(0);
+
+        let mut row = Row::default();
+        for (bar, counts) in self.bars.iter().enumerate() {
+            let is_chosen =
+                brush.is_some_and(|brush| self.start_of(bar + 1) > brush.first() && self.start_of(bar) <= brush.last());
             let style = match errors_of(counts) {
-                0 if counts[WARN] * 10 > counts.iter().sum() => coloured(AnsiColor::Yellow),
+                _ if is_chosen => REVERSE,
+                0 if counts[WARN] * 10 > lines_of(counts) => coloured(AnsiColor::Yellow),
                 0 => DIM,
                 errors if errors * 3 > most_errors => coloured(AnsiColor::Red),
                 _ => PLAIN,
             };
-            row.with_bar(value(counts), highest, if is_chosen(bar) { PLAIN.invert() } else { style })
-        })
+            row = row.with_bar(value(counts), highest, style);
+        }
+        row
     }
 }
 
-/// The levels that occur, as far as they fit.
+/// Lists the levels that occur, as far as they fit.
 pub(super) fn legend(total: &Counts, cells: usize) -> Row {
     let mut row = Row::default();
     for (rank, lines) in total.iter().enumerate().filter(|(_, lines)| **lines > 0) {
-        let item = Row::of(if row.width() == 0 { "" } else { "  " }, PLAIN)
-            .with(LEVELS[rank], level_style(rank))
-            .with(&format!(" {}", number(*lines)), PLAIN);
+        let gap = if row.width() == 0 { "" } else { "  " };
+        let item =
+            Row::of(gap, PLAIN).with(LEVELS[rank], LEVEL_STYLES[rank]).with(&format!(" {}", number(*lines)), PLAIN);
+
         if row.width() + item.width() > cells {
             break;
         }
@@ -108,12 +158,8 @@ pub(super) fn legend(total: &Counts, cells: usize) -> Row {
     row
 }
 
-/// `brush` has the start times of two bars.
-pub(super) fn histogram(log: &Log, brush: Option<(i64, i64)>, width: usize) -> Row {
-    let chart = Chart::of(log, width);
-    let is_chosen =
-        |bar| brush.is_some_and(|(a, b)| chart.start_of(bar + 1) > a.min(b) && chart.start_of(bar) <= a.max(b));
-    let bars = chart.row(|counts| counts.iter().sum(), is_chosen);
-    let legend = legend(&log.total, width.saturating_sub(bars.width() + 2));
+pub(super) fn histogram(log: &Log, brush: Option<Brush>, width: usize) -> Row {
+    let bars = Chart::of(log, width).row(lines_of, brush);
+    let legend = legend(&log.statistics.total, width.saturating_sub(bars.width() + 2));
     bars.beside(legend, width)
 }

@@ -1,6 +1,7 @@
 //! The rows of log lines. Only those on the screen are laid out.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
 use tailwater_capture::text::{count, number};
@@ -8,21 +9,43 @@ use tailwater_terminal::render::source_name;
 use tailwater_terminal::style::SourceColour;
 
 use super::row::{BOLD, DIM, PLAIN, Row, coloured};
-use super::{Clock, Settings, level_style};
-use crate::backend::now;
-use crate::fields::{self, LEVEL_NAMES, MESSAGE_NAMES, TIME_NAMES, fields_of, is_among};
-use crate::line::{Line, MILLISECOND, SECOND};
-use crate::log::Log;
+use super::{Clock, LEVEL_STYLES, Settings};
+use crate::fields::{self, LEVEL_NAMES, MESSAGE_NAMES, Parsed, TIME_NAMES, fields_of, is_among};
+use crate::line::{Line, Place};
+use crate::log::{Alignment, Log};
+use crate::time::{SECOND, now, round_down};
 
-/// The display limits of a closed line and of an opened one.
+/// The display limit of a closed line.
 const MAX_SHOWN_BYTES: usize = 16 << 10;
+/// The display limit of an opened line.
 const MAX_OPENED_BYTES: usize = 256 << 10;
+const MIN_SOURCE_CELLS: usize = 4;
 const MAX_SOURCE_CELLS: usize = 16;
 const COLUMN_CELLS: usize = 12;
+const MAX_COLUMN_BYTES: usize = 200;
 /// The lines around the view whose sources decide the width of that column.
 const SAMPLE_LINES: usize = 500;
+/// The lines of a closed entry that are always shown.
+const LEADING_LINES: usize = 2;
+/// The rows of a closed entry up to which it also shows the lines that match the search.
+const MAX_HIT_ROWS: usize = 8;
+const LOSS: Style = coloured(AnsiColor::Red).bold();
 
-pub(super) struct Layout<'a> {
+// The widths from which a screen shows these parts.
+const WHOLE_SOURCE_WIDTH: usize = 80;
+const MILLISECONDS_WIDTH: usize = 60;
+const WHOLE_LEVEL_WIDTH: usize = 50;
+const TIME_AND_SOURCE_WIDTH: usize = 30;
+
+/// The rows of one screen.
+struct Frame {
+    rows: Vec<Row>,
+    /// The index of the first line that is whole among the rows.
+    first: usize,
+    last: usize,
+}
+
+struct Layout<'a> {
     log: &'a Log,
     settings: &'a Settings,
     width: usize,
@@ -30,189 +53,104 @@ pub(super) struct Layout<'a> {
     source_cells: usize,
 }
 
-fn rule(text: &str, style: Style) -> Row {
-    Row::of(&format!("─── {text} ───"), style)
-}
+/// Draws the lines, and records in the view which ones are visible.
+pub(super) fn draw(log: &mut Log, settings: &Settings, width: usize, height: usize) -> Vec<Row> {
+    let frame = Layout::new(log, settings, width, height).frame();
+    log.viewport.reveal = None;
+    let Some(frame) = frame else { return Vec::new() };
 
-fn short_length(nanos: i64) -> String {
-    match nanos.max(0) / SECOND {
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ ..7200 => format!("{} min", seconds / 60),
-        seconds @ ..172_800 => format!("{} h", seconds / 3600),
-        seconds => format!("{} d", seconds / 86_400),
-    }
+    let lines = &log.window.lines;
+    log.viewport.set_visible(lines[frame.first].place(), lines[frame.last].place());
+    frame.rows
 }
 
 impl<'a> Layout<'a> {
     fn new(log: &'a Log, settings: &'a Settings, width: usize, height: usize) -> Self {
         let lines = &log.window.lines;
-        let eye = log.hold.and_then(|hold| log.window.index_of(hold.bottom)).map_or(lines.len(), |index| index + 1);
-        let mut sample: Vec<_> = lines.range(eye.saturating_sub(SAMPLE_LINES)..eye).map(|line| &line.labels).collect();
+        let anchor = log.viewport.anchor().and_then(|anchor| log.window.index_of(anchor));
+        let end = anchor.map_or(lines.len(), |index| index + 1);
+
+        let mut sample: Vec<_> = lines.range(end.saturating_sub(SAMPLE_LINES)..end).map(|line| &line.labels).collect();
         sample.sort_by_key(|labels| labels.address());
         sample.dedup_by_key(|labels| labels.address());
         let longest = sample.into_iter().map(|labels| Row::of(&source_name(labels), PLAIN).width()).max().unwrap_or(0);
-        Self {
-            log,
-            settings,
-            width,
-            height,
-            source_cells: longest.clamp(4, if width < 80 { 4 } else { MAX_SOURCE_CELLS }),
-        }
+
+        let max_cells = if width < WHOLE_SOURCE_WIDTH { MIN_SOURCE_CELLS } else { MAX_SOURCE_CELLS };
+        Self { log, settings, width, height, source_cells: longest.clamp(MIN_SOURCE_CELLS, max_cells) }
     }
 
-    fn time(&self, index: usize) -> String {
+    /// Lays out the screen. A view that was paused before its first line has none.
+    fn frame(&self) -> Option<Frame> {
+        let window = &self.log.window;
+        let end = match self.log.viewport.anchor() {
+            Some(anchor) => window.lines.partition_point(|line| line.place() <= anchor),
+            None => window.lines.len(),
+        };
+        let Some(reveal) = self.log.viewport.reveal else { return Some(self.frame_until(end.checked_sub(1)?)) };
+        let target = window.index_of(reveal.place)?;
+
+        let frame = self.frame_until(end.checked_sub(1).unwrap_or(target));
+        let is_visible = end > 0 && (frame.first..=frame.last).contains(&target);
+        if is_visible && frame.rows.len() >= self.height {
+            return Some(frame);
+        }
+
+        let last = match reveal.alignment {
+            Alignment::Centre => self.fill_from(target, self.height.div_ceil(2)),
+            Alignment::NearestEdge if target < frame.first => self.fill_from(target, self.height),
+            Alignment::NearestEdge => frame.last.max(target),
+        };
+        let frame = self.frame_until(last);
+
+        // Near the first line, later lines fill the screen. A replay must not show them yet.
+        if frame.rows.len() < self.height && self.log.replay.is_none() {
+            return Some(self.frame_until(last.max(self.fill_from(frame.first, self.height))));
+        }
+        Some(frame)
+    }
+
+    /// Lays out the screen that ends with this line.
+    fn frame_until(&self, last: usize) -> Frame {
         let lines = &self.log.window.lines;
-        let after = |earlier: usize| {
-            format!(
-                "{:>12}",
-                format!("+{:.3} s", lines[index].time.saturating_sub(lines[earlier].time) as f64 / SECOND as f64)
-            )
-        };
-        let time = lines[index].time;
-        match self.settings.clock {
-            Clock::Local if self.log.followed_id().is_some() && !self.log.window.has_older => after(0),
-            Clock::SinceLast => after(index.saturating_sub(1)),
-            Clock::Ago => format!("{:>12}", short_length(now().saturating_sub(time)) + " ago"),
-            _ if self.width < 60 => self.settings.format(time, "%T"),
-            _ => format!("{}.{:03}", self.settings.format(time, "%T"), time.rem_euclid(SECOND) / MILLISECOND),
+        // The rows are collected from the bottom up.
+        let mut rows = Vec::new();
+
+        // A loss after the last line must not wait for another line.
+        if last + 1 == lines.len() && !self.log.window.has_newer {
+            rows.extend(self.log.losses.range(lines[last].time..).rev().map(|(_, text)| rule(text, LOSS)));
         }
-    }
 
-    /// The columns before the text.
-    fn head(&self, index: usize) -> Row {
-        let line = &self.log.window.lines[index];
-        if self.width < 30 {
-            return Row::of(&line.level_word(), level_style(line.rank.into()))
-                .fitted(5)
-                .wrapped(0)
-                .swap_remove(0)
-                .with(" ", PLAIN)
-                .cut(3);
-        }
-        let (name, word) = (source_name(&line.labels), line.level_word());
-        let word = if self.width < 50 { format!("{word:1.1}") } else { format!("{word:5}") };
-        let source: String = if self.width < 80 { name.chars().take(4).collect() } else { name.clone() };
-        let mut head = Row::of(&self.time(index), DIM)
-            .with(" ", PLAIN)
-            .with(&word, level_style(line.rank.into()))
-            .with(" ", PLAIN);
-        head = head
-            .then(Row::of(&source, coloured(SourceColour::of(&name).0)).fitted(self.source_cells))
-            .with("  ", PLAIN);
-        let fields = if self.settings.columns.is_empty() { Vec::new() } else { fields_of(line) };
-        for column in &self.settings.columns {
-            let value = fields.iter().find(|(name, _)| name == column).map_or("", |(_, value)| value);
-            head = head
-                .then(Row::of(&value[..value.floor_char_boundary(200)], coloured(AnsiColor::Cyan)).fitted(COLUMN_CELLS))
-                .with(" ", PLAIN);
-        }
-        head
-    }
-
-    /// JSON and logfmt with the message first, and without the fields that have columns.
-    fn laid_out(&self, text: &str) -> Option<Row> {
-        let (mut fields, is_whole) = self.settings.lays_out.then(|| fields::parse(text))?;
-        let message = fields.iter().position(|(name, _)| is_among(name, &MESSAGE_NAMES)).map(|at| fields.remove(at).1);
-        fields.retain(|(name, _)| !is_among(name, &LEVEL_NAMES) && !is_among(name, &TIME_NAMES));
-        let field = |row: Row, (name, value): &fields::Field| {
-            let gap = if row.width() == 0 { "" } else { "  " };
-            row.with(&format!("{gap}{name}="), DIM).with(value, PLAIN)
-        };
-        (is_whole && (message.is_some() || !fields.is_empty()))
-            .then(|| fields.iter().fold(Row::of(&message.unwrap_or_default(), PLAIN), field))
-    }
-
-    fn text_rows(&self, text: &str, cells: usize, is_opened: bool) -> Vec<Row> {
-        let Settings { wraps, scroll, .. } = *self.settings;
-        let most = if is_opened {
-            MAX_OPENED_BYTES
-        } else if wraps {
-            MAX_SHOWN_BYTES
-        } else {
-            (8 * (scroll + cells) + 200).min(MAX_SHOWN_BYTES)
-        };
-        let shown = &text[..text.floor_char_boundary(most)];
-        let row = (!is_opened)
-            .then(|| self.laid_out(&text[..text.floor_char_boundary(MAX_SHOWN_BYTES)]))
-            .flatten()
-            .unwrap_or_else(|| Row::of(shown, PLAIN));
-        let row = if shown.len() < text.len() {
-            row.with(&format!(" … {} more", count((text.len() - shown.len()) as u64, "byte")), DIM)
-        } else {
-            row
-        };
-        let row = row.highlighted(self.log.search.as_ref().map(|search| &search.regex));
-        if wraps || is_opened { row.wrapped(cells) } else { vec![row.scrolled(scroll).cut(cells)] }
-    }
-
-    fn details(&self, line: &Line) -> Vec<Row> {
-        let fields = fields_of(line);
-        let cells = fields.iter().map(|(name, _)| name.len()).max().unwrap_or(0).clamp(4, (self.width / 3).max(4));
-        let time = ("time".to_owned(), self.settings.format(line.time, "%F %T%.9f %:z"));
-        let field = |(name, value): &fields::Field| {
-            let parts = Row::of(&value[..value.floor_char_boundary(MAX_SHOWN_BYTES)], PLAIN)
-                .wrapped(self.width.saturating_sub(cells + 6));
-            let names = std::iter::once(name.clone()).chain(std::iter::repeat(String::new()));
-            parts.into_iter().zip(names).map(move |(part, name)| {
-                Row::of("    ", PLAIN).then(Row::of(&name, DIM).fitted(cells)).with("  ", PLAIN).then(part)
-            })
-        };
-        [time].iter().chain(&fields).flat_map(field).collect()
-    }
-
-    /// The rows that stand before an entry.
-    fn notes(&self, index: usize) -> Vec<Row> {
-        let (log, time) = (self.log, self.log.window.lines[index].time);
-        let Some(before) = index.checked_sub(1).map(|before| log.window.lines[before].time) else { return Vec::new() };
-        let mut rows: Vec<_> =
-            log.notes.range(before..time).map(|(_, text)| rule(text, coloured(AnsiColor::Red).bold())).collect();
-        rows.extend(log.paused_at.filter(|at| (before..time).contains(at)).map(|_| rule("you paused here", DIM)));
-        let day = self.settings.format(time, "%-d %B %Y");
-        rows.extend((day != self.settings.format(before, "%-d %B %Y")).then(|| rule(&format!("new day, {day}"), BOLD)));
-        rows
-    }
-
-    fn entry(&self, entry: Range<usize>) -> Vec<Row> {
-        let (log, lines) = (self.log, &self.log.window.lines);
-        let has = |place: Option<_>| {
-            place.is_some_and(|place| (lines[entry.start].place()..=lines[entry.end - 1].place()).contains(&place))
-        };
-        let (is_opened, mut head) = (has(log.opened), self.head(entry.start));
-        if has(log.hold.and_then(|hold| hold.cursor))
-            || (log.selected.is_some() && log.selection().contains(&entry.start))
+        let mut first = last;
+        let mut next = Some(last);
+        while let Some(index) = next
+            && rows.len() < self.height
         {
-            head = head.reversed();
-        }
-        let (indent, cells) = (" ".repeat(head.width()), self.width.saturating_sub(head.width()));
-        let parts =
-            lines.range(entry.clone()).flat_map(|line| line.text.lines().chain(line.text.is_empty().then_some("")));
-        let is_hit = |part: &str| log.search.as_ref().is_some_and(|search| search.regex.is_match(part));
-        let (mut rows, mut hidden) = (Vec::new(), 0);
-        for (number, part) in parts.enumerate() {
-            if is_opened || number < 2 || (rows.len() < 8 && is_hit(part)) {
-                rows.extend(self.text_rows(part, cells, is_opened));
-            } else {
-                hidden += 1;
+            let entry = self.log.entry_of(index);
+            let mut entry_rows = self.entry(entry.clone());
+            if rows.is_empty() && self.height < 3 {
+                entry_rows.truncate(1);
             }
+            for mut row in entry_rows.into_iter().rev() {
+                row.place = Some(lines[entry.start].place());
+                rows.push(row);
+            }
+
+            if rows.len() <= self.height {
+                first = entry.start;
+            }
+            next = entry.start.checked_sub(1);
         }
-        if !is_opened && rows.len() > self.height.max(2) - 1 {
-            hidden += rows.drain(self.height.max(3) - 2..).len();
-        }
-        rows.extend((hidden > 0).then(|| Row::of(&format!("… {} more, Enter opens", number(hidden as u64)), DIM)));
-        let heads = std::iter::once(head).chain(std::iter::repeat_with(|| Row::of(&indent, PLAIN)));
-        let mut rows: Vec<_> = heads.zip(rows).map(|(head, row)| head.then(row)).collect();
-        if is_opened {
-            rows.extend(self.details(&lines[entry.start]));
-            let scroll = log.hold.map_or(0, |hold| hold.entry_scroll).min(rows.len().saturating_sub(self.height));
-            return rows.into_iter().skip(scroll).take(self.height).collect();
-        }
-        self.notes(entry.start).into_iter().chain(rows).collect()
+
+        rows.truncate(self.height);
+        rows.reverse();
+        Frame { rows, first, last }
     }
 
-    /// The last line that fits if the entry of `first` is followed by this many rows.
+    /// Returns the last line that fits if this many rows begin with the entry of `first`.
     fn fill_from(&self, first: usize, rows: usize) -> usize {
         let mut entry = self.log.entry_of(first);
         let mut used = self.entry(entry.clone()).len();
+
         while entry.end < self.log.window.lines.len() {
             let next = self.log.entry_of(entry.end);
             used += self.entry(next.clone()).len();
@@ -224,55 +162,219 @@ impl<'a> Layout<'a> {
         entry.end - 1
     }
 
-    /// The rows that end with this line, and the first line that is whole among them.
-    fn rows_until(&self, last: usize) -> (Vec<Row>, usize) {
-        let (mut rows, mut next, mut first) = (Vec::new(), Some(last), last);
+    fn entry(&self, entry: Range<usize>) -> Vec<Row> {
+        let viewport = &self.log.viewport;
         let lines = &self.log.window.lines;
-        // A loss after the last line must not wait for another line.
-        let after =
-            self.log.notes.range(lines[last].time..).filter(|_| last + 1 == lines.len() && !self.log.window.has_newer);
-        rows.extend(after.rev().map(|(_, text)| rule(text, coloured(AnsiColor::Red).bold())));
-        while let Some(entry) = next.filter(|_| rows.len() < self.height).map(|index| self.log.entry_of(index)) {
-            let mut own = self.entry(entry.clone());
-            own.truncate(if rows.is_empty() && self.height < 3 { 1 } else { usize::MAX });
-            own.iter_mut().for_each(|row| row.place = Some(lines[entry.start].place()));
-            rows.extend(own.into_iter().rev());
-            first = if rows.len() <= self.height { entry.start } else { first };
-            next = entry.start.checked_sub(1);
+        let places = lines[entry.start].place()..=lines[entry.end - 1].place();
+        let has = |place: Option<Place>| place.is_some_and(|place| places.contains(&place));
+        let is_opened = has(viewport.opened);
+        let is_selected = viewport.selected.is_some() && self.log.selection().contains(&entry.start);
+
+        let mut head = self.head(entry.start);
+        if has(viewport.cursor()) || is_selected {
+            head = head.reversed();
         }
-        rows.truncate(self.height);
-        rows.reverse();
-        (rows, first)
+        let indent = Row::of(&" ".repeat(head.width()), PLAIN);
+        let cells = self.width.saturating_sub(head.width());
+
+        let mut rows = Vec::new();
+        for text in self.entry_text(entry.clone(), cells, is_opened) {
+            let left = if rows.is_empty() { &head } else { &indent };
+            rows.push(left.clone().then(text));
+        }
+
+        if is_opened {
+            rows.extend(self.details(&lines[entry.start]));
+            let max_scroll = rows.len().saturating_sub(self.height);
+            let scroll = viewport.paused.map_or(0, |paused| paused.entry_scroll).min(max_scroll);
+            return rows.into_iter().skip(scroll).take(self.height).collect();
+        }
+
+        let mut with_rules = self.rules_before(entry.start);
+        with_rules.extend(rows);
+        with_rules
+    }
+
+    /// Lays out the text of an entry. A closed one shows its first lines and those with a match.
+    fn entry_text(&self, entry: Range<usize>, cells: usize, is_opened: bool) -> Vec<Row> {
+        let lines = self.log.window.lines.range(entry);
+        // An empty line has one part too.
+        let parts = lines.flat_map(|line| line.text.lines().chain(line.text.is_empty().then_some("")));
+        let is_hit = |part: &str| self.log.search.as_ref().is_some_and(|search| search.regex.is_match(part));
+
+        let mut rows = Vec::new();
+        let mut hidden = 0;
+        for (index, part) in parts.enumerate() {
+            if is_opened || index < LEADING_LINES || (rows.len() < MAX_HIT_ROWS && is_hit(part)) {
+                rows.extend(self.text_rows(part, cells, is_opened));
+            } else {
+                hidden += 1;
+            }
+        }
+
+        if !is_opened && rows.len() > self.height.max(2) - 1 {
+            let kept = self.height.max(3) - 2;
+            hidden += rows.len() - kept;
+            rows.truncate(kept);
+        }
+        if hidden > 0 {
+            rows.push(Row::of(&format!("… {} more, Enter opens", number(hidden as u64)), DIM));
+        }
+        rows
+    }
+
+    fn text_rows(&self, text: &str, cells: usize, is_opened: bool) -> Vec<Row> {
+        let Settings { wraps, lays_out, scroll, .. } = *self.settings;
+        let max_bytes = if is_opened {
+            MAX_OPENED_BYTES
+        } else if wraps {
+            MAX_SHOWN_BYTES
+        } else {
+            // One row needs only the start of a line, even with wide signs and colour codes.
+            (8 * (scroll + cells) + 200).min(MAX_SHOWN_BYTES)
+        };
+        let shown = prefix(text, max_bytes);
+
+        let as_fields = if lays_out && !is_opened { laid_out(prefix(text, MAX_SHOWN_BYTES)) } else { None };
+        let mut row = as_fields.unwrap_or_else(|| Row::of(shown, PLAIN));
+        if shown.len() < text.len() {
+            row = row.with(&format!(" … {} more", count((text.len() - shown.len()) as u64, "byte")), DIM);
+        }
+        if let Some(search) = &self.log.search {
+            row = row.highlighted(&search.regex);
+        }
+
+        if wraps || is_opened { row.wrapped(cells) } else { vec![row.scrolled(scroll).cut(cells)] }
+    }
+
+    /// Lays out the columns before the text.
+    fn head(&self, index: usize) -> Row {
+        let line = &self.log.window.lines[index];
+        let level = line.level_word();
+        let level_style = LEVEL_STYLES[line.rank()];
+        if self.width < TIME_AND_SOURCE_WIDTH {
+            let initials = format!("{level:.2}");
+            return Row::of(&initials, level_style).fitted(2).with(" ", PLAIN);
+        }
+
+        let level = if self.width < WHOLE_LEVEL_WIDTH { format!("{level:1.1}") } else { format!("{level:5}") };
+        let mut source = source_name(&line.labels);
+        let source_style = coloured(SourceColour::of(&source).0);
+        if self.width < WHOLE_SOURCE_WIDTH {
+            source = source.chars().take(MIN_SOURCE_CELLS).collect();
+        }
+
+        let time_and_level =
+            Row::of(&self.time(index), DIM).with(" ", PLAIN).with(&level, level_style).with(" ", PLAIN);
+        let source = Row::of(&source, source_style).fitted(self.source_cells);
+        time_and_level.then(source).with("  ", PLAIN).then(self.columns(line))
+    }
+
+    fn time(&self, index: usize) -> String {
+        let lines = &self.log.window.lines;
+        let time = lines[index].time;
+        let after = |earlier: usize| {
+            let text = format!("+{:.3} s", time.since(lines[earlier].time).as_secs_f64());
+            format!("{text:>12}")
+        };
+
+        match self.settings.clock {
+            Clock::Local if self.log.followed_id().is_some() && !self.log.window.has_older => after(0),
+            Clock::SinceLast => after(index.saturating_sub(1)),
+            Clock::Ago => format!("{:>12}", short_length(now().since(time)) + " ago"),
+            _ if self.width < MILLISECONDS_WIDTH => self.settings.format(time, "%T"),
+            _ => {
+                let milliseconds = time.since(round_down(time, SECOND)).as_millis();
+                format!("{}.{milliseconds:03}", self.settings.format(time, "%T"))
+            }
+        }
+    }
+
+    /// Lays out the fields that the user has given a column.
+    fn columns(&self, line: &Line) -> Row {
+        let mut row = Row::default();
+        if self.settings.columns.is_empty() {
+            return row;
+        }
+
+        let fields = fields_of(line);
+        for column in &self.settings.columns {
+            let value = fields.iter().find(|(name, _)| name == column).map_or("", |(_, value)| value);
+            let cell = Row::of(prefix(value, MAX_COLUMN_BYTES), coloured(AnsiColor::Cyan)).fitted(COLUMN_CELLS);
+            row = row.then(cell).with(" ", PLAIN);
+        }
+        row
+    }
+
+    /// Lists the time and the fields of an opened line.
+    fn details(&self, line: &Line) -> Vec<Row> {
+        let mut fields = fields_of(line);
+        fields.insert(0, ("time".to_owned(), self.settings.format(line.time, "%F %T%.9f %:z")));
+        let longest_name = fields.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
+        let name_cells = longest_name.min((self.width / 3).max(4));
+        let value_cells = self.width.saturating_sub(name_cells + 6);
+
+        let mut rows = Vec::new();
+        for (name, value) in &fields {
+            let parts = Row::of(prefix(value, MAX_SHOWN_BYTES), PLAIN).wrapped(value_cells);
+            for (index, part) in parts.into_iter().enumerate() {
+                let name = Row::of(if index == 0 { name } else { "" }, DIM).fitted(name_cells);
+                rows.push(Row::of("    ", PLAIN).then(name).with("  ", PLAIN).then(part));
+            }
+        }
+        rows
+    }
+
+    /// Returns the rows that mark losses, a pause or a new day before an entry.
+    fn rules_before(&self, index: usize) -> Vec<Row> {
+        let lines = &self.log.window.lines;
+        let Some(previous) = index.checked_sub(1) else { return Vec::new() };
+        let between = lines[previous].time..lines[index].time;
+
+        let mut rows: Vec<_> = self.log.losses.range(between.clone()).map(|(_, text)| rule(text, LOSS)).collect();
+        if self.log.viewport.paused_at.is_some_and(|time| between.contains(&time)) {
+            rows.push(rule("you paused here", DIM));
+        }
+
+        let day = self.settings.format(between.end, "%-d %B %Y");
+        if day != self.settings.format(between.start, "%-d %B %Y") {
+            rows.push(rule(&format!("new day, {day}"), BOLD));
+        }
+        rows
     }
 }
 
-/// Draws the lines, and records in the view which ones are visible.
-pub(super) fn draw(log: &mut Log, settings: &Settings, width: usize, height: usize) -> Vec<Row> {
-    let reveal = log.reveal.take();
-    let (layout, window) = (Layout::new(log, settings, width, height), &log.window);
-    // A view that was paused before its first line stays empty.
-    let held = log.hold.map(|hold| window.lines.partition_point(|line| line.place() <= hold.bottom));
-    let target = reveal.and_then(|(place, is_centred)| Some((window.index_of(place)?, is_centred)));
-    let Some(mut last) = held.unwrap_or(window.lines.len()).checked_sub(1).or(target.map(|(index, _)| index)) else {
-        return Vec::new();
-    };
-    let (mut rows, mut first) = layout.rows_until(last);
-    if let Some((index, is_centred)) =
-        target.filter(|(index, _)| !(first..=last).contains(index) || rows.len() < height || held == Some(0))
-    {
-        last = if is_centred || index < first {
-            layout.fill_from(index, if is_centred { height.div_ceil(2) } else { height })
-        } else {
-            last.max(index)
-        };
-        (rows, first) = layout.rows_until(last);
-        if rows.len() < height && log.replay.is_none() {
-            last = last.max(layout.fill_from(first, height));
-            (rows, first) = layout.rows_until(last);
-        }
+/// Lays out JSON or logfmt with the message first, and without level and time, which have columns.
+fn laid_out(text: &str) -> Option<Row> {
+    let Parsed { mut fields, is_whole } = fields::parse(text);
+    let message_index = fields.iter().position(|(name, _)| is_among(name, &MESSAGE_NAMES));
+    let message = message_index.map(|index| fields.remove(index).1);
+    fields.retain(|(name, _)| !is_among(name, &LEVEL_NAMES) && !is_among(name, &TIME_NAMES));
+    if !is_whole || (message.is_none() && fields.is_empty()) {
+        return None;
     }
-    let (first, last) = (window.lines[first].place(), window.lines[last].place());
-    log.visible = Some((first, last));
-    log.hold.iter_mut().for_each(|hold| hold.bottom = last);
-    rows
+
+    let mut row = Row::of(&message.unwrap_or_default(), PLAIN);
+    for (name, value) in &fields {
+        let gap = if row.width() == 0 { "" } else { "  " };
+        row = row.with(&format!("{gap}{name}="), DIM).with(value, PLAIN);
+    }
+    Some(row)
+}
+
+fn prefix(text: &str, max_bytes: usize) -> &str {
+    &text[..text.floor_char_boundary(max_bytes)]
+}
+
+fn rule(text: &str, style: Style) -> Row {
+    Row::of(&format!("─── {text} ───"), style)
+}
+
+fn short_length(length: Duration) -> String {
+    match length.as_secs() {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7200 => format!("{} min", seconds / 60),
+        seconds @ ..172_800 => format!("{} h", seconds / 3600),
+        seconds => format!("{} d", seconds / 86_400),
+    }
 }

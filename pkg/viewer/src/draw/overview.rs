@@ -3,14 +3,103 @@
 use tailwater_capture::text::{count, number};
 
 use super::chart::{Chart, legend};
+use super::dialog::marks;
 use super::row::{BOLD, DIM, PLAIN, Row};
-use super::{Settings, length_text, level_style};
-use crate::backend::errors_of;
+use super::{LEVEL_STYLES, Settings, length_text};
+use crate::counts::{errors_of, lines_of};
 use crate::fields::strip_colours;
 use crate::line::ERROR;
-use crate::overview::{Overview, Summary};
+use crate::overview::{Overview, Service, Summary};
 
 const MAX_NAME_CELLS: usize = 24;
+const CURVE_CELLS: usize = 10;
+const NO_LOGS: [&str; 5] = [
+    "",
+    "No logs have arrived yet in this range. t goes to an earlier time, such as -24h.",
+    "",
+    "  tailwater push --label app=shop FILE",
+    "  Promtail, Alloy and Vector push to /loki/api/v1/push",
+];
+
+pub(super) fn draw(overview: &Overview, settings: &Settings, width: usize, height: usize) -> Vec<Row> {
+    let range = match overview.route.from {
+        Some(from) => settings.range(from, overview.route.to),
+        None => format!("last {}", length_text(overview.since())),
+    };
+    let mut rows = vec![Row::of("Tailwater", BOLD).beside(Row::of(&range, DIM), width)];
+
+    let Some(summary) = &overview.summary else { return rows };
+    if summary.services.is_empty() {
+        rows.extend(NO_LOGS.into_iter().flat_map(|text| Row::of(text, PLAIN).wrapped(width)));
+        return rows;
+    }
+
+    let cursor = overview.cursor();
+    let mut error_rows = errors(summary, cursor.is_none(), settings, width);
+    error_rows.truncate((height / 3).max(1));
+    rows.extend(error_rows);
+
+    let widest_name = summary.services.iter().map(|service| Row::of(&service.name, PLAIN).width()).max().unwrap_or(0);
+    let name_cells = widest_name.max(summary.label.len()).min(MAX_NAME_CELLS).min(width / 3);
+    let label = Row::of(&summary.label, DIM).fitted(name_cells);
+    rows.push(Row::of("   ", PLAIN).then(label).with("  errors/min  lines/s", DIM));
+
+    // On a low screen, the first rows make room for one service.
+    let excess = (rows.len() + 1).saturating_sub(height).min(rows.len());
+    rows.drain(..excess);
+
+    let room = height - rows.len();
+    let first = (cursor.unwrap_or(0) + 1).saturating_sub(room);
+    for (index, service) in summary.services.iter().enumerate().skip(first).take(room) {
+        let is_chosen = cursor == Some(index);
+        let marks = marks(is_chosen, overview.collected.contains(&service.name));
+        let name = Row::of(&service.name, if is_chosen { BOLD.invert() } else { PLAIN }).fitted(name_cells);
+        rows.push(marks.then(name).then(figures(service, summary, width)));
+    }
+    rows
+}
+
+fn errors(summary: &Summary, is_chosen: bool, settings: &Settings, width: usize) -> Vec<Row> {
+    let mut rows = Vec::new();
+
+    let errors = errors_of(&summary.total);
+    if errors == 0 {
+        rows.push(Row::of("  No errors", BOLD));
+    } else {
+        let cursor = if is_chosen { "> " } else { "  " };
+        let head = Row::of(cursor, BOLD).with(&count(errors, "error"), LEVEL_STYLES[ERROR]);
+        let curve = Chart::new(&summary.steps, summary.range, summary.step, width / 4).row(errors_of, None);
+        let since = match &summary.rise {
+            Some(rise) => format!("since {}, first in {}", settings.format(rise.time, "%T"), rise.service),
+            None => String::new(),
+        };
+        rows.push(head.with("  ", PLAIN).then(curve).with("  ", PLAIN).with(&since, PLAIN));
+
+        for (shape, lines) in &summary.shapes {
+            rows.push(Row::of(&format!("{:>7}  ", number(*lines)), DIM).with(shape, PLAIN));
+        }
+    }
+
+    let lines = Row::of(&format!("  {}   ", count(lines_of(&summary.total), "line")), PLAIN);
+    let legend = legend(&summary.total, width.saturating_sub(lines.width()));
+    rows.push(lines.then(legend));
+    rows.push(Row::default());
+    rows
+}
+
+/// Draws the rates of a service, its curve and its newest line.
+fn figures(service: &Service, summary: &Summary, width: usize) -> Row {
+    let error_style = if service.errors_per_minute > 0.0 { LEVEL_STYLES[ERROR] } else { DIM };
+    let rates = Row::of(&format!("{:>12}", rate(service.errors_per_minute)), error_style)
+        .with(&format!("{:>9}  ", rate(service.lines_per_second)), PLAIN);
+
+    let chart = Chart::of_whole_bars(&service.steps, summary.range, summary.step, CURVE_CELLS);
+    let curve = chart.row(lines_of, None).fitted(CURVE_CELLS);
+
+    let text = service.newest.as_ref().map_or("", |line| &line.text);
+    let text = strip_colours(&text[..text.floor_char_boundary(4 * width)]);
+    rates.then(curve).with("  ", PLAIN).with(text.lines().next().unwrap_or_default(), DIM)
+}
 
 fn rate(value: f64) -> String {
     match value {
@@ -18,83 +107,4 @@ fn rate(value: f64) -> String {
         ..100.0 => format!("{:.1}", value.max(0.1)),
         _ => number(value.round() as u64),
     }
-}
-
-fn errors(summary: &Summary, is_chosen: bool, settings: &Settings, width: usize) -> Vec<Row> {
-    let errors = errors_of(&summary.total);
-    let mut rows = vec![Row::of("  No errors", BOLD)];
-    if errors > 0 {
-        let head = Row::of(if is_chosen { "> " } else { "  " }, BOLD).with(&count(errors, "error"), level_style(ERROR));
-        let curve = Chart::new(&summary.steps, summary.range, summary.step, width / 4).row(errors_of, |_| false);
-        let since = summary
-            .rise
-            .as_ref()
-            .map(|(time, name)| format!("since {}, first in {name}", settings.format(*time, "%T")));
-        rows[0] = head.with("  ", PLAIN).then(curve).with("  ", PLAIN).with(&since.unwrap_or_default(), PLAIN);
-        rows.extend(
-            summary
-                .shapes
-                .iter()
-                .map(|(shape, lines)| Row::of(&format!("{:>7}  ", number(*lines)), DIM).with(shape, PLAIN)),
-        );
-    }
-    let lines = Row::of(&format!("  {}   ", count(summary.total.iter().sum(), "line")), PLAIN);
-    let cells = width.saturating_sub(lines.width());
-    rows.extend([lines.then(legend(&summary.total, cells)), Row::default()]);
-    rows
-}
-
-pub(super) fn draw(overview: &Overview, settings: &Settings, width: usize, height: usize) -> Vec<Row> {
-    let range = overview.route.from.map_or_else(
-        || format!("last {}", length_text(overview.since())),
-        |from| settings.range(from, overview.route.to),
-    );
-    let mut rows = vec![Row::of("Tailwater", BOLD).beside(Row::of(&range, DIM), width)];
-    let Some(summary) = &overview.summary else { return rows };
-    if summary.services.is_empty() {
-        let texts = [
-            "",
-            "No logs have arrived yet in this range. t goes to an earlier time, such as -24h.",
-            "",
-            "  tailwater push --label app=shop FILE",
-            "  Promtail, Alloy and Vector push to /loki/api/v1/push",
-        ];
-        rows.extend(texts.into_iter().flat_map(|text| Row::of(text, PLAIN).wrapped(width)));
-        return rows;
-    }
-    rows.extend(errors(summary, overview.cursor().is_none(), settings, width).into_iter().take((height / 3).max(1)));
-    let names =
-        summary.services.iter().map(|service| Row::of(&service.name, PLAIN).width()).chain([summary.label.len()]);
-    let cells = names.max().unwrap_or(0).min(MAX_NAME_CELLS).min(width / 3);
-    rows.push(
-        Row::of("   ", PLAIN).then(Row::of(&summary.label, DIM).fitted(cells)).with("  errors/min  lines/s", DIM),
-    );
-    rows.drain(..(rows.len() + 1).saturating_sub(height).min(rows.len()));
-    let room = height - rows.len();
-    let first = (overview.cursor().unwrap_or(0) + 1).saturating_sub(room);
-    for (row, service) in summary.services.iter().enumerate().skip(first).take(room) {
-        let marks = [(overview.cursor() == Some(row), '>'), (overview.collected.contains(&service.name), '+')]
-            .map(|(is_set, mark)| if is_set { mark } else { ' ' });
-        let name =
-            Row::of(&service.name, if overview.cursor() == Some(row) { BOLD.invert() } else { PLAIN }).fitted(cells);
-        let curve = Chart::of_whole_bars(&service.steps, summary.range, summary.step, 10)
-            .row(|counts| counts.iter().sum(), |_| false);
-        let newest = service
-            .newest
-            .as_ref()
-            .map(|line| strip_colours(&line.text[..line.text.floor_char_boundary(4 * width)]))
-            .unwrap_or_default();
-        let row = Row::of(&format!("{} ", String::from_iter(marks)), BOLD).then(name);
-        let row = row.with(
-            &format!("{:>12}", rate(service.errors_per_minute)),
-            if service.errors_per_minute > 0.0 { level_style(ERROR) } else { DIM },
-        );
-        rows.push(
-            row.with(&format!("{:>9}  ", rate(service.lines_per_second)), PLAIN)
-                .then(curve.fitted(10))
-                .with("  ", PLAIN)
-                .with(newest.lines().next().unwrap_or_default(), DIM),
-        );
-    }
-    rows
 }

@@ -15,6 +15,8 @@ pub(super) const PLAIN: Style = Style::new();
 pub(super) const BOLD: Style = Style::new().bold();
 pub(super) const DIM: Style = Style::new().dimmed();
 pub(super) const REVERSE: Style = Style::new().invert();
+const RESET: &str = "\x1b[m";
+const JOINER: char = '\u{200d}';
 const TAB_CELLS: usize = 4;
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 const ASCII_BARS: [char; 8] = ['.', '.', ':', '-', '=', '+', '*', '#'];
@@ -28,8 +30,8 @@ pub(super) const fn coloured(colour: AnsiColor) -> Style {
 /// The capabilities of a terminal.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Charset {
-    pub(crate) has_colours: bool,
-    pub(crate) is_ascii: bool,
+    has_colours: bool,
+    is_ascii: bool,
 }
 
 impl Charset {
@@ -38,12 +40,14 @@ impl Charset {
             .into_iter()
             .find_map(|name| std::env::var(name).ok().filter(|value| !value.is_empty()));
         let is_ascii = locale.is_some_and(|locale| !locale.to_lowercase().replace('-', "").contains("utf8"));
-        Self { has_colours: !no_color && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty()), is_ascii }
+        let has_colours = !no_color && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
+
+        Self { has_colours, is_ascii }
     }
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Cell {
+struct Cell {
     sign: char,
     style: Style,
     width: u8,
@@ -51,17 +55,19 @@ pub(super) struct Cell {
 
 /// Styled text without line breaks.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Row {
+pub(super) struct Row {
     cells: Vec<Cell>,
     width: usize,
     /// The line that a click on it chooses.
     pub(super) place: Option<Place>,
 }
 
-/// Backgrounds and concealing are ignored, so all text stays legible.
+/// Applies the parameters of a colour code. Backgrounds and concealing are ignored, so all text
+/// stays legible.
 fn apply_codes(mut style: Style, base: Style, codes: &str) -> Style {
     let mut codes = codes.split([';', ':']).map(|code| code.parse::<usize>().unwrap_or(0));
     let basic = |index: usize| COLOURS.get(index.wrapping_sub(1)).map(|colour| Color::Ansi(*colour));
+
     while let Some(code) = codes.next() {
         style = match code {
             0 => base,
@@ -69,18 +75,52 @@ fn apply_codes(mut style: Style, base: Style, codes: &str) -> Style {
             2 => style.dimmed(),
             22 => style.effects(base.get_effects()),
             30..=37 | 39 | 90..=97 => style.fg_color(basic(code % 10)),
-            38 | 48 => {
-                let index = if codes.next() == Some(2) {
-                    codes.nth(2).and(None)
-                } else {
-                    codes.next().filter(|index| *index < 16)
-                };
-                if code == 38 { style.fg_color(index.and_then(|index| basic(index % 8))) } else { style }
+            38 => style.fg_color(take_extended_colour(&mut codes).and_then(|index| basic(index % 8))),
+            48 => {
+                take_extended_colour(&mut codes);
+                style
             }
             _ => style,
         };
     }
     style
+}
+
+/// Consumes the parameters of an indexed or RGB colour. Returns the index of one of the 16 colours.
+fn take_extended_colour(codes: &mut impl Iterator<Item = usize>) -> Option<usize> {
+    let is_rgb = codes.next() == Some(2);
+    if is_rgb {
+        let _blue = codes.nth(2);
+        return None;
+    }
+    codes.next().filter(|index| *index < 16)
+}
+
+impl Cell {
+    fn is_invisible(self) -> bool {
+        self.sign == ' ' && !is_inverted(self.style)
+    }
+
+    fn write_ascii(self, text: &mut String) {
+        match self.sign {
+            sign if sign.is_ascii() => text.push(sign),
+            '…' => text.push('~'),
+            '─' | '–' => text.push('-'),
+            '●' | '·' => text.push('*'),
+            sign => match BARS.iter().position(|bar| *bar == sign) {
+                Some(height) => text.push(ASCII_BARS[height]),
+                None => text.extend(std::iter::repeat_n('?', self.width.into())),
+            },
+        }
+    }
+}
+
+fn is_inverted(style: Style) -> bool {
+    style.get_effects().contains(Effects::INVERT)
+}
+
+fn undimmed_effects(style: Style) -> Effects {
+    style.get_effects().remove(Effects::DIMMED)
 }
 
 impl Row {
@@ -99,27 +139,42 @@ impl Row {
 
     /// Appends text. Terminals disagree on joined sequences, so only their first sign is shown.
     pub(super) fn with(mut self, text: &str, base: Style) -> Self {
-        let (mut style, mut signs) = (base, text.chars());
+        let mut style = base;
+        let mut signs = text.chars();
+
         while let Some(sign) = signs.next() {
             let rest = signs.as_str();
             match sign {
                 ' '..='~' => self.push_cell(Cell { sign, style, width: 1 }),
                 '\t' => self = self.with(&" ".repeat(TAB_CELLS), style),
-                '\x1b'
-                    if let Some((codes, after)) = rest.strip_prefix('[').and_then(|rest| {
-                        rest.split_at_checked(rest.find(|c| !matches!(c, '0'..='9' | ';' | ':'))?)
-                    }) && let Some(after) = after.strip_prefix('m') =>
-                {
-                    (style, signs) = (apply_codes(style, base, codes), after.chars());
+                '\x1b' if let Some((codes, after)) = escape::split_colour_code(rest) => {
+                    style = apply_codes(style, base, codes);
+                    signs = after.chars();
                 }
-                '\u{200d}' if rest.starts_with(|next| next >= '\u{2600}') => _ = signs.next(),
-                '\u{200d}' | '\u{fe0e}' | '\u{fe0f}' | '\u{1f3fb}'..='\u{1f3ff}' => {}
-                _ => match (escape::one_line(sign.encode_utf8(&mut [0; 4])), sign.width().unwrap_or(0)) {
-                    (code, _) if code.is_ascii() => self = self.with(&code, style.dimmed()),
-                    (_, 0) if self.cells.iter().rev().take(2).all(|cell| cell.width == 0) => {}
-                    (_, width) => self.push_cell(Cell { sign, style, width: width as u8 }),
-                },
+                // The next sign is a pictograph that would join the last one.
+                JOINER if rest.starts_with(|next| next >= '\u{2600}') => {
+                    signs.next();
+                }
+                // Selectors of variants and skin tones.
+                JOINER | '\u{fe0e}' | '\u{fe0f}' | '\u{1f3fb}'..='\u{1f3ff}' => {}
+                _ => self = self.with_unusual_sign(sign, style),
             }
+        }
+        self
+    }
+
+    /// Appends a sign that is not printable ASCII. A control character appears as its escape.
+    fn with_unusual_sign(mut self, sign: char, style: Style) -> Self {
+        let escaped = escape::one_line(sign.encode_utf8(&mut [0; 4]));
+        if escaped.is_ascii() {
+            return self.with(&escaped, style.dimmed());
+        }
+
+        // A combining sign needs a base, which carries at most two of them.
+        let width = sign.width().unwrap_or(0);
+        let has_base = self.cells.iter().rev().take(2).any(|cell| cell.width > 0);
+        if width > 0 || has_base {
+            self.push_cell(Cell { sign, style, width: width as u8 });
         }
         self
     }
@@ -130,7 +185,7 @@ impl Row {
         self
     }
 
-    /// Exactly this wide: cut with an ellipsis, or filled with blanks.
+    /// Makes the row exactly this wide, with an ellipsis or with blanks.
     pub(super) fn fitted(self, width: usize) -> Self {
         let row = self.cut(width);
         let blanks = width - row.width;
@@ -141,6 +196,7 @@ impl Row {
         if self.width <= width {
             return self;
         }
+
         while self.width >= width.max(1)
             && let Some(cell) = self.cells.pop()
         {
@@ -149,7 +205,7 @@ impl Row {
         if width > 0 { self.with("…", DIM) } else { self }
     }
 
-    /// This row at the left, and as much of `right` as fits.
+    /// Adds `right` at the right end if all of it fits.
     pub(super) fn beside(self, right: Self, width: usize) -> Self {
         match width.checked_sub(self.width + right.width + 2) {
             Some(spare) => self.with(&" ".repeat(spare + 2), PLAIN).then(right),
@@ -157,17 +213,23 @@ impl Row {
         }
     }
 
-    /// Without its first columns.
+    /// Removes the first columns.
     pub(super) fn scrolled(self, columns: usize) -> Self {
-        let (mut row, mut skipped) = (Self::default(), 0);
+        let mut row = Self::default();
+        let mut skipped = 0;
         for cell in self.cells {
-            if skipped < columns { skipped += usize::from(cell.width) } else { row.push_cell(cell) }
+            if skipped < columns {
+                skipped += usize::from(cell.width);
+            } else {
+                row.push_cell(cell);
+            }
         }
         row
     }
 
     pub(super) fn wrapped(self, width: usize) -> Vec<Self> {
-        let (mut rows, mut row) = (Vec::new(), Self::default());
+        let mut rows = Vec::new();
+        let mut row = Self::default();
         for cell in self.cells {
             if row.width + usize::from(cell.width) > width.max(2) {
                 rows.push(std::mem::take(&mut row));
@@ -179,16 +241,16 @@ impl Row {
     }
 
     pub(super) fn reversed(mut self) -> Self {
-        self.cells.iter_mut().for_each(|cell| {
-            cell.style = cell.style.effects(cell.style.get_effects().remove(Effects::DIMMED)).invert()
-        });
+        for cell in &mut self.cells {
+            cell.style = cell.style.effects(undimmed_effects(cell.style)).invert();
+        }
         self
     }
 
-    pub(super) fn highlighted(mut self, regex: Option<&Regex>) -> Self {
-        let Some(regex) = regex else { return self };
+    pub(super) fn highlighted(mut self, regex: &Regex) -> Self {
         let text: String = self.cells.iter().map(|cell| cell.sign).collect();
         let mut found = regex.find_iter(&text).filter(|found| !found.is_empty()).peekable();
+
         for ((at, _), cell) in text.char_indices().zip(&mut self.cells) {
             found.next_if(|found| found.end() <= at);
             if found.peek().is_some_and(|found| found.start() <= at) {
@@ -198,37 +260,44 @@ impl Row {
         self
     }
 
-    /// A bar for a share of the highest value. Every value above 0 shows.
+    /// Appends a bar for a share of the highest value. Every value above 0 shows.
     pub(super) fn with_bar(self, value: u64, highest: u64, style: Style) -> Self {
         let height = (u128::from(value) * 8).div_ceil(u128::from(highest.max(value).max(1))) as usize;
-        self.with(height.checked_sub(1).map_or(' ', |height| BARS[height]).encode_utf8(&mut [0; 4]), style)
+        let sign = height.checked_sub(1).map_or(' ', |index| BARS[index]);
+        self.with(sign.encode_utf8(&mut [0; 4]), style)
     }
 
-    /// The row for a terminal.
-    pub(crate) fn encode(self, width: usize, charset: Charset) -> String {
-        let (mut text, mut current, mut row) = (String::new(), PLAIN, self.cut(width));
-        while row.cells.pop_if(|cell| cell.sign == ' ' && !cell.style.get_effects().contains(Effects::INVERT)).is_some()
-        {
+    /// Returns the text for a terminal, with as few colour codes as possible.
+    pub(super) fn encode(self, width: usize, charset: Charset) -> String {
+        let mut cells = self.cut(width).cells;
+        while cells.last().is_some_and(|cell| cell.is_invisible()) {
+            cells.pop();
         }
-        for Cell { sign, style, width } in row.cells {
-            let style =
-                if charset.has_colours { style } else { PLAIN.effects(style.get_effects().remove(Effects::DIMMED)) };
-            if style != current
-                && (sign != ' ' || (style.get_effects() | current.get_effects()).contains(Effects::INVERT))
-            {
-                let _infallible = write!(text, "{}{}", if current == PLAIN { "" } else { "\x1b[m" }, style.render());
+
+        let mut text = String::new();
+        let mut current = PLAIN;
+        for cell in cells {
+            let style = if charset.has_colours { cell.style } else { PLAIN.effects(undimmed_effects(cell.style)) };
+            let looks_the_same = style == current || (cell.is_invisible() && !is_inverted(current));
+            if !looks_the_same {
+                if current != PLAIN {
+                    text.push_str(RESET);
+                }
+                let _infallible = write!(text, "{}", style.render());
                 current = style;
             }
-            match sign {
-                _ if !charset.is_ascii || sign.is_ascii() => text.push(sign),
-                '…' => text.push('~'),
-                '─' | '–' => text.push('-'),
-                '●' | '·' => text.push('*'),
-                _ if let Some(height) = BARS.iter().position(|bar| *bar == sign) => text.push(ASCII_BARS[height]),
-                _ => text.extend(std::iter::repeat_n('?', width.into())),
+
+            if charset.is_ascii {
+                cell.write_ascii(&mut text);
+            } else {
+                text.push(cell.sign);
             }
         }
-        text + if current == PLAIN { "" } else { "\x1b[m" }
+
+        if current != PLAIN {
+            text.push_str(RESET);
+        }
+        text
     }
 }
 

@@ -4,143 +4,192 @@ use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
 use tailwater_capture::text::{count, number};
-use tailwater_client::tail::reconnect::TOO_MANY_TAILS;
 
 use super::chart::Chart;
 use super::row::{BOLD, DIM, PLAIN, Row, coloured};
 use super::{Settings, dialog};
 use crate::app::{App, Mode, Screen};
-use crate::line::SECOND;
-use crate::log::{Connection, Log};
+use crate::backend::PollingReason;
+use crate::log::{ConnectionState, Log, Replay};
+use crate::overview::Overview;
+use crate::time::NANOSECOND;
+use crate::window::Side;
 
 const GOOD: Style = coloured(AnsiColor::Green).bold();
 const NOTABLE: Style = coloured(AnsiColor::Yellow).bold();
 const BAD: Style = coloured(AnsiColor::Red).bold();
 const TOO_FAST_LINES_PER_SECOND: f64 = 1000.0;
-
-fn state(log: &Log, settings: &Settings) -> (String, Style) {
-    let lines = count(log.matched(), "line");
-    let waiting = log.hold.map(|hold| log.arrived - hold.arrived);
-    match (&log.connection, log.replay, waiting) {
-        (Connection::Connecting(since), ..) if since.elapsed() < Duration::from_millis(300) => (String::new(), PLAIN),
-        (Connection::Connecting(_), ..) => ("Connecting …".to_owned(), PLAIN),
-        (Connection::Refused(trouble, _), ..) => (trouble.text.clone(), BAD),
-        (Connection::Stopped(time), ..) => (format!("Stopped at {}", settings.format(*time, "%T")), NOTABLE),
-        (Connection::Lost(since), ..) => (
-            format!("Connection lost {} s ago, trying again; lines are kept by the server", since.elapsed().as_secs()),
-            BAD,
-        ),
-        (_, Some(replay), _) => {
-            let (time, end) = (replay.clock.map_or(log.start, |(time, _)| time), log.counted_until);
-            let percent = (time - log.start) as f64 * 100.0 / (end - log.start).max(1) as f64;
-            let word = if replay.is_paused { "Paused" } else { "Replay" };
-            (
-                format!("{word} {}x   {}   {:.0}%", replay.speed, settings.format(time, "%T"), percent.min(100.0)),
-                NOTABLE,
-            )
-        }
-        _ if let Some((id, (first, last))) =
-            log.followed_id().zip(log.window.lines.front().zip(log.window.lines.back())) =>
-        {
-            (format!("{id}: {lines} in {:.3} s", (last.time - first.time) as f64 / SECOND as f64), BOLD)
-        }
-        _ if !log.is_live() => (format!("{}, {lines}", settings.range(log.start, log.route.to)), BOLD),
-        (.., Some(1)) => ("Paused   1 new line waits".to_owned(), NOTABLE),
-        (.., Some(waiting)) => (format!("Paused   {} new lines wait", number(waiting)), NOTABLE),
-        (Connection::Back(since, before), ..) if since.elapsed().as_secs() < 5 => {
-            (format!("Back. {} since the connection was lost", count(log.arrived - before, "line")), GOOD)
-        }
-        (Connection::Polling(refusal), ..) => {
-            let is_limit = refusal.contains(TOO_MANY_TAILS);
-            (
-                format!(
-                    "Live through polling every 2 s: {}",
-                    if is_limit { "the tenant has too many live views" } else { "WebSockets are refused" }
-                ),
-                NOTABLE,
-            )
-        }
-        _ if log.away_logs > 0 => (
-            format!(
-                "{} not answer; the lines come later",
-                if log.away_logs == 1 { "A log node does" } else { "Several log nodes do" }
-            ),
-            NOTABLE,
-        ),
-        _ if log.behind.as_secs() >= 2 => (format!("{} s behind; none is lost", log.behind.as_secs()), NOTABLE),
-        _ if let minutes @ 1.. = log.last_arrival.elapsed().as_secs() / 60 => {
-            (format!("Live   nothing new for {minutes} min"), GOOD)
-        }
-        _ => (format!("Live   {} lines/s", number(log.lines_per_second().ceil() as u64)), GOOD),
-    }
-}
-
-fn counts(log: &Log) -> Row {
-    let shown = number(log.window.lines.len() as u64);
-    let is_known = log.is_counted || (!log.window.has_older && !log.window.has_newer);
-    let row = Row::of(
-        &if is_known { format!("shown {shown} of {}", number(log.matched())) } else { format!("shown {shown}") },
-        PLAIN,
-    );
-    let missing = if log.missing == 0 && !log.notes.is_empty() { "some".to_owned() } else { number(log.missing) };
-    let losses = row
-        .clone()
-        .with(&format!("  late {}  ", number(log.late)), PLAIN)
-        .with(&format!("missing {missing}"), if log.notes.is_empty() { PLAIN } else { BAD });
-    if log.is_live() { losses } else { row }
-}
-
-/// Leaves out hints from the end, and last of all the one for the list of keys.
-fn with_hints(left: Row, hints: &[&str], width: usize) -> Row {
-    let joined = |shown: usize| Vec::from_iter(hints[..shown].iter().copied().chain(["? keys"])).join("  ");
-    let text = (0..=hints.len()).rev().map(joined).find(|text| left.width() + text.len() + 2 <= width);
-    left.beside(Row::of(&text.unwrap_or_default(), DIM), width)
-}
-
-fn log_footer(app: &App, log: &Log, width: usize) -> Row {
-    let (text, style) =
-        app.message.as_ref().map_or_else(|| state(log, &app.settings), |(text, _)| (text.clone(), BOLD));
-    let mut row = Row::of(&text, style);
-    if app.message.is_none() && !log.query.is_empty() {
-        // Losses must show even where the rest does not fit.
-        let counts = counts(log);
-        row = if log.notes.is_empty() { row } else { row.cut(width.saturating_sub(counts.width() + 3)) }
-            .with("   ", PLAIN)
-            .then(counts);
-    }
-    if let Some(search) = log.search.as_ref().filter(|_| app.message.is_none()) {
-        let (hits, before) = app.hits;
-        row = row.with(&format!("  [{}/{}] /{}", number(before), number(hits), search.pattern.value), BOLD);
-    }
-    let hints: &[&str] = match (&log.connection, log.hold) {
-        (Connection::Stopped(_), _) => &["S start"],
-        (Connection::Refused(..) | Connection::Lost(_), _) => &["S try now", "Esc back"],
-        _ if log.replay.is_some() => &["Space pause", "[ ] speed", "G end"],
-        _ if log.search.is_some() => &["n N next, previous", "c context", "Esc clear"],
-        (_, Some(_)) if log.is_live() => &["Space resume", "Enter open", "c context", "r request", "Y link"],
-        (_, None) if log.lines_per_second() > TOO_FAST_LINES_PER_SECOND => {
-            &["Too fast to read: 1 errors only", "z shapes", "Space pause"]
-        }
-        _ if log.is_live() => &["Space pause", "/ find", "c context", "r request", "Y link"],
-        _ => &["/ find", "] replay", "c context", "Esc back"],
-    };
-    with_hints(row, hints, width)
-}
+/// The time for which connecting is not mentioned, so that a quick start does not flicker.
+const QUIET_CONNECTING_TIME: Duration = Duration::from_millis(300);
+/// The time for which a restored connection is mentioned.
+const BACK_TIME: Duration = Duration::from_secs(5);
+const NOTABLE_LAG: Duration = Duration::from_secs(2);
 
 pub(super) fn footer(app: &App, width: usize) -> Row {
     match (&app.mode, &app.screen) {
         (Mode::Prompt(prompt), _) => dialog::field(prompt.purpose.label(), &prompt.field, width),
         (Mode::Picker(picker), _) => Row::of(picker.hint, DIM),
-        (Mode::Histogram((a, b)), Screen::Log(log)) => {
-            let range = app.settings.range(*a.min(b), Some(a.max(b) + Chart::of(log, width).length));
-            Row::of(&range, BOLD).with("   Left, Right move  Shift extends  Enter zooms  Esc back", DIM)
+        (Mode::Histogram(brush), Screen::Log(log)) => {
+            let range = Chart::of(log, width).range_of(*brush);
+            let text = app.settings.range(range.start, Some(range.end));
+            Row::of(&text, BOLD).with("   Left, Right move  Shift extends  Enter zooms  Esc back", DIM)
         }
-        (_, Screen::Log(log)) => log_footer(app, log, width),
-        (_, Screen::Overview(overview)) => match (&app.message, &overview.trouble) {
-            (Some((text, _)), _) => Row::of(text, BOLD),
-            (_, Some(trouble)) => Row::of(&trouble.text, BAD),
-            _ if overview.summary.is_none() => Row::of("Connecting …", PLAIN),
-            _ => Row::of("Enter open   Space collect   / narrow   G follow everything   ? keys", DIM),
-        },
+        (_, Screen::Log(log)) => {
+            let left = match &app.message {
+                Some(message) => Row::of(&message.text, BOLD),
+                None => log_status(app, log, width),
+            };
+            with_hints(left, hints(log), width)
+        }
+        (_, Screen::Overview(overview)) => overview_footer(app, overview),
     }
+}
+
+fn overview_footer(app: &App, overview: &Overview) -> Row {
+    if let Some(message) = &app.message {
+        Row::of(&message.text, BOLD)
+    } else if let Some(error) = &overview.error {
+        Row::of(&error.text, BAD)
+    } else if overview.summary.is_none() {
+        Row::of("Connecting …", PLAIN)
+    } else {
+        Row::of("Enter open   Space collect   / narrow   G follow everything   ? keys", DIM)
+    }
+}
+
+fn log_status(app: &App, log: &Log, width: usize) -> Row {
+    let mut row = without_connection(log, &app.settings)
+        .or_else(|| without_following(log, &app.settings))
+        .unwrap_or_else(|| live_state(log));
+
+    if !log.query.is_empty() {
+        let counts = counts(log);
+        // Losses must show even where the rest does not fit.
+        if !log.losses.is_empty() {
+            row = row.cut(width.saturating_sub(counts.width() + 3));
+        }
+        row = row.with("   ", PLAIN).then(counts);
+    }
+
+    if let Some(search) = &log.search {
+        let position = format!("{}/{}", number(app.hits.up_to_cursor), number(app.hits.all));
+        row = row.with(&format!("  [{position}] /{}", search.pattern.value), BOLD);
+    }
+    row
+}
+
+/// Describes a view that gets no lines from the server.
+fn without_connection(log: &Log, settings: &Settings) -> Option<Row> {
+    Some(match &log.connection.state {
+        ConnectionState::Connecting { since } if since.elapsed() < QUIET_CONNECTING_TIME => Row::default(),
+        ConnectionState::Connecting { .. } => Row::of("Connecting …", PLAIN),
+        ConnectionState::Refused { error, .. } => Row::of(&error.text, BAD),
+        ConnectionState::Stopped { at } => Row::of(&format!("Stopped at {}", settings.format(*at, "%T")), NOTABLE),
+        ConnectionState::Lost { since } => {
+            let seconds = since.elapsed().as_secs();
+            Row::of(&format!("Connection lost {seconds} s ago, trying again; lines are kept by the server"), BAD)
+        }
+        ConnectionState::Open | ConnectionState::Polling(_) | ConnectionState::Back { .. } => return None,
+    })
+}
+
+/// Describes a replay, a request, a past range or a pause.
+fn without_following(log: &Log, settings: &Settings) -> Option<Row> {
+    if let Some(replay) = &log.replay {
+        return Some(replay_state(replay, log, settings));
+    }
+
+    let lines = count(log.matched(), "line");
+    if let Some(id) = log.followed_id()
+        && let Some((first, last)) = log.window.edge(Side::Older).zip(log.window.edge(Side::Newer))
+    {
+        return Some(Row::of(&format!("{id}: {lines} in {:.3} s", last.since(first).as_secs_f64()), BOLD));
+    }
+    if !log.is_live() {
+        return Some(Row::of(&format!("{}, {lines}", settings.range(log.start, log.route.to)), BOLD));
+    }
+
+    let text = match log.statistics.arrived - log.viewport.paused?.arrived {
+        1 => "Paused   1 new line waits".to_owned(),
+        waiting => format!("Paused   {} new lines wait", number(waiting)),
+    };
+    Some(Row::of(&text, NOTABLE))
+}
+
+fn replay_state(replay: &Replay, log: &Log, settings: &Settings) -> Row {
+    let time = replay.shown_until().unwrap_or(log.start);
+    let share = time.since(log.start).div_duration_f64(log.counted_range().length().max(NANOSECOND));
+    let percent = (share * 100.0).min(100.0);
+
+    let word = if replay.is_paused { "Paused" } else { "Replay" };
+    Row::of(&format!("{word} {}x   {}   {percent:.0}%", replay.speed, settings.format(time, "%T")), NOTABLE)
+}
+
+fn live_state(log: &Log) -> Row {
+    let connection = &log.connection;
+    let statistics = &log.statistics;
+    let quiet_minutes = statistics.last_arrival.elapsed().as_secs() / 60;
+
+    match connection.state {
+        ConnectionState::Back { since, arrived_before } if since.elapsed() < BACK_TIME => {
+            let lines = count(statistics.arrived - arrived_before, "line");
+            Row::of(&format!("Back. {lines} since the connection was lost"), GOOD)
+        }
+        ConnectionState::Polling(reason) => {
+            let reason = match reason {
+                PollingReason::TooManyTails => "the tenant has too many live views",
+                PollingReason::SocketRefused => "WebSockets are refused",
+            };
+            Row::of(&format!("Live through polling every 2 s: {reason}"), NOTABLE)
+        }
+        _ if connection.away_logs > 0 => {
+            let subject = if connection.away_logs == 1 { "A log node does" } else { "Several log nodes do" };
+            Row::of(&format!("{subject} not answer; the lines come later"), NOTABLE)
+        }
+        _ if connection.behind >= NOTABLE_LAG => {
+            Row::of(&format!("{} s behind; none is lost", connection.behind.as_secs()), NOTABLE)
+        }
+        _ if quiet_minutes > 0 => Row::of(&format!("Live   nothing new for {quiet_minutes} min"), GOOD),
+        _ => Row::of(&format!("Live   {} lines/s", number(statistics.lines_per_second().ceil() as u64)), GOOD),
+    }
+}
+
+fn counts(log: &Log) -> Row {
+    let statistics = &log.statistics;
+    let mut row = Row::of(&format!("shown {}", number(log.window.lines.len() as u64)), PLAIN);
+    if statistics.is_counted || log.window.is_whole() {
+        row = row.with(&format!(" of {}", number(log.matched())), PLAIN);
+    }
+    if !log.is_live() {
+        return row;
+    }
+
+    let has_losses = !log.losses.is_empty();
+    let missing = if has_losses && statistics.missing == 0 { "some".to_owned() } else { number(statistics.missing) };
+    row.with(&format!("  late {}  ", number(statistics.late)), PLAIN)
+        .with(&format!("missing {missing}"), if has_losses { BAD } else { PLAIN })
+}
+
+fn hints(log: &Log) -> &'static [&'static str] {
+    let is_paused = log.viewport.is_paused();
+    let is_too_fast = log.statistics.lines_per_second() > TOO_FAST_LINES_PER_SECOND;
+
+    match log.connection.state {
+        ConnectionState::Stopped { .. } => &["S start"],
+        ConnectionState::Refused { .. } | ConnectionState::Lost { .. } => &["S try now", "Esc back"],
+        _ if log.replay.is_some() => &["Space pause", "[ ] speed", "G end"],
+        _ if log.search.is_some() => &["n N next, previous", "c context", "Esc clear"],
+        _ if is_paused && log.is_live() => &["Space resume", "Enter open", "c context", "r request", "Y link"],
+        _ if !is_paused && is_too_fast => &["Too fast to read: 1 errors only", "z shapes", "Space pause"],
+        _ if log.is_live() => &["Space pause", "/ find", "c context", "r request", "Y link"],
+        _ => &["/ find", "] replay", "c context", "Esc back"],
+    }
+}
+
+/// Adds the hints that fit. It leaves them out from the end, and last the one for the list of keys.
+fn with_hints(left: Row, hints: &[&str], width: usize) -> Row {
+    let joined = |shown: usize| [&hints[..shown], &["? keys"]].concat().join("  ");
+    let text = (0..=hints.len()).rev().map(joined).find(|text| left.width() + text.len() + 2 <= width);
+
+    left.beside(Row::of(&text.unwrap_or_default(), DIM), width)
 }

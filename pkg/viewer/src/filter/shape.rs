@@ -11,6 +11,8 @@ use crate::fields::{CAUSE_NAMES, LEVEL_NAMES, MESSAGE_NAMES, is_among, strip_col
 
 const BLANK: &str = "<_>";
 const MAX_BYTES: usize = 400;
+/// The literals that are kept of a line that is cut at [`MAX_BYTES`].
+const LITERALS_OF_CUT_LINE: usize = 8;
 const QUOTED: &str = r#""[^"\\]*(?:\\.[^"\\]*)*""#;
 
 static VALUE: LazyLock<Regex> = LazyLock::new(|| {
@@ -32,28 +34,35 @@ static BLANKS: LazyLock<Regex> = LazyLock::new(|| fixed(r"<_>(?:[/,]? *<_>)+"));
 
 fn blank_value(found: &Captures<'_>) -> String {
     let part = |group| found.get(group).map(|part| part.as_str());
-    let (name, value) = (part(2).or(part(3)).unwrap_or_default(), part(4).unwrap_or(&found[0]));
-    if [&MESSAGE_NAMES[..], &LEVEL_NAMES, &CAUSE_NAMES].iter().any(|names| is_among(name, names))
-        || REQUEST.is_match(value)
-    {
+    let name = part(2).or(part(3)).unwrap_or_default();
+    let value = part(4).unwrap_or(&found[0]);
+
+    let is_telling = is_among(name, &MESSAGE_NAMES) || is_among(name, &LEVEL_NAMES) || is_among(name, &CAUSE_NAMES);
+    if is_telling || REQUEST.is_match(value) {
         return found[0].to_owned();
     }
-    format!("{}{}", part(1).unwrap_or_default(), if value.starts_with('"') { r#""<_>""# } else { BLANK })
+
+    let blank = if value.starts_with('"') { r#""<_>""# } else { BLANK };
+    format!("{}{blank}", part(1).unwrap_or_default())
 }
 
-/// Words in angle brackets are blanked too, since LogQL reads them as captures.
+/// Blanks a word that varies, or one in angle brackets, which LogQL would read as a capture.
 fn blank_word(found: &Captures<'_>) -> String {
     let word = &found[0];
     let varies = word.contains(|c: char| c.is_ascii_digit() || "<@".contains(c))
         || (word.len() >= 8 && word.chars().all(|c| matches!(c, 'a'..='f')));
-    if varies && found.get(1).is_none() { BLANK } else { word }.to_owned()
+    let is_kept = found.get(1).is_some();
+
+    if varies && !is_kept { BLANK.to_owned() } else { word.to_owned() }
 }
 
-/// The longest start of a pattern that matches the text. As in LogQL, the first occurrence of each
-/// literal counts, and a blank is never empty.
+/// Returns the longest start of a pattern that matches the text. As in LogQL, the first occurrence
+/// of each literal counts, and a blank is never empty.
 fn fit(pattern: &str, text: &str) -> String {
     let pattern = BLANKS.replace_all(pattern, BLANK);
-    let (literals, mut end) = (Vec::from_iter(pattern.split(BLANK)), 0);
+    let literals: Vec<_> = pattern.split(BLANK).collect();
+
+    let mut end = 0;
     for (index, literal) in literals.iter().enumerate().filter(|(_, literal)| !literal.is_empty()) {
         match text[end..].find(literal).filter(|at| index == 0 || *at > 0) {
             None => return literals[..index].join(BLANK) + BLANK,
@@ -66,45 +75,62 @@ fn fit(pattern: &str, text: &str) -> String {
     format!("{}{BLANK}", pattern.strip_suffix(BLANK).unwrap_or(&pattern))
 }
 
-/// The shape of the first line of a text. It always matches the text.
+/// Returns the shape of the first line of a text. It always matches the text.
 pub(crate) fn shape_of(text: &str) -> String {
-    let head = &text[..text.floor_char_boundary(MAX_BYTES)];
-    let indent = head.len() - head.trim_start().len();
-    let head = &head[..head[indent..].find(['\r', '\n']).map_or(head.len(), |at| indent + at)];
-    let (is_cut, head) = (head.len() + 3 >= MAX_BYTES, CAPTURE.replace_all(head, BLANK));
-    let blanked =
-        WORD.replace_all(&CALENDAR.replace_all(&VALUE.replace_all(&head, blank_value), "$1"), blank_word).into_owned();
-    let shape = fit(&if is_cut { Vec::from_iter(blanked.split(BLANK).take(8)).join(BLANK) } else { blanked }, text);
-    // A shape without a word would match nearly every line.
-    let has_word = shape.chars().zip(shape.chars().skip(1)).any(|(a, b)| a.is_alphabetic() && b.is_alphabetic());
     if text.is_empty() {
-        String::new()
-    } else if has_word {
-        shape
-    } else {
-        fit(&head, text)
+        return String::new();
     }
+
+    let start = &text[..text.floor_char_boundary(MAX_BYTES)];
+    let indent = start.len() - start.trim_start().len();
+    let line_end = start[indent..].find(['\r', '\n']).map_or(start.len(), |at| indent + at);
+    let is_cut = line_end + 3 >= MAX_BYTES;
+
+    let head = CAPTURE.replace_all(&start[..line_end], BLANK);
+    let without_values = VALUE.replace_all(&head, blank_value);
+    let without_months = CALENDAR.replace_all(&without_values, "$1");
+    let mut blanked = WORD.replace_all(&without_months, blank_word).into_owned();
+    if is_cut {
+        let literals: Vec<_> = blanked.split(BLANK).take(LITERALS_OF_CUT_LINE).collect();
+        blanked = literals.join(BLANK);
+    }
+
+    // A shape without a word would match nearly every line.
+    let shape = fit(&blanked, text);
+    let has_word = shape.chars().zip(shape.chars().skip(1)).any(|(a, b)| a.is_alphabetic() && b.is_alphabetic());
+    if has_word { shape } else { fit(&head, text) }
 }
 
-/// A shape for people: its message and cause, if it has such fields.
+/// Shortens a shape for people to its message and cause, if it has such fields.
 pub(crate) fn title_of(shape: &str) -> String {
-    static FIELDS: LazyLock<[Regex; 2]> = LazyLock::new(|| {
-        ["msg|message", "err|error|reason"]
-            .map(|names| fixed(&format!(r#"(?-u:\b)(?:{names})(?:": ?|=)(?:"((?:[^"\\]|\\.)+)|([^\s"{{}},]+))"#)))
-    });
-    let field = |regex: &Regex| regex.captures(shape).and_then(|found| Some(found.get(1).or(found.get(2))?.as_str()));
-    strip_colours(&match FIELDS.each_ref().map(field) {
-        [Some(message), Some(cause)] if cause != "null" => format!("{message}: {cause}"),
-        [message, _] => message.unwrap_or(shape).to_owned(),
-    })
+    static MESSAGE: LazyLock<Regex> = LazyLock::new(|| field_regex("msg|message"));
+    static CAUSE: LazyLock<Regex> = LazyLock::new(|| field_regex("err|error|reason"));
+
+    let field = |regex: &Regex| {
+        let found = regex.captures(shape)?;
+        Some(found.get(1).or(found.get(2))?.as_str())
+    };
+    let title = match (field(&MESSAGE), field(&CAUSE)) {
+        (Some(message), Some(cause)) if cause != "null" => format!("{message}: {cause}"),
+        (message, _) => message.unwrap_or(shape).to_owned(),
+    };
+    strip_colours(&title)
 }
 
-/// Distinct values with their counts, most frequent first.
+/// Matches a field of JSON or logfmt. The first group is a quoted value, the second a bare one.
+fn field_regex(names: &str) -> Regex {
+    fixed(&format!(r#"(?-u:\b)(?:{names})(?:": ?|=)(?:"((?:[^"\\]|\\.)+)|([^\s"{{}},]+))"#))
+}
+
+/// Returns distinct values with their counts, most frequent first.
 pub(crate) fn ranked(values: impl Iterator<Item = String>) -> Vec<(String, u64)> {
     let mut counts = HashMap::<_, u64>::new();
-    values.for_each(|value| *counts.entry(value).or_default() += 1);
+    for value in values {
+        *counts.entry(value).or_default() += 1;
+    }
+
     let mut ranked = Vec::from_iter(counts);
-    ranked.sort_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
+    ranked.sort_by(|(a, count_of_a), (b, count_of_b)| count_of_b.cmp(count_of_a).then_with(|| a.cmp(b)));
     ranked
 }
 

@@ -1,37 +1,50 @@
 //! The terminal: its modes, its keys, and the frames on its screen
 //! (docs/adr/0022-terminal-viewer.md).
-//!
-//! Invariant: however the viewer ends or is suspended, the terminal is as it was before.
 
 mod input;
+mod key;
+mod modes;
 mod output;
 
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::os::fd::AsFd as _;
-use std::sync::{Arc, Once};
-use std::thread::JoinHandle;
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use parking_lot::Mutex;
-use rustix::termios::{self, InputModes, LocalModes, OptionalActions, SpecialCodeIndex, Termios};
-use tailwater_terminal::{divert_status, restore_status};
 use tokio::sync::mpsc;
 
-pub(super) use self::input::Key;
+pub(crate) use self::key::Key;
 use self::output::Painter;
 
-/// The alternate screen, no cursor, no wrapping, the wheel as arrow keys, and marked pastes.
-const ENTER: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l\x1b[?1007h\x1b[?2004h";
-const LEAVE: &str = "\x1b[?2026l\x1b[0m\x1b[?1000;1006l\x1b[?2004l\x1b[?1007l\x1b[?7h\x1b[?25h\x1b[?1049l";
 const MAX_QUEUED_KEYS: usize = 1024;
 
-/// The terminal and its former modes, while the viewer has it.
-static SAVED: Mutex<Option<(Arc<File>, Termios)>> = Mutex::new(None);
+/// The size of a screen in cells.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Size {
+    pub(crate) width: usize,
+    pub(crate) height: usize,
+}
 
-/// Keys come from the terminal also if standard input is a pipe.
-fn keyboard() -> io::Result<File> {
+impl Size {
+    /// The size of a terminal that reports none.
+    pub(crate) const DEFAULT: Self = Self { width: 80, height: 24 };
+
+    pub(crate) fn of_terminal() -> Self {
+        match rustix::termios::tcgetwinsize(io::stdout()) {
+            Ok(size) if size.ws_col > 0 && size.ws_row > 0 => {
+                Self { width: size.ws_col.into(), height: size.ws_row.into() }
+            }
+            _ => Self::DEFAULT,
+        }
+    }
+}
+
+/// Opens the terminal for reading, also if standard input is a pipe.
+fn open_keyboard() -> io::Result<File> {
     if io::stdin().is_terminal() {
         Ok(io::stdin().as_fd().try_clone_to_owned()?.into())
     } else {
@@ -41,104 +54,86 @@ fn keyboard() -> io::Result<File> {
 
 /// Returns true if there is a terminal that can show the viewer.
 pub fn is_available() -> bool {
-    io::stdout().is_terminal() && std::env::var_os("TERM").is_none_or(|name| name != "dumb") && keyboard().is_ok()
+    let is_dumb = std::env::var_os("TERM").is_some_and(|name| name == "dumb");
+    io::stdout().is_terminal() && !is_dumb && open_keyboard().is_ok()
 }
 
-/// Columns and rows.
-pub(super) fn size() -> (usize, usize) {
-    let size = termios::tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_col > 0 && size.ws_row > 0);
-    size.map_or((80, 24), |size| (size.ws_col.into(), size.ws_row.into()))
-}
-
-fn restore() {
-    if let Some((keyboard, modes)) = SAVED.lock().take() {
-        let _terminal_closed = termios::tcsetattr(&keyboard, OptionalActions::Now, &modes);
-        drop(io::stdout().write_all(LEAVE.as_bytes()).and_then(|()| io::stdout().flush()));
-        restore_status();
-    }
-}
-
-pub(super) struct Terminal {
-    pub(super) keys: mpsc::Receiver<Key>,
+/// The terminal in the viewer's modes. Dropping it restores the former ones.
+pub(crate) struct Terminal {
+    pub(crate) keys: mpsc::Receiver<Key>,
     painter: Arc<Painter>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl Terminal {
-    /// Ctrl-C and Ctrl-Z stay signals.
-    pub(super) fn open() -> io::Result<Self> {
-        static HOOK: Once = Once::new();
-        HOOK.call_once(|| {
-            let report = std::panic::take_hook();
-            std::panic::set_hook(Box::new(move |panic| {
-                restore();
-                report(panic);
-                // Other threads would go on drawing.
-                std::process::exit(101);
-            }));
-        });
-        let keyboard = Arc::new(keyboard()?);
-        let original = termios::tcgetattr(&keyboard)?;
-        let mut modes = original.clone();
-        modes.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO | LocalModes::IEXTEN);
-        modes.local_modes.insert(LocalModes::NOFLSH);
-        modes.input_modes.remove(InputModes::IXON);
-        // A read ends after 100 ms, so that its thread can end.
-        (modes.special_codes[SpecialCodeIndex::VMIN], modes.special_codes[SpecialCodeIndex::VTIME]) = (0, 1);
-        termios::tcsetattr(&keyboard, OptionalActions::Now, &modes)?;
-        *SAVED.lock() = Some((Arc::clone(&keyboard), original));
-        divert_status();
-        let ((sender, keys), painter) = (mpsc::channel(MAX_QUEUED_KEYS), Arc::new(Painter::default()));
-        painter.send(ENTER);
-        let mut terminal = Self { keys, painter: Arc::clone(&painter), threads: Vec::new() };
-        let writer = Arc::clone(&painter);
-        terminal.threads.push(std::thread::Builder::new().spawn(move || writer.run())?);
-        terminal.threads.push(std::thread::Builder::new().spawn(move || input::read(&keyboard, &sender, &painter))?);
+    pub(crate) fn open() -> io::Result<Self> {
+        let keyboard = Arc::new(open_keyboard()?);
+        modes::configure_driver(&keyboard)?;
+
+        let (key_sender, keys) = mpsc::channel(MAX_QUEUED_KEYS);
+        let mut terminal = Self { keys, painter: Arc::default(), threads: Vec::new() };
+        terminal.painter.send(&modes::enter_sequence());
+
+        let painter = Arc::clone(&terminal.painter);
+        terminal.threads.push(thread::Builder::new().spawn(move || painter.run())?);
+        let painter = Arc::clone(&terminal.painter);
+        terminal.threads.push(thread::Builder::new().spawn(move || input::read(&keyboard, &key_sender, &painter))?);
+
         Ok(terminal)
     }
 
-    /// Replaces a frame that is not yet written. `is_urgent` is for the answer to a key.
-    pub(super) fn show(&self, rows: Vec<String>, is_urgent: bool) {
-        self.painter.show(rows, is_urgent);
+    /// Replaces a frame that is not yet written. After a key, the status line is written first.
+    pub(crate) fn show(&self, rows: Vec<String>, is_after_key: bool) {
+        self.painter.show(rows, is_after_key);
     }
 
-    pub(super) fn forget_screen(&self) {
+    pub(crate) fn forget_screen(&self) {
         self.painter.forget_screen();
     }
 
-    /// While the viewer gets clicks, the terminal does not select text.
-    pub(super) fn take_clicks(&self, is_on: bool) {
-        self.painter.send(if is_on { "\x1b[?1000;1006h" } else { "\x1b[?1000;1006l" });
+    /// Turns reports of clicks on or off. While they are on, the terminal does not select text.
+    pub(crate) fn take_clicks(&self, is_on: bool) {
+        self.painter.send(&modes::clicks_sequence(is_on));
     }
 
-    pub(super) fn ring(&self) {
+    pub(crate) fn ring(&self) {
         self.painter.send("\x07");
     }
 
-    /// By default tmux drops the sequence of a program, and sends one of its own for a buffer.
-    pub(super) fn copy(&self, text: String) {
+    /// Sends a text to the clipboard.
+    pub(crate) fn copy(&self, text: String) {
         let painter = Arc::clone(&self.painter);
         tokio::task::spawn_blocking(move || {
-            let through_tmux = || {
-                let mut tmux = std::process::Command::new("tmux");
-                let (pipe, null) = (std::process::Stdio::piped, std::process::Stdio::null);
-                let mut tmux =
-                    tmux.args(["load-buffer", "-w", "-"]).stdin(pipe()).stdout(null()).stderr(null()).spawn().ok()?;
-                let written = tmux.stdin.take()?.write_all(text.as_bytes());
-                (tmux.wait().ok()?.success() && written.is_ok()).then_some(())
-            };
-            if std::env::var_os("TMUX").and_then(|_| through_tmux()).is_none() {
+            let is_copied = std::env::var_os("TMUX").is_some() && copy_through_tmux(&text).unwrap_or(false);
+            if !is_copied {
                 painter.send(&format!("\x1b]52;c;{}\x07", BASE64_STANDARD.encode(&text)));
             }
         });
     }
 }
 
+/// Returns true if tmux has taken the text. By default tmux drops a program's sequence for the
+/// clipboard, but it sends one of its own for a buffer.
+fn copy_through_tmux(text: &str) -> io::Result<bool> {
+    let mut tmux = Command::new("tmux")
+        .args(["load-buffer", "-w", "-"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()?;
+
+    let is_written = tmux.stdin.take().is_some_and(|mut stdin| stdin.write_all(text.as_bytes()).is_ok());
+    Ok(tmux.wait()?.success() && is_written)
+}
+
 impl Drop for Terminal {
     fn drop(&mut self) {
         self.painter.close();
         self.keys.close();
-        self.threads.drain(..).for_each(|thread| drop(thread.join()));
-        restore();
+        for thread in self.threads.drain(..) {
+            drop(thread.join());
+        }
+
+        modes::restore();
     }
 }

@@ -1,8 +1,8 @@
 //! Writes the rows that have changed, no faster than the terminal reads.
 //!
 //! The system takes many kilobytes that the terminal has not read. So each write ends with a
-//! request for the cursor's position, and the next one waits for the answer. Writes are large while
-//! answers are quick, and small on a slow link. Each one takes its rows from the newest frame.
+//! request for the cursor's position, and the next one waits for the reply. Writes are large while
+//! replies are quick, and small on a slow link. Each one takes its rows from the newest frame.
 
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -10,14 +10,17 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
+use super::modes::{self, SYNCHRONIZED};
+
 const MIN_PIECE_BYTES: usize = 400;
 const MAX_PIECE_BYTES: usize = 256 << 10;
-/// An answer that takes this much longer than the quickest one shows a slow link.
+/// A reply that takes this much longer than the quickest one shows a slow link.
 const SLOW: Duration = Duration::from_millis(100);
-/// For a terminal that has not answered yet. Some never do.
-const FIRST_PATIENCE: Duration = Duration::from_millis(80);
-const PATIENCE: Duration = Duration::from_secs(3);
-const REQUEST: &str = "\x1b[6n";
+/// The wait for a terminal that has not replied yet. Some never do.
+const FIRST_REPLY_TIMEOUT: Duration = Duration::from_millis(80);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_BLIND_PAUSE: Duration = Duration::from_secs(1);
+const CURSOR_REQUEST: &str = "\x1b[6n";
 
 #[derive(Default)]
 struct State {
@@ -29,16 +32,19 @@ struct State {
     /// The row at which the next write begins.
     turn: usize,
     requests: u64,
-    answers: u64,
+    replies: u64,
     is_closing: bool,
     has_ended: bool,
 }
 
 impl State {
-    /// The changed rows from the turn on, as far as they fit.
+    /// Takes the waiting sequences, and the changed rows from the turn on as far as they fit.
     fn take_piece(&mut self, max_bytes: usize) -> String {
-        let (mut piece, rows, first) = (String::new(), self.wanted.len(), self.turn);
+        let rows = self.wanted.len();
+        let first = self.turn;
         self.shown.resize(rows, None);
+
+        let mut piece = String::new();
         for row in (0..rows).map(|step| (first + step) % rows) {
             let text = &self.wanted[row];
             if self.shown[row].as_ref() == Some(text) {
@@ -47,13 +53,43 @@ impl State {
             if !piece.is_empty() && piece.len() + text.len() > max_bytes {
                 break;
             }
+
             // Each row is placed, so that a wrong guess of a width spoils no other.
             let _infallible = write!(piece, "\x1b[{}H\x1b[K{text}", row + 1);
-            (self.shown[row], self.turn) = (Some(text.clone()), row + 1);
+            self.shown[row] = Some(text.clone());
+            self.turn = row + 1;
         }
+
         let sequences = std::mem::take(&mut self.sequences);
-        if piece.is_empty() { sequences } else { format!("{sequences}\x1b[?2026h{piece}\x1b[?2026l") }
+        if piece.is_empty() {
+            return sequences;
+        }
+        format!("{sequences}{}{piece}{}", modes::set(SYNCHRONIZED), modes::reset(SYNCHRONIZED))
     }
+}
+
+/// The size of writes, which follows the delay of replies.
+struct Pace {
+    max_bytes: usize,
+    quickest_reply: Duration,
+}
+
+impl Pace {
+    fn adapt(&mut self, written_bytes: usize, delay: Duration) {
+        self.quickest_reply = self.quickest_reply.min(delay);
+        let extra_delay = delay - self.quickest_reply;
+
+        if extra_delay > SLOW {
+            self.max_bytes = (self.max_bytes / 8).max(MIN_PIECE_BYTES);
+        } else if extra_delay < SLOW / 3 && written_bytes * 2 > self.max_bytes {
+            self.max_bytes = (self.max_bytes * 3).min(MAX_PIECE_BYTES);
+        }
+    }
+}
+
+pub(super) fn write_now(text: &str) -> io::Result<()> {
+    io::stdout().write_all(text.as_bytes())?;
+    io::stdout().flush()
 }
 
 #[derive(Default)]
@@ -68,24 +104,29 @@ impl Painter {
         self.changed.notify_all();
     }
 
-    pub(super) fn show(&self, rows: Vec<String>, is_urgent: bool) {
+    pub(super) fn show(&self, rows: Vec<String>, is_after_key: bool) {
         self.change(|state| {
             // The status line shows the effect of most keys.
-            state.turn = if is_urgent { rows.len().saturating_sub(1) } else { state.turn };
+            if is_after_key {
+                state.turn = rows.len().saturating_sub(1);
+            }
             state.wanted = rows;
         });
     }
 
     pub(super) fn forget_screen(&self) {
-        self.change(|state| (state.shown, state.wanted) = Default::default());
+        self.change(|state| {
+            state.shown.clear();
+            state.wanted.clear();
+        });
     }
 
     pub(super) fn send(&self, sequence: &str) {
         self.change(|state| state.sequences.push_str(sequence));
     }
 
-    pub(super) fn note_answer(&self) {
-        self.change(|state| state.answers = state.requests.min(state.answers + 1));
+    pub(super) fn note_reply(&self) {
+        self.change(|state| state.replies = state.requests.min(state.replies + 1));
     }
 
     pub(super) fn close(&self) {
@@ -96,49 +137,46 @@ impl Painter {
         self.state.lock().has_ended
     }
 
-    /// Ends only after the last answer, which the shell would otherwise get.
+    /// Writes until it is closed. It ends only after the last reply, which the shell would
+    /// otherwise get.
     pub(super) fn run(&self) {
-        let (mut state, mut max_bytes, mut quickest) = (self.state.lock(), MIN_PIECE_BYTES, SLOW * 5);
+        let mut state = self.state.lock();
+        let mut pace = Pace { max_bytes: MIN_PIECE_BYTES, quickest_reply: SLOW * 5 };
+
         while !state.is_closing || !state.sequences.is_empty() {
-            let is_answering = state.answers > 0;
-            let mut piece = state.take_piece(if is_answering { max_bytes } else { MAX_PIECE_BYTES });
+            let has_replied = state.replies > 0;
+            let mut piece = state.take_piece(if has_replied { pace.max_bytes } else { MAX_PIECE_BYTES });
             if piece.is_empty() {
                 self.changed.wait(&mut state);
                 continue;
             }
-            let (began, is_asking) = (Instant::now(), is_answering || state.requests == 0);
+
+            let began = Instant::now();
+            let is_asking = has_replied || state.requests == 0;
             if is_asking {
-                piece.push_str(REQUEST);
+                piece.push_str(CURSOR_REQUEST);
                 state.requests += 1;
             }
-            if MutexGuard::unlocked(&mut state, || {
-                io::stdout().write_all(piece.as_bytes()).and_then(|()| io::stdout().flush())
-            })
-            .is_err()
-            {
+            if MutexGuard::unlocked(&mut state, || write_now(&piece)).is_err() {
                 break;
             }
+
             if !is_asking {
-                // Without answers, only a write that blocks shows a slow link.
-                let pause = began.elapsed().min(PATIENCE / 3);
+                // Without replies, only a write that blocks shows a slow link.
+                let pause = began.elapsed().min(MAX_BLIND_PAUSE);
                 self.changed.wait_while_for(&mut state, |state| !state.is_closing, pause);
                 continue;
             }
-            let patience = if is_answering { PATIENCE } else { FIRST_PATIENCE };
-            if self.changed.wait_while_for(&mut state, |state| state.answers < state.requests, patience).timed_out()
-                && is_answering
-            {
-                // The answer is lost, or another program has read it.
-                state.requests = state.answers;
+
+            let timeout = if has_replied { REPLY_TIMEOUT } else { FIRST_REPLY_TIMEOUT };
+            let waited = self.changed.wait_while_for(&mut state, |state| state.replies < state.requests, timeout);
+            if waited.timed_out() && has_replied {
+                // The reply is lost, or another program has read it.
+                state.requests = state.replies;
             }
-            let took = began.elapsed();
-            quickest = quickest.min(took);
-            max_bytes = match took - quickest {
-                extra if extra > SLOW => (max_bytes / 8).max(MIN_PIECE_BYTES),
-                extra if extra < SLOW / 3 && piece.len() * 2 > max_bytes => (max_bytes * 3).min(MAX_PIECE_BYTES),
-                _ => max_bytes,
-            };
+            pace.adapt(piece.len(), began.elapsed());
         }
+
         state.has_ended = true;
     }
 }

@@ -1,0 +1,168 @@
+//! Requests for labels and lines: pages of stored ones, and tails or polls of new ones.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use tailwater_client::Error;
+use tailwater_client::query::batches::{Direction, QueryBatches};
+use tailwater_client::query::pages::Pages;
+use tailwater_client::tail::feed::{Feed, Item};
+use tailwater_filter::{Condition, MatchOp, Stage, TextMatch, escape_regex, label_name};
+use tailwater_model::Timestamp;
+use tailwater_terminal::Screen;
+use tailwater_terminal::report::printed_warnings;
+
+use super::{Backend, Event, PollingReason};
+use crate::fields::ID_NAMES;
+use crate::filter::{Kind, Schema, Term, to_filter, to_logql};
+use crate::line::{Line, LineBuilder};
+use crate::time::{NANOSECOND, TimeRange, end_of, now};
+use crate::window::Side;
+
+const LINES_PER_REQUEST: u64 = 5000;
+/// The time in which a frame's lines gather, so that they are merged at once.
+const BATCH_DELAY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_OVERLAP: Duration = Duration::from_secs(10);
+const MAX_POLLED_LINES: usize = 50_000;
+
+pub(crate) struct Page {
+    /// The lines in order of time.
+    pub(crate) lines: Vec<Line>,
+    pub(crate) side: Side,
+    pub(crate) has_more: bool,
+}
+
+impl Backend {
+    pub(crate) async fn schema(&self, range: TimeRange) -> Result<Schema, Error> {
+        Ok(Schema::new(self.list("labels", range).await?))
+    }
+
+    pub(crate) async fn label_values(&self, name: &str, range: TimeRange) -> Result<Vec<String>, Error> {
+        self.list(&format!("label/{}/values", label_name(name)), range).await
+    }
+
+    async fn list(&self, path: &str, range: TimeRange) -> Result<Vec<String>, Error> {
+        let path = format!("/loki/api/v1/{path}");
+        let start = range.start.nanos().to_string();
+        let end = range.end.nanos().to_string();
+        let body = self.http().get(&path, &[("start", &start), ("end", &end)]).await?;
+
+        let mut answer: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+        let names = answer.get_mut("data").and_then(|data| serde_json::from_value(data.take()).ok());
+        Ok(names.unwrap_or_default())
+    }
+
+    /// Returns the query of a filter. An ID that some lines have only as metadata needs a slower
+    /// query, so the server is asked for such a line first.
+    pub(crate) async fn translate(&self, terms: &[Term], schema: &Schema, range: TimeRange) -> Result<String, Error> {
+        let Some(id) = terms.iter().find_map(|term| term.value_of(Kind::Id)) else {
+            return Ok(to_logql(terms, schema));
+        };
+        let other_terms: Vec<_> = terms.iter().filter(|term| term.value_of(Kind::Id) != Some(id)).cloned().collect();
+        let mut filter = to_filter(&other_terms, schema);
+        let has_id = |name: &&str| Condition::label(&label_name(name), MatchOp::Eq, id);
+        let in_metadata = Condition::Any(ID_NAMES.iter().map(has_id).collect());
+
+        let mut only_in_metadata = filter.clone();
+        only_in_metadata.push(Stage::Drop(TextMatch::Contains(id.to_owned())));
+        only_in_metadata.push(Stage::Labels(in_metadata.clone()));
+        let sample = self.page(&only_in_metadata.to_logql(), range, 1, Side::Older).await?;
+        if sample.lines.is_empty() {
+            return Ok(to_logql(terms, schema));
+        }
+
+        filter.push(Stage::LineOr { regex: escape_regex(id), labels: in_metadata });
+        Ok(filter.to_logql())
+    }
+
+    /// Returns all lines of a range, oldest first.
+    pub(crate) fn all_pages<'q>(&self, query: &'q str, range: TimeRange) -> Pages<'q> {
+        self.pages(query, range, 0, Direction::Forward)
+    }
+
+    fn pages<'q>(&self, query: &'q str, range: TimeRange, limit: u64, direction: Direction) -> Pages<'q> {
+        let batches = QueryBatches::new(range.start, range.end, limit, LINES_PER_REQUEST, direction);
+        Pages::new(self.http(), query, batches, printed_warnings(Screen::detect(true)))
+    }
+
+    /// Returns up to `limit` lines of a range: from its end for older ones, and from its start for
+    /// newer ones.
+    pub(crate) async fn page(&self, query: &str, range: TimeRange, limit: usize, side: Side) -> Result<Page, Error> {
+        let direction = match side {
+            Side::Older => Direction::Backward,
+            Side::Newer => Direction::Forward,
+        };
+        let mut pages = self.pages(query, range, limit as u64, direction);
+
+        let mut builder = LineBuilder::default();
+        let mut lines = Vec::new();
+        while !range.is_empty()
+            && let Some(entries) = pages.next().await?
+        {
+            lines.extend(entries.into_iter().map(|entry| builder.build(entry)));
+        }
+
+        if side == Side::Older {
+            lines.reverse();
+        }
+        Ok(Page { has_more: lines.len() >= limit, lines, side })
+    }
+
+    /// Sends the lines of a tail until it fails.
+    pub(crate) async fn follow(&self, mut feed: Feed) -> Result<Event, Error> {
+        let mut builder = LineBuilder::default();
+        let mut items = Vec::new();
+
+        loop {
+            feed.next_many(&mut items).await?;
+
+            let mut lines = Vec::with_capacity(items.len());
+            for item in items.drain(..) {
+                match item {
+                    Item::Line(entry) => lines.push(builder.build(entry)),
+                    Item::Event(event) => self.send(Event::Tail(event)).await,
+                }
+            }
+            if !lines.is_empty() {
+                self.send(Event::Tailed(lines)).await;
+            }
+
+            if feed.is_empty() {
+                tokio::time::sleep(BATCH_DELAY).await;
+            }
+        }
+    }
+
+    /// Stands in for a tail. It misses lines that arrive more than [`POLL_OVERLAP`] late.
+    pub(crate) async fn poll(&self, query: &str, mut start: Timestamp, reason: PollingReason) -> Result<Event, Error> {
+        self.send(Event::Polling(reason)).await;
+
+        // Polls overlap, so the lines of the last one are counted by their identity.
+        let mut previous = HashMap::<u64, usize>::new();
+        loop {
+            let asked_at = now();
+            let mut page = self.page(query, TimeRange::new(start, end_of(None)), MAX_POLLED_LINES, Side::Newer).await?;
+
+            start = if page.has_more {
+                let newest = page.lines.last().map_or(start, |line| line.time);
+                newest.max(start.saturating_add(NANOSECOND))
+            } else {
+                start.max(asked_at.saturating_sub(POLL_OVERLAP))
+            };
+
+            let mut current = HashMap::<u64, usize>::new();
+            page.lines.retain(|line| {
+                let count = current.entry(line.identity).or_default();
+                *count += 1;
+                *count > previous.get(&line.identity).copied().unwrap_or(0)
+            });
+            previous = current;
+
+            if !page.lines.is_empty() {
+                self.send(Event::Tailed(page.lines)).await;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}

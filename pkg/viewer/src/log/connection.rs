@@ -1,0 +1,152 @@
+//! The connection of a view to its server: the tail or the polls that stand in for it, and retries.
+
+use std::time::{Duration, Instant};
+
+use tailwater_client::tail::event::TailEvent;
+use tailwater_client::tail::feed::Feed;
+use tailwater_client::tail::reconnect::TOO_MANY_TAILS;
+use tailwater_client::{ClientError, Error};
+use tailwater_model::{Backoff, Timestamp};
+use tailwater_wire::frame::Notice;
+
+use crate::backend::{Backend, Event, PollingReason, RequestError, Task};
+use crate::filter::Term;
+use crate::time::{TimeRange, now};
+
+const FIRST_RETRY_DELAY: Duration = Duration::from_secs(1);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Debug)]
+pub(crate) enum ConnectionState {
+    Connecting {
+        since: Instant,
+    },
+    Open,
+    Polling(PollingReason),
+    /// The tail reconnects by itself, and continues where it stopped.
+    Lost {
+        since: Instant,
+    },
+    Back {
+        since: Instant,
+        arrived_before: u64,
+    },
+    Refused {
+        error: RequestError,
+        retry_at: Instant,
+    },
+    Stopped {
+        at: Timestamp,
+    },
+}
+
+pub(crate) struct Connection {
+    pub(crate) state: ConnectionState,
+    /// The lag of the tail.
+    pub(crate) behind: Duration,
+    /// The number of logs that the server cannot reach.
+    pub(crate) away_logs: usize,
+    pub(super) backoff: Backoff,
+    pub(super) task: Option<Task>,
+}
+
+impl Connection {
+    pub(super) fn new() -> Self {
+        Self {
+            state: ConnectionState::Connecting { since: Instant::now() },
+            behind: Duration::ZERO,
+            away_logs: 0,
+            backoff: Backoff::new(FIRST_RETRY_DELAY, MAX_RETRY_DELAY),
+            task: None,
+        }
+    }
+
+    /// Translates the filter, and follows its new lines if there is a `tail_start`.
+    pub(super) fn open(
+        &mut self,
+        backend: &Backend,
+        terms: Vec<Term>,
+        range: TimeRange,
+        tail_start: Option<Timestamp>,
+    ) {
+        self.state = ConnectionState::Connecting { since: Instant::now() };
+        self.task = Some(backend.spawn(|backend| run(backend, terms, range, tail_start)));
+    }
+
+    pub(super) fn stop(&mut self) {
+        self.task = None;
+        self.state = ConnectionState::Stopped { at: now() };
+    }
+
+    pub(super) fn fail(&mut self, error: RequestError) {
+        self.state = ConnectionState::Refused { error, retry_at: Instant::now() + self.backoff.next_delay() };
+    }
+
+    pub(crate) fn is_stopped(&self) -> bool {
+        matches!(self.state, ConnectionState::Stopped { .. })
+    }
+
+    pub(crate) fn is_lost(&self) -> bool {
+        matches!(self.state, ConnectionState::Lost { .. })
+    }
+
+    /// Returns the error for which the connection waits for a retry, or has given up.
+    pub(crate) fn error(&self) -> Option<&RequestError> {
+        match &self.state {
+            ConnectionState::Refused { error, .. } => Some(error),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_retry_due(&self) -> bool {
+        match &self.state {
+            ConnectionState::Refused { error, retry_at } => !error.is_invalid && *retry_at <= Instant::now(),
+            _ => false,
+        }
+    }
+
+    pub(super) fn note_tail_event(&mut self, event: &TailEvent, arrived: u64) {
+        match event {
+            TailEvent::Disconnected { .. } => self.state = ConnectionState::Lost { since: Instant::now() },
+            TailEvent::Reconnected => {
+                self.state = ConnectionState::Back { since: Instant::now(), arrived_before: arrived };
+            }
+            TailEvent::Behind(lag) => self.behind = *lag,
+            TailEvent::Notice(Notice::Away { .. }) => self.away_logs += 1,
+            TailEvent::Notice(Notice::Back { .. }) => self.away_logs = self.away_logs.saturating_sub(1),
+            _ => {}
+        }
+    }
+}
+
+async fn run(
+    backend: Backend,
+    terms: Vec<Term>,
+    range: TimeRange,
+    tail_start: Option<Timestamp>,
+) -> Result<Event, Error> {
+    let schema = Box::pin(backend.schema(range)).await?;
+    let query = Box::pin(backend.translate(&terms, &schema, range)).await?;
+    let opened = Event::Opened { schema, query: query.clone() };
+    let Some(tail_start) = tail_start else { return Ok(opened) };
+
+    let feed = match Feed::open(&backend.endpoint, &query, tail_start).await {
+        Ok(feed) => Ok(feed),
+        Err(Error::Client(ClientError::Refused { text, .. })) if text.contains(TOO_MANY_TAILS) => {
+            Err(PollingReason::TooManyTails)
+        }
+        // An invalid query fails again with the first poll.
+        Err(Error::Client(ClientError::Refused { .. })) => Err(PollingReason::SocketRefused),
+        Err(error) => return Err(error),
+    };
+    backend.send(opened).await;
+
+    let reason = match feed {
+        Ok(feed) => match backend.follow(feed).await {
+            Err(Error::Failed(text)) if text.contains(TOO_MANY_TAILS) => PollingReason::TooManyTails,
+            ended => return ended,
+        },
+        Err(reason) => reason,
+    };
+    Box::pin(backend.poll(&query, tail_start, reason)).await
+}

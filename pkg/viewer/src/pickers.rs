@@ -1,0 +1,72 @@
+//! The lists that commands open: keys, shapes and fields.
+
+use tailwater_capture::text::{count, number};
+
+use crate::commands;
+use crate::dialog::{Choice, Item, Picker};
+use crate::fields::fields_of;
+use crate::filter::shape::{ranked, shape_of, title_of};
+use crate::filter::{Kind, Term};
+use crate::line::Line;
+use crate::log::Log;
+
+/// The loaded lines around the view that shapes and fields are taken from.
+const SAMPLE_LINES: usize = 2000;
+const MAX_FIELDS: usize = 100;
+const VALUES_PER_FIELD: usize = 5;
+const MAX_SHOWN_VALUE_BYTES: usize = 500;
+
+pub(crate) fn keys(is_logtap: bool) -> Picker {
+    Picker::new("Keys", "j k scroll   Enter runs   Esc closes", commands::items(is_logtap))
+}
+
+pub(crate) fn palette(is_logtap: bool) -> Picker {
+    Picker::searchable("Command:", "Type to narrow   Enter runs   Esc closes", commands::items(is_logtap))
+}
+
+/// Returns an empty list, which fills as the server answers.
+pub(crate) fn labels() -> Picker {
+    Picker::searchable("Labels:", "Type to narrow   Space collect   Enter open   Esc close", Vec::new())
+}
+
+pub(crate) fn shapes(log: &Log) -> Picker {
+    let mut items = Vec::new();
+    for (shape, lines) in ranked(sample(log).map(|line| shape_of(&line.text))) {
+        let title = title_of(&shape);
+        let term = Term::pattern(Kind::Like, shape);
+        items.push(Item::new(format!("{:>5}", number(lines)), title, Choice::Filter(term)));
+    }
+
+    let sampled = count(sample(log).count() as u64, "line");
+    let title = format!("Shapes of {sampled} near the view, of {} in the range", number(log.matched()));
+    Picker::new(title, "Enter only these   x hide   Esc close", items)
+}
+
+/// Lists the fields of the opened line, or else the most frequent values of all.
+pub(crate) fn fields(log: &Log) -> Picker {
+    let lines: Vec<_> = if log.viewport.opened.is_some() {
+        log.target_line().into_iter().map(fields_of).collect()
+    } else {
+        sample(log).map(fields_of).collect()
+    };
+    let names = ranked(lines.iter().flatten().map(|(name, _)| name.clone()));
+
+    let mut items = Vec::new();
+    for (name, _) in names.into_iter().take(MAX_FIELDS) {
+        let values = lines.iter().flatten().filter(|(own, _)| *own == name).map(|(_, value)| value.clone());
+        for (value, occurrences) in ranked(values).into_iter().take(VALUES_PER_FIELD) {
+            let percent = occurrences * 100 / lines.len() as u64;
+            let text = format!("{percent:>3}%  {}", &value[..value.floor_char_boundary(MAX_SHOWN_VALUE_BYTES)]);
+            items.push(Item::new(&name, text, Choice::Filter(Term::field(&name, vec![value]))));
+        }
+    }
+
+    let title = format!("Fields of {}", count(lines.len() as u64, "line"));
+    Picker::new(title, "Enter only this   x not this   Space collect   c column   Esc close", items)
+}
+
+fn sample(log: &Log) -> impl Iterator<Item = &Line> {
+    let lines = &log.window.lines;
+    let end = log.target().map_or(0, |target| target + SAMPLE_LINES / 2).max(SAMPLE_LINES).min(lines.len());
+    lines.range(end.saturating_sub(SAMPLE_LINES)..end)
+}
