@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 use tailwater_bench::{Comparison, MAX_STREAMS, MIN_LINE_BYTES, PushFormat, Scenario, Target, measure};
-use tailwater_model::parse::parse_duration;
+use tailwater_model::parse::{SizeSyntax, parse_duration};
 use tailwater_terminal::Screen;
 use tailwater_terminal::signals::stop_on_signal;
 
@@ -232,10 +232,8 @@ fn parse_rate(text: &str) -> Result<TargetRate, String> {
 }
 
 fn parse_size(text: &str) -> Result<usize, String> {
-    match text.parse() {
-        Ok(size) if (MIN_LINE_BYTES..=1 << 20).contains(&size) => Ok(size),
-        _ => Err(format!("{text:?} is not a line size; write a number of bytes from {MIN_LINE_BYTES} to 1048576")),
-    }
+    let size = SizeSyntax::BYTES.parse_within(text, MIN_LINE_BYTES..=1 << 20);
+    size.ok_or_else(|| format!("{text:?} is not a line size; write a number of bytes from {MIN_LINE_BYTES} to 1048576"))
 }
 
 #[cfg(test)]

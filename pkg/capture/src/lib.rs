@@ -22,7 +22,7 @@ pub use format::entry::{Entry, Pair, Stream};
 pub use format::time::{Period, Time};
 pub use read::Capture;
 pub use read::account::Account;
-pub use read::bounds::parse_length;
+pub use read::bounds::parse_duration;
 pub use read::filter::{Filter, Selection};
 pub use read::follow::{Follower, POLL_INTERVAL};
 pub use receive::alerts::{AlertInput, AlertRules};

@@ -104,6 +104,42 @@ pub fn format_time(time: Timestamp) -> String {
     format!("{:.0}", jiff::Timestamp::from_nanosecond(time.nanos().into()).unwrap_or_default())
 }
 
+/// The formats of [`NumberStyle::CAPTURE`], for the commands of captures and the terminal viewer.
+pub mod capture {
+    use std::time::Duration;
+
+    use super::NumberStyle;
+
+    /// `1,069`.
+    #[must_use]
+    pub fn number(value: u64) -> String {
+        NumberStyle::CAPTURE.number(value)
+    }
+
+    /// `1 line`, `1,069 lines`.
+    #[must_use]
+    pub fn count(value: u64, what: &str) -> String {
+        NumberStyle::CAPTURE.count(value, what)
+    }
+
+    /// `4.2 KB`, in powers of 1024.
+    #[must_use]
+    pub fn size(bytes: u64) -> String {
+        NumberStyle::CAPTURE.bytes(bytes)
+    }
+
+    /// `6m 07s`: the two largest units.
+    #[must_use]
+    pub fn duration(duration: Duration) -> String {
+        match duration.as_secs() {
+            s @ ..60 => format!("{s}s"),
+            s @ ..3600 => format!("{}m {:02}s", s / 60, s % 60),
+            s @ ..86_400 => format!("{}h {:02}m", s / 3600, s / 60 % 60),
+            s => format!("{}d {}h", s / 86_400, s / 3600 % 24),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -120,6 +156,14 @@ mod tests {
         assert_eq!(format_bytes(1023), "1023 B");
         assert_eq!(format_bytes(1536), "1.5 KiB");
         assert_eq!(format_bytes(5 << 30), "5.0 GiB");
+    }
+
+    #[test]
+    fn capture_formats_group_from_one_thousand() {
+        assert_eq!(capture::count(1069, "line"), "1,069 lines");
+        assert_eq!(capture::size(1023), "1023 B");
+        assert_eq!(capture::size(2858), "2.8 KB");
+        assert_eq!(capture::duration(Duration::from_secs(367)), "6m 07s");
     }
 
     #[test]

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use tailwater_capture::text::{count, number};
 use tailwater_client::tail::feed::{self, Feed};
+use tailwater_model::format::capture::{count, number};
 use tailwater_model::parse::parse_instant;
 use tailwater_model::{Timestamp, selector_text};
 use tailwater_terminal::print_status;

@@ -5,11 +5,11 @@ use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use tailwater_capture::text::count;
 use tailwater_capture::{Batch, Converter, Recorder, RecorderOptions, Time};
 use tailwater_client::Error;
 use tailwater_client::query::batches::Direction;
 use tailwater_model::Timestamp;
+use tailwater_model::format::capture::count;
 use tailwater_terminal::escape;
 use tailwater_terminal::render::source_name;
 use tokio::task::block_in_place;

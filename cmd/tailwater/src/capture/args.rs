@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{ArgAction, ArgGroup, Args, Subcommand, ValueEnum};
-use tailwater_capture::text::parse_size;
 use tailwater_capture::{MAX_CONTEXT, Selection, VERDICTS};
+use tailwater_model::parse::SizeSyntax;
 
 use super::kube::args::KubeCommand;
 use super::open::OpenArgs;
@@ -388,7 +388,12 @@ pub(super) struct UploadArgs {
 
 /// Nanoseconds.
 pub(super) fn parse_length(text: &str) -> Result<i64, String> {
-    tailwater_capture::parse_length(text).ok_or_else(|| "write a length of time, such as 30s, 1h30m or 7d".to_owned())
+    let nanos = tailwater_capture::parse_duration(text).map(|duration| duration.as_nanos() as i64);
+    nanos.ok_or_else(|| "write a length of time, such as 30s, 1h30m or 7d".to_owned())
+}
+
+pub(super) fn parse_size(text: &str) -> Result<u64, String> {
+    SizeSyntax::CAPTURE.parse(text).ok_or_else(|| "write a number with B, KB, MB, GB or TB, such as 256MB".to_owned())
 }
 
 /// The spellings of Go's `strconv.ParseBool`.

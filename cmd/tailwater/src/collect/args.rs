@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use regex::bytes::Regex;
 use tailwater_model::Timestamp;
-use tailwater_model::parse::parse_duration;
+use tailwater_model::parse::{SizeSyntax, parse_duration};
 use tailwater_source::lines::EncodingChoice;
 use tailwater_source::{DockerOptions, FileFormat, KubernetesOptions, Multiline, Options, Program, Start};
 
@@ -24,7 +24,7 @@ Sources:
   -- PROGRAM ARGS…                             both outputs of a program";
 
 const DEFAULT_TAIL: u64 = 10;
-const MIN_SIZE: u64 = 1 << 10;
+const MIN_SIZE: usize = 1 << 10;
 const MAX_LINE_BYTES: usize = 64 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -237,8 +237,7 @@ impl SourceArgs {
 }
 
 pub(crate) fn parse_size(text: &str) -> Result<usize, String> {
-    let size =
-        tailwater_model::parse::parse_size(text).filter(|size| *size >= MIN_SIZE).and_then(|size| size.try_into().ok());
+    let size = SizeSyntax::DEFAULT.parse_within(text, MIN_SIZE..);
     size.ok_or_else(|| "write a size of at least 1KiB, for example 64MiB or 2GiB".to_owned())
 }
 

@@ -10,11 +10,11 @@ use std::path::Path;
 
 use serde::Serialize;
 use tailwater_model::Labels;
+use tailwater_model::format::capture::{count, size};
 
 use self::parquet::ParquetWriter;
 use crate::format::entry::{ByStream, Entry, Escapes, has_byte};
 use crate::format::{parent, temporary_file};
-use crate::text::{count, size};
 use crate::{Capture, Error, Filter};
 
 /// The format of an export.

@@ -2,8 +2,10 @@
 
 use std::cell::Cell;
 use std::fmt;
+use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use tailwater_model::Timestamp;
 
 pub(crate) const SECOND: i64 = 1_000_000_000;
 pub(crate) const MINUTE: i64 = 60 * SECOND;
@@ -31,6 +33,12 @@ impl Time {
     pub fn now() -> Self {
         let now = jiff::Zoned::now();
         Self { nanos: now.timestamp().as_nanosecond() as i64, offset: (now.offset().seconds() / 60) as i16 }
+    }
+
+    /// The instant without its offset.
+    #[must_use]
+    pub fn timestamp(self) -> Timestamp {
+        Timestamp(self.nanos)
     }
 
     /// Another instant with the same offset.
@@ -239,14 +247,14 @@ impl Period {
         self.0.map(|(_, to)| to)
     }
 
-    /// In nanoseconds.
-    pub(crate) fn length(self) -> i64 {
-        self.0.map_or(0, |(from, to)| to.nanos.saturating_sub(from.nanos).max(0))
+    pub(crate) fn duration(self) -> Duration {
+        self.0.map_or(Duration::ZERO, |(from, to)| to.timestamp().since(from.timestamp()))
     }
 
     /// Lines per second.
     pub(crate) fn rate(self, lines: u64) -> f64 {
-        if self.length() == 0 { 0.0 } else { lines as f64 * 1e9 / self.length() as f64 }
+        let nanos = self.duration().as_nanos();
+        if nanos == 0 { 0.0 } else { lines as f64 * 1e9 / nanos as f64 }
     }
 }
 

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Serialize;
+use tailwater_model::format::capture::count;
 
-use crate::text::{count, excerpt};
+use crate::text::excerpt;
 
 /// Texts of unreadable lines that are kept per file.
 const MAX_EXAMPLES: usize = 3;

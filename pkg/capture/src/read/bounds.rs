@@ -2,107 +2,119 @@
 //! it is read.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
-use tailwater_golang::duration;
+use jiff::tz::{Offset, TimeZone};
+use tailwater_golang::duration::{parse_go, parse_prometheus};
+use tailwater_model::Timestamp;
+use tailwater_model::parse::{TimeArgument, TimeSyntax};
 
 use super::Capture;
 use crate::Error;
-use crate::format::time::{DAY, HOUR, MINUTE, SECOND, Time};
+use crate::format::time::Time;
 
-/// `None` without bounds.
+const SYNTAX: TimeSyntax = TimeSyntax::capture(parse_duration, |text| Time::parse(text).map(Time::timestamp));
+const DAY: Duration = Duration::from_secs(24 * 3600);
+/// An hour outside the data is how people write a generous bound.
+const GENEROUS_MARGIN: Duration = Duration::from_secs(3601);
+
+/// Parses a duration of Go or Prometheus, such as `1h30m`, `7d` or `1.5d`. It fits into 63 bits of
+/// nanoseconds.
+#[must_use]
+pub fn parse_duration(text: &str) -> Option<Duration> {
+    let of_prometheus = || i64::try_from(parse_prometheus(text).ok()?.as_nanos()).ok();
+    let of_days = || {
+        let days = text.strip_suffix('d')?;
+        parse_go(&format!("{days}h")).ok()?.checked_mul(24)
+    };
+
+    let nanos = parse_go(text).ok().or_else(of_prometheus).or_else(of_days)?;
+    u64::try_from(nanos).ok().map(Duration::from_nanos)
+}
+
+/// Returns the nanoseconds between the bounds, or `None` without bounds.
 pub(crate) fn parse_range(
     from: Option<&str>,
     to: Option<&str>,
     capture: &Capture,
 ) -> Result<Option<RangeInclusive<i64>>, Error> {
-    let (from, to) = (from.filter(|text| !text.is_empty()), to.filter(|text| !text.is_empty()));
+    let from = from.filter(|text| !text.is_empty());
+    let to = to.filter(|text| !text.is_empty());
     if from.is_none() && to.is_none() {
         return Ok(None);
     }
-    let start = from.map_or(Ok(i64::MIN), |text| parse_time("--from", text, capture))?;
-    let mut end = to.map_or(Ok(i64::MAX), |text| parse_time("--to", text, capture))?;
-    if to.is_some_and(|text| is_date(text.trim())) {
-        end = end.saturating_add(DAY - 1);
-    }
-    if end < start && to.and_then(parse_clock).is_some() {
-        let data_end = capture.data_period()?.last().map_or(i64::MIN, |last| last.nanos);
-        if capture.local(data_end).floor(DAY).nanos > end {
-            end = end.saturating_add(DAY);
-        }
-    }
+
+    let start = from.map_or(Ok(Timestamp::MIN), |text| parse_time("--from", text, capture))?;
+    let end = to.map_or(Ok(Timestamp::MAX), |text| parse_end(text, start, capture))?;
     if end < start {
-        let (start, end) = (capture.local(start), capture.local(end));
+        let start = capture.local(start.nanos());
+        let end = capture.local(end.nanos());
         return Err(Error::usage(format!("--from ({start}) is after --to ({end})")));
     }
-    Ok(Some(start..=end))
+    Ok(Some(start.nanos()..=end.nanos()))
 }
 
-fn is_date(text: &str) -> bool {
-    Time::parse(&format!("{text}T00:00:00Z")).is_some()
-}
+/// Parses `--to`. A date includes its whole day. A time of day before `start` is on the next day,
+/// if the capture reaches into that.
+fn parse_end(text: &str, start: Timestamp, capture: &Capture) -> Result<Timestamp, Error> {
+    let end = parse_time("--to", text, capture)?;
 
-/// Nanoseconds since midnight, from `9:50`, `10:32:05` or `10:32:05.25`.
-fn parse_clock(text: &str) -> Option<i64> {
-    let (hour, rest) = text.trim().split_once(':')?;
-    let seconds = if rest.contains(':') { "" } else { ":00" };
-    Time::parse(&format!("1970-01-01T{hour:0>2}:{rest}{seconds}Z")).map(|time| time.nanos)
-}
-
-/// Parses a length of time such as `1h30m` or `7d`, in nanoseconds.
-#[must_use]
-pub fn parse_length(text: &str) -> Option<i64> {
-    let with_days = || duration::parse_prometheus(text).ok().and_then(|length| i64::try_from(length.as_nanos()).ok());
-    let in_days =
-        || text.strip_suffix('d').and_then(|days| duration::parse_go(&format!("{days}h")).ok()?.checked_mul(24));
-    duration::parse_go(text).ok().or_else(with_days).or_else(in_days).filter(|length| *length >= 0)
-}
-
-pub(crate) fn parse_time(flag: &str, text: &str, capture: &Capture) -> Result<i64, Error> {
-    let text = text.trim();
-    if let Some(time) = Time::parse(text) {
-        return Ok(time.nanos);
+    let is_date = Time::parse(&format!("{}T00:00:00Z", text.trim())).is_some();
+    if is_date {
+        return Ok(end.saturating_add(DAY - Duration::from_nanos(1)));
     }
-    if let Some(ago) = text
-        .strip_prefix("now")
-        .and_then(|rest| if rest.is_empty() { Some(0) } else { parse_length(rest.strip_prefix('-')?) })
+
+    if end < start
+        && let Ok(TimeArgument::TimeOfDay(_)) = SYNTAX.parse(text, start)
+        && let Some(last) = capture.data_period()?.last()
+        && midnight(last.timestamp(), capture) > end
     {
-        return Ok(Time::now().nanos.saturating_sub(ago));
+        return Ok(end.saturating_add(DAY));
     }
-    if let Some(length) = parse_length(text.strip_prefix('-').unwrap_or(text)) {
-        return Ok(capture.data_period()?.last().unwrap_or_default().nanos.saturating_sub(length));
-    }
-    if let Some(clock) = parse_clock(text) {
-        return on_day_of_capture(clock, capture);
-    }
-    let (date, clock) = text.split_once(['T', ' ']).unwrap_or((text, "0:00"));
-    let in_utc = clock.strip_suffix('Z');
-    let midnight = Time::parse(&format!("{date}T00:00:00Z")).zip(parse_clock(in_utc.unwrap_or(clock)));
-    let offset = if in_utc.is_some() { 0 } else { i64::from(capture.local(0).offset) * MINUTE };
-    midnight.map(|(midnight, clock)| midnight.nanos.saturating_add(clock - offset)).ok_or_else(|| {
-        Error::usage(format!(
-            "{flag} {text:?} is not a time; write for example 10:32, 10:32:05, 2026-12-18, \"2026-12-18 10:32\", \
-             2026-12-18T10:32:00Z, now, or -30m for half an hour before the last line"
-        ))
-    })
+    Ok(end)
 }
 
-/// A time of day is on the day on which the capture started, unless only another day has lines near
-/// it.
-fn on_day_of_capture(clock: i64, capture: &Capture) -> Result<i64, Error> {
-    let on_day = |nanos: i64| capture.local(nanos).floor(DAY).nanos.saturating_add(clock);
-    let Some((first, last)) = capture.data_period()?.0 else { return Ok(on_day(capture.local(0).nanos)) };
-    let started = capture.metadata.started.unwrap_or(first).nanos;
-    let distance = |time: &i64| first.nanos.saturating_sub(*time).max(time.saturating_sub(last.nanos)).max(0);
-    let usual = on_day(started);
-    // An hour outside the data is how people write a generous bound.
-    if distance(&usual) <= HOUR + SECOND {
-        return Ok(usual);
-    }
-    let is_same_day = on_day(first.nanos) == on_day(last.nanos);
-    let days = if is_same_day {
-        vec![on_day(first.nanos)]
-    } else {
-        vec![usual, on_day(first.nanos), on_day(first.nanos).saturating_add(DAY)]
+/// Parses the value of `flag`. The reference time is that of the capture's last line.
+pub(crate) fn parse_time(flag: &str, text: &str, capture: &Capture) -> Result<Timestamp, Error> {
+    let usage_error = |problem| Error::usage(format!("{flag} {problem}"));
+    let argument = SYNTAX.parse(text, Timestamp::now()).map_err(usage_error)?;
+
+    let reference = match argument {
+        TimeArgument::TimeOfDay(since_midnight) => return on_day_of_capture(since_midnight, capture),
+        TimeArgument::BeforeReference(_) => capture.data_period()?.last().unwrap_or_default().timestamp(),
+        // The period may cost a scan of the capture, and these forms do not need it.
+        TimeArgument::Instant(_) | TimeArgument::Local(_) => Timestamp::default(),
     };
-    Ok(days.into_iter().min_by_key(distance).unwrap_or(usual))
+    argument.resolve(reference, &zone(capture)).ok_or_else(|| usage_error(SYNTAX.usage_error(text)))
+}
+
+fn zone(capture: &Capture) -> TimeZone {
+    let seconds = i32::from(capture.local(0).offset) * 60;
+    TimeZone::fixed(Offset::from_seconds(seconds).unwrap_or(Offset::UTC))
+}
+
+/// Returns the start of the day of `time`, by the capture's clock.
+fn midnight(time: Timestamp, capture: &Capture) -> Timestamp {
+    TimeArgument::TimeOfDay(Duration::ZERO).resolve(time, &zone(capture)).unwrap_or(Timestamp::MIN)
+}
+
+/// Places a time of day on the day on which the capture started, unless only another day has lines
+/// near it.
+fn on_day_of_capture(since_midnight: Duration, capture: &Capture) -> Result<Timestamp, Error> {
+    let on_day_of = |time: Timestamp| midnight(time, capture).saturating_add(since_midnight);
+    let Some((first, last)) = capture.data_period()?.0 else { return Ok(on_day_of(Timestamp(0))) };
+    let distance_to_data = |time: &Timestamp| first.timestamp().since(*time).max(time.since(last.timestamp()));
+
+    let on_start_day = on_day_of(capture.metadata.started.unwrap_or(first).timestamp());
+    if distance_to_data(&on_start_day) <= GENEROUS_MARGIN {
+        return Ok(on_start_day);
+    }
+
+    let on_first_day = on_day_of(first.timestamp());
+    if on_first_day == on_day_of(last.timestamp()) {
+        return Ok(on_first_day);
+    }
+
+    let candidates = [on_start_day, on_first_day, on_first_day.saturating_add(DAY)];
+    Ok(candidates.into_iter().min_by_key(distance_to_data).unwrap_or(on_start_day))
 }

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::time::Duration;
 
+use tailwater_model::format::capture::count;
+
 use super::account::{Damage, Findings};
 use super::chunks::Chunks;
 use super::filter::Filter;
@@ -16,7 +18,6 @@ use crate::Error;
 use crate::format::entry::{Entry, OwnedEntry};
 use crate::format::metadata::Metadata;
 use crate::format::names;
-use crate::text::count;
 
 /// The time between two calls of [`Follower::poll`].
 pub const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use parking_lot::Mutex;
+use tailwater_model::format::capture::{count, number};
 use tempfile::TempDir;
 
 use self::account::{Account, Damage, Findings};
@@ -26,7 +27,7 @@ use crate::format::metadata::{FORMAT, Metadata, VERSION};
 use crate::format::names::{self, AUDIT, INDEX, METADATA, PLAIN};
 use crate::format::time::{Period, Time};
 use crate::format::{TEMPORARY_PREFIX, read_text};
-use crate::text::{count, excerpt, number};
+use crate::text::excerpt;
 use crate::{Error, ErrorKind};
 
 const MAX_INDEX_BYTES: u64 = 1 << 30;

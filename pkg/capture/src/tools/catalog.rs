@@ -6,12 +6,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::Serialize;
+use tailwater_model::Timestamp;
+use tailwater_model::format::capture::{count, duration, number, size};
 
 use crate::format::TEMPORARY_PREFIX;
 use crate::format::names::{self, AUDIT, INDEX, MANIFEST, METADATA, Serial};
 use crate::format::time::{Time, or_zero};
 use crate::read::{is_part, list_files, writer};
-use crate::text::{self, count, number, printable, size};
+use crate::text::printable;
 use crate::{Capture, Error};
 
 /// logtap on another machine shows no sign of life, so `gc` gives its unfinished captures this
@@ -254,8 +256,7 @@ impl fmt::Display for Collected {
             self.deleted.len()
         )?;
         self.deleted.iter().try_for_each(|Expired { dir, started, size_bytes, reasons }| {
-            let (age, started) =
-                (text::length(Time::now().nanos.saturating_sub(started.nanos)), in_local_zone(Some(*started)));
+            let (age, started) = (duration(Timestamp::now().since(started.timestamp())), in_local_zone(Some(*started)));
             writeln!(
                 f,
                 "  {}  {}  started {started}  age {age}  ({})",

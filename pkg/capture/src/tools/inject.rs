@@ -6,10 +6,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use serde::Serialize;
+use tailwater_model::format::capture::number;
 
 use crate::format::entry::{Entry, Stream};
 use crate::read::bounds::parse_time;
-use crate::text::number;
 use crate::write::staged::NewCapture;
 use crate::{Batch, Capture, Error, Filter};
 
@@ -66,7 +66,7 @@ impl Faults {
         }
         if !faults.is_empty() {
             let start = match at {
-                Some(at) => parse_time("--at", at, capture)?,
+                Some(at) => parse_time("--at", at, capture)?.nanos(),
                 None => capture.data_period()?.first().unwrap_or_default().nanos,
             };
             parsed.window = start..start.saturating_add(nanos);

@@ -5,13 +5,14 @@ use std::fmt;
 
 use serde::Serialize;
 use tailwater_golang::duration::format_go;
+use tailwater_model::format::capture::{count, duration, number, size};
 
 use crate::format::index::{IndexEntry, Summary};
 use crate::format::metadata::Metadata;
 use crate::format::names::INDEX;
 use crate::format::time::{DAY, HOUR, MINUTE, Period, Time, or_zero};
 use crate::read::account::Account;
-use crate::text::{self, count, excerpt, number, percent, size};
+use crate::text::{self, excerpt, percent};
 use crate::{Capture, Error};
 
 const MAX_BUCKETS: i64 = 3000;
@@ -93,7 +94,7 @@ impl Capture {
             values.sort_by_key(|value| std::cmp::Reverse(value.lines));
             labels.insert(name.to_owned(), values);
         }
-        let width = match total.period.length() {
+        let width = match total.period.duration().as_nanos() as i64 {
             length if length < 2 * HOUR => MINUTE,
             length if length < 12 * HOUR => 5 * MINUTE,
             length if length < 3 * DAY => 15 * MINUTE,
@@ -174,7 +175,7 @@ impl fmt::Display for Inspection {
         writeln!(f, "Capture: {}{}", self.dir, if self.active { " (active)" } else { "" })?;
         writeln!(f, "Format:  {} (v{})", self.metadata.format, self.metadata.version)?;
         if let Some((from, to)) = self.period.0 {
-            writeln!(f, "Period:  {} ({})", period_text(from, to), text::length(self.period.length()))?;
+            writeln!(f, "Period:  {} ({})", period_text(from, to), duration(self.period.duration()))?;
             let is_near = |a: Time, b: Time| a.nanos.abs_diff(b.nanos) < MINUTE as u64;
             if let Some((first, last)) =
                 self.data_from.zip(self.data_to).filter(|(first, last)| !is_near(*first, from) || !is_near(*last, to))

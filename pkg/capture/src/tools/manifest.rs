@@ -7,12 +7,13 @@ use std::path::Path;
 
 use ring::digest::{Context, Digest, SHA256, digest};
 use serde::Serialize;
+use tailwater_model::format::capture::count;
 
 use crate::format::names::{MANIFEST, is_flat};
 use crate::format::time::Time;
 use crate::format::{open_regular, read_text, replace_file};
 use crate::read::list_files;
-use crate::text::{count, printable};
+use crate::text::printable;
 use crate::{Capture, Error, ErrorKind};
 
 const MAX_MANIFEST_BYTES: u64 = 256 << 20;

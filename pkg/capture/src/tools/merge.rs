@@ -6,13 +6,13 @@ use std::io::{self, Read as _};
 use std::path::Path;
 
 use serde::Serialize;
+use tailwater_model::format::capture::{count, size};
 
 use crate::format::entry::Entry;
 use crate::format::metadata::Metadata;
 use crate::format::names::{PLAIN, free_stem};
 use crate::format::open_regular;
 use crate::format::time::MINUTE;
-use crate::text::{count, size};
 use crate::triage::Analysis;
 use crate::write::staged::NewCapture;
 use crate::{Batch, Capture, Error, Filter};

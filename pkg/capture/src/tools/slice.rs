@@ -4,10 +4,10 @@ use std::fmt;
 use std::path::Path;
 
 use serde::Serialize;
+use tailwater_model::format::capture::{count, size};
 
 use crate::format::metadata::{Gap, Metadata};
 use crate::format::time::Time;
-use crate::text::{count, size};
 use crate::write::staged::NewCapture;
 use crate::{Batch, Capture, Error, Filter};
 

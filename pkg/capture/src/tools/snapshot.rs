@@ -5,12 +5,13 @@ use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::path::{Component, Path};
 
 use serde::Serialize;
+use tailwater_model::format::capture::size;
 
 use crate::export::write_output;
 use crate::format::names::{self, is_flat};
 use crate::format::open_regular;
 use crate::read::{is_part, list_files};
-use crate::text::{excerpt, size};
+use crate::text::excerpt;
 use crate::write::staged::Staging;
 use crate::{Capture, Error};
 

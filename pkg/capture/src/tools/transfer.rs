@@ -16,13 +16,14 @@ use object_store::path::Path as Key;
 use object_store::signer::Signer;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _, RetryConfig};
 use serde::Serialize;
+use tailwater_model::format::capture::{count, size};
 use tokio::io::AsyncWriteExt as _;
 
 use crate::format::names::{self, METADATA};
 use crate::format::open_regular;
 use crate::format::time::Time;
 use crate::read::{is_part, list_files};
-use crate::text::{count, printable, size};
+use crate::text::printable;
 use crate::write::staged::Staging;
 use crate::{Capture, Error, ErrorKind};
 

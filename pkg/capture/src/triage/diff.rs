@@ -6,11 +6,12 @@ use std::fmt;
 
 use serde::Serialize;
 use tailwater_golang::duration::format_go;
+use tailwater_model::format::capture::number;
 
 use super::windows::MAX_POINTS;
 use super::{Analysis, TriageOptions};
 use crate::format::time::{MINUTE, Time, or_zero};
-use crate::text::{excerpt, number, percent, printable};
+use crate::text::{excerpt, percent, printable};
 use crate::{Capture, Error, Filter};
 
 /// Text shows this many patterns and rows; JSON has all.
@@ -89,7 +90,7 @@ fn side(capture: &Capture, analysis: &Analysis) -> Side {
         dir,
         started: metadata.started.or(run.first()),
         stopped: metadata.stopped,
-        duration: run.length(),
+        duration: run.duration().as_nanos() as i64,
         lines,
         lines_per_sec: run.rate(lines),
         labels,

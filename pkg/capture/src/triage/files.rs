@@ -3,9 +3,11 @@
 use std::fmt::{self, Write as _};
 use std::path::Path;
 
+use tailwater_model::format::capture::{count, number};
+
 use super::{Talker, Triage};
 use crate::export::write_output;
-use crate::text::{count, excerpt, number, percent, printable};
+use crate::text::{excerpt, percent, printable};
 use crate::tools::inspect::period_text;
 use crate::{Error, Time};
 

@@ -3,10 +3,12 @@
 
 use std::fmt::{self, Write as _};
 
+use tailwater_model::format::capture::number;
+
 use super::analysis::Counts;
 use super::{Talker, Triage};
 use crate::Time;
-use crate::text::{excerpt, number, percent};
+use crate::text::{excerpt, percent};
 use crate::tools::inspect::period_text;
 
 const MAX_BARS: usize = 240;

@@ -160,7 +160,7 @@ impl Capture {
                 bytes: self.stored_bytes(),
                 started: self.metadata.started.or(run.first()),
                 stopped: self.metadata.stopped,
-                duration_seconds: run.length() as f64 / 1e9,
+                duration_seconds: run.duration().as_nanos() as f64 / 1e9,
             },
             labels: analysis.talkers.iter().map(|(name, values)| (name.clone(), values.len())).collect(),
             suggested_commands: suggestions(&self.shown, options.program, &windows, &errors),

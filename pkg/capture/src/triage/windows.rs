@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use tailwater_golang::duration::format_go;
+use tailwater_model::format::capture::count;
 
 use super::analysis::{Analysis, Counts, floor};
 use crate::format::time::{MINUTE, Time};
-use crate::text::count;
 
 /// A week of minutes.
 pub(super) const MAX_POINTS: usize = 10_080;

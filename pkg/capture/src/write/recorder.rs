@@ -12,6 +12,8 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use tailwater_model::format::capture::{count, size};
+
 use super::Batch;
 use super::active::{ActiveFile, compress_leftover};
 use super::audit::{Audit, Record, open_for_lines};
@@ -22,7 +24,6 @@ use crate::format::names::{self, AUDIT, INDEX, Serial};
 use crate::format::time::Time;
 use crate::format::{TEMPORARY_PREFIX, read_text, replace_file, temporary_file};
 use crate::read::{Capture, is_part, list_files};
-use crate::text::{count, size};
 
 /// Readers hold the lock for a moment, to see whether a writer does.
 const LOCK_ATTEMPTS: usize = 20;

@@ -1,7 +1,7 @@
 //! Counts over time as one row of bars.
 
 use anstyle::AnsiColor;
-use tailwater_capture::text::number;
+use tailwater_model::format::capture::number;
 
 use super::level_style;
 use super::row::{DIM, PLAIN, Row, coloured};

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use anstyle::{AnsiColor, Style};
-use tailwater_capture::text::{count, number};
+use tailwater_model::format::capture::{count, number};
 use tailwater_terminal::render::source_name;
 use tailwater_terminal::style::SourceColour;
 

@@ -9,7 +9,7 @@ mod status;
 
 use anstyle::{AnsiColor, Style};
 use jiff::tz::TimeZone;
-use tailwater_capture::text::number;
+use tailwater_model::format::capture::number;
 
 pub(super) use self::chart::Chart;
 pub(super) use self::row::Charset;

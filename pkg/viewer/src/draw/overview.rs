@@ -1,6 +1,6 @@
 //! The rows of the first screen.
 
-use tailwater_capture::text::{count, number};
+use tailwater_model::format::capture::{count, number};
 
 use super::chart::{Chart, legend};
 use super::row::{BOLD, DIM, PLAIN, Row};

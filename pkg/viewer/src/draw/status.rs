@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
-use tailwater_capture::text::{count, number};
 use tailwater_client::tail::reconnect::TOO_MANY_TAILS;
+use tailwater_model::format::capture::{count, number};
 
 use super::chart::Chart;
 use super::row::{BOLD, DIM, PLAIN, Row, coloured};

@@ -187,5 +187,5 @@ pub(crate) struct DeployArgs {
 }
 
 fn checked_size(text: &str) -> Result<String, String> {
-    tailwater_capture::text::parse_size(text).map(|_| text.to_owned())
+    crate::capture::args::parse_size(text).map(|_| text.to_owned())
 }

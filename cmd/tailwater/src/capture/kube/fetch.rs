@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 
 use hyper::header::{AUTHORIZATION, HeaderMap};
 use serde::{Deserialize, Serialize};
-use tailwater_capture::text::count;
 use tailwater_capture::{Cursor, Origin, PushFormat};
 use tailwater_client::{Endpoint, HttpClient, HttpResponse, TlsOptions};
 use tailwater_kube::{Cluster, ErrorKind, Tunnel};
 use tailwater_model::Backoff;
+use tailwater_model::format::capture::count;
 use tailwater_terminal::print_status;
 
 use crate::capture::commands::warn;

@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ring::rand::SecureRandom as _;
-use tailwater_capture::text::{count, shell_word};
+use tailwater_capture::text::shell_word;
 use tailwater_capture::{Recorder, RecorderOptions, hex};
 use tailwater_kube::{Cluster, Owner, ReceiverSpec};
+use tailwater_model::format::capture::count;
 use tailwater_terminal::print_status;
 use tailwater_terminal::signals::stop_on_signal;
 use tokio_util::sync::CancellationToken;

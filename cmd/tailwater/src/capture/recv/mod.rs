@@ -18,7 +18,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{ArgAction, Args};
-use tailwater_capture::text::parse_size;
 use tailwater_capture::{AlertInput, AlertRules, Recorder, RecorderOptions, Redaction};
 use tailwater_terminal::print_status;
 use tailwater_terminal::signals::stop_on_signal;
@@ -28,7 +27,7 @@ use self::listener::Listener;
 pub(super) use self::receiver::Receiver;
 use self::webhooks::{EVENTS, Webhooks};
 use super::LOGTAP;
-use super::args::{parse_bool, parse_length};
+use super::args::{parse_bool, parse_length, parse_size};
 use super::commands::{Output, warn};
 use super::failure::Failure;
 use super::kube::args::ClusterArgs;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use tailwater_capture::text::{count, number, size};
 use tailwater_capture::{Capture, Faults, Filter};
+use tailwater_model::format::capture::{count, number, size};
 use tailwater_net::ListenAddr;
 use tailwater_viewer::{Options, Route};
 
