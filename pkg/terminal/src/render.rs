@@ -357,7 +357,7 @@ impl TimeFormatter {
         format!("{}.{milliseconds:03}", self.second_text)
     }
 
-    /// Formats a time in RFC 3339 with as many fractional digits as needed, like Go's `RFC3339Nano`.
+    /// Formats a time in RFC 3339 without trailing zeros, like Go's `RFC3339Nano`.
     fn rfc3339_nano(&self, at: Timestamp) -> String {
         let zoned = self.zoned(at);
         if zoned.offset().is_zero() {

@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use tailwater_capture::text::count;
 use tailwater_client::tail::feed::{Feed, Item};
+use tailwater_model::format::capture::count;
 use tailwater_model::{Timestamp, selector_text};
 use tailwater_terminal::print_status;
 

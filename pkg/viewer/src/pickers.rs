@@ -1,6 +1,6 @@
 //! The lists that commands open: keys, shapes and fields.
 
-use tailwater_capture::text::{count, number};
+use tailwater_model::format::capture::{count, number};
 
 use crate::commands;
 use crate::dialog::{Choice, Item, Picker};

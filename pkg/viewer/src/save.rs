@@ -5,9 +5,9 @@ use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use tailwater_capture::text::count;
 use tailwater_capture::{Batch, Converter, Recorder, RecorderOptions, Time};
 use tailwater_client::Error;
+use tailwater_model::format::capture::count;
 use tailwater_terminal::escape;
 use tailwater_terminal::render::source_name;
 use tokio::task::block_in_place;

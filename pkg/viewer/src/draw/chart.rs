@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anstyle::AnsiColor;
-use tailwater_capture::text::number;
 use tailwater_model::Timestamp;
+use tailwater_model::format::capture::number;
 
 use super::LEVEL_STYLES;
 use super::row::{DIM, PLAIN, REVERSE, Row, coloured};

@@ -11,7 +11,7 @@ mod status;
 use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
-use tailwater_capture::text::number;
+use tailwater_model::format::capture::number;
 
 pub(crate) use self::chart::{Brush, Chart};
 pub(crate) use self::row::Charset;

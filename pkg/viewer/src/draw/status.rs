@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
-use tailwater_capture::text::{count, number};
+use tailwater_model::format::capture::{count, number};
 
 use super::chart::Chart;
 use super::row::{BOLD, DIM, PLAIN, Row, coloured};
