@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 
-use super::yaml::YamlNode;
+use tailwater_yaml::{Dialect, Yaml};
 
 /// Environment variables by name.
 pub(super) type Environment = BTreeMap<String, String>;
@@ -39,14 +39,11 @@ struct Reference<'t> {
 impl<'t> Reference<'t> {
     /// Parses the reference at the start of `text`.
     fn parse(text: &'t str) -> Option<Self> {
-        let mut depth = 0;
-        let end = text.bytes().take(MAX_REFERENCE_BYTES).take_while(|byte| *byte != b'\n').position(|byte| {
-            depth += i32::from(byte == b'{') - i32::from(byte == b'}');
-            byte == b'}' && depth == 0
-        })?;
+        let end = closing_brace(text)?;
         let inside = &text[2..end];
-        let (name, rest) =
-            inside.split_at(inside.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(inside.len()));
+        let name_length = inside.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(inside.len());
+        let (name, rest) = inside.split_at(name_length);
+
         let default = if rest.is_empty() || rest.starts_with(":?") {
             None
         } else {
@@ -54,6 +51,21 @@ impl<'t> Reference<'t> {
         };
         name.starts_with(|c: char| !c.is_ascii_digit()).then_some(Self { text: &text[..=end], name, default })
     }
+}
+
+/// The offset of the brace that closes the first one, in the same line.
+fn closing_brace(text: &str) -> Option<usize> {
+    let mut depth = 0;
+    for (at, byte) in text.bytes().take(MAX_REFERENCE_BYTES).enumerate() {
+        match byte {
+            b'\n' => break,
+            b'{' => depth += 1,
+            b'}' if depth == 1 => return Some(at),
+            b'}' => depth -= 1,
+            _ => {}
+        }
+    }
+    None
 }
 
 /// Copies a text, and lets `write` append the replacement of each reference.
@@ -73,13 +85,42 @@ fn translate(text: &str, from: [char; 7], to: [char; 7]) -> impl Iterator<Item =
     text.chars().map(move |c| from.iter().position(|known| *known == c).map_or(c, |index| to[index]))
 }
 
+/// Parses a document whose references are not expanded yet.
+pub(super) fn parse_document(text: &str) -> Result<Yaml, tailwater_yaml::Error> {
+    parse_masked(&mask(text))
+}
+
+fn parse_masked(text: &str) -> Result<Yaml, tailwater_yaml::Error> {
+    let mut root = tailwater_yaml::parse(text, Dialect::Checked)?.value;
+    unmask_all(&mut root);
+    Ok(root)
+}
+
+fn unmask_all(node: &mut Yaml) {
+    match node {
+        Yaml::Null => {}
+        Yaml::Scalar(text) => *text = unmask(text),
+        Yaml::List(items) => {
+            for item in items {
+                unmask_all(&mut item.value);
+            }
+        }
+        Yaml::Map(pairs) => {
+            for (key, value) in pairs {
+                unmask_all(&mut key.value);
+                unmask_all(&mut value.value);
+            }
+        }
+    }
+}
+
 /// Prepares a document for the YAML parser.
-pub(super) fn mask(document: &str) -> String {
+fn mask(document: &str) -> String {
     replace(document, |_, reference, out| out.extend(translate(reference.text, MASKED, MASKS)))
 }
 
 /// A scalar of a masked document as it was written.
-pub(super) fn unmask(text: &str) -> String {
+fn unmask(text: &str) -> String {
     translate(text, MASKS, MASKED).collect()
 }
 
@@ -93,30 +134,36 @@ pub(super) fn expand_text(text: &str, environment: &Environment, unset: &mut BTr
             let quoted = ['"', '\''].iter().find_map(|quote| default.strip_prefix(*quote)?.strip_suffix(*quote));
             out.push_str(&expand_text(quoted.unwrap_or(default), environment, unset));
         }
-        (_, None) => drop(unset.insert(reference.name.to_owned())),
+        (_, None) => {
+            unset.insert(reference.name.to_owned());
+        }
     })
 }
 
 /// Expands the references in all values of a node. A value that becomes empty is null.
-pub(super) fn expand(node: &mut YamlNode, environment: &Environment, unset: &mut BTreeSet<String>) {
+pub(super) fn expand(node: &mut Yaml, environment: &Environment, unset: &mut BTreeSet<String>) {
     match node {
-        YamlNode::Scalar(text) if text.contains("${") => {
+        Yaml::Scalar(text) if text.contains("${") => {
             let text = expand_text(text, environment, unset);
             let bracketed = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
             *node = if matches!(text.as_str(), "" | "null") {
-                YamlNode::Null
+                Yaml::Null
             } else if bracketed.is_some_and(|inside| inside.parse::<Ipv6Addr>().is_err()) {
-                serde_saphyr::from_str(&text).unwrap_or(YamlNode::Scalar(text))
+                parse_masked(&text).unwrap_or(Yaml::Scalar(text))
             } else {
-                YamlNode::Scalar(text)
+                Yaml::Scalar(text)
             };
         }
-        YamlNode::List(items) => items.retain_mut(|item| {
+        Yaml::List(items) => items.retain_mut(|item| {
             expand(&mut item.value, environment, unset);
-            item.value != YamlNode::Null
+            item.value != Yaml::Null
         }),
-        YamlNode::Map(pairs) => pairs.iter_mut().for_each(|(_, value)| expand(&mut value.value, environment, unset)),
-        YamlNode::Scalar(_) | YamlNode::Null => {}
+        Yaml::Map(pairs) => {
+            for (_, value) in pairs {
+                expand(&mut value.value, environment, unset);
+            }
+        }
+        Yaml::Scalar(_) | Yaml::Null => {}
     }
 }
 
@@ -130,22 +177,30 @@ pub(super) fn hide_text(text: &str) -> String {
 }
 
 /// Applies [`hide_text`] to all values of a node.
-pub(super) fn hide(node: &mut YamlNode) {
+pub(super) fn hide(node: &mut Yaml) {
     match node {
-        YamlNode::Scalar(text) => *text = hide_text(text),
-        YamlNode::List(items) => items.iter_mut().for_each(|item| hide(&mut item.value)),
-        YamlNode::Map(pairs) => pairs.iter_mut().for_each(|(_, value)| hide(&mut value.value)),
-        YamlNode::Null => {}
+        Yaml::Scalar(text) => *text = hide_text(text),
+        Yaml::List(items) => {
+            for item in items {
+                hide(&mut item.value);
+            }
+        }
+        Yaml::Map(pairs) => {
+            for (_, value) in pairs {
+                hide(&mut value.value);
+            }
+        }
+        Yaml::Null => {}
     }
 }
 
 /// Returns true if a value of the node has a hidden reference.
-pub(super) fn has_hidden(node: &YamlNode) -> bool {
+pub(super) fn has_hidden(node: &Yaml) -> bool {
     match node {
-        YamlNode::Scalar(text) => text.contains(HIDDEN),
-        YamlNode::List(items) => items.iter().any(|item| has_hidden(&item.value)),
-        YamlNode::Map(pairs) => pairs.iter().any(|(_, value)| has_hidden(&value.value)),
-        YamlNode::Null => false,
+        Yaml::Scalar(text) => text.contains(HIDDEN),
+        Yaml::List(items) => items.iter().any(|item| has_hidden(&item.value)),
+        Yaml::Map(pairs) => pairs.iter().any(|(_, value)| has_hidden(&value.value)),
+        Yaml::Null => false,
     }
 }
 
@@ -157,9 +212,13 @@ pub(super) fn reveal(text: &str) -> String {
         let reference = String::from_utf8(bytes.collect::<Option<_>>()?).ok()?;
         reference.starts_with("${").then(|| reference + rest)
     };
+
     let mut parts = text.split(HIDDEN);
-    let first = parts.next().unwrap_or_default().to_owned();
-    parts.fold(first, |out, part| out + &decode(part).unwrap_or_else(|| format!("{HIDDEN}{part}")))
+    let mut revealed = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        revealed += &decode(part).unwrap_or_else(|| format!("{HIDDEN}{part}"));
+    }
+    revealed
 }
 
 #[cfg(test)]
@@ -183,6 +242,7 @@ mod tests {
         ] {
             assert_eq!(expand_text(text, &environment, &mut unset), expanded);
         }
+
         assert_eq!(Vec::from_iter(unset), ["MISSING"]);
     }
 

@@ -4,9 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tailwater_yaml::Yaml;
+
 use crate::document::Setting;
 use crate::variables;
-use crate::yaml::YamlNode;
 
 /// Width of comments.
 const COLUMNS: usize = 100;
@@ -30,7 +31,11 @@ pub(super) struct Output {
 impl Output {
     fn at<'k>(&mut self, keys: impl IntoIterator<Item = &'k str>) -> &mut Self {
         let mut keys = keys.into_iter();
-        let node = keys.by_ref().take(MAX_DEPTH).fold(self, |node, key| node.below.entry(key.to_owned()).or_default());
+        let mut node = self;
+        for key in keys.by_ref().take(MAX_DEPTH) {
+            node = node.below.entry(key.to_owned()).or_default();
+        }
+
         let rest = keys.collect::<Vec<_>>().join(".");
         if rest.is_empty() { node } else { node.below.entry(rest).or_default() }
     }
@@ -60,10 +65,14 @@ impl Output {
             out.push_str("#\n");
             wrap(&mut out, "", &format!("DECIDE: {decision}."));
         }
+
         if !ignored.is_empty() {
             out.push_str("#\n# Ignored, because they have no effect here:\n");
-            ignored.iter().for_each(|key| wrap(&mut out, "", &format!("- {key}")));
+            for key in ignored {
+                wrap(&mut out, "", &format!("- {key}"));
+            }
         }
+
         // Single values come before the sections.
         let (values, sections): (Vec<_>, Vec<_>) = self.below.iter().partition(|(_, node)| node.value.is_some());
         for (number, (key, node)) in values.into_iter().chain(sections).enumerate() {
@@ -89,8 +98,11 @@ impl Output {
         if !self.remark.is_empty() {
             out.extend(["  # ", &printable(&self.remark)]);
         }
+
         out.push('\n');
-        self.below.iter().for_each(|(key, node)| node.write(out, &format!("{indent}  "), key));
+        for (key, node) in &self.below {
+            node.write(out, &format!("{indent}  "), key);
+        }
     }
 }
 
@@ -107,6 +119,7 @@ fn wrap(out: &mut String, indent: &str, text: &str) {
         }
         line.extend([" ", word]);
     }
+
     if !line.is_empty() {
         out.extend([indent, "#", &line, "\n"]);
     }
@@ -121,14 +134,14 @@ fn written(setting: &Setting) -> String {
 }
 
 /// A node in one line.
-pub(super) fn flow(node: &YamlNode) -> String {
+pub(super) fn flow(node: &Yaml) -> String {
     match node {
-        YamlNode::Null => "null".to_owned(),
-        YamlNode::Scalar(text) => scalar(text),
-        YamlNode::List(items) => {
+        Yaml::Null => "null".to_owned(),
+        Yaml::Scalar(text) => scalar(text),
+        Yaml::List(items) => {
             format!("[{}]", items.iter().map(|item| flow(&item.value)).collect::<Vec<_>>().join(", "))
         }
-        YamlNode::Map(pairs) => {
+        Yaml::Map(pairs) => {
             let pairs: Vec<_> =
                 pairs.iter().map(|(key, value)| format!("{}: {}", flow(&key.value), flow(&value.value))).collect();
             format!("{{{}}}", pairs.join(", "))
@@ -146,6 +159,7 @@ fn scalar(text: &str) -> String {
     {
         return text;
     }
+
     let mut quoted = String::from('"');
     for c in text.chars() {
         match c {
@@ -160,9 +174,10 @@ fn scalar(text: &str) -> String {
 }
 
 /// Reads a text as an item of a list, where YAML is strictest.
-fn parse(text: &str) -> Option<YamlNode> {
-    let YamlNode::List(mut items) = serde_saphyr::from_str(&variables::mask(&format!("[{text}]"))).ok()? else {
-        return None;
-    };
-    items.pop().filter(|_| items.is_empty() && text != "-").map(|item| item.value)
+fn parse(text: &str) -> Option<Yaml> {
+    let Ok(Yaml::List(items)) = variables::parse_document(&format!("[{text}]")) else { return None };
+    match &items[..] {
+        [item] if text != "-" => Some(item.value.clone()),
+        _ => None,
+    }
 }
