@@ -24,7 +24,7 @@ use tailwater_sessions::protocol::CONNECT_PATH;
 use tracing::level_filters::LevelFilter;
 use tracing::{Instrument as _, Span};
 
-use crate::access::session::{self, SESSION_PATH, TICKET_PATH};
+use crate::access::sign_in::{self, SESSION_PATH, TICKET_PATH};
 use crate::access::{self, Need};
 use crate::api_error::{CLIENT_GONE, FailureReason};
 use crate::app::App;
@@ -148,9 +148,9 @@ fn table(receiver: &Arc<PushReceiver>) -> Vec<Route> {
         Route("/api/v1/agents/{id}", Need::Right(Right::Admin), routing::delete(agents::forget)),
         Route(CONNECT_PATH, Need::Socket(Right::Agent), get(agents::connection::connect)),
         Route("/metrics/agents", Need::Global(Right::Metrics), get(agents::metrics)),
-        Route(TICKET_PATH, Need::Any, post(session::ticket)),
-        Route(SESSION_PATH, Need::Any, get(session::show).delete(session::sign_out)),
-        Route(SESSION_PATH, Need::Open, post(session::sign_in)),
+        Route(TICKET_PATH, Need::Any, post(sign_in::ticket)),
+        Route(SESSION_PATH, Need::Any, get(sign_in::show).delete(sign_in::sign_out)),
+        Route(SESSION_PATH, Need::Open, post(sign_in::sign_in)),
         Route("/flush", SERVER, get(admin::flush).post(admin::flush)),
         Route(READY_PATH, Need::Open, get(admin::ready)),
         Route("/metrics", Need::Global(Right::Metrics), get(admin::metrics)),

@@ -8,10 +8,10 @@
 
 mod audit;
 mod caller;
-mod denial;
+mod coded_error;
 mod files;
 mod presented;
-pub(crate) mod session;
+pub(crate) mod sign_in;
 mod signed;
 
 use std::net::IpAddr;
@@ -29,7 +29,7 @@ use tokio::sync::watch;
 pub(crate) use self::audit::Audit;
 use self::caller::Via;
 pub(crate) use self::caller::{Authenticated, Caller};
-pub(crate) use self::denial::Denial;
+pub(crate) use self::coded_error::Denial;
 pub use self::files::AccessFiles;
 use self::files::{Credentials, Files};
 use self::presented::Presented;

@@ -12,7 +12,7 @@ use tailwater_model::TenantId;
 
 use super::Denial;
 use super::caller::Via;
-use super::session::COOKIE_NAME;
+use super::sign_in::COOKIE_NAME;
 use crate::form::Form;
 use crate::read::query_string;
 

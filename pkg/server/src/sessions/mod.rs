@@ -17,7 +17,7 @@ pub(crate) mod api;
 mod file;
 mod request;
 mod sync;
-mod upkeep;
+mod maintenance;
 pub(crate) mod viewer;
 
 use std::collections::HashMap;
@@ -80,7 +80,7 @@ pub(crate) struct Hub {
     starting: tokio::sync::Mutex<()>,
     /// The hash of the last push that each agent has had stored.
     last_pushes: Mutex<BoundedMap<AgentKey, u64>>,
-    rates: Mutex<upkeep::Rates>,
+    rates: Mutex<maintenance::Rates>,
     file: Option<Mutex<RecordFile>>,
     clock: Arc<dyn Clock>,
     metrics: SessionMetrics,
@@ -119,14 +119,14 @@ impl Hub {
         if let Some(cluster) = &app.cluster {
             hub.membership.get_or_init(|| (cluster.local.name.clone(), cluster.members.clone()));
         }
-        hub.change(Urgency::Now, |table| upkeep::close_previous(table, hub.member(), hub.clock.now()));
+        hub.change(Urgency::Now, |table| maintenance::close_previous(table, hub.member(), hub.clock.now()));
         async move {
             let shared = async {
                 if let Some(cluster) = &app.cluster {
                     sync::run(&hub, cluster.members.clone(), &cluster.send_records).await;
                 }
             };
-            tokio::join!(upkeep::run(&app), shared, file::save_continuously(&hub));
+            tokio::join!(maintenance::run(&app), shared, file::save_continuously(&hub));
         }
     }
 

@@ -13,7 +13,7 @@
 
 mod messages;
 mod open;
-mod seat;
+mod lease;
 mod token;
 
 use std::sync::Arc;
@@ -31,7 +31,7 @@ use tokio::time::Instant;
 
 use self::messages::Messages;
 pub(crate) use self::open::{all_logs, join};
-use self::seat::Seat;
+use self::lease::Seat;
 use super::request::{self, Asker};
 use crate::access::{Denial, EXPIRED, REVOKED};
 use crate::app::App;

@@ -13,7 +13,7 @@ use tailwater_sessions::Session;
 
 use super::Viewer;
 use super::messages::{Messages, Style};
-use super::seat::Seat;
+use super::lease::Seat;
 use super::token::{Token, seal, unseal};
 use crate::access::{Caller, Denial};
 use crate::api_error::ApiError;

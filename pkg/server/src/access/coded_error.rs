@@ -10,7 +10,7 @@ use tailwater_access::Refusal;
 use tailwater_model::format::format_time;
 
 use super::caller::Via;
-use super::session::EXPIRED_COOKIE;
+use super::sign_in::EXPIRED_COOKIE;
 use crate::api_error::ApiError;
 
 /// A refused request.
