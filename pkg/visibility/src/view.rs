@@ -1,4 +1,4 @@
-//! Views: what a read sees of a tenant.
+//! Views: the part of a tenant that a read sees.
 //!
 //! ```text
 //! stream labels ─▶ select ─▶ labels redacted ─▶ the query's selector
@@ -52,7 +52,7 @@ impl View {
         &self.tenant
     }
 
-    /// What the view hides, if anything.
+    /// The restriction, unless the view shows everything.
     #[must_use]
     pub fn restriction(&self) -> Option<&Arc<Restriction>> {
         self.restriction.as_ref()
@@ -91,7 +91,7 @@ impl Views {
         View::new(tenant.clone(), self.restriction.clone())
     }
 
-    /// What the views hide, if anything.
+    /// The restriction, unless the views show everything.
     #[must_use]
     pub fn restriction(&self) -> Option<&Arc<Restriction>> {
         self.restriction.as_ref()
@@ -146,6 +146,7 @@ impl Restriction {
         if role.select.is_empty() && role.lines.trim().is_empty() && redactor.is_none() {
             return Ok(None);
         }
+
         let definition = Definition {
             select: role.select.clone(),
             lines: role.lines.trim().to_owned(),
@@ -174,8 +175,11 @@ impl Restriction {
                 .map_err(|error| Error::new(format!("select: {text:?} is no selector like {{team=\"a\"}}: {error}")))
         };
         let select = definition.select.iter().map(selector).collect::<Result<_, _>>()?;
-        let lines = Some(definition.lines.as_str()).filter(|lines| !lines.is_empty()).map(compile_lines);
-        let lines = lines.transpose().map_err(|error| error.at("lines"))?;
+        let lines = match definition.lines.as_str() {
+            "" => None,
+            stages => Some(compile_lines(stages).map_err(|error| error.at("lines"))?),
+        };
+
         let canonical = serde_json::to_vec(&definition).map_err(|error| Error::new(error.to_string()))?;
         Ok(Self { fingerprint: Digest::of(&canonical), definition, canonical, select, lines, redactor })
     }
@@ -225,7 +229,8 @@ impl Restriction {
     /// The patterns for the value of a label or of structured metadata.
     #[must_use]
     pub fn redactor_of(&self, name: &str) -> Option<&Redactor> {
-        self.redactor.as_ref().filter(|_| !self.definition.keep_labels.iter().any(|kept| kept == name))
+        let is_kept = self.definition.keep_labels.iter().any(|kept| kept == name);
+        if is_kept { None } else { self.redactor.as_ref() }
     }
 
     /// The labels with which a stored stream is visible. `None` if it is hidden.
@@ -234,6 +239,7 @@ impl Restriction {
         if !self.select.is_empty() && !self.select.iter().any(|matchers| matchers.matches(stored)) {
             return None;
         }
+
         let pairs = stored
             .iter()
             .map(|(name, value)| (name, self.redactor_of(name).map_or(value.into(), |r| r.redact_str(value))));
@@ -259,6 +265,7 @@ fn compile_lines(stages: &str) -> Result<Arc<LogQuery>, Error> {
         Error::new(format!("{stages:?} is no pipeline like != \"audit\" | json | level != \"debug\": {error}"))
     };
     let expr = tailwater_logql::parse_log(&format!("{ANY_STREAM}{stages}")).map_err(invalid)?;
+
     let changes = |stage: &Stage| {
         use Stage::{Decolorize, Drop, Keep, LabelFormat, LineFormat};
         matches!(stage, LineFormat(_) | LabelFormat(_) | Decolorize | Drop(_) | Keep(_))
@@ -332,7 +339,8 @@ mod tests {
 
     #[test]
     fn unreadable_lines_are_hidden() {
-        let (mut gate, stream) = (restriction().line_gate().unwrap(), labels(&[("a", "b")]));
+        let mut gate = restriction().line_gate().unwrap();
+        let stream = labels(&[("a", "b")]);
         for (line, is_visible) in
             [("{}", true), (r#"{"level":"secret"}"#, false), ("text", false), ("{\"audit\":1}", false)]
         {

@@ -107,6 +107,7 @@ impl Redactor {
         if candidates == 0 && self.own.is_empty() {
             return None;
         }
+
         let Scratch { current, next, hits } = scratch;
         let patterns = BUILT_IN.len() + self.own.len();
         let mut last_changed = None;
@@ -115,11 +116,13 @@ impl Redactor {
                 break;
             }
             let input = if last_changed.is_some() { current.as_slice() } else { text };
+
             let replaced = match BUILT_IN.get(index) {
                 Some(pattern) if candidates >> index & 1 == 1 => pattern.replace(input, next),
                 Some(_) => continue,
                 None => self.own[index - BUILT_IN.len()].replace(input, next),
             };
+
             if replaced > 0 {
                 hits.resize(hits.len().max(patterns), 0);
                 hits[index] += replaced;
@@ -144,7 +147,8 @@ impl Redactor {
 impl BuiltIn {
     /// Returns the number of replacements. `out` has the result unless it is 0.
     fn replace(&self, text: &[u8], out: &mut Vec<u8>) -> u64 {
-        let (mut output, mut from) = (Output::new(text, out), 0);
+        let mut output = Output::new(text, out);
+        let mut from = 0;
         while let Some(found) = (self.find)(text, from) {
             from = found.end;
             output.replace(found, self.replacement.as_bytes());

@@ -51,25 +51,37 @@ fn is_in_uuid(text: &[u8], position: usize) -> bool {
 /// 13 to 19 digits with a valid Luhn sum. The longest number that ends with a group is taken.
 pub(super) fn credit_card(text: &[u8], from: usize) -> Option<Range<usize>> {
     let may_begin = |run: &Range<usize>| (b'2'..=b'6').contains(&text[run.start]) && run.len() <= *CARD_DIGITS.end();
-    find_digits(text, from, |run| may_begin(&run).then(|| card_at(text, run.start))?)
+    find_digits(text, from, |run| if may_begin(&run) { card_at(text, run.start) } else { None })
 }
 
 /// The card number that begins with the digit at `start`.
 pub(super) fn card_at(text: &[u8], start: usize) -> Option<Range<usize>> {
     // The Luhn sum of the digits so far, and the sum if one more digit follows.
-    let (mut sum, mut shifted, mut count) = (0, 0, 0);
-    let (mut position, mut found) = (start, None);
+    let mut sum = 0;
+    let mut shifted = 0;
+    let mut count = 0;
+    let mut position = start;
+    let mut found = None;
+
     while count < *CARD_DIGITS.end() && at(text, position).is_ascii_digit() {
         let digit = usize::from(text[position] - b'0');
-        (sum, shifted, count) = (shifted + digit, sum + digit * 2 % 10 + digit / 5, count + 1);
+        // A further digit changes which digits are doubled, so the two sums change places.
+        let next_shifted = sum + digit * 2 % 10 + digit / 5;
+        sum = shifted + digit;
+        shifted = next_shifted;
+        count += 1;
         position += 1;
+
         if CARD_DIGITS.contains(&count) && sum % 10 == 0 && !is_word(at(text, position)) {
             found = Some(start..position);
         }
+
         let separators = text[position..].iter().take(MAX_CARD_SEPARATORS);
         position += separators.take_while(|byte| matches!(byte, b' ' | b'-')).count();
     }
-    found.filter(|_| starts_word(text, start) && !is_in_uuid(text, start))
+
+    let found = found?;
+    (starts_word(text, start) && !is_in_uuid(text, start)).then_some(found)
 }
 
 pub(super) fn ip_v4(text: &[u8], from: usize) -> Option<Range<usize>> {
@@ -81,6 +93,7 @@ pub(super) fn ip_v4(text: &[u8], from: usize) -> Option<Range<usize>> {
             _ => None,
         }
     };
+
     find_digits(text, from, |Range { start, end }| {
         byte(text, end, b'.')?;
         let end = (0..3).try_fold(octet(start)?, |position, _| octet(byte(text, position, b'.')?))?;
@@ -93,7 +106,9 @@ pub(super) fn ip_v4(text: &[u8], from: usize) -> Option<Range<usize>> {
 pub(super) fn ssn(text: &[u8], from: usize) -> Option<Range<usize>> {
     find_digits(text, from, |Range { start, .. }| {
         let group = |position, count| digits(text, byte(text, position, b'-')?, count);
-        let end = group(group(digits(text, start, 3)?, 2)?, 4)?;
+        let area_end = digits(text, start, 3)?;
+        let group_end = group(area_end, 2)?;
+        let end = group(group_end, 4)?;
         (starts_word(text, start) && !is_word(at(text, end))).then_some(start..end)
     })
 }
@@ -106,9 +121,11 @@ pub(super) fn phone(text: &[u8], from: usize) -> Option<Range<usize>> {
             Some(inside) => byte(text, digits(text, inside, 3)?, b')')?,
             None => digits(text, start, 3)?,
         };
-        let end = digits(text, separated(digits(text, separated(area), 3)?), 4)?;
+        let exchange = digits(text, separated(area), 3)?;
+        let end = digits(text, separated(exchange), 4)?;
         (!is_word(at(text, end))).then_some(end)
     };
+
     find_digits(text, from, |Range { start, end: digits_end }| {
         let sign = if start > from { text[start - 1] } else { 0 };
         let prefixed = match sign {
@@ -119,6 +136,7 @@ pub(super) fn phone(text: &[u8], from: usize) -> Option<Range<usize>> {
         if let Some(end) = prefixed {
             return Some(start - 1..end);
         }
+
         let end = number(start).filter(|end| *end > digits_end || text[start] >= b'2')?;
         let word = run_start(text, start, MAX_IPV6_RUN, |byte| byte.is_ascii_hexdigit());
         let ends_hex_id = word + 1 < start && !before(text, word, 1).is_ascii_alphabetic();
@@ -136,15 +154,19 @@ pub(super) fn ip_v6(text: &[u8], mut from: usize) -> Option<Range<usize>> {
             && !is_word(at(text, range.end))
             && address.parse::<Ipv6Addr>().is_ok()
     };
+
     loop {
         let colon = from + memchr::memchr(b':', text.get(from..)?)?;
-        let (start, end) = (run_start(text, colon, colon - from, is_part), run_end(text, colon, is_part));
+        let start = run_start(text, colon, colon - from, is_part);
+        let end = run_end(text, colon, is_part);
         from = end;
+
         let run = &text[start..end];
         let has_colons = || run.iter().filter(|byte| **byte == b':').count() >= 6 || run.windows(2).any(|w| w == b"::");
         if run.len() > MAX_IPV6_RUN || !has_colons() {
             continue;
         }
+
         // The run may begin with the end of a word or sentence, and end with a port or full stop.
         let after_dot = run_start(text, colon, colon - start, |byte| byte != b'.');
         let trimmed = run_start(text, end, run.len(), |byte| matches!(byte, b':' | b'.'));

@@ -51,6 +51,7 @@ impl Patterns {
         if own.len() > MAX_PATTERNS {
             return Err(Error::new(format!("there are {} patterns; allowed: {MAX_PATTERNS}", own.len())));
         }
+
         let mut compiled: Vec<Arc<CompiledPattern>> = Vec::new();
         for source in own {
             let name = source.name.clone();
@@ -61,6 +62,7 @@ impl Patterns {
             if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte)) {
                 return Err(Error::new(format!("{name:?} is no name; allowed: letters, digits, _ - and .")));
             }
+
             compiled.push(Arc::new(CompiledPattern::new(source).map_err(|what| Error::new(what).at(name))?));
         }
         Ok(Self(compiled.into()))
@@ -83,21 +85,31 @@ impl Patterns {
             let known = known().collect::<Vec<_>>().join(", ");
             return Err(Error::new(format!("{unknown:?} is no pattern; known are {known}")));
         }
-        Ok((!names.is_empty()).then(|| Redactor {
-            built_in: built_in().rev().fold(0, |bits, name| bits << 1 | u16::from(is_named(ALL) || is_named(name))),
-            own: self.0.iter().filter(|own| is_named(&own.source.name)).cloned().collect(),
-        }))
+        if names.is_empty() {
+            return Ok(None);
+        }
+
+        let mut bits = 0;
+        for (index, name) in built_in().enumerate() {
+            if is_named(ALL) || is_named(name) {
+                bits |= 1 << index;
+            }
+        }
+        let own = self.0.iter().filter(|own| is_named(&own.source.name)).cloned().collect();
+        Ok(Some(Redactor { built_in: bits, own }))
     }
 }
 
 impl CompiledPattern {
     fn new(source: OwnPattern) -> Result<Self, String> {
-        let (matcher, captures) =
-            (regex::compile_unanchored(&source.pattern)?, regex::compile_captures(&source.pattern)?);
+        let matcher = regex::compile_unanchored(&source.pattern)?;
+        let captures = regex::compile_captures(&source.pattern)?;
+
         let syntax = regex_syntax::ParserBuilder::new().utf8(false).build().parse(&regex::translate(&source.pattern)?);
         if syntax.map_err(|error| error.to_string())?.properties().minimum_len() == Some(0) {
             return Err("the pattern can match an empty text; use + instead of *".to_owned());
         }
+
         let reference = regex::compile_captures(r"\$(\{\w+\}|\w+)")?;
         for group in ["", "a", "A", "1"] {
             let mut example = Vec::new();
@@ -114,11 +126,15 @@ impl CompiledPattern {
         if !self.matcher.is_match(text) {
             return 0;
         }
-        let (mut output, mut replacement) = (Output::new(text, out), Vec::new());
+
+        let mut output = Output::new(text, out);
+        let mut replacement = Vec::new();
         self.captures.for_each(text, |groups| {
             replacement.clear();
             self.captures.expand(text, groups, self.source.replacement.as_bytes(), usize::MAX, &mut replacement);
-            groups.get(0).map(|found| output.replace(found, &replacement)).is_some()
+            let Some(found) = groups.get(0) else { return false };
+            output.replace(found, &replacement);
+            true
         });
         output.finish()
     }

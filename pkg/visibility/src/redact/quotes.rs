@@ -34,13 +34,15 @@ impl<'a> Output<'a> {
         if self.text[found.clone()] == *replacement {
             return;
         }
+
         self.scan_to(found.start);
         let is_quoted = self.is_in_quotes || self.closing_quote.is_some_and(|end| found.start < end);
-        if let Some(value) = self.json_value(&found).filter(|_| !is_quoted) {
+        if !is_quoted && let Some(value) = self.json_value(&found) {
             self.copy_to(value.start);
             self.out.push(b'"');
             self.closing_quote = Some(value.end);
         }
+
         self.copy_to(found.start);
         self.out.extend_from_slice(replacement);
         self.copied = found.end;
@@ -78,6 +80,7 @@ impl<'a> Output<'a> {
         let is_of_number = |byte: u8| byte.is_ascii_digit() || b".-+eE".contains(&byte);
         let start = run_start(text, found.start, MAX_CONTEXT_BYTES.min(found.start - self.copied), is_of_number);
         let end = run_end(text, found.end, is_of_number);
+
         let left = run_start(text, start, MAX_CONTEXT_BYTES, |byte| byte.is_ascii_whitespace());
         let right = run_end(text, end, |byte| byte.is_ascii_whitespace());
         (b":,[".contains(&before(text, left, 1)) && b",}]".contains(&at(text, right))).then_some(start..end)

@@ -83,6 +83,7 @@ fn own_patterns_follow_the_built_in_ones() {
         Patterns::new(vec![own("order", r"order-(?P<year>\d\d)\d+", "order/${year}"), own("gone", "x+y", "")]);
     let redactor = patterns.unwrap().redactor(&["gone", "email", "order"].map(String::from)).unwrap().unwrap();
     assert_eq!(redactor.names().collect::<Vec<_>>(), ["email", "order", "gone"]);
+
     let mut scratch = Scratch::default();
     let redacted = redactor.redact(b"order-26123 order-271\xff xxy a@b.cd 10.0.0.1", &mut scratch);
     assert_eq!(redacted, Some(&b"order/26 order/27\xff  [REDACTED:email] 10.0.0.1"[..]));

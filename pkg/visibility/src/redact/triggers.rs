@@ -54,6 +54,7 @@ impl Masks {
         let mut padded = [0; WINDOW + 16];
         padded[..window.len()].copy_from_slice(window);
         let mut parts = [[[0_u8; 2]; WINDOW / 16]; 9];
+
         for chunk in 0..window.len().div_ceil(16).min(WINDOW / 16) {
             let load = |offset: usize| {
                 u8x16::from_array(padded[16 * chunk + offset..].first_chunk().copied().unwrap_or_default())
@@ -62,7 +63,13 @@ impl Masks {
             let within = |bytes: u8x16, first: u8, last: u8| {
                 is((bytes - u8x16::splat(first)).saturating_sub(u8x16::splat(last - first)), 0)
             };
-            let (bytes, [a, b, c]) = (load(0), [0, 1, 2].map(|offset| load(offset) | u8x16::splat(0x20)));
+
+            // Each byte and the two after it, with letters in lower case.
+            let lower = |offset: usize| load(offset) | u8x16::splat(0x20);
+            let bytes = load(0);
+            let a = lower(0);
+            let b = lower(1);
+            let c = lower(2);
             let keyword = is(bytes, b'@')
                 | (is(a, b'k') & is(b, b'e'))
                 | ((is(a, b's') | is(a, b'p') | is(a, b't')) & is(b, b'w'))
@@ -70,6 +77,7 @@ impl Masks {
                 | (is(b, b'r') & is(c, b'e') & (is(a, b'a') | is(a, b'c')))
                 | (is(a, b's') & is(b, b'i') & is(c, b'c'))
                 | ((is(a, b'%') & is(b, b'4')) | (is(a, b'u') & is(b, b'0'))) & is(c, b'0');
+
             let classes = [
                 within(bytes, b'0', b'9'),
                 within(bytes, b'2', b'9'),
@@ -85,6 +93,7 @@ impl Masks {
                 part[chunk] = (class.to_bitmask() as u16).to_le_bytes();
             }
         }
+
         let [digit, from_2, from_7, hex_letter, dot, gap, colon, sign, keyword] =
             parts.map(|part| Mask::from_le_bytes(part.as_flattened().try_into().unwrap_or_default()));
         Self { digit, from_2, from_7, hex_letter, dot, gap, colon, sign, keyword }
@@ -94,17 +103,26 @@ impl Masks {
     /// byte.
     fn numbers(&self) -> u16 {
         let Self { digit, from_2, hex_letter, dot, gap, colon, sign, .. } = *self;
-        let (starts, two) = (digit & !(digit << 1), digit & digit >> 1);
-        let (three, four) = (two & digit >> 2, two & two >> 2);
-        let one_or_more = |at: Mask, class: Mask, most: u32| {
-            (0..most).fold((at, 0), |(at, all), _| ((at & class) << 1, all | (at & class) << 1)).1
+        let starts = digit & !(digit << 1);
+        let two = digit & digit >> 1;
+        let three = two & digit >> 2;
+        let four = two & two >> 2;
+        let one_or_more = |mut at: Mask, class: Mask, most: u32| {
+            let mut all = 0;
+            for _ in 0..most {
+                at = (at & class) << 1;
+                all |= at;
+            }
+            all
         };
         let mut found = 0;
 
         // Two dots with an octet between them are rare.
         if one_or_more(dot << 1, digit, 3) & dot != 0 {
             let last_octet = (0..3).fold(starts, |at, _| (one_or_more(at, digit, 3) & dot) << 1);
-            found |= if last_octet & digit & !four != 0 { IP_V4 } else { 0 };
+            if last_octet & digit & !four != 0 {
+                found |= IP_V4;
+            }
         }
         if starts & three & (gap >> 3) & (two >> 4) & (gap >> 6) & (four >> 7) != 0 {
             found |= SSN;
@@ -120,7 +138,8 @@ impl Masks {
             found |= PHONE;
         }
 
-        let (hex, mut colons) = (digit | hex_letter, colon);
+        let hex = digit | hex_letter;
+        let mut colons = colon;
         let has_double = colon & colon >> 1 & (hex << 1 | hex >> 2) != 0;
         for _ in 1..6 {
             colons = one_or_more(colons << 1, hex, 4) & colon;
@@ -128,12 +147,17 @@ impl Masks {
                 break;
             }
         }
-        found | if has_double || colons != 0 { IP_V6 } else { 0 }
+        if has_double || colons != 0 {
+            found |= IP_V6;
+        }
+
+        found
     }
 
     /// The places at which enough digits for a card may follow.
     fn card_starts(&self) -> impl Iterator<Item = usize> {
-        let (digit, part) = (self.digit, self.digit | self.gap);
+        let digit = self.digit;
+        let part = self.digit | self.gap;
         let four = part & part >> 1 & (part & part >> 1) >> 2;
         let starts = self.from_2 & !self.from_7 & !(digit << 1) & four & four >> 4 & four >> 8 & part >> 12;
         places(starts).filter(move |start| {
@@ -174,14 +198,20 @@ fn keyword_at(text: &[u8], place: usize) -> u16 {
 
 /// Returns one bit per index of [`super::BUILT_IN`] whose pattern may match.
 pub(super) fn candidates(text: &[u8]) -> u16 {
-    let (mut found, mut offset) = (0, 0);
+    let mut found = 0;
+    let mut offset = 0;
     loop {
         let end = text.len().min(offset + WINDOW);
         let masks = Masks::of(&text[offset..end]);
-        found |= places(masks.keyword).fold(masks.numbers(), |found, place| found | keyword_at(text, offset + place));
+
+        found |= masks.numbers();
+        for place in places(masks.keyword) {
+            found |= keyword_at(text, offset + place);
+        }
         if masks.card_starts().any(|start| card_at(text, offset + start).is_some()) {
             found |= CARD;
         }
+
         if end == text.len() {
             return found;
         }

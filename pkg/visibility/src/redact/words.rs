@@ -33,10 +33,12 @@ pub(super) fn email(text: &[u8], from: usize) -> Option<Range<usize>> {
     loop {
         let sign = next + memchr3(b'@', b'%', b'\\', text.get(next..)?)?;
         next = sign + 1;
+
         let spellings: [&[u8]; 3] = [b"@", b"%40", br"\u0040"];
         let Some(spelling) = spellings.into_iter().find(|spelling| text[sign..].starts_with(spelling)) else {
             continue;
         };
+
         let Some(end) = host_end(text, sign + spelling.len()) else { continue };
         let start = local_part_start(text, from, sign);
         if start < sign {
@@ -47,7 +49,10 @@ pub(super) fn email(text: &[u8], from: usize) -> Option<Range<usize>> {
 
 /// The end of the longest host name with a dot whose last part has at least two letters.
 fn host_end(text: &[u8], start: usize) -> Option<usize> {
-    let (mut position, mut letters, mut end) = (start, None, None);
+    let mut position = start;
+    // The letters since the last dot, if nothing else has followed it.
+    let mut letters: Option<usize> = None;
+    let mut end = None;
     loop {
         let byte = at(text, position);
         let is_wide = is_accented(byte, at(text, position + 1));
@@ -58,7 +63,9 @@ fn host_end(text: &[u8], start: usize) -> Option<usize> {
             _ => return end,
         };
         position += 1 + usize::from(is_wide);
-        end = if letters >= Some(2_usize) { Some(position) } else { end };
+        if letters >= Some(2) {
+            end = Some(position);
+        }
     }
 }
 
@@ -71,6 +78,7 @@ fn local_part_start(text: &[u8], from: usize, sign: usize) -> usize {
         }
         start -= 2;
     }
+
     // The letters of an escape sequence belong to its backslash.
     let is_escaped = (start - run_start(text, start, MAX_GAP, |byte| byte == b'\\')) % 2 == 1;
     match &text[start..sign] {
@@ -116,6 +124,7 @@ pub(super) fn bearer(text: &[u8], from: usize) -> Option<Range<usize>> {
         let (start, value) = find_scheme(text, next, b"bearer")?;
         let end = run_end(text, value, |byte| byte.is_ascii_alphanumeric() || b"_-.~+/=".contains(&byte));
         next = value;
+
         let gap = run_start(text, start, MAX_GAP.min(start - from), |byte| b" \t:=\"'\\[".contains(&byte));
         let header = gap.checked_sub(HEADER.len()).filter(|header| text[*header..gap].eq_ignore_ascii_case(HEADER));
         let is_long = end - value >= 20 || (end - value >= 8 && text[value..end].iter().any(u8::is_ascii_digit));
@@ -132,6 +141,7 @@ pub(super) fn basic(text: &[u8], mut from: usize) -> Option<Range<usize>> {
         let (start, value) = find_scheme(text, from, b"basic")?;
         let end = run_end(text, value, |byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte));
         from = value;
+
         let may_be_encoded = text[start..].starts_with(b"Basic") && (end - value) % 4 == 0;
         let is_prose = !may_be_encoded && text[value..end].iter().all(u8::is_ascii_lowercase);
         if end - value >= 8 && !is_prose {
@@ -145,6 +155,7 @@ pub(super) fn secret(text: &[u8], mut from: usize) -> Option<Range<usize>> {
     loop {
         let separator = from + memchr2(b'=', b':', text.get(from..)?)?;
         from = separator + 1;
+
         let key_end = run_start(text, separator, MAX_GAP, |byte| b" \t\"'\\".contains(&byte));
         let ends_with = |key: &&str| {
             let is_same = |(found, key): (&u8, u8)| found.to_ascii_lowercase() == key || (*found, key) == (b'-', b'_');
@@ -154,6 +165,7 @@ pub(super) fn secret(text: &[u8], mut from: usize) -> Option<Range<usize>> {
         if !SECRET_KEYS.iter().any(ends_with) || text[separator..].starts_with(b"::") {
             continue;
         }
+
         let is_key_quoted = text[key_end..separator].contains(&b'"');
         if let Some(value) = secret_value(text, run_end(text, from, is_blank), is_key_quoted) {
             return Some(value);
@@ -169,11 +181,13 @@ fn secret_value(text: &[u8], start: usize, is_key_quoted: bool) -> Option<Range<
         [b'{' | b'[', ..] if is_key_quoted => return None,
         _ => &[],
     };
+
     let start = start + opening.len();
     // The quote ends a string that the key is in.
     if !opening.is_empty() && !is_key_quoted && b",:}] ".contains(&at(text, start)) {
         return None;
     }
+
     let mut end = start;
     while let Some(rest @ [byte, ..]) = text.get(end..) {
         let is_end = match opening {
