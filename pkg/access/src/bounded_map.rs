@@ -28,9 +28,14 @@ impl<K: Clone + Eq + Hash, V> BoundedMap<K, V> {
         if self.values.insert(key.clone(), value).is_some() {
             return None;
         }
+
         self.order.push_back(key);
-        let oldest = (self.order.len() > self.capacity).then(|| self.order.pop_front()).flatten();
-        self.values.remove(&oldest?)
+        if self.order.len() <= self.capacity {
+            return None;
+        }
+
+        let oldest = self.order.pop_front()?;
+        self.values.remove(&oldest)
     }
 }
 

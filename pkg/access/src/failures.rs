@@ -57,9 +57,13 @@ impl FailureLimiter {
     #[must_use]
     pub fn wait(&self, address: IpAddr, credential: &Digest, now: Timestamp) -> Option<Duration> {
         let address = network(address);
-        let until = self.failures.get(&address).map(|failures| failures.blocked_until).filter(|until| now < *until)?;
+        let until = self.failures.get(&address)?.blocked_until;
+        if until <= now {
+            return None;
+        }
+
         let is_known = self.last_used.get(&(address, *credential)).is_some_and(|used| now.since(*used) < MEMORY);
-        (!is_known).then(|| until.since(now).min(MAX_BLOCK))
+        if is_known { None } else { Some(until.since(now).min(MAX_BLOCK)) }
     }
 
     /// Records a good credential.
@@ -75,16 +79,21 @@ impl FailureLimiter {
         if self.per_minute == 0 || now < failures.blocked_until {
             return None;
         }
+
         if now.since(failures.window_start) >= WINDOW {
-            (failures.window_start, failures.count) = (now, 0);
+            failures.window_start = now;
+            failures.count = 0;
         }
         failures.count += 1;
-        let block = (failures.count >= self.per_minute).then(|| {
+
+        let mut block = None;
+        if failures.count >= self.per_minute {
             let is_repeated = now.since(failures.blocked_until) < MEMORY;
             failures.last_block = if is_repeated { (failures.last_block * 2).min(MAX_BLOCK) } else { WINDOW };
             failures.blocked_until = now.saturating_add(failures.last_block);
-            failures.last_block
-        });
+            block = Some(failures.last_block);
+        }
+
         self.failures.insert(address, failures);
         block
     }
@@ -100,7 +109,10 @@ mod tests {
 
     #[test]
     fn blocks_double_up_to_their_limit() {
-        let (mut limiter, address, mut now) = (FailureLimiter::new(2), IpAddr::from([192, 0, 2, 1]), 0);
+        let mut limiter = FailureLimiter::new(2);
+        let address = IpAddr::from([192, 0, 2, 1]);
+        let mut now = 0;
+
         for (pause, minutes) in [(0, 1), (0, 2), (0, 4), (0, 8), (0, 15), (0, 15), (3600, 1)] {
             now += pause;
             assert_eq!(limiter.fail(address, at(now)), None);
@@ -114,13 +126,20 @@ mod tests {
 
     #[test]
     fn block_covers_a_network_but_not_known_credentials() {
-        let [a, same, other] = ["2001:db8::1", "2001:db8::2", "2001:db8:0:1::1"].map(|text| text.parse().unwrap());
-        let (mut limiter, [old, recent, new]) =
-            (FailureLimiter::new(1), [b"a", b"b", b"c"].map(|text| Digest::of(text)));
-        limiter.succeed(a, &old, at(0));
-        limiter.succeed(a, &recent, at(1));
-        limiter.fail(a, at(3600));
-        let is_blocked = |(address, credential)| limiter.wait(address, credential, at(3600)).is_some();
-        assert_eq!([(a, &old), (a, &recent), (same, &new), (other, &new)].map(is_blocked), [true, false, true, false]);
+        let address = "2001:db8::1".parse().unwrap();
+        let old = Digest::of(b"old");
+        let recent = Digest::of(b"recent");
+        let new = Digest::of(b"new");
+
+        let mut limiter = FailureLimiter::new(1);
+        limiter.succeed(address, &old, at(0));
+        limiter.succeed(address, &recent, at(1));
+        limiter.fail(address, at(3600));
+
+        let is_blocked = |address, credential| limiter.wait(address, credential, at(3600)).is_some();
+        assert!(is_blocked(address, &old));
+        assert!(!is_blocked(address, &recent));
+        assert!(is_blocked("2001:db8::2".parse().unwrap(), &new));
+        assert!(!is_blocked("2001:db8:0:1::1".parse().unwrap(), &new));
     }
 }

@@ -1,4 +1,4 @@
-//! Who a credential stands for, and why one is refused.
+//! The holder of a credential, and the reasons for refusing one.
 
 use std::sync::Arc;
 
@@ -23,19 +23,22 @@ impl Tenants {
     pub fn parse<S: AsRef<str>>(names: &[S]) -> Result<Self, Error> {
         let mut tenants = Vec::new();
         for name in names.iter().map(AsRef::as_ref) {
-            let tenant =
-                TenantId::parse(name).map_err(|error| Error::new(format!("{name:?} is no tenant: {error}")))?;
+            let invalid = |reason: String| Error::InvalidTenant { name: name.to_owned(), reason };
+            let tenant = TenantId::parse(name).map_err(|error| invalid(error.to_string()))?;
             if tenant.as_str() != name {
-                return Err(Error::new(format!("{name:?} is no tenant: it contains ':' or '|'")));
+                return Err(invalid("it contains ':' or '|'".to_owned()));
             }
             if !tenants.contains(&tenant) {
                 tenants.push(tenant);
             }
         }
-        match tenants {
-            none if none.is_empty() => Err(Error::new("no tenant is named; '*' stands for all")),
-            some if some.iter().any(|tenant| tenant.as_str() == "*") => Ok(Self::All),
-            some => Ok(Self::Listed(some)),
+
+        if tenants.is_empty() {
+            Err(Error::NoTenant)
+        } else if tenants.iter().any(|tenant| tenant.as_str() == "*") {
+            Ok(Self::All)
+        } else {
+            Ok(Self::Listed(tenants))
         }
     }
 
@@ -100,9 +103,9 @@ pub struct Identity {
     pub agent: Option<String>,
 }
 
-/// Why a credential is not accepted. Only the holder of a real one learns more than `Invalid`.
+/// The reason for refusing a credential. Only the holder of a real one learns more than `Invalid`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum CredentialError {
     /// The form, ID, secret or signature is wrong.
     Invalid,
     /// It expired at this time.

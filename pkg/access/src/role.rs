@@ -44,7 +44,7 @@ impl Right {
         Self::ALL[self as usize].0
     }
 
-    /// What the right allows, after "may".
+    /// The action that the right allows, as it follows "may" in a message.
     #[must_use]
     pub fn action(self) -> &'static str {
         match self {
@@ -103,27 +103,33 @@ impl Role {
             fast_volumes: config.fast_volumes,
         };
         let restriction = Restriction::of_role(&hidden, patterns)?.map(Arc::new);
+
         let role = Self { name: name.to_owned(), config: config.clone(), restriction };
-        let is_label = |name: &str| {
-            !name.starts_with(|c: char| c.is_ascii_digit())
-                && !name.is_empty()
-                && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
-        };
-        let fault = if name.is_empty() || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-.:".contains(&b)) {
-            "a name consists of letters, digits, _ - . and :".to_owned()
-        } else if config.rights.is_empty() {
-            "rights: it has none; write for example rights: [read]".to_owned()
-        } else if role.restriction.is_some() && (role.has(Right::Admin) || role.has(Right::Metrics)) {
-            "select, lines and redact cannot hold for admin or metrics, which tell of all lines; make two roles"
-                .to_owned()
-        } else if !config.set_labels.is_empty() && !role.has(Right::Push) {
-            "set_labels: it needs the right push".to_owned()
-        } else if let Some(label) = config.set_labels.keys().find(|label| !is_label(label)) {
-            format!("set_labels: {label:?} is no label name; allowed: letters, digits and _")
-        } else {
-            return Ok(role);
-        };
-        Err(Error::new(fault))
+        role.check().map_err(Error::InvalidRole)?;
+        Ok(role)
+    }
+
+    fn check(&self) -> Result<(), String> {
+        if self.name.is_empty() || !self.name.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-.:".contains(&b)) {
+            return Err("a name consists of letters, digits, _ - . and :".to_owned());
+        }
+
+        if self.config.rights.is_empty() {
+            return Err("rights: it has none; write for example rights: [read]".to_owned());
+        }
+        if self.restriction.is_some() && (self.has(Right::Admin) || self.has(Right::Metrics)) {
+            let reason = "select, lines and redact cannot hold for admin or metrics, which tell of all lines";
+            return Err(format!("{reason}; make two roles"));
+        }
+
+        if !self.config.set_labels.is_empty() && !self.has(Right::Push) {
+            return Err("set_labels: it needs the right push".to_owned());
+        }
+        if let Some(label) = self.config.set_labels.keys().find(|label| !is_label_name(label)) {
+            return Err(format!("set_labels: {label:?} is no label name; allowed: letters, digits and _"));
+        }
+
+        Ok(())
     }
 
     /// The name.
@@ -144,7 +150,7 @@ impl Role {
         self.config.rights.contains(&right)
     }
 
-    /// What the role does not see, if anything.
+    /// The streams, lines and texts that the role does not see, if any.
     #[must_use]
     pub fn restriction(&self) -> Option<&Arc<Restriction>> {
         self.restriction.as_ref()
@@ -162,17 +168,24 @@ impl Role {
     }
 }
 
+fn is_label_name(name: &str) -> bool {
+    !name.is_empty()
+        && !name.starts_with(|c: char| c.is_ascii_digit())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+}
+
 /// The built-in roles and those of a configuration.
 #[derive(Clone, Debug)]
 pub struct Roles(BTreeMap<String, Arc<Role>>);
 
 impl Default for Roles {
     fn default() -> Self {
-        let role = |(name, rights): (&str, &[Right])| {
+        let mut roles = BTreeMap::new();
+        for (name, rights) in BUILT_IN {
             let config = RoleConfig { rights: rights.to_vec(), ..RoleConfig::default() };
-            (name.to_owned(), Arc::new(Role { name: name.to_owned(), config, restriction: None }))
-        };
-        Self(BUILT_IN.map(role).into())
+            roles.insert(name.to_owned(), Arc::new(Role { name: name.to_owned(), config, restriction: None }));
+        }
+        Self(roles)
     }
 }
 
@@ -186,7 +199,7 @@ impl Roles {
         for (name, config) in own {
             let role = Role::new(name, config, patterns).map_err(|error| error.at(name))?;
             if roles.0.insert(name.clone(), Arc::new(role)).is_some() {
-                return Err(Error::new("this role is built in; choose another name").at(name));
+                return Err(Error::InvalidRole("this role is built in; choose another name".to_owned()).at(name));
             }
         }
         Ok(roles)
@@ -197,10 +210,8 @@ impl Roles {
     /// # Errors
     /// There is no such role. The text lists the known ones.
     pub fn get(&self, name: &str) -> Result<&Arc<Role>, Error> {
-        self.0.get(name).ok_or_else(|| {
-            let known = self.0.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
-            Error::new(format!("{name:?} is no role; known are {known}"))
-        })
+        let unknown = || Error::UnknownRole { name: name.to_owned(), known: self.0.keys().cloned().collect() };
+        self.0.get(name).ok_or_else(unknown)
     }
 
     /// All roles, by name.

@@ -22,9 +22,12 @@ const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnop
 fn checksum(head: &[u8]) -> [u8; CHECKSUM_LENGTH] {
     let mut crc = flate2::Crc::new();
     crc.update(head);
-    let (mut rest, mut digits) = (crc.sum() as usize, [0; CHECKSUM_LENGTH]);
+
+    let mut rest = crc.sum() as usize;
+    let mut digits = [0; CHECKSUM_LENGTH];
     for digit in digits.iter_mut().rev() {
-        (*digit, rest) = (DIGITS[rest % DIGITS.len()], rest / DIGITS.len());
+        *digit = DIGITS[rest % DIGITS.len()];
+        rest /= DIGITS.len();
     }
     digits
 }
@@ -32,9 +35,13 @@ fn checksum(head: &[u8]) -> [u8; CHECKSUM_LENGTH] {
 /// Returns the ID of a text that has the form and the checksum of a token.
 #[must_use]
 pub fn id_of(text: &str) -> Option<&str> {
-    let rest = text.strip_prefix(PREFIX).filter(|_| text.len() == LENGTH)?;
+    let rest = text.strip_prefix(PREFIX)?;
+    if text.len() != LENGTH || !rest.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
+        return None;
+    }
+
     let (head, sum) = text.as_bytes().split_at(LENGTH - CHECKSUM_LENGTH);
-    (rest.bytes().all(|byte| byte.is_ascii_alphanumeric()) && checksum(head) == sum).then(|| &rest[..ID_LENGTH])
+    (checksum(head) == sum).then(|| &rest[..ID_LENGTH])
 }
 
 /// Creates a token.
@@ -42,13 +49,15 @@ pub fn id_of(text: &str) -> Option<&str> {
 /// # Errors
 /// The system provides no random numbers.
 pub fn generate() -> Result<String, Error> {
-    let (mut token, mut random) = (PREFIX.to_owned(), [0; 64]);
+    let mut token = PREFIX.to_owned();
+    let mut random = [0; 64];
     while token.len() < LENGTH - CHECKSUM_LENGTH {
-        SystemRandom::new().fill(&mut random).map_err(|_| Error::new("the system provides no random numbers"))?;
+        SystemRandom::new().fill(&mut random).map_err(|_| Error::NoRandomness)?;
         // Values beyond the digits are dropped, so that all digits are equally likely.
         let digits = random.iter().filter_map(|byte| DIGITS.get(usize::from(byte & 63)));
         token.extend(digits.take(LENGTH - CHECKSUM_LENGTH - token.len()).copied().map(char::from));
     }
+
     token.extend(checksum(token.as_bytes()).map(char::from));
     Ok(token)
 }
@@ -71,7 +80,9 @@ mod tests {
 
     #[test]
     fn generated_tokens_are_valid_and_differ() {
-        let [first, second] = [generate().unwrap(), generate().unwrap()];
-        assert!(id_of(&first).is_some() && id_of(&first) != id_of(&second));
+        let first = generate().unwrap();
+        let second = generate().unwrap();
+        assert!(id_of(&first).is_some());
+        assert_ne!(id_of(&first), id_of(&second));
     }
 }

@@ -1,7 +1,6 @@
 //! The content of the tokens file (pkg/access/FORMAT.md), and the verification of tokens.
 
 use std::collections::{HashMap, HashSet};
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 use jiff::civil::DateTime;
@@ -13,7 +12,7 @@ use tailwater_model::{Digest, Timestamp};
 use tailwater_visibility::redact::Redactor;
 
 use crate::identity::is_name;
-use crate::{Error, Identity, Method, Refusal, Roles, Tenants, token};
+use crate::{CredentialError, Error, Identity, Method, Roles, Tenants, token};
 
 /// Largest tokens file.
 pub const MAX_TOKENS_FILE_BYTES: u64 = 32 << 20;
@@ -50,17 +49,17 @@ struct Fields {
 pub struct TokenEntry {
     /// The public part of the token.
     pub id: String,
-    /// Who holds it.
+    /// The name of its holder.
     pub name: String,
     /// The name of its role.
     pub role: String,
     /// Its tenants.
     pub tenants: Tenants,
-    /// When it was created, if the file says so.
+    /// The time of its creation, if the file has it.
     pub created: Option<Timestamp>,
     /// The first time at which it is invalid.
     pub expires: Option<Timestamp>,
-    /// When it was revoked. Any time revokes it at once.
+    /// The time of its revocation. Any time revokes it at once.
     pub revoked: Option<Timestamp>,
     /// The only agent ID that it may use, and may take over.
     pub agent: Option<String>,
@@ -69,7 +68,7 @@ pub struct TokenEntry {
     line: u64,
 }
 
-/// Whether a token is accepted.
+/// The state of a token at some time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TokenState {
     /// It is accepted.
@@ -94,14 +93,15 @@ impl TokenEntry {
     fn parse(fields: Fields, line: u64) -> Result<Self, Error> {
         let Fields { id, name, hash, role, tenants, created, expires, revoked, agent } = fields;
         if id.len() != token::ID_LENGTH || !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
-            return Err(Error::new("id: it must be the 8 characters after twt_"));
+            return Err(invalid("id: it must be the 8 characters after twt_"));
         }
         check_name(&name).map_err(|error| error.at("name"))?;
+
         let hash = hash.strip_prefix("sha256:").and_then(Digest::from_hex);
         let time =
             |key: &str, text: Option<String>| text.map(|text| parse_time(&text).map_err(|e| e.at(key))).transpose();
         Ok(Self {
-            hash: hash.ok_or_else(|| Error::new("hash: it must be sha256: and 64 hexadecimal digits"))?,
+            hash: hash.ok_or_else(|| invalid("hash: it must be sha256: and 64 hexadecimal digits"))?,
             tenants: Tenants::parse(&tenants).map_err(|error| error.at("tenants"))?,
             created: time("created", created)?,
             expires: time("expires", expires.filter(|text| text != "never"))?,
@@ -115,17 +115,22 @@ impl TokenEntry {
     }
 }
 
+fn invalid(reason: impl Into<String>) -> Error {
+    Error::InvalidTokenList(reason.into())
+}
+
 fn check_name(name: &str) -> Result<(), Error> {
-    let invalid = || Error::new(format!("a name has 1 to {MAX_NAME_CHARS} characters, and no control characters"));
-    is_name(name, MAX_NAME_CHARS).then_some(()).ok_or_else(invalid)
+    if !is_name(name, MAX_NAME_CHARS) {
+        return Err(invalid(format!("a name has 1 to {MAX_NAME_CHARS} characters, and no control characters")));
+    }
+    Ok(())
 }
 
 /// Parses a time or date of ISO 8601. Without an offset it is in UTC.
 fn parse_time(text: &str) -> Result<Timestamp, Error> {
     let in_utc = |_| text.parse::<DateTime>().and_then(|time| TimeZone::UTC.to_timestamp(time));
     let time = text.parse::<jiff::Timestamp>().or_else(in_utc);
-    let time =
-        time.map_err(|_| Error::new(format!("{text:?} is no time; write 2027-12-18 or 2027-12-18T09:00:00Z")))?;
+    let time = time.map_err(|_| invalid(format!("{text:?} is no time; write 2027-12-18 or 2027-12-18T09:00:00Z")))?;
     Ok(Timestamp(time.as_nanosecond().clamp(i64::MIN.into(), i64::MAX.into()) as i64))
 }
 
@@ -140,7 +145,7 @@ impl TokenList {
     /// The text is invalid. The error names the line.
     pub fn parse(text: &str) -> Result<Self, Error> {
         // Somebody may have put a token where it does not belong.
-        Self::parse_text(text).map_err(|error| Error::new(Redactor::only_tokens().redact_str(&error.0)))
+        Self::parse_text(text).map_err(|error| invalid(Redactor::only_tokens().redact_str(&error.to_string())))
     }
 
     fn parse_text(text: &str) -> Result<Self, Error> {
@@ -150,21 +155,24 @@ impl TokenList {
         let document: Document = serde_saphyr::from_str_with_options(text, options).map_err(|error| {
             let hint =
                 if text.trim().is_empty() { "; a file without tokens has `version: 1` and `tokens: []`" } else { "" };
-            Error::new(format!("{}{hint}", error.without_snippet()))
+            invalid(format!("{}{hint}", error.without_snippet()))
         })?;
+
         if document.version != VERSION {
-            return Err(Error::new(format!("it has version {}, and this release reads {VERSION}", document.version)));
+            return Err(invalid(format!("it has version {}, and this release reads {VERSION}", document.version)));
         }
         let fields = document.tokens.unwrap_or_default();
         if fields.len() > MAX_TOKENS {
-            return Err(Error::new(format!("it has {} tokens; allowed: {MAX_TOKENS}", fields.len())));
+            return Err(invalid(format!("it has {} tokens; allowed: {MAX_TOKENS}", fields.len())));
         }
-        let (mut entries, mut ids) = (Vec::with_capacity(fields.len()), HashSet::new());
+
+        let mut entries = Vec::with_capacity(fields.len());
+        let mut ids = HashSet::new();
         for Spanned { value, referenced, .. } in fields {
             let at_line = |error: Error| error.at(format_args!("line {}", referenced.line()));
             let entry = TokenEntry::parse(value, referenced.line()).map_err(at_line)?;
             if !ids.insert(entry.id.clone()) {
-                return Err(at_line(Error::new(format!("an earlier token has the id {} too", entry.id))));
+                return Err(at_line(invalid(format!("an earlier token has the id {} too", entry.id))));
             }
             entries.push(entry);
         }
@@ -175,18 +183,23 @@ impl TokenList {
     #[must_use]
     pub fn to_yaml(&self) -> String {
         let mut text = format!("version: {VERSION}\ntokens:{}\n", if self.0.is_empty() { " []" } else { "" });
+        let mut write = |indent: &str, key: &str, value: &str| text.push_str(&format!("{indent}{key}: {value}\n"));
+
         for entry in &self.0 {
             let tenants: Vec<_> = entry.tenants.names().into_iter().map(yaml_text).collect();
-            let [id, name, role] = [&entry.id, &entry.name, &entry.role].map(|value| yaml_text(value));
-            let (hash, tenants) = (entry.hash.hex(), tenants.join(", "));
-            // Writing to a `String` cannot fail.
-            let _written = writeln!(
-                text,
-                "  - id: {id}\n    name: {name}\n    hash: sha256:{hash}\n    role: {role}\n    tenants: [{tenants}]"
-            );
-            text.extend(entry.agent.iter().map(|agent| format!("    agent: {}\n", yaml_text(agent))));
+            write("  - ", "id", &yaml_text(&entry.id));
+            write("    ", "name", &yaml_text(&entry.name));
+            write("    ", "hash", &format!("sha256:{}", entry.hash.hex()));
+            write("    ", "role", &yaml_text(&entry.role));
+            write("    ", "tenants", &format!("[{}]", tenants.join(", ")));
+
+            if let Some(agent) = &entry.agent {
+                write("    ", "agent", &yaml_text(agent));
+            }
             for (key, time) in [("created", entry.created), ("expires", entry.expires), ("revoked", entry.revoked)] {
-                text.extend(time.map(|time| format!("    {key}: {}\n", format_time(time))));
+                if let Some(time) = time {
+                    write("    ", key, &format_time(time));
+                }
             }
         }
         text
@@ -204,31 +217,34 @@ impl TokenList {
     /// The name is invalid, or the list is full.
     pub fn create(
         &mut self,
-        (name, role, tenants): (&str, &str, Tenants),
+        name: &str,
+        role: &str,
+        tenants: Tenants,
         now: Timestamp,
         expires: Option<Timestamp>,
     ) -> Result<(String, &mut TokenEntry), Error> {
         check_name(name)?;
         if self.0.len() >= MAX_TOKENS {
-            return Err(Error::new(format!("the file has {MAX_TOKENS} tokens; remove revoked and expired entries")));
+            return Err(invalid(format!("the file has {MAX_TOKENS} tokens; remove revoked and expired entries")));
         }
+
         let (text, id) = loop {
             let text = token::generate()?;
             if let Some(id) = token::id_of(&text).filter(|id| self.0.iter().all(|entry| entry.id != *id)) {
                 break (text.clone(), id.to_owned());
             }
         };
-        let (name, role, hash) = (name.to_owned(), role.to_owned(), Digest::of(text.as_bytes()));
+
         let entry = TokenEntry {
             id,
-            name,
-            role,
+            name: name.to_owned(),
+            role: role.to_owned(),
             tenants,
             created: Some(now),
             expires,
             revoked: None,
             agent: None,
-            hash,
+            hash: Digest::of(text.as_bytes()),
             line: 0,
         };
         Ok((text, self.0.push_mut(entry)))
@@ -240,23 +256,29 @@ impl TokenList {
     /// No token or several are meant.
     pub fn revoke(&mut self, wanted: &str, now: Timestamp) -> Result<&TokenEntry, Error> {
         let wanted = token::id_of(wanted).unwrap_or(wanted);
-        let find = |is_meant: &dyn Fn(&TokenEntry) -> bool| {
-            Some((0..self.0.len()).filter(|i| is_meant(&self.0[*i])).collect::<Vec<_>>()).filter(|all| !all.is_empty())
-        };
-        let found = find(&|entry| entry.id == wanted)
-            .or_else(|| find(&|entry| entry.name == wanted && entry.revoked.is_none()))
-            .or_else(|| find(&|entry| entry.name == wanted));
-        match found.as_deref() {
-            None => Err(Error::new(format!("no token has the id or name {wanted:?}"))),
-            Some(&[index]) => {
+        let mut found = self.indexes_of(|entry| entry.id == wanted);
+        if found.is_empty() {
+            found = self.indexes_of(|entry| entry.name == wanted && entry.revoked.is_none());
+        }
+        if found.is_empty() {
+            found = self.indexes_of(|entry| entry.name == wanted);
+        }
+
+        match found[..] {
+            [] => Err(Error::UnknownToken(wanted.to_owned())),
+            [index] => {
                 self.0[index].revoked.get_or_insert(now);
                 Ok(&self.0[index])
             }
-            Some(several) => {
-                let ids: Vec<_> = several.iter().map(|index| self.0[*index].id.as_str()).collect();
-                Err(Error::new(format!("several tokens are named {wanted:?}; give an id: {}", ids.join(", "))))
+            _ => {
+                let ids = found.iter().map(|index| self.0[*index].id.clone()).collect();
+                Err(Error::AmbiguousToken { name: wanted.to_owned(), ids })
             }
         }
+    }
+
+    fn indexes_of(&self, is_meant: impl Fn(&TokenEntry) -> bool) -> Vec<usize> {
+        (0..self.0.len()).filter(|index| is_meant(&self.0[*index])).collect()
     }
 }
 
@@ -286,10 +308,15 @@ impl Tokens {
     /// # Errors
     /// A role is unknown. The error names the line.
     pub fn new(list: TokenList, roles: &Roles) -> Result<Self, Error> {
-        let known = |entry: TokenEntry| {
+        let mut tokens = HashMap::with_capacity(list.0.len());
+        for entry in list.0 {
             let TokenEntry { id, name, role, tenants, expires, revoked, agent, hash, line, .. } = entry;
-            let role = roles.get(&role).or_else(|error| if revoked.is_some() { roles.get("push") } else { Err(error) });
+            let role = match roles.get(&role) {
+                Err(_) if revoked.is_some() => roles.get("push"),
+                found => found,
+            };
             let role = Arc::clone(role.map_err(|error| error.at(format_args!("line {line}: role")))?);
+
             let identity = Identity {
                 name,
                 method: Method::Token,
@@ -300,9 +327,9 @@ impl Tokens {
                 expires,
                 agent,
             };
-            Ok((id, KnownToken { identity: Arc::new(identity), is_revoked: revoked.is_some() }))
-        };
-        list.0.into_iter().map(known).collect::<Result<_, _>>().map(Self)
+            tokens.insert(id, KnownToken { identity: Arc::new(identity), is_revoked: revoked.is_some() });
+        }
+        Ok(Self(tokens))
     }
 
     /// The number of tokens, valid or not.
@@ -315,22 +342,31 @@ impl Tokens {
     ///
     /// # Errors
     /// The token is not accepted.
-    pub fn verify(&self, text: &str, hash: &Digest, now: Timestamp) -> Result<&Arc<Identity>, Refusal> {
-        self.check(token::id_of(text).filter(|_| text != token::EXAMPLE).ok_or(Refusal::Invalid)?, hash, now)
+    pub fn verify(&self, text: &str, hash: &Digest, now: Timestamp) -> Result<&Arc<Identity>, CredentialError> {
+        match token::id_of(text) {
+            Some(id) if text != token::EXAMPLE => self.check(id, hash, now),
+            _ => Err(CredentialError::Invalid),
+        }
     }
 
     /// The current identity of the token with this ID and hash.
     ///
     /// # Errors
     /// The token is not accepted.
-    pub fn check(&self, id: &str, hash: &Digest, now: Timestamp) -> Result<&Arc<Identity>, Refusal> {
+    pub fn check(&self, id: &str, hash: &Digest, now: Timestamp) -> Result<&Arc<Identity>, CredentialError> {
         let known = self.0.get(id);
         // An unknown ID is compared too, so that it takes as long.
         let is_same = known.map_or(Digest::default(), |known| known.identity.anchor) == *hash;
-        let KnownToken { identity, is_revoked } = known.filter(|_| is_same).ok_or(Refusal::Invalid)?;
+        let KnownToken { identity, is_revoked } = match known {
+            Some(known) if is_same => known,
+            _ => return Err(CredentialError::Invalid),
+        };
+
+        if *is_revoked {
+            return Err(CredentialError::Revoked);
+        }
         match identity.expires {
-            _ if *is_revoked => Err(Refusal::Revoked),
-            Some(expires) if expires <= now => Err(Refusal::Expired(expires)),
+            Some(expires) if expires <= now => Err(CredentialError::Expired(expires)),
             _ => Ok(identity),
         }
     }
@@ -357,18 +393,21 @@ mod tests {
     #[test]
     fn tokens_survive_their_file_until_they_end() {
         let mut list = TokenList::parse(FILE).unwrap();
-        let (now, end) = (Timestamp(0), Timestamp(1_000_000_000));
-        let mut create = |name| list.create((name, "push", Tenants::All), now, Some(end)).unwrap().0;
-        let (first, second) = (create("it's: #1"), create("null"));
+        let now = Timestamp(0);
+        let end = Timestamp(1_000_000_000);
+        let mut create = |name| list.create(name, "push", Tenants::All, now, Some(end)).unwrap().0;
+        let first = create("it's: #1");
+        let second = create("null");
         list.revoke("null", now).unwrap();
+
         let tokens = load(&list.to_yaml()).unwrap();
         let verify =
             |text: &str, now| tokens.verify(text, &Digest::of(text.as_bytes()), now).map(|who| who.name.clone());
         assert_eq!(verify(&first, now), Ok("it's: #1".to_owned()));
-        assert_eq!(verify(&first, end), Err(Refusal::Expired(end)));
-        assert_eq!(verify(&second, now), Err(Refusal::Revoked));
-        assert_eq!(verify(token::EXAMPLE, now), Err(Refusal::Invalid));
-        assert_eq!(tokens.verify(&second, &Digest::default(), now).err(), Some(Refusal::Invalid));
+        assert_eq!(verify(&first, end), Err(CredentialError::Expired(end)));
+        assert_eq!(verify(&second, now), Err(CredentialError::Revoked));
+        assert_eq!(verify(token::EXAMPLE, now), Err(CredentialError::Invalid));
+        assert_eq!(tokens.verify(&second, &Digest::default(), now).err(), Some(CredentialError::Invalid));
     }
 
     #[test]

@@ -120,7 +120,7 @@ pub(crate) fn run(args: TokenArgs) -> Result<(), Error> {
             let roles = config.roles().map_err(|error| Error::Usage(error.to_string()))?;
             check_role(&create.role, &roles, args.config.is_some())?;
             let (token, entry) = file::change(&path, true, |list| {
-                let created = list.create((&create.name, &create.role, tenants), now, expires);
+                let created = list.create(&create.name, &create.role, tenants, now, expires);
                 let (token, entry) = created.map_err(|error| Error::Usage(error.to_string()))?;
                 entry.agent.clone_from(&create.agent);
                 Ok((token, entry.clone()))

@@ -1,9 +1,11 @@
 //! Keys that verify JWTs. A key has one algorithm, whatever a token claims.
 
 use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::hmac;
 use ring::signature::{ECDSA_P256_SHA256_FIXED, RSA_PKCS1_2048_8192_SHA256, RsaPublicKeyComponents, UnparsedPublicKey};
+use rustls::pki_types::SubjectPublicKeyInfoDer;
+use rustls::pki_types::pem::PemObject as _;
 use serde_json::Value;
 use tailwater_model::Digest;
 use x509_cert::der::Decode as _;
@@ -12,10 +14,16 @@ use x509_cert::spki::SubjectPublicKeyInfoRef;
 
 use crate::Error;
 
-const MIN_SECRET_BYTES: usize = 32;
+pub(super) const MIN_SECRET_BYTES: usize = 32;
 const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
 const RSA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.1");
 const P256: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.3.1.7");
+
+/// The first byte and the length of an uncompressed point of P-256 (SEC 1, 2.3.3).
+const UNCOMPRESSED: u8 = 4;
+const POINT_BYTES: usize = 65;
+
+const PEM_BEGIN: &str = "-----BEGIN ";
 
 /// A supported signature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,26 +63,80 @@ pub(super) struct Key {
 impl Key {
     fn secret(secret: &[u8]) -> Result<Self, Error> {
         if secret.len() < MIN_SECRET_BYTES {
-            return Err(Error::new(format!("the secret has {} bytes; it needs {MIN_SECRET_BYTES}", secret.len())));
+            return Err(invalid(format!("the secret has {} bytes; it needs {MIN_SECRET_BYTES}", secret.len())));
         }
+
         let material = Material::Secret(hmac::Key::new(hmac::HMAC_SHA256, secret));
         Ok(Self { id: None, fingerprint: Digest::of(secret), material })
     }
 
     fn rsa(modulus: &[u8], exponent: &[u8]) -> Result<Self, Error> {
-        let [n, e] = [modulus, exponent].map(|bytes| bytes.iter().copied().skip_while(|b| *b == 0).collect::<Vec<_>>());
+        let n = without_leading_zeros(modulus);
+        let e = without_leading_zeros(exponent);
         let bits = n.first().map_or(0, |first| n.len() * 8 - first.leading_zeros() as usize);
         if !RSA_BITS.contains(&bits) {
-            return Err(Error::new(format!("an RSA key has {bits} bits; allowed: 2048 to 8192")));
+            return Err(invalid(format!("an RSA key has {bits} bits; allowed: 2048 to 8192")));
         }
+
         Ok(Self { id: None, fingerprint: Digest::of(&n), material: Material::Rsa(RsaPublicKeyComponents { n, e }) })
     }
 
     fn p256(point: Vec<u8>) -> Result<Self, Error> {
-        if point.len() != 65 || point[0] != 4 {
-            return Err(Error::new("an EC key is no uncompressed point of P-256"));
+        if point.len() != POINT_BYTES || point[0] != UNCOMPRESSED {
+            return Err(invalid("an EC key is no uncompressed point of P-256"));
         }
         Ok(Self { id: None, fingerprint: Digest::of(&point), material: Material::P256(point) })
+    }
+
+    /// Returns `None` for a key for encryption or for another algorithm, which issuers publish too.
+    fn from_jwk(jwk: &Value) -> Result<Option<Self>, Error> {
+        let text = |name: &str| jwk[name].as_str();
+        let bytes = |name: &str| {
+            let decoded = text(name).and_then(|text| URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok());
+            decoded.ok_or_else(|| invalid(format!("`{name}` is missing or is no base64url")))
+        };
+
+        if text("use").is_some_and(|usage| usage != "sig") {
+            return Ok(None);
+        }
+
+        let key = match (text("kty"), text("alg"), text("crv")) {
+            (Some("RSA"), None | Some("RS256"), _) => Self::rsa(&bytes("n")?, &bytes("e")?)?,
+            (Some("EC"), None | Some("ES256"), Some("P-256")) => {
+                Self::p256([vec![UNCOMPRESSED], bytes("x")?, bytes("y")?].concat())?
+            }
+            (Some("oct"), None | Some("HS256"), _) => Self::secret(&bytes("k")?)?,
+            _ => return Ok(None),
+        };
+        Ok(Some(Self { id: text("kid").map(str::to_owned), ..key }))
+    }
+
+    /// Reads one section of a PEM file, given its text after [`PEM_BEGIN`].
+    fn from_pem(section: &str) -> Result<Self, Error> {
+        let (label, rest) = section.split_once("-----").unwrap_or_default();
+        if label != "PUBLIC KEY" {
+            let hint = "`openssl pkey -pubout` or `openssl x509 -pubkey -noout` prints one";
+            return Err(invalid(format!("it has a {label:.30} where a PUBLIC KEY is expected; {hint}")));
+        }
+
+        // rustls needs each marker at the start of a line. Templates indent keys, or join their
+        // lines.
+        let body = rest.split_once("-----").map_or(rest, |(body, _)| body);
+        let pem = format!("{PEM_BEGIN}{label}-----\n{body}\n-----END {label}-----\n");
+
+        let damaged = || invalid("a PUBLIC KEY is damaged");
+        let der = SubjectPublicKeyInfoDer::from_pem_slice(pem.as_bytes()).map_err(|_| damaged())?;
+        let info = SubjectPublicKeyInfoRef::from_der(&der).map_err(|_| damaged())?;
+        let bytes = info.subject_public_key.raw_bytes();
+
+        if info.algorithm.oid == RSA {
+            let [modulus, exponent] = <[UintRef<'_>; 2]>::from_der(bytes).map_err(|_| damaged())?;
+            Self::rsa(modulus.as_bytes(), exponent.as_bytes())
+        } else if info.algorithm.parameters_oid() == Ok(P256) {
+            Self::p256(bytes.to_vec())
+        } else {
+            Err(invalid("a key is neither RSA nor EC on the curve P-256"))
+        }
     }
 
     pub(super) fn algorithm(&self) -> Algorithm {
@@ -86,12 +148,12 @@ impl Key {
     }
 
     pub(super) fn verifies(&self, message: &[u8], signature: &[u8]) -> bool {
-        match &self.material {
+        let verified = match &self.material {
             Material::Secret(key) => hmac::verify(key, message, signature),
             Material::Rsa(key) => key.verify(&RSA_PKCS1_2048_8192_SHA256, message, signature),
             Material::P256(point) => UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point).verify(message, signature),
-        }
-        .is_ok()
+        };
+        verified.is_ok()
     }
 }
 
@@ -105,9 +167,10 @@ impl Keys {
     /// # Errors
     /// The secret is too short, or is a public key.
     pub fn from_secret(secret: &[u8]) -> Result<Self, Error> {
-        if secret.trim_ascii().starts_with(b"-----BEGIN ") {
-            return Err(Error::new("this is a PEM file; public keys belong in keys_file"));
+        if secret.trim_ascii().starts_with(PEM_BEGIN.as_bytes()) {
+            return Err(invalid("this is a PEM file; public keys belong in keys_file"));
         }
+
         let secret = secret.strip_suffix(b"\n").map_or(secret, |line| line.strip_suffix(b"\r").unwrap_or(line));
         Ok(Self(vec![Key::secret(secret)?]))
     }
@@ -118,65 +181,63 @@ impl Keys {
     /// The text is neither, a key is too weak, or secrets are mixed with public keys.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let keys = if text.trim_start().starts_with('{') { parse_jwks(text)? } else { parse_pem(text)? };
+
         let secrets = keys.iter().filter(|key| key.algorithm() == Algorithm::Hs256).count();
         if secrets > 0 && secrets < keys.len() {
-            return Err(Error::new("it has symmetric and public keys; keep one kind"));
+            return Err(invalid("it has symmetric and public keys; keep one kind"));
         }
         Ok(Self(keys))
     }
+
+    /// Finds the key that has signed a message. A token without `id` is refused if several keys
+    /// have its algorithm.
+    pub(super) fn find_signer(
+        &self,
+        algorithm: Algorithm,
+        id: Option<&str>,
+        message: &[u8],
+        signature: &[u8],
+    ) -> Option<&Key> {
+        // Secrets and keys in PEM have no ID, so that of the token says nothing about them.
+        let has_id = |key: &Key| id.is_none() || key.id.is_none() || key.id.as_deref() == id;
+        let candidates: Vec<_> = self.0.iter().filter(|key| key.algorithm() == algorithm && has_id(key)).collect();
+        if id.is_none() && candidates.len() > 1 {
+            return None;
+        }
+
+        candidates.into_iter().find(|key| key.verifies(message, signature))
+    }
 }
 
-/// Keys for encryption or for other algorithms are skipped, because issuers publish them too.
+fn invalid(reason: impl Into<String>) -> Error {
+    Error::InvalidKey(reason.into())
+}
+
+fn without_leading_zeros(number: &[u8]) -> Vec<u8> {
+    number.iter().copied().skip_while(|byte| *byte == 0).collect()
+}
+
 fn parse_jwks(text: &str) -> Result<Vec<Key>, Error> {
-    let document: Value = serde_json::from_str(text).map_err(|error| Error::new(format!("invalid JSON: {error}")))?;
-    let listed =
-        document["keys"].as_array().ok_or_else(|| Error::new("it is no JWKS document: it has no list `keys`"))?;
+    let document: Value = serde_json::from_str(text).map_err(|error| invalid(format!("invalid JSON: {error}")))?;
+    let listed = document["keys"].as_array().ok_or_else(|| invalid("it is no JWKS document: it has no list `keys`"))?;
+
     let mut keys = Vec::new();
     for (jwk, number) in listed.iter().zip(1..) {
-        let text = |name: &str| jwk[name].as_str();
-        let bytes = |name: &str| {
-            let decoded = text(name).and_then(|text| URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok());
-            decoded.ok_or_else(|| Error::new(format!("`{name}` is missing or is no base64url")))
-        };
-        let parse = || match (text("kty"), text("alg"), text("crv")) {
-            _ if text("use").is_some_and(|usage| usage != "sig") => Ok(None),
-            (Some("RSA"), None | Some("RS256"), _) => Key::rsa(&bytes("n")?, &bytes("e")?).map(Some),
-            (Some("EC"), None | Some("ES256"), Some("P-256")) => {
-                Key::p256([vec![4], bytes("x")?, bytes("y")?].concat()).map(Some)
-            }
-            (Some("oct"), None | Some("HS256"), _) => Key::secret(&bytes("k")?).map(Some),
-            _ => Ok(None),
-        };
-        let key = parse().map_err(|error| error.at(format_args!("key {number}")))?;
-        keys.extend(key.map(|key| Key { id: text("kid").map(str::to_owned), ..key }));
+        if let Some(key) = Key::from_jwk(jwk).map_err(|error| error.at(format_args!("key {number}")))? {
+            keys.push(key);
+        }
     }
+
     if keys.is_empty() && !listed.is_empty() {
-        return Err(Error::new("it has no key for RS256, ES256 (P-256) or HS256"));
+        return Err(invalid("it has no key for RS256, ES256 (P-256) or HS256"));
     }
     Ok(keys)
 }
 
 fn parse_pem(text: &str) -> Result<Vec<Key>, Error> {
-    let key = |block: &str| {
-        let (label, rest) = block.split_once("-----").unwrap_or_default();
-        if label != "PUBLIC KEY" {
-            let hint = "`openssl pkey -pubout` or `openssl x509 -pubkey -noout` prints one";
-            return Err(Error::new(format!("it has a {label:.30} where a PUBLIC KEY is expected; {hint}")));
-        }
-        let encoded: String = rest.split("-----").next().unwrap_or_default().split_whitespace().collect();
-        let invalid = || Error::new("a PUBLIC KEY is damaged");
-        let der = STANDARD.decode(encoded).map_err(|_| invalid())?;
-        let info = SubjectPublicKeyInfoRef::from_der(&der).map_err(|_| invalid())?;
-        let bytes = info.subject_public_key.raw_bytes();
-        if info.algorithm.oid == RSA {
-            let [n, e] = <[UintRef<'_>; 2]>::from_der(bytes).map_err(|_| invalid())?;
-            Key::rsa(n.as_bytes(), e.as_bytes())
-        } else if info.algorithm.parameters_oid() == Ok(P256) {
-            Key::p256(bytes.to_vec())
-        } else {
-            Err(Error::new("a key is neither RSA nor EC on the curve P-256"))
-        }
-    };
-    let keys: Vec<_> = text.split("-----BEGIN ").skip(1).map(key).collect::<Result<_, _>>()?;
-    if keys.is_empty() { Err(Error::new("it is neither a JWKS document nor PEM")) } else { Ok(keys) }
+    let keys: Vec<_> = text.split(PEM_BEGIN).skip(1).map(Key::from_pem).collect::<Result<_, _>>()?;
+    if keys.is_empty() {
+        return Err(invalid("it is neither a JWKS document nor PEM"));
+    }
+    Ok(keys)
 }

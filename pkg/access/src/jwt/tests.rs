@@ -3,7 +3,7 @@
 use ring::hmac;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::*;
 
@@ -45,9 +45,10 @@ fn issuer(keys: Keys) -> Issuer {
 }
 
 /// Verifies a token at second 1000, and returns role and tenants.
-fn check(issuer: &Issuer, text: &str) -> Result<String, Refusal> {
-    let token = (text, &Digest::of(text.as_bytes()));
-    let (identity, _) = verify(std::slice::from_ref(issuer), &Roles::default(), token, Timestamp(1_000_000_000_000))?;
+fn check(issuer: &Issuer, text: &str) -> Result<String, CredentialError> {
+    let hash = Digest::of(text.as_bytes());
+    let now = Timestamp(1_000_000_000_000);
+    let identity = verify(std::slice::from_ref(issuer), &Roles::default(), text, &hash, now)?.identity;
     Ok(format!("{} {}", identity.role.name(), identity.tenants.names().join(",")))
 }
 
@@ -69,7 +70,7 @@ fn with_secret(secret: &[u8], header: &str, claims: &str) -> String {
     signed(header, claims, |message| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), message).as_ref().to_vec())
 }
 
-fn check_claims(issuer: &Issuer, changes: &Value) -> Result<String, Refusal> {
+fn check_claims(issuer: &Issuer, changes: &Value) -> Result<String, CredentialError> {
     check(issuer, &with_secret(SECRET, r#"{"alg":"HS256"}"#, &claims(changes)))
 }
 
@@ -79,26 +80,31 @@ fn claims_must_name_us_and_the_present() {
     for valid in [json!({"exp": 971}), json!({"aud": ["x", "a"]}), json!({"nbf": 1030, "iat": 0})] {
         assert_eq!(check_claims(&issuer, &valid).as_deref(), Ok("read t"), "{valid}");
     }
-    assert_eq!(check_claims(&issuer, &json!({"exp": 969})), Err(Refusal::Expired(Timestamp(969_000_000_000))));
+    assert_eq!(check_claims(&issuer, &json!({"exp": 969})), Err(CredentialError::Expired(Timestamp(969_000_000_000))));
+
     let invalid = json!([{"exp": null}, {"exp": "2000"}, {"exp": 1e300}, {"nbf": 1031}, {"iat": 0, "exp": 90_000},
         {"aud": "x"}, {"aud": null}, {"iss": "I"}, {"sub": "a\nb"}, {"sub": null}, {"pad": "x".repeat(9000)}]);
     for changes in invalid.as_array().unwrap() {
-        assert_eq!(check_claims(&issuer, changes), Err(Refusal::Invalid), "{changes}");
+        assert_eq!(check_claims(&issuer, changes), Err(CredentialError::Invalid), "{changes}");
     }
 }
 
 #[test]
 fn malformed_tokens_are_invalid() {
-    let (issuer, claims) = (issuer(Keys::from_secret(SECRET).unwrap()), claims(&json!({})));
+    let issuer = issuer(Keys::from_secret(SECRET).unwrap());
+    let claims = claims(&json!({}));
+
     let headers = json!([{"alg": "none"}, {"alg": "nOnE"}, {"alg": "HS384"}, {"alg": "hs256"}, {}, [],
         {"alg": "HS256", "crit": []}, {"alg": "HS256", "typ": "id"}, {"alg": "HS256", "kid": 1}]);
     let headers = headers.as_array().unwrap().iter();
     let mut tokens: Vec<_> = headers.map(|header| with_secret(SECRET, &header.to_string(), &claims)).collect();
+
     let good = with_secret(SECRET, r#"{"alg":"HS256"}"#, &claims);
     tokens.extend([format!("{good}="), format!("{good}.{}", encode("x")), good[..good.len() - 43].to_owned()]);
     tokens.push(with_secret(SECRET, r#"{"alg":"HS256"}"#, &claims.replacen('{', r#"{"role":"admin","#, 1)));
+
     for token in tokens {
-        assert_eq!(check(&issuer, &token), Err(Refusal::Invalid), "{token}");
+        assert_eq!(check(&issuer, &token), Err(CredentialError::Invalid), "{token}");
     }
 }
 
@@ -109,8 +115,9 @@ fn roles_and_tenants_come_from_claims_or_the_map() {
     for changes in
         [json!({"role": "dev"}), json!({"role": ["read", "push"]}), json!({"tenants": "*"}), json!({"tenants": "a|b"})]
     {
-        assert!(matches!(check_claims(&issuer, &changes), Err(Refusal::NotEntitled(_))), "{changes}");
+        assert!(matches!(check_claims(&issuer, &changes), Err(CredentialError::NotEntitled(_))), "{changes}");
     }
+
     let mapping = |claim: &str, role: &str, tenants| RoleMapping { claim: claim.into(), role: role.into(), tenants };
     issuer.config.role_map = vec![mapping("oncall", "admin", Some(Tenants::All)), mapping("dev", "read", None)];
     issuer.config.role_claim = "id.example.roles".to_owned();
@@ -123,20 +130,22 @@ fn public_key_is_no_secret() {
     let issuer = issuer(Keys::parse(RSA_KEY).unwrap());
     assert_eq!(check(&issuer, RSA_TOKEN).unwrap(), "read t");
     let forged = with_secret(RSA_KEY.as_bytes(), r#"{"alg":"HS256"}"#, &claims(&json!({})));
-    assert_eq!(check(&issuer, &forged), Err(Refusal::Invalid));
+    assert_eq!(check(&issuer, &forged), Err(CredentialError::Invalid));
     assert!(Keys::from_secret(RSA_KEY.as_bytes()).is_err());
 }
 
 #[test]
 fn key_is_chosen_by_id_and_algorithm() {
     let random = SystemRandom::new();
-    let pkcs8 = [(); 2].map(|()| EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &random).unwrap());
+    let generate = || EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &random).unwrap();
+    let pkcs8 = [generate(), generate()];
     let pair = |format, index: usize| EcdsaKeyPair::from_pkcs8(format, pkcs8[index].as_ref(), &random).unwrap();
     let jwk = |index: usize| {
         let point = pair(&ECDSA_P256_SHA256_FIXED_SIGNING, index).public_key().as_ref().to_vec();
         json!({"kty": "EC", "crv": "P-256", "kid": index.to_string(), "x": encode(&point[1..33]), "y": encode(&point[33..])})
     };
     let issuer = issuer(Keys::parse(&json!({"keys": [jwk(0), jwk(1), {"kty": "OKP"}]}).to_string()).unwrap());
+
     let token = |id: &str, format| {
         let sign = |message: &[u8]| pair(format, 1).sign(&random, message).unwrap().as_ref().to_vec();
         signed(&format!(r#"{{"alg":"ES256"{id}}}"#), &claims(&json!({})), sign)
@@ -145,10 +154,104 @@ fn key_is_chosen_by_id_and_algorithm() {
     let wrong_ids = [r#","kid":"0""#, r#","kid":"../1""#, ""].map(|id| token(id, &ECDSA_P256_SHA256_FIXED_SIGNING));
     let zeros = signed(r#"{"alg":"ES256","kid":"1"}"#, &claims(&json!({})), |_| vec![0; 64]);
     for token in wrong_ids.into_iter().chain([zeros, token(r#","kid":"1""#, &ECDSA_P256_SHA256_ASN1_SIGNING)]) {
-        assert_eq!(check(&issuer, &token), Err(Refusal::Invalid), "{token}");
+        assert_eq!(check(&issuer, &token), Err(CredentialError::Invalid), "{token}");
     }
+
     let mixed = json!({"keys": [jwk(0), {"kty": "oct", "k": encode(SECRET)}]}).to_string();
     for (text, reason) in [(mixed.as_str(), "symmetric and public"), (WEAK_RSA_KEY, "1024 bits"), ("key", "neither")] {
         assert!(Keys::parse(text).unwrap_err().to_string().contains(reason), "{reason}");
+    }
+}
+
+#[test]
+fn max_lifetime_bounds_the_remaining_time_without_iat() {
+    let mut issuer = issuer(Keys::from_secret(SECRET).unwrap());
+    issuer.config.max_lifetime = Duration::from_secs(600);
+
+    // It is second 1000, and the leeway is 30 s.
+    assert!(check_claims(&issuer, &json!({"exp": 1630})).is_ok());
+    assert_eq!(check_claims(&issuer, &json!({"exp": 1631})), Err(CredentialError::Invalid));
+    assert!(check_claims(&issuer, &json!({"iat": 900, "exp": 1500})).is_ok());
+    assert_eq!(check_claims(&issuer, &json!({"iat": 900, "exp": 1501})), Err(CredentialError::Invalid));
+    assert_eq!(check_claims(&issuer, &json!({"iat": 1031, "exp": 1500})), Err(CredentialError::Invalid));
+
+    issuer.config.max_lifetime = Duration::ZERO;
+    assert!(check_claims(&issuer, &json!({"exp": 8_000_000_000_u64})).is_ok());
+}
+
+#[test]
+fn types_of_access_tokens_are_accepted() {
+    let issuer = issuer(Keys::from_secret(SECRET).unwrap());
+    for typ in ["JWT", "jwt", "at+jwt", "application/AT+JWT"] {
+        let header = json!({"alg": "HS256", "typ": typ, "kid": "any"}).to_string();
+        assert!(check(&issuer, &with_secret(SECRET, &header, &claims(&json!({})))).is_ok(), "{typ}");
+    }
+}
+
+#[test]
+fn settings_limit_algorithms_and_allow_all_tenants() {
+    let mut issuer = issuer(Keys::from_secret(SECRET).unwrap());
+    issuer.config.allow_all_tenants = true;
+    assert_eq!(check_claims(&issuer, &json!({"tenants": "*"})).unwrap(), "read *");
+
+    issuer.config.algorithms = vec![Algorithm::Rs256];
+    assert_eq!(check_claims(&issuer, &json!({})), Err(CredentialError::Invalid));
+}
+
+#[test]
+fn key_of_one_issuer_signs_for_no_other() {
+    let other_secret = [b'x'; 32];
+    let mut other = issuer(Keys::from_secret(&other_secret).unwrap());
+    other.config.issuer = "other".to_owned();
+    let issuers = [issuer(Keys::from_secret(SECRET).unwrap()), other];
+
+    let check = |secret: &[u8]| {
+        let token = with_secret(secret, r#"{"alg":"HS256"}"#, &claims(&json!({"iss": "other"})));
+        verify(&issuers, &Roles::default(), &token, &Digest::default(), Timestamp(0))
+    };
+    assert_eq!(check(SECRET).unwrap_err(), CredentialError::Invalid);
+
+    let verified = check(&other_secret).unwrap();
+    assert_eq!(verified.identity.anchor, Digest::of(&other_secret));
+    assert_eq!(verified.accepted_until, Timestamp(2_030_000_000_000));
+}
+
+#[test]
+fn expiry_is_told_only_with_a_valid_signature() {
+    let issuer = issuer(Keys::from_secret(SECRET).unwrap());
+    let token = with_secret(&[b'x'; 32], r#"{"alg":"HS256"}"#, &claims(&json!({"exp": 1})));
+    assert_eq!(check(&issuer, &token), Err(CredentialError::Invalid));
+}
+
+#[test]
+fn pem_may_be_indented_or_on_one_line() {
+    for separator in ["\r\n", "\n    ", " ", ""] {
+        let text = format!("  {}", RSA_KEY.replace('\n', separator));
+        assert!(check(&issuer(Keys::parse(&text).unwrap()), RSA_TOKEN).is_ok(), "{separator:?}");
+    }
+}
+
+#[test]
+fn unusable_key_files_say_why() {
+    for (text, reason) in [
+        (RSA_KEY.replace("PUBLIC KEY", "CERTIFICATE").as_str(), "it has a CERTIFICATE where a PUBLIC KEY"),
+        (&RSA_KEY.replace("OwIDAQAB", ""), "a PUBLIC KEY is damaged"),
+        ("{}", "it is no JWKS document"),
+        (r#"{"keys":[{"kty":"RSA","use":"enc"}]}"#, "it has no key for RS256"),
+        (r#"{"keys":[{"kty":"OKP"},{"kty":"RSA","e":"AQAB"}]}"#, "key 2: `n` is missing"),
+        (r#"{"keys":[{"kty":"oct","k":"YQ"}]}"#, "key 1: the secret has 1 bytes"),
+    ] {
+        let error = Keys::parse(text).unwrap_err().to_string();
+        assert!(error.starts_with(reason), "{error}");
+    }
+}
+
+#[test]
+fn fuzzing_corpus_passes_its_checks() {
+    for (target, check) in [("token", checks::token as fn(&[u8])), ("key_file", checks::key_file)] {
+        let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus").join(target);
+        for entry in std::fs::read_dir(folder).unwrap() {
+            check(&std::fs::read(entry.unwrap().path()).unwrap());
+        }
     }
 }
