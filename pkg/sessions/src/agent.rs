@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use tailwater_model::Timestamp;
 
 use crate::protocol::{Hello, LabelMap};
-use crate::{AGENT_LABEL, Level};
+use crate::{AGENT_LABEL, Level, nanos};
 
 const MAX_ID_BYTES: usize = 64;
 
@@ -19,8 +19,22 @@ const MAX_LABELS: usize = 32;
 /// Earlier totals are mostly lines from before the start of the agent, and give no rate.
 const MIN_UPTIME: Duration = Duration::from_secs(3);
 
-/// Tenant and ID.
-pub type AgentKey = (String, String);
+/// The name of an agent among all tenants.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct AgentKey {
+    /// The tenant.
+    pub tenant: String,
+    /// The ID, which is unique in the tenant.
+    pub id: String,
+}
+
+impl AgentKey {
+    /// Creates the key of an agent of a tenant.
+    #[must_use]
+    pub fn new(tenant: &str, id: &str) -> Self {
+        Self { tenant: tenant.to_owned(), id: id.to_owned() }
+    }
+}
 
 /// Returns true for a UUID, and for any other short text of letters, digits, `-`, `_` and `.`.
 #[must_use]
@@ -30,7 +44,7 @@ pub fn is_agent_id(text: &str) -> bool {
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
 }
 
-/// What an agent has reported of one source.
+/// The counts that an agent has reported of one source.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct SourceCounts {
     /// The `source` of its lines.
@@ -39,15 +53,16 @@ pub struct SourceCounts {
     pub totals: [u64; 1 + Level::COUNTED.len()],
     /// The same per second, between the last two reports.
     pub rates: Option<[f32; 1 + Level::COUNTED.len()]>,
-    /// Time of `totals` in nanoseconds.
-    at: Option<i64>,
+    /// Time of `totals`.
+    #[serde(default, with = "nanos::optional")]
+    at: Option<Timestamp>,
 }
 
-/// An agent as its member last described it. Times are nanoseconds.
+/// An agent as its member last described it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Agent {
-    /// Its tenant.
+    /// The tenant to which it pushes.
     pub tenant: String,
     /// Unique in the tenant.
     pub id: String,
@@ -72,15 +87,18 @@ pub struct Agent {
     /// The member of its last connection.
     pub member: String,
     /// Beginning of its last connection. It also orders the versions of the record.
-    pub connected_at: i64,
+    #[serde(with = "nanos")]
+    pub connected_at: Timestamp,
     /// True until the member sees that connection end.
     pub is_connected: bool,
     /// Time of its last message.
-    pub last_seen: i64,
+    #[serde(with = "nanos")]
+    pub last_seen: Timestamp,
     /// True if an administrator has removed it.
     pub is_forgotten: bool,
     /// The time at which its counts began, if it is known.
-    began_at: Option<i64>,
+    #[serde(with = "nanos::optional")]
+    began_at: Option<Timestamp>,
     /// Counts the changes within one connection.
     pub(crate) revision: u64,
 }
@@ -97,7 +115,7 @@ impl Agent {
     /// Tenant and ID.
     #[must_use]
     pub fn key(&self) -> AgentKey {
-        (self.tenant.clone(), self.id.clone())
+        AgentKey::new(&self.tenant, &self.id)
     }
 
     /// Begins a connection. The counts of the same process stay, so that its totals do not fall.
@@ -108,15 +126,21 @@ impl Agent {
             self.sources = hello.sources.iter().take(max_sources).map_while(of).collect();
         }
         self.add_sources(&hello.sources[self.sources.len()..], max_sources);
+
         self.name = cut(if hello.name.is_empty() { &hello.agent_id } else { &hello.name });
-        (self.version, self.process) = (cut(&hello.version), cut(&hello.process));
+        self.version = cut(&hello.version);
+        self.process = cut(&hello.process);
         self.labels = cut_labels(&hello.labels);
         self.source_labels = hello.source_labels.iter().take(MAX_LABELS).map(cut_labels).collect();
-        self.began_at = hello.uptime_ms.map(|ms| now.saturating_sub(Duration::from_millis(ms)).nanos());
+        self.always_sends = hello.always_sends;
+        self.began_at = hello.uptime_ms.map(|ms| now.saturating_sub(Duration::from_millis(ms)));
+
         // A clock that is behind must not make the new connection look older.
-        self.connected_at = now.nanos().max(self.connected_at.saturating_add(1));
-        (self.member, self.last_seen, self.always_sends) = (member.to_owned(), now.nanos(), hello.always_sends);
-        (self.is_connected, self.is_forgotten) = (true, false);
+        self.connected_at = now.max(self.connected_at.saturating_add(Duration::from_nanos(1)));
+        self.member = member.to_owned();
+        self.last_seen = now;
+        self.is_connected = true;
+        self.is_forgotten = false;
     }
 
     /// Adds sources, up to `max` in all.
@@ -130,18 +154,20 @@ impl Agent {
         let Some(source) = self.sources.get_mut(index) else { return };
         let totals: [u64; 7] = std::array::from_fn(|i| reported.get(i).copied().unwrap_or(0));
         let has_grown = totals.iter().zip(source.totals).all(|(new, old)| *new >= old);
-        let began_at = self.began_at.filter(|at| now.since(Timestamp(*at)) >= MIN_UPTIME);
-        let seconds = source.at.or(began_at).map(|at| now.since(Timestamp(at)).as_secs_f32());
-        source.rates = seconds
-            .filter(|seconds| has_grown && *seconds > 0.0)
-            .map(|seconds| std::array::from_fn(|i| (totals[i] - source.totals[i]) as f32 / seconds));
-        (source.totals, source.at) = (totals, Some(now.nanos()));
+
+        let began_at = self.began_at.filter(|at| now.since(*at) >= MIN_UPTIME);
+        let seconds = source.at.or(began_at).map_or(0.0, |at| now.since(at).as_secs_f32());
+        let rate = |index: usize| (totals[index] - source.totals[index]) as f32 / seconds;
+        source.rates = if has_grown && seconds > 0.0 { Some(std::array::from_fn(rate)) } else { None };
+
+        source.totals = totals;
+        source.at = Some(now);
     }
 
     /// The time of its last counts.
     #[must_use]
     pub fn counted_at(&self) -> Option<Timestamp> {
-        self.sources.iter().filter_map(|source| source.at).max().map(Timestamp)
+        self.sources.iter().filter_map(|source| source.at).max()
     }
 
     /// The label sets that its streams are known to have. The first is common to all of them.
@@ -166,15 +192,18 @@ mod tests {
             uptime_ms: Some(5000),
             ..Hello::default()
         };
+
         let mut agent = Agent::default();
         agent.connect(&hello("1"), "m", 2, at(100));
         agent.count(1, &[1000, 0, 0, 10], at(105));
         agent.count(2, &[1], at(105));
         assert_eq!((agent.sources.len(), agent.sources[1].rates), (2, Some([100., 0., 0., 1., 0., 0., 0.])));
+
         agent.connect(&hello("1"), "n", 2, at(90));
-        assert!(agent.connected_at > at(100).nanos());
+        assert!(agent.connected_at > at(100));
         agent.count(1, &[1000, 0, 0, 10, 40], at(125));
         assert_eq!(agent.sources[1].rates, Some([0., 0., 0., 0., 2., 0., 0.]));
+
         agent.connect(&hello("2"), "n", 2, at(130));
         assert_eq!((agent.sources[1].totals, agent.sources[1].rates), ([0; 7], None));
     }

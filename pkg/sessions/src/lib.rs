@@ -7,6 +7,7 @@
 mod agent;
 mod filter;
 mod line;
+mod nanos;
 pub mod protocol;
 mod session;
 mod table;
@@ -14,7 +15,7 @@ mod table;
 pub use agent::{Agent, AgentKey, SourceCounts, is_agent_id};
 pub use filter::{Filter, compile_stages, scope_stages};
 pub use line::{AGENT_LABEL, Level, source_of};
-pub use session::{Demand, End, Feedback, Loss, Owner, Presence, Session, Target, Terms, Versioned};
+pub use session::{Demand, End, Ending, Feedback, Loss, Owner, Presence, Session, Target, Terms, Versioned, Volume};
 pub use table::Table;
 
 /// Why a filter is invalid, for people.

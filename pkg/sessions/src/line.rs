@@ -55,13 +55,28 @@ impl Level {
     /// The name in small letters.
     #[must_use]
     pub fn name(self) -> &'static str {
-        ["trace", "debug", "info", "unknown", "warn", "error", "fatal"][self as usize]
+        match self {
+            Self::Trace => "trace",
+            Self::Debug => "debug",
+            Self::Info => "info",
+            Self::Unknown => "unknown",
+            Self::Warn => "warn",
+            Self::Error => "error",
+            Self::Fatal => "fatal",
+        }
     }
 
     /// The index in [`Level::COUNTED`].
     #[must_use]
     pub fn counted_as(self) -> usize {
-        [1, 1, 2, 0, 3, 4, 5][self as usize]
+        match self {
+            Self::Unknown => 0,
+            Self::Trace | Self::Debug => 1,
+            Self::Info => 2,
+            Self::Warn => 3,
+            Self::Error => 4,
+            Self::Fatal => 5,
+        }
     }
 }
 

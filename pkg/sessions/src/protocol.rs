@@ -184,9 +184,10 @@ pub enum ToAgent {
 pub fn decode<T: DeserializeOwned>(text: &[u8]) -> Result<T, String> {
     serde_json::from_slice(text).map_err(|_| {
         let json: Value = serde_json::from_slice(text).unwrap_or_default();
-        json["type"]
-            .as_str()
-            .map_or_else(|| "a message without a type".to_owned(), |kind| kind.chars().take(64).collect())
+        match json["type"].as_str() {
+            Some(kind) => kind.chars().take(64).collect(),
+            None => "a message without a type".to_owned(),
+        }
     })
 }
 

@@ -1,4 +1,4 @@
-//! The record of a session. Times are nanoseconds.
+//! The record of a session.
 //!
 //! Invariants:
 //! * [`Session::merge`] is commutative and idempotent, so members converge in any order.
@@ -11,8 +11,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tailwater_model::Timestamp;
 
-use crate::Filter;
 use crate::protocol::Lost;
+use crate::{AgentKey, Filter, nanos};
 
 /// A viewer that has not renewed its presence for this long is gone. A client may stall for 15 s.
 const PRESENCE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -60,18 +60,18 @@ impl<T> Versioned<T> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Target {
-    /// Those of an agent.
+    /// The lines of an agent.
     Agent {
-        /// Its ID.
+        /// The ID of the agent.
         id: String,
-        /// Its name at the start.
+        /// The name that the agent had at the start.
         name: String,
     },
-    /// Those of the streams that a selector matches.
+    /// The lines of the streams that a selector matches.
     Selector(String),
 }
 
-/// Who has started a session.
+/// The caller who has started a session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owner {
     /// Name for people.
@@ -82,7 +82,7 @@ pub struct Owner {
     pub role: String,
 }
 
-/// Why a session has ended.
+/// The reason for the end of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum End {
@@ -96,17 +96,71 @@ pub enum End {
     TokenExpired,
 }
 
-/// What requests change.
+/// The time and the reason of the end of a session. The earlier of two is the lesser.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "(i64, End)", into = "(i64, End)")]
+pub struct Ending {
+    /// The first time at which the session does not run.
+    pub at: Timestamp,
+    /// The reason.
+    pub reason: End,
+}
+
+impl From<(i64, End)> for Ending {
+    fn from((nanos, reason): (i64, End)) -> Self {
+        Self { at: Timestamp(nanos), reason }
+    }
+}
+
+impl From<Ending> for (i64, End) {
+    fn from(ending: Ending) -> Self {
+        (ending.at.nanos(), ending.reason)
+    }
+}
+
+/// An amount of lines. Volumes are ordered by their lines first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "(u64, u64)", into = "(u64, u64)")]
+pub struct Volume {
+    /// The number of lines.
+    pub lines: u64,
+    /// The length of their texts.
+    pub bytes: u64,
+}
+
+impl Volume {
+    /// Adds two volumes.
+    #[must_use]
+    pub fn saturating_add(self, other: Self) -> Self {
+        Self { lines: self.lines.saturating_add(other.lines), bytes: self.bytes.saturating_add(other.bytes) }
+    }
+}
+
+impl From<(u64, u64)> for Volume {
+    fn from((lines, bytes): (u64, u64)) -> Self {
+        Self { lines, bytes }
+    }
+}
+
+impl From<Volume> for (u64, u64) {
+    fn from(volume: Volume) -> Self {
+        (volume.lines, volume.bytes)
+    }
+}
+
+/// The part of a session that requests change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
     /// The planned end.
-    pub expires_at: i64,
+    #[serde(with = "nanos")]
+    pub expires_at: Timestamp,
     /// The filter of new viewers.
     pub filter: Filter,
     /// The ID of the owner's token, or the first digits of the fingerprint of its JWT's key.
     pub credential: Option<String>,
     /// The end of the owner's credential.
-    pub credential_expires_at: Option<i64>,
+    #[serde(default, with = "nanos::optional")]
+    pub credential_expires_at: Option<Timestamp>,
 }
 
 /// A viewer's connection.
@@ -116,8 +170,9 @@ pub struct Presence {
     pub queries: Vec<String>,
     /// A number that [`Feedback::applied`] repeats once the agent follows `queries`.
     pub awaited: Option<u64>,
-    /// Its last renewal.
-    pub seen_at: i64,
+    /// The time of its last renewal.
+    #[serde(with = "nanos")]
+    pub seen_at: Timestamp,
     /// True if its socket has closed.
     pub has_left: bool,
 }
@@ -135,7 +190,7 @@ pub struct Loss {
     pub range: (String, String),
 }
 
-/// What the agent has said about a session.
+/// The reports of the agent about a session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Feedback {
     /// True once the agent has been connected during the session.
@@ -144,10 +199,10 @@ pub struct Feedback {
     pub run: Option<String>,
     /// See [`Presence::awaited`].
     pub applied: BTreeSet<u64>,
-    /// Lines and bytes of this run.
-    pub given: (u64, u64),
-    /// Lines and bytes of earlier runs.
-    pub given_before: (u64, u64),
+    /// The lines that the agent has sent in this run.
+    pub given: Volume,
+    /// The same for all earlier runs.
+    pub given_before: Volume,
     /// True while lines wait at the agent.
     pub is_behind: bool,
     /// The newest losses.
@@ -162,34 +217,43 @@ impl Feedback {
         if self.run.as_deref() == Some(run) {
             return false;
         }
-        (self.given_before, self.given, self.lost) = (self.total_given(), (0, 0), 0);
+
+        self.given_before = self.total_given();
+        self.given = Volume::default();
+        self.lost = 0;
         self.run = Some(run.chars().take(64).collect());
         true
     }
 
-    fn total_given(&self) -> (u64, u64) {
-        (self.given.0.saturating_add(self.given_before.0), self.given.1.saturating_add(self.given_before.1))
+    fn total_given(&self) -> Volume {
+        self.given.saturating_add(self.given_before)
     }
 
     /// Takes a report of the agent, unless it repeats a known total.
     pub fn on_lost(&mut self, lost: &Lost) {
         let count = lost.total.map_or(lost.count, |total| total.saturating_sub(self.lost));
-        if count > 0 || lost.total.is_none() {
-            self.lost = self.lost.saturating_add(count);
-            let range = [&lost.from, &lost.to].map(|time| time.chars().take(40).collect()).into();
-            self.add_loss(if lost.refused { "refused" } else { "agent_buffer" }, count, range);
+        if count == 0 && lost.total.is_some() {
+            return;
         }
+
+        self.lost = self.lost.saturating_add(count);
+        let cut = |time: &str| time.chars().take(40).collect();
+        let reason = if lost.refused { "refused" } else { "agent_buffer" };
+        self.add_loss(reason, count, (cut(&lost.from), cut(&lost.to)));
     }
 
     /// Adds a loss. 0 lines stand for an unknown number.
     pub fn add_loss(&mut self, reason: &str, lines: u64, range: (String, String)) {
-        let (number, total) = self.losses.last().map_or((0, 0), |last| (last.number, last.total));
-        self.losses.push(Loss { number: number + 1, total: total.saturating_add(lines), reason: reason.into(), range });
+        let last = self.losses.last();
+        let number = last.map_or(0, |last| last.number) + 1;
+        let total = last.map_or(0, |last| last.total).saturating_add(lines);
+
+        self.losses.push(Loss { number, total, reason: reason.into(), range });
         self.losses.drain(..self.losses.len().saturating_sub(MAX_LOSSES));
     }
 }
 
-/// What the agent must send for a session.
+/// The lines that the agent must send for a session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Demand {
     /// A line is wanted if it passes any of these stages.
@@ -198,18 +262,18 @@ pub struct Demand {
     pub awaited: BTreeSet<u64>,
 }
 
-/// See the module documentation.
+/// A streaming session, as every member of a cluster keeps it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
     /// Unique in the cluster.
     pub id: String,
-    /// Its tenant.
+    /// The tenant of its lines.
     pub tenant: String,
-    /// Its lines.
+    /// The agent or the streams that it shows.
     pub target: Target,
     /// `None` without access control.
     pub owner: Option<Owner>,
-    /// As the owner gave it.
+    /// The purpose, in the owner's words.
     pub reason: Option<String>,
     /// The filter at the start.
     pub first_filter: Filter,
@@ -223,21 +287,22 @@ pub struct Session {
     pub position: Option<String>,
     /// A random text that no client learns. It encrypts the filters in resume tokens.
     pub secret: String,
-    /// Its start.
-    pub started_at: i64,
+    /// The time of the request that has started it.
+    #[serde(with = "nanos")]
+    pub started_at: Timestamp,
     /// True if the agent was offline at the start.
     pub waits: bool,
-    /// What requests change.
+    /// The part that requests change.
     pub terms: Versioned<Terms>,
     /// The time and the reason of its end, once a member has recorded that.
-    pub end: Option<(i64, End)>,
+    pub end: Option<Ending>,
     /// The connections of viewers, by random IDs.
     pub viewers: BTreeMap<String, Versioned<Presence>>,
     /// True once it has had a viewer.
     pub was_viewed: bool,
     /// The lines and bytes that its furthest viewer has received.
-    pub viewed: (u64, u64),
-    /// What its agent has said.
+    pub viewed: Volume,
+    /// The reports of its agent.
     pub feedback: Versioned<Feedback>,
 }
 
@@ -248,24 +313,41 @@ impl Session {
         if let Target::Agent { id, .. } = &self.target { Some(id) } else { None }
     }
 
+    /// The tenant and the ID of its agent.
+    #[must_use]
+    pub fn agent_key(&self) -> Option<AgentKey> {
+        self.agent_id().map(|id| AgentKey::new(&self.tenant, id))
+    }
+
+    /// The time of the oldest line that it wants.
+    #[must_use]
+    pub fn begin(&self) -> Timestamp {
+        self.started_at.saturating_sub(Duration::from_secs(self.history_seconds))
+    }
+
     /// The time at which it ends or has ended, and the reason.
     #[must_use]
-    pub fn ending(&self) -> (Timestamp, End) {
+    pub fn ending(&self) -> Ending {
+        if let Some(recorded) = self.end {
+            return recorded;
+        }
+
         let Terms { expires_at, credential_expires_at, .. } = self.terms.value;
-        let by_token = credential_expires_at.filter(|at| *at < expires_at).map(|at| (at, End::TokenExpired));
-        let (at, end) = self.end.or(by_token).unwrap_or((expires_at, End::Expired));
-        (Timestamp(at), end)
+        match credential_expires_at {
+            Some(at) if at < expires_at => Ending { at, reason: End::TokenExpired },
+            _ => Ending { at: expires_at, reason: End::Expired },
+        }
     }
 
     /// Returns true until it ends.
     #[must_use]
     pub fn is_running(&self, now: Timestamp) -> bool {
-        self.end.is_none() && now < self.ending().0
+        self.end.is_none() && now < self.ending().at
     }
 
     /// Its lines and bytes so far.
     #[must_use]
-    pub fn volume(&self) -> (u64, u64) {
+    pub fn volume(&self) -> Volume {
         self.viewed.max(self.feedback.value.total_given())
     }
 
@@ -281,24 +363,31 @@ impl Session {
         format!("{} {}", filter.stages(with_text && !self.hides_text), self.scope).trim().to_owned()
     }
 
-    /// What its viewers need. `None` if it has had none for `idle_timeout`.
+    /// The lines that its viewers need. `None` if it has had none for `idle_timeout`.
     #[must_use]
     pub fn demand(&self, idle_timeout: Duration, now: Timestamp) -> Option<Demand> {
         let mut demand = Demand::default();
-        if !self.was_viewed && now.since(Timestamp(self.started_at)) < idle_timeout {
+        if !self.was_viewed && now.since(self.started_at) < idle_timeout {
             demand.queries.insert(self.agent_query(&self.first_filter, true));
         }
+
         let presences = self.viewers.values().map(|viewer| &viewer.value);
         for presence in presences.filter(|presence| presence.has_lease(idle_timeout, now)) {
             demand.queries.extend(presence.queries.iter().cloned());
-            demand.awaited.extend(presence.awaited.filter(|_| !presence.has_left));
+            if !presence.has_left
+                && let Some(awaited) = presence.awaited
+            {
+                demand.awaited.insert(awaited);
+            }
         }
+
         (!demand.queries.is_empty()).then_some(demand)
     }
 
     /// Drops the presences that mean nothing any more.
     pub(crate) fn purge(&mut self, idle_timeout: Duration, now: Timestamp) {
-        self.viewers.retain(|_, viewer| now.since(Timestamp(viewer.value.seen_at)) < idle_timeout + PRESENCE_TIMEOUT);
+        self.viewers.retain(|_, viewer| now.since(viewer.value.seen_at) < idle_timeout + PRESENCE_TIMEOUT);
+
         while self.viewers.len() > MAX_PRESENCES
             && let Some((id, _)) = self.viewers.iter().min_by_key(|(_, v)| (!v.value.has_left, v.value.seen_at))
         {
@@ -308,26 +397,38 @@ impl Session {
 
     /// Adds what another member knows. Returns true if something was new.
     pub(crate) fn merge(&mut self, other: Self) -> bool {
-        let before = (self.end, self.was_viewed, self.viewed);
-        self.end = self.end.into_iter().chain(other.end).min();
-        (self.was_viewed, self.viewed) = (self.was_viewed || other.was_viewed, self.viewed.max(other.viewed));
-        let mut is_new = self.terms.merge(other.terms) | self.feedback.merge(other.feedback);
+        let end = self.end.into_iter().chain(other.end).min();
+        let mut is_new = end != self.end;
+        self.end = end;
+
+        is_new |= other.was_viewed && !self.was_viewed;
+        self.was_viewed |= other.was_viewed;
+
+        is_new |= other.viewed > self.viewed;
+        self.viewed = self.viewed.max(other.viewed);
+
+        is_new |= self.terms.merge(other.terms);
+        is_new |= self.feedback.merge(other.feedback);
+
         for (id, viewer) in other.viewers {
-            is_new |= match self.viewers.get_mut(&id) {
-                Some(known) => known.merge(viewer),
-                None => self.viewers.insert(id, viewer).is_none(),
-            };
+            if let Some(known) = self.viewers.get_mut(&id) {
+                is_new |= known.merge(viewer);
+            } else {
+                self.viewers.insert(id, viewer);
+                is_new = true;
+            }
         }
-        is_new || before != (self.end, self.was_viewed, self.viewed)
+
+        is_new
     }
 }
 
 impl Presence {
     fn is_present(&self, now: Timestamp) -> bool {
-        !self.has_left && now.since(Timestamp(self.seen_at)) < PRESENCE_TIMEOUT
+        !self.has_left && now.since(self.seen_at) < PRESENCE_TIMEOUT
     }
 
     fn has_lease(&self, idle_timeout: Duration, now: Timestamp) -> bool {
-        self.is_present(now) || now.since(Timestamp(self.seen_at)) < idle_timeout
+        self.is_present(now) || now.since(self.seen_at) < idle_timeout
     }
 }

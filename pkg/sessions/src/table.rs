@@ -38,15 +38,23 @@ enum Key {
     Agent(AgentKey),
 }
 
-/// See the module documentation.
+/// The place at which a record was changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Origin {
+    Local,
+    /// Another member or the file. Only changes of agents are marked so.
+    Merged,
+}
+
+/// The records of sessions and agents, each with the number of its last change.
 #[derive(Debug)]
 pub struct Table {
     idle_timeout: Duration,
     sessions: BTreeMap<String, (u64, Session)>,
     /// By tenant and ID.
     agents: BTreeMap<String, BTreeMap<String, (u64, Agent)>>,
-    /// The last change of each record, and whether it came from elsewhere.
-    changes: BTreeMap<u64, (Key, bool)>,
+    /// The last change of each record, by its number.
+    changes: BTreeMap<u64, (Key, Origin)>,
     last_change: u64,
     /// The agents whose record or sessions have changed.
     touched: Vec<AgentKey>,
@@ -56,8 +64,14 @@ impl Table {
     /// Creates an empty table. `idle_timeout` is the length of the leases of viewers.
     #[must_use]
     pub fn new(idle_timeout: Duration) -> Self {
-        let (sessions, agents, changes) = Default::default();
-        Self { idle_timeout, sessions, agents, changes, last_change: 0, touched: Vec::new() }
+        Self {
+            idle_timeout,
+            sessions: BTreeMap::new(),
+            agents: BTreeMap::new(),
+            changes: BTreeMap::new(),
+            last_change: 0,
+            touched: Vec::new(),
+        }
     }
 
     /// The number of the last change.
@@ -97,18 +111,27 @@ impl Table {
     /// Changes a session, if it exists.
     pub fn update_session<T>(&mut self, id: &str, change: impl FnOnce(&mut Session) -> T) -> Option<T> {
         let (number, session) = self.sessions.get_mut(id)?;
+
         self.changes.remove(number);
         self.last_change += 1;
         *number = self.last_change;
-        self.changes.insert(*number, (Key::Session(id.to_owned()), false));
-        self.touched.extend(session.agent_id().map(|agent| (session.tenant.clone(), agent.to_owned())));
+        self.changes.insert(*number, (Key::Session(id.to_owned()), Origin::Local));
+
+        if let Some(agent) = session.agent_key() {
+            self.touched.push(agent);
+        }
         Some(change(session))
     }
 
     /// An agent, unless it is forgotten.
     #[must_use]
     pub fn agent(&self, tenant: &str, id: &str) -> Option<&Agent> {
-        self.agents.get(tenant)?.get(id).map(|(_, agent)| agent).filter(|agent| !agent.is_forgotten)
+        self.agent_record(tenant, id).filter(|agent| !agent.is_forgotten)
+    }
+
+    /// An agent, even if it is forgotten.
+    fn agent_record(&self, tenant: &str, id: &str) -> Option<&Agent> {
+        self.agents.get(tenant)?.get(id).map(|(_, agent)| agent)
     }
 
     /// The agents of a tenant, by ID.
@@ -130,41 +153,44 @@ impl Table {
 
     /// Changes an agent, which is created if it is unknown.
     pub fn update_agent<T>(&mut self, key: &AgentKey, change: impl FnOnce(&mut Agent) -> T) -> T {
-        let agent = self.touch_agent(key, false);
+        let agent = self.touch_agent(key, Origin::Local);
         agent.revision = agent.revision.saturating_add(1);
         change(agent)
     }
 
-    fn touch_agent(&mut self, key: &AgentKey, is_foreign: bool) -> &mut Agent {
-        let (number, agent) = self.agents.entry(key.0.clone()).or_default().entry(key.1.clone()).or_default();
-        if self.changes.remove(number).is_none() {
-            (agent.tenant, agent.id) = key.clone();
+    fn touch_agent(&mut self, key: &AgentKey, origin: Origin) -> &mut Agent {
+        let (number, agent) = self.agents.entry(key.tenant.clone()).or_default().entry(key.id.clone()).or_default();
+        let is_new = self.changes.remove(number).is_none();
+        if is_new {
+            agent.tenant.clone_from(&key.tenant);
+            agent.id.clone_from(&key.id);
         }
+
         self.last_change += 1;
         *number = self.last_change;
-        self.changes.insert(*number, (Key::Agent(key.clone()), is_foreign));
+        self.changes.insert(*number, (Key::Agent(key.clone()), origin));
         self.touched.push(key.clone());
         agent
     }
 
     /// Encodes the records that changed after `cursor`, one JSON document per line, until they
-    /// reach
-    /// `max_bytes`. Returns them and the next cursor. Agents that were merged after
+    /// reach `max_bytes`. Returns them and the next cursor. Agents that were merged after
     /// `foreign_through` are left out: their own member sends them.
     #[must_use]
     pub fn changes_after(&self, cursor: u64, foreign_through: u64, max_bytes: usize) -> (Vec<u8>, u64) {
         let mut text = Vec::new();
-        for (number, (key, is_foreign)) in self.changes.range(cursor.saturating_add(1)..) {
+        for (number, (key, origin)) in self.changes.range(cursor.saturating_add(1)..) {
             let record = match key {
-                _ if *is_foreign && *number > foreign_through => None,
+                _ if *origin == Origin::Merged && *number > foreign_through => None,
                 Key::Session(id) => self.session(id).map(Record::Session),
-                Key::Agent((tenant, id)) => {
-                    self.agents.get(tenant).and_then(|agents| agents.get(id)).map(|(_, agent)| Record::Agent(agent))
-                }
+                Key::Agent(key) => self.agent_record(&key.tenant, &key.id).map(Record::Agent),
             };
-            if record.is_some_and(|record| serde_json::to_writer(&mut text, &record).is_ok()) {
+            if let Some(record) = record
+                && serde_json::to_writer(&mut text, &record).is_ok()
+            {
                 text.push(b'\n');
             }
+
             if text.len() >= max_bytes {
                 return (text, *number);
             }
@@ -193,50 +219,63 @@ impl Table {
             if known.merge(other) {
                 self.update_session(&id, |_| ());
             }
-        } else if now.since(other.ending().0) < ENDED_LIFETIME {
+        } else if now.since(other.ending().at) < ENDED_LIFETIME {
             self.insert_session(other);
         }
     }
 
     fn merge_agent(&mut self, other: Agent, now: Timestamp) {
         let order = |agent: &Agent| (agent.connected_at, agent.is_forgotten, agent.revision);
-        let known = self.agents.get(&other.tenant).and_then(|agents| agents.get(&other.id));
-        if !is_outdated(&other, now) && known.is_none_or(|(_, known)| order(known) < order(&other)) {
+        let known = self.agent_record(&other.tenant, &other.id);
+        if !is_outdated(&other, now) && known.is_none_or(|known| order(known) < order(&other)) {
             let key = other.key();
-            *self.touch_agent(&key, true) = other;
+            *self.touch_agent(&key, Origin::Merged) = other;
         }
     }
 
     /// Removes sessions that ended long ago, and viewers that left long ago.
     pub fn purge_sessions(&mut self, now: Timestamp) {
-        let mut ends: Vec<_> = self.sessions().filter(|s| !s.is_running(now)).map(|s| s.ending().0).collect();
+        let ended = self.sessions().filter(|session| !session.is_running(now));
+        let mut ends: Vec<_> = ended.map(|session| session.ending().at).collect();
         ends.sort_unstable();
         let excess = ends.iter().rev().nth(MAX_ENDED).copied();
         let through = excess.unwrap_or(Timestamp::MIN).max(now.saturating_sub(ENDED_LIFETIME));
+
         self.sessions.retain(|_, (number, session)| {
             session.purge(self.idle_timeout, now);
-            session.is_running(now) || session.ending().0 > through || self.changes.remove(number).is_none()
+            let stays = session.is_running(now) || session.ending().at > through;
+            if !stays {
+                self.changes.remove(number);
+            }
+            stays
         });
     }
 
     /// Removes agents that were last seen long ago.
     pub fn purge_agents(&mut self, now: Timestamp) {
         self.agents.retain(|_, agents| {
-            agents.retain(|_, (number, agent)| !is_outdated(agent, now) || self.changes.remove(number).is_none());
+            agents.retain(|_, (number, agent)| {
+                let stays = !is_outdated(agent, now);
+                if !stays {
+                    self.changes.remove(number);
+                }
+                stays
+            });
             !agents.is_empty()
         });
     }
 }
 
 fn is_outdated(agent: &Agent, now: Timestamp) -> bool {
-    now.since(Timestamp(agent.last_seen)) >= if agent.is_forgotten { FORGOTTEN_LIFETIME } else { AGENT_LIFETIME }
+    let lifetime = if agent.is_forgotten { FORGOTTEN_LIFETIME } else { AGENT_LIFETIME };
+    now.since(agent.last_seen) >= lifetime
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::protocol::{Hello, Lost};
-    use crate::{End, Presence, Versioned};
+    use crate::{End, Ending, Presence, Versioned, Volume};
 
     const IDLE: Duration = Duration::from_secs(60);
 
@@ -263,24 +302,57 @@ mod tests {
     }
 
     fn exchange(a: &mut Table, b: &mut Table) {
-        let [of_a, of_b] = [&*a, &*b].map(|table| table.changes_after(0, u64::MAX, usize::MAX).0);
+        let of_a = a.changes_after(0, u64::MAX, usize::MAX).0;
+        let of_b = b.changes_after(0, u64::MAX, usize::MAX).0;
         assert_eq!(a.merge(&of_b, at(0)) + b.merge(&of_a, at(0)), 0);
     }
 
     #[test]
+    fn records_keep_the_format_of_version_1() {
+        let mut table = table();
+        let session_line = |table: &Table| {
+            let text = String::from_utf8(table.changes_after(0, u64::MAX, usize::MAX).0).unwrap();
+            text.lines().find(|line| line.starts_with("{\"session\"")).unwrap().to_owned()
+        };
+        assert_eq!(session_line(&table), RECORDS.lines().next().unwrap());
+
+        table.update_session("s", |session| {
+            session.end = Some(Ending { at: Timestamp(5), reason: End::TokenExpired });
+            session.viewed = Volume { lines: 1, bytes: 2 };
+            session.terms.value.credential_expires_at = Some(Timestamp(7));
+        });
+        let line = session_line(&table);
+        for part in [r#""end":[5,"token_expired"]"#, r#""viewed":[1,2]"#, r#""credential_expires_at":7"#] {
+            assert!(line.contains(part), "{line}");
+        }
+
+        let mut other = Table::new(IDLE);
+        assert_eq!(other.merge(line.as_bytes(), at(0)), 0);
+        assert_eq!(other.session("s"), table.session("s"));
+    }
+
+    #[test]
     fn concurrent_changes_converge_and_an_end_wins() {
-        let (mut a, mut b, key) = (table(), table(), ("t".to_owned(), "a".to_owned()));
-        a.update_session("s", |session| session.end = Some((at(5).nanos(), End::Stopped)));
+        let mut a = table();
+        let mut b = table();
+        let key = AgentKey::new("t", "a");
+        let stopped = Ending { at: at(5), reason: End::Stopped };
+
+        a.update_session("s", |session| session.end = Some(stopped));
         b.update_session("s", |session| {
-            session.terms.write("b").expires_at = at(900).nanos();
+            session.terms.write("b").expires_at = at(900);
             session.viewers.insert("v".into(), Versioned::new("b", Presence::default()));
         });
-        (0..3).for_each(|_| a.update_agent(&key, |agent| agent.is_connected = false));
+        for _ in 0..3 {
+            a.update_agent(&key, |agent| agent.is_connected = false);
+        }
         b.update_agent(&key, |agent| agent.connect(&Hello::default(), "b", 1, at(0)));
+
         exchange(&mut a, &mut b);
         assert_eq!((a.session("s"), a.agent("t", "a")), (b.session("s"), b.agent("t", "a")));
-        assert_eq!(a.session("s").unwrap().ending(), (at(5), End::Stopped));
+        assert_eq!(a.session("s").unwrap().ending(), stopped);
         assert!(a.agent("t", "a").unwrap().is_connected, "the newer connection wins over more changes");
+
         let last = (a.last_change(), b.last_change());
         exchange(&mut a, &mut b);
         assert_eq!((a.last_change(), b.last_change()), last, "the exchange ends");
@@ -290,9 +362,8 @@ mod tests {
     fn cursors_page_through_changes_and_skip_foreign_agents() {
         let table = table();
         let (first, cursor) = table.changes_after(0, u64::MAX, 1);
-        assert!(
-            first.starts_with(b"{\"session\"") && table.changes_after(cursor, u64::MAX, 1).0.starts_with(b"{\"agent\"")
-        );
+        assert!(first.starts_with(b"{\"session\""));
+        assert!(table.changes_after(cursor, u64::MAX, 1).0.starts_with(b"{\"agent\""));
         assert_eq!(table.changes_after(cursor, 0, 1), (Vec::new(), table.last_change()));
     }
 
@@ -302,7 +373,8 @@ mod tests {
         let queries =
             |session: &Session, now| session.demand(IDLE, at(now)).map(|demand| Vec::from_iter(demand.queries));
         assert_eq!((queries(&session, 59), queries(&session, 60)), (Some(vec!["|= \"x\"".to_owned()]), None));
-        let presence = Presence { queries: vec!["q".into()], seen_at: at(30).nanos(), has_left: true, awaited: None };
+
+        let presence = Presence { queries: vec!["q".into()], seen_at: at(30), has_left: true, awaited: None };
         session.viewers.insert("v".into(), Versioned::new("m", presence));
         session.was_viewed = true;
         assert_eq!((queries(&session, 31), queries(&session, 90)), (Some(vec!["q".to_owned()]), None));
@@ -320,9 +392,12 @@ mod tests {
 
     #[test]
     fn old_records_are_purged_and_do_not_return() {
-        let (mut table, later) = (table(), at(31 * 86_400));
+        let mut table = table();
+        let later = at(31 * 86_400);
+
         table.purge_sessions(at(3899));
         assert!(table.session("s").is_some());
+
         table.purge_sessions(later);
         table.purge_agents(later);
         assert_eq!(table.merge(format!("{RECORDS}\ntorn").as_bytes(), later), 1);
