@@ -78,7 +78,9 @@ impl Bench {
         let tenants = self.tenant.clone().into();
         match parse(query).expect("a query") {
             Expr::Log(expr) => {
-                let (limit, direction, interval) = (100, Direction::Backward, Duration::ZERO);
+                let limit = 100;
+                let direction = Direction::Backward;
+                let interval = Duration::ZERO;
                 let request = LogsRequest {
                     views: Views::unrestricted(tenants),
                     expr,
@@ -102,7 +104,8 @@ impl Bench {
 /// Creates a push with the lines from `first` on, distributed over all streams, as the decoder
 /// would.
 fn push(first: usize, time: impl Fn(usize) -> i64) -> Push {
-    let (mut push, mut body) = (Push::default(), Vec::with_capacity(LINES_PER_PUSH * (LINE_BYTES + 32)));
+    let mut push = Push::default();
+    let mut body = Vec::with_capacity(LINES_PER_PUSH * (LINE_BYTES + 32));
     let mut add = |text: &str| {
         let offset = body.len() as u32;
         body.extend_from_slice(text.as_bytes());

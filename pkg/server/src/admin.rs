@@ -30,26 +30,32 @@ pub const STORE_HEADER: &str = "x-tailwater-store";
 
 /// `/ready`
 pub(crate) async fn ready(State(app): State<Arc<App>>) -> Response {
-    if app.is_stopping() {
-        return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "Application is stopping")
-            .with_newline()
-            .into_response();
+    match not_ready_reason(&app).await {
+        Some(reason) => ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason).with_newline().into_response(),
+        None => response::ok(TEXT, "ready\n"),
     }
+}
+
+async fn not_ready_reason(app: &App) -> Option<String> {
+    if app.is_stopping() {
+        return Some("Application is stopping".to_owned());
+    }
+
     if let Some(url) = app.storage.missing_bucket().await {
         // Anybody may ask for readiness, so with access control only the log names the bucket.
         let store = if app.access.is_some() { "the store" } else { &url };
-        let text = format!("Store not ready: the bucket of {store} does not exist; create it, or correct storage.url");
-        return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text).with_newline().into_response();
+        return Some(format!(
+            "Store not ready: the bucket of {store} does not exist; create it, or correct storage.url"
+        ));
     }
+
     if app.distributor.ingester().is_some_and(|ingester| ingester.recovering().is_some()) {
-        let text = "Ingester not ready: ingester not ready: Starting";
-        return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text).with_newline().into_response();
+        return Some("Ingester not ready: ingester not ready: Starting".to_owned());
     }
     if app.cluster.is_some() && !app.distributor.has_started() {
-        let text = "Ingester not ready: ingester not ready: joining the cluster";
-        return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text).with_newline().into_response();
+        return Some("Ingester not ready: ingester not ready: joining the cluster".to_owned());
     }
-    response::ok(TEXT, "ready\n")
+    None
 }
 
 /// `/flush`: flushes all accepted lines to blocks, and responds once that is complete.
@@ -58,6 +64,7 @@ pub(crate) async fn flush(State(app): State<Arc<App>>) -> Response {
         let text = "this process is a querier and keeps no log; ask the ingesters, which /ring names";
         return ApiError::new(StatusCode::NOT_FOUND, text).with_newline().into_response();
     }
+
     let mut response = match app.storage.flush().await {
         Ok(()) => StatusCode::NO_CONTENT.into_response(),
         Err(error) => {
@@ -66,6 +73,7 @@ pub(crate) async fn flush(State(app): State<Arc<App>>) -> Response {
             ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text).with_newline().into_response()
         }
     };
+
     if let Ok(store) = HeaderValue::from_bytes(app.config.resolved_storage_url().as_bytes()) {
         response.headers_mut().insert(STORE_HEADER, store);
     }
@@ -79,17 +87,21 @@ pub(crate) async fn services(State(app): State<Arc<App>>) -> Response {
         "ingester" if app.distributor.ingester().is_some_and(|i| i.recovering().is_some()) => "Starting",
         _ => "Running",
     };
-    let here = |part: &&&str| **part != "ingester" || app.distributor.ingester().is_some();
-    response::ok(
-        TEXT,
-        SERVICES.iter().filter(here).map(|part| format!("{part} => {}\n", state(part))).collect::<String>(),
-    )
+
+    let mut text = String::new();
+    for part in SERVICES {
+        if part != "ingester" || app.distributor.ingester().is_some() {
+            text.push_str(&format!("{part} => {}\n", state(part)));
+        }
+    }
+    response::ok(TEXT, text)
 }
 
 /// `/metrics`
 pub(crate) async fn metrics(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
     app.metrics.expanded_bytes.set(i64::try_from(app.distributor.decode_budget().bytes()).unwrap_or(i64::MAX));
     app.metrics.body_bytes.set(i64::try_from(app.distributor.body_memory().bytes()).unwrap_or(i64::MAX));
+
     match metrics::prometheus_text(&app.registry) {
         Ok(text) => {
             let content_type = "text/plain; version=0.0.4; charset=utf-8";
@@ -133,6 +145,7 @@ pub(crate) async fn format_query(State(app): State<Arc<App>>, request: Request) 
         Ok(form) => form,
         Err(error) => return error.into_response(),
     };
+
     let (status, body) = match parse(form.get("query")) {
         Ok(expr) => (StatusCode::OK, json!({ "status": "success", "data": pretty(&expr) })),
         Err(error) => (StatusCode::BAD_REQUEST, json!({ "status": "invalid-query", "error": error.to_string() })),
@@ -146,10 +159,12 @@ pub(crate) async fn log_level(State(app): State<Arc<App>>, request: Request) -> 
     if head.method != Method::POST {
         return json_line(StatusCode::OK, &json!({ "message": format!("Current log level is {}", logging::level()) }));
     }
+
     let form = match parse_form(&app, &head, body).await {
         Ok(form) => form,
         Err(error) => return error.into_response(),
     };
+
     let level = form.get("log_level");
     let (status, body) = match logging::set_level(level) {
         Ok(()) => {
@@ -195,9 +210,11 @@ pub(crate) async fn drilldown_limits(State(app): State<Arc<App>>, caller: Caller
         Ok(tenant) => tenant,
         Err(error) => return error.into_response(),
     };
+
     let all = app.config.limits_of(&app.limits.limits(&tenant));
     let mut limits: BTreeMap<&str, Value> =
         DRILLDOWN_LIMITS.iter().filter_map(|name| Some((*name, all.get(*name)?.clone()))).collect();
+
     let index_labels = &app.config.distributor.otlp_resource_attributes_as_index_labels;
     let attributes = json!([{ "action": "index_label", "attributes": index_labels }]);
     // Features that do not exist here are reported as disabled.
@@ -207,6 +224,7 @@ pub(crate) async fn drilldown_limits(State(app): State<Arc<App>>, caller: Caller
         ("otlp_config", json!({ "resource_attributes": { "attributes_config": attributes } })),
         ("pattern_persistence_enabled", json!(false)),
     ]);
+
     let body = json!({
         "limits": limits,
         "pattern_ingester_enabled": true,
@@ -226,13 +244,13 @@ pub(crate) async fn tenant_limits(State(app): State<Arc<App>>, caller: Caller, h
 /// The tenant of endpoints that evaluate the header themselves. Without access control they require
 /// it even if `auth_enabled` is false.
 fn named_tenant(app: &App, caller: &Caller, headers: &HeaderMap) -> Result<TenantId, ApiError> {
-    match headers.get(TENANT_HEADER) {
+    let tenant = match headers.get(TENANT_HEADER) {
         _ if caller.credential().is_some() => Tenancy::single(app.tenancy.claim(caller, headers)?),
         Some(value) => Tenancy::single(Claim::Header(String::from_utf8_lossy(value.as_bytes()).into_owned())),
         None if app.config.auth_enabled.is_some() => Err(ApiError::no_tenant()),
         None => Tenancy::single(app.tenancy.claim(caller, headers)?),
-    }
-    .map_err(ApiError::with_newline)
+    };
+    tenant.map_err(ApiError::with_newline)
 }
 
 /// `/prometheus/api/v1/rules`: always empty.

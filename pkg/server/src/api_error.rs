@@ -87,10 +87,12 @@ impl IntoResponse for ApiError {
         if self.newline {
             self.text.push('\n');
         }
+
         let mut response = (self.status, self.text).into_response();
         if let Some(reason) = reason {
             response.extensions_mut().insert(FailureReason(reason));
         }
+
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(TEXT));
         headers.insert("x-content-type-options", HeaderValue::from_static("nosniff"));

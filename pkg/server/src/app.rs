@@ -110,6 +110,7 @@ impl App {
             Some(versions) => versions.enter(entering).await,
             None => entering.await,
         }
+
         cluster.set_state(MemberState::Active);
         self.distributor.start();
         if self.is_stopping() {
@@ -130,6 +131,7 @@ impl App {
         if let Some(ingester) = self.distributor.ingester() {
             ingester.close();
         }
+
         self.querier.close();
         self.sessions.wake_agents();
     }
@@ -186,6 +188,7 @@ impl OpenTails {
         if tokio::time::timeout(drain_timeout, closed.recv()).await.is_ok() {
             return;
         }
+
         self.shutdown.send_replace(true);
         let _all_closed = tokio::time::timeout(close_timeout, closed.recv()).await;
     }

@@ -110,10 +110,12 @@ async fn receive(mut body: Body, cap: usize, body_memory: &Arc<BodyMemory>) -> R
         let text = format!("request body too large: message size too large than max ({size} vs {cap})");
         ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, text)
     };
+
     let declared = body.size_hint().exact().map_or(0, |n| usize::try_from(n).unwrap_or(usize::MAX));
     if declared > cap {
         return Err(too_large(declared));
     }
+
     let bytes = Vec::with_capacity(declared.min(MAX_TRUSTED_LENGTH));
     let mut collected = RequestBody { bytes, reserved: 0, body_memory: Arc::clone(body_memory) };
     loop {
@@ -191,7 +193,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn decode_budget_delays_large_pushes_up_to_the_timeout() {
-        let (budget, timeout) = (DecodeBudget::default(), Duration::from_secs(30));
+        let budget = DecodeBudget::default();
+        let timeout = Duration::from_secs(30);
         let first = budget.acquire(MAX_DECODE_BYTES / 2, timeout).await.unwrap();
         let second = budget.acquire(usize::MAX, timeout);
         assert_eq!(second.await.unwrap_err().status, 503);

@@ -109,9 +109,11 @@ impl Connection {
         if self.exchange.is_active() {
             return Poll::Pending;
         }
+
         let allowed = if self.between_requests { self.timeouts.idle } else { self.timeouts.read };
         let until = *self.read_until.get_or_insert_with(|| after(allowed));
         let timer = self.read_deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(until)));
+
         while timer.deadline() != until {
             if timer.deadline() < until {
                 ready!(timer.as_mut().poll(cx));
@@ -131,7 +133,8 @@ impl Connection {
 
     /// Switches from the idle timeout to the read timeout.
     fn on_request_start(&mut self) {
-        (self.between_requests, self.read_until) = (false, None);
+        self.between_requests = false;
+        self.read_until = None;
     }
 
     /// Reads until the partial request line is complete, then moves it to `prefetched`.
@@ -144,6 +147,7 @@ impl Connection {
             let polled = Pin::new(&mut self.stream).poll_read(cx, &mut chunk);
             let n = chunk.filled().len();
             partial_line.truncate(before + n);
+
             match polled {
                 Poll::Pending => {
                     self.partial_line = Some(partial_line);
@@ -152,6 +156,7 @@ impl Connection {
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
                 Poll::Ready(Ok(())) => {}
             }
+
             if n == 0 || partial_line.len() > MAX_HEAD_BYTES {
                 break;
             }
@@ -162,6 +167,7 @@ impl Connection {
                 break;
             }
         }
+
         self.prefetched = (partial_line, 0);
         Poll::Ready(Ok(()))
     }
@@ -182,6 +188,7 @@ fn with_long_query(request: &[u8], line_end: usize) -> Option<Vec<u8>> {
     let version = line.iter().rposition(|&b| b == b' ')?;
     let question = line.iter().position(|&b| b == b'?')?;
     let query = line.get(question + 1..version)?;
+
     let mut out = Vec::with_capacity(request.len() + LONG_QUERY.len() + 8);
     out.extend_from_slice(&line[..question]);
     out.extend_from_slice(&line[version..]);
@@ -207,6 +214,7 @@ impl AsyncRead for Connection {
                 }
                 return Poll::Ready(Ok(()));
             }
+
             if this.partial_line.is_some() {
                 ready!(this.poll_partial_line(cx))?;
                 if this.prefetched.0.is_empty() {
@@ -214,12 +222,14 @@ impl AsyncRead for Connection {
                 }
                 continue;
             }
+
             let before = buf.filled().len();
             match Pin::new(&mut this.stream).poll_read(cx, buf) {
                 Poll::Pending => return this.poll_read_deadline(cx),
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
                 Poll::Ready(Ok(())) => {}
             }
+
             let arrived = &buf.filled()[before..];
             if !this.between_requests || arrived.is_empty() || this.exchange.is_active() {
                 return Poll::Ready(Ok(()));
@@ -228,6 +238,7 @@ impl AsyncRead for Connection {
             if !arrived.starts_with(b"GET ") {
                 return Poll::Ready(Ok(()));
             }
+
             match arrived.iter().position(|&b| b == b'\n').map(|end| with_long_query(arrived, end + 1)) {
                 None => this.partial_line = Some(arrived.to_vec()),
                 Some(Some(rewritten)) => this.prefetched = (rewritten, 0),
@@ -269,9 +280,11 @@ impl AsyncWrite for Connection {
             Poll::Ready(result) => result?,
         }
         this.write_deadline = None;
+
         // The HTTP library flushes only after it has written its whole buffer.
         if this.exchange.end_if_answered() {
-            (this.between_requests, this.read_until) = (true, None);
+            this.between_requests = true;
+            this.read_until = None;
             // Starts the idle timeout, because the library may be waiting for input already.
             let _pending = this.poll_read_deadline(cx);
         }
@@ -282,11 +295,14 @@ impl AsyncWrite for Connection {
         let this = self.get_mut();
         if this.closed_at.is_none() {
             ready!(Pin::new(&mut this.stream).poll_shutdown(cx))?;
-            (this.closed_at, this.read_deadline) = (Some(Instant::now()), None);
+            this.closed_at = Some(Instant::now());
+            this.read_deadline = None;
         }
-        match this.closed_at.filter(|_| this.exchange.has_unread_body() || !this.between_requests) {
-            Some(closed_at) => this.poll_linger(cx, closed_at).map(Ok),
-            None => Poll::Ready(Ok(())),
+
+        let has_unread_input = this.exchange.has_unread_body() || !this.between_requests;
+        match this.closed_at {
+            Some(closed_at) if has_unread_input => this.poll_linger(cx, closed_at).map(Ok),
+            _ => Poll::Ready(Ok(())),
         }
     }
 }

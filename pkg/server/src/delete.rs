@@ -37,27 +37,32 @@ pub(crate) async fn add(State(app): State<Arc<App>>, caller: Caller, request: Re
         Ok(new) => new,
         Err(why) => return ApiError::bad_request(why).with_newline().into_response(),
     };
+
     let query = new.query.clone();
-    match context.deletes.add(&context.tenant, new).await {
-        Ok(id) => {
-            let mut fields = vec![("tenant", context.tenant.as_str().into()), ("request", id.as_str().into())];
-            fields.extend(["query", "start", "end"].map(|name| (name, Audit::typed(context.form.get(name)))));
-            let recorded = app
-                .access
-                .iter()
-                .try_for_each(|access| access.audit.record("lines.deleted", caller.credential(), &fields));
-            if let Err(error) = recorded
-                && matches!(context.deletes.cancel(&context.tenant, &id, true).await, Ok(CancelOutcome::Done))
-            {
-                return error.with_newline().into_response();
-            }
-            tracing::info!(tenant = %context.tenant, id, query, "lines are to be deleted");
-            let mut response = StatusCode::NO_CONTENT.into_response();
-            response.headers_mut().extend(HeaderValue::from_str(&id).ok().map(|id| (DELETE_REQUEST_ID.clone(), id)));
-            response
+    let id = match context.deletes.add(&context.tenant, new).await {
+        Ok(id) => id,
+        Err(error) => return api_error(&error).with_newline().into_response(),
+    };
+
+    if let Some(access) = &app.access {
+        let mut fields = vec![("tenant", context.tenant.as_str().into()), ("request", id.as_str().into())];
+        for name in ["query", "start", "end"] {
+            fields.push((name, Audit::typed(context.form.get(name))));
         }
-        Err(error) => api_error(&error).with_newline().into_response(),
+        // A request that cannot be recorded is taken back, if that is still possible.
+        if let Err(error) = access.audit.record("lines.deleted", caller.credential(), &fields)
+            && matches!(context.deletes.cancel(&context.tenant, &id, true).await, Ok(CancelOutcome::Done))
+        {
+            return error.with_newline().into_response();
+        }
     }
+    tracing::info!(tenant = %context.tenant, id, query, "lines are to be deleted");
+
+    let mut response = StatusCode::NO_CONTENT.into_response();
+    if let Ok(id) = HeaderValue::from_str(&id) {
+        response.headers_mut().insert(DELETE_REQUEST_ID.clone(), id);
+    }
+    response
 }
 
 /// `GET /loki/api/v1/delete`
@@ -66,6 +71,7 @@ pub(crate) async fn list(State(app): State<Arc<App>>, caller: Caller, request: R
         Ok(context) => context,
         Err(error) => return error.with_newline().into_response(),
     };
+
     match context.deletes.list(&context.tenant).await {
         Ok(requests) => {
             let all: Vec<_> = requests.iter().map(to_json).collect();
@@ -81,7 +87,9 @@ pub(crate) async fn cancel(State(app): State<Arc<App>>, caller: Caller, request:
         Ok(context) => context,
         Err(error) => return error.with_newline().into_response(),
     };
-    let (id, force) = (context.form.get("request_id"), context.form.get("force") == "true");
+
+    let id = context.form.get("request_id");
+    let force = context.form.get("force") == "true";
     let refusal = match context.deletes.cancel(&context.tenant, id, force).await {
         Ok(CancelOutcome::Done) => return StatusCode::NO_CONTENT.into_response(),
         Ok(CancelOutcome::Unknown) => {
@@ -110,8 +118,12 @@ impl DeleteContext {
     fn new(app: &App, caller: &Caller, headers: &HeaderMap, uri: &Uri) -> Result<Self, ApiError> {
         let claim = app.tenancy.claim(caller, headers);
         let Some(deletes) = app.deletes() else {
-            return Err(claim.err().filter(|_| app.access.is_some()).unwrap_or_else(ApiError::not_found));
+            return match claim {
+                Err(error) if app.access.is_some() => Err(error),
+                _ => Err(ApiError::not_found()),
+            };
         };
+
         let tenant = Tenancy::single(claim?)?;
         if app.limits.limits(&tenant).deletion_mode == DeletionMode::Disabled {
             return Err(ApiError::new(StatusCode::FORBIDDEN, "deletion is not available for this tenant"));
@@ -126,6 +138,7 @@ fn new_request(form: &Form, now: Timestamp) -> Result<NewRequest, String> {
     if query.is_empty() {
         return Err("query not set".to_owned());
     }
+
     let invalid = |name: &str| format!("invalid {name} time: require unix seconds or RFC3339 format{TIME_FORMS}");
     let start = match form.get("start") {
         "" => return Err("start time not set".to_owned()),
@@ -135,6 +148,7 @@ fn new_request(form: &Form, now: Timestamp) -> Result<NewRequest, String> {
         "" => now,
         text => parse_time(text, now).ok_or_else(|| invalid("end"))?,
     };
+
     if end > now {
         return Err("deletes in the future are not allowed".to_owned());
     }

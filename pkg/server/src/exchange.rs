@@ -37,6 +37,7 @@ impl Exchange {
         if let Some(uri) = with_single_slashes(request.uri()) {
             *request.uri_mut() = uri;
         }
+
         let observed =
             |body| axum::body::Body::new(ObservedBody { body, exchange: Arc::clone(self), is_response: false });
         let exchange = Arc::clone(self);
@@ -74,6 +75,7 @@ fn with_single_slashes(uri: &Uri) -> Option<Uri> {
     if !uri.path().contains("//") {
         return None;
     }
+
     let mut target = uri.path().as_bytes().to_vec();
     target.dedup_by(|a, b| (*a, *b) == (b'/', b'/'));
     if let Some(query) = uri.query() {

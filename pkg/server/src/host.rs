@@ -17,10 +17,10 @@ use crate::api_error::ApiError;
 pub(crate) fn check(allowed: Option<&[String]>, headers: &HeaderMap) -> Result<(), ApiError> {
     let Some(allowed) = allowed else { return Ok(()) };
     let foreign = headers.get_all(HOST).iter().find(|host| !host.to_str().is_ok_and(|host| is_allowed(allowed, host)));
-    foreign.map_or(Ok(()), |host| {
-        let text = format!("the host {host:?} is not allowed; add its name to server.allowed_hosts");
-        Err(ApiError::new(StatusCode::FORBIDDEN, text).with_newline())
-    })
+    let Some(host) = foreign else { return Ok(()) };
+
+    let text = format!("the host {host:?} is not allowed; add its name to server.allowed_hosts");
+    Err(ApiError::new(StatusCode::FORBIDDEN, text).with_newline())
 }
 
 fn is_allowed(allowed: &[String], host: &str) -> bool {

@@ -44,13 +44,18 @@ mod ui;
 
 pub use access::AccessFiles;
 pub use admin::STORE_HEADER;
-use tailwater_config::ConfigError;
-
 pub use open_files::raise_open_file_limit;
 pub use push::loader::Loader;
 pub use server::{Addrs, Server};
 pub use storage::{open_backup, open_storage, open_storage_read_only};
+use tailwater_config::ConfigError;
 pub use tls::Certificates;
+
+/// Runs the checks of the fuzz target `client_frames`.
+#[cfg(fuzzing)]
+pub fn check_client_frames(input: &[u8]) {
+    tail::codec::checks::client_frames(input);
+}
 
 /// Reason why a server does not start.
 #[derive(Debug, thiserror::Error)]

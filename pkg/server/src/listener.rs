@@ -29,7 +29,7 @@ use crate::app::App;
 use crate::connection::{Connection, MAX_HEAD_BYTES, Timeouts};
 use crate::exchange::Exchange;
 use crate::push::http::log_misdirected;
-use crate::refusal::Refusals;
+use crate::refusal::ConnectionRefuser;
 use crate::routes::Routes;
 use crate::stream::Stream;
 use crate::tls::{self, Certificates, Reloadable};
@@ -91,6 +91,7 @@ impl Listener {
     ) -> Result<Self, Error> {
         let socket = bind(host, port).await?;
         let addr = socket.local_addr().map_err(|source| Error::Bind { address: format!("{host}:{port}"), source })?;
+
         let tls = match protocol {
             Protocol::Http => tls::load_server("HTTP", tls, tls::ALPN_HTTP1),
             Protocol::Grpc => tls::load_server("gRPC", tls, tls::ALPN_GRPC),
@@ -110,12 +111,14 @@ impl Listener {
             write: config.http_server_write_timeout,
             idle: config.http_server_idle_timeout,
         };
-        let refusals = Refusals(app.metrics.connections_refused.clone());
-        let without_tails = Routes::from(refusals.without_tails(routes.router()));
+
+        let refuser = ConnectionRefuser(app.metrics.connections_refused.clone());
+        let without_tails = Routes::from(refuser.without_tails(routes.router()));
         let single_requests = Arc::new(Semaphore::new(match self.protocol {
             Protocol::Http => open_files::max_single_requests(),
             Protocol::Grpc => 0,
         }));
+
         // The semaphore is never closed.
         while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
             let (tcp, peer) = match self.socket.accept().await {
@@ -129,28 +132,27 @@ impl Listener {
                     continue;
                 }
             };
+
             let single = open_files::is_reserved(&tcp).then(|| Arc::clone(&single_requests).try_acquire_owned());
             let Ok(single) = single.transpose() else {
-                refusals.close(tcp, self.tls.is_none().then_some(self.protocol));
+                refuser.close(tcp, self.tls.is_none().then_some(self.protocol));
                 continue;
             };
+
             // Responses and frames are written as a whole, so Nagle's algorithm only adds delay.
             let _supported = tcp.set_nodelay(true);
             let _supported = SockRef::from(&tcp).set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
             let guard = Arc::new(ConnectionGuard::new(permit, app.metrics.connections.clone()));
             let server = ConnectionServer {
                 routes: if single.is_some() { &without_tails } else { &routes }.clone(),
-                single_request: single.map(|permit| (permit, refusals.clone())),
+                single_request: single.map(|permit| (permit, refuser.clone())),
                 timeouts,
                 guard,
                 peer: app.access.is_some().then_some(peer),
                 finish: finish.subscribe(),
             };
-            ConnectionExecutor.execute(server.run(
-                tcp,
-                self.tls.as_ref().map(|tls| tls.current().into()),
-                self.protocol,
-            ));
+            let tls = self.tls.as_ref().map(|tls| tls.current().into());
+            ConnectionExecutor.execute(server.run(tcp, tls, self.protocol));
         }
     }
 }
@@ -159,7 +161,7 @@ impl Listener {
 struct ConnectionServer {
     routes: Routes,
     /// Set if the connection has a reserved descriptor.
-    single_request: Option<(OwnedSemaphorePermit, Refusals)>,
+    single_request: Option<(OwnedSemaphorePermit, ConnectionRefuser)>,
     timeouts: Timeouts,
     guard: Arc<ConnectionGuard>,
     /// The client's address, which requests carry as an extension if there is access control.
@@ -169,11 +171,12 @@ struct ConnectionServer {
 
 impl ConnectionServer {
     async fn run(mut self, tcp: TcpStream, tls: Option<TlsAcceptor>, mut protocol: Protocol) {
-        if let Some((_, refusals)) = &self.single_request
+        if let Some((_, refuser)) = &self.single_request
             && tokio::time::timeout(SINGLE_REQUEST_TIMEOUT, tcp.peek(&mut [0])).await.is_err()
         {
-            return refusals.close(tcp, tls.is_none().then_some(protocol));
+            return refuser.close(tcp, tls.is_none().then_some(protocol));
         }
+
         let stream: Stream = match tls {
             None => {
                 if let Protocol::Grpc = protocol {
@@ -191,6 +194,7 @@ impl ConnectionServer {
                 }
             }
         };
+
         let result = match protocol {
             Protocol::Http => self.serve_http(stream).await,
             Protocol::Grpc => Box::pin(self.serve_grpc(stream)).await,
@@ -207,7 +211,8 @@ impl ConnectionServer {
     /// Looks at the first bytes, so that an HTTP/1 client at a gRPC port gets an answer. `None` if
     /// the client sends nothing.
     async fn detect_protocol(&mut self, tcp: &TcpStream) -> Option<Protocol> {
-        let (mut first, timeout) = ([0; 3], self.timeouts.idle);
+        let mut first = [0; 3];
+        let timeout = self.timeouts.idle;
         let len = self.until_finish(pin!(tokio::time::timeout(timeout, tcp.peek(&mut first)))).await?.ok()?.ok()?;
         Some(if b"PRI".starts_with(&first[..len]) { Protocol::Grpc } else { Protocol::Http })
     }
@@ -221,7 +226,9 @@ impl ConnectionServer {
     }
 
     async fn serve_http(&mut self, stream: Stream) -> hyper::Result<()> {
-        let (exchange, routes, guard) = (Arc::<Exchange>::default(), self.routes.clone(), Arc::clone(&self.guard));
+        let exchange = Arc::<Exchange>::default();
+        let routes = self.routes.clone();
+        let guard = Arc::clone(&self.guard);
         let connection = Connection::new(stream, self.timeouts, Arc::clone(&exchange));
         let peer = self.peer;
         let service = hyper::service::service_fn(move |mut request: hyper::Request<_>| {
@@ -231,6 +238,7 @@ impl ConnectionServer {
             }
             exchange.serve(&routes, with_peer(request, peer))
         });
+
         let mut http = http1::Builder::new();
         // `Connection` has its own timeouts.
         http.header_read_timeout(None).max_buf_size(MAX_HEAD_BYTES).keep_alive(self.single_request.is_none());
@@ -238,6 +246,7 @@ impl ConnectionServer {
         if let Some(result) = self.until_finish(serving.as_mut()).await {
             return result;
         }
+
         serving.as_mut().graceful_shutdown();
         serving.await
     }
@@ -245,12 +254,14 @@ impl ConnectionServer {
     async fn serve_grpc(&mut self, stream: Stream) -> hyper::Result<()> {
         let mut http = http2::Builder::new(ConnectionExecutor);
         http.timer(TokioTimer::new()).keep_alive_interval(self.timeouts.idle).keep_alive_timeout(self.timeouts.read);
-        let (router, peer) = (TowerToHyperService::new(self.routes.router()), self.peer);
+        let router = TowerToHyperService::new(self.routes.router());
+        let peer = self.peer;
         let service = hyper::service::service_fn(move |request| router.call(with_peer(request, peer)));
         let mut serving = pin!(http.serve_connection(TokioIo::new(stream), service));
         if let Some(result) = self.until_finish(serving.as_mut()).await {
             return result;
         }
+
         serving.as_mut().graceful_shutdown();
         tokio::time::timeout(GRPC_CLOSE_TIMEOUT, serving).await.unwrap_or(Ok(()))
     }

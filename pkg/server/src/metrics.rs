@@ -110,7 +110,8 @@ pub(crate) struct SessionMetrics {
 
 impl SessionMetrics {
     pub(crate) fn register(registry: &mut Registry) -> Self {
-        let (metrics, registry) = (Self::default(), registry.sub_registry_with_prefix("tailwater_sessions"));
+        let metrics = Self::default();
+        let registry = registry.sub_registry_with_prefix("tailwater_sessions");
         registry.register("running", "Running sessions of the cluster", metrics.running.clone());
         registry.register("viewers", "Viewers of sessions that are connected to this process", metrics.viewers.clone());
         registry.register("agents_connected", "Agents that are connected to this process", metrics.agents.clone());
@@ -151,6 +152,7 @@ impl Metrics {
             tail_bookmarks: Gauge::default(),
             forwarded: Family::default(),
         };
+
         registry.register_collector(Box::new(crate::open_files::OpenFilesCollector));
         let mut add = registry.sub_registry_with_prefix("tailwater");
         let registry = &mut add;
@@ -201,8 +203,11 @@ impl Metrics {
             metrics.invalid_values.clone(),
         );
         registry.register("tail_bookmarks", "Remembered positions of Grafana's tails", metrics.tail_bookmarks.clone());
+
         // A series that starts at 0 has a rate from its first event on.
-        Flaw::ALL.into_iter().for_each(|flaw| metrics.invalid_values(flaw, 0));
+        for flaw in Flaw::ALL {
+            metrics.invalid_values(flaw, 0);
+        }
         for reason in TailEnd::LABELS {
             metrics.tails_closed.get_or_create(&ReasonLabels { reason }).inc_by(0);
         }
@@ -250,6 +255,7 @@ impl Drop for Waiting {
 pub(crate) fn prometheus_text(registry: &Registry) -> Result<String, std::fmt::Error> {
     let mut open = String::new();
     prometheus_client::encoding::text::encode(&mut open, registry)?;
+
     let mut text = String::with_capacity(open.len());
     let mut help: Option<(&str, &str)> = None;
     for line in open.lines() {

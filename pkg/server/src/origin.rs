@@ -21,7 +21,10 @@ const EXPOSED_HEADERS: &str = "Retry-After, X-Request-Id, X-Tailwater-Skip, X-Ta
 /// # Errors
 /// 403 for any other origin.
 pub(crate) fn check_tail(allowed: &[String], headers: &HeaderMap) -> Result<(), ApiError> {
-    find_foreign(allowed, headers).filter(|_| !is_listed(allowed, b"*")).map_or(Ok(()), |origin| Err(refusal(origin)))
+    match find_foreign(allowed, headers) {
+        Some(origin) if !is_listed(allowed, b"*") => Err(refusal(origin)),
+        _ => Ok(()),
+    }
 }
 
 /// Returns the origin of a request, unless it is that of this server or is listed by name.
@@ -59,6 +62,7 @@ pub(crate) async fn with_cors<F: Future<Output = Response>>(
         Some(origin) if is_preflight => refusal(origin).into_response(),
         _ => respond(request).await,
     };
+
     let headers = response.headers_mut();
     if !allowed.is_empty() {
         headers.append(VARY, HeaderValue::from_static("Origin"));

@@ -28,6 +28,7 @@ const MIN_STEP: i64 = NANOS;
 /// Loki's text for a range of more than [`MAX_POINTS`] steps.
 const TOO_MANY_POINTS: &str =
     "exceeded maximum resolution of 11,000 points per time series. Try increasing the value of the step parameter";
+
 /// Default `limit` of fields, and of the values of a field.
 const DEFAULT_FIELD_LIMIT: u32 = 1000;
 
@@ -71,6 +72,7 @@ impl RangeParams {
             "" => 0,
             text => parse_duration(text)?,
         };
+
         let interval = u64::try_from(interval).map_err(|_| "interval must be >= 0".to_owned())?;
         Ok(Self { start, end, limit, direction, step, interval: Duration::from_nanos(interval) })
     }
@@ -113,6 +115,7 @@ impl TailParams {
         if delay_for > MAX_DELAY_FOR {
             return Err(format!("delay_for can't be greater than {MAX_DELAY_FOR}"));
         }
+
         // Tails refuse a word of any length with Loki's text alone.
         let (start, _end) = time_range(form, now)
             .map_err(|why| if is_word(form.get("start")) { why.replace(TIME_FORMS, "") } else { why })?;
@@ -137,6 +140,7 @@ impl StepParams {
         if step < MIN_STEP {
             return Err(format!("step must be at least 1s, not {}", quote::quote(form.get("step"))));
         }
+
         let history = !form.get("start").is_empty() || !form.get("since").is_empty();
         let start = if history { tail.start } else { now };
         if now.nanos().saturating_sub(start.nanos()) / step > MAX_POINTS {
@@ -166,6 +170,7 @@ impl FieldsParams {
             text => text,
         };
         let limit = parse_positive(limit, DEFAULT_FIELD_LIMIT)?;
+
         // `step` has no effect here, but Loki validates it.
         parse_step(form, start, end)?;
         Ok(Self { start, end, line_limit, limit })
@@ -193,6 +198,7 @@ impl VolumeParams {
         };
         let (start, end) = ordered_time_range(form, now)?;
         let step = if in_steps { Some(parse_step(form, start, end)?) } else { None };
+
         let by_labels = match form.get("aggregateBy") {
             "" | "series" => false,
             "labels" => true,
@@ -304,11 +310,13 @@ fn parse_timestamp(text: &str, now: Timestamp) -> Result<Timestamp, String> {
     if text.is_empty() {
         return Ok(now);
     }
+
     // Loki rounds a fraction of seconds to milliseconds.
     let is_rounded = text.find('.') == Some(MAX_SECONDS_CHARS);
     if !is_rounded && let Some(time) = instant::parse_unix(text) {
         return Ok(saturate(&time));
     }
+
     if text.contains('.')
         && let Ok(seconds) = number::parse_float(text)
     {
@@ -319,6 +327,7 @@ fn parse_timestamp(text: &str, now: Timestamp) -> Result<Timestamp, String> {
         let base = if nanos.is_nan() { 0 } else { (whole as i64).saturating_mul(NANOS) };
         return Ok(Timestamp(base.saturating_add(millis as i64 * (NANOS / 1000))));
     }
+
     match number::parse_int(text) {
         Ok(n) if text.len() <= MAX_SECONDS_CHARS => Ok(Timestamp(n.saturating_mul(NANOS))),
         Ok(n) => Ok(Timestamp(n)),

@@ -64,7 +64,8 @@ mod tests {
 
     #[test]
     fn foreign_and_altered_passes_are_invalid() {
-        let (passes, now) = (Passes::new(None), Timestamp(0));
+        let passes = Passes::new(None);
+        let now = Timestamp(0);
         let pass = passes.issue(now);
         assert!(passes.is_valid(&pass, now));
         let other_time = format!("{}B{}", &pass[..9], &pass[10..]);

@@ -34,15 +34,18 @@ impl Collector for ProcessCollector {
         let help = "1, with the version of the program";
         let mut info = encoder.encode_descriptor("tailwater_build_info", help, None, MetricType::Gauge)?;
         ConstGauge::new(1_i64).encode(info.encode_family(&[("version", env!("CARGO_PKG_VERSION"))])?)?;
+
         if let Some(seconds) = read_proc("stat").and_then(|stat| cpu_seconds(&stat)) {
             let help = "Processor time of the process, user and system";
             let metric = encoder.encode_descriptor("process_cpu_seconds", help, None, MetricType::Counter)?;
             ConstCounter::new(seconds).encode(metric)?;
         }
+
         let resident = read_proc("status").and_then(|status| resident_bytes(&status));
         let disk = self.folder.as_ref().and_then(|folder| rustix::fs::statvfs(folder).ok());
         let free = disk.as_ref().map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize));
         let size = disk.as_ref().map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize));
+
         for (name, help, value) in [
             ("process_start_time_seconds", "Start of the server in seconds since 1970", self.started.try_into().ok()),
             ("process_resident_memory_bytes", "Resident memory of the process", resident),

@@ -27,9 +27,9 @@ static REFUSALS: LogLimiter = LogLimiter::new(Duration::from_secs(10));
 
 /// Refuses, counts and logs.
 #[derive(Clone)]
-pub(crate) struct Refusals(pub(crate) Counter);
+pub(crate) struct ConnectionRefuser(pub(crate) Counter);
 
-impl Refusals {
+impl ConnectionRefuser {
     /// Counts a refusal and returns its text.
     fn record(&self) -> String {
         self.0.inc();
@@ -56,11 +56,11 @@ impl Refusals {
 
     /// Makes a router refuse tails, which would keep their connections.
     pub(crate) fn without_tails(&self, router: Router) -> Router {
-        let refusals = self.clone();
+        let refuser = self.clone();
         router.layer(from_fn(move |request: Request, next: Next| {
             let is_tail =
                 request.headers().get(UPGRADE).is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(b"websocket"));
-            let refusal = is_tail.then(|| ApiError::new(StatusCode::TOO_MANY_REQUESTS, refusals.record()));
+            let refusal = is_tail.then(|| ApiError::new(StatusCode::TOO_MANY_REQUESTS, refuser.record()));
             async move {
                 match refusal {
                     Some(refusal) => refusal.retry_after(RETRY_AFTER_SECONDS).into_response(),

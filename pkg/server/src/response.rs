@@ -28,23 +28,28 @@ pub(crate) fn ok(content_type: &'static str, body: impl Into<Bytes>) -> Response
 
 /// A response with status 200, compressed if `accepted`.
 pub(crate) async fn ok_compressed(content_type: &'static str, body: Bytes, accepted: bool) -> Response {
-    let (body, compressed) = match accepted && !body.is_empty() {
-        false => (body, false),
-        true if body.len() <= INLINE_GZIP_BYTES => (gzip(&body), true),
-        true => {
-            let plain = body.clone();
-            match tokio::task::spawn_blocking(move || gzip(&plain)).await {
-                Ok(packed) => (packed, true),
-                Err(_cancelled) => (body, false),
-            }
-        }
-    };
-    let mut response = ok(content_type, body);
+    let packed = if accepted { compress(&body).await } else { None };
+    let is_compressed = packed.is_some();
+
+    let mut response = ok(content_type, packed.unwrap_or(body));
     response.headers_mut().insert(VARY, HeaderValue::from_static("Accept-Encoding"));
-    if compressed {
+    if is_compressed {
         response.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     }
     response
+}
+
+/// Returns `None` for an empty body, and if the runtime shuts down.
+async fn compress(body: &Bytes) -> Option<Bytes> {
+    if body.is_empty() {
+        return None;
+    }
+    if body.len() <= INLINE_GZIP_BYTES {
+        return Some(gzip(body));
+    }
+
+    let plain = body.clone();
+    tokio::task::spawn_blocking(move || gzip(&plain)).await.ok()
 }
 
 fn gzip(plain: &[u8]) -> Bytes {
@@ -75,7 +80,11 @@ pub(crate) fn accepts_gzip(headers: &HeaderMap) -> bool {
 
 /// Adds the field `warnings` to a JSON object, unless there are none.
 pub(crate) fn add_warnings(body: &mut Vec<u8>, warnings: &[String]) {
-    let Some(end) = body.iter().rposition(|byte| *byte == b'}').filter(|_| !warnings.is_empty()) else { return };
+    if warnings.is_empty() {
+        return;
+    }
+
+    let Some(end) = body.iter().rposition(|byte| *byte == b'}') else { return };
     let comma = if body[..end].trim_ascii_end().ends_with(b"{") { "" } else { "," };
     body.splice(end..end, format!(r#"{comma}"warnings":{}"#, serde_json::json!(warnings)).into_bytes());
 }

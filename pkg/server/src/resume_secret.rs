@@ -27,8 +27,8 @@ const SECRET_BYTES: usize = 32;
 /// Time limit for access to the store, because it delays the start of the process.
 const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Finds the secret; see the module. `None` means that this process must generate one for itself.
-/// `secret` is that of the cluster.
+/// Takes the secret from the first source that has one. `None` means that this process must
+/// generate one for itself. `secret` is that of the cluster.
 pub(crate) async fn load(config: &Config, secret: Option<&str>, objects: Option<&Objects>) -> Option<Vec<u8>> {
     let configured = config.querier.resume_secret.reveal();
     if !configured.is_empty() {
@@ -37,6 +37,7 @@ pub(crate) async fn load(config: &Config, secret: Option<&str>, objects: Option<
     if let Some(secret) = secret {
         return Some([b"tailwater resume tokens\n", secret.as_bytes()].concat());
     }
+
     let found = tokio::time::timeout(STORE_TIMEOUT, load_or_create(objects?)).await;
     match found {
         Ok(Ok(secret)) => Some(secret),
@@ -61,6 +62,7 @@ async fn load_or_create(objects: &Objects) -> Result<Vec<u8>, String> {
     if let Some((secret, _)) = objects.get(RESUME_SECRET_PATH).await.map_err(reason)? {
         return check(&secret);
     }
+
     let mut fresh = [0; SECRET_BYTES];
     SystemRandom::new().fill(&mut fresh).map_err(|error| error.to_string())?;
     // Another process may create the object first. The stored value is the one that counts.
@@ -68,6 +70,7 @@ async fn load_or_create(objects: &Objects) -> Result<Vec<u8>, String> {
         .put_if(RESUME_SECRET_PATH, Bytes::from([TITLE.as_bytes(), b"\n", &fresh].concat()), None)
         .await
         .map_err(reason)?;
+
     match objects.get(RESUME_SECRET_PATH).await.map_err(reason)? {
         Some((secret, _)) => check(&secret),
         None => Err(format!("{RESUME_SECRET_PATH} has gone from the store")),

@@ -77,6 +77,7 @@ impl Routes {
         else {
             return Either::Left(TowerToHyperService::new(self.router()).call(request).map(|Ok(response)| response));
         };
+
         // Boxed, because the future is large, and is moved several times.
         Either::Right(Box::pin(async move {
             let (app, receiver) = &*state;
@@ -98,6 +99,7 @@ fn table(receiver: &Arc<PushReceiver>) -> Vec<Route> {
     const TAIL: Need = Need::Socket(Right::Read);
     const STREAM: Need = Need::Right(Right::Stream);
     const SERVER: Need = Need::Global(Right::Admin);
+
     let pushes = push::http::ROUTES.map(|(path, format)| {
         let receiver = Arc::clone(receiver);
         let handler = move |request: Request| async move {
@@ -108,6 +110,7 @@ fn table(receiver: &Arc<PushReceiver>) -> Vec<Route> {
     });
     let tail = || get(tail::tail).post(tail::tail);
     let delete = get(delete::list).post(delete::add).put(delete::add).delete(delete::cancel);
+
     let others = [
         Route("/loki/api/v1/query_range", READ, endpoint(read::range)),
         Route("/loki/api/v1/query", READ, endpoint(read::instant)),
@@ -169,12 +172,15 @@ fn table(receiver: &Arc<PushReceiver>) -> Vec<Route> {
 }
 
 fn router(app: Arc<App>, receiver: &Arc<PushReceiver>) -> Router {
-    let add = |router: Router<Arc<App>>, Route(path, need, handler)| match need {
-        Need::Open => router.route(path, handler),
-        // The layer applies only to the methods of the route, so that 405 comes first.
-        _ => router.route(path, handler.route_layer(from_fn_with_state((Arc::clone(&app), need), guard))),
-    };
-    let router = table(receiver).into_iter().fold(Router::new(), add);
+    let mut router = Router::new();
+    for Route(path, need, handler) in table(receiver) {
+        router = match need {
+            Need::Open => router.route(path, handler),
+            // The layer applies only to the methods of the route, so that 405 comes first.
+            _ => router.route(path, handler.route_layer(from_fn_with_state((Arc::clone(&app), need), guard))),
+        };
+    }
+
     router.fallback(fallback).layer(from_fn_with_state(Arc::clone(&app), observe_routed)).with_state(app)
 }
 
@@ -185,8 +191,8 @@ async fn guard(State((app, need)): State<(Arc<App>, Need)>, mut request: Request
             request.extensions_mut().insert(caller);
             next.run(request).await
         }
-        Err(denial) if JSON_ERRORS.iter().any(|prefix| request.uri().path().starts_with(prefix)) => denial.into_json(),
-        Err(denial) => denial.into_text(),
+        Err(error) if JSON_ERRORS.iter().any(|prefix| request.uri().path().starts_with(prefix)) => error.into_json(),
+        Err(error) => error.into_text(),
     }
 }
 
@@ -253,7 +259,8 @@ async fn observe_routed(
     request: Request,
     next: Next,
 ) -> Response {
-    let (id, route) = (RequestId::from_headers(request.headers()), path.as_ref().map_or("other", MatchedPath::as_str));
+    let id = RequestId::from_headers(request.headers());
+    let route = path.as_ref().map_or("other", MatchedPath::as_str);
     let span = request_span(&app, &id, route, &request);
     observe(&app, route, &id, request, |request| next.run(request)).instrument(span).await
 }
@@ -273,8 +280,10 @@ async fn observe<F: Future<Output = Response>>(
         Method::DELETE => "DELETE",
         _ => "other",
     };
+
     let mut measurement =
         RequestMeasurement { app, id, method, route, started_at: Instant::now(), status: CLIENT_GONE, reason: None };
+
     let config = &app.config.server;
     let mut response = match host::check(config.allowed_hosts.as_deref(), request.headers()) {
         Err(error) => error.into_response(),
@@ -282,15 +291,17 @@ async fn observe<F: Future<Output = Response>>(
         Ok(()) if request.uri().path() == ui::PASS_PATH => respond(request).await,
         Ok(()) => origin::with_cors(&config.allowed_origins, app.access.is_some(), request, respond).await,
     };
+
     measurement.status = response.status().as_u16();
     measurement.reason = response.extensions_mut().remove().map(|FailureReason(reason)| reason);
     if app.access.is_some() {
         response.headers_mut().insert(ACCESS_HEADER, HeaderValue::from_static("on"));
         // With `Basic`, browsers would open their own dialog over the page.
-        let challenge = (response.status() == StatusCode::UNAUTHORIZED)
-            .then(|| HeaderValue::from_static("Bearer realm=\"tailwater\""));
-        response.headers_mut().extend(challenge.map(|challenge| (WWW_AUTHENTICATE, challenge)));
+        if response.status() == StatusCode::UNAUTHORIZED {
+            response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"tailwater\""));
+        }
     }
+
     response.headers_mut().insert(REQUEST_ID.clone(), id.clone().into_header());
     response
 }
@@ -314,9 +325,9 @@ mod tests {
         let clock = Arc::new(tailwater_model::SystemClock) as _;
         let mut registry = prometheus_client::registry::Registry::default();
         let metrics = crate::metrics::Metrics::register(&mut registry);
-        let gates = (None, crate::sessions::Hub::open(&config, &clock, &mut registry));
+        let hub = crate::sessions::Hub::open(&config, &clock, &mut registry);
         let distributor = push::distributor::Distributor::new(&config, &clock, None);
-        let receiver = PushReceiver::new(&config, distributor, gates, config.tenant_limits(), metrics).unwrap();
+        let receiver = PushReceiver::new(&config, distributor, None, hub, config.tenant_limits(), metrics).unwrap();
         let describe = |Route(path, need, _)| match need {
             Need::Open => format!("{path} open"),
             Need::Any => format!("{path} any"),

@@ -65,8 +65,12 @@ pub struct Addrs {
 impl fmt::Display for Addrs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "http={}", self.http)?;
-        let rest = [("grpc", self.grpc), ("gossip", self.gossip), ("otlp-grpc", self.otlp_grpc)];
-        rest.into_iter().filter_map(|(name, at)| Some((name, at?))).try_for_each(|(name, at)| write!(f, " {name}={at}"))
+        for (name, address) in [("grpc", self.grpc), ("gossip", self.gossip), ("otlp-grpc", self.otlp_grpc)] {
+            if let Some(address) = address {
+                write!(f, " {name}={address}")?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -90,25 +94,35 @@ impl Server {
 
     /// Like [`Server::start`], with another way to join a cluster. For tests.
     pub(crate) async fn start_with(config: Config, join: JoinFn) -> Result<Self, Error> {
-        let (clock, mut registry): (Arc<dyn Clock>, _) = (Arc::new(SystemClock), Registry::default());
+        let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+        let mut registry = Registry::default();
         let access = Access::open(&config, &clock, &mut registry)?;
+
         let certificates = Certificates::default();
         let address = (config.server.http_listen_address.as_str(), config.server.http_listen_port);
         let listener = Listener::open(Protocol::Http, address, &config.server.http_tls, &certificates).await?;
-        let (http, (pusher, otlp)) = (listener.addr, open_grpc(&config, &certificates).await?);
+        let http = listener.addr;
+        let GrpcListeners { pusher, otlp } = open_grpc(&config, &certificates).await?;
 
         let limits = config.tenant_limits();
         let maintenance = MaintenanceLeader::new();
         let storage = Storage::open(&config, &limits, &clock, &maintenance).await?;
         let distributor = Distributor::new(&config, &clock, storage.ingester.clone());
+
         let metrics = Metrics::register(&mut registry);
         registry.register_collector(Box::new(ProcessCollector::new(&config)));
         storage.register_metrics(&mut registry);
+
         let sessions = Hub::open(&config, &clock, &mut registry);
-        let gates = (access.clone(), Arc::clone(&sessions));
-        let receiver =
-            PushReceiver::new(&config, Arc::clone(&distributor), gates, Arc::clone(&limits), metrics.clone());
-        let receiver = Arc::new(receiver?);
+        let receiver = Arc::new(PushReceiver::new(
+            &config,
+            Arc::clone(&distributor),
+            access.clone(),
+            Arc::clone(&sessions),
+            Arc::clone(&limits),
+            metrics.clone(),
+        )?);
+
         let mut secret = None;
         let (cluster, nodes) = if config.is_clustered() {
             let (options, local) =
@@ -127,15 +141,20 @@ impl Server {
         } else {
             (None, storage.log_set())
         };
+
         let resume_secret = resume_secret::load(&config, secret.as_deref(), storage.objects()).await;
         let passes = Passes::new(resume_secret.as_deref());
         if let Some(access) = &access {
             access.start_signing(resume_secret.as_deref(), passes.clone());
-            cluster.iter().for_each(|cluster| drop(access.audit.member.set(cluster.local.name.clone())));
+            if let Some(cluster) = &cluster {
+                access.audit.member.get_or_init(|| cluster.local.name.clone());
+            }
         }
+
         let querier =
             Querier::new(querier_config(&config, resume_secret), nodes, Arc::clone(&limits), Arc::clone(&clock));
         querier.register_metrics(&mut registry);
+
         let local = cluster.as_ref().map(|cluster| &cluster.local);
         let addrs = Addrs {
             http,
@@ -144,11 +163,17 @@ impl Server {
             otlp_grpc: otlp.as_ref().map(|otlp| otlp.addr),
         };
         warn_if_open(&config, addrs);
+
         let app = App::new(config, &receiver, clock, cluster, storage, querier, passes, registry);
         let app = Arc::new(app);
         let mut listeners = vec![(listener, Routes::http(Arc::clone(&app), Arc::clone(&receiver)))];
-        listeners.extend(pusher.map(|listener| (listener, grpc::pusher(&receiver).into())));
-        listeners.extend(otlp.map(|listener| (listener, grpc::otlp(&receiver).into())));
+        if let Some(listener) = pusher {
+            listeners.push((listener, grpc::pusher(&receiver).into()));
+        }
+        if let Some(listener) = otlp {
+            listeners.push((listener, grpc::otlp(&receiver).into()));
+        }
+
         Ok(Self { app, listeners, certificates, addrs })
     }
 
@@ -204,18 +229,22 @@ impl Server {
     pub async fn run_between(self, opening: impl Future<Output = ()>, shutdown: impl Future<Output = ()>) {
         let Self { app, listeners, certificates, addrs } = self;
         tracing::info!(%addrs, "listening");
+
         let recovered = Arc::clone(&app);
         app.storage.recover(async move { recovered.activate().await });
         let watching = tokio::spawn(async move { certificates.watch().await });
-        let following =
-            app.access.clone().map(|access| {
-                let app = Arc::clone(&app);
-                tokio::spawn(access.watch_files(move |digest| {
-                    app.cluster.iter().for_each(|cluster| cluster.set_tokens(digest.clone()))
-                }))
-            });
+        let following = app.access.clone().map(|access| {
+            let app = Arc::clone(&app);
+            let announce = move |digest| {
+                if let Some(cluster) = &app.cluster {
+                    cluster.set_tokens(digest);
+                }
+            };
+            tokio::spawn(access.watch_files(announce))
+        });
         let saving = tokio::spawn(Arc::clone(&app.bookmarks).save_continuously());
         let keeping_sessions = tokio::spawn(Hub::start(&app));
+
         // Turns true when connections must finish. Every connection has a receiver, so `closed()`
         // resolves when the last one has ended.
         let (finish, _) = watch::channel(false);
@@ -229,6 +258,7 @@ impl Server {
                 () = shutdown => {}
                 _ = &mut accept => {}
             }
+
             let deadline = Instant::now() + app.config.server.graceful_shutdown_timeout;
             tracing::info!("going down");
             app.stop();
@@ -245,22 +275,28 @@ impl Server {
             }
             (deadline, flush)
         };
+
         watching.abort();
-        following.iter().for_each(tokio::task::JoinHandle::abort);
+        if let Some(following) = following {
+            following.abort();
+        }
         saving.abort();
         app.bookmarks.save().await;
         keeping_sessions.abort();
         app.sessions.save().await;
+
         finish.send_replace(true);
         if tokio::time::timeout_at(deadline, finish.closed()).await.is_err() {
             tracing::warn!("requests are still being answered; they are cut off");
         }
+
         if let Some((until, flush)) = flush
             && flush.await.unwrap_or(false)
         {
             // Pushes that were in progress may have added lines.
             app.storage.flush_until(until).await;
         }
+
         if let Some(roster) = app.cluster.as_ref().and_then(|cluster| cluster.roster.as_ref()) {
             roster.note_orphaned_copy();
         }
@@ -292,25 +328,37 @@ fn flush_deadline(app: &App, deadline: Instant) -> Option<Instant> {
     })
 }
 
+struct GrpcListeners {
+    pusher: Option<Listener>,
+    otlp: Option<Listener>,
+}
+
 /// Opens the listeners for Loki's push service and for OTLP, if they are configured. Members of a
 /// cluster serve the former beside their own calls.
-async fn open_grpc(
-    config: &Config,
-    certificates: &Certificates,
-) -> Result<(Option<Listener>, Option<Listener>), Error> {
+async fn open_grpc(config: &Config, certificates: &Certificates) -> Result<GrpcListeners, Error> {
     let server = &config.server;
-    let [grpc_host, otlp_host] = [&server.grpc_listen_address, &server.otlp_grpc_listen_address]
-        .map(|host| if host.is_empty() { &server.http_listen_address } else { host });
-    let (mut pusher, mut otlp) = (None, None);
+    let host_or_default =
+        |host: &str| if host.is_empty() { server.http_listen_address.clone() } else { host.to_owned() };
+
+    let mut otlp = None;
     if let Some(port) = server.otlp_grpc_listen_port {
-        otlp = Some(Listener::open(Protocol::Grpc, (otlp_host, port), &server.http_tls, certificates).await?);
+        let host = host_or_default(&server.otlp_grpc_listen_address);
+        otlp = Some(Listener::open(Protocol::Grpc, (&host, port), &server.http_tls, certificates).await?);
     }
-    if let Some(port) = server.grpc_listen_port.filter(|_| !config.is_clustered()) {
+
+    let mut pusher = None;
+    if !config.is_clustered()
+        && let Some(port) = server.grpc_listen_port
+    {
+        let host = host_or_default(&server.grpc_listen_address);
         // Most of Loki's configuration files set this port, though few senders use it.
-        let opened = Listener::open(Protocol::Grpc, (grpc_host, port), &server.grpc_tls, certificates).await;
-        pusher = opened.inspect_err(|error| tracing::error!(%error, "pushes over gRPC are not served")).ok();
+        match Listener::open(Protocol::Grpc, (&host, port), &server.grpc_tls, certificates).await {
+            Ok(listener) => pusher = Some(listener),
+            Err(error) => tracing::error!(%error, "pushes over gRPC are not served"),
+        }
     }
-    Ok((pusher, otlp))
+
+    Ok(GrpcListeners { pusher, otlp })
 }
 
 fn querier_config(config: &Config, resume_secret: Option<Vec<u8>>) -> tailwater_querier::Config {

@@ -99,6 +99,7 @@ impl Storage {
         if !config.ingester.wal.enabled {
             return Ok(Self { ingester, history: None, deletes: None, replicas: None, stores: None });
         }
+
         let objects = if config.target.ingests() || !config.is_storage_local() {
             open_storage(config)?
         } else {
@@ -106,6 +107,7 @@ impl Storage {
             open_storage_read_only(config)?
         };
         objects.check_conditions().await?;
+
         if ingester.is_some() {
             let age = tailwater_golang::duration::format_prometheus(config.ingester.max_block_age);
             tracing::info!(
@@ -116,6 +118,7 @@ impl Storage {
         } else {
             tracing::info!(store = objects.url(), "lines are read");
         }
+
         let refresh =
             if config.is_clustered() { Refresh::Shared { max_age: MAX_CATALOG_AGE } } else { Refresh::Exclusive };
         let catalog = Arc::new(Catalog::new(objects.clone(), refresh));
@@ -127,6 +130,7 @@ impl Storage {
         if let Some(ingester) = &ingester {
             ingester.attach(history.clone());
         }
+
         let replicas = match &ingester {
             Some(_) if config.common.replication_factor > 1 => {
                 let max_bytes = mebibytes(config.ingester.copies_max_mb);
@@ -138,12 +142,14 @@ impl Storage {
             }
             _ => None,
         };
+
         let version_options = VersionOptions {
             configured: config.storage.block_version,
             data_folder: data_folder(ingester.as_deref(), replicas.as_ref()),
             is_clustered: config.is_clustered(),
         };
         let block_versions = BlockVersions::open(catalog.objects().clone(), version_options, Arc::clone(clock)).await;
+
         let ingest_load = IngestLoad::default();
         let flusher_config = FlusherConfig {
             target_block_bytes: mebibytes(config.ingester.target_block_mb),
@@ -152,12 +158,15 @@ impl Storage {
             max_held_bytes: mebibytes(config.ingester.max_held_mb),
             write_version: block_versions.write_version(),
             ingest_load: ingest_load.clone(),
-            deletes: deletes
-                .clone()
-                .filter(|_| config.is_clustered())
-                .map(|requests| FlushDeletes { requests, limits: Arc::clone(limits) }),
+            deletes: match &deletes {
+                Some(requests) if config.is_clustered() => {
+                    Some(FlushDeletes { requests: Arc::clone(requests), limits: Arc::clone(limits) })
+                }
+                _ => None,
+            },
             ..FlusherConfig::default()
         };
+
         let settings = Settings {
             interval: config.compactor.compaction_interval,
             delete_delay: config.compactor.retention_delete_delay,
@@ -167,9 +176,12 @@ impl Storage {
             ingest_load,
             ..Settings::default()
         };
+
         let compactor = ingester.as_ref().map(|ingester| {
-            let (of_log, of_all) = (Arc::clone(ingester), Arc::clone(maintenance));
-            let (limits, clock) = (Arc::clone(limits), Arc::clone(clock));
+            let of_log = Arc::clone(ingester);
+            let of_all = Arc::clone(maintenance);
+            let limits = Arc::clone(limits);
+            let clock = Arc::clone(clock);
             if !config.is_clustered() {
                 let flushed_until = Arc::new(move || of_log.flushed_until());
                 return Arc::new(Compactor::new(
@@ -194,6 +206,7 @@ impl Storage {
                 clock,
             ))
         });
+
         let stores = OpenStores { catalog, block_versions, flusher_config, compactor };
         Ok(Self { ingester, history: Some(history), deletes, replicas, stores: Some(stores) })
     }
@@ -263,9 +276,13 @@ impl Storage {
     /// `ready` once the ingester can accept pushes.
     pub(crate) fn recover(&self, ready: impl Future<Output = ()> + Send + 'static) {
         let Some(OpenStores { catalog, flusher_config, compactor, .. }) = &self.stores else {
-            return drop(tokio::spawn(ready));
+            tokio::spawn(ready);
+            return;
         };
-        let (ingester, catalog, flusher_config) = (self.ingester.clone(), Arc::clone(catalog), flusher_config.clone());
+
+        let ingester = self.ingester.clone();
+        let catalog = Arc::clone(catalog);
+        let flusher_config = flusher_config.clone();
         let compactor = compactor.clone();
         tokio::spawn(async move {
             if let Some(ingester) = ingester {
@@ -279,10 +296,12 @@ impl Storage {
                 }
                 ingester.start_flusher(Arc::clone(&catalog), flusher_config);
             }
+
             tokio::spawn(ready);
             if let Some(compactor) = compactor {
                 compactor.start();
             }
+
             if let Ok(Some(_)) = catalog.objects().get(RESTORE_MARK).await {
                 tracing::error!(
                     "the restore of this store is incomplete, so lines are missing; stop the server and repeat it"
@@ -290,7 +309,8 @@ impl Storage {
             }
             match catalog.load().await {
                 Ok(found) => {
-                    let (tenants, days) = (found.tenants, found.days);
+                    let tenants = found.tenants;
+                    let days = found.days;
                     tracing::info!(tenants, days, "read the catalog of blocks");
                     for error in found.corrupt {
                         tracing::error!(%error, "a part of the catalog is lost, answers are partial");
@@ -328,6 +348,7 @@ impl Storage {
     /// Stops the background tasks and closes the log. Must be called after the last push.
     pub(crate) async fn close(&self) {
         let Some((ingester, stores)) = self.ingester.as_ref().zip(self.stores.as_ref()) else { return };
+
         let stop = async {
             ingester.stop_flusher().await;
             if let Some(compactor) = &stores.compactor {
@@ -335,10 +356,12 @@ impl Storage {
             }
         };
         let _timeout = tokio::time::timeout(STOP_TIMEOUT, stop).await;
+
         if ingester.recovering().is_some() {
             return;
         }
-        let (ingester, replicas) = (Arc::clone(ingester), self.replicas.clone());
+        let ingester = Arc::clone(ingester);
+        let replicas = self.replicas.clone();
         let end = move || {
             if let Some(replicas) = replicas {
                 replicas.close();
@@ -360,7 +383,8 @@ async fn open_log(
     clock: &Arc<dyn Clock>,
 ) -> Result<Arc<Ingester>, Error> {
     let settings = log_config(config);
-    let (limits, clock) = (Arc::clone(limits), Arc::clone(clock));
+    let limits = Arc::clone(limits);
+    let clock = Arc::clone(clock);
     let opened = tokio::task::spawn_blocking(move || Ingester::open(settings, limits, clock)).await;
     Ok(opened.map_err(|error| Error::Storage(error.to_string()))??)
 }
@@ -381,7 +405,9 @@ fn log_config(config: &Config) -> tailwater_ingester::Config {
     // Without replication there is no replica from which missing records could be recovered.
     let replicas = (config.common.replication_factor > 1).then(|| ReplicaStore::folder(&config.data_dir));
     let hidden: Vec<_> = config.auth.roles.values().flat_map(|role| role.redact.clone()).collect();
-    let of_readers = config.redaction_patterns.redactor(&hidden).ok().flatten().filter(|_| config.auth.is_on());
+    let of_readers =
+        if config.auth.is_on() { config.redaction_patterns.redactor(&hidden).ok().flatten() } else { None };
+
     tailwater_ingester::Config {
         log_memory_bytes,
         wal,

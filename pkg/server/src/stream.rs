@@ -111,7 +111,7 @@ impl AsyncWrite for Stream {
     }
 }
 
-/// A non-blocking stream. See the module.
+/// A non-blocking stream that tells how many bytes the kernel has accepted.
 pub(crate) enum RawStream {
     Plain(TcpStream),
     Tls(Box<RawTls>),
@@ -327,7 +327,8 @@ mod tests {
             let mut rest = Vec::new();
             assert_eq!(client.read_to_end(&mut rest).await.unwrap(), 0);
         });
-        let (mut written, mut waits) = (0, 0);
+        let mut written = 0;
+        let mut waits = 0;
         while written < sent.len() {
             let (head, body) = sent[written..].split_at((sent.len() - written).min(7));
             match bare.try_write_vectored(&[IoSlice::new(head), IoSlice::new(body)]) {

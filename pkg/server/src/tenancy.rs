@@ -67,15 +67,20 @@ impl Tenancy {
     /// 403, whether or not the tenant exists; 400 if an ID is invalid.
     fn check(caller: &Caller, claim: Claim) -> Result<Claim, ApiError> {
         let Some(granted) = caller.credential().map(|caller| &caller.identity.tenants) else { return Ok(claim) };
-        let check = |tenants: &[TenantId]| match tenants.iter().find(|tenant| !granted.contains(tenant)) {
-            Some(other) => Err(ApiError::new(StatusCode::FORBIDDEN, format!("the token is not for tenant '{other}'"))),
-            None => Ok(()),
+
+        let named;
+        let claimed = match &claim {
+            Claim::Default(tenant) => std::slice::from_ref(tenant),
+            Claim::Header(text) => {
+                named = TenantIds::parse(text).map_err(ApiError::bad_request)?;
+                named.as_slice()
+            }
         };
-        match &claim {
-            Claim::Default(tenant) => check(std::slice::from_ref(tenant)),
-            Claim::Header(text) => check(TenantIds::parse(text).map_err(ApiError::bad_request)?.as_slice()),
+
+        if let Some(other) = claimed.iter().find(|tenant| !granted.contains(tenant)) {
+            return Err(ApiError::new(StatusCode::FORBIDDEN, format!("the token is not for tenant '{other}'")));
         }
-        .map(|()| claim)
+        Ok(claim)
     }
 
     /// The tenant of requests without a header, if anybody may name any tenant or none.

@@ -36,7 +36,10 @@ const SECURITY_HEADERS: [(HeaderName, &str); 4] = [
 /// `/ui/` and the files below it.
 pub(crate) async fn file(State(app): State<Arc<App>>, uri: Uri, headers: HeaderMap) -> Response {
     let path = uri.path().strip_prefix("/ui/").unwrap_or_default();
-    if let Some(view) = app.first_view.get().filter(|_| path.is_empty() && query_string(&uri, &headers).is_empty()) {
+    if let Some(view) = app.first_view.get()
+        && path.is_empty()
+        && query_string(&uri, &headers).is_empty()
+    {
         return (StatusCode::FOUND, [(LOCATION, format!("./?{view}").as_str()), (CACHE_CONTROL, "no-store")])
             .into_response();
     }
@@ -67,6 +70,7 @@ fn file_response(files: Files<'_>, path: &str, headers: &HeaderMap) -> Response 
         // During a rolling upgrade another node has the file, so no cache may keep this response.
         return ([(CACHE_CONTROL, "no-store")], ApiError::not_found()).into_response();
     };
+
     let lifetime = match file.caching {
         Caching::Immutable => "public, max-age=31536000, immutable",
         Caching::Revalidate | Caching::Never => "no-cache",
@@ -78,6 +82,7 @@ fn file_response(files: Files<'_>, path: &str, headers: &HeaderMap) -> Response 
     if etag.is_some() && list_items(headers, IF_NONE_MATCH).any(is_current) {
         return (StatusCode::NOT_MODIFIED, caching, etag, ()).into_response();
     }
+
     let encoding = file.is_gzip.then_some([(CONTENT_ENCODING, "gzip")]);
     (caching, etag, encoding, [(CONTENT_TYPE, file.content_type)], Body::from(file.content)).into_response()
 }

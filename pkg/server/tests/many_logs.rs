@@ -77,7 +77,8 @@ fn cluster() -> TestCluster {
     let shared = || Arc::new(Catalog::new(objects.clone(), Refresh::Shared { max_age: Duration::from_secs(3600) }));
     let deletes = || Arc::new(Deletes::new(objects.clone(), of_clock(), Duration::ZERO));
     let history = || BlockReader::new(shared(), Some(deletes()), 1 << 20, Handle::current());
-    let (mut ingesters, mut dirs) = (Vec::new(), Vec::new());
+    let mut ingesters = Vec::new();
+    let mut dirs = Vec::new();
     for _ in 0..2 {
         let dir = tempfile::tempdir().unwrap();
         let wal = WalConfig {
@@ -147,7 +148,8 @@ impl TestCluster {
         let steps = Steps { start: Timestamp(NOW + DAY), step: 1, count: 1 };
         let request = MetricRequest { views: Views::unrestricted(tenants.clone()), expr, steps, max_series: 0 };
         let Evaluated::Series(series) = self.querier.evaluate(&request).await.unwrap().value else { panic!() };
-        let (start, end) = (Timestamp(NOW - DAY), Timestamp(NOW + DAY));
+        let start = Timestamp(NOW - DAY);
+        let end = Timestamp(NOW + DAY);
         let stats = self
             .querier
             .stats(&MetaRequest { views: Views::unrestricted(tenants), selectors: Vec::new(), start, end })
@@ -190,7 +192,8 @@ async fn run(steps: Vec<Operation>) {
                 all.extend(new);
             }
             Operation::Flush { ingester } => {
-                let (done, of) = (Arc::new(AtomicBool::new(false)), Arc::clone(&cluster.ingesters[ingester]));
+                let done = Arc::new(AtomicBool::new(false));
+                let of = Arc::clone(&cluster.ingesters[ingester]);
                 let end = Arc::clone(&done);
                 let flush = tokio::spawn(async move {
                     of.flush().await.unwrap();
@@ -251,7 +254,8 @@ async fn deleted_lines_stay_deleted_everywhere() {
     assert_eq!(cluster.found(all, Direction::Forward, 1000).await.len(), 40);
     // Lines whose last digit is 3 are in blocks of one ingester and in the logs of both.
     let query = r#"{app="a"} |~ "^[0-9]*3 ""#.to_owned();
-    let (start, end) = (Timestamp(NOW), Timestamp(NOW + 1000));
+    let start = Timestamp(NOW);
+    let end = Timestamp(NOW + 1000);
     cluster.clock.advance(Duration::from_secs(1));
     cluster.deletes.add(&tenant(), NewRequest { start, end, query }).await.unwrap();
     cluster.clock.advance(Duration::from_secs(11));

@@ -133,7 +133,8 @@ async fn metric_tail_frames_match_the_query_result() {
     for pusher in pushers {
         pusher.await.unwrap();
     }
-    let (mut seen, mut answers) = (0, BTreeMap::new());
+    let mut seen = 0;
+    let mut answers = BTreeMap::new();
     for (query, reader) in readers {
         let frames = reader.await.unwrap();
         assert!(frames.windows(2).all(|pair| pair[1].0 == pair[0].0 + 1), "every step, in order");
@@ -143,7 +144,8 @@ async fn metric_tail_frames_match_the_query_result() {
                 Entry::Vacant(new) => new.insert(asked(&querier, query, time).await),
             };
             let near = |a: &str, b: &str| {
-                let (a, b): (f64, f64) = (a.parse().unwrap(), b.parse().unwrap());
+                let a: f64 = a.parse().unwrap();
+                let b: f64 = b.parse().unwrap();
                 (a - b).abs() <= 1e-9 * a.abs()
             };
             let equal =

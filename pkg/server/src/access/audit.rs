@@ -53,8 +53,11 @@ impl Audit {
             "" => Target::File(config.data_dir.join("audit.jsonl"), Mutex::default()),
             path => Target::File(path.into(), Mutex::default()),
         };
-        let (is_required, records_reads) = (config.auth.audit_required, config.auth.audit_reads);
+
+        let is_required = config.auth.audit_required;
+        let records_reads = config.auth.audit_reads;
         let audit = Self { target, is_required, records_reads, member: OnceLock::new(), clock, failures };
+
         if let (Err(error), Target::File(path, _)) = (audit.write(b""), &audit.target) {
             let error = ConfigError { at: "auth.audit_file".to_owned(), what: format!("{}: {error}", path.display()) };
             if is_required {
@@ -81,29 +84,39 @@ impl Audit {
         caller: Option<&Authenticated>,
         fields: &[(&str, Value)],
     ) -> Result<(), ApiError> {
-        let time = jiff::Timestamp::from_nanosecond(self.clock.now().nanos().into()).unwrap_or_default();
-        let mut head = vec![("time", format!("{time:.3}")), ("event", event.to_owned())];
-        if let Some(Authenticated { identity, address, .. }) = caller {
-            head.extend([
-                ("actor", identity.name.clone()),
-                ("method", identity.method.name().to_owned()),
-                ("credential", identity.credential.clone()),
-                ("role", identity.role.name().to_owned()),
-                ("address", address.to_string()),
-            ]);
-        }
-        head.extend(self.member.get().map(|member| ("member", member.clone())));
-        let all = head.into_iter().map(|(name, text)| (name, text.into())).chain(fields.iter().cloned());
-        let members: Vec<_> = all.map(|(name, value): (&str, Value)| format!("\"{name}\":{value}")).collect();
-        let Err(error) = run_blocking(|| self.write(format!("{{{}}}\n", members.join(",")).as_bytes())) else {
-            return Ok(());
-        };
+        let line = self.encode(event, caller, fields);
+        let Err(error) = run_blocking(|| self.write(line.as_bytes())) else { return Ok(()) };
+
         self.failures.inc();
         if let Some(suppressed) = FAILURES.allow() {
             tracing::error!(%error, event, suppressed, "an audit record cannot be written");
         }
-        let refusal = ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "the audit record cannot be written");
-        if self.is_required { Err(refusal) } else { Ok(()) }
+
+        if self.is_required {
+            return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "the audit record cannot be written"));
+        }
+        Ok(())
+    }
+
+    /// The line of a record, with its fields in a fixed order.
+    fn encode(&self, event: &str, caller: Option<&Authenticated>, fields: &[(&str, Value)]) -> String {
+        let time = jiff::Timestamp::from_nanosecond(self.clock.now().nanos().into()).unwrap_or_default();
+        let mut head: Vec<(&str, Value)> = vec![("time", format!("{time:.3}").into()), ("event", event.into())];
+        if let Some(Authenticated { identity, address, .. }) = caller {
+            head.extend([
+                ("actor", identity.name.as_str().into()),
+                ("method", identity.method.name().into()),
+                ("credential", identity.credential.as_str().into()),
+                ("role", identity.role.name().into()),
+                ("address", address.to_string().into()),
+            ]);
+        }
+        if let Some(member) = self.member.get() {
+            head.push(("member", member.as_str().into()));
+        }
+
+        let members: Vec<_> = head.iter().chain(fields).map(|(name, value)| format!("\"{name}\":{value}")).collect();
+        format!("{{{}}}\n", members.join(","))
     }
 
     /// Writes a record of something that cannot be refused.
@@ -127,13 +140,20 @@ impl Audit {
         let mut file = match open.take() {
             Some(file) => file,
             None => {
-                path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+                if let Some(folder) = path.parent() {
+                    std::fs::create_dir_all(folder)?;
+                }
                 OpenOptions::new().append(true).create(true).mode(0o600).open(path)?
             }
         };
+
         let length = file.metadata()?.len();
-        // A part of a record would damage the next one.
-        file.write_all(line).inspect_err(|_| drop(file.set_len(length)))?;
+        if let Err(error) = file.write_all(line) {
+            // A part of a record would damage the next one.
+            let _best_effort = file.set_len(length);
+            return Err(error);
+        }
+
         *open = Some(file);
         Ok(())
     }

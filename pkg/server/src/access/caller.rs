@@ -12,7 +12,7 @@ use tailwater_visibility::Views;
 use super::signed::SignIn;
 use crate::api_error::ApiError;
 
-/// Where a credential was.
+/// The place of a credential in its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Via {
     /// A header, a parameter or a body has the token itself.
@@ -40,7 +40,7 @@ impl Authenticated {
     }
 }
 
-/// Who makes a request. Without access control that is anybody, who may do everything.
+/// The sender of a request. Without access control that is anybody, who may do everything.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller(Option<Authenticated>);
 

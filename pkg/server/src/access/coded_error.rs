@@ -1,4 +1,4 @@
-//! Refusals with a code for programs, as plain text or as JSON.
+//! Errors with a code for programs, as plain text or as JSON.
 
 use std::time::Duration;
 
@@ -6,16 +6,16 @@ use axum::http::header::{CONTENT_TYPE, SET_COOKIE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
-use tailwater_access::Refusal;
+use tailwater_access::CredentialError;
 use tailwater_model::format::format_time;
 
 use super::caller::Via;
 use super::sign_in::EXPIRED_COOKIE;
 use crate::api_error::ApiError;
 
-/// A refused request.
+/// An [`ApiError`] with a code that tells programs its cause.
 #[derive(Clone, Debug)]
-pub(crate) struct Denial {
+pub(crate) struct CodedError {
     error: ApiError,
     /// The cause for programs, and the label in `tailwater_auth_failures_total`.
     pub(crate) code: &'static str,
@@ -25,7 +25,7 @@ pub(crate) struct Denial {
     detail: Option<(&'static str, String)>,
 }
 
-impl Denial {
+impl CodedError {
     pub(crate) fn new(status: StatusCode, code: &'static str, text: impl Into<String>) -> Self {
         Self::with_code(ApiError::new(status, text), code)
     }
@@ -54,8 +54,8 @@ impl Denial {
     pub(crate) fn of_querier(error: tailwater_querier::Error) -> Self {
         match error {
             tailwater_querier::Error::TooManyTails { .. } => {
-                let denial = Self::new(StatusCode::TOO_MANY_REQUESTS, "too_many_sessions", error.to_string());
-                denial.with("limit", "limits_config.max_concurrent_tail_requests")
+                let error = Self::new(StatusCode::TOO_MANY_REQUESTS, "too_many_sessions", error.to_string());
+                error.with("limit", "limits_config.max_concurrent_tail_requests")
             }
             tailwater_querier::Error::NoIngester => {
                 Self::new(StatusCode::SERVICE_UNAVAILABLE, "not_ready", error.to_string())
@@ -74,47 +74,50 @@ impl Denial {
     }
 
     /// Names the place of the refused credential.
-    pub(super) fn of(self, via: Via) -> Self {
+    pub(super) fn via(self, via: Via) -> Self {
         Self { clears_cookie: via == Via::Cookie, ..self }
     }
 
     /// The response on Loki's routes.
     pub(crate) fn into_text(self) -> Response {
-        (self.clears_cookie.then_some([(SET_COOKIE, EXPIRED_COOKIE)]), self.error).into_response()
+        let cookie = self.clears_cookie.then_some([(SET_COOKIE, EXPIRED_COOKIE)]);
+        (cookie, self.error).into_response()
     }
 
     /// The response on routes whose errors are JSON.
     pub(crate) fn into_json(mut self) -> Response {
-        let detail = self.detail.take().map(|(name, value)| format!(r#","{name}":{}"#, json!(value)));
-        let text =
-            format!(r#"{{"error":{},"code":"{}"{}}}"#, json!(self.error.text), self.code, detail.unwrap_or_default());
-        self.error.text = text;
+        let detail = match &self.detail {
+            Some((name, value)) => format!(r#","{name}":{}"#, json!(value)),
+            None => String::new(),
+        };
+        self.error.text = format!(r#"{{"error":{},"code":"{}"{detail}}}"#, json!(self.error.text), self.code);
+
         let mut response = self.into_text();
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         response
     }
 }
 
-impl From<Refusal> for Denial {
-    fn from(refusal: Refusal) -> Self {
-        match refusal {
-            Refusal::Invalid => Self::unauthorized("token_invalid", "the token is not valid"),
-            Refusal::Expired(time) => {
+impl From<CredentialError> for CodedError {
+    fn from(error: CredentialError) -> Self {
+        match error {
+            CredentialError::Invalid => Self::unauthorized("token_invalid", "the token is not valid"),
+            CredentialError::Expired(time) => {
                 Self::unauthorized("token_expired", format!("the token expired on {:.10}", format_time(time)))
             }
-            Refusal::Revoked => Self::unauthorized("token_revoked", "the token is revoked"),
-            Refusal::NotEntitled(text) => Self::forbidden(text),
+            CredentialError::Revoked => Self::unauthorized("token_revoked", "the token is revoked"),
+            CredentialError::NotEntitled(text) => Self::forbidden(text),
         }
     }
 }
 
-impl From<Denial> for ApiError {
-    fn from(denial: Denial) -> Self {
-        denial.error
+impl From<CodedError> for ApiError {
+    fn from(coded: CodedError) -> Self {
+        coded.error
     }
 }
 
-impl From<ApiError> for Denial {
+impl From<ApiError> for CodedError {
     fn from(error: ApiError) -> Self {
         let code = match error.status {
             StatusCode::UNAUTHORIZED => "no_tenant",
@@ -127,7 +130,7 @@ impl From<ApiError> for Denial {
     }
 }
 
-impl IntoResponse for Denial {
+impl IntoResponse for CodedError {
     fn into_response(self) -> Response {
         self.into_json()
     }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
-use tailwater_access::jwt::{self, Issuer, IssuerConfig, Keys};
-use tailwater_access::{BoundedMap, Identity, MAX_TOKENS_FILE_BYTES, Refusal, Roles, TokenList, Tokens};
+use tailwater_access::jwt::{self, Issuer, IssuerConfig, Keys, Verified};
+use tailwater_access::{BoundedMap, CredentialError, Identity, MAX_TOKENS_FILE_BYTES, Roles, TokenList, Tokens};
 use tailwater_config::{AuthConfig, ConfigError, decode_text, read_bytes};
 use tailwater_model::{Digest, Timestamp};
 
@@ -50,17 +50,21 @@ impl Issuers {
     pub(super) fn verify(
         &self,
         roles: &Roles,
-        token: (&str, &Digest),
+        text: &str,
+        hash: &Digest,
         now: Timestamp,
-    ) -> Result<Arc<Identity>, Refusal> {
-        if let Some((identity, _)) = self.verified.lock().get(token.1).filter(|(_, until)| now < *until) {
+    ) -> Result<Arc<Identity>, CredentialError> {
+        if let Some((identity, until)) = self.verified.lock().get(hash)
+            && now < *until
+        {
             return Ok(Arc::clone(identity));
         }
-        let (identity, until) = jwt::verify(&self.issuers, roles, token, now)?;
+
+        let Verified { identity, accepted_until } = jwt::verify(&self.issuers, roles, text, hash, now)?;
         let identity = Arc::new(identity);
-        self.verified
-            .lock()
-            .insert(*token.1, (Arc::clone(&identity), until.min(now.saturating_add(VERIFIED_LIFETIME))));
+
+        let until = accepted_until.min(now.saturating_add(VERIFIED_LIFETIME));
+        self.verified.lock().insert(*hash, (Arc::clone(&identity), until));
         Ok(identity)
     }
 
@@ -76,20 +80,36 @@ impl Issuers {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Tokens,
-    /// Of the issuer with this index.
+    /// The keys of the issuer with this index.
     Keys(usize),
     Secret(usize),
+}
+
+/// The metadata by which a change of a file is noticed without reading it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Stamp {
+    inode: u64,
+    size: u64,
+    /// Seconds and nanoseconds.
+    changed_at: (i64, i64),
+}
+
+/// The files that a look reads.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reread {
+    Changed,
+    All,
 }
 
 struct WatchedFile {
     path: PathBuf,
     kind: Kind,
-    /// Inode, size and time of the last change, once that is too old to be repeated by another.
-    stamp: Option<(u64, u64, i64, i64)>,
+    /// `None` while the last change is so recent that another might leave the same stamp.
+    stamp: Option<Stamp>,
     /// The hash of the content that was last read.
     digest: Option<Digest>,
-    /// Why the file cannot be used at present.
-    fault: Option<String>,
+    /// The reason why the file cannot be used at present.
+    error: Option<String>,
 }
 
 impl WatchedFile {
@@ -102,23 +122,29 @@ impl WatchedFile {
     }
 
     /// Returns the content if it has changed.
-    fn read_changed(&mut self, force: bool) -> Result<Option<Vec<u8>>, String> {
+    fn read_changed(&mut self, reread: Reread) -> Result<Option<Vec<u8>>, String> {
         let metadata = std::fs::metadata(&self.path).map_err(|error| format!("cannot be read: {error}"))?;
         if metadata.mode() & 0o002 != 0 {
             return Err("is writable for everybody; run chmod 600 on it".to_owned());
         }
-        let stamp = (metadata.ino(), metadata.len(), metadata.ctime(), metadata.ctime_nsec());
-        if self.stamp == Some(stamp) && !force {
+
+        let changed_at = (metadata.ctime(), metadata.ctime_nsec());
+        let stamp = Stamp { inode: metadata.ino(), size: metadata.len(), changed_at };
+        if self.stamp == Some(stamp) && reread == Reread::Changed {
             return Ok(None);
         }
+
         let max = if self.kind == Kind::Tokens { MAX_TOKENS_FILE_BYTES } else { MAX_KEYS_FILE_BYTES };
         let bytes = read_bytes(&self.path, max)?;
         let is_recent = |time: SystemTime| time.elapsed().is_ok_and(|age| age < INTERVAL);
-        self.stamp = Some(stamp).filter(|_| !metadata.modified().is_ok_and(is_recent));
-        let digest = Some(Digest::of(&bytes));
-        if std::mem::replace(&mut self.digest, digest) == digest {
+        self.stamp = if metadata.modified().is_ok_and(is_recent) { None } else { Some(stamp) };
+
+        let digest = Digest::of(&bytes);
+        if self.digest == Some(digest) {
             return Ok(None);
         }
+        self.digest = Some(digest);
+
         if metadata.mode() & 0o004 != 0 && !matches!(self.kind, Kind::Keys(_)) {
             tracing::warn!("{}: {} is readable for everybody; run chmod 600 on it", self.key(), self.path.display());
         }
@@ -126,10 +152,18 @@ impl WatchedFile {
     }
 
     /// Applies the file if it has changed, and returns true then. Blocks.
-    fn update(&mut self, credentials: &mut Credentials, roles: &Roles, force: bool) -> Result<bool, String> {
-        let Some(bytes) = self.read_changed(force).inspect_err(|_| (self.stamp, self.digest) = (None, None))? else {
-            return self.fault.clone().map_or(Ok(false), Err);
+    fn update(&mut self, credentials: &mut Credentials, roles: &Roles, reread: Reread) -> Result<bool, String> {
+        let bytes = match self.read_changed(reread) {
+            Ok(Some(bytes)) => bytes,
+            // Unchanged content is as invalid as it was.
+            Ok(None) => return self.error.clone().map_or(Ok(false), Err),
+            Err(error) => {
+                self.stamp = None;
+                self.digest = None;
+                return Err(error);
+            }
         };
+
         let invalid = |error: tailwater_access::Error| format!("is invalid: {error}");
         let (index, keys) = match self.kind {
             Kind::Keys(index) => (index, Keys::parse(&decode_text(&bytes)?)),
@@ -141,6 +175,7 @@ impl WatchedFile {
                 return Ok(true);
             }
         };
+
         let mut issuers = credentials.issuers.issuers.clone();
         issuers[index].keys = keys.map_err(invalid)?;
         credentials.issuers = Arc::new(Issuers { issuers, ..Issuers::default() });
@@ -156,15 +191,19 @@ impl Files {
         let without_keys = |config: &IssuerConfig| Issuer { config: config.clone(), keys: Keys::default() };
         let issuers = Arc::new(Issuers { issuers: config.issuers().map(without_keys).collect(), ..Issuers::default() });
         let mut credentials = Credentials { issuers, ..Credentials::default() };
-        let of_issuers = config.issuers().enumerate();
-        let of_issuers =
-            of_issuers.flat_map(|(i, jwt)| [(&jwt.keys_file, Kind::Keys(i)), (&jwt.secret_file, Kind::Secret(i))]);
+
+        let mut paths = Vec::new();
+        for (index, issuer) in config.issuers().enumerate() {
+            paths.push((&issuer.keys_file, Kind::Keys(index)));
+            paths.push((&issuer.secret_file, Kind::Secret(index)));
+        }
+        paths.push((&config.tokens_file, Kind::Tokens));
+        paths.retain(|(path, _)| *path != Path::new(""));
+
         let mut files = Vec::new();
-        for (path, kind) in
-            of_issuers.chain([(&config.tokens_file, Kind::Tokens)]).filter(|(path, _)| *path != Path::new(""))
-        {
-            let mut file = WatchedFile { path: path.clone(), kind, stamp: None, digest: None, fault: None };
-            file.update(&mut credentials, roles, true).map_err(|what| {
+        for (path, kind) in paths {
+            let mut file = WatchedFile { path: path.clone(), kind, stamp: None, digest: None, error: None };
+            file.update(&mut credentials, roles, Reread::All).map_err(|what| {
                 let hint =
                     if kind == Kind::Tokens && !path.exists() { "; `tailwater token create` makes it" } else { "" };
                 ConfigError { at: file.key().to_owned(), what: format!("{} {what}{hint}", path.display()) }
@@ -177,11 +216,13 @@ impl Files {
 
 impl Access {
     /// Applies the files that have changed. Blocks.
-    fn update_files(&self, force: bool) {
+    fn update_files(&self, reread: Reread) {
         for file in &mut self.files.lock().0 {
             let mut credentials = self.credentials.borrow().clone();
-            let (result, path) = (file.update(&mut credentials, &self.roles, force), file.path.display().to_string());
-            let earlier_fault = std::mem::replace(&mut file.fault, result.clone().err());
+            let result = file.update(&mut credentials, &self.roles, reread);
+            let earlier_error = std::mem::replace(&mut file.error, result.clone().err());
+
+            let path = file.path.display().to_string();
             match result {
                 Ok(false) => {}
                 Ok(true) => {
@@ -196,7 +237,7 @@ impl Access {
                 }
                 Err(what) => {
                     self.metrics.file_failures.inc();
-                    if earlier_fault.as_ref() != Some(&what) {
+                    if earlier_error.as_ref() != Some(&what) {
                         tracing::error!("{}: {path} {what}; its last good content stays in force", file.key());
                     }
                 }
@@ -204,9 +245,9 @@ impl Access {
         }
     }
 
-    async fn look_at_files(self: &Arc<Self>, force: bool) {
+    async fn look_at_files(self: &Arc<Self>, reread: Reread) {
         let access = Arc::clone(self);
-        if let Err(error) = tokio::task::spawn_blocking(move || access.update_files(force)).await {
+        if let Err(error) = tokio::task::spawn_blocking(move || access.update_files(reread)).await {
             tracing::error!(%error, "the files of credentials could not be looked at");
         }
     }
@@ -214,16 +255,21 @@ impl Access {
     /// Keeps the credentials current until the future is dropped. `announce` gets each new digest
     /// of the tokens file.
     pub(crate) async fn watch_files(self: Arc<Self>, announce: impl Fn(String)) {
-        let (mut changes, mut announced) = (self.credentials.subscribe(), None);
+        let mut changes = self.credentials.subscribe();
+        let mut announced = None;
         let mut looks = tokio::time::interval(INTERVAL);
         looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             let digest = changes.borrow_and_update().tokens_digest.clone();
-            if let Some(digest) = digest.filter(|digest| announced.as_ref() != Some(digest)) {
-                announce(announced.insert(digest).clone());
+            if let Some(digest) = digest
+                && announced.as_ref() != Some(&digest)
+            {
+                announce(digest.clone());
+                announced = Some(digest);
             }
+
             tokio::select! {
-                _ = looks.tick() => self.look_at_files(false).await,
+                _ = looks.tick() => self.look_at_files(Reread::Changed).await,
                 _ = changes.changed() => {}
             }
         }
@@ -239,7 +285,7 @@ impl AccessFiles {
     pub async fn reload(&self) {
         if let Some(access) = &self.0 {
             access.audit.reopen();
-            access.look_at_files(true).await;
+            access.look_at_files(Reread::All).await;
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Access control: who makes a request, and whether the role allows it (docs/access.md).
+//! Access control: the caller of a request, and the rights of its role (docs/access.md).
 //!
 //! Invariants:
 //! * Handlers learn of their caller only from a [`Caller`], which only [`admit`] creates.
@@ -21,7 +21,7 @@ use std::time::Duration;
 use axum::extract::Request;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use tailwater_access::{FailureLimiter, Identity, Method, Refusal, Right, Roles, Tenants, token};
+use tailwater_access::{CredentialError, FailureLimiter, Identity, Method, Right, Roles, Tenants, token};
 use tailwater_config::{AuthConfig, Config, ConfigError};
 use tailwater_model::{Clock, Digest, Timestamp};
 use tokio::sync::watch;
@@ -29,12 +29,12 @@ use tokio::sync::watch;
 pub(crate) use self::audit::Audit;
 use self::caller::Via;
 pub(crate) use self::caller::{Authenticated, Caller};
-pub(crate) use self::coded_error::Denial;
+pub(crate) use self::coded_error::CodedError;
 pub use self::files::AccessFiles;
 use self::files::{Credentials, Files};
 use self::presented::Presented;
 pub(crate) use self::presented::is_forwarded_https;
-use self::signed::Signer;
+use self::signed::{SignIn, Signer, StatementError};
 use crate::metrics::AccessMetrics;
 use crate::origin;
 use crate::pass::Passes;
@@ -46,7 +46,7 @@ const MAX_SLEEP: Duration = Duration::from_secs(600);
 pub(crate) const REVOKED: &str = "the token is revoked";
 pub(crate) const EXPIRED: &str = "the token has expired";
 
-/// What a route requires of its callers.
+/// The requirement of a route on its callers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
     /// No credential.
@@ -73,28 +73,35 @@ pub(crate) struct Access {
     credentials: watch::Sender<Credentials>,
     limiter: Mutex<FailureLimiter>,
     /// Set before the first request; the secret may be in the store.
-    signing: OnceLock<(Signer, Passes)>,
+    signing: OnceLock<Signing>,
     pub(crate) audit: Audit,
     metrics: AccessMetrics,
+}
+
+struct Signing {
+    signer: Signer,
+    passes: Passes,
 }
 
 /// Decides whether a request may reach its handler.
 ///
 /// # Errors
 /// The request is refused.
-pub(crate) fn admit(access: Option<&Access>, need: Need, request: &Request) -> Result<Caller, Denial> {
+pub(crate) fn admit(access: Option<&Access>, need: Need, request: &Request) -> Result<Caller, CodedError> {
     let Some(access) = access else { return Ok(Caller::anybody()) };
     let caller = access.authenticate(request, matches!(need, Need::Socket(_)))?;
+
     let Identity { role, tenants, .. } = &*caller.identity;
     match need {
         Need::Right(right) | Need::Socket(right) | Need::Global(right) if !role.has(right) => {
-            return Err(Denial::forbidden(format!("the role '{}' may not {}", role.name(), right.action())));
+            return Err(CodedError::forbidden(format!("the role '{}' may not {}", role.name(), right.action())));
         }
         Need::Global(_) if *tenants != Tenants::All => {
-            return Err(Denial::forbidden("this concerns all tenants, and the token is not for '*'".to_owned()));
+            return Err(CodedError::forbidden("this concerns all tenants, and the token is not for '*'".to_owned()));
         }
         _ => {}
     }
+
     // Browsers add the cookie by themselves, so it proves no intent.
     if caller.via == Via::Cookie && (matches!(need, Need::Socket(_)) || !request.method().is_safe()) {
         access.check_origin(request)?;
@@ -133,6 +140,7 @@ impl Access {
         if !config.auth.is_on() {
             return Ok(None);
         }
+
         let roles =
             config.roles().map_err(|error| ConfigError { at: "auth.roles".to_owned(), what: error.to_string() })?;
         let (files, credentials) = Files::open(&config.auth, &roles)?;
@@ -154,60 +162,66 @@ impl Access {
 
     /// Enables cookies and tickets. Without a secret they are valid only in this process.
     pub(crate) fn start_signing(&self, secret: Option<&[u8]>, passes: Passes) {
-        self.signing.get_or_init(|| (Signer::new(secret), passes));
+        self.signing.get_or_init(|| Signing { signer: Signer::new(secret), passes });
     }
 
-    fn signer(&self) -> Result<&Signer, Denial> {
-        self.signing.get().map(|(signer, _)| signer).ok_or_else(|| Refusal::Invalid.into())
+    fn signer(&self) -> Result<&Signer, CodedError> {
+        self.signing.get().map(|signing| &signing.signer).ok_or_else(|| CredentialError::Invalid.into())
     }
 
-    fn authenticate(&self, request: &Request, is_socket: bool) -> Result<Authenticated, Denial> {
-        let (address, now) = (presented::address(request, &self.config.trusted_proxies), self.clock.now());
+    fn authenticate(&self, request: &Request, is_socket: bool) -> Result<Authenticated, CodedError> {
+        let address = presented::address(request, &self.config.trusted_proxies);
+        let now = self.clock.now();
+
         match presented::find(request, is_socket)? {
             Presented::Token { text, user } => {
                 let identity = self.verify(&text, address, now)?;
                 Ok(Authenticated { identity, via: Via::Request, address, user, sign_in: None })
             }
             Presented::Signed(text, via) => {
-                let verified = self.signer()?.verify(&text, via, (&self.credentials.borrow(), &self.roles), now);
+                let verified = self.signer()?.verify(&text, via, &self.credentials.borrow(), &self.roles, now);
                 match verified {
                     Ok((identity, sign_in)) => Ok(Authenticated { identity, via, address, user: None, sign_in }),
-                    Err(signed::Fault::Forged) => Err(self.refuse_forged(&text, address, now).of(via)),
+                    Err(StatementError::Forged) => Err(self.refuse_forged(&text, address, now).via(via)),
                     // Nobody guesses with a valid signature, and a page may repeat it many times.
-                    Err(signed::Fault::Ended(denial)) => Err(self.counted(denial).of(via)),
+                    Err(StatementError::Ended(error)) => Err(self.counted(error).via(via)),
                 }
             }
         }
     }
 
     /// Verifies a token or JWT, unless its address is blocked.
-    fn verify(&self, text: &str, address: IpAddr, now: Timestamp) -> Result<Arc<Identity>, Denial> {
+    fn verify(&self, text: &str, address: IpAddr, now: Timestamp) -> Result<Arc<Identity>, CodedError> {
         let hash = Digest::of(text.as_bytes());
         self.check_blocked(&hash, address, now)?;
+
         let verified = if text.starts_with(token::PREFIX) {
             self.credentials.borrow().tokens.verify(text, &hash, now).cloned()
         } else {
             let issuers = Arc::clone(&self.credentials.borrow().issuers);
-            issuers.verify(&self.roles, (text, &hash), now)
+            issuers.verify(&self.roles, text, &hash, now)
         };
+
         match &verified {
             Ok(_) => self.limiter.lock().succeed(address, &hash, now),
-            Err(Refusal::NotEntitled(_)) => {}
+            Err(CredentialError::NotEntitled(_)) => {}
             Err(_) => self.fail(address, now),
         }
-        verified.map_err(|refusal| self.counted(refusal.into()))
+        verified.map_err(|error| self.counted(error.into()))
     }
 
-    fn refuse_forged(&self, text: &str, address: IpAddr, now: Timestamp) -> Denial {
-        self.check_blocked(&Digest::of(text.as_bytes()), address, now).err().unwrap_or_else(|| {
-            self.fail(address, now);
-            self.counted(Refusal::Invalid.into())
-        })
+    fn refuse_forged(&self, text: &str, address: IpAddr, now: Timestamp) -> CodedError {
+        if let Err(blocked) = self.check_blocked(&Digest::of(text.as_bytes()), address, now) {
+            return blocked;
+        }
+
+        self.fail(address, now);
+        self.counted(CredentialError::Invalid.into())
     }
 
-    fn check_blocked(&self, hash: &Digest, address: IpAddr, now: Timestamp) -> Result<(), Denial> {
-        let wait = self.limiter.lock().wait(address, hash, now);
-        wait.map_or(Ok(()), |wait| Err(self.counted(Denial::blocked(wait))))
+    fn check_blocked(&self, hash: &Digest, address: IpAddr, now: Timestamp) -> Result<(), CodedError> {
+        let Some(wait) = self.limiter.lock().wait(address, hash, now) else { return Ok(()) };
+        Err(self.counted(CodedError::blocked(wait)))
     }
 
     fn fail(&self, address: IpAddr, now: Timestamp) {
@@ -217,19 +231,22 @@ impl Access {
         self.audit.note("auth.blocked", None, &[("address", address.to_string().into()), ("seconds", seconds.into())]);
     }
 
-    fn counted(&self, denial: Denial) -> Denial {
-        self.metrics.failure(denial.code);
-        denial
+    fn counted(&self, error: CodedError) -> CodedError {
+        self.metrics.failure(error.code);
+        error
     }
 
-    fn check_origin(&self, request: &Request) -> Result<(), Denial> {
+    fn check_origin(&self, request: &Request) -> Result<(), CodedError> {
         let Some(origin) = origin::find_foreign(&self.allowed_origins, request.headers()) else { return Ok(()) };
-        let pass = presented::parameters(request);
-        if self.signing.get().is_some_and(|(_, passes)| passes.is_valid(pass.get("pass"), self.clock.now())) {
+
+        let parameters = presented::parameters(request);
+        let pass = parameters.get("pass");
+        if self.signing.get().is_some_and(|signing| signing.passes.is_valid(pass, self.clock.now())) {
             return Ok(());
         }
+
         let origin = String::from_utf8_lossy(origin.as_bytes());
-        Err(Denial::forbidden(format!("requests from {origin} are not allowed")))
+        Err(CodedError::forbidden(format!("requests from {origin} are not allowed")))
     }
 
     /// Waits until a caller's credential has ended. Returns the reason.
@@ -240,6 +257,7 @@ impl Access {
             if let Some(reason) = self.end_of(caller, &changes.borrow_and_update(), now) {
                 return reason;
             }
+
             let left = caller.expires().map_or(MAX_SLEEP, |end| end.since(now).min(MAX_SLEEP));
             let _changed_or_due = tokio::time::timeout(left, changes.changed()).await;
         }
@@ -247,26 +265,27 @@ impl Access {
 
     fn end_of(&self, caller: &Authenticated, credentials: &Credentials, now: Timestamp) -> Option<&'static str> {
         let identity = &caller.identity;
-        let expires = identity.expires;
         match identity.method {
             Method::Jwt if !credentials.issuers.has_key(&identity.anchor) => return Some(REVOKED),
             Method::Jwt => {}
             Method::Token => match credentials.tokens.check(&identity.credential, &identity.anchor, now) {
-                Ok(current)
-                    if (current.role.name(), &current.tenants, current.expires)
-                        == (identity.role.name(), &identity.tenants, expires) => {}
+                Ok(current) if grants_the_same(current, identity) => {}
                 Ok(_) => return Some("the token has changed"),
-                Err(Refusal::Expired(_)) => return Some(EXPIRED),
+                Err(CredentialError::Expired(_)) => return Some(EXPIRED),
                 Err(_) => return Some(REVOKED),
             },
         }
-        let is_signed_out = |sign_in: signed::SignIn| {
-            sign_in.until <= now || self.signer().is_ok_and(|signer| signer.is_signed_out(sign_in))
-        };
-        if expires.is_some_and(|end| end <= now) {
-            Some(EXPIRED)
-        } else {
-            caller.sign_in.is_some_and(is_signed_out).then_some("signed out")
+
+        if identity.expires.is_some_and(|end| end <= now) {
+            return Some(EXPIRED);
         }
+
+        let has_ended =
+            |sign_in: SignIn| sign_in.until <= now || self.signer().is_ok_and(|signer| signer.is_signed_out(sign_in));
+        caller.sign_in.is_some_and(has_ended).then_some("signed out")
     }
+}
+
+fn grants_the_same(a: &Identity, b: &Identity) -> bool {
+    a.role.name() == b.role.name() && a.tenants == b.tenants && a.expires == b.expires
 }

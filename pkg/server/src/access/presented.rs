@@ -1,4 +1,4 @@
-//! What a request says about its sender: the credential and the address.
+//! The credential and the address that a request presents.
 
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use ipnet::IpNet;
 use tailwater_model::TenantId;
 
-use super::Denial;
+use super::CodedError;
 use super::caller::Via;
 use super::sign_in::COOKIE_NAME;
 use crate::form::Form;
@@ -28,40 +28,44 @@ pub(super) enum Presented<'r> {
 }
 
 /// Finds the first credential of a request. No other is tried if it is wrong.
-pub(super) fn find(request: &Request, is_socket: bool) -> Result<Presented<'_>, Denial> {
+pub(super) fn find(request: &Request, is_socket: bool) -> Result<Presented<'_>, CodedError> {
     let mut headers = request.headers().get_all(AUTHORIZATION).iter();
     if let Some(header) = headers.next() {
         if headers.next().is_some() || header.len() > MAX_CREDENTIAL_BYTES {
-            return Err(Denial::bad_request("a request may have one header Authorization of at most 16 KiB"));
+            return Err(CodedError::bad_request("a request may have one header Authorization of at most 16 KiB"));
         }
         return Ok(of_header(header.to_str().unwrap_or_default()));
     }
+
     let form = parameters(request);
     match (form.get("ticket"), form.get("token")) {
         ("", "") => {}
         ("", text) if is_socket => return Ok(Presented::Token { text: text.to_owned().into(), user: None }),
-        ("", _) => return Err(Denial::bad_request("a token does not belong into an address")),
+        ("", _) => return Err(CodedError::bad_request("a token does not belong into an address")),
         (ticket, _) if is_socket => return Ok(Presented::Signed(ticket.to_owned().into(), Via::Ticket)),
-        _ => return Err(Denial::unauthorized("token_invalid", "a ticket opens only a WebSocket")),
+        _ => return Err(CodedError::unauthorized("token_invalid", "a ticket opens only a WebSocket")),
     }
+
     // Cookies of other programs on this host need not be text.
     let cookies = request.headers().get_all(COOKIE).iter().flat_map(|header| header.as_bytes().split(|b| *b == b';'));
     let mut values =
         cookies.filter_map(|pair| pair.trim_ascii().strip_prefix(COOKIE_NAME.as_bytes())?.strip_prefix(b"="));
-    let cookie = values.find(|value| !value.is_empty()).map(String::from_utf8_lossy);
-    cookie
-        .map(|text| Presented::Signed(text, Via::Cookie))
-        .ok_or_else(|| Denial::unauthorized("token_missing", "a token is needed"))
+    let cookie = values
+        .find(|value| !value.is_empty())
+        .ok_or_else(|| CodedError::unauthorized("token_missing", "a token is needed"))?;
+    Ok(Presented::Signed(String::from_utf8_lossy(cookie), Via::Cookie))
 }
 
 /// A header of another form is an empty token, which is not valid.
 fn of_header(header: &str) -> Presented<'_> {
-    let (scheme, value) = header.split_once(' ').map_or((header, ""), |(scheme, value)| (scheme, value.trim_ascii()));
+    let (scheme, value) = header.split_once(' ').unwrap_or((header, ""));
+    let value = value.trim_ascii();
     if scheme.eq_ignore_ascii_case("bearer") {
         return Presented::Token { text: value.into(), user: None };
     }
-    let decoded =
-        scheme.eq_ignore_ascii_case("basic").then(|| STANDARD.decode(value).ok()).flatten().unwrap_or_default();
+
+    let is_basic = scheme.eq_ignore_ascii_case("basic");
+    let decoded = if is_basic { STANDARD.decode(value).unwrap_or_default() } else { Vec::new() };
     let decoded = String::from_utf8_lossy(&decoded);
     let (user, password) = decoded.split_once(':').unwrap_or_default();
     Presented::Token { text: password.trim_ascii().to_owned().into(), user: TenantId::parse(user).ok() }
@@ -87,6 +91,7 @@ pub(super) fn address(request: &Request, proxies: &[IpNet]) -> IpAddr {
     if !is_trusted(address, proxies) {
         return address;
     }
+
     let headers = request.headers().get_all("x-forwarded-for").iter().rev();
     for hop in headers.flat_map(|header| header.as_bytes().rsplit(|byte| *byte == b',')) {
         let hop = std::str::from_utf8(hop).unwrap_or_default().trim();

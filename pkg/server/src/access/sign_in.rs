@@ -16,7 +16,7 @@ use tailwater_model::format::format_time;
 use super::caller::{Authenticated, Via};
 use super::presented::{self, MAX_CREDENTIAL_BYTES};
 use super::signed::{SignIn, TICKET_LIFETIME};
-use super::{Access, Caller, Denial};
+use super::{Access, Caller, CodedError};
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::{body, response};
@@ -31,10 +31,10 @@ pub(super) const EXPIRED_COOKIE: &str = "tailwater_session=; Max-Age=0; HttpOnly
 fn respond(
     app: &App,
     caller: &Caller,
-    handler: impl FnOnce(&Access, &Authenticated) -> Result<Response, Denial>,
+    handler: impl FnOnce(&Access, &Authenticated) -> Result<Response, CodedError>,
 ) -> Response {
     match app.access.as_deref().zip(caller.credential()) {
-        Some((access, caller)) => handler(access, caller).unwrap_or_else(Denial::into_json),
+        Some((access, caller)) => handler(access, caller).unwrap_or_else(CodedError::into_json),
         None => ApiError::not_found().into_response(),
     }
 }
@@ -44,7 +44,8 @@ fn json_response(body: &Value) -> Response {
 }
 
 fn describe(caller: &Authenticated) -> Response {
-    let (identity, role) = (&caller.identity, caller.identity.role.config());
+    let identity = &caller.identity;
+    let role = identity.role.config();
     let redactor = identity.role.restriction().and_then(|restriction| restriction.redactor());
     json_response(&json!({
         "name": identity.name,
@@ -69,35 +70,41 @@ pub(crate) async fn show(State(app): State<Arc<App>>, caller: Caller) -> Respons
 /// `POST /session`
 pub(crate) async fn sign_in(State(app): State<Arc<App>>, request: Request) -> Response {
     let Some(access) = &app.access else { return ApiError::not_found().into_response() };
-    let result = async {
-        // A form of another site could sign a visitor in as somebody else.
-        if request.headers().get("sec-fetch-site").is_some_and(|site| site == "cross-site") {
-            access.check_origin(&request)?;
-        }
-        let (address, is_secure) =
-            (presented::address(&request, &access.config.trusted_proxies), is_secure(access, &request));
-        let timeout = app.config.server.http_server_read_timeout;
-        let body =
-            body::collect(request.into_body(), MAX_CREDENTIAL_BYTES, timeout, app.distributor.body_memory()).await;
-        let body: Value =
-            serde_json::from_slice(&body.map_err(|error| Denial::with_code(error, "bad_request"))?).unwrap_or_default();
-        let token = body["token"].as_str().ok_or_else(|| Denial::bad_request("the body must be {\"token\":\"…\"}"))?;
-        let now = app.clock.now();
-        let identity = access.verify(token.trim(), address, now)?;
-        let until = now.saturating_add(access.config.cookie_lifetime);
-        let until = identity.expires.map_or(until, |expires| expires.min(until));
-        let sign_in = Some(SignIn { id: fastrand::u64(..), until });
-        let caller = Authenticated { identity, via: Via::Cookie, address, user: None, sign_in };
-        let (value, seconds) = (access.signer()?.cookie(&caller)?, until.since(now).as_secs());
-        access
-            .audit
-            .record("login", Some(&caller), &[])
-            .map_err(|error| Denial::with_code(error, "audit_unavailable"))?;
-        let secure = if is_secure { "; Secure" } else { "" };
-        let cookie = format!("{COOKIE_NAME}={value}; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
-        Ok(([(SET_COOKIE, cookie)], describe(&caller)).into_response())
-    };
-    result.await.unwrap_or_else(Denial::into_json)
+    try_sign_in(&app, access, request).await.unwrap_or_else(CodedError::into_json)
+}
+
+async fn try_sign_in(app: &App, access: &Access, request: Request) -> Result<Response, CodedError> {
+    // A form of another site could sign a visitor in as somebody else.
+    if request.headers().get("sec-fetch-site").is_some_and(|site| site == "cross-site") {
+        access.check_origin(&request)?;
+    }
+    let address = presented::address(&request, &access.config.trusted_proxies);
+    let secure = if is_secure(access, &request) { "; Secure" } else { "" };
+
+    let timeout = app.config.server.http_server_read_timeout;
+    let body = body::collect(request.into_body(), MAX_CREDENTIAL_BYTES, timeout, app.distributor.body_memory())
+        .await
+        .map_err(|error| CodedError::with_code(error, "bad_request"))?;
+    let json: Value = serde_json::from_slice(&body).unwrap_or_default();
+    drop(body);
+    let token = json["token"].as_str().ok_or_else(|| CodedError::bad_request("the body must be {\"token\":\"…\"}"))?;
+
+    let now = app.clock.now();
+    let identity = access.verify(token.trim(), address, now)?;
+    let until = now.saturating_add(access.config.cookie_lifetime);
+    let until = identity.expires.map_or(until, |expires| expires.min(until));
+    let sign_in = Some(SignIn { id: fastrand::u64(..), until });
+    let caller = Authenticated { identity, via: Via::Cookie, address, user: None, sign_in };
+
+    let value = access.signer()?.cookie(&caller)?;
+    access
+        .audit
+        .record("login", Some(&caller), &[])
+        .map_err(|error| CodedError::with_code(error, "audit_unavailable"))?;
+
+    let seconds = until.since(now).as_secs();
+    let cookie = format!("{COOKIE_NAME}={value}; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
+    Ok(([(SET_COOKIE, cookie)], describe(&caller)).into_response())
 }
 
 /// Returns false only for plain HTTP to loopback.

@@ -1,4 +1,4 @@
-//! Cookies and tickets: signed statements of who somebody is (pkg/access/FORMAT.md).
+//! Cookies and tickets: signed statements of an identity (pkg/access/FORMAT.md).
 //!
 //! Invariants:
 //! * They contain no secret. Every member with the same secret and files accepts them.
@@ -9,17 +9,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
 use ring::hmac::{self, HMAC_SHA256, Key};
 use ring::rand::SystemRandom;
 use serde::{Deserialize, Serialize};
-use tailwater_access::{BoundedMap, Identity, Method, Refusal, Roles, Tenants};
+use tailwater_access::{BoundedMap, CredentialError, Identity, Method, Roles, Tenants};
 use tailwater_model::{Digest, Timestamp};
 
-use super::Denial;
+use super::CodedError;
 use super::caller::{Authenticated, Via};
 use super::files::Credentials;
 
@@ -60,19 +59,25 @@ struct JwtIdentity {
     expires: Option<i64>,
 }
 
-/// Why a cookie or ticket is refused.
-pub(super) enum Fault {
+/// The reason for refusing a cookie or ticket.
+pub(super) enum StatementError {
     /// This server has not signed it.
     Forged,
-    Ended(Denial),
+    Ended(CodedError),
 }
 
 pub(super) struct Signer {
     cookie_key: Key,
     ticket_key: Key,
-    /// The ends of used tickets by their IDs, and the latest end of an evicted one.
-    used_tickets: Mutex<(BoundedMap<u64, i64>, i64)>,
+    used_tickets: Mutex<UsedTickets>,
     signed_out: Mutex<BoundedMap<SignIn, ()>>,
+}
+
+struct UsedTickets {
+    /// The end of each ticket, by its ID.
+    ends: BoundedMap<u64, Timestamp>,
+    /// The latest end of an evicted ticket. A ticket that ends no later may have been used.
+    evicted_until: Timestamp,
 }
 
 impl Signer {
@@ -85,16 +90,21 @@ impl Signer {
         Self {
             cookie_key: derive(b"tailwater cookies 1"),
             ticket_key: derive(b"tailwater tickets 1"),
-            used_tickets: Mutex::new((BoundedMap::new(MAX_REMEMBERED), i64::MIN)),
+            used_tickets: Mutex::new(UsedTickets {
+                ends: BoundedMap::new(MAX_REMEMBERED),
+                evicted_until: Timestamp::MIN,
+            }),
             signed_out: Mutex::new(BoundedMap::new(MAX_REMEMBERED)),
         }
     }
 
     /// The value of the cookie of a caller with a sign-in.
-    pub(super) fn cookie(&self, caller: &Authenticated) -> Result<String, Denial> {
-        let cookie = Some(sign(&self.cookie_key, caller, None)).filter(|cookie| cookie.len() <= MAX_COOKIE_BYTES);
-        let text = "the token names too many tenants for a cookie";
-        cookie.ok_or_else(|| Denial::new(StatusCode::BAD_REQUEST, "bad_request", text))
+    pub(super) fn cookie(&self, caller: &Authenticated) -> Result<String, CodedError> {
+        let cookie = sign(&self.cookie_key, caller, None);
+        if cookie.len() > MAX_COOKIE_BYTES {
+            return Err(CodedError::bad_request("the token names too many tenants for a cookie"));
+        }
+        Ok(cookie)
     }
 
     pub(super) fn ticket(&self, caller: &Authenticated, now: Timestamp) -> String {
@@ -113,32 +123,45 @@ impl Signer {
         &self,
         text: &str,
         via: Via,
-        (credentials, roles): (&Credentials, &Roles),
+        credentials: &Credentials,
+        roles: &Roles,
         now: Timestamp,
-    ) -> Result<(Arc<Identity>, Option<SignIn>), Fault> {
+    ) -> Result<(Arc<Identity>, Option<SignIn>), StatementError> {
         let key = if via == Via::Ticket { &self.ticket_key } else { &self.cookie_key };
-        let (statement, anchor) = open(key, text, credentials).ok_or(Fault::Forged)?;
+        let (statement, anchor) = open(key, text, credentials).ok_or(StatementError::Forged)?;
         let Statement { credential, identity, sign_in, ticket } = statement;
+
         let identity = match identity {
             None => credentials.tokens.check(&credential, &anchor, now).cloned(),
             Some(jwt) => jwt.into_identity(credential, anchor, roles, now),
         };
-        let identity = identity.map_err(|refusal| Fault::Ended(refusal.into()))?;
+        let identity = identity.map_err(|error| StatementError::Ended(error.into()))?;
+
         let sign_in = sign_in.map(|(id, until)| SignIn { id, until: Timestamp(until) });
         if sign_in.is_some_and(|sign_in| sign_in.until <= now || self.is_signed_out(sign_in)) {
-            return Err(Fault::Ended(Denial::unauthorized("token_expired", "the sign-in has ended")));
+            return Err(StatementError::Ended(CodedError::unauthorized("token_expired", "the sign-in has ended")));
         }
-        if ticket.is_some_and(|(id, until)| until < now.nanos() || !self.use_ticket(id, until)) {
-            return Err(Fault::Ended(Denial::unauthorized("token_expired", "the ticket is used or has expired")));
+
+        if let Some((id, until)) = ticket
+            && (Timestamp(until) < now || !self.use_ticket(id, Timestamp(until)))
+        {
+            return Err(StatementError::Ended(CodedError::unauthorized(
+                "token_expired",
+                "the ticket is used or has expired",
+            )));
         }
+
         Ok((identity, sign_in))
     }
 
     /// Returns false if the ticket may have been used.
-    fn use_ticket(&self, id: u64, until: i64) -> bool {
-        let (used, forgotten_until) = &mut *self.used_tickets.lock();
-        let is_new = until > *forgotten_until && used.get(&id).is_none();
-        *forgotten_until = used.insert(id, until).map_or(*forgotten_until, |evicted| evicted.max(*forgotten_until));
+    fn use_ticket(&self, id: u64, until: Timestamp) -> bool {
+        let mut used = self.used_tickets.lock();
+        let is_new = until > used.evicted_until && used.ends.get(&id).is_none();
+
+        if let Some(evicted) = used.ends.insert(id, until) {
+            used.evicted_until = used.evicted_until.max(evicted);
+        }
         is_new
     }
 }
@@ -150,13 +173,13 @@ impl JwtIdentity {
         anchor: Digest,
         roles: &Roles,
         now: Timestamp,
-    ) -> Result<Arc<Identity>, Refusal> {
+    ) -> Result<Arc<Identity>, CredentialError> {
         let expires = self.expires.map(Timestamp);
         if let Some(end) = expires.filter(|end| *end <= now) {
-            return Err(Refusal::Expired(end));
+            return Err(CredentialError::Expired(end));
         }
-        let role = Arc::clone(roles.get(&self.role).map_err(|_| Refusal::Revoked)?);
-        let tenants = Tenants::parse(&self.tenants).map_err(|_| Refusal::Invalid)?;
+        let role = Arc::clone(roles.get(&self.role).map_err(|_| CredentialError::Revoked)?);
+        let tenants = Tenants::parse(&self.tenants).map_err(|_| CredentialError::Invalid)?;
         Ok(Arc::new(Identity {
             name: self.name,
             method: Method::Jwt,
@@ -178,8 +201,10 @@ fn sign(key: &Key, caller: &Authenticated, ticket: Option<(u64, i64)>) -> String
         tenants: tenants.names().into_iter().map(str::to_owned).collect(),
         expires: expires.map(Timestamp::nanos),
     });
+
     let sign_in = caller.sign_in.map(|sign_in| (sign_in.id, sign_in.until.nanos()));
     let statement = Statement { credential: credential.clone(), identity, sign_in, ticket };
+
     let json = serde_json::to_vec(&statement).expect("texts and numbers can be encoded");
     let signature = hmac::sign(key, &[&anchor.0, json.as_slice()].concat());
     format!("{}.{}", URL_SAFE_NO_PAD.encode(json), URL_SAFE_NO_PAD.encode(signature))
@@ -187,9 +212,15 @@ fn sign(key: &Key, caller: &Authenticated, ticket: Option<(u64, i64)>) -> String
 
 /// Returns a statement with a valid signature, and the anchor of its identity.
 fn open(key: &Key, text: &str, credentials: &Credentials) -> Option<(Statement, Digest)> {
-    let (json, signature) = text.split_once('.').filter(|_| text.len() <= 4 * MAX_COOKIE_BYTES)?;
-    let (json, signature) = (URL_SAFE_NO_PAD.decode(json).ok()?, URL_SAFE_NO_PAD.decode(signature).ok()?);
+    if text.len() > 4 * MAX_COOKIE_BYTES {
+        return None;
+    }
+
+    let (json, signature) = text.split_once('.')?;
+    let json = URL_SAFE_NO_PAD.decode(json).ok()?;
+    let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
     let statement: Statement = serde_json::from_slice(&json).ok()?;
+
     let is_signed = |anchor: &Digest| hmac::verify(key, &[&anchor.0, json.as_slice()].concat(), &signature).is_ok();
     let anchor = match statement.identity {
         None => credentials.tokens.hash_of(&statement.credential).filter(is_signed),
@@ -206,25 +237,33 @@ mod tests {
 
     #[test]
     fn tickets_and_cookies_end_and_do_not_stand_for_each_other() {
-        let (mut list, roles, at) = (TokenList::default(), Roles::default(), |s: i64| Timestamp(s * 1_000_000_000));
-        let token = list.create(("n", "read", Tenants::All), at(0), None).unwrap().0;
+        let at = |seconds: i64| Timestamp(seconds * 1_000_000_000);
+        let roles = Roles::default();
+        let mut list = TokenList::default();
+        let token = list.create("n", "read", Tenants::All, at(0), None).unwrap().0;
         let tokens = Arc::new(Tokens::new(list, &roles).unwrap());
         let identity = Arc::clone(tokens.verify(&token, &Digest::of(token.as_bytes()), at(0)).unwrap());
         let sign_in = SignIn { id: 1, until: at(100) };
         let caller =
             Authenticated { identity, via: Via::Cookie, address: [0; 4].into(), user: None, sign_in: Some(sign_in) };
-        let (signer, credentials) = (Signer::new(Some(b"s")), Credentials { tokens, ..Credentials::default() });
-        let is_valid = |text: &str, via, now| signer.verify(text, via, (&credentials, &roles), at(now)).is_ok();
-        let (cookie, [ticket, late]) =
-            (Signer::new(Some(b"s")).cookie(&caller).unwrap(), [0; 2].map(|_| signer.ticket(&caller, at(0))));
-        assert!(!is_valid(&ticket, Via::Cookie, 0) && !is_valid(&cookie, Via::Ticket, 0));
-        assert!(
-            is_valid(&ticket, Via::Ticket, 30)
-                && !is_valid(&ticket, Via::Ticket, 30)
-                && !is_valid(&late, Via::Ticket, 31)
-        );
-        assert!(is_valid(&cookie, Via::Cookie, 99) && !is_valid(&cookie, Via::Cookie, 100));
+
+        let signer = Signer::new(Some(b"s"));
+        let credentials = Credentials { tokens, ..Credentials::default() };
+        let is_valid = |text: &str, via, now| signer.verify(text, via, &credentials, &roles, at(now)).is_ok();
+        let cookie = Signer::new(Some(b"s")).cookie(&caller).unwrap();
+        let ticket = signer.ticket(&caller, at(0));
+
+        assert!(!is_valid(&ticket, Via::Cookie, 0));
+        assert!(!is_valid(&cookie, Via::Ticket, 0));
+
+        assert!(is_valid(&ticket, Via::Ticket, 30));
+        assert!(!is_valid(&ticket, Via::Ticket, 30), "it is used");
+        assert!(!is_valid(&signer.ticket(&caller, at(0)), Via::Ticket, 31));
+
+        assert!(is_valid(&cookie, Via::Cookie, 99));
+        assert!(!is_valid(&cookie, Via::Cookie, 100));
         assert!(!is_valid(&Signer::new(None).cookie(&caller).unwrap(), Via::Cookie, 0));
+
         signer.sign_out(sign_in);
         assert!(!is_valid(&cookie, Via::Cookie, 0));
     }

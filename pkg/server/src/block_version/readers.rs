@@ -25,7 +25,7 @@ const LEFT_GRACE: Duration = Duration::from_secs(15 * 60);
 /// Maximum number of records of members that gossip does not list and the roster does not name.
 const MAX_ABSENT_RECORDS: usize = 1024;
 
-/// What a member knows about its cluster at one moment.
+/// The knowledge of a member about its cluster at one moment.
 pub(super) struct ClusterView<'a> {
     /// Name of this member.
     pub(super) me: &'a str,

@@ -45,6 +45,7 @@ impl AdvertisedAddresses {
                 loopback(listens)
             }),
         };
+
         let gossip_ip = match memberlist.bind_addr.first() {
             None => grpc.ip(),
             Some(host) => lookup("memberlist.bind_addr", host).await?,
@@ -61,6 +62,7 @@ impl AdvertisedAddresses {
             0 => gossip_port,
             port => port,
         };
+
         let grpc = match config.cluster.grpc_advertise_addr.as_str() {
             "" => SocketAddr::new(of(grpc.ip()).await, grpc.port()),
             named => {
@@ -69,6 +71,7 @@ impl AdvertisedAddresses {
                 SocketAddr::new(lookup("cluster.grpc_advertise_addr", host).await?, port)
             }
         };
+
         let http = match config.cluster.http_advertise_url.trim_end_matches('/') {
             "" => {
                 let scheme = if config.server.http_tls.is_on() { "https" } else { "http" };
@@ -76,6 +79,7 @@ impl AdvertisedAddresses {
             }
             url => url.to_owned(),
         };
+
         Ok(Self {
             http,
             grpc,
@@ -91,6 +95,7 @@ async fn lookup(key: &str, host: &str) -> Result<IpAddr, Error> {
     if let Ok(ip) = host.parse() {
         return Ok(ip);
     }
+
     let wrong = |what: String| Error::Config(ConfigError { at: key.to_owned(), what: format!("{host:?}: {what}") });
     let found = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host, 0))).await;
     let mut found =
@@ -107,6 +112,7 @@ async fn outbound_ip(seeds: &[String]) -> Option<IpAddr> {
             return Some(own);
         }
     }
+
     // Documentation addresses: no host has them, but the default route leads to them.
     let anywhere = [
         SocketAddr::from((Ipv4Addr::new(192, 0, 2, 1), 9)),
@@ -141,6 +147,7 @@ pub(crate) fn secret(config: &Config) -> Result<Option<Secret>, Error> {
     if file.as_os_str().is_empty() {
         return Ok(Some(config.cluster.secret.clone()).filter(|secret| !secret.is_empty()));
     }
+
     let wrong =
         |what: String| Error::Config(ConfigError { at: format!("cluster.secret_file: {}", file.display()), what });
     let text = std::fs::read_to_string(file).map_err(|error| wrong(error.to_string()))?;
@@ -156,6 +163,7 @@ pub(crate) fn node_name(config: &Config, own_log: Option<LogId>, http_port: u16)
     if !config.memberlist.node_name.is_empty() {
         return config.memberlist.node_name.clone();
     }
+
     let machine = machine_name();
     match own_log {
         Some(log) => {
@@ -216,7 +224,8 @@ cluster: {http_advertise_url: 'https://logs.example/', grpc_advertise_addr: '[::
 
     #[test]
     fn node_names_are_stable_and_unique() {
-        let (config, named) = (config(""), config("memberlist: {node_name: one}"));
+        let named = config("memberlist: {node_name: one}");
+        let config = config("");
         let log = LogId::generate();
         assert_eq!(node_name(&config, Some(log), 1), node_name(&config, Some(log), 2));
         assert!(node_name(&config, Some(log), 1).ends_with(&log.to_string().to_ascii_lowercase()[20..]));

@@ -65,6 +65,7 @@ async fn accept(
             accepted = listener.accept() => accepted,
             () = to.closed() => return,
         };
+
         let tcp = match accepted {
             Ok((tcp, _)) => tcp,
             Err(error) => {
@@ -73,6 +74,7 @@ async fn accept(
                 continue;
             }
         };
+
         let _supported = tcp.set_nodelay(true);
         let Some(tls) = &tls else {
             if to.send(Ok(tcp.into())).await.is_err() {
@@ -80,9 +82,11 @@ async fn accept(
             }
             continue;
         };
+
         // The semaphore is never closed.
         let Ok(permit) = Arc::clone(&handshakes).acquire_owned().await else { return };
-        let (acceptor, to) = (TlsAcceptor::from(tls.current()), to.clone());
+        let acceptor = TlsAcceptor::from(tls.current());
+        let to = to.clone();
         tokio::spawn(async move {
             let handshaken = with_timeout(acceptor.accept(tcp)).await;
             drop(permit);
@@ -136,6 +140,7 @@ impl Dialer {
     pub(crate) async fn connect(&self, to: SocketAddr) -> io::Result<Io> {
         let tcp = TcpStream::connect(to).await?;
         tcp.set_nodelay(true)?;
+
         let Some(tls) = &self.tls else { return Ok(Box::new(tcp)) };
         let name = self.name.clone().unwrap_or_else(|| ServerName::from(to.ip()));
         let stream = with_timeout(TlsConnector::from(tls.current()).connect(name, tcp)).await?;

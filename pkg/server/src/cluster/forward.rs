@@ -72,17 +72,21 @@ impl PushForwarder {
     pub(crate) async fn send(&self, push: ForwardedPush) -> Result<(), ApiError> {
         let mut tried: Vec<String> = Vec::new();
         let mut why = "there is none that takes pushes now".to_owned();
+
         for _ in 0..MAX_PICKS {
-            let Some(ForwardTarget { name, send }) = (self.pick)().filter(|_| tried.len() < MAX_ATTEMPTS) else {
+            if tried.len() >= MAX_ATTEMPTS {
                 break;
-            };
+            }
+            let Some(ForwardTarget { name, send }) = (self.pick)() else { break };
             if tried.contains(&name) {
                 continue;
             }
-            let answer = tokio::time::timeout(PUSH_TIMEOUT, send(push.clone())).await;
-            match answer
-                .unwrap_or_else(|_elapsed| Err(ForwardError::Unconfirmed(format!("no answer within {PUSH_TIMEOUT:?}"))))
-            {
+
+            let answer = match tokio::time::timeout(PUSH_TIMEOUT, send(push.clone())).await {
+                Ok(answer) => answer,
+                Err(_elapsed) => Err(ForwardError::Unconfirmed(format!("no answer within {PUSH_TIMEOUT:?}"))),
+            };
+            match answer {
                 Ok(PushResponse { status, message, .. }) if status == NOT_ACCEPTING.as_u16() => {
                     self.metrics.forwarded("elsewhere");
                     why = format!("ingester {name}: {message}");
@@ -103,6 +107,7 @@ impl PushForwarder {
             }
             tried.push(name);
         }
+
         Err(unavailable(format!("no ingester can be reached: {why}")))
     }
 
@@ -112,6 +117,7 @@ impl PushForwarder {
             self.metrics.forwarded("stored");
             return Ok(());
         }
+
         self.metrics.forwarded("refused");
         let mut error = ApiError::new(status, message);
         error.refused_lines = refused_lines;

@@ -41,9 +41,12 @@ const LOGS_REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Result<ClusterHandles, Error> {
     let unusable = |error: tailwater_cluster::Error| Error::Cluster(error.to_string());
     let me = options.member(generation());
-    let (calls, served) = (RpcMetrics::default(), ServeMetrics::default());
-    let (gossip, logs, replicas) =
-        (MembershipMetrics::default(), DirectoryMetrics::default(), ReplicatorMetrics::default());
+    let call_metrics = RpcMetrics::default();
+    let serve_metrics = ServeMetrics::default();
+    let membership_metrics = MembershipMetrics::default();
+    let directory_metrics = DirectoryMetrics::default();
+    let replicator_metrics = ReplicatorMetrics::default();
+
     let secret = options.secret.as_ref().map(gossip_secret).transpose()?;
     let identity = ClusterIdentity::new(options.cluster_id.clone(), secret.as_ref(), options.has_access_control);
     let config = MembershipConfig {
@@ -62,7 +65,8 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         secret,
         gossip_interval: options.gossip_interval,
     };
-    let membership = Membership::start(config, gossip.clone()).await.map_err(unusable)?;
+
+    let membership = Membership::start(config, membership_metrics.clone()).await.map_err(unusable)?;
     membership.set_logs(host.logs());
     if options.replication_factor > 1 && options.ingester.is_some() {
         tokio::spawn(publish_logs(Arc::downgrade(&membership), Arc::downgrade(&host)));
@@ -81,39 +85,48 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         Arc::clone(&host),
         identity.clone(),
         options.client_routes.into(),
-        served.clone(),
+        serve_metrics.clone(),
         shutdown,
     ));
 
-    let peers = Peers::new(Arc::new(options.dialer), identity, calls.clone());
+    let peers = Peers::new(Arc::new(options.dialer), identity, call_metrics.clone());
     let members = membership.members();
-    let (log_transport, certain) = (Arc::clone(&peers) as _, !options.allow_partial);
+    let log_transport = Arc::clone(&peers) as _;
+    let certain = !options.allow_partial;
     let (history, objects) = options.blocks.unzip();
     let storage =
         history.clone().map(|blocks| SharedStorage { roster: watch::Sender::default(), blocks: Arc::new(blocks) });
-    let directory =
-        Directory::new(members.clone(), me.name.clone(), certain, host, log_transport, storage.clone(), logs.clone());
-    let replicator = options.ingester.clone().filter(|_| options.replication_factor > 1).map(|ingester| {
-        let (replication_source, replica_transport) = (ingester as Arc<dyn ReplicationSource>, Arc::clone(&peers) as _);
-        let (members, me) = (members.clone(), membership.me());
-        Arc::new(Replicator::start(
-            replication_source,
-            members,
-            me,
-            replica_transport,
+    let directory = Directory::new(
+        members.clone(),
+        me.name.clone(),
+        certain,
+        host,
+        log_transport,
+        storage.clone(),
+        directory_metrics.clone(),
+    );
+
+    let replicator = match &options.ingester {
+        Some(ingester) if options.replication_factor > 1 => Some(Arc::new(Replicator::start(
+            Arc::clone(ingester) as Arc<dyn ReplicationSource>,
+            members.clone(),
+            membership.me(),
+            Arc::clone(&peers) as _,
             options.replication_factor,
-            replicas.clone(),
-        ))
-    });
+            replicator_metrics.clone(),
+        ))),
+        _ => None,
+    };
 
     tokio::spawn(forget_peers(members.clone(), Arc::downgrade(&peers)));
 
     let roster = storage.zip(objects).map(|(storage, objects)| {
         let own =
             options.ingester.map(|ingester| OwnLog { ingester, replicator: replicator.as_ref().map(Arc::downgrade) });
-        let (directory, membership) = (Arc::clone(&directory), Arc::clone(&membership));
-        RosterSync::start(storage.roster, (objects, options.cluster_id), directory, membership, own)
+        let membership = Arc::clone(&membership);
+        RosterSync::start(storage.roster, objects, options.cluster_id, Arc::clone(&directory), membership, own)
     });
+
     let nodes: Arc<dyn LogSet> =
         Arc::new(ClusterLogSet { directory: Arc::clone(&directory), history, roster: roster.clone() });
     let recipients = Arc::clone(&peers);
@@ -121,11 +134,10 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         let merged = recipients.peer(address).merge_records(records);
         Box::pin(async move { merged.await.map_err(|error| error.to_string()) })
     });
-    let pick_target = {
-        let (directory, peers) = (directory, peers);
-        Box::new(move || forward_target(&directory, &peers))
-    };
-    let (stating, announcing) = (Arc::clone(&membership), Arc::clone(&membership));
+    let pick_target = Box::new(move || forward_target(&directory, &peers));
+
+    let stating = Arc::clone(&membership);
+    let announcing = Arc::clone(&membership);
     let replication_state = replicator.clone().map(|replicator| {
         let state_json = move || {
             let state = replicator.state();
@@ -135,6 +147,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         };
         Box::new(state_json) as Box<dyn Fn() -> serde_json::Value + Send + Sync>
     });
+
     Ok(ClusterHandles {
         members,
         nodes,
@@ -151,7 +164,9 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         }),
         set_tokens: Box::new(move |digest| announcing.set_tokens(digest)),
         leave: Box::new(move || {
-            let (membership, closing, replicator) = (Arc::clone(&membership), closing.clone(), replicator.clone());
+            let membership = Arc::clone(&membership);
+            let closing = closing.clone();
+            let replicator = replicator.clone();
             let roster = roster.clone();
             Box::pin(async move {
                 if let Some(roster) = roster {
@@ -164,11 +179,11 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         }),
         replication_state,
         register_metrics: Box::new(move |registry| {
-            gossip.register(registry);
-            logs.register(registry);
-            replicas.register(registry);
-            calls.register(registry);
-            served.register(registry);
+            membership_metrics.register(registry);
+            directory_metrics.register(registry);
+            replicator_metrics.register(registry);
+            call_metrics.register(registry);
+            serve_metrics.register(registry);
         }),
     })
 }
@@ -237,7 +252,8 @@ impl Connect for Dialer {
 /// Selects a member that accepts pushes.
 fn forward_target(directory: &Directory, peers: &Arc<Peers>) -> Option<ForwardTarget> {
     let pick = directory.pick(&[])?;
-    let (name, peer) = (pick.member.name.clone(), peers.peer(pick.member.grpc));
+    let name = pick.member.name.clone();
+    let peer = peers.peer(pick.member.grpc);
     // These calls concern no log.
     let reason = |error| match error {
         LogError::Unavailable { reason, .. } => reason,

@@ -119,6 +119,7 @@ async fn update_flushed_until(
         !matches!(nodes.coverage(), LogCoverage::Unknown(_))
             && roster.iter().all(|roster| roster.away_logs().is_empty())
     };
+
     loop {
         let Some(is_leader) = maintenance.upgrade().map(|maintenance| maintenance.is_leader()) else { return };
         if is_leader {
@@ -127,11 +128,13 @@ async fn update_flushed_until(
             for node in all {
                 flushed_until = flushed_until.min(log_flushed_until(node.as_ref()).await.unwrap_or(Timestamp::MIN));
             }
+
+            // Without any log, nothing is known.
+            if flushed_until == Timestamp::MAX {
+                flushed_until = Timestamp::MIN;
+            }
             let Some(maintenance) = maintenance.upgrade() else { return };
-            maintenance.flushed_until.store(
-                if flushed_until == Timestamp::MAX { i64::MIN } else { flushed_until.nanos() },
-                Ordering::Relaxed,
-            );
+            maintenance.flushed_until.store(flushed_until.nanos(), Ordering::Relaxed);
         }
         tokio::time::sleep(interval).await;
     }
@@ -144,6 +147,7 @@ async fn log_flushed_until(node: &dyn LogReader) -> Result<Timestamp, LogError> 
     if now.stored_through >= now.head {
         return Ok(now.watermark);
     }
+
     for age in STATE_AGES {
         let then = state(node, Some(age)).await?;
         if then.stored_through >= then.aged_through {
@@ -171,12 +175,14 @@ async fn adopt_orphaned_logs(maintenance: Weak<MaintenanceLeader>, nodes: Arc<dy
         let Some(maintenance) = maintenance.upgrade() else { return };
         let Some(ClusterView { members, name }) = maintenance.view.get() else { return };
         let members = members.borrow().clone();
+
         let ask = asked.is_none_or(|at| at.elapsed() >= STATE_POLL_INTERVAL);
         for replica in replicas.state() {
             let is_orphan = !is_owner_alive(&members, replica.log) && !replica.is_written;
             if !is_orphan {
                 replicas.abandon(replica.log);
             }
+
             if ask && !replica.is_written {
                 // The owner reports flushed positions only to replicas that it writes to. For an
                 // orphaned log the most complete replica reports them.
@@ -191,6 +197,7 @@ async fn adopt_orphaned_logs(maintenance: Weak<MaintenanceLeader>, nodes: Arc<dy
                     None => {}
                 }
             }
+
             if is_orphan
                 && replica.is_ready
                 && adoption_delay(&members, replica.log, name, after)
@@ -199,6 +206,7 @@ async fn adopt_orphaned_logs(maintenance: Weak<MaintenanceLeader>, nodes: Arc<dy
                 replicas.adopt(replica.log, Arc::clone(&catalog), flusher_config.clone());
             }
         }
+
         if ask {
             asked = Some(Instant::now());
         }

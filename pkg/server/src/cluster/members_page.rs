@@ -13,11 +13,10 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
 use tailwater_cluster::{AwayLog, Member, MemberState};
-use tailwater_model::LogId;
 use tailwater_store::catalog::HeldDay;
 
 use super::Cluster;
-use super::roster_sync::{ForgetError, RosterSync};
+use super::roster_sync::{ForgetError, ForgottenLog, RosterSync};
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::block_version::{BlockVersions, VersionStatus};
@@ -49,6 +48,7 @@ pub(crate) async fn members(State(app): State<Arc<App>>, uri: Uri, headers: Head
             return ApiError::new(StatusCode::BAD_REQUEST, text).with_newline().into_response();
         }
     };
+
     let block_version = app.storage.block_versions().map(BlockVersions::status);
     let mut response = if wants_json {
         response::ok("application/json", to_json(app.cluster.as_ref(), &held_days(&app).await, block_version.as_ref()))
@@ -62,34 +62,39 @@ pub(crate) async fn members(State(app): State<Arc<App>>, uri: Uri, headers: Head
 /// `DELETE /ring?member=NAME`: queries, delete requests and the block version stop waiting for a
 /// member that is away.
 pub(crate) async fn forget(State(app): State<Arc<App>>, uri: Uri, headers: HeaderMap) -> Response {
-    let result = async {
-        let form = Form::parse(b"", &query_string(&uri, &headers)).map_err(ApiError::bad_request)?;
-        let name = Some(form.get("member")).filter(|name| !name.is_empty());
-        let name = name.ok_or_else(|| ApiError::bad_request("the parameter member must name the member to give up"))?;
-        let roster = app.cluster.as_ref().and_then(|cluster| cluster.roster.as_ref());
-        let alone =
-            || ApiError::new(StatusCode::CONFLICT, "this server is not a member of a cluster that stores lines");
-        let roster = roster.ok_or_else(alone)?;
-        let ForgottenMember { logs, was_older_reader } = forget_member(&app, roster, name).await.map_err(|error| {
-            let status = match error {
-                ForgetError::ReadOnly | ForgetError::Running(_) => StatusCode::CONFLICT,
-                ForgetError::Unknown(_) => StatusCode::NOT_FOUND,
-                ForgetError::NotStored(..) | ForgetError::StillHoldsBack(..) => StatusCode::SERVICE_UNAVAILABLE,
-            };
-            ApiError::new(status, error.to_string())
-        })?;
-        let logs: Vec<_> =
-            logs.iter().map(|(log, abandoned)| json!({"log": log.to_string(), "abandoned": abandoned})).collect();
-        let body = json!({"member": name, "logs": logs, "released_block_version": was_older_reader});
-        Ok(response::ok("application/json", body.to_string()))
-    };
-    result.await.unwrap_or_else(|error: ApiError| error.with_newline().into_response())
+    try_forget(&app, &uri, &headers).await.unwrap_or_else(|error| error.with_newline().into_response())
 }
 
-/// What a member that was given up had.
+async fn try_forget(app: &App, uri: &Uri, headers: &HeaderMap) -> Result<Response, ApiError> {
+    let form = Form::parse(b"", &query_string(uri, headers)).map_err(ApiError::bad_request)?;
+    let name = form.get("member");
+    if name.is_empty() {
+        return Err(ApiError::bad_request("the parameter member must name the member to give up"));
+    }
+    let Some(roster) = app.cluster.as_ref().and_then(|cluster| cluster.roster.as_ref()) else {
+        return Err(ApiError::new(StatusCode::CONFLICT, "this server is not a member of a cluster that stores lines"));
+    };
+
+    let ForgottenMember { logs, was_older_reader } = forget_member(app, roster, name).await.map_err(|error| {
+        let status = match error {
+            ForgetError::ReadOnly | ForgetError::Running(_) => StatusCode::CONFLICT,
+            ForgetError::Unknown(_) => StatusCode::NOT_FOUND,
+            ForgetError::NotStored(..) | ForgetError::StillHoldsBack(..) => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        ApiError::new(status, error.to_string())
+    })?;
+
+    let logs: Vec<_> = logs
+        .iter()
+        .map(|forgotten| json!({"log": forgotten.log.to_string(), "abandoned": forgotten.is_abandoned}))
+        .collect();
+    let body = json!({"member": name, "logs": logs, "released_block_version": was_older_reader});
+    Ok(response::ok("application/json", body.to_string()))
+}
+
+/// The effects of giving up a member.
 struct ForgottenMember {
-    /// Its logs, each with true if it has ended thereby.
-    logs: Vec<(LogId, bool)>,
+    logs: Vec<ForgottenLog>,
     /// True if it could not read the newest block version.
     was_older_reader: bool,
 }
@@ -122,7 +127,11 @@ fn prefers_json(accept: &HeaderValue) -> bool {
 
 /// The held lines of all members. If the store is slow, those that this one knows of.
 async fn held_days(app: &App) -> Vec<HeldDay> {
-    let Some(catalog) = app.storage.catalog().filter(|_| app.cluster.is_some()) else { return Vec::new() };
+    if app.cluster.is_none() {
+        return Vec::new();
+    }
+
+    let Some(catalog) = app.storage.catalog() else { return Vec::new() };
     let read = tokio::time::timeout(HELD_TIMEOUT, Box::pin(catalog.held_now())).await;
     read.ok().and_then(Result::ok).or_else(|| catalog.known_held()).map(|held| held.days()).unwrap_or_default()
 }
@@ -199,6 +208,7 @@ fn table(page: &mut String, cluster: &Cluster) {
         row(page, member, member.name == local.name);
     }
     page.push_str("</table>");
+
     let logs = away_logs(cluster);
     if logs.is_empty() {
         return;
@@ -208,7 +218,8 @@ fn table(page: &mut String, cluster: &Cluster) {
          or give them up: <code>tailwater cluster forget NAME</code></p><table><tr><th>log<th>away<th>running</tr>",
     );
     for AwayLog { log, away, running } in logs {
-        let (away, running) = (escape(&away.join(", ")), escape(&running.join(", ")));
+        let away = escape(&away.join(", "));
+        let running = escape(&running.join(", "));
         let _written = write!(page, "<tr><td><code>{log}</code><td class=\"away\">{away}<td>{running}</tr>");
     }
     page.push_str("</table>");

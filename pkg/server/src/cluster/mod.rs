@@ -165,12 +165,14 @@ impl JoinOptions {
         let port = config.server.grpc_listen_port.unwrap_or(tailwater_config::ServerConfig::DEFAULT_GRPC_PORT);
         let listener: TcpListener = bind(host, port).await?;
         let grpc = listener.local_addr().map_err(|error| Error::Cluster(error.to_string()))?;
+
         let tls = tls::load_server("gRPC", &config.server.grpc_tls, tls::ALPN_GRPC).map_err(Error::tls)?;
         let calls =
             tls::load_client("calls to other members", &config.cluster.tls, tls::ALPN_GRPC).map_err(Error::tls)?;
         certificates.add(tls.as_ref());
         certificates.add(calls.as_ref());
         let dialer = Dialer::new(calls, &config.cluster.tls.server_name).map_err(Error::tls)?;
+
         let ingester = storage.ingester.clone();
         let own_log = ingester.as_ref().map(|ingester| ingester.log_id());
         let reached = addresses::AdvertisedAddresses::find(config, http, grpc).await?;
@@ -199,6 +201,7 @@ impl JoinOptions {
             incoming: IncomingConnections::new(listener, tls),
             dialer,
         };
+
         let local = LocalMember {
             cluster_id: options.cluster_id.clone(),
             name: options.name.clone(),
@@ -257,11 +260,9 @@ impl Cluster {
             register_metrics,
         } = handles;
         register_metrics(registry);
-        (
-            Self { local, members, replication_state, roster, send_records, set_state, set_tokens, leave },
-            nodes,
-            pick_target,
-        )
+
+        let cluster = Self { local, members, replication_state, roster, send_records, set_state, set_tokens, leave };
+        (cluster, nodes, pick_target)
     }
 
     /// Announces the state of this process.

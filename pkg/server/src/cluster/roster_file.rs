@@ -72,11 +72,13 @@ impl RosterFile {
                 ReadOutcome::Missing => None,
             },
         };
+
         let content = found.as_ref().map_or_else(|| Ok(Content::default()), |(bytes, _)| self.parse(bytes))?;
         let entries = content.clusters.get(&self.cluster).into_iter().flatten();
         let entries = entries.map(|(log, entry)| log.parse().map(|log: LogId| (log, entry.clone())));
         self.roster = entries.collect::<Result<_, _>>().map_err(|error| self.damaged(&error))?;
-        (self.content, self.version) = (content, found.map(|(_, version)| version));
+        self.content = content;
+        self.version = found.map(|(_, version)| version);
         Ok(())
     }
 
@@ -86,11 +88,15 @@ impl RosterFile {
         let mut content = Content { version: VERSION, change: LogId::generate().to_string(), ..self.content.clone() };
         let entries = roster.iter().map(|(log, entry)| (log.to_string(), entry.clone())).collect();
         content.clusters.insert(self.cluster.clone(), entries);
+
         let bytes = serde_json::to_vec(&content).map_err(|error| self.damaged(&error))?;
-        match self.objects.put_if(PATH, Bytes::from(bytes), self.version.as_ref()).await? {
-            PutOutcome::Done(version) => (self.content, self.roster, self.version) = (content, roster, Some(version)),
-            PutOutcome::Conflict => return Ok(false),
-        }
+
+        let outcome = self.objects.put_if(PATH, Bytes::from(bytes), self.version.as_ref()).await?;
+        let PutOutcome::Done(version) = outcome else { return Ok(false) };
+
+        self.content = content;
+        self.roster = roster;
+        self.version = Some(version);
         Ok(true)
     }
 
@@ -130,7 +136,8 @@ mod tests {
     #[tokio::test]
     async fn roster_changes_by_compare_and_swap() {
         let objects = store_with(documented()).await;
-        let [mut ours, mut theirs] = ["tailwater", "other"].map(|id| RosterFile::new(objects.clone(), id.to_owned()));
+        let mut ours = RosterFile::new(objects.clone(), "tailwater".to_owned());
+        let mut theirs = RosterFile::new(objects, "other".to_owned());
         ours.read().await.unwrap();
         theirs.read().await.unwrap();
         let roster = ours.roster().clone();

@@ -53,6 +53,13 @@ pub(super) struct OwnLog {
     pub(super) replicator: Option<Weak<Replicator>>,
 }
 
+/// A log of a member that is given up.
+pub(crate) struct ForgottenLog {
+    pub(crate) log: LogId,
+    /// True if the log has ended thereby.
+    pub(crate) is_abandoned: bool,
+}
+
 /// Reason why a member was not given up.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ForgetError {
@@ -89,7 +96,8 @@ impl RosterSync {
     /// Starts the background task, which ends when the result is dropped.
     pub(super) fn start(
         roster: watch::Sender<Roster>,
-        (objects, cluster_id): (Objects, String),
+        objects: Objects,
+        cluster_id: String,
         directory: Arc<Directory>,
         membership: Arc<Membership>,
         own: Option<OwnLog>,
@@ -126,6 +134,7 @@ impl RosterSync {
             // The sender lives as long as the membership.
             drop(self.membership.members().wait_for(knows_all).await);
         };
+
         let _in_time = timeout(ENTER_TIMEOUT, entered).await;
     }
 
@@ -133,7 +142,8 @@ impl RosterSync {
     /// the replicas are closed, which removes them from the directory.
     pub(crate) fn note_orphaned_copy(&self) {
         let Some(own) = &self.own else { return };
-        let (me, own_log) = (self.membership.me().name, own.ingester.log_id().to_string());
+        let me = self.membership.me().name;
+        let own_log = own.ingester.log_id().to_string();
         let orphan = self.away_logs().into_iter().find(|away| away.log != own_log && away.running.contains(&me));
         *self.orphaned_copy.lock() = orphan.map(|away| away.log);
     }
@@ -156,6 +166,7 @@ impl RosterSync {
                 "this node leaves with lines that are not in blocks; keep its data folder, queries name it until they are"
             ),
         }
+
         let _in_time = timeout(LEAVE_TIMEOUT, self.sync_and_log()).await;
     }
 
@@ -178,25 +189,27 @@ impl RosterSync {
         self.directory.away_logs()
     }
 
-    /// Gives up a member that is away. Returns the logs that it had, each with true if it has ended
-    /// thereby.
-    pub(crate) async fn forget(&self, name: &str) -> Result<Vec<(LogId, bool)>, ForgetError> {
+    /// Gives up a member that is away. Returns the logs that it had.
+    pub(crate) async fn forget(&self, name: &str) -> Result<Vec<ForgottenLog>, ForgetError> {
         if self.is_read_only {
             return Err(ForgetError::ReadOnly);
         }
+
         let not_stored = |error| ForgetError::NotStored(name.to_owned(), error);
         let mut logs = BTreeSet::new();
         for _ in 0..MAX_ATTEMPTS {
             logs.extend(self.directory.forget(name));
             if logs.is_empty() {
                 let is_alive = self.membership.members().borrow().get(name).is_some_and(|member| member.alive);
-                return Err(if is_alive { ForgetError::Running } else { ForgetError::Unknown }(name.to_owned()));
+                let name = name.to_owned();
+                return Err(if is_alive { ForgetError::Running(name) } else { ForgetError::Unknown(name) });
             }
+
             self.sync().await.map_err(not_stored)?;
             let outcome = |log: &LogId| {
                 let entry = self.roster.borrow().get(*log).cloned()?;
                 let is_settled = entry.forgotten.contains(name) || entry.status != LogStatus::Open;
-                is_settled.then_some((*log, entry.status == LogStatus::Abandoned))
+                is_settled.then_some(ForgottenLog { log: *log, is_abandoned: entry.status == LogStatus::Abandoned })
             };
             if let Some(outcomes) = logs.iter().map(outcome).collect() {
                 tracing::warn!(member = name, "a member is given up; queries do not wait for its lines");
@@ -219,10 +232,12 @@ impl RosterSync {
                 }
                 return Err(error);
             }
+
             self.roster.send_if_modified(|roster| roster.merge(file.roster()));
             // The directory must list the logs of the roster before it counts as complete.
             self.directory.refresh();
             *self.unknown.lock() = None;
+
             self.update_own_entry().await;
             let roster = self.roster.borrow().clone();
             if self.is_read_only || roster == *file.roster() || file.write(roster).await? {
@@ -243,11 +258,17 @@ impl RosterSync {
     }
 
     async fn update_own_entry(&self) {
-        let Some(own) = self.own.as_ref().filter(|_| self.has_entered.load(Ordering::Relaxed)) else { return };
+        let Some(own) = &self.own else { return };
+        if !self.has_entered.load(Ordering::Relaxed) {
+            return;
+        }
+
         let state = own.ingester.state(StateRequest::default()).await;
         let has_backlog = !state.is_ok_and(|state| state.stored_through >= state.head);
         let replicas = own.replicator.as_ref().and_then(Weak::upgrade).map(|replicator| replicator.state().replicas);
-        let (log, me) = (own.ingester.log_id(), self.membership.me());
+
+        let log = own.ingester.log_id();
+        let me = self.membership.me();
         self.roster.send_if_modified(|roster| {
             let is_new = roster.register(log, &me);
             let edited = roster.edit(log, |entry| {
@@ -273,31 +294,38 @@ fn holders(
     let mut holders: BTreeSet<_> = replicas.iter().map(|replica| replica.node.clone()).collect();
     if has_backlog && !replicas.iter().any(|replica| replica.up_to_date) {
         holders.extend(previous.iter().cloned());
-        holders.extend(previous.is_empty().then(|| me.to_owned()));
+        if previous.is_empty() {
+            holders.insert(me.to_owned());
+        }
     }
     holders
 }
 
 async fn run(sync: Weak<RosterSync>) {
-    let Some((mut members, mut roster)) =
-        sync.upgrade().map(|sync| (sync.membership.members(), sync.roster.subscribe()))
-    else {
-        return;
-    };
-    let (mut busy_until, mut next_poll) = (Instant::now() + POLL_INTERVAL, Instant::now());
+    let Some(first) = sync.upgrade() else { return };
+    let mut members = first.membership.members();
+    let mut roster = first.roster.subscribe();
+    drop(first);
+
+    let mut busy_until = Instant::now() + POLL_INTERVAL;
+    let mut next_poll = Instant::now();
+
     while let Some(sync) = sync.upgrade() {
         if members.has_changed().unwrap_or(false) {
             members.mark_unchanged();
             busy_until = Instant::now() + POLL_INTERVAL;
         }
+
         sync.update_own_entry().await;
         sync.directory.end_flushed_orphans().await;
+
         let is_busy = Instant::now() < busy_until || !sync.directory.away_logs().is_empty();
         if is_busy || Instant::now() >= next_poll || roster.has_changed().unwrap_or(false) {
             roster.mark_unchanged();
             let is_done = sync.sync_and_log().await || (sync.own.is_none() && sync.unknown.lock().is_none());
             next_poll = Instant::now() + if is_done { POLL_INTERVAL } else { Duration::ZERO };
         }
+
         drop(sync);
         sleep(TICK).await;
     }

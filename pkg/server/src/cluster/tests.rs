@@ -55,7 +55,9 @@ impl TestCluster {
     fn set(&self, name: &str, change: impl Fn(&mut Member)) {
         self.members.send_modify(|members| {
             let mut all = Members::clone(members);
-            all.members.iter_mut().filter(|member| member.name == name).for_each(change);
+            for member in all.members.iter_mut().filter(|member| member.name == name) {
+                change(member);
+            }
             *members = Arc::new(all);
         });
     }
@@ -77,18 +79,21 @@ impl TestCluster {
             "target: {target}\ndata_dir: '{at}/{name}'\nstorage: {{url: '{at}/{of}/store'}}\nserver: {{http_listen_port: 0, grpc_listen_port: 0}}\n\
              memberlist: {{node_name: '{name}', bind_addr: [127.0.0.1], bind_port: 0}}\n{more}"
         );
+
         let config = Config::parse(&text, "test").unwrap().config;
         let world = self.clone();
         let join = Box::new(move |options: super::JoinOptions, host: Arc<dyn PeerService>| {
             Box::pin(async move { Ok(world.join(&options, host)) }) as BoxFuture<'static, _>
         });
         let server = Box::pin(Server::start_with(config, join)).await.unwrap();
+
         let addrs = server.addrs();
         let (stop, stopped) = oneshot::channel();
         let running = tokio::spawn(server.run_until(async move {
             let _stopped = stopped.await;
         }));
         let process = TestServer { addrs, stop: Some(stop), running };
+
         let begun = tokio::time::Instant::now();
         while process.get("/ready").await.0 != 200 {
             assert!(begun.elapsed() < TIMEOUT, "{:?}", process.get("/ready").await);
@@ -100,12 +105,14 @@ impl TestCluster {
     fn join(&self, options: &super::JoinOptions, host: Arc<dyn PeerService>) -> ClusterHandles {
         let member = options.member(1);
         assert_eq!(member.logs, host.logs());
+
         self.members.send_modify(|members| {
             let mut all = Members::clone(members);
             all.members.push(member);
             all.members.sort_by(|a, b| a.name.cmp(&b.name));
             *members = Arc::new(all);
         });
+
         self.hosts.lock().push((options.name.clone(), host));
         let nodes = self
             .hosts
@@ -113,9 +120,12 @@ impl TestCluster {
             .iter()
             .flat_map(|(_, host)| host.logs().into_iter().filter_map(|log| host.log(log)))
             .collect();
-        let (world, me) = (self.clone(), options.name.clone());
-        let (state_world, state_name) = (self.clone(), options.name.clone());
-        let (leave_world, leave_name) = (self.clone(), options.name.clone());
+        let world = self.clone();
+        let me = options.name.clone();
+        let state_world = self.clone();
+        let state_name = options.name.clone();
+        let leave_world = self.clone();
+        let leave_name = options.name.clone();
         ClusterHandles {
             members: self.members.subscribe(),
             nodes: StaticLogSet::new(nodes),

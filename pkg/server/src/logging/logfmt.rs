@@ -70,8 +70,10 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> FormatEvent<S, Self> for Logfmt {
         for span in context.event_scope().into_iter().flatten() {
             pairs.0.push_str(span.extensions().get::<FormattedFields<Self>>().map_or("", |fields| &fields.fields));
         }
+
         let metadata = event.metadata();
         write!(out, "ts={:.6} level={}", jiff::Timestamp::now(), metadata.level().as_str().to_ascii_lowercase())?;
+
         let mut keys = vec!["ts", "level", "module"];
         for (key, value) in pairs.0.lines().filter_map(|pair| pair.split_once('=')) {
             if !keys.contains(&key) {

@@ -36,6 +36,7 @@ pub fn init(config: &Config) {
     } else {
         lines.fmt_fields(Logfmt).event_format(Logfmt).boxed()
     };
+
     if tracing_subscriber::registry().with(level).with(lines).try_init().is_ok() {
         let _first = LEVEL.set(handle);
     }

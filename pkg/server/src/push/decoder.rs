@@ -78,7 +78,8 @@ impl PushDecoder {
             Some(([is_compressed @ (0 | 1), len @ ..], message))
                 if u32::from_be_bytes(*len) as usize == message.len() =>
             {
-                let coding = self.header(&HeaderName::from_static("grpc-encoding")).filter(|_| *is_compressed == 1);
+                let coding =
+                    if *is_compressed == 1 { self.header(&HeaderName::from_static("grpc-encoding")) } else { None };
                 Ok((coding.unwrap_or_default(), message))
             }
             _ => Err(Error::Malformed("the request is not one gRPC message".into())),
@@ -96,13 +97,16 @@ impl PushDecoder {
             self.labels.clear();
             return Ok(DecodedPush { push, report });
         }
+
         let push = with_labels(&push, &self.labels)?;
         Ok(DecodedPush { push, report })
     }
 
     fn decode_as_sent(&self, body: &[u8], options: &DecodeOptions) -> Result<DecodedPush, Error> {
         let DecodeOptions { caps, clock, otlp_index_attributes } = options;
-        let (content_type, (coding, body)) = (self.header(&CONTENT_TYPE), self.payload(body)?);
+        let content_type = self.header(&CONTENT_TYPE);
+        let (coding, body) = self.payload(body)?;
+
         let loki = |endpoint| push::decode_request(endpoint, content_type, Some(coding), body, caps);
         let otlp = |content_type| {
             otlp::decode_request(content_type, Some(coding), body, caps, clock.now(), otlp_index_attributes)
@@ -172,6 +176,7 @@ fn with_labels(push: &Push, fixed: &BTreeMap<String, String>) -> Result<Push, Er
         let set = fixed.iter().filter(|(_, value)| !value.is_empty());
         selector_text(kept.chain(set.map(|(name, value)| (name.as_str(), value.as_str())))).into_bytes()
     };
+
     let texts: Vec<_> = push.streams.iter().map(|stream| relabel(push.labels(stream))).collect();
     push::extract(push, texts.iter().zip(&push.streams).map(|(text, stream)| (text.as_slice(), push.entries(stream))))
 }

@@ -161,8 +161,10 @@ impl Distributor {
         body: RequestBody,
     ) -> Result<PushOutcome, ApiError> {
         self.wait_for_recovery().await;
-        let forwarder = self.forwarder.get().filter(|_| !decoder.is_forwarded());
+
+        let forwarder = if decoder.is_forwarded() { None } else { self.forwarder.get() };
         let (destination, outcome) = self.decode(tenant, decoder, body, forwarder.is_some()).await?;
+
         let stored = match (destination, forwarder) {
             (Destination::Nowhere, _) => Ok(()),
             (Destination::Local(receipt), _) => receipt.await.map(drop).map_err(ApiError::from),
@@ -204,12 +206,18 @@ impl Distributor {
         may_forward: bool,
     ) -> Result<(Destination, PushOutcome), ApiError> {
         let max_size = decoder.max_expanded_size(&body, &self.decode_options.caps);
-        let (distributor, tenant) = (Arc::clone(self), tenant.clone());
+        let distributor = Arc::clone(self);
+        let tenant = tenant.clone();
+
         let work = move || {
             let DecodedPush { push, report } = decoder.decode(&body, &distributor.decode_options)?;
             let is_whole = report.error().is_none();
             let outcome = PushOutcome { entries: push.entries.len() as u64, report, stored: Ok(()) };
-            let original_body = decoder.original_body(body).filter(|_| is_whole);
+            let mut original_body = decoder.original_body(body);
+            if !is_whole {
+                original_body = None;
+            }
+
             let destination = match distributor.accepting_ingester() {
                 _ if push.streams.is_empty() && (decoder.allows_empty() || !is_whole) => Destination::Nowhere,
                 Some(ingester) => Destination::Local(ingester.push(&tenant, push, original_body.as_deref())),
@@ -224,11 +232,13 @@ impl Distributor {
             };
             Ok((destination, outcome))
         };
+
         // While the disk delays appends, they must not block the threads that serve tails and
         // queries.
         if max_size <= MAX_INLINE_DECODE_BYTES && !self.ingester.as_ref().is_some_and(|ingester| ingester.is_busy()) {
             return work();
         }
+
         let permit = self.decode_budget.acquire(max_size, self.decode_timeout).await?;
         // The work completes and keeps its permit until then, even if the client disconnects.
         let span = tracing::Span::current();

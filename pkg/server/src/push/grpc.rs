@@ -54,16 +54,19 @@ fn router(receiver: &Arc<PushReceiver>, path: &'static str, format: PushFormat) 
 }
 
 async fn call(receiver: &PushReceiver, request: Request, path: &str, format: PushFormat) -> Response {
-    let (id, started_at) = (RequestId::from_headers(request.headers()), Instant::now());
+    let id = RequestId::from_headers(request.headers());
+    let started_at = Instant::now();
     let span = id.span("push", receiver.tenancy.tenant_for_log(request.headers()));
     id.attach_to(&span);
     let outcome = receiver.receive(request, format, &id).instrument(span).await;
+
     let result = match format {
         PushFormat::OtlpGrpc => {
             outcome.into_otlp(OtlpEncoding::Protobuf).map(|message| success(HeaderMap::new(), &message))
         }
         _ => outcome.into_loki().map(|headers| success(headers, &[])),
     };
+
     let status = result.as_ref().map_or_else(|error| error.status, |_| StatusCode::OK);
     receiver.metrics.request("POST", path, status.as_u16(), started_at.elapsed());
     let mut response = result.unwrap_or_else(|error| failure(&error));
@@ -77,6 +80,7 @@ async fn unknown_method(version: Version, uri: Uri) -> Response {
         log_misdirected(advice);
         return ApiError::bad_request(advice).with_newline().into_response();
     }
+
     let text = match uri.path() {
         OTLP => "OTLP is served on the port of --otlp-grpc-listen, usually 4317".to_owned(),
         PUSHER => "logproto.Pusher is served on the port of --grpc-listen, usually 9095".to_owned(),
@@ -96,6 +100,7 @@ pub(super) fn code(status: StatusCode) -> u8 {
     const UNIMPLEMENTED: u8 = 12;
     const UNAVAILABLE: u8 = 14;
     const UNAUTHENTICATED: u8 = 16;
+
     match status {
         StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY => INVALID_ARGUMENT,
         StatusCode::PAYLOAD_TOO_LARGE => RESOURCE_EXHAUSTED,

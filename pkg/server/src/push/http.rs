@@ -58,7 +58,9 @@ fn otlp_response(outcome: PushOutcome, encoding: OtlpEncoding) -> Response {
             let mut response =
                 response::ok(encoding.content_type(), encoding.status(grpc::code(error.status), &error.text));
             *response.status_mut() = error.status;
-            response.headers_mut().extend(error.retry_after.map(|seconds| (RETRY_AFTER, HeaderValue::from(seconds))));
+            if let Some(seconds) = error.retry_after {
+                response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(seconds));
+            }
             response
         }
     }

@@ -26,9 +26,11 @@ impl Loader {
     /// # Errors
     /// The server cannot store lines.
     pub async fn push(&self, body: &[u8]) -> Result<Option<String>, Error> {
-        let (distributor, mut attempts) = (&self.0.distributor, 1..MAX_ATTEMPTS);
+        let distributor = &self.0.distributor;
+        let mut attempts = 1..MAX_ATTEMPTS;
         let tenant = TenantId::parse("fake").map_err(|error| Error::Storage(error.to_string()))?;
         let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"))]);
+
         loop {
             let push = async {
                 let body = RequestBody::from_bytes(body.to_vec(), distributor.body_memory())?;

@@ -32,7 +32,7 @@ use crate::request_id::RequestId;
 use crate::sessions::Hub;
 use crate::tenancy::Tenancy;
 
-/// What every push needs, over HTTP and gRPC.
+/// The requirement of every push, over HTTP and gRPC.
 pub(crate) const NEED: Need = Need::Right(Right::Push);
 
 static REFUSED_PUSHES: LogLimiter = LogLimiter::new(Duration::from_secs(1));
@@ -44,7 +44,7 @@ const MAX_LOGGED_ERROR_BYTES: usize = 500;
 /// Response header about values that were changed in a push that succeeded.
 const WARNING_HEADER: &str = "x-tailwater-warning";
 
-/// What the credential and the headers of a push say besides its tenant.
+/// The sender of a push, as its credential and its headers describe it.
 struct Sender {
     /// Labels of all its streams. An empty value removes one.
     labels: LabelMap,
@@ -72,14 +72,16 @@ impl PushReceiver {
     pub(crate) fn new(
         config: &Config,
         distributor: Arc<Distributor>,
-        (access, sessions): (Option<Arc<Access>>, Arc<Hub>),
+        access: Option<Arc<Access>>,
+        sessions: Arc<Hub>,
         limits: Arc<dyn TenantLimits>,
         metrics: Metrics,
     ) -> Result<Self, ConfigError> {
         let tenancy = Tenancy::new(config);
         let tenancy =
             tenancy.map_err(|error| ConfigError { at: "no_auth_tenant".to_owned(), what: error.to_string() })?;
-        let (patterns, timeout) = (config.redaction_patterns.clone(), config.server.http_server_read_timeout);
+        let patterns = config.redaction_patterns.clone();
+        let timeout = config.server.http_server_read_timeout;
         Ok(Self { distributor, tenancy, access, sessions, limits, metrics, patterns, timeout })
     }
 
@@ -88,6 +90,7 @@ impl PushReceiver {
             Ok(admitted) => admitted,
             Err(error) => return error.into(),
         };
+
         let outcome = self.store(request, &tenant, format, sender).await.unwrap_or_else(PushOutcome::from);
         self.record(&tenant, &outcome, id);
         outcome
@@ -98,13 +101,15 @@ impl PushReceiver {
         let routed = request.extensions_mut().remove::<Caller>();
         let caller = routed.map_or_else(|| access::admit(self.access.as_deref(), NEED, request), Ok)?;
         let tenant = Tenancy::single(self.tenancy.claim(&caller, request.headers())?)?;
+
         let role = caller.credential().map(|caller| &caller.identity.role);
         let mut labels = role.map(|role| role.config().set_labels.clone()).unwrap_or_default();
         let agent = self.sessions.named_agent(&caller, &tenant, request.headers())?;
         // An agent's token must not give its lines the ID of another agent.
         if agent.is_some() || (caller.may(Right::Agent) && !caller.may(Right::Admin)) {
-            labels.insert(AGENT_LABEL.to_owned(), agent.as_ref().map(|(_, id)| id.clone()).unwrap_or_default());
+            labels.insert(AGENT_LABEL.to_owned(), agent.as_ref().map(|agent| agent.id.clone()).unwrap_or_default());
         }
+
         Ok((tenant, Sender { labels, agent }))
     }
 
@@ -118,13 +123,17 @@ impl PushReceiver {
         let (head, body) = request.into_parts();
         let distributor = &self.distributor;
         let body = body::collect(body, distributor.max_body_size(), self.timeout, distributor.body_memory()).await?;
+
         let agent = agent.map(|agent| (agent, xxhash_rust::xxh3::xxh3_64(&body)));
         if agent.as_ref().is_some_and(|(agent, hash)| self.sessions.is_last_push(agent, *hash)) {
             return Ok(PushOutcome { entries: 0, report: Default::default(), stored: Ok(()) });
         }
+
         let outcome =
             distributor.push(tenant, PushDecoder::new(format, head.headers).with_labels(labels), body).await?;
-        if let Some((agent, hash)) = agent.filter(|_| outcome.error().is_none()) {
+        if let Some((agent, hash)) = agent
+            && outcome.error().is_none()
+        {
             self.sessions.set_last_push(agent, hash);
         }
         Ok(outcome)
@@ -139,10 +148,16 @@ impl PushReceiver {
     /// Counts and logs what was changed or refused.
     fn record(&self, tenant: &TenantId, outcome: &PushOutcome, id: &RequestId) {
         let report = &outcome.report;
-        report.flaws().for_each(|(flaw, count)| self.metrics.invalid_values(flaw, count));
-        if let (lines @ 1.., Some(ingester)) = (report.count(Flaw::MalformedEntry), self.distributor.ingester()) {
-            ingester.count_malformed(tenant, lines);
+        for (flaw, count) in report.flaws() {
+            self.metrics.invalid_values(flaw, count);
         }
+        let malformed = report.count(Flaw::MalformedEntry);
+        if malformed > 0
+            && let Some(ingester) = self.distributor.ingester()
+        {
+            ingester.count_malformed(tenant, malformed);
+        }
+
         if let Some(ApiError { status, text, .. }) = outcome.error() {
             if let Some(suppressed) = REFUSED_PUSHES.allow() {
                 let text = self.redacted(tenant, &text);

@@ -38,7 +38,10 @@ impl PushOutcome {
 
     /// The headers of a successful response in Loki's protocols.
     pub(super) fn into_loki(self) -> Result<HeaderMap, ApiError> {
-        self.error().map_or(Ok(()), Err)?;
+        if let Some(error) = self.error() {
+            return Err(error);
+        }
+
         let mut headers = HeaderMap::new();
         if let Some(warning) = HeaderValue::try_from(self.report.summary()).ok().filter(|text| !text.is_empty()) {
             headers.insert(WARNING_HEADER, warning);
@@ -54,6 +57,7 @@ impl PushOutcome {
         if error.status == StatusCode::BAD_REQUEST && is_counted && error.refused_lines < self.entries {
             return Ok(encoding.response(error.refused_lines + self.report.count(Flaw::MalformedEntry), &error.text));
         }
+
         // Exporters drop the data on 500 and retry on 503.
         if error.status == StatusCode::INTERNAL_SERVER_ERROR {
             error.status = StatusCode::SERVICE_UNAVAILABLE;

@@ -46,6 +46,7 @@ impl<'a> Paging<'a> {
             "1" | "true" => {}
             text => paging.after = Some(paging.decode(text).ok_or_else(|| ApiError::bad_request(INVALID))?),
         }
+
         if !form.get("skip").is_empty() || !params.interval.is_zero() {
             return Err(ApiError::bad_request("cursor cannot be combined with skip or interval"));
         }
@@ -85,8 +86,10 @@ impl<'a> Paging<'a> {
     }
 
     fn encode(&self, cursor: Cursor) -> String {
-        let (timestamp, lines) = (cursor.timestamp.nanos().to_be_bytes(), (cursor.lines as u64).to_be_bytes());
+        let timestamp = cursor.timestamp.nanos().to_be_bytes();
+        let lines = (cursor.lines as u64).to_be_bytes();
         let fields = [&[VERSION][..], &timestamp, &lines].concat();
+
         let direction = [u8::from(self.direction == Direction::Backward)];
         let checksum = digest(&SHA256, &[&fields[..], &direction, self.query.as_bytes()].concat());
         URL_SAFE_NO_PAD.encode([&fields, &checksum.as_ref()[..CHECKSUM_BYTES]].concat())

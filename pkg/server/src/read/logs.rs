@@ -67,13 +67,16 @@ async fn logs(
     encoding: TailEncoding,
 ) -> Result<Vec<u8>, ApiError> {
     check_limits(context, &expr, params.limit)?;
+
     let mut stats = QueryStats { queued: context.queued, ..QueryStats::default() };
-    let (mut lines, mut warnings) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut warnings = Vec::new();
     let paging = Paging::parse(&context.form, params)?;
     let range = match &paging {
         Some(paging) => paging.remaining(params.start, params.end),
         None => Some((params.start, params.end)),
     };
+
     if let Some((start, end)) = range
         && let Some((start, end)) = allowed_range(context, start, end)?
     {
@@ -87,11 +90,13 @@ async fn logs(
             direction: params.direction,
             interval: params.interval,
         };
+
         let skip = match &paging {
             Some(paging) => paging.skip(start),
             None => skip(&context.form)?.unwrap_or(0),
         };
         let found = app.querier.select_logs_after(request, skip).await?;
+
         stats.bytes = found.scanned.bytes;
         stats.lines = found.scanned.lines;
         stats.column_lines = found.scanned.column_lines;
@@ -99,8 +104,10 @@ async fn logs(
         stats.batches = found.scanned.batches;
         stats.blocks = found.scanned.blocks;
         stats.logs = found.logs;
-        (lines, warnings) = (found.lines, found.warnings);
+        lines = found.lines;
+        warnings = found.warnings;
     }
+
     stats.returned = lines.len() as u64;
     stats.took = context.started_at.elapsed();
     let entries =
@@ -109,6 +116,7 @@ async fn logs(
     else {
         return Err(app.querier.refuse_large_lines().into());
     };
+
     if let Some(paging) = paging
         && lines.len() >= params.limit as usize
     {
@@ -136,6 +144,7 @@ pub(super) fn check_limits(context: &QueryContext, expr: &LogExpr, limit: u32) -
             format!("max entries limit per query exceeded, limit > max_entries_limit_per_query ({limit} > {most})");
         return Err(ApiError::bad_request(text));
     }
+
     let matchers = expr.selector.len();
     if matchers > limits.max_streams_matchers_per_query {
         let limit = limits.max_streams_matchers_per_query;
@@ -170,11 +179,12 @@ pub(super) async fn check_bytes(
     if limit == 0 {
         return Ok(());
     }
+
     let request = MetaRequest { views: context.views.clone(), selectors, start, end };
     let held = app.querier.stats(&request).await?.value.bytes;
     if held <= limit {
         return Ok(());
     }
-    let (bytes, limit) = (bytes::format_humanize(held), bytes::format_humanize(limit));
-    Err(Error::TooManyBytes { bytes, limit }.into())
+
+    Err(Error::TooManyBytes { bytes: bytes::format_humanize(held), limit: bytes::format_humanize(limit) }.into())
 }

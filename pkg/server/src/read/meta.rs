@@ -59,9 +59,11 @@ async fn labels(app: &App, context: &QueryContext, name: Option<&str>) -> Result
         "" => Vec::new(),
         query => vec![run_blocking(|| parse_selector(query))?],
     };
+
     let Some((start, end)) = coarse_range(context, start, end)? else { return Ok(response::labels::<&str>(&[], &[])) };
     let request = MetaRequest { views: context.views.clone(), selectors, start, end };
     let mut found = app.querier.labels(&request, name).await?;
+
     if name == Some(TENANT_LABEL)
         && app.config.querier.multi_tenant_queries_enabled
         && found.value.is_empty()
@@ -105,6 +107,7 @@ fn matches(context: &QueryContext) -> Result<Vec<Vec<Matcher>>, ApiError> {
     {
         return Ok(Vec::new());
     }
+
     all.into_iter()
         .map(|text| {
             let selector = run_blocking(|| parse_match(text))?;
@@ -135,14 +138,17 @@ async fn stats(app: &App, context: &QueryContext) -> Result<Partial<Stats>, ApiE
     let selector = run_blocking(|| parse_selector(context.form.get("query")))?;
     let Some((start, end)) = allowed_range(context, start, end)? else { return Ok(Partial::default()) };
     let request = MetaRequest { views: context.views.clone(), selectors: vec![selector], start, end };
+
     if context.views.restriction().is_none_or(|restriction| !restriction.is_opaque() || restriction.has_fast_volumes())
     {
         return Ok(app.querier.stats(&request).await?);
     }
+
     let key = (context.views.clone(), Digest::of(context.form.get("query").as_bytes()), start, end);
     if let Some((_, stats)) = app.recent_stats.0.lock().get(&key).filter(|(at, _)| at.elapsed() < STATS_LIFETIME) {
         return Ok(Partial::complete(*stats));
     }
+
     let found = app.querier.stats(&request).await?;
     if found.warnings.is_empty() {
         app.recent_stats.0.lock().insert(key, (Instant::now(), found.value));

@@ -46,6 +46,7 @@ pub(super) async fn range(
     let Some(found) = run(app, context, expr, (*start, *end), steps).await? else {
         return Ok(response::matrix(&[], &[], &stats(context, None, 0)));
     };
+
     let Evaluated::Series(series) = &found.value else { return Ok(Vec::new()) };
     let series: Vec<(Labels, Vec<Sample>)> = merge_equal_series(series)
         .map(|(labels, points)| {
@@ -76,6 +77,7 @@ async fn run(
         let longest = leaves(&expr).iter().map(|leaf| leaf.aggregation.range).max().unwrap_or_default();
         check_bytes(app, context, selectors, allowed.saturating_sub(longest), end).await?;
     }
+
     let request =
         MetricRequest { views: context.views.clone(), expr, steps, max_series: context.limits.max_query_series };
     Ok(Some(app.querier.evaluate(&request).await?))

@@ -96,6 +96,7 @@ where
     if context.headers.get(ACCEPT).is_some_and(|accept| accept.as_bytes() == PARQUET) {
         return ApiError::bad_request(NO_PARQUET).into_response();
     }
+
     let tenants = context.views.tenants().clone();
     let skip = logs::skip(&context.form).ok().flatten().map(|skip| [(SKIP_HEADER, skip)]);
     match run_limited(&app, context, &handler).await {
@@ -124,7 +125,9 @@ where
     F: Future<Output = Result<T, ApiError>>,
 {
     let began = Instant::now();
-    let (width, queue) = (context.limits.max_query_parallelism, app.config.frontend.max_outstanding_per_tenant);
+    let width = context.limits.max_query_parallelism;
+    let queue = app.config.frontend.max_outstanding_per_tenant;
+
     let waiting = app.metrics.query_waits();
     let permit = app.query_queue.acquire(context.views.tenants(), width, queue).await;
     drop(waiting);
@@ -132,6 +135,7 @@ where
         app.metrics.queries_refused.inc();
         ApiError::new(StatusCode::TOO_MANY_REQUESTS, TOO_MANY_QUERIES)
     })?;
+
     context.queued = began.elapsed();
     handler(Arc::clone(app), context).await
 }
@@ -143,16 +147,18 @@ async fn parse_request(app: &App, caller: &Caller, request: Request) -> Result<Q
     let form = parse_form(app, &head, body).await?;
     let tenants = app.tenancy.query_tenants(claim)?;
     let limits = Limits::strictest(tenants.as_slice().iter().map(|tenant| app.limits.limits(tenant)));
+
     if let Some(audit) = app.audit_of_reads() {
         let query =
             ["query", "match", "match[]"].into_iter().flat_map(|name| form.all(name)).collect::<Vec<_>>().join(" ");
-        let (route, query) = (Audit::typed(head.uri.path()), Audit::typed(&query));
-        audit.record(
-            "query",
-            caller.credential(),
-            &[("tenant", tenants.to_string().into()), ("route", route), ("query", query)],
-        )?;
+        let fields = [
+            ("tenant", tenants.to_string().into()),
+            ("route", Audit::typed(head.uri.path())),
+            ("query", Audit::typed(&query)),
+        ];
+        audit.record("query", caller.credential(), &fields)?;
     }
+
     Ok(QueryContext {
         views: caller.views(tenants),
         form,
@@ -175,6 +181,7 @@ pub(crate) async fn parse_form(
     let content_type = head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let media_type = content_type.split(';').next().unwrap_or_default().trim();
     let query = query_string(&head.uri, &head.headers);
+
     if head.method == Method::POST && media_type.eq_ignore_ascii_case("application/x-www-form-urlencoded") {
         let cap = app.config.frontend.max_body_size;
         let body =

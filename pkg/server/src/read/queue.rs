@@ -51,6 +51,7 @@ impl QueryQueue {
         if max_running == 0 {
             return Ok(None);
         }
+
         let mut permit = self.join(tenants, max_running, max_waiting)?;
         let running = Arc::clone(&permit.queue.running);
         // The semaphore is never closed.
@@ -74,12 +75,14 @@ impl QueryQueue {
             // The configured limit has changed. Queries that run already stay in the old queue.
             *queue = new_queue();
         }
+
         // The map itself holds one reference.
         let present = Arc::strong_count(queue) - 1;
         if max_waiting > 0 && present >= max_running.saturating_add(max_waiting) {
             return Err(QueueFull);
         }
-        let (queues, queue) = (Arc::clone(self), Arc::clone(queue));
+        let queues = Arc::clone(self);
+        let queue = Arc::clone(queue);
         Ok(QueryPermit { queues, tenants: tenants.clone(), queue, running: None })
     }
 }
@@ -111,7 +114,8 @@ mod tests {
         let a = tenants("a");
         let first = queues.acquire(&a, 1, 1).await.unwrap().unwrap();
         let waiting = tokio::spawn({
-            let (queues, a) = (Arc::clone(&queues), a.clone());
+            let queues = Arc::clone(&queues);
+            let a = a.clone();
             async move { queues.acquire(&a, 1, 1).await.map(|permit| permit.is_some()) }
         });
         while Arc::strong_count(&first.queue) < 3 {

@@ -20,6 +20,7 @@ pub(super) async fn add(app: &App, tenants: &TenantIds, body: &mut Vec<u8>) {
     if is_in_log(app, Some(tenant)) || !is_empty(body) {
         return;
     }
+
     let (other, warning) = if tenant == default {
         (None, "lines of other tenants exist, and this request names none: name one with the header X-Scope-OrgID")
     } else {
@@ -28,6 +29,7 @@ pub(super) async fn add(app: &App, tenants: &TenantIds, body: &mut Vec<u8>) {
             "lines of other tenants exist: those that were pushed without the header X-Scope-OrgID are read without it",
         )
     };
+
     let applies =
         async { !is_in_blocks(app, Some(tenant)).await && (is_in_log(app, other) || is_in_blocks(app, other).await) };
     if tokio::time::timeout(STORE_TIMEOUT, applies).await == Ok(true) {

@@ -40,9 +40,11 @@ async fn volumes(app: &App, context: &QueryContext, in_steps: bool) -> Result<Pa
     if !context.limits.volume_enabled {
         return Err(ApiError::new(StatusCode::NOT_FOUND, "not found"));
     }
+
     let params = VolumeParams::parse(&context.form, context.now, in_steps).map_err(ApiError::bad_request)?;
     let selector = run_blocking(|| parse_match(context.form.get("query")))?;
     let Some((start, end)) = allowed_range(context, params.start, params.end)? else { return Ok(Partial::default()) };
+
     let request = VolumeRequest {
         meta: MetaRequest { views: context.views.clone(), selectors: vec![selector], start, end },
         step: params.step,

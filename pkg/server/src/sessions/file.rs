@@ -53,13 +53,17 @@ impl RecordFile {
             }
             read => read.unwrap_or_default(),
         };
-        let (header, records) = text.split_at(text.iter().position(|byte| *byte == b'\n').unwrap_or(text.len()));
+
+        let header_end = text.iter().position(|byte| *byte == b'\n').unwrap_or(text.len());
+        let (header, records) = text.split_at(header_end);
         let header: serde_json::Value = serde_json::from_slice(header).unwrap_or_default();
         if let Some(version) = header["tailwater_sessions"].as_u64().filter(|version| *version > VERSION) {
             tracing::warn!(version, "a newer version wrote {NAME} in data_dir; it stays, and sessions are not saved");
             return None;
         }
-        if let lines @ 1.. = table.merge(records, now) {
+
+        let lines = table.merge(records, now);
+        if lines > 0 {
             tracing::warn!(lines, "lines of {NAME} in data_dir are damaged; their sessions and agents may be older");
         }
         Some(Self { path, file: None, cursor: table.last_change(), rewritten_bytes: 0, appended_bytes: 0 })
@@ -70,34 +74,63 @@ impl RecordFile {
         if hub.read(Table::last_change) == self.cursor {
             return Ok(());
         }
+
+        // After a failure the file stays closed, so that the next save rewrites it.
         let has_room = self.appended_bytes < self.rewritten_bytes.max(MIN_GROWTH_BYTES);
-        if let Some(mut file) = self.file.take().filter(|_| has_room) {
-            let (bytes, cursor) = write_changes(hub, &mut file, self.cursor)?;
-            (self.file, self.cursor, self.appended_bytes) = (Some(file), cursor, self.appended_bytes + bytes);
-            return Ok(());
+        match self.file.take() {
+            Some(file) if has_room => self.append(hub, file),
+            _ => self.rewrite(hub),
         }
+    }
+
+    fn append(&mut self, hub: &Hub, mut file: File) -> io::Result<()> {
+        let written = write_changes(hub, &mut file, self.cursor)?;
+
+        self.file = Some(file);
+        self.cursor = written.cursor;
+        self.appended_bytes += written.bytes;
+        Ok(())
+    }
+
+    fn rewrite(&mut self, hub: &Hub) -> io::Result<()> {
+        if let Some(folder) = self.path.parent() {
+            fs::create_dir_all(folder)?;
+        }
+
         let temporary = self.path.with_added_extension("tmp");
-        self.path.parent().map_or(Ok(()), fs::create_dir_all)?;
         let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
         writeln!(file, r#"{{"tailwater_sessions":{VERSION}}}"#)?;
-        let (bytes, cursor) = write_changes(hub, &mut file, 0)?;
+        let written = write_changes(hub, &mut file, 0)?;
         file.sync_data()?;
         fs::rename(&temporary, &self.path)?;
-        (self.file, self.cursor, self.rewritten_bytes, self.appended_bytes) = (Some(file), cursor, bytes, 0);
+
+        self.file = Some(file);
+        self.cursor = written.cursor;
+        self.rewritten_bytes = written.bytes;
+        self.appended_bytes = 0;
         Ok(())
     }
 }
 
-/// Returns the number of bytes, and the next cursor.
-fn write_changes(hub: &Hub, file: &mut File, mut cursor: u64) -> io::Result<(usize, u64)> {
-    let (mut bytes, mut is_complete) = (0, false);
+struct Written {
+    bytes: usize,
+    /// The last change that the file has.
+    cursor: u64,
+}
+
+fn write_changes(hub: &Hub, file: &mut File, mut cursor: u64) -> io::Result<Written> {
+    let mut bytes = 0;
     // A record that changes meanwhile moves to the end, so the pages must reach the end.
-    while !is_complete {
+    loop {
         let (page, next) = hub.read(|table| table.changes_after(cursor, u64::MAX, PAGE_BYTES));
         file.write_all(&page)?;
-        (bytes, cursor, is_complete) = (bytes + page.len(), next, page.len() < PAGE_BYTES);
+        bytes += page.len();
+        cursor = next;
+
+        if page.len() < PAGE_BYTES {
+            return Ok(Written { bytes, cursor });
+        }
     }
-    Ok((bytes, cursor))
 }
 
 /// Writes the changes. Returns the last one that the file has, or `None` after a failure.
@@ -107,8 +140,14 @@ pub(super) async fn save(hub: &Arc<Hub>) -> Option<u64> {
         let mut file = shared.file.as_ref()?.lock();
         Some(file.save(&shared).map(|()| file.cursor))
     });
-    let saved = saving.await.ok()??;
-    saved.map_err(|error| report(hub, &error)).ok()
+
+    match saving.await.ok()?? {
+        Ok(cursor) => Some(cursor),
+        Err(error) => {
+            report(hub, &error);
+            None
+        }
+    }
 }
 
 fn report(hub: &Hub, error: &io::Error) {
@@ -125,5 +164,73 @@ pub(super) async fn save_continuously(hub: &Arc<Hub>) {
         let saved = save(hub).await;
         cursor = saved.unwrap_or(cursor);
         tokio::time::sleep(if saved.is_some() { PAUSE } else { FAILURE_PAUSE }).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sessions::Urgency;
+    use crate::sessions::testing::{Setup, session};
+
+    fn path(setup: &Setup) -> PathBuf {
+        setup.config.data_dir.join(NAME)
+    }
+
+    async fn view_and_save(setup: &Setup, lines: u64) -> Option<u64> {
+        setup.hub.update(Urgency::Soon, "s", |session, _| session.viewed.lines = lines);
+        save(&setup.hub).await
+    }
+
+    #[tokio::test]
+    async fn torn_line_leaves_its_record_older() {
+        let mut setup = Setup::with_session();
+        view_and_save(&setup, 1).await.unwrap();
+        view_and_save(&setup, 2).await.unwrap();
+        let text = fs::read_to_string(path(&setup)).unwrap();
+        assert_eq!(text.lines().count(), 3, "a header, the record, and its change");
+
+        setup.restart();
+        assert_eq!(setup.session().viewed.lines, 2);
+
+        fs::write(path(&setup), &text[..text.len() - 10]).unwrap();
+        setup.restart();
+        assert_eq!(setup.session().viewed.lines, 1);
+    }
+
+    #[tokio::test]
+    async fn grown_file_is_rewritten() {
+        let setup = Setup::with_session();
+        setup.hub.update(Urgency::Now, "s", |session, _| session.secret = "x".repeat(MIN_GROWTH_BYTES / 2));
+
+        for (viewed, file_lines) in [(1, 2), (2, 3), (3, 4), (4, 2)] {
+            view_and_save(&setup, viewed).await.unwrap();
+            assert_eq!(fs::read_to_string(path(&setup)).unwrap().lines().count(), file_lines);
+        }
+    }
+
+    #[tokio::test]
+    async fn file_of_a_newer_version_stays() {
+        let mut setup = Setup::new();
+        let newer = "{\"tailwater_sessions\":2}\n";
+        fs::write(path(&setup), newer).unwrap();
+        setup.restart();
+
+        setup.insert(session("s"));
+        assert_eq!(save(&setup.hub).await, None);
+        assert_eq!(fs::read_to_string(path(&setup)).unwrap(), newer);
+    }
+
+    #[tokio::test]
+    async fn failed_save_is_counted_and_repeated() {
+        let mut setup = Setup::with_session();
+        fs::create_dir(path(&setup)).unwrap();
+        assert_eq!(view_and_save(&setup, 1).await, None);
+        assert_eq!(setup.hub.metrics.save_failures.get(), 1);
+
+        fs::remove_dir(path(&setup)).unwrap();
+        save(&setup.hub).await.unwrap();
+        setup.restart();
+        assert_eq!(setup.session().viewed.lines, 1);
     }
 }

@@ -1,10 +1,10 @@
 //! Streaming sessions and agents (docs/sessions.md).
 //!
 //! ```text
-//! api ───────┐                  ┌─▶ viewer: a tail, as messages
-//! agents ────┼─▶ Hub: Table ────┼─▶ agents: orders for the connected ones
-//! upkeep ────┘        ▲         └─▶ sync: other members, and the file
-//!                     └─ records of other members
+//! api ─────────┐                  ┌─▶ viewer: a tail, as messages
+//! agents ──────┼─▶ Hub: Table ────┼─▶ agents: orders for the connected ones
+//! maintenance ─┘        ▲         └─▶ sync: other members, and the file
+//!                       └─ records of other members
 //! ```
 //!
 //! Invariants:
@@ -15,9 +15,9 @@
 pub(crate) mod agents;
 pub(crate) mod api;
 mod file;
+mod maintenance;
 mod request;
 mod sync;
-mod maintenance;
 pub(crate) mod viewer;
 
 use std::collections::HashMap;
@@ -43,7 +43,7 @@ const ALONE: &str = "local";
 /// Most agents whose last push is remembered.
 const MAX_LAST_PUSHES: usize = 20_000;
 
-/// When others learn of a change.
+/// The time at which others learn of a change.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Urgency {
     /// Sockets, other members and the file, at once.
@@ -54,7 +54,7 @@ enum Urgency {
 
 /// The connection of an agent to this process.
 struct Link {
-    connected_at: i64,
+    connected_at: Timestamp,
     wake: Arc<Notify>,
 }
 
@@ -65,6 +65,21 @@ struct State {
     links: HashMap<AgentKey, Link>,
     /// The `reconnect_seconds` that all connected agents have at least.
     reconnect_seconds: u64,
+}
+
+impl State {
+    /// Makes the connection of an agent look at the table, if this process has it.
+    fn wake_agent(&self, key: &AgentKey) {
+        if let Some(link) = self.links.get(key) {
+            link.wake.notify_one();
+        }
+    }
+
+    fn wake_agents(&self) {
+        for link in self.links.values() {
+            link.wake.notify_one();
+        }
+    }
 }
 
 /// The sessions and agents of this process.
@@ -92,6 +107,7 @@ impl Hub {
         let mut table = Table::new(config.sessions.idle_timeout);
         let file = config.ingester.wal.enabled.then(|| RecordFile::load(&config.data_dir, &mut table, clock.now()));
         table.take_touched();
+
         Arc::new(Self {
             state: Mutex::new(State {
                 last_urgent: table.last_change(),
@@ -115,10 +131,12 @@ impl Hub {
     /// Closes what the previous process has left open. Returns the work of keeping records current,
     /// shared and saved, which never ends.
     pub(crate) fn start(app: &Arc<App>) -> impl Future<Output = ()> + use<> {
-        let (app, hub) = (Arc::clone(app), Arc::clone(&app.sessions));
+        let app = Arc::clone(app);
+        let hub = Arc::clone(&app.sessions);
         if let Some(cluster) = &app.cluster {
             hub.membership.get_or_init(|| (cluster.local.name.clone(), cluster.members.clone()));
         }
+
         hub.change(Urgency::Now, |table| maintenance::close_previous(table, hub.member(), hub.clock.now()));
         async move {
             let shared = async {
@@ -126,7 +144,7 @@ impl Hub {
                     sync::run(&hub, cluster.members.clone(), &cluster.send_records).await;
                 }
             };
-            tokio::join!(maintenance::run(&app), shared, file::save_continuously(&hub));
+            tokio::join!(maintenance::run(&hub, app.access.as_deref()), shared, file::save_continuously(&hub));
         }
     }
 
@@ -160,15 +178,20 @@ impl Hub {
         let mut state = self.state.lock();
         let before = state.table.last_change();
         let result = change(&mut state);
-        let (touched, has_changed) = (state.table.take_touched(), state.table.last_change() > before);
-        if has_changed && urgency == Urgency::Now {
-            touched.iter().filter_map(|key| state.links.get(key)).for_each(|link| link.wake.notify_one());
+
+        let touched = state.table.take_touched();
+        if state.table.last_change() == before {
+            return result;
+        }
+
+        if urgency == Urgency::Now {
+            for key in &touched {
+                state.wake_agent(key);
+            }
             state.last_urgent = state.table.last_change();
             self.urgent.send_replace(());
         }
-        if has_changed {
-            self.changed.send_replace(());
-        }
+        self.changed.send_replace(());
         result
     }
 
@@ -186,7 +209,7 @@ impl Hub {
                 match links.get(&key) {
                     Some(link) => link.wake.notify_one(),
                     // Others remember connections of the previous process.
-                    None if table.agent(&key.0, &key.1).is_some_and(is_here) => {
+                    None if table.agent(&key.tenant, &key.id).is_some_and(is_here) => {
                         table.update_agent(&key, |agent| agent.is_connected = false);
                     }
                     None => {}
@@ -203,10 +226,12 @@ impl Hub {
 
     /// Waits for the next change that others must get: an urgent one, or a second after another.
     async fn next_outgoing(&self, cursor: u64) {
-        let (mut urgent, mut changed) = (self.urgent.subscribe(), self.changed.subscribe());
+        let mut urgent = self.urgent.subscribe();
+        let mut changed = self.changed.subscribe();
         if self.last_urgent() > cursor {
             return;
         }
+
         let delayed = async {
             if self.read(Table::last_change) <= cursor {
                 let _never_closed = changed.changed().await;
@@ -221,7 +246,7 @@ impl Hub {
 
     /// Wakes the connections of all agents, so that they see the shutdown.
     pub(crate) fn wake_agents(&self) {
-        self.state.lock().links.values().for_each(|link| link.wake.notify_one());
+        self.state.lock().wake_agents();
     }
 
     /// Writes the last changes to the file.
@@ -229,3 +254,6 @@ impl Hub {
         file::save(self).await;
     }
 }
+
+#[cfg(test)]
+mod testing;

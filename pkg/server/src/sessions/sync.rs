@@ -35,27 +35,49 @@ const WAIT_FOR_ONE: Duration = Duration::from_millis(800);
 /// Sends records to the member at an address.
 pub(crate) type SendRecords = Box<dyn Fn(SocketAddr, Bytes) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
+/// Another member that is alive.
+#[derive(PartialEq, Eq)]
+struct Peer {
+    name: String,
+    /// Differs after a restart.
+    generation: u64,
+    address: SocketAddr,
+}
+
+fn peers_of(hub: &Hub, members: &Members) -> Vec<Peer> {
+    let others = members.members.iter().filter(|member| member.alive && member.name != hub.member());
+    others
+        .map(|member| Peer { name: member.name.clone(), generation: member.generation, address: member.grpc })
+        .collect()
+}
+
 /// Never returns while there is gossip.
 pub(super) async fn run(hub: &Hub, mut members: watch::Receiver<Arc<Members>>, send: &SendRecords) {
-    let others = |members: &Members| {
-        let alive = members.members.iter().filter(|member| member.alive && member.name != hub.member());
-        alive.map(|member| (member.name.clone(), member.generation, member.grpc)).collect::<Vec<_>>()
-    };
     loop {
-        let peers = others(&members.borrow_and_update());
-        hub.acknowledged.send_replace(peers.iter().map(|(name, ..)| (name.clone(), 0)).collect());
-        let sending = join_all(peers.iter().map(|(name, _, address)| keep_current(hub, name, *address, send)));
+        let peers = peers_of(hub, &members.borrow_and_update());
+        hub.acknowledged.send_replace(peers.iter().map(|peer| (peer.name.clone(), 0)).collect());
+
+        let sending = join_all(peers.iter().map(|peer| keep_current(hub, &peer.name, peer.address, send)));
+        let peers_changed = async { members.wait_for(|members| peers_of(hub, members) != peers).await.is_ok() };
         tokio::select! {
             _ = sending, if !peers.is_empty() => {}
-            is_over = async { members.wait_for(|members| others(members) != peers).await.is_err() } => if is_over { return },
+            has_gossip = peers_changed => {
+                if !has_gossip {
+                    return;
+                }
+            }
         }
     }
 }
 
 async fn keep_current(hub: &Hub, name: &str, address: SocketAddr, send: &SendRecords) {
-    let (mut cursor, known_before, mut backoff) = (0, hub.read(Table::last_change), BACKOFF);
+    let known_before = hub.read(Table::last_change);
+    let mut cursor = 0;
+    let mut backoff = BACKOFF;
+
     loop {
         hub.next_outgoing(cursor).await;
+
         let (records, next) = hub.read(|table| table.changes_after(cursor, known_before, MAX_CALL_BYTES));
         if !records.is_empty() {
             let sent = timeout(CALL_TIMEOUT, send(address, records.into())).await;
@@ -66,17 +88,118 @@ async fn keep_current(hub: &Hub, name: &str, address: SocketAddr, send: &SendRec
                 continue;
             }
         }
-        (cursor, backoff) = (next, BACKOFF);
-        hub.acknowledged.send_modify(|all| _ = all.insert(name.to_owned(), cursor));
+
+        cursor = next;
+        backoff = BACKOFF;
+        hub.acknowledged.send_modify(|all| {
+            all.insert(name.to_owned(), cursor);
+        });
         sleep(PAUSE).await;
     }
 }
 
 /// Waits until the other members have the changes so far, for a second at most.
 pub(super) async fn replicated(hub: &Hub) {
-    let (change, mut acknowledged) = (hub.last_urgent(), hub.acknowledged.subscribe());
+    let change = hub.last_urgent();
+    let mut acknowledged = hub.acknowledged.subscribe();
     let count = |all: &HashMap<String, u64>| all.values().filter(|cursor| **cursor >= change).count();
+
     if timeout(WAIT_FOR_ALL, acknowledged.wait_for(|all| count(all) == all.len())).await.is_err() {
         let _in_time = timeout(WAIT_FOR_ONE, acknowledged.wait_for(|all| count(all) > 0)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use futures_util::FutureExt as _;
+    use tailwater_sessions::AgentKey;
+    use tailwater_sessions::protocol::Hello;
+
+    use super::*;
+    use crate::sessions::Urgency;
+    use crate::sessions::testing::{Setup, at, members, session};
+
+    /// Merges records into a hub, after refusing some calls.
+    fn deliver_to(receiver: &Setup, failures: u32) -> SendRecords {
+        let hub = Arc::clone(&receiver.hub);
+        let calls = AtomicU32::new(0);
+        Box::new(move |_, records| {
+            if calls.fetch_add(1, Ordering::Relaxed) < failures {
+                return std::future::ready(Err("refused".to_owned())).boxed();
+            }
+            hub.merge(&records);
+            std::future::ready(Ok(())).boxed()
+        })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn records_are_sent_again_after_failures() {
+        let sender = Setup::with_session();
+        let receiver = Setup::new();
+        let gossip = sender.join("a", &["a", "b"]);
+        let send = deliver_to(&receiver, 3);
+
+        timeout(Duration::from_secs(60), run(&sender.hub, gossip.subscribe(), &send)).await.unwrap_err();
+        assert_eq!(receiver.session(), session("s"));
+        assert_eq!(sender.hub.metrics.sync_failures.get(), 3);
+        assert_eq!(sender.hub.acknowledged.borrow()["b"], sender.hub.last_urgent());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn new_member_gets_earlier_records() {
+        let sender = Setup::with_session();
+        let receiver = Setup::new();
+        let gossip = sender.join("a", &["a"]);
+        let send = deliver_to(&receiver, 0);
+
+        let mut running = Box::pin(run(&sender.hub, gossip.subscribe(), &send));
+        timeout(Duration::from_secs(5), &mut running).await.unwrap_err();
+        assert_eq!(receiver.hub.read(Table::last_change), 0);
+
+        gossip.send_replace(members(&["a", "b"]));
+        timeout(Duration::from_secs(5), &mut running).await.unwrap_err();
+        assert_eq!(receiver.session(), session("s"));
+
+        drop(gossip);
+        running.await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn request_waits_for_members_only_for_a_while() {
+        let setup = Setup::with_session();
+        let last = setup.hub.last_urgent();
+
+        for (of_b, of_c, wait) in
+            [(last, last, Duration::ZERO), (last, 0, WAIT_FOR_ALL), (0, 0, WAIT_FOR_ALL + WAIT_FOR_ONE)]
+        {
+            setup.hub.acknowledged.send_replace([("b".to_owned(), of_b), ("c".to_owned(), of_c)].into());
+            let start = tokio::time::Instant::now();
+            replicated(&setup.hub).await;
+            assert_eq!(start.elapsed(), wait);
+        }
+    }
+
+    #[test]
+    fn merged_connections_of_the_previous_process_are_closed() {
+        let other = Setup::new();
+        other.hub.change(Urgency::Now, |table| {
+            for member in ["a", "b"] {
+                table.update_agent(&AgentKey::new("t", member), |agent| {
+                    agent.connect(&Hello::default(), member, 0, at(0))
+                });
+            }
+        });
+        let (records, _) = other.hub.read(|table| table.changes_after(0, u64::MAX, usize::MAX));
+
+        let setup = Setup::new();
+        let _gossip = setup.join("a", &["a", "b"]);
+        setup.hub.merge(&[&records[..], b"torn"].concat());
+
+        let is_connected = |id| setup.hub.read(|table| table.agent("t", id).unwrap().is_connected);
+        assert!(!is_connected("a"));
+        assert!(is_connected("b"));
+        assert_eq!(setup.hub.metrics.sync_failures.get(), 1);
     }
 }

@@ -89,6 +89,7 @@ impl Bookmarks {
     pub(crate) fn load(config: &Config, clock: Arc<dyn Clock>, count: Gauge) -> Arc<Self> {
         let file = config.ingester.wal.enabled.then(|| config.data_dir.join(FILE_NAME));
         let bytes = file.as_ref().and_then(|file| std::fs::read(file).ok()).unwrap_or_default();
+
         let version =
             serde_json::from_slice::<serde_json::Value>(&bytes).ok().and_then(|json| json["version"].as_u64());
         let is_newer = version > Some(VERSION.into());
@@ -98,7 +99,9 @@ impl Bookmarks {
                 "a newer version wrote {FILE_NAME} in data_dir; it stays, and Grafana's tails start anew after a restart"
             );
         }
-        let (file, saved) = (file.filter(|_| !is_newer), serde_json::from_slice::<BookmarkFile>(&bytes).ok());
+
+        let file = if is_newer { None } else { file };
+        let saved = serde_json::from_slice::<BookmarkFile>(&bytes).ok();
         let ended = saved.filter(|saved| saved.version == VERSION).map(|saved| saved.bookmarks).unwrap_or_default();
         let table = Mutex::new(BookmarkTable { ended, ..BookmarkTable::default() });
         Arc::new(Self { file: file.map(Mutex::new), table, changed: Notify::new(), clock, count })
@@ -112,8 +115,10 @@ impl Bookmarks {
             let Some((index, _)) = own.min_by_key(|(_, saved)| !can_resume(saved)) else {
                 return PreviousTail::Unknown;
             };
-            let saved = Some(table.ended.remove(index)).filter(can_resume);
-            saved.and_then(|saved| saved.token).map_or(PreviousTail::Interrupted, PreviousTail::At)
+
+            let saved = table.ended.remove(index);
+            let token = if can_resume(&saved) { saved.token } else { None };
+            token.map_or(PreviousTail::Interrupted, PreviousTail::At)
         })
     }
 
@@ -134,6 +139,7 @@ impl Bookmarks {
         let expired = table.ended.iter().take_while(|saved| self.age(saved) > RETENTION).count();
         let excess = table.ended.len().saturating_sub(MAX_ENDED);
         table.ended.drain(..expired.max(excess));
+
         let result = change(&mut table);
         self.count.set((table.open.len() + table.ended.len()) as i64);
         self.changed.notify_one();
@@ -166,15 +172,20 @@ impl Bookmarks {
         // The lock keeps an older state from replacing a newer one.
         let Some(file) = self.file.as_ref().map(Mutex::lock) else { return Ok(()) };
         let bookmarks: Vec<_> = {
-            let (table, seen_at) = (self.table.lock(), self.clock.now().nanos());
+            let table = self.table.lock();
+            let seen_at = self.clock.now().nanos();
             let open = table.open.values().map(|saved| SavedBookmark { seen_at, ..saved.clone() });
             table.ended.iter().cloned().chain(open).collect()
         };
+
         if bookmarks.is_empty() {
             return if file.exists() { std::fs::remove_file(&*file) } else { Ok(()) };
         }
+
         let temporary = file.with_extension("tmp");
-        file.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+        if let Some(folder) = file.parent() {
+            std::fs::create_dir_all(folder)?;
+        }
         std::fs::write(&temporary, serde_json::to_vec(&BookmarkFile { version: VERSION, bookmarks })?)?;
         std::fs::rename(temporary, &*file)
     }
@@ -182,14 +193,20 @@ impl Bookmarks {
 
 impl Bookmark {
     pub(super) fn set(&self, token: Option<String>) {
-        self.bookmarks.change(|table| table.open.get_mut(&self.id).map(|saved| saved.token = token));
+        self.bookmarks.change(|table| {
+            if let Some(saved) = table.open.get_mut(&self.id) {
+                saved.token = token;
+            }
+        });
     }
 
     /// Leaves the bookmark for the next tail of the viewer.
     pub(super) fn keep(self) {
         let seen_at = self.bookmarks.clock.now().nanos();
         self.bookmarks.change(|table| {
-            table.ended.extend(table.open.remove(&self.id).map(|saved| SavedBookmark { seen_at, ..saved }))
+            if let Some(saved) = table.open.remove(&self.id) {
+                table.ended.push(SavedBookmark { seen_at, ..saved });
+            }
         });
     }
 }

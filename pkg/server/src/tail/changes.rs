@@ -46,6 +46,7 @@ impl Changes {
         if json.get("type").and_then(Value::as_str) != Some(kind) || self.waiting.len() >= MAX_WAITING {
             return;
         }
+
         self.taken_at.retain(|at| at.elapsed() < WINDOW);
         let waiting_bytes: usize = self.waiting.iter().map(|(_, bytes)| bytes).sum();
         if self.taken_at.len() < MAX_CHANGES && waiting_bytes < MAX_WAITING_BYTES {
@@ -93,15 +94,18 @@ impl WithQueryChanges {
         let text = query.ok_or(TOO_FAST)?.as_str().ok_or("set_query needs a text in its field query")?;
         let compile = || tailwater_logql::parse_log(text).and_then(|expr| Ok((LogQuery::compile(&expr)?, expr)));
         let (query, expr) = run_blocking(compile).map_err(|error| error.to_string())?;
+
         let tenants = self.request.views.tenants();
         let mut matchers = expr.selector.iter().chain(&self.request.expr.selector);
         if tenants.as_slice().len() > 1 && matchers.any(|matcher| matcher.name == TENANT_LABEL) {
             return Err(format!("a query that selects by {TENANT_LABEL} needs a tail of its own"));
         }
+
         if let Some(audit) = self.app.audit_of_reads() {
             let fields = [("tenant", tenants.to_string().into()), ("query", Audit::typed(query.canonical()))];
             audit.record("tail.query_changed", self.caller.credential(), &fields).map_err(|error| error.text)?;
         }
+
         let request = TailRequest { expr, query: Arc::new(query), ..self.request.clone() };
         let querier = Arc::clone(&self.app.querier);
         let prepare = async move { querier.prepare_switch(&request).await.map_err(|error| error.to_string()) };
@@ -123,14 +127,17 @@ impl FrameSource for WithQueryChanges {
                 Err(error) => return error_frame(&error),
             }
         }
+
         if let Some(Change::Preparing(text, preparing)) = &mut self.change {
-            let (prepared, text) = (preparing.await, std::mem::take(text));
+            let prepared = preparing.await;
+            let text = std::mem::take(text);
             self.change = prepared.is_ok().then_some(Change::Switching(text));
             match (prepared, self.tail.session()) {
                 (Ok(switch), Some(session)) => session.switch(switch),
                 (prepared, _) => return error_frame(&prepared.err().unwrap_or_default()),
             }
         }
+
         let event = self.tail.next().await;
         let has_switched = self.tail.session().is_some_and(|session| !session.is_switching());
         match (self.change.take_if(|_| has_switched), event) {

@@ -78,27 +78,33 @@ impl FrameReader {
                     Ok(frame) => self.frame = frame,
                     Err(why) => {
                         // The rest of the input cannot be decoded.
-                        (self.header_len, *input) = (0, &[]);
+                        self.header_len = 0;
+                        *input = &[];
                         return Some(ClientEvent::Violation(CloseCode::Protocol, why));
                     }
                 }
             }
+
             let frame = self.frame.as_mut()?;
             let n = usize::try_from(frame.remaining).unwrap_or(usize::MAX).min(input.len());
             let (payload, rest) = input.split_at(n);
             *input = rest;
             frame.remaining -= n as u64;
+
             let kept = match frame.opcode {
                 OpCode::Control(_) => Some(&mut frame.payload),
-                OpCode::Data(_) => self.kept.as_mut().filter(|_| self.message <= MAX_CLIENT_MESSAGE_BYTES),
+                OpCode::Data(_) if self.message <= MAX_CLIENT_MESSAGE_BYTES => self.kept.as_mut(),
+                OpCode::Data(_) => None,
             };
             if let Some(kept) = kept {
                 kept.extend(payload.iter().zip(frame.received..).map(|(byte, at)| byte ^ frame.mask[at % 4]));
             }
             frame.received += n;
+
             if frame.remaining > 0 {
                 return None;
             }
+
             let frame = self.frame.take()?;
             if let Some(incoming) = self.finished(frame) {
                 return Some(incoming);
@@ -114,6 +120,7 @@ impl FrameReader {
             return if self.header_len < MAX_HEADER_BYTES { Ok(None) } else { Err("malformed frame") };
         };
         self.header_len = 0;
+
         if header.rsv1 || header.rsv2 || header.rsv3 {
             return Err("reserved bits are set");
         }
@@ -126,6 +133,7 @@ impl FrameReader {
             OpCode::Control(_) => {}
             OpCode::Data(_) => self.message = self.message.saturating_add(length),
         }
+
         let FrameHeader { is_final, opcode, .. } = header;
         Ok(Some(Frame { opcode, is_final, mask, remaining: length, received: 0, payload: Vec::new() }))
     }
@@ -148,7 +156,11 @@ impl FrameReader {
                         "messages to a tail are limited to 65536 bytes",
                     ));
                 }
-                self.kept.as_mut().filter(|_| frame.is_final).map(|kept| ClientEvent::Message(std::mem::take(kept)))
+
+                if !frame.is_final {
+                    return None;
+                }
+                self.kept.as_mut().map(|kept| ClientEvent::Message(std::mem::take(kept)))
             }
         }
     }
@@ -203,6 +215,53 @@ pub(super) fn close(code: u16, reason: &str, out: &mut Vec<u8>) {
 /// Appends a close frame without code and reason.
 pub(super) fn close_empty(out: &mut Vec<u8>) {
     header(OpCode::Control(Control::Close), 0, out);
+}
+
+/// The invariants that the fuzz target `client_frames` checks. Unit tests run them too.
+#[cfg(any(test, fuzzing))]
+pub(crate) mod checks {
+    use super::{ClientEvent, FrameReader, MAX_CLIENT_MESSAGE_BYTES, MAX_CONTROL_BYTES, MAX_HEADER_BYTES};
+
+    /// Decodes `input` up to the event that would end the socket.
+    fn decode(mut reader: FrameReader, input: &[u8], part_bytes: usize) -> Vec<ClientEvent> {
+        let mut events = Vec::new();
+        for mut part in input.chunks(part_bytes) {
+            while let Some(event) = reader.next(&mut part) {
+                let is_last = matches!(event, ClientEvent::Close(_) | ClientEvent::Violation(..));
+                events.push(event);
+                if is_last {
+                    return events;
+                }
+            }
+
+            assert!(part.is_empty());
+            assert!(reader.header_len < MAX_HEADER_BYTES);
+            assert!(reader.frame.as_ref().is_none_or(|frame| frame.payload.len() <= MAX_CONTROL_BYTES));
+            assert!(reader.kept.as_ref().is_none_or(|kept| kept.len() as u64 <= MAX_CLIENT_MESSAGE_BYTES));
+        }
+        events
+    }
+
+    /// Checks that memory is bounded, and that the events depend neither on the parts in which the
+    /// input arrives nor on whether messages are kept.
+    pub(crate) fn client_frames(input: &[u8]) {
+        let keeping = || FrameReader { kept: Some(Vec::new()), ..FrameReader::default() };
+        let mut events = decode(keeping(), input, usize::MAX);
+        for part_bytes in [1, 3, 127] {
+            assert_eq!(decode(keeping(), input, part_bytes), events);
+        }
+
+        for event in &events {
+            match event {
+                ClientEvent::Ping(payload) => assert!(payload.len() <= MAX_CONTROL_BYTES),
+                ClientEvent::Message(message) => assert!(message.len() as u64 <= MAX_CLIENT_MESSAGE_BYTES),
+                ClientEvent::Pong(_) | ClientEvent::Close(_) | ClientEvent::Violation(..) => {}
+            }
+        }
+
+        events.retain(|event| !matches!(event, ClientEvent::Message(_)));
+        assert_eq!(decode(FrameReader::default(), input, usize::MAX), events);
+    }
 }
 
 #[cfg(test)]
@@ -307,24 +366,20 @@ mod tests {
         }
     }
 
+    #[test]
+    fn fuzzing_corpus_passes_its_checks() {
+        for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/fuzz/corpus/client_frames")).unwrap() {
+            checks::client_frames(&std::fs::read(entry.unwrap().path()).unwrap());
+        }
+        checks::client_frames(&[frame(0x01, &[0; 40_000]), frame(0x80, &[0; 40_000])].concat());
+    }
+
     proptest::proptest! {
-        /// Any input in parts of any size leads to no panic, and nothing is kept but the payload of
-        /// a control frame.
         #[test]
         fn any_input_is_decoded_in_bounded_memory(
             bytes in proptest::collection::vec(proptest::prelude::any::<u8>(), 0..400),
-            piece in 1usize..40,
         ) {
-            let mut reader = FrameReader::default();
-            for mut chunk in bytes.chunks(piece) {
-                while let Some(incoming) = reader.next(&mut chunk) {
-                    if let ClientEvent::Ping(payload) = incoming {
-                        assert!(payload.len() <= MAX_CONTROL_BYTES);
-                    }
-                }
-                assert!(chunk.is_empty() && reader.header_len < MAX_HEADER_BYTES);
-                assert!(reader.frame.as_ref().is_none_or(|frame| frame.payload.len() <= MAX_CONTROL_BYTES));
-            }
+            checks::client_frames(&bytes);
         }
     }
 }

@@ -36,6 +36,7 @@ impl<F: FrameSource> FrameSource for Delayed<F> {
             if let Some((_, event)) = self.held.pop_front_if(|(due, _)| *due <= Instant::now()) {
                 return event;
             }
+
             let due = self.held.front().map(|(due, _)| *due);
             let has_ended = matches!(self.held.back(), Some((_, SessionEvent::End(_))));
             tokio::select! {
@@ -63,7 +64,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn delays_of_frames_do_not_add_up() {
-        let (start, period) = (Instant::now(), Duration::from_millis(20));
+        let start = Instant::now();
+        let period = Duration::from_millis(20);
         let mut delayed = Delayed::new(Ticks(tokio::time::interval(period)));
         for number in 0..50 {
             delayed.next().await;

@@ -48,10 +48,12 @@ impl<F: FrameSource> FrameSource for WithDrainNotice<'_, F> {
             draining = draining.wait_for(Option::is_some) => draining.ok().and_then(|nodes| nodes.clone()),
             event = self.frames.next() => return event,
         };
+
         let notice = nodes.map(|nodes| {
             let notices = [Notice::Draining { nodes: nodes.to_vec() }];
             FrameEncoder::new(encoding.clone()).finish(&[], &Extras { notices: &notices, ..Extras::default() })
         });
+
         self.pending = None;
         match notice {
             Some(frame) => SessionEvent::Frame(frame),
@@ -67,7 +69,10 @@ impl<F: FrameSource> FrameSource for WithDrainNotice<'_, F> {
 /// The response to a request for a new tail if this process shuts down. Clients that can resume at
 /// another node get the URLs of the others.
 pub(super) fn refuse_new_tail(app: &App, request: &Request) -> Option<Response> {
-    let nodes = app.is_stopping().then(|| app.tails.draining().borrow().clone().unwrap_or_default())?;
+    if !app.is_stopping() {
+        return None;
+    }
+
     let headers = request.headers();
     let can_resume = headers.contains_key(RESUME_HEADER)
         || Form::parse(b"", &query_string(request.uri(), headers))
@@ -75,6 +80,8 @@ pub(super) fn refuse_new_tail(app: &App, request: &Request) -> Option<Response> 
     if !can_resume {
         return Some(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, STOPPING).retry_after(1).into_response());
     }
+
+    let nodes = app.tails.draining().borrow().clone().unwrap_or_default();
     let mut response = response::ok("application/json", json!({ "error": STOPPING, "nodes": &*nodes }).to_string());
     *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("0"));
@@ -101,6 +108,7 @@ mod tests {
         let mut frames = WithDrainNotice::new(&mut silent, Some((draining, encoding)));
         let timeout = std::time::Duration::from_millis(20);
         assert!(tokio::time::timeout(timeout, frames.next()).await.is_err());
+
         sender.send_replace(Some(["http://b:3100".to_owned()].into()));
         let text = r#"{"streams":[],"notices":[{"type":"draining","nodes":["http://b:3100"]}]}"#;
         let SessionEvent::Frame(frame) = frames.next().await else { panic!("the source has no end") };

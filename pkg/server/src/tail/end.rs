@@ -24,7 +24,7 @@ const SHUTDOWN_REASON: &str = "all ingesters closed the connection";
 /// Close reason after `tail_max_duration`. Loki's canary compares this text exactly.
 const MAX_DURATION_REASON: &str = "reached tail max duration limit";
 
-/// Why a tail ends.
+/// The reason for which a tail ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TailEnd {
     /// The connection is closed or broken.
@@ -101,38 +101,31 @@ impl TailEnd {
     /// [`ClientOptions::drop_to_resume`] reconnect only then.
     pub(super) fn close_frame(&self, options: ClientOptions) -> Vec<u8> {
         let mut frame = Vec::new();
-        let reason = match self {
-            Self::Disconnected => return frame,
-            Self::ClosedByClient(None) => {
-                codec::close_empty(&mut frame);
-                return frame;
+        match self {
+            Self::Disconnected => {}
+            Self::ClosedByClient(None) => codec::close_empty(&mut frame),
+            Self::ClosedByClient(Some(code)) => codec::close(*code, "", &mut frame),
+            Self::ProtocolViolation(code, reason) => codec::close(*code, reason, &mut frame),
+            Self::Unauthorized(reason) => codec::close(POLICY_VIOLATION, reason, &mut frame),
+            Self::Closed(code, reason) => codec::close(*code, reason, &mut frame),
+            Self::Session(EndReason::Failed(reason)) | Self::Refused(reason) => {
+                codec::close(INTERNAL_ERROR, reason, &mut frame);
             }
-            Self::ClosedByClient(Some(code)) => {
-                codec::close(*code, "", &mut frame);
-                return frame;
+            Self::Stalled => close_resumable(STALL_REASON, options, &mut frame),
+            Self::Session(EndReason::MaxDuration) => close_resumable(MAX_DURATION_REASON, options, &mut frame),
+            Self::Session(EndReason::IngestersGone) | Self::Shutdown => {
+                close_resumable(SHUTDOWN_REASON, options, &mut frame);
             }
-            Self::ProtocolViolation(code, reason) => {
-                codec::close(*code, reason, &mut frame);
-                return frame;
-            }
-            Self::Unauthorized(reason) => {
-                codec::close(POLICY_VIOLATION, reason, &mut frame);
-                return frame;
-            }
-            Self::Closed(code, reason) => {
-                codec::close(*code, reason, &mut frame);
-                return frame;
-            }
-            Self::Stalled => STALL_REASON,
-            Self::Session(EndReason::MaxDuration) => MAX_DURATION_REASON,
-            Self::Session(EndReason::IngestersGone) | Self::Shutdown => SHUTDOWN_REASON,
-            Self::Session(EndReason::Failed(reason)) | Self::Refused(reason) => reason,
-        };
-        if self.is_resumable() && options.invites_retry {
-            codec::close(GOING_AWAY, reason, &mut frame);
-        } else if !(self.is_resumable() && options.drop_to_resume) {
-            codec::close(INTERNAL_ERROR, reason, &mut frame);
         }
         frame
+    }
+}
+
+/// Appends the close frame of an end after which a new connection can continue.
+fn close_resumable(reason: &str, options: ClientOptions, frame: &mut Vec<u8>) {
+    if options.invites_retry {
+        codec::close(GOING_AWAY, reason, frame);
+    } else if !options.drop_to_resume {
+        codec::close(INTERNAL_ERROR, reason, frame);
     }
 }

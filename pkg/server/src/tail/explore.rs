@@ -30,7 +30,10 @@ pub(super) fn viewer_key(query_string: &str, headers: &HeaderMap, owner: Option<
         hash.update(b"\n");
     }
     hash.update(query_string.as_bytes());
-    owner.iter().for_each(|owner| hash.update(format!("\n{owner}").as_bytes()));
+    if let Some(owner) = owner {
+        hash.update(format!("\n{owner}").as_bytes());
+    }
+
     hash.finish().as_ref().iter().map(|b| format!("{b:02x}")).collect()
 }
 
@@ -61,14 +64,18 @@ impl ExploreTail {
         let mut request = TailRequest { resume: ResumeMode::WithTokens, notices: true, ..request };
         let previous = app.bookmarks.claim(&viewer);
         // In a cluster, the previous tail may have been on another member.
-        let may_have_gap = previous != PreviousTail::Unknown || app.cluster.is_some();
+        let may_have_predecessor = previous != PreviousTail::Unknown || app.cluster.is_some();
+
         let mut token = None;
         if let PreviousTail::At(text) = previous
             && let Ok(verified) = app.querier.verify_token(&request, &text)
         {
-            (request.resume, token) = (ResumeMode::From(verified), Some(text));
+            request.resume = ResumeMode::From(verified);
+            token = Some(text);
         }
-        let (encoding, may_have_gap) = (request.encoding.clone(), may_have_gap && token.is_none());
+        let may_have_gap = may_have_predecessor && token.is_none();
+
+        let encoding = request.encoding.clone();
         let session = app.querier.tail(request).await?;
         let bookmark =
             app.bookmarks.open(viewer, token.or_else(|| session.initial_token().map(|token| token.to_string())));
@@ -97,18 +104,22 @@ impl FrameSource for ExploreTail {
         if let Some(text) = self.notices.pop_front() {
             return SessionEvent::Frame(notice_frame(&self.encoding, self.clock.now(), &text));
         }
+
         let bytes = match self.session.next().await {
             SessionEvent::Frame(bytes) => bytes,
             end @ SessionEvent::End(_) => return end,
         };
+
         if let Some(oldest) = self.session.history_cut_at()
             && std::mem::take(&mut self.may_have_gap)
         {
             let oldest = jiff::Timestamp::from_nanosecond(oldest.nanos().into()).unwrap_or_default();
             self.notices.push_back(format!("Connected with the newest lines only. Lines before {oldest:.3} may be missing here; a query shows them."));
         }
+
         let (dropped, notices) = frame::reports(&bytes);
         self.notices.extend(dropped.iter().map(describe_dropped).chain(notices.iter().filter_map(describe_notice)));
+
         let token = frame::resume_token(&bytes);
         self.unsent_token = token.map(str::to_owned);
         SessionEvent::Frame(frame::with_resume(&bytes, token, &Extras::default()))

@@ -41,12 +41,14 @@ pub(crate) fn accept(method: &Method, headers: &HeaderMap) -> Result<Response, B
     if !has_token(headers, &SEC_WEBSOCKET_VERSION, "13") {
         return Err(refuse(StatusCode::BAD_REQUEST, "The header Sec-WebSocket-Version must be 13"));
     }
+
     let key = headers.get(SEC_WEBSOCKET_KEY).map(|key| key.as_bytes().trim_ascii());
     let accept =
         key.filter(|key| is_challenge(key)).and_then(|key| HeaderValue::from_str(&derive_accept_key(key)).ok());
     let Some(accept) = accept else {
         return Err(refuse(StatusCode::BAD_REQUEST, "The header Sec-WebSocket-Key must be 16 bytes in base64"));
     };
+
     let mut response = StatusCode::SWITCHING_PROTOCOLS.into_response();
     let headers = response.headers_mut();
     headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
@@ -59,6 +61,7 @@ fn refuse(status: StatusCode, cause: &str) -> Box<Response> {
     if let Some(suppressed) = REFUSED_HANDSHAKES.allow() {
         tracing::warn!(cause, suppressed, "tail refused");
     }
+
     let reason = status.canonical_reason().unwrap_or("Bad Request");
     let mut response = ApiError::new(status, format!("{reason}. {cause}")).with_newline().into_response();
     response.headers_mut().insert(SEC_WEBSOCKET_VERSION, HeaderValue::from_static("13"));

@@ -51,6 +51,7 @@ impl FrameSource for WithLedger {
             {
                 return event;
             }
+
             let Some(progress) = self.session.take_progress() else { return self.session.next().await };
             self.due = Instant::now() + INTERVAL;
             if self.has_changed(&progress) {
@@ -65,8 +66,10 @@ impl FrameSource for WithLedger {
 fn encode(progress: &Progress) -> Bytes {
     let Ledger { matched, delivered, dropped, trimmed } = progress.ledger;
     let ledger = format!(r#"{{"matched":{matched},"delivered":{delivered},"dropped":{dropped},"trimmed":{trimmed}}}"#);
-    let (behind, now) = (progress.behind.as_millis(), progress.now.nanos());
+    let behind = progress.behind.as_millis();
+    let now = progress.now.nanos();
     let frame = format!(r#"{{"streams":[],"ledger":{ledger},"behind_ms":{behind},"now":"{now}"}}"#);
+
     let extras = Extras { resumed: progress.resumed, resume: progress.token.as_deref(), ..Extras::default() };
     with_resume(frame.as_bytes(), None, &extras)
 }

@@ -27,11 +27,13 @@ pub(crate) async fn list(State(app): State<Arc<App>>, caller: Caller, headers: H
             Err(error) => return error.into_response(),
         },
     };
-    let owner = caller.owner().filter(|_| !caller.may(Right::Admin));
+
+    let owner = if caller.may(Right::Admin) { None } else { caller.owner() };
     let tails = app.querier.tails().into_iter().filter(|tail| {
         tail.tenants.as_slice().iter().all(|tenant| visible.contains(tenant))
             && (owner.is_none() || tail.owner == owner)
     });
+
     let tails: Vec<_> = tails
         .map(|tail| {
             json!({
@@ -48,6 +50,7 @@ pub(crate) async fn list(State(app): State<Arc<App>>, caller: Caller, headers: H
             })
         })
         .collect();
+
     let mut response = response::ok(response::JSON_UTF8, json!({ "tails": tails }).to_string());
     response.headers_mut().insert("cache-control", HeaderValue::from_static("no-store"));
     response

@@ -34,15 +34,18 @@ pub(super) fn parse(
     if on_slow == OnSlow::Drop {
         return Err(ApiError::bad_request("on_slow=drop is for log queries, steps are never dropped"));
     }
+
     let StepParams { step, start } = StepParams::parse(form, tail, app.clock.now()).map_err(ApiError::bad_request)?;
     let tenants = app.tenancy.tail_tenants(claim)?;
     let limits = Limits::strictest(tenants.as_slice().iter().map(|tenant| app.limits.limits(tenant)));
     check_metric(&expr, &limits)?;
+
     // The querier compiles the query once more for its tenants. Compiling it here finds errors
     // before the handshake.
     run_blocking(|| {
         leaves(&expr).iter().try_for_each(|leaf| SampleQuery::compile(leaf.aggregation, leaf.pushed.as_ref()).map(drop))
     })?;
+
     Ok(MetricTailRequest {
         views: caller.views(tenants),
         owner: caller.owner(),

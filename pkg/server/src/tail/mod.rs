@@ -7,7 +7,7 @@
 mod bookmarks;
 mod changes;
 mod client;
-mod codec;
+pub(crate) mod codec;
 mod delay;
 mod drain_notice;
 mod end;
@@ -86,7 +86,9 @@ pub(crate) async fn tail(State(app): State<Arc<App>>, caller: Caller, request: R
     if let Some(refusal) = drain_notice::refuse_new_tail(&app, &request) {
         return refusal;
     }
-    let (client, encoding) = (TailClient::detect(request.headers(), &[]), request::frame_encoding(&request));
+
+    let client = TailClient::detect(request.headers(), &[]);
+    let encoding = request::frame_encoding(&request);
     let handshake = handshake::accept(request.method(), request.headers());
     let TailRequest { session, options } = match request::parse(&app, &caller, &request) {
         Ok(tail) => tail,
@@ -100,15 +102,12 @@ pub(crate) async fn tail(State(app): State<Arc<App>>, caller: Caller, request: R
         Ok(response) => response,
         Err(refusal) => return *refusal,
     };
-    let subject = app.audit_of_reads().and_then(|audit| Some((audit, session.subject()?)));
-    let audited = subject.map(|(audit, (tenant, query))| {
-        let fields = vec![("tenant", tenant.into()), ("query", Audit::typed(&query))];
-        audit.record("tail.opened", caller.credential(), &fields).map(|()| fields)
-    });
-    let audited = match audited.transpose() {
+
+    let audited = match audit_opening(&app, &caller, &session) {
         Ok(audited) => audited,
         Err(error) => return error.into_response(),
     };
+
     // Browsers hide the text of a refused handshake.
     let shows_refusals = client != TailClient::Grafana && !request::is_from_browser(request.headers());
     let upgraded = Box::pin(upgrade::upgrade(&app, request));
@@ -120,6 +119,7 @@ pub(crate) async fn tail(State(app): State<Arc<App>>, caller: Caller, request: R
     };
     let wants_notices =
         matches!(&session, SessionRequest::Logs(request) | SessionRequest::WithLedger(request) if request.notices);
+
     let session = match Box::pin(open(&app, session)).await {
         Ok(session) => session.map(|session| match changeable {
             Some(request) => {
@@ -133,6 +133,7 @@ pub(crate) async fn tail(State(app): State<Arc<App>>, caller: Caller, request: R
             Err(TailEnd::Refused(format!("rpc error: code = Code({}) desc = {text}", status.as_u16())))
         }
     };
+
     let tail = AcceptedTail {
         session,
         client,
@@ -142,6 +143,7 @@ pub(crate) async fn tail(State(app): State<Arc<App>>, caller: Caller, request: R
         caller: caller.credential().cloned().map(Box::new),
         audited,
     };
+
     let serve = async move {
         let Some((socket, early_bytes, _guards)) = upgraded.await else { return };
         run(&app, socket, &early_bytes, tail).await;
@@ -151,10 +153,26 @@ pub(crate) async fn tail(State(app): State<Arc<App>>, caller: Caller, request: R
     response
 }
 
+/// Writes the audit record of a new tail, if reads are recorded. Returns its fields.
+fn audit_opening(
+    app: &App,
+    caller: &Caller,
+    session: &SessionRequest,
+) -> Result<Option<Vec<(&'static str, Value)>>, ApiError> {
+    let Some(audit) = app.audit_of_reads() else { return Ok(None) };
+    let Some((tenant, query)) = session.subject() else { return Ok(None) };
+
+    let fields = vec![("tenant", tenant.into()), ("query", Audit::typed(&query))];
+    audit.record("tail.opened", caller.credential(), &fields)?;
+    Ok(Some(fields))
+}
+
 async fn run(app: &App, mut socket: Socket, early_bytes: &[u8], tail: AcceptedTail) {
     let AcceptedTail { session, client, options, encoding, wants_notices, caller, audited } = tail;
-    let (opened_at, mut delivered) = (app.clock.now(), 0);
+    let opened_at = app.clock.now();
+    let mut delivered = 0;
     app.metrics.tail_sockets.inc();
+
     let end = match session {
         Err(end) => end,
         Ok(mut session) => {
@@ -178,16 +196,21 @@ async fn run(app: &App, mut socket: Socket, early_bytes: &[u8], tail: AcceptedTa
             end
         }
     };
+
     if let Some((audit, mut fields)) = app.audit_of_reads().zip(audited) {
         let seconds = app.clock.now().since(opened_at).as_secs();
         fields.extend([("reason", end.label().into()), ("seconds", seconds.into()), ("lines", delivered.into())]);
         audit.note("tail.closed", caller.as_deref(), &fields);
     }
-    if let (TailClient::Grafana, Some(reason)) = (client, end.failure()) {
+
+    if client == TailClient::Grafana
+        && let Some(reason) = end.failure()
+    {
         let text =
             format!("Live tailing has stopped: {}", reason.split_once(" desc = ").map_or(reason, |(_, text)| text));
         Box::pin(socket.send_last(explore::notice_frame(&encoding, app.clock.now(), &text))).await;
     }
+
     Box::pin(socket.close(&end, options)).await;
     app.metrics.tail_closed(end.label());
     app.metrics.tail_sockets.dec();

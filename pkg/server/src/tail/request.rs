@@ -68,6 +68,7 @@ pub(super) fn parse(app: &App, caller: &Caller, request: &Request) -> Result<Tai
     let claim =
         app.tenancy.claim_with_parameter(caller, headers, form.as_ref().map_or("", |form| form.get("tenant")))?;
     let form = form.map_err(ApiError::bad_request)?;
+
     let (log_query, metric_query) = match run_blocking(|| syntax::parse(form.get("query")))? {
         Expr::Log(expr) => {
             let compiled = run_blocking(|| LogQuery::compile(&expr))?;
@@ -75,6 +76,7 @@ pub(super) fn parse(app: &App, caller: &Caller, request: &Request) -> Result<Tai
         }
         Expr::Metric(expr) => (None, Some(expr)),
     };
+
     // As in Loki, `regexp` filters nothing but must be a valid regular expression.
     tailwater_golang::regex::validate(form.get("regexp")).map_err(ApiError::bad_request)?;
     let params = TailParams::parse(&form, app.clock.now()).map_err(ApiError::bad_request)?;
@@ -83,11 +85,13 @@ pub(super) fn parse(app: &App, caller: &Caller, request: &Request) -> Result<Tai
         "drop" => OnSlow::Drop,
         other => return Err(ApiError::bad_request(format!("invalid on_slow '{other}', expected wait or drop"))),
     };
+
     let client = TailClient::detect(headers, log_query.as_ref().map_or(&[], |(expr, _)| &expr.selector));
     let mut options = client.options();
     if let Some(heartbeat) = flag(&form, "heartbeat", "0 or 1")? {
         options.heartbeat = if heartbeat { Heartbeat::Periodic } else { Heartbeat::Never };
     }
+
     let notices = flag(&form, "notices", "true or false")?.unwrap_or(false);
     let ledger = flag(&form, "ledger", "true or false")?.unwrap_or(false);
     let takes_queries = flag(&form, "set_query", "true or false")?.unwrap_or(false);
@@ -96,6 +100,7 @@ pub(super) fn parse(app: &App, caller: &Caller, request: &Request) -> Result<Tai
         resume::ResumeParam::Off if takes_queries => resume::ResumeParam::Tokens,
         resume => resume,
     };
+
     if flag(&form, "metrics", "0 or 1")?.unwrap_or(false) {
         resume.check_metric()?;
         let request = metric::parse(app, request.uri(), &form, &params, on_slow, metric_query, (caller, claim))?;
@@ -103,6 +108,7 @@ pub(super) fn parse(app: &App, caller: &Caller, request: &Request) -> Result<Tai
         options.heartbeat = Heartbeat::Never;
         return Ok(TailRequest { session: SessionRequest::Metric(request), options });
     }
+
     let tenants = app.tenancy.tail_tenants(claim)?;
     let Some((expr, query)) = log_query else {
         return Ok(TailRequest { session: SessionRequest::Refused(LOG_QUERIES_ONLY.to_owned()), options });
@@ -120,6 +126,7 @@ pub(super) fn parse(app: &App, caller: &Caller, request: &Request) -> Result<Tai
         resume: ResumeMode::Disabled,
         notices,
     };
+
     // Other programs behind Grafana's proxy have its user agent too.
     let uses_extensions = notices || on_slow == OnSlow::Drop || resume != resume::ResumeParam::Off;
     let request = resume.apply(app, &form, request)?;
@@ -140,16 +147,18 @@ pub(super) fn parse(app: &App, caller: &Caller, request: &Request) -> Result<Tai
 /// # Errors
 /// 403 otherwise.
 pub(crate) fn check_origin(app: &App, request: &Request) -> Result<(), ApiError> {
-    origin::check_tail(&app.config.server.allowed_origins, request.headers()).or_else(|mut refusal| {
-        match parameters(request).get("pass") {
-            "" => Err(refusal),
-            pass if app.passes.is_valid(pass, app.clock.now()) => Ok(()),
-            _ => {
-                refusal.text = format!("the pass is invalid or has expired, and {}", refusal.text);
-                Err(refusal)
-            }
+    let Err(mut error) = origin::check_tail(&app.config.server.allowed_origins, request.headers()) else {
+        return Ok(());
+    };
+
+    match parameters(request).get("pass") {
+        "" => Err(error),
+        pass if app.passes.is_valid(pass, app.clock.now()) => Ok(()),
+        _ => {
+            error.text = format!("the pass is invalid or has expired, and {}", error.text);
+            Err(error)
         }
-    })
+    }
 }
 
 /// Returns true for the handshake of a web page. Libraries send `Origin` too, but name themselves.

@@ -60,6 +60,7 @@ impl ResumeParam {
             Self::Tokens => return Ok(TailRequest { resume: ResumeMode::WithTokens, ..request }),
             Self::From(token) => token,
         };
+
         let from = app.querier.verify_token(&request, &token)?;
         let delay_for = from.delay_for();
         if !form.get("delay_for").is_empty() && request.delay_for != delay_for {

@@ -1,4 +1,4 @@
-//! From the response with status 101 to the end of a WebSocket.
+//! The life of a WebSocket, from the response with status 101 to its end.
 
 use std::sync::Arc;
 
@@ -21,7 +21,8 @@ pub(super) fn upgrade(
     app: &App,
     mut request: Request,
 ) -> impl Future<Output = Option<(Socket, Vec<u8>, impl Send + use<>)>> + use<> {
-    let (upgrade, metrics) = (hyper::upgrade::on(&mut request), app.metrics.clone());
+    let upgrade = hyper::upgrade::on(&mut request);
+    let metrics = app.metrics.clone();
     let guards = (app.tails.open(), request.extensions_mut().remove::<Arc<ConnectionGuard>>());
     async move {
         // All connections of this server have this type.
@@ -54,15 +55,19 @@ pub(crate) fn converse(
     options: ClientOptions,
     conversation: impl Conversation + 'static,
 ) {
-    let (upgraded, mut conversation) = (Box::pin(upgrade(&app, request)), Box::new(conversation));
+    let upgraded = Box::pin(upgrade(&app, request));
+    let mut conversation = Box::new(conversation);
     let serve = async move {
         let Some((mut socket, early_bytes, _guards)) = upgraded.await else {
-            return drop(conversation.on_end(&TailEnd::Disconnected));
+            conversation.on_end(&TailEnd::Disconnected);
+            return;
         };
+
         let running = Box::pin(socket.run(&early_bytes, &mut *conversation, options, app.tails.shutdown()));
         let end = run_authorized(&app, caller.credential(), running).await;
         let last_frame = conversation.on_end(&end);
         drop(conversation);
+
         if let Some(frame) = last_frame {
             Box::pin(socket.send(frame)).await;
         }

@@ -59,6 +59,7 @@ pub(crate) fn server_config(files: &ServerTlsConfig, protocol: &[u8]) -> Result<
     let builder = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| CertificateError::new(&files.cert_file, error))?;
+
     let builder = match files.client_auth_type {
         ClientAuth::NoClientCert => builder.with_no_client_auth(),
         asked => {
@@ -70,6 +71,7 @@ pub(crate) fn server_config(files: &ServerTlsConfig, protocol: &[u8]) -> Result<
             builder.with_client_cert_verifier(verifier)
         }
     };
+
     let mut config = builder.with_cert_resolver(identity);
     config.alpn_protocols = vec![protocol.to_vec()];
     Ok(Arc::new(config))
@@ -164,6 +166,7 @@ impl<T: Send + Sync + 'static> Reload for Reloadable<T> {
         if *loaded == current && !force {
             return;
         }
+
         *loaded = current;
         match (self.make)() {
             Ok(made) => {
@@ -226,7 +229,9 @@ pub struct Certificates(Arc<Mutex<Vec<Arc<dyn Reload>>>>);
 
 impl Certificates {
     pub(crate) fn add<T: Send + Sync + 'static>(&self, reloadable: Option<&Arc<Reloadable<T>>>) {
-        self.0.lock().extend(reloadable.map(|reloadable| Arc::clone(reloadable) as Arc<dyn Reload>));
+        if let Some(reloadable) = reloadable {
+            self.0.lock().push(Arc::clone(reloadable) as Arc<dyn Reload>);
+        }
     }
 
     /// Loads all files again, even if they seem unchanged. The result is logged.
@@ -236,7 +241,11 @@ impl Certificates {
 
     async fn reload_files(&self, force: bool) {
         let all = self.0.lock().clone();
-        let renewing = tokio::task::spawn_blocking(move || all.iter().for_each(|one| one.reload_files(force)));
+        let renewing = tokio::task::spawn_blocking(move || {
+            for reloadable in all {
+                reloadable.reload_files(force);
+            }
+        });
         if let Err(error) = renewing.await {
             tracing::error!(%error, "certificates could not be looked at");
         }

@@ -21,7 +21,8 @@ async fn push(server: &TestServer, times: &[u128]) {
 
 /// Returns the lines of all pages, sorted.
 async fn all_pages(server: &TestServer, params: &[(&str, &str)]) -> Vec<usize> {
-    let (mut lines, mut cursor) = (Vec::new(), Value::from("true"));
+    let mut lines = Vec::new();
+    let mut cursor = Value::from("true");
     while let Some(text) = cursor.as_str() {
         let page = server.ask(RANGE, &[params, &[QUERY, ("cursor", text)]].concat()).await.json();
         let values = page["data"]["result"].as_array().unwrap().iter().flat_map(|s| s["values"].as_array().unwrap());
@@ -35,7 +36,8 @@ async fn all_pages(server: &TestServer, params: &[(&str, &str)]) -> Vec<usize> {
 
 #[tokio::test]
 async fn cursor_pages_through_one_nanosecond() {
-    let (server, at) = (TestServer::start("").await, now() - 1000);
+    let server = TestServer::start("").await;
+    let at = now() - 1000;
     push(&server, &[vec![at - 1; 7], vec![at; 12_000], vec![at + 1; 7]].concat()).await;
     for direction in ["forward", "backward"] {
         let lines = all_pages(&server, &[("direction", direction), ("limit", "2500")]).await;
@@ -45,10 +47,12 @@ async fn cursor_pages_through_one_nanosecond() {
 
 #[tokio::test]
 async fn cursor_keeps_the_range_at_every_limit() {
-    let (server, at) = (TestServer::start("").await, now() - 1000);
+    let server = TestServer::start("").await;
+    let at = now() - 1000;
     push(&server, &[0, 1, 1, 1, 1, 2, 3, 3, 3, 4].map(|n| at + n)).await;
     for (start, end, expected) in [(1, 4, 1..9), (1, 1, 1..5)] {
-        let [start, end] = [start, end].map(|n| (at + n).to_string());
+        let start = (at + start).to_string();
+        let end = (at + end).to_string();
         for direction in ["forward", "backward"] {
             for limit in ["1", "2", "3", "4", "8", "9"] {
                 let params = [("direction", direction), ("limit", limit), ("start", &start), ("end", &end)];

@@ -63,11 +63,13 @@ async fn volume_range_is_a_matrix_for_several_steps() {
     let headers = [("Content-Type", "application/json")];
     server.send("POST", "/loki/api/v1/push", &headers, body.to_string().as_bytes()).await;
     let ask = async |start: u64, end: u64| {
-        let (start, end) = (at(start), at(end));
+        let start = at(start);
+        let end = at(end);
         let params = [("query", r#"{app="a"}"#), ("start", start.as_str()), ("end", end.as_str()), ("step", "10")];
         server.ask("/loki/api/v1/index/volume_range", &params).await.json()["data"].clone()
     };
-    let (several, one) = (ask(0, 30).await, ask(5, 9).await);
+    let several = ask(0, 30).await;
+    let one = ask(5, 9).await;
     let point = |seconds: u64, bytes: &str| json!([1_700_000_000 + seconds, bytes]);
     assert_eq!(several["resultType"], "matrix");
     let values = json!([point(10, "3"), point(20, "3"), point(30, "9")]);

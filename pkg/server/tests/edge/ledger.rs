@@ -20,7 +20,8 @@ async fn next(tail: &mut Tail) -> Value {
 
 #[tokio::test]
 async fn ledger_comes_first_and_only_after_changes() {
-    let (server, before) = (TestServer::start("").await, now());
+    let server = TestServer::start("").await;
+    let before = now();
     let mut tail = open(&server, "false").await;
     let mut first = next(&mut tail).await;
     assert!((before..=now()).contains(&first["now"].take().as_str().unwrap().parse().unwrap()));
@@ -60,7 +61,8 @@ async fn ledger_frames_interrupt_a_backlog() {
         server.push(&json!({"app": "a"}), &[line.as_str(); 50]).await;
     }
     tokio::time::sleep(Duration::from_millis(1100)).await;
-    let (mut received, mut most_behind) = (0, 0);
+    let mut received = 0;
+    let mut most_behind = 0;
     loop {
         let frame = next(&mut tail).await;
         received += frame["streams"].as_array().unwrap().iter().flat_map(|s| s["values"].as_array().unwrap()).count();

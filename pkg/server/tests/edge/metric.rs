@@ -120,7 +120,8 @@ async fn metric_query_memory_covers_all_its_parts() {
     let end = crate::client::now() / 1_000_000_000 + 1;
     let ask = async |parts: usize| {
         let query = vec![r#"sum(count_over_time({app="a"}[5m]))"#; parts].join(" + ");
-        let (start, end) = ((end - 10_000).to_string(), end.to_string());
+        let start = (end - 10_000).to_string();
+        let end = end.to_string();
         let params = [("query", query.as_str()), ("start", &start), ("end", &end), ("step", "1")];
         server.ask(RANGE, &params).await
     };

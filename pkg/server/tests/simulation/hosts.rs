@@ -93,14 +93,17 @@ impl Simulation<'_> {
         let record: Arc<Mutex<SimulationRecord>> = Arc::default();
         let pushing = Arc::new(AtomicBool::new(true));
         for (number, name) in INGESTERS.into_iter().enumerate() {
-            let (members, record, pushing) = (Arc::clone(&members), Arc::clone(&record), Arc::clone(&pushing));
+            let members = Arc::clone(&members);
+            let record = Arc::clone(&record);
+            let pushing = Arc::clone(&pushing);
             let dir = folder.path().join(name);
             sim.host(name, move || {
                 let host_config = SimulatedHost { number, name, skew: skews[number], dir: dir.clone() };
                 run_ingester(host_config, Arc::clone(&members), Arc::clone(&record), Arc::clone(&pushing))
             });
         }
-        let (members_of_querier, books_of_querier) = (members.subscribe(), Arc::clone(&record));
+        let members_of_querier = members.subscribe();
+        let books_of_querier = Arc::clone(&record);
         sim.host(QUERIER, move || run_querier(members_of_querier.clone(), Arc::clone(&books_of_querier)));
         let up = INGESTERS.into_iter().map(|name| (name, true)).collect();
         Self { sim, members, record, pushing, up, _folder: folder }
@@ -174,7 +177,9 @@ impl Simulation<'_> {
 fn gossip(members: &watch::Sender<Arc<Members>>, name: &str, change: impl Fn(&mut Member)) {
     members.send_modify(|members| {
         let mut all = Members::clone(members);
-        all.members.iter_mut().filter(|member| member.name == name).for_each(change);
+        for member in all.members.iter_mut().filter(|member| member.name == name) {
+            change(member);
+        }
         *members = Arc::new(all);
     });
 }

@@ -11,14 +11,15 @@ use axum::response::Response;
 use serde_json::{Value, json};
 use tailwater_access::Right;
 use tailwater_model::TenantId;
+use tailwater_model::format::format_time;
 use tailwater_net::prometheus::{self, Page};
 use tailwater_sessions::protocol::{AGENT_HEADER, KEEP_STREAMS_HEADER};
 use tailwater_sessions::{Agent, AgentKey, Level, SourceCounts, Table, is_agent_id};
 
 use super::api::json_response;
-use super::request::{Asker, time_text};
+use super::request::Requester;
 use super::{Hub, Urgency, sync};
-use crate::access::{Caller, Denial};
+use crate::access::{Caller, CodedError};
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::response;
@@ -51,11 +52,13 @@ impl Hub {
         if caller.credential().is_none() && headers.contains_key(KEEP_STREAMS_HEADER) {
             return Ok(None);
         }
+
         let id = header.to_str().ok().filter(|id| is_agent_id(id));
         let id = id.ok_or_else(|| ApiError::bad_request("X-Tailwater-Agent is no ID of an agent"))?;
         let checked = self.read(|table| check_id(caller, id, table.agent(tenant.as_str(), id)));
         checked.map_err(|reason| ApiError::new(StatusCode::FORBIDDEN, reason))?;
-        Ok(caller.may(Right::Agent).then(|| (tenant.to_string(), id.to_owned())))
+
+        Ok(caller.may(Right::Agent).then(|| AgentKey::new(tenant.as_str(), id)))
     }
 
     /// Returns true if this is the hash of the agent's last stored push. An agent has one push in
@@ -74,77 +77,97 @@ impl Hub {
 pub(super) fn find<'t>(
     hub: &Hub,
     table: &'t Table,
-    asker: &Asker,
+    requester: &Requester,
     tenant: &TenantId,
     wanted: &str,
-) -> Result<&'t Agent, Denial> {
-    if let Some(agent) = table.agent(tenant.as_str(), wanted).filter(|agent| asker.sees_agent(agent)) {
+) -> Result<&'t Agent, CodedError> {
+    if let Some(agent) = table.agent(tenant.as_str(), wanted).filter(|agent| requester.sees_agent(agent)) {
         return Ok(agent);
     }
+
     // A name that the role sees redacted must not confirm a guess.
-    let is_named = |agent: &&Agent| agent.name == wanted && asker.redacted("host", wanted) == wanted;
-    let mut named: Vec<_> = table.agents_of(tenant.as_str()).filter(is_named).filter(|a| asker.sees_agent(a)).collect();
+    let is_named = |agent: &&Agent| agent.name == wanted && requester.redacted("host", wanted) == wanted;
+    let mut named: Vec<_> =
+        table.agents_of(tenant.as_str()).filter(is_named).filter(|a| requester.sees_agent(a)).collect();
     if named.iter().any(|agent| hub.is_online(agent)) {
         named.retain(|agent| hub.is_online(agent));
     }
+
     let shown = &wanted[..wanted.floor_char_boundary(255)];
     match named[..] {
         [agent] => Ok(agent),
-        [] => Err(Denial::new(StatusCode::NOT_FOUND, "agent_unknown", format!("there is no agent '{shown}'"))),
+        [] => Err(CodedError::new(StatusCode::NOT_FOUND, "agent_unknown", format!("there is no agent '{shown}'"))),
         _ => {
             let ids: Vec<_> = named.iter().take(10).map(|agent| agent.id.as_str()).collect();
             let text = format!("{} agents are named '{shown}'; give an ID: {}", named.len(), ids.join(", "));
-            Err(Denial::new(StatusCode::CONFLICT, "ambiguous", text))
+            Err(CodedError::new(StatusCode::CONFLICT, "ambiguous", text))
         }
     }
 }
 
-fn describe(hub: &Hub, asker: &Asker, agent: &Agent, sessions: usize) -> Value {
+fn describe(hub: &Hub, requester: &Requester, agent: &Agent, sessions: usize) -> Value {
     let rounded = |rate: f32| (f64::from(rate) * 1000.0).round() / 1000.0;
     let rate = |source: &SourceCounts| {
         let [bytes, lines @ ..] = source.rates?;
         let lines = Level::COUNTED.into_iter().zip(lines).filter(|(_, rate)| *rate > 0.0);
         let lines: Value = lines.map(|(level, rate)| (level, rounded(rate))).collect();
-        let name = asker.redacted("service_name", &source.name);
+        let name = requester.redacted("service_name", &source.name);
         Some(json!({ "source": name, "bytes_per_second": rounded(bytes), "lines_per_second": lines }))
     };
+
     // The counts are those of all its lines, which a role with a scope may not know.
-    let sees_all = asker.restriction().is_none_or(|restriction| {
-        !restriction.filters_lines() && agent.label_sets().all(|labels| asker.admits(labels))
+    let sees_all = requester.restriction().is_none_or(|restriction| {
+        !restriction.filters_lines() && agent.label_sets().all(|labels| requester.admits(labels))
     });
+
     let is_online = hub.is_online(agent);
+    let rates: Vec<_> =
+        if sees_all && is_online { agent.sources.iter().filter_map(rate).collect() } else { Vec::new() };
+
     json!({
         "id": agent.id,
-        "name": asker.redacted("host", &agent.name),
+        "name": requester.redacted("host", &agent.name),
         "status": if is_online { "online" } else { "offline" },
-        "last_seen": time_text(agent.last_seen),
+        "last_seen": format_time(agent.last_seen),
         "version": agent.version,
         "member": agent.member,
-        "labels": agent.labels.iter().map(|(name, value)| (name, asker.redacted(name, value))).collect::<Value>(),
+        "labels": agent.labels.iter().map(|(name, value)| (name, requester.redacted(name, value))).collect::<Value>(),
         "on_demand": !agent.always_sends,
         "sessions": sessions,
-        "counted_at": if sees_all { agent.counted_at().map(tailwater_model::format::format_time) } else { None },
-        "rates": agent.sources.iter().filter(|_| sees_all && is_online).filter_map(rate).collect::<Value>(),
+        "counted_at": if sees_all { agent.counted_at().map(format_time) } else { None },
+        "rates": rates,
     })
 }
 
 /// `GET /api/v1/agents`
-pub(crate) async fn list(State(app): State<Arc<App>>, caller: Caller, request: Request) -> Result<Response, Denial> {
-    let (asker, hub, now) = (Asker::new(&app, caller, &request)?, &app.sessions, app.clock.now());
-    let tenant = asker.tenant()?.as_str();
+pub(crate) async fn list(
+    State(app): State<Arc<App>>,
+    caller: Caller,
+    request: Request,
+) -> Result<Response, CodedError> {
+    let requester = Requester::new(&app, caller, &request)?;
+    let tenant = requester.tenant()?.as_str();
+    let hub = &app.sessions;
+    let now = app.clock.now();
+
     // Copies keep the table locked for less time than encoding would.
-    let (mut agents, watched): (Vec<_>, Vec<_>) = hub.read(|table| {
-        let watched = table.running(tenant, now).filter_map(|session| session.agent_id().map(str::to_owned));
-        (table.agents_of(tenant).cloned().collect(), watched.collect())
+    let mut agents = Vec::new();
+    let mut watched = Vec::new();
+    hub.read(|table| {
+        agents.extend(table.agents_of(tenant).cloned());
+        watched.extend(table.running(tenant, now).filter_map(|session| session.agent_id().map(str::to_owned)));
     });
-    Ok(json_response(tailwater_querier::run_blocking(|| {
-        agents.retain(|agent: &Agent| asker.sees_agent(agent));
-        agents.sort_by_cached_key(|agent| asker.redacted("host", &agent.name));
+
+    let body = tailwater_querier::run_blocking(|| {
+        agents.retain(|agent| requester.sees_agent(agent));
+        agents.sort_by_cached_key(|agent| requester.redacted("host", &agent.name));
+
         let sessions = |agent: &Agent| watched.iter().filter(|id| **id == agent.id).count();
         let shown: Vec<_> =
-            agents.iter().map(|agent| describe(hub, &asker, agent, sessions(agent)).to_string()).collect();
+            agents.iter().map(|agent| describe(hub, &requester, agent, sessions(agent)).to_string()).collect();
         format!(r#"{{"agents":[{}],"total":{}}}"#, shown.join(","), shown.len())
-    })))
+    });
+    Ok(json_response(body))
 }
 
 /// `DELETE /api/v1/agents/{id}`
@@ -153,23 +176,29 @@ pub(crate) async fn forget(
     Path(id): Path<String>,
     caller: Caller,
     request: Request,
-) -> Result<Response, Denial> {
-    let (asker, hub) = (Asker::new(&app, caller, &request)?, &app.sessions);
-    let tenant = asker.tenant()?;
-    let mut agent = hub.read(|table| find(hub, table, &asker, tenant, &id).cloned())?;
-    asker.audit(&app, "agent.forgotten", &audit_fields(&agent))?;
+) -> Result<Response, CodedError> {
+    let requester = Requester::new(&app, caller, &request)?;
+    let hub = &app.sessions;
+    let tenant = requester.tenant()?;
+    let mut agent = hub.read(|table| find(hub, table, &requester, tenant, &id).cloned())?;
+    requester.audit(&app, "agent.forgotten", &audit_fields(&agent))?;
+
     let forget = |agent: &mut Agent| {
-        (agent.is_forgotten, agent.is_connected, agent.last_seen) = (true, false, app.clock.now().nanos());
-        (agent.owner, agent.sources) = (None, Vec::new());
+        agent.is_forgotten = true;
+        agent.is_connected = false;
+        agent.last_seen = app.clock.now();
+        agent.owner = None;
+        agent.sources = Vec::new();
     };
     hub.change(Urgency::Now, |table| table.update_agent(&agent.key(), forget));
     sync::replicated(hub).await;
+
     agent.is_connected = false;
-    Ok(json_response(json!({ "agent": describe(hub, &asker, &agent, 0) }).to_string()))
+    Ok(json_response(json!({ "agent": describe(hub, &requester, &agent, 0) }).to_string()))
 }
 
-fn audit_fields(agent: &Agent) -> [(&'static str, Value); 3] {
-    [("tenant", &agent.tenant), ("agent", &agent.name), ("agent_id", &agent.id)].map(|(name, text)| (name, json!(text)))
+fn audit_fields(agent: &Agent) -> Vec<(&'static str, Value)> {
+    vec![("tenant", json!(agent.tenant)), ("agent", json!(agent.name)), ("agent_id", json!(agent.id))]
 }
 
 /// `GET /metrics/agents`: the agents whose last connection was to this member.

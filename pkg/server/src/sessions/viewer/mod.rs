@@ -11,9 +11,9 @@
 //! * Lines that were accepted before the end of a session are sent before its close frame, or their
 //!   loss is reported.
 
+mod lease;
 mod messages;
 mod open;
-mod lease;
 mod token;
 
 use std::sync::Arc;
@@ -25,15 +25,15 @@ use serde_json::Value;
 use tailwater_logql::ast::Matcher;
 use tailwater_model::{TenantId, Timestamp};
 use tailwater_querier::{QuerySwitch, SessionEvent, run_blocking};
-use tailwater_sessions::{End, Filter};
+use tailwater_sessions::{End, Filter, Volume};
 use tailwater_wire::frame::decode_tail;
 use tokio::time::Instant;
 
+use self::lease::ViewerLease;
 use self::messages::Messages;
 pub(crate) use self::open::{all_logs, join};
-use self::lease::Seat;
-use super::request::{self, Asker};
-use crate::access::{Denial, EXPIRED, REVOKED};
+use super::request::{self, Requester};
+use crate::access::{CodedError, EXPIRED, REVOKED};
 use crate::app::App;
 use crate::tail::{Changes, Conversation, TOO_FAST, TailEnd};
 
@@ -46,125 +46,187 @@ const NARROW_TIMEOUT: Duration = Duration::from_secs(35);
 
 const NORMAL_CLOSURE: u16 = 1000;
 
-/// Why the tail switches.
+/// The reason for which the tail switches.
 enum Purpose {
     Filter(Filter),
     /// The switch to the same query only reads up to the newest lines.
-    End(End, Instant),
+    End {
+        reason: End,
+        deadline: Instant,
+    },
+}
+
+/// The feed for a switch.
+struct Prepared {
+    feed: QuerySwitch,
+    /// False if the agent has not confirmed the filter.
+    is_complete: bool,
 }
 
 struct Switch {
     purpose: Purpose,
-    /// Gives the feed, and whether the agent has confirmed. `None` once the tail has the feed.
-    preparing: Option<BoxFuture<'static, Result<(QuerySwitch, bool), String>>>,
+    /// `None` once the tail has the feed.
+    preparing: Option<BoxFuture<'static, Result<Prepared, String>>>,
     is_complete: bool,
+}
+
+/// The moment at which the agent may stop sending for earlier filters.
+#[derive(Clone, Copy)]
+struct Narrowing {
+    /// The number of frames that the client must have.
+    frames: u64,
+    /// The latest time, if no pong comes.
+    deadline: Instant,
+}
+
+/// The lines that a viewer has had when its session ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Delivered {
+    /// All that the server has and the viewer may see.
+    All,
+    Unknown,
 }
 
 struct Viewer {
     app: Arc<App>,
-    asker: Asker,
+    requester: Requester,
     tenant: TenantId,
     selector: Vec<Matcher>,
     filter: Filter,
     tail: tailwater_querier::Session,
     messages: Messages,
     /// `None` for `/ws/logs`.
-    seat: Option<Seat>,
+    lease: Option<ViewerLease>,
     changes: Changes,
     switch: Option<Switch>,
-    /// The frame after which the agent's filter is narrowed, and the latest time for that.
-    narrow_after: Option<(u64, Instant)>,
+    narrowing: Option<Narrowing>,
     frames_sent: u64,
     end: Option<TailEnd>,
     joined_at: Timestamp,
     /// Lines and bytes of earlier connections.
-    volume_before: (u64, u64),
-    has_told_history_cut: bool,
+    volume_before: Volume,
+    has_reported_history_cut: bool,
     /// True once `session_ended` is queued.
     has_finished: bool,
 }
 
 impl Viewer {
-    fn prepare(&self, purpose: Purpose, filter: &Filter, widened: BoxFuture<'static, bool>) -> Result<Switch, Denial> {
-        let request = self.asker.tail(&self.app, &self.tenant, &self.selector, filter)?;
+    fn prepare(
+        &self,
+        purpose: Purpose,
+        filter: &Filter,
+        widened: BoxFuture<'static, bool>,
+    ) -> Result<Switch, CodedError> {
+        let request = self.requester.tail(&self.app, &self.tenant, &self.selector, filter)?;
         let querier = Arc::clone(&self.app.querier);
         let preparing = async move {
             let is_complete = widened.await;
-            querier
-                .prepare_switch(&request)
-                .await
-                .map(|switch| (switch, is_complete))
-                .map_err(|error| error.to_string())
+            let feed = querier.prepare_switch(&request).await.map_err(|error| error.to_string())?;
+            Ok(Prepared { feed, is_complete })
         };
         Ok(Switch { purpose, preparing: Some(Box::pin(preparing)), is_complete: true })
     }
 
-    fn begin_change(&mut self, json: Option<&Value>) -> Result<(), Denial> {
-        let json = json.ok_or_else(|| Denial::new(axum::http::StatusCode::TOO_MANY_REQUESTS, "too_fast", TOO_FAST))?;
-        let filter = run_blocking(|| Filter::parse(json)).map_err(|error| Denial::bad_request(&error.to_string()))?;
-        self.asker.tail(&self.app, &self.tenant, &self.selector, &filter)?;
-        let audited = ("filters", request::audited_filter(filter.to_json()));
-        if self.seat.is_some() || self.app.audit_of_reads().is_some() {
-            let event = if self.seat.is_some() { "session.filter_changed" } else { "tail.query_changed" };
-            self.asker.audit(&self.app, event, &[self.audit_fields(), vec![audited]].concat())?;
+    fn begin_change(&mut self, json: Option<&Value>) -> Result<(), CodedError> {
+        let json =
+            json.ok_or_else(|| CodedError::new(axum::http::StatusCode::TOO_MANY_REQUESTS, "too_fast", TOO_FAST))?;
+        let filter =
+            run_blocking(|| Filter::parse(json)).map_err(|error| CodedError::bad_request(&error.to_string()))?;
+        self.requester.tail(&self.app, &self.tenant, &self.selector, &filter)?;
+
+        if self.is_audited() {
+            let event = if self.lease.is_some() { "session.filter_changed" } else { "tail.query_changed" };
+            let mut fields = self.audit_fields();
+            fields.push(("filters", request::audited_filter(filter.to_json())));
+            self.requester.audit(&self.app, event, &fields)?;
         }
-        let widened = self.seat.as_mut().map(|seat| seat.widen(&filter));
-        let widened = widened.unwrap_or_else(|| Box::pin(std::future::ready(true)));
+
+        let widened = match &mut self.lease {
+            Some(lease) => lease.widen(&filter),
+            None => Box::pin(std::future::ready(true)),
+        };
         self.switch = Some(self.prepare(Purpose::Filter(filter.clone()), &filter, widened)?);
-        self.narrow_after = None;
+        self.narrowing = None;
         Ok(())
     }
 
-    fn on_prepared(&mut self, prepared: Result<(QuerySwitch, bool), String>) {
+    fn on_prepared(&mut self, prepared: Result<Prepared, String>) {
         let Some(switch) = self.switch.take() else { return };
         match (prepared, switch.purpose) {
-            (Ok((feed, is_complete)), purpose) => {
+            (Ok(Prepared { feed, is_complete }), purpose) => {
                 self.tail.switch(feed);
                 self.switch = Some(Switch { purpose, preparing: None, is_complete });
             }
-            (Err(_), Purpose::End(end, _)) => self.finish(end, false),
+            (Err(_), Purpose::End { reason, .. }) => self.finish(reason, Delivered::Unknown),
             (Err(text), Purpose::Filter(_)) => {
                 self.messages.control("error", &[("code", "not_ready".into()), ("message", text.into())]);
-                self.narrow_after = Some((self.messages.queued, Instant::now() + NARROW_TIMEOUT));
+                self.narrow_after_queued_frames();
             }
         }
     }
 
     fn on_switched(&mut self, switch: Switch) {
         let filter = match switch.purpose {
-            Purpose::End(end, _) => return self.finish(end, true),
+            Purpose::End { reason, .. } => return self.finish(reason, Delivered::All),
             Purpose::Filter(filter) => filter,
         };
-        let first = self.seat.as_ref().map_or(&Filter::default(), |seat| &seat.session.first_filter) == &filter;
-        self.messages.token.received.filter =
-            token::seal(self.seat.as_ref().map_or("", |seat| &seat.session.secret), &filter).filter(|_| !first);
+
+        let session = self.lease.as_ref().map(|lease| &lease.session);
+        self.messages.token.received.filter = token::seal_unless_first(session, &filter);
+
         let mut fields = vec![("filter", filter.to_json()), ("position", self.messages.token.encode().into())];
-        fields.extend((!switch.is_complete).then(|| ("complete", false.into())));
+        if !switch.is_complete {
+            fields.push(("complete", false.into()));
+        }
         self.messages.control("filter_changed", &fields);
-        self.seat.iter().filter(|seat| self.asker.owns(&seat.session)).for_each(|seat| seat.publish(&filter));
-        self.narrow_after = Some((self.messages.queued, Instant::now() + NARROW_TIMEOUT));
+
+        if let Some(lease) = &self.lease
+            && self.requester.owns(&lease.session)
+        {
+            lease.publish(&filter);
+        }
+        self.narrow_after_queued_frames();
         self.filter = filter;
     }
 
-    fn narrow_if(&mut self, is_due: impl FnOnce(&mut (u64, Instant)) -> bool) {
-        if let Some((_, seat)) = self.narrow_after.take_if(is_due).zip(self.seat.as_mut()) {
-            seat.narrow(&self.filter);
+    fn narrow_after_queued_frames(&mut self) {
+        self.narrowing = Some(Narrowing { frames: self.messages.queued, deadline: Instant::now() + NARROW_TIMEOUT });
+    }
+
+    fn narrow(&mut self) {
+        self.narrowing = None;
+        if let Some(lease) = &mut self.lease {
+            lease.narrow(&self.filter);
         }
     }
 
     fn on_frame(&mut self, frame: &[u8]) {
+        // A feed encodes its lines once for all its clients and keeps only these bytes, so a tail
+        // has no entries to pass on.
         let Ok(frame) = decode_tail(frame) else {
-            return self.end = Some(TailEnd::Refused("a frame of the tail cannot be read".to_owned()));
+            self.end = Some(TailEnd::Refused("a frame of the tail cannot be read".to_owned()));
+            return;
         };
-        if let Some((seat, oldest)) = self.seat.as_ref().zip(self.tail.history_cut_at())
-            && !std::mem::replace(&mut self.has_told_history_cut, true)
+
+        if !self.has_reported_history_cut
+            && let Some(lease) = &self.lease
+            && let Some(oldest) = self.tail.history_cut_at()
         {
-            seat.report_missing(&mut self.messages, "history_incomplete", oldest);
+            lease.report_missing(&mut self.messages, "history_incomplete", oldest);
+            self.has_reported_history_cut = true;
         }
-        let before = self.messages.token.received.volume;
-        self.messages.add(frame, self.seat.as_ref().map_or(self.joined_at, Seat::begin), self.app.clock.now());
+
+        let volume_before = self.messages.token.received.volume;
+        let since = self.lease.as_ref().map_or(self.joined_at, |lease| lease.session.begin());
+        self.messages.add(frame, since, self.app.clock.now());
+
         let volume = self.messages.token.received.volume;
-        self.seat.iter().filter(|_| volume != before).for_each(|seat| seat.count(volume));
+        if volume != volume_before
+            && let Some(lease) = &self.lease
+        {
+            lease.count(volume);
+        }
+
         let has_switched = !self.tail.is_switching();
         if let Some(switch) = self.switch.take_if(|switch| has_switched && switch.preparing.is_none()) {
             self.on_switched(switch);
@@ -172,23 +234,38 @@ impl Viewer {
     }
 
     fn on_session_changed(&mut self) {
-        let Some(end) = self.seat.as_mut().and_then(|seat| seat.look(&mut self.messages)) else {
-            return self.narrow_if(|(_, at)| *at <= Instant::now());
-        };
-        // The frames of a switch that has begun have tokens of another filter.
-        let can_drain = matches!(end, End::Stopped | End::Expired) && !self.tail.is_switching();
-        let purpose = Purpose::End(end, Instant::now() + END_TIMEOUT);
-        self.switch =
-            self.prepare(purpose, &self.filter, Box::pin(std::future::ready(true))).ok().filter(|_| can_drain);
-        if self.switch.is_none() {
-            self.finish(end, matches!(end, End::Revoked | End::TokenExpired));
+        if let Some(reason) = self.lease.as_mut().and_then(|lease| lease.look(&mut self.messages)) {
+            self.begin_end(reason);
+        } else if self.narrowing.is_some_and(|narrowing| narrowing.deadline <= Instant::now()) {
+            self.narrow();
         }
     }
 
-    fn finish(&mut self, end: End, has_all_lines: bool) {
-        if let Some(seat) = self.seat.as_ref().filter(|seat| !has_all_lines || seat.is_agent_behind()) {
-            seat.report_missing(&mut self.messages, "session_ended", self.app.clock.now());
+    /// Reads the last lines of the session, if the viewer may have them.
+    fn begin_end(&mut self, reason: End) {
+        self.switch = None;
+        if matches!(reason, End::Revoked | End::TokenExpired) {
+            self.finish(reason, Delivered::All);
+            return;
         }
+
+        // The frames of a switch that has begun have tokens of another filter.
+        if !self.tail.is_switching() {
+            let purpose = Purpose::End { reason, deadline: Instant::now() + END_TIMEOUT };
+            self.switch = self.prepare(purpose, &self.filter, Box::pin(std::future::ready(true))).ok();
+        }
+        if self.switch.is_none() {
+            self.finish(reason, Delivered::Unknown);
+        }
+    }
+
+    fn finish(&mut self, end: End, delivered: Delivered) {
+        if let Some(lease) = &self.lease
+            && (delivered == Delivered::Unknown || lease.is_agent_behind())
+        {
+            lease.report_missing(&mut self.messages, "session_ended", self.app.clock.now());
+        }
+
         let (reason, close) = match end {
             End::Stopped => ("stopped", TailEnd::Closed(NORMAL_CLOSURE, "stopped".to_owned())),
             End::Expired => ("timeout", TailEnd::Closed(NORMAL_CLOSURE, "timeout".to_owned())),
@@ -196,12 +273,20 @@ impl Viewer {
             End::TokenExpired => ("revoked", TailEnd::Unauthorized(EXPIRED)),
         };
         self.messages.optional("session_ended", &[("reason", reason.into())]);
-        (self.end, self.has_finished) = (Some(close), true);
+        self.end = Some(close);
+        self.has_finished = true;
+    }
+
+    /// Returns true for the viewer of a session, and for any other if reads are recorded.
+    fn is_audited(&self) -> bool {
+        self.lease.is_some() || self.app.audit_of_reads().is_some()
     }
 
     fn audit_fields(&self) -> Vec<(&'static str, Value)> {
-        let of_tail = || vec![("tenant", self.tenant.as_str().into()), ("route", "/ws/logs".into())];
-        self.seat.as_ref().map_or_else(of_tail, |seat| request::audit_fields(&seat.session))
+        match &self.lease {
+            Some(lease) => request::audit_fields(&lease.session),
+            None => vec![("tenant", self.tenant.as_str().into()), ("route", "/ws/logs".into())],
+        }
     }
 }
 
@@ -223,16 +308,18 @@ impl Conversation for Viewer {
             if let Some(end) = self.end.take() {
                 return Err(end);
             }
+
             if self.switch.is_none()
                 && let Some(json) = self.changes.pop()
             {
-                if let Err(denial) = self.begin_change(json.as_ref()) {
-                    self.messages.control("error", &[("code", denial.code.into()), ("message", denial.text().into())]);
+                if let Err(error) = self.begin_change(json.as_ref()) {
+                    self.messages.control("error", &[("code", error.code.into()), ("message", error.text().into())]);
                 }
                 continue;
             }
+
             let ending = self.switch.as_ref().and_then(|switch| match switch.purpose {
-                Purpose::End(end, deadline) => Some((end, deadline)),
+                Purpose::End { reason, deadline } => Some((reason, deadline)),
                 Purpose::Filter(_) => None,
             });
             let preparing = self.switch.as_mut().and_then(|switch| switch.preparing.as_mut());
@@ -240,10 +327,11 @@ impl Conversation for Viewer {
                 tokio::time::sleep_until(deadline).await;
                 end
             });
+
             tokio::select! {
                 biased;
-                end = maybe(overdue) => self.finish(end, false),
-                () = maybe(self.seat.as_mut().map(Seat::changed)), if ending.is_none() => self.on_session_changed(),
+                end = maybe(overdue) => self.finish(end, Delivered::Unknown),
+                () = maybe(self.lease.as_mut().map(ViewerLease::changed)), if ending.is_none() => self.on_session_changed(),
                 prepared = maybe(preparing) => self.on_prepared(prepared),
                 event = self.tail.next() => match event {
                     SessionEvent::Frame(frame) => self.on_frame(&frame),
@@ -258,27 +346,36 @@ impl Conversation for Viewer {
     }
 
     fn ping_payload(&self) -> Option<u64> {
-        self.narrow_after.map(|_| self.frames_sent)
+        self.narrowing.map(|_| self.frames_sent)
     }
 
     fn on_pong(&mut self, frames: u64) {
-        self.narrow_if(|(after, _)| frames >= *after);
+        if self.narrowing.is_some_and(|narrowing| frames >= narrowing.frames) {
+            self.narrow();
+        }
     }
 
     fn on_end(&mut self, end: &TailEnd) -> Option<Bytes> {
         self.app.metrics.tail_closed(end.label());
-        if self.seat.is_some() || self.app.audit_of_reads().is_some() {
-            let ((lines, bytes), before) = (self.messages.token.received.volume, self.volume_before);
-            let seconds = self.app.clock.now().since(self.joined_at).as_secs();
-            let counts = [("seconds", seconds), ("lines", lines - before.0), ("bytes", bytes - before.1)];
-            let fields = [self.audit_fields(), counts.map(|(name, count)| (name, count.into())).into()].concat();
-            self.asker.note(&self.app, if self.seat.is_some() { "viewer.left" } else { "tail.closed" }, &fields);
+
+        if self.is_audited() {
+            let volume = self.messages.token.received.volume;
+            let mut fields = self.audit_fields();
+            fields.extend([
+                ("seconds", self.app.clock.now().since(self.joined_at).as_secs().into()),
+                ("lines", (volume.lines - self.volume_before.lines).into()),
+                ("bytes", (volume.bytes - self.volume_before.bytes).into()),
+            ]);
+            let event = if self.lease.is_some() { "viewer.left" } else { "tail.closed" };
+            self.requester.note(&self.app, event, &fields);
         }
+
         // The owner's socket ends with its credential, before the record shows the end.
-        let is_owner = self.seat.as_ref().is_some_and(|seat| self.asker.owns(&seat.session));
+        let is_owner = self.lease.as_ref().is_some_and(|lease| self.requester.owns(&lease.session));
         if self.has_finished || !is_owner || !matches!(end, TailEnd::Unauthorized(REVOKED | EXPIRED)) {
             return None;
         }
+
         while self.messages.pop().is_some() {}
         self.messages.optional("session_ended", &[("reason", "revoked".into())]);
         self.messages.pop()

@@ -6,21 +6,39 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
-use tailwater_sessions::Filter;
+use tailwater_sessions::{Filter, Session, Volume};
 
 /// Most lines after the tail's token that a token names.
 pub(super) const MAX_SKIPS: usize = 200;
 
-/// What a viewer has received, over all its connections.
+/// The last loss of the agent that a viewer knows of; see [`tailwater_sessions::Loss`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "(u64, u64)", into = "(u64, u64)")]
+pub(super) struct KnownLoss {
+    pub(super) number: u64,
+    pub(super) total: u64,
+}
+
+impl From<(u64, u64)> for KnownLoss {
+    fn from((number, total): (u64, u64)) -> Self {
+        Self { number, total }
+    }
+}
+
+impl From<KnownLoss> for (u64, u64) {
+    fn from(loss: KnownLoss) -> Self {
+        (loss.number, loss.total)
+    }
+}
+
+/// The state of a viewer over all its connections.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Received {
-    /// Lines and their bytes.
     #[serde(rename = "n")]
-    pub(super) volume: (u64, u64),
-    /// Number and total of the last loss of the agent that it knows.
+    pub(super) volume: Volume,
     #[serde(rename = "l")]
-    pub(super) loss: (u64, u64),
+    pub(super) loss: KnownLoss,
     /// Its filter from [`seal`], unless that is the first one of the session.
     #[serde(rename = "f", skip_serializing_if = "Option::is_none")]
     pub(super) filter: Option<String>,
@@ -39,15 +57,21 @@ impl Token {
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut parts = text.splitn(3, '.');
         let tail = parts.next()?.to_owned();
-        let [json, hashes] = [(); 2].map(|()| URL_SAFE_NO_PAD.decode(parts.next().unwrap_or_default()).ok());
-        let (json, hashes) = (json?, hashes.filter(|bytes| bytes.len() <= 8 * MAX_SKIPS)?);
+        let json = URL_SAFE_NO_PAD.decode(parts.next().unwrap_or_default()).ok()?;
+        let hashes = URL_SAFE_NO_PAD.decode(parts.next().unwrap_or_default()).ok()?;
+        if hashes.len() > size_of::<u64>() * MAX_SKIPS {
+            return None;
+        }
+
         let received = if json.is_empty() { Received::default() } else { serde_json::from_slice(&json).ok()? };
-        Some(Self { tail, received, skips: hashes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect() })
+        let skips = hashes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect();
+        Some(Self { tail, received, skips })
     }
 
     pub(super) fn encode(&self) -> String {
         let mut text = format!("{}.", self.tail);
         URL_SAFE_NO_PAD.encode_string(serde_json::to_vec(&self.received).unwrap_or_default(), &mut text);
+
         if !self.skips.is_empty() {
             text.push('.');
             let newest = &self.skips[self.skips.len().saturating_sub(MAX_SKIPS)..];
@@ -57,24 +81,94 @@ impl Token {
     }
 }
 
-/// Returns the keys of the cipher and of its nonces.
-fn keys(secret: &str) -> Option<(LessSafeKey, hmac::Key)> {
-    let derive = |context: &str| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()), context.as_bytes());
-    let cipher = UnboundKey::new(&CHACHA20_POLY1305, derive("cipher").as_ref()).ok()?;
-    Some((LessSafeKey::new(cipher), hmac::Key::new(hmac::HMAC_SHA256, derive("nonce").as_ref())))
+/// The keys that the secret of a session gives.
+struct Keys {
+    cipher: LessSafeKey,
+    /// Derives a nonce from the text, so that different texts never share one.
+    nonces: hmac::Key,
+}
+
+impl Keys {
+    fn derive(secret: &str) -> Option<Self> {
+        let root = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
+        let cipher = UnboundKey::new(&CHACHA20_POLY1305, hmac::sign(&root, b"cipher").as_ref()).ok()?;
+        let nonces = hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&root, b"nonce").as_ref());
+        Some(Self { cipher: LessSafeKey::new(cipher), nonces })
+    }
+}
+
+/// The value of [`Received::filter`]. `session` is `None` for `/ws/logs`, which begins without a
+/// filter.
+pub(super) fn seal_unless_first(session: Option<&Session>, filter: &Filter) -> Option<String> {
+    match session {
+        Some(session) if *filter != session.first_filter => seal(&session.secret, filter),
+        None if *filter != Filter::default() => seal("", filter),
+        _ => None,
+    }
 }
 
 /// Encrypts a filter: a viewer may have that of the owner without the right to read it.
-pub(super) fn seal(secret: &str, filter: &Filter) -> Option<String> {
-    let ((cipher, nonces), mut text) = (keys(secret)?, filter.to_json().to_string().into_bytes());
-    let nonce: [u8; NONCE_LEN] = *hmac::sign(&nonces, &text).as_ref().first_chunk()?;
-    cipher.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut text).ok()?;
+fn seal(secret: &str, filter: &Filter) -> Option<String> {
+    let keys = Keys::derive(secret)?;
+    let mut text = filter.to_json().to_string().into_bytes();
+
+    let nonce: [u8; NONCE_LEN] = *hmac::sign(&keys.nonces, &text).as_ref().first_chunk()?;
+    keys.cipher.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut text).ok()?;
     Some(URL_SAFE_NO_PAD.encode([&nonce[..], &text].concat()))
 }
 
 pub(super) fn unseal(secret: &str, sealed: &str) -> Option<Filter> {
+    let keys = Keys::derive(secret)?;
     let mut bytes = URL_SAFE_NO_PAD.decode(sealed).ok()?;
+
     let (nonce, text) = bytes.split_first_chunk_mut()?;
-    let text = keys(secret)?.0.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), text).ok()?;
+    let text = keys.cipher.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), text).ok()?;
     Filter::parse(&serde_json::from_slice(text).ok()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sessions::testing::{filter, session};
+
+    #[test]
+    fn token_keeps_its_format() {
+        let text = format!("tail.{}.AQAAAAAAAAA", URL_SAFE_NO_PAD.encode(r#"{"n":[1,2],"l":[3,4],"f":"x"}"#));
+        let received = Received {
+            volume: Volume { lines: 1, bytes: 2 },
+            loss: KnownLoss { number: 3, total: 4 },
+            filter: Some("x".to_owned()),
+        };
+        let token = Token { tail: "tail".to_owned(), received, skips: vec![1] };
+
+        assert_eq!(token.encode(), text);
+        assert_eq!(Token::parse(&text), Some(token));
+        assert_eq!(Token::parse("tail"), Some(Token { tail: "tail".to_owned(), ..Token::default() }));
+    }
+
+    #[test]
+    fn token_names_only_the_newest_lines() {
+        let token = Token { skips: (0..=MAX_SKIPS as u64).collect(), ..Token::default() };
+        assert_eq!(Token::parse(&token.encode()).unwrap().skips, token.skips[1..]);
+    }
+
+    #[test]
+    fn damaged_tokens_are_refused() {
+        let too_many = format!("tail..{}", URL_SAFE_NO_PAD.encode([0; 8 * (MAX_SKIPS + 1)]));
+        for text in ["tail.!", "tail.eA", "tail..!", &too_many] {
+            assert_eq!(Token::parse(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn sealed_filter_opens_only_in_its_session() {
+        let session = session("s");
+        assert_eq!(seal_unless_first(Some(&session), &session.first_filter), None);
+
+        let sealed = seal_unless_first(Some(&session), &filter("private")).unwrap();
+        assert!(!String::from_utf8_lossy(&URL_SAFE_NO_PAD.decode(&sealed).unwrap()).contains("private"));
+        assert_eq!(unseal(&session.secret, &sealed), Some(filter("private")));
+        assert_eq!(unseal("another secret", &sealed), None);
+        assert_eq!(unseal(&session.secret, &sealed[4..]), None);
+    }
 }

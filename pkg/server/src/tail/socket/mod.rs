@@ -202,15 +202,18 @@ impl Socket {
         let mut last_progress = Instant::now();
         let mut last_frame = Instant::now();
         let mut needs_heartbeat = options.heartbeat == Heartbeat::AfterLines;
+
         self.reader.kept = options.takes_messages.then(Vec::new);
         if let Err(end) = self.handle_input(early_bytes, frames) {
             return end;
         }
+
         let mut shutdown = pin!(async {
             if shutdown.wait_for(|shutdown| *shutdown).await.is_err() {
                 std::future::pending().await
             }
         });
+
         loop {
             let end = tokio::select! {
                 biased;
@@ -230,7 +233,9 @@ impl Socket {
                 }
                 event = frames.next_frame(), if self.out.is_empty() => match event {
                     Ok(frame) => {
-                        self.metrics.tail_frames.inc_by(u64::from(!options.is_quiet));
+                        if !options.is_quiet {
+                            self.metrics.tail_frames.inc();
+                        }
                         self.out.push_text(frame);
                         last_frame = Instant::now();
                         last_progress = last_frame;
@@ -363,7 +368,9 @@ impl Socket {
             }
             _ => {}
         }
+
         let _in_time = tokio::time::timeout(CLOSE_TIMEOUT, self.send_close(end.close_frame(options))).await;
+
         // Unread input would turn the close into a reset, which discards what was written.
         let mut ignored = [0; READ_BYTES];
         for _ in 0..64 {
@@ -385,6 +392,7 @@ impl Socket {
         if self.out.is_empty() {
             self.out.head.append(&mut self.out.pong);
         }
+
         self.flush().await?;
         self.stream.shutdown().await?;
         loop {

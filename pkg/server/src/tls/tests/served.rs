@@ -31,7 +31,8 @@ async fn start(more: &str) -> TlsServer {
         Config::parse(&format!("server: {{http_listen_port: 0, http_tls_config: {{{more}}}}}"), "test").unwrap().config;
     config.ingester.wal.enabled = false;
     let server = Box::pin(Server::start(config)).await.unwrap();
-    let (port, certificates) = (server.addrs().http.port(), server.certificates());
+    let port = server.addrs().http.port();
+    let certificates = server.certificates();
     let (stop, stopped) = oneshot::channel::<()>();
     tokio::spawn(server.run_until(async move {
         let _stopped = stopped.await;
@@ -74,7 +75,8 @@ fn push(lines: &[String]) -> String {
 
 #[tokio::test]
 async fn tls_carries_pushes_queries_and_tails() {
-    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new());
+    let dir = tempfile::tempdir().unwrap();
+    let authority = Authority::new();
     let server = start(&files(&dir, &authority)).await;
     let client = authority.client();
     let mut tail = server.connect(Arc::clone(&client)).await.unwrap();
@@ -96,7 +98,8 @@ async fn tls_carries_pushes_queries_and_tails() {
 
     // All lines must arrive once and in order. The ping must be answered while they are being sent.
     tail.write_all(&[0x89, 0x82, 0, 0, 0, 0, b'h', b'i']).await.unwrap();
-    let (mut seen, mut pong) = (0, false);
+    let mut seen = 0;
+    let mut pong = false;
     while seen < lines.len() || !pong {
         let frame = async {
             let first = tail.read_u8().await.unwrap();
@@ -135,7 +138,9 @@ async fn tls_carries_pushes_queries_and_tails() {
 
 #[tokio::test]
 async fn tls_refuses_clients_without_required_certificate() {
-    let (dir, authority, stranger) = (tempfile::tempdir().unwrap(), Authority::new(), Authority::new());
+    let dir = tempfile::tempdir().unwrap();
+    let authority = Authority::new();
+    let stranger = Authority::new();
     let ca = dir.path().join("ca.pem");
     let with =
         |auth: &str| format!("{}, client_ca_file: {}, client_auth_type: {auth}", files(&dir, &authority), ca.display());
@@ -153,7 +158,9 @@ async fn tls_refuses_clients_without_required_certificate() {
 
 #[tokio::test]
 async fn tls_reload_keeps_open_connections() {
-    let (dir, before, after) = (tempfile::tempdir().unwrap(), Authority::new(), Authority::new());
+    let dir = tempfile::tempdir().unwrap();
+    let before = Authority::new();
+    let after = Authority::new();
     let server = start(&files(&dir, &before)).await;
     let mut open = server.connect(before.client()).await.unwrap();
     std::fs::write(dir.path().join("cert.pem"), "broken").unwrap();
