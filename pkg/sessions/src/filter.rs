@@ -41,7 +41,7 @@ impl Filter {
     /// A field has the wrong type, a level is unknown, or the expression is invalid.
     pub fn parse(json: &Value) -> Result<Self, Error> {
         if !json.is_object() && !json.is_null() {
-            return Err(Error(r#"a filter is an object such as {"level":"warn"}"#.to_owned()));
+            return Err(Error::NotAnObject);
         }
 
         let filter = Self {
@@ -53,15 +53,13 @@ impl Filter {
         };
 
         if filter.to_json().to_string().len() > MAX_BYTES {
-            return Err(Error(format!("a filter has at most {MAX_BYTES} bytes")));
+            return Err(Error::TooLarge { max_bytes: MAX_BYTES });
         }
         if let Some(name) = filter.level_names().iter().find(|name| Level::parse(name).is_none()) {
-            return Err(Error(format!(
-                "{name:?} is no level; known are TRACE, DEBUG, INFO, WARN, ERROR, FATAL, UNKNOWN"
-            )));
+            return Err(Error::UnknownLevel(name.clone()));
         }
         let regex = filter.regex.as_deref().unwrap_or_default();
-        tailwater_golang::regex::validate(regex).map_err(|error| Error(format!("the filter's regex: {error}")))?;
+        tailwater_golang::regex::validate(regex).map_err(Error::InvalidRegex)?;
         compile_stages(Vec::new(), &filter.stages(true))?;
 
         Ok(filter)
@@ -126,8 +124,12 @@ impl Filter {
     }
 }
 
-fn field<'a, T: Deserialize<'a>>(json: &'a Value, name: &str, expected: &str) -> Result<Option<T>, Error> {
-    Option::deserialize(&json[name]).map_err(|_| Error(format!("the filter's {name} must be {expected}")))
+fn field<'a, T: Deserialize<'a>>(
+    json: &'a Value,
+    name: &'static str,
+    expected: &'static str,
+) -> Result<Option<T>, Error> {
+    Option::deserialize(&json[name]).map_err(|_| Error::WrongType { name, expected })
 }
 
 /// Returns the stage that passes lines whose [`crate::source_of`] is one of these.
@@ -202,7 +204,7 @@ fn selector_condition(selector: &str) -> Option<Condition> {
 /// # Errors
 /// The stages are invalid.
 pub fn compile_stages(selector: Vec<Matcher>, stages: &str) -> Result<(LogExpr, LogQuery), Error> {
-    let invalid = |error: tailwater_filter::Error| Error(error.to_string());
+    let invalid = |error: tailwater_filter::Error| Error::InvalidStages(error.to_string());
     let mut filter = tailwater_filter::Filter::new(selector);
     filter.push(Stage::Written(stages.to_owned()));
 
@@ -312,7 +314,7 @@ mod tests {
             (json!({"regex": "("}), "regex: "),
             (json!({"pattern": "a".repeat(MAX_BYTES)}), "at most 2048 bytes"),
         ] {
-            assert!(Filter::parse(&filter).unwrap_err().0.contains(fault), "{filter}");
+            assert!(Filter::parse(&filter).unwrap_err().to_string().contains(fault), "{filter}");
         }
     }
 
