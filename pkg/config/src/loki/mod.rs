@@ -12,10 +12,11 @@ mod tests;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
+use tailwater_yaml::Yaml;
+
 use super::document::{Report, Setting};
 use super::formats::{Flag, TimeSpan, ValueFormat};
 use super::loader::Draft;
-use super::yaml::YamlNode;
 
 pub(super) const UNKNOWN_LOCATION: &str =
     "the location of the data is unknown; set the variable, or write ${NAME:-default}";
@@ -46,7 +47,7 @@ pub(super) struct LokiSettings(BTreeMap<String, (Setting, Cell<bool>)>);
 
 impl LokiSettings {
     pub(super) fn insert(&mut self, setting: Setting) {
-        let is_empty = setting.value == YamlNode::Null || setting.value.text() == Some("");
+        let is_empty = setting.value == Yaml::Null || setting.value.text() == Some("");
         if !is_empty || setting.unset_text().is_some() {
             self.0.insert(setting.path.clone(), (setting, Cell::new(false)));
         }
@@ -81,7 +82,10 @@ impl LokiSettings {
     /// Reports the unused settings, each by its largest section in which nothing is used.
     pub(super) fn report_rest(&self, report: &mut Report) {
         let used: Vec<_> = self.used().collect();
-        used.iter().for_each(|setting| report.warn_if_unset(setting));
+        for setting in &used {
+            report.warn_if_unset(setting);
+        }
+
         for (path, _) in self.0.iter().filter(|(_, (_, used))| !used.get()) {
             let shortest = keys::root(path).map_or(0, str::len);
             let mut ends = path.match_indices('.').map(|(end, _)| end).filter(|end| *end >= shortest);
@@ -124,6 +128,7 @@ pub(super) fn apply_locations(loki: &LokiSettings, draft: &mut Draft, report: &m
     if !draft.config.ingester.wal.enabled {
         return;
     }
+
     if let Some(prefix) = loki.take("common.path_prefix") {
         if draft.is_set("data_dir") {
             report.warn(prefix, &format!("data_dir takes precedence: {}", draft.config.data_dir.display()));
@@ -131,11 +136,14 @@ pub(super) fn apply_locations(loki: &LokiSettings, draft: &mut Draft, report: &m
             draft.derive("data_dir", folder, prefix, report);
         }
     }
+
     if draft.is_set("storage.url") {
         return;
     }
+
     store::apply(loki, draft, report);
-    if let Some(store) = draft.origins.get("storage.url").filter(|_| draft.is_set("storage.url"))
+    if let Some(store) = draft.origins.get("storage.url")
+        && draft.is_set("storage.url")
         && draft.config.target.ingests()
         && !draft.is_set("data_dir")
         && !draft.is_set("ingester.wal.dir")
@@ -166,6 +174,7 @@ pub(super) fn apply_equivalents(loki: &LokiSettings, draft: &mut Draft, report: 
             derive(setting, to, draft, report);
         }
     }
+
     apply_replication(loki, draft, report);
     apply_retention(loki, draft, report);
     for (path, advice) in ADVICE {
@@ -177,8 +186,8 @@ pub(super) fn apply_equivalents(loki: &LokiSettings, draft: &mut Draft, report: 
 
 fn derive(setting: &Setting, to: &str, draft: &mut Draft, report: &mut Report) {
     match &setting.value {
-        YamlNode::Null => {}
-        YamlNode::Scalar(text) => draft.derive(to, text, setting, report),
+        Yaml::Null => {}
+        Yaml::Scalar(text) => draft.derive(to, text, setting, report),
         other => report.invalid(setting, &format!("found {}; allowed: a single value", other.kind())),
     }
 }
@@ -191,11 +200,13 @@ fn apply_replication(loki: &LokiSettings, draft: &mut Draft, report: &mut Report
         {
             report.warn(store, "this process runs alone; members find each other by memberlist.join_members");
         }
+
         let Some(factor) = loki.take(&format!("{ring}.replication_factor")) else { continue };
         let config = &draft.config;
         if factor.text().parse() == Ok(config.common.replication_factor) {
             continue;
         }
+
         if draft.is_set("common.replication_factor") {
             report.warn(factor, "common.replication_factor takes precedence");
         } else if !config.is_clustered() || !config.ingester.wal.enabled {
@@ -216,12 +227,15 @@ fn apply_retention(loki: &LokiSettings, draft: &mut Draft, report: &mut Report) 
         Some(lookback) => derive(lookback, "limits_config.max_query_lookback", draft, report),
         None => {}
     }
+
     let deletes = is_true(loki.take("table_manager.retention_deletes_enabled"));
     let Some(period) = loki.take("table_manager.retention_period") else { return };
-    let (config, own) = (&draft.config, "limits_config.retention_period");
-    if is_zero(period) || period.value == YamlNode::Null {
+    let config = &draft.config;
+    let own = "limits_config.retention_period";
+    if is_zero(period) || period.value == Yaml::Null {
         return;
     }
+
     if !deletes {
         report.warn(period, "has no effect while table_manager.retention_deletes_enabled is false");
     } else if is_deferred {
