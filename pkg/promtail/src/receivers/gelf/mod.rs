@@ -1,0 +1,170 @@
+//! `gelf`: receives Graylog's messages over UDP, also compressed and in chunks.
+
+#[cfg(any(test, fuzzing))]
+pub(crate) mod checks;
+
+use std::collections::{BTreeMap, HashMap};
+use std::io::{self, Read as _};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+use tailwater_model::Timestamp;
+use tailwater_source::scrape::{self, Discovered, Job};
+use tailwater_source::{Chunk, Sink};
+use tokio::net::UdpSocket;
+
+use super::{arrival_times, bind};
+use crate::config::job::Listener;
+use crate::stages::write_json;
+
+const LEVELS: [&str; 8] = ["emergency", "alert", "critical", "error", "warning", "notice", "informational", "debug"];
+const CHUNK_MAGIC: &[u8] = b"\x1e\x0f";
+/// Invalid datagrams do not fill a chunk, so their number is bounded too.
+const MAX_DATAGRAMS_PER_CHUNK: usize = 1024;
+const MAX_MESSAGE_BYTES: u64 = 8 << 20;
+/// Memory of incomplete messages, at which all of them are given up.
+const MAX_INCOMPLETE_BYTES: usize = 32 << 20;
+/// The protocol allows this time for all chunks of a message.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(5);
+/// Approximate memory of a stream, and of the record of a chunk.
+const OVERHEAD_BYTES: usize = 600;
+
+/// The chunks of one message that have arrived.
+struct Partial {
+    first_arrival: Instant,
+    by_index: BTreeMap<u8, Vec<u8>>,
+}
+
+/// Joins the chunks of messages.
+#[derive(Default)]
+struct Reassembler {
+    by_id: HashMap<[u8; 8], Partial>,
+    /// An upper bound of the memory of `by_id`, which [`Self::expire`] makes exact.
+    bytes: usize,
+}
+
+impl Reassembler {
+    /// Returns the message that a datagram is or completes.
+    fn add(&mut self, datagram: &[u8]) -> Option<Vec<u8>> {
+        let chunk = datagram.strip_prefix(CHUNK_MAGIC).and_then(<[u8]>::split_first_chunk);
+        let Some((id, [index, count, data @ ..])) = chunk else { return Some(datagram.to_vec()) };
+
+        let partial = self
+            .by_id
+            .entry(*id)
+            .or_insert_with(|| Partial { first_arrival: Instant::now(), by_index: BTreeMap::new() });
+        partial.by_index.insert(*index, data.to_vec());
+        self.bytes += data.len() + OVERHEAD_BYTES;
+        if partial.by_index.len() < usize::from(*count) {
+            return None;
+        }
+
+        let complete = self.by_id.remove(id)?;
+        Some(complete.by_index.into_values().flatten().collect())
+    }
+
+    /// Gives up late messages, or all if they take too much memory, and returns their number.
+    fn expire(&mut self, now: Instant) -> u64 {
+        let before = self.by_id.len();
+        self.by_id.retain(|_, partial| now.duration_since(partial.first_arrival) < CHUNK_TIMEOUT);
+
+        let chunks = self.by_id.values().flat_map(|partial| partial.by_index.values());
+        self.bytes = chunks.map(|data| data.len() + OVERHEAD_BYTES).sum();
+        if self.bytes > MAX_INCOMPLETE_BYTES / 2 {
+            *self = Self::default();
+        }
+        (before - self.by_id.len()) as u64
+    }
+}
+
+pub(crate) async fn run(Listener { address, uses_incoming_time }: Listener, job: Arc<Job>, sink: Arc<Sink>) {
+    let Some(socket) = bind(&format!("udp://{address}"), &job, &sink, || UdpSocket::bind(&address)).await else {
+        return;
+    };
+    let mut buffer = vec![0; 64 << 10];
+    let mut reassembler = Reassembler::default();
+    let mut expired_at = Instant::now();
+    let mut is_running = true;
+    while is_running {
+        is_running = sink.until_stopped(tokio::time::timeout(CHUNK_TIMEOUT, socket.readable())).await.is_some();
+        let mut chunk = Chunk::default();
+        for _ in 0..MAX_DATAGRAMS_PER_CHUNK {
+            let Ok(length) = socket.try_recv(&mut buffer) else { break };
+            let Some(message) = reassembler.add(&buffer[..length]) else { continue };
+            let Some(Message { labels, time, line }) = decode(&message) else {
+                sink.report_dropped(job.name(), 1, "a message is no GELF");
+                continue;
+            };
+            let time = match time {
+                Some(time) if uses_incoming_time => time,
+                _ => arrival_times(1),
+            };
+            chunk.stream_bytes += OVERHEAD_BYTES;
+            chunk.push(&scrape::stream(job.name(), job.relabel(labels)), time, &line);
+            if chunk.is_full() {
+                break;
+            }
+        }
+        sink.send_evictable(chunk).await;
+        if reassembler.bytes > MAX_INCOMPLETE_BYTES || expired_at.elapsed() >= CHUNK_TIMEOUT {
+            expired_at = Instant::now();
+            let lost = reassembler.expire(expired_at);
+            if lost > 0 {
+                sink.report_dropped(job.name(), lost, "chunks of GELF are missing");
+            }
+        }
+    }
+}
+
+struct Message {
+    labels: Discovered,
+    time: Option<Timestamp>,
+    /// All fields as JSON, in the order that Promtail writes.
+    line: Vec<u8>,
+}
+
+/// Removes gzip or zlib, if a message has one of them.
+fn decompress(message: &[u8]) -> io::Result<Vec<u8>> {
+    let mut json = Vec::new();
+    match message {
+        [0x1f, 0x8b, ..] => flate2::read::GzDecoder::new(message).take(MAX_MESSAGE_BYTES).read_to_end(&mut json)?,
+        [0x78, ..] => flate2::read::ZlibDecoder::new(message).take(MAX_MESSAGE_BYTES).read_to_end(&mut json)?,
+        _ => message.take(MAX_MESSAGE_BYTES).read_to_end(&mut json)?,
+    };
+    Ok(json)
+}
+
+fn decode(message: &[u8]) -> Option<Message> {
+    let json = decompress(message).ok()?;
+    let mut fields: BTreeMap<String, Value> =
+        serde_json::from_str(String::from_utf8_lossy(&json).trim_end_matches('\0')).ok()?;
+    let text = |name: &str| fields.get(name).and_then(Value::as_str).unwrap_or_default();
+    let level = fields.get("level").and_then(Value::as_u64).unwrap_or(0) as usize;
+    let labels = [
+        ("level", LEVELS.get(level).copied().unwrap_or_default()),
+        ("host", text("host")),
+        ("version", text("version")),
+        ("facility", text("facility")),
+    ];
+
+    let labels = labels.map(|(name, value)| (format!("__gelf_message_{name}"), value.to_owned())).into();
+    let seconds = fields.get("timestamp").and_then(Value::as_f64).filter(|seconds| *seconds > 0.0);
+    let time = seconds.map(|seconds| Timestamp(((seconds * 1e6).round() as i64).saturating_mul(1000)));
+    let known = ["version", "host", "short_message", "full_message", "timestamp", "level", "facility"];
+    let first: Vec<_> = known.iter().filter_map(|name| fields.remove_entry(*name)).collect();
+    let mut line = Vec::new();
+
+    for (name, value) in first.into_iter().chain(fields) {
+        line.push(if line.is_empty() { b'{' } else { b',' });
+        tailwater_golang::quote::write_json(name.as_bytes(), true, &mut line);
+        line.push(b':');
+        write_json(&value, &mut line);
+    }
+
+    line.extend_from_slice(if line.is_empty() { b"{}" } else { b"}" });
+    Some(Message { labels, time, line })
+}
+
+#[cfg(test)]
+mod tests;
