@@ -6,6 +6,7 @@
 //! `fanout` takes the place of `batch` and `shipper` for several jobs, servers and tenants.
 
 mod batch;
+mod blocking;
 mod correlation;
 mod disk_buffer;
 mod enrich;
@@ -18,6 +19,8 @@ mod sender;
 mod shipper;
 mod stages;
 mod tally;
+#[cfg(test)]
+mod testing;
 
 pub use batch::{BatchEncoder, Body, Processing};
 pub use correlation::{CORRELATION_ID, is_id_byte};

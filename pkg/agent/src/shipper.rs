@@ -8,9 +8,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::blocking::blocking;
 use parking_lot::Mutex;
 use tailwater_source::{NoticeKind, Sink};
-use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::batch::{Batch, Body};
@@ -182,7 +182,7 @@ impl Shipper {
     fn spill(&mut self, batch: &Batch) -> bool {
         let Some(disk) = &mut self.disk else { return false };
         if batch.body.lines > 0
-            && let Err(error) = block_in_place(|| disk.push(&batch.body))
+            && let Err(error) = blocking(|| disk.push(&batch.body))
         {
             self.sink.notify(NoticeKind::Warning, "disk buffer", format!("lines wait in memory: {error}"));
             return false;

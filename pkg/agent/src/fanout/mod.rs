@@ -10,17 +10,19 @@
 
 mod encoder;
 mod job;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::blocking::blocking;
 use parking_lot::Mutex;
 use tailwater_model::Labels;
 use tailwater_source::{NoticeKind, Progress, Sink};
 use tokio::sync::Notify;
-use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::pipeline::{Amount, Pipeline};
@@ -179,7 +181,7 @@ impl Fanout {
             for _ in last.filter(|_| is_stalled).into_iter().flat_map(|last| 0..=last) {
                 let (Some(disk), Some(first)) = (&mut outbox.disk, outbox.waiting.front()) else { return };
                 (self.before_spill)();
-                if let Err(error) = block_in_place(|| disk.push(&first.body)) {
+                if let Err(error) = blocking(|| disk.push(&first.body)) {
                     return self.sink.notify(
                         NoticeKind::Warning,
                         "disk buffer",

@@ -6,6 +6,8 @@
 
 mod position;
 mod state_file;
+#[cfg(feature = "testing")]
+mod testing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
