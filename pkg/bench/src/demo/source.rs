@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tailwater_client::push::sender::{PushOutcome, PushSender, RetryPolicy};
+use tailwater_client::push::Body;
+use tailwater_client::push::sender::{PushOutcome, PushSender};
 use tailwater_client::{Endpoint, HttpClient};
 use tailwater_model::{Backoff, Timestamp};
 use tailwater_terminal::{escape, print_status};
@@ -17,8 +18,8 @@ use tokio_util::sync::CancellationToken;
 use super::shop::{DemoLine, DemoShop, HISTORY};
 
 const MAX_PUSH_LINES: usize = 1000;
-const RETRY_POLICY: RetryPolicy =
-    RetryPolicy { backoff: Backoff::new(Duration::from_millis(50), Duration::from_secs(1)), max_retries: 5 };
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+const MAX_RETRIES: u32 = 5;
 
 /// Pushes the lines of a shop to a server.
 pub struct DemoSource {
@@ -29,7 +30,7 @@ pub struct DemoSource {
 impl DemoSource {
     /// Creates a source. Once `stop` is cancelled, a failing push is retried only once.
     pub fn new(endpoint: Arc<Endpoint>, shop: DemoShop, stop: CancellationToken) -> Self {
-        Self { lines: shop.peekable(), sender: PushSender::new(HttpClient::new(endpoint), RETRY_POLICY, stop) }
+        Self { lines: shop.peekable(), sender: PushSender::new(HttpClient::new(endpoint), BACKOFF, MAX_RETRIES, stop) }
     }
 
     /// Pushes the shop's past at once.
@@ -57,6 +58,7 @@ impl DemoSource {
         let due = std::iter::from_fn(|| self.lines.next_if(|(at, _)| *at <= shop_time)).take(MAX_PUSH_LINES);
         let lines: Vec<_> = due.map(|(at, line)| (now.saturating_sub(shop_time - at), line)).collect();
         let Some(body) = encode_push(&lines).ok().filter(|_| !lines.is_empty()) else { return false };
+        let body = Body::protobuf(body, lines.len() as u64);
         match self.sender.send(body, &mut |reason: String| print_status(&escape::message(&reason))).await {
             PushOutcome::Accepted => true,
             PushOutcome::Refused(reason) | PushOutcome::GivenUp(reason) => {

@@ -9,6 +9,9 @@ use bytes::Bytes;
 use tailwater_model::Timestamp;
 use tailwater_wire::push::{PushEntry, encode_request};
 
+use super::Body;
+use crate::Error;
+
 /// Limits at which a batch is sent.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchLimits {
@@ -54,7 +57,7 @@ impl LineBatch {
         self.lines.len() >= limits.lines || self.bytes >= limits.bytes
     }
 
-    /// When the batch must be sent even if it is not full. `None` if it is empty.
+    /// The time at which the batch must be sent even if it is not full. `None` if it is empty.
     pub fn deadline(&self, limits: BatchLimits) -> Option<Instant> {
         self.started.map(|started| started + limits.max_age)
     }
@@ -79,12 +82,14 @@ impl LineBatch {
     ///
     /// # Errors
     /// The lines exceed the size of a push.
-    pub fn encode_and_clear(&mut self, labels: &str) -> Result<Bytes, String> {
+    pub fn encode_and_clear(&mut self, labels: &str) -> Result<Body, Error> {
         let lines = std::mem::take(&mut self.lines);
         self.bytes = 0;
         self.started = None;
+
         let entries = lines.iter().map(|(timestamp, line)| PushEntry { timestamp: *timestamp, line, metadata: &[] });
-        encode_request([(labels, entries)]).map(Bytes::from).map_err(|e| e.to_string())
+        let bytes = encode_request([(labels, entries)]).map_err(|error| Error::Failed(error.to_string()))?;
+        Ok(Body::protobuf(bytes.into(), lines.len() as u64))
     }
 }
 
@@ -102,15 +107,17 @@ mod tests {
             batch.push(Bytes::from_static(line.as_bytes()), Timestamp(now));
         }
         assert!(batch.is_full(LIMITS));
-        let first = lines_of_body(&batch.encode_and_clear("{x=\"y\"}").unwrap());
+
+        let first = lines_of_body(&batch.encode_and_clear("{x=\"y\"}").unwrap().bytes);
         assert_eq!(
             first.iter().map(|l| (l.1, l.2.as_slice())).collect::<Vec<_>>(),
             [(10, &b"a"[..]), (11, b"a"), (12, b"b")]
         );
         assert!(batch.is_empty() && batch.deadline(LIMITS).is_none());
+
         batch.push(Bytes::from_static(b"\xff"), Timestamp(1));
         assert_eq!(
-            lines_of_body(&batch.encode_and_clear("{x=\"y\"}").unwrap()),
+            lines_of_body(&batch.encode_and_clear("{x=\"y\"}").unwrap().bytes),
             [("{x=\"y\"}".to_owned(), 13, b"\xff".to_vec())]
         );
     }
@@ -120,6 +127,7 @@ mod tests {
         let mut batch = LineBatch::new();
         batch.push(Bytes::from(vec![b'x'; 99]), Timestamp(1));
         assert!(!batch.is_full(LIMITS) && batch.deadline(LIMITS).is_some());
+
         batch.push(Bytes::from_static(b"x"), Timestamp(1));
         assert!(batch.is_full(LIMITS));
     }

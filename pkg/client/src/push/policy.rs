@@ -1,0 +1,136 @@
+//! The rules that say what follows from a failed push.
+//!
+//! All senders retry broken connections and 5xx. All drop invalid lines, because the server has
+//! stored the others of that push, and a retry would repeat them. The rest differs:
+//!
+//! | failure | commands | agent | Promtail mode |
+//! |---|---|---|---|
+//! | TLS, before any success | stop | retry | retry |
+//! | denied (401, 404, …) | drop | retry | drop |
+//! | 408, redirect | drop | retry | retry |
+//! | 413 | drop | split | split |
+//! | 400, too large | drop | split | drop |
+//! | 429 | retry | throttle | throttle or drop |
+
+use std::time::Duration;
+
+use tailwater_model::Backoff;
+
+use super::PushErrorKind;
+
+/// The response of a sender to a failed push.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Send it again after the backoff.
+    Retry,
+    /// Send it again when the server asks for it, or else soon. Split it if that goes on.
+    Throttle,
+    /// Send it, and later pushes of its size, in smaller parts.
+    Split,
+    /// Count its lines as refused.
+    Drop,
+    /// Give it up without an answer of the server about its lines.
+    Stop,
+}
+
+/// The retry rules of one kind of sender.
+#[derive(Clone, Copy, Debug)]
+pub struct RetryPolicy {
+    /// Delays between the attempts.
+    pub(super) backoff: Backoff,
+    /// Retries of one push before it is given up. A request to stop cuts them to one. Without a
+    /// limit, that request only shortens the delays, and the caller decides when to give up.
+    pub(super) max_retries: Option<u32>,
+    pub(super) on_first_tls_failure: Action,
+    on_denied: Action,
+    on_unexpected: Action,
+    on_throttled: Action,
+    on_too_large: Action,
+    on_too_large_line: Action,
+    on_too_large_decompressed: Action,
+}
+
+impl RetryPolicy {
+    /// The rules of `agent`, `stream` and the forwarder. A wrong address or password is repaired
+    /// some day, and the lines must still be there.
+    pub const AGENT: Self = Self {
+        backoff: Backoff::new(Duration::from_millis(250), Duration::from_secs(10)),
+        max_retries: None,
+        on_first_tls_failure: Action::Retry,
+        on_denied: Action::Retry,
+        on_unexpected: Action::Retry,
+        on_throttled: Action::Throttle,
+        on_too_large: Action::Split,
+        on_too_large_line: Action::Split,
+        on_too_large_decompressed: Action::Split,
+    };
+
+    /// The rules of commands that a user waits for, which are those of Loki's clients.
+    pub const fn command(backoff: Backoff, max_retries: u32) -> Self {
+        Self {
+            backoff,
+            max_retries: Some(max_retries),
+            // At the start the arguments are wrong; later the server may be repaired.
+            on_first_tls_failure: Action::Stop,
+            on_denied: Action::Drop,
+            on_unexpected: Action::Drop,
+            on_throttled: Action::Retry,
+            on_too_large: Action::Drop,
+            on_too_large_line: Action::Drop,
+            on_too_large_decompressed: Action::Drop,
+        }
+    }
+
+    /// The rules for a client of a Promtail file. A line may name a tenant that the server denies,
+    /// and must not hold up those of other tenants.
+    pub const fn promtail(backoff: Backoff, on_throttled: Action) -> Self {
+        Self {
+            backoff,
+            on_denied: Action::Drop,
+            on_throttled,
+            on_too_large_line: Action::Drop,
+            on_too_large_decompressed: Action::Drop,
+            ..Self::AGENT
+        }
+    }
+
+    /// Decides on a push of this many lines.
+    pub fn action(&self, kind: PushErrorKind, lines: u64) -> Action {
+        match kind {
+            PushErrorKind::Connection | PushErrorKind::Tls | PushErrorKind::Unavailable => Action::Retry,
+            PushErrorKind::InvalidLines => Action::Drop,
+            PushErrorKind::Denied => self.on_denied,
+            PushErrorKind::Unexpected => self.on_unexpected,
+            PushErrorKind::Throttled => self.on_throttled,
+            PushErrorKind::TooLarge if lines == 1 => self.on_too_large_line,
+            PushErrorKind::TooLarge => self.on_too_large,
+            PushErrorKind::TooLargeDecompressed => self.on_too_large_decompressed,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Action::{Drop, Retry, Split, Throttle};
+    use super::*;
+
+    #[test]
+    fn senders_keep_their_released_rules() {
+        let backoff = RetryPolicy::AGENT.backoff;
+        let policies = [RetryPolicy::command(backoff, 3), RetryPolicy::AGENT, RetryPolicy::promtail(backoff, Throttle)];
+
+        for (kind, lines, expected) in [
+            (PushErrorKind::Connection, 2, [Retry, Retry, Retry]),
+            (PushErrorKind::Unavailable, 2, [Retry, Retry, Retry]),
+            (PushErrorKind::InvalidLines, 2, [Drop, Drop, Drop]),
+            (PushErrorKind::Denied, 2, [Drop, Retry, Drop]),
+            (PushErrorKind::Unexpected, 2, [Drop, Retry, Retry]),
+            (PushErrorKind::Throttled, 2, [Retry, Throttle, Throttle]),
+            (PushErrorKind::TooLarge, 2, [Drop, Split, Split]),
+            (PushErrorKind::TooLarge, 1, [Drop, Split, Drop]),
+            (PushErrorKind::TooLargeDecompressed, 2, [Drop, Split, Drop]),
+        ] {
+            assert_eq!(policies.map(|policy| policy.action(kind, lines)), expected, "{kind:?}");
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! The retry loop of all pushes.
+//!
+//! Invariants:
+//! * The parts of a body are sent in order, one at a time.
+//! * Each line is in exactly one attempt that is accepted, dropped or stopped.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::maybe_done;
+use tailwater_model::Backoff;
+use tokio::time::{sleep, timeout};
+
+use super::sender::PUSH_PATH;
+use super::{Action, Body, PushError, PushErrorKind, RetryPolicy};
+use crate::HttpClient;
+
+/// The longest backoff under a rate limit, whose allowance would go unused, and after a stop.
+const SHORT_BACKOFF: Duration = Duration::from_millis(500);
+/// A push that is throttled this often in a row may exceed the burst size, and is split.
+const MAX_THROTTLED_TRIES: u32 = 6;
+
+/// A server that takes pushes.
+pub trait Destination: Send {
+    /// Sends a body once.
+    fn push(&mut self, body: &Body) -> impl Future<Output = Result<(), PushError>> + Send;
+
+    /// Opens the connection for the next push, if it can.
+    fn prepare(&mut self) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+}
+
+impl Destination for HttpClient {
+    async fn push(&mut self, body: &Body) -> Result<(), PushError> {
+        let response = self.post(PUSH_PATH, body.format.content_type(), body.bytes.clone()).await?;
+        PushError::check(&response)
+    }
+
+    async fn prepare(&mut self) {
+        self.connect_early().await;
+    }
+}
+
+/// The result of one attempt.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// All lines are stored.
+    Accepted,
+    /// The lines are sent again. The action is not `Drop` or `Stop`.
+    Retry(PushError, Action),
+    /// The server has refused some or all lines for good.
+    Drop(PushError),
+    /// The lines are given up. This is the last error.
+    Stop(PushError),
+}
+
+/// The failed attempts to send one part of a body.
+struct Attempts {
+    backoff: Backoff,
+    retries: u32,
+    throttled: u32,
+}
+
+impl Attempts {
+    fn new(policy: &RetryPolicy) -> Self {
+        Self { backoff: policy.backoff, retries: 0, throttled: 0 }
+    }
+
+    /// Counts a failure, and returns the delay before the retry.
+    fn next_delay(&mut self, error: &PushError, action: Action) -> Duration {
+        self.retries = self.retries.saturating_add(1);
+        match action {
+            Action::Split => Duration::ZERO,
+            Action::Throttle => {
+                self.throttled = self.throttled.saturating_add(1);
+                let short = self.backoff.next_delay().min(SHORT_BACKOFF);
+                error.retry_after.unwrap_or(short)
+            }
+            _ => self.backoff.next_delay(),
+        }
+    }
+}
+
+/// Sends bodies to one destination, and repeats them as a policy says.
+pub struct Retrier<D> {
+    destination: D,
+    policy: RetryPolicy,
+    /// Larger bodies have been refused for their size.
+    max_bytes: usize,
+    has_succeeded: bool,
+}
+
+impl<D: Destination> Retrier<D> {
+    /// Creates a retrier. It sends nothing yet.
+    pub fn new(destination: D, policy: RetryPolicy) -> Self {
+        Self { destination, policy, max_bytes: usize::MAX, has_succeeded: false }
+    }
+
+    /// The server that gets the pushes.
+    pub fn destination(&mut self) -> &mut D {
+        &mut self.destination
+    }
+
+    /// Returns once each line has a final outcome. `report` gets each attempt, with the part of the
+    /// body that it has sent. `stop` completes when the user wants to end.
+    pub async fn send(&mut self, body: Body, stop: impl Future<Output = ()>, mut report: impl FnMut(&Body, Outcome)) {
+        let mut stop = pin!(maybe_done(stop));
+        let mut attempts = Attempts::new(&self.policy);
+        let mut parts = vec![body];
+
+        while let Some(part) = parts.pop() {
+            if self.is_oversized(&part, &attempts)
+                && let Some([first, second]) = part.split()
+            {
+                parts.extend([second, first]);
+                attempts.throttled = 0;
+                continue;
+            }
+
+            let response = self.destination.push(&part).await;
+            self.has_succeeded |= response.is_ok();
+            let is_stopping = stop.as_mut().now_or_never().is_some();
+            let outcome = self.outcome(response, &part, &attempts, is_stopping);
+
+            let Outcome::Retry(error, action) = &outcome else {
+                report(&part, outcome);
+                attempts = Attempts::new(&self.policy);
+                continue;
+            };
+            if *action == Action::Split {
+                self.max_bytes = part.bytes.len() / 4 * 3;
+            }
+            let delay = attempts.next_delay(error, *action);
+            report(&part, outcome);
+            parts.push(part);
+
+            // Without a limit on retries, a stop must not turn them into a busy loop.
+            if timeout(delay, stop.as_mut()).await.is_ok() && self.policy.max_retries.is_none() {
+                sleep(delay.min(SHORT_BACKOFF)).await;
+            }
+        }
+    }
+
+    fn is_oversized(&self, part: &Body, attempts: &Attempts) -> bool {
+        part.bytes.len() > self.max_bytes || attempts.throttled >= MAX_THROTTLED_TRIES
+    }
+
+    /// Applies the policy and its limits to a response.
+    fn outcome(&self, response: Result<(), PushError>, part: &Body, attempts: &Attempts, is_stopping: bool) -> Outcome {
+        let Err(error) = response else { return Outcome::Accepted };
+
+        let action = match error.kind {
+            PushErrorKind::Tls if !self.has_succeeded => self.policy.on_first_tls_failure,
+            kind => self.policy.action(kind, part.lines),
+        };
+        let is_exhausted =
+            self.policy.max_retries.is_some_and(|max| attempts.retries >= max || (is_stopping && attempts.retries > 0));
+
+        match action {
+            Action::Drop => Outcome::Drop(error),
+            Action::Stop => Outcome::Stop(error),
+            // It was sent whole because it cannot be split.
+            Action::Split if self.is_oversized(part, attempts) => {
+                Outcome::Drop(PushError { refused_lines: Some(part.lines), ..error })
+            }
+            _ if is_exhausted => Outcome::Stop(error),
+            _ => Outcome::Retry(error, action),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+    use std::future::{pending, ready};
+
+    use tokio::time::Instant;
+
+    use super::*;
+
+    const COMMAND: RetryPolicy =
+        RetryPolicy::command(Backoff::new(Duration::from_secs(1), Duration::from_secs(1)), 20);
+
+    /// The responses of a server. It stores all later pushes.
+    struct Script(VecDeque<Result<(), PushError>>);
+
+    impl Destination for Script {
+        async fn push(&mut self, _: &Body) -> Result<(), PushError> {
+            self.0.pop_front().unwrap_or(Ok(()))
+        }
+    }
+
+    fn failure(kind: PushErrorKind) -> PushError {
+        PushError { kind, ..PushError::connection(String::new()) }
+    }
+
+    async fn outcomes(retrier: &mut Retrier<Script>, stop: impl Future<Output = ()>) -> Vec<Outcome> {
+        let mut outcomes = Vec::new();
+        retrier.send(Body::protobuf("body".into(), 1), stop, |_, outcome| outcomes.push(outcome)).await;
+        outcomes
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn tls_failure_stops_a_command_only_before_a_success() {
+        let tls = failure(PushErrorKind::Tls);
+        let mut retrier = Retrier::new(Script([Err(tls.clone()), Ok(()), Err(tls.clone())].into()), COMMAND);
+
+        assert_eq!(outcomes(&mut retrier, pending()).await, [Outcome::Stop(tls.clone())]);
+        assert_eq!(outcomes(&mut retrier, pending()).await, [Outcome::Accepted]);
+        assert_eq!(outcomes(&mut retrier, pending()).await, [Outcome::Retry(tls, Action::Retry), Outcome::Accepted]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stop_leaves_a_command_one_retry_and_an_agent_all() {
+        let script = || Script(vec![Err(failure(PushErrorKind::Unavailable)); 5].into());
+
+        let of_command = outcomes(&mut Retrier::new(script(), COMMAND), ready(())).await;
+        assert!(matches!(of_command[..], [Outcome::Retry(..), Outcome::Stop(_)]));
+
+        let of_agent = outcomes(&mut Retrier::new(script(), RetryPolicy::AGENT), ready(())).await;
+        assert_eq!(of_agent[5..], [Outcome::Accepted]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn agent_waits_as_long_as_the_server_asks() {
+        let asked = Duration::from_secs(60);
+        let throttled = PushError { retry_after: Some(asked), ..failure(PushErrorKind::Throttled) };
+        let began = Instant::now();
+
+        outcomes(&mut Retrier::new(Script([Err(throttled)].into()), RetryPolicy::AGENT), pending()).await;
+
+        assert!(began.elapsed() >= asked);
+    }
+}
