@@ -31,7 +31,8 @@ static ENDINGS: LazyLock<AhoCorasick> = LazyLock::new(|| {
 pub fn is_id_byte(byte: u8) -> bool {
     // A table, because branches on the random characters of IDs are mispredicted.
     static TABLE: [bool; 256] = {
-        let (mut table, mut byte) = ([false; 256], 0_u8);
+        let mut table = [false; 256];
+        let mut byte = 0_u8;
         while byte < 128 {
             table[byte as usize] = byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
             byte += 1;
@@ -48,7 +49,9 @@ pub(crate) fn find<'a>(line: &'a [u8], patterns: &[Regex]) -> Option<&'a str> {
         let id = groups.iter().skip(1).flatten().next().or(groups.get(0))?.as_bytes();
         (1..=*ID_BYTES.end()).contains(&id.len()).then_some(id)
     });
-    str::from_utf8(captured.or_else(|| by_name(line)).or_else(|| in_brackets(line))?).ok()
+
+    let id = captured.or_else(|| by_name(line)).or_else(|| in_brackets(line))?;
+    str::from_utf8(id).ok()
 }
 
 fn by_name(line: &[u8]) -> Option<&[u8]> {
@@ -58,6 +61,7 @@ fn by_name(line: &[u8]) -> Option<&[u8]> {
             ([.., b'-'], _) => trace_id(&line[ending.start()..]).map(|id| (TRACEPARENT, id)),
             (before, after) => field(before, after),
         };
+
         match found {
             Some((0, id)) => return Some(id),
             Some((rank, _)) if best.is_none_or(|(best, _)| rank < best) => best = found,
@@ -75,10 +79,16 @@ fn field<'a>(before: &[u8], after: &'a [u8]) -> Option<(usize, &'a [u8])> {
         [b' ', b'=' | b':', value @ ..] | [b':' | b' ', value @ ..] => (false, value),
         _ => return None,
     };
-    let rank = rank_of(before)?;
+    let name_rank = rank_of(before)?;
+    let rank = if is_field { name_rank } else { TRACEPARENT + 1 + name_rank };
+
     let quotes = value.iter().take(4).take_while(|byte| b" \\\"'[".contains(byte)).count();
     let is_empty = value[..quotes].iter().filter(|byte| b"\"'".contains(byte)).count() > 1;
-    Some((if is_field { rank } else { TRACEPARENT + 1 + rank }, id_at(&value[quotes..]).filter(|_| !is_empty)?))
+    if is_empty {
+        return None;
+    }
+
+    Some((rank, id_at(&value[quotes..])?))
 }
 
 fn rank_of(before: &[u8]) -> Option<usize> {
@@ -86,23 +96,28 @@ fn rank_of(before: &[u8]) -> Option<usize> {
     if matches!(before.strip_suffix(b"request_id"), Some([.., b' ' | b'"'])) {
         return Some(0);
     }
-    let (mut name, mut start) = ([0; MAX_NAME_BYTES], MAX_NAME_BYTES);
+
+    let mut name = [0; MAX_NAME_BYTES];
+    let mut start = MAX_NAME_BYTES;
     for byte in before.iter().rev().take(MAX_NAME_BYTES).take_while(|byte| **byte != b'.' && is_id_byte(**byte)) {
         if byte.is_ascii_alphanumeric() {
             start -= 1;
             name[start] = byte.to_ascii_lowercase();
         }
     }
+
     NAMES.iter().position(|known| *known == &name[start..])
 }
 
 fn id_at(text: &[u8]) -> Option<&[u8]> {
-    let (text, mut has_digit) = (&text[..text.len().min(ID_BYTES.end() + 2)], false);
+    let text = &text[..text.len().min(ID_BYTES.end() + 2)];
+    let mut has_digit = false;
     let end = text.iter().position(|byte| {
         has_digit |= byte.is_ascii_digit();
         !is_id_byte(*byte)
     });
     let word = &text[..end.unwrap_or(text.len())];
+
     // A full stop ends the sentence. Tracers write zeros where there is no trace.
     let id = word.strip_suffix(b".").unwrap_or(word);
     (ID_BYTES.contains(&id.len()) && has_digit && id.iter().any(|byte| *byte != b'0')).then_some(id)
@@ -117,12 +132,14 @@ fn has_groups(text: &[u8], lengths: &[usize]) -> bool {
 
 /// The second part of the W3C `traceparent` at the start of `text`.
 fn trace_id(text: &[u8]) -> Option<&[u8]> {
-    text.get(..55).filter(|parent| has_groups(parent, &[2, 32, 16, 2])).and_then(|parent| id_at(&parent[3..35]))
+    let parent = text.get(..55)?;
+    if has_groups(parent, &[2, 32, 16, 2]) { id_at(&parent[3..35]) } else { None }
 }
 
 fn in_brackets(line: &[u8]) -> Option<&[u8]> {
     memchr::memchr_iter(b'[', &line[..line.len().min(MAX_BRACKET_OFFSET)]).find_map(|at| {
         let id = id_at(&line[at + 1..]).filter(|id| line.get(at + 1 + id.len()) == Some(&b']'))?;
+
         // Brackets also hold dates and uptimes, and further on the names of threads.
         let is_number = id.iter().all(u8::is_ascii_digit);
         let is_first = at == 0 && (is_number || id.iter().any(u8::is_ascii_alphabetic));

@@ -5,17 +5,16 @@ use std::collections::VecDeque;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use tailwater_client::push::Body;
 
 use crate::Error;
-use crate::batch::Body;
 
 const MAGIC: &[u8; 4] = b"TWQ1";
 /// The form with a tenant, which precedes the body with its length in two bytes.
 const MAGIC_WITH_TENANT: &[u8; 4] = b"TWQ2";
-const HEADER_BYTES: usize = 8;
 const EXTENSION: &str = ".batch";
 /// Files take whole blocks, which also bounds their number.
 const BLOCK_BYTES: u64 = 4096;
@@ -28,7 +27,7 @@ struct Stored {
     bytes: u64,
 }
 
-/// See the module documentation.
+/// A locked folder with batches in protobuf, oldest first.
 pub struct DiskBuffer {
     folder: PathBuf,
     max_bytes: u64,
@@ -45,25 +44,10 @@ impl DiskBuffer {
         DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(failed)?;
         let handle = File::open(&folder).map_err(failed)?;
         handle.try_lock().map_err(|_| failed(io::Error::other("another agent uses it")))?;
-        let mut batches = Vec::new();
-        for entry in fs::read_dir(&folder).map_err(failed)? {
-            let entry = entry.map_err(failed)?;
-            if let Some((number, lines)) =
-                entry.file_name().to_str().and_then(|name| name.strip_suffix(EXTENSION)?.split_once('-'))
-                && let (Ok(number), Ok(lines)) = (number.parse(), lines.parse::<u32>())
-            {
-                let bytes = entry.metadata().map_err(failed)?.len().next_multiple_of(BLOCK_BYTES);
-                batches.push(Stored { number, lines: lines.into(), bytes });
-            }
-        }
-        batches.sort_unstable();
-        Ok(Self {
-            bytes: batches.iter().map(|batch| batch.bytes).sum(),
-            batches: batches.into(),
-            folder,
-            max_bytes,
-            handle,
-        })
+
+        let batches = list_batches(&folder).map_err(failed)?;
+        let bytes = batches.iter().map(|batch| batch.bytes).sum();
+        Ok(Self { folder, max_bytes, batches: batches.into(), bytes, handle })
     }
 
     pub(crate) fn bytes(&self) -> u64 {
@@ -84,20 +68,23 @@ impl DiskBuffer {
         if self.bytes >= self.max_bytes {
             return Err(io::Error::other("it is full"));
         }
-        let number = self.batches.back().map_or(0, |last| last.number.saturating_add(1));
-        let tenant = body.tenant.as_deref().map(|name| &name.as_bytes()[..name.len().min(u16::MAX.into())]);
-        let tenant = tenant.map(|name| [&(name.len() as u16).to_le_bytes(), name].concat()).unwrap_or_default();
-        let magic = if tenant.is_empty() { MAGIC } else { MAGIC_WITH_TENANT };
-        let sum = crc32c::crc32c_append(crc32c::crc32c(&tenant), &body.bytes);
-        let bytes = ((HEADER_BYTES + tenant.len() + body.bytes.len()) as u64).next_multiple_of(BLOCK_BYTES);
-        let (batch, temporary) = (Stored { number, lines: body.lines, bytes }, self.folder.join("batch.tmp"));
+
+        let header = encode_header(body);
+        let batch = Stored {
+            number: self.batches.back().map_or(0, |last| last.number.saturating_add(1)),
+            lines: body.lines,
+            bytes: ((header.len() + body.bytes.len()) as u64).next_multiple_of(BLOCK_BYTES),
+        };
+
+        let temporary = self.folder.join("batch.tmp");
         let mut file = File::create(&temporary)?;
-        file.write_all(&[&magic[..], &sum.to_le_bytes(), &tenant].concat())?;
+        file.write_all(&header)?;
         file.write_all(&body.bytes)?;
         file.sync_data()?;
         fs::rename(temporary, self.path(batch))?;
         self.handle.sync_all()?;
-        self.bytes += bytes;
+
+        self.bytes += batch.bytes;
         self.batches.push_back(batch);
         Ok(())
     }
@@ -110,31 +97,78 @@ impl DiskBuffer {
         Some((batch.lines, body))
     }
 
-    /// Removes the oldest batch. One that could not be read stays under another name.
-    pub(crate) fn pop(&mut self, is_unreadable: bool) {
-        if let Some(batch) = self.batches.pop_front() {
-            self.bytes -= batch.bytes;
-            let path = self.path(batch);
+    pub(crate) fn remove_oldest(&mut self) {
+        if let Some(path) = self.forget_oldest() {
             // A file that remains is sent again by the next run, and its lines count once.
-            let _remains =
-                if is_unreadable { fs::rename(&path, path.with_extension("damaged")) } else { fs::remove_file(path) };
+            let _remains = fs::remove_file(path);
         }
     }
+
+    /// Keeps the oldest batch under another name, because it could not be read.
+    pub(crate) fn set_oldest_aside(&mut self) {
+        if let Some(path) = self.forget_oldest() {
+            let _remains = fs::rename(&path, path.with_extension("damaged"));
+        }
+    }
+
+    fn forget_oldest(&mut self) -> Option<PathBuf> {
+        let batch = self.batches.pop_front()?;
+        self.bytes -= batch.bytes;
+        Some(self.path(batch))
+    }
+}
+
+fn list_batches(folder: &Path) -> io::Result<Vec<Stored>> {
+    let mut batches = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        if let Some(name) = entry.file_name().to_str()
+            && let Some(stem) = name.strip_suffix(EXTENSION)
+            && let Some((number, lines)) = stem.split_once('-')
+            && let Ok(number) = number.parse()
+            && let Ok(lines) = lines.parse::<u32>()
+        {
+            let bytes = entry.metadata()?.len().next_multiple_of(BLOCK_BYTES);
+            batches.push(Stored { number, lines: lines.into(), bytes });
+        }
+    }
+
+    batches.sort_unstable();
+    Ok(batches)
+}
+
+/// The bytes of a file before the body.
+fn encode_header(body: &Body) -> Vec<u8> {
+    let mut magic = MAGIC;
+    let mut tenant = Vec::new();
+    if let Some(name) = &body.tenant {
+        let length = u16::try_from(name.len()).unwrap_or(u16::MAX);
+        magic = MAGIC_WITH_TENANT;
+        tenant.extend_from_slice(&length.to_le_bytes());
+        tenant.extend_from_slice(&name.as_bytes()[..length.into()]);
+    }
+
+    let checksum = crc32c::crc32c_append(crc32c::crc32c(&tenant), &body.bytes);
+    [&magic[..], &checksum.to_le_bytes(), &tenant].concat()
 }
 
 fn decode(file: &Bytes, lines: u64) -> Option<Body> {
     let (magic, rest) = file.split_first_chunk()?;
-    let (_, rest) = rest.split_first_chunk().filter(|(sum, rest)| u32::from_le_bytes(**sum) == crc32c::crc32c(rest))?;
-    let (tenant, body) = match magic {
-        MAGIC => (None, rest),
+    let (checksum, rest) = rest.split_first_chunk()?;
+    if u32::from_le_bytes(*checksum) != crc32c::crc32c(rest) {
+        return None;
+    }
+
+    match magic {
+        MAGIC => Some(Body::protobuf(file.slice_ref(rest), lines)),
         MAGIC_WITH_TENANT => {
             let (length, rest) = rest.split_first_chunk()?;
             let (name, body) = rest.split_at_checked(u16::from_le_bytes(*length).into())?;
-            (Some(String::from_utf8_lossy(name).into()), body)
+            let tenant = Some(String::from_utf8_lossy(name).into());
+            Some(Body { tenant, ..Body::protobuf(file.slice_ref(body), lines) })
         }
-        _ => return None,
-    };
-    Some(Body { bytes: file.slice_ref(body), lines, tenant })
+        _ => None,
+    }
 }
 
 #[cfg(test)]
@@ -148,17 +182,20 @@ mod tests {
         // Version 1 must stay readable.
         fs::write(folder.path().join("00000000000000000008-1.batch"), b"TWQ1\x83\x92\x06\xe3123456789").unwrap();
         fs::write(folder.path().join("00000000000000000009-2.batch"), b"TWQ1\x83\x92\x06\xe312345").unwrap();
-        let (mut buffer, body) = (open().unwrap(), Body { bytes: "new".into(), lines: 3, tenant: Some("ops".into()) });
-        buffer.push(&body).unwrap();
-        assert!(buffer.push(&body).is_err() && open().is_err(), "it is full and locked");
-        drop(buffer);
+
         let mut buffer = open().unwrap();
-        for expected in
-            [(1, Some(Body { bytes: "123456789".into(), lines: 1, tenant: None })), (2, None), (3, Some(body))]
-        {
+        let body = Body { tenant: Some("ops".into()), ..Body::protobuf("new".into(), 3) };
+        buffer.push(&body).unwrap();
+        assert!(buffer.push(&body).is_err(), "it is full");
+        assert!(open().is_err(), "it is locked");
+        drop(buffer);
+
+        let mut buffer = open().unwrap();
+        for expected in [(1, Some(Body::protobuf("123456789".into(), 1))), (2, None), (3, Some(body))] {
             assert_eq!(buffer.oldest().map(|(lines, body)| (lines, body.ok())), Some(expected));
-            buffer.pop(false);
+            buffer.remove_oldest();
         }
-        assert_eq!((buffer.bytes(), fs::read_dir(folder.path()).unwrap().count()), (0, 0));
+        assert_eq!(buffer.bytes(), 0);
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
     }
 }

@@ -6,7 +6,7 @@ use regex::bytes::Regex;
 use smallvec::SmallVec;
 use tailwater_logql::level;
 use tailwater_logql::pipeline::decolorize;
-use tailwater_source::Entry;
+use tailwater_source::{Entry, Stream};
 
 use crate::correlation::{self, CORRELATION_ID};
 
@@ -21,7 +21,7 @@ static STACK_TRACE: LazyLock<Regex> = LazyLock::new(|| {
 /// Names and values of structured metadata.
 pub type Metadata<'a> = SmallVec<[(&'a str, &'a str); 6]>;
 
-/// See the module documentation.
+/// Finds the correlation ID of a line, and a level that colours or a stack trace would hide.
 pub struct Enricher {
     /// `None` if nothing is derived.
     id_patterns: Option<Vec<Regex>>,
@@ -32,7 +32,7 @@ pub struct Enricher {
 pub struct Enrichment<'a> {
     /// The line without colour codes.
     pub plain: &'a [u8],
-    /// Its correlation ID.
+    /// The first ID that a pattern or a known field name gives.
     pub id: Option<&'a str>,
     /// Its level, if servers would not find it.
     level: Option<&'a str>,
@@ -55,16 +55,27 @@ impl Enricher {
         let Some(id_patterns) = &self.id_patterns else {
             return Enrichment { plain: entry.line, id: None, level: None, own: &entry.stream.metadata };
         };
+
         let is_usual = memchr::memchr2(ESCAPE, b'\n', entry.line).is_none();
         let is_coloured = !is_usual && decolorize(entry.line, &mut self.plain);
-        let (plain, own) = (if is_coloured { &self.plain } else { entry.line }, &entry.stream.metadata);
-        let has_level = || own.iter().any(|(name, _)| name == "level") || entry.stream.labels.get("level").is_some();
-        let level = match (!is_usual && !has_level()).then(|| level::detect(&entry.stream.labels, &[], plain)) {
-            Some("unknown") => STACK_TRACE.is_match(plain).then_some("error"),
-            level => level.filter(|_| is_coloured),
+        let plain = if is_coloured { &self.plain } else { entry.line };
+
+        let level = if is_usual || has_level(entry.stream) {
+            None
+        } else {
+            match level::detect(&entry.stream.labels, &[], plain) {
+                "unknown" => STACK_TRACE.is_match(plain).then_some("error"),
+                level if is_coloured => Some(level),
+                _ => None,
+            }
         };
-        Enrichment { plain, id: correlation::find(plain, id_patterns), level, own }
+
+        Enrichment { plain, id: correlation::find(plain, id_patterns), level, own: &entry.stream.metadata }
     }
+}
+
+fn has_level(stream: &Stream) -> bool {
+    stream.metadata.iter().any(|(name, _)| name == "level") || stream.labels.get("level").is_some()
 }
 
 impl<'a> Enrichment<'a> {
@@ -72,9 +83,15 @@ impl<'a> Enrichment<'a> {
     #[inline]
     pub(crate) fn metadata(&self) -> Metadata<'a> {
         let mut all = Metadata::new();
-        self.own.iter().for_each(|(name, value)| all.push((name, value)));
-        self.level.into_iter().for_each(|level| all.push((level::LABEL, level)));
-        self.id.into_iter().for_each(|id| all.push((CORRELATION_ID, id)));
+        for (name, value) in self.own {
+            all.push((name, value));
+        }
+        if let Some(level) = self.level {
+            all.push((level::LABEL, level));
+        }
+        if let Some(id) = self.id {
+            all.push((CORRELATION_ID, id));
+        }
         all
     }
 }
@@ -84,7 +101,6 @@ mod tests {
     use std::sync::Arc;
 
     use tailwater_model::{Labels, Timestamp};
-    use tailwater_source::Stream;
 
     use super::*;
 

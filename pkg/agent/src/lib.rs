@@ -1,41 +1,47 @@
-//! Delivers the lines of sources to a server.
+//! Delivers the lines of sources to servers.
 //!
-//! Path of a line: the sink's queue → `batch` (with `enrich` and `pipeline`) → `disk_buffer` if the
-//! server is away → `shipper` → a [`Destination`]. Positions are acknowledged in this order.
-//! With `on_demand`, batches go into a ring instead, and only what sessions want goes on.
-//! `fanout` takes the place of `batch` and `shipper` for several jobs, servers and tenants.
+//! A job takes chunks from the queue of a sink and encodes them, with `enrich` and `pipeline`. The
+//! [`Fanout`] holds the bodies for each server, in memory or in a [`DiskBuffer`], until `sender`
+//! has pushed them. It acknowledges their positions in order. [`Agent`] runs all this, and ends it.
+//!
+//! With [`OnDemand`], bodies go into a ring instead, and only the lines that sessions want go on.
+//! The [`Link`] gets these sessions from the server.
 
 mod batch;
 mod blocking;
 mod correlation;
 mod disk_buffer;
+mod drain;
 mod enrich;
 mod fanout;
-mod http;
+mod identity;
+mod link;
 mod metrics;
 mod on_demand;
 pub mod pipeline;
+mod run;
 mod sender;
-mod shipper;
 mod stages;
 mod tally;
 #[cfg(test)]
 mod testing;
 
-pub use batch::{BatchEncoder, Body, Processing};
+pub use batch::{BatchEncoder, Processing};
 pub use correlation::{CORRELATION_ID, is_id_byte};
 pub use disk_buffer::DiskBuffer;
+pub use drain::DrainPolicy;
 pub use enrich::{Enricher, Enrichment, Metadata};
-pub use fanout::{Fanout, Route};
-pub use http::push_once;
+pub use fanout::{Fanout, JobOptions, Route};
+pub use identity::Identity;
+pub use link::Link;
 pub use metrics::{Delivery, write_metrics};
 pub use on_demand::{OnDemand, OnDemandOptions};
-pub use sender::{Destination, Response};
-pub use shipper::Shipper;
+pub use run::{Agent, AgentOptions};
+pub use sender::Server;
 pub use stages::Stages;
 pub use tally::Tally;
 
-/// Reason why delivery cannot start. Later failures are notices.
+/// Reason why delivery cannot start or go on. Failures of servers are notices.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The text is not a pipeline of LogQL.
@@ -49,4 +55,7 @@ pub enum Error {
         /// The error of the operating system.
         source: std::io::Error,
     },
+    /// A task has panicked.
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
 }

@@ -25,6 +25,11 @@ pub struct Delivery {
 }
 
 impl Delivery {
+    /// The number of lines that a server has stored or refused.
+    pub(crate) fn answered(&self) -> u64 {
+        self.sent + self.refused
+    }
+
     /// Adds the counters of another server or run.
     pub fn add(&mut self, other: &Self) {
         self.sent += other.sent;

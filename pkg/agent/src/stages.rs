@@ -28,24 +28,23 @@ impl Stages {
     pub fn parse(text: &str, detects_level: bool) -> Result<Self, Error> {
         let has_selector = text.trim_start().starts_with('{');
         let invalid = |error: tailwater_logql::Error| {
-            let lines = 1..=if has_selector { 0 } else { text.lines().count() };
-            let renumber =
-                |text: String, line| text.replacen(&format!("at line {},", line + 1), &format!("at line {line},"), 1);
-            Error::Stages(lines.fold(error.to_string(), renumber))
+            let message = error.to_string();
+            Error::Stages(if has_selector { message } else { without_placeholder(message, text.lines().count()) })
         };
+
         let query = if has_selector { text.to_owned() } else { format!("{PLACEHOLDER}{text}") };
         let expression = tailwater_logql::parse_log(&query).map_err(invalid)?;
-        let formats = expression.stages.iter().filter_map(|stage| match stage {
-            ast::Stage::LabelFormat(formats) => Some(formats),
-            _ => None,
-        });
-        let assigned = formats.flatten().map(|format| format.label.clone()).collect();
+
+        let mut assigned = Vec::new();
+        for stage in &expression.stages {
+            if let ast::Stage::LabelFormat(formats) = stage {
+                assigned.extend(formats.iter().map(|format| format.label.clone()));
+            }
+        }
+
         let query = Arc::new(LogQuery::compile(&expression).map_err(invalid)?);
-        Ok(Self {
-            runner: query.runner(detects_level || text.contains(tailwater_logql::level::LABEL)),
-            has_selector,
-            assigned,
-        })
+        let runner = query.runner(detects_level || text.contains(tailwater_logql::level::LABEL));
+        Ok(Self { runner, has_selector, assigned })
     }
 
     /// Returns the line and its labels after all stages, or `None` if it is dropped.
@@ -63,9 +62,18 @@ impl Stages {
         if self.has_selector && !self.runner.query().matchers().matches(labels) {
             return None;
         }
+
         self.runner.set_stream(labels);
         self.runner.run(time, line, metadata)
     }
+}
+
+/// Corrects the line number in a message about a text of this many lines after [`PLACEHOLDER`].
+fn without_placeholder(mut message: String, lines: usize) -> String {
+    for line in 1..=lines {
+        message = message.replacen(&format!("at line {},", line + 1), &format!("at line {line},"), 1);
+    }
+    message
 }
 
 impl Stage for Stages {
@@ -74,11 +82,13 @@ impl Stage for Stages {
         let Some(matched) = self.evaluate(&labels, record.time, record.line(), &record.metadata()) else {
             return Verdict::Drop("logql");
         };
-        let (pairs, is_same) = (matched.labels.clone(), std::ptr::eq(matched.line, record.line()));
-        if !is_same {
+
+        let pairs = matched.labels.clone();
+        if !std::ptr::eq(matched.line, record.line()) {
             matched.line.clone_into(&mut shared.scratch);
             record.line = record.add(&shared.scratch);
         }
+
         // Extracted fields become no stream labels, because each of their values would be a stream.
         let is_label = |pair: &LabelPair| {
             pair.category == Category::Stream || self.assigned.iter().any(|name| **name == *pair.name)
@@ -87,8 +97,11 @@ impl Stage for Stages {
         let new_labels = pairs.clone().filter(|pair| is_label(pair)).map(|pair| (&*pair.name, &*pair.value));
         if !labels.iter().eq(new_labels.clone()) {
             record.clear_labels();
-            new_labels.for_each(|(name, value)| record.set_label_text(name, value.as_bytes()));
+            for (name, value) in new_labels {
+ record.set_label_text(name, value.as_bytes());
+}
         }
+
         record.clear_metadata();
         for pair in pairs.filter(|pair| pair.category == Category::Metadata && !is_label(pair)) {
             let value = record.add(pair.value.as_bytes());

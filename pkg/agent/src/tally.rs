@@ -1,5 +1,5 @@
-//! What an agent tells its server without sending lines: counts per source and level. Also the
-//! labels that the server has told it to use.
+//! The counts per source and level that an agent reports without sending lines, and the labels that
+//! its server has told it to use.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -29,8 +29,10 @@ const MAX_NAMES: usize = 32;
 struct Source {
     name: String,
     totals: Totals,
-    /// The totals in the last report, and the number of that report.
-    reported: (Totals, u64),
+    /// The totals in its last report.
+    reported: Totals,
+    /// The number of that report.
+    reported_in: u64,
     /// True if the server may believe a rate other than 0.
     has_rate: bool,
 }
@@ -46,22 +48,17 @@ struct State {
     labels: LabelMap,
 }
 
-/// See the module documentation.
+/// The counts that the encoder adds to and the link reports.
 #[derive(Default)]
 pub struct Tally(Mutex<State>);
 
 impl Tally {
     pub(crate) fn add(&self, name: &str, totals: &Totals) {
         let state = &mut *self.0.lock();
-        let name = &name[..name.floor_char_boundary(MAX_NAME_BYTES)];
-        let has_room = state.sources.len() + 1 < state.max_sources.unwrap_or(DEFAULT_MAX_SOURCES);
-        let name = if has_room || state.by_name.contains_key(name) { name } else { OTHER };
-        let index = state.by_name.get(name).copied().unwrap_or_else(|| {
-            state.by_name.insert(name.to_owned(), state.sources.len());
-            state.sources.push(Source { name: name.to_owned(), ..Source::default() });
-            state.sources.len() - 1
-        });
-        state.sources[index].totals.iter_mut().zip(totals).for_each(|(sum, more)| *sum += more);
+        let index = state.index_of(&name[..name.floor_char_boundary(MAX_NAME_BYTES)]);
+        for (sum, more) in state.sources[index].totals.iter_mut().zip(totals) {
+            *sum += more;
+        }
     }
 
     /// The labels of a stream as the server stores them.
@@ -73,55 +70,95 @@ impl Tally {
     }
 
     /// Takes the labels and the limit of sources of a `welcome`. A limit of 0 is unknown.
-    pub fn on_welcome(&self, labels: LabelMap, max_sources: usize) {
+    pub(crate) fn on_welcome(&self, labels: LabelMap, max_sources: usize) {
         let state = &mut *self.0.lock();
-        (state.labels, state.max_sources) = (labels, Some(max_sources).filter(|max| *max > 0));
+        state.labels = labels;
+        state.max_sources = (max_sources > 0).then_some(max_sources);
     }
 
     /// Begins a connection, whose server may know nothing. Returns the sources for its `hello`.
-    pub fn on_connect(&self) -> Vec<String> {
+    pub(crate) fn on_connect(&self) -> Vec<String> {
         let state = &mut *self.0.lock();
-        state.sources.iter_mut().for_each(|source| source.has_rate = true);
+        for source in &mut state.sources {
+            source.has_rate = true;
+        }
+
         state.announced = 0;
         state.take_names()
     }
 
     /// Returns the messages of a report. Without `even_empty` there are none if nothing has
     /// changed.
-    pub fn report(&self, even_empty: bool) -> Vec<FromAgent> {
+    pub(crate) fn report(&self, even_empty: bool) -> Vec<FromAgent> {
         let state = &mut *self.0.lock();
-        let names = std::iter::repeat_with(|| state.take_names()).take_while(|names| !names.is_empty());
-        let mut messages: Vec<_> = names.map(|add| FromAgent::Sources { add }).collect();
-        state.reports += 1;
-        let due = state.sources.iter_mut().enumerate().filter(|(_, s)| s.has_rate || s.totals != s.reported.0);
-        let mut due: Vec<_> = due.collect();
-        due.sort_by_key(|(_, source)| source.reported.1);
-        let (mut n, mut bytes) = (BTreeMap::new(), 0);
-        for (index, source) in due {
-            let totals =
-                &source.totals[..source.totals.iter().rposition(|total| *total > 0).map_or(0, |last| last + 1)];
-            bytes += format!("{index}{totals:?}").len() + 5 - totals.len().min(5);
-            if bytes > MAX_REPORT_BYTES && !n.is_empty() {
-                break;
-            }
-            n.insert(index.to_string(), totals.to_vec());
-            (source.has_rate, source.reported) = (source.totals != source.reported.0, (source.totals, state.reports));
+        let mut messages = Vec::new();
+        while state.announced < state.sources.len() {
+            messages.push(FromAgent::Sources { add: state.take_names() });
         }
-        messages.extend((even_empty || !n.is_empty()).then_some(FromAgent::Counts { seq: state.reports, n }));
+
+        state.reports += 1;
+        let counts = state.take_counts();
+        if even_empty || !counts.is_empty() {
+            messages.push(FromAgent::Counts { seq: state.reports, n: counts });
+        }
         messages
     }
 }
 
 impl State {
+    /// Finds or adds a source.
+    fn index_of(&mut self, name: &str) -> usize {
+        let has_room = self.sources.len() + 1 < self.max_sources.unwrap_or(DEFAULT_MAX_SOURCES);
+        let name = if has_room || self.by_name.contains_key(name) { name } else { OTHER };
+        if let Some(index) = self.by_name.get(name) {
+            return *index;
+        }
+
+        let index = self.sources.len();
+        self.by_name.insert(name.to_owned(), index);
+        self.sources.push(Source { name: name.to_owned(), ..Source::default() });
+        index
+    }
+
     fn take_names(&mut self) -> Vec<String> {
-        let names: Vec<_> = self.sources[self.announced..].iter().take(MAX_NAMES).map(|s| s.name.clone()).collect();
+        let new_sources = self.sources[self.announced..].iter().take(MAX_NAMES);
+        let names: Vec<_> = new_sources.map(|source| source.name.clone()).collect();
         self.announced += names.len();
         names
+    }
+
+    /// The totals that fit into a report, by index. Sources that have waited longest come first.
+    fn take_counts(&mut self) -> BTreeMap<String, Vec<u64>> {
+        let is_due = |source: &Source| source.has_rate || source.totals != source.reported;
+        let mut due: Vec<_> = self.sources.iter_mut().enumerate().filter(|(_, source)| is_due(source)).collect();
+        due.sort_by_key(|(_, source)| source.reported_in);
+
+        let mut counts = BTreeMap::new();
+        let mut bytes = 0;
+        for (index, source) in due {
+            // Zeros at the end are left out.
+            let length = source.totals.iter().rposition(|total| *total > 0).map_or(0, |last| last + 1);
+            let totals = &source.totals[..length];
+
+            // JSON has more punctuation than this text, but no blank after a comma.
+            bytes += format!("{index}{totals:?}").len() + 5 - length.min(5);
+            if bytes > MAX_REPORT_BYTES && !counts.is_empty() {
+                break;
+            }
+            counts.insert(index.to_string(), totals.to_vec());
+
+            source.has_rate = source.totals != source.reported;
+            source.reported = source.totals;
+            source.reported_in = self.reports;
+        }
+        counts
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use tailwater_sessions::protocol::encode;
 
     use super::*;
@@ -129,18 +166,23 @@ mod tests {
     fn reported(tally: &Tally) -> Vec<usize> {
         let report = tally.report(true).pop().unwrap();
         assert!(encode(&report).len() <= 400);
+
         let FromAgent::Counts { n, .. } = report else { panic!("{report:?}") };
         n.keys().map(|index| index.parse().unwrap()).collect()
     }
 
     #[test]
     fn busy_sources_take_turns_in_small_reports() {
-        let (tally, mut seen) = (Tally::default(), std::collections::BTreeSet::new());
+        let tally = Tally::default();
+        let mut seen = BTreeSet::new();
+
         for _ in 0..4 {
-            (0..20)
-                .for_each(|source| tally.add(&source.to_string(), &[900_000_000, 1000, 50_000, 7_000_000, 900, 30, 1]));
+            for source in 0..20 {
+                tally.add(&source.to_string(), &[900_000_000, 1000, 50_000, 7_000_000, 900, 30, 1]);
+            }
             seen.extend(reported(&tally));
         }
+
         assert_eq!(seen.len(), 20);
     }
 
@@ -148,8 +190,13 @@ mod tests {
     fn a_source_that_falls_silent_is_reported_once_more() {
         let tally = Tally::default();
         tally.on_welcome(LabelMap::new(), 2);
-        ["a", "b", "c"].iter().for_each(|name| tally.add(name, &[1, 1, 0, 0, 0, 0, 0]));
+        for name in ["a", "b", "c"] {
+            tally.add(name, &[1, 1, 0, 0, 0, 0, 0]);
+        }
+
         assert_eq!(tally.on_connect(), ["a", OTHER]);
-        assert_eq!([reported(&tally), reported(&tally), reported(&tally)], [vec![0, 1], vec![0, 1], vec![]]);
+        assert_eq!(reported(&tally), [0, 1]);
+        assert_eq!(reported(&tally), [0, 1]);
+        assert!(reported(&tally).is_empty());
     }
 }

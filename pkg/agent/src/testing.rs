@@ -4,7 +4,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hyper::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
+use tailwater_client::HttpResponse;
+use tailwater_client::push::{Body, Destination, PushError};
 use tailwater_model::{Labels, Timestamp};
 use tailwater_source::{Checkpoints, Chunk, Event, Progress, Sink, scrape};
 use tailwater_wire::compress::BodyLimits;
@@ -15,7 +18,7 @@ use tokio::time::sleep;
 
 use crate::pipeline::Pipeline;
 use crate::{
-    BatchEncoder, Body, Delivery, Destination, DiskBuffer, Enricher, Fanout, Processing, Response, Route, Shipper,
+    Agent, AgentOptions, BatchEncoder, Delivery, DiskBuffer, DrainPolicy, Enricher, Fanout, JobOptions, Processing, Route, Server,
 };
 
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -101,14 +104,9 @@ impl ScriptedServer {
 }
 
 impl Destination for ScriptedServer {
-    async fn push(&mut self, body: &Body) -> Response {
-        match self.answer(body).await {
-            204 => Response::Stored,
-            400 => Response::Refused("400".to_owned(), None),
-            413 => Response::TooLarge("413".to_owned()),
-            429 => Response::Throttled("429".to_owned(), None),
-            status => Response::Failed(status.to_string()),
-        }
+    async fn push(&mut self, body: &Body) -> Result<(), PushError> {
+        let status = StatusCode::from_u16(self.answer(body).await).unwrap();
+        PushError::check(&HttpResponse { status, headers: HeaderMap::new(), body: "scripted".into() })
     }
 }
 
@@ -155,6 +153,7 @@ impl Default for Setup {
 /// A running agent.
 pub(crate) struct TestRun {
     pub(crate) sink: Arc<Sink>,
+    end: Arc<Notify>,
     abort: Arc<Notify>,
     task: JoinHandle<Delivery>,
 }
@@ -167,55 +166,52 @@ fn new_sink() -> Arc<Sink> {
 impl TestRun {
     /// Delivers as `agent` and `stream` do.
     pub(crate) fn one_server(server: &ScriptedServer, setup: Setup) -> Self {
-        let sink = new_sink();
-        let shipper = Shipper {
-            sink: Arc::clone(&sink),
+        let fanout = Arc::new(Fanout::with_one_server(new_sink(), setup.disk));
+        let options = AgentOptions {
             encoder: BatchEncoder::new(vec![Processing { enricher: Enricher::none(), stages: None }]),
-            disk: setup.disk,
             on_demand: None,
             batch_wait: BATCH_WAIT,
-            patience: DRAIN_TIMEOUT,
+            drain_timeout: DRAIN_TIMEOUT,
             follows: setup.follows,
-            delivery: Arc::default(),
         };
-        let delivery = Arc::clone(&shipper.delivery);
-        let abort = Arc::new(Notify::new());
-        let running = shipper.run(server.clone(), Arc::clone(&abort).notified_owned());
-        let task = tokio::spawn(async move {
-            running.await;
-            *delivery.lock()
-        });
-        Self { sink, abort, task }
+
+        let agent = Agent::with_one_server(Arc::clone(&fanout), options, Server::new("server", server.clone()));
+        Self::start(agent, fanout)
     }
 
     /// Delivers as Promtail mode does.
     pub(crate) fn several_servers(servers: Vec<(&ScriptedServer, Option<DiskBuffer>)>) -> Self {
-        let sink = new_sink();
+        let (servers, disks): (Vec<_>, Vec<_>) = servers.into_iter().unzip();
+        let fanout = Arc::new(Fanout::new(new_sink(), disks, || ()));
+        let drain = DrainPolicy::UntilStalled { before_stop: None, after_stop: DRAIN_TIMEOUT };
+        let mut agent = Agent::new(Arc::clone(&fanout), drain);
+
         let route = Route { labels: Labels::from_pairs(Vec::new()), batch_bytes: 1 << 20 };
-        let (servers, disks): (Vec<_>, Vec<_>) =
-            servers.into_iter().map(|(server, disk)| (server.clone(), (route.clone(), disk))).unzip();
-        let fanout = Arc::new(Fanout::new(Arc::clone(&sink), disks, || ()));
-        let mut pushing = tokio::task::JoinSet::new();
-        for (index, server) in servers.into_iter().enumerate() {
-            let fanout = Arc::clone(&fanout);
-            pushing.spawn(async move { fanout.run_server(index, server).await });
-        }
-        let job_sink = Arc::clone(&sink);
-        let task = tokio::spawn(async move {
-            fanout.run_job("job", &job_sink, Pipeline::new(Vec::new()), BATCH_WAIT).await;
-            tokio::select! {
-                () = fanout.drained(true) => {}
-                () = fanout.stalled(DRAIN_TIMEOUT) => {}
-            }
-            pushing.shutdown().await;
-            fanout.close();
-            let mut total = Delivery::default();
-            for delivery in fanout.deliveries() {
-                total.add(&delivery);
-            }
-            total
+        agent.spawn_job(JobOptions {
+            name: "job".to_owned(),
+            sink: Arc::clone(fanout.sink()),
+            pipeline: Pipeline::new(Vec::new()),
+            routes: vec![route; servers.len()],
+            batch_wait: BATCH_WAIT,
         });
-        Self { sink, abort: Arc::default(), task }
+        for (index, server) in servers.into_iter().enumerate() {
+            agent.spawn_server(index, Server::new("server", server.clone()));
+        }
+
+        Self::start(agent, fanout)
+    }
+
+    fn start(agent: Agent, fanout: Arc<Fanout>) -> Self {
+        let sink = Arc::clone(fanout.sink());
+        let end = Arc::new(Notify::new());
+        let abort = Arc::new(Notify::new());
+
+        let running = agent.run(Arc::clone(&end).notified_owned(), Arc::clone(&abort).notified_owned(), || ());
+        let task = tokio::spawn(async move {
+            running.await.unwrap();
+            fanout.delivery()
+        });
+        Self { sink, end, abort, task }
     }
 
     /// Adds lines that can be read again, with the position after them.
@@ -260,7 +256,7 @@ impl TestRun {
     /// Ends the sources, and waits for the end of the run.
     pub(crate) async fn end(self) -> Delivery {
         self.sink.stop();
-        self.sink.to_server.close();
+        self.end.notify_one();
         self.task.await.unwrap()
     }
 }

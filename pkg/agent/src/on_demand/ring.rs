@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use tailwater_client::push::Body;
 use tailwater_model::{Labels, Timestamp};
 use tailwater_wire::compress::BodyLimits;
 use tailwater_wire::labels;
@@ -10,13 +11,12 @@ use tailwater_wire::push::decode_snappy;
 use tokio::time::Instant;
 
 use crate::Tally;
-use crate::batch::Body;
 use crate::enrich::Metadata;
 
 /// A line of a [`Block`].
 pub(super) struct Line<'a> {
     pub(super) index: usize,
-    /// As the server stores them.
+    /// The labels as the server stores them.
     pub(super) labels: &'a Labels,
     pub(super) time: Timestamp,
     pub(super) text: &'a [u8],
@@ -48,23 +48,20 @@ impl Block {
     }
 
     /// Decodes the lines. Returns their size in bytes.
-    pub(super) fn for_each(&self, tally: &Tally, mut visit: impl FnMut(Line<'_>)) -> usize {
+    pub(super) fn visit_lines(&self, tally: &Tally, mut visit: impl FnMut(Line<'_>)) -> usize {
         let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
         // The agent has encoded the body itself.
         let Ok(push) = decode_snappy(&self.body.bytes, &BodyLimits::default()) else { return 0 };
+
         for stream in push.streams() {
-            let labels =
-                &tally.stored_labels(&Labels::from_pairs(labels::parse(push.labels(stream)).unwrap_or_default()));
+            let sent_labels = Labels::from_pairs(labels::parse(push.labels(stream)).unwrap_or_default());
+            let labels = &tally.stored_labels(&sent_labels);
+
             for (entry, index) in push.entries(stream).iter().zip(stream.entries_start as usize..) {
                 let metadata: Metadata<'_> =
                     push.metadata(entry).map(|(name, value)| (text(name), text(value))).collect();
-                visit(Line {
-                    index,
-                    labels,
-                    time: Timestamp(entry.timestamp),
-                    text: push.line(entry),
-                    metadata: &metadata,
-                });
+                let time = Timestamp(entry.timestamp);
+                visit(Line { index, labels, time, text: push.line(entry), metadata: &metadata });
             }
         }
         push.body.len()
@@ -101,25 +98,27 @@ impl Ring {
     }
 
     pub(super) fn push(&mut self, body: Body) {
-        let block = self.blocks.push_back_mut(Block {
-            body,
-            added_at: Instant::now(),
-            time: Timestamp::now(),
-            sent: Vec::new(),
-        });
+        let block = Block { body, added_at: Instant::now(), time: Timestamp::now(), sent: Vec::new() };
         self.bytes += block.bytes();
+        self.blocks.push_back(block);
     }
 
     pub(super) fn evict_oldest(&mut self) {
         let Some(block) = self.blocks.pop_front() else { return };
-        (self.first, self.bytes, self.evicted_until) =
-            (self.first + 1, self.bytes - block.bytes(), Some(block.added_at));
+
+        self.first += 1;
+        self.bytes -= block.bytes();
+        self.evicted_until = Some(block.added_at);
     }
 
-    /// Returns the number of the first block of at most this age. If such blocks have been evicted,
-    /// also returns the age from which all are there.
-    pub(super) fn since(&self, age: Duration) -> (u64, Option<Duration>) {
+    /// The number of the first block of at most this age.
+    pub(super) fn first_since(&self, age: Duration) -> u64 {
         let older = self.blocks.partition_point(|block| block.added_at.elapsed() >= age);
-        (self.first + older as u64, self.evicted_until.map(|at| at.elapsed()).filter(|evicted| *evicted < age))
+        self.first + older as u64
+    }
+
+    /// The age from which all blocks are there. `None` if none has been evicted.
+    pub(super) fn complete_age(&self) -> Option<Duration> {
+        self.evicted_until.map(|at| at.elapsed())
     }
 }

@@ -11,6 +11,7 @@ use tailwater_sessions::protocol::{Confirmation, FromAgent, Lost, MAX_HISTORY_SE
 use tokio::time::Instant;
 
 use super::ring::{Block, Line, Ring};
+use crate::Tally;
 
 /// Longest time that one order gives to a session.
 const MAX_SECONDS: u64 = 7 * 86_400;
@@ -24,8 +25,36 @@ const BEHIND: Duration = Duration::from_secs(2);
 /// Compiles the queries of an order. `None` if one is invalid.
 pub(super) fn compile(order: &Order) -> Option<Vec<Runner>> {
     let texts = if order.queries.is_empty() { std::slice::from_ref(&order.query) } else { &order.queries };
-    let runner = |text: &String| compile_stages(Vec::new(), text).ok().map(|(_, query)| Arc::new(query).runner(true));
-    texts.iter().map(runner).collect::<Option<_>>().filter(|_| texts.len() <= MAX_QUERIES)
+    if texts.len() > MAX_QUERIES {
+        return None;
+    }
+
+    let mut runners = Vec::new();
+    for text in texts {
+        let (_, query) = compile_stages(Vec::new(), text).ok()?;
+        runners.push(Arc::new(query).runner(true));
+    }
+    Some(runners)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OrderKind {
+    /// It comes on each new connection, so the agent repeats its totals.
+    Start,
+    Update,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LossCause {
+    Evicted,
+    Refused,
+}
+
+/// The times of some lines.
+#[derive(Clone, Copy)]
+pub(super) struct TimeRange {
+    pub(super) first: Timestamp,
+    pub(super) last: Timestamp,
 }
 
 pub(super) struct Run {
@@ -53,19 +82,27 @@ pub(super) struct Run {
 impl Run {
     pub(super) fn new(order: &Order, ring: &Ring) -> Self {
         let history = Duration::from_secs(order.history_seconds.unwrap_or(0).min(MAX_HISTORY_SECONDS));
-        let ((next, cut_at), session) = (ring.since(history), order.session.clone());
-        let from = format_time(Timestamp::now().saturating_sub(cut_at.unwrap_or(history)));
-        let (run, history_cut) = (format!("{:08x}", fastrand::u32(..)), cut_at.is_some());
+        let cut_at = ring.complete_age().filter(|age| *age < history);
+
+        let session = order.session.clone();
+        let started = Confirmation {
+            session: session.clone(),
+            from: format_time(Timestamp::now().saturating_sub(cut_at.unwrap_or(history))),
+            run: format!("{:08x}", fastrand::u32(..)),
+            history_cut: cut_at.is_some(),
+            revision: None,
+        };
         let progress = Progress { session: session.clone(), ..Progress::default() };
+
         Self {
             queries: Vec::new(),
-            next,
+            next: ring.first_since(history),
             first_live: ring.end(),
             history,
             started_at: Instant::now(),
             ends_at: Instant::now(),
             is_paused: false,
-            started: Confirmation { session: session.clone(), from, run, history_cut, revision: None },
+            started,
             unconfirmed: None,
             is_confirmable: false,
             reported: progress.clone(),
@@ -75,56 +112,105 @@ impl Run {
         }
     }
 
-    /// Follows an order. A `start` comes on each new connection, so it repeats the totals.
-    pub(super) fn follow(&mut self, order: &Order, queries: Vec<Runner>, is_start: bool) {
-        let seconds = Duration::from_secs(order.seconds.min(MAX_SECONDS));
-        (self.queries, self.ends_at, self.is_paused) = (queries, Instant::now() + seconds, false);
-        let (session, revision) = (order.session.clone(), order.revision);
-        self.unconfirmed = Some(if is_start || matches!(self.unconfirmed, Some(FromAgent::Started(_))) {
+    pub(super) fn follow(&mut self, order: &Order, queries: Vec<Runner>, kind: OrderKind) {
+        self.queries = queries;
+        self.ends_at = Instant::now() + Duration::from_secs(order.seconds.min(MAX_SECONDS));
+        self.is_paused = false;
+
+        let revision = order.revision;
+        let answers_start = kind == OrderKind::Start || matches!(self.unconfirmed, Some(FromAgent::Started(_)));
+        self.unconfirmed = Some(if answers_start {
             FromAgent::Started(Confirmation { revision, ..self.started.clone() })
         } else {
-            FromAgent::Updated(Confirmation { session, revision, ..Confirmation::default() })
+            FromAgent::Updated(Confirmation { session: order.session.clone(), revision, ..Confirmation::default() })
         });
-        if is_start {
-            (self.reported.lines, self.reported.behind) = (0, false);
+
+        if kind == OrderKind::Start {
+            self.reported.lines = 0;
+            self.reported.behind = false;
             self.has_unreported_loss = self.lost.total.is_some();
         }
     }
 
-    /// Returns true if the session wants a line of the block `next`.
-    pub(super) fn wants(&mut self, block: &Block, line: &Line<'_>) -> bool {
-        // Both parts of the age are differences, which a step of the wall clock does not change.
-        let age = || self.started_at.saturating_duration_since(block.added_at) + block.time.since(line.time);
-        (self.next >= self.first_live || age() <= self.history)
-            && self.queries.iter_mut().any(|runner| {
-                runner.set_stream(line.labels);
-                runner.run(line.time, line.text, line.metadata).is_some()
-            })
+    /// Stops the cursor, and returns the message that says so.
+    pub(super) fn pause(&mut self, reason: &str) -> FromAgent {
+        self.is_paused = true;
+        FromAgent::Stopped(Progress { reason: reason.to_owned(), ..self.progress.clone() })
     }
 
-    /// Counts lines that will never reach the server. `range` has their times.
-    pub(super) fn lose(&mut self, lines: u64, range: (Timestamp, Timestamp), refused: bool) {
-        if self.lost.count == 0 {
-            self.lost.from = format_time(range.0);
+    /// Returns true if the session wants a line of the block `next`.
+    pub(super) fn wants(&mut self, block: &Block, line: &Line<'_>) -> bool {
+        if self.next < self.first_live {
+            // Both parts are differences, which a step of the wall clock does not change.
+            let age = self.started_at.saturating_duration_since(block.added_at) + block.time.since(line.time);
+            if age > self.history {
+                return false;
+            }
         }
-        (self.lost.count, self.lost.total) = (self.lost.count + lines, Some(self.lost.total.unwrap_or(0) + lines));
+
+        self.queries.iter_mut().any(|runner| {
+            runner.set_stream(line.labels);
+            runner.run(line.time, line.text, line.metadata).is_some()
+        })
+    }
+
+    /// Moves past the block `next`, whose wanted lines are lost unless the server has them.
+    pub(super) fn skip_evicted(&mut self, block: &Block, tally: &Tally) {
+        let mut lost = 0;
+        let mut times = TimeRange { first: Timestamp::MAX, last: Timestamp::MIN };
+        block.visit_lines(tally, |line| {
+            if !block.is_sent(line.index) && self.wants(block, &line) {
+                lost += 1;
+                times.first = times.first.min(line.time);
+                times.last = times.last.max(line.time);
+            }
+        });
+
+        self.next += 1;
+        if lost > 0 {
+            self.lose(lost, times, LossCause::Evicted);
+        }
+    }
+
+    /// Counts lines that will never reach the server.
+    pub(super) fn lose(&mut self, lines: u64, times: TimeRange, cause: LossCause) {
+        if self.lost.count == 0 {
+            self.lost.from = format_time(times.first);
+        }
         // The text has whole seconds.
-        (self.lost.to, self.lost.refused) = (format_time(range.1.saturating_add(Duration::from_secs(1))), refused);
+        self.lost.to = format_time(times.last.saturating_add(Duration::from_secs(1)));
+
+        self.lost.count += lines;
+        self.lost.total = Some(self.lost.total.unwrap_or(0) + lines);
+        self.lost.refused = cause == LossCause::Refused;
         self.has_unreported_loss = true;
     }
 
+    pub(super) fn take_confirmation(&mut self) -> Option<FromAgent> {
+        if self.is_confirmable { self.unconfirmed.take() } else { None }
+    }
+
     pub(super) fn take_loss(&mut self) -> Option<FromAgent> {
-        std::mem::take(&mut self.has_unreported_loss)
-            .then(|| FromAgent::Lost(Lost { count: std::mem::take(&mut self.lost.count), ..self.lost.clone() }))
+        if !self.has_unreported_loss {
+            return None;
+        }
+
+        let message = FromAgent::Lost(self.lost.clone());
+        self.lost.count = 0;
+        self.has_unreported_loss = false;
+        Some(message)
     }
 
     /// `waiting_since` is the time at which the push in flight was made.
     pub(super) fn take_progress(&mut self, ring: &Ring, waiting_since: Option<Instant>) -> Option<FromAgent> {
-        let oldest = waiting_since.into_iter().chain(ring.get(self.next).map(|block| block.added_at)).min();
+        let next_read_at = ring.get(self.next).map(|block| block.added_at);
+        let oldest = waiting_since.into_iter().chain(next_read_at).min();
         self.progress.behind = oldest.is_some_and(|at| at.max(self.started_at).elapsed() >= BEHIND);
-        (self.reported != self.progress).then(|| {
-            self.reported = self.progress.clone();
-            FromAgent::Progress(self.progress.clone())
-        })
+        if self.reported == self.progress {
+            return None;
+        }
+
+        self.reported = self.progress.clone();
+        Some(FromAgent::Progress(self.progress.clone()))
     }
 }

@@ -8,6 +8,7 @@
 mod record;
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::AddAssign;
 
 use foldhash::fast::RandomState;
 use tailwater_model::Labels;
@@ -66,10 +67,15 @@ pub struct Shared {
     /// A buffer for any use within one call of a stage.
     pub scratch: Vec<u8>,
     key: Vec<u8>,
-    /// The result of each change. It keeps the labels of the input alive, whose address is in the
-    /// key.
-    cache: HashMap<Box<[u8]>, (Labels, Labels), RandomState>,
+    cache: HashMap<Box<[u8]>, CachedLabels, RandomState>,
     cached_bytes: usize,
+}
+
+/// The result of some changes to the labels of an input.
+struct CachedLabels {
+    labels: Labels,
+    /// Keeps the labels of the input alive, because their address is in the key.
+    _base: Labels,
 }
 
 impl Shared {
@@ -78,32 +84,72 @@ impl Shared {
         if record.labels.is_empty() && record.keeps_base {
             return record.base.clone();
         }
-        self.key.clear();
-        self.key.extend_from_slice(&if record.keeps_base { record.base.address() } else { 0 }.to_le_bytes());
-        for span in record.labels.iter().flat_map(|(name, value)| [*name, *value]) {
-            self.key.extend_from_slice(&(span.len() as u32).to_le_bytes());
-            self.key.extend_from_slice(record.text(span));
+
+        self.write_key(record);
+        if let Some(cached) = self.cache.get(&self.key[..]) {
+            return cached.labels.clone();
         }
-        if let Some((_, labels)) = self.cache.get(&self.key[..]) {
-            return labels.clone();
-        }
-        let text = |span: &Span| Box::<str>::from(String::from_utf8_lossy(record.text(*span)));
-        let base = record.base.iter().filter(|_| record.keeps_base).map(|(name, value)| (name.into(), value.into()));
-        let all: BTreeMap<_, _> =
-            base.chain(record.labels.iter().map(|(name, value)| (text(name), text(value)))).collect();
-        let labels = Labels::from_pairs(all.into_iter().collect());
+
         self.cached_bytes += CACHED_SET_BYTES + 2 * self.key.len();
         if self.cached_bytes > MAX_CACHED_BYTES {
             self.cache.clear();
             self.cached_bytes = 0;
         }
-        self.cache.insert(self.key[..].into(), (record.base.clone(), labels.clone()));
+
+        let labels = changed_labels(record);
+        self.cache.insert(self.key[..].into(), CachedLabels { labels: labels.clone(), _base: record.base.clone() });
         labels
+    }
+
+    fn write_key(&mut self, record: &Record) {
+        let base_address = if record.keeps_base { record.base.address() } else { 0 };
+        self.key.clear();
+        self.key.extend_from_slice(&base_address.to_le_bytes());
+
+        for span in record.labels.iter().flat_map(|(name, value)| [*name, *value]) {
+            self.key.extend_from_slice(&(span.len() as u32).to_le_bytes());
+            self.key.extend_from_slice(record.text(span));
+        }
     }
 }
 
-/// Lines and their bytes.
-pub type Amount = (u64, u64);
+/// Applies the changes of a record to the labels of its input.
+fn changed_labels(record: &Record) -> Labels {
+    let mut all = BTreeMap::new();
+    if record.keeps_base {
+        all.extend(record.base.iter().map(|(name, value)| (name.into(), value.into())));
+    }
+
+    let text = |span: &Span| Box::<str>::from(String::from_utf8_lossy(record.text(*span)));
+    for (name, value) in &record.labels {
+        all.insert(text(name), text(value));
+    }
+    Labels::from_pairs(all.into_iter().collect())
+}
+
+/// A number of lines with their size.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Amount {
+    /// The number of lines.
+    pub lines: u64,
+    /// The sum of their lengths.
+    pub bytes: u64,
+}
+
+impl AddAssign for Amount {
+    fn add_assign(&mut self, other: Self) {
+        self.lines += other.lines;
+        self.bytes += other.bytes;
+    }
+}
+
+/// The lines that the stages of a pipeline hold.
+pub(crate) struct Held {
+    /// The number of the first chunk with such a line.
+    pub(crate) chunk: u64,
+    /// The moment for the next [`Pipeline::release`].
+    pub(crate) due: Instant,
+}
 
 /// Stages in their order.
 pub struct Pipeline {
@@ -137,7 +183,8 @@ impl Pipeline {
 
     /// Sets the number of the chunk that the next entries are from.
     pub(crate) fn begin_chunk(&mut self, number: u64) {
-        (self.chunk, self.shared.now) = (number, Instant::now());
+        self.chunk = number;
+        self.shared.now = Instant::now();
     }
 
     /// Returns the entry that leaves the last stage, with its labels.
@@ -153,15 +200,19 @@ impl Pipeline {
                 Verdict::Skip(stages) => 1 + stages,
                 Verdict::Hold => return None,
                 Verdict::Drop(reason) => {
-                    let (reason, bytes) = (stage.drop_reason().unwrap_or(reason), self.record.line.len() as u64);
-                    match self.dropped.get_mut(reason) {
-                        Some(amount) => *amount = (amount.0 + 1, amount.1 + bytes),
-                        None => drop(self.dropped.insert(reason.to_owned(), (1, bytes))),
+                    let reason = stage.drop_reason().unwrap_or(reason);
+                    let amount = Amount { lines: 1, bytes: self.record.line.len() as u64 };
+                    // `entry` would allocate a key for each line.
+                    if let Some(total) = self.dropped.get_mut(reason) {
+                        *total += amount;
+                    } else {
+                        self.dropped.insert(reason.to_owned(), amount);
                     }
                     return None;
                 }
             };
         }
+
         Some((&self.record, self.shared.labels(&self.record)))
     }
 
@@ -169,20 +220,25 @@ impl Pipeline {
     pub fn release(&mut self, all: bool, mut emit: impl FnMut(&Record, Labels)) {
         let mut released = Vec::new();
         self.shared.now = Instant::now();
+        let due = if all { None } else { Some(self.shared.now) };
+
         for at in 0..self.stages.len() {
-            self.stages[at].release((!all).then_some(self.shared.now), &mut released);
+            self.stages[at].release(due, &mut released);
             released.sort_by_key(|record| (record.chunk, record.time));
+
             for record in released.drain(..) {
                 self.record = record;
-                self.run_from(at + 1).into_iter().for_each(|(record, labels)| emit(record, labels));
+                if let Some((record, labels)) = self.run_from(at + 1) {
+emit(record, labels);
+}
             }
         }
     }
 
-    /// The first chunk of which a stage holds a line, and the moment for the next
-    /// [`Self::release`].
-    pub(crate) fn oldest_held(&self) -> Option<(u64, Instant)> {
-        self.stages.iter().filter_map(|stage| stage.held()).reduce(|a, b| (a.0.min(b.0), a.1.min(b.1)))
+    /// Returns `None` if no stage holds a line.
+    pub(crate) fn oldest_held(&self) -> Option<Held> {
+        let of_stages = self.stages.iter().filter_map(|stage| stage.held()).map(|(chunk, due)| Held { chunk, due });
+        of_stages.reduce(|a, b| Held { chunk: a.chunk.min(b.chunk), due: a.due.min(b.due) })
     }
 
     /// The moment until which a rate limit makes the next entry wait.

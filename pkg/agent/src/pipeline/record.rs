@@ -47,7 +47,7 @@ pub enum Value {
     Removed,
 }
 
-/// See the module documentation.
+/// A line with its time, labels, metadata and extracted values.
 #[derive(Clone, Debug)]
 pub struct Record {
     /// The time to send.
@@ -103,10 +103,15 @@ impl Record {
         self.labels.clear();
         self.values.clear();
         self.metadata.clear();
+
         if !self.base.ptr_eq(&entry.stream.labels) {
             self.base = entry.stream.labels.clone();
         }
-        (self.time, self.line, self.keeps_base, self.chunk) = (entry.time, self.add(entry.line), true, chunk);
+        self.keeps_base = true;
+        self.time = entry.time;
+        self.line = self.add(entry.line);
+        self.chunk = chunk;
+
         for (name, value) in metadata {
             let value = self.add(value.as_bytes());
             self.set_metadata(name, value);
@@ -115,16 +120,31 @@ impl Record {
 
     /// Makes this a copy of `other` with an empty line, in its own buffers.
     pub fn copy_without_line(&mut self, other: &Self) {
-        let values =
-            other.values.iter().map(|(name, value)| (*name, if let Value::Text(span) = value { *span } else { *name }));
-        let spans = values.chain(other.labels.iter().chain(&other.metadata).copied());
-        let used = spans.map(|(name, value)| name.end.max(value.end)).max().unwrap_or(0);
-        other.text[..used].clone_into(&mut self.text);
+        other.text[..other.bytes_without_line()].clone_into(&mut self.text);
         self.labels.clone_from(&other.labels);
         self.values.clone_from(&other.values);
         self.metadata.clone_from(&other.metadata);
-        (self.time, self.line, self.chunk) = (other.time, Span::default(), other.chunk);
-        (self.base, self.keeps_base) = (other.base.clone(), other.keeps_base);
+
+        self.time = other.time;
+        self.line = Span::default();
+        self.chunk = other.chunk;
+        self.base = other.base.clone();
+        self.keeps_base = other.keeps_base;
+    }
+
+    /// The length of the part of the buffer that has all names and values.
+    fn bytes_without_line(&self) -> usize {
+        let mut end = 0;
+        for (name, value) in &self.values {
+            end = end.max(name.end);
+            if let Value::Text(text) = value {
+                end = end.max(text.end);
+            }
+        }
+        for (name, value) in self.labels.iter().chain(&self.metadata) {
+            end = end.max(name.end).max(value.end);
+        }
+        end
     }
 
     /// The number of the chunk with its first line. Positions stay before that while it is held.
@@ -190,7 +210,8 @@ impl Record {
             Some(Value::Text(span)) => Some(span),
             Some(_) => None,
             None => {
-                let (start, text) = (self.text.len(), self.base.get(name)?);
+                let text = self.base.get(name)?;
+let start = self.text.len();
                 self.text.extend_from_slice(text.as_bytes());
                 Some(Span { start, end: self.text.len() })
             }
@@ -265,8 +286,12 @@ impl Record {
     /// The structured metadata.
     #[inline]
     pub fn metadata(&self) -> Metadata<'_> {
-        let (mut all, text) = (Metadata::new(), |span: &Span| str::from_utf8(self.text(*span)).unwrap_or_default());
-        self.metadata.iter().for_each(|(name, value)| all.push((text(name), text(value))));
+        let text = |span: &Span| str::from_utf8(self.text(*span)).unwrap_or_default();
+
+        let mut all = Metadata::new();
+        for (name, value) in &self.metadata {
+            all.push((text(name), text(value)));
+        }
         all
     }
 }

@@ -83,8 +83,8 @@ fn split_protobuf(body: &Bytes, middle: usize) -> Option<[Bytes; 2]> {
         }
     }
 
-    let first = encode_snappy(&extract(&push, first.into_iter()).ok()?).ok()?;
-    let second = encode_snappy(&extract(&push, second.into_iter()).ok()?).ok()?;
+    let first = encode_snappy(&extract(&push, first).ok()?).ok()?;
+    let second = encode_snappy(&extract(&push, second).ok()?).ok()?;
     Some([first.into(), second.into()])
 }
 
