@@ -48,7 +48,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("source", "model"),
     ("kube", "model source"),
     ("agent", "client logql model net sessions source visibility wire"),
-    ("promtail", "agent golang logql model net source wire"),
+    ("promtail", "agent client golang logql model net source wire"),
     ("viewer", "agent capture client model terminal wire"),
     (
         "tailwater",

@@ -1,71 +1,70 @@
-//! The meaning of a server's answers for a client of a Promtail file, and their counters.
+//! A client of a Promtail file as a server of the agent: its retry rules, timeout and counters.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tailwater_agent::{Body, Destination, Response};
-use tailwater_model::Backoff;
+use tailwater_agent::Server;
+use tailwater_client::push::{Action, Body, Destination, PushError, RetryPolicy};
+use tokio::time::timeout;
 
-use crate::Client;
-use crate::status::Counters;
+use crate::status::{ClientKey, Counters, CountedPush};
+use crate::{Client, Connection};
 
-const MAX_REASON_CHARS: usize = 400;
-const MAX_RETRY_AFTER: u64 = 300;
-
-/// The answer of a server.
-#[derive(Clone, Debug, Default)]
-pub struct Reply {
-    /// The HTTP status.
-    pub status: u16,
-    /// The body.
-    pub text: String,
-    /// The seconds of `Retry-After`.
-    pub retry_after: Option<u64>,
-    /// The number of refused lines, if the server gives it.
-    pub refused_lines: Option<u64>,
+/// A connection whose pushes are timed and counted.
+pub(crate) struct Metered {
+    connection: Connection,
+    host: String,
+    /// The tenant of bodies that have none.
+    tenant: Option<String>,
+    timeout: Duration,
+    policy: RetryPolicy,
+    counters: Arc<Counters>,
 }
 
-/// A connection to the server of a [`Client`].
-pub trait Transport: Send + 'static {
-    /// Sends snappy-compressed protobuf once. The error is a text for the user.
-    fn post(&mut self, body: bytes::Bytes, tenant: Option<&str>) -> impl Future<Output = Result<Reply, String>> + Send;
+pub(crate) fn server(client: &Client, connection: Connection, counters: Arc<Counters>) -> Server<Metered> {
+    let on_throttled = if client.drops_throttled { Action::Drop } else { Action::Throttle };
+    let policy = RetryPolicy::promtail(client.backoff, on_throttled);
+
+    let destination = Metered {
+        connection,
+        host: client.host(),
+        tenant: client.tenant.clone(),
+        timeout: client.timeout,
+        policy,
+        counters,
+    };
+    Server { name: client.host(), destination, policy, describe }
 }
 
-pub(crate) struct Metered<T> {
-    pub(crate) transport: T,
-    pub(crate) client: Client,
-    pub(crate) host: String,
-    pub(crate) counters: Arc<Counters>,
-}
-
-impl<T: Transport> Destination for Metered<T> {
-    fn name(&self) -> &str {
-        &self.host
+/// Words a failure without advice, which would name the flags of other commands.
+fn describe(error: &PushError) -> String {
+    match error.status {
+        Some(status) => format!("{}: {}", status.as_u16(), error.reason()),
+        None => error.text.clone(),
     }
+}
 
-    fn backoff(&self) -> Backoff {
-        self.client.backoff
-    }
+impl Destination for Metered {
+    async fn push(&mut self, body: &Body) -> Result<(), PushError> {
+        let tenant = body.tenant.as_deref().or(self.tenant.as_deref());
+        let began = Instant::now();
+        let result = match timeout(self.timeout, self.connection.post(body.bytes.clone(), tenant)).await {
+            Ok(result) => result,
+            Err(_) => Err(PushError::connection(format!("no answer within {:?} (timeout)", self.timeout))),
+        };
 
-    async fn push(&mut self, body: &Body) -> Response {
-        let (began, tenant) = (Instant::now(), body.tenant.as_deref().or(self.client.tenant.as_deref()));
-        let reply = tokio::time::timeout(self.client.timeout, self.transport.post(body.bytes.clone(), tenant)).await;
-        let reply = reply.unwrap_or_else(|_| Err(format!("no answer within {:?} (timeout)", self.client.timeout)));
-        let status = reply.as_ref().map_or(-1, |reply| i32::from(reply.status));
-        let response = reply.map_or_else(Response::Failed, |Reply { status, text, retry_after, refused_lines }| {
-            let text = format!("{status}: {:.MAX_REASON_CHARS$}", text.lines().next().unwrap_or_default());
-            match status {
-                200..300 => Response::Stored,
-                413 if body.lines > 1 => Response::TooLarge(text),
-                429 if !self.client.drops_throttled => Response::Throttled(
-                    text,
-                    retry_after.map(|seconds| Duration::from_secs(seconds.clamp(1, MAX_RETRY_AFTER))),
-                ),
-                400..500 if status != 408 => Response::Refused(text, refused_lines),
-                _ => Response::Failed(text),
+        let duration = began.elapsed();
+        let push = match &result {
+            Ok(status) => CountedPush { body, status: Some(*status), duration, refused_lines: Some(0) },
+            Err(error) => {
+                let is_dropped = self.policy.action(error.kind, body.lines) == Action::Drop;
+                let refused_lines = is_dropped.then(|| error.refused_lines.unwrap_or(body.lines).min(body.lines));
+                CountedPush { body, status: error.status, duration, refused_lines }
             }
-        });
-        self.counters.count_push(&self.host, tenant.unwrap_or_default(), body, (status, &response), began.elapsed());
-        response
+        };
+        let client = ClientKey { host: self.host.clone(), tenant: tenant.unwrap_or_default().to_owned() };
+        self.counters.count_push(client, &push);
+
+        result.map(drop)
     }
 }

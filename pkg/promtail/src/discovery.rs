@@ -39,8 +39,12 @@ pub(crate) fn host_name() -> String {
 
 /// The labels of each target of a group.
 pub(crate) fn targets_of(group: &Item<'_>) -> Vec<Discovered> {
-    let (mut addresses, labels) = (group.keys("targets labels").get("targets").texts(), group.get("labels").labels());
-    addresses.extend(addresses.is_empty().then(|| "localhost".to_owned()));
+    let mut addresses = group.keys("targets labels").get("targets").texts();
+    if addresses.is_empty() {
+        addresses.push("localhost".to_owned());
+    }
+
+    let labels = group.get("labels").labels();
     let target = |address| std::iter::once(("__address__".to_owned(), address)).chain(labels.clone()).collect();
     addresses.into_iter().map(target).collect()
 }
@@ -52,9 +56,28 @@ pub(crate) fn targets_of(group: &Item<'_>) -> Vec<Discovered> {
 pub(crate) fn resolve(target: Discovered, rules: &Rules) -> Result<Option<FileTarget>, &'static str> {
     let is_here = |labels: &Discovered| labels.get("__host__").is_none_or(|host| *host == host_name());
     let Some(mut labels) = rules.apply(target).filter(is_here) else { return Ok(None) };
+
     let path = labels.remove("__path__").ok_or("a target has no __path__, so nothing is read for it")?;
     let exclude = labels.remove("__path_exclude__").unwrap_or_default();
     Ok(Some(FileTarget { path, exclude, labels: relabel::public(labels) }))
+}
+
+/// The place from which targets are known. Their union has this order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Origin {
+    Fixed,
+    Files,
+    /// An index of [`Discovery::pods`].
+    #[cfg(feature = "kubernetes")]
+    Pods(usize),
+}
+
+/// A file that lists targets.
+#[derive(Default)]
+struct ListFile {
+    text: String,
+    /// The targets of the last valid text.
+    targets: Vec<Discovered>,
 }
 
 /// The targets of each origin, and their union.
@@ -62,39 +85,57 @@ struct Merged<'a> {
     name: &'a str,
     rules: &'a Rules,
     sink: &'a Sink,
-    parts: Mutex<BTreeMap<usize, Vec<FileTarget>>>,
+    parts: Mutex<BTreeMap<Origin, Vec<FileTarget>>>,
     targets: &'a watch::Sender<Vec<FileTarget>>,
 }
 
 impl Merged<'_> {
-    fn set(&self, origin: usize, found: Vec<Discovered>) {
-        let resolved = found.into_iter().filter_map(|target| {
-            // The check of the file has reported the fixed ones.
-            let report =
-                |problem: &&str| (origin > 0).then(|| self.sink.notify(NoticeKind::Warning, self.name, *problem));
-            resolve(target, self.rules).map_err(|problem| report(&problem)).ok()?
-        });
+    fn set(&self, origin: Origin, found: Vec<Discovered>) {
+        let mut resolved = Vec::new();
+        for target in found {
+            match resolve(target, self.rules) {
+                Ok(target) => resolved.extend(target),
+                // The check of the file has reported it.
+                Err(_) if origin == Origin::Fixed => {}
+                Err(problem) => self.sink.notify(NoticeKind::Warning, self.name, problem),
+            }
+        }
+
         let mut parts = self.parts.lock();
-        parts.insert(origin, resolved.collect());
+        parts.insert(origin, resolved);
         let mut all: Vec<_> = parts.values().flatten().cloned().collect();
         all.dedup();
-        self.targets.send_if_modified(|known| std::mem::replace(known, all) != *known);
+
+        self.targets.send_if_modified(|known| {
+            let is_modified = *known != all;
+            *known = all;
+            is_modified
+        });
     }
 }
 
 impl Discovery {
     pub(crate) fn describe(&self, rules: &Rules) -> String {
-        let fixed = self.fixed.iter().filter_map(|target| Some(resolve(target.clone(), rules).ok()??.path));
-        let mut parts: Vec<_> = fixed.collect();
+        let fixed = self.fixed.iter().filter_map(|target| resolve(target.clone(), rules).ok().flatten());
+        let mut parts: Vec<_> = fixed.map(|target| target.path).collect();
         parts.dedup();
-        let count = parts.iter().map(|pattern| scrape::list_files(pattern).len() as u64).sum();
+
+        let files = parts.iter().map(|pattern| scrape::list_files(pattern).len() as u64).sum();
         if parts.len() > MAX_NAMED_PATTERNS {
-            let more = parts.drain(MAX_NAMED_PATTERNS..).count();
+            let more = parts.len() - MAX_NAMED_PATTERNS;
+            parts.truncate(MAX_NAMED_PATTERNS);
             parts.push(format!("{more} more"));
         }
-        parts.last_mut().into_iter().for_each(|last| last.push_str(&format!(" ({} now)", format_count(count, "file"))));
-        parts.extend(self.files.iter().map(|pattern| format!("the targets in {pattern}")));
-        parts.extend((!self.pods.is_empty()).then(|| format!("the files of the pods on the node {}", host_name())));
+        if let Some(last) = parts.last_mut() {
+            last.push_str(&format!(" ({} now)", format_count(files, "file")));
+        }
+
+        for pattern in &self.files {
+            parts.push(format!("the targets in {pattern}"));
+        }
+        if !self.pods.is_empty() {
+            parts.push(format!("the files of the pods on the node {}", host_name()));
+        }
         if parts.is_empty() { "no files".to_owned() } else { parts.join(", ") }
     }
 
@@ -107,48 +148,66 @@ impl Discovery {
         targets: &watch::Sender<Vec<FileTarget>>,
     ) -> Infallible {
         let merged = &Merged { name, rules, sink, parts: Mutex::default(), targets };
-        merged.set(0, self.fixed.clone());
-        let files = async {
-            let mut known = BTreeMap::new();
-            while !self.files.is_empty() {
-                if block_in_place(|| self.read_files(&mut known, sink)) {
-                    merged.set(1, known.values().flat_map(|(_, targets)| targets.clone()).collect());
-                }
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        };
+        merged.set(Origin::Fixed, self.fixed.clone());
+
+        let watching = self.watch_files(merged);
         #[cfg(feature = "kubernetes")]
-        let files = {
-            use tailwater_source::kubernetes::{PodDiscovery, discover_pods};
-            let pods = self.pods.iter().cloned().zip(2..).map(|((options, labels, fields), origin)| async move {
-                discover_pods(&PodDiscovery { options, labels, fields }, sink, name, |found| merged.set(origin, found))
-                    .await
-            });
-            futures_util::future::join(files, futures_util::future::join_all(pods))
-        };
-        files.await;
+        let watching = futures_util::future::join(watching, self.watch_pods(merged));
+        watching.await;
+
         std::future::pending().await
     }
 
-    /// Returns true if a file has changed. An invalid one keeps its targets.
-    fn read_files(&self, known: &mut BTreeMap<PathBuf, (String, Vec<Discovered>)>, sink: &Sink) -> bool {
-        let (paths, before) =
-            (Vec::from_iter(self.files.iter().flat_map(|pattern| scrape::list_files(pattern))), known.len());
-        known.retain(|path, _| paths.contains(path));
-        let mut has_changed = known.len() != before;
-        for path in paths {
-            let (name, text) = (path.display().to_string(), tailwater_source::read_text(&path));
-            let report = |problem: String| sink.notify(NoticeKind::Error, "file_sd_configs", problem);
-            let (Ok(text), (last, targets)) =
-                (text.map_err(|error| report(error.to_string())), known.entry(path).or_default())
-            else {
-                continue;
-            };
-            if std::mem::replace(last, text) == *last {
-                continue;
+    #[cfg(feature = "kubernetes")]
+    async fn watch_pods(&self, merged: &Merged<'_>) {
+        use tailwater_source::kubernetes::{PodDiscovery, discover_pods};
+
+        let watchers = self.pods.iter().cloned().enumerate().map(|(index, (options, labels, fields))| async move {
+            let discovery = PodDiscovery { options, labels, fields };
+            discover_pods(&discovery, merged.sink, merged.name, |found| merged.set(Origin::Pods(index), found)).await
+        });
+        futures_util::future::join_all(watchers).await;
+    }
+
+    async fn watch_files(&self, merged: &Merged<'_>) {
+        if self.files.is_empty() {
+            return;
+        }
+
+        let mut known = BTreeMap::new();
+        loop {
+            if block_in_place(|| self.read_files(&mut known, merged.sink)) {
+                merged.set(Origin::Files, known.values().flat_map(|file| file.targets.clone()).collect());
             }
-            match listed_targets(&name, last) {
-                Ok(listed) => (*targets, has_changed) = (listed, true),
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns true if a file has changed. An invalid one keeps its targets.
+    fn read_files(&self, known: &mut BTreeMap<PathBuf, ListFile>, sink: &Sink) -> bool {
+        let report = |problem: String| sink.notify(NoticeKind::Error, "file_sd_configs", problem);
+        let paths: Vec<_> = self.files.iter().flat_map(|pattern| scrape::list_files(pattern)).collect();
+
+        let files_before = known.len();
+        known.retain(|path, _| paths.contains(path));
+        let mut has_changed = known.len() != files_before;
+
+        for path in paths {
+            let file = known.entry(path.clone()).or_default();
+            match tailwater_source::read_text(&path) {
+                Ok(text) if text == file.text => continue,
+                Ok(text) => file.text = text,
+                Err(error) => {
+                    report(error.to_string());
+                    continue;
+                }
+            }
+
+            match listed_targets(&path.display().to_string(), &file.text) {
+                Ok(targets) => {
+                    file.targets = targets;
+                    has_changed = true;
+                }
                 Err(problem) => report(problem),
             }
         }
@@ -160,6 +219,12 @@ fn listed_targets(file: &str, text: &str) -> Result<Vec<Discovered>, String> {
     let root = Node::parse(text).map_err(|((line, column), problem)| format!("{file}:{line}:{column}: {problem}"))?;
     let findings = Findings::new(file);
     let mut targets: Vec<_> = findings.root(&root).list().iter().flat_map(targets_of).collect();
-    targets.iter_mut().for_each(|target| drop(target.insert("__meta_filepath".to_owned(), file.to_owned())));
-    findings.finish().first().map_or(Ok(targets), |finding| Err(finding.to_string()))
+    for target in &mut targets {
+        target.insert("__meta_filepath".to_owned(), file.to_owned());
+    }
+
+    match findings.finish().first() {
+        Some(finding) => Err(finding.to_string()),
+        None => Ok(targets),
+    }
 }

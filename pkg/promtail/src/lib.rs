@@ -2,13 +2,15 @@
 //!
 //! `config` reads a file into jobs with their `relabel` rules and `stages`, and reports all its
 //! problems with their places. [`run`] starts the jobs, delivers their entries through a
-//! [`Transport`] for each client, and keeps `positions` in Promtail's form. [`Status`] serves
+//! [`Connection`] for each client, and keeps `positions` in Promtail's form. [`Status`] serves
 //! Promtail's pages and metrics.
 
 mod client;
 mod config;
+mod connection;
 mod discovery;
 mod http;
+mod job;
 mod positions;
 mod receivers;
 mod relabel;
@@ -16,12 +18,12 @@ mod runner;
 mod stages;
 mod status;
 
-pub use client::{Reply, Transport};
 pub use config::{
     Authorization, Client, Config, Finding, Mode, OAuth2, Overrides, Secret, Server, Severity, Tls, is_promtail_file,
 };
+pub use connection::Connection;
 pub use runner::{Outcome, Settings, run};
-pub use status::Status;
+pub use status::{ReloadRequest, Status};
 
 /// Reason why the jobs cannot start. Later failures are notices.
 #[derive(Debug, thiserror::Error)]
@@ -35,6 +37,9 @@ pub enum Error {
     /// A file cannot be read, or another process holds the state.
     #[error(transparent)]
     Source(#[from] tailwater_source::Error),
+    /// Delivery has failed.
+    #[error("delivery has ended early: {0}")]
+    Agent(#[from] tailwater_agent::Error),
     /// The address of a listener cannot be used.
     #[error("cannot listen on {0}: {1}")]
     Listen(String, std::io::Error),

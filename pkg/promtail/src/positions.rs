@@ -20,9 +20,15 @@ use crate::config::yaml::{Kind, Node, yaml_text};
 type Entries = BTreeMap<String, String>;
 
 fn body(entries: &Entries) -> String {
-    let lines =
-        entries.iter().map(|(key, value)| format!("\n  {}: {}", yaml_text(key), serde_json::Value::from(&**value)));
-    format!("positions:{}{}\n", if entries.is_empty() { " {}" } else { "" }, lines.collect::<String>())
+    if entries.is_empty() {
+        return "positions: {}\n".to_owned();
+    }
+
+    let mut text = "positions:\n".to_owned();
+    for (key, value) in entries {
+        text.push_str(&format!("  {}: {}\n", yaml_text(key), serde_json::Value::from(&**value)));
+    }
+    text
 }
 
 fn header(body: &str) -> String {
@@ -52,86 +58,130 @@ pub(crate) struct PositionsFile {
     path: PathBuf,
     pub(crate) at_start: ForeignPositions,
     jobs: Vec<String>,
-    checkpoints: Arc<Checkpoints>,
+    /// Has the positions, and gets the notices.
+    sink: Arc<Sink>,
     written: Mutex<Written>,
 }
 
 impl PositionsFile {
     /// Reads the file. If Promtail has written it, it overrules the positions that it has passed.
-    pub(crate) fn open(config: &PositionsConfig, jobs: Vec<String>, sink: &Sink) -> Result<Self, Error> {
-        let (path, checkpoints) = (config.file.clone(), Arc::clone(&sink.checkpoints));
+    pub(crate) fn open(config: &PositionsConfig, jobs: Vec<String>, sink: Arc<Sink>) -> Result<Self, Error> {
+        let path = config.file.clone();
         let text = if path.exists() { read(&path).map_err(Error::Positions)? } else { String::new() };
-        let entries = parse(&text).or_else(|problem| {
-            let text = format!("{} is damaged ({problem})", path.display());
-            if !config.ignores_invalid && checkpoints.is_empty() {
-                let advice = "remove it to read all files from their start, or set positions.ignore_invalid_yaml";
-                return Err(Error::Positions(format!("{text}\n  {advice}")));
+        let entries = match parse(&text) {
+            Ok(entries) => entries,
+            Err(problem) => {
+                tolerate_damage(config, &problem, &sink)?;
+                Entries::new()
             }
-            sink.notify(NoticeKind::Warning, "positions", format!("{text} and is written anew"));
-            Ok(Entries::new())
-        })?;
+        };
+
         let is_ours = text.starts_with(&header(&body(&entries)));
-        let written =
-            path.metadata().ok().filter(|_| is_ours).map(|file| file.mtime() * 1_000_000_000 + file.mtime_nsec());
-        let at_start = ForeignPositions::new(entries.clone(), written);
-        if !is_ours && !entries.is_empty() {
-            at_start.overrule(&checkpoints, &Vec::from_iter(jobs.iter().map(String::as_str)))?;
-            sink.notify(
-                NoticeKind::Info,
-                "positions",
-                format!("continuing at Promtail's positions in {}", path.display()),
-            );
-        } else if !checkpoints.is_empty() {
+        let is_promtails = !is_ours && !entries.is_empty();
+        let written_at = if is_ours { modified_nanos(&path) } else { None };
+        let at_start = ForeignPositions::new(entries, written_at);
+
+        if is_promtails {
+            at_start.overrule(&sink.checkpoints, &as_strs(&jobs))?;
+            let text = format!("continuing at Promtail's positions in {}", path.display());
+            sink.notify(NoticeKind::Info, "positions", text);
+        } else if !sink.checkpoints.is_empty() {
             sink.notify(NoticeKind::Info, "positions", "continuing after the last run");
         }
-        Ok(Self { path, at_start, jobs, checkpoints, written: Mutex::default() })
+        Ok(Self { path, at_start, jobs, sink, written: Mutex::default() })
     }
 
-    /// Marks the file as ours before a line is sent. With `is_frozen` its entries stay.
-    pub(crate) fn begin(&self, is_frozen: bool) -> io::Result<()> {
-        let written = &mut *self.written.lock();
-        written.frozen = is_frozen.then(|| ForeignPositions::new(unmoved(&self.at_start), None));
-        self.write(written)
+    /// Writes the present positions. The first write marks the file as ours.
+    pub(crate) fn update(&self) {
+        let mut written = self.written.lock();
+        written.frozen = None;
+        self.write(&mut written);
     }
 
-    /// Writes the present positions. With `freezes` they stay until a call without it.
-    pub(crate) fn update(&self, freezes: bool) -> io::Result<()> {
-        let written = &mut *self.written.lock();
-        if freezes != written.frozen.is_some() {
-            written.frozen = freezes.then(|| ForeignPositions::new(self.export(), None));
+    /// Keeps the present positions in the file until [`Self::update`], unless it keeps earlier ones.
+    pub(crate) fn freeze(&self) {
+        let mut written = self.written.lock();
+        if written.frozen.is_none() {
+            written.frozen = Some(ForeignPositions::new(self.export(), None));
         }
-        self.write(written)
+        self.write(&mut written);
+    }
+
+    /// Keeps the positions that the file had at the start, until [`Self::update`].
+    pub(crate) fn freeze_at_start(&self) {
+        let mut written = self.written.lock();
+        written.frozen = Some(ForeignPositions::new(unmoved(&self.at_start), None));
+        self.write(&mut written);
     }
 
     fn export(&self) -> Entries {
-        self.at_start.export(&self.checkpoints, &Vec::from_iter(self.jobs.iter().map(String::as_str)))
+        self.at_start.export(&self.sink.checkpoints, &as_strs(&self.jobs))
     }
 
-    fn write(&self, written: &mut Written) -> io::Result<()> {
-        let body = body(&written.frozen.as_ref().map_or_else(|| self.export(), unmoved));
-        if body == written.body && self.path.exists() {
-            return Ok(());
-        }
-        let (text, temporary) = (header(&body) + &body, self.path.with_added_extension("tmp"));
-        let replace = || {
-            let mut file = File::create(&temporary)?;
-            file.write_all(text.as_bytes())?;
-            // Promtail may run as another user.
-            if let Ok(old) = self.path.metadata() {
-                let _not_allowed = std::os::unix::fs::fchown(&file, Some(old.uid()), Some(old.gid()));
-                file.set_permissions(old.permissions())?;
-            }
-            file.sync_data()?;
-            fs::rename(&temporary, &self.path)
+    fn write(&self, written: &mut Written) {
+        let entries = match &written.frozen {
+            Some(frozen) => unmoved(frozen),
+            None => self.export(),
         };
-        // A file that is mounted into a container cannot be replaced.
-        replace().or_else(|error| match error.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Err(error),
-            _ => fs::write(&self.path, &text),
-        })?;
-        written.body = body;
-        Ok(())
+        let body = body(&entries);
+        if body == written.body && self.path.exists() {
+            return;
+        }
+
+        match write_file(&self.path, &(header(&body) + &body)) {
+            Ok(()) => written.body = body,
+            Err(error) => {
+                let text = format!("cannot write {}: {error}; Promtail would repeat lines", self.path.display());
+                self.sink.notify(NoticeKind::Warning, "positions", text);
+            }
+        }
     }
+}
+
+/// Warns of a damaged file, or fails if all files would be read from their start unasked.
+fn tolerate_damage(config: &PositionsConfig, problem: &str, sink: &Sink) -> Result<(), Error> {
+    let text = format!("{} is damaged ({problem})", config.file.display());
+    if !config.ignores_invalid && sink.checkpoints.is_empty() {
+        let advice = "remove it to read all files from their start, or set positions.ignore_invalid_yaml";
+        return Err(Error::Positions(format!("{text}\n  {advice}")));
+    }
+
+    sink.notify(NoticeKind::Warning, "positions", format!("{text} and is written anew"));
+    Ok(())
+}
+
+fn as_strs(names: &[String]) -> Vec<&str> {
+    names.iter().map(String::as_str).collect()
+}
+
+fn modified_nanos(path: &Path) -> Option<i64> {
+    let file = path.metadata().ok()?;
+    Some(file.mtime() * 1_000_000_000 + file.mtime_nsec())
+}
+
+fn write_file(path: &Path, text: &str) -> io::Result<()> {
+    let Err(error) = replace_file(path, text) else { return Ok(()) };
+
+    match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Err(error),
+        // A file that is mounted into a container cannot be replaced.
+        _ => fs::write(path, text),
+    }
+}
+
+fn replace_file(path: &Path, text: &str) -> io::Result<()> {
+    let temporary = path.with_added_extension("tmp");
+    let mut file = File::create(&temporary)?;
+    file.write_all(text.as_bytes())?;
+
+    // Promtail may run as another user.
+    if let Ok(old) = path.metadata() {
+        let _not_allowed = std::os::unix::fs::fchown(&file, Some(old.uid()), Some(old.gid()));
+        file.set_permissions(old.permissions())?;
+    }
+
+    file.sync_data()?;
+    fs::rename(&temporary, path)
 }
 
 /// The entries without those of files that have been rotated since.
@@ -152,6 +202,7 @@ mod tests {
     fn any_path_is_written_and_read_again() {
         let keys = ["/a/b.log", "/a: b #\"c\"\n.log", "cursor-journal", "/ü"];
         let entries: Entries = keys.map(|key| (key.to_owned(), "s=1;i=2".to_owned())).into();
+
         assert_eq!(parse(&body(&entries)).unwrap(), entries);
         assert_eq!(parse(&body(&Entries::new())).unwrap(), Entries::new());
         assert!(parse("positions: [").is_err() && parse("other").is_err());
