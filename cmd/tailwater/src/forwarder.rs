@@ -4,14 +4,17 @@
 //! Nobody watches its output, so it sends its notices of lost lines to the receiver too.
 
 use std::ffi::OsString;
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
+use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use hyper::HeaderMap;
-use serde_json::{Value, json};
-use tailwater_agent::{BatchEncoder, Body, Delivery, Destination, Enricher, Processing, Response, Shipper};
+use serde_json::Value;
+use tailwater_agent::{Agent, AgentOptions, BatchEncoder, Delivery, Enricher, Fanout, Processing, Server};
+use tailwater_client::push::BodyFormat;
 use tailwater_client::{Endpoint, HttpClient, TlsOptions};
 use tailwater_kube::Target;
 use tailwater_model::format::format_number;
@@ -19,12 +22,10 @@ use tailwater_model::{Labels, Timestamp};
 use tailwater_net::prometheus::Page;
 use tailwater_source::kubernetes::{Api, path};
 use tailwater_source::{
-    Checkpoints, Chunk, Event, KubernetesOptions, Notice, NoticeKind, Options, Sink, Sources, Start, scrape,
+    Checkpoints, Chunk, Event, KubernetesOptions, NoticeKind, Options, Sink, Sources, Start, Stream, scrape,
 };
 use tailwater_terminal::signals::stop_on_signal;
 use tailwater_terminal::{Screen, print_status};
-use tailwater_wire::compress::BodyLimits;
-use tailwater_wire::push::decode_snappy;
 use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 
@@ -35,15 +36,20 @@ use crate::error::Error;
 const DEFAULT_BUFFER_BYTES: usize = 1 << 20;
 const MIN_BUFFER_BYTES: usize = 64 << 10;
 const BATCH_WAIT: Duration = Duration::from_millis(200);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_STREAMS: usize = 1000;
+const DEFAULT_HEALTH_ADDRESS: &str = "0.0.0.0:9091";
+const DEFAULT_GRACE_SECONDS: u64 = 30;
 const TICK: Duration = Duration::from_millis(100);
 /// Time for which the other containers are read after a signal that does not end the pod.
 const LINGER: Duration = Duration::from_secs(5);
 /// The end of the grace period is kept for the last pushes.
-const PATIENCE: Duration = Duration::from_secs(3);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Ticks without an open log, beyond those with one, after which the containers have ended.
 const QUIET_TICKS: u32 = 15;
 /// The memory of a pod that its containers share. It outlasts their restarts, and needs no volume.
 const POD_MEMORY: &str = "/dev/shm";
+const SERVICE_ACCOUNT_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
 
 /// Returns true for `tailwater agent` without arguments in a tap, and for logtap's forwarder.
 pub(crate) fn is_called(arguments: impl Iterator<Item = OsString>) -> bool {
@@ -58,62 +64,152 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(format!("LOGTAP_{name}")).ok().filter(|value| !value.is_empty())
 }
 
-fn parsed<T: std::str::FromStr<Err: std::fmt::Display>>(name: &str) -> Result<Option<T>, Error> {
-    variable(name)
-        .map(|text| text.parse().map_err(|error| Error::Usage(format!("LOGTAP_{name} {text:?}: {error}"))))
-        .transpose()
+fn parsed<T: FromStr<Err: Display>>(name: &str) -> Result<Option<T>, Error> {
+    let Some(text) = variable(name) else { return Ok(None) };
+
+    let value = text.parse().map_err(|error| Error::Usage(format!("LOGTAP_{name} {text:?}: {error}")))?;
+    Ok(Some(value))
 }
 
-fn required<T: std::str::FromStr<Err: std::fmt::Display>>(name: &str) -> Result<T, Error> {
+fn required<T: FromStr<Err: Display>>(name: &str) -> Result<T, Error> {
     parsed(name)?.ok_or_else(|| {
         Error::Usage(format!("LOGTAP_{name} is not set; a forwarder needs the variables that `tap` gives it"))
     })
 }
 
-/// Pushes JSON, which is all that logtap's own receiver reads.
-struct JsonPushes(HttpClient);
+/// The variables that `tap` has set.
+struct Settings {
+    target: Target,
+    session: String,
+    pod: String,
+    namespace: String,
+    buffer_bytes: usize,
+    since: Option<Timestamp>,
+    skips_verification: bool,
+    /// One per line. `None` for a sidecar.
+    selectors: Option<String>,
+}
 
-impl Destination for JsonPushes {
-    fn name(&self) -> &str {
-        "receiver"
+impl Settings {
+    fn from_environment() -> Result<Self, Error> {
+        let target = required("TARGET")?;
+        let session = required("SESSION")?;
+        let pod = required("POD_NAME")?;
+        let namespace = required("NAMESPACE")?;
+        let buffer_bytes = parsed("BUFFER_SIZE")?.unwrap_or(DEFAULT_BUFFER_BYTES).max(MIN_BUFFER_BYTES);
+        // No push is given up, so the number of attempts is only checked.
+        parsed::<u32>("RETRY_MAX")?;
+        let since = parsed::<jiff::Timestamp>("SINCE")?.map(|time| Timestamp(time.as_nanosecond() as i64));
+
+        let skips_verification =
+            variable("TLS_SKIP_VERIFY").is_some_and(|text| crate::capture::parse_bool(&text) == Ok(true));
+        let selectors = variable("SELECTORS");
+        Ok(Self { target, session, pod, namespace, buffer_bytes, since, skips_verification, selectors })
     }
 
-    async fn push(&mut self, body: &Body) -> Response {
-        match to_json(body) {
-            Some(json) => tailwater_agent::push_once(&mut self.0, "application/json", json.into()).await,
-            None => Response::Refused("a batch cannot be decoded".to_owned(), Some(body.lines)),
+    fn endpoint(&self) -> Result<Endpoint, Error> {
+        let tls = TlsOptions { skips_verification: self.skips_verification, ..TlsOptions::default() };
+        Ok(Endpoint::parse(&self.target.url(), HeaderMap::new(), &tls)?)
+    }
+
+    fn options(&self) -> Options {
+        let kubernetes = KubernetesOptions {
+            namespace: Some(self.namespace.clone()),
+            session: Some(self.session.clone()),
+            ..KubernetesOptions::default()
+        };
+        let start = Start { tail: None, since: self.since };
+        Options { start, kubernetes, max_streams: MAX_STREAMS, ..Options::default() }
+    }
+
+    fn sources(&self, options: &Arc<Options>) -> Sources {
+        let mut sources = Sources::default();
+        match &self.selectors {
+            Some(selectors) => {
+                for selector in selectors.lines() {
+                    sources.add_pods(selector, options);
+                }
+            }
+            None => sources.add_pod(&self.pod, options),
         }
+        sources
+    }
+
+    /// Creates the sink, with the positions of an earlier run of this container.
+    fn open_sink(&self) -> Arc<Sink> {
+        let (checkpoints, warning) = self.open_state().unwrap_or_else(|reason| {
+            let reason = reason.lines().next().unwrap_or_default();
+            (Checkpoints::default(), Some(format!("{reason}; a restart of this container repeats lines")))
+        });
+
+        let sink = Sink::new(checkpoints, self.buffer_bytes, false);
+        if let Some(text) = warning {
+            sink.notify(NoticeKind::Warning, "state", text);
+        }
+        sink
+    }
+
+    fn open_state(&self) -> Result<(Checkpoints, Option<String>), String> {
+        let folder = if Path::new(SERVICE_ACCOUNT_TOKEN).exists() {
+            PathBuf::from(POD_MEMORY)
+        } else {
+            crate::project::state_folder().map_err(|_| "there is no folder for positions")?
+        };
+
+        let identity = [self.target.to_string(), self.session.clone(), self.namespace.clone(), self.pod.clone()];
+        Checkpoints::open(&default_state(&folder.join("tailwater-tap"), identity)).map_err(|error| error.to_string())
     }
 }
 
-fn to_json(body: &Body) -> Option<Vec<u8>> {
-    let push = decode_snappy(&body.bytes, &BodyLimits::default()).ok()?;
-    let mut out = br#"{"streams":["#.to_vec();
-    for (index, stream) in push.streams().iter().enumerate() {
-        // Names of pods and containers have no character that needs an escape.
-        let pairs = str::from_utf8(push.labels(stream))
-            .ok()?
-            .trim_matches(['{', '}'])
-            .split(", ")
-            .filter_map(|pair| pair.split_once('='));
-        let labels: serde_json::Map<_, _> =
-            pairs.map(|(name, value)| (name.to_owned(), value.trim_matches('"').into())).collect();
-        out.extend_from_slice(
-            format!(r#"{}{{"stream":{},"values":["#, if index > 0 { "," } else { "" }, json!(labels)).as_bytes(),
-        );
-        for (index, entry) in push.entries(stream).iter().enumerate() {
-            std::io::Write::write_fmt(
-                &mut out,
-                format_args!(r#"{}["{}","#, if index > 0 { "," } else { "" }, entry.timestamp),
-            )
-            .ok()?;
-            serde_json::to_writer(&mut out, &String::from_utf8_lossy(push.line(entry))).ok()?;
-            out.push(b']');
+/// Prints notices, and sends those of losses to the receiver.
+struct Reporter {
+    sink: Arc<Sink>,
+    /// The stream of the forwarder's own lines.
+    stream: Arc<Stream>,
+    /// Size of the queue from which no notice is added to it.
+    max_queue_bytes: usize,
+    screen: Screen,
+}
+
+impl Reporter {
+    fn new(settings: &Settings, sink: Arc<Sink>) -> Self {
+        let labels = Labels::from_pairs(vec![
+            ("namespace".into(), settings.namespace.as_str().into()),
+            ("pod".into(), settings.pod.as_str().into()),
+            ("container".into(), "logtap-forwarder".into()),
+            ("session".into(), settings.session.as_str().into()),
+        ]);
+        Self {
+            sink,
+            stream: scrape::stream("forwarder", Some(labels)),
+            max_queue_bytes: 2 * settings.buffer_bytes,
+            screen: Screen::detect(false),
         }
-        out.extend_from_slice(b"]}");
     }
-    out.extend_from_slice(b"]}");
-    Some(out)
+
+    async fn keep_reporting(&self) {
+        while self.sink.to_terminal.ready(1).await {
+            self.report();
+        }
+    }
+
+    fn report(&self) {
+        for event in self.sink.to_terminal.take(usize::MAX) {
+            let Event::Notice(time, notice) = event else { continue };
+
+            let clock = jiff::Timestamp::from_second(time.0 / 1_000_000_000).unwrap_or_default().to_string();
+            if let Some(line) = notice_line(&clock, &notice, false, self.screen.err) {
+                print_status(&line);
+            }
+
+            let is_loss = matches!(notice.kind, NoticeKind::Gap | NoticeKind::Error);
+            if is_loss && self.sink.to_server.bytes() < self.max_queue_bytes {
+                let mut chunk = Chunk::default();
+                chunk.push(&self.stream, time, format!("warning: {}: {}", notice.source, notice.text).as_bytes());
+                self.sink.send(chunk);
+            }
+        }
+    }
 }
 
 fn own_metrics(page: &mut Page, sink: &Sink, delivery: &Delivery) {
@@ -127,17 +223,38 @@ fn own_metrics(page: &mut Page, sink: &Sink, delivery: &Delivery) {
     }
 }
 
-/// The positions of an earlier run of this container, and a warning if none can be saved.
-fn open_state(identity: [String; 4]) -> (Checkpoints, Option<String>) {
-    let is_in_pod = Path::new("/var/run/secrets/kubernetes.io/serviceaccount/token").exists();
-    let folder = if is_in_pod { Some(PathBuf::from(POD_MEMORY)) } else { crate::project::state_folder().ok() };
-    let opened = folder.ok_or_else(|| "there is no folder for positions".to_owned()).and_then(|folder| {
-        Checkpoints::open(&default_state(&folder.join("tailwater-tap"), identity)).map_err(|error| error.to_string())
-    });
-    opened.unwrap_or_else(|reason| {
-        let reason = reason.lines().next().unwrap_or_default();
-        (Checkpoints::default(), Some(format!("{reason}; a restart of this container repeats lines")))
-    })
+async fn serve_metrics(fanout: &Arc<Fanout>) -> Result<(), Error> {
+    let address = variable("HEALTH_ADDR").unwrap_or_else(|| DEFAULT_HEALTH_ADDRESS.to_owned());
+    if address == "off" {
+        return Ok(());
+    }
+    let address = tailwater_net::parse_listen_addr(&address)
+        .map_err(|error| Error::Usage(format!("LOGTAP_HEALTH_ADDR: {error}")))?;
+
+    match crate::agent::metrics::serve(&address, Arc::clone(fanout), own_metrics).await {
+        Ok(bound) => print_status(&format!("metrics: http://{bound}/metrics")),
+        // The sidecar of another session may have the port, and answers the probes of both.
+        Err(_) => {
+            let text = format!("another container has the port {}", address.port);
+            fanout.sink().notify(NoticeKind::Info, "health", text);
+        }
+    }
+    Ok(())
+}
+
+fn start_agent(fanout: Arc<Fanout>, endpoint: Endpoint) -> Agent {
+    let processing = Processing { enricher: Enricher::none(), stages: None };
+    let options = AgentOptions {
+        // JSON is all that logtap's own receiver reads.
+        encoder: BatchEncoder::new(vec![processing]).with_format(BodyFormat::Json),
+        on_demand: None,
+        batch_wait: BATCH_WAIT,
+        drain_timeout: DRAIN_TIMEOUT,
+        follows: true,
+    };
+
+    let server = Server::new("receiver", HttpClient::new(Arc::new(endpoint)));
+    Agent::with_one_server(fanout, options, server).with_maintenance_interval(MAINTENANCE_INTERVAL)
 }
 
 /// Forwards until a signal, and then until the other containers have ended.
@@ -145,110 +262,49 @@ fn open_state(identity: [String; 4]) -> (Checkpoints, Option<String>) {
 /// # Errors
 /// A variable is invalid.
 pub(crate) async fn run() -> Result<(), Error> {
-    let (target, session): (Target, String) = (required("TARGET")?, required("SESSION")?);
-    let (pod, namespace): (String, String) = (required("POD_NAME")?, required("NAMESPACE")?);
-    // No push is given up, so the number of attempts is only checked.
-    let (buffer_bytes, _) = (parsed("BUFFER_SIZE")?.unwrap_or(DEFAULT_BUFFER_BYTES), parsed::<u32>("RETRY_MAX")?);
-    let since = parsed::<jiff::Timestamp>("SINCE")?.map(|time| Timestamp(time.as_nanosecond() as i64));
-    let skips_verification =
-        variable("TLS_SKIP_VERIFY").is_some_and(|text| crate::capture::parse_bool(&text) == Ok(true));
-    let endpoint =
-        Endpoint::parse(&target.url(), HeaderMap::new(), &TlsOptions { skips_verification, ..TlsOptions::default() })?;
+    let settings = Settings::from_environment()?;
+    let endpoint = settings.endpoint()?;
     let signal = stop_on_signal()?;
-    let screen = Screen::detect(false);
     let started = Instant::now();
 
-    let kubernetes =
-        KubernetesOptions { namespace: Some(namespace.clone()), session: Some(session.clone()), ..Default::default() };
-    let options =
-        Arc::new(Options { start: Start { tail: None, since }, kubernetes, max_streams: 1000, ..Options::default() });
-    let (mut sources, selectors) = (Sources::default(), variable("SELECTORS"));
-    match &selectors {
-        Some(selectors) => selectors.lines().for_each(|selector| sources.add_pods(selector, &options)),
-        None => sources.add_pod(&pod, &options),
-    }
-    let (checkpoints, warning) = open_state([target.to_string(), session.clone(), namespace.clone(), pod.clone()]);
-    let sink = Sink::new(checkpoints, buffer_bytes.max(MIN_BUFFER_BYTES), false);
-    warning.into_iter().for_each(|text| sink.notify(NoticeKind::Warning, "state", text));
-    let shipper = Shipper {
-        sink: Arc::clone(&sink),
-        encoder: BatchEncoder::new(vec![Processing { enricher: Enricher::none(), stages: None }]),
-        disk: None,
-        on_demand: None,
-        batch_wait: BATCH_WAIT,
-        patience: PATIENCE,
-        follows: true,
-        delivery: Arc::default(),
-    };
-    let delivery = Arc::clone(&shipper.delivery);
-    if let Some(address) =
-        Some(variable("HEALTH_ADDR").unwrap_or("0.0.0.0:9091".to_owned())).filter(|address| address != "off")
-    {
-        let address = tailwater_net::parse_listen_addr(&address)
-            .map_err(|error| Error::Usage(format!("LOGTAP_HEALTH_ADDR: {error}")))?;
-        // The sidecar of another session may have the port, and answers the probes of both.
-        match crate::agent::metrics::serve(&address, &shipper, own_metrics).await {
-            Ok(address) => print_status(&format!("metrics: http://{address}/metrics")),
-            Err(_) => {
-                sink.notify(NoticeKind::Info, "health", format!("another container has the port {}", address.port))
-            }
-        }
-    }
-    print_status(&format!("forwarding to {target} (session {session})"));
-    let labels = [("namespace", &*namespace), ("pod", &pod), ("container", "logtap-forwarder"), ("session", &session)];
-    let own = scrape::stream(
-        "forwarder",
-        Some(Labels::from_pairs(labels.map(|(name, value)| (name.into(), value.into())).into())),
-    );
-    let report = || {
-        for event in sink.to_terminal.take(usize::MAX) {
-            let Event::Notice(time, notice @ Notice { kind, source, text }) = &event else { continue };
-            let clock = jiff::Timestamp::from_second(time.0 / 1_000_000_000).unwrap_or_default().to_string();
-            notice_line(&clock, notice, false, screen.err).into_iter().for_each(|line| print_status(&line));
-            if matches!(kind, NoticeKind::Gap | NoticeKind::Error)
-                && sink.to_server.bytes() < 2 * buffer_bytes.max(MIN_BUFFER_BYTES)
-            {
-                let mut chunk = Chunk::default();
-                chunk.push(&own, *time, format!("warning: {source}: {text}").as_bytes());
-                sink.send(chunk);
-            }
-        }
-    };
-    let shipping =
-        tokio::spawn(shipper.run(JsonPushes(HttpClient::new(Arc::new(endpoint))), std::future::pending::<()>()));
-    let reading = tokio::spawn(sources.run(Arc::clone(&sink), Vec::new()));
-    let maintenance = async {
-        loop {
-            let _notice_or_due = timeout(TICK * 5, sink.to_terminal.ready(1)).await;
-            block_in_place(|| sink.maintain(false));
-            report();
-        }
-    };
+    let options = Arc::new(settings.options());
+    let sources = settings.sources(&options);
+    let sink = settings.open_sink();
+    let fanout = Arc::new(Fanout::with_one_server(Arc::clone(&sink), None));
+    let reporter = Reporter::new(&settings, Arc::clone(&sink));
+
+    serve_metrics(&fanout).await?;
+    print_status(&format!("forwarding to {} (session {})", settings.target, settings.session));
+
     let ending = async {
         signal.cancelled().await;
-        if selectors.is_none() && !Box::pin(await_containers(&options.kubernetes, &pod)).await {
-            sink.notify(
-                NoticeKind::Gap,
-                &pod,
-                "later lines may be missing: the forwarder had to end before the other containers",
-            );
+        let is_sidecar = settings.selectors.is_none();
+        if is_sidecar && !Box::pin(await_containers(&options.kubernetes, &settings.pod)).await {
+            let text = "later lines may be missing: the forwarder had to end before the other containers";
+            sink.notify(NoticeKind::Gap, &settings.pod, text);
         }
     };
-    tokio::select! {
-        () = maintenance => {}
-        () = ending => {}
-    }
-    sink.stop();
-    let read = reading.await;
-    block_in_place(|| sink.maintain(false));
-    report();
-    sink.to_server.close();
-    read.and(shipping.await).map_err(|error| Error::Failed(format!("forwarding has ended early: {error}")))?;
-    block_in_place(|| sink.maintain(true));
-    report();
-    let outcome =
-        Outcome { ledger: sink.ledger(), delivery: *delivery.lock(), duration: started.elapsed(), exit_code: 0 };
-    print_status(&outcome.ledger_text(&[format!("{} sent", format_number(outcome.delivery.sent))], screen.err));
+    let reading = async {
+        let task = tokio::spawn(sources.run(Arc::clone(&sink), Vec::new()));
+        tokio::select! {
+            () = reporter.keep_reporting() => {}
+            () = ending => {}
+        }
+        sink.stop();
+        let read = task.await;
+
+        // The last notices must be in the queue before it is closed.
+        block_in_place(|| sink.maintain(false));
+        reporter.report();
+        read
+    };
+    let result = Box::pin(start_agent(Arc::clone(&fanout), endpoint).run(reading, std::future::pending(), || ())).await;
+    result.and_then(|read| Ok(read?)).map_err(|error| Error::Failed(format!("forwarding has ended early: {error}")))?;
+    reporter.report();
+
+    let delivery = fanout.delivery();
+    let outcome = Outcome { ledger: sink.ledger(), delivery, duration: started.elapsed(), exit_code: 0 };
+    print_status(&outcome.ledger_text(&[format!("{} sent", format_number(delivery.sent))], reporter.screen.err));
     Ok(())
 }
 
@@ -257,19 +313,28 @@ pub(crate) async fn run() -> Result<(), Error> {
 /// The status of a pod does not change while its containers are stopped, so it cannot tell.
 async fn await_containers(options: &KubernetesOptions, pod: &str) -> bool {
     let signalled = tokio::time::Instant::now();
-    let metadata = timeout(PATIENCE, async {
-        let api = Api::connect(options).await.ok()?;
-        api.call("GET", &format!("{}/{pod}", path("", &api.namespace, "pods")), None, "get pods").await.ok()
-    });
-    let metadata = metadata.await.ok().flatten().map_or(Value::Null, |mut pod| pod["metadata"].take());
+    let metadata = timeout(DRAIN_TIMEOUT, pod_metadata(options, pod)).await.ok().flatten().unwrap_or_default();
+
     // `untap` takes the right to look at the pod before that ends.
     let is_ending = metadata.is_null() || !metadata["deletionTimestamp"].is_null();
-    let grace = Duration::from_secs(metadata["deletionGracePeriodSeconds"].as_u64().unwrap_or(30));
-    let (end, mut quiet) = (signalled + if is_ending { grace.saturating_sub(PATIENCE) } else { LINGER }, 0);
-    while quiet < QUIET_TICKS && tokio::time::Instant::now() < end {
+    let grace = Duration::from_secs(metadata["deletionGracePeriodSeconds"].as_u64().unwrap_or(DEFAULT_GRACE_SECONDS));
+    let deadline = signalled + if is_ending { grace.saturating_sub(DRAIN_TIMEOUT) } else { LINGER };
+
+    let mut quiet_ticks = 0;
+    while quiet_ticks < QUIET_TICKS && tokio::time::Instant::now() < deadline {
         sleep(TICK).await;
-        quiet = if options.open_logs.load(Ordering::Relaxed) == 0 { quiet + 1 } else { quiet.saturating_sub(3) };
+        let is_quiet = options.open_logs.load(Ordering::Relaxed) == 0;
+        quiet_ticks = if is_quiet { quiet_ticks + 1 } else { quiet_ticks.saturating_sub(3) };
     }
+
     // After a mere restart, the next run goes on at the saved positions.
-    quiet >= QUIET_TICKS || !is_ending
+    quiet_ticks >= QUIET_TICKS || !is_ending
+}
+
+async fn pod_metadata(options: &KubernetesOptions, pod: &str) -> Option<Value> {
+    let api = Api::connect(options).await.ok()?;
+    let path = format!("{}/{pod}", path("", &api.namespace, "pods"));
+
+    let mut object = api.call("GET", &path, None, "get pods").await.ok()?;
+    Some(object["metadata"].take())
 }

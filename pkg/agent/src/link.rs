@@ -97,7 +97,7 @@ impl Link {
         endpoint: Arc<Endpoint>,
         hello: Hello,
         tally: Arc<Tally>,
- on_demand: Option<Arc<OnDemand>>,
+        on_demand: Option<Arc<OnDemand>>,
         sink: Arc<Sink>,
     ) -> Self {
         let now = Instant::now();

@@ -98,8 +98,8 @@ impl Stage for Stages {
         if !labels.iter().eq(new_labels.clone()) {
             record.clear_labels();
             for (name, value) in new_labels {
- record.set_label_text(name, value.as_bytes());
-}
+                record.set_label_text(name, value.as_bytes());
+            }
         }
 
         record.clear_metadata();

@@ -18,7 +18,8 @@ use tokio::time::sleep;
 
 use crate::pipeline::Pipeline;
 use crate::{
-    Agent, AgentOptions, BatchEncoder, Delivery, DiskBuffer, DrainPolicy, Enricher, Fanout, JobOptions, Processing, Route, Server,
+    Agent, AgentOptions, BatchEncoder, Delivery, DiskBuffer, DrainPolicy, Enricher, Fanout, JobOptions, Processing,
+    Route, Server,
 };
 
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -7,7 +7,7 @@ use tailwater_agent::Server;
 use tailwater_client::push::{Action, Body, Destination, PushError, RetryPolicy};
 use tokio::time::timeout;
 
-use crate::status::{ClientKey, Counters, CountedPush};
+use crate::status::{ClientKey, CountedPush, Counters};
 use crate::{Client, Connection};
 
 /// A connection whose pushes are timed and counted.

@@ -267,7 +267,8 @@ fn open_disks(folder: &Path, clients: &[Client], bytes: u64, sink: &Sink) -> Vec
     for client in clients {
         let identity = format!("{} {:?}", without_credentials(&client.url), client.tenant);
         // Equal clients get different folders.
-        let mut candidates = (0..).map(|seed| folder.join(format!("{:016x}", xxh3_64_with_seed(identity.as_bytes(), seed))));
+        let mut candidates =
+            (0..).map(|seed| folder.join(format!("{:016x}", xxh3_64_with_seed(identity.as_bytes(), seed))));
         let path = candidates.find(|path| !paths.contains(path));
         paths.extend(path);
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::StatusCode;
-use tailwater_agent::{Delivery, Shipper, write_metrics};
+use tailwater_agent::{Delivery, Fanout, write_metrics};
 use tailwater_net::ListenAddr;
 use tailwater_net::http::{Limits, Server, text_response};
 use tailwater_net::prometheus::Page;
@@ -19,7 +19,7 @@ const LIMITS: Limits = Limits { connections: 8, single_request: Some(Duration::f
 /// Serves until the process ends. Returns the address. `more` adds further metrics.
 pub(crate) async fn serve(
     listen: &ListenAddr,
-    shipper: &Shipper,
+    fanout: Arc<Fanout>,
     more: fn(&mut Page, &Sink, &Delivery),
 ) -> Result<SocketAddr, Error> {
     let address = format!("{}:{}", listen.host, listen.port);
@@ -27,15 +27,13 @@ pub(crate) async fn serve(
     let listener = TcpListener::bind(&address).await.map_err(failed)?;
     let bound = listener.local_addr().map_err(failed)?;
 
-    let sink = Arc::clone(&shipper.sink);
-    let delivery = Arc::clone(&shipper.delivery);
     tokio::spawn(Server::plain(listener, LIMITS).serve(move |_, request| {
         let response = match request.uri().path() {
             "/metrics" => {
-                let delivery = *delivery.lock();
+                let delivery = fanout.delivery();
                 let mut page = Page::default();
-                write_metrics(&mut page, &sink, &delivery);
-                more(&mut page, &sink, &delivery);
+                write_metrics(&mut page, fanout.sink(), &delivery);
+                more(&mut page, fanout.sink(), &delivery);
                 text_response(StatusCode::OK, page.into_text())
             }
             "/ready" | "/healthz" => text_response(StatusCode::OK, "ready\n".to_owned()),

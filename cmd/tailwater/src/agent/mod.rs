@@ -2,28 +2,30 @@
 
 mod config;
 mod identity;
-mod link;
 pub(crate) mod metrics;
 
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{ArgMatches, Args};
-use tailwater_agent::{BatchEncoder, DiskBuffer, Enricher, OnDemand, Processing, Shipper, Stages, Tally};
+use tailwater_agent::{
+    AgentOptions, BatchEncoder, DiskBuffer, Enricher, Fanout, Link, OnDemand, Processing, Stages, Tally,
+};
 use tailwater_model::format::{format_count, format_number};
 use tailwater_model::parse::parse_duration;
 use tailwater_net::{ListenAddr, parse_listen_addr};
-use tailwater_source::{NoticeKind, Options, Sink, Sources};
+use tailwater_source::{Multiline, NoticeKind, Options, Program, Sink, Sources};
 use tailwater_terminal::level::Level;
 use tailwater_terminal::{Screen, print_status};
 
+use self::config::Group;
 use self::identity::IdentityArgs;
 pub(crate) use self::identity::parse_agent_id;
-use self::link::Link;
 use crate::collect::args::{CollectArgs, SOURCES_HELP, SourceArgs, parse_size};
 use crate::collect::report::print_notices;
-use crate::collect::{Collection, PATIENCE, conclude, default_state, open_sink};
+use crate::collect::{Collection, DRAIN_TIMEOUT, conclude, default_state, open_sink};
 use crate::error::Error;
 use crate::flags::ServerArgs;
 use crate::project::state_folder;
@@ -49,7 +51,7 @@ The keys of --config are the long flags. Each of its `sources` may have flags of
 A restart continues after the last line that the server has acknowledged. --tail, --since and
 --from-start apply only to the first start.";
 
-const DEFAULT_DISK_BYTES: usize = 1 << 30;
+const DEFAULT_DISK_BYTES: u64 = 1 << 30;
 
 /// Send the logs of this machine to a server
 #[derive(Args, Debug)]
@@ -62,7 +64,7 @@ pub(crate) struct AgentArgs {
     /// Keep lines on disk while the server is away: SIZE (beside the state file), DIR (1GiB) or
     /// DIR,SIZE
     #[arg(long, value_name = "SIZE", value_parser = parse_disk_buffer)]
-    disk_buffer: Option<(Option<PathBuf>, usize)>,
+    disk_buffer: Option<DiskBufferArg>,
     /// Shortest time between pushes that are not full
     #[arg(long, value_name = "DURATION", default_value = "100ms", value_parser = parse_duration)]
     batch_wait: Duration,
@@ -79,6 +81,14 @@ pub(crate) struct AgentArgs {
     server: ServerArgs,
 }
 
+/// The value of `--disk-buffer`.
+#[derive(Clone, Debug)]
+pub(crate) struct DiskBufferArg {
+    /// The default is beside the state file.
+    pub(crate) folder: Option<PathBuf>,
+    pub(crate) bytes: u64,
+}
+
 /// The flags that an item of `sources` may have.
 #[derive(Args, Debug)]
 struct GroupArgs {
@@ -93,18 +103,28 @@ struct GroupArgs {
 }
 
 impl GroupArgs {
-    fn compile(&self) -> Result<Option<Stages>, tailwater_agent::Error> {
+    fn processing(&self) -> Result<Processing, Error> {
+        // The level comes first, because `keep` would remove it.
         let level = self.level.and_then(Level::filter_stage);
-        // It comes first, because `keep` would remove the level.
-        let stages: Vec<_> = level.into_iter().chain(self.stages.iter().map(String::as_str)).collect();
-        (!stages.is_empty()).then(|| Stages::parse(&stages.join("\n"), false)).transpose()
+        let texts: Vec<_> = level.into_iter().chain(self.stages.iter().map(String::as_str)).collect();
+
+        let stages = if texts.is_empty() {
+            None
+        } else {
+            let stages = Stages::parse(&texts.join("\n"), false);
+            Some(stages.map_err(|error| Error::Usage(format!("--stages: {error}")))?.into())
+        };
+        Ok(Processing { enricher: Enricher::new(self.source.id_pattern.clone()), stages })
     }
 }
 
 /// The index of `FILE` if the arguments are `check FILE`. A log file may have the name `check` too.
 pub(crate) fn checked_file(words: &[String]) -> Option<usize> {
-    let is_check = words.first()? == "check" && !Path::new("check").exists();
-    words.iter().skip(1).position(|word| is_check && !word.starts_with('-')).map(|at| at + 1)
+    if words.first()? != "check" || Path::new("check").exists() {
+        return None;
+    }
+
+    words.iter().skip(1).position(|word| !word.starts_with('-')).map(|at| at + 1)
 }
 
 /// Checks a configuration file of our own form, and prints its sources.
@@ -112,20 +132,79 @@ async fn check(mut args: AgentArgs, given: &ArgMatches) -> Result<(), Error> {
     let file = args.collect.sources.drain(..).nth(1).unwrap_or_default();
     args.config = Some(file.clone().into());
     let (args, groups) = config::apply(args, given)?;
+
     let mut rows = Vec::new();
-    for (texts, group) in &groups {
-        let options = Arc::new(group.source.options(&args.collect, false));
-        for text in texts {
+    for group in &groups {
+        let options = Arc::new(group.args.source.options(&args.collect, Multiline::Off));
+        for text in &group.sources {
             Sources::default().add(text, &options).await?;
             rows.push(format!("source  {text}"));
         }
     }
+
     args.server.endpoint()?;
     rows.push(format!("server  {}", args.server.addr.as_deref().unwrap_or("none; name one with --addr URL")));
-    Ok(std::io::Write::write_all(
-        &mut std::io::stdout(),
-        format!("{}\n\nValid config file: {file}\n", rows.join("\n")).as_bytes(),
-    )?)
+
+    let text = format!("{}\n\nValid config file: {file}\n", rows.join("\n"));
+    Ok(io::stdout().write_all(text.as_bytes())?)
+}
+
+/// The sources of the command line and of the file, in groups with equal flags.
+#[derive(Default)]
+struct Inputs {
+    sources: Sources,
+    program: Option<(Program, Arc<Options>)>,
+    /// An item for each group.
+    processing: Vec<Processing>,
+    /// The `--label`s of each group that has something to read.
+    labels: Vec<Vec<(String, String)>>,
+}
+
+impl Inputs {
+    async fn new(args: &AgentArgs, configured: &[Group]) -> Result<Self, Error> {
+        let own = if configured.is_empty() {
+            args.group.source.with_implied(&args.collect.sources)
+        } else {
+            args.collect.sources.clone()
+        };
+
+        let mut inputs = Self::default();
+        inputs.add_group(&own, args.collect.program(), &args.group, &args.collect).await?;
+        for group in configured {
+            inputs.add_group(&group.sources, None, &group.args, &args.collect).await?;
+        }
+
+        if inputs.sources.is_empty() && inputs.program.is_none() {
+            return Err(Error::Usage(format!(
+                "name a source, on the command line or in the `sources` of --config\n\n{SOURCES_HELP}"
+            )));
+        }
+        Ok(inputs)
+    }
+
+    async fn add_group(
+        &mut self,
+        texts: &[String],
+        program: Option<Program>,
+        args: &GroupArgs,
+        collect: &CollectArgs,
+    ) -> Result<(), Error> {
+        let options =
+            Arc::new(Options { group: self.processing.len(), ..args.source.options(collect, Multiline::Off) });
+        for text in texts {
+            self.sources.add(text, &options).await?;
+        }
+
+        if !texts.is_empty() || program.is_some() {
+            self.labels.push(options.labels.clone());
+        }
+        if let Some(program) = program {
+            self.program = Some((program, options));
+        }
+
+        self.processing.push(args.processing()?);
+        Ok(())
+    }
 }
 
 /// Runs the agent until it is stopped or its sources end.
@@ -136,86 +215,67 @@ pub(crate) async fn run(args: AgentArgs, given: &ArgMatches) -> Result<(), Error
     if args.collect.sources.len() == 2 && checked_file(&args.collect.sources).is_some() {
         return check(args, given).await;
     }
+
     let (args, configured) = config::apply(args, given)?;
     if args.server.addr.is_none() {
         return Err(Error::Usage("name the server with --addr URL; `tailwater stream` needs none".to_owned()));
     }
-    let (mut endpoint, redactor, mut labels) = (args.server.endpoint()?, args.identity.redactor()?, Vec::new());
+    let mut endpoint = args.server.endpoint()?;
+    let redactor = args.identity.redactor()?;
     let proxy = if args.identity.on_demand { endpoint.use_proxy()? } else { None };
-    let (mut sources, mut groups, mut program) = (Sources::default(), Vec::new(), None);
-    let own = if configured.is_empty() {
-        args.group.source.with_implied(&args.collect.sources)
-    } else {
-        args.collect.sources.clone()
-    };
-    for (texts, group) in
-        std::iter::once((&own, &args.group)).chain(configured.iter().map(|(texts, group)| (texts, group)))
-    {
-        let options = Arc::new(Options { group: groups.len(), ..group.source.options(&args.collect, false) });
-        for text in texts {
-            sources.add(text, &options).await?;
-        }
-        let has_program = program.is_none() && args.collect.program().is_some();
-        labels.extend((!texts.is_empty() || has_program).then(|| options.labels.clone()));
-        program = program.or_else(|| Some((args.collect.program()?, options)));
-        let stages = group.compile().map_err(|error| Error::Usage(format!("--stages: {error}")))?;
-        groups.push(Processing {
-            enricher: Enricher::new(group.source.id_pattern.clone()),
-            stages: stages.map(Into::into),
-        });
-    }
-    if sources.is_empty() && program.is_none() {
-        return Err(Error::Usage(format!(
-            "name a source, on the command line or in the `sources` of --config\n\n{SOURCES_HELP}"
-        )));
-    }
+    let Inputs { sources, program, processing, labels } = Inputs::new(&args, &configured).await?;
 
-    let state = || state_path(&args, &sources);
     let has_state = args.collect.state.is_some() || !sources.keys().is_empty() || args.identity.needs_state();
-    let mut own_paths = Vec::from_iter(has_state.then(state).transpose()?);
-    let sink = open_sink(own_paths.first().map(PathBuf::as_path), &sources, &args.collect, false)?;
-    let mut disk = None;
-    if let Some((folder, bytes)) = &args.disk_buffer {
-        let folder = folder.clone().map_or_else(|| state().map(|state| state.with_added_extension("buffer")), Ok)?;
-        own_paths.push(folder.clone());
-        disk = Some(DiskBuffer::open(folder, *bytes as u64).map_err(|error| Error::Failed(error.to_string()))?);
-    }
+    let state = if has_state { Some(state_path(&args, &sources)?) } else { None };
+    let sink = open_sink(state.as_deref(), &sources, &args.collect, false)?;
+    let mut own_paths = Vec::from_iter(state);
+    let disk = open_disk_buffer(&args, &sources, &mut own_paths)?;
     if args.collect.state.is_none()
-        && let Ok(state) = state()
+        && let Ok(state) = state_path(&args, &sources)
     {
         report_unused_buffers(&sink, &state);
     }
-    let hello = if args.collect.no_follow { None } else { args.identity.hello(&sink, has_state, &labels)? };
-    hello.iter().for_each(|hello| endpoint.set_agent(hello));
-    let (endpoint, tally) = (Arc::new(endpoint), Arc::<Tally>::default());
+
+    let checkpoints = has_state.then_some(&*sink.checkpoints);
+    let hello =
+        if args.collect.no_follow { None } else { args.identity.hello(checkpoints, &labels, redactor.as_ref())? };
+    if let Some(hello) = &hello {
+        endpoint.set_agent(hello);
+    }
+    let endpoint = Arc::new(endpoint);
+
+    let tally = Arc::<Tally>::default();
     let on_demand = args.identity.options().map(|options| Arc::new(OnDemand::new(options, Arc::clone(&tally))));
-    let shipper = Shipper {
-        sink: Arc::clone(&sink),
-        encoder: BatchEncoder::new(groups)
+    let fanout = Arc::new(Fanout::with_one_server(Arc::clone(&sink), disk));
+    let options = AgentOptions {
+        encoder: BatchEncoder::new(processing)
             .with_tally(hello.is_some().then(|| Arc::clone(&tally)))
             .with_redactor(redactor),
-        disk,
         on_demand: on_demand.clone(),
         batch_wait: args.batch_wait,
-        patience: PATIENCE,
+        drain_timeout: DRAIN_TIMEOUT,
         follows: !args.collect.no_follow,
-        delivery: Arc::default(),
     };
-    let (quiet, screen) = (args.collect.quiet, Screen::detect(false));
+
     if let Some(listen) = &args.metrics_listen {
-        print_status(&format!("metrics: http://{}/metrics", metrics::serve(listen, &shipper, |_, _, _| ()).await?));
+        let address = metrics::serve(listen, Arc::clone(&fanout), |_, _, _| ()).await?;
+        print_status(&format!("metrics: http://{address}/metrics"));
     }
+    let quiet = args.collect.quiet;
     if !quiet {
         let state = own_paths.first().map(|path| format!(", state in {}", path.display())).unwrap_or_default();
         let proxy = proxy.map(|proxy| format!(" through {proxy}")).unwrap_or_default();
         let manner = if on_demand.is_some() { " on demand" } else { "" };
         print_status(&format!("sending{manner} to {}{proxy}{state}", args.server.url()));
     }
+
     if let Some(hello) = hello {
-        tokio::spawn(Link::new(Arc::clone(&endpoint), hello, (tally, on_demand), Arc::clone(&sink)).run());
+        tokio::spawn(Link::new(Arc::clone(&endpoint), hello, tally, on_demand, Arc::clone(&sink)).run());
     }
+    let screen = Screen::detect(false);
     let printing = tokio::task::spawn_blocking(move || print_notices(&sink, quiet, screen));
-    let (outcome, _) = Collection { sources, program, shipper, endpoint, own_paths }.run(printing).await?;
+    let (outcome, _) = Collection { sources, program, fanout, options, endpoint, own_paths }.run(printing).await?;
+
     conclude(&outcome, &[format!("{} sent", format_number(outcome.delivery.sent))], &args.collect, screen)
 }
 
@@ -223,44 +283,66 @@ fn state_path(args: &AgentArgs, sources: &Sources) -> Result<PathBuf, Error> {
     if let Some(state) = &args.collect.state {
         return Ok(state.clone());
     }
+
     // Positions survive edits of a configuration file, and a move of the server.
     let identity: Vec<_> = match args.config.as_ref().and_then(|file| std::path::absolute(file).ok()) {
         Some(file) => vec![file.display().to_string()],
         None if sources.keys().is_empty() => {
-            args.collect.sources.iter().cloned().chain(args.collect.program().map(|p| p.name())).collect()
+            let program = args.collect.program().map(|program| program.name());
+            args.collect.sources.iter().cloned().chain(program).collect()
         }
         None => sources.keys().into_iter().collect(),
     };
     Ok(default_state(&state_folder()?.join("agent"), identity))
 }
 
+/// Opens the folder of `--disk-buffer`, and adds it to `own_paths`.
+fn open_disk_buffer(
+    args: &AgentArgs,
+    sources: &Sources,
+    own_paths: &mut Vec<PathBuf>,
+) -> Result<Option<DiskBuffer>, Error> {
+    let Some(DiskBufferArg { folder, bytes }) = &args.disk_buffer else { return Ok(None) };
+
+    let folder = match folder {
+        Some(folder) => folder.clone(),
+        None => state_path(args, sources)?.with_added_extension("buffer"),
+    };
+    own_paths.push(folder.clone());
+
+    let disk = DiskBuffer::open(folder, *bytes).map_err(|error| Error::Failed(error.to_string()))?;
+    Ok(Some(disk))
+}
+
 /// Warns of lines that an agent with other sources or flags has left beside the state file.
 fn report_unused_buffers(sink: &Sink, state: &Path) {
-    for entry in state.parent().into_iter().flat_map(std::fs::read_dir).flatten().flatten() {
-        let folder = entry.path();
-        if folder.is_dir()
-            && let Ok(lines @ 1..) = DiskBuffer::open(folder.clone(), 0).map(|buffer| buffer.lines())
-        {
-            let text = format!(
-                "an earlier run has left {}; --disk-buffer {} sends them",
-                format_count(lines, "line"),
-                folder.display()
-            );
+    let Some(Ok(entries)) = state.parent().map(std::fs::read_dir) else { return };
+
+    for folder in entries.flatten().map(|entry| entry.path()).filter(|path| path.is_dir()) {
+        let lines = DiskBuffer::open(folder.clone(), 0).map_or(0, |buffer| buffer.lines());
+        if lines > 0 {
+            let lines = format_count(lines, "line");
+            let text = format!("an earlier run has left {lines}; --disk-buffer {} sends them", folder.display());
             sink.notify(NoticeKind::Warning, "disk buffer", text);
         }
     }
 }
 
 fn check_stages(text: &str) -> Result<String, tailwater_agent::Error> {
-    Stages::parse(text, false).map(|_| text.to_owned())
+    Stages::parse(text, false)?;
+    Ok(text.to_owned())
 }
 
-pub(crate) fn parse_disk_buffer(text: &str) -> Result<(Option<PathBuf>, usize), String> {
-    match text.rsplit_once(',') {
-        Some((folder, size)) => Ok((Some(folder.into()), parse_size(size)?)),
-        None if text.starts_with(|c: char| c.is_ascii_digit()) || ["", "true", "false"].contains(&text) => {
-            Ok((None, parse_size(text)?))
-        }
-        None => Ok((Some(text.into()), DEFAULT_DISK_BYTES)),
+pub(crate) fn parse_disk_buffer(text: &str) -> Result<DiskBufferArg, String> {
+    if let Some((folder, size)) = text.rsplit_once(',') {
+        return Ok(DiskBufferArg { folder: Some(folder.into()), bytes: parse_size(size)? as u64 });
+    }
+
+    // `disk_buffer: true` in a file must be an error, not a folder.
+    let is_size = text.starts_with(|c: char| c.is_ascii_digit()) || ["", "true", "false"].contains(&text);
+    if is_size {
+        Ok(DiskBufferArg { folder: None, bytes: parse_size(text)? as u64 })
+    } else {
+        Ok(DiskBufferArg { folder: Some(text.into()), bytes: DEFAULT_DISK_BYTES })
     }
 }

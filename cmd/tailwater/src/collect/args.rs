@@ -182,26 +182,34 @@ impl SourceArgs {
     /// `sources`, and `compose` if flags name a project that they lack.
     pub(crate) fn with_implied(&self, sources: &[String]) -> Vec<String> {
         let has_compose = sources.iter().any(|source| source.split(':').next() == Some("compose"));
-        let is_implied = !has_compose && (!self.file.is_empty() || self.project.is_some());
-        sources.iter().cloned().chain(is_implied.then(|| "compose".to_owned())).collect()
+        let names_project = !self.file.is_empty() || self.project.is_some();
+
+        let mut all = sources.to_vec();
+        if names_project && !has_compose {
+            all.push("compose".to_owned());
+        }
+        all
     }
 
-    pub(crate) fn options(&self, collect: &CollectArgs, joins_by_default: bool) -> Options {
+    /// `default_multiline` applies if no flag says how lines are joined.
+    pub(crate) fn options(&self, collect: &CollectArgs, default_multiline: Multiline) -> Options {
+        let tail = if self.has_start() || collect.no_follow { self.tail } else { Some(DEFAULT_TAIL) };
+        let since = self.since.map(|period| Timestamp::now().saturating_sub(period));
+        let multiline = match &self.multiline_start {
+            Some(start) => Multiline::StartsWith(start.clone()),
+            None if self.multiline => Multiline::StackTraces,
+            None if self.no_multiline => Multiline::Off,
+            None => default_multiline,
+        };
+
         Options {
             group: 0,
-            start: Start {
-                tail: self.tail.or((!self.has_start() && !collect.no_follow).then_some(DEFAULT_TAIL)),
-                since: self.since.map(|period| Timestamp::now().saturating_sub(period)),
-            },
+            start: Start { tail, since },
             repeats_history: false,
             follow: !collect.no_follow,
             labels: self.labels.clone(),
             keep_labels: self.keep_label.clone(),
-            multiline: match &self.multiline_start {
-                Some(start) => Multiline::StartsWith(start.clone()),
-                None if self.multiline || (joins_by_default && !self.no_multiline) => Multiline::StackTraces,
-                None => Multiline::Off,
-            },
+            multiline,
             max_line_bytes: self.max_line_size,
             encoding: self.encoding,
             blocks_when_full: self.when_full == WhenFull::Block,
@@ -243,7 +251,8 @@ pub(crate) fn parse_size(text: &str) -> Result<usize, String> {
 }
 
 fn parse_line_size(text: &str) -> Result<usize, String> {
-    Some(parse_size(text)?).filter(|size| *size <= MAX_LINE_BYTES).ok_or_else(|| "the most is 64MiB".to_owned())
+    let size = parse_size(text)?;
+    if size > MAX_LINE_BYTES { Err("the most is 64MiB".to_owned()) } else { Ok(size) }
 }
 
 /// Like [`parse_label`], but the value may be empty.

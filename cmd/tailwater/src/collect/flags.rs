@@ -15,21 +15,40 @@ pub(crate) type Settings = Map<String, Value>;
 /// The one flag whose values add to those of the layer below.
 const ADDITIVE: &str = "label";
 
-/// Long flags, each with the arguments that set it. A switch that is off has none.
-#[derive(Clone, Default)]
-pub(crate) struct Flags(Vec<(String, Vec<OsString>)>);
+#[derive(Clone)]
+struct Flag {
+    long: String,
+    /// The arguments that set it. A switch that is off has none.
+    arguments: Vec<OsString>,
+}
+
+impl Flag {
+    fn with_values<'a>(long: &str, values: impl Iterator<Item = &'a OsStr>) -> Self {
+        let argument = |value| {
+            let mut argument = OsString::from(format!("--{long}="));
+            argument.push::<&OsStr>(value);
+            argument
+        };
+        Self { long: long.to_owned(), arguments: values.map(argument).collect() }
+    }
+
+    fn on(long: &str) -> Self {
+        Self { long: long.to_owned(), arguments: vec![format!("--{long}").into()] }
+    }
+
+    fn off(long: &str) -> Self {
+        Self { long: long.to_owned(), arguments: Vec::new() }
+    }
+}
+
+/// One layer of settings: the command line, a file, or an item of a file.
+#[derive(Clone)]
+pub(crate) struct Flags(Vec<Flag>);
 
 fn command<T: Args>() -> Command {
     let mut command = T::augment_args(Command::new("tailwater")).no_binary_name(true).disable_help_flag(true);
     command.build();
     command
-}
-
-fn argument(long: &str, value: Option<&OsStr>) -> OsString {
-    [OsStr::new("--"), long.as_ref()]
-        .into_iter()
-        .chain(value.into_iter().flat_map(|value| ["=".as_ref(), value]))
-        .collect()
 }
 
 /// The items of a scalar, of a list, or of a map as `NAME=VALUE`.
@@ -44,6 +63,7 @@ pub(crate) fn texts(value: &Value) -> Result<Vec<String>, String> {
         Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
         _ => Err(format!("{value} is not text; put it in quotes")),
     };
+
     match value {
         Value::Null => Err("the value is missing".to_owned()),
         Value::Array(items) => items.iter().map(text).collect(),
@@ -55,74 +75,102 @@ pub(crate) fn texts(value: &Value) -> Result<Vec<String>, String> {
 impl Flags {
     /// The flags of `T` that are on the command line.
     pub(crate) fn given<T: Args>(matches: &ArgMatches) -> Self {
-        let flag = |arg: &Arg| {
-            let (id, long) = (arg.get_id().as_str(), arg.get_long()?);
-            let values = matches.get_raw(id).filter(|_| matches.value_source(id) == Some(ValueSource::CommandLine))?;
-            Some((
-                long.to_owned(),
-                values.map(|value| argument(long, arg.get_action().takes_values().then_some(value))).collect(),
-            ))
-        };
-        Self(command::<T>().get_arguments().filter_map(flag).collect())
+        let mut flags = Vec::new();
+        for arg in command::<T>().get_arguments() {
+            let id = arg.get_id().as_str();
+            if let Some(long) = arg.get_long()
+                && let Some(values) = matches.get_raw(id)
+                && matches.value_source(id) == Some(ValueSource::CommandLine)
+            {
+                flags.push(if arg.get_action().takes_values() {
+                    Flag::with_values(long, values)
+                } else {
+                    Flag::on(long)
+                });
+            }
+        }
+        Self(flags)
     }
 
     /// Converts and checks settings for those flags of `T` that are allowed in a file.
     pub(crate) fn read<T: Args>(settings: &Settings, place: &str, is_allowed: fn(&Arg) -> bool) -> Result<Self, Error> {
-        let (command, mut flags) = (command::<T>(), Self::default());
-        let known =
-            || command.get_arguments().filter(|arg| is_allowed(arg)).filter_map(|arg| Some((arg, arg.get_long()?)));
+        let command = command::<T>();
+        let allowed: Vec<_> = command.get_arguments().filter(|arg| is_allowed(arg)).collect();
+
+        let mut flags = Vec::new();
         for (key, value) in settings {
-            let (name, invalid) =
-                (key.replace('_', "-"), |what: String| Error::Usage(format!("{place}: {key}: {what}")));
-            let found = known()
-                .find(|(arg, long)| *long == name || arg.get_all_aliases().is_some_and(|all| all.contains(&&*name)));
-            let Some((arg, long)) = found else {
-                let refusal = command.clone().try_get_matches_from([argument(&name, None)]).err();
-                let similar = refusal.and_then(|error| Some(error.get(ContextKind::SuggestedArg)?.to_string()));
-                let hint =
-                    similar.map(|flag| format!("; did you mean {}?", flag.trim_start_matches('-'))).unwrap_or_default();
-                return Err(invalid(format!(
-                    "unknown key, or not allowed here{hint}\n  the keys are `sources` and the long flags of --help"
-                )));
-            };
-            let opposite = known().map(|(_, other)| other).find(|other| other.strip_prefix("no-") == Some(long));
-            let texts = texts(value).map_err(invalid)?;
-            let flag = match texts.concat().to_lowercase().as_str() {
-                _ if value.is_object() && long != ADDITIVE => {
-                    return Err(invalid("write a value or a list".to_owned()));
-                }
-                _ if arg.get_action().takes_values() => {
-                    (long, texts.iter().map(|text| argument(long, Some(text.as_ref()))).collect())
-                }
-                "true" | "yes" | "on" => (long, vec![argument(long, None)]),
-                "false" | "no" | "off" => {
-                    opposite.map_or((long, Vec::new()), |other| (other, vec![argument(other, None)]))
-                }
-                _ => return Err(invalid("write true or false".to_owned())),
-            };
-            command.clone().try_get_matches_from(&flag.1).map_err(|error| invalid(reason(&error)))?;
-            flags.0.push((flag.0.to_owned(), flag.1));
+            let flag = read_flag(&command, &allowed, &key.replace('_', "-"), value);
+            flags.push(flag.map_err(|what| Error::Usage(format!("{place}: {key}: {what}")))?);
         }
-        Ok(flags)
+        Ok(Self(flags))
     }
 
     /// These flags, and those of `base` that they do not set.
     pub(crate) fn over(self, base: &Self) -> Self {
-        let is_kept = |long: &str| long == ADDITIVE || self.0.iter().all(|(own, _)| own != long);
-        let kept: Vec<_> = base.0.iter().filter(|(long, _)| is_kept(long)).cloned().collect();
-        Self([kept, self.0].concat())
+        let is_kept = |flag: &&Flag| flag.long == ADDITIVE || self.0.iter().all(|own| own.long != flag.long);
+
+        let mut flags: Vec<_> = base.0.iter().filter(is_kept).cloned().collect();
+        flags.extend(self.0);
+        Self(flags)
     }
 
     /// Parses the flags that `T` has.
     pub(crate) fn parse<T: Args>(&self) -> Result<T, Error> {
         let command = command::<T>();
-        let own = self.0.iter().filter(|(long, _)| command.get_arguments().any(|arg| arg.get_long() == Some(long)));
-        let matches = command.clone().try_get_matches_from(own.flat_map(|(_, arguments)| arguments));
+        let is_known = |flag: &&Flag| command.get_arguments().any(|arg| arg.get_long() == Some(&flag.long));
+        let arguments = self.0.iter().filter(is_known).flat_map(|flag| &flag.arguments);
+
+        let matches = command.clone().try_get_matches_from(arguments);
         matches.and_then(|matches| T::from_arg_matches(&matches)).map_err(|error| Error::Usage(reason(&error)))
     }
 }
 
+/// Converts one setting, and lets the parser check it.
+fn read_flag(command: &Command, allowed: &[&Arg], name: &str, value: &Value) -> Result<Flag, String> {
+    let found = allowed.iter().find_map(|arg| {
+        let long = arg.get_long()?;
+        let has_name = long == name || arg.get_all_aliases().is_some_and(|aliases| aliases.contains(&name));
+        has_name.then_some((arg, long))
+    });
+    let Some((arg, long)) = found else { return Err(unknown_key(command, name)) };
+
+    let texts = texts(value)?;
+    if value.is_object() && long != ADDITIVE {
+        return Err("write a value or a list".to_owned());
+    }
+
+    let flag = if arg.get_action().takes_values() {
+        Flag::with_values(long, texts.iter().map(OsStr::new))
+    } else {
+        read_switch(allowed, long, &texts.concat())?
+    };
+    command.clone().try_get_matches_from(&flag.arguments).map_err(|error| reason(&error))?;
+    Ok(flag)
+}
+
+fn read_switch(allowed: &[&Arg], long: &str, text: &str) -> Result<Flag, String> {
+    match text.to_lowercase().as_str() {
+        "true" | "yes" | "on" => Ok(Flag::on(long)),
+        "false" | "no" | "off" => {
+            let opposite = format!("no-{long}");
+            let has_opposite = allowed.iter().any(|arg| arg.get_long() == Some(&opposite));
+            Ok(if has_opposite { Flag::on(&opposite) } else { Flag::off(long) })
+        }
+        _ => Err("write true or false".to_owned()),
+    }
+}
+
+fn unknown_key(command: &Command, name: &str) -> String {
+    let refusal = command.clone().try_get_matches_from([format!("--{name}")]).err();
+    let similar = refusal.and_then(|error| Some(error.get(ContextKind::SuggestedArg)?.to_string()));
+    let hint = similar.map(|flag| format!("; did you mean {}?", flag.trim_start_matches('-'))).unwrap_or_default();
+
+    format!("unknown key, or not allowed here{hint}\n  the keys are `sources` and the long flags of --help")
+}
+
 /// The message of the parser without its advice on the command line.
 fn reason(error: &clap::Error) -> String {
-    error.to_string().trim_start_matches("error: ").split("\n\n").next().unwrap_or_default().trim_end().to_owned()
+    let message = error.to_string();
+    let first_paragraph = message.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default();
+    first_paragraph.trim_end().to_owned()
 }

@@ -1,5 +1,5 @@
-//! The part that `stream` and `agent` share: runs sources, a program and the shipper, and ends them
-//! in this order.
+//! The part that `stream` and `agent` share: runs sources and a program for the agent's run loop,
+//! and turns signals into its end.
 
 pub(crate) mod args;
 pub(crate) mod flags;
@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tailwater_agent::Shipper;
+use tailwater_agent::{Agent, AgentOptions, Fanout, Server};
 use tailwater_client::{Endpoint, HttpClient};
 use tailwater_source::{Checkpoints, NoticeKind, Options, Program, Sink, Sources};
 use tailwater_terminal::signals::{EndSignals, INTERRUPTED_EXIT_CODE};
 use tailwater_terminal::{Screen, print_status};
-use tokio::task::block_in_place;
+use tokio::task::{JoinError, block_in_place};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_64;
@@ -26,14 +26,18 @@ use crate::error::Error;
 use crate::project::state_folder;
 
 /// Time for which a server may store nothing at the end.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
-const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time after which the user is told that the command waits for the server.
+const DRAIN_NOTICE_DELAY: Duration = Duration::from_secs(1);
+/// Time between two cuts of the terminal's backlog after Ctrl-C.
+const SKIP_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for the other sources to see the last lines of a program.
 const SETTLE_TIME: Duration = Duration::from_millis(300);
 
 /// The default state file for the sources that `identity` describes.
 pub(crate) fn default_state(folder: &Path, identity: impl IntoIterator<Item = String>) -> PathBuf {
-    folder.join(format!("{:016x}.state", xxh3_64(Vec::from_iter(identity).join("\n").as_bytes())))
+    let identity = Vec::from_iter(identity).join("\n");
+    folder.join(format!("{:016x}.state", xxh3_64(identity.as_bytes())))
 }
 
 /// Creates the sink with the positions of a state file.
@@ -43,10 +47,12 @@ pub(crate) fn open_sink(
     args: &CollectArgs,
     prints_lines: bool,
 ) -> Result<Arc<Sink>, tailwater_source::Error> {
-    let open = |path| {
-        if args.state.is_some() { Checkpoints::open(path) } else { Checkpoints::open_among_others(path, sources) }
+    let (checkpoints, warning) = match state {
+        Some(path) if args.state.is_some() => Checkpoints::open(path)?,
+        Some(path) => Checkpoints::open_among_others(path, sources)?,
+        None => (Checkpoints::default(), None),
     };
-    let (checkpoints, warning) = state.map(open).transpose()?.unwrap_or_default();
+
     let sink = Sink::new(checkpoints, args.buffer, prints_lines);
     if let Some(text) = warning {
         sink.notify(NoticeKind::Warning, "state", text);
@@ -56,10 +62,12 @@ pub(crate) fn open_sink(
     Ok(sink)
 }
 
+/// The sources of a command, and the server that gets their lines.
 pub(crate) struct Collection {
     pub(crate) sources: Sources,
     pub(crate) program: Option<(Program, Arc<Options>)>,
-    pub(crate) shipper: Shipper,
+    pub(crate) fanout: Arc<Fanout>,
+    pub(crate) options: AgentOptions,
     pub(crate) endpoint: Arc<Endpoint>,
     /// The state file and the disk buffer.
     pub(crate) own_paths: Vec<PathBuf>,
@@ -69,12 +77,18 @@ impl Collection {
     /// Collects until the sources or the program end, or until a signal. `printing` consumes the
     /// terminal's queue; its result is `None` if it was not waited for.
     pub(crate) async fn run<T>(self, printing: impl Future<Output = T>) -> Result<(Outcome, Option<T>), Error> {
-        let (sink, delivery, started) =
-            (Arc::clone(&self.shipper.sink), Arc::clone(&self.shipper.delivery), Instant::now());
-        let (mut signals, has_program) = (EndSignals::listen()?, self.program.is_some());
+        let started = Instant::now();
+        let fanout = Arc::clone(&self.fanout);
+        let sink = fanout.sink();
+        let has_program = self.program.is_some();
+        let mut signals = EndSignals::listen()?;
+
         let abort = CancellationToken::new();
-        let aborted = abort.clone();
-        let mut work = Box::pin(async { Ok::<_, Error>((self.collect(aborted).await?, Some(printing.await))) });
+        let mut work = Box::pin(async {
+            let exit_code = self.collect(&abort).await?;
+            Ok::<_, Error>((exit_code, Some(printing.await)))
+        });
+
         let mut is_interrupted = false;
         let (exit_code, printed) = loop {
             tokio::select! {
@@ -83,9 +97,13 @@ impl Collection {
                     if sink.is_stopped() {
                         abort.cancel();
                         sink.to_terminal.skip_backlog();
-                        let printed = timeout(PATIENCE, &mut work).await.ok().transpose()?.and_then(|(_, printed)| printed);
+                        let printed = match timeout(DRAIN_TIMEOUT, &mut work).await {
+                            Ok(result) => result?.1,
+                            Err(_) => None,
+                        };
                         break (INTERRUPTED_EXIT_CODE, printed);
                     }
+
                     is_interrupted = true;
                     // A program gets the signals instead, and its end stops the rest.
                     if !has_program {
@@ -93,62 +111,84 @@ impl Collection {
                     }
                 }
                 result = &mut work => break result?,
-                () = sleep(MAINTENANCE_INTERVAL) => {
-                    // After Ctrl-C nobody wants to watch a flood scroll by.
-                    if is_interrupted && io::stdout().is_terminal() {
-                        sink.to_terminal.skip_backlog();
-                    }
-                    block_in_place(|| sink.maintain(false));
+                // After Ctrl-C nobody wants to watch a flood scroll by.
+                () = sleep(SKIP_INTERVAL), if is_interrupted && io::stdout().is_terminal() => {
+                    sink.to_terminal.skip_backlog();
                 }
             }
         };
+
+        // It counts the lines that the terminal has skipped since the end of delivery.
         block_in_place(|| sink.maintain(false));
-        let delivery = *delivery.lock();
-        Ok((Outcome { ledger: sink.ledger(), delivery, duration: started.elapsed(), exit_code }, printed))
+        let outcome =
+            Outcome { ledger: sink.ledger(), delivery: fanout.delivery(), duration: started.elapsed(), exit_code };
+        Ok((outcome, printed))
     }
 
     /// Reads and delivers everything. Returns the exit code of the program.
-    async fn collect(self, aborted: CancellationToken) -> Result<u8, Error> {
-        let Self { sources, program, shipper, endpoint, own_paths } = self;
-        let sink = Arc::clone(&shipper.sink);
-        let own_paths = own_paths.iter().flat_map(|path| [path.clone(), path.with_added_extension("tmp")]);
-        let own_paths = own_paths.chain(state_folder()).flat_map(std::path::absolute).collect();
-        // Even alone, the signal that has ended a program must arrive before the stop.
-        let settle_time = if sources.is_empty() { SETTLE_TIME / 10 } else { SETTLE_TIME };
-        let mut shipping =
-            tokio::spawn(shipper.run(HttpClient::new(endpoint), async move { aborted.cancelled().await }));
-        let (reading, mut exit_code) = (tokio::spawn(sources.run(Arc::clone(&sink), own_paths)), 0);
-        if let Some((program, options)) = program {
-            exit_code = program.run(Arc::clone(&sink), options).await;
-            sleep(settle_time).await;
+    async fn collect(self, abort: &CancellationToken) -> Result<u8, Error> {
+        let Self { sources, program, fanout, options, endpoint, own_paths } = self;
+        let sink = Arc::clone(fanout.sink());
+        let agent = Agent::with_one_server(fanout, options, Server::new("server", HttpClient::new(endpoint)));
+
+        let has_read = CancellationToken::new();
+        let reading = async {
+            let exit_code = read(sources, program, &sink, &own_paths).await;
             sink.stop();
-        }
-        let read = reading.await;
-        sink.stop();
-        sink.to_server.close();
-        let shipped = match timeout(MAINTENANCE_INTERVAL, &mut shipping).await {
-            Ok(shipped) => shipped,
-            Err(_) => {
-                sink.notify(NoticeKind::Info, "tailwater", "sending the remaining lines; Ctrl-C gives up");
-                shipping.await
-            }
+            has_read.cancel();
+            exit_code
         };
-        block_in_place(|| sink.maintain(true));
+        let announce_drain = async {
+            has_read.cancelled().await;
+            sleep(DRAIN_NOTICE_DELAY).await;
+            sink.notify(NoticeKind::Info, "tailwater", "sending the remaining lines; Ctrl-C gives up");
+            std::future::pending().await
+        };
+        let result = tokio::select! {
+            biased;
+            result = agent.run(reading, abort.cancelled(), || ()) => result,
+            never = announce_drain => never,
+        };
         sink.to_terminal.close();
-        read.and(shipped)
-            .map(|()| exit_code)
-            .map_err(|error| Error::Failed(format!("collecting has ended early: {error}")))
+
+        let exit_code = result.and_then(|read| Ok(read?));
+        exit_code.map_err(|error| Error::Failed(format!("collecting has ended early: {error}")))
     }
+}
+
+/// Runs the sources to their end, or to that of the program. Returns its exit code.
+async fn read(
+    sources: Sources,
+    program: Option<(Program, Arc<Options>)>,
+    sink: &Arc<Sink>,
+    own_paths: &[PathBuf],
+) -> Result<u8, JoinError> {
+    let with_temporary = own_paths.iter().flat_map(|path| [path.clone(), path.with_added_extension("tmp")]);
+    let excluded = with_temporary.chain(state_folder()).flat_map(std::path::absolute).collect();
+    // Even alone, the signal that has ended a program must arrive before the stop.
+    let settle_time = if sources.is_empty() { SETTLE_TIME / 10 } else { SETTLE_TIME };
+    let reading = tokio::spawn(sources.run(Arc::clone(sink), excluded));
+
+    let mut exit_code = 0;
+    if let Some((program, options)) = program {
+        exit_code = program.run(Arc::clone(sink), options).await;
+        sleep(settle_time).await;
+        sink.stop();
+    }
+
+    reading.await?;
+    Ok(exit_code)
 }
 
 /// Prints the ledger with the command's `own` figures, and decides on the exit code.
 pub(crate) fn conclude(outcome: &Outcome, own: &[String], args: &CollectArgs, screen: Screen) -> Result<(), Error> {
-    let is_incomplete = outcome.delivery.postponed + outcome.ledger.sum(|counts| counts.errors) > 0;
     if !args.quiet || outcome.has_losses() || outcome.delivery.postponed > 0 {
         // Starts a new line after the `^C` that the terminal shows.
         let begin = if screen.err_is_terminal { "\n" } else { "" };
         print_status(&format!("{begin}{}", outcome.ledger_text(own, screen.err)));
     }
+
+    let is_incomplete = outcome.delivery.postponed > 0 || outcome.ledger.sum(|counts| counts.errors) > 0;
     match outcome.exit_code {
         0 if outcome.has_losses() || (args.no_follow && is_incomplete) => Err(Error::AlreadyReported),
         0 => Ok(()),

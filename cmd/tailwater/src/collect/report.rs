@@ -1,5 +1,6 @@
 //! Notices and the final ledger as text.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use tailwater_agent::Delivery;
@@ -13,6 +14,7 @@ use tokio::runtime::Handle;
 const NAME_CELLS: usize = 14;
 /// Further sources are listed only if they have losses.
 const MAX_ROWS: usize = 20;
+const MAX_NAME_WIDTH: usize = 80;
 
 /// One line for standard error. `None` if `quiet` hides the notice.
 pub(crate) fn notice_line(
@@ -44,11 +46,8 @@ pub(crate) struct Outcome {
 
 /// Counters that are not zero, with their names.
 fn non_zero(counters: &[(u64, &str)]) -> Vec<String> {
-    counters
-        .iter()
-        .filter(|(count, _)| *count > 0)
-        .map(|(count, name)| format!("{} {name}", format_number(*count)))
-        .collect()
+    let shown = counters.iter().filter(|(count, _)| *count > 0);
+    shown.map(|(count, name)| format!("{} {name}", format_number(*count))).collect()
 }
 
 fn gaps_name(gaps: u64) -> &'static str {
@@ -62,8 +61,21 @@ impl Outcome {
 
     /// The totals with the caller's `own` figures, then a row per source.
     pub(crate) fn ledger_text(&self, own: &[String], palette: Palette) -> String {
-        let (ledger, delivery) = (&self.ledger, &self.delivery);
-        let (dropped, gaps) = (ledger.sum(|counts| counts.dropped), ledger.sum(|counts| counts.gaps));
+        let mut lines = vec![self.totals_line(own, palette)];
+
+        let rows = rows(&self.ledger);
+        let width = rows.iter().map(|row| row.name.chars().count()).max().unwrap_or(0).min(MAX_NAME_WIDTH);
+        let digits = rows.iter().map(|row| format_number(row.lines).len()).max().unwrap_or(0);
+        for Row { name, lines: count, losses } in rows {
+            let losses = if losses.is_empty() { losses } else { format!("  {}", palette.warning(losses)) };
+            let unit = if count == 1 { "line" } else { "lines" };
+            lines.push(format!("  {name:width$}  {:>digits$} {unit}{losses}", format_number(count)));
+        }
+        lines.join("\n")
+    }
+
+    fn totals_line(&self, own: &[String], palette: Palette) -> String {
+        let Self { ledger, delivery, .. } = self;
         let mut parts = vec![
             palette.bold(format_count(ledger.sum(|counts| counts.lines), "line")).to_string(),
             format_bytes(ledger.sum(|counts| counts.bytes)),
@@ -71,39 +83,53 @@ impl Outcome {
         ];
         parts.extend_from_slice(own);
         parts.extend(non_zero(&[(delivery.filtered, "filtered"), (delivery.postponed, "left for the next run")]));
-        parts.extend((!self.has_losses()).then(|| palette.good("0 dropped").to_string()));
-        let losses = [
-            (dropped, "dropped"),
+        if !self.has_losses() {
+            parts.push(palette.good("0 dropped").to_string());
+        }
+
+        let gaps = ledger.sum(|counts| counts.gaps);
+        let losses = non_zero(&[
+            (ledger.sum(|counts| counts.dropped), "dropped"),
             (delivery.refused, "refused by the server"),
             (delivery.lost, "lost, because the server did not take them in time"),
             (gaps, gaps_name(gaps)),
-        ];
-        parts.extend(non_zero(&losses).iter().map(|loss| palette.failure(loss).to_string()));
-        let mut lines = vec![format!("{} {}", palette.dim("ledger:"), parts.join(&palette.dim(" · ").to_string()))];
+        ]);
+        for loss in losses {
+            parts.push(palette.failure(loss).to_string());
+        }
 
-        let flaws =
-            |c: &Counts| non_zero(&[(c.dropped, "dropped"), (c.cut, "cut"), (c.gaps, gaps_name(c.gaps))]).join(", ");
-        let mut rows: Vec<_> =
-            ledger.iter().map(|(name, counts)| (escape::one_line(name), counts.lines, flaws(counts))).collect();
-        rows.retain(|(_, lines, flaws)| *lines > 0 || !flaws.is_empty());
-        rows.sort_by_key(|(_, lines, flaws)| (flaws.is_empty(), std::cmp::Reverse(*lines)));
-        let shown = rows.iter().filter(|row| !row.2.is_empty()).count().max(MAX_ROWS);
-        if rows.len() > shown {
-            let rest = rows.drain(shown..).map(|(_, lines, _)| lines).sum();
-            rows.push(("all others".to_owned(), rest, String::new()));
-        }
-        let width = rows.iter().map(|(name, ..)| name.chars().count()).max().unwrap_or(0).min(80);
-        let digits = rows.iter().map(|(_, lines, _)| format_number(*lines).len()).max().unwrap_or(0);
-        for (name, count, flaws) in rows {
-            let flaws = if flaws.is_empty() { flaws } else { format!("  {}", palette.warning(flaws)) };
-            let unit = if count == 1 { "line" } else { "lines" };
-            lines.push(format!("  {name:width$}  {:>digits$} {unit}{flaws}", format_number(count)));
-        }
-        lines.join("\n")
+        format!("{} {}", palette.dim("ledger:"), parts.join(&palette.dim(" · ").to_string()))
     }
 }
 
-/// Blocks. Prints the notices of a sink that prints no lines.
+/// One source in the ledger.
+struct Row {
+    name: String,
+    lines: u64,
+    /// Empty if the source has none.
+    losses: String,
+}
+
+/// The sources with losses, then the busiest others.
+fn rows(ledger: &Ledger) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for (name, &Counts { lines, dropped, cut, gaps, .. }) in ledger.iter() {
+        let losses = non_zero(&[(dropped, "dropped"), (cut, "cut"), (gaps, gaps_name(gaps))]).join(", ");
+        if lines > 0 || !losses.is_empty() {
+            rows.push(Row { name: escape::one_line(name), lines, losses });
+        }
+    }
+    rows.sort_by_key(|row| (row.losses.is_empty(), Reverse(row.lines)));
+
+    let shown = rows.iter().filter(|row| !row.losses.is_empty()).count().max(MAX_ROWS);
+    if rows.len() > shown {
+        let lines = rows.drain(shown..).map(|row| row.lines).sum();
+        rows.push(Row { name: "all others".to_owned(), lines, losses: String::new() });
+    }
+    rows
+}
+
+/// Prints the notices of a sink that prints no lines. It blocks until their queue ends.
 pub(crate) fn print_notices(sink: &Sink, quiet: bool, screen: Screen) {
     let mut times = EntryRenderer::new(RenderOptions::default(), screen, TimeFormat::DateAndTime).times;
     while Handle::current().block_on(sink.to_terminal.ready(1)) {

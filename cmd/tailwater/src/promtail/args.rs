@@ -70,7 +70,7 @@ const SWITCHES: &str = "config.expand-env check-syntax dry-run inspect stdin pri
     version help h no-follow once quiet q server.disable server.enable-runtime-reload server.profiling_enabled \
     server.register-instrumentation limit.readline-rate-enabled limit.readline-rate-drop";
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Args {
     /// The candidates for the file.
     pub(super) files: Vec<PathBuf>,
@@ -91,18 +91,21 @@ pub(super) fn split_flag(word: &str) -> Option<(&str, Option<&str>)> {
 
 impl Args {
     pub(super) fn parse(words: &[String]) -> Result<Self, String> {
-        let settings =
-            Settings { state: None, disk_folder: None, disk_bytes: 1 << 30, buffer_bytes: 4 << 20, follows: true };
-        let (files, overrides, only_checks, prints_config, prints_version, prints_help, quiet) = Default::default();
-        let mut args =
-            Self { files, overrides, settings, only_checks, prints_config, prints_version, prints_help, quiet };
+        let mut args = Self::default();
         let mut words = words.iter();
+
         while let Some(word) = words.next() {
             let (name, value) = split_flag(word).ok_or(format!("unexpected {word:?}: the sources are in the file"))?;
             let key = KEYS.iter().find(|(flag, _)| flag.trim_end_matches('?') == name);
+
             let is_switch =
                 key.is_some_and(|(flag, _)| flag.ends_with('?')) || SWITCHES.split(' ').any(|flag| flag == name);
-            let value = value.or_else(|| if is_switch { Some("true") } else { words.next().map(String::as_str) });
+            let value = match value {
+                Some(value) => Some(value),
+                None if is_switch => Some("true"),
+                None => words.next().map(String::as_str),
+            };
+
             match key {
                 Some((_, path)) => args.set(path, value.ok_or(format!("-{name} needs a value"))?),
                 None => args.apply(name, value).map_err(|problem| format!("-{name}: {problem}"))?,
@@ -118,8 +121,18 @@ impl Args {
         }
     }
 
+    fn add_label(&mut self, pair: &str) -> Result<(), String> {
+        if !pair.is_empty() {
+            let (name, value) = parse_label(pair.trim())?;
+            self.overrides.labels.insert(name, value.trim_matches('"').to_owned());
+        }
+        Ok(())
+    }
+
     fn apply(&mut self, name: &str, value: Option<&str>) -> Result<(), String> {
-        let (text, is_on) = (value.ok_or("needs a value"), || crate::capture::parse_bool(value.unwrap_or_default()));
+        let text = value.ok_or("needs a value");
+        let is_on = || crate::capture::parse_bool(value.unwrap_or_default());
+
         match name {
             "config.file" => self.files = text?.split(',').map(|file| file.trim().into()).collect(),
             "config" => self.files = vec![text?.into()],
@@ -136,13 +149,14 @@ impl Args {
             "state" => self.settings.state = Some(text?.into()),
             "buffer" => self.settings.buffer_bytes = parse_size(text?)?,
             "disk-buffer" => {
-                let (folder, bytes) = parse_disk_buffer(text?)?;
-                (self.settings.disk_folder, self.settings.disk_bytes) = (folder, bytes as u64);
+                let buffer = parse_disk_buffer(text?)?;
+                self.settings.disk_folder = buffer.folder;
+                self.settings.disk_bytes = buffer.bytes;
             }
-            "client.external-labels" | "label" => {
-                for pair in text?.split(|c| c == ',' && name != "label").filter(|pair| !pair.is_empty()) {
-                    let (name, value) = parse_label(pair.trim())?;
-                    self.overrides.labels.insert(name, value.trim_matches('"').to_owned());
+            "label" => self.add_label(text?)?,
+            "client.external-labels" => {
+                for pair in text?.split(',') {
+                    self.add_label(pair)?;
                 }
             }
             "addr" | "url" => {
@@ -176,9 +190,11 @@ mod tests {
     fn flags_take_all_forms_of_go() {
         let args =
             parse("--config.file a,b -stdin --dry-run=false -server.disable -client.external-labels=a=1,b=2").unwrap();
-        assert_eq!((args.files.len(), args.overrides.labels.len()), (2, 2));
+        assert_eq!(args.files.len(), 2);
+        assert_eq!(args.overrides.labels.len(), 2);
         assert!(args.overrides.mode.reads_stdin && !args.overrides.mode.is_dry_run);
         assert_eq!(args.overrides.values, [("server.disable".to_owned(), "true".to_owned())]);
+
         assert!(parse("-config.fil=a").unwrap_err().starts_with("-config.fil: unknown flag"));
         assert_eq!(parse("-client.url").unwrap_err(), "-client.url needs a value");
     }

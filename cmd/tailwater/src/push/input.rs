@@ -12,11 +12,20 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// Bounds how far the reader may be ahead of the sender.
 const MAX_QUEUED_CHUNKS: usize = 16;
 
+/// The result of the search for Windows-1252 in an input.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Conversion {
+    FromWindows1252,
+    /// The input has another encoding, or the user has named one.
+    None,
+    /// The input cannot be read twice, so it is judged while it is read.
+    Undecided,
+}
+
 /// An opened file or pipe.
 pub(super) struct Input {
     pub(super) name: String,
-    /// `None` if it is to be detected while the input is read.
-    pub(super) is_windows_1252: Option<bool>,
+    pub(super) conversion: Conversion,
     /// Closed at the end of the input.
     pub(super) chunks: mpsc::Receiver<io::Result<Vec<u8>>>,
 }
@@ -26,39 +35,48 @@ pub(super) fn start(mut files: Vec<PathBuf>, encoding: EncodingChoice) -> io::Re
     if files.is_empty() {
         files.push("-".into());
     }
+
     let (inputs, receiver) = mpsc::channel(1);
-    let read_all = move || {
-        for path in files {
-            let name = if path.as_os_str() == "-" { "standard input".to_owned() } else { path.display().to_string() };
-            let (sender, chunks) = mpsc::channel(MAX_QUEUED_CHUNKS);
-            let opened = open(&path, encoding);
-            let is_windows_1252 = opened.as_ref().ok().and_then(|(_, detected)| *detected);
-            if inputs.blocking_send(Input { name, is_windows_1252, chunks }).is_err() {
-                return;
-            }
-            if let Err(error) = opened.and_then(|(file, _)| read(file, &sender)) {
-                let _stopped = sender.blocking_send(Err(error));
-                return;
-            }
-        }
-    };
-    std::thread::Builder::new().name("input".to_owned()).spawn(read_all)?;
+    std::thread::Builder::new().name("input".to_owned()).spawn(move || read_all(files, encoding, &inputs))?;
     Ok(receiver)
 }
 
-fn open(path: &Path, encoding: EncodingChoice) -> io::Result<(File, Option<bool>)> {
+/// Stops at the first error, which is the last chunk of its input.
+fn read_all(files: Vec<PathBuf>, encoding: EncodingChoice, inputs: &mpsc::Sender<Input>) {
+    for path in files {
+        let name = if path.as_os_str() == "-" { "standard input".to_owned() } else { path.display().to_string() };
+        let opened = open(&path, encoding);
+        let conversion = opened.as_ref().map_or(Conversion::Undecided, |(_, conversion)| *conversion);
+
+        let (sender, chunks) = mpsc::channel(MAX_QUEUED_CHUNKS);
+        if inputs.blocking_send(Input { name, conversion, chunks }).is_err() {
+            return;
+        }
+
+        if let Err(error) = opened.and_then(|(file, _)| read(file, &sender)) {
+            let _stopped = sender.blocking_send(Err(error));
+            return;
+        }
+    }
+}
+
+fn open(path: &Path, encoding: EncodingChoice) -> io::Result<(File, Conversion)> {
     let mut file =
         if path.as_os_str() == "-" { io::stdin().as_fd().try_clone_to_owned()?.into() } else { File::open(path)? };
     if encoding != EncodingChoice::Auto {
-        return Ok((file, Some(false)));
+        return Ok((file, Conversion::None));
     }
-    let metadata = file.metadata()?;
+
     // Files of the kernel have the length 0, and some cannot be read twice.
-    let can_rewind = metadata.is_file() && metadata.len() > 0;
-    let Some(start) = file.stream_position().ok().filter(|_| can_rewind) else { return Ok((file, None)) };
+    let metadata = file.metadata()?;
+    let start = match file.stream_position() {
+        Ok(start) if metadata.is_file() && metadata.len() > 0 => start,
+        _ => return Ok((file, Conversion::Undecided)),
+    };
+
     let evidence = Windows1252Evidence::of(&file)?;
     file.seek(io::SeekFrom::Start(start))?;
-    Ok((file, Some(evidence.holds())))
+    Ok((file, if evidence.holds() { Conversion::FromWindows1252 } else { Conversion::None }))
 }
 
 fn read(mut file: File, chunks: &mpsc::Sender<io::Result<Vec<u8>>>) -> io::Result<()> {

@@ -12,7 +12,7 @@ use clap::Args;
 use encoding_rs::WINDOWS_1252;
 use tailwater_client::HttpClient;
 use tailwater_client::push::batch::{BatchLimits, LineBatch};
-use tailwater_client::push::sender::{PushOutcome, PushSender, RetryPolicy};
+use tailwater_client::push::sender::{PushOutcome, PushSender};
 use tailwater_client::timer::wait_until;
 use tailwater_model::format::{format_bytes, format_count, format_duration, format_number};
 use tailwater_model::parse::parse_duration;
@@ -24,7 +24,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use self::input::Input;
+use self::input::{Conversion, Input};
 use crate::error::Error;
 use crate::flags::ServerArgs;
 use crate::project;
@@ -60,8 +60,7 @@ const LOOKAHEAD_BYTES: usize = 16 << 20;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// Later refusals are only counted.
 const MAX_PRINTED_REFUSALS: u64 = 5;
-const MAX_BACKOFF: Duration = Duration::from_secs(10);
-const FIRST_BACKOFF: Duration = Duration::from_millis(250);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
 
 /// Push lines of files or standard input
 #[derive(Args, Debug)]
@@ -119,13 +118,14 @@ pub(crate) async fn run(args: PushArgs) -> Result<(), Error> {
     let endpoint = Arc::new(project::endpoint_for_push(&args.server)?);
     let stop = stop_on_signal()?;
     let screen = Screen::detect(false);
-    let retry_policy = RetryPolicy { backoff: Backoff::new(FIRST_BACKOFF, MAX_BACKOFF), max_retries: args.retries };
+
     let limits =
         BatchLimits { lines: MAX_BATCH_LINES, bytes: args.batch_kib as usize * 1024, max_age: args.batch_wait };
     let inputs =
         input::start(args.files, args.encoding).map_err(|e| Error::Failed(format!("cannot start a thread: {e}")))?;
+
     let mut pusher = InputPusher {
-        sender: PushSender::new(HttpClient::new(endpoint), retry_policy, stop.clone()),
+        sender: PushSender::new(HttpClient::new(endpoint), BACKOFF, args.retries, stop.clone()),
         labels,
         stop,
         limits,
@@ -134,16 +134,18 @@ pub(crate) async fn run(args: PushArgs) -> Result<(), Error> {
         line_limit: None,
         quiet: args.quiet,
         screen,
-        progress: screen.err_is_terminal && !args.quiet,
+        shows_progress: screen.err_is_terminal && !args.quiet,
         totals: PushTotals::default(),
         started: Instant::now(),
         progress_shown_at: None,
     };
     let outcome = pusher.run(inputs).await;
+
     if !args.quiet || !pusher.totals.is_clean() || pusher.totals.cut > 0 {
         pusher.clear_progress();
         print_status(&pusher.summary());
     }
+
     outcome?;
     if pusher.totals.is_clean() { Ok(()) } else { Err(Error::AlreadyReported) }
 }
@@ -159,7 +161,7 @@ struct InputPusher {
     line_limit: Option<usize>,
     quiet: bool,
     screen: Screen,
-    progress: bool,
+    shows_progress: bool,
     totals: PushTotals,
     started: Instant,
     progress_shown_at: Option<Instant>,
@@ -173,6 +175,7 @@ impl InputPusher {
         {
             outcome = self.push_input(input).await;
         }
+
         self.send().await?;
         outcome
     }
@@ -190,16 +193,18 @@ impl InputPusher {
     }
 
     async fn push_input(&mut self, input: Input) -> Result<(), Error> {
-        let Input { name, is_windows_1252, mut chunks } = input;
+        let Input { name, conversion, mut chunks } = input;
         let unreadable = |e: io::Error| Error::Failed(format!("{name}: {e}"));
         let mut reader = LineReader::new(self.encoding, MAX_LINE_BYTES);
-        if is_windows_1252 == Some(true) {
+        if conversion == Conversion::FromWindows1252 {
             reader.assume(WINDOWS_1252);
         }
-        let mut evidence = is_windows_1252.is_none().then(Windows1252Evidence::default);
+        let mut evidence = (conversion == Conversion::Undecided).then(Windows1252Evidence::default);
+
         while let Some(chunk) = self.receive(&mut chunks).await? {
             let chunk = chunk.map_err(unreadable)?;
             reader.push_bytes(&chunk);
+
             if let Some(evidence) = &mut evidence {
                 evidence.add(&chunk);
             }
@@ -209,6 +214,7 @@ impl InputPusher {
             }
             self.add_lines(&name, &mut reader).await?;
         }
+
         reader.end();
         self.add_lines(&name, &mut reader).await
     }
@@ -216,13 +222,15 @@ impl InputPusher {
     async fn add_lines(&mut self, name: &str, reader: &mut LineReader) -> Result<(), Error> {
         while let Some(line) = reader.next_line().map_err(|e| Error::Failed(format!("{name}: {e}")))? {
             let is_short = line.text.len() <= DEFAULT_LINE_LIMIT && !line.is_partial;
-            if let Some(text) = if is_short { Some(line.text) } else { self.fit_long_line(name, line).await } {
+            let text = if is_short { Some(line.text) } else { self.fit_long_line(name, line).await };
+            if let Some(text) = text {
                 self.batch.push(text, Timestamp::now());
             }
             if self.batch.is_full(self.limits) {
                 self.send().await?;
             }
         }
+
         for notice in reader.take_notices().iter().filter(|notice| !self.quiet || notice.is_warning()) {
             self.print_notice(name, &notice.text());
         }
@@ -235,9 +243,11 @@ impl InputPusher {
             if line.is_partial {
                 self.totals.too_long += 1;
                 self.print_failure(&format!("skipped a line that is longer than {} MiB", MAX_LINE_BYTES >> 20));
+                return None;
             }
-            return (!line.is_partial).then_some(line.text);
+            return Some(line.text);
         }
+
         if self.line_limit.is_none() {
             self.line_limit = self.sender.line_limit(DEFAULT_LINE_LIMIT).await;
         }
@@ -245,9 +255,11 @@ impl InputPusher {
         if line.text.len() <= limit && !line.is_partial {
             return Some(line.text);
         }
+
         self.totals.cut += 1;
         if self.totals.cut <= MAX_PRINTED_REFUSALS {
-            let (at, size) = (line.source.start, format_bytes(limit as u64));
+            let at = line.source.start;
+            let size = format_bytes(limit as u64);
             let advice = "the server's limits_config.max_line_size raises this, --encoding raw cuts nothing";
             self.print_notice(name, &format!("the line at byte {at} is cut to {size}; {advice}"));
         }
@@ -260,54 +272,45 @@ impl InputPusher {
     }
 
     async fn send(&mut self) -> Result<(), Error> {
-        let batch = &mut self.batch;
-        if batch.is_empty() {
+        if self.batch.is_empty() {
             return Ok(());
         }
-        let (lines, bytes) = (batch.lines(), batch.bytes());
-        let body = batch.encode_and_clear(&self.labels).map_err(Error::Failed)?;
-        let (screen, progress) = (self.screen, self.progress);
+        let lines = self.batch.lines();
+        let bytes = self.batch.bytes();
+        let body = self.batch.encode_and_clear(&self.labels)?;
+
+        let palette = self.screen.err;
+        let shows_progress = self.shows_progress;
         let mut notice = |text: String| {
-            clear_progress_line(progress);
-            print_status(&screen.err.warning(escape::message(&text)).to_string());
+            if shows_progress {
+                clear_line();
+            }
+            print_status(&palette.warning(escape::message(&text)).to_string());
         };
         let outcome = self.sender.send(body, &mut notice).await;
+
         self.totals.batches += 1;
         match outcome {
             PushOutcome::Accepted => {
                 self.totals.lines += lines;
                 self.totals.bytes += bytes;
             }
-            PushOutcome::Refused(reason) => {
-                let reason = escape::message(&reason);
-                self.record_refusal(
-                    lines,
-                    &format!(
-                        "{reason}\n  this batch of {} is not stored, or only in part",
-                        format_count(lines, "line")
-                    ),
-                );
-            }
-            PushOutcome::GivenUp(reason) => {
-                let reason = escape::message(&reason);
-                self.record_refusal(
-                    lines,
-                    &format!(
-                        "{reason}\n  gave up; this batch of {} is not stored, or only in part",
-                        format_count(lines, "line")
-                    ),
-                );
-            }
+            PushOutcome::Refused(reason) => self.record_refusal(lines, &reason, ""),
+            PushOutcome::GivenUp(reason) => self.record_refusal(lines, &reason, "gave up; "),
         }
         self.show_progress();
         Ok(())
     }
 
-    fn record_refusal(&mut self, lines: u64, text: &str) {
+    /// `prefix` precedes the sentence about the batch.
+    fn record_refusal(&mut self, lines: u64, reason: &str, prefix: &str) {
         self.totals.refused_batches += 1;
         self.totals.refused_lines += lines;
+
         if self.totals.refused_batches <= MAX_PRINTED_REFUSALS {
-            self.print_failure(text);
+            let reason = escape::message(reason);
+            let lines = format_count(lines, "line");
+            self.print_failure(&format!("{reason}\n  {prefix}this batch of {lines} is not stored, or only in part"));
         }
     }
 
@@ -317,11 +320,11 @@ impl InputPusher {
     }
 
     fn show_progress(&mut self) {
-        if !self.progress
-            || self.progress_shown_at.is_some_and(|progress_shown_at| progress_shown_at.elapsed() < PROGRESS_INTERVAL)
-        {
+        let is_recent = self.progress_shown_at.is_some_and(|at| at.elapsed() < PROGRESS_INTERVAL);
+        if !self.shows_progress || is_recent {
             return;
         }
+
         self.progress_shown_at = Some(Instant::now());
         let totals = &self.totals;
         let rate = totals.bytes as f64 / self.started.elapsed().as_secs_f64().max(0.001);
@@ -331,29 +334,34 @@ impl InputPusher {
             format_bytes(totals.bytes),
             format_bytes(rate as u64)
         );
+
         let mut err = io::stderr().lock();
         let _closed = err.write_all(text.as_bytes()).and_then(|()| err.flush());
     }
 
     fn clear_progress(&self) {
-        clear_progress_line(self.progress);
+        if self.shows_progress {
+            clear_line();
+        }
     }
 
     fn summary(&self) -> String {
-        let (totals, palette) = (&self.totals, self.screen.err);
+        let totals = &self.totals;
+        let palette = self.screen.err;
+        let retries = match self.sender.retries() {
+            1 => "1 retry".to_owned(),
+            retries => format!("{} retries", format_number(retries)),
+        };
+
         let mut text = format!(
-            "{} {} ({}) in {}, {}, {}",
+            "{} {} ({}) in {}, {retries}, {}",
             palette.bold("pushed"),
             format_count(totals.lines, "line"),
             format_bytes(totals.bytes),
             format_count(totals.batches, "batch"),
-            if self.sender.retries() == 1 {
-                "1 retry".to_owned()
-            } else {
-                format!("{} retries", format_number(self.sender.retries()))
-            },
             format_duration(self.started.elapsed()),
         );
+
         if totals.refused_lines > 0 {
             let refused = format!(
                 "; not stored, or only in part: {} with {}",
@@ -393,16 +401,15 @@ async fn read_ahead(
     Ok(())
 }
 
-fn clear_progress_line(progress: bool) {
-    if progress {
-        let mut err = io::stderr().lock();
-        let _closed = err.write_all(b"\r\x1b[2K").and_then(|()| err.flush());
-    }
+fn clear_line() {
+    let mut err = io::stderr().lock();
+    let _closed = err.write_all(b"\r\x1b[2K").and_then(|()| err.flush());
 }
 
 /// Parses `name=value` and checks that Loki accepts the name.
 pub(crate) fn parse_label(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or_else(|| format!("{text:?} has no '='; write NAME=VALUE"))?;
+
     let is_legal = |i: usize, c: char| c.is_ascii_alphabetic() || c == '_' || c == ':' || (i > 0 && c.is_ascii_digit());
     if name.is_empty() || !name.chars().enumerate().all(|(i, c)| is_legal(i, c)) {
         return Err(format!("{name:?} is not a label name; use letters, digits and _, and no digit at the start"));
@@ -420,6 +427,7 @@ fn stream_labels(labels: &[(String, String)]) -> Result<String, Error> {
     if let Some(duplicate) = names.windows(2).find(|pair| pair[0] == pair[1]) {
         return Err(Error::Usage(format!("--label {} is given twice", duplicate[0])));
     }
+
     let pairs = labels.iter().map(|(n, v)| (n.as_str().into(), v.as_str().into())).collect();
     Ok(Labels::from_pairs(pairs).to_string())
 }
@@ -434,8 +442,10 @@ mod tests {
         for bad in ["app", "=x", "1a=x", "a-b=x", "a="] {
             assert!(parse_label(bad).is_err(), "{bad}");
         }
+
         let duplicate = [("a".to_owned(), "1".to_owned()), ("a".to_owned(), "2".to_owned())];
         assert!(stream_labels(&duplicate).unwrap_err().to_string().contains("twice"));
+
         let labels = [("b".to_owned(), "x\"y".to_owned()), ("a".to_owned(), "1".to_owned())];
         assert_eq!(stream_labels(&labels).unwrap(), r#"{a="1", b="x\"y"}"#);
     }

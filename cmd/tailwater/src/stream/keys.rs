@@ -26,18 +26,25 @@ fn set_modes(modes: &Termios) {
 impl Keyboard {
     /// Returns `None` if standard input is not our terminal. Ctrl-C and Ctrl-Z keep working.
     pub(super) fn open() -> Option<(Self, mpsc::Receiver<u8>)> {
-        let original = termios::tcgetattr(io::stdin()).ok().filter(|_| is_foreground(io::stdin()))?;
+        if !is_foreground(io::stdin()) {
+            return None;
+        }
+        let original = termios::tcgetattr(io::stdin()).ok()?;
         let mut continued = signal(SignalKind::from_raw(rustix::process::Signal::CONT.as_raw())).ok()?;
+
         let mut modes = original.clone();
         modes.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
-        (modes.special_codes[SpecialCodeIndex::VMIN], modes.special_codes[SpecialCodeIndex::VTIME]) = (1, 0);
+        modes.special_codes[SpecialCodeIndex::VMIN] = 1;
+        modes.special_codes[SpecialCodeIndex::VTIME] = 0;
         set_modes(&modes);
+
         // The shell resets the terminal while the job is suspended.
         tokio::spawn(async move {
             while continued.recv().await.is_some() {
                 set_modes(&modes);
             }
         });
+
         let (sender, keys) = mpsc::channel(MAX_QUEUED_KEYS);
         tokio::task::spawn_blocking(move || {
             let mut buffer = [0; MAX_QUEUED_KEYS];

@@ -15,11 +15,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{ArgMatches, Args};
-use tailwater_agent::{BatchEncoder, Enricher, Processing, Shipper};
+use tailwater_agent::{AgentOptions, BatchEncoder, Enricher, Fanout, Processing};
+use tailwater_client::Endpoint;
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_number;
 use tailwater_net::{ListenAddr, parse_listen_addr};
-use tailwater_source::{COMPOSE_FILES, Options, Program, Sink, Sources};
+use tailwater_source::{COMPOSE_FILES, Multiline, Options, Program, Sink, Sources};
 use tailwater_terminal::render::{EntryRenderer, TimeFormat};
 use tailwater_terminal::{OutputFormat, Screen, print_status};
 use tailwater_viewer::Route;
@@ -27,11 +28,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use self::filter::{Filter, FilterArgs};
 use self::keys::Keyboard;
-use self::printer::Printer;
+use self::printer::{Printed, Printer};
 use self::status::StatusLine;
 use crate::collect::args::{CollectArgs, SOURCES_HELP, SourceArgs};
 use crate::collect::report::print_notices;
-use crate::collect::{Collection, PATIENCE, conclude, default_state, open_sink};
+use crate::collect::{Collection, DRAIN_TIMEOUT, conclude, default_state, open_sink};
 use crate::error::Error;
 use crate::flags::{OutputArgs, ServerArgs};
 use crate::project::{Project, ProjectServer, Role, state_folder};
@@ -57,7 +58,7 @@ Keys: Space pauses, C clears, Enter marks, T and S hide times and sources, Q qui
 const STORED_TAIL: u64 = 1000;
 const BATCH_WAIT: Duration = Duration::from_millis(20);
 /// The project's server is never away for long, but may be busy with a backlog.
-const OWN_SERVER_PATIENCE: Duration = Duration::from_secs(30);
+const OWN_SERVER_DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Print the logs of a compose project, files, containers, pods or a program
 #[derive(Args, Debug)]
@@ -97,66 +98,68 @@ pub(crate) struct StreamArgs {
 /// # Errors
 /// The arguments are invalid, the server cannot start, the program fails, or lines were lost.
 pub(crate) async fn run(args: StreamArgs, given: &ArgMatches, joined: &mut Option<ProjectServer>) -> Result<(), Error> {
-    let (args, started) = (preset::apply(args, given)?, Timestamp::now());
-    let (screen, collect) = (Screen::detect(args.output.no_color), &args.collect);
-    let repeats_history =
-        collect.state.is_none() && (args.source.has_start() || collect.no_follow || screen.out_is_terminal);
-    let mut options = Options { repeats_history, ..args.source.options(collect, true) };
-    options.docker.stored_tail =
-        (screen.out_is_terminal && !args.source.has_start() && args.server.addr.is_none()).then_some(STORED_TAIL);
-    let options = Arc::new(options);
+    let args = preset::apply(args, given)?;
+    let started = Timestamp::now();
+    let screen = Screen::detect(args.output.no_color);
+    let collect = &args.collect;
+
+    let options = Arc::new(source_options(&args, screen));
     let enricher = || Enricher::new(args.source.id_pattern.clone());
     let filter = Filter::new(args.filter.clone(), options.start.since, enricher())?;
     let sources = find_sources(&args, &options).await?;
 
-    let (endpoint, folder) = if args.server.addr.is_some() {
-        (
-            Arc::new(args.server.endpoint()?),
-            state_folder()?.join(format!("stream/{:016x}", xxh3_64(args.server.url().as_bytes()))),
-        )
-    } else {
-        let project = Project::current(false)?;
-        let server = Box::pin(ProjectServer::join(project.clone(), Role::Stream(args.http_listen.clone()))).await?;
-        (Arc::clone(&joined.insert(server).endpoint), project.folder.join("positions"))
-    };
+    let Target { endpoint, state_folder } = find_target(&args, joined).await?;
     let shows_viewer = args.view && tailwater_viewer::is_available();
-    let sink = open_state(&args, &sources, default_state(&folder, sources.keys()), !shows_viewer)?;
+    let sink = open_state(&args, &sources, default_state(&state_folder, sources.keys()), !shows_viewer)?;
+
     let page = joined.as_ref().map(|server| format!("http://{}/ui/", server.address));
     if !collect.quiet && !collect.no_follow {
         welcome(page.as_deref(), &args, screen);
     }
 
-    let shipper = Shipper {
-        sink: Arc::clone(&sink),
-        encoder: BatchEncoder::new(vec![Processing { enricher: enricher(), stages: None }]),
-        disk: None,
-        on_demand: None,
-        batch_wait: BATCH_WAIT,
-        patience: if joined.is_some() { OWN_SERVER_PATIENCE } else { PATIENCE },
-        follows: !collect.no_follow,
-        delivery: Arc::default(),
+    let fanout = Arc::new(Fanout::with_one_server(Arc::clone(&sink), None));
+    let program = collect.program().map(|program| (Program { has_input: !shows_viewer, ..program }, options));
+    let collection = Collection {
+        sources,
+        program,
+        fanout: Arc::clone(&fanout),
+        options: AgentOptions {
+            encoder: BatchEncoder::new(vec![Processing { enricher: enricher(), stages: None }]),
+            on_demand: None,
+            batch_wait: BATCH_WAIT,
+            drain_timeout: if joined.is_some() { OWN_SERVER_DRAIN_TIMEOUT } else { DRAIN_TIMEOUT },
+            follows: !collect.no_follow,
+        },
+        endpoint,
+        own_paths: Vec::from_iter(collect.state.clone()),
     };
-    let (program, own_paths) = (collect.program().zip(Some(options)), Vec::from_iter(collect.state.clone()));
     if shows_viewer {
-        let program = program.map(|(program, options)| (Program { has_input: false, ..program }, options));
-        return Box::pin(show(Collection { sources, program, shipper, endpoint, own_paths }, &args, screen)).await;
+        return Box::pin(show(collection, &args, screen)).await;
     }
+
     let is_interactive = screen.out_is_terminal
         && !collect.no_follow
         && keys::is_foreground(io::stdout())
         && std::env::var_os("TERM").is_none_or(|terminal| terminal != "dumb");
     let owns_input = collect.program.is_empty() && !collect.sources.iter().any(|source| source == "-");
-    let (keyboard, keys) = (is_interactive && owns_input).then(Keyboard::open).flatten().unzip();
-    let key_hints = keyboard.iter().flat_map(|_| ["Space pauses", "? lists keys"].map(str::to_owned));
+    let opened = if is_interactive && owns_input { Keyboard::open() } else { None };
+    let (keyboard, keys) = opened.unzip();
+
+    let mut hints = Vec::from_iter(page);
+    if keyboard.is_some() {
+        hints.push("Space pauses".to_owned());
+        hints.push("? lists keys".to_owned());
+    }
     let status = StatusLine {
         is_enabled: is_interactive && args.output.output != OutputFormat::Jsonl,
         palette: screen.out,
-        delivery: Arc::clone(&shipper.delivery),
+        fanout,
         filters: args.filter.summary(),
-        hints: page.into_iter().chain(key_hints).collect(),
+        hints,
         prompt: None,
         state: status::State::default(),
     };
+
     let mut renderer = EntryRenderer::new(args.output.options(), screen, TimeFormat::DateUnlessToday);
     renderer.shows_time = !args.no_time;
     let printer = Printer {
@@ -173,38 +176,89 @@ pub(crate) async fn run(args: StreamArgs, given: &ArgMatches, joined: &mut Optio
     };
     let printing = tokio::task::spawn_blocking(move || printer.run());
 
-    let (outcome, printed) = Collection { sources, program, shipper, endpoint, own_paths }.run(printing).await?;
+    let (outcome, printed) = collection.run(printing).await?;
     drop(keyboard);
+
     let printed = match printed.transpose().map_err(io::Error::from)?.transpose() {
         // A closed pipe is a normal end, unless it would hide a loss.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe && outcome.has_losses() => None,
         printed => printed?,
     };
-    let figures = printed.iter().flat_map(|printed| [(printed.lines, "printed"), (printed.late, "late")]);
-    let figures = figures.chain(Some((sink.unprinted(), "skipped by the slow output")).filter(|(lines, _)| *lines > 0));
-    let figures: Vec<_> = figures.map(|(lines, name)| format!("{} {name}", format_number(lines))).collect();
-    conclude(&outcome, &figures, collect, screen)
+    conclude(&outcome, &figures(printed, sink.unprinted()), collect, screen)
+}
+
+fn source_options(args: &StreamArgs, screen: Screen) -> Options {
+    let has_start = args.source.has_start();
+    let mut options = args.source.options(&args.collect, Multiline::StackTraces);
+    options.repeats_history =
+        args.collect.state.is_none() && (has_start || args.collect.no_follow || screen.out_is_terminal);
+
+    if screen.out_is_terminal && !has_start && args.server.addr.is_none() {
+        options.docker.stored_tail = Some(STORED_TAIL);
+    }
+    options
+}
+
+/// The server that gets the lines.
+struct Target {
+    endpoint: Arc<Endpoint>,
+    /// The folder for the positions of the lines that this server has.
+    state_folder: PathBuf,
+}
+
+/// Takes the server of `--addr`, or else joins that of the project.
+async fn find_target(args: &StreamArgs, joined: &mut Option<ProjectServer>) -> Result<Target, Error> {
+    if args.server.addr.is_some() {
+        let endpoint = Arc::new(args.server.endpoint()?);
+        let name = format!("stream/{:016x}", xxh3_64(args.server.url().as_bytes()));
+        return Ok(Target { endpoint, state_folder: state_folder()?.join(name) });
+    }
+
+    let project = Project::current(false)?;
+    let server = Box::pin(ProjectServer::join(project.clone(), Role::Stream(args.http_listen.clone()))).await?;
+    let endpoint = Arc::clone(&joined.insert(server).endpoint);
+    Ok(Target { endpoint, state_folder: project.folder.join("positions") })
+}
+
+/// The parts of the ledger that concern the output.
+fn figures(printed: Option<Printed>, unprinted: u64) -> Vec<String> {
+    let mut figures = Vec::new();
+    if let Some(printed) = printed {
+        figures.push(format!("{} printed", format_number(printed.lines)));
+        figures.push(format!("{} late", format_number(printed.late)));
+    }
+    if unprinted > 0 {
+        figures.push(format!("{} skipped by the slow output", format_number(unprinted)));
+    }
+    figures
 }
 
 /// Collects while the viewer is shown. It stays when the sources end.
 async fn show(collection: Collection, args: &StreamArgs, screen: Screen) -> Result<(), Error> {
-    let (sink, quiet) = (Arc::clone(&collection.shipper.sink), args.collect.quiet);
+    let sink = Arc::clone(collection.fanout.sink());
+    let endpoint = Arc::clone(&collection.endpoint);
     let route = Route { terms: Some(args.filter.terms()), ..Route::default() };
     let options = tailwater_viewer::Options { no_color: args.output.no_color, ..tailwater_viewer::Options::new(route) };
-    let (endpoint, noticed) = (Arc::clone(&collection.endpoint), Arc::clone(&sink));
     let viewing = async {
         let shown = Box::pin(tailwater_viewer::show(endpoint, options)).await.map_err(Error::from);
         sink.stop();
         shown
     };
-    let notices = tokio::task::spawn_blocking(move || print_notices(&noticed, quiet, screen));
+
+    let notice_sink = Arc::clone(&sink);
+    let quiet = args.collect.quiet;
+    let notices = tokio::task::spawn_blocking(move || print_notices(&notice_sink, quiet, screen));
+
     let (collected, shown) = tokio::join!(Box::pin(collection.run(notices)), viewing);
-    shown.and(conclude(&collected?.0, &[], &args.collect, screen))
+    let (outcome, _) = collected?;
+    let concluded = conclude(&outcome, &[], &args.collect, screen);
+    shown.and(concluded)
 }
 
 /// The user's sources, or else the compose project. Checks the names of `--services`.
 async fn find_sources(args: &StreamArgs, options: &Arc<Options>) -> Result<Sources, Error> {
-    let (mut texts, program) = (args.source.with_implied(&args.collect.sources), args.collect.program());
+    let program = args.collect.program();
+    let mut texts = args.source.with_implied(&args.collect.sources);
     if texts.is_empty() && program.is_none() {
         let here = std::env::current_dir().unwrap_or_default();
         let has_file = here.ancestors().any(|folder| COMPOSE_FILES.iter().any(|name| folder.join(name).is_file()));
@@ -216,10 +270,12 @@ async fn find_sources(args: &StreamArgs, options: &Arc<Options>) -> Result<Sourc
         }
         texts.push("compose".to_owned());
     }
+
     let mut sources = Sources::default();
     for text in &texts {
         sources.add(text, options).await?;
     }
+
     if !args.filter.services.is_empty()
         && let Some(mut known) = sources.services().await
     {
@@ -231,7 +287,12 @@ async fn find_sources(args: &StreamArgs, options: &Arc<Options>) -> Result<Sourc
 }
 
 fn open_state(args: &StreamArgs, sources: &Sources, default: PathBuf, prints_lines: bool) -> Result<Arc<Sink>, Error> {
-    let path = args.collect.state.clone().or((!sources.keys().is_empty()).then_some(default));
+    let path = match &args.collect.state {
+        Some(path) => Some(path.clone()),
+        None if sources.keys().is_empty() => None,
+        None => Some(default),
+    };
+
     match open_sink(path.as_deref(), sources, &args.collect, prints_lines) {
         Err(tailwater_source::Error::StateInUse(path)) if args.collect.state.is_none() && sources.has_files() => {
             Err(Error::Failed(format!(
@@ -252,6 +313,7 @@ fn open_state(args: &StreamArgs, sources: &Sources, default: PathBuf, prints_lin
 
 fn welcome(page: Option<&str>, args: &StreamArgs, screen: Screen) {
     let Some(page) = page else { return print_status(&format!("sending to {}", args.server.url())) };
+
     print_status(&format!("web page: {}", screen.err.good(page)));
     let hint = match std::env::var_os("LOKI_ADDR") {
         Some(_) => "LOKI_ADDR is ignored here; unset it so that `tailwater request` and `query` read these lines",

@@ -10,7 +10,7 @@ use tailwater_agent::CORRELATION_ID;
 use tailwater_client::response::LogEntry;
 use tailwater_model::format::format_count;
 use tailwater_model::{LabelSet, Timestamp};
-use tailwater_source::{Entry, Event, NoticeKind, Sink};
+use tailwater_source::{Entry, Event, Notice, NoticeKind, Sink};
 use tailwater_terminal::render::{Annotations, EntryRenderer};
 use tailwater_terminal::{Screen, escape, print_status};
 use tokio::runtime::Handle;
@@ -67,11 +67,53 @@ struct Output {
     printed: Printed,
 }
 
-fn entries(events: &[Event]) -> impl Iterator<Item = Entry<'_>> {
-    events
-        .iter()
-        .filter_map(|event| if let Event::Lines(chunk) = event { Some(chunk.entries()) } else { None })
-        .flatten()
+/// The reason why the printer has woken up.
+enum Wake {
+    Key(u8),
+    /// Events wait, or the status line is due.
+    Refresh,
+    /// The queue has ended.
+    End,
+}
+
+/// A part of the merged history.
+enum Item<'a> {
+    Entry(Entry<'a>),
+    Other(&'a Event),
+}
+
+fn entries(event: &Event) -> impl Iterator<Item = Entry<'_>> {
+    let chunk = if let Event::Lines(chunk) = event { Some(chunk) } else { None };
+    chunk.into_iter().flat_map(|chunk| chunk.entries())
+}
+
+/// Sorts by time. Each stream keeps its order, and a notice stays behind the lines of its input.
+fn in_order_of_time(events: &[Event]) -> Vec<(Timestamp, Item<'_>)> {
+    let mut latest_of_stream = HashMap::new();
+    let mut latest_of_input = HashMap::new();
+    let mut items = Vec::new();
+
+    for event in events {
+        match event {
+            Event::Lines(chunk) => {
+                for entry in chunk.entries() {
+                    let time = latest_of_stream.entry(entry.stream.labels.address()).or_insert(entry.time);
+                    *time = entry.time.max(*time);
+                    let latest = latest_of_input.entry(&*entry.stream.name).or_insert(*time);
+                    *latest = (*latest).max(*time);
+                    items.push((*time, Item::Entry(entry)));
+                }
+            }
+            Event::Notice(_, notice) => {
+                let time = latest_of_input.get(&*notice.source).copied().unwrap_or(Timestamp::MIN);
+                items.push((time, Item::Other(event)));
+            }
+            Event::Prompt(_) => items.push((Timestamp::MAX, Item::Other(event))),
+        }
+    }
+
+    items.sort_by_key(|(time, _)| *time);
+    items
 }
 
 impl Printer {
@@ -85,6 +127,7 @@ impl Printer {
             printed: Printed::default(),
         };
         let result = self.print_all(&mut output);
+
         self.sink.stop();
         self.sink.to_terminal.close();
         self.sink.to_terminal.take(usize::MAX);
@@ -94,128 +137,149 @@ impl Printer {
     fn print_all(&mut self, output: &mut Output) -> io::Result<()> {
         let mut has_merged = false;
         loop {
-            self.status.draw(&mut output.out, &self.sink, output.paused.as_ref().map(|paused| paused.lines))?;
+            self.status.draw(&mut output.out, output.paused.as_ref().map(|paused| paused.lines))?;
             output.out.flush()?;
-            let (key, is_open) = Handle::current().block_on(async {
-                tokio::select! {
-                    biased;
-                    Some(key) = async { self.keys.as_mut()?.recv().await } => (Some(key), true),
-                    is_open = self.sink.to_terminal.ready(1) => (None, is_open),
-                    () = tokio::time::sleep(REFRESH_INTERVAL) => (None, true),
-                }
-            });
-            if !is_open {
-                self.resume(output)?;
-                self.status.erase(&mut output.out)?;
-                return output.out.flush();
+
+            match Handle::current().block_on(self.wait()) {
+                Wake::Key(key) => self.press(output, key)?,
+                Wake::Refresh => {}
+                Wake::End => break,
             }
-            key.map_or(Ok(()), |key| self.press(output, key))?;
+
             let events = self.sink.to_terminal.take(STEP_BYTES);
-            if !has_merged && entries(&events).any(|entry| entry.time < self.started) {
+            if !has_merged && self.has_history(&events) {
                 has_merged = true;
                 self.print_history(output, events)?;
             } else {
                 self.widen_for(&events);
-                events.iter().try_for_each(|event| self.print_event(output, event))?;
+                for event in &events {
+                    self.print_event(output, event)?;
+                }
             }
-            if output
-                .paused
-                .as_mut()
-                .is_some_and(|paused| paused.file.stream_position().is_ok_and(|at| at > MAX_PAUSED_BYTES))
+
+            if let Some(paused) = &mut output.paused
+                && paused.file.stream_position().is_ok_and(|at| at > MAX_PAUSED_BYTES)
             {
                 self.resume(output)?;
             }
         }
+
+        self.resume(output)?;
+        self.status.erase(&mut output.out)?;
+        output.out.flush()
+    }
+
+    async fn wait(&mut self) -> Wake {
+        tokio::select! {
+            biased;
+            Some(key) = async { self.keys.as_mut()?.recv().await } => Wake::Key(key),
+            is_open = self.sink.to_terminal.ready(1) => if is_open { Wake::Refresh } else { Wake::End },
+            () = tokio::time::sleep(REFRESH_INTERVAL) => Wake::Refresh,
+        }
+    }
+
+    fn has_history(&self, events: &[Event]) -> bool {
+        events.iter().flat_map(entries).any(|entry| entry.time < self.started)
     }
 
     fn widen_for(&mut self, events: &[Event]) {
-        events
-            .chunks(1)
-            .filter_map(|event| entries(event).next())
-            .for_each(|first| self.renderer.widen_to(&first.stream.name));
+        for event in events {
+            if let Some(first) = entries(event).next() {
+                self.renderer.widen_to(&first.stream.name);
+            }
+        }
     }
 
     /// Waits for the histories of the other inputs, and prints all in order of time.
     fn print_history(&mut self, output: &mut Output, mut events: Vec<Event>) -> io::Result<()> {
-        let (queue, began, mut bytes) = (&self.sink.to_terminal, Instant::now(), 0);
+        self.await_histories(&mut events);
+        self.widen_for(&events);
+
+        for (_, item) in in_order_of_time(&events) {
+            match item {
+                Item::Entry(entry) => self.print_entry(output, entry)?,
+                Item::Other(event) => self.print_event(output, event)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn await_histories(&self, events: &mut Vec<Event>) {
+        let queue = &self.sink.to_terminal;
+        let began = Instant::now();
         let mut deadline = began + HISTORY_SILENCE;
-        while bytes < MAX_HISTORY_BYTES
-            && Instant::now() < deadline
-            && Handle::current().block_on(async { tokio::time::timeout_at(deadline.into(), queue.ready(1)).await })
-                == Ok(true)
-        {
+        let mut bytes = 0;
+
+        while bytes < MAX_HISTORY_BYTES && Instant::now() < deadline {
+            let arrival = async { tokio::time::timeout_at(deadline.into(), queue.ready(1)).await };
+            if Handle::current().block_on(arrival) != Ok(true) {
+                return;
+            }
+
             bytes += queue.bytes();
             let more = queue.take(usize::MAX);
-            if entries(&more).any(|entry| entry.time < self.started) {
+            if self.has_history(&more) {
                 deadline = (Instant::now() + HISTORY_SILENCE).min(began + MAX_HISTORY_TIME);
             }
             events.extend(more);
         }
-        self.widen_for(&events);
-        // Each stream keeps its order, and a notice stays behind the lines of its input.
-        let (mut of_stream, mut of_input, mut items) = (HashMap::new(), HashMap::new(), Vec::new());
-        for event in &events {
-            match event {
-                Event::Lines(chunk) => items.extend(chunk.entries().map(|entry| {
-                    let time = of_stream.entry(entry.stream.labels.address()).or_insert(entry.time);
-                    *time = entry.time.max(*time);
-                    let latest = of_input.entry(&*entry.stream.name).or_insert(*time);
-                    *latest = (*latest).max(*time);
-                    (*time, event, Some(entry))
-                })),
-                Event::Notice(_, notice) => {
-                    items.push((of_input.get(&*notice.source).copied().unwrap_or(Timestamp::MIN), event, None))
-                }
-                Event::Prompt(_) => items.push((Timestamp::MAX, event, None)),
-            }
-        }
-        items.sort_by_key(|(time, ..)| *time);
-        items.into_iter().try_for_each(|(_, event, entry)| match entry {
-            Some(entry) => self.print_entry(output, entry),
-            None => self.print_event(output, event),
-        })
     }
 
     fn print_event(&mut self, output: &mut Output, event: &Event) -> io::Result<()> {
         match event {
-            Event::Lines(chunk) => return chunk.entries().try_for_each(|entry| self.print_entry(output, entry)),
-            Event::Notice(time, notice) => {
-                let Some(line) = notice_line(&self.renderer.times.short(*time), notice, self.quiet, self.screen.err)
-                else {
-                    return Ok(());
-                };
-                if let Some(paused) = output.paused.as_mut().filter(|_| self.screen.err_is_terminal) {
-                    return writeln!(paused.file, "{line}");
+            Event::Lines(chunk) => {
+                for entry in chunk.entries() {
+                    self.print_entry(output, entry)?;
                 }
-                self.status.erase(&mut output.out)?;
-                output.out.flush()?;
-                print_status(&line);
             }
+            Event::Notice(time, notice) => self.print_notice(output, *time, notice)?,
             Event::Prompt(text) if self.screen.out_is_terminal => {
-                escape::display(text, 0, self.status.prompt.insert(String::new()))
+                escape::display(text, 0, self.status.prompt.insert(String::new()));
             }
             Event::Prompt(_) => {}
         }
         Ok(())
     }
 
+    fn print_notice(&mut self, output: &mut Output, time: Timestamp, notice: &Notice) -> io::Result<()> {
+        let clock = self.renderer.times.short(time);
+        let Some(line) = notice_line(&clock, notice, self.quiet, self.screen.err) else { return Ok(()) };
+
+        if self.screen.err_is_terminal
+            && let Some(paused) = &mut output.paused
+        {
+            return writeln!(paused.file, "{line}");
+        }
+
+        self.status.erase(&mut output.out)?;
+        output.out.flush()?;
+        print_status(&line);
+        Ok(())
+    }
+
     fn print_entry(&mut self, output: &mut Output, entry: Entry<'_>) -> io::Result<()> {
-        self.status.prompt.take_if(|_| entry.stream.metadata.iter().any(|(name, _)| name == "pid"));
+        // A whole line of the program takes the place of its unfinished one.
+        if self.status.prompt.is_some() && entry.stream.metadata.iter().any(|(name, _)| name == "pid") {
+            self.status.prompt = None;
+        }
         if (entry.is_backlog && !self.shows_backlog) || !self.filter.apply(entry, &mut output.entry) {
             return Ok(());
         }
+
         output.printed.lines += 1;
         output.printed.late += u64::from(entry.time >= self.started && output.latest.since(entry.time) > LATE);
         output.latest = output.latest.max(entry.time);
+
         let notes = Annotations {
             name: Some(&entry.stream.name),
-            id: self.shows_ids.then(|| output.entry.labels.get(CORRELATION_ID)).flatten(),
+            id: if self.shows_ids { output.entry.labels.get(CORRELATION_ID) } else { None },
             is_undated: entry.is_undated,
         };
         if let Some(paused) = &mut output.paused {
             paused.lines += 1;
             return self.renderer.write_as(&mut paused.file, &output.entry, notes);
         }
+
         self.status.erase(&mut output.out)?;
         self.renderer.write_as(&mut output.out, &output.entry, notes)
     }
@@ -236,7 +300,7 @@ impl Printer {
                 self.rule(output, &format!("mark {time}"))?;
             }
             b'c' => output.out.write_all(b"\x1b[H\x1b[2J")?,
-            b't' => self.renderer.shows_time ^= true,
+            b't' => self.renderer.shows_time = !self.renderer.shows_time,
             b's' => self.renderer.toggle_sources(),
             b'q' => self.sink.stop(),
             b'?' | b'h' => self.rule(output, "Space pause · C clear · Enter mark · T times · S sources · Q quit")?,

@@ -5,10 +5,8 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
-use tailwater_agent::Delivery;
+use tailwater_agent::Fanout;
 use tailwater_model::format::{format_count, format_number};
-use tailwater_source::Sink;
 use tailwater_terminal::escape;
 use tailwater_terminal::render::cut_to_cells;
 use tailwater_terminal::style::Palette;
@@ -25,7 +23,7 @@ pub(super) fn columns() -> usize {
 pub(super) struct StatusLine {
     pub(super) is_enabled: bool,
     pub(super) palette: Palette,
-    pub(super) delivery: Arc<Mutex<Delivery>>,
+    pub(super) fanout: Arc<Fanout>,
     pub(super) filters: String,
     /// Parts that are shown if there is room.
     pub(super) hints: Vec<String>,
@@ -39,23 +37,35 @@ pub(super) struct State {
     /// The text on the screen.
     drawn: String,
     figures: String,
-    /// The time of the figures, and the lines until then.
-    measured: Option<(Instant, u64)>,
+    measured: Option<Measurement>,
+}
+
+/// The time of the figures, and the lines until then.
+#[derive(Clone, Copy)]
+struct Measurement {
+    at: Instant,
+    lines: u64,
 }
 
 impl StatusLine {
     pub(super) fn erase(&mut self, out: &mut impl Write) -> io::Result<()> {
-        if std::mem::take(&mut self.state.drawn).is_empty() { Ok(()) } else { out.write_all(b"\r\x1b[K") }
+        if self.state.drawn.is_empty() {
+            return Ok(());
+        }
+
+        self.state.drawn.clear();
+        out.write_all(b"\r\x1b[K")
     }
 
     /// Draws the line if it has changed. `waiting` is the number of lines during a pause.
-    pub(super) fn draw(&mut self, out: &mut impl Write, sink: &Sink, waiting: Option<u64>) -> io::Result<()> {
+    pub(super) fn draw(&mut self, out: &mut impl Write, waiting: Option<u64>) -> io::Result<()> {
         // A line that wraps could not be erased.
         let text = match &self.prompt {
             Some(prompt) => cut_to_cells(prompt, columns() - 1),
-            None if self.is_enabled => self.palette.inverse(self.text(sink, waiting, columns() - 1)).to_string(),
+            None if self.is_enabled => self.palette.inverse(self.text(waiting, columns() - 1)).to_string(),
             None => return Ok(()),
         };
+
         if text != self.state.drawn {
             self.erase(out)?;
             out.write_all(text.as_bytes())?;
@@ -64,34 +74,46 @@ impl StatusLine {
         Ok(())
     }
 
-    fn text(&mut self, sink: &Sink, waiting: Option<u64>, cells: usize) -> String {
-        if self.state.measured.is_none_or(|(at, lines)| lines == 0 || at.elapsed() >= REFRESH_INTERVAL) {
-            self.measure(sink);
+    fn text(&mut self, waiting: Option<u64>, cells: usize) -> String {
+        if self.state.measured.is_none_or(|last| last.lines == 0 || last.at.elapsed() >= REFRESH_INTERVAL) {
+            self.measure();
         }
+
         let pause = waiting.map(|lines| format!("PAUSED, {} waiting · ", format_count(lines, "line")));
         let mut text = format!(" {}{} ", pause.unwrap_or_default(), self.state.figures);
         if !self.filters.is_empty() {
             text = format!("{text}· filter: {} ", escape::one_line(&self.filters));
         }
+
         for hint in &self.hints {
             let hint = if waiting.is_some() { hint.replace("pause", "resume") } else { hint.clone() };
-            text = Some(format!("{text}· {hint} ")).filter(|longer| longer.width() <= cells).unwrap_or(text);
+            let longer = format!("{text}· {hint} ");
+            if longer.width() <= cells {
+                text = longer;
+            }
         }
         cut_to_cells(&text, cells)
     }
 
-    fn measure(&mut self, sink: &Sink) {
-        let ledger = sink.ledger();
-        let (lines, gaps) = (ledger.sum(|counts| counts.lines), ledger.sum(|counts| counts.gaps));
-        let before = self.state.measured.replace((Instant::now(), lines));
-        let rate = before
-            .map_or(0.0, |(at, before)| (lines - before) as f64 / at.elapsed().max(REFRESH_INTERVAL).as_secs_f64());
+    fn measure(&mut self) {
+        let ledger = self.fanout.sink().ledger();
+        let lines = ledger.sum(|counts| counts.lines);
+        let rate = match self.state.measured {
+            Some(last) => (lines - last.lines) as f64 / last.at.elapsed().max(REFRESH_INTERVAL).as_secs_f64(),
+            None => 0.0,
+        };
+        self.state.measured = Some(Measurement { at: Instant::now(), lines });
+
+        let dropped = ledger.sum(|counts| counts.dropped) + self.fanout.delivery().refused;
         let mut parts = vec![
             format_count(ledger.sum(|counts| (counts.lines > 0).into()), "source"),
             format!("{} lines/s", format_number(rate.round() as u64)),
-            format!("{} dropped", format_number(ledger.sum(|counts| counts.dropped) + self.delivery.lock().refused)),
+            format!("{} dropped", format_number(dropped)),
         ];
-        parts.extend((gaps > 0).then(|| format_count(gaps, "possible gap")));
+        let gaps = ledger.sum(|counts| counts.gaps);
+        if gaps > 0 {
+            parts.push(format_count(gaps, "possible gap"));
+        }
         self.state.figures = parts.join(" · ");
     }
 }

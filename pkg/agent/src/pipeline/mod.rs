@@ -229,8 +229,8 @@ impl Pipeline {
             for record in released.drain(..) {
                 self.record = record;
                 if let Some((record, labels)) = self.run_from(at + 1) {
-emit(record, labels);
-}
+                    emit(record, labels);
+                }
             }
         }
     }

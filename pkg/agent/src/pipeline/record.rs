@@ -211,7 +211,7 @@ impl Record {
             Some(_) => None,
             None => {
                 let text = self.base.get(name)?;
-let start = self.text.len();
+                let start = self.text.len();
                 self.text.extend_from_slice(text.as_bytes());
                 Some(Span { start, end: self.text.len() })
             }

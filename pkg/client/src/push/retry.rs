@@ -180,8 +180,7 @@ mod tests {
 
     use super::*;
 
-    const COMMAND: RetryPolicy =
-        RetryPolicy::command(Backoff::new(Duration::from_secs(1), Duration::from_secs(1)), 20);
+    const COMMAND: RetryPolicy = RetryPolicy::command(Backoff::new(Duration::from_secs(1), Duration::from_secs(1)), 20);
 
     /// The responses of a server. It stores all later pushes.
     struct Script(VecDeque<Result<(), PushError>>);
