@@ -249,7 +249,8 @@ impl Record {
     pub fn label(&self, name: &str) -> Option<&[u8]> {
         match self.find(&self.labels, name) {
             Some(span) => Some(self.text(span)).filter(|text| !text.is_empty()),
-            None => self.base.get(name).filter(|_| self.keeps_base).map(str::as_bytes),
+            None if self.keeps_base => self.base.get(name).map(str::as_bytes),
+            None => None,
         }
     }
 
