@@ -98,7 +98,7 @@ impl PositionsFile {
         self.write(&mut written);
     }
 
-    /// Keeps the present positions in the file until [`Self::update`], unless it keeps earlier ones.
+    /// Keeps the present positions in the file until [`Self::update`]. Earlier kept ones stay.
     pub(crate) fn freeze(&self) {
         let mut written = self.written.lock();
         if written.frozen.is_none() {

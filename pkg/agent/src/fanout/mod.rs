@@ -363,7 +363,7 @@ impl Fanout {
         });
     }
 
-    /// Keeps the bound of [`Buffering::OneBatch`] without a server, for a program may go on writing.
+    /// Keeps the bound of [`Buffering::OneBatch`] without a server. A program may write on.
     fn settle_early(&self, state: &mut State) {
         if state.has_given_up && self.buffering == Buffering::OneBatch {
             self.settle(state);
