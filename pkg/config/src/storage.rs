@@ -11,10 +11,10 @@ use std::time::Duration;
 use serde_json::Value;
 use tailwater_store::block::BlockVersion;
 use tailwater_store::objects::{self, BackendOption};
+use tailwater_yaml::Yaml;
 
 use super::Config;
 use super::formats::{NamedValues, ValueFormat, scalar};
-use super::yaml::YamlNode;
 
 /// Replacement for a secret in the output.
 const HIDDEN: &str = "********";
@@ -58,10 +58,10 @@ pub(super) struct OptionalBlockVersion;
 impl ValueFormat for OptionalBlockVersion {
     type Value = Option<BlockVersion>;
 
-    fn parse(node: &YamlNode) -> Result<Self::Value, String> {
+    fn parse(node: &Yaml) -> Result<Self::Value, String> {
         const ALLOWED: &str = "1 or 2";
 
-        if *node == YamlNode::Null {
+        if *node == Yaml::Null {
             return Ok(None);
         }
 
@@ -213,10 +213,12 @@ impl StorageConfig {
     pub(super) fn check_url(&self) -> Result<(), String> {
         const ALLOWED: &str =
             "a folder, file:///FOLDER, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";
+
         let Some((scheme, rest)) = self.url.split_once("://") else {
             let forgotten = ["file:", "s3:", "gs:", "az:"].iter().any(|scheme| self.url.starts_with(scheme));
             return if forgotten { Err(format!("{:?} is no place; allowed: {ALLOWED}", self.url)) } else { Ok(()) };
         };
+
         // The text before an `@` may contain a secret, so it is not repeated in the error.
         let root = rest.split('/').next().unwrap_or_default();
         if root.contains('@') && scheme != "az" {
@@ -224,6 +226,7 @@ impl StorageConfig {
                         in the environment";
             return Err(what.to_owned());
         }
+
         match scheme {
             "file" if rest.starts_with('/') => Ok(()),
             "s3" | "gs" | "az" if !root.is_empty() => Ok(()),
@@ -269,8 +272,8 @@ impl fmt::Debug for Secret {
 impl ValueFormat for Secret {
     type Value = Self;
 
-    fn parse(node: &YamlNode) -> Result<Self, String> {
-        if *node == YamlNode::Null {
+    fn parse(node: &Yaml) -> Result<Self, String> {
+        if *node == Yaml::Null {
             return Ok(Self::default());
         }
         match scalar(node, "a text")? {

@@ -9,6 +9,8 @@ mod client;
 mod config;
 mod connection;
 mod discovery;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
 mod http;
 mod job;
 mod positions;

@@ -8,12 +8,13 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use tailwater_golang::duration;
-
-use super::yaml::{Kind, Node, Place};
+use tailwater_yaml::{Node, Position, Yaml};
 
 /// Further findings are left out.
 const MAX_FINDINGS: usize = 200;
 
+/// The part of an unknown name that is compared with the known ones.
+const MAX_COMPARED_BYTES: usize = 64;
 /// The weight of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
@@ -28,18 +29,22 @@ pub enum Severity {
 /// A remark on a place in a file.
 #[derive(Clone, Debug)]
 pub struct Finding {
-    /// Its weight.
+    /// The effect on loading the file.
     pub severity: Severity,
     /// The file with line and column, or the command line.
     pub place: String,
     /// The key and the remark.
     pub text: String,
-    order: Place,
+    position: Position,
 }
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let severity = ["note", "warning", "error"][self.severity as usize];
+        let severity = match self.severity {
+            Severity::Note => "note",
+            Severity::Warning => "warning",
+            Severity::Error => "error",
+        };
         write!(f, "{}: {severity}: {}", self.place, self.text)
     }
 }
@@ -54,23 +59,29 @@ impl Findings {
         Self { file: file.to_owned(), all: RefCell::default() }
     }
 
-    pub(crate) fn add(&self, severity: Severity, order @ (line, column): Place, text: String) {
-        let place = if line == 0 { "command line".to_owned() } else { format!("{}:{line}:{column}", self.file) };
+    pub(crate) fn add(&self, severity: Severity, position: Position, text: String) {
+        let place = if position.is_known() { format!("{}:{position}", self.file) } else { "command line".to_owned() };
         let mut all = self.all.borrow_mut();
         if all.iter().filter(|known| known.severity == severity).count() < MAX_FINDINGS {
-            all.push(Finding { severity, place, text, order });
+            all.push(Finding { severity, place, text, position });
         }
     }
 
     pub(crate) fn root<'a>(&'a self, node: &'a Node) -> Item<'a> {
-        Item { node: Some(node), place: (1, 1), path: String::new(), is_lenient: false, findings: self }
+        Item {
+            node: Some(node),
+            place: Position { line: 1, column: 1 },
+            path: String::new(),
+            is_lenient: false,
+            findings: self,
+        }
     }
 
     /// The findings in the order of the file.
     pub(crate) fn finish(self) -> Vec<Finding> {
         let mut all = self.all.into_inner();
-        all.sort_by_key(|finding| finding.order);
-        all.dedup_by(|a, b| a.order == b.order && a.text == b.text);
+        all.sort_by_key(|finding| finding.position);
+        all.dedup_by(|a, b| a.position == b.position && a.text == b.text);
         all
     }
 }
@@ -79,7 +90,7 @@ impl Findings {
 #[derive(Clone)]
 pub(crate) struct Item<'a> {
     node: Option<&'a Node>,
-    place: Place,
+    place: Position,
     path: String,
     /// True inside a stage, where Promtail ignores unknown keys and the case of known ones.
     is_lenient: bool,
@@ -123,7 +134,7 @@ impl<'a> Item<'a> {
         Self { path: format!("{} {name:?}", self.path), ..self.clone() }
     }
 
-    fn child(&self, key: &str, node: Option<&'a Node>, place: Place) -> Self {
+    fn child(&self, key: &str, node: Option<&'a Node>, place: Position) -> Self {
         let separator = if self.path.is_empty() { "" } else { "." };
         Self { node, place, path: format!("{}{separator}{key}", self.path), ..*self }
     }
@@ -134,11 +145,16 @@ impl<'a> Item<'a> {
     }
 
     pub(crate) fn is_set(&self) -> bool {
-        self.node.is_some_and(|node| !matches!(node.kind, Kind::Null))
+        self.value().is_some()
+    }
+
+    /// The value, unless it is missing or null.
+    fn value(&self) -> Option<&'a Yaml> {
+        self.node.map(|node| &node.value).filter(|value| **value != Yaml::Null)
     }
 
     pub(crate) fn is_list(&self) -> bool {
-        self.node.is_some_and(|node| matches!(node.kind, Kind::List(_)))
+        self.node.is_some_and(|node| matches!(node.value, Yaml::List(_)))
     }
 
     fn is_key(&self, name: &str, key: &str) -> bool {
@@ -146,24 +162,29 @@ impl<'a> Item<'a> {
     }
 
     pub(crate) fn get(&self, key: &str) -> Self {
-        let found = self
-            .node
-            .iter()
-            .flat_map(|node| node.pairs())
-            .find(|(name, _)| self.is_key(name.text().unwrap_or(""), key));
-        self.child(key, found.map(|(_, value)| value), found.map_or(self.place, |(name, _)| name.place))
+        let pairs = self.node.map_or(&[][..], |node| node.value.pairs());
+        match pairs.iter().find(|(name, _)| self.is_key(name.value.text().unwrap_or(""), key)) {
+            Some((name, value)) => self.child(key, Some(value), name.position),
+            None => self.child(key, None, self.place),
+        }
     }
 
     pub(crate) fn pairs(&self) -> Vec<(&'a str, Self)> {
-        let Some(node) = self.node.filter(|_| self.is_set()) else { return Vec::new() };
-        if !matches!(node.kind, Kind::Map(_)) {
+        let Some(map) = self.value() else { return Vec::new() };
+        if !matches!(map, Yaml::Map(_)) {
             self.error("write keys with values here");
         }
-        let (mut pairs, mut seen) = (Vec::new(), HashSet::new());
-        for (key, value) in node.pairs() {
-            let name = key.text().unwrap_or_default();
-            let child = self.child(name, Some(value), key.place);
-            if seen.insert(name) { pairs.push((name, child)) } else { child.error("the key stands twice") }
+
+        let mut pairs = Vec::new();
+        let mut seen = HashSet::new();
+        for (key, value) in map.pairs() {
+            let name = key.value.text().unwrap_or_default();
+            let child = self.child(name, Some(value), key.position);
+            if seen.insert(name) {
+                pairs.push((name, child));
+            } else {
+                child.error("the key stands twice");
+            }
         }
         pairs
     }
@@ -176,10 +197,16 @@ impl<'a> Item<'a> {
             (_, Some(suffix)) => name.ends_with(suffix),
             _ => self.is_key(name, key),
         };
-        for (name, item) in self.pairs().iter().filter(|(name, _)| !known.split(' ').any(|key| is_match(name, key))) {
-            match self.is_lenient {
-                true => item.warn(format!("unknown key, ignored as in Promtail{}", suggestion(name, known))),
-                false => item.error(format!("unknown key{}", suggestion(name, known))),
+
+        for (name, item) in self.pairs() {
+            if known.split(' ').any(|key| is_match(name, key)) {
+                continue;
+            }
+
+            if self.is_lenient {
+                item.warn(format!("unknown key, ignored as in Promtail{}", suggestion(name, known)));
+            } else {
+                item.error(format!("unknown key{}", suggestion(name, known)));
             }
         }
         self
@@ -189,10 +216,11 @@ impl<'a> Item<'a> {
         if self.is_set() && !self.is_list() {
             self.error("write a list here, each item after a dash");
         }
-        let items = self.node.iter().flat_map(|node| node.items()).enumerate();
+
+        let items = self.node.iter().flat_map(|node| node.value.items()).enumerate();
         let item = |(index, node): (usize, &'a Node)| Self {
             node: Some(node),
-            place: node.place,
+            place: node.position,
             path: format!("{}[{index}]", self.path),
             ..*self
         };
@@ -200,7 +228,7 @@ impl<'a> Item<'a> {
     }
 
     pub(crate) fn text(&self) -> Option<&'a str> {
-        self.node.filter(|_| self.is_set())?.text().or_else(|| self.fail("write a single value here"))
+        self.value()?.text().or_else(|| self.fail("write a single value here"))
     }
 
     /// The text, unless it is empty.
@@ -220,11 +248,18 @@ impl<'a> Item<'a> {
         self.list().iter().filter_map(Self::text).map(str::to_owned).collect()
     }
 
-    /// One of `choices`, as its index.
-    pub(crate) fn choice(&self, choices: &[&str]) -> Option<usize> {
+    /// One of `names`, in any case.
+    pub(crate) fn choice(&self, names: &[&'static str]) -> Option<&'static str> {
         let text = self.string()?;
-        let index = choices.iter().position(|choice| choice.eq_ignore_ascii_case(&text));
-        index.or_else(|| self.fail(format!("{text:?} is none of {}", choices.join(", "))))
+        let found = names.iter().copied().find(|name| name.eq_ignore_ascii_case(&text));
+        found.or_else(|| self.fail(format!("{text:?} is none of {}", names.join(", "))))
+    }
+
+    /// The value that `choices` has for the text.
+    pub(crate) fn choose<T: Copy>(&self, choices: &[(&'static str, T)]) -> Option<T> {
+        let names: Vec<_> = choices.iter().map(|(name, _)| *name).collect();
+        let chosen = self.choice(&names)?;
+        choices.iter().find(|(name, _)| *name == chosen).map(|(_, value)| *value)
     }
 
     pub(crate) fn flag(&self) -> Option<bool> {
@@ -250,6 +285,7 @@ impl<'a> Item<'a> {
         if text.parse::<i64>().is_ok_and(|number| (1..1_000_000).contains(&number)) {
             self.warn(format!("{text} has no unit and means nanoseconds; write for example {text}s"));
         }
+
         let nanos = duration::parse_go(text).ok().or_else(|| text.parse().ok());
         let parsed = nanos.map(|nanos| Duration::from_nanos(nanos.max(0) as u64));
         parsed
@@ -262,8 +298,10 @@ impl<'a> Item<'a> {
         let text = self.text()?.to_ascii_lowercase();
         let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
         let exponent = ["", "k", "m", "g", "t"].iter().position(|known| *known == unit.trim_end_matches(['b', 'i']));
-        let size = number.trim().parse::<f64>().ok().zip(exponent).map(|(n, e)| (n * 1024_f64.powi(e as i32)) as usize);
-        size.or_else(|| self.fail(format!("{text:?} is no size; write for example 256KB")))
+        match (number.trim().parse::<f64>(), exponent) {
+            (Ok(number), Some(exponent)) => Some((number * 1024_f64.powi(exponent as i32)) as usize),
+            _ => self.fail(format!("{text:?} is no size; write for example 256KB")),
+        }
     }
 
     /// Labels with valid names. Those without a value are empty.
@@ -288,17 +326,8 @@ pub(crate) fn is_label_name(name: &str) -> bool {
 
 /// The question whether a similar one of the `known` names was meant, or all of them.
 pub(crate) fn suggestion(name: &str, known: &str) -> String {
-    let distance = |known: &str| {
-        let mut row: Vec<_> = (0..=known.len()).collect();
-        for (index, a) in name.bytes().take(64).enumerate() {
-            let mut diagonal = std::mem::replace(&mut row[0], index + 1);
-            for (at, b) in known.bytes().enumerate() {
-                let best = (diagonal + usize::from(a != b)).min(row[at] + 1).min(row[at + 1] + 1);
-                diagonal = std::mem::replace(&mut row[at + 1], best);
-            }
-        }
-        row[known.len()]
-    };
+    let name = name.bytes().take(MAX_COMPARED_BYTES).collect::<Vec<_>>();
+    let distance = |known: &str| strsim::generic_levenshtein(&name, &known.as_bytes().to_vec());
     let names = || known.split(' ').filter(|key| !key.is_empty() && !key.contains('*'));
     match names().min_by_key(|key| distance(key)) {
         Some(key) if distance(key) <= 1 + key.len() / 4 => format!("; did you mean {key}?"),

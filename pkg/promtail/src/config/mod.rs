@@ -11,11 +11,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tailwater_yaml::{Dialect, Node, Position};
+
 pub use self::client::{Authorization, Client, OAuth2, Secret, Tls};
 pub use self::item::{Finding, Severity};
 use self::item::{Findings, Item};
 use self::job::JobConfig;
-use self::yaml::Node;
 use crate::Error;
 use crate::stages::{Limits, Registry, Surroundings};
 
@@ -29,9 +30,14 @@ const SERVER_KEYS: &str = "http_listen_port http_listen_address http_listen_netw
 /// Returns true if a text has the keys of a Promtail file at its top.
 pub fn is_promtail_file(text: &str) -> bool {
     const MARKS: [&str; 3] = ["scrape_configs", "clients", "client"];
+
     // Variables may make the text invalid until they are replaced.
-    text.lines().any(|line| line.split_once(':').is_some_and(|(key, _)| MARKS.contains(&key)))
-        || Node::parse(text).is_ok_and(|root| MARKS.iter().any(|key| root.get(key).is_some()))
+    if text.lines().any(|line| line.split_once(':').is_some_and(|(key, _)| MARKS.contains(&key))) {
+        return true;
+    }
+
+    let root = tailwater_yaml::parse(text, Dialect::Verbatim).unwrap_or_default();
+    MARKS.iter().any(|key| root.value.get(key).is_some())
 }
 
 /// The ways of running that differ from the usual one.
@@ -56,7 +62,7 @@ pub struct Overrides {
     pub client: Vec<(String, String)>,
     /// Labels for all clients.
     pub labels: BTreeMap<String, String>,
-    /// The way of running.
+    /// Standard input, dry run and inspection.
     pub mode: Mode,
 }
 
@@ -82,14 +88,22 @@ impl Server {
         if item.get("http_tls_config").get("cert_file").string().is_some() {
             item.get("http_tls_config").error("TLS is not supported on this port. Remove it, and put a proxy in front");
         }
-        let (host, port) = (item.get("http_listen_address").string(), item.get("http_listen_port").number::<u16>());
-        let host =
-            host.map_or("0.0.0.0".to_owned(), |host| if host.contains(':') { format!("[{host}]") } else { host });
+
+        let host = item.get("http_listen_address").string();
+        let port = item.get("http_listen_port").number::<u16>();
+        let host = match host {
+            None => "0.0.0.0".to_owned(),
+            Some(host) if host.contains(':') => format!("[{host}]"),
+            Some(host) => host,
+        };
+
+        let levels = [("debug", false), ("info", false), ("warn", true), ("error", true)];
+
         Self {
             address: (!item.get("disable").is_true()).then(|| format!("{host}:{}", port.unwrap_or(80))),
             has_port: port.is_some(),
-            is_quiet: item.get("log_level").choice(&["debug", "info", "warn", "error"]) > Some(1),
-            logs_json: item.get("log_format").choice(&["logfmt", "json"]) == Some(1),
+            is_quiet: item.get("log_level").choose(&levels).unwrap_or(false),
+            logs_json: item.get("log_format").choice(&["logfmt", "json"]) == Some("json"),
             prefix: item.get("http_path_prefix").string().unwrap_or_default().trim_matches('/').to_owned(),
             allows_reload: item.get("enable_runtime_reload").is_true(),
             checks_targets: item.get("health_check_target").flag().unwrap_or(true),
@@ -129,16 +143,18 @@ impl Config {
         let findings = Findings::new(name);
         let config = document(text, overrides, &findings).map(|root| Self::read(&root, overrides, &findings));
         let findings = findings.finish();
-        match config.filter(|_| findings.iter().all(|finding| finding.severity != Severity::Error)) {
-            Some(config) => Ok(Self { findings, ..config }),
-            None => Err(Error::Config(findings)),
+        let has_errors = findings.iter().any(|finding| finding.severity == Severity::Error);
+        match config {
+            Some(config) if !has_errors => Ok(Self { findings, ..config }),
+            _ => Err(Error::Config(findings)),
         }
     }
 
     fn read(node: &Node, overrides: &Overrides, findings: &Findings) -> Self {
-        let (root, mode, mut shown) = (findings.root(node), overrides.mode, String::new());
-        node.render("", 0, &mut shown);
+        let root = findings.root(node);
+        let mode = overrides.mode;
         root.keys(KEYS);
+
         for (key, reason) in [
             ("wal", "positions move only when a server has the lines, and a disk buffer holds the others"),
             ("target_config", "new files are found within a second"),
@@ -150,6 +166,7 @@ impl Config {
                 root.get(key).note(format!("is ignored: {reason}"));
             }
         }
+
         let clients = client::parse_all(&root, overrides, findings);
         let limits = root.get(if root.get("limit_config").is_set() { "limit_config" } else { "limits_config" });
         let surroundings = Surroundings {
@@ -158,21 +175,28 @@ impl Config {
             mode,
             labels: clients.first().map(|client| client.labels.clone()),
         };
-        let (mut names, mut items) = (HashSet::new(), root.get("scrape_configs").list());
+
+        let mut names = HashSet::new();
+        let mut items = root.get("scrape_configs").list();
         for item in items.iter().map(|item| item.get("job_name")) {
-            if let Some(name) = item.text().filter(|name| !names.insert(*name)) {
+            if let Some(name) = item.text()
+                && !names.insert(name)
+            {
                 item.error(format!("two jobs have the name {name:?}"));
             }
         }
+
         if mode.reads_stdin {
             items.truncate(1);
         }
+
         let mut jobs: Vec<_> = items.iter().filter_map(|item| JobConfig::parse(item, &surroundings)).collect();
-        match (items.is_empty(), mode.reads_stdin) {
-            (true, true) => jobs.push(JobConfig::of_stdin(&surroundings)),
-            (true, false) => root.get("scrape_configs").warn("there is no job, so nothing is read"),
-            _ => {}
+        if items.is_empty() && mode.reads_stdin {
+            jobs.push(JobConfig::of_stdin(&surroundings));
+        } else if items.is_empty() {
+            root.get("scrape_configs").warn("there is no job, so nothing is read");
         }
+
         let positions = root.get("positions");
         positions.keys("filename sync_period ignore_invalid_yaml");
         let positions = PositionsConfig {
@@ -180,8 +204,10 @@ impl Config {
             sync_period: positions.get("sync_period").duration().unwrap_or(Duration::from_secs(10)),
             ignores_invalid: positions.get("ignore_invalid_yaml").is_true(),
         };
-        let (server, metrics) = (Server::parse(&root.get("server")), surroundings.metrics);
-        Self { server, clients, findings: Vec::new(), shown, positions, jobs, mode, metrics }
+
+        let server = Server::parse(&root.get("server"));
+        let metrics = surroundings.metrics;
+        Self { server, clients, findings: Vec::new(), shown: yaml::render(&node.value), positions, jobs, mode, metrics }
     }
 
     /// The file of Promtail's positions.
@@ -197,53 +223,80 @@ impl Config {
             rows.push(("client".to_owned(), format!("{}{tenant}", yaml::without_credentials(&client.url))));
         }
         rows.push(("positions".to_owned(), self.positions.file.display().to_string()));
-        rows.extend(
-            self.server.address.iter().map(|address| ("metrics".to_owned(), format!("http://{address}/metrics"))),
-        );
+        if let Some(address) = &self.server.address {
+            rows.push(("metrics".to_owned(), format!("http://{address}/metrics")));
+        }
         rows
     }
 }
 
 /// The tree of the file, with variables replaced and flags applied.
 fn document(text: &str, overrides: &Overrides, findings: &Findings) -> Option<Node> {
-    let refuse = |place, problem| findings.add(Severity::Error, place, problem);
-    let mut expanded = None;
-    if overrides.expands_variables {
-        for (line, number) in text.lines().zip(1..).filter(|(line, _)| !line.trim_start().starts_with('#')) {
-            let is_group =
-                |at: &usize| line[at + 2..].starts_with(|c: char| c.is_ascii_digit()) && !line[..*at].ends_with('$');
-            if let Some(at) = line.match_indices("${").map(|(at, _)| at).find(is_group) {
-                let text = "-config.expand-env makes ${1} empty; write $${1} or $1 for a group".to_owned();
-                findings.add(Severity::Warning, (number, at + 1), text);
+    let expanded = if overrides.expands_variables {
+        warn_of_expanded_groups(text, findings);
+        match variables::expand(text, &|name| std::env::var(name).ok()) {
+            Ok(expanded) => expanded,
+            Err((line, problem)) => {
+                findings.add(Severity::Error, Position { line, column: 1 }, problem);
+                return None;
             }
         }
-        let get = |name: &str| std::env::var(name).ok();
-        expanded = Some(variables::expand(text, &get).map_err(|(line, problem)| refuse((line, 1), problem)).ok()?);
     } else {
-        // A variable in a URL has a warning of its own.
-        let is_plain = |line: &str| !line.trim_start().starts_with('#') && !line.contains("url:");
-        for (line, number) in text.lines().zip(1..).filter(|(line, _)| is_plain(line)) {
-            let is_variable = |at: &usize| line[at + 2..].starts_with(|c: char| c.is_ascii_uppercase());
-            if let Some(at) = line.match_indices("${").map(|(at, _)| at).find(is_variable) {
-                let text = "this variable stays text, unless -config.expand-env=true is given".to_owned();
-                findings.add(Severity::Warning, (number, at + 1), text);
-            }
-        }
-    }
-    let invisible = text.lines().position(|line| line.contains('\u{a0}'));
-    let hint = invisible.map_or(String::new(), |index| format!("; line {} has a no-break space", index + 1));
-    let parsed = Node::parse(expanded.as_deref().unwrap_or(text));
-    let explain = |(place, problem): (_, String)| {
-        let hint = if problem.contains("escape") { "; put a text with backslashes in single quotes" } else { &hint };
-        refuse(place, format!("invalid YAML: {problem}{hint}"));
+        warn_of_unexpanded_variables(text, findings);
+        text.to_owned()
     };
-    let mut root = parsed.map_err(explain).ok()?;
-    overrides.values.iter().for_each(|(path, value)| root.set(path, value));
+
+    let mut root = match tailwater_yaml::parse(&expanded, Dialect::Verbatim) {
+        Ok(root) => root,
+        Err(error) => {
+            let hint = if error.message.contains("escape") {
+                "; put a text with backslashes in single quotes".to_owned()
+            } else {
+                tailwater_yaml::no_break_space_hint(text)
+            };
+            findings.add(Severity::Error, error.position, format!("invalid YAML: {error}{hint}"));
+            return None;
+        }
+    };
+
+    for (path, value) in &overrides.values {
+        root.value.set(path, value);
+    }
+
     // Without a URL of their own, the flags of a client are those of the file's single one.
-    if root.get("client").is_some() && !overrides.client.iter().any(|(path, _)| path == "url") {
-        overrides.client.iter().for_each(|(path, value)| root.set(&format!("client.{path}"), value));
+    if root.value.get("client").is_some() && !overrides.client.iter().any(|(path, _)| path == "url") {
+        for (path, value) in &overrides.client {
+            root.value.set(&format!("client.{path}"), value);
+        }
     }
     Some(root)
+}
+
+/// The lines that are no comments, with their numbers.
+fn setting_lines(text: &str) -> impl Iterator<Item = (&str, usize)> {
+    text.lines().zip(1..).filter(|(line, _)| !line.trim_start().starts_with('#'))
+}
+
+fn warn_of_expanded_groups(text: &str, findings: &Findings) {
+    for (line, number) in setting_lines(text) {
+        let is_group =
+            |at: &usize| line[at + 2..].starts_with(|c: char| c.is_ascii_digit()) && !line[..*at].ends_with('$');
+        if let Some(at) = line.match_indices("${").map(|(at, _)| at).find(is_group) {
+            let text = "-config.expand-env makes ${1} empty; write $${1} or $1 for a group".to_owned();
+            findings.add(Severity::Warning, Position { line: number, column: at + 1 }, text);
+        }
+    }
+}
+
+fn warn_of_unexpanded_variables(text: &str, findings: &Findings) {
+    // A variable in a URL has a warning of its own.
+    for (line, number) in setting_lines(text).filter(|(line, _)| !line.contains("url:")) {
+        let is_variable = |at: &usize| line[at + 2..].starts_with(|c: char| c.is_ascii_uppercase());
+        if let Some(at) = line.match_indices("${").map(|(at, _)| at).find(is_variable) {
+            let text = "this variable stays text, unless -config.expand-env=true is given".to_owned();
+            findings.add(Severity::Warning, Position { line: number, column: at + 1 }, text);
+        }
+    }
 }
 
 #[cfg(test)]
@@ -271,6 +324,7 @@ scrape_configs:
     pipeline_stages:
       - regex: {expression: '(x'}
 ";
+
         let found = findings(text);
         let expected = [
             "p.yaml:1:34: error: clients[0].batchwait: \"soon\" is no duration",
@@ -299,6 +353,7 @@ scrape_configs:
       - replace: {expression: '(password)=x', replace: '${1}=hidden'}
       - replace: {expression: 'secret', replace: ''}
 ";
+
         let lines: Vec<_> = findings(text).iter().map(|text| text.split(':').nth(1).unwrap().to_owned()).collect();
         assert_eq!(lines, ["1", "6", "7", "9", "12", "13", "14"], "{:#?}", findings(text));
     }

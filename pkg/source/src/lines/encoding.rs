@@ -4,7 +4,7 @@ use std::io::{self, Read};
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
-use super::UnsupportedEncoding;
+use super::UnsupportedEncodingError;
 
 /// Number of bytes that [`of_start`] examines.
 pub(super) const START_BYTES: usize = 4;
@@ -48,9 +48,9 @@ pub(super) fn is_short_line(start: &[u8]) -> bool {
 pub(crate) fn of_start(
     start: &[u8],
     choice: EncodingChoice,
-) -> Result<(&'static Encoding, usize), UnsupportedEncoding> {
+) -> Result<(&'static Encoding, usize), UnsupportedEncodingError> {
     let unmarked = match (start, choice) {
-        ([0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..], _) => return Err(UnsupportedEncoding),
+        ([0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..], _) => return Err(UnsupportedEncodingError),
         (_, EncodingChoice::Named(encoding)) => encoding,
         ([b' '..=b'~', 0, b' '..=b'~', 0, ..], _) => UTF_16LE,
         ([0, b' '..=b'~', 0, b' '..=b'~', ..], _) => UTF_16BE,
@@ -72,7 +72,8 @@ pub struct Windows1252Evidence {
 impl Windows1252Evidence {
     /// Reads an input as far as it matters.
     pub fn of(mut input: impl Read) -> io::Result<Self> {
-        let (mut evidence, mut chunk) = (Self::default(), Vec::new());
+        let mut evidence = Self::default();
+        let mut chunk = Vec::new();
         while !evidence.is_refuted && input.by_ref().take(64 << 10).read_to_end(&mut chunk)? > 0 {
             evidence.add(&chunk);
             chunk.clear();
@@ -87,8 +88,10 @@ impl Windows1252Evidence {
         if let Some(last) = bytes.last_chunk()
             && bytes.iter().fold(true, |all, byte| all & is_plain(*byte))
         {
-            return self.recent = u32::from_be_bytes(*last);
+            self.recent = u32::from_be_bytes(*last);
+            return;
         }
+
         self.is_refuted = self.is_refuted || bytes.iter().any(|byte| self.refutes(*byte));
     }
 
