@@ -6,13 +6,14 @@ use std::time::Duration;
 use tailwater_client::Error;
 use tailwater_client::query::batches::{Direction, QueryBatches};
 use tailwater_client::query::pages::Pages;
+use tailwater_client::tail::TailUnavailable;
 use tailwater_client::tail::feed::{Feed, Item};
 use tailwater_filter::{Condition, MatchOp, Stage, TextMatch, escape_regex, label_name};
 use tailwater_model::Timestamp;
 use tailwater_terminal::Screen;
 use tailwater_terminal::report::printed_warnings;
 
-use super::{Backend, Event, PollingReason};
+use super::{Backend, Event};
 use crate::fields::ID_NAMES;
 use crate::filter::{Kind, Schema, Term, to_filter, to_logql};
 use crate::line::{Line, LineBuilder};
@@ -135,7 +136,12 @@ impl Backend {
     }
 
     /// Stands in for a tail. It misses lines that arrive more than [`POLL_OVERLAP`] late.
-    pub(crate) async fn poll(&self, query: &str, mut start: Timestamp, reason: PollingReason) -> Result<Event, Error> {
+    pub(crate) async fn poll(
+        &self,
+        query: &str,
+        mut start: Timestamp,
+        reason: TailUnavailable,
+    ) -> Result<Event, Error> {
         self.send(Event::Polling(reason)).await;
 
         // Polls overlap, so the lines of the last one are counted by their identity.

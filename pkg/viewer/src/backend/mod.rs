@@ -6,6 +6,7 @@ mod lines;
 use std::sync::Arc;
 
 use hyper::StatusCode;
+use tailwater_client::tail::TailUnavailable;
 use tailwater_client::tail::event::TailEvent;
 use tailwater_client::{ClientError, Endpoint, Error, HttpClient};
 use tokio::sync::mpsc;
@@ -43,13 +44,6 @@ impl From<Error> for RequestError {
     }
 }
 
-/// The reason for which new lines are polled.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum PollingReason {
-    TooManyTails,
-    SocketRefused,
-}
-
 /// A term of a filter that matches nothing, and the lines that there are without it.
 pub(crate) struct Alternative {
     pub(crate) term: String,
@@ -64,7 +58,7 @@ pub(crate) enum Event {
         query: String,
     },
     Tailed(Vec<Line>),
-    Polling(PollingReason),
+    Polling(TailUnavailable),
     Alternatives(Vec<Alternative>),
     Tail(TailEvent),
     Pages(Vec<Page>),

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
+use tailwater_client::tail::TailUnavailable;
 use tailwater_model::format::capture::{count, number};
 
 use super::chart::Chart;
 use super::row::{BOLD, DIM, PLAIN, Row, coloured};
 use super::{Settings, dialog};
 use crate::app::{App, Mode, Screen};
-use crate::backend::PollingReason;
 use crate::log::{ConnectionState, Log, Replay};
 use crate::overview::Overview;
 use crate::time::NANOSECOND;
@@ -137,8 +137,8 @@ fn live_state(log: &Log) -> Row {
         }
         ConnectionState::Polling(reason) => {
             let reason = match reason {
-                PollingReason::TooManyTails => "the tenant has too many live views",
-                PollingReason::SocketRefused => "WebSockets are refused",
+                TailUnavailable::TooManyTails => "the tenant has too many live views",
+                TailUnavailable::Refused => "WebSockets are refused",
             };
             Row::of(&format!("Live through polling every 2 s: {reason}"), NOTABLE)
         }

@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use tailwater_client::Error;
+use tailwater_client::tail::TailUnavailable;
 use tailwater_client::tail::event::TailEvent;
 use tailwater_client::tail::feed::Feed;
-use tailwater_client::tail::reconnect::TOO_MANY_TAILS;
-use tailwater_client::{ClientError, Error};
 use tailwater_model::{Backoff, Timestamp};
 use tailwater_wire::frame::Notice;
 
-use crate::backend::{Backend, Event, PollingReason, RequestError, Task};
+use crate::backend::{Backend, Event, RequestError, Task};
 use crate::filter::Term;
 use crate::time::{TimeRange, now};
 
@@ -22,7 +22,7 @@ pub(crate) enum ConnectionState {
         since: Instant,
     },
     Open,
-    Polling(PollingReason),
+    Polling(TailUnavailable),
     /// The tail reconnects by itself, and continues where it stopped.
     Lost {
         since: Instant,
@@ -132,18 +132,13 @@ async fn run(
 
     let feed = match Feed::open(&backend.endpoint, &query, tail_start).await {
         Ok(feed) => Ok(feed),
-        Err(Error::Client(ClientError::Refused { text, .. })) if text.contains(TOO_MANY_TAILS) => {
-            Err(PollingReason::TooManyTails)
-        }
-        // An invalid query fails again with the first poll.
-        Err(Error::Client(ClientError::Refused { .. })) => Err(PollingReason::SocketRefused),
-        Err(error) => return Err(error),
+        Err(error) => Err(TailUnavailable::when_opening(&error).ok_or(error)?),
     };
     backend.send(opened).await;
 
     let reason = match feed {
         Ok(feed) => match backend.follow(feed).await {
-            Err(Error::Failed(text)) if text.contains(TOO_MANY_TAILS) => PollingReason::TooManyTails,
+            Err(error) => TailUnavailable::when_following(&error).ok_or(error)?,
             ended => return ended,
         },
         Err(reason) => reason,
