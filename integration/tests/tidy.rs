@@ -50,7 +50,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("source", "model yaml"),
     ("kube", "model source"),
     ("agent", "client logql model net sessions source visibility wire"),
-    ("promtail", "agent golang logql model net source wire yaml"),
+    ("promtail", "agent client golang logql model net source wire yaml"),
     ("viewer", "agent capture client filter model terminal wire"),
     (
         "tailwater",
