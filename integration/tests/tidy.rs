@@ -46,13 +46,14 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("terminal", "client model wire"),
     ("bench", "client model terminal wire"),
     ("source", "model"),
-    ("kube", "model source"),
+    ("recorder", "capture client model net"),
+    ("kube", "capture client model recorder source"),
     ("agent", "client logql model net sessions source visibility wire"),
     ("promtail", "agent golang logql model net source wire"),
     ("viewer", "agent capture client model terminal wire"),
     (
         "tailwater",
-        "access agent bench capture client config kube model net promtail server sessions source store terminal \
+        "access agent bench capture client config kube model net promtail recorder server sessions source store terminal \
          viewer visibility wire",
     ),
     ("integration", ""),
@@ -64,7 +65,7 @@ const CONFINED_DEPENDENCIES: &[(&str, &str)] = &[
     ("anyhow", "cluster"),
     ("axum", "server"),
     ("chitchat", "cluster"),
-    ("hyper", "agent bench client cluster integration net promtail server source tailwater viewer"),
+    ("hyper", "agent bench client cluster integration kube net promtail recorder server source tailwater viewer"),
     ("object_store", "capture store"),
     ("pest", "logql"),
     ("snap", "integration wire"),

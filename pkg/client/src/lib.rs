@@ -14,6 +14,7 @@ pub mod tail;
 pub mod testing;
 pub mod timer;
 pub mod tls;
+pub mod url;
 
 use std::time::Duration;
 

@@ -105,15 +105,9 @@ impl Cluster {
     /// Prints the change of a dry run as a unified diff of YAML. `Null` is an object that is
     /// missing.
     pub(crate) fn show(&self, title: &str, before: &Value, after: &Value) {
-        let [before, after] = [before, after].map(|object| {
-            let mut object = object.clone();
-            object.as_object_mut().map(|fields| fields.remove("status"));
-            object.get_mut("metadata").and_then(Value::as_object_mut).map(|fields| fields.remove("managedFields"));
-            if object.is_null() { String::new() } else { serde_saphyr::to_string(&object).unwrap_or_default() }
-        });
-        // Scripts look for a sign with a space after it.
-        let [before, after] =
-            [before, after].map(|text| text.lines().map(|line| format!(" {line}\n")).collect::<String>());
+        let before = diffable_yaml(before);
+        let after = diffable_yaml(after);
+
         self.note(format!("[dry-run] {title}:"));
         let diff = similar::TextDiff::from_lines(&before, &after).unified_diff().header(title, title).to_string();
         (self.print)(Output::Diff(&diff));
@@ -216,6 +210,19 @@ impl Cluster {
             attempt += 1;
         }
     }
+}
+
+/// An object without the fields that the cluster keeps for itself.
+fn diffable_yaml(object: &Value) -> String {
+    let Some(mut fields) = object.as_object().cloned() else { return String::new() };
+    fields.remove("status");
+    if let Some(metadata) = fields.get_mut("metadata").and_then(Value::as_object_mut) {
+        metadata.remove("managedFields");
+    }
+
+    // Scripts look for a sign with a space after it.
+    let yaml = serde_saphyr::to_string(&Value::Object(fields)).unwrap_or_default();
+    yaml.lines().map(|line| format!(" {line}\n")).collect()
 }
 
 fn late(limit: Duration) -> Error {

@@ -70,8 +70,10 @@ pub(crate) fn remove_unused_volumes(spec: &mut Value) -> bool {
         mounts.map(|mount| mount["name"].clone()).filter(|name| text(name).starts_with(PREFIX)).collect();
     if let Some(volumes) = spec.get_mut("volumes").and_then(Value::as_array_mut).filter(|volumes| !volumes.is_empty()) {
         volumes.retain(|volume| !text(&volume["name"]).starts_with(PREFIX) || used.contains(&volume["name"]));
-        if volumes.is_empty() {
-            spec.as_object_mut().map(|spec| spec.remove("volumes"));
+        if volumes.is_empty()
+            && let Some(spec) = spec.as_object_mut()
+        {
+            spec.remove("volumes");
         }
     }
     !used.is_empty()

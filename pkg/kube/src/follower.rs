@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::cluster::{PODS, metadata};
-use crate::rights::{self, ACCOUNTS};
+use crate::rbac::{self, ACCOUNTS};
 use crate::template::{TAPPED, TARGET, annotation, push};
 use crate::workload::Workload;
 use crate::{Cluster, Error, ErrorKind, Sidecar};
@@ -42,9 +42,9 @@ pub(crate) fn pod(sidecar: &Sidecar, session: &str, workloads: &[Workload], acco
 
 /// The service account of followers. One of their own keeps the rights from other pods.
 pub(crate) async fn account(cluster: &Cluster) -> Result<&'static str, Error> {
-    let account = json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata(rights::NAME, ROLE)});
+    let account = json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata(rbac::NAME, ROLE)});
     match cluster.create(ACCOUNTS, &account).await {
-        Ok(_) | Err(Error { kind: ErrorKind::Conflict, .. }) => Ok(rights::NAME),
+        Ok(_) | Err(Error { kind: ErrorKind::Conflict, .. }) => Ok(rbac::NAME),
         Err(Error { kind: ErrorKind::Permission | ErrorKind::NotFound, .. }) => {
             cluster.warn("no service account can be created, so the account `default` gets the right to read logs");
             Ok("default")

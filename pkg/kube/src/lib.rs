@@ -2,34 +2,41 @@
 //!
 //! `template` changes and restores a pod template and has no I/O. [`tap()`] and [`untap()`] apply
 //! that to workloads, or run a follower beside them. [`check`] and [`status`] only read.
-//! [`Receiver`] is the pod that takes the lines, and [`Tunnel`] the way to it from outside.
+//! [`Receiver`] is the pod that takes the lines, and `tunnel` the way to it from outside. [`Fetcher`]
+//! copies its lines to this machine.
 
+mod check;
 mod cluster;
+mod deploy;
+mod fetch;
 mod fluent_bit;
 mod follower;
 mod preflight;
 mod quantity;
+mod rbac;
 mod receiver;
-mod report;
-mod rights;
 mod rollout;
+mod status;
 mod tap;
+mod tapped;
 mod target;
 mod template;
 mod tunnel;
 mod untap;
 mod workload;
 
+pub use check::{Check, check};
 pub use cluster::{Cluster, Output};
+pub use deploy::{CleanupOptions, Deployed, cleanup, deploy, find_adoptable};
+pub use fetch::{Attachment, Fetcher};
 pub use quantity::Quantity;
 pub use receiver::{Owner, Receiver, ReceiverSpec};
-pub use report::{Check, Status, check, status, wait_for_senders};
+pub use status::{Status, status};
 pub use tap::{TapOptions, tap};
-pub use target::{Probe, Target};
+pub use target::Target;
 pub use template::{Forwarder, Sidecar};
-pub use tunnel::Tunnel;
 pub use untap::{UntapOptions, untap};
-pub use workload::{Choice, Kind};
+pub use workload::{Kind, WorkloadSelector};
 
 /// The cause of an [`Error`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +59,7 @@ pub enum ErrorKind {
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{text}")]
 pub struct Error {
-    /// Its cause.
+    /// The cause, which determines the exit code.
     pub kind: ErrorKind,
     text: String,
 }
@@ -62,9 +69,26 @@ impl Error {
         Self { kind, text: text.into() }
     }
 
+    pub(crate) fn failed(text: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Failed, text)
+    }
+
     /// The same cause with another text.
     pub(crate) fn reworded(self, text: impl FnOnce(&str) -> String) -> Self {
         Self { text: text(&self.text), ..self }
+    }
+}
+
+impl From<tailwater_capture::Error> for Error {
+    fn from(error: tailwater_capture::Error) -> Self {
+        let kind = match error.kind {
+            tailwater_capture::ErrorKind::Usage => ErrorKind::Usage,
+            tailwater_capture::ErrorKind::NotFound => ErrorKind::NotFound,
+            tailwater_capture::ErrorKind::Permission => ErrorKind::Permission,
+            tailwater_capture::ErrorKind::Network => ErrorKind::Network,
+            _ => ErrorKind::Failed,
+        };
+        Self::new(kind, error.to_string())
     }
 }
 

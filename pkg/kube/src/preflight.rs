@@ -19,7 +19,7 @@ pub(crate) async fn guard(cluster: &Cluster) -> Result<(), Error> {
         let value = text(&namespace["metadata"]["labels"][label]);
         if values.split(' ').any(|known| known.eq_ignore_ascii_case(value)) {
             let text = format!("the namespace {name} is production ({label}={value}); --allow-prod taps it anyway");
-            return Err(Error::new(ErrorKind::Failed, text));
+            return Err(Error::failed(text));
         }
     }
     Ok(())
@@ -27,37 +27,26 @@ pub(crate) async fn guard(cluster: &Cluster) -> Result<(), Error> {
 
 /// The warnings for `count` further containers. Lists that cannot be read give none.
 pub(crate) async fn warnings(cluster: &Cluster, sidecar: &Sidecar, count: u64) -> Vec<String> {
-    let (mut all, amounts) = (Vec::new(), [("memory", sidecar.memory), ("cpu", sidecar.cpu)]);
+    let amounts = [("memory", sidecar.memory), ("cpu", sidecar.cpu)];
+    let mut all = Vec::new();
+
     for quota in cluster.list(QUOTAS, "").await.unwrap_or_default() {
-        for ((name, amount), (prefix, factor)) in
-            amounts.iter().flat_map(|one| [("", 1), ("requests.", 1), ("limits.", 2)].map(|kind| (one, kind)))
-        {
-            let (key, needed) = (format!("{prefix}{name}"), amount.times(factor * count));
-            if let [Some(hard), Some(used)] = ["hard", "used"].map(|part| Quantity::of(&quota["status"][part][&key]))
-                && used.value() + needed.value() > hard.value() * (1.0 + 1e-9)
-            {
-                all.push(format!(
-                    "the quota {} has no room for {needed} more of {key}: {used} of {hard} are used",
-                    name_of(&quota)
-                ));
-            }
+        for (name, amount) in amounts {
+            let requested = amount.times(count);
+            all.extend(quota_warning(&quota, name, requested));
+            all.extend(quota_warning(&quota, &format!("requests.{name}"), requested));
+            all.extend(quota_warning(&quota, &format!("limits.{name}"), amount.times(2 * count)));
         }
     }
+
     for range in cluster.list(("", "limitranges"), "").await.unwrap_or_default() {
-        let limits = items(&range["spec"]["limits"]).iter().filter(|limit| limit["type"] == "Container");
-        for (limit, (name, amount)) in limits.flat_map(|limit| amounts.map(|one| (limit, one))) {
-            let too_low = Quantity::of(&limit["min"][name])
-                .filter(|min| amount.value() < min.value())
-                .map(|min| ("at least", min));
-            let too_high = Quantity::of(&limit["max"][name]).filter(|max| 2.0 * amount.value() > max.value());
-            if let Some((bound, wanted)) = too_low.or(too_high.map(|max| ("at most", max))) {
-                let range = name_of(&range);
-                all.push(format!(
-                    "the limit range {range} allows a container {bound} {wanted} of {name}; see --sidecar-{name}"
-                ));
+        for limit in items(&range["spec"]["limits"]).iter().filter(|limit| limit["type"] == "Container") {
+            for (name, amount) in amounts {
+                all.extend(limit_warning(name_of(&range), limit, name, amount));
             }
         }
     }
+
     for node in cluster.list(NODES, "").await.unwrap_or_default() {
         let has_pressure =
             |condition: &&Value| text(&condition["type"]).ends_with("Pressure") && condition["status"] == "True";
@@ -65,4 +54,23 @@ pub(crate) async fn warnings(cluster: &Cluster, sidecar: &Sidecar, count: u64) -
         all.extend(pressures.map(|condition| format!("the node {} has {}", name_of(&node), text(&condition["type"]))));
     }
     all
+}
+
+fn quota_warning(quota: &Value, key: &str, needed: Quantity) -> Option<String> {
+    let hard = Quantity::of(&quota["status"]["hard"][key])?;
+    let used = Quantity::of(&quota["status"]["used"][key])?;
+
+    let is_exceeded = used.value() + needed.value() > hard.value() * (1.0 + 1e-9);
+    let name = name_of(quota);
+    is_exceeded.then(|| format!("the quota {name} has no room for {needed} more of {key}: {used} of {hard} are used"))
+}
+
+/// `requested` is the sidecar's request of the resource `name`. Its limit is twice that.
+fn limit_warning(range: &str, limit: &Value, name: &str, requested: Quantity) -> Option<String> {
+    let bound = match (Quantity::of(&limit["min"][name]), Quantity::of(&limit["max"][name])) {
+        (Some(min), _) if requested.value() < min.value() => format!("at least {min}"),
+        (_, Some(max)) if 2.0 * requested.value() > max.value() => format!("at most {max}"),
+        _ => return None,
+    };
+    Some(format!("the limit range {range} allows a container {bound} of {name}; see --sidecar-{name}"))
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use crate::cluster::{Resource, if_found, items, metadata, text};
-use crate::{Choice, Cluster, Error, ErrorKind, follower};
+use crate::{Cluster, Error, ErrorKind, WorkloadSelector, follower};
 
 pub(crate) const NAME: &str = "logtap-forwarder";
 const GROUP: &str = "rbac.authorization.k8s.io";
@@ -29,17 +29,15 @@ pub(crate) async fn grant(cluster: &Cluster, accounts: &BTreeSet<&str>) -> Resul
         // Somebody may have made them for a user who may not.
         if if_found(cluster.get(resource, NAME).await)?.is_none() {
             match cluster.create(resource, object).await {
-                Err(Error { kind: ErrorKind::Conflict, .. }) => {}
-                result => drop(result?),
+                Ok(_) | Err(Error { kind: ErrorKind::Conflict, .. }) => {}
+                Err(error) => return Err(error),
             }
         }
     }
     let add = |binding: &mut Value| {
         for account in accounts {
-            if !items(&binding["subjects"])
-                .iter()
-                .any(|known| known["kind"] == "ServiceAccount" && known["name"] == *account)
-            {
+            let is_bound = |known: &Value| known["kind"] == "ServiceAccount" && known["name"] == *account;
+            if !items(&binding["subjects"]).iter().any(is_bound) {
                 crate::template::push(&mut binding["subjects"], subject(cluster, account));
             }
         }
@@ -50,7 +48,7 @@ pub(crate) async fn grant(cluster: &Cluster, accounts: &BTreeSet<&str>) -> Resul
 
 /// Takes the rights from the accounts that no tap needs, and removes everything after the last tap.
 pub(crate) async fn release(cluster: &Cluster) -> Result<(), Error> {
-    let (workloads, followers) = (Choice::All.find(cluster).await?, follower::list(cluster).await?);
+    let (workloads, followers) = (WorkloadSelector::All.find(cluster).await?, follower::list(cluster).await?);
     let tapped = workloads.iter().filter(|workload| !workload.sessions().is_empty());
     let of_followers = followers.iter().map(|pod| text(&pod["spec"]["serviceAccountName"]));
     let needed: BTreeSet<_> = tapped.map(|workload| workload.service_account()).chain(of_followers).collect();
@@ -67,11 +65,9 @@ pub(crate) async fn release(cluster: &Cluster) -> Result<(), Error> {
     }
     let trim = |binding: &mut Value| {
         let is_kept = |subject: &Value| subject["kind"] != "ServiceAccount" || needed.contains(text(&subject["name"]));
-        binding
-            .get_mut("subjects")
-            .and_then(Value::as_array_mut)
-            .into_iter()
-            .for_each(|subjects| subjects.retain(is_kept));
+        if let Some(subjects) = binding.get_mut("subjects").and_then(Value::as_array_mut) {
+            subjects.retain(is_kept);
+        }
         Ok(())
     };
     if_found(cluster.update(BINDINGS, NAME, trim).await).map(drop)

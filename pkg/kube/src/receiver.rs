@@ -4,12 +4,14 @@
 
 use std::time::Duration;
 
+use ring::rand::{SecureRandom as _, SystemRandom};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{NAMESPACES, PODS, SERVICES, if_found, items, metadata, text};
+use crate::cluster::{NAMESPACES, PODS, Resource, SERVICES, if_found, items, metadata, text};
 use crate::template::{annotation, security_context};
-use crate::{Cluster, Error, ErrorKind, Probe, Target, Tunnel};
+use crate::tunnel::Tunnel;
+use crate::{Cluster, Error, ErrorKind};
 
 pub(crate) const NAME: &str = "logtap-receiver";
 const OWNER: &str = "logtap.dev/owner";
@@ -36,9 +38,9 @@ pub enum Owner {
 pub struct ReceiverSpec {
     /// The command that starts it.
     pub owner: Owner,
-    /// Its image.
+    /// An image of Tailwater that the cluster can pull.
     pub image: String,
-    /// Its port.
+    /// The port of the pod and of the service.
     pub port: u16,
     /// Further flags of `recv`.
     pub flags: Vec<String>,
@@ -49,15 +51,30 @@ pub struct ReceiverSpec {
 }
 
 impl ReceiverSpec {
+    /// Describes a receiver with a new token and without a time limit.
+    ///
+    /// # Errors
+    /// The system has no random numbers.
+    pub fn new(owner: Owner, image: String, port: u16, flags: Vec<String>) -> Result<Self, Error> {
+        let mut secret = [0; 16];
+        SystemRandom::new().fill(&mut secret).map_err(|_| Error::failed("the system has no random numbers"))?;
+
+        Ok(Self { owner, image, port, flags, ttl: None, token: tailwater_capture::hex(&secret) })
+    }
+
     fn service(&self) -> Value {
         let metadata = metadata(NAME, NAME);
-        let spec = json!({"selector": metadata["labels"], "ports": [{"name": "http", "port": self.port, "targetPort": self.port}]});
+        let port = json!({"name": "http", "port": self.port, "targetPort": self.port});
+        let spec = json!({"selector": metadata["labels"], "ports": [port]});
         json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec})
     }
 
     fn pod(&self, owns_namespace: bool) -> Value {
         let fixed = ["recv", "--headless", "--listen", &format!(":{}", self.port), "--dir", "/data"].map(str::to_owned);
-        let probe = |path, delay, period| json!({"httpGet": {"path": path, "port": self.port}, "initialDelaySeconds": delay, "periodSeconds": period});
+        let probe = |path, delay, period| {
+            let request = json!({"path": path, "port": self.port});
+            json!({"httpGet": request, "initialDelaySeconds": delay, "periodSeconds": period})
+        };
         let container = json!({
             "name": "receiver",
             "image": self.image,
@@ -83,7 +100,7 @@ impl ReceiverSpec {
         json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
     }
 
-    /// Prints the objects that [`Receiver::create`] would make.
+    /// Prints the objects of this receiver, for a dry run.
     pub fn show(&self, cluster: &Cluster) {
         cluster.show(&format!("Service/{NAME}"), &Value::Null, &self.service());
         cluster.show(&format!("Pod/{NAME}"), &Value::Null, &self.pod(false));
@@ -103,7 +120,7 @@ impl Receiver {
     ///
     /// # Errors
     /// Pods cannot be read, or another program's pod has the name.
-    pub async fn find(cluster: &Cluster) -> Result<Option<Self>, Error> {
+    pub(crate) async fn find(cluster: &Cluster) -> Result<Option<Self>, Error> {
         match if_found(cluster.get(PODS, NAME).await)? {
             Some(pod) if !is_ours(&pod) => Err(taken(cluster, "Pod")),
             pod => Ok(pod.map(Self)),
@@ -114,66 +131,38 @@ impl Receiver {
     ///
     /// # Errors
     /// A name is taken, or the cluster refuses. Nothing new remains then.
-    pub async fn create(cluster: &Cluster, spec: &ReceiverSpec) -> Result<Self, Error> {
-        let (name, mut made) = (cluster.namespace(), Vec::new());
-        let creation = async {
-            // Without the right to read it, it is taken to exist.
-            if matches!(cluster.get(NAMESPACES, name).await, Err(Error { kind: ErrorKind::NotFound, .. })) {
-                let metadata = json!({"name": name, "labels": {"app.kubernetes.io/managed-by": "logtap"}});
-                made.push((
-                    NAMESPACES,
-                    cluster
-                        .create(NAMESPACES, &json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}))
-                        .await?,
-                ));
-                cluster.note(format!("Created the namespace {name}"));
-            }
-            let pod = spec.pod(!made.is_empty() && spec.owner == Owner::Recv);
-            match if_found(cluster.get(SERVICES, NAME).await)? {
-                Some(service) if !is_ours(&service) || service["spec"]["ports"][0]["port"] != spec.port => {
-                    return Err(taken(cluster, "Service"));
-                }
-                Some(_) => {}
-                None => made.push((SERVICES, cluster.create(SERVICES, &spec.service()).await?)),
-            }
-            loop {
-                match cluster.create(PODS, &pod).await {
-                    // A new namespace gets its service account a moment later.
-                    Err(error) if error.text.contains("serviceaccount \"default\" not found") => {
-                        sleep(POLL_INTERVAL).await
-                    }
-                    result => return result,
-                }
-            }
-        };
-        let result = creation.await;
+    pub(crate) async fn create(cluster: &Cluster, spec: &ReceiverSpec) -> Result<Self, Error> {
+        let mut created = Vec::new();
+        let result = create_objects(cluster, spec, &mut created).await;
+
         // After a conflict, another command has been quicker, and needs these objects.
         if result.as_ref().is_err_and(|error| error.kind != ErrorKind::Conflict) {
             cluster.renew_limit();
-            for (resource, object) in made.iter().rev() {
-                let removed = cluster
-                    .delete(*resource, text(&object["metadata"]["name"]), text(&object["metadata"]["uid"]))
-                    .await;
-                removed.err().into_iter().for_each(|error| cluster.warn(format!("an object remains: {error}")));
+            for (resource, object) in created.iter().rev() {
+                let metadata = &object["metadata"];
+                if let Err(error) = cluster.delete(*resource, text(&metadata["name"]), text(&metadata["uid"])).await {
+                    cluster.warn(format!("an object remains: {error}"));
+                }
             }
         }
         result.map(Self)
     }
 
     /// The identity of its pod, and so of its capture.
-    pub fn uid(&self) -> &str {
+    pub(crate) fn uid(&self) -> &str {
         text(&self.0["metadata"]["uid"])
     }
 
     /// The command that has started it. `None` if that was logtap.
-    pub fn owner(&self) -> Option<Owner> {
-        [("deploy", Owner::Deploy), ("recv", Owner::Recv)]
-            .into_iter()
-            .find(|(name, _)| annotation(&self.0, OWNER) == *name)
-            .map(|(_, owner)| owner)
+    pub(crate) fn owner(&self) -> Option<Owner> {
+        match annotation(&self.0, OWNER) {
+            "deploy" => Some(Owner::Deploy),
+            "recv" => Some(Owner::Recv),
+            _ => None,
+        }
     }
 
-    /// Its image.
+    /// The image that it runs, which taps can use too.
     pub fn image(&self) -> &str {
         text(&self.0["spec"]["containers"][0]["image"])
     }
@@ -183,12 +172,11 @@ impl Receiver {
     }
 
     /// The secret with which its capture is fetched. `None` if it cannot be.
-    pub fn token(&self) -> Option<&str> {
+    pub(crate) fn token(&self) -> Option<&str> {
         self.flag(TOKEN_FLAG)
     }
 
-    /// Its port.
-    pub fn port(&self) -> u16 {
+    pub(crate) fn port(&self) -> u16 {
         self.flag("--listen").and_then(|address| address.rsplit_once(':')?.1.parse().ok()).unwrap_or(3100)
     }
 
@@ -198,7 +186,7 @@ impl Receiver {
     }
 
     /// The reason why it has ended, or will never run.
-    pub fn end(&self) -> Option<String> {
+    pub(crate) fn end_reason(&self) -> Option<String> {
         let (status, state) = (&self.0["status"], &self.0["status"]["containerStatuses"][0]["state"]);
         let reason = |part: &Value| format!("{} {}", text(&part["reason"]), text(&part["message"])).trim().to_owned();
         match text(&status["phase"]) {
@@ -213,7 +201,7 @@ impl Receiver {
     }
 
     /// Returns true if its container runs or has run, so that it may have lines.
-    pub fn has_started(&self) -> bool {
+    pub(crate) fn has_started(&self) -> bool {
         !["", "Pending"].contains(&text(&self.0["status"]["phase"]))
     }
 
@@ -221,7 +209,7 @@ impl Receiver {
     ///
     /// # Errors
     /// [`ErrorKind::NotFound`] if it is gone.
-    pub async fn refresh(&mut self, cluster: &Cluster) -> Result<(), Error> {
+    pub(crate) async fn refresh(&mut self, cluster: &Cluster) -> Result<(), Error> {
         cluster.renew_limit();
         let pod = Self::find(cluster).await?.filter(|present| present.uid() == self.uid());
         *self = pod.ok_or_else(|| Error::new(ErrorKind::NotFound, format!("Pod/{NAME} has been deleted")))?;
@@ -232,30 +220,23 @@ impl Receiver {
     ///
     /// # Errors
     /// It does not within a minute, or never will.
-    pub async fn started(&mut self, cluster: &Cluster) -> Result<(), Error> {
-        let end = Instant::now() + START_TIMEOUT;
-        loop {
-            let is_late = (Instant::now() >= end).then(|| "it is still pending after 60 s".to_owned());
-            match self.end() {
+    pub(crate) async fn started(&mut self, cluster: &Cluster) -> Result<(), Error> {
+        let deadline = Instant::now() + START_TIMEOUT;
+        let reason = loop {
+            match self.end_reason() {
+                Some(reason) => break reason,
                 None if self.has_started() => return Ok(()),
-                None if is_late.is_none() => sleep(POLL_INTERVAL).await,
-                reason => {
-                    let reason = reason.or(is_late).unwrap_or_default();
-                    return Err(Error::new(
-                        ErrorKind::Failed,
-                        format!("Pod/{NAME} in {} does not run: {reason}", cluster.namespace()),
-                    ));
-                }
+                None if Instant::now() >= deadline => break "it is still pending after 60 s".to_owned(),
+                None => sleep(POLL_INTERVAL).await,
             }
             self.refresh(cluster).await?;
-        }
+        };
+
+        Err(Error::failed(format!("Pod/{NAME} in {} does not run: {reason}", cluster.namespace())))
     }
 
     /// Opens a port on this machine that leads to it.
-    ///
-    /// # Errors
-    /// No port can be opened.
-    pub async fn tunnel(&self, cluster: &Cluster) -> Result<Tunnel, Error> {
+    pub(crate) async fn tunnel(&self, cluster: &Cluster) -> Result<Tunnel, Error> {
         Tunnel::open(cluster, cluster.namespace(), NAME, self.port()).await
     }
 
@@ -264,23 +245,21 @@ impl Receiver {
     ///
     /// # Errors
     /// The cluster refuses, or another pod has taken the name.
-    pub async fn delete(&self, cluster: &Cluster) -> Result<(), Error> {
+    pub(crate) async fn delete(&self, cluster: &Cluster) -> Result<(), Error> {
         cluster.renew_limit();
         cluster.delete(PODS, NAME, self.uid()).await?;
         cluster.note(format!("Deleted Pod/{NAME}"));
         Self::delete_service(cluster).await?;
-        if !annotation(&self.0, OWNS_NAMESPACE).is_empty() {
-            match cluster.list(PODS, "").await {
-                Ok(pods) if pods.iter().any(|pod| pod["metadata"]["name"] != NAME) => {
-                    cluster.note(format!("The namespace {} stays, since it has other pods", cluster.namespace()));
-                }
-                _ => drop(
-                    cluster
-                        .delete(NAMESPACES, cluster.namespace(), "")
-                        .await?
-                        .then(|| cluster.note(format!("Deleted the namespace {}", cluster.namespace()))),
-                ),
-            }
+        if annotation(&self.0, OWNS_NAMESPACE).is_empty() {
+            return Ok(());
+        }
+
+        let namespace = cluster.namespace();
+        let pods = cluster.list(PODS, "").await.unwrap_or_default();
+        if pods.iter().any(|pod| pod["metadata"]["name"] != NAME) {
+            cluster.note(format!("The namespace {namespace} stays, since it has other pods"));
+        } else if cluster.delete(NAMESPACES, namespace, "").await? {
+            cluster.note(format!("Deleted the namespace {namespace}"));
         }
         Ok(())
     }
@@ -289,7 +268,7 @@ impl Receiver {
     ///
     /// # Errors
     /// The cluster refuses.
-    pub async fn delete_service(cluster: &Cluster) -> Result<bool, Error> {
+    pub(crate) async fn delete_service(cluster: &Cluster) -> Result<bool, Error> {
         let Some(service) = if_found(cluster.get(SERVICES, NAME).await)?.filter(is_ours) else { return Ok(false) };
         cluster.delete(SERVICES, NAME, text(&service["metadata"]["uid"])).await?;
         cluster.note(format!("Deleted Service/{NAME}"));
@@ -302,17 +281,37 @@ fn taken(cluster: &Cluster, kind: &str) -> Error {
     let text = format!(
         "{kind}/{NAME} exists in {namespace} and does not fit; it is left alone. Name another --namespace, or remove it"
     );
-    Error::new(ErrorKind::Failed, text)
+    Error::failed(text)
 }
 
-/// The metrics of the receiver behind a service, if that is ours and a tunnel is allowed.
-pub(crate) async fn metrics(
+/// Returns the pod. `created` gets the objects that were made before it.
+async fn create_objects(
     cluster: &Cluster,
-    (service, namespace): (&str, &str),
-    target: &Target,
-    probe: &impl Probe,
-) -> Option<String> {
-    (service == NAME && !target.is_tls).then_some(())?;
-    let tunnel = Tunnel::open(cluster, namespace, NAME, target.port).await.ok()?;
-    probe.metrics(&format!("http://{}", tunnel.address())).await.ok()
+    spec: &ReceiverSpec,
+    created: &mut Vec<(Resource, Value)>,
+) -> Result<Value, Error> {
+    let name = cluster.namespace();
+    // Without the right to read it, it is taken to exist.
+    let lacks_namespace = matches!(cluster.get(NAMESPACES, name).await, Err(Error { kind: ErrorKind::NotFound, .. }));
+    if lacks_namespace {
+        let metadata = json!({"name": name, "labels": {"app.kubernetes.io/managed-by": "logtap"}});
+        let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata});
+        created.push((NAMESPACES, cluster.create(NAMESPACES, &namespace).await?));
+        cluster.note(format!("Created the namespace {name}"));
+    }
+
+    match if_found(cluster.get(SERVICES, NAME).await)? {
+        Some(service) if is_ours(&service) && service["spec"]["ports"][0]["port"] == spec.port => {}
+        Some(_) => return Err(taken(cluster, "Service")),
+        None => created.push((SERVICES, cluster.create(SERVICES, &spec.service()).await?)),
+    }
+
+    let pod = spec.pod(lacks_namespace && spec.owner == Owner::Recv);
+    loop {
+        match cluster.create(PODS, &pod).await {
+            // A new namespace gets its service account a moment later.
+            Err(error) if error.text.contains("serviceaccount \"default\" not found") => sleep(POLL_INTERVAL).await,
+            result => return result,
+        }
+    }
 }

@@ -56,12 +56,15 @@ pub(crate) async fn first_refused(
     changed: &[Workload],
     since: Timestamp,
 ) -> Option<(Workload, String)> {
-    let (mut waiting, end) = (changed.to_vec(), Instant::now() + WATCH_TIME);
-    waiting.retain(|workload| {
-        standstill(workload)
-            .inspect(|reason| cluster.warn(format!("no pod of {workload} is tapped yet: {reason}")))
-            .is_none()
-    });
+    let mut waiting = Vec::new();
+    for workload in changed {
+        match standstill(workload) {
+            Some(reason) => cluster.warn(format!("no pod of {workload} is tapped yet: {reason}")),
+            None => waiting.push(workload.clone()),
+        }
+    }
+
+    let end = Instant::now() + WATCH_TIME;
     while !waiting.is_empty() && Instant::now() < end {
         sleep(POLL_INTERVAL).await;
         for workload in std::mem::take(&mut waiting) {

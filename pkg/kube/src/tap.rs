@@ -10,7 +10,7 @@ use crate::cluster::{CONFIG_MAPS, PODS, name_of};
 use crate::target::Reach;
 use crate::workload::Workload;
 use crate::{
-    Choice, Cluster, Error, ErrorKind, Forwarder, Probe, Sidecar, fluent_bit, follower, preflight, rights, rollout,
+    Cluster, Error, ErrorKind, Forwarder, Sidecar, WorkloadSelector, fluent_bit, follower, preflight, rbac, rollout,
     template,
 };
 
@@ -18,7 +18,7 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct TapOptions {
     /// The workloads.
-    pub choice: Choice,
+    pub selector: WorkloadSelector,
     /// The forwarder.
     pub sidecar: Sidecar,
     /// Run one pod beside the workloads instead of changing them.
@@ -37,17 +37,18 @@ pub struct TapOptions {
 ///
 /// # Errors
 /// A check refuses, or a workload cannot be tapped.
-pub async fn tap(cluster: &Cluster, options: &TapOptions, probe: &impl Probe) -> Result<String, Error> {
-    let (workloads, sidecar) = (check(cluster, options, probe).await?, &options.sidecar);
+pub async fn tap(cluster: &Cluster, options: &TapOptions) -> Result<String, Error> {
+    let (workloads, sidecar) = (check(cluster, options).await?, &options.sidecar);
     let session = format!("lt-{:016x}", fastrand::u64(..));
     if options.is_dry_run {
         show(cluster, options, &workloads, &session);
         return Ok(session);
     }
     let mut touched = Vec::new();
-    let result = match options.follows {
-        true => follow(cluster, sidecar, &workloads, &session).await,
-        false => inject(cluster, sidecar, &workloads, &session, &mut touched).await,
+    let result = if options.follows {
+        follow(cluster, sidecar, &workloads, &session).await
+    } else {
+        inject(cluster, sidecar, &workloads, &session, &mut touched).await
     };
     let Err(error) = result else { return Ok(session) };
     let untap = format!("untap --session {session} -n {}", cluster.namespace());
@@ -64,38 +65,30 @@ pub async fn tap(cluster: &Cluster, options: &TapOptions, probe: &impl Probe) ->
 }
 
 /// The workloads, if all checks pass.
-async fn check(cluster: &Cluster, options: &TapOptions, probe: &impl Probe) -> Result<Vec<Workload>, Error> {
+async fn check(cluster: &Cluster, options: &TapOptions) -> Result<Vec<Workload>, Error> {
     let (sidecar, target) = (&options.sidecar, &options.sidecar.target);
     if !options.allows_production {
         preflight::guard(cluster).await?;
     }
     if !options.is_forced
-        && let Reach::Failed(reason) = target.reach(cluster, probe).await
+        && let Reach::Failed(reason) = target.reach(cluster).await
     {
         let text = format!(
             "the receiver {target} is unreachable: {reason}. Start it, or add --force if only the cluster reaches it"
         );
         return Err(Error::new(ErrorKind::Network, text));
     }
-    let workloads = options.choice.find(cluster).await?;
+    let workloads = options.selector.find(cluster).await?;
     if workloads.is_empty() {
         return Err(Error::new(
             ErrorKind::NotFound,
             format!("no matching workloads found in the namespace {}", cluster.namespace()),
         ));
     }
-    for workload in workloads.iter().filter(|_| !options.follows) {
-        if workload.template()["spec"]["automountServiceAccountToken"] == false && sidecar.forwarder == Forwarder::Agent
-        {
-            cluster.warn(format!("{workload} mounts no token, so a sidecar cannot read its logs; --follow can"));
-        }
-        if let pulling @ [_, ..] = &template::pulling(workload.template())[..]
-            && !sidecar.pins_images
-        {
-            let names = pulling.join(", ");
-            cluster.warn(format!(
-                "{workload} may get a newer image: {names} has imagePullPolicy Always; --pin-images prevents that"
-            ));
+
+    if !options.follows {
+        for workload in &workloads {
+            warn_of_side_effects(cluster, sidecar, workload);
         }
     }
     if !options.is_forced {
@@ -105,9 +98,24 @@ async fn check(cluster: &Cluster, options: &TapOptions, probe: &impl Probe) -> R
     Ok(workloads)
 }
 
+fn warn_of_side_effects(cluster: &Cluster, sidecar: &Sidecar, workload: &Workload) {
+    let has_token = workload.template()["spec"]["automountServiceAccountToken"] != false;
+    if !has_token && sidecar.forwarder == Forwarder::Agent {
+        cluster.warn(format!("{workload} mounts no token, so a sidecar cannot read its logs; --follow can"));
+    }
+
+    let pulling = template::pulling(workload.template());
+    if !pulling.is_empty() && !sidecar.pins_images {
+        let names = pulling.join(", ");
+        cluster.warn(format!(
+            "{workload} may get a newer image: {names} has imagePullPolicy Always; --pin-images prevents that"
+        ));
+    }
+}
+
 fn show(cluster: &Cluster, TapOptions { sidecar, follows, .. }: &TapOptions, workloads: &[Workload], session: &str) {
     if *follows {
-        let pod = follower::pod(sidecar, session, workloads, rights::NAME);
+        let pod = follower::pod(sidecar, session, workloads, rbac::NAME);
         return cluster.show(&format!("Pod/{}", name_of(&pod)), &Value::Null, &pod);
     }
     for workload in workloads {
@@ -123,7 +131,7 @@ fn show(cluster: &Cluster, TapOptions { sidecar, follows, .. }: &TapOptions, wor
 
 async fn follow(cluster: &Cluster, sidecar: &Sidecar, workloads: &[Workload], session: &str) -> Result<(), Error> {
     let account = follower::account(cluster).await?;
-    rights::grant(cluster, &BTreeSet::from([account])).await?;
+    rbac::grant(cluster, &BTreeSet::from([account])).await?;
     let pod = cluster.create(PODS, &follower::pod(sidecar, session, workloads, account)).await?;
     workloads.iter().for_each(|workload| cluster.note(format!("Following {workload} (session {session})")));
     cluster.note(format!("Pod/{} reads their logs; no pod restarts", name_of(&pod)));
@@ -139,9 +147,9 @@ async fn inject(
     touched: &mut Vec<Workload>,
 ) -> Result<(), Error> {
     match sidecar.forwarder {
-        Forwarder::Agent => rights::grant(cluster, &all.iter().map(Workload::service_account).collect()).await?,
+        Forwarder::Agent => rbac::grant(cluster, &all.iter().map(Workload::service_account).collect()).await?,
         Forwarder::FluentBit => {
-            drop(cluster.create(CONFIG_MAPS, &fluent_bit::config_map(session, &sidecar.target)).await?)
+            cluster.create(CONFIG_MAPS, &fluent_bit::config_map(session, &sidecar.target)).await?;
         }
     }
     let started = jiff::Timestamp::now();
@@ -160,7 +168,7 @@ async fn inject(
     }
     let Some((workload, reason)) = rollout::first_refused(cluster, all, started).await else { return Ok(()) };
     let advice = "Raise the quota or limit, lower --sidecar-memory and --sidecar-cpu, or use --follow";
-    Err(Error::new(ErrorKind::Failed, format!("{workload} cannot start a pod with the sidecar: {reason}. {advice}")))
+    Err(Error::failed(format!("{workload} cannot start a pod with the sidecar: {reason}. {advice}")))
 }
 
 async fn roll_back(cluster: &Cluster, touched: &[Workload], session: &str, forwarder: Forwarder) -> Result<(), Error> {
@@ -168,14 +176,19 @@ async fn roll_back(cluster: &Cluster, touched: &[Workload], session: &str, forwa
     for workload in touched.iter().rev() {
         match crate::untap::remove(cluster, workload, &[session.to_owned()]).await {
             Ok(true) => cluster.note(format!("Rolled back {workload}")),
-            other => result = result.and(other.map(drop)),
+            Ok(false) => {}
+            Err(error) => result = result.and(Err(error)),
         }
     }
     result?;
     let cleanup = match forwarder {
-        Forwarder::Agent => rights::release(cluster).await,
+        Forwarder::Agent => rbac::release(cluster).await,
         Forwarder::FluentBit => cluster.delete(CONFIG_MAPS, &fluent_bit::config_map_name(session), "").await.map(drop),
     };
-    // A user who could not create them cannot remove them either.
-    cleanup.or_else(|error| if touched.is_empty() && error.kind == ErrorKind::Permission { Ok(()) } else { Err(error) })
+
+    match cleanup {
+        // A user who could not create them cannot remove them either.
+        Err(error) if touched.is_empty() && error.kind == ErrorKind::Permission => Ok(()),
+        result => result,
+    }
 }

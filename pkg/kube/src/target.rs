@@ -1,13 +1,20 @@
-//! The address of a receiver.
+//! The address of a receiver, and the question whether it answers.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::Ipv6Addr;
 use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
 
+use hyper::HeaderMap;
+use tailwater_client::{Endpoint, HttpClient, TlsOptions};
 use tailwater_source::kubernetes::path;
 
-use crate::{Cluster, ErrorKind};
+use crate::tunnel::Tunnel;
+use crate::{Cluster, ErrorKind, receiver};
+
+const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// `HOST:PORT`, after `https://` for TLS.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,17 +25,12 @@ pub struct Target {
     pub(crate) is_tls: bool,
 }
 
-/// Requests to a receiver from this machine.
-pub trait Probe {
-    /// The body of any answer to `GET URL/metrics`, or the reason why there is none.
-    fn metrics(&self, url: &str) -> impl Future<Output = Result<String, String>>;
-}
-
 impl FromStr for Target {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (text, is_tls) = (text.trim_end_matches('/'), text.starts_with("https://"));
+        let is_tls = text.starts_with("https://");
+        let text = text.trim_end_matches('/');
         let address = text.strip_prefix(if is_tls { "https://" } else { "http://" }).unwrap_or(text);
         let (host, port) = address.rsplit_once(':').unwrap_or_default();
         let is_host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
@@ -47,20 +49,53 @@ impl fmt::Display for Target {
     }
 }
 
+/// The samples of a receiver by their names, without the prefix `logtap_`.
+pub(crate) type Counters = BTreeMap<String, String>;
+
 /// The state of a receiver as this machine sees it.
 #[derive(Clone, Debug)]
 pub(crate) enum Reach {
     /// It has answered with these counters.
-    Direct(BTreeMap<String, String>),
+    Direct(Counters),
     /// Its name is that of a service in the cluster, which has answered with these counters or
     /// could not be asked.
-    Service(Option<BTreeMap<String, String>>),
+    Service(Option<Counters>),
     Failed(String),
 }
 
-fn counters(metrics: &str) -> BTreeMap<String, String> {
-    let samples = metrics.lines().filter_map(|line| line.strip_prefix("logtap_")?.rsplit_once(' '));
-    samples.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+impl Reach {
+    /// The counters, if the receiver has answered.
+    pub(crate) fn counters(&self) -> Option<&Counters> {
+        match self {
+            Self::Direct(counters) | Self::Service(Some(counters)) => Some(counters),
+            Self::Service(None) | Self::Failed(_) => None,
+        }
+    }
+}
+
+impl fmt::Display for Reach {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Direct(_) | Self::Service(Some(_)) => f.write_str("reachable"),
+            Self::Service(None) => f.write_str("a service of the cluster; its counters cannot be read from here"),
+            Self::Failed(reason) => write!(f, "unreachable: {reason}"),
+        }
+    }
+}
+
+/// Returns the counters in any answer to `GET URL/metrics`, or the reason why there is no answer.
+async fn request_counters(url: &str) -> Result<Counters, String> {
+    // The request has no secret, and pods may trust a certificate that this machine does not.
+    let tls = TlsOptions { skips_verification: true, ..TlsOptions::default() };
+    let endpoint = Endpoint::parse(url, HeaderMap::new(), &tls).map_err(|error| error.to_string())?;
+    let mut client = HttpClient::new(Arc::new(endpoint));
+
+    let response = tokio::time::timeout(METRICS_TIMEOUT, client.get_response("/metrics", &[])).await;
+    let response = response.map_err(|_| "no answer within 5 s")?;
+    let text = response.map_err(|error| error.to_string().lines().next().unwrap_or_default().to_owned())?.text();
+
+    let samples = text.lines().filter_map(|line| line.strip_prefix("logtap_")?.rsplit_once(' '));
+    Ok(samples.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
 }
 
 impl Target {
@@ -79,29 +114,34 @@ impl Target {
         }
     }
 
-    pub(crate) async fn reach(&self, cluster: &Cluster, probe: &impl Probe) -> Reach {
+    pub(crate) async fn reach(&self, cluster: &Cluster) -> Reach {
         // A name of the cluster is not looked up here, where it may be that of another host.
         let mut absence = String::new();
         if let Some((name, namespace)) = self.service(cluster.namespace()) {
-            match cluster
-                .call("GET", &format!("{}/{name}", path("", namespace, "services")), None, "get services")
-                .await
-            {
-                Ok(_) => {
-                    return Reach::Service(
-                        crate::receiver::metrics(cluster, (name, namespace), self, probe).await.map(|m| counters(&m)),
-                    );
-                }
+            let service = format!("{}/{name}", path("", namespace, "services"));
+            match cluster.call("GET", &service, None, "get services").await {
+                Ok(_) => return Reach::Service(self.counters_of_service(cluster, name, namespace).await),
                 Err(error) if error.kind == ErrorKind::NotFound => {
-                    absence = format!(", and the namespace {namespace} has no service {name}")
+                    absence = format!(", and the namespace {namespace} has no service {name}");
                 }
                 Err(_) => {}
             }
         }
-        probe
-            .metrics(&self.url())
-            .await
-            .map_or_else(|reason| Reach::Failed(reason + &absence), |text| Reach::Direct(counters(&text)))
+
+        match request_counters(&self.url()).await {
+            Ok(counters) => Reach::Direct(counters),
+            Err(reason) => Reach::Failed(reason + &absence),
+        }
+    }
+
+    /// Asks the receiver behind a service, if that is ours and a tunnel is allowed.
+    async fn counters_of_service(&self, cluster: &Cluster, name: &str, namespace: &str) -> Option<Counters> {
+        if name != receiver::NAME || self.is_tls {
+            return None;
+        }
+
+        let tunnel = Tunnel::open(cluster, namespace, receiver::NAME, self.port).await.ok()?;
+        request_counters(&format!("http://{}", tunnel.address())).await.ok()
     }
 }
 

@@ -31,9 +31,9 @@ pub enum Forwarder {
 /// The container of a tap.
 #[derive(Clone, Debug)]
 pub struct Sidecar {
-    /// Its program.
+    /// The program that sends the lines.
     pub forwarder: Forwarder,
-    /// Its image.
+    /// An image with that program.
     pub image: String,
     /// The receiver.
     pub target: Target,
@@ -147,6 +147,30 @@ impl Sidecar {
         container
     }
 
+    /// The annotations to set. A service mesh must let the port of the receiver pass.
+    fn annotations(&self, template: &Value, sessions: &[String]) -> Vec<(&'static str, String)> {
+        let mut changes = vec![(TAPPED, sessions.join(",")), (TARGET, self.target.to_string())];
+        if self.forwarder == Forwarder::FluentBit {
+            changes.push((FORWARDER, "fluent-bit".to_owned()));
+        }
+
+        let metadata = &template["metadata"];
+        let setting = |name: &str| metadata["annotations"].get(name).or(metadata["labels"].get(name));
+        let has_linkerd = setting("linkerd.io/inject").is_some_and(|value| value == "enabled");
+        let has_istio = setting("sidecar.istio.io/inject").is_some_and(|value| value == "true")
+            || setting("istio.io/rev").is_some();
+
+        for (name, has_mesh) in [(LINKERD_PORTS, has_linkerd), (ISTIO_PORTS, has_istio)] {
+            let mut ports = split(annotation(template, name));
+            let port = self.target.port.to_string();
+            if has_mesh && !ports.contains(&port) {
+                ports.push(port);
+                changes.push((name, ports.join(",")));
+            }
+        }
+        changes
+    }
+
     /// Adds the container of a session, unless the template has it.
     pub(crate) fn add(&self, template: &mut Value, session: &str) {
         let mut ids = sessions(template);
@@ -157,32 +181,15 @@ impl Sidecar {
         let mut former =
             serde_json::from_str(annotation(template, RESTORE)).unwrap_or_else(|_| foreign(template, had_none));
         ids.push(session.to_owned());
-        let setting =
-            |name: &str| template["metadata"]["annotations"].get(name).or(template["metadata"]["labels"].get(name));
-        let has_linkerd = setting("linkerd.io/inject").is_some_and(|value| value == "enabled");
-        let has_istio = setting("sidecar.istio.io/inject").is_some_and(|value| value == "true")
-            || setting("istio.io/rev").is_some();
-        let mut changes = vec![(TAPPED, ids.join(",")), (TARGET, self.target.to_string())];
-        changes.extend((self.forwarder == Forwarder::FluentBit).then(|| (FORWARDER, "fluent-bit".to_owned())));
-        for (name, _) in
-            [(LINKERD_PORTS, has_linkerd), (ISTIO_PORTS, has_istio)].into_iter().filter(|(_, has_mesh)| *has_mesh)
-        {
-            let (mut ports, port) = (split(annotation(template, name)), self.target.port.to_string());
-            if !ports.contains(&port) {
-                ports.push(port);
-                changes.push((name, ports.join(",")));
-            }
-        }
-        for (name, value) in changes {
+
+        for (name, value) in self.annotations(template, &ids) {
             let field = &mut template["metadata"]["annotations"][name];
-            former
-                .annotations
-                .entry(name.to_owned())
-                .or_insert((field.as_str().map(str::to_owned), String::new()))
-                .1
-                .clone_from(&value);
+            let before = field.as_str().map(str::to_owned);
+            let (_, written) = former.annotations.entry(name.to_owned()).or_insert((before, String::new()));
+            written.clone_from(&value);
             *field = value.into();
         }
+
         if self.pins_images {
             let names = pulling(template);
             set_pull_policy(template, &names, "Always", "IfNotPresent");
@@ -201,8 +208,12 @@ impl Sidecar {
 fn foreign(template: &Value, had_none: bool) -> Former {
     let is_tapped = !sessions(template).is_empty();
     let mut former = Former { version: 1, had_none: had_none || is_tapped, ..Former::default() };
+    if !is_tapped {
+        return former;
+    }
+
     let port = annotation(template, TARGET).parse::<Target>().map(|target| target.port.to_string()).unwrap_or_default();
-    for name in [TAPPED, TARGET, FORWARDER, LINKERD_PORTS, ISTIO_PORTS].into_iter().filter(|_| is_tapped) {
+    for name in [TAPPED, TARGET, FORWARDER, LINKERD_PORTS, ISTIO_PORTS] {
         let (present, is_mesh) = (annotation(template, name), [LINKERD_PORTS, ISTIO_PORTS].contains(&name));
         let own: Vec<_> = split(present).into_iter().filter(|item| is_mesh && *item != port).collect();
         if !present.is_empty() && own.len() < split(present).len() {
@@ -230,10 +241,9 @@ pub(crate) fn remove(template: &mut Value, removed: &[String]) {
     let former = serde_json::from_str(annotation(template, RESTORE)).unwrap_or_else(|_| foreign(template, false));
     let is_removed =
         |name: &str| name.strip_prefix(FORWARDER_PREFIX).is_some_and(|id| removed.iter().any(|known| known == id));
-    template["spec"]["containers"]
-        .as_array_mut()
-        .into_iter()
-        .for_each(|all| all.retain(|one| !is_removed(text(&one["name"]))));
+    if let Some(containers) = template["spec"]["containers"].as_array_mut() {
+        containers.retain(|container| !is_removed(text(&container["name"])));
+    }
     let has_fluent_bit = fluent_bit::remove_unused_volumes(&mut template["spec"]);
     let newest = ids.last().and_then(|id| target_of(template, id)).map(str::to_owned);
     if ids.is_empty() {
@@ -244,14 +254,21 @@ pub(crate) fn remove(template: &mut Value, removed: &[String]) {
     };
     if ids.is_empty() {
         restore(annotations, former.annotations);
-        if annotations.is_empty() && former.had_none {
-            template["metadata"].as_object_mut().map(|metadata| metadata.remove("annotations"));
+        if annotations.is_empty()
+            && former.had_none
+            && let Some(metadata) = template["metadata"].as_object_mut()
+        {
+            metadata.remove("annotations");
         }
         return;
     }
     annotations.insert(TAPPED.to_owned(), ids.join(",").into());
-    annotations.extend(newest.map(|target| (TARGET.to_owned(), target.into())));
-    annotations.retain(|name, _| name != FORWARDER || has_fluent_bit);
+    if let Some(target) = newest {
+        annotations.insert(TARGET.to_owned(), target.into());
+    }
+    if !has_fluent_bit {
+        annotations.retain(|name, _| name != FORWARDER);
+    }
 }
 
 fn restore(annotations: &mut Map<String, Value>, former: BTreeMap<String, (Option<String>, String)>) {
@@ -260,7 +277,9 @@ fn restore(annotations: &mut Map<String, Value>, former: BTreeMap<String, (Optio
         // Ports that the user has set since the tap stay.
         if annotations.get(&name).is_none_or(|present| *present == *written) {
             annotations.remove(&name);
-            annotations.extend(before.map(|value| (name, value.into())));
+            if let Some(value) = before {
+                annotations.insert(name, value.into());
+            }
         }
     }
 }

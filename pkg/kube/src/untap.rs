@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::cluster::{CONFIG_MAPS, PODS, if_found, items, name_of, text};
 use crate::template::{self, TAPPED, annotation};
 use crate::workload::Workload;
-use crate::{Choice, Cluster, Error, ErrorKind, fluent_bit, follower, rights};
+use crate::{Cluster, Error, ErrorKind, WorkloadSelector, fluent_bit, follower, rbac};
 
 /// The arguments of [`untap()`].
 #[derive(Clone, Debug)]
@@ -15,7 +15,7 @@ pub struct UntapOptions {
     /// The session. `None` for all.
     pub session: Option<String>,
     /// The workloads to look at.
-    pub choice: Choice,
+    pub selector: WorkloadSelector,
     /// Show the changes, and make none.
     pub is_dry_run: bool,
 }
@@ -27,10 +27,8 @@ pub(crate) async fn remove(cluster: &Cluster, workload: &Workload, sessions: &[S
         Ok(())
     };
     let result = if_found(cluster.update(workload.kind.resource(), workload.name(), change).await);
-    Ok(result
-        .map_err(|error| error.reworded(|text| format!("{workload} cannot be untapped: {text}")))?
-        .flatten()
-        .is_some())
+    let stored = result.map_err(|error| error.reworded(|text| format!("{workload} cannot be untapped: {text}")))?;
+    Ok(stored.flatten().is_some())
 }
 
 /// The names of the config maps of Fluent Bit that a workload has.
@@ -44,78 +42,131 @@ fn config_maps(workload: &Workload) -> impl Iterator<Item = &str> {
 ///
 /// # Errors
 /// The session does not exist, or something could not be removed.
-pub async fn untap(
+pub async fn untap(cluster: &Cluster, options: &UntapOptions) -> Result<(), Error> {
+    let workloads = options.selector.find(cluster).await?;
+    let followers = followers_to_end(cluster, options, &workloads).await?;
+    if options.is_dry_run {
+        show(cluster, options, &workloads, &followers);
+        return Ok(());
+    }
+
+    let mut ended_sessions = BTreeSet::new();
+    let mut changed_workloads = BTreeSet::new();
+    let mut first_error = None;
+    for workload in &workloads {
+        let ids = options.sessions_to_end(workload);
+        if ids.is_empty() {
+            continue;
+        }
+
+        match remove(cluster, workload, &ids).await {
+            Ok(_) => {
+                for id in ids {
+                    cluster.note(format!("Untapped {workload} (session {id})"));
+                    ended_sessions.insert(id);
+                }
+                changed_workloads.insert(workload.to_string());
+            }
+            Err(error) if first_error.is_none() => first_error = Some(error),
+            Err(error) => cluster.warn(error.to_string()),
+        }
+    }
+
+    for pod in &followers {
+        cluster.delete(PODS, name_of(pod), text(&pod["metadata"]["uid"])).await?;
+
+        let id = annotation(pod, TAPPED);
+        for name in follower::workloads(pod) {
+            cluster.note(format!("Untapped {name} (session {id})"));
+            changed_workloads.insert(name.to_owned());
+        }
+        ended_sessions.insert(id.to_owned());
+    }
+
+    if let Err(error) = delete_unused_objects(cluster, &workloads).await {
+        cluster.warn(format!("the role, binding or config map of the tap may remain: {error}"));
+    }
+    cluster.note(format!("Removed {} session(s) from {} workload(s)", ended_sessions.len(), changed_workloads.len()));
+    first_error.map_or(Ok(()), Err)
+}
+
+impl UntapOptions {
+    fn ends(&self, id: &str) -> bool {
+        self.session.as_deref().is_none_or(|wanted| wanted == id)
+    }
+
+    fn sessions_to_end(&self, workload: &Workload) -> Vec<String> {
+        workload.sessions().into_iter().filter(|id| self.ends(id)).collect()
+    }
+}
+
+/// Returns the pods to delete. Fails if the session is unknown, or if a pod also follows workloads
+/// that are not selected.
+async fn followers_to_end(
     cluster: &Cluster,
-    UntapOptions { session, choice, is_dry_run }: &UntapOptions,
-) -> Result<(), Error> {
-    let (workloads, is_wanted) =
-        (choice.find(cluster).await?, |id: &str| session.as_deref().is_none_or(|wanted| wanted == id));
-    let (names, mut followers) =
-        (Vec::from_iter(workloads.iter().map(ToString::to_string)), follower::list(cluster).await?);
-    let is_chosen = |name: &&str| matches!(choice, Choice::All) || names.iter().any(|chosen| chosen == name);
-    followers.retain(|pod| follower::workloads(pod).iter().any(is_chosen));
+    options: &UntapOptions,
+    workloads: &[Workload],
+) -> Result<Vec<Value>, Error> {
+    let names: Vec<_> = workloads.iter().map(ToString::to_string).collect();
+    let is_selected = |name: &&str| {
+        matches!(options.selector, WorkloadSelector::All) || names.iter().any(|selected| selected == name)
+    };
+    let mut followers = follower::list(cluster).await?;
+    followers.retain(|pod| follower::workloads(pod).iter().any(is_selected));
+
     let mut known: BTreeSet<_> = workloads.iter().flat_map(Workload::sessions).collect();
     known.extend(followers.iter().map(|pod| annotation(pod, TAPPED).to_owned()));
-    if let Some(session) = session.as_ref().filter(|session| !known.contains(*session)) {
+    if let Some(session) = &options.session
+        && !known.contains(session)
+    {
         let known = if known.is_empty() { "none".to_owned() } else { Vec::from_iter(known).join(", ") };
         let text =
             format!("session {session} not found in the namespace {} (-n); there are: {known}", cluster.namespace());
         return Err(Error::new(ErrorKind::NotFound, text));
     }
-    followers.retain(|pod| is_wanted(annotation(pod, TAPPED)));
-    if let Some(pod) = followers.iter().find(|pod| !follower::workloads(pod).iter().all(is_chosen)) {
-        let (id, all) = (annotation(pod, TAPPED), follower::workloads(pod).join(", "));
-        return Err(Error::new(
-            ErrorKind::Usage,
-            format!("one pod follows {all}; end it as a whole with only --session {id}"),
-        ));
+
+    followers.retain(|pod| options.ends(annotation(pod, TAPPED)));
+    if let Some(pod) = followers.iter().find(|pod| !follower::workloads(pod).iter().all(is_selected)) {
+        let id = annotation(pod, TAPPED);
+        let all = follower::workloads(pod).join(", ");
+        let text = format!("one pod follows {all}; end it as a whole with only --session {id}");
+        return Err(Error::new(ErrorKind::Usage, text));
     }
-    let (mut removed, mut changed, mut result) = (BTreeSet::new(), BTreeSet::new(), Ok(()));
-    for workload in &workloads {
-        let ids: Vec<_> = workload.sessions().into_iter().filter(|id| is_wanted(id)).collect();
-        if *is_dry_run && !ids.is_empty() {
+    Ok(followers)
+}
+
+/// Prints the changes of a dry run.
+fn show(cluster: &Cluster, options: &UntapOptions, workloads: &[Workload], followers: &[Value]) {
+    let mut is_tapped = !followers.is_empty();
+    for workload in workloads {
+        let ids = options.sessions_to_end(workload);
+        if !ids.is_empty() {
             let mut restored = workload.object.clone();
             template::remove(&mut restored["spec"]["template"], &ids);
             cluster.show(&workload.to_string(), &workload.object, &restored);
-        } else if !ids.is_empty() {
-            match remove(cluster, workload, &ids).await {
-                Ok(_) => ids.iter().for_each(|id| cluster.note(format!("Untapped {workload} (session {id})"))),
-                Err(error) => {
-                    result = result.inspect_err(|_: &Error| cluster.warn(error.to_string())).and(Err(error));
-                    continue;
-                }
-            }
-            changed.insert(workload.to_string());
-            removed.extend(ids);
+            is_tapped = true;
         }
     }
-    for pod in &followers {
-        let id = annotation(pod, TAPPED);
-        if *is_dry_run {
-            cluster.show(&format!("Pod/{}", name_of(pod)), pod, &Value::Null);
-            continue;
-        }
-        cluster.delete(PODS, name_of(pod), text(&pod["metadata"]["uid"])).await?;
-        follower::workloads(pod).iter().for_each(|name| cluster.note(format!("Untapped {name} (session {id})")));
-        changed.extend(follower::workloads(pod).into_iter().map(str::to_owned));
-        removed.insert(id.to_owned());
+
+    for pod in followers {
+        cluster.show(&format!("Pod/{}", name_of(pod)), pod, &Value::Null);
     }
-    if *is_dry_run {
-        known.is_empty().then(|| cluster.note("[dry-run] nothing is tapped"));
-        return Ok(());
+    if !is_tapped {
+        cluster.note("[dry-run] nothing is tapped");
     }
-    let cleanup = async {
-        let mut unused: BTreeSet<_> = workloads.iter().flat_map(config_maps).collect();
-        let present = if unused.is_empty() { Vec::new() } else { Choice::All.find(cluster).await? };
-        present.iter().flat_map(config_maps).for_each(|name| _ = unused.remove(name));
-        for name in unused {
+}
+
+/// Deletes the config maps and rights that no tap needs any more. `before` has the workloads as
+/// they were.
+async fn delete_unused_objects(cluster: &Cluster, before: &[Workload]) -> Result<(), Error> {
+    let candidates: BTreeSet<_> = before.iter().flat_map(config_maps).collect();
+    if !candidates.is_empty() {
+        let present = WorkloadSelector::All.find(cluster).await?;
+        let used: BTreeSet<_> = present.iter().flat_map(config_maps).collect();
+        for name in candidates.difference(&used) {
             cluster.delete(CONFIG_MAPS, name, "").await?;
         }
-        rights::release(cluster).await
-    };
-    if let Err(error) = cleanup.await {
-        cluster.warn(format!("the role, binding or config map of the tap may remain: {error}"));
     }
-    cluster.note(format!("Removed {} session(s) from {} workload(s)", removed.len(), changed.len()));
-    result
+
+    rbac::release(cluster).await
 }

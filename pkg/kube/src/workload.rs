@@ -25,17 +25,21 @@ impl Kind {
     pub(crate) const ALL: [Self; 3] = [Self::Deployment, Self::StatefulSet, Self::DaemonSet];
 
     pub(crate) fn resource(self) -> Resource {
-        ("apps", ["deployments", "statefulsets", "daemonsets"][self as usize])
+        match self {
+            Self::Deployment => ("apps", "deployments"),
+            Self::StatefulSet => ("apps", "statefulsets"),
+            Self::DaemonSet => ("apps", "daemonsets"),
+        }
     }
 }
 
 /// The workloads that a command is about.
 #[derive(Clone, Debug)]
-pub enum Choice {
-    /// One.
+pub enum WorkloadSelector {
+    /// The one of this kind and name.
     Named(Kind, String),
     /// Those with these labels.
-    Selector(String),
+    Labels(String),
     /// All of the namespace.
     All,
 }
@@ -90,15 +94,15 @@ impl Workload {
     }
 }
 
-impl Choice {
+impl WorkloadSelector {
     /// The workloads. A kind that the user may not list is a warning, unless that holds for all.
     pub(crate) async fn find(&self, cluster: &Cluster) -> Result<Vec<Workload>, Error> {
         let labels = match self {
             Self::Named(kind, name) => return Ok(vec![named(cluster, *kind, name).await?]),
-            Self::Selector(labels) if labels.trim().is_empty() => {
+            Self::Labels(labels) if labels.trim().is_empty() => {
                 return Err(Error::new(ErrorKind::Usage, "--selector is empty; --all selects every workload"));
             }
-            Self::Selector(labels) => labels.as_str(),
+            Self::Labels(labels) => labels.as_str(),
             Self::All => "",
         };
         let (mut all, mut refusals) = (Vec::new(), Vec::new());

@@ -1,17 +1,21 @@
 //! The command line. Names and defaults are those of logtap 1.9.8, and scripts rely on them.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{ArgAction, ArgGroup, Args, Subcommand, ValueEnum};
-use tailwater_capture::{MAX_CONTEXT, Selection, VERDICTS};
-use tailwater_model::parse::SizeSyntax;
+use tailwater_capture::{MAX_CONTEXT, VERDICTS};
 
-use super::kube::args::KubeCommand;
+use super::flags::{FilterArgs, JsonArgs, ScopeArgs, parse_bool, parse_duration, parse_size};
+use super::kube::args::{KubeArgs, KubeCommand};
 use super::open::OpenArgs;
+use super::output::LOGTAP;
 use super::record::RecordArgs;
 use super::recv::RecvArgs;
 
-pub(super) const EXAMPLES: &str = "\
+pub(super) const KUBE: &str = "tailwater kube";
+
+const EXAMPLES: &str = "\
 Examples:
   tailwater capture record '{app=\"api\"}' --for 5m --out ./capture
   tailwater capture recv --dir ./capture --max-disk 1GB --redact
@@ -31,8 +35,8 @@ pub(crate) struct CaptureArgs {
     #[command(subcommand)]
     pub(super) command: Command,
     /// Time limit of calls to a Kubernetes cluster
-    #[arg(long, global = true, hide = true, value_name = "DURATION", value_parser = parse_length)]
-    pub(super) timeout: Option<i64>,
+    #[arg(long, global = true, hide = true, value_name = "DURATION", value_parser = parse_duration)]
+    pub(super) timeout: Option<Duration>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -175,8 +179,8 @@ pub(super) enum Command {
         /// The folder that holds the captures
         dir: PathBuf,
         /// Delete captures that started longer ago, such as 7d or 24h
-        #[arg(long, value_name = "DURATION", group = "limit", value_parser = parse_length)]
-        max_age: Option<i64>,
+        #[arg(long, value_name = "DURATION", group = "limit", value_parser = parse_duration)]
+        max_age: Option<Duration>,
         /// Delete the oldest captures until the rest fits, such as 10GB
         #[arg(long, value_name = "SIZE", group = "limit", value_parser = parse_size)]
         max_total: Option<u64>,
@@ -211,63 +215,6 @@ pub(super) enum Command {
     Version(JsonArgs),
     #[command(flatten)]
     Kube(KubeCommand),
-}
-
-/// [`super::normalize`] reads these flags.
-#[derive(Args, Debug)]
-#[command(about = None, long_about = None)]
-pub(crate) struct JsonArgs {
-    /// Print the result, and errors, as JSON
-    #[arg(long)]
-    json: bool,
-    #[arg(long, hide = true, value_parser = ["json", "text"])]
-    format: Option<String>,
-}
-
-#[derive(Args, Debug)]
-pub(super) struct FilterArgs {
-    /// Only lines whose text or label values match this regular expression
-    #[arg(long, value_name = "PATTERN", allow_hyphen_values = true, help_heading = "Filters")]
-    grep: Option<String>,
-    #[command(flatten)]
-    scope: ScopeArgs,
-}
-
-/// The filters that `grep` has too.
-#[derive(Args, Debug)]
-#[command(next_help_heading = "Filters", about = None, long_about = None)]
-pub(super) struct ScopeArgs {
-    /// Earliest time: RFC 3339, a date, 10:32 or 10:32:05 (the capture's clock), -30m (before its
-    /// end)
-    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
-    from: Option<String>,
-    /// Latest time, inclusive
-    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
-    to: Option<String>,
-    /// Only lines with this label: NAME=VALUE, or a selector of LogQL (repeatable)
-    #[arg(long, value_name = "LABEL")]
-    label: Vec<String>,
-    /// Only lines that a log query selects, such as '{app="api"} | json | status >= 500'
-    #[arg(long, value_name = "LOGQL")]
-    query: Option<String>,
-    /// Keep the text of damaged lines, with the label _unreadable
-    #[arg(long)]
-    salvage: bool,
-}
-
-impl FilterArgs {
-    pub(super) fn selection(self) -> Selection {
-        self.scope.selection(self.grep)
-    }
-}
-
-impl ScopeArgs {
-    pub(super) fn selection(self, grep: Option<String>) -> Selection {
-        // Scripts pass empty variables for flags that are not set.
-        let [from, to, query] = [self.from, self.to, self.query].map(|text| text.filter(|text| !text.is_empty()));
-        let labels = self.label.into_iter().filter(|label| !label.is_empty()).collect();
-        Selection { from, to, labels, grep, query, salvage: self.salvage }
-    }
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -316,8 +263,8 @@ pub(super) struct TriageArgs {
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     pub(super) max_signatures: usize,
     /// Time per point of the timeline
-    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = parse_length)]
-    pub(super) window: i64,
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = parse_duration)]
+    pub(super) window: Duration,
     #[command(flatten)]
     _json: JsonArgs,
     #[command(flatten)]
@@ -377,8 +324,8 @@ pub(super) struct UploadArgs {
     #[arg(long)]
     pub(super) share: bool,
     /// Lifetime of the links, at most 168h
-    #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = parse_length)]
-    pub(super) expiry: i64,
+    #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = parse_duration)]
+    pub(super) expiry: Duration,
     /// Share a capture that was not redacted, or write over another capture
     #[arg(long)]
     pub(super) force: bool,
@@ -386,21 +333,19 @@ pub(super) struct UploadArgs {
     _json: JsonArgs,
 }
 
-/// Nanoseconds.
-pub(super) fn parse_length(text: &str) -> Result<i64, String> {
-    let nanos = tailwater_capture::parse_duration(text).map(|duration| duration.as_nanos() as i64);
-    nanos.ok_or_else(|| "write a length of time, such as 30s, 1h30m or 7d".to_owned())
-}
-
-pub(super) fn parse_size(text: &str) -> Result<u64, String> {
-    SizeSyntax::CAPTURE.parse(text).ok_or_else(|| "write a number with B, KB, MB, GB or TB, such as 256MB".to_owned())
-}
-
-/// The spellings of Go's `strconv.ParseBool`.
-pub(crate) fn parse_bool(text: &str) -> Result<bool, String> {
-    match text {
-        "1" | "t" | "T" | "true" | "True" | "TRUE" => Ok(true),
-        "0" | "f" | "F" | "false" | "False" | "FALSE" => Ok(false),
-        _ => Err("write true or false".to_owned()),
+/// The command line of `program`, which is the words before the name of a command.
+pub(super) fn command(program: &'static str) -> clap::Command {
+    let command = clap::Command::new(program).bin_name(program).no_binary_name(true).args_override_self(true);
+    if program == KUBE {
+        return KubeArgs::augment_args(command);
     }
+
+    let mut command = CaptureArgs::augment_args(command).version(env!("CARGO_PKG_VERSION"));
+    if program != LOGTAP {
+        // These exist for scripts of logtap. Others find them under `tailwater kube`.
+        for alias in KubeArgs::augment_args(clap::Command::new(KUBE)).get_subcommands() {
+            command = command.mut_subcommand(alias.get_name(), |below| below.hide(true));
+        }
+    }
+    command.after_help(EXAMPLES.replace("tailwater capture", program))
 }

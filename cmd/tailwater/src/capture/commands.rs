@@ -1,68 +1,25 @@
 //! Runs a command, and prints its result to standard output and its warnings to standard error.
 
-use std::fmt::Display;
 use std::io::{self, BufWriter, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
 use clap::CommandFactory as _;
-use serde::Serialize;
 use tailwater_capture::text::shell_word;
 use tailwater_capture::{
     Bucket, Capture, Diff, Entry, ErrorKind, ExportFormat, Filter, Follower, GrepOptions, MAX_EXPIRY, POLL_INTERVAL,
     Retention, TriageOptions, catalog, collect, extract, merge, write_watched,
 };
-use tailwater_terminal::{escape, print_status};
+use tailwater_terminal::print_status;
 
-use super::args::{Command, DiffArgs, ErrorRules, FileFormat, GrepArgs, TriageArgs, UploadArgs};
+use super::args::{self, Command, DiffArgs, ErrorRules, FileFormat, GrepArgs, TriageArgs, UploadArgs};
 use super::failure::{Cause, Failure};
-use super::{LOGTAP, block_on, kube, open, record, recv, settings};
+use super::output::{LOGTAP, Output, print, print_account, warn, with_capture};
+use super::runtime::block_on;
+use super::{kube, open, record, recv, settings};
 
 const OUTPUT_BUFFER_BYTES: usize = 64 << 10;
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-
-/// The name, the output format and the time limit of a call.
-#[derive(Clone, Copy)]
-pub(super) struct Output {
-    /// The words before a command's name.
-    pub(super) program: &'static str,
-    pub(super) is_json: bool,
-    /// The value of `--timeout`, in nanoseconds.
-    #[cfg_attr(not(feature = "kubernetes"), expect(dead_code, reason = "it limits calls to a cluster"))]
-    pub(super) timeout: Option<i64>,
-}
-
-impl Output {
-    /// Prints a result. Its JSON is one line.
-    pub(super) fn summary(self, result: &(impl Serialize + Display)) -> Result<(), Failure> {
-        print(&if self.is_json { serde_json::to_string(result).unwrap_or_default() } else { result.to_string() })
-    }
-
-    /// Prints a result. Its JSON is indented.
-    fn document(self, result: &(impl Serialize + Display)) -> Result<(), Failure> {
-        print(&if self.is_json { serde_json::to_string_pretty(result).unwrap_or_default() } else { result.to_string() })
-    }
-}
-
-pub(super) fn print(text: &str) -> Result<(), Failure> {
-    Ok(writeln!(io::stdout().lock(), "{}", text.trim_end())?)
-}
-
-pub(super) fn warn(text: impl Display) {
-    print_status(&format!("warning: {}", escape::one_line(&text.to_string())));
-}
-
-pub(super) fn print_account(capture: &Capture) {
-    capture.account().to_string().lines().for_each(print_status);
-}
-
-/// Works on a capture, and then reports what it lacks.
-pub(super) fn with_capture(dir: &Path, work: impl FnOnce(&Capture) -> Result<(), Failure>) -> Result<(), Failure> {
-    let capture = Capture::open(dir)?;
-    let outcome = work(&capture);
-    print_account(&capture);
-    outcome
-}
 
 pub(super) fn run(command: Command, output: Output) -> Result<(), Failure> {
     let Output { program, is_json, .. } = output;
@@ -99,8 +56,12 @@ pub(super) fn run(command: Command, output: Output) -> Result<(), Failure> {
             }
             output.summary(&exported)
         }),
-        Command::Triage { top, html, args } => triage(args, top, html, false, output),
-        Command::Report { top, html, args } => triage(args, top, html, true, output),
+        Command::Triage { top, html, args } => {
+            triage(args, TriageFiles { top, has_html: html, is_report: false }, output)
+        }
+        Command::Report { top, html, args } => {
+            triage(args, TriageFiles { top, has_html: html, is_report: true }, output)
+        }
         Command::Diff(args) => diff(args, output),
         Command::Merge { dirs, out, clock_correct, .. } => {
             let captures = dirs.iter().map(|dir| Capture::open(dir)).collect::<Result<Vec<_>, _>>()?;
@@ -130,7 +91,7 @@ pub(super) fn run(command: Command, output: Output) -> Result<(), Failure> {
         Command::Init(_) => output.summary(&settings::init()?),
         Command::Completion { shell } => {
             let (name, mut command) =
-                if program == LOGTAP { (LOGTAP, super::command(LOGTAP)) } else { ("tailwater", crate::Cli::command()) };
+                if program == LOGTAP { (LOGTAP, args::command(LOGTAP)) } else { ("tailwater", crate::Cli::command()) };
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut command, name, &mut script);
             print(&String::from_utf8_lossy(&script))
@@ -199,12 +160,21 @@ fn triage_options(rules: ErrorRules, program: &'static str) -> TriageOptions {
     TriageOptions { errors: rules.error, non_errors: rules.not_error, program, ..TriageOptions::default() }
 }
 
-fn triage(args: TriageArgs, top: usize, has_html: bool, is_report: bool, output: Output) -> Result<(), Failure> {
+/// The differences between the results of `triage` and `report`.
+#[derive(Clone, Copy)]
+struct TriageFiles {
+    top: usize,
+    has_html: bool,
+    is_report: bool,
+}
+
+fn triage(args: TriageArgs, files: TriageFiles, output: Output) -> Result<(), Failure> {
+    let TriageFiles { top, has_html, is_report } = files;
     let TriageArgs { dir, out, jobs, max_signatures, window, rules, filter, .. } = args;
     if out.is_none() && !output.is_json {
         return Err(Failure::usage("--out is required: name a folder for the files, or ask for --json"));
     }
-    if window < 1_000_000_000 {
+    if window < Duration::from_secs(1) {
         return Err(Failure::usage("--window must be 1s or more"));
     }
     let options =
@@ -243,7 +213,7 @@ fn diff(args: DiffArgs, output: Output) -> Result<(), Failure> {
 }
 
 fn upload(args: &UploadArgs, output: Output) -> Result<(), Failure> {
-    let expiry = args.share.then(|| Duration::from_nanos(args.expiry.unsigned_abs()));
+    let expiry = args.share.then_some(args.expiry);
     if expiry.is_some_and(|expiry| expiry > MAX_EXPIRY || expiry.as_secs() == 0) {
         return Err(Failure::usage("--expiry must be between 1s and 168h"));
     }

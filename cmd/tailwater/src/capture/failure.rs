@@ -123,6 +123,15 @@ impl From<tailwater_terminal::signals::Error> for Failure {
     }
 }
 
+impl From<tailwater_recorder::Error> for Failure {
+    fn from(error: tailwater_recorder::Error) -> Self {
+        match error {
+            tailwater_recorder::Error::Capture(error) => error.into(),
+            tailwater_recorder::Error::Client(error) => error.into(),
+        }
+    }
+}
+
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let cause = match &error {

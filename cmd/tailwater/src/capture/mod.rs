@@ -1,31 +1,33 @@
 //! `tailwater capture`, and the same commands under the name `logtap`.
 //!
-//! The work is done by `tailwater_capture`. This module has the command line, and the commands that
-//! need a network: `recv`, `record` and `open`.
+//! The work is done by `tailwater_capture`, `tailwater_recorder` and `tailwater_kube`. This module
+//! has flags, output and exit codes. `flags`, `output`, `failure`, `runtime` and `settings` are
+//! shared by the commands, and import none of them.
 
 mod args;
 mod commands;
 mod failure;
+mod flags;
 mod kube;
 mod open;
+mod output;
 mod record;
 mod recv;
+mod runtime;
 mod settings;
 
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::{ArgAction, Args as _, FromArgMatches as _};
+use clap::{ArgAction, FromArgMatches as _};
 
-use self::args::Command;
-pub(crate) use self::args::{CaptureArgs, parse_bool};
-use self::commands::Output;
+pub(crate) use self::args::CaptureArgs;
+use self::args::{Command, KUBE, command};
 use self::failure::Failure;
+pub(crate) use self::flags::parse_bool;
 pub(crate) use self::kube::args::KubeArgs;
-
-const LOGTAP: &str = "logtap";
-const KUBE: &str = "tailwater kube";
+use self::output::{LOGTAP, Output};
 
 /// A call of a capture command.
 pub(crate) struct Invocation {
@@ -65,22 +67,6 @@ impl Invocation {
     }
 }
 
-fn command(program: &'static str) -> clap::Command {
-    let command = clap::Command::new(program).bin_name(program).no_binary_name(true).args_override_self(true);
-    if program == KUBE {
-        return KubeArgs::augment_args(command);
-    }
-
-    let mut command = CaptureArgs::augment_args(command).version(env!("CARGO_PKG_VERSION"));
-    if program != LOGTAP {
-        // These exist for scripts of logtap. Others find them under `tailwater kube`.
-        for alias in KubeArgs::augment_args(clap::Command::new(KUBE)).get_subcommands() {
-            command = command.mut_subcommand(alias.get_name(), |below| below.hide(true));
-        }
-    }
-    command.after_help(args::EXAMPLES.replace("tailwater capture", program))
-}
-
 /// Rewrites `--flag=true` and `--flag=false` of Go's programs. Also returns whether the user asks
 /// for JSON, which applies to errors in the arguments too.
 fn normalize(command: &clap::Command, arguments: Vec<OsString>) -> (Vec<OsString>, bool) {
@@ -95,7 +81,7 @@ fn normalize(command: &clap::Command, arguments: Vec<OsString>) -> (Vec<OsString
     while let Some(word) = rest.next_if(|word| word != "--") {
         let parts = word.to_str().and_then(|word| word.split_once('='));
         let switch = parts.filter(|(flag, _)| switches().any(|arg| arg.get_long() == flag.strip_prefix("--")));
-        match switch.and_then(|(flag, value)| Some((flag, args::parse_bool(value).ok()?))) {
+        match switch.and_then(|(flag, value)| Some((flag, parse_bool(value).ok()?))) {
             Some((flag, true)) => normal.push(flag.into()),
             Some((flag, false)) => normal.retain(|earlier| earlier != flag),
             None => normal.push(word),
@@ -107,16 +93,6 @@ fn normalize(command: &clap::Command, arguments: Vec<OsString>) -> (Vec<OsString
     let is_json = normal.iter().any(|word| word == "--json") || (has_format_json && !has_formats);
     normal.extend(rest);
     (normal, is_json)
-}
-
-/// Runs the future of a command that needs a network.
-fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| Failure::failed(format!("cannot start the runtime: {error}")))?;
-    let outcome = runtime.block_on(Box::pin(future));
-    // As in `crate::block_on_threads`.
-    std::mem::forget(runtime);
-    outcome
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use tailwater_capture::{
 };
 use tailwater_client::EndpointOptions;
 use tailwater_config::Config;
+use tailwater_model::Timestamp;
 use tailwater_model::format::format_count;
 use tailwater_net::{ListenAddr, parse_listen_addr};
 use tailwater_server::{Loader, Server};
@@ -23,10 +24,10 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::args::{FilterArgs, JsonArgs, parse_length};
-use super::commands::{Output, print_account, warn, with_capture};
 use super::failure::Failure;
-use super::{LOGTAP, block_on};
+use super::flags::{FilterArgs, JsonArgs, parse_duration};
+use super::output::{LOGTAP, Output, print_account, warn, with_capture};
+use super::runtime::block_on;
 use crate::project::local_config;
 
 /// A replay skips the rest of a longer pause.
@@ -54,8 +55,8 @@ pub(super) struct OpenArgs {
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     at: Option<String>,
     /// Length of the faults
-    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = parse_length)]
-    duration: i64,
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = parse_duration)]
+    duration: Duration,
     /// Write a capture with the faults instead of serving it
     #[arg(long, value_name = "DIR", requires = "inject")]
     inject_out: Option<PathBuf>,
@@ -92,8 +93,8 @@ pub(super) fn run(args: OpenArgs, output: Output) -> Result<(), Failure> {
     let speed = args.speed.unwrap_or(if shows_viewer && output.program == LOGTAP { 1.0 } else { 0.0 });
     let speed = Some(speed).filter(|speed| *speed > 0.0);
     let is_logtap = output.program == LOGTAP;
-    let note = Some("The capture is incomplete; `inspect` says what it lacks".to_owned());
-    let note = note.filter(|_| shows_viewer && capture.data_period().is_ok() && !capture.account().problems.is_empty());
+    let is_incomplete = shows_viewer && capture.data_period().is_ok() && !capture.account().problems.is_empty();
+    let note = is_incomplete.then(|| "The capture is incomplete; `inspect` says what it lacks".to_owned());
     let viewer = shows_viewer.then(|| tailwater_viewer::Options {
         is_logtap,
         replay_speed: speed,
@@ -209,15 +210,16 @@ pub(super) struct Pace {
     speed: f64,
     /// When the line with the time `newest` is due.
     due: Instant,
-    newest: Option<i64>,
+    newest: Option<Timestamp>,
 }
 
 impl Pace {
     /// A line that is older than an earlier one is due with it.
-    fn due(&mut self, nanos: i64) -> Instant {
-        let newest = self.newest.get_or_insert(nanos);
-        let pause = nanos.saturating_sub(*newest).max(0) as f64 / SECOND as f64 / self.speed;
-        *newest = nanos.max(*newest);
+    fn due(&mut self, time: Timestamp) -> Instant {
+        let newest = self.newest.get_or_insert(time);
+        let pause = time.since(*newest).as_secs_f64() / self.speed;
+        *newest = time.max(*newest);
+
         self.due += Duration::from_secs_f64(pause.min(MAX_PAUSE.as_secs_f64()));
         self.due
     }
@@ -266,7 +268,8 @@ impl Load {
     }
 
     fn add(&mut self, entry: &Entry<'_>) -> Result<(), Error> {
-        if let Some(due) = self.pace.as_mut().map(|pace| pace.due(entry.time.nanos)).filter(|due| *due > Instant::now())
+        if let Some(due) =
+            self.pace.as_mut().map(|pace| pace.due(entry.time.timestamp())).filter(|due| *due > Instant::now())
         {
             self.push()?;
             self.wait_until(due)?;

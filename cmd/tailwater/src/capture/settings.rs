@@ -10,8 +10,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use tailwater_capture::Error;
 
-use super::commands::warn;
 use super::failure::Failure;
+use super::output::warn;
 
 const LOCAL_FILE: &str = ".logtap.yaml";
 const MAX_FILE_BYTES: u64 = 1 << 20;

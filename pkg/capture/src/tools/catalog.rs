@@ -141,8 +141,8 @@ impl fmt::Display for Catalog {
 /// Which captures `gc` deletes.
 #[derive(Clone, Copy, Debug)]
 pub struct Retention {
-    /// Nanoseconds since the start.
-    pub max_age: Option<i64>,
+    /// The longest time since the start of a capture.
+    pub max_age: Option<Duration>,
     /// Bytes of all captures.
     pub max_total: Option<u64>,
     /// Deletes nothing.
@@ -227,7 +227,7 @@ pub fn collect(root: &Path, retention: Retention, mut warn: impl FnMut(Error)) -
     let before = (found.len(), found.iter().map(|(capture, ..)| capture.size_bytes).sum());
     let (mut total, mut deleted) = (before.1, Vec::new());
     for (mut capture, folder, may_run) in found {
-        let is_old = retention.max_age.is_some_and(|max| now.nanos.saturating_sub(capture.started.nanos) > max);
+        let is_old = retention.max_age.is_some_and(|max| now.timestamp().since(capture.started.timestamp()) > max);
         capture.reasons.extend(is_old.then_some("max-age"));
         capture.reasons.extend((!is_old && retention.max_total.is_some_and(|max| total > max)).then_some("max-total"));
         if capture.reasons.is_empty() {

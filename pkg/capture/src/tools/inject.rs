@@ -4,6 +4,7 @@ use std::fmt;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::Serialize;
 use tailwater_model::format::capture::number;
@@ -50,7 +51,7 @@ impl Faults {
     ///
     /// # Errors
     /// A fault is unknown, or the time is invalid.
-    pub fn new(faults: &[String], at: Option<&str>, nanos: i64, capture: &Capture) -> Result<Self, Error> {
+    pub fn new(faults: &[String], at: Option<&str>, duration: Duration, capture: &Capture) -> Result<Self, Error> {
         let mut parsed = Self { given: faults.len(), ..Self::default() };
         for fault in faults {
             match fault.split_once('=').filter(|(_, app)| !app.is_empty()) {
@@ -66,10 +67,10 @@ impl Faults {
         }
         if !faults.is_empty() {
             let start = match at {
-                Some(at) => parse_time("--at", at, capture)?.nanos(),
-                None => capture.data_period()?.first().unwrap_or_default().nanos,
+                Some(at) => parse_time("--at", at, capture)?,
+                None => capture.data_period()?.first().unwrap_or_default().timestamp(),
             };
-            parsed.window = start..start.saturating_add(nanos);
+            parsed.window = start.nanos()..start.saturating_add(duration).nanos();
         }
         Ok(parsed)
     }

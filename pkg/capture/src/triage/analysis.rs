@@ -143,8 +143,9 @@ impl Analysis {
 
     pub(super) fn new(capture: &Capture, filter: &Filter, options: &TriageOptions) -> Result<Self, Error> {
         let classifier = Classifier::new(&options.errors, &options.non_errors)?;
-        let mut analysis = Self { window: options.window, ..Self::default() };
-        let collect = |chunk: &mut Chunk, entry: &Entry<'_>| chunk.add(entry, &classifier, options.window);
+        let window = i64::try_from(options.window.as_nanos()).unwrap_or(i64::MAX);
+        let mut analysis = Self { window, ..Self::default() };
+        let collect = |chunk: &mut Chunk, entry: &Entry<'_>| chunk.add(entry, &classifier, window);
         capture.scan(filter, (&capture.selected_files(filter), options.jobs), collect, |part| {
             analysis.add(part.value);
             if analysis.signatures.len() > options.max_signatures.max(1000).saturating_mul(2) {

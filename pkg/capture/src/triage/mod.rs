@@ -11,6 +11,7 @@ mod windows;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::Serialize;
 
@@ -19,7 +20,7 @@ use self::analysis::Counts;
 use self::correlate::{Correlation, correlations};
 use self::windows::{MAX_POINTS, Point, Windows, short, timeline};
 use crate::format::metadata::Metadata;
-use crate::format::time::{MINUTE, Period, Time, or_zero};
+use crate::format::time::{Period, Time, or_zero};
 use crate::text::{percent, shell_word};
 use crate::{Account, Capture, Error, Filter};
 
@@ -35,8 +36,8 @@ pub struct TriageOptions {
     pub top: usize,
     /// The most frequent signatures that are kept.
     pub max_signatures: usize,
-    /// Nanoseconds per point of the timeline.
-    pub window: i64,
+    /// Time per point of the timeline.
+    pub window: Duration,
     /// Patterns of lines that are errors.
     pub errors: Vec<String>,
     /// Patterns of lines that are none.
@@ -52,7 +53,7 @@ impl Default for TriageOptions {
             jobs: 0,
             top: 50,
             max_signatures: 10_000,
-            window: MINUTE,
+            window: Duration::from_secs(60),
             errors: Vec::new(),
             non_errors: Vec::new(),
             program,

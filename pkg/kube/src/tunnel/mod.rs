@@ -28,8 +28,8 @@ const MAX_CONNECTIONS: usize = 64;
 const READ_BYTES: usize = 32 << 10;
 const RIGHT: &str = "create pods/portforward";
 
-/// See the module documentation. Dropping it closes the port.
-pub struct Tunnel {
+/// An open local port. Dropping it closes the port.
+pub(crate) struct Tunnel {
     address: SocketAddr,
     failure: watch::Receiver<Option<Error>>,
     task: JoinHandle<()>,
@@ -37,7 +37,7 @@ pub struct Tunnel {
 
 impl Tunnel {
     pub(crate) async fn open(cluster: &Cluster, namespace: &str, pod: &str, port: u16) -> Result<Self, Error> {
-        let failed = |error| Error::new(ErrorKind::Failed, format!("cannot listen on a local port: {error}"));
+        let failed = |error| Error::failed(format!("cannot listen on a local port: {error}"));
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(failed)?;
         let (address, (report, failure)) = (listener.local_addr().map_err(failed)?, watch::channel(None));
         let (api, target) = (Arc::clone(&cluster.api), format!("{}/{pod}/portforward", path("", namespace, "pods")));
@@ -59,12 +59,12 @@ impl Tunnel {
     }
 
     /// The local port.
-    pub fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
 
     /// The reason why the last connection ended, if that was a failure.
-    pub fn failure(&self) -> Option<Error> {
+    pub(crate) fn failure(&self) -> Option<Error> {
         self.failure.borrow().clone()
     }
 }

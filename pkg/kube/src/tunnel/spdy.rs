@@ -1,5 +1,6 @@
 //! The part of SPDY/3.1 that forwards one connection: a stream for errors and one for data. The
 //! peers in Kubernetes use no flow control, and their headers carry nothing that is needed here.
+//! docs/adr/0024-taps.md says why WebSockets are not enough.
 
 use std::io;
 
@@ -28,29 +29,48 @@ fn frame(first: u32, flags: u8, data: &[u8]) -> Vec<u8> {
 
 /// All headers of a connection are one zlib stream. Its blocks need not be compressed.
 fn open_stream(id: u32, kind: &str, port: u16) -> Vec<u8> {
-    let texts = ["streamtype", kind, "port", &port.to_string(), "requestid", "0"]
-        .map(|text| [&(text.len() as u32).to_be_bytes(), text.as_bytes()].concat());
-    let block = [&3_u32.to_be_bytes()[..], &texts.concat()].concat();
-    let (start, length): (&[u8], _) = (if id == ERROR_STREAM { b"\x78\x01" } else { b"" }, block.len() as u16);
-    let parts = [
-        &id.to_be_bytes()[..],
-        &[0; 6],
-        start,
-        &[0],
-        &length.to_le_bytes(),
-        &(!length).to_le_bytes(),
-        &block,
-        b"\0\0\0\xff\xff",
-    ];
-    frame(SYN_STREAM, 0, &parts.concat())
+    let port = port.to_string();
+    let headers = [("streamtype", kind), ("port", &port), ("requestid", "0")];
+    let mut block = (headers.len() as u32).to_be_bytes().to_vec();
+    for text in headers.into_iter().flat_map(<[&str; 2]>::from) {
+        block.extend_from_slice(&(text.len() as u32).to_be_bytes());
+        block.extend_from_slice(text.as_bytes());
+    }
+
+    // No associated stream, and no priority.
+    let mut data = id.to_be_bytes().to_vec();
+    data.extend_from_slice(&[0; 6]);
+
+    // The header of zlib precedes the block of the first stream.
+    if id == ERROR_STREAM {
+        data.extend_from_slice(b"\x78\x01");
+    }
+
+    // A stored block of deflate, and the empty one that flushes it.
+    let length = block.len() as u16;
+    data.push(0);
+    data.extend_from_slice(&length.to_le_bytes());
+    data.extend_from_slice(&(!length).to_le_bytes());
+    data.extend_from_slice(&block);
+    data.extend_from_slice(b"\0\0\0\xff\xff");
+
+    frame(SYN_STREAM, 0, &data)
 }
 
-/// The first word, the flags and the data of the next frame.
-async fn read_frame(input: &mut (impl tokio::io::AsyncRead + Unpin)) -> io::Result<(u32, u8, Vec<u8>)> {
-    let (first, second) = (input.read_u32().await?, input.read_u32().await?);
-    let mut data = vec![0; (second & 0xff_ffff) as usize];
+struct Frame {
+    /// The stream of a data frame, or the type of a control frame.
+    id: u32,
+    flags: u8,
+    data: Vec<u8>,
+}
+
+async fn read_frame(input: &mut (impl tokio::io::AsyncRead + Unpin)) -> io::Result<Frame> {
+    let id = input.read_u32().await?;
+    let flags_and_length = input.read_u32().await?;
+
+    let mut data = vec![0; (flags_and_length & 0xff_ffff) as usize];
     input.read_exact(&mut data).await?;
-    Ok((first, (second >> 24) as u8, data))
+    Ok(Frame { id, flags: (flags_and_length >> 24) as u8, data })
 }
 
 pub(super) async fn copy(connection: Connection, port: u16, socket: &mut TcpStream) -> io::Result<()> {
@@ -61,7 +81,7 @@ pub(super) async fn copy(connection: Connection, port: u16, socket: &mut TcpStre
         output.flush().await?;
         // The peer drops data that arrive before its reply.
         loop {
-            match read_frame(&mut input).await?.0 {
+            match read_frame(&mut input).await?.id {
                 SYN_REPLY => break,
                 RST_STREAM | GOAWAY => return Err(io::Error::other("the node refuses the stream")),
                 _ => {}
@@ -78,13 +98,12 @@ pub(super) async fn copy(connection: Connection, port: u16, socket: &mut TcpStre
     };
     let receiving = async {
         loop {
-            match read_frame(&mut input).await? {
-                (DATA_STREAM, flags, data) if flags & FIN != 0 => return writer.write_all(&data).await,
-                (DATA_STREAM, _, data) => writer.write_all(&data).await?,
-                (ERROR_STREAM, _, text) if !text.is_empty() => {
-                    return Err(io::Error::other(String::from_utf8_lossy(&text)));
-                }
-                (RST_STREAM | GOAWAY, ..) => return Ok(()),
+            let Frame { id, flags, data } = read_frame(&mut input).await?;
+            match id {
+                DATA_STREAM if flags & FIN != 0 => return writer.write_all(&data).await,
+                DATA_STREAM => writer.write_all(&data).await?,
+                ERROR_STREAM if !data.is_empty() => return Err(io::Error::other(String::from_utf8_lossy(&data))),
+                RST_STREAM | GOAWAY => return Ok(()),
                 _ => {}
             }
         }

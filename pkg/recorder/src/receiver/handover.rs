@@ -7,54 +7,69 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper::header::AUTHORIZATION;
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use ring::digest::{SHA256, digest};
 use tailwater_capture::{Cursor, Piece};
 
-use super::receiver::Receiver;
+use super::Receiver;
 
 /// Takes a cursor as JSON, and answers with the lines after it.
-pub(in crate::capture) const LINES_PATH: &str = "/api/v1/capture/lines";
+pub const LINES_PATH: &str = "/api/v1/capture/lines";
 /// Makes the receiver refuse all further pushes.
-pub(in crate::capture) const CLOSE_PATH: &str = "/api/v1/capture/close";
-pub(in crate::capture) const CURSOR_HEADER: &str = "x-tailwater-cursor";
-pub(in crate::capture) const MISSING_HEADER: &str = "x-tailwater-missing-lines";
+pub const CLOSE_PATH: &str = "/api/v1/capture/close";
+/// The cursor after the lines of an answer, as JSON.
+pub const CURSOR_HEADER: &str = "x-tailwater-cursor";
+/// The number of lines before an answer that the disk cap has deleted unread.
+pub const MISSING_HEADER: &str = "x-tailwater-missing-lines";
 const MAX_CURSOR_BYTES: usize = 4 << 10;
 
-fn refusal(status: StatusCode, text: &str) -> Response<String> {
-    let mut response = Response::new(format!("{text}\n"));
-    *response.status_mut() = status;
-    response
-}
-
 pub(super) async fn respond(receiver: &Arc<Receiver>, token: &str, request: Request<Incoming>) -> Response<String> {
-    let ((head, body), receiver) = (request.into_parts(), Arc::clone(receiver));
-    let given =
-        head.headers.get(AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"Bearer ")).unwrap_or_default();
-    // The time of comparing hashes says nothing about the token.
-    if digest(&SHA256, given).as_ref() != digest(&SHA256, token.as_bytes()).as_ref() || head.method != Method::POST {
+    let (head, body) = request.into_parts();
+    if !has_token(&head.headers, token) || head.method != Method::POST {
         return refusal(StatusCode::FORBIDDEN, "this needs POST with the token of --fetch-token");
     }
-    let body =
-        Limited::new(body, MAX_CURSOR_BYTES).collect().await.map_or_else(|_| Bytes::new(), |body| body.to_bytes());
+
+    let body = Limited::new(body, MAX_CURSOR_BYTES).collect().await;
+    let body = body.map_or_else(|_| Bytes::new(), |body| body.to_bytes());
     let Ok(cursor) = serde_json::from_slice::<Cursor>(&body) else {
         return refusal(StatusCode::BAD_REQUEST, "the body is no cursor");
     };
+
+    let receiver = Arc::clone(receiver);
     let answer = tokio::task::spawn_blocking(move || {
         if head.uri.path() == CLOSE_PATH {
             receiver.close();
             return Ok(Response::new(String::new()));
         }
-        let Piece { text, missing, next } =
-            receiver.listing().and_then(|listing| listing.read(&cursor)).map_err(|e| e.to_string())?;
-        let response = Response::builder().header(CURSOR_HEADER, serde_json::to_string(&next).unwrap_or_default());
-        let text =
-            String::from_utf8(text).unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned());
-        response.header(MISSING_HEADER, missing).body(text).map_err(|error| error.to_string())
+        lines_after(&receiver, &cursor)
     });
-    answer
-        .await
-        .map_err(|error| error.to_string())
-        .flatten()
-        .unwrap_or_else(|text| refusal(StatusCode::SERVICE_UNAVAILABLE, &text))
+
+    match answer.await.map_err(|error| error.to_string()).flatten() {
+        Ok(response) => response,
+        Err(text) => refusal(StatusCode::SERVICE_UNAVAILABLE, &text),
+    }
+}
+
+fn has_token(headers: &HeaderMap, token: &str) -> bool {
+    let given = headers.get(AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
+    // The time of comparing hashes says nothing about the token.
+    digest(&SHA256, given.unwrap_or_default()).as_ref() == digest(&SHA256, token.as_bytes()).as_ref()
+}
+
+/// Blocks.
+fn lines_after(receiver: &Receiver, cursor: &Cursor) -> Result<Response<String>, String> {
+    let piece = receiver.listing().and_then(|listing| listing.read(cursor));
+    let Piece { text, missing, next } = piece.map_err(|error| error.to_string())?;
+    let text = String::from_utf8(text).unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned());
+
+    let response = Response::builder()
+        .header(CURSOR_HEADER, serde_json::to_string(&next).unwrap_or_default())
+        .header(MISSING_HEADER, missing);
+    response.body(text).map_err(|error| error.to_string())
+}
+
+fn refusal(status: StatusCode, text: &str) -> Response<String> {
+    let mut response = Response::new(format!("{text}\n"));
+    *response.status_mut() = status;
+    response
 }

@@ -11,23 +11,26 @@ use tailwater_net::prometheus::{BUCKETS, Histogram, Page};
 /// Lines of further sources are not counted by name.
 const MAX_TALKERS: usize = 1000;
 
+/// The figures of a receiver since its start. They are displayed as the text of Prometheus.
 #[derive(Clone, Default)]
-pub(super) struct Metrics {
-    pub(super) stats: Stats,
-    /// Why writes fail, if they do.
-    pub(super) failure: Option<String>,
+pub struct Metrics {
+    /// The lines and bytes that are stored.
+    pub stats: Stats,
+    /// The reason why writes fail, if they do.
+    pub failure: Option<String>,
     /// Lines of pushes that were valid and were refused.
-    pub(super) dropped: u64,
+    pub dropped: u64,
     pub(super) rotations: u64,
     pub(super) rotation_errors: u64,
-    pub(super) active_pushes: u64,
+    /// Pushes in progress.
+    pub active_pushes: u64,
     pub(super) queue_length: usize,
     pub(super) unsent_webhooks: u64,
     pub(super) backpressure_events: u64,
     pub(super) refused_statuses: BTreeSet<u16>,
     pub(super) redactions: BTreeMap<String, u64>,
     /// Lines by the name of their source.
-    pub(super) talkers: BTreeMap<String, u64>,
+    pub talkers: BTreeMap<String, u64>,
     pub(super) push_seconds: Histogram,
 }
 
@@ -56,7 +59,6 @@ impl Metrics {
     }
 }
 
-/// Prometheus text.
 impl Display for Metrics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut page = Page::default();

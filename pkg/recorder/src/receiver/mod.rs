@@ -1,5 +1,15 @@
 //! The path of a push from its body to the recorder, and the bounds on the way.
+//!
+//! Invariant: a push is acknowledged after it is written. One that cannot be written is refused
+//! with a status that senders retry.
 
+pub mod handover;
+pub(crate) mod listener;
+pub(crate) mod metrics;
+mod routes;
+pub(crate) mod webhooks;
+
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -8,16 +18,17 @@ use bytes::Bytes;
 use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use hyper::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
-use tailwater_capture::{Error, ErrorKind, Event, Listing, Origin, PushRequest, Received, Recorder, Redaction, Stats};
-use tailwater_model::format::capture::size;
-use tailwater_terminal::{escape, print_status};
+use tailwater_capture::{
+    AlertInput, AlertRules, Error, ErrorKind, Event, Listing, Origin, PushRequest, Received, Recorder, Redaction, Stats,
+};
+use tailwater_model::format::capture::{count, size};
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::task::{block_in_place, spawn_blocking};
+use tokio::time::{sleep, timeout};
 
-use super::metrics::Metrics;
-use super::webhooks::Webhooks;
-use crate::capture::commands::warn;
+use self::metrics::Metrics;
+use self::webhooks::Webhooks;
+use crate::Reporter;
 
 /// The memory limit for the bodies of all pushes in progress.
 const BODY_MEMORY_BYTES: usize = 256 << 20;
@@ -25,231 +36,337 @@ const BODY_MEMORY_BYTES: usize = 256 << 20;
 const MAX_DECODED: usize = 4;
 /// Most senders give up after 10 s.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A disk that hangs must not delay a refusal for long.
+const AUDIT_TIMEOUT: Duration = Duration::from_secs(1);
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Why a push was not stored, or not all of it.
-pub(in crate::capture) struct Refusal {
-    pub(in crate::capture) status: StatusCode,
-    pub(in crate::capture) text: String,
+/// The reason why a push was not stored, or not all of it.
+#[derive(Debug)]
+pub struct PushError {
+    /// The status for the sender, which tells it whether to retry.
+    pub status: StatusCode,
+    /// The body for the sender. It may quote the push.
+    pub text: String,
     /// The decoded lines that were not stored.
     lines: u64,
 }
 
-impl Refusal {
-    pub(super) fn new(status: StatusCode, text: impl Into<String>) -> Self {
+impl PushError {
+    fn new(status: StatusCode, text: impl Into<String>) -> Self {
         Self { status, text: text.into(), lines: 0 }
     }
 
-    pub(super) fn busy() -> Self {
-        Self::new(
-            StatusCode::TOO_MANY_REQUESTS,
-            "the receiver is behind; nothing of this push was stored, send it again",
-        )
+    fn busy() -> Self {
+        let text = "the receiver is behind; nothing of this push was stored, send it again";
+        Self::new(StatusCode::TOO_MANY_REQUESTS, text)
     }
 
     fn unavailable(cause: impl std::fmt::Display) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, format!("the push was not stored: {cause}"))
     }
+
+    fn invalid(error: &Error) -> Self {
+        let status = match error.kind {
+            ErrorKind::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            _ => StatusCode::BAD_REQUEST,
+        };
+        Self::new(status, error.to_string())
+    }
 }
 
-pub(in crate::capture) struct Receiver {
+/// The settings of a [`Receiver`], apart from those of its files.
+pub struct ReceiverOptions {
+    /// The patterns that are applied before anything is written.
+    pub redaction: Option<Redaction>,
+    /// Lines that may wait for the disk. Further pushes wait, and then get 429.
+    pub queue_lines: u32,
+    /// The destinations of events.
+    pub webhooks: Webhooks,
+    /// The secret with which the capture is handed over. Without it, there is no [`handover`].
+    pub fetch_token: Option<String>,
+    /// The destination of warnings.
+    pub reporter: Reporter,
+}
+
+impl ReceiverOptions {
+    /// The options for a copy of another receiver's capture: no redaction, webhook or handover.
+    #[must_use]
+    pub fn for_copy(reporter: Reporter) -> Self {
+        Self { redaction: None, queue_lines: 1 << 20, webhooks: Webhooks::none(), fetch_token: None, reporter }
+    }
+}
+
+/// The shared state of all connections that push into one capture.
+pub struct Receiver {
     /// `None` after the stop. Only blocking threads lock it, because it waits for the disk.
     recorder: Mutex<Option<Recorder>>,
     redaction: Option<Redaction>,
     /// One permit per byte.
-    pub(super) body_memory: Semaphore,
+    body_memory: Semaphore,
     decoders: Arc<Semaphore>,
     /// One permit per line.
     queue: Arc<Semaphore>,
     queue_lines: u32,
-    pub(super) metrics: Mutex<Metrics>,
-    pub(super) webhooks: Webhooks,
-    /// The secret with which the capture is handed over.
-    pub(super) fetch_token: Option<String>,
+    metrics: Mutex<Metrics>,
+    webhooks: Webhooks,
+    fetch_token: Option<String>,
     /// True once pushes are refused for good. It changes only with the lock of the recorder.
     is_closed: AtomicBool,
+    reporter: Reporter,
 }
 
 impl Receiver {
-    pub(super) fn new(recorder: Recorder, redaction: Option<Redaction>, queue_lines: u32, webhooks: Webhooks) -> Self {
-        let queue_lines = queue_lines.max(1);
-        Self {
+    /// Creates a receiver that writes with `recorder`. A [`listener::Listener`] brings it pushes.
+    #[must_use]
+    pub fn new(recorder: Recorder, options: ReceiverOptions) -> Arc<Self> {
+        let queue_lines = options.queue_lines.max(1);
+        Arc::new(Self {
             metrics: Mutex::new(Metrics { stats: recorder.stats(), ..Metrics::default() }),
             recorder: Mutex::new(Some(recorder)),
-            redaction,
+            redaction: options.redaction,
             body_memory: Semaphore::new(BODY_MEMORY_BYTES),
             decoders: Arc::new(Semaphore::new(MAX_DECODED)),
             queue: Arc::new(Semaphore::new(queue_lines as usize)),
             queue_lines,
-            webhooks,
-            fetch_token: None,
+            webhooks: options.webhooks,
+            fetch_token: options.fetch_token.filter(|token| !token.is_empty()),
             is_closed: AtomicBool::new(false),
+            reporter: options.reporter,
+        })
+    }
+
+    /// Sends the event `start`. Then syncs the capture and evaluates `rules` every second, until
+    /// `work`, which brings the lines, has ended.
+    pub async fn run<T>(self: &Arc<Self>, rules: AlertRules, work: impl Future<Output = T>) -> T {
+        self.webhooks.send("start", None, None);
+
+        tokio::select! {
+            result = work => result,
+            never = self.maintain(rules) => match never {},
         }
     }
 
-    #[cfg(feature = "kubernetes")]
-    pub(in crate::capture) fn without_webhooks(recorder: Recorder) -> Result<Self, crate::capture::failure::Failure> {
-        let webhooks = Webhooks::start("", "", None, recorder.folder())?;
-        Ok(Self::new(recorder, None, u32::MAX >> 12, webhooks))
+    async fn maintain(self: &Arc<Self>, mut rules: AlertRules) -> Infallible {
+        let mut dropped_before = 0;
+        loop {
+            let this = Arc::clone(self);
+            let synced = spawn_blocking(move || this.sync());
+            sleep(TICK_INTERVAL).await;
+            drop(synced.await);
+
+            let Metrics { stats, dropped, .. } = self.metrics();
+            let disk_percent =
+                if stats.disk_cap == 0 { 0.0 } else { stats.disk_usage as f64 * 100.0 / stats.disk_cap as f64 };
+            let drop_rate = dropped - dropped_before;
+            dropped_before = dropped;
+
+            for rule in rules.evaluate(AlertInput { received: stats.lines_written, dropped, drop_rate, disk_percent }) {
+                self.reporter.warn(format_args!("alert {}: {}", rule.name, rule.detail));
+                self.webhooks.send_alert(&rule.name, &rule.detail);
+            }
+        }
     }
 
-    /// Blocks. Afterwards, the capture has every line that was or will be acknowledged.
-    pub(super) fn close(&self) {
+    /// Finishes the capture after [`Self::run`], and waits until the webhooks know of it.
+    ///
+    /// # Errors
+    /// As for [`Self::stop`].
+    pub async fn finish(&self) -> Result<Stats, Error> {
+        let stats = block_in_place(|| self.stop());
+
+        self.webhooks.send("stop", stats.as_ref().ok().copied(), None);
+        self.webhooks.flush().await;
+        stats
+    }
+
+    /// Finishes the capture, and refuses all further pushes. Blocks.
+    ///
+    /// # Errors
+    /// The metadata cannot be written, or the receiver has stopped before.
+    pub fn stop(&self) -> Result<Stats, Error> {
+        let mut recorder = self.recorder.lock().take().ok_or_else(has_stopped)?;
+        let stopped = recorder.stop();
+
+        for event in recorder.take_events() {
+            if let Event::RotationFailed(text) | Event::Notice(text) = event {
+                self.reporter.warn(text);
+            }
+        }
+        stopped.map(|()| recorder.stats())
+    }
+
+    /// Refuses all further pushes. Afterwards, the capture has every line that was or will be
+    /// acknowledged. Blocks.
+    fn close(&self) {
         let _no_write_runs = self.recorder.lock();
         self.is_closed.store(true, Ordering::Relaxed);
     }
 
     /// Blocks.
-    pub(super) fn listing(&self) -> Result<Listing, Error> {
-        self.with_recorder(|recorder| Listing::of(recorder.folder()))
+    fn listing(&self) -> Result<Listing, Error> {
+        self.with_recorder(|recorder| Listing::of(recorder.folder()))?
     }
 
-    /// Blocks. Records that lines are missing; 0 if their number is unknown.
-    pub(in crate::capture) fn add_gap(&self, lines: u64, reason: &str) {
-        drop(self.with_recorder(|recorder| {
-            recorder.add_gap(lines, reason);
-            Ok(())
-        }));
+    /// Warns that lines are missing, and records it in the capture. `lines` is 0 if their number is
+    /// unknown. Blocks.
+    pub fn report_gap(&self, lines: u64, reason: &str) {
+        let amount = if lines == 0 { "lines may be".to_owned() } else { format!("{} are", count(lines, "line")) };
+        self.reporter.warn(format_args!("{amount} missing: {reason}"));
+
+        let _has_stopped = self.with_recorder(|recorder| recorder.add_gap(lines, reason));
     }
 
-    #[cfg(feature = "kubernetes")]
-    pub(in crate::capture) fn mark_as_copy(&self) {
-        drop(self.with_recorder(|recorder| {
-            recorder.mark_as_copy();
-            Ok(())
-        }));
+    /// Makes the capture's period that of its lines, because another receiver took them first.
+    /// Blocks.
+    pub fn mark_as_copy(&self) {
+        let _has_stopped = self.with_recorder(Recorder::mark_as_copy);
     }
 
     /// The number of patterns with which it redacts.
-    pub(super) fn patterns(&self) -> usize {
+    pub fn redaction_patterns(&self) -> usize {
         self.redaction.as_ref().map_or(0, |redaction| redaction.names().len())
     }
 
-    pub(super) fn queue_length(&self) -> usize {
-        self.queue_lines as usize - self.queue.available_permits()
+    /// The figures of this moment.
+    pub fn metrics(&self) -> Metrics {
+        let queue_length = self.queue_lines as usize - self.queue.available_permits();
+        Metrics { queue_length, unsent_webhooks: self.webhooks.unsent(), ..self.metrics.lock().clone() }
     }
 
-    /// Why pushes would be refused or delayed.
-    pub(super) fn obstacle(&self) -> Option<String> {
+    /// The reason why pushes would be refused or delayed.
+    fn not_ready_reason(&self) -> Option<String> {
+        let failure = self.metrics.lock().failure.clone();
         let is_full = self.queue.available_permits() == 0;
-        self.metrics.lock().failure.clone().or_else(|| is_full.then(|| "writer backpressure".to_owned()))
+        failure.or_else(|| is_full.then(|| "writer backpressure".to_owned()))
     }
 
     /// Decodes, redacts and writes a push. If the sender leaves, the bounds hold until the work
     /// ends.
-    pub(in crate::capture) async fn store(
-        self: &Arc<Self>,
-        origin: Origin,
-        headers: HeaderMap,
-        body: Bytes,
-    ) -> Result<(), Refusal> {
-        let decoder =
-            timeout(QUEUE_TIMEOUT, Arc::clone(&self.decoders).acquire_owned()).await.map_err(|_| Refusal::busy())?;
+    ///
+    /// # Errors
+    /// The push is invalid in whole or in part, the queue is full, or the disk has failed.
+    pub async fn store(self: &Arc<Self>, origin: Origin, headers: HeaderMap, body: Bytes) -> Result<(), PushError> {
+        let decoder = timeout(QUEUE_TIMEOUT, Arc::clone(&self.decoders).acquire_owned()).await;
+        let decoder = decoder.map_err(|_| PushError::busy())?;
+
         let this = Arc::clone(self);
         let decode = move || {
-            let [content_type, encoding] =
-                [CONTENT_TYPE, CONTENT_ENCODING].map(|name| headers.get(name).and_then(|value| value.to_str().ok()));
-            let request = PushRequest { format: origin.format, content_type, encoding, body: &body };
+            let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
+            let request = PushRequest {
+                format: origin.format,
+                content_type: header(CONTENT_TYPE),
+                encoding: header(CONTENT_ENCODING),
+                body: &body,
+            };
             (Received::decode(&request, this.redaction.as_ref()), decoder)
         };
-        let (push, decoder) = spawn_blocking(decode).await.map_err(Refusal::unavailable)?;
-        let push = push.map_err(|error| {
-            let status =
-                if error.kind == ErrorKind::TooLarge { StatusCode::PAYLOAD_TOO_LARGE } else { StatusCode::BAD_REQUEST };
-            Refusal::new(status, error.to_string())
-        })?;
-        let lines = push.batch.lines() as u64;
+        let (push, decoder) = spawn_blocking(decode).await.map_err(PushError::unavailable)?;
+        let push = push.map_err(|error| PushError::invalid(&error))?;
+
         // A push of long lines counts by its size, so that the queue is bounded in bytes too.
         let weight = push.batch.lines().max(push.batch.bytes() >> 10).min(self.queue_lines as usize) as u32;
         let place = timeout(QUEUE_TIMEOUT, Arc::clone(&self.queue).acquire_many_owned(weight)).await;
-        let place = place.map_err(|_| Refusal { lines, ..Refusal::busy() })?;
+        let place = place.map_err(|_| PushError { lines: push.batch.lines() as u64, ..PushError::busy() })?;
         drop(decoder);
+
         let this = Arc::clone(self);
         let write = move || {
-            let written = this.with_recorder(|recorder| match this.is_closed.load(Ordering::Relaxed) {
-                true => Err(Error::failed("the capture is finished")),
-                false => recorder.receive(&push, origin),
-            });
-            drop(place);
-            written.map_err(|error| Refusal { lines, ..Refusal::unavailable(error) })?;
-            this.metrics.lock().add_push(push.redactions, push.talkers);
-            push.refusal.map_or(Ok(()), |text| {
-                Err(Refusal::new(StatusCode::BAD_REQUEST, format!("{text} (entries stored: {lines})")))
-            })
+            let _place = place;
+            this.write(push, origin)
         };
-        spawn_blocking(write).await.map_err(Refusal::unavailable)?
+        spawn_blocking(write).await.map_err(PushError::unavailable)?
+    }
+
+    /// Blocks.
+    fn write(&self, push: Received, origin: Origin) -> Result<(), PushError> {
+        let lines = push.batch.lines() as u64;
+        let written = self.with_recorder(|recorder| {
+            if self.is_closed.load(Ordering::Relaxed) {
+                return Err(Error::failed("the capture is finished"));
+            }
+            recorder.receive(&push, origin)
+        });
+        written.flatten().map_err(|error| PushError { lines, ..PushError::unavailable(error) })?;
+
+        self.metrics.lock().add_push(push.redactions, push.talkers);
+
+        match push.refusal {
+            Some(text) => Err(PushError::new(StatusCode::BAD_REQUEST, format!("{text} (entries stored: {lines})"))),
+            None => Ok(()),
+        }
     }
 
     /// Counts and audits a refusal.
-    pub(super) async fn note_refusal(self: &Arc<Self>, origin: Origin, refusal: &Refusal) {
-        let (this, status, lines) = (Arc::clone(self), refusal.status, refusal.lines);
-        if self.metrics.lock().add_refusal(status, lines) {
-            warn(format_args!(
-                "a push from {} was refused with {status}; audit.jsonl lists further ones",
-                origin.address.to_canonical()
-            ));
+    async fn note_refusal(self: &Arc<Self>, origin: Origin, error: &PushError) {
+        let PushError { status, lines, .. } = *error;
+        let is_first = self.metrics.lock().add_refusal(status, lines);
+        if is_first {
+            let sender = origin.address.to_canonical();
+            let text = format!("a push from {sender} was refused with {status}; audit.jsonl lists further ones");
+            self.reporter.warn(text);
         }
-        let audit = spawn_blocking(move || {
-            this.with_recorder(|recorder| {
-                recorder.audit_refusal(origin, status.as_u16(), lines);
-                Ok(())
-            })
-        });
-        // A disk that hangs must not delay the refusal for long.
-        drop(timeout(QUEUE_TIMEOUT / 5, audit).await);
+
+        let this = Arc::clone(self);
+        let audit = move || this.with_recorder(|recorder| recorder.audit_refusal(origin, status.as_u16(), lines));
+        drop(timeout(AUDIT_TIMEOUT, spawn_blocking(audit)).await);
     }
 
-    /// Blocks. Afterwards, the metrics and the webhooks know what the recorder has done.
-    fn with_recorder<T>(&self, work: impl FnOnce(&mut Recorder) -> Result<T, Error>) -> Result<T, Error> {
+    /// Runs `work` unless the receiver has stopped. Afterwards, the metrics and the webhooks know
+    /// what the recorder has done. Blocks.
+    fn with_recorder<T>(&self, work: impl FnOnce(&mut Recorder) -> T) -> Result<T, Error> {
         let mut recorder = self.recorder.lock();
-        let recorder = recorder.as_mut().ok_or_else(|| Error::failed("the receiver has stopped"))?;
-        let (result, stats) = (work(recorder), recorder.stats());
+        let recorder = recorder.as_mut().ok_or_else(has_stopped)?;
+        let result = work(recorder);
+
         let mut metrics = self.metrics.lock();
-        (metrics.stats, metrics.failure) = (stats, recorder.failure().map(str::to_owned));
+        metrics.stats = recorder.stats();
+        metrics.failure = recorder.failure().map(str::to_owned);
+
         for event in recorder.take_events() {
-            match event {
-                Event::Rotated => {
-                    metrics.rotations += 1;
-                    self.webhooks.send("rotation", None, Some("size"));
-                }
-                Event::RotationFailed(text) => {
-                    metrics.rotation_errors += 1;
-                    warn(format_args!("a file was not compressed or indexed; its lines are safe: {text}"));
-                    self.webhooks.send("error", None, Some(&text));
-                }
-                Event::Failing(text) => {
-                    warn(format_args!("pushes are refused until the capture can be written: {text}"));
-                    self.webhooks.send("error", None, Some(&text));
-                }
-                Event::DiskWarning => {
-                    warn(format_args!("the capture has reached 80 % of its disk cap of {}", size(stats.disk_cap)));
-                    self.webhooks.send("disk-warning", Some(stats), None);
-                }
-                Event::Notice(text) => print_status(&escape::one_line(&text)),
-            }
+            self.publish(event, &mut metrics);
         }
-        result
+        Ok(result)
     }
 
-    /// Blocks. Must be called every second.
-    pub(super) fn tick(&self) {
-        if let Ok(Some(Err(error))) =
-            self.with_recorder(|recorder| Ok(recorder.tick())).map(|file| file.map(|file| file.sync_data()))
-        {
+    fn publish(&self, event: Event, metrics: &mut Metrics) {
+        match event {
+            Event::Rotated => {
+                metrics.rotations += 1;
+                self.webhooks.send("rotation", None, Some("size"));
+            }
+            Event::RotationFailed(text) => {
+                metrics.rotation_errors += 1;
+                self.reporter.warn(format_args!("a file was not compressed or indexed; its lines are safe: {text}"));
+                self.webhooks.send("error", None, Some(&text));
+            }
+            Event::Failing(text) => {
+                self.reporter.warn(format_args!("pushes are refused until the capture can be written: {text}"));
+                self.webhooks.send("error", None, Some(&text));
+            }
+            Event::DiskWarning => {
+                let cap = size(metrics.stats.disk_cap);
+                self.reporter.warn(format_args!("the capture has reached 80 % of its disk cap of {cap}"));
+                self.webhooks.send("disk-warning", Some(metrics.stats), None);
+            }
+            Event::Notice(text) => self.reporter.status(text),
+        }
+    }
+
+    /// Waits for the disk without the lock of the recorder, so that pushes go on. Blocks.
+    fn sync(&self) {
+        let Ok(Some(file)) = self.with_recorder(Recorder::tick) else { return };
+
+        if let Err(error) = file.sync_data() {
             let reason = format!("the disk did not confirm the last lines: {error}");
-            warn(&reason);
-            self.add_gap(0, &reason);
+            self.reporter.warn(&reason);
+            let _has_stopped = self.with_recorder(|recorder| recorder.add_gap(0, &reason));
         }
-    }
-
-    /// Blocks. Finishes the capture, and refuses all further pushes.
-    pub(in crate::capture) fn stop(&self) -> Result<Stats, Error> {
-        let mut recorder = self.recorder.lock().take().ok_or_else(|| Error::failed("the receiver has stopped"))?;
-        let stopped = recorder.stop();
-        for event in recorder.take_events() {
-            if let Event::RotationFailed(text) | Event::Notice(text) = event {
-                warn(text);
-            }
-        }
-        stopped.map(|()| recorder.stats())
     }
 }
+
+fn has_stopped() -> Error {
+    Error::failed("the receiver has stopped")
+}
+
+#[cfg(test)]
+mod tests;

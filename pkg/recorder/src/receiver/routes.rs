@@ -12,9 +12,7 @@ use serde_json::json;
 use tailwater_capture::{MAX_BODY_BYTES, Origin, PushFormat};
 use tokio::time::timeout;
 
-use super::handover;
-use super::metrics::Metrics;
-use super::receiver::{Receiver, Refusal};
+use super::{PushError, Receiver, handover};
 
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 const JSON: &str = "application/json";
@@ -71,7 +69,7 @@ pub(super) async fn respond(receiver: &Arc<Receiver>, address: IpAddr, request: 
 /// The endpoints that only read.
 fn report(receiver: &Receiver, path: &str, method: &Method) -> Response<String> {
     let ok = |body: serde_json::Value| response(StatusCode::OK, JSON, body.to_string());
-    let answer = match (path, receiver.obstacle()) {
+    let answer = match (path, receiver.not_ready_reason()) {
         ("/healthz", _) | ("/readyz" | "/ready", None) => ok(json!({"status": "ok"})),
         ("/readyz" | "/ready", Some(reason)) => response(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -84,9 +82,7 @@ fn report(receiver: &Receiver, path: &str, method: &Method) -> Response<String> 
             concat!(r#"{"version":""#, env!("CARGO_PKG_VERSION"), r#"","api":1}"#).to_owned(),
         ),
         ("/metrics", _) => {
-            let (queue_length, unsent_webhooks) = (receiver.queue_length(), receiver.webhooks.unsent());
-            let metrics = Metrics { queue_length, unsent_webhooks, ..receiver.metrics.lock().clone() };
-            response(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", metrics.to_string())
+            response(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", receiver.metrics().to_string())
         }
         _ => {
             let text =
@@ -97,40 +93,44 @@ fn report(receiver: &Receiver, path: &str, method: &Method) -> Response<String> 
     if matches!(*method, Method::GET | Method::HEAD) { answer } else { wrong_method("GET, HEAD") }
 }
 
-async fn push(receiver: &Arc<Receiver>, origin: Origin, request: Request<Incoming>) -> Result<(), Refusal> {
-    let ((head, mut body), mut bytes) = (request.into_parts(), Vec::new());
-    let mut memory = receiver.body_memory.try_acquire_many(0).map_err(|_| Refusal::busy())?;
+async fn push(receiver: &Arc<Receiver>, origin: Origin, request: Request<Incoming>) -> Result<(), PushError> {
+    let (head, mut body) = request.into_parts();
+    let mut bytes = Vec::new();
+    let mut memory = receiver.body_memory.try_acquire_many(0).map_err(|_| PushError::busy())?;
     let read = async {
         loop {
             if body.size_hint().lower().saturating_add(bytes.len() as u64) > MAX_BODY_BYTES as u64 {
                 let text = format!("the push is larger than {} MiB; send smaller ones", MAX_BODY_BYTES >> 20);
-                return Err(Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, text));
+                return Err(PushError::new(StatusCode::PAYLOAD_TOO_LARGE, text));
             }
             let Some(frame) = body.frame().await else { return Ok(()) };
             let frame = frame
-                .map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, format!("the body is incomplete: {error}")))?;
+                .map_err(|error| PushError::new(StatusCode::BAD_REQUEST, format!("the body is incomplete: {error}")))?;
             let data = frame.into_data().unwrap_or_default();
-            memory.merge(receiver.body_memory.try_acquire_many(data.len() as u32).map_err(|_| Refusal::busy())?);
+            memory.merge(receiver.body_memory.try_acquire_many(data.len() as u32).map_err(|_| PushError::busy())?);
             bytes.extend_from_slice(&data);
         }
     };
-    let late = |_| Refusal::new(StatusCode::REQUEST_TIMEOUT, "the body did not arrive within 30 s");
+    let late = |_| PushError::new(StatusCode::REQUEST_TIMEOUT, "the body did not arrive within 30 s");
     timeout(BODY_TIMEOUT, read).await.map_err(late)??;
     receiver.store(origin, head.headers, bytes.into()).await
 }
 
 /// Measures a push, also one whose sender leaves.
-struct ActivePush<'a>(&'a Receiver, Instant);
+struct ActivePush<'a> {
+    receiver: &'a Receiver,
+    began: Instant,
+}
 
 impl<'a> ActivePush<'a> {
     fn begin(receiver: &'a Receiver, began: Instant) -> Self {
         receiver.metrics.lock().active_pushes += 1;
-        Self(receiver, began)
+        Self { receiver, began }
     }
 }
 
 impl Drop for ActivePush<'_> {
     fn drop(&mut self) {
-        self.0.metrics.lock().end_push(self.1.elapsed());
+        self.receiver.metrics.lock().end_push(self.began.elapsed());
     }
 }

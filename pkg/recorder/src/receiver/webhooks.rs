@@ -1,29 +1,26 @@
 //! Sends the events of a receiver. Each URL gets them in order and once, and delays no push.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
-use hyper::{HeaderMap, Uri};
 use parking_lot::Mutex;
 use ring::hmac;
 use serde::Serialize;
-use tailwater_capture::{Stats, Time, hex};
-use tailwater_client::tls::TlsOptions;
-use tailwater_client::{ClientError, Endpoint, HttpClient};
+use tailwater_capture::{Error, Stats, Time, hex};
+use tailwater_client::url::RequestUrl;
+use tailwater_client::{ClientError, HttpClient};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::capture::commands::warn;
-use crate::capture::failure::Failure;
+use crate::Reporter;
 
-pub(super) const EVENTS: [&str; 6] = ["start", "stop", "rotation", "error", "disk-warning", "alert"];
+/// The names of all events.
+pub const WEBHOOK_EVENTS: [&str; 6] = ["start", "stop", "rotation", "error", "disk-warning", "alert"];
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Per URL. Further events are counted as unsent.
 const MAX_QUEUED: usize = 1024;
@@ -44,9 +41,27 @@ struct Message<'a> {
     name: Option<&'a str>,
 }
 
-type Request = (HeaderMap, Bytes);
+#[derive(Clone)]
+struct Request {
+    headers: HeaderMap,
+    body: Bytes,
+}
 
-pub(super) struct Webhooks {
+/// The settings of [`Webhooks`], as the flags of `recv` spell them.
+#[derive(Clone, Debug, Default)]
+pub struct WebhookOptions {
+    /// The destinations, with commas between them.
+    pub urls: String,
+    /// The events to send, with commas between them. Empty for all.
+    pub events: String,
+    /// `bearer:TOKEN`, `hmac-sha256:SECRET`, or nothing.
+    pub auth: String,
+    /// The folder of the capture, which some events name.
+    pub dir: String,
+}
+
+/// A queue and a task for each URL.
+pub struct Webhooks {
     queues: Mutex<Vec<mpsc::Sender<Request>>>,
     tasks: Mutex<JoinSet<()>>,
     /// Empty for all.
@@ -55,57 +70,68 @@ pub(super) struct Webhooks {
     key: Option<hmac::Key>,
     dir: String,
     unsent: Arc<AtomicU64>,
+    reporter: Reporter,
+}
+
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
 impl Webhooks {
-    /// `urls` and `events` are lists with commas.
-    pub(super) fn start(urls: &str, events: &str, auth: Option<&str>, dir: &Path) -> Result<Self, Failure> {
-        let items = |list: &str| {
-            Vec::from_iter(list.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned))
-        };
-        let events = items(events);
-        if let Some(unknown) = events.iter().find(|event| !EVENTS.contains(&event.as_str())) {
-            return Err(Failure::usage(format!(
-                "--webhook-events: {unknown:?} is unknown; known are {}",
-                EVENTS.join(", ")
-            )));
+    pub(super) fn none() -> Self {
+        Self {
+            queues: Mutex::default(),
+            tasks: Mutex::default(),
+            events: Vec::new(),
+            headers: HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]),
+            key: None,
+            dir: String::new(),
+            unsent: Arc::default(),
+            reporter: Reporter::SILENT,
         }
-        let (mut headers, mut key) =
-            (HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]), None);
-        let invalid = || Failure::usage("--webhook-auth: write bearer:TOKEN or hmac-sha256:SECRET");
-        match auth
-            .filter(|auth| !auth.is_empty())
-            .map(|auth| auth.split_once(':').filter(|(_, secret)| !secret.is_empty()))
-        {
-            None => {}
-            Some(Some(("bearer", token))) => {
-                _ = headers.insert(AUTHORIZATION, format!("Bearer {token}").parse().map_err(|_| invalid())?)
-            }
-            Some(Some(("hmac-sha256", secret))) => key = Some(hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes())),
-            Some(_) => return Err(invalid()),
+    }
+
+    /// Starts the tasks. They connect with the first event.
+    ///
+    /// # Errors
+    /// An option is invalid. The text quotes no secret.
+    pub fn start(options: WebhookOptions, reporter: Reporter) -> Result<Self, Error> {
+        if let Some(unknown) = items(&options.events).find(|event| !WEBHOOK_EVENTS.contains(event)) {
+            let known = WEBHOOK_EVENTS.join(", ");
+            return Err(Error::usage(format!("--webhook-events: {unknown:?} is unknown; known are {known}")));
         }
-        let (mut queues, mut tasks, unsent) = (Vec::new(), JoinSet::new(), Arc::default());
-        for (number, url) in (1..).zip(items(urls)) {
+
+        let events = items(&options.events).map(str::to_owned).collect();
+        let mut webhooks = Self { events, dir: options.dir, reporter, ..Self::none() };
+        if !options.auth.is_empty() {
+            webhooks.set_auth(&options.auth)?;
+        }
+
+        for (number, url) in (1..).zip(items(&options.urls)) {
             // A URL may hold a secret.
-            let invalid = || {
-                Failure::usage(format!(
-                    "--webhook: URL {number} is invalid; write http://HOST/PATH or https://HOST/PATH"
-                ))
-            };
-            let ((endpoint, target), (queue, requests)) =
-                (parse_url(&url).ok_or_else(invalid)?, mpsc::channel(MAX_QUEUED));
-            tasks.spawn(deliver(Arc::new(endpoint), target, requests, Arc::clone(&unsent)));
-            queues.push(queue);
+            let problem = format!("--webhook: URL {number} is invalid; write http://HOST/PATH or https://HOST/PATH");
+            let url = RequestUrl::parse(url).ok_or_else(|| Error::usage(problem))?;
+
+            let (queue, requests) = mpsc::channel(MAX_QUEUED);
+            webhooks.tasks.get_mut().spawn(deliver(url, requests, Arc::clone(&webhooks.unsent), reporter));
+            webhooks.queues.get_mut().push(queue);
         }
-        Ok(Self {
-            queues: queues.into(),
-            tasks: tasks.into(),
-            events,
-            headers,
-            key,
-            dir: dir.display().to_string(),
-            unsent,
-        })
+        Ok(webhooks)
+    }
+
+    fn set_auth(&mut self, auth: &str) -> Result<(), Error> {
+        let invalid = || Error::usage("--webhook-auth: write bearer:TOKEN or hmac-sha256:SECRET");
+        let (scheme, secret) = auth.split_once(':').filter(|(_, secret)| !secret.is_empty()).ok_or_else(invalid)?;
+
+        match scheme {
+            "bearer" => {
+                let value = format!("Bearer {secret}").parse().map_err(|_| invalid())?;
+                self.headers.insert(AUTHORIZATION, value);
+            }
+            "hmac-sha256" => self.key = Some(hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes())),
+            _ => return Err(invalid()),
+        }
+        Ok(())
     }
 
     pub(super) fn send(&self, event: &str, stats: Option<Stats>, detail: Option<&str>) {
@@ -128,16 +154,18 @@ impl Webhooks {
         if !self.events.is_empty() && !self.events.iter().any(|event| event == message.event) {
             return;
         }
-        let (mut headers, body) = (self.headers.clone(), Bytes::from(serde_json::to_vec(message).unwrap_or_default()));
-        if let Some(Ok(signature)) =
-            self.key.as_ref().map(|key| format!("sha256={}", hex(hmac::sign(key, &body).as_ref())).parse())
+
+        let body = Bytes::from(serde_json::to_vec(message).unwrap_or_default());
+        let mut request = Request { headers: self.headers.clone(), body };
+        if let Some(key) = &self.key
+            && let Ok(signature) = format!("sha256={}", hex(hmac::sign(key, &request.body).as_ref())).parse()
         {
-            headers.insert("x-logtap-signature", signature);
+            request.headers.insert("x-logtap-signature", signature);
         }
+
         for queue in self.queues.lock().iter() {
-            if (message.event == "rotation" && queue.capacity() <= RESERVED)
-                || queue.try_send((headers.clone(), body.clone())).is_err()
-            {
+            let has_room = message.event != "rotation" || queue.capacity() > RESERVED;
+            if !has_room || queue.try_send(request.clone()).is_err() {
                 self.unsent.fetch_add(1, Ordering::Relaxed);
             }
         }
@@ -153,45 +181,37 @@ impl Webhooks {
         self.queues.lock().clear();
         let tasks = std::mem::take(&mut *self.tasks.lock());
         if timeout(TIMEOUT, tasks.join_all()).await.is_err() {
-            warn("a webhook did not take the last events within 5 s");
+            self.reporter.warn("a webhook did not take the last events within 5 s");
         }
     }
 }
 
-/// Returns the server, and the path with the query.
-fn parse_url(url: &str) -> Option<(Endpoint, String)> {
-    let (uri, mut headers) = (url.parse::<Uri>().ok()?, HeaderMap::new());
-    let authority = uri.authority()?.as_str();
-    let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
-    if !user.is_empty() {
-        let credentials = BASE64_STANDARD.encode(Vec::from_iter(percent_encoding::percent_decode_str(user)));
-        headers.insert(AUTHORIZATION, format!("Basic {credentials}").parse().ok()?);
-    }
-    let mut endpoint =
-        Endpoint::parse(&format!("{}://{host}", uri.scheme_str()?), headers, &TlsOptions::default()).ok()?;
-    endpoint.use_proxy().ok()?;
-    Some((endpoint, uri.query().map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path()))))
-}
-
-async fn deliver(
-    endpoint: Arc<Endpoint>,
-    target: String,
-    mut requests: mpsc::Receiver<Request>,
-    unsent: Arc<AtomicU64>,
-) {
+/// Sends the requests of one URL. Only the first of several failures in a row is a warning.
+async fn deliver(url: RequestUrl, mut requests: mpsc::Receiver<Request>, unsent: Arc<AtomicU64>, reporter: Reporter) {
     let mut is_failing = false;
-    while let Some((headers, body)) = requests.recv().await {
-        // A connection of its own, because an idle one may be closed just when it is used.
-        let mut http = HttpClient::new(Arc::clone(&endpoint));
-        let failure = match timeout(TIMEOUT, http.post_to(&target, headers, body)).await {
-            Ok(Ok(response)) => (!response.status.is_success()).then(|| format!("it answered {}", response.status)),
-            Ok(Err(ClientError::Connect { reason, .. })) => Some(reason),
-            Ok(Err(error)) => Some(error.to_string()),
-            Err(_) => Some("no answer within 5 s".to_owned()),
+    while let Some(request) = requests.recv().await {
+        let Err(reason) = post(&url, request).await else {
+            is_failing = false;
+            continue;
         };
-        unsent.fetch_add(failure.is_some().into(), Ordering::Relaxed);
-        if let (false, Some(reason)) = (std::mem::replace(&mut is_failing, failure.is_some()), failure) {
-            warn(format_args!("the webhook at {} did not get an event: {reason}", endpoint.address()));
+
+        unsent.fetch_add(1, Ordering::Relaxed);
+        if !is_failing {
+            reporter.warn(format_args!("the webhook at {} did not get an event: {reason}", url.endpoint.address()));
         }
+        is_failing = true;
+    }
+}
+
+async fn post(url: &RequestUrl, request: Request) -> Result<(), String> {
+    // A connection of its own, because an idle one may be closed just when it is used.
+    let mut http = HttpClient::new(Arc::clone(&url.endpoint));
+
+    match timeout(TIMEOUT, http.post_to(&url.target, request.headers, request.body)).await {
+        Ok(Ok(response)) if response.status.is_success() => Ok(()),
+        Ok(Ok(response)) => Err(format!("it answered {}", response.status)),
+        Ok(Err(ClientError::Connect { reason, .. })) => Err(reason.to_string()),
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(_) => Err("no answer within 5 s".to_owned()),
     }
 }

@@ -7,13 +7,11 @@ use tailwater_client::response::LogEntry;
 use tailwater_client::tail::event::TailEvent;
 use tailwater_client::tail::feed::Item;
 use tailwater_model::Timestamp;
-use tailwater_terminal::report::{event_text, print_event};
-use tailwater_terminal::style::Palette;
 use tokio::task::block_in_place;
 
+use super::TailReporter;
 use super::overlap::{Overlap, Source};
-use crate::capture::commands::warn;
-use crate::capture::failure::Failure;
+use crate::Reporter;
 
 const BATCH_BYTES: usize = 1 << 20;
 /// Lines of several senders reach a tail this much out of order.
@@ -27,10 +25,12 @@ pub(super) struct Sink {
     /// The time of the last line of the tail.
     tailed: Option<Timestamp>,
     has_gaps: bool,
+    reporter: Reporter,
+    tail_reporter: TailReporter,
 }
 
 impl Sink {
-    pub(super) fn new(recorder: Recorder) -> Self {
+    pub(super) fn new(recorder: Recorder, reporter: Reporter, tail_reporter: TailReporter) -> Self {
         Self {
             recorder,
             converter: Converter::default(),
@@ -38,6 +38,8 @@ impl Sink {
             batch: Batch::default(),
             tailed: None,
             has_gaps: false,
+            reporter,
+            tail_reporter,
         }
     }
 
@@ -54,14 +56,14 @@ impl Sink {
                 self.add(&entry, Source::Tail);
             }
             Item::Event(event) => {
-                print_event(&event);
+                (self.tail_reporter.on_event)(&event);
                 if event.is_loss() {
                     let lines = if let TailEvent::Dropped(dropped) = &event {
                         dropped.iter().map(|part| part.count).sum()
                     } else {
                         0
                     };
-                    self.add_gap(lines, &event_text(&event, Palette::new(false)));
+                    self.add_gap(lines, &(self.tail_reporter.describe)(&event));
                 }
             }
         }
@@ -80,17 +82,18 @@ impl Sink {
         self.batch.bytes() >= BATCH_BYTES
     }
 
-    /// From when a query finds the lines that the tail has not delivered. `None` if it had none.
+    /// The time from which a query finds the lines that the tail has not delivered. `None` if the
+    /// tail had no line.
     pub(super) fn overlap_start(&self) -> Option<Timestamp> {
-        let remembered = self.overlap.forgotten.map(|time| time.saturating_add(Duration::from_nanos(1)));
-        self.tailed.map(|time| time.saturating_sub(DISORDER)).max(remembered.filter(|_| self.tailed.is_some()))
+        let start = self.tailed?.saturating_sub(DISORDER);
+        Some(start.max(self.overlap.remembered_from()))
     }
 
     pub(super) fn flush(&mut self) -> Result<(), Error> {
         let written = self.recorder.write(&std::mem::take(&mut self.batch));
         for event in self.recorder.take_events() {
             if let Event::RotationFailed(text) | Event::Notice(text) = event {
-                warn(text);
+                self.reporter.warn(text);
             }
         }
         written
@@ -103,11 +106,9 @@ impl Sink {
     }
 
     /// Finishes the capture, also after a failure.
-    pub(super) fn finish(&mut self, failure: Option<&Failure>) -> Result<Stats, Error> {
-        let flushed = self.flush();
-        if let Some(cause) =
-            failure.map(|failure| failure.message.clone()).or(flushed.err().map(|error| error.to_string()))
-        {
+    pub(super) fn finish(&mut self, error: Option<&crate::Error>) -> Result<Stats, Error> {
+        let flush_error = self.flush().err().map(|error| error.to_string());
+        if let Some(cause) = error.map(ToString::to_string).or(flush_error) {
             self.add_gap(0, &format!("the recording ended early: {}", cause.lines().next().unwrap_or_default()));
         }
         self.recorder.stop()?;

@@ -1,10 +1,11 @@
 //! The commands for Kubernetes. Names and defaults are those of logtap 1.9.8.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use crate::capture::args::{JsonArgs, parse_length};
+use crate::capture::flags::{ClusterArgs, JsonArgs, parse_duration, parse_size};
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
@@ -24,8 +25,8 @@ pub(crate) struct KubeArgs {
     #[command(subcommand)]
     pub(crate) command: KubeCommand,
     /// Time limit of all calls to the cluster together [default: 30s]
-    #[arg(long, global = true, value_name = "DURATION", value_parser = parse_length)]
-    pub(crate) timeout: Option<i64>,
+    #[arg(long, global = true, value_name = "DURATION", value_parser = parse_duration)]
+    pub(crate) timeout: Option<Duration>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -38,20 +39,6 @@ pub(crate) enum KubeCommand {
     #[command(visible_alias = "doctor")]
     Check(ReportArgs),
     Deploy(Box<DeployArgs>),
-}
-
-#[derive(Args, Debug, Default)]
-#[command(about = None, long_about = None)]
-pub(crate) struct ClusterArgs {
-    /// Namespace [default: that of the context]
-    #[arg(short, long, value_name = "NAME")]
-    pub(crate) namespace: Option<String>,
-    /// Context of the kubeconfig
-    #[arg(long, value_name = "NAME")]
-    pub(crate) context: Option<String>,
-    /// File with clusters and credentials [default: as for kubectl]
-    #[arg(long, value_name = "FILE")]
-    pub(crate) kubeconfig: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]
@@ -187,5 +174,5 @@ pub(crate) struct DeployArgs {
 }
 
 fn checked_size(text: &str) -> Result<String, String> {
-    crate::capture::args::parse_size(text).map(|_| text.to_owned())
+    parse_size(text).map(|_| text.to_owned())
 }

@@ -5,14 +5,14 @@ pub(super) mod args;
 #[cfg(feature = "kubernetes")]
 mod commands;
 #[cfg(feature = "kubernetes")]
-pub(super) mod fetch;
+pub(super) mod connect;
 #[cfg(feature = "kubernetes")]
-pub(super) mod receiver;
+mod deploy;
 
 #[cfg(feature = "kubernetes")]
 pub(super) use self::commands::run;
 
 #[cfg(not(feature = "kubernetes"))]
-pub(super) async fn run(_: args::KubeCommand, _: super::commands::Output) -> Result<(), super::failure::Failure> {
+pub(super) async fn run(_: args::KubeCommand, _: super::output::Output) -> Result<(), super::failure::Failure> {
     Err(super::failure::Failure::failed("this build lacks the feature `kubernetes`"))
 }

@@ -8,14 +8,20 @@ use parking_lot::Mutex;
 use tailwater_capture::{Capture, Faults, Filter};
 use tailwater_model::format::capture::{count, number, size};
 use tailwater_net::ListenAddr;
+use tailwater_recorder::{Metrics, Receiver};
 use tailwater_viewer::{Options, Route};
 
-use super::metrics::Metrics;
-use super::receiver::Receiver;
 use crate::capture::failure::Failure;
 use crate::capture::open::{Opening, serve};
 
 const TALKERS: usize = 5;
+
+/// The figures of one moment, with the rows that show them.
+struct Sample {
+    at: Instant,
+    rows: Vec<String>,
+    metrics: Metrics,
+}
 
 /// `before` is of about `seconds` earlier.
 fn rows(now: &Metrics, before: &Metrics, seconds: f64, patterns: usize) -> Vec<String> {
@@ -59,18 +65,25 @@ fn rows(now: &Metrics, before: &Metrics, seconds: f64, patterns: usize) -> Vec<S
 /// Runs until the user leaves the viewer.
 pub(super) async fn show(receiver: &Arc<Receiver>, address: &str, dir: &Path, is_logtap: bool) -> Result<(), Failure> {
     let (title, receiver) = (format!("Receiving on {address}, writing to {}", dir.display()), Arc::clone(receiver));
-    let first = receiver.metrics.lock().clone();
-    let (max_bytes, patterns) = (first.stats.disk_cap, receiver.patterns());
-    let last = Mutex::new((Instant::now(), rows(&first, &first, 1.0, patterns), first));
+    let first = receiver.metrics();
+    let (max_bytes, patterns) = (first.stats.disk_cap, receiver.redaction_patterns());
+    let last = Mutex::new(Sample { at: Instant::now(), rows: rows(&first, &first, 1.0, patterns), metrics: first });
     let panel = move || {
-        let (at, shown, before) = &mut *last.lock();
-        if at.elapsed().as_secs() >= 1 {
-            let now = receiver.metrics.lock().clone();
-            (*shown, *at, *before) = (rows(&now, before, at.elapsed().as_secs_f64(), patterns), Instant::now(), now);
+        let mut last = last.lock();
+        let elapsed = last.at.elapsed();
+        if elapsed.as_secs() >= 1 {
+            let metrics = receiver.metrics();
+            let rows = rows(&metrics, &last.metrics, elapsed.as_secs_f64(), patterns);
+            *last = Sample { at: Instant::now(), rows, metrics };
         }
-        let failure = before.failure.as_ref().map(|cause| format!("Pushes are refused: {cause}"));
-        [failure.unwrap_or_else(|| title.clone())].into_iter().chain(shown.clone()).chain([String::new()]).collect()
+
+        let heading = match &last.metrics.failure {
+            Some(cause) => format!("Pushes are refused: {cause}"),
+            None => title.clone(),
+        };
+        [heading].into_iter().chain(last.rows.clone()).chain([String::new()]).collect()
     };
+
     let viewer = Some(Options { is_logtap, panel: Some(Box::new(panel)), ..Options::new(Route::default()) });
     let (capture, listen) = (Capture::open(dir)?, ListenAddr { host: "127.0.0.1".to_owned(), port: 0 });
     Box::pin(serve(Opening {

@@ -1,0 +1,55 @@
+//! `kube deploy`: a receiver that stays in the cluster until `--cleanup`.
+
+use tailwater_capture::text::shell_word;
+use tailwater_kube::{CleanupOptions, Owner, ReceiverSpec};
+use tailwater_terminal::print_status;
+
+use super::args::DeployArgs;
+use super::connect::{connect, receiver_image};
+use crate::capture::failure::Failure;
+use crate::capture::output::{Output, REPORTER, print};
+
+pub(super) async fn run(args: DeployArgs, output: Output) -> Result<(), Failure> {
+    if args.cleanup {
+        return cleanup(args, output).await;
+    }
+
+    let flags = vec!["--max-disk".to_owned(), args.max_disk];
+    let wanted = ReceiverSpec::new(Owner::Deploy, receiver_image(args.image)?, args.port, flags)?;
+    let cluster = connect(&args.cluster, None, output).await?;
+    if args.dry_run {
+        wanted.show(&cluster);
+        return Ok(());
+    }
+
+    let kube = output.kube_program();
+    let capture = output.capture_program();
+    let place = args.cluster.flags(&cluster);
+    let deployed = tailwater_kube::deploy(&cluster, &wanted, &format!("{kube} deploy --cleanup{place}")).await?;
+
+    let verb = if deployed.is_new { "Deployed" } else { "Already running:" };
+    let address = deployed.receiver.address(&cluster);
+    print_status(&format!(
+        "{verb} Pod/logtap-receiver and its service in the namespace {}\n\n\
+         Tap:    {kube} tap --deployment NAME --target {address} --image {}\n\
+         Watch:  {capture} recv --in-cluster{place}\n\
+         Remove: {kube} deploy --cleanup{place}   (fetches the capture first)",
+        cluster.namespace(),
+        shell_word(&wanted.image),
+    ));
+    let result = serde_json::json!({"namespace": cluster.namespace(), "name": "logtap-receiver", "target": address});
+    if output.is_json { print(&result.to_string()) } else { Ok(()) }
+}
+
+async fn cleanup(args: DeployArgs, output: Output) -> Result<(), Failure> {
+    let cluster = connect(&args.cluster, None, output).await?;
+    let options = CleanupOptions {
+        dir: args.dir,
+        is_dry_run: args.dry_run,
+        is_forced: args.force,
+        recv_command: format!("{} recv --in-cluster", output.capture_program()),
+        reporter: REPORTER,
+    };
+
+    Ok(Box::pin(tailwater_kube::cleanup(&cluster, &options)).await?)
+}

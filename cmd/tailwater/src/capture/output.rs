@@ -1,0 +1,62 @@
+//! The output of capture commands: results go to standard output, and warnings to standard error.
+
+use std::fmt::Display;
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::time::Duration;
+
+use serde::Serialize;
+use tailwater_capture::Capture;
+use tailwater_recorder::Reporter;
+use tailwater_terminal::{escape, print_status};
+
+use super::failure::Failure;
+
+/// The name under which the program stands in for logtap.
+pub(super) const LOGTAP: &str = "logtap";
+
+pub(super) const REPORTER: Reporter =
+    Reporter { on_status: |text| print_status(&escape::one_line(text)), on_warning: |text| warn(text) };
+
+/// The name, the output format and the time limit of a call.
+#[derive(Clone, Copy)]
+pub(super) struct Output {
+    /// The words before a command's name.
+    pub(super) program: &'static str,
+    pub(super) is_json: bool,
+    /// The value of `--timeout`.
+    #[cfg_attr(not(feature = "kubernetes"), expect(dead_code, reason = "it limits calls to a cluster"))]
+    pub(super) timeout: Option<Duration>,
+}
+
+impl Output {
+    /// Prints a result. Its JSON is one line.
+    pub(super) fn summary(self, result: &(impl Serialize + Display)) -> Result<(), Failure> {
+        print(&if self.is_json { serde_json::to_string(result).unwrap_or_default() } else { result.to_string() })
+    }
+
+    /// Prints a result. Its JSON is indented.
+    pub(super) fn document(self, result: &(impl Serialize + Display)) -> Result<(), Failure> {
+        print(&if self.is_json { serde_json::to_string_pretty(result).unwrap_or_default() } else { result.to_string() })
+    }
+}
+
+pub(super) fn print(text: &str) -> Result<(), Failure> {
+    Ok(writeln!(io::stdout().lock(), "{}", text.trim_end())?)
+}
+
+pub(super) fn warn(text: impl Display) {
+    print_status(&format!("warning: {}", escape::one_line(&text.to_string())));
+}
+
+pub(super) fn print_account(capture: &Capture) {
+    capture.account().to_string().lines().for_each(print_status);
+}
+
+/// Works on a capture, and then reports what it lacks.
+pub(super) fn with_capture(dir: &Path, work: impl FnOnce(&Capture) -> Result<(), Failure>) -> Result<(), Failure> {
+    let capture = Capture::open(dir)?;
+    let outcome = work(&capture);
+    print_account(&capture);
+    outcome
+}

@@ -1,0 +1,95 @@
+//! The taps that exist in a namespace, as its workloads and followers show them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+use serde_json::Value;
+use tailwater_source::kubernetes::FORWARDER_PREFIX;
+
+use crate::cluster::{PODS, items, name_of, text};
+use crate::target::Reach;
+use crate::template::{TAPPED, TARGET, annotation};
+use crate::workload::Workload;
+use crate::{Cluster, Error, Target, WorkloadSelector, follower, receiver};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A workload with the sessions that read it.
+#[derive(Serialize)]
+pub(crate) struct Tapped {
+    pub(crate) workload: Workload,
+    pub(crate) sessions: Vec<String>,
+    pub(crate) target: String,
+    /// The pods of the sessions that follow from outside.
+    #[serde(skip)]
+    pub(crate) followers: Vec<Value>,
+}
+
+/// Returns those of `workloads` that have a sidecar or a follower.
+pub(crate) async fn tapped(cluster: &Cluster, workloads: &[Workload]) -> Result<Vec<Tapped>, Error> {
+    let all_followers = follower::list(cluster).await?;
+
+    let mut all = Vec::new();
+    for workload in workloads {
+        let name = workload.to_string();
+        let follows_it = |pod: &&Value| follower::workloads(pod).contains(&name.as_str());
+        let followers: Vec<_> = all_followers.iter().filter(follows_it).cloned().collect();
+
+        let mut sessions = workload.sessions();
+        let sender = match followers.last() {
+            Some(pod) if sessions.is_empty() => pod,
+            _ => workload.template(),
+        };
+        let target = annotation(sender, TARGET).to_owned();
+
+        sessions.extend(followers.iter().map(|pod| annotation(pod, TAPPED).to_owned()));
+        if !sessions.is_empty() {
+            all.push(Tapped { workload: workload.clone(), sessions, target, followers });
+        }
+    }
+    Ok(all)
+}
+
+/// The state of each distinct receiver, by its address.
+pub(crate) async fn reach_all(cluster: &Cluster, all: &[Tapped]) -> BTreeMap<String, Reach> {
+    let targets: BTreeSet<_> = all.iter().map(|tapped| &tapped.target).collect();
+    let reach = async |text: &String| match text.parse::<Target>() {
+        Ok(target) => (text.clone(), target.reach(cluster).await),
+        Err(problem) => (text.clone(), Reach::Failed(problem)),
+    };
+    let reached = futures_util::future::join_all(targets.into_iter().map(reach)).await;
+    // A receiver that does not answer must not take the time of the other requests.
+    cluster.renew_limit();
+    reached.into_iter().collect()
+}
+
+/// Warns of taps that still send to the namespace's receiver, and waits for the pods of ended taps,
+/// whose last lines are yet to come. Returns those that still forward after `timeout`. Lists that
+/// cannot be read count as empty.
+pub(crate) async fn wait_for_senders(cluster: &Cluster, timeout: Duration) -> Vec<String> {
+    let workloads = WorkloadSelector::All.find(cluster).await.unwrap_or_default();
+    let taps = tapped(cluster, &workloads).await.unwrap_or_default();
+    for Tapped { workload, sessions, .. } in taps.iter().filter(|tap| tap.target.starts_with(receiver::NAME)) {
+        cluster.warn(format!("{workload} still sends here; `untap --session {}` ends that", sessions.join(",")));
+    }
+    let is_ending = |container: &Value| {
+        let session = text(&container["name"]).strip_prefix(FORWARDER_PREFIX);
+        container["state"]["running"].is_object()
+            && session.is_some_and(|id| !taps.iter().any(|tap| tap.sessions.iter().any(|active| active == id)))
+    };
+    let (began, mut has_warned) = (Instant::now(), false);
+    loop {
+        let mut pods = cluster.list(PODS, "").await.unwrap_or_default();
+        cluster.renew_limit();
+        pods.retain(|pod| items(&pod["status"]["containerStatuses"]).iter().any(is_ending));
+        if pods.is_empty() || began.elapsed() >= timeout {
+            return pods.iter().map(|pod| name_of(pod).to_owned()).collect();
+        }
+        if !has_warned {
+            has_warned = true;
+            cluster.note(format!("waiting for the last lines of Pod/{}", name_of(&pods[0])));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
