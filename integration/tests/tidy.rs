@@ -48,13 +48,14 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("terminal", "client model wire"),
     ("bench", "client model terminal wire"),
     ("source", "model yaml"),
-    ("kube", "model source"),
+    ("recorder", "capture client model net"),
+    ("kube", "capture client model recorder source"),
     ("agent", "client logql model net sessions source visibility wire"),
     ("promtail", "agent client golang logql model net source wire yaml"),
     ("viewer", "agent capture client filter model terminal wire"),
     (
         "tailwater",
-        "access agent bench capture client config filter kube model net promtail server sessions source store terminal \
+        "access agent bench capture client config filter kube model net promtail recorder server sessions source store terminal \
          viewer visibility wire",
     ),
     ("integration", ""),
@@ -66,7 +67,7 @@ const CONFINED_DEPENDENCIES: &[(&str, &str)] = &[
     ("anyhow", "cluster"),
     ("axum", "server"),
     ("chitchat", "cluster"),
-    ("hyper", "agent bench client cluster integration net promtail server source tailwater viewer"),
+    ("hyper", "agent bench client cluster integration kube net promtail recorder server source tailwater viewer"),
     ("object_store", "capture store"),
     ("pest", "logql"),
     ("snap", "integration wire"),

@@ -17,6 +17,7 @@ pub mod testing;
 pub mod timer;
 pub mod tls;
 mod transport;
+pub mod url;
 
 pub use endpoint::{DEFAULT_URL, Endpoint, EndpointOptions, SettingNames};
 pub use error::{ClientError, ConnectError, Error, TransportError, error_chain};

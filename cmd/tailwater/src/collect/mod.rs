@@ -85,7 +85,7 @@ impl Collection {
 
         let abort = CancellationToken::new();
         let mut work = Box::pin(async {
-            let exit_code = self.collect(&abort).await?;
+            let exit_code = Box::pin(self.collect(&abort)).await?;
             Ok::<_, Error>((exit_code, Some(printing.await)))
         });
 
