@@ -60,6 +60,18 @@ describe('sockets', CONCURRENT, () => {
     assert.equal(authorization, `Bearer ${TOKEN} false`);
   });
 
+  it('shows the text of a refused upgrade', async (test) => {
+    const refusal = 'HTTP/1.1 403 \r\ncontent-length: 11\r\n\r\nnot for you';
+    const url = await startMock(test, { upgrade: (socket) => socket.write(refusal) });
+    await assert.rejects(collect(tailAt(url)), { status: 403, message: /not for you/ });
+  });
+
+  it('keeps a line with an invalid byte', async (test) => {
+    const json = Buffer.from(JSON.stringify(linesOf(['a\xffb'])), 'latin1');
+    const url = await startMock(test, { socket: (socket) => socket.write(frame(0x81, json)) });
+    assert.deepEqual(texts(await collect(tailAt(url), 1)), ['a\ufffdb']);
+  });
+
   it('keeps a link that has only pings', async (test) => {
     const url = await startMock(test, {
       async socket(socket, _, index) {

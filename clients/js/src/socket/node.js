@@ -1,20 +1,28 @@
-// A WebSocket client over `node:http`. It can pause, and it shows pings and refusals.
+// A socket over the package `ws`. It can pause, and it shows pings and refusals.
 
-import { createHash, randomBytes } from 'node:crypto';
 import http from 'node:http';
 import https from 'node:https';
+import { WebSocket } from 'ws';
 import { aborted, badResponse, networkError, refusal } from '../errors.js';
 import { onAbort } from '../time.js';
-import { CLOSE, encodeFrame, FrameReader, PING, PONG, TEXT } from './frames.js';
 
+/** @import { IncomingMessage } from 'node:http' */
 /** @import { Socket as TcpSocket } from 'node:net' */
 /** @import { Closure, SocketListener } from './socket.js' */
 
-const ACCEPT_SUFFIX = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11';
 const MAX_REFUSAL_LENGTH = 1 << 16;
-const CLOSE_TIMEOUT_MS = 1000;
 /** Pings that are read so soon after a pause may be old. */
 const BACKLOG_MS = 2000;
+
+const OPTIONS = {
+  // Only fresh pings are answered.
+  autoPong: false,
+  closeTimeout: 1000,
+  maxPayload: 256 << 20,
+  perMessageDeflate: false,
+  // An invalid byte becomes U+FFFD. A refused message would come again after each reconnection.
+  skipUTF8Validation: true,
+};
 
 /**
  * @param {{ url: string, headers: Record<string, string>, token?: string }} target
@@ -25,99 +33,101 @@ const BACKLOG_MS = 2000;
 export function runNodeSocket({ url, headers, token }, listener, signal) {
   return new Promise((resolve, reject) => {
     if (signal.aborted) throw aborted();
-    const key = randomBytes(16).toString('base64');
-    const upgrade = {
-      connection: 'Upgrade',
-      upgrade: 'websocket',
-      'sec-websocket-version': '13',
-      'sec-websocket-key': key,
-    };
-    const request = (url.startsWith('https') ? https : http).get(url, { headers: { ...headers, ...upgrade } });
+
+    // Without an agent, `ws` would ignore the proxy and the certificates of the global one.
+    const agent = url.startsWith('https') ? https.globalAgent : http.globalAgent;
+    const socket = new WebSocket(url, { ...OPTIONS, agent, headers });
+    let isUpgraded = false;
+
     /** @param {Error} error */
-    const fail = (error) => {
+    function fail(error) {
       forget();
-      request.destroy();
+      socket.terminate();
       reject(error);
-    };
+    }
+
+    /** @param {Error} error */
+    function onHandshakeError(error) {
+      fail(isUpgraded ? badResponse('the answer is no WebSocket handshake') : networkError(error, token));
+    }
+
     const forget = onAbort(signal, () => fail(aborted()));
-    request.on('error', (error) => fail(networkError(error, token)));
-    request.on('response', (response) => {
-      let body = '';
-      const get = (/** @type {string} */ name) => String(response.headers[name] ?? '');
-      response.setEncoding('utf8').on('data', (text) => {
-        body += text;
-        if (body.length > MAX_REFUSAL_LENGTH) response.destroy();
+    socket.on('error', onHandshakeError);
+    socket.on('unexpected-response', (_, response) => readRefusal(response, token).then(fail));
+    socket.on('upgrade', (response) => {
+      isUpgraded = true;
+      socket.on('open', () => {
+        forget();
+        socket.off('error', onHandshakeError);
+        resolve(converse(socket, response.socket, listener, signal));
       });
-      response.on('close', () => fail(refusal(response.statusCode ?? 0, body, { get }, token)));
-    });
-    request.on('upgrade', (response, socket, head) => {
-      forget();
-      if (
-        response.headers['sec-websocket-accept'] ===
-        createHash('sha1')
-          .update(key + ACCEPT_SUFFIX)
-          .digest('base64')
-      ) {
-        if (head.length) socket.unshift(head);
-        resolve(converse(socket, listener, signal));
-      } else {
-        socket.destroy();
-        reject(badResponse('the answer is no WebSocket handshake'));
-      }
     });
   });
 }
 
 /**
- * @param {TcpSocket} socket
+ * @param {IncomingMessage} response
+ * @param {string | undefined} token
+ * @returns {Promise<Error>}
+ */
+function readRefusal(response, token) {
+  return new Promise((resolve) => {
+    const headers = { get: (/** @type {string} */ name) => String(response.headers[name] ?? '') };
+    let body = '';
+
+    response.setEncoding('utf8').on('data', (text) => {
+      body += text;
+      if (body.length > MAX_REFUSAL_LENGTH) response.destroy();
+    });
+    response.on('close', () => resolve(refusal(response.statusCode ?? 0, body, headers, token)));
+  });
+}
+
+/**
+ * @param {WebSocket} socket
+ * @param {TcpSocket} link shows what `ws` hides: parts of long messages, and errors of the network
  * @param {SocketListener} listener
  * @param {AbortSignal} signal
  * @returns {Promise<Closure>}
  */
-function converse(socket, listener, signal) {
+function converse(socket, link, listener, signal) {
   return new Promise((resolve) => {
-    const reader = new FrameReader();
     let isOver = false;
     let pausedAt = -Infinity;
+    let linkError = '';
 
     /** @param {Closure} closure */
     function finish(closure) {
       if (isOver) return;
       isOver = true;
       forget();
-      if (socket.writable) socket.end(encodeFrame(CLOSE, Buffer.from([1000 >> 8, 1000 & 0xff])));
-      socket.resume().unref();
-      setTimeout(() => socket.destroy(), CLOSE_TIMEOUT_MS).unref();
+
+      socket.close(1000);
+      // The server's answer to the close frame may wait behind unread lines.
+      socket.resume();
       resolve(closure);
     }
 
-    /** @param {{ opcode: number, payload: Buffer }} frame */
-    function handle({ opcode, payload }) {
-      if (opcode === TEXT) listener.onText(payload.toString());
-      else if (opcode === CLOSE) {
-        finish({ code: payload.length < 2 ? 1005 : payload.readUInt16BE(0), reason: payload.toString('utf8', 2) });
-      } else if (opcode === PING && performance.now() - pausedAt > BACKLOG_MS) {
-        // A pong to a server that has closed meanwhile causes a reset, and unread lines are lost.
-        socket.write(encodeFrame(PONG, payload));
-      }
-    }
-
     const forget = onAbort(signal, () => finish({ code: 1000, reason: '' }));
-    socket.setTimeout(0).setNoDelay(true);
-    socket.on('error', (error) => finish({ code: 1006, reason: error.message }));
-    socket.on('close', () => finish({ code: 1006, reason: '' }));
-    socket.on('end', () => finish({ code: 1006, reason: '' }));
-    socket.on('data', (chunk) => {
-      if (isOver) return;
-      listener.onActivity();
-      try {
-        for (const frame of reader.read(chunk)) if (!isOver) handle(frame);
-      } catch (error) {
-        finish({ code: 1002, reason: Object(error).message });
-      }
+    link.on('data', () => {
+      if (!isOver) listener.onActivity();
     });
+    link.on('error', (error) => {
+      linkError = error.message;
+    });
+
+    socket.on('message', (data, isBinary) => {
+      if (!isOver && !isBinary) listener.onText(data.toString());
+    });
+    socket.on('ping', (data) => {
+      // A pong to a server that has closed meanwhile causes a reset, and unread lines are lost.
+      if (performance.now() - pausedAt > BACKLOG_MS) socket.pong(data);
+    });
+    socket.on('error', (error) => finish({ code: 1002, reason: error.message }));
+    socket.on('close', (code, reason) => finish({ code, reason: code === 1006 ? linkError : reason.toString() }));
+
     listener.onOpen({
-      send: (text) => socket.write(encodeFrame(TEXT, Buffer.from(text))),
+      send: (text) => socket.send(text),
       setPaused(paused) {
         pausedAt = performance.now();
         if (paused) socket.pause();

@@ -48,7 +48,7 @@ export async function runSocket(api, { path, parameters }, listener, signal) {
   }, signal);
 }
 
-/** The own client is preferred to Node's `WebSocket`, which cannot pause and hides pings. */
+/** The package `ws` is preferred to Node's `WebSocket`, which cannot pause and hides pings. */
 async function loadNodeSocket() {
   const versions = globalThis.process?.versions;
   if (!versions?.node || versions.bun || versions.deno) return undefined;

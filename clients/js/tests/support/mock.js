@@ -26,6 +26,7 @@ export const textFrame = (json) => frame(0x81, JSON.stringify(json));
  * @param {object} script
  * @param {RequestListener} [script.request] by default all requests get 404
  * @param {(socket: Socket, request: IncomingMessage, index: number) => void} [script.socket]
+ * @param {(socket: Socket) => void} [script.upgrade] answers in place of the handshake
  */
 export async function startMock(test, script) {
   const server = createServer(script.request ?? ((_, response) => response.writeHead(404).end()));
@@ -35,10 +36,13 @@ export async function startMock(test, script) {
     const key = `${request.headers['sec-websocket-key']}258EAFA5-E914-47DA-95CA-C5AB0DC85B11`;
     const accept = createHash('sha1').update(key).digest('base64');
     socket.on('error', () => {}).setNoDelay(true);
+    const index = sockets.push(socket) - 1;
+    if (script.upgrade) return script.upgrade(socket);
+
     socket.write(
       `HTTP/1.1 101 \r\nupgrade: websocket\r\nconnection: upgrade\r\nsec-websocket-accept: ${accept}\r\n\r\n`,
     );
-    script.socket?.(socket, request, sockets.push(socket) - 1);
+    script.socket?.(socket, request, index);
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
   test.after(() => {
