@@ -23,12 +23,19 @@ impl AddressFile {
         let mut file = File::create(&temporary)?;
         file.lock()?;
         writeln!(file, "{address}")?;
-        fs::rename(temporary, &self.0).map(|()| file)
+
+        fs::rename(temporary, &self.0)?;
+        Ok(file)
     }
 
     /// The address of the running server.
     pub fn running(&self) -> Option<SocketAddr> {
-        let file = File::open(&self.0).ok().filter(|file| file.try_lock_shared().is_err())?;
+        let file = File::open(&self.0).ok()?;
+        // The lock is free once the server has ended.
+        if file.try_lock_shared().is_ok() {
+            return None;
+        }
+
         io::read_to_string(file).ok()?.trim().parse().ok()
     }
 

@@ -78,6 +78,7 @@ impl From<DroppedEntry> for DroppedLines {
 pub fn decode_query_response(body: &[u8]) -> Result<(QueryResult, Vec<String>), String> {
     let text = std::str::from_utf8(body).map_err(|e| e.to_string())?;
     let raw: RawEnvelope<'_> = serde_json::from_str(text).map_err(|e| e.to_string())?;
+
     let result_error = |e: serde_json::Error| format!("data.result: {e}");
     let result = raw.data.result.get();
     let result = match raw.data.result_type.as_ref() {
@@ -123,31 +124,44 @@ struct RawMatrix {
     values: Vec<(f64, String)>,
 }
 
+/// The labels of an entry, with the parts that its neighbour must have to share them.
+struct SharedLabels {
+    metadata: BTreeMap<String, String>,
+    parsed: BTreeMap<String, String>,
+    labels: LabelSet,
+}
+
 /// Entries of the streams, in their order.
 pub(crate) fn log_entries(streams: Vec<TailStream>) -> Vec<LogEntry> {
     let mut entries: Vec<LogEntry> = Vec::with_capacity(streams.iter().map(|s| s.entries.len()).sum());
     for stream in streams {
         // Neighbours usually have equal metadata. They then share one label set.
-        let mut previous: Option<(BTreeMap<_, _>, BTreeMap<_, _>, LabelSet)> = None;
+        let mut previous: Option<SharedLabels> = None;
+
         for entry in stream.entries {
             let labels = match &previous {
-                Some((metadata, parsed, labels)) if *metadata == entry.metadata && *parsed == entry.parsed => {
-                    labels.clone()
+                Some(shared) if shared.metadata == entry.metadata && shared.parsed == entry.parsed => {
+                    shared.labels.clone()
                 }
                 _ => {
                     let metadata = label_pairs(&entry.metadata, Category::Metadata);
-                    let labels =
-                        label_set(&stream.labels, metadata.chain(label_pairs(&entry.parsed, Category::Parsed)));
+                    let parsed = label_pairs(&entry.parsed, Category::Parsed);
+                    let mut labels = label_set(&stream.labels, metadata.chain(parsed));
+
                     // Servers may send one stream object per entry, so compare with the last entry
                     // of the previous one.
-                    let labels = match entries.last() {
-                        Some(last) if last.labels == labels => last.labels.clone(),
-                        _ => labels,
-                    };
-                    previous = Some((entry.metadata, entry.parsed, labels.clone()));
+                    if let Some(last) = entries.last()
+                        && last.labels == labels
+                    {
+                        labels = last.labels.clone();
+                    }
+
+                    previous =
+                        Some(SharedLabels { metadata: entry.metadata, parsed: entry.parsed, labels: labels.clone() });
                     labels
                 }
             };
+
             entries.push(LogEntry { timestamp: entry.timestamp, line: entry.line, labels });
         }
     }

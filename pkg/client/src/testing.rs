@@ -63,6 +63,7 @@ impl FakeLoki {
             pushes: pushes.into(),
             ..FakeLokiState::default()
         }));
+
         let mut tasks = JoinSet::new();
         let shared = Arc::clone(&state);
         tasks.spawn(async move {
@@ -77,6 +78,7 @@ impl FakeLoki {
                 });
             }
         });
+
         Self { address, state, _tasks: tasks }
     }
 
@@ -126,6 +128,7 @@ async fn serve_request(
     let text = |status: u16, text: &'static str| {
         Ok(Response::builder().status(status).body(Full::new(Bytes::from_static(text.as_bytes()))).unwrap())
     };
+
     if request.uri().path() == "/loki/api/v1/push" {
         let body = request.into_body().collect().await.unwrap().to_bytes();
         let mut state = state.lock();
@@ -135,15 +138,18 @@ async fn serve_request(
         }
         return text(status, reply);
     }
+
     let Some(script) = state.lock().tails.pop_front() else { return text(503, "the script is over") };
     if let TailScript::Refuse(status, reply) = script {
         return text(status, reply);
     }
+
     let key = request.headers()[SEC_WEBSOCKET_KEY].clone();
     tokio::spawn(async move {
         let upgraded = hyper::upgrade::on(request).await.unwrap();
         run_script(script, WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, None).await).await;
     });
+
     let response = Response::builder()
         .status(StatusCode::SWITCHING_PROTOCOLS)
         .header(CONNECTION, "Upgrade")
@@ -156,21 +162,24 @@ async fn run_script<S>(script: TailScript, mut socket: WebSocketStream<S>)
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
 {
-    let (frames, close, stay) = match script {
+    let frames = match &script {
         TailScript::Refuse(..) => return,
-        TailScript::ThenCut(frames) => (frames, None, false),
-        TailScript::ThenClose(frames, reason) => (frames, Some(reason), false),
-        TailScript::ThenStay(frames) => (frames, None, true),
+        TailScript::ThenCut(frames) | TailScript::ThenClose(frames, _) | TailScript::ThenStay(frames) => frames,
     };
     for frame in frames {
-        socket.send(Message::text(frame)).await.unwrap();
+        socket.send(Message::text(frame.as_str())).await.unwrap();
     }
-    if let Some(reason) = close {
-        let frame = CloseFrame { code: CloseCode::Error, reason: reason.into() };
-        let _gone = socket.close(Some(frame)).await;
-        while let Some(Ok(_)) = socket.next().await {}
+
+    match script {
+        TailScript::Refuse(..) | TailScript::ThenCut(_) => return,
+        TailScript::ThenClose(_, reason) => {
+            let frame = CloseFrame { code: CloseCode::Error, reason: reason.into() };
+            let _gone = socket.close(Some(frame)).await;
+        }
+        TailScript::ThenStay(_) => {}
     }
-    while stay && let Some(Ok(_)) = socket.next().await {}
+
+    while let Some(Ok(_)) = socket.next().await {}
 }
 
 /// A frame with an entry of the stream `{app="a"}` for each time and line.

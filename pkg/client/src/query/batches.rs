@@ -38,6 +38,13 @@ impl Direction {
             Self::Backward => "BACKWARD",
         }
     }
+
+    fn reversed(self) -> Self {
+        match self {
+            Self::Forward => Self::Backward,
+            Self::Backward => Self::Forward,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +58,12 @@ pub(crate) struct BatchRequest {
     pub direction: Direction,
     /// Entries of the first timestamp that the server should leave out.
     pub skip: u64,
+}
+
+pub(crate) struct BatchResponse {
+    pub entries: Vec<LogEntry>,
+    /// The server confirms the `skip` of the request.
+    pub has_skipped: bool,
 }
 
 /// The remaining part of a query.
@@ -80,7 +93,10 @@ struct Boundary {
 fn fingerprint(entry: &LogEntry) -> u128 {
     let mut hasher = Xxh3Default::new();
     entry.line.hash(&mut hasher);
-    entry.labels.pairs().iter().for_each(|pair| (&pair.name, &pair.value).hash(&mut hasher));
+    for pair in entry.labels.pairs() {
+        pair.name.hash(&mut hasher);
+        pair.value.hash(&mut hasher);
+    }
     hasher.digest128()
 }
 
@@ -103,6 +119,7 @@ impl Boundary {
         if self.timestamp != Some(last) {
             *self = Self { timestamp: Some(last), ..Self::default() };
         }
+
         for entry in entries.iter().rev().take_while(|entry| entry.timestamp == last) {
             self.len += 1;
             if self.len <= MAX_LIMIT {
@@ -141,37 +158,45 @@ impl QueryBatches {
         if self.start >= self.end || self.remaining == Some(0) {
             return None;
         }
-        let (batch, seen) = (self.batch.min(self.max_limit), self.boundary.len);
+
+        let batch = self.batch.min(self.max_limit);
+        let seen = self.boundary.len;
         let wanted = self.remaining.map_or(batch, |remaining| remaining.min(batch));
         // Repeats make up at most half of a response, or the work would be quadratic.
         let limit = (seen + wanted.max(seen)).min(self.max_limit);
         let request = BatchRequest { start: self.start, end: self.end, limit, direction: self.direction, skip: 0 };
-        Some(match self.boundary.timestamp {
-            _ if self.can_skip && seen >= batch => BatchRequest { limit: wanted, skip: seen, ..request },
-            Some(start) if seen >= self.max_limit => {
-                let direction =
-                    if self.direction == Direction::Forward { Direction::Backward } else { Direction::Forward };
-                BatchRequest { start, end: after(start), direction, ..request }
-            }
-            _ => request,
-        })
+
+        if self.can_skip && seen >= batch {
+            return Some(BatchRequest { limit: wanted, skip: seen, ..request });
+        }
+
+        // Repeats would fill the largest response, so this timestamp is read from its other end.
+        if seen >= self.max_limit
+            && let Some(start) = self.boundary.timestamp
+        {
+            return Some(BatchRequest { start, end: after(start), direction: self.direction.reversed(), ..request });
+        }
+
+        Some(request)
     }
 
     /// Notes that a request asked for too much. `allowed` is the server's limit, if it names one.
     /// Returns false if no smaller request exists.
     pub(crate) fn reduce(&mut self, refused: BatchRequest, allowed: Option<u64>) -> bool {
-        self.max_limit = allowed.filter(|allowed| *allowed < refused.limit).unwrap_or(refused.limit / 2).max(1);
+        let limit = match allowed {
+            Some(allowed) if allowed < refused.limit => allowed,
+            _ => refused.limit / 2,
+        };
+
+        self.max_limit = limit.max(1);
         self.max_limit < refused.limit
     }
 
-    /// Takes the response to a request. `has_skipped` is true if the server confirms its `skip`.
-    pub(crate) fn accept_response(
-        &mut self,
-        request: BatchRequest,
-        mut entries: Vec<LogEntry>,
-        has_skipped: bool,
-    ) -> Batch {
+    /// Takes the response to a request, and returns its new entries.
+    pub(crate) fn accept_response(&mut self, request: BatchRequest, response: BatchResponse) -> Batch {
+        let BatchResponse { mut entries, has_skipped } = response;
         let is_full = entries.len() as u64 >= request.limit;
+
         let is_from_other_end = request.direction != self.direction;
         if is_from_other_end {
             entries.reverse();
@@ -180,29 +205,41 @@ impl QueryBatches {
             Direction::Forward => entries.sort_by_key(|e| e.timestamp),
             Direction::Backward => entries.sort_by_key(|e| std::cmp::Reverse(e.timestamp)),
         }
+
         let is_skip_ignored = request.skip > 0 && !has_skipped;
-        self.can_skip &= !is_skip_ignored;
+        if is_skip_ignored {
+            self.can_skip = false;
+        }
         if request.skip == 0 || is_skip_ignored {
             self.boundary.remove_repeats(&mut entries);
         }
+
         if let Some(remaining) = &mut self.remaining {
             entries.truncate(usize::try_from(*remaining).unwrap_or(usize::MAX));
             *remaining -= entries.len() as u64;
         }
+
         if is_from_other_end {
             self.boundary = Boundary::default();
             match self.direction {
                 Direction::Forward => self.start = request.end,
                 Direction::Backward => self.end = request.start,
             }
-            return Batch { entries, incomplete: (is_full && self.remaining != Some(0)).then_some(request.start) };
+
+            let may_have_more = is_full && self.remaining != Some(0);
+            return Batch { entries, incomplete: may_have_more.then_some(request.start) };
         }
+
         self.boundary.advance(&entries);
-        match (entries.last().filter(|_| is_full), self.direction) {
-            (Some(last), Direction::Forward) => self.start = last.timestamp,
-            (Some(last), Direction::Backward) => self.end = after(last.timestamp),
-            (None, _) if is_full && is_skip_ignored => {}
-            (None, _) => self.start = self.end,
+        match entries.last() {
+            Some(last) if is_full => match self.direction {
+                Direction::Forward => self.start = last.timestamp,
+                Direction::Backward => self.end = after(last.timestamp),
+            },
+            // The response had only repeats. The next request makes room for them.
+            None if is_full && is_skip_ignored => {}
+            // The query is complete.
+            _ => self.start = self.end,
         }
         Batch { entries, incomplete: None }
     }
@@ -225,19 +262,24 @@ mod tests {
     /// Runs a query on a server with these entries and this limit. Returns the entries and the
     /// incomplete timestamps.
     fn run(all: &[LogEntry], mut batches: QueryBatches, max: u64, skips: bool) -> (Vec<LogEntry>, Vec<Timestamp>) {
-        let (mut received, mut incomplete) = (Vec::new(), Vec::new());
+        let mut received = Vec::new();
+        let mut incomplete = Vec::new();
+
         for _ in 0..1000 {
             let Some(request) = batches.next_request() else { return (received, incomplete) };
             if request.limit > max {
                 assert!(batches.reduce(request, Some(max)));
                 continue;
             }
+
             let mut hits: Vec<_> = all.iter().filter(|e| (request.start..request.end).contains(&e.timestamp)).collect();
             if request.direction == Direction::Backward {
                 hits.reverse();
             }
             let hits = hits.into_iter().skip(if skips { request.skip as usize } else { 0 });
-            let batch = batches.accept_response(request, hits.take(request.limit as usize).cloned().collect(), skips);
+            let entries = hits.take(request.limit as usize).cloned().collect();
+
+            let batch = batches.accept_response(request, BatchResponse { entries, has_skipped: skips });
             received.extend(batch.entries);
             incomplete.extend(batch.incomplete);
         }
@@ -251,11 +293,15 @@ mod tests {
             let mut all: Vec<_> =
                 (0..random.usize(..40)).map(|_| entry(random.i64(0..6), &random.u8(..3).to_string())).collect();
             all.sort_by_key(|entry| entry.timestamp);
+
             let direction = if random.bool() { Direction::Forward } else { Direction::Backward };
-            let (batch, max, skips) = (random.u64(1..20), random.u64(1..15), random.bool());
+            let batch = random.u64(1..20);
+            let max = random.u64(1..15);
+            let skips = random.bool();
             let limit = if skips && random.bool() { random.u64(1..40) } else { 0 };
             let batches = QueryBatches::new(Timestamp(0), Timestamp(6), limit, batch, direction);
             let (mut received, incomplete) = run(&all, batches, max, skips);
+
             for at in incomplete {
                 assert!(!skips && all.extract_if(.., |entry| entry.timestamp == at).count() as u64 >= max);
                 received.retain(|entry| entry.timestamp != at);

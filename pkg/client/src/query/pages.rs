@@ -1,6 +1,6 @@
 //! Requests the lines of a log query page by page, and reports the server's warnings.
 
-use super::batches::{Batch, BatchRequest, QueryBatches};
+use super::batches::{Batch, BatchRequest, BatchResponse, QueryBatches};
 use crate::response::{LogEntry, QueryResult, decode_query_response};
 use crate::{ClientError, Error, HttpClient, RefusalCause};
 
@@ -34,11 +34,12 @@ impl<'a> Pages<'a> {
     /// The next entries, or `None` after the last.
     pub async fn next(&mut self) -> Result<Option<Vec<LogEntry>>, Error> {
         while let Some(request) = self.batches.next_request() {
-            let (entries, has_skipped) = match self.request_batch(request).await {
+            let response = match self.request_batch(request).await {
                 Err(Error::Client(error)) if reduce(&mut self.batches, request, &error) => continue,
                 response => response?,
             };
-            let Batch { entries, incomplete } = self.batches.accept_response(request, entries, has_skipped);
+
+            let Batch { entries, incomplete } = self.batches.accept_response(request, response);
             if let Some(at) = incomplete {
                 self.is_complete = false;
                 self.warnings.add(format!(
@@ -53,21 +54,28 @@ impl<'a> Pages<'a> {
         Ok(None)
     }
 
-    /// Returns the entries, and whether the server has applied `skip`.
-    async fn request_batch(&mut self, request: BatchRequest) -> Result<(Vec<LogEntry>, bool), Error> {
+    async fn request_batch(&mut self, request: BatchRequest) -> Result<BatchResponse, Error> {
+        let start = request.start.nanos().to_string();
+        let end = request.end.nanos().to_string();
+        let limit = request.limit.to_string();
         let skip = request.skip.to_string();
-        let parameters = [
+
+        let mut parameters = vec![
             ("query", self.query),
-            ("start", &request.start.nanos().to_string()),
-            ("end", &request.end.nanos().to_string()),
-            ("limit", &request.limit.to_string()),
+            ("start", &start),
+            ("end", &end),
+            ("limit", &limit),
             ("direction", request.direction.name()),
         ];
-        let parameters: Vec<_> = parameters.into_iter().chain((request.skip > 0).then_some(("skip", &*skip))).collect();
+        if request.skip > 0 {
+            parameters.push(("skip", &skip));
+        }
+
         let response = self.http.get_response(QUERY_RANGE_PATH, &parameters).await?;
         let has_skipped = response.headers.get(SKIP_HEADER).is_some_and(|applied| *applied == skip);
+
         match decode_response(&self.http, &response.success_body()?, &mut self.warnings)? {
-            QueryResult::Streams(entries) => Ok((entries, has_skipped)),
+            QueryResult::Streams(entries) => Ok(BatchResponse { entries, has_skipped }),
             _ => Err(Error::Failed("the server answered a log query with metrics instead of lines".to_owned())),
         }
     }

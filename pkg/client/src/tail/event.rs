@@ -55,6 +55,7 @@ impl TailEvent {
 
     /// Returns true for a notice about lines that this tail will never get.
     pub fn is_lasting_gap(&self) -> bool {
-        matches!(self, Self::Notice(Notice::Away { reason, .. }) if reason.starts_with(Notice::INCOMPLETE_HISTORY) || reason == Notice::ENDED_LOG)
+        let Self::Notice(Notice::Away { reason, .. }) = self else { return false };
+        reason.starts_with(Notice::INCOMPLETE_HISTORY) || reason == Notice::ENDED_LOG
     }
 }

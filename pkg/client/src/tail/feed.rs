@@ -59,9 +59,6 @@ impl EntryWriter for Sender {
 impl Feed {
     /// Returns once the tail is connected.
     pub async fn open(endpoint: &Arc<Endpoint>, query: &str, start: Timestamp) -> Result<Self, Error> {
-        let (sender, items) = mpsc::channel(QUEUE_ITEMS);
-        let stop = CancellationToken::new();
-        let stopped = stop.clone();
         let options = TailOptions {
             query: query.to_owned(),
             start,
@@ -70,11 +67,20 @@ impl Feed {
             reconnect: true,
             resume_file: None,
         };
-        let (sender, runtime) = (Sender(sender), Handle::current());
-        let mut tail = ReconnectingTail::new(Arc::clone(endpoint), options, stopped, sender.clone()).with_lag();
+
+        let (sender, items) = mpsc::channel(QUEUE_ITEMS);
+        let sender = Sender(sender);
+        let stop = CancellationToken::new();
+        let mut tail = ReconnectingTail::new(Arc::clone(endpoint), options, stop.clone(), sender.clone()).with_lag();
+
+        let runtime = Handle::current();
         let tail = spawn_blocking(move || {
-            runtime.block_on(tail.run(&mut io::sink(), &mut |event| drop(sender.send(Item::Event(event)))))
+            let mut on_event = |event| {
+                let _reader_is_gone = sender.send(Item::Event(event));
+            };
+            runtime.block_on(tail.run(&mut io::sink(), &mut on_event))
         });
+
         let mut feed = Self { items, stop, tail };
         // The first item reports the connection.
         feed.next().await?;
@@ -86,13 +92,21 @@ impl Feed {
         if let Some(item) = self.items.recv().await {
             return Ok(item);
         }
-        let error = (&mut self.tail).await.ok().and_then(Result::err);
-        Err(error.unwrap_or_else(|| Error::Failed("the tail has ended".to_owned())))
+
+        match (&mut self.tail).await {
+            Ok(Err(error)) => Err(error),
+            _ => Err(Error::Failed("the tail has ended".to_owned())),
+        }
     }
 
     /// Like [`Self::next`], for all items that are there.
     pub async fn next_many(&mut self, items: &mut Vec<Item>) -> Result<(), Error> {
-        if self.items.recv_many(items, QUEUE_ITEMS).await == 0 { self.next().await.map(drop) } else { Ok(()) }
+        let received = self.items.recv_many(items, QUEUE_ITEMS).await;
+        if received == 0 {
+            // The queue is closed, so this returns the error of the tail.
+            self.next().await?;
+        }
+        Ok(())
     }
 
     /// Returns true if no item waits.

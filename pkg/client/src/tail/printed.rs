@@ -84,7 +84,10 @@ impl PrintedLines {
         let Some(start) = self.resume_start() else { return };
         self.repeats = self.by_time.range(start..).map(|(at, lines)| (*at, lines.clone())).collect();
         self.continuity = (!self.repeats.is_empty()).then_some(Continuity::Unproven);
-        (self.has_token, self.after_token, self.not_remembered) = (false, Vec::new(), 0);
+
+        self.has_token = false;
+        self.after_token = Vec::new();
+        self.not_remembered = 0;
     }
 
     /// Notes a token that covers everything received so far.
@@ -94,9 +97,14 @@ impl PrintedLines {
         self.not_remembered = 0;
     }
 
-    /// Number of lines received after the last token, and how many of them are not remembered.
-    pub(crate) fn lines_after_token(&self) -> (u64, u64) {
-        (self.after_token.len() as u64 + self.not_remembered, self.not_remembered)
+    /// Number of lines received after the last token.
+    pub(crate) fn lines_after_token(&self) -> u64 {
+        self.after_token.len() as u64 + self.not_remembered
+    }
+
+    /// Number of those lines that are not remembered, and would be printed again.
+    pub(crate) fn forgotten_after_token(&self) -> u64 {
+        self.not_remembered
     }
 
     /// Prepares for a new connection that repeats everything after the last token.
@@ -111,26 +119,35 @@ impl PrintedLines {
     /// Decides whether to print a received line, and remembers it.
     pub(crate) fn check(&mut self, entry: &LogEntry) -> PrintDecision {
         let line = PrintedLine { line_hash: xxh3_64(entry.line.as_bytes()), labels: entry.labels.clone() };
-        if self.has_token && self.after_token.len() < MAX_REMEMBERED {
-            self.after_token.push((entry.timestamp, line.clone()));
-        } else {
-            self.not_remembered += u64::from(self.has_token);
+
+        if self.has_token {
+            if self.after_token.len() < MAX_REMEMBERED {
+                self.after_token.push((entry.timestamp, line.clone()));
+            } else {
+                self.not_remembered += 1;
+            }
         }
+
         if self.is_repeat(entry.timestamp, &line) {
-            self.continuity = self.continuity.map(|_| Continuity::Proven);
+            if let Some(continuity) = &mut self.continuity {
+                *continuity = Continuity::Proven;
+            }
             return PrintDecision::Skip;
         }
-        let gap = self.continuity == Some(Continuity::Unproven) && Some(entry.timestamp) > self.newest;
-        if gap {
+
+        let follows_gap = self.continuity == Some(Continuity::Unproven) && Some(entry.timestamp) > self.newest;
+        if follows_gap {
             self.continuity = Some(Continuity::Proven);
         }
+
         self.remember(entry.timestamp, line);
-        if gap { PrintDecision::PrintAfterGap } else { PrintDecision::Print }
+        if follows_gap { PrintDecision::PrintAfterGap } else { PrintDecision::Print }
     }
 
     fn is_repeat(&mut self, at: Timestamp, line: &PrintedLine) -> bool {
         let Some(candidates) = self.repeats.get_mut(&at) else { return false };
         let Some(found) = candidates.iter().position(|p| p.matches(line)) else { return false };
+
         candidates.swap_remove(found);
         if candidates.is_empty() {
             self.repeats.remove(&at);
@@ -143,14 +160,20 @@ impl PrintedLines {
         if self.resume_start().is_some_and(|start| at < start) {
             return;
         }
+
         self.by_time.entry(at).or_default().push(line);
         self.len += 1;
-        // Evict lines before the overlap, and the oldest ones above the bound.
+        self.evict();
+    }
+
+    /// Evicts the lines before the overlap, and the oldest ones above the bound.
+    fn evict(&mut self) {
         while let Some(oldest) = self.by_time.first_entry() {
             let too_old = self.newest.is_some_and(|newest| *oldest.key() < newest.saturating_sub(OVERLAP));
             if !too_old && self.len <= MAX_REMEMBERED {
                 break;
             }
+
             let (at, evicted) = oldest.remove_entry();
             self.len -= evicted.len();
             if !too_old {
@@ -196,7 +219,10 @@ mod tests {
     fn reconnect_prints_each_entry_once() {
         let mut printed = PrintedLines::default();
         assert_eq!(printed.resume_start(), None);
-        let (a, b, c) = (entry(10 * SECOND, "a", &[]), entry(10 * SECOND, "b", &[]), entry(11 * SECOND, "c", &[]));
+
+        let a = entry(10 * SECOND, "a", &[]);
+        let b = entry(10 * SECOND, "b", &[]);
+        let c = entry(11 * SECOND, "c", &[]);
         for e in [&a, &b, &b] {
             assert_eq!(printed.check(e), PrintDecision::Print, "equal lines of a live tail are all printed");
         }
@@ -270,16 +296,21 @@ mod tests {
     #[test]
     fn lines_after_token_are_printed_once() {
         let mut printed = PrintedLines::default();
-        let [old, a, b, c] =
-            [(20, "same"), (9, "a"), (20, "same"), (30, "c")].map(|(at, l)| entry(at * SECOND, l, &[]));
+        let old = entry(20 * SECOND, "same", &[]);
+        let a = entry(9 * SECOND, "a", &[]);
+        let b = entry(20 * SECOND, "same", &[]);
+        let c = entry(30 * SECOND, "c", &[]);
+
         printed.check(&old);
         printed.token_received();
-        assert_eq!(printed.lines_after_token(), (0, 0));
+        assert_eq!(printed.lines_after_token(), 0);
         // The first one is too old to be remembered by time.
         for e in [&a, &b, &b] {
             assert_eq!(printed.check(e), PrintDecision::Print);
         }
-        assert_eq!(printed.lines_after_token(), (3, 0));
+        assert_eq!(printed.lines_after_token(), 3);
+        assert_eq!(printed.forgotten_after_token(), 0);
+
         printed.expect_repeats_after_token();
         assert_eq!(printed.check(&b), PrintDecision::Skip);
         // Another disconnect before the next token repeats the same lines.
@@ -296,14 +327,16 @@ mod tests {
     fn lines_after_token_are_bounded() {
         let mut printed = PrintedLines::default();
         printed.check(&entry(1, "x", &[]));
-        assert_eq!(printed.lines_after_token(), (0, 0), "there is no token yet");
+        assert_eq!(printed.lines_after_token(), 0, "there is no token yet");
         printed.token_received();
         for i in 0..MAX_REMEMBERED as i64 + 7 {
             printed.check(&entry(i, "x", &[]));
         }
-        assert_eq!(printed.lines_after_token(), (MAX_REMEMBERED as u64 + 7, 7));
+        assert_eq!(printed.lines_after_token(), MAX_REMEMBERED as u64 + 7);
+        assert_eq!(printed.forgotten_after_token(), 7);
+
         printed.token_received();
-        assert_eq!(printed.lines_after_token(), (0, 0));
+        assert_eq!(printed.lines_after_token(), 0);
     }
 
     #[test]

@@ -7,7 +7,7 @@
 //! * Writes are at least [`WRITE_INTERVAL`] apart, except for the last one.
 
 use std::io::{self, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crate::Error;
@@ -33,6 +33,7 @@ impl ResumeFile {
     pub(crate) fn open(path: Option<PathBuf>) -> Result<(Self, Option<String>), Error> {
         let Some(existing) = &path else { return Ok((Self::default(), None)) };
         let file_error = |reason: String| Error::Failed(format!("--resume-file {}: {reason}", existing.display()));
+
         let token = match std::fs::metadata(existing) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => None,
             Ok(file) if file.len() > MAX_FILE_BYTES => {
@@ -40,6 +41,7 @@ impl ResumeFile {
             }
             _ => Some(std::fs::read_to_string(existing).map_err(|e| file_error(e.to_string()))?),
         };
+
         let token = token.map(|text| text.trim().to_owned()).filter(|text| !text.is_empty());
         Ok((Self { path, ..Self::default() }, token))
     }
@@ -51,7 +53,14 @@ impl ResumeFile {
 
     /// Time of the next write. `None` if the token has not changed.
     pub(crate) fn next_write(&self) -> Option<Instant> {
-        self.changed.then(|| self.last_write.map_or_else(Instant::now, |last_write| last_write + WRITE_INTERVAL))
+        if !self.changed {
+            return None;
+        }
+
+        match self.last_write {
+            Some(last_write) => Some(last_write + WRITE_INTERVAL),
+            None => Some(Instant::now()),
+        }
     }
 
     /// Writes the token if it has changed. The output must have been flushed.
@@ -59,20 +68,29 @@ impl ResumeFile {
     /// # Errors
     /// The file cannot be written.
     pub(crate) fn write(&mut self, token: Option<&str>) -> Result<(), Error> {
-        let (Some(path), Some(token), true) = (&self.path, token, self.changed) else { return Ok(()) };
-        let mut temporary = path.clone().into_os_string();
-        temporary.push(".new");
-        let result = std::fs::File::create(&temporary).and_then(|mut file| {
-            file.write_all(token.as_bytes())?;
-            file.write_all(b"\n")?;
-            file.sync_data()?;
-            drop(file);
-            std::fs::rename(&temporary, path)
-        });
-        result.map_err(|e| Error::Failed(format!("--resume-file {}: {e}", path.display())))?;
-        (self.changed, self.last_write) = (false, Some(Instant::now()));
+        if self.changed
+            && let Some(path) = &self.path
+            && let Some(token) = token
+        {
+            replace(path, token).map_err(|e| Error::Failed(format!("--resume-file {}: {e}", path.display())))?;
+            self.changed = false;
+            self.last_write = Some(Instant::now());
+        }
         Ok(())
     }
+}
+
+fn replace(path: &Path, token: &str) -> io::Result<()> {
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".new");
+
+    let mut file = std::fs::File::create(&temporary)?;
+    file.write_all(token.as_bytes())?;
+    file.write_all(b"\n")?;
+    file.sync_data()?;
+    drop(file);
+
+    std::fs::rename(&temporary, path)
 }
 
 #[cfg(test)]

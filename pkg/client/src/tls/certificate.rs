@@ -7,6 +7,7 @@ use x509_cert::der::asn1::AnyRef;
 use x509_cert::der::oid::db::{rfc4519, rfc5280};
 use x509_cert::der::oid::{AssociatedOid, ObjectIdentifier};
 use x509_cert::der::{Decode, Encode as _, Reader as _, SliceReader};
+use x509_cert::ext::pkix::constraints::name::GeneralSubtree;
 use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, NameConstraints, SubjectAltName};
 use x509_cert::spki::AlgorithmIdentifierOwned;
@@ -80,18 +81,22 @@ impl<'a> Certificate<'a> {
 
     /// Checks what applies to every certificate of a server's chain.
     pub(super) fn check_usable(&self, now: UnixTime) -> Result<(), String> {
-        let (from, until, now) = (self.fields.validity.not_before, self.fields.validity.not_after, now.as_secs());
+        let from = self.fields.validity.not_before;
+        let until = self.fields.validity.not_after;
+        let now = now.as_secs();
         self.require(
             from.to_unix_duration().as_secs() <= now,
             &format!("is not valid before {from}; check the clock"),
         )?;
         self.require(now <= until.to_unix_duration().as_secs(), &format!("has expired at {until}; renew it"))?;
+
         for extension in self.fields.extensions.iter().flatten().filter(|extension| extension.critical) {
             let id = extension.extn_id;
             self.require(UNDERSTOOD.contains(&id), &format!("has the unknown critical extension {id}"))?;
         }
-        let serves =
-            self.extension::<ExtendedKeyUsage>()?.is_none_or(|usage| usage.0.contains(&rfc5280::ID_KP_SERVER_AUTH));
+
+        let usage = self.extension::<ExtendedKeyUsage>()?;
+        let serves = usage.is_none_or(|usage| usage.0.contains(&rfc5280::ID_KP_SERVER_AUTH));
         self.require(serves, "is not meant for servers: its extendedKeyUsage lacks serverAuth")
     }
 
@@ -102,7 +107,9 @@ impl<'a> Certificate<'a> {
             self.extension()?.is_none_or(serves),
             "is not meant for servers: its keyUsage lacks digitalSignature",
         )?;
-        let (names, wanted) = (self.hosts()?, Host::parse(host));
+
+        let names = self.hosts()?;
+        let wanted = Host::parse(host);
         let listed: Vec<_> = names.iter().map(Host::text).collect();
         let what = format!("is not valid for the name {host}, only for {listed:?}; use one of these in --addr");
         self.require(names.iter().any(|name| name.matches(&wanted)), &what)
@@ -118,17 +125,21 @@ impl<'a> Certificate<'a> {
                 _ => {}
             }
         }
+
         if hosts.is_empty() {
-            let common =
-                self.fields.subject.0.iter().flat_map(|part| part.0.iter()).rfind(|part| part.oid == rfc4519::CN);
-            hosts.extend(common.map(|name| Host::parse(&String::from_utf8_lossy(name.value.value()))));
+            let mut attributes = self.fields.subject.0.iter().flat_map(|part| part.0.iter());
+            if let Some(common_name) = attributes.rfind(|attribute| attribute.oid == rfc4519::CN) {
+                hosts.push(Host::parse(&String::from_utf8_lossy(common_name.value.value())));
+            }
         }
         Ok(hosts)
     }
 
     /// Checks that this certificate may vouch for `hosts`, with `below` authorities in between.
     pub(super) fn check_authority(&self, is_trusted: bool, below: usize, hosts: &[Host]) -> Result<(), String> {
-        let (usage, basic) = (self.extension::<KeyUsage>()?, self.extension::<BasicConstraints>()?);
+        let usage = self.extension::<KeyUsage>()?;
+        let basic = self.extension::<BasicConstraints>()?;
+
         // Roots without basic constraints count as authorities, other certificates do not.
         let is_old_root = usage.is_some() || (self.fields.version == Version::V1 && self.names_as_issuer(self));
         let is_authority = basic.as_ref().map_or(is_trusted && is_old_root, |basic| basic.ca);
@@ -136,34 +147,47 @@ impl<'a> Certificate<'a> {
             is_authority && usage.is_none_or(|usage| usage.key_cert_sign()),
             "is no CA, but has signed another",
         )?;
+
         let longest = basic.and_then(|basic| basic.path_len_constraint);
         self.require(longest.is_none_or(|longest| below <= longest.into()), "allows fewer CAs below it (pathlen)")?;
+
+        self.check_name_constraints(hosts)
+    }
+
+    fn check_name_constraints(&self, hosts: &[Host]) -> Result<(), String> {
         let Some(constraints) = self.extension::<NameConstraints>()? else { return Ok(()) };
-        let [permitted, excluded] =
-            [constraints.permitted_subtrees, constraints.excluded_subtrees].map(Option::unwrap_or_default);
+        let permitted = constraints.permitted_subtrees.unwrap_or_default();
+        let excluded = constraints.excluded_subtrees.unwrap_or_default();
+
         let restricts_subjects =
             permitted.iter().chain(&excluded).any(|tree| matches!(tree.base, GeneralName::DirectoryName(_)));
         self.require(!restricts_subjects, "has constraints on directory names, which are not supported")?;
-        hosts.iter().try_for_each(|host| {
-            let [permitted, excluded] =
-                [&permitted, &excluded].map(|trees| trees.iter().filter_map(|tree| host.is_within(&tree.base)).max());
-            self.require(
-                permitted != Some(false) && excluded != Some(true),
-                &format!("may not sign for {} (nameConstraints)", host.text()),
-            )
-        })
+
+        for host in hosts {
+            // A list without constraints on this kind of name neither permits nor excludes it.
+            let is_permitted = host.is_within_any(&permitted).unwrap_or(true);
+            let is_excluded = host.is_within_any(&excluded).unwrap_or(false);
+            self.require(is_permitted && !is_excluded, &format!("may not sign for {} (nameConstraints)", host.text()))?;
+        }
+        Ok(())
     }
 
     pub(super) fn check_signed_by(&self, issuer: &Certificate<'_>, algorithms: &Algorithms) -> Result<(), String> {
         let id = content(&self.fields.signature);
         let fitting: Vec<_> = algorithms.iter().copied().filter(|known| *known.signature_alg_id() == id).collect();
-        match issuer.verifies(self.signed, &self.signature, &fitting) {
-            Some(is_valid) => self.require(is_valid, "is not trusted: its signature is not from the known issuer of that name, or that key is too weak; check --tls-ca"),
-            None => Err(self.fault(&format!(
-                "is signed with a weak or unsupported algorithm ({}); to trust it directly, name its file with --tls-ca",
+
+        let Some(is_valid) = issuer.verifies(self.signed, &self.signature, &fitting) else {
+            return Err(self.fault(&format!(
+                "is signed with a weak or unsupported algorithm ({}); to trust it directly, name its file with \
+                 --tls-ca",
                 self.fields.signature.oid
-            ))),
-        }
+            )));
+        };
+        self.require(
+            is_valid,
+            "is not trusted: its signature is not from the known issuer of that name, or that key is too weak; \
+             check --tls-ca",
+        )
     }
 
     /// Returns true if this certificate's key has made the signature. `None` if none of the
@@ -225,6 +249,11 @@ impl Host {
             return domain.contains('.') && name.split_once('.').is_some_and(|(_, rest)| rest == domain);
         }
         self == host
+    }
+
+    /// Compares with several name constraints. `None` if all are about other kinds of names.
+    fn is_within_any(&self, constraints: &[GeneralSubtree]) -> Option<bool> {
+        constraints.iter().filter_map(|tree| self.is_within(&tree.base)).reduce(|a, b| a || b)
     }
 
     /// Compares with a name constraint. `None` if that is about another kind of name.

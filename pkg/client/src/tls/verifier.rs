@@ -132,6 +132,7 @@ impl ChainSearch<'_> {
         if self.is_trusted(certificate) {
             return Ok(());
         }
+
         let mut first_error = None;
         let known = self.trusted.iter().chain(&self.sent);
         for issuer in known.filter(|issuer| issuer.der != certificate.der && certificate.names_as_issuer(issuer)) {
@@ -139,6 +140,7 @@ impl ChainSearch<'_> {
             if *signatures > MAX_SIGNATURES {
                 break;
             }
+
             let chain = certificate
                 .check_signed_by(issuer, self.algorithms)
                 .and_then(|()| issuer.check_authority(self.is_trusted(issuer), depth, &self.hosts))
@@ -171,6 +173,7 @@ impl ServerCertVerifier for Verifier {
             Trust::Named(trusted) => self.verify_like_curl(trusted, &server, now),
             Trust::Everything => Ok(()),
         };
+
         verdict.map_err(refusal)?;
         Ok(ServerCertVerified::assertion())
     }
@@ -184,6 +187,7 @@ impl ServerCertVerifier for Verifier {
         if ParsedCertificate::try_from(certificate).is_ok() {
             return crypto::verify_tls12_signature(message, certificate, signed, &self.algorithms);
         }
+
         let certificate = Certificate::parse(certificate).map_err(refusal)?;
         let scheme = self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
         match scheme.and_then(|(_, algorithms)| certificate.verifies(message, signed.signature(), algorithms)) {
@@ -201,8 +205,9 @@ impl ServerCertVerifier for Verifier {
         if ParsedCertificate::try_from(certificate).is_ok() {
             return crypto::verify_tls13_signature(message, certificate, signed, &self.algorithms);
         }
-        let key =
-            Certificate::parse(certificate).map_err(refusal)?.public_key().ok_or(CertificateError::BadEncoding)?;
+
+        let certificate = Certificate::parse(certificate).map_err(refusal)?;
+        let key = certificate.public_key().ok_or(CertificateError::BadEncoding)?;
         crypto::verify_tls13_signature_with_raw_key(message, &key.into(), signed, &self.algorithms)
     }
 
@@ -247,23 +252,28 @@ mod tests {
 
     #[tokio::test]
     async fn handshake_needs_the_key_of_the_certificate() {
-        let [own, other] = [(); 2].map(|()| rcgen::KeyPair::generate().unwrap());
+        let own = rcgen::KeyPair::generate().unwrap();
+        let other = rcgen::KeyPair::generate().unwrap();
+
         let mut params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
         // Critical policies, so that rustls cannot parse the certificate.
         params.custom_extensions.push(rcgen::CustomExtension::from_oid_content(&[2, 5, 29, 32], vec![0x30, 0]));
         params.custom_extensions[0].set_criticality(true);
         let chain = vec![params.self_signed(&own).unwrap().der().clone()];
         assert!(ParsedCertificate::try_from(&chain[0]).is_err());
+
         let provider = crypto::ring::default_provider();
         let verifier = Arc::new(Verifier::with_named(chain.clone()).unwrap());
         let client = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier);
         let connector = TlsConnector::from(Arc::new(client.with_no_client_auth()));
+
         for version in rustls::ALL_VERSIONS {
             for (key, is_accepted) in [(&own, true), (&other, false)] {
                 let key = provider.key_provider.load_private_key(key.serialize_der().try_into().unwrap()).unwrap();
                 let identity = Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain.clone(), key)));
                 let server = ServerConfig::builder_with_protocol_versions(&[version]).with_no_client_auth();
                 let acceptor = TlsAcceptor::from(Arc::new(server.with_cert_resolver(identity)));
+
                 let (near, far) = tokio::io::duplex(1 << 16);
                 let (connected, _) =
                     tokio::join!(connector.connect("localhost".try_into().unwrap(), near), acceptor.accept(far));

@@ -34,7 +34,7 @@ use super::event::TailEvent;
 use super::ledger::Ledger;
 use super::printed::{PrintDecision, PrintedLines};
 use super::resume_file::ResumeFile;
-use crate::response::{DroppedLines, log_entries};
+use crate::response::{DroppedLines, LogEntry, log_entries};
 use crate::socket::{self, Socket};
 use crate::tail::writer::EntryWriter;
 use crate::timer::wait_until;
@@ -136,21 +136,32 @@ impl<R: EntryWriter> ReconnectingTail<R> {
     /// The server refuses the tail, the first connection fails, the connection breaks and
     /// reconnecting is off, or the output cannot be written.
     pub async fn run(&mut self, out: &mut impl Write, on_event: &mut dyn FnMut(TailEvent)) -> Result<(), Error> {
-        (self.resume_file, self.token) = ResumeFile::open(self.options.resume_file.clone())?;
+        let (resume_file, token) = ResumeFile::open(self.options.resume_file.clone())?;
+        self.resume_file = resume_file;
+        self.token = token;
         if self.token.is_some() {
             self.printed.token_received();
         }
+
         let outcome = self.run_connections(out, on_event).await;
+
         // Lines count as printed only once they are flushed.
         out.flush()?;
         self.resume_file.write(self.token.as_deref())?;
-        let lines = if self.token.is_some() { self.printed.lines_after_token().0 } else { self.ledger.lines };
-        if self.options.resume_file.is_some() && lines > 0 {
-            on_event(TailEvent::ResumeFileBehind { lines });
-        } else if self.options.resume_file.is_some() && self.token.is_none() && self.first_connected.is_some() {
-            on_event(TailEvent::NoPosition);
+        if self.options.resume_file.is_some() {
+            self.report_position(on_event);
         }
         outcome
+    }
+
+    /// Warns if the next run will not continue at the last printed line.
+    fn report_position(&self, on_event: &mut dyn FnMut(TailEvent)) {
+        let lines = if self.token.is_some() { self.printed.lines_after_token() } else { self.ledger.lines };
+        if lines > 0 {
+            on_event(TailEvent::ResumeFileBehind { lines });
+        } else if self.token.is_none() && self.first_connected.is_some() {
+            on_event(TailEvent::NoPosition);
+        }
     }
 
     async fn run_connections(
@@ -160,6 +171,7 @@ impl<R: EntryWriter> ReconnectingTail<R> {
     ) -> Result<(), Error> {
         let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
         let mut disconnect_reported = false;
+
         loop {
             let connecting_since = Instant::now();
             let reason = match self.connect().await {
@@ -167,12 +179,14 @@ impl<R: EntryWriter> ReconnectingTail<R> {
                 Ok(Some(socket)) => {
                     self.connected(connecting_since, on_event);
                     disconnect_reported = false;
+
                     let lines_before = self.ledger.lines;
                     let end = self.read_frames(socket, out, on_event).await?;
                     out.flush()?;
                     if connecting_since.elapsed() >= STABLE_CONNECTION_TIME || self.ledger.lines > lines_before {
                         backoff.reset();
                     }
+
                     match end {
                         ConnectionEnd::Stopped => return Ok(()),
                         ConnectionEnd::Moved if self.options.reconnect => {
@@ -213,7 +227,9 @@ impl<R: EntryWriter> ReconnectingTail<R> {
             if cause == CloseCause::MaxDuration {
                 continue;
             }
-            if !std::mem::replace(&mut disconnect_reported, true) {
+
+            if !disconnect_reported {
+                disconnect_reported = true;
                 on_event(TailEvent::Disconnected { reason });
             }
             if self.stopped_during(backoff.next_delay()).await {
@@ -243,6 +259,7 @@ impl<R: EntryWriter> ReconnectingTail<R> {
             (None, Some(first)) if first.elapsed() > STABLE_CONNECTION_TIME => (self.options.start, RECONNECT_LIMIT),
             (None, _) => (self.options.start, self.options.limit),
         };
+
         let endpoint = self.other_nodes.pop_front().unwrap_or_else(|| Arc::clone(&self.endpoint));
         self.token_unconfirmed = self.token.is_some();
         let target = endpoint.target(
@@ -259,6 +276,7 @@ impl<R: EntryWriter> ReconnectingTail<R> {
                 ("ledger", "true"),
             ],
         );
+
         tokio::select! {
             () = self.stop.cancelled() => Ok(None),
             socket = socket::open(&endpoint, &target, READ_BUFFER_BYTES) => socket.map(Some),
@@ -272,9 +290,12 @@ impl<R: EntryWriter> ReconnectingTail<R> {
             on_event(TailEvent::Connected);
             return;
         }
+
         on_event(TailEvent::Reconnected);
         self.ledger.reconnects += 1;
-        let (lines, may_repeat) = self.printed.lines_after_token();
+
+        let lines = self.printed.lines_after_token();
+        let may_repeat = self.printed.forgotten_after_token();
         if !self.token_unconfirmed {
             self.printed.expect_repeats_by_time();
         } else if lines > 0 {
@@ -291,21 +312,25 @@ impl<R: EntryWriter> ReconnectingTail<R> {
     ) -> Result<ConnectionEnd, Error> {
         let disconnected = |reason: String| Ok(ConnectionEnd::Disconnected { reason });
         let mut pinged = false;
+
         loop {
             if self.stop.is_cancelled() {
                 close(&mut socket).await;
                 return Ok(ConnectionEnd::Stopped);
             }
+
             // Messages that are ready are printed without a flush in between.
             let message = match socket.next().now_or_never() {
                 Some(message) => message,
                 None => {
                     out.flush()?;
+
                     let next_write = self.resume_file.next_write();
                     if next_write.is_some_and(|at| at <= Instant::now()) {
                         self.resume_file.write(self.token.as_deref())?;
                         continue;
                     }
+
                     let read_timeout = if pinged { PING_TIMEOUT } else { Duration::MAX };
                     tokio::select! {
                         () = self.stop.cancelled() => continue,
@@ -319,6 +344,7 @@ impl<R: EntryWriter> ReconnectingTail<R> {
                     }
                 }
             };
+
             let moved = match message {
                 Some(Ok(Message::Text(text))) => self.print_frame(text.as_bytes(), out, on_event)?,
                 Some(Ok(Message::Binary(bytes))) => {
@@ -351,15 +377,10 @@ impl<R: EntryWriter> ReconnectingTail<R> {
         on_event: &mut dyn FnMut(TailEvent),
     ) -> Result<bool, Error> {
         if frame.starts_with(br#"{"streams":[],"ledger":"#) {
-            let ledger: serde_json::Value = serde_json::from_slice(frame).unwrap_or_default();
-            // Servers that send ledgers do not ignore tokens.
-            self.token_unconfirmed = false;
-            self.store_token(ledger["resume"].as_str().map(str::to_owned), out)?;
-            if self.reports_lag {
-                on_event(TailEvent::Behind(Duration::from_millis(ledger["behind_ms"].as_u64().unwrap_or(0))));
-            }
+            self.accept_ledger(frame, out, on_event)?;
             return Ok(false);
         }
+
         let frame = match decode_tail(frame) {
             Ok(frame) => frame,
             Err(e) => {
@@ -367,14 +388,72 @@ impl<R: EntryWriter> ReconnectingTail<R> {
                 return Ok(false);
             }
         };
-        if std::mem::take(&mut self.token_unconfirmed) && frame.resumed.is_none() {
+
+        let was_unconfirmed = std::mem::take(&mut self.token_unconfirmed);
+        if was_unconfirmed && frame.resumed.is_none() {
             // The server ignores tokens, so it repeats lines by time.
             self.token = None;
             self.printed.expect_repeats_by_time();
         }
-        let entries = log_entries(frame.streams);
-        self.renderer.widen_source_column(&entries);
-        for entry in &entries {
+
+        self.print_entries(&log_entries(frame.streams), out, on_event)?;
+
+        if !frame.dropped.is_empty() {
+            let dropped: Vec<_> = frame.dropped.into_iter().map(DroppedLines::from).collect();
+            self.ledger.dropped += dropped.iter().map(|dropped| dropped.count).sum::<u64>();
+            self.ledger.has_uncounted |= dropped.iter().any(|dropped| dropped.reason.is_some());
+            out.flush()?;
+            on_event(TailEvent::Dropped(dropped));
+        }
+
+        self.store_token(frame.resume, out)?;
+
+        let mut moved = false;
+        for notice in frame.notices {
+            if let Notice::Draining { nodes } = &notice {
+                moved = self.set_other_nodes(nodes);
+            }
+
+            let event = TailEvent::Notice(notice);
+            out.flush()?;
+            if event.is_lasting_gap() {
+                self.ledger.gaps += 1;
+            }
+            on_event(event);
+        }
+        Ok(moved)
+    }
+
+    /// Takes the token and the lag of a frame without lines.
+    fn accept_ledger(
+        &mut self,
+        frame: &[u8],
+        out: &mut impl Write,
+        on_event: &mut dyn FnMut(TailEvent),
+    ) -> Result<(), Error> {
+        let ledger: serde_json::Value = serde_json::from_slice(frame).unwrap_or_default();
+
+        // Servers that send ledgers do not ignore tokens.
+        self.token_unconfirmed = false;
+        self.store_token(ledger["resume"].as_str().map(str::to_owned), out)?;
+
+        if self.reports_lag {
+            let lag = Duration::from_millis(ledger["behind_ms"].as_u64().unwrap_or(0));
+            on_event(TailEvent::Behind(lag));
+        }
+        Ok(())
+    }
+
+    /// Prints the entries that no earlier connection has printed.
+    fn print_entries(
+        &mut self,
+        entries: &[LogEntry],
+        out: &mut impl Write,
+        on_event: &mut dyn FnMut(TailEvent),
+    ) -> Result<(), Error> {
+        self.renderer.widen_source_column(entries);
+
+        for entry in entries {
             match self.printed.check(entry) {
                 PrintDecision::Skip => {
                     self.ledger.repeats += 1;
@@ -387,29 +466,12 @@ impl<R: EntryWriter> ReconnectingTail<R> {
                 }
                 PrintDecision::Print => {}
             }
+
             self.renderer.write(out, entry)?;
             self.ledger.lines += 1;
             self.ledger.bytes += entry.line.len() as u64;
         }
-        if !frame.dropped.is_empty() {
-            let dropped: Vec<_> = frame.dropped.into_iter().map(DroppedLines::from).collect();
-            self.ledger.dropped += dropped.iter().map(|dropped| dropped.count).sum::<u64>();
-            self.ledger.has_uncounted |= dropped.iter().any(|dropped| dropped.reason.is_some());
-            out.flush()?;
-            on_event(TailEvent::Dropped(dropped));
-        }
-        self.store_token(frame.resume, out)?;
-        let mut moved = false;
-        for notice in frame.notices {
-            if let Notice::Draining { nodes } = &notice {
-                moved = self.set_other_nodes(nodes);
-            }
-            out.flush()?;
-            let event = TailEvent::Notice(notice);
-            self.ledger.gaps += u64::from(event.is_lasting_gap());
-            on_event(event);
-        }
-        Ok(moved)
+        Ok(())
     }
 
     /// Keeps the token of a printed frame, and writes the resume file if that is due.
@@ -419,6 +481,7 @@ impl<R: EntryWriter> ReconnectingTail<R> {
             self.printed.token_received();
             self.resume_file.mark_changed();
         }
+
         if self.resume_file.next_write().is_some_and(|at| at <= Instant::now()) {
             out.flush()?;
             self.resume_file.write(self.token.as_deref())?;
@@ -434,6 +497,7 @@ impl<R: EntryWriter> ReconnectingTail<R> {
         if self.other_nodes.is_empty() {
             return false;
         }
+
         // All tails of the node receive the notice at the same time: spread them.
         self.other_nodes.rotate_left(fastrand::usize(..self.other_nodes.len()));
         self.token.is_some()

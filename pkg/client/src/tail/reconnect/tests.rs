@@ -1,5 +1,4 @@
 use super::*;
-use crate::response::LogEntry;
 use crate::testing::{FakeLoki, RefusingPort, TailScript, frame};
 
 /// Runs a tail until it has printed `lines` lines. Returns its output and events.
