@@ -62,12 +62,19 @@ struct ComparedFigure {
 impl Comparison {
     /// Compares the runs against the first server with those against the second.
     pub fn new(runs: Vec<Report>, compared_runs: Vec<Report>) -> Self {
-        let figures = FIGURES.into_iter().filter_map(|(name, title, of)| {
-            let [value, compared] = [&runs, &compared_runs].map(|runs| median(runs.iter().filter_map(of).collect()));
+        let mut figures = Vec::new();
+        for (name, title, value_of) in FIGURES {
+            let value = median(runs.iter().filter_map(value_of).collect());
+            let compared = median(compared_runs.iter().filter_map(value_of).collect());
+            if value.is_none() && compared.is_none() {
+                continue;
+            }
+
             let ratio = compared.zip(value).map(|(compared, value)| compared / value).filter(|ratio| ratio.is_finite());
-            value.or(compared).map(|_| ComparedFigure { name, title, value, compared, ratio })
-        });
-        Self { figures: figures.collect(), runs, compared_runs }
+            figures.push(ComparedFigure { name, title, value, compared, ratio });
+        }
+
+        Self { figures, runs, compared_runs }
     }
 
     /// Returns true if no run against `--addr` had a problem.
@@ -86,15 +93,18 @@ impl Comparison {
         for ComparedFigure { title, value, compared, ratio, .. } in &self.figures {
             table.push_row(vec![(*title).to_owned(), number(*value), number(*compared), number(*ratio)]);
         }
+
         let mut out = String::new();
         // A median hides a problem of one run, so such a run is the one that is shown.
         for (name, runs) in [("A", &self.runs), ("B", &self.compared_runs)] {
             let failed = runs.iter().position(|run| !run.is_clean());
             let shown = failed.unwrap_or(runs.len().saturating_sub(1));
             let Some(run) = runs.get(shown) else { continue };
+
             let title = format!("{name}: {}, run {} of {}", escape::message(&run.addr), shown + 1, runs.len());
             out += &format!("{}\n{}\n", palette.bold(title), run.table(palette));
         }
+
         let mut rows = Vec::new();
         let _infallible = table.write(&mut rows, true);
         out + &String::from_utf8_lossy(&rows)
@@ -103,7 +113,10 @@ impl Comparison {
 
 fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_by(f64::total_cmp);
-    Some(f64::midpoint(*values.get(values.len() / 2)?, values[(values.len() - 1) / 2]))
+
+    let upper = *values.get(values.len() / 2)?;
+    let lower = values[(values.len() - 1) / 2];
+    Some(f64::midpoint(upper, lower))
 }
 
 /// Formats a number with about three significant digits.

@@ -5,9 +5,11 @@
 //! exactly those in `holes` and all from `next` on.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use tailwater_model::Timestamp;
 
 use super::line::LineHeader;
 
@@ -16,8 +18,8 @@ const MAX_MICROS: u64 = 3_600_000_000;
 /// Significant digits.
 const LATENCY_DIGITS: u8 = 2;
 
-/// Ranges of line numbers: start inclusive, end exclusive.
-pub(crate) type Ranges = Vec<(u64, u64)>;
+/// Line numbers, sorted and free of overlaps.
+pub(crate) type Ranges = Vec<Range<u64>>;
 
 /// Lines received by one tail.
 pub(crate) struct DeliveryTracker {
@@ -42,6 +44,7 @@ pub(crate) struct DeliveryTracker {
 #[derive(Clone, Default)]
 struct StreamTracker {
     next: u64,
+    /// The exclusive end of each hole, by its start.
     holes: BTreeMap<u64, u64>,
     duplicates: u64,
     reordered: u64,
@@ -73,6 +76,12 @@ pub(crate) fn new_latency_histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, MAX_MICROS, LATENCY_DIGITS).expect("the bounds are constants that make a histogram")
 }
 
+/// Records the microseconds from `start` to `end`, and at least one.
+pub(crate) fn record_latency(histogram: &mut Histogram<u64>, start: Timestamp, end: Timestamp) {
+    let micros = u64::try_from(end.nanos().saturating_sub(start.nanos())).unwrap_or(0) / 1000;
+    histogram.saturating_record(micros.max(1));
+}
+
 impl DeliveryTracker {
     pub(crate) fn new(streams: u32) -> Self {
         Self {
@@ -87,16 +96,16 @@ impl DeliveryTracker {
         }
     }
 
-    /// Records a line received at `now`, in Unix nanoseconds.
-    pub(crate) fn record(&mut self, header: LineHeader, now: i64) {
+    /// Records a line received at `now`.
+    pub(crate) fn record(&mut self, header: LineHeader, now: Timestamp) {
         let Some(stream) = self.streams.get_mut(header.stream as usize) else {
             self.broken += 1;
             return;
         };
+
         stream.record(header.number);
         self.lines += 1;
-        let micros = u64::try_from(now.saturating_sub(header.due_at)).unwrap_or(0) / 1000;
-        self.latency.saturating_record(micros.max(1));
+        record_latency(&mut self.latency, header.due_at, now);
     }
 
     /// Compares the received lines with the pushed ones.
@@ -104,11 +113,10 @@ impl DeliveryTracker {
         let mut result = DeliveryResult::default();
         for (stream, sent) in self.streams.iter().zip(sent) {
             let missing = stream.missing(sent.lines);
-            let missing_lines: u64 = missing.iter().map(|(from, to)| to - from).sum();
-            let refused: u64 = sent.refused.iter().map(|(from, to)| to - from).sum();
             let refused_and_missing = overlap(&missing, &sent.refused);
-            result.lost += missing_lines - refused_and_missing;
-            result.unacknowledged += refused - refused_and_missing;
+
+            result.lost += count(&missing) - refused_and_missing;
+            result.unacknowledged += count(&sent.refused) - refused_and_missing;
             result.duplicates += stream.duplicates;
             result.reordered += stream.reordered;
         }
@@ -123,43 +131,53 @@ impl StreamTracker {
         } else if number > self.next {
             self.holes.insert(self.next, number);
             self.next = number + 1;
-        } else if let Some((from, to)) = self.hole_with(number) {
+        } else if let Some(hole) = self.hole_with(number) {
             self.reordered += 1;
-            self.holes.remove(&from);
-            if from < number {
-                self.holes.insert(from, number);
+
+            self.holes.remove(&hole.start);
+            if hole.start < number {
+                self.holes.insert(hole.start, number);
             }
-            if number + 1 < to {
-                self.holes.insert(number + 1, to);
+            if number + 1 < hole.end {
+                self.holes.insert(number + 1, hole.end);
             }
         } else {
             self.duplicates += 1;
         }
     }
 
-    fn hole_with(&self, number: u64) -> Option<(u64, u64)> {
-        let (from, to) = self.holes.range(..=number).next_back()?;
-        (number < *to).then_some((*from, *to))
+    fn hole_with(&self, number: u64) -> Option<Range<u64>> {
+        let (&start, &end) = self.holes.range(..=number).next_back()?;
+        (number < end).then_some(start..end)
     }
 
     fn missing(&self, sent: u64) -> Ranges {
-        let mut missing: Ranges = self.holes.iter().map(|(from, to)| (*from, *to)).collect();
+        let mut missing: Ranges = self.holes.iter().map(|(&start, &end)| start..end).collect();
         if self.next < sent {
-            missing.push((self.next, sent));
+            missing.push(self.next..sent);
         }
         missing
     }
 }
 
+fn count(ranges: &[Range<u64>]) -> u64 {
+    ranges.iter().map(|range| range.end - range.start).sum()
+}
+
 /// Counts the numbers that are in both lists. Each list must be sorted and free of overlaps.
-fn overlap(a: &[(u64, u64)], b: &[(u64, u64)]) -> u64 {
-    let (mut i, mut j, mut sum) = (0, 0, 0);
-    while let (Some(x), Some(y)) = (a.get(i), b.get(j)) {
-        sum += x.1.min(y.1).saturating_sub(x.0.max(y.0));
-        if x.1 <= y.1 {
-            i += 1;
+fn overlap(mut left: &[Range<u64>], mut right: &[Range<u64>]) -> u64 {
+    let mut sum = 0;
+    while let Some(a) = left.first()
+        && let Some(b) = right.first()
+    {
+        let start = a.start.max(b.start);
+        let end = a.end.min(b.end);
+        sum += end.saturating_sub(start);
+
+        if a.end <= b.end {
+            left = &left[1..];
         } else {
-            j += 1;
+            right = &right[1..];
         }
     }
     sum
@@ -172,9 +190,11 @@ mod tests {
     fn result(numbers: &[u64], lines: u64, refused: &[(u64, u64)]) -> DeliveryResult {
         let mut tracker = DeliveryTracker::new(1);
         for number in numbers {
-            tracker.record(LineHeader { stream: 0, number: *number, due_at: 0 }, 1000);
+            tracker.record(LineHeader { stream: 0, number: *number, due_at: Timestamp(0) }, Timestamp(1000));
         }
-        tracker.result(&[SentLines { lines, refused: refused.to_vec() }])
+
+        let refused = refused.iter().map(|&(start, end)| start..end).collect();
+        tracker.result(&[SentLines { lines, refused }])
     }
 
     #[test]
@@ -218,10 +238,10 @@ mod tests {
     #[test]
     fn latency_starts_at_the_due_time() {
         let mut tracker = DeliveryTracker::new(1);
-        tracker.record(LineHeader { stream: 0, number: 0, due_at: 1_000_000 }, 3_000_000);
-        tracker.record(LineHeader { stream: 0, number: 1, due_at: 9_000_000 }, 3_000_000);
+        tracker.record(LineHeader { stream: 0, number: 0, due_at: Timestamp(1_000_000) }, Timestamp(3_000_000));
+        tracker.record(LineHeader { stream: 0, number: 1, due_at: Timestamp(9_000_000) }, Timestamp(3_000_000));
         assert_eq!((tracker.latency.min(), tracker.latency.max() / 100), (1, 20));
-        tracker.record(LineHeader { stream: 7, number: 1, due_at: 0 }, 0);
+        tracker.record(LineHeader { stream: 7, number: 1, due_at: Timestamp(0) }, Timestamp(0));
         assert_eq!(tracker.broken, 1);
     }
 }

@@ -21,7 +21,7 @@ pub use report::Report;
 pub use run::{Target, measure};
 pub use scenario::Scenario;
 
-/// Why a run has no report. Texts may quote a server.
+/// The failure of a run, which then has no report. Texts may quote a server.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A process to measure does not exist.

@@ -8,6 +8,7 @@
 //! in frames without a JSON parser.
 
 use memchr::memmem::Finder;
+use tailwater_model::Timestamp;
 
 const STREAM_DIGITS: usize = 5;
 const NUMBER_DIGITS: usize = 10;
@@ -31,8 +32,7 @@ pub(crate) struct LineHeader {
     pub(crate) stream: u32,
     /// Number of the line in its stream.
     pub(crate) number: u64,
-    /// Due time in Unix nanoseconds.
-    pub(crate) due_at: i64,
+    pub(crate) due_at: Timestamp,
 }
 
 /// Writes lines of one run.
@@ -57,7 +57,7 @@ impl LineTemplate {
     pub(crate) fn write(&mut self, header: LineHeader, out: &mut Vec<u8>) {
         write_digits(&mut self.line[PREFIX_LEN..][..STREAM_DIGITS], header.stream.into());
         write_digits(&mut self.line[NUMBER_AT..][..NUMBER_DIGITS], header.number);
-        write_digits(&mut self.line[TIME_AT..][..TIME_DIGITS], u64::try_from(header.due_at).unwrap_or(0));
+        write_digits(&mut self.line[TIME_AT..][..TIME_DIGITS], u64::try_from(header.due_at.nanos()).unwrap_or(0));
         out.extend_from_slice(&self.line);
     }
 
@@ -92,9 +92,11 @@ impl LineScanner {
 
 fn parse_header(line: &[u8]) -> Option<LineHeader> {
     let field = |at: usize, len: usize| parse_digits(line.get(at..at + len)?);
+
     let stream = u32::try_from(field(PREFIX_LEN, STREAM_DIGITS)?).ok()?;
-    let due_at = i64::try_from(field(TIME_AT, TIME_DIGITS)?).ok()?;
-    Some(LineHeader { stream, number: field(NUMBER_AT, NUMBER_DIGITS)?, due_at })
+    let number = field(NUMBER_AT, NUMBER_DIGITS)?;
+    let nanos = i64::try_from(field(TIME_AT, TIME_DIGITS)?).ok()?;
+    Some(LineHeader { stream, number, due_at: Timestamp(nanos) })
 }
 
 fn write_digits(field: &mut [u8], mut value: u64) {
@@ -106,7 +108,14 @@ fn write_digits(field: &mut [u8], mut value: u64) {
 
 /// Parses at most 19 digits, which always fit into 64 bits.
 fn parse_digits(field: &[u8]) -> Option<u64> {
-    field.iter().try_fold(0_u64, |sum, byte| byte.is_ascii_digit().then(|| sum * 10 + u64::from(byte - b'0')))
+    let mut value = 0;
+    for byte in field {
+        if !byte.is_ascii_digit() {
+            return None;
+        }
+        value = value * 10 + u64::from(byte - b'0');
+    }
+    Some(value)
 }
 
 #[cfg(test)]
@@ -116,8 +125,11 @@ mod tests {
     #[test]
     fn scanner_finds_lines_inside_json() {
         let mut template = LineTemplate::new("0123abcd", 180);
-        let headers = [(0, 0, 1), (99_999, 9_999_999_999, 1_793_534_400_123_456_789)]
-            .map(|(stream, number, due_at)| LineHeader { stream, number, due_at });
+        let headers = [
+            LineHeader { stream: 0, number: 0, due_at: Timestamp(1) },
+            LineHeader { stream: 99_999, number: 9_999_999_999, due_at: Timestamp(1_793_534_400_123_456_789) },
+        ];
+
         let mut frame = br#"{"streams":[{"stream":{"bench":"0123abcd"},"values":[["1",""#.to_vec();
         for header in headers {
             let before = frame.len();
@@ -141,7 +153,7 @@ mod tests {
     #[test]
     fn lines_need_no_json_escapes() {
         let mut out = Vec::new();
-        LineTemplate::new("0123abcd", 600).write(LineHeader { stream: 1, number: 2, due_at: 3 }, &mut out);
+        LineTemplate::new("0123abcd", 600).write(LineHeader { stream: 1, number: 2, due_at: Timestamp(3) }, &mut out);
         let text = String::from_utf8(out).unwrap();
         assert_eq!(serde_json::to_string(&text).unwrap().len(), text.len() + 2);
         assert!(!text.contains(['<', '>', '&']));

@@ -28,7 +28,7 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::delivery::{SentLines, new_latency_histogram};
+use super::delivery::{SentLines, new_latency_histogram, record_latency};
 use super::line::{LineHeader, LineTemplate};
 
 const PUSH_PATH: &str = "/loki/api/v1/push";
@@ -108,7 +108,7 @@ impl LoadResult {
 #[derive(Clone)]
 struct PushSchedule {
     started: Instant,
-    started_at: i64,
+    started_at: Timestamp,
     /// Time between two pushes of this connection.
     interval_nanos: u64,
     /// Due time of the first push of this connection.
@@ -119,10 +119,10 @@ struct PushSchedule {
 }
 
 impl PushSchedule {
-    /// Due time of push `index`, in Unix nanoseconds.
-    fn due_at(&self, index: u64) -> i64 {
+    /// Due time of push `index`.
+    fn due_at(&self, index: u64) -> Timestamp {
         let after = self.offset_nanos.saturating_add(index.saturating_mul(self.interval_nanos));
-        self.started_at.saturating_add_unsigned(after)
+        Timestamp(self.started_at.nanos().saturating_add_unsigned(after))
     }
 }
 
@@ -135,25 +135,31 @@ pub(crate) async fn run(
     options: &LoadOptions,
     stop: &CancellationToken,
 ) -> Result<LoadResult, ClientError> {
-    let (started, started_at) = (Instant::now(), Timestamp::now().nanos());
+    let started = Instant::now();
+    let started_at = Timestamp::now();
+    let until = started + options.duration;
+
     let connections = options.connections.clamp(1, options.streams);
     let schedules = options.rate.map(|rate| schedules(options, rate, connections, started, started_at));
     if let Some(schedules) = &schedules {
         start_pacer(schedules.clone(), stop.clone());
     }
+
     let mut workers = tokio::task::JoinSet::new();
     for index in 0..connections {
         let worker = PushWorker::new(nodes, options, index, connections);
         let schedule = schedules.as_ref().map(|s| s[index as usize].clone());
-        let (stop, until) = (stop.clone(), started + options.duration);
+        let stop = stop.clone();
         workers.spawn(async move { (index, worker.run(schedule, until, stop).await) });
     }
+
     let mut result = LoadResult::empty(options.streams);
     while let Some(ended) = workers.join_next().await {
         let Ok((index, outcome)) = ended else { continue };
         let worker = outcome?;
-        for (i, sent) in worker.streams.into_iter().enumerate() {
-            result.sent[index as usize + i * connections as usize] = sent.sent;
+
+        for (position, stream) in worker.streams.into_iter().enumerate() {
+            result.sent[index as usize + position * connections as usize] = stream.sent;
         }
         result.accepted += worker.accepted;
         result.refused += worker.refused;
@@ -161,6 +167,7 @@ pub(crate) async fn run(
         for (reason, lines) in worker.reasons {
             *result.reasons.entry(reason).or_default() += lines;
         }
+
         // Histograms with equal bounds can always be added.
         let _infallible = result.latency.add(&worker.latency);
         result.elapsed = result.elapsed.max(worker.last_answer.saturating_duration_since(started));
@@ -173,12 +180,13 @@ fn schedules(
     rate: u32,
     connections: u32,
     started: Instant,
-    started_at: i64,
+    started_at: Timestamp,
 ) -> Vec<PushSchedule> {
     // The connections push in turn, one of them per tick.
     let tick = u128::from(options.batch) * 1_000_000_000 / u128::from(rate.max(1));
     let tick = u64::try_from(tick).unwrap_or(u64::MAX).max(1);
     let ticks = (options.duration.as_nanos() / u128::from(tick)) as u64;
+
     let connections = u64::from(connections);
     let one = |index: u64| PushSchedule {
         started,
@@ -213,8 +221,12 @@ fn start_pacer(schedules: Vec<PushSchedule>, stop: CancellationToken) {
                 break;
             }
         }
-        schedules.iter().for_each(|s| s.due.add_permits(1));
+
+        for schedule in &schedules {
+            schedule.due.add_permits(1);
+        }
     };
+
     // Without this thread no push is ever due. The workers then end with the run, and the report
     // shows it.
     let _started = std::thread::Builder::new().name("pacer".to_owned()).spawn(pacer);
@@ -224,6 +236,13 @@ struct PushStream {
     labels: String,
     number: u32,
     sent: SentLines,
+}
+
+/// The lines of one stream in a batch.
+struct BatchPart {
+    /// Index among the streams of the connection.
+    stream: usize,
+    lines: usize,
 }
 
 /// A connection and its streams.
@@ -237,8 +256,8 @@ struct PushWorker {
     streams: Vec<PushStream>,
     /// Stream that the next batch starts with.
     next_stream: usize,
-    /// Index of each stream in the last batch, and its number of lines there.
-    parts: Vec<(usize, usize)>,
+    /// The streams of the last batch.
+    parts: Vec<BatchPart>,
     /// The tenants of the next pushes, if there are several.
     tenants: Option<Cycle<StepBy<Range<u32>>>>,
     text: Vec<u8>,
@@ -256,11 +275,19 @@ impl PushWorker {
         let mut nodes: VecDeque<_> = nodes.iter().cloned().collect();
         let first = index as usize % nodes.len().max(1);
         nodes.rotate_left(first);
+
         let stream = |number: u32| PushStream {
             labels: format!("{{app=\"tailwater-bench\", bench=\"{}\", stream=\"{number:05}\"}}", options.tag),
             number,
             sent: SentLines::default(),
         };
+
+        let mut tenants = None;
+        if options.tenants > 1 {
+            let first = index % options.tenants;
+            tenants = Some((first..options.tenants).step_by(connections as usize).cycle());
+        }
+
         Self {
             http: nodes.front().cloned().map(HttpClient::with_dedicated_connection),
             nodes,
@@ -270,8 +297,7 @@ impl PushWorker {
             streams: (index..options.streams).step_by(connections as usize).map(stream).collect(),
             next_stream: 0,
             parts: Vec::new(),
-            tenants: (options.tenants > 1)
-                .then(|| (index % options.tenants..options.tenants).step_by(connections as usize).cycle()),
+            tenants,
             text: Vec::new(),
             accepted: 0,
             refused: 0,
@@ -291,16 +317,18 @@ impl PushWorker {
     ) -> Result<Self, ClientError> {
         let Some(schedule) = schedule else {
             while Instant::now() < until && !stop.is_cancelled() {
-                self.push(Timestamp::now().nanos()).await?;
+                self.push(Timestamp::now()).await?;
             }
             return Ok(self);
         };
+
         for index in 0..schedule.pushes {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return Ok(self),
                 permit = schedule.due.acquire() => if let Ok(permit) = permit { permit.forget() },
             }
+
             if Instant::now() > until + LATE_PUSH_MARGIN {
                 self.late += (schedule.pushes - index) * u64::from(self.batch);
                 return Ok(self);
@@ -311,21 +339,22 @@ impl PushWorker {
     }
 
     /// Pushes a batch of lines that were due at `time`.
-    async fn push(&mut self, time: i64) -> Result<(), ClientError> {
+    async fn push(&mut self, time: Timestamp) -> Result<(), ClientError> {
         let body = self.body(time);
         let content_type = if self.format == PushFormat::Json { JSON_CONTENT_TYPE } else { PROTOBUF_CONTENT_TYPE };
+
         let Some(http) = &mut self.http else { return Ok(()) };
         if let Some(tenant) = self.tenants.as_mut().and_then(Iterator::next) {
             http.set_tenant(&format!("bench-{tenant}"));
         }
         let outcome = http.post(PUSH_PATH, content_type, body).await;
         self.last_answer = Instant::now();
+
         let reason = match outcome {
             Ok(answer) if answer.status.is_success() => {
                 self.failed_pushes = 0;
                 self.accepted += u64::from(self.batch);
-                let micros = u64::try_from(Timestamp::now().nanos().saturating_sub(time)).unwrap_or(0) / 1000;
-                self.latency.saturating_record(micros.max(1));
+                record_latency(&mut self.latency, time, Timestamp::now());
                 return Ok(());
             }
             Ok(answer) => {
@@ -350,15 +379,22 @@ impl PushWorker {
                 e.to_string()
             }
         };
+
+        self.record_refusal(reason);
+        Ok(())
+    }
+
+    /// Notes that the last batch was not acknowledged.
+    fn record_refusal(&mut self, reason: String) {
         self.refused += u64::from(self.batch);
         if self.reasons.len() < MAX_REASONS || self.reasons.contains_key(&reason) {
             *self.reasons.entry(reason).or_default() += u64::from(self.batch);
         }
-        for (at, count) in &self.parts {
-            let sent = &mut self.streams[*at].sent;
-            sent.refused.push((sent.lines - *count as u64, sent.lines));
+
+        for part in &self.parts {
+            let sent = &mut self.streams[part.stream].sent;
+            sent.refused.push(sent.lines - part.lines as u64..sent.lines);
         }
-        Ok(())
     }
 
     /// Switches to the next node, if there are several.
@@ -370,28 +406,33 @@ impl PushWorker {
     }
 
     /// Encodes a batch whose lines are spread evenly over the streams of this connection.
-    fn body(&mut self, time: i64) -> Bytes {
-        let (lines, streams) = (self.batch as usize, self.streams.len());
+    fn body(&mut self, time: Timestamp) -> Bytes {
+        let lines = self.batch as usize;
+        let streams = self.streams.len();
         let size = self.template.size();
+
         self.text.clear();
         self.parts.clear();
         for i in 0..streams.min(lines) {
             let at = (self.next_stream + i) % streams;
             let count = lines / streams + usize::from(i < lines % streams);
+
             let stream = &mut self.streams[at];
             for _ in 0..count {
                 let header = LineHeader { stream: stream.number, number: stream.sent.lines, due_at: time };
                 self.template.write(header, &mut self.text);
                 stream.sent.lines += 1;
             }
-            self.parts.push((at, count));
+            self.parts.push(BatchPart { stream: at, lines: count });
         }
         self.next_stream = (self.next_stream + lines) % streams;
+
         let mut rest = self.text.chunks_exact(size);
-        let streams = self.parts.iter().map(|(at, count)| {
-            let lines: Vec<&[u8]> = rest.by_ref().take(*count).collect();
-            (self.streams[*at].labels.as_str(), lines)
+        let streams = self.parts.iter().map(|part| {
+            let lines: Vec<&[u8]> = rest.by_ref().take(part.lines).collect();
+            (self.streams[part.stream].labels.as_str(), lines)
         });
+
         match self.format {
             PushFormat::Protobuf => {
                 let outgoing = streams.map(|(labels, lines)| {
@@ -407,11 +448,11 @@ impl PushWorker {
 }
 
 /// Time of a line. Times increase within a push, which keeps the order of lines.
-fn line_time(time: i64, index: usize) -> Timestamp {
-    Timestamp(time.saturating_add(index as i64))
+fn line_time(time: Timestamp, index: usize) -> Timestamp {
+    Timestamp(time.nanos().saturating_add(index as i64))
 }
 
-fn encode_json<'a>(streams: impl Iterator<Item = (&'a str, Vec<&'a [u8]>)>, time: i64) -> Bytes {
+fn encode_json<'a>(streams: impl Iterator<Item = (&'a str, Vec<&'a [u8]>)>, time: Timestamp) -> Bytes {
     let mut body = Vec::new();
     body.extend_from_slice(b"{\"streams\":[");
     for (i, (labels, lines)) in streams.enumerate() {
@@ -421,6 +462,7 @@ fn encode_json<'a>(streams: impl Iterator<Item = (&'a str, Vec<&'a [u8]>)>, time
         body.extend_from_slice(b"{\"stream\":");
         // Converts `{a="b", c="d"}` to an object. The labels of a benchmark need no escapes.
         body.extend_from_slice(labels.replace("{", "{\"").replace(", ", ",\"").replace('=', "\":").as_bytes());
+
         body.extend_from_slice(b",\"values\":[");
         for (j, line) in lines.into_iter().enumerate() {
             if j > 0 {
@@ -483,7 +525,7 @@ mod tests {
         let options = LoadOptions { streams: 1, connections: 1, ..options() };
         let result = run(&[loki.endpoint()], &options, &stop).await.unwrap();
         assert_eq!((result.accepted, result.refused), (76, 4));
-        assert_eq!(result.sent[0].refused, [(4, 8)]);
+        assert_eq!(result.sent[0].refused, [Range { start: 4, end: 8 }]);
         assert!(result.reasons.keys().all(|r| r.contains("oh")), "{:?}", result.reasons);
     }
 
@@ -492,7 +534,8 @@ mod tests {
         let endpoint =
             Arc::new(tailwater_client::EndpointOptions::local("127.0.0.1:1".parse().unwrap()).endpoint().unwrap());
         let worker = |format| {
-            PushWorker::new(std::slice::from_ref(&endpoint), &LoadOptions { format, ..options() }, 0, 1).body(1_000)
+            PushWorker::new(std::slice::from_ref(&endpoint), &LoadOptions { format, ..options() }, 0, 1)
+                .body(Timestamp(1_000))
         };
         let protobuf = lines_of_body(&worker(PushFormat::Protobuf));
         let json: serde_json::Value = serde_json::from_slice(&worker(PushFormat::Json)).unwrap();
@@ -510,8 +553,9 @@ mod tests {
 
     #[test]
     fn pushes_are_spread_evenly_over_connections() {
-        let schedules = schedules(&options(), 4000, 2, Instant::now(), 0);
+        let schedules = schedules(&options(), 4000, 2, Instant::now(), Timestamp(0));
         assert_eq!(schedules.iter().map(|s| s.pushes).collect::<Vec<_>>(), [10, 10]);
-        assert_eq!((schedules[0].due_at(1), schedules[1].due_at(0)), (2_000_000, 1_000_000));
+        assert_eq!(schedules[0].due_at(1), Timestamp(2_000_000));
+        assert_eq!(schedules[1].due_at(0), Timestamp(1_000_000));
     }
 }

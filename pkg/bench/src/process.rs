@@ -7,7 +7,7 @@ use std::time::Duration;
 /// Rust.
 const TICKS_PER_SECOND: u64 = 100;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ProcessUsage {
     /// User and kernel time of all threads, including ended ones. Has a resolution of 10 ms.
     pub(crate) cpu: Duration,
@@ -27,10 +27,14 @@ pub(crate) fn read_usage(pid: &str) -> Result<ProcessUsage, String> {
         fs::read_to_string(&path)
             .map_err(|e| format!("{path}: {e}; --pid must name a running process on this machine (Linux only)"))
     };
-    let (stat, status) = (read("stat")?, read("status")?);
-    let cpu = parse_cpu_time(&stat).ok_or_else(|| format!("/proc/{pid}/stat has an unexpected format"))?;
-    let (resident, peak) = (parse_kilobytes(&status, "VmRSS:"), parse_kilobytes(&status, "VmHWM:"));
-    Ok(ProcessUsage { cpu, resident: resident.unwrap_or(0), peak: peak.unwrap_or(0) })
+    let stat = read("stat")?;
+    let status = read("status")?;
+
+    Ok(ProcessUsage {
+        cpu: parse_cpu_time(&stat).ok_or_else(|| format!("/proc/{pid}/stat has an unexpected format"))?,
+        resident: parse_kilobytes(&status, "VmRSS:").unwrap_or(0),
+        peak: parse_kilobytes(&status, "VmHWM:").unwrap_or(0),
+    })
 }
 
 /// Sums the usage of several processes. Returns `None` for an empty list.
@@ -38,29 +42,34 @@ pub(crate) fn read_usage(pid: &str) -> Result<ProcessUsage, String> {
 /// # Errors
 /// See [`read_usage`].
 pub(crate) fn read_total_usage(pids: &[String]) -> Result<Option<ProcessUsage>, String> {
-    let mut sum: Option<ProcessUsage> = None;
-    for pid in pids {
-        let one = read_usage(pid)?;
-        sum = Some(sum.map_or(one, |sum| ProcessUsage {
-            cpu: sum.cpu + one.cpu,
-            resident: sum.resident + one.resident,
-            peak: sum.peak + one.peak,
-        }));
+    if pids.is_empty() {
+        return Ok(None);
     }
-    Ok(sum)
+
+    let mut sum = ProcessUsage::default();
+    for pid in pids {
+        let usage = read_usage(pid)?;
+        sum.cpu += usage.cpu;
+        sum.resident += usage.resident;
+        sum.peak += usage.peak;
+    }
+    Ok(Some(sum))
 }
 
 fn parse_cpu_time(stat: &str) -> Option<Duration> {
     // The process name is in parentheses and may itself contain some.
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_whitespace().skip(11);
-    let ticks = fields.next()?.parse::<u64>().ok()? + fields.next()?.parse::<u64>().ok()?;
-    Some(Duration::from_millis(ticks * 1000 / TICKS_PER_SECOND))
+    let user_ticks: u64 = fields.next()?.parse().ok()?;
+    let kernel_ticks: u64 = fields.next()?.parse().ok()?;
+
+    Some(Duration::from_millis((user_ticks + kernel_ticks) * 1000 / TICKS_PER_SECOND))
 }
 
 fn parse_kilobytes(status: &str, field: &str) -> Option<u64> {
     let line = status.lines().find_map(|l| l.strip_prefix(field))?;
-    line.split_whitespace().next()?.parse::<u64>().ok().map(|kb| kb * 1024)
+    let kilobytes: u64 = line.split_whitespace().next()?.parse().ok()?;
+    Some(kilobytes * 1024)
 }
 
 #[cfg(test)]

@@ -134,7 +134,7 @@ pub(crate) struct IdleTailsReport {
 #[derive(Debug, Serialize)]
 pub(crate) struct QueryReport {
     pub(crate) first_seconds: f64,
-    /// Of five runs, the first included.
+    /// Median of five runs, the first included.
     pub(crate) median_seconds: f64,
 }
 
@@ -154,10 +154,11 @@ pub(crate) struct ServerUsageReport {
 
 impl From<&Histogram<u64>> for LatencyReport {
     fn from(micros: &Histogram<u64>) -> Self {
-        let quantile_ms = |quantile: f64| micros.value_at_quantile(quantile) as f64 / 1000.0;
         if micros.is_empty() {
             return Self::default();
         }
+
+        let quantile_ms = |quantile: f64| micros.value_at_quantile(quantile) as f64 / 1000.0;
         Self {
             p50_ms: quantile_ms(0.5),
             p90_ms: quantile_ms(0.9),
@@ -171,20 +172,14 @@ impl From<&Histogram<u64>> for LatencyReport {
 impl Report {
     /// Returns true if every acknowledged line arrived once, in order and undamaged.
     pub fn is_clean(&self) -> bool {
-        let clean = |t: &TailsReport| {
-            t.lost == 0
-                && t.duplicates == 0
-                && t.out_of_order == 0
-                && t.dropped_and_told == 0
-                && t.broken == 0
-                && t.closed.is_empty()
-        };
-        self.tails.as_ref().is_none_or(clean)
-            && self.slow_tails.as_ref().is_none_or(|t| t.lost == 0 && t.duplicates == 0 && t.broken == 0)
-            && self.push.late == 0
-            // Without a fixed rate, refusals due to rate limits are expected.
-            && (self.push.refused == 0 || self.load.rate.is_none())
-            && (self.push.accepted > 0 || self.load.duration_seconds == 0.0)
+        let tails_are_clean = self.tails.as_ref().is_none_or(TailsReport::is_clean);
+        let slow_tails_are_clean = self.slow_tails.as_ref().is_none_or(TailsReport::accounts_for_each_line);
+
+        // Without a fixed rate, refusals due to rate limits are expected.
+        let has_refusals = self.push.refused > 0 && self.load.rate.is_some();
+        let has_no_lines = self.push.accepted == 0 && self.load.duration_seconds > 0.0;
+
+        tails_are_clean && slow_tails_are_clean && self.push.late == 0 && !has_refusals && !has_no_lines
     }
 
     /// The report for people.
@@ -193,23 +188,24 @@ impl Report {
         let mut row = |name: &str, text: &str| {
             let _infallible = writeln!(out, "  {} {text}", palette.bold(format!("{name:<9}")));
         };
+
         if self.load.duration_seconds > 0.0 {
             self.load_rows(palette, &mut row);
         }
+
         for (name, tails) in [("tails", &self.tails), ("slow", &self.slow_tails)] {
-            if let Some(tails) = tails {
-                for (i, line) in tails.rows(palette).iter().enumerate() {
-                    row(if i == 0 { name } else { "" }, line);
-                }
+            let Some(tails) = tails else { continue };
+            for (index, line) in tails.rows(palette).iter().enumerate() {
+                row(if index == 0 { name } else { "" }, line);
             }
         }
-        for (name, count, text) in [
-            ("stuck", self.load.stuck_tails, "opened and never read"),
-            ("filter", self.load.filter_tails, "whose filters no line passes"),
-        ] {
-            if count > 0 {
-                row(name, &format!("{} {text}", format_count(count.into(), "tail")));
-            }
+
+        if self.load.stuck_tails > 0 {
+            row("stuck", &format!("{} opened and never read", format_count(self.load.stuck_tails.into(), "tail")));
+        }
+        if self.load.filter_tails > 0 {
+            let tails = format_count(self.load.filter_tails.into(), "tail");
+            row("filter", &format!("{tails} whose filters no line passes"));
         }
         if let Some(idle) = &self.idle_tails {
             let each = idle.resident_bytes_each.map_or_else(
@@ -218,26 +214,15 @@ impl Report {
             );
             row("idle", &format!("{} · {each}", format_count(idle.count.into(), "tail")));
         }
+
         if let Some(query) = &self.query {
-            let [first, median] =
-                [query.first_seconds, query.median_seconds].map(|s| format_duration(Duration::from_secs_f64(s)));
+            let first = format_seconds(query.first_seconds);
+            let median = format_seconds(query.median_seconds);
             row("query", &format!("first {first} · median {median}"));
         }
+
         if let Some(server) = &self.server {
-            let mut text = format!("{:.2} s CPU", server.cpu_seconds);
-            for (per, what) in
-                [(server.cpu_us_per_pushed_line, "pushed"), (server.cpu_us_per_delivered_line, "delivered")]
-            {
-                if let Some(per) = per {
-                    let _infallible = write!(text, " · {per:.2} µs per {what} line");
-                }
-            }
-            if let Some(per) = server.cpu_us_per_push {
-                let _infallible = write!(text, " · {per:.0} µs per push");
-            }
-            let (now, peak) = (format_bytes(server.resident_bytes), format_bytes(server.peak_bytes));
-            let _infallible = write!(text, " · {now} memory, peak {peak} since its start");
-            row("server", &text);
+            row("server", &server.text());
         }
         row("bench", &format!("{:.2} s CPU of its own", self.own_cpu_seconds));
         out
@@ -251,7 +236,7 @@ impl Report {
             "load",
             &format!(
                 "{rate} for {} · {} · {} · {} · {} B a line · {}",
-                format_duration(Duration::from_secs_f64(load.duration_seconds)),
+                format_seconds(load.duration_seconds),
                 format_count(load.streams.into(), "stream") + &tenants,
                 format_count(load.connections.into(), "connection"),
                 format_count(load.batch.into(), "line") + " a push",
@@ -259,12 +244,13 @@ impl Report {
                 load.format,
             ),
         );
+
         let push = &self.push;
         let refused = format_problems(palette, push.refused, "refused");
         let mut text = format!(
             "{} in {} = {} lines/s, {}/s · {refused}",
             format_count(push.accepted, "line"),
-            format_duration(Duration::from_secs_f64(push.seconds)),
+            format_seconds(push.seconds),
             format_number(push.lines_per_second as u64),
             format_bytes(push.bytes_per_second as u64),
         );
@@ -273,16 +259,44 @@ impl Report {
         }
         row("pushed", &text);
         row("", &format!("acknowledged after {}", push.latency.text()));
+
         for (reason, lines) in &push.reasons {
-            row(
-                "",
-                &palette.failure(format!("{}: {}", format_count(*lines, "line"), escape::message(reason))).to_string(),
-            );
+            let text = format!("{}: {}", format_count(*lines, "line"), escape::message(reason));
+            row("", &palette.failure(text).to_string());
         }
     }
 }
 
+impl ServerUsageReport {
+    fn text(&self) -> String {
+        let mut parts = vec![format!("{:.2} s CPU", self.cpu_seconds)];
+        if let Some(micros) = self.cpu_us_per_pushed_line {
+            parts.push(format!("{micros:.2} µs per pushed line"));
+        }
+        if let Some(micros) = self.cpu_us_per_delivered_line {
+            parts.push(format!("{micros:.2} µs per delivered line"));
+        }
+        if let Some(micros) = self.cpu_us_per_push {
+            parts.push(format!("{micros:.0} µs per push"));
+        }
+
+        let resident = format_bytes(self.resident_bytes);
+        let peak = format_bytes(self.peak_bytes);
+        parts.push(format!("{resident} memory, peak {peak} since its start"));
+        parts.join(" · ")
+    }
+}
+
 impl TailsReport {
+    /// Returns true if each line arrived once and undamaged, or was reported as dropped.
+    fn accounts_for_each_line(&self) -> bool {
+        self.lost == 0 && self.duplicates == 0 && self.broken == 0
+    }
+
+    fn is_clean(&self) -> bool {
+        self.accounts_for_each_line() && self.out_of_order == 0 && self.dropped_and_told == 0 && self.closed.is_empty()
+    }
+
     fn rows(&self, palette: Palette) -> Vec<String> {
         let mut rows = vec![
             format!(
@@ -297,22 +311,25 @@ impl TailsReport {
             format!(
                 "received after {} · longest silence {}",
                 self.latency.text(),
-                format_duration(Duration::from_secs_f64(self.longest_silence_ms / 1000.0))
+                format_seconds(self.longest_silence_ms / 1000.0)
             ),
         ];
+
         let rare = [
             (self.dropped_and_told, "reported as dropped by the server"),
             (self.unacknowledged, "received although their push was not acknowledged"),
             (self.broken, "damaged"),
         ];
-        rows.extend(rare.iter().filter(|(n, _)| *n > 0).map(|(n, what)| format_problems(palette, *n, what)));
+        for (count, what) in rare {
+            if count > 0 {
+                rows.push(format_problems(palette, count, what));
+            }
+        }
+
         for (reason, tails) in &self.closed {
-            rows.push({
-                let reason = escape::message(reason);
-                palette
-                    .failure(format!("{} closed by the server: {reason}", format_count((*tails).into(), "tail")))
-                    .to_string()
-            });
+            let tails = format_count((*tails).into(), "tail");
+            let text = format!("{tails} closed by the server: {}", escape::message(reason));
+            rows.push(palette.failure(text).to_string());
         }
         rows
     }
@@ -320,7 +337,7 @@ impl TailsReport {
 
 impl LatencyReport {
     fn text(&self) -> String {
-        let ms = |value: f64| format_duration(Duration::from_secs_f64(value / 1000.0));
+        let ms = |value: f64| format_seconds(value / 1000.0);
         format!(
             "p50 {} · p90 {} · p99 {} · p99.9 {} · max {}",
             ms(self.p50_ms),
@@ -330,6 +347,10 @@ impl LatencyReport {
             ms(self.max_ms)
         )
     }
+}
+
+fn format_seconds(seconds: f64) -> String {
+    format_duration(Duration::from_secs_f64(seconds))
 }
 
 /// Formats a number that should be zero.

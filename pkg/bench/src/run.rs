@@ -45,15 +45,20 @@ impl Target {
     /// An address is invalid, or a process does not exist.
     pub fn new(server: &EndpointOptions, push_addrs: &[String], pids: &[u32]) -> Result<Self, Error> {
         let endpoint = Arc::new(server.endpoint().map_err(Error::Options)?);
-        let to =
-            |addr: &String| EndpointOptions { addr: Some(addr.clone()), ..server.clone() }.endpoint().map(Arc::new);
-        let mut nodes = push_addrs.iter().map(to).collect::<Result<Vec<_>, _>>().map_err(Error::Options)?;
+
+        let mut nodes = Vec::new();
+        for addr in push_addrs {
+            let node = EndpointOptions { addr: Some(addr.clone()), ..server.clone() };
+            nodes.push(Arc::new(node.endpoint().map_err(Error::Options)?));
+        }
         if nodes.is_empty() {
             nodes.push(Arc::clone(&endpoint));
         }
+
         let pids = pids.iter().map(ToString::to_string).collect();
         let target = Self { url: server.url().to_owned(), endpoint, nodes, pids };
-        target.usage().map(|_| target)
+        target.usage()?;
+        Ok(target)
     }
 
     fn usage(&self) -> Result<Option<ProcessUsage>, Error> {
@@ -66,15 +71,18 @@ impl Target {
 /// # Errors
 /// The server cannot be reached, or refuses tails, the flush or the query.
 pub async fn measure(scenario: &Scenario, target: &Target, stop: &CancellationToken) -> Result<Report, Error> {
-    let (Target { endpoint, nodes, .. }, screen) = (target, Screen::detect(false));
+    let Target { endpoint, nodes, .. } = target;
+    let screen = Screen::detect(false);
     let server_usage = || target.usage();
     let own_usage = || process::read_usage("self").map_err(Error::Failed);
-    let tag = format!("{:08x}", fastrand::u32(..));
+
     let print_progress = |text: &str| {
         if screen.err_is_terminal {
             print_status(&screen.err.dim(text).to_string());
         }
     };
+
+    let tag = format!("{:08x}", fastrand::u32(..));
     let (phase, phases) = watch::channel(RunPhase::Pushing);
 
     let idle_tails = if scenario.idle_tails > 0 {
@@ -88,10 +96,12 @@ pub async fn measure(scenario: &Scenario, target: &Target, stop: &CancellationTo
     let filters = (0..scenario.filter_tails).map(|number| format!("{query} |= \"request_id={number:08x}\""));
     let filtering = open_idle(endpoint, filters, &phases).await.map_err(too_many_files)?;
     let _stuck = open_stuck(endpoint, &query, scenario.stuck_tails).await.map_err(too_many_files)?;
+
     let options =
         BenchTailOptions { query: &query, tag: &tag, streams: scenario.streams, delay_for: scenario.delay_for };
     let tails = open_tails(endpoint, &options, scenario.tails, ReadPace::Full, &phases).await?;
     let slow = open_tails(endpoint, &options, scenario.slow_tails, ReadPace::Slow, &phases).await?;
+
     sleep(scenario.warmup).await;
     check_open(&filtering, "filter tail")?;
     if tails.iter().chain(&slow).any(BenchTail::has_ended) {
@@ -101,13 +111,16 @@ pub async fn measure(scenario: &Scenario, target: &Target, stop: &CancellationTo
 
     let load = scenario.load(&tag);
     let started_at = Timestamp::now();
-    let (server_before, own_before) = (server_usage()?, own_usage()?);
+    let server_before = server_usage()?;
+    let own_before = own_usage()?;
+
     print_progress(&format!("pushing to {} for {}", target.url, format_duration(scenario.duration)));
     let load_result = if scenario.duration.is_zero() {
         LoadResult::empty(scenario.streams)
     } else {
         load::run(nodes, &load, stop).await?
     };
+
     phase.send_replace(RunPhase::Settling);
     print_progress("waiting for the last lines");
     wait_for_lines(&tails, &slow, load_result.accepted, scenario.settle, stop.clone()).await;
@@ -116,13 +129,16 @@ pub async fn measure(scenario: &Scenario, target: &Target, stop: &CancellationTo
             HttpClient::new(Arc::clone(node)).post("/flush", "text/plain", Bytes::new()).await?.success_body()?;
         }
     }
-    let (server_after, own_after) = (server_usage()?, own_usage()?);
+
+    let server_after = server_usage()?;
+    let own_after = own_usage()?;
     phase.send_replace(RunPhase::Over);
 
     let query = match &scenario.query {
         Some(text) => Some(time_query(endpoint, &text.replace(RUN_SELECTOR, &query), started_at).await?),
         None => None,
     };
+
     let report = Report {
         addr: target.url.clone(),
         load: scenario.load_report(&load),
@@ -142,14 +158,18 @@ pub async fn measure(scenario: &Scenario, target: &Target, stop: &CancellationTo
 async fn time_query(endpoint: &Arc<Endpoint>, query: &str, start: Timestamp) -> Result<QueryReport, Error> {
     // The last step must be after the last line.
     let step = Duration::from_secs(15);
-    let [start, end] = [start, Timestamp::now().saturating_add(step)].map(|time| time.nanos().to_string());
+    let start = start.nanos().to_string();
+    let end = Timestamp::now().saturating_add(step).nanos().to_string();
     let parameters = [("query", query), ("start", &start), ("end", &end), ("step", &step.as_secs().to_string())];
-    let (mut http, mut seconds) = (HttpClient::new(Arc::clone(endpoint)), [0.0; QUERY_RUNS]);
+
+    let mut http = HttpClient::new(Arc::clone(endpoint));
+    let mut seconds = [0.0; QUERY_RUNS];
     for took in &mut seconds {
         let started = Instant::now();
         http.get("/loki/api/v1/query_range", &parameters).await?;
         *took = started.elapsed().as_secs_f64();
     }
+
     let first_seconds = seconds[0];
     seconds.sort_by(f64::total_cmp);
     Ok(QueryReport { first_seconds, median_seconds: seconds[QUERY_RUNS / 2] })
@@ -161,6 +181,7 @@ fn check_open(tasks: &[tokio::task::JoinHandle<()>], what: &str) -> Result<(), E
     if closed == 0 {
         return Ok(());
     }
+
     let advice = RefusalCause::TooManyTails.hint();
     Err(Error::Failed(format!("the server closed {} of {}{advice}", format_count(closed as u64, what), tasks.len())))
 }
@@ -173,13 +194,15 @@ async fn measure_idle_tails(
     read_usage: &impl Fn() -> Result<Option<ProcessUsage>, Error>,
 ) -> Result<IdleTailsReport, Error> {
     let query = format!("{{app=\"tailwater-bench\", bench=\"{tag}-idle\"}}");
+    let queries = std::iter::repeat_n(query, scenario.idle_tails as usize);
+
     let before = read_usage()?;
-    let tasks =
-        open_idle(endpoint, (0..scenario.idle_tails).map(|_| query.clone()), phases).await.map_err(too_many_files)?;
+    let tasks = open_idle(endpoint, queries, phases).await.map_err(too_many_files)?;
     sleep(IDLE_SETTLE_TIME).await;
     let after = read_usage()?;
     check_open(&tasks, "idle tail")?;
-    let grown = before.zip(after).map(|(b, a)| a.resident.saturating_sub(b.resident));
+
+    let grown = before.zip(after).map(|(before, after)| after.resident.saturating_sub(before.resident));
     Ok(IdleTailsReport {
         count: scenario.idle_tails,
         resident_bytes_each: grown.map(|bytes| bytes / u64::from(scenario.idle_tails)),
@@ -211,13 +234,15 @@ fn too_many_files(error: ClientError) -> Error {
 
 /// Describes why the server closed tails before the first push.
 async fn refused_tails(tails: impl Iterator<Item = BenchTail>, scenario: &Scenario) -> Error {
-    let (mut closed, mut last_reason) = (0_u32, String::new());
+    let mut closed = 0_u32;
+    let mut last_reason = String::new();
     for tail in tails {
         if let Some(reason) = tail.end(0).await.closed {
             closed += 1;
             last_reason = reason;
         }
     }
+
     let advice = hint(StatusCode::BAD_REQUEST, &last_reason);
     let all = scenario.tails.saturating_add(scenario.slow_tails);
     Error::Failed(format!(
@@ -235,17 +260,22 @@ async fn wait_for_lines(
     stop: CancellationToken,
 ) {
     let expected = accepted.saturating_mul((tails.len() + slow.len()) as u64);
-    let (mut seen, mut last) = (0, Instant::now());
+    let mut seen = 0;
+    let mut last_progress = Instant::now();
+
     loop {
-        let now: u64 = tails.iter().chain(slow).map(BenchTail::lines).sum();
-        if now >= expected || tails.iter().chain(slow).all(BenchTail::has_ended) {
+        let received: u64 = tails.iter().chain(slow).map(BenchTail::lines).sum();
+        if received >= expected || tails.iter().chain(slow).all(BenchTail::has_ended) {
             return;
         }
-        if now > seen {
-            (seen, last) = (now, Instant::now());
-        } else if last.elapsed() >= timeout {
+
+        if received > seen {
+            seen = received;
+            last_progress = Instant::now();
+        } else if last_progress.elapsed() >= timeout {
             return;
         }
+
         tokio::select! {
             () = stop.cancelled() => return,
             () = sleep(POLL_INTERVAL) => {}
@@ -272,11 +302,13 @@ async fn tails_report(tails: Vec<BenchTail>, sent: &[SentLines]) -> Option<Tails
     if tails.is_empty() {
         return None;
     }
+
     let mut sum = TailsReport { count: tails.len() as u32, ..TailsReport::default() };
     let mut latency = new_latency_histogram();
     for tail in tails {
         let TailOutcome { delivery, closed } = tail.end(sent.len() as u32).await;
         let result = delivery.result(sent);
+
         sum.delivered += delivery.lines;
         sum.frames += delivery.frames;
         sum.bytes += delivery.bytes;
@@ -288,12 +320,14 @@ async fn tails_report(tails: Vec<BenchTail>, sent: &[SentLines]) -> Option<Tails
         sum.unacknowledged += result.unacknowledged;
         sum.broken += delivery.broken;
         sum.longest_silence_ms = sum.longest_silence_ms.max(delivery.longest_silence.as_secs_f64() * 1000.0);
+
         if let Some(reason) = closed {
             *sum.closed.entry(reason).or_default() += 1;
         }
         // Histograms with equal bounds can always be added.
         let _infallible = latency.add(&delivery.latency);
     }
+
     sum.latency = LatencyReport::from(&latency);
     Some(sum)
 }
@@ -303,10 +337,13 @@ fn server_report(
     after: Option<ProcessUsage>,
     report: &Report,
 ) -> Option<ServerUsageReport> {
-    let (before, after) = before.zip(after)?;
+    let before = before?;
+    let after = after?;
+
     let cpu_seconds = after.cpu.saturating_sub(before.cpu).as_secs_f64();
     let delivered = [&report.tails, &report.slow_tails].into_iter().flatten().map(|t| t.delivered).sum::<u64>();
     let per = |lines: u64| (lines > 0).then(|| cpu_seconds * 1e6 / lines as f64);
+
     Some(ServerUsageReport {
         cpu_seconds,
         cpu_us_per_push: per(report.push.accepted / u64::from(report.load.batch)),

@@ -52,14 +52,17 @@ pub struct Scenario {
 
 impl Scenario {
     pub(crate) fn load(&self, tag: &str) -> LoadOptions {
-        let chosen =
-            self.rate.map_or(MAX_DEFAULT_BATCH_LINES, |r| (r / PUSHES_PER_SECOND).clamp(1, MAX_DEFAULT_BATCH_LINES));
+        let default_batch = match self.rate {
+            Some(rate) => (rate / PUSHES_PER_SECOND).clamp(1, MAX_DEFAULT_BATCH_LINES),
+            None => MAX_DEFAULT_BATCH_LINES,
+        };
+
         LoadOptions {
             tag: tag.to_owned(),
             streams: self.streams,
             tenants: self.tenants,
             connections: self.connections.min(self.streams),
-            batch: self.batch.unwrap_or(chosen),
+            batch: self.batch.unwrap_or(default_batch),
             size: self.size,
             rate: self.rate,
             duration: self.duration,

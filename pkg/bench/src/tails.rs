@@ -116,6 +116,7 @@ impl TailReader {
     async fn run(mut self) -> TailOutcome {
         let mut over = self.phase.clone();
         let mut pushed = self.phase.clone();
+
         let closed = loop {
             let message = tokio::select! {
                 biased;
@@ -132,6 +133,7 @@ impl TailReader {
                 Some(Err(e)) => break Some(error_chain(&e)),
                 None => break Some("the connection was closed".to_owned()),
             }
+
             if self.pace == ReadPace::Slow && *self.phase.borrow() == RunPhase::Pushing {
                 tokio::select! {
                     () = sleep(SLOW_READ_INTERVAL) => {}
@@ -143,14 +145,17 @@ impl TailReader {
     }
 
     fn record_frame(&mut self, frame: &[u8]) {
-        let now = Timestamp::now().nanos();
-        let before = self.delivery.lines;
-        let (delivery, scanner) = (&mut self.delivery, &self.scanner);
-        let broken = scanner.scan(frame, |header| delivery.record(header, now));
+        let now = Timestamp::now();
+        let delivery = &mut self.delivery;
+        let before = delivery.lines;
+
+        let broken = self.scanner.scan(frame, |header| delivery.record(header, now));
         delivery.broken += broken;
+
         if delivery.lines > before {
             delivery.frames += 1;
             delivery.bytes += frame.len() as u64;
+
             let now = Instant::now();
             if let Some(last_line_at) = self.last_line_at.replace(now)
                 && *self.phase.borrow() == RunPhase::Pushing
@@ -159,6 +164,7 @@ impl TailReader {
             }
         }
         self.lines.store(delivery.lines, Ordering::Relaxed);
+
         // Frames with dropped entries are rare, so others are not parsed.
         if memchr::memmem::rfind(frame, b"\"dropped_entries\"").is_some()
             && let Ok(frame) = decode_tail(frame)
@@ -191,18 +197,25 @@ pub(crate) async fn open_idle(
 ) -> Result<Vec<JoinHandle<()>>, ClientError> {
     let mut tasks = Vec::new();
     for query in queries {
-        let mut socket = connect(endpoint, &query, 0, IDLE_READ_BUFFER).await?;
-        let mut phase = phase.clone();
-        tasks.push(tokio::spawn(async move {
-            loop {
-                tokio::select! {
-                    message = socket.next() => if !matches!(message, Some(Ok(ref m)) if !m.is_close()) { return },
-                    _ = phase.wait_for(|p| *p == RunPhase::Over) => return,
-                }
-            }
-        }));
+        let socket = connect(endpoint, &query, 0, IDLE_READ_BUFFER).await?;
+        tasks.push(tokio::spawn(answer_pings(socket, phase.clone())));
     }
     Ok(tasks)
+}
+
+/// Reads a socket until it closes or the run is over.
+async fn answer_pings(mut socket: Socket, mut phase: watch::Receiver<RunPhase>) {
+    loop {
+        let message = tokio::select! {
+            message = socket.next() => message,
+            _ = phase.wait_for(|phase| *phase == RunPhase::Over) => return,
+        };
+
+        match message {
+            Some(Ok(message)) if !message.is_close() => {}
+            _ => return,
+        }
+    }
 }
 
 async fn connect(endpoint: &Endpoint, query: &str, delay_for: u8, read_buffer: usize) -> Result<Socket, ClientError> {

@@ -28,8 +28,10 @@ Caused by: java.net.SocketTimeoutException: Read timed out
 
 /// Returns the lines of a request, with their times since its start.
 pub(super) fn request_lines(random: &mut Rng, is_incident: bool) -> Vec<(Duration, DemoLine)> {
-    let (rid, user) = (format!("{:08x}", random.u32(..)), pick(random, &USERS));
+    let rid = format!("{:08x}", random.u32(..));
+    let user = pick(random, &USERS);
     let mut request = DemoRequest { random, rid, user, elapsed: Duration::ZERO, lines: Vec::new() };
+
     request.wait(1..4);
     request.log("auth", &format!("level=debug msg=\"session verified\" user={user}"));
     if request.random.u32(..4) == 0 {
@@ -57,12 +59,14 @@ impl DemoRequest<'_> {
             96..99 => 404,
             _ => 429,
         };
+
         let is_hit = status != 404 && self.random.u32(..3) > 0;
         self.wait(1..3);
         self.log("cache", &format!("level=debug msg=get key={table}:{} hit={is_hit}", self.user));
         if !is_hit {
             self.statement(&format!("SELECT * FROM {table} WHERE id = $1"));
         }
+
         if table == "products" && status == 200 {
             self.inventory("in stock");
         }
@@ -70,12 +74,15 @@ impl DemoRequest<'_> {
     }
 
     fn checkout(&mut self, is_incident: bool) {
-        let (id, cents) = (self.random.u32(10_000..99_999), self.random.u32(500..30_000));
+        let id = self.random.u32(10_000..99_999);
+        let cents = self.random.u32(500..30_000);
         let order = format!("order={id} user={} total={}.{:02}", self.user, cents / 100, cents % 100);
+
         self.inventory("reserved");
         self.statement("INSERT INTO orders (user_id, total) VALUES ($1, $2)");
         self.wait(1..5);
         self.log("checkout", &format!("level=info msg=\"charging card\" provider=acme-pay {order}"));
+
         let is_refused = is_incident && self.random.u32(..5) > 0;
         if is_refused {
             self.wait(3000..3010);
@@ -87,6 +94,7 @@ impl DemoRequest<'_> {
             let items = self.random.u32(1..9);
             self.log("checkout", &format!("level=info msg=\"order placed\" {order} items={items}"));
         }
+
         self.respond("POST", "/api/v1/checkout", if is_refused { 502 } else { 200 });
     }
 
@@ -98,9 +106,11 @@ impl DemoRequest<'_> {
     /// Writes with ANSI colours. The blanks around the level let the server detect it.
     fn inventory(&mut self, what: &str) {
         self.wait(2..15);
+
         // The article follows from the request, so that it releases what it has reserved.
         let id = u32::from_str_radix(&self.rid, 16).unwrap_or_default();
-        let (sku, count) = (1000 + id % 9000, 1 + id % 7);
+        let sku = 1000 + id % 9000;
+        let count = 1 + id % 7;
         self.log("inventory", &format!("\x1b[32m INFO \x1b[0m\x1b[36mSKU-{sku}\x1b[0m \x1b[1m{count} {what}\x1b[0m"));
     }
 
@@ -111,13 +121,17 @@ impl DemoRequest<'_> {
             404 => ("info", "nothing there"),
             _ => ("info", "request served"),
         };
+
         self.wait(1..25);
         let upstream = if status == 502 { r#","upstream":"checkout""# } else { "" };
-        let (ms, rid) = (self.elapsed.as_millis(), &self.rid);
+        let ms = self.elapsed.as_millis();
+        let rid = &self.rid;
         let fields = format!(r#""method":"{method}","path":"{path}","status":{status},"ms":{ms}{upstream}"#);
         self.write("api", format!(r#"{{"level":"{level}","msg":"{message}",{fields},"rid":"{rid}"}}"#));
+
         self.wait(1..3);
-        let (client, ms) = (self.random.u8(1..255), self.elapsed.as_millis());
+        let client = self.random.u8(1..255);
+        let ms = self.elapsed.as_millis();
         let size = self.random.u32(if status == 200 { 200..40_000 } else { 60..200 });
         self.log(
             "gateway",

@@ -77,6 +77,7 @@ impl DemoShop {
         let start = self.next_event;
         let since_first = start.checked_sub(FIRST_INCIDENT);
         let is_incident = since_first.is_some_and(|time| time.as_secs() % INCIDENT_PERIOD_SECONDS < INCIDENT_SECONDS);
+
         let single = |line| vec![(Duration::ZERO, line)];
         let lines = match self.random.u32(..1000) {
             0..560 => request_lines(&mut self.random, is_incident),
@@ -88,6 +89,7 @@ impl DemoShop {
             945 => self.burst(),
             _ => single(self.cache_line()),
         };
+
         self.next_event = start + self.delay(lines.len());
         for (offset, line) in lines {
             let mut at = start + offset;
@@ -115,7 +117,9 @@ impl DemoShop {
 
     fn worker_line(&mut self) -> DemoLine {
         let job = self.pick(&["send-mail", "resize-image", "sync-stock", "build-report"]);
-        let (id, ms) = (self.random.u32(10_000..99_999), self.random.u32(20..4000));
+        let id = self.random.u32(10_000..99_999);
+        let ms = self.random.u32(20..4000);
+
         let text = match self.random.u32(..10) {
             0..6 => format!("INFO  [{job}] job {id} done in {ms} ms"),
             6..9 => format!("DEBUG [{job}] job {id} picked up, {} waiting", self.random.u32(..30)),
@@ -146,7 +150,8 @@ impl DemoShop {
     }
 
     fn cache_line(&mut self) -> DemoLine {
-        let (hit, keys) = (self.random.u32(70..100), self.random.u32(1000..90_000));
+        let hit = self.random.u32(70..100);
+        let keys = self.random.u32(1000..90_000);
         let evicted = self.random.u32(..50);
         self.line("cache", format!("level=debug msg=stats hit_ratio=0.{hit} keys={keys} evicted={evicted}"))
     }
@@ -176,8 +181,15 @@ impl DemoShop {
     }
 
     fn burst(&mut self) -> Vec<(Duration, DemoLine)> {
-        let (count, is_login) = (self.random.u32(20..60), self.random.bool());
-        (0..count).map(|_| (Duration::from_micros(self.random.u64(..1_500_000)), self.burst_line(is_login))).collect()
+        let count = self.random.u32(20..60);
+        let is_login = self.random.bool();
+
+        let mut lines = Vec::new();
+        for _ in 0..count {
+            let offset = Duration::from_micros(self.random.u64(..1_500_000));
+            lines.push((offset, self.burst_line(is_login)));
+        }
+        lines
     }
 
     fn burst_line(&mut self, is_login: bool) -> DemoLine {

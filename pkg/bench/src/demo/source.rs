@@ -57,8 +57,13 @@ impl DemoSource {
     async fn push_due(&mut self, shop_time: Duration, now: Timestamp) -> bool {
         let due = std::iter::from_fn(|| self.lines.next_if(|(at, _)| *at <= shop_time)).take(MAX_PUSH_LINES);
         let lines: Vec<_> = due.map(|(at, line)| (now.saturating_sub(shop_time - at), line)).collect();
-        let Some(body) = encode_push(&lines).ok().filter(|_| !lines.is_empty()) else { return false };
+        if lines.is_empty() {
+            return false;
+        }
+
+        let Ok(body) = encode_push(&lines) else { return false };
         let body = Body::protobuf(body, lines.len() as u64);
+
         match self.sender.send(body, &mut |reason: String| print_status(&escape::message(&reason))).await {
             PushOutcome::Accepted => true,
             PushOutcome::Refused(reason) | PushOutcome::GivenUp(reason) => {
@@ -73,11 +78,13 @@ impl DemoSource {
 fn encode_push(lines: &[(Timestamp, DemoLine)]) -> Result<Bytes, tailwater_wire::Error> {
     let mut streams: BTreeMap<String, Vec<PushEntry<'_>>> = BTreeMap::new();
     for (timestamp, line) in lines {
-        let (app, namespace, pod) = (line.app, line.namespace(), &line.pod);
+        let DemoLine { app, pod, .. } = line;
+        let namespace = line.namespace();
         let labels = format!(r#"{{app="{app}", env="demo", namespace="{namespace}", pod="{pod}"}}"#);
         let entry = PushEntry { timestamp: *timestamp, line: line.text.as_bytes(), metadata: &[] };
         streams.entry(labels).or_default().push(entry);
     }
+
     encode_request(streams.iter().map(|(labels, entries)| (labels.as_str(), entries.iter().copied()))).map(Bytes::from)
 }
 
