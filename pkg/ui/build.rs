@@ -48,6 +48,7 @@ fn build() -> Result<(), Box<dyn Error>> {
         table += &format!("({name:?}, include_bytes!(\"{name}.gz\")),\n");
     }
     fs::write(out.join("files.rs"), format!("&[\n{table}]\n"))?;
+
     println!("cargo::rustc-env=UI_HASH={hash}");
     println!("cargo::rustc-env=UI_SOURCE_FOLDER={}", folder.display());
     Ok(())

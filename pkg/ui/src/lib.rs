@@ -87,12 +87,14 @@ impl Files<'_> {
             _ => (hashed_name(path)?, Caching::Immutable),
         };
         let content_type = content_type(name)?;
+
         if let Self::Folder(folder) = self {
             let text = std::fs::read_to_string(folder.join(name)).ok()?;
             let text = if name == INDEX { text.replace("a/HASH/", &format!("a/{HASH}/")) } else { text };
             let content = text.into_bytes().into();
             return Some(File { content_type, caching: Caching::Never, is_gzip: false, content });
         }
+
         let (_, gzip) = *FILES.iter().find(|(known, _)| *known == name)?;
         let content = if accepts_gzip { gzip.into() } else { decompress(gzip)?.into() };
         Some(File { content_type, caching, is_gzip: accepts_gzip, content })
@@ -146,7 +148,9 @@ mod tests {
 
     #[test]
     fn embedded_files_are_decompressed_on_request() {
-        let [gzip, plain] = [true, false].map(|gzip| Files::Embedded.get(LOADER, gzip).unwrap());
+        let gzip = Files::Embedded.get(LOADER, true).unwrap();
+        let plain = Files::Embedded.get(LOADER, false).unwrap();
+
         assert!(gzip.is_gzip && !plain.is_gzip);
         assert_eq!(decompress(&gzip.content).unwrap(), *plain.content);
     }

@@ -29,11 +29,21 @@ pub(crate) fn script(entry: &str, read: ReadSource<'_>) -> Result<String, String
 
 struct Linker<'a> {
     read: ReadSource<'a>,
-    /// Paths and exported names. The exports of module N are in the variable `$moduleN`.
-    linked: Vec<(String, Vec<String>)>,
+    /// The exports of module N are in the variable `$moduleN`.
+    linked: Vec<LinkedModule>,
     /// The chain of imports from the entry to the current module.
     importers: Vec<String>,
     out: String,
+}
+
+struct LinkedModule {
+    path: String,
+    exports: Vec<String>,
+}
+
+struct SyntaxError {
+    line: usize,
+    reason: &'static str,
 }
 
 #[derive(Default)]
@@ -54,13 +64,15 @@ impl Linker<'_> {
     fn add(&mut self, path: &str, text: &str) -> Result<usize, String> {
         let is_entry = self.importers.is_empty();
         let Module { imports, exports, body } =
-            parse(text, is_entry).map_err(|(line, why)| format!("{path}:{line}: {why}"))?;
+            parse(text, is_entry).map_err(|error| format!("{path}:{}: {}", error.line, error.reason))?;
+
         self.importers.push(path.to_owned());
         let bindings = imports.iter().map(|import| self.bind(path, import)).collect::<Result<String, _>>()?;
         self.importers.pop();
+
         let number = self.linked.len();
         let names = exports.join(", ");
-        self.out += &if !is_entry {
+        let code = if !is_entry {
             format!("const $module{number} = (() => {{\n{bindings}{body}return {{ {names} }};\n}})();\n")
         } else if exports.is_empty() {
             // Unlike a function, a block permits top-level `await`.
@@ -69,7 +81,9 @@ impl Linker<'_> {
             let scope = format!("(async () => {{\n{bindings}{body}return {{ {names} }};\n}})()");
             format!("export const {{ {names} }} = await {scope};\n")
         };
-        self.linked.push((path.to_owned(), exports));
+
+        self.out += &code;
+        self.linked.push(LinkedModule { path: path.to_owned(), exports });
         Ok(number)
     }
 
@@ -80,55 +94,75 @@ impl Linker<'_> {
         if self.importers.contains(&target) {
             return Err(error(&format!("import cycle: {} -> {target}", self.importers.join(" -> "))));
         }
-        let number = match self.linked.iter().position(|(known, _)| *known == target) {
+
+        let number = match self.linked.iter().position(|module| module.path == target) {
             Some(number) => number,
-            None => self.add(&target, &(self.read)(&target).map_err(|why| error(&why))?)?,
+            None => {
+                let text = (self.read)(&target).map_err(|why| error(&why))?;
+                self.add(&target, &text)?
+            }
         };
-        if let Some(name) = import.names.iter().find(|name| !self.linked[number].1.contains(name)) {
+
+        if let Some(name) = import.names.iter().find(|name| !self.linked[number].exports.contains(name)) {
             return Err(error(&format!("{target} does not export {name}")));
         }
         Ok(format!("const {{ {} }} = $module{number};\n", import.names.join(", ")))
     }
 }
 
-/// An error has a line number and a reason.
-fn parse(text: &str, is_entry: bool) -> Result<Module, (usize, &'static str)> {
+fn parse(text: &str, is_entry: bool) -> Result<Module, SyntaxError> {
     let mut module = Module::default();
     let mut lines = code_lines(text)?.into_iter();
+
     while let Some((number, mut line)) = lines.next() {
+        let error = |reason| SyntaxError { line: number, reason };
+
         if line.starts_with("import {") {
             let mut statement = line.to_owned();
             while !statement.contains('}') {
+                let (_, next) = lines.next().ok_or(error(IMPORT_FORM))?;
                 statement += " ";
-                statement += lines.next().ok_or((number, IMPORT_FORM))?.1;
+                statement += next;
             }
-            module.imports.push(parse_import(number, &statement).ok_or((number, IMPORT_FORM))?);
+            module.imports.push(parse_import(number, &statement).ok_or(error(IMPORT_FORM))?);
             continue;
         }
+
         if let Some(declaration) = line.strip_prefix("export ") {
-            module.exports.push(declared_name(declaration).ok_or((number, EXPORT_FORM))?.to_owned());
+            let name = declared_name(declaration).ok_or(error(EXPORT_FORM))?;
+            module.exports.push(name.to_owned());
             line = declaration;
         }
-        check(line, is_entry).map_err(|why| (number, why))?;
-        module.body.extend([line.trim_start(), "\n"]);
+
+        check(line, is_entry).map_err(error)?;
+        module.body += line.trim_start();
+        module.body += "\n";
     }
     Ok(module)
 }
 
 /// Returns the lines with their numbers, except blank ones and those that are only a comment. Text
 /// with a block comment at its start and code after it counts as one line.
-fn code_lines(text: &str) -> Result<Vec<(usize, &str)>, (usize, &'static str)> {
-    let (mut lines, mut rest, mut number) = (Vec::new(), text, 1);
+fn code_lines(text: &str) -> Result<Vec<(usize, &str)>, SyntaxError> {
+    let mut lines = Vec::new();
+    let mut rest = text;
+    let mut number = 1;
+
     while !rest.is_empty() {
-        let after_comment = match rest.trim_start_matches([' ', '\t']).strip_prefix("/*") {
-            Some(comment) => comment.split_once("*/").ok_or((number, "the comment has no end"))?.1,
-            None => rest,
-        };
+        let mut after_comment = rest;
+        if let Some(comment) = rest.trim_start_matches([' ', '\t']).strip_prefix("/*") {
+            let Some((_, after)) = comment.split_once("*/") else {
+                return Err(SyntaxError { line: number, reason: "the comment has no end" });
+            };
+            after_comment = after;
+        }
+
         let (code, next) = after_comment.split_once('\n').unwrap_or((after_comment, ""));
         let line = &rest[..rest.len() - next.len()];
         if !code.trim().is_empty() && !code.trim_start().starts_with("//") {
             lines.push((number, line.trim_end()));
         }
+
         number += line.matches('\n').count();
         rest = next;
     }
@@ -138,6 +172,7 @@ fn code_lines(text: &str) -> Result<Vec<(usize, &str)>, (usize, &'static str)> {
 fn parse_import(line: usize, statement: &str) -> Option<Import> {
     let (names, target) = statement.strip_prefix("import {")?.strip_suffix("';")?.split_once("} from '")?;
     let names: Vec<_> = names.trim().split_terminator(',').map(|name| name.trim().to_owned()).collect();
+
     let is_relative = (target.starts_with("./") || target.starts_with("../")) && target.ends_with(".js");
     let are_plain = names.iter().all(|name| !name.is_empty() && name.chars().all(is_name_char));
     (is_relative && are_plain).then(|| Import { line, names, target: target.to_owned() })
@@ -157,6 +192,7 @@ fn check(line: &str, is_entry: bool) -> Result<(), &'static str> {
     let has =
         |word: &str| code.match_indices(word).any(|(at, _)| !code[..at].ends_with(|c| is_name_char(c) || c == '.'));
     let is_top_level = !line.starts_with([' ', '\t']);
+
     if starts_statement("import") || (!is_entry && has("import(")) {
         Err(IMPORT_FORM)
     } else if starts_statement("export") {
@@ -174,10 +210,15 @@ fn check(line: &str, is_entry: bool) -> Result<(), &'static str> {
 /// Removes comments and the contents of strings, for checks only. A quote in a regular expression
 /// hides the rest of the line.
 fn without_comments_and_strings(line: &str) -> String {
-    let (mut code, mut chars, mut quote) = (String::new(), line.chars(), None);
+    let mut code = String::new();
+    let mut chars = line.chars();
+    let mut quote = None;
+
     while let Some(c) = chars.next() {
         match (quote, c) {
-            (_, '\\') => _ = chars.next(),
+            (_, '\\') => {
+                chars.next();
+            }
             (Some(open), _) if c != open => {}
             (None, '/') if chars.as_str().starts_with('/') => break,
             (None, '/') if chars.as_str().starts_with('*') => {

@@ -21,9 +21,12 @@ fn inline(path: &str, text: &str, read: Option<ReadSource<'_>>) -> Result<String
         if let Some(rest) = line.strip_prefix("@import") {
             let target = quoted_path(rest).and_then(|target| resolve(path, target));
             let (target, read) = target.zip(read).ok_or_else(|| error(IMPORT_FORM))?;
-            out += &inline(&target, &read(&target).map_err(|why| error(&why))?, None)?;
+
+            let imported = read(&target).map_err(|why| error(&why))?;
+            out += &inline(&target, &imported, None)?;
         } else if !line.is_empty() {
-            out.extend([line, "\n"]);
+            out += line;
+            out += "\n";
         }
     }
     Ok(out)
@@ -35,14 +38,21 @@ fn quoted_path(text: &str) -> Option<&str> {
 
 /// Keeps the line breaks of comments, so that errors have the line numbers of the source.
 fn without_comments(text: &str) -> String {
-    let (mut out, mut chars, mut quote) = (String::new(), text.chars(), None);
+    let mut out = String::new();
+    let mut chars = text.chars();
+    let mut quote = None;
+
     while let Some(c) = chars.next() {
-        if let (None, '/', Some(rest)) = (quote, c, chars.as_str().strip_prefix('*')) {
+        if quote.is_none()
+            && c == '/'
+            && let Some(rest) = chars.as_str().strip_prefix('*')
+        {
             let (comment, after) = rest.split_once("*/").unwrap_or((rest, ""));
             out.extend(comment.matches('\n'));
             chars = after.chars();
             continue;
         }
+
         out.push(c);
         match c {
             '\\' => out.extend(chars.next()),
