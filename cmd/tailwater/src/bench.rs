@@ -146,17 +146,22 @@ pub(crate) async fn run(args: BenchArgs) -> Result<(), Error> {
             "--tenants measures only pushes: add --tails 0, and use no other tails or --query".into(),
         ));
     }
+
     let target = Target::new(&args.server.options(), &args.push_addr, &args.pid)?;
     let stop = stop_on_signal()?;
     let scenario = args.scenario();
     let palette = Screen::detect(false).out;
+
     let is_clean = if let Some(url) = &args.compare {
         let other = Target::new(&args.compared_server(url).options(), &[], &args.compare_pid)?;
-        let (mut runs, mut compared_runs) = (Vec::new(), Vec::new());
+
+        let mut runs = Vec::new();
+        let mut compared_runs = Vec::new();
         while runs.len() < usize::from(args.rounds) && (runs.is_empty() || !stop.is_cancelled()) {
             runs.push(measure(&scenario, &target, &stop).await?);
             compared_runs.push(measure(&scenario, &other, &stop).await?);
         }
+
         let comparison = Comparison::new(runs, compared_runs);
         print(&comparison, &comparison.table(palette), args.json)?;
         comparison.is_clean()
@@ -165,6 +170,7 @@ pub(crate) async fn run(args: BenchArgs) -> Result<(), Error> {
         print(&report, &report.table(palette), args.json)?;
         report.is_clean()
     };
+
     if is_clean { Ok(()) } else { Err(Error::AlreadyReported) }
 }
 

@@ -200,8 +200,10 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
         }
         return forget(member, &args.server).await;
     }
+
     let mut http = HttpClient::new(Arc::new(args.server.endpoint()?));
     let body = http.get(RING_PATH, &[("format", "json")]).await?;
+
     let mut out = BufWriter::new(io::stdout().lock());
     if args.json {
         out.write_all(&body)?;
@@ -209,35 +211,41 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
         out.flush()?;
         return Ok(());
     }
+
     let mut response: RingResponse = serde_json::from_slice(&body).map_err(|error| ClientError::InvalidResponse {
         address: http.endpoint().address(),
         reason: format!("it does not list members: {error}"),
     })?;
     response.add_missing_members();
-    let screen = Screen::detect(args.no_color);
-    let warn_of_held =
-        || response.held.iter().for_each(|day| print_status(&escape::message(&format!("warning: {day}"))));
+
     let Some(cluster) = &response.cluster else {
         print_status("this server is not a member of a cluster");
-        warn_of_held();
+        warn_of_held(&response.held);
         return Ok(());
     };
+
+    let screen = Screen::detect(args.no_color);
     if screen.out_is_terminal {
         write_table(&mut out, screen.out, cluster, &response.members)?;
     } else {
         write_tab_separated(&mut out, &response.members)?;
     }
     out.flush()?;
-    response
-        .away_logs
-        .iter()
-        .filter_map(|log| log.advice(&response.members))
-        .for_each(|advice| print_status(&escape::message(&advice)));
+
+    for advice in response.away_logs.iter().filter_map(|log| log.advice(&response.members)) {
+        print_status(&escape::message(&advice));
+    }
     for advice in response.block_version.iter().flat_map(BlockVersionStatus::advice) {
         print_status(&escape::message(&advice));
     }
-    warn_of_held();
+    warn_of_held(&response.held);
     Ok(())
+}
+
+fn warn_of_held(held: &[HeldDay]) {
+    for day in held {
+        print_status(&escape::message(&format!("warning: {day}")));
+    }
 }
 
 async fn forget(member: &str, server: &ServerArgs) -> Result<(), Error> {
@@ -247,6 +255,7 @@ async fn forget(member: &str, server: &ServerArgs) -> Result<(), Error> {
         address: http.endpoint().address(),
         reason: format!("it does not list logs: {error}"),
     })?;
+
     if response.released_block_version {
         print_status(&escape::message(&format!("{member} no longer holds back the block version")));
     }
@@ -254,6 +263,7 @@ async fn forget(member: &str, server: &ServerArgs) -> Result<(), Error> {
         let done = format!("queries stop waiting for {member} within seconds; it had these logs, or copies of them");
         print_status(&escape::message(&done));
     }
+
     for ForgottenLog { log, abandoned } in response.logs {
         let fate = if abandoned {
             "its lines that are not in blocks are lost: at most those of its last ingester.max_block_age, if it could \
@@ -269,13 +279,19 @@ async fn forget(member: &str, server: &ServerArgs) -> Result<(), Error> {
 impl AwayLog {
     /// Returns what an operator can do, or `None` if the log's owner is only starting.
     fn advice(&self, members: &[RingMember]) -> Option<String> {
-        let (log, away, running) = (&self.log, self.away.join(", "), self.running.join(", "));
+        let log = &self.log;
+        let away = self.away.join(", ");
+        let running = self.running.join(", ");
+
         let Some(first) = self.away.first() else {
             // An owner that has left in good order is no holder of its log any more.
             let is_starting = |member: &RingMember| member.state == "joining" && self.running.contains(&member.name);
-            return (!running.is_empty() && !members.iter().any(is_starting))
-                .then(|| format!("log {log} is read from its copy on {running} while its owner is away"));
+            if running.is_empty() || members.iter().any(is_starting) {
+                return None;
+            }
+            return Some(format!("log {log} is read from its copy on {running} while its owner is away"));
         };
+
         Some(if self.running.is_empty() {
             format!(
                 "warning: log {log} may have lines that are not in blocks, and is only on {away}; start that with its \
@@ -291,23 +307,36 @@ impl RingMember {
     fn cells(&self) -> [String; 9] {
         let state = if self.alive { self.state.clone() } else { "away".to_owned() };
         let zone = self.zone.clone().unwrap_or_default();
-        [
-            &self.name,
-            &state,
-            &self.role,
-            &zone,
-            &self.version,
-            &self.http,
-            &self.grpc,
-            &self.gossip,
-            &self.logs.join(","),
-        ]
-        .map(|text| escape::message(text).replace(['\t', '\n'], " "))
+        let logs = self.logs.join(",");
+
+        let cells = [&self.name, &state, &self.role, &zone, &self.version, &self.http, &self.grpc, &self.gossip, &logs];
+        cells.map(|text| escape::message(text).replace(['\t', '\n'], " "))
     }
 }
 
 fn write_tab_separated(out: &mut impl Write, members: &[RingMember]) -> io::Result<()> {
-    members.iter().try_for_each(|member| writeln!(out, "{}", member.cells().join("\t")))
+    for member in members {
+        writeln!(out, "{}", member.cells().join("\t"))?;
+    }
+    Ok(())
+}
+
+/// A column of the table that has values.
+struct Column {
+    /// Position in [`COLUMNS`].
+    index: usize,
+    width: usize,
+}
+
+fn filled_columns(rows: &[[String; 9]]) -> Vec<Column> {
+    let mut columns = Vec::new();
+    for (index, title) in COLUMNS.iter().enumerate() {
+        let widest = rows.iter().map(|row| row[index].chars().count()).max().unwrap_or(0);
+        if widest > 0 {
+            columns.push(Column { index, width: widest.max(title.len()) });
+        }
+    }
+    columns
 }
 
 /// Writes an aligned table. An asterisk marks the member that answered. Columns without values are
@@ -324,22 +353,26 @@ fn write_table(
     };
     let name = escape::message(&cluster.name);
     writeln!(out, "{}  {}, {copies}\n", palette.bold(name), format_count(members.len() as u64, "member"))?;
+
     let rows: Vec<_> = members.iter().map(RingMember::cells).collect();
-    let width = |i: usize| rows.iter().map(|row| row[i].chars().count()).max().filter(|w| *w > 0);
-    let columns: Vec<(usize, usize)> =
-        (0..COLUMNS.len()).filter_map(|i| Some((i, width(i)?.max(COLUMNS[i].chars().count())))).collect();
+    let columns = filled_columns(&rows);
+
     let mut head = String::from("  ");
-    for (i, width) in &columns {
-        head += &format!("{:<width$}  ", COLUMNS[*i]);
+    for &Column { index, width } in &columns {
+        head += &format!("{:<width$}  ", COLUMNS[index]);
     }
     writeln!(out, "{}", palette.dim(head.trim_end()))?;
+
     for (member, row) in members.iter().zip(&rows) {
-        write!(out, "{} ", if member.name == cluster.me { "*" } else { " " })?;
-        for (position, (i, width)) in columns.iter().enumerate() {
-            let last = position + 1 == columns.len();
-            let text = if last { row[*i].clone() } else { format!("{:<width$}  ", row[*i]) };
-            match row[*i].as_str() {
-                _ if *i != STATE_COLUMN => write!(out, "{text}")?,
+        let marker = if member.name == cluster.me { "*" } else { " " };
+        write!(out, "{marker} ")?;
+
+        for (position, &Column { index, width }) in columns.iter().enumerate() {
+            let cell = row[index].as_str();
+            let is_last = position + 1 == columns.len();
+            let text = if is_last { cell.to_owned() } else { format!("{cell:<width$}  ") };
+            match cell {
+                _ if index != STATE_COLUMN => write!(out, "{text}")?,
                 "active" => write!(out, "{}", palette.good(text))?,
                 "away" => write!(out, "{}", palette.failure(text))?,
                 _ => write!(out, "{}", palette.warning(text))?,

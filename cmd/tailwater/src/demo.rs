@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::Error;
 use crate::flags::OutputArgs;
+use crate::serve::is_port_taken;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -79,8 +80,10 @@ pub(crate) struct DemoArgs {
 pub(crate) async fn run(args: DemoArgs) -> Result<(), Error> {
     let stop = stop_on_signal()?;
     let screen = Screen::detect(args.output.no_color);
-    let (server, port_taken) = start_server(args.http_listen.as_ref()).await?;
-    let (address, page) = (server.addrs().http, server.page_url());
+
+    let StartedServer { server, port_taken } = start_server(args.http_listen.as_ref()).await?;
+    let address = server.addrs().http;
+    let page = server.page_url();
     let stop_server = CancellationToken::new();
     let server_stop = stop_server.clone();
     let serving = tokio::spawn(server.run_until(async move { server_stop.cancelled().await }));
@@ -89,6 +92,7 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), Error> {
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000));
     let mut source = DemoSource::new(Arc::clone(&endpoint), DemoShop::new(seed, args.rate), stop.clone());
     source.push_history().await;
+
     // The tail starts after the history, which would flood the terminal.
     let start = Timestamp::now();
     let stop = with_time_limit(stop, args.duration);
@@ -96,12 +100,12 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), Error> {
     let pushing = tokio::spawn(source.push_live(stop.clone()));
 
     let outcome = if args.view && tailwater_viewer::is_available() {
-        let terms = (args.query != ALL_LINES).then(|| tailwater_viewer::filter::parse(&args.query));
+        let terms = if args.query == ALL_LINES { None } else { Some(tailwater_viewer::filter::parse(&args.query)) };
         let options = tailwater_viewer::Options {
             no_color: args.output.no_color,
             ..tailwater_viewer::Options::new(Route { terms, ..Route::default() })
         };
-        let stop = stop;
+
         tokio::select! {
             outcome = Box::pin(tailwater_viewer::show(endpoint, options)) => outcome.map_err(Error::from),
             () = stop.cancelled() => Ok(()),
@@ -109,6 +113,7 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), Error> {
     } else {
         Box::pin(tail(endpoint, start, args, stop, screen)).await
     };
+
     pushing.abort();
     stop_server.cancel();
     // There is no data to lose if the server takes longer.
@@ -131,6 +136,7 @@ async fn tail(
         reconnect: true,
         resume_file: None,
     };
+
     let renderer = EntryRenderer::new(args.output.options(), screen, TimeFormat::TimeOnly);
     let mut tail = ReconnectingTail::new(endpoint, options, stop, renderer);
     let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
@@ -139,6 +145,7 @@ async fn tail(
             print_status(&event_text(&event, screen.err));
         }
     };
+
     let outcome = tail.run(&mut out, &mut on_event).await;
     if outcome.is_ok() {
         print_status(&format!("\n{}\n{}", ledger_summary(tail.ledger(), screen.err), farewell(screen.err)));
@@ -149,6 +156,7 @@ async fn tail(
 /// Returns a signal that is also triggered after `duration`.
 fn with_time_limit(stop: CancellationToken, duration: Option<Duration>) -> CancellationToken {
     let Some(duration) = duration else { return stop };
+
     let limited = stop.child_token();
     let timer = limited.clone();
     tokio::spawn(async move {
@@ -158,23 +166,29 @@ fn with_time_limit(stop: CancellationToken, duration: Option<Duration>) -> Cance
     limited
 }
 
-/// Starts the server. Returns true if it has another port because the default port was in use.
-async fn start_server(listen: Option<&ListenAddr>) -> Result<(Server, bool), Error> {
+struct StartedServer {
+    server: Server,
+    /// The default port was in use, so the server has another.
+    port_taken: bool,
+}
+
+async fn start_server(listen: Option<&ListenAddr>) -> Result<StartedServer, Error> {
     tailwater_server::raise_open_file_limit();
+
     let mut config = Config::default();
     // The demo keeps no data.
     config.ingester.wal.enabled = false;
     config.limits.ingestion_burst_size_mb = BURST_MB;
     config.server.http_listen_address = listen.map_or_else(|| "127.0.0.1".to_owned(), |l| l.host.clone());
     config.server.http_listen_port = listen.map_or(DEFAULT_PORT, |l| l.port);
+
     match Server::start(config.clone()).await {
-        Err(tailwater_server::Error::Bind { source, .. })
-            if listen.is_none() && source.kind() == io::ErrorKind::AddrInUse =>
-        {
+        Ok(server) => Ok(StartedServer { server, port_taken: false }),
+        Err(error) if listen.is_none() && is_port_taken(&error) => {
             config.server.http_listen_port = 0;
-            Ok((Server::start(config).await?, true))
+            Ok(StartedServer { server: Server::start(config).await?, port_taken: true })
         }
-        outcome => Ok((outcome?, false)),
+        Err(error) => Err(error.into()),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::process::ExitCode;
 
-/// Why a command failed. The text says what is wrong, where, and what to do.
+/// The failure of a command. The text says what is wrong, where, and what to do.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     /// An argument or the configuration is invalid. Exit code 2.

@@ -62,7 +62,9 @@ mod tests {
     async fn ingest_is_heavy_for_a_while_after_a_burst() {
         let (steps, step_receiver) = watch::channel(());
         let (heavy_sender, is_heavy) = watch::channel(false);
-        tokio::spawn(follow_ingest(step_receiver, move |heavy| _ = heavy_sender.send_replace(heavy)));
+        tokio::spawn(follow_ingest(step_receiver, move |heavy| {
+            heavy_sender.send_replace(heavy);
+        }));
         let push = async |count: u32, pause: Duration| {
             for _ in 0..count {
                 steps.send_replace(());

@@ -100,12 +100,14 @@ fn main() -> ExitCode {
         huge_pages::allow(false);
         return block_on(invocation.run());
     }
+
     let matches = help::with_groups(Cli::command()).get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let given = matches.subcommand().map_or(&matches, |(_, given)| given);
     if matches!(cli.command, Command::Serve(_)) {
         allocator::tune_for_server();
     }
+
     block_on(async {
         let mut project = None;
         let outcome = match cli.command {
@@ -130,6 +132,7 @@ fn main() -> ExitCode {
                 Err(Error::Usage("the command must be the first argument".to_owned()))
             }
         };
+
         if let Some(server) = project {
             server.leave().await;
         }
@@ -144,7 +147,9 @@ fn block_on(command: impl Future<Output = Result<(), Error>>) -> ExitCode {
 
 fn block_on_threads(workers: Option<usize>, command: impl Future<Output = Result<(), Error>>) -> ExitCode {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
-    workers.into_iter().for_each(|count| _ = builder.worker_threads(count));
+    if let Some(count) = workers {
+        builder.worker_threads(count);
+    }
     let runtime = match builder.enable_all().build() {
         Ok(runtime) => runtime,
         Err(e) => {
@@ -152,10 +157,12 @@ fn block_on_threads(workers: Option<usize>, command: impl Future<Output = Result
             return ExitCode::FAILURE;
         }
     };
+
     let outcome = runtime.block_on(command);
     // Background tasks have no more output, and end with the process. A shutdown of the runtime
     // would make blocking threads panic if they still wait for one of its timers.
     std::mem::forget(runtime);
+
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(e) => {
@@ -175,6 +182,7 @@ fn print_error(error: &Error) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
     #[test]
     fn command_line_is_consistent() {
         Cli::command().debug_assert();

@@ -41,6 +41,7 @@ pub(crate) fn print_completions(args: &CompletionsArgs, mut command: Command) ->
 pub(crate) fn write_man_pages(args: &ManPagesArgs, command: Command) -> Result<(), Error> {
     let mut command = command.disable_help_subcommand(true);
     command.build();
+
     std::fs::create_dir_all(&args.dir)
         .and_then(|()| write_pages(&command, &args.dir))
         .map_err(|error| Error::Failed(format!("cannot write man pages to {}: {error}", args.dir.display())))
@@ -51,10 +52,15 @@ fn write_pages(command: &Command, dir: &Path) -> io::Result<()> {
     let page = clap_mangen::Man::new(command.clone()).source(concat!("Tailwater ", env!("CARGO_PKG_VERSION")));
     let mut roff = Vec::new();
     page.render(&mut roff)?;
+
     // The text after the options has columns of examples, which `man` would fill into a paragraph.
     let roff = String::from_utf8_lossy(&roff).replace("\n.SH EXTRA\n", "\n.SH NOTES\n.nf\n");
     std::fs::write(dir.join(page.get_filename()), roff)?;
-    command.get_subcommands().filter(|below| !below.is_hide_set()).try_for_each(|below| write_pages(below, dir))
+
+    for below in command.get_subcommands().filter(|below| !below.is_hide_set()) {
+        write_pages(below, dir)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! `tailwater serve`: runs the server until a signal stops it.
 
+use std::io;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
@@ -116,11 +117,11 @@ enum LogFormat {
 /// # Errors
 /// The configuration is invalid, or the server cannot listen on an address.
 pub(crate) async fn run(args: ServeArgs) -> Result<(), Error> {
-    let LoadedConfig { config, warnings, relocation } =
-        Config::load(args.config.as_deref(), environment(), &args.overrides())
-            .map_err(|e| Error::Usage(e.to_string()))?;
+    let loaded = Config::load(args.config.as_deref(), environment(), &args.overrides());
+    let LoadedConfig { config, warnings, relocation } = loaded.map_err(|error| Error::Usage(error.to_string()))?;
     logging::init(&config);
     raise_open_file_limit();
+
     for warning in warnings {
         tracing::warn!("{warning}");
     }
@@ -136,26 +137,36 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), Error> {
             tracing::error!("{notice}");
         }
     }
+
     // Signals must be handled before the server listens, because clients may stop it as soon as it
     // does.
     let stop = stop_on_signal()?;
     let mut hangup = Hangup::listen()?;
+
     let may_use_huge_pages = huge_pages::suspend();
     let server = Server::start(config).await?;
     if may_use_huge_pages && let Some(steps) = server.push_steps() {
         tokio::spawn(huge_pages::follow_ingest(steps, huge_pages::allow));
     }
-    let (certificates, access_files) = (server.certificates(), server.access_files());
+
+    let certificates = server.certificates();
+    let access_files = server.access_files();
     tokio::spawn(async move {
         while hangup.next().await {
             certificates.reload().await;
             access_files.reload().await;
         }
     });
+
     print_status(&format!("listening {}", server.addrs()));
     print_status(&format!("web page: {}", server.page_url()));
     server.run_until(async move { stop.cancelled().await }).await;
     Ok(())
+}
+
+/// Returns true if a server did not start because another program listens on its port.
+pub(crate) fn is_port_taken(error: &tailwater_server::Error) -> bool {
+    matches!(error, tailwater_server::Error::Bind { source, .. } if source.kind() == io::ErrorKind::AddrInUse)
 }
 
 impl From<tailwater_server::Error> for Error {
@@ -171,10 +182,10 @@ impl ServeArgs {
     /// The command that moves the data of this server, quoted for a shell.
     fn move_command(&self) -> String {
         let config = self.config.as_ref().map(|file| file.display().to_string());
+        let flags = [("--config", &config), ("--data-dir", &self.data_dir), ("--storage-url", &self.storage_url)];
+
         let mut command = "tailwater storage move".to_owned();
-        for (flag, value) in
-            [("--config", &config), ("--data-dir", &self.data_dir), ("--storage-url", &self.storage_url)]
-        {
+        for (flag, value) in flags {
             let Some(value) = value else { continue };
             let is_plain = value.chars().all(|c| c.is_alphanumeric() || "/._-:".contains(c));
             let value = if is_plain { value.clone() } else { format!("'{}'", value.replace('\'', r"'\''")) };
@@ -185,25 +196,55 @@ impl ServeArgs {
 
     /// Flags as configuration settings.
     fn overrides(&self) -> Vec<(String, String)> {
-        let name = |value: Option<clap::builder::PossibleValue>| value.map(|v| v.get_name().to_owned());
         let mut settings = Vec::new();
-        let mut set = |key: &str, value: Option<String>| settings.extend(value.map(|v| (key.to_owned(), v)));
-        set("target", name(self.target.and_then(|t| t.to_possible_value())));
-        set("server.http_listen_address", self.http_listen.as_ref().map(|l| l.host.clone()));
-        set("server.http_listen_port", self.http_listen.as_ref().map(|l| l.port.to_string()));
-        set("server.grpc_listen_address", self.grpc_listen.as_ref().map(|l| l.host.clone()));
-        set("server.grpc_listen_port", self.grpc_listen.as_ref().map(|l| l.port.to_string()));
-        let otlp = self.otlp_grpc_listen.clone();
-        let otlp = otlp.map(|addr| addr.unwrap_or(ListenAddr { host: String::new(), port: OTLP_GRPC_PORT }));
-        set("server.otlp_grpc_listen_address", otlp.as_ref().map(|l| l.host.clone()));
-        set("server.otlp_grpc_listen_port", otlp.as_ref().map(|l| l.port.to_string()));
-        set("memberlist.bind_addr", self.gossip_listen.as_ref().map(|l| l.host.clone()));
-        set("memberlist.bind_port", self.gossip_listen.as_ref().map(|l| l.port.to_string()));
-        set("memberlist.join_members", Some(self.join.join(",")).filter(|join| !join.is_empty()));
-        set("data_dir", self.data_dir.clone());
-        set("storage.url", self.storage_url.clone());
-        set("server.log_level", name(self.log_level.and_then(|l| l.to_possible_value())));
-        set("server.log_format", name(self.log_format.and_then(|f| f.to_possible_value())));
+        let mut set = |key: &str, value: String| settings.push((key.to_owned(), value));
+
+        if let Some(target) = self.target {
+            set("target", value_name(&target));
+        }
+
+        if let Some(http) = &self.http_listen {
+            set("server.http_listen_address", http.host.clone());
+            set("server.http_listen_port", http.port.to_string());
+        }
+        if let Some(grpc) = &self.grpc_listen {
+            set("server.grpc_listen_address", grpc.host.clone());
+            set("server.grpc_listen_port", grpc.port.to_string());
+        }
+        if let Some(otlp) = &self.otlp_grpc_listen {
+            let otlp = otlp.clone().unwrap_or(ListenAddr { host: String::new(), port: OTLP_GRPC_PORT });
+            set("server.otlp_grpc_listen_address", otlp.host);
+            set("server.otlp_grpc_listen_port", otlp.port.to_string());
+        }
+
+        if let Some(gossip) = &self.gossip_listen {
+            set("memberlist.bind_addr", gossip.host.clone());
+            set("memberlist.bind_port", gossip.port.to_string());
+        }
+        let members = self.join.join(",");
+        if !members.is_empty() {
+            set("memberlist.join_members", members);
+        }
+
+        if let Some(folder) = &self.data_dir {
+            set("data_dir", folder.clone());
+        }
+        if let Some(url) = &self.storage_url {
+            set("storage.url", url.clone());
+        }
+
+        if let Some(level) = self.log_level {
+            set("server.log_level", value_name(&level));
+        }
+        if let Some(format) = self.log_format {
+            set("server.log_format", value_name(&format));
+        }
+
         settings
     }
+}
+
+/// The name of a flag's value, which the configuration uses too.
+fn value_name(value: &impl ValueEnum) -> String {
+    value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
 }

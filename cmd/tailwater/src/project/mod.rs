@@ -29,11 +29,19 @@ const MAX_NAME_CHARS: usize = 40;
 
 /// The folder for the user's positions and projects.
 pub(crate) fn state_folder() -> Result<PathBuf, Error> {
-    let set = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|folder| folder.is_absolute());
-    let parent = set.or_else(|| Some(std::env::home_dir()?.join(".local/state")));
-    Ok(parent.ok_or(Error::Usage("there is no state folder; set HOME or XDG_STATE_HOME".to_owned()))?.join("tailwater"))
+    if let Some(folder) = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from)
+        && folder.is_absolute()
+    {
+        return Ok(folder.join("tailwater"));
+    }
+
+    match std::env::home_dir() {
+        Some(home) => Ok(home.join(".local/state/tailwater")),
+        None => Err(Error::Usage("there is no state folder; set HOME or XDG_STATE_HOME".to_owned())),
+    }
 }
 
+/// A folder of the user, with the place where its lines are kept.
 #[derive(Clone, Debug)]
 pub(crate) struct Project {
     root: PathBuf,
@@ -46,22 +54,36 @@ impl Project {
         let name: String =
             root.file_name().unwrap_or_default().to_string_lossy().chars().take(MAX_NAME_CHARS).collect();
         let hash = xxh3_64(root.as_os_str().as_encoded_bytes());
-        Ok(Self { root: root.to_owned(), folder: state_folder()?.join(format!("projects/{name}-{hash:016x}")) })
+        let folder = state_folder()?.join(format!("projects/{name}-{hash:016x}"));
+
+        Ok(Self { root: root.to_owned(), folder })
     }
 
-    /// The nearest folder that is the root of a project, or else the current one. A reader also
-    /// takes a folder above in which `stream` has run.
-    pub(crate) fn current(is_reader: bool) -> Result<Self, Error> {
+    /// The nearest folder that is the root of a project, or else the current one.
+    pub(crate) fn current() -> Result<Self, Error> {
+        Self::nearest(is_root)
+    }
+
+    /// Like [`Self::current`], but also takes a folder above in which `stream` has run.
+    fn current_for_reading() -> Result<Self, Error> {
+        let has_lines = |folder: &Path| Self::at(folder).is_ok_and(|project| project.last_stream().is_some());
+        Self::nearest(|folder| is_root(folder) || has_lines(folder))
+    }
+
+    fn nearest(is_project: impl Fn(&Path) -> bool) -> Result<Self, Error> {
         let here = std::env::current_dir().map_err(|e| Error::Failed(format!("the current folder is gone: {e}")))?;
-        // The home folder holds many projects.
         let home = std::env::home_dir();
-        let folders =
-            || here.ancestors().take_while(|folder| Some(*folder) != home.as_deref() && folder.parent().is_some());
-        let is_root =
-            |folder: &&Path| COMPOSE_FILES.iter().chain(&[PRESETS_FILE, ".git"]).any(|name| folder.join(name).exists());
-        let has_lines =
-            |folder: &&Path| is_reader && Self::at(folder).is_ok_and(|project| project.last_stream().is_some());
-        Self::at(folders().find(|folder| is_root(folder) || has_lines(folder)).unwrap_or(&here))
+
+        for folder in here.ancestors() {
+            // The home folder holds many projects.
+            if Some(folder) == home.as_deref() || folder.parent().is_none() {
+                break;
+            }
+            if is_project(folder) {
+                return Self::at(folder);
+            }
+        }
+        Self::at(&here)
     }
 
     fn address_file(&self) -> AddressFile {
@@ -75,11 +97,13 @@ impl Project {
     /// Takes the right to open the data. `None` if another process has it.
     fn try_lock(&self) -> io::Result<Option<File>> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
+
         // It is outside the folder, so that it also covers the removal of the folder.
         let file = File::create(self.folder.with_added_extension("lock"))?;
         match file.try_lock() {
+            Ok(()) => Ok(Some(file)),
             Err(fs::TryLockError::WouldBlock) => Ok(None),
-            result => Ok(result.map(|()| Some(file))?),
+            Err(fs::TryLockError::Error(error)) => Err(error),
         }
     }
 
@@ -92,21 +116,33 @@ impl Project {
     fn last_stream(&self) -> Option<String> {
         let path = self.folder.join("used");
         let age = fs::metadata(&path).ok()?.modified().ok()?.elapsed().unwrap_or_default();
-        fs::read_to_string(path).ok().filter(|_| age < RETENTION)
+        if age >= RETENTION {
+            return None;
+        }
+
+        fs::read_to_string(path).ok()
     }
 
     /// All projects of the user. Their roots are unknown.
-    fn all(&self) -> impl Iterator<Item = Self> {
-        let entries = self.folder.parent().and_then(|parent| fs::read_dir(parent).ok()).into_iter().flatten().flatten();
-        entries
-            .map(|entry| Self { root: PathBuf::new(), folder: entry.path() })
-            .filter(|p| p.folder.join("used").is_file())
+    fn all(&self) -> Vec<Self> {
+        let Some(Ok(entries)) = self.folder.parent().map(fs::read_dir) else { return Vec::new() };
+
+        let mut projects = Vec::new();
+        for entry in entries.flatten() {
+            let folder = entry.path();
+            if folder.join("used").is_file() {
+                projects.push(Self { root: PathBuf::new(), folder });
+            }
+        }
+        projects
     }
 
     /// Removes the data of all projects whose lines have expired.
     fn remove_expired(&self) {
-        for project in self.all().filter(|project| project.last_stream().is_none()) {
-            if let Ok(Some(_lock)) = project.try_lock() {
+        for project in self.all() {
+            if project.last_stream().is_none()
+                && let Ok(Some(_lock)) = project.try_lock()
+            {
                 let _retried_by_the_next_run = fs::remove_dir_all(&project.folder);
             }
         }
@@ -115,19 +151,32 @@ impl Project {
     /// Returns true if a `serve` or `demo` has taken the default port since the last `stream`.
     fn is_superseded(&self) -> bool {
         self.last_stream() == Some(DEFAULT_ADDRESS.to_string())
-            && !self.all().any(|project| project.address_file().running() == Some(DEFAULT_ADDRESS))
+            && !self.all().iter().any(|project| project.address_file().running() == Some(DEFAULT_ADDRESS))
             && TcpStream::connect_timeout(&DEFAULT_ADDRESS, PROBE_TIMEOUT).is_ok()
     }
 }
 
+fn is_root(folder: &Path) -> bool {
+    let mut markers = COMPOSE_FILES.iter().chain(&[PRESETS_FILE, ".git"]);
+    markers.any(|name| folder.join(name).exists())
+}
+
+/// The project whose server is meant if the user names none.
 fn implied_project(args: &ServerArgs) -> Option<Project> {
-    args.addr.is_none().then(|| Project::current(true).ok()).flatten()
+    if args.addr.is_some() {
+        return None;
+    }
+    Project::current_for_reading().ok()
 }
 
 /// The server that the user named, or the project's if it runs, or the default one.
 pub(crate) fn endpoint_for_push(args: &ServerArgs) -> Result<Endpoint, Error> {
-    let running = implied_project(args).and_then(|project| Some(project.endpoint(project.address_file().running()?)));
-    running.unwrap_or_else(|| args.endpoint())
+    if let Some(project) = implied_project(args)
+        && let Some(address) = project.address_file().running()
+    {
+        return project.endpoint(address);
+    }
+    args.endpoint()
 }
 
 /// Like [`endpoint_for_push`], but opens the project's data if no process has. The caller must
@@ -141,10 +190,15 @@ pub(crate) async fn endpoint_for_reading(
         project.address_file().running().is_some() || (project.last_stream().is_some() && !project.is_superseded())
     };
     let Some(project) = implied_project(args).filter(has_lines) else { return Ok(Arc::new(args.endpoint()?)) };
+
     if !quiet {
         let text =
             format!("reading the lines of `tailwater stream` in {}; --addr names a server", project.root.display());
         print_status(&Screen::detect(false).err.dim(escape::one_line(&text)).to_string());
     }
-    Ok(Arc::clone(&joined.insert(Box::pin(ProjectServer::join(project, Role::Reader)).await?).endpoint))
+
+    let server = Box::pin(ProjectServer::join(project, Role::Reader)).await?;
+    let endpoint = Arc::clone(&server.endpoint);
+    *joined = Some(server);
+    Ok(endpoint)
 }

@@ -3,6 +3,7 @@
 mod series;
 
 use std::io::{self, BufWriter, Write};
+use std::ops::Range;
 use std::time::Duration;
 
 use clap::Args;
@@ -77,33 +78,54 @@ pub(crate) struct QueryArgs {
     server: ServerArgs,
 }
 
+impl QueryArgs {
+    fn range(&self) -> Result<Range<Timestamp>, Error> {
+        let zone = self.output.zone();
+        let now = Timestamp::now();
+        let parse_time = |flag: &str, text: &str| {
+            parse_instant(text, now, &zone).map_err(|error| Error::Usage(format!("{flag}: {error}")))
+        };
+
+        let end = match &self.to {
+            Some(text) => parse_time("--to", text)?,
+            None => now,
+        };
+        let start = match &self.from {
+            Some(text) => parse_time("--from", text)?,
+            None => end.saturating_sub(self.since),
+        };
+
+        if end < start {
+            return Err(Error::Usage("the range is invalid: --to is earlier than --from".to_owned()));
+        }
+        Ok(start..end)
+    }
+}
+
 /// Runs the command.
 ///
 /// # Errors
 /// The arguments are invalid, the server refuses the query, or the output cannot be written.
 pub(crate) async fn run(args: QueryArgs, server: &mut Option<ProjectServer>) -> Result<(), Error> {
     let http = HttpClient::new(project::endpoint_for_reading(&args.server, args.quiet, server).await?);
-    let zone = args.output.zone();
-    let now = Timestamp::now();
-    let parse_time =
-        |flag: &str, text: &str| parse_instant(text, now, &zone).map_err(|e| Error::Usage(format!("{flag}: {e}")));
-    let end = args.to.as_deref().map_or(Ok(now), |text| parse_time("--to", text))?;
-    let start = args.from.as_deref().map_or(Ok(end.saturating_sub(args.since)), |text| parse_time("--from", text))?;
-    if end < start {
-        return Err(Error::Usage("the range is invalid: --to is earlier than --from".to_owned()));
-    }
+    let Range { start, end } = args.range()?;
     let screen = Screen::detect(args.output.no_color);
     let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
+
     if is_log_query(&args.query) {
         let direction = if args.forward { Direction::Forward } else { Direction::Backward };
         let batches = QueryBatches::new(start, end, args.limit, args.batch, direction);
-        let query = args
-            .level
-            .and_then(Level::filter_stage)
-            .map_or(args.query.clone(), |stage| format!("{}\n{stage}", args.query));
-        let printed =
-            print_lines(Pages::new(http, &query, batches, printed_warnings(screen)), &args, screen, &mut out).await?;
-        if let Some(server) = server.as_ref().filter(|_| printed == 0 && !args.quiet) {
+        let query = match args.level.and_then(Level::filter_stage) {
+            Some(stage) => format!("{}\n{stage}", args.query),
+            None => args.query.clone(),
+        };
+
+        let pages = Pages::new(http, &query, batches, printed_warnings(screen));
+        let printed = print_lines(pages, &args, screen, &mut out).await?;
+        if printed == 0
+            && !args.quiet
+            && let Some(server) = server
+        {
             print_services(HttpClient::new(server.endpoint.clone()), start, screen).await;
         }
     } else if args.level.is_some() {
@@ -111,11 +133,13 @@ pub(crate) async fn run(args: QueryArgs, server: &mut Option<ProjectServer>) -> 
     } else {
         let mut result = run_metric_query(http, &args, start, end, &mut printed_warnings(screen)).await?;
         series::rank(&mut result, &args.query, args.output.output);
-        let count = series::write_result(&result, args.output.output, screen.out, &zone, &mut out)?;
+
+        let count = series::write_result(&result, args.output.output, screen.out, &args.output.zone(), &mut out)?;
         if count == 0 && !args.quiet {
             print_status(&screen.err.dim("no series").to_string());
         }
     }
+
     out.flush()?;
     Ok(())
 }
@@ -123,13 +147,14 @@ pub(crate) async fn run(args: QueryArgs, server: &mut Option<ProjectServer>) -> 
 /// Names the services of a project, because `stream` shows the names of files and containers.
 async fn print_services(mut http: HttpClient, start: Timestamp, screen: Screen) {
     const MAX_SERVICES: usize = 30;
+
     let body = http.get("/loki/api/v1/label/service_name/values", &[("start", &start.nanos().to_string())]).await;
     let response: serde_json::Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
     let names: Vec<_> = response["data"].as_array().into_iter().flatten().filter_map(|name| name.as_str()).collect();
+
     if (1..=MAX_SERVICES).contains(&names.len()) {
-        print_status(
-            &screen.err.dim(escape::one_line(&format!("values of service_name: {}", names.join(", ")))).to_string(),
-        );
+        let text = escape::one_line(&format!("values of service_name: {}", names.join(", ")));
+        print_status(&screen.err.dim(text).to_string());
     }
 }
 
@@ -141,17 +166,19 @@ async fn print_lines(
     out: &mut impl Write,
 ) -> Result<u64, Error> {
     let mut renderer = EntryRenderer::new(args.output.options(), screen, TimeFormat::DateAndTime);
+    let shows_common = !args.quiet && !args.output.no_labels && !args.output.include_common_labels;
+
     let mut printed = 0_u64;
     while let Some(entries) = pages.next().await? {
         if printed == 0 && !entries.is_empty() {
             let common = common_labels(&entries);
-            if !args.quiet && !args.output.no_labels && !args.output.include_common_labels && !common.pairs().is_empty()
-            {
+            if shows_common && !common.pairs().is_empty() {
                 let text = escape::message(&format!("common labels: {common}"));
                 print_status(&screen.err.dim(text).to_string());
             }
             renderer.hide_common(common);
         }
+
         renderer.widen_source_column(&entries);
         for entry in &entries {
             renderer.write(out, entry)?;
@@ -159,6 +186,7 @@ async fn print_lines(
         printed += entries.len() as u64;
     }
     out.flush()?;
+
     if !args.quiet {
         let more = if args.limit > 0 && printed == args.limit { " (--limit reached; 0 prints all)" } else { "" };
         print_status(&screen.err.dim(format!("{}{more}", format_count(printed, "line"))).to_string());
@@ -173,7 +201,9 @@ async fn run_metric_query(
     end: Timestamp,
     warnings: &mut Warnings,
 ) -> Result<QueryResult, Error> {
-    let (start, end) = (start.nanos().to_string(), end.nanos().to_string());
+    let start = start.nanos().to_string();
+    let end = end.nanos().to_string();
+
     let body = if let Some(step) = args.step {
         let step = step.as_secs_f64().to_string();
         http.get(QUERY_RANGE_PATH, &[("query", &args.query), ("start", &start), ("end", &end), ("step", &step)]).await?

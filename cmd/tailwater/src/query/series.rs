@@ -1,10 +1,10 @@
 //! Results of metric queries as tables or JSON.
 
-use std::fmt::Write as _;
 use std::io::{self, Write};
 
 use serde_json::json;
 use tailwater_client::response::{MetricSample, MetricSeries, QueryResult};
+use tailwater_model::LabelSet;
 use tailwater_terminal::render::LabelsAsJson;
 use tailwater_terminal::style::Palette;
 use tailwater_terminal::{OutputFormat, escape};
@@ -12,7 +12,11 @@ use tailwater_terminal::{OutputFormat, escape};
 /// Sorts the table of a `topk` or `bottomk` by value, as its reader expects. Servers sort by
 /// labels, and output for programs keeps that order.
 pub(crate) fn rank(result: &mut QueryResult, query: &str, output: OutputFormat) {
-    let (QueryResult::Vector(series), OutputFormat::Default) = (result, output) else { return };
+    if output != OutputFormat::Default {
+        return;
+    }
+    let QueryResult::Vector(series) = result else { return };
+
     let value = |series: &MetricSeries| series.samples.first().and_then(|s| s.value.parse().ok()).unwrap_or(f64::NAN);
     match query.trim_start().split(|c: char| !c.is_alphabetic()).next() {
         Some("topk") => series.sort_by(|a, b| value(b).total_cmp(&value(a))),
@@ -33,58 +37,80 @@ pub(crate) fn write_result(
     out: &mut impl Write,
 ) -> io::Result<u64> {
     let scalar;
-    let (series, is_matrix): (&[MetricSeries], bool) = match result {
-        QueryResult::Vector(series) => (series, false),
-        QueryResult::Matrix(series) => (series, true),
+    let series: &[MetricSeries] = match result {
+        QueryResult::Vector(series) | QueryResult::Matrix(series) => series,
         QueryResult::Scalar(sample) => {
-            scalar = [MetricSeries {
-                labels: tailwater_model::LabelSet::from_pairs(Vec::new()),
-                samples: vec![sample.clone()],
-            }];
-            (&scalar, false)
+            scalar = [MetricSeries { labels: LabelSet::from_pairs(Vec::new()), samples: vec![sample.clone()] }];
+            &scalar
         }
-        QueryResult::Streams(_) => (&[], false),
+        QueryResult::Streams(_) => &[],
     };
-    match (output, is_matrix) {
-        (OutputFormat::Jsonl, _) => {
-            for one_series in series {
-                let samples: Vec<_> = one_series.samples.iter().map(|s| json!([s.seconds, s.value])).collect();
-                let labels = serde_json::to_value(LabelsAsJson(&one_series.labels))?;
-                let line = if is_matrix {
-                    json!({"metric": labels, "values": samples})
-                } else {
-                    json!({"metric": labels, "value": samples.first()})
-                };
-                let mut text = String::new();
-                escape::json(&line.to_string(), &mut text);
-                writeln!(out, "{text}")?;
-            }
-        }
-        (OutputFormat::Raw, _) => {
-            for sample in series.iter().flat_map(|s| &s.samples) {
-                writeln!(out, "{}", escaped(&sample.value))?;
-            }
-        }
-        (OutputFormat::Default, false) => {
-            let width = series.iter().flat_map(|s| &s.samples).map(|s| s.value.chars().count()).max().unwrap_or(0);
-            for one_series in series {
-                for sample in &one_series.samples {
-                    let value = format!("{:>width$}", escaped(&sample.value));
-                    writeln!(out, "{}  {}", palette.bold(value), format_labels(one_series))?;
-                }
-            }
-        }
-        (OutputFormat::Default, true) => {
-            for one_series in series {
-                writeln!(out, "{}", palette.bold(format_labels(one_series)))?;
-                let width = one_series.samples.iter().map(|s| s.value.chars().count()).max().unwrap_or(0);
-                for sample in &one_series.samples {
-                    writeln!(out, "  {}  {:>width$}", palette.dim(format_time(sample, zone)), escaped(&sample.value))?;
-                }
-            }
-        }
+
+    let is_matrix = matches!(result, QueryResult::Matrix(_));
+    match output {
+        OutputFormat::Jsonl => write_json(series, is_matrix, out)?,
+        OutputFormat::Raw => write_values(series, out)?,
+        OutputFormat::Default if is_matrix => write_matrix(series, palette, zone, out)?,
+        OutputFormat::Default => write_vector(series, palette, out)?,
     }
     Ok(series.len() as u64)
+}
+
+fn write_json(all: &[MetricSeries], is_matrix: bool, out: &mut impl Write) -> io::Result<()> {
+    for series in all {
+        let samples: Vec<_> = series.samples.iter().map(|sample| json!([sample.seconds, sample.value])).collect();
+        let labels = serde_json::to_value(LabelsAsJson(&series.labels))?;
+        let line = if is_matrix {
+            json!({"metric": labels, "values": samples})
+        } else {
+            json!({"metric": labels, "value": samples.first()})
+        };
+
+        let mut text = String::new();
+        escape::json(&line.to_string(), &mut text);
+        writeln!(out, "{text}")?;
+    }
+    Ok(())
+}
+
+fn write_values(all: &[MetricSeries], out: &mut impl Write) -> io::Result<()> {
+    for sample in all.iter().flat_map(|series| &series.samples) {
+        writeln!(out, "{}", escaped(&sample.value))?;
+    }
+    Ok(())
+}
+
+fn write_vector(all: &[MetricSeries], palette: Palette, out: &mut impl Write) -> io::Result<()> {
+    let width = all.iter().map(value_width).max().unwrap_or(0);
+
+    for series in all {
+        for sample in &series.samples {
+            let value = format!("{:>width$}", escaped(&sample.value));
+            writeln!(out, "{}  {}", palette.bold(value), format_labels(series))?;
+        }
+    }
+    Ok(())
+}
+
+fn write_matrix(
+    all: &[MetricSeries],
+    palette: Palette,
+    zone: &jiff::tz::TimeZone,
+    out: &mut impl Write,
+) -> io::Result<()> {
+    for series in all {
+        writeln!(out, "{}", palette.bold(format_labels(series)))?;
+
+        let width = value_width(series);
+        for sample in &series.samples {
+            writeln!(out, "  {}  {:>width$}", palette.dim(format_time(sample, zone)), escaped(&sample.value))?;
+        }
+    }
+    Ok(())
+}
+
+fn value_width(series: &MetricSeries) -> usize {
+    series.samples.iter().map(|sample| sample.value.chars().count()).max().unwrap_or(0)
 }
 
 fn format_labels(series: &MetricSeries) -> String {
@@ -98,14 +124,10 @@ fn escaped(text: &str) -> String {
 }
 
 fn format_time(sample: &MetricSample, zone: &jiff::tz::TimeZone) -> String {
-    let mut text = String::new();
     match jiff::Timestamp::from_millisecond((sample.seconds * 1000.0) as i64) {
-        Ok(at) => {
-            let _infallible = write!(text, "{}", at.to_zoned(zone.clone()).strftime("%Y-%m-%d %H:%M:%S%.3f"));
-        }
-        Err(_) => text = sample.seconds.to_string(),
+        Ok(at) => at.to_zoned(zone.clone()).strftime("%Y-%m-%d %H:%M:%S%.3f").to_string(),
+        Err(_) => sample.seconds.to_string(),
     }
-    text
 }
 
 #[cfg(test)]
@@ -125,7 +147,7 @@ mod tests {
     #[test]
     fn tables_of_topk_are_ranked() {
         let series = |value: &str| MetricSeries {
-            labels: tailwater_model::LabelSet::from_pairs(Vec::new()),
+            labels: LabelSet::from_pairs(Vec::new()),
             samples: vec![MetricSample { seconds: 0.0, value: value.to_owned() }],
         };
         for (query, output, expected) in [

@@ -2,6 +2,7 @@
 
 mod timeline;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
@@ -90,17 +91,69 @@ fn in_metadata(operator: &str, value: &str) -> String {
     ID_LABELS.map(|name| format!("{name}{operator}{}", quoted(value))).join(" or ")
 }
 
-/// The ID in an entry that contains `part`, and true if the entry has it as metadata.
-fn id_around(entry: &LogEntry, part: &str) -> Option<(bool, String)> {
-    if let Some(id) = ID_LABELS.iter().find_map(|name| entry.labels.get(name).filter(|id| id.contains(part))) {
-        return Some((true, id.to_owned()));
+/// An ID that contains the text that the user has typed.
+struct Candidate {
+    id: String,
+    /// The entry has it as metadata, so it is more than a word of the line.
+    is_metadata: bool,
+}
+
+/// The lines that have one ID.
+struct Occurrences {
+    first_index: usize,
+    lines: u64,
+}
+
+/// The ID in an entry that contains `part`.
+fn id_around(entry: &LogEntry, part: &str) -> Option<Candidate> {
+    for name in ID_LABELS {
+        if let Some(id) = entry.labels.get(name)
+            && id.contains(part)
+        {
+            return Some(Candidate { id: id.to_owned(), is_metadata: true });
+        }
     }
+
     let mut plain = String::new();
     escape::display(&entry.line, 0, &mut plain);
     let (before, after) = plain.split_once(part)?;
+
     let is_outside = |c: char| !u8::try_from(c).is_ok_and(is_id_byte);
-    let (before, after) = (before.rsplit(is_outside).next()?, after.split(is_outside).next()?);
-    Some((false, format!("{before}{part}{}", after.trim_end_matches('.'))))
+    let prefix = before.rsplit(is_outside).next()?;
+    let suffix = after.split(is_outside).next()?.trim_end_matches('.');
+    Some(Candidate { id: format!("{prefix}{part}{suffix}"), is_metadata: false })
+}
+
+/// Counts the lines of each ID that contains `part`.
+fn count_ids(entries: &[LogEntry], part: &str) -> BTreeMap<String, Occurrences> {
+    let mut candidates: Vec<_> = entries.iter().filter_map(|entry| id_around(entry, part)).collect();
+
+    // Recognised IDs beat words that happen to contain the part.
+    if candidates.iter().any(|candidate| candidate.is_metadata) {
+        candidates.retain(|candidate| candidate.is_metadata);
+    }
+
+    let mut ids = BTreeMap::new();
+    for (index, candidate) in candidates.into_iter().enumerate() {
+        let occurrences = ids.entry(candidate.id).or_insert(Occurrences { first_index: index, lines: 0 });
+        occurrences.lines += 1;
+    }
+    ids
+}
+
+/// Lists IDs for the user to choose from, the newest first. Each row starts with a line break.
+fn list_ids(ids: &BTreeMap<String, Occurrences>) -> String {
+    let mut ids: Vec<_> = ids.iter().collect();
+    ids.sort_by_key(|(_, occurrences)| Reverse(occurrences.first_index));
+
+    let mut rows = String::new();
+    for (id, occurrences) in ids.iter().take(MAX_LISTED_IDS) {
+        rows += &format!("\n  {id}   {}", format_count(occurrences.lines, "line"));
+    }
+    if ids.len() > MAX_LISTED_IDS {
+        rows += "\n  …";
+    }
+    rows
 }
 
 struct Search<'a> {
@@ -117,21 +170,20 @@ impl Search<'_> {
 
     /// The first entries that pass one of several disjoint pipelines, sorted by time.
     async fn entries(&self, pipelines: &[String]) -> Result<Vec<LogEntry>, Error> {
+        let end = self.now.saturating_add(CLOCK_MARGIN);
+
         let mut entries = Vec::new();
-        for query in pipelines.iter().map(|stages| format!("{} {stages}", self.args.selector)) {
-            let batches = QueryBatches::new(
-                self.start(),
-                self.now.saturating_add(CLOCK_MARGIN),
-                MAX_LINES,
-                PAGE_LINES,
-                Direction::Forward,
-            );
-            let mut pages =
-                Pages::new(HttpClient::new(Arc::clone(&self.endpoint)), &query, batches, printed_warnings(self.screen));
+        for stages in pipelines {
+            let query = format!("{} {stages}", self.args.selector);
+            let batches = QueryBatches::new(self.start(), end, MAX_LINES, PAGE_LINES, Direction::Forward);
+            let http = HttpClient::new(Arc::clone(&self.endpoint));
+
+            let mut pages = Pages::new(http, &query, batches, printed_warnings(self.screen));
             while let Some(page) = pages.next().await? {
                 entries.extend(page);
             }
         }
+
         entries.sort_by_key(|entry| entry.timestamp);
         entries.truncate(MAX_LINES as usize);
         Ok(entries)
@@ -139,8 +191,10 @@ impl Search<'_> {
 
     async fn lines_of(&self, id: &str) -> Result<Vec<LogEntry>, Error> {
         let word = quoted(&whole_word(id));
+        let id = quoted(id);
+        let [first, second] = ID_LABELS;
+
         // Without `or`, servers skip the pages that lack the metadata.
-        let (id, [first, second]) = (quoted(id), ID_LABELS);
         self.entries(&[
             format!("|= {id} |~ {word}"),
             format!("| {first}={id} !~ {word}"),
@@ -151,27 +205,16 @@ impl Search<'_> {
 
     /// The only ID that contains `part`. `None` if there is none.
     async fn complete(&self, part: &str) -> Result<Option<String>, Error> {
-        let (text, pattern) = (quoted(part), format!(".*{}.*", regex::escape(part)));
-        let entries =
-            self.entries(&[format!("|= {text}"), format!("!= {text} | {}", in_metadata("=~", &pattern))]).await?;
-        let found: Vec<_> = entries.iter().filter_map(|entry| id_around(entry, part)).collect();
-        // Recognised IDs beat words that happen to contain the part.
-        let (has_recognised, mut ids) = (found.iter().any(|(is_recognised, _)| *is_recognised), BTreeMap::new());
-        for (index, (_, id)) in
-            found.into_iter().filter(|(is_recognised, _)| *is_recognised == has_recognised).enumerate()
-        {
-            ids.entry(id).or_insert((index, 0)).1 += 1;
-        }
+        let text = quoted(part);
+        let metadata = in_metadata("=~", &format!(".*{}.*", regex::escape(part)));
+        let entries = self.entries(&[format!("|= {text}"), format!("!= {text} | {metadata}")]).await?;
+
+        let ids = count_ids(&entries, part);
         if ids.len() <= 1 || ids.contains_key(part) {
             return Ok(ids.into_keys().min_by_key(String::len));
         }
-        let mut ids = Vec::from_iter(ids);
-        ids.sort_by_key(|(_, (index, _))| std::cmp::Reverse(*index));
-        let rows = ids
-            .iter()
-            .take(MAX_LISTED_IDS)
-            .map(|(id, (_, lines))| format!("\n  {id}   {}", format_count(*lines, "line")));
-        let rows: String = rows.chain((ids.len() > MAX_LISTED_IDS).then(|| "\n  …".to_owned())).collect();
+
+        let rows = list_ids(&ids);
         let bound = if entries.len() as u64 == MAX_LINES { "at least " } else { "" };
         Err(Error::Failed(format!("{bound}{} IDs match {part:?}; name one of them:{rows}", ids.len())))
     }
@@ -185,8 +228,11 @@ impl Search<'_> {
         mut out: impl Write,
     ) -> Result<(), Error> {
         writer.widen_source_column(&entries);
-        entries.iter().try_for_each(|entry| writer.write(&mut out, entry))?;
+        for entry in &entries {
+            writer.write(&mut out, entry)?;
+        }
         out.flush()?;
+
         if entries.len() as u64 == MAX_LINES {
             let limit = format_number(MAX_LINES);
             return Err(Error::Failed(format!(
@@ -196,7 +242,9 @@ impl Search<'_> {
         if !self.args.follow {
             return Ok(());
         }
-        let (word, metadata) = (quoted(&format!("(?P<{MATCH_LABEL}>{})", whole_word(id))), in_metadata("=", id));
+
+        let word = quoted(&format!("(?P<{MATCH_LABEL}>{})", whole_word(id)));
+        let metadata = in_metadata("=", id);
         let options = TailOptions {
             query: format!(
                 "{} | regexp {word} | {MATCH_LABEL}!=\"\" or {metadata} | drop {MATCH_LABEL}",
@@ -209,16 +257,17 @@ impl Search<'_> {
             reconnect: true,
             resume_file: None,
         };
-        let writer =
-            NewEntries { printed: entries.into_iter().map(|entry| (entry.timestamp, entry.line)).collect(), writer };
+
+        let printed = entries.into_iter().map(|entry| (entry.timestamp, entry.line)).collect();
+        let writer = NewEntries { printed, writer };
         let mut on_event = |event: TailEvent| {
             if event.is_loss() || !self.args.quiet {
                 print_status(&event_text(&event, self.screen.err));
             }
         };
-        ReconnectingTail::new(Arc::clone(&self.endpoint), options, stop_on_signal()?, writer)
-            .run(&mut out, &mut on_event)
-            .await?;
+
+        let mut tail = ReconnectingTail::new(Arc::clone(&self.endpoint), options, stop_on_signal()?, writer);
+        tail.run(&mut out, &mut on_event).await?;
         Ok(())
     }
 }
@@ -248,15 +297,19 @@ impl<W: EntryWriter> EntryWriter for NewEntries<W> {
 /// # Errors
 /// No ID or several match, or the server refuses the queries.
 pub(crate) async fn run(args: RequestArgs, server: &mut Option<ProjectServer>) -> Result<(), Error> {
-    let (endpoint, screen) =
-        (project::endpoint_for_reading(&args.server, args.quiet, server).await?, Screen::detect(args.output.no_color));
+    let endpoint = project::endpoint_for_reading(&args.server, args.quiet, server).await?;
+    let screen = Screen::detect(args.output.no_color);
     let search = Search { args: &args, endpoint, screen, now: Timestamp::now() };
-    let (mut id, mut entries) = (args.id.clone(), search.lines_of(&args.id).await?);
+
+    let mut id = args.id.clone();
+    let mut entries = search.lines_of(&id).await?;
     if (entries.is_empty() || id.len() < MIN_ID_BYTES)
         && let Some(whole) = search.complete(&id).await?
     {
-        (entries, id) = (search.lines_of(&whole).await?, whole);
+        entries = search.lines_of(&whole).await?;
+        id = whole;
     }
+
     if entries.is_empty() && !args.follow {
         let hint = if server.is_some() { ", and `tailwater stream --since 1h` collects older lines" } else { "" };
         let period = jiff::SignedDuration::try_from(args.since).unwrap_or_default();
@@ -264,16 +317,13 @@ pub(crate) async fn run(args: RequestArgs, server: &mut Option<ProjectServer>) -
             "no lines found for {id:?} in the last {period:#}; --since looks further back{hint}"
         )));
     }
+
     let mut out = BufWriter::new(io::stdout().lock());
     if args.output.output != OutputFormat::Default {
-        return Box::pin(search.print(
-            &id,
-            entries,
-            EntryRenderer::new(args.output.options(), screen, TimeFormat::DateAndTime),
-            out,
-        ))
-        .await;
+        let renderer = EntryRenderer::new(args.output.options(), screen, TimeFormat::DateAndTime);
+        return Box::pin(search.print(&id, entries, renderer, out)).await;
     }
+
     let mut timeline = Timeline::new(screen.out);
     timeline.write_heading(&mut out, &id, &entries)?;
     Box::pin(search.print(&id, entries, timeline, out)).await

@@ -23,11 +23,18 @@ pub(super) struct Timeline {
     colours: SourceColours,
     source_cells: usize,
     first: Option<Timestamp>,
-    /// The time of the line after the longest pause, and that pause.
-    slowest: Option<(Timestamp, Duration)>,
+    slowest: Option<Step>,
 }
 
-fn length(duration: Duration) -> String {
+/// The pause before a line.
+#[derive(Clone, Copy)]
+struct Step {
+    /// Time of the line.
+    end: Timestamp,
+    pause: Duration,
+}
+
+fn format_pause(duration: Duration) -> String {
     if duration.as_secs() < 10 { format!("{} ms", duration.as_millis()) } else { format_duration(duration) }
 }
 
@@ -38,19 +45,24 @@ impl Timeline {
 
     /// Writes the summary of `entries`, which are sorted by time, and finds their slowest step.
     pub(super) fn write_heading(&mut self, out: &mut impl Write, id: &str, entries: &[LogEntry]) -> io::Result<()> {
-        let steps = entries.windows(2).map(|pair| (pair[1].timestamp, pair[1].timestamp.since(pair[0].timestamp)));
-        self.slowest = steps
-            .clone()
-            .max_by_key(|(_, pause)| *pause)
-            .filter(|(_, pause)| entries.len() > 2 && pause.as_millis() > 0);
+        let steps = entries
+            .windows(2)
+            .map(|pair| Step { end: pair[1].timestamp, pause: pair[1].timestamp.since(pair[0].timestamp) });
+        let total = steps.clone().map(|step| step.pause).sum();
+        let slowest = steps.max_by_key(|step| step.pause);
+        self.slowest = slowest.filter(|step| entries.len() > 2 && step.pause.as_millis() > 0);
+
         let services: HashSet<_> = entries.iter().map(|entry| source_name(&entry.labels)).collect();
         let errors = entries.iter().filter(|entry| Level::detect(&entry.labels, &entry.line) >= Level::Error).count();
         let mut parts = vec![
             format_count(entries.len() as u64, "line"),
             format_count(services.len() as u64, "service"),
-            length(steps.map(|(_, pause)| pause).sum()),
+            format_pause(total),
         ];
-        parts.extend((errors > 0).then(|| self.palette.failure(format_count(errors as u64, "error")).to_string()));
+        if errors > 0 {
+            parts.push(self.palette.failure(format_count(errors as u64, "error")).to_string());
+        }
+
         writeln!(out, "request {}   {}\n", self.palette.bold(escape::one_line(id)), parts.join(", "))
     }
 }
@@ -62,21 +74,28 @@ impl EntryWriter for Timeline {
     }
 
     fn write(&mut self, out: &mut impl Write, entry: &LogEntry) -> io::Result<()> {
-        let (palette, time, first) = (self.palette, entry.timestamp, *self.first.get_or_insert(entry.timestamp));
+        let palette = self.palette;
+        let name = cut_to_cells(&source_name(&entry.labels), MAX_SOURCE_CELLS);
+        let level = Level::detect(&entry.labels, &entry.line);
+
+        let time = entry.timestamp;
+        let first = *self.first.get_or_insert(time);
         let offset = if time < first {
-            format!("-{}", length(first.since(time)))
+            format!("-{}", format_pause(first.since(time)))
         } else {
-            format!("+{}", length(time.since(first)))
+            format!("+{}", format_pause(time.since(first)))
         };
-        let (name, level) =
-            (cut_to_cells(&source_name(&entry.labels), MAX_SOURCE_CELLS), Level::detect(&entry.labels, &entry.line));
+
         let mut text = String::new();
         escape::display(entry.line.trim_end(), OFFSET_CELLS + self.source_cells + LEVEL_CELLS + 6, &mut text);
         let (line, rest) = text.split_at(text.find('\n').unwrap_or(text.len()));
-        let slowest = self.slowest.take_if(|(at, _)| *at == time);
-        let note = slowest.map(|(_, pause)| {
-            palette.warning(format!("  ← slowest step: {} before this line", length(pause))).to_string()
-        });
+
+        let mut note = String::new();
+        if let Some(step) = self.slowest.take_if(|step| step.end == time) {
+            note =
+                palette.warning(format!("  ← slowest step: {} before this line", format_pause(step.pause))).to_string();
+        }
+
         writeln!(
             out,
             " {} {}{}  {}  {}{}{}",
@@ -85,7 +104,7 @@ impl EntryWriter for Timeline {
             " ".repeat(self.source_cells.saturating_sub(name.width())),
             palette.level(level, format!("{:LEVEL_CELLS$}", level.tag())),
             palette.line(level, line),
-            note.unwrap_or_default(),
+            note,
             palette.line(level, rest),
         )
     }

@@ -58,11 +58,10 @@ pub(super) fn lines(session: &Value) -> String {
 }
 
 fn age(time: &Value) -> String {
-    let time = time.as_str().and_then(|text| text.parse::<jiff::Timestamp>().ok());
-    time.map_or_else(
-        || "-".to_owned(),
-        |time| format!("{} s ago", (jiff::Timestamp::now().as_second() - time.as_second()).max(0)),
-    )
+    let Some(Ok(time)) = time.as_str().map(str::parse::<jiff::Timestamp>) else { return "-".to_owned() };
+
+    let seconds = jiff::Timestamp::now().as_second() - time.as_second();
+    format!("{} s ago", seconds.max(0))
 }
 
 fn items(value: &Value) -> &[Value] {
@@ -96,6 +95,7 @@ pub(super) fn sessions(answer: &Value, format: ListFormat) -> Result<(), Error> 
             text(&session["reason"]),
         ]);
     }
+
     print(answer, format, &table, "No session runs. `tailwater sessions start AGENT` starts one.")
 }
 
@@ -103,30 +103,50 @@ pub(super) fn agents(answer: &Value, format: ListFormat) -> Result<(), Error> {
     let mut table = TextTable::new(&AGENT_COLUMNS);
     for agent in items(&answer["agents"]) {
         let rates = items(&agent["rates"]);
-        let per_second = |is_counted: fn(&str) -> bool| {
-            let levels = rates.iter().filter_map(|rate| rate["lines_per_second"].as_object()).flatten();
-            levels.filter(|(level, _)| is_counted(level)).filter_map(|(_, rate)| rate.as_f64()).fold(0.0, |a, b| a + b)
-        };
         let byte_rate: f64 = rates.iter().filter_map(|rate| rate["bytes_per_second"].as_f64()).sum();
         let known = |text: String| if rates.is_empty() { "-".to_owned() } else { text };
-        let mut sources: Vec<_> = rates.iter().take(MAX_SOURCES).map(|rate| text(&rate["source"])).collect();
-        sources.extend((rates.len() > MAX_SOURCES).then(|| format!("and {} more", rates.len() - MAX_SOURCES)));
+
+        let status = if agent["status"] == "online" {
+            "online".to_owned()
+        } else {
+            format!("offline since {}", text(&agent["last_seen"]))
+        };
+        let sends = if agent["on_demand"] == true { "on demand" } else { "always" };
+
         table.push_row(vec![
             text(&agent["name"]),
             text(&agent["id"]),
-            if agent["status"] == "online" {
-                "online".to_owned()
-            } else {
-                format!("offline since {}", text(&agent["last_seen"]))
-            },
-            if agent["on_demand"] == true { "on demand" } else { "always" }.to_owned(),
+            status,
+            sends.to_owned(),
             agent["sessions"].as_u64().unwrap_or(0).to_string(),
-            known(format!("{:.2}", per_second(|_| true))),
-            known(format!("{:.2}", per_second(|level| matches!(level, "error" | "fatal")))),
+            known(format!("{:.2}", line_rate(rates, |_| true))),
+            known(format!("{:.2}", line_rate(rates, |level| matches!(level, "error" | "fatal")))),
             known(format_bytes((byte_rate * 3600.0) as u64)),
             known(age(&agent["counted_at"])),
-            sources.join(", "),
+            source_names(rates),
         ]);
     }
+
     print(answer, format, &table, "No agent is known. `tailwater agent --on-demand SOURCE --addr URL` connects one.")
+}
+
+/// Sums the lines per second of all sources, for the levels that count.
+fn line_rate(rates: &[Value], is_counted: fn(&str) -> bool) -> f64 {
+    let mut sum = 0.0;
+    for levels in rates.iter().filter_map(|rate| rate["lines_per_second"].as_object()) {
+        for (level, rate) in levels {
+            if is_counted(level) {
+                sum += rate.as_f64().unwrap_or(0.0);
+            }
+        }
+    }
+    sum
+}
+
+fn source_names(rates: &[Value]) -> String {
+    let mut names: Vec<_> = rates.iter().take(MAX_SOURCES).map(|rate| text(&rate["source"])).collect();
+    if rates.len() > MAX_SOURCES {
+        names.push(format!("and {} more", rates.len() - MAX_SOURCES));
+    }
+    names.join(", ")
 }

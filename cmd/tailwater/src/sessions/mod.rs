@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use tailwater_client::{ClientError, HttpClient};
+use tailwater_client::{ClientError, HttpClient, HttpResponse};
 use tailwater_model::parse::parse_duration;
 use tailwater_terminal::signals::stop_on_signal;
 use tailwater_terminal::{escape, print_status};
@@ -119,14 +119,16 @@ fn seconds(duration: Option<Duration>) -> Option<u64> {
 
 impl StartArgs {
     fn body(&self) -> Value {
-        let level = if let [level] = &self.level[..] {
-            json!(level)
-        } else {
-            json!(Some(&self.level).filter(|l| !l.is_empty()))
+        let target_field = if self.agent.trim_start().starts_with('{') { "selector" } else { "agent_id" };
+        let level = match self.level.as_slice() {
+            [] => Value::Null,
+            [lowest] => json!(lowest),
+            levels => json!(levels),
         };
-        let sources = Some(&self.source).filter(|sources| !sources.is_empty());
+        let sources = if self.source.is_empty() { None } else { Some(&self.source) };
+
         json!({
-            (if self.agent.trim_start().starts_with('{') { "selector" } else { "agent_id" }): self.agent,
+            target_field: self.agent,
             "filters": { "level": level, "sources": sources, "pattern": self.pattern, "regex": self.regex },
             "timeout_seconds": seconds(self.timeout),
             "history_seconds": seconds(self.history),
@@ -141,34 +143,46 @@ impl StartArgs {
 /// # Errors
 /// The server refuses the request, or lines are missing.
 pub(crate) async fn run(args: SessionsArgs) -> Result<(), Error> {
-    let mut api = Api(HttpClient::new(Arc::new(args.server.endpoint()?)));
+    let mut api = Api { http: HttpClient::new(Arc::new(args.server.endpoint()?)) };
+
     match args.action.unwrap_or(Action::List { all: false, output: ListFormat::default() }) {
         Action::List { all, output } => {
-            lists::sessions(&api.get("/api/v1/stream/sessions", &[("all", &all.to_string())]).await?, output)
+            let answer = api.get("/api/v1/stream/sessions", &[("all", &all.to_string())]).await?;
+            lists::sessions(&answer, output)
         }
-        Action::Agents { output } => lists::agents(&api.get("/api/v1/agents", &[]).await?, output),
-        Action::Start(start) => {
-            let stop = stop_on_signal()?;
-            let session = api.change("start", &start.body()).await?;
-            let id = text(&session["id"]);
-            print_status(&format!("{}. Others join with: tailwater sessions watch {id}", describe(&session)));
-            let watched = watch::run(api.0.endpoint(), &id, &start.output, stop).await;
-            let stopped = api.change("stop", &json!({ "session_id": id })).await;
-            stopped.iter().for_each(|session| print_status(&describe(session)));
-            watched.and(stopped.map(drop))
+        Action::Agents { output } => {
+            let answer = api.get("/api/v1/agents", &[]).await?;
+            lists::agents(&answer, output)
         }
-        Action::Watch { id, output } => watch::run(api.0.endpoint(), &id, &output, stop_on_signal()?).await,
+        Action::Start(args) => start(&mut api, &args).await,
+        Action::Watch { id, output } => watch::run(api.http.endpoint(), &id, &output, stop_on_signal()?).await,
         Action::Extend { id, timeout } => {
-            let session =
-                api.change("extend", &json!({ "session_id": id, "timeout_seconds": seconds(timeout) })).await?;
+            let body = json!({ "session_id": id, "timeout_seconds": seconds(timeout) });
+            let session = api.change("extend", &body).await?;
             print_status(&describe(&session));
             Ok(())
         }
-        Action::Stop { id } => {
-            print_status(&describe(&api.change("stop", &json!({ "session_id": id })).await?));
-            Ok(())
-        }
+        Action::Stop { id } => stop(&mut api, &id).await,
     }
+}
+
+/// Starts a session, prints its lines, and stops it however the printing has ended.
+async fn start(api: &mut Api, args: &StartArgs) -> Result<(), Error> {
+    let interrupted = stop_on_signal()?;
+
+    let session = api.change("start", &args.body()).await?;
+    let id = text(&session["id"]);
+    print_status(&format!("{}. Others join with: tailwater sessions watch {id}", describe(&session)));
+
+    let watched = watch::run(api.http.endpoint(), &id, &args.output, interrupted).await;
+    let stopped = stop(api, &id).await;
+    watched.and(stopped)
+}
+
+async fn stop(api: &mut Api, id: &str) -> Result<(), Error> {
+    let session = api.change("stop", &json!({ "session_id": id })).await?;
+    print_status(&describe(&session));
+    Ok(())
 }
 
 /// A text of the server, safe for a terminal. Empty if the value is none.
@@ -177,7 +191,10 @@ fn text(value: &Value) -> String {
 }
 
 fn describe(session: &Value) -> String {
-    let [id, status, end] = ["id", "status", "expires_at"].map(|field| text(&session[field]));
+    let id = text(&session["id"]);
+    let status = text(&session["status"]);
+    let end = text(&session["expires_at"]);
+
     match status.as_str() {
         "active" => format!("{id} runs until {end}"),
         "waiting" => format!("{id} waits for its agent until {end}"),
@@ -186,10 +203,11 @@ fn describe(session: &Value) -> String {
 }
 
 /// The error of a request, with the server's sentence in place of its JSON.
-fn failure(error: ClientError) -> Error {
+fn request_error(error: ClientError) -> Error {
     let ClientError::Refused { status, text: body } = error else { return error.into() };
     let json: Value = serde_json::from_str(&body).unwrap_or_default();
     let sentence = json["error"].as_str().unwrap_or(&body).to_owned();
+
     match json["code"].as_str() {
         Some("bad_request") => Error::Usage(sentence),
         Some("agent_unknown") => Error::Failed(format!("{sentence}\n  `tailwater sessions agents` lists them")),
@@ -198,26 +216,30 @@ fn failure(error: ClientError) -> Error {
     }
 }
 
-struct Api(HttpClient);
+/// The routes of sessions, which take and return JSON.
+struct Api {
+    http: HttpClient,
+}
 
 impl Api {
-    fn decode(&self, body: Result<bytes::Bytes, ClientError>) -> Result<Value, Error> {
-        let invalid = |error: serde_json::Error| ClientError::InvalidResponse {
-            address: self.0.endpoint().address(),
-            reason: error.to_string(),
-        };
-        body.and_then(|body| serde_json::from_slice(&body).map_err(invalid)).map_err(failure)
+    fn decode(&self, body: &[u8]) -> Result<Value, Error> {
+        serde_json::from_slice(body).map_err(|error| {
+            let address = self.http.endpoint().address();
+            ClientError::InvalidResponse { address, reason: error.to_string() }.into()
+        })
     }
 
     async fn get(&mut self, path: &str, parameters: &[(&str, &str)]) -> Result<Value, Error> {
-        let body = self.0.get(path, parameters).await;
-        self.decode(body)
+        let body = self.http.get(path, parameters).await.map_err(request_error)?;
+        self.decode(&body)
     }
 
     /// Returns the session of the answer.
-    async fn change(&mut self, verb: &str, body: &Value) -> Result<Value, Error> {
-        let response =
-            self.0.post(&format!("/api/v1/stream/{verb}"), "application/json", body.to_string().into()).await;
-        Ok(self.decode(response.and_then(tailwater_client::HttpResponse::success_body))?["session"].clone())
+    async fn change(&mut self, verb: &str, request: &Value) -> Result<Value, Error> {
+        let path = format!("/api/v1/stream/{verb}");
+        let response = self.http.post(&path, "application/json", request.to_string().into()).await;
+        let body = response.and_then(HttpResponse::success_body).map_err(request_error)?;
+
+        Ok(self.decode(&body)?["session"].clone())
     }
 }

@@ -1,5 +1,6 @@
 //! Prints the lines of a session. A broken connection is resumed, so each line is printed once.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 use std::time::Duration;
 
@@ -16,9 +17,10 @@ use tailwater_terminal::render::{EntryRenderer, TimeFormat};
 use tailwater_terminal::{Screen, escape, print_status};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_util::sync::CancellationToken;
 
-use super::{failure, text};
+use super::{request_error, text};
 use crate::error::Error;
 use crate::flags::OutputArgs;
 
@@ -26,15 +28,22 @@ const READ_BUFFER_BYTES: usize = 64 << 10;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
 
 /// The server pings every second.
-const SILENCE: Duration = Duration::from_secs(15);
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Time without a connection after which the command gives up.
-const PATIENCE: Duration = Duration::from_secs(600);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The reason why a connection gives no more lines.
+enum ConnectionEnd {
+    SessionEnded,
+    Broken,
+}
 
 struct Watch<'a> {
     id: &'a str,
     renderer: EntryRenderer,
     screen: Screen,
+    /// The last token, or `true` to ask for the first.
     resume: String,
     has_losses: bool,
 }
@@ -49,9 +58,11 @@ pub(super) async fn run(
     if !id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
         return Err(Error::Usage(format!("{id:?} is no ID of a session; `tailwater sessions` lists them")));
     }
+
     let screen = Screen::detect(output.no_color);
     let renderer = EntryRenderer::new(output.options(), screen, TimeFormat::TimeOnly);
     let mut watch = Watch { id, renderer, screen, resume: "true".to_owned(), has_losses: false };
+
     tokio::select! {
         ended = watch.follow(endpoint) => ended?,
         () = stop.cancelled() => {}
@@ -61,43 +72,52 @@ pub(super) async fn run(
 
 impl Watch<'_> {
     async fn follow(&mut self, endpoint: &Endpoint) -> Result<(), Error> {
-        let (mut backoff, mut lost_at) = (BACKOFF, None::<Instant>);
+        let mut backoff = BACKOFF;
+        let mut lost_at: Option<Instant> = None;
+
         loop {
             let parameters = [("batch", "true"), ("events", "all"), ("resume", &self.resume)];
             let target = endpoint.target(&format!("/api/v1/stream/ws/{}", self.id), &parameters);
+
             match socket::open(endpoint, &target, READ_BUFFER_BYTES).await {
-                Ok(mut socket) => {
-                    if self.read(&mut socket).await? {
-                        return Ok(());
+                Ok(mut socket) => match self.read(&mut socket).await? {
+                    ConnectionEnd::SessionEnded => return Ok(()),
+                    ConnectionEnd::Broken => {
+                        self.warn("the connection is lost; continuing where it was");
+                        backoff = BACKOFF;
+                        lost_at = Some(Instant::now());
                     }
-                    self.warn("the connection is lost; continuing where it was");
-                    (backoff, lost_at) = (BACKOFF, Some(Instant::now()));
-                }
+                },
                 Err(ClientError::Refused { status: StatusCode::GONE, .. }) if lost_at.is_some() => {
                     self.warn("the session ended while the connection was lost; its last lines may be missing");
                     self.has_losses = true;
                     return Ok(());
                 }
-                Err(error) if error.is_temporary() && lost_at.is_some_and(|at| at.elapsed() < PATIENCE) => {}
-                Err(error) => return Err(failure(error)),
+                Err(error) if error.is_temporary() && lost_at.is_some_and(|at| at.elapsed() < RECONNECT_TIMEOUT) => {}
+                Err(error) => return Err(request_error(error)),
             }
+
             sleep(backoff.next_delay()).await;
         }
     }
 
-    /// Returns true at the end of the session, false if the connection has broken.
-    async fn read(&mut self, socket: &mut Socket) -> Result<bool, Error> {
-        while let Ok(Some(Ok(message))) = timeout(SILENCE, socket.next()).await {
+    async fn read(&mut self, socket: &mut Socket) -> Result<ConnectionEnd, Error> {
+        while let Ok(Some(Ok(message))) = timeout(READ_TIMEOUT, socket.next()).await {
             match message {
-                Message::Text(frame) => self.print(&serde_json::from_str::<Vec<Value>>(&frame).unwrap_or_default())?,
-                Message::Close(Some(frame)) if u16::from(frame.code) == 1000 => return Ok(true),
-                Message::Close(Some(frame)) if u16::from(frame.code) != 1001 => {
+                Message::Text(frame) => {
+                    let messages: Vec<Value> = serde_json::from_str(&frame).unwrap_or_default();
+                    self.print(&messages)?;
+                }
+                Message::Close(Some(frame)) if frame.code == CloseCode::Normal => {
+                    return Ok(ConnectionEnd::SessionEnded);
+                }
+                Message::Close(Some(frame)) if frame.code != CloseCode::Away => {
                     return Err(Error::Failed(format!("the session has ended: {}", escape::one_line(&frame.reason))));
                 }
                 _ => {}
             }
         }
-        Ok(false)
+        Ok(ConnectionEnd::Broken)
     }
 
     fn print(&mut self, messages: &[Value]) -> io::Result<()> {
@@ -108,9 +128,17 @@ impl Watch<'_> {
             } else {
                 self.on_control(message);
             }
-            message["resume"].as_str().iter().for_each(|token| (*token).clone_into(&mut self.resume));
+
+            if let Some(token) = message["resume"].as_str() {
+                token.clone_into(&mut self.resume);
+            }
         }
-        tokio::task::block_in_place(|| io::stdout().write_all(&out).and_then(|()| io::stdout().flush()))
+
+        tokio::task::block_in_place(|| {
+            let mut stdout = io::stdout().lock();
+            stdout.write_all(&out)?;
+            stdout.flush()
+        })
     }
 
     fn on_control(&mut self, message: &Value) {
@@ -124,9 +152,14 @@ impl Watch<'_> {
             }
             "lines_missing" => {
                 self.has_losses = true;
-                let lines =
-                    message["count"].as_u64().map_or_else(|| "lines".to_owned(), |count| format_count(count, "line"));
-                let [from, to, reason] = ["from", "to", "reason"].map(|field| text(&message[field]));
+
+                let lines = match message["count"].as_u64() {
+                    Some(count) => format_count(count, "line"),
+                    None => "lines".to_owned(),
+                };
+                let from = text(&message["from"]);
+                let to = text(&message["to"]);
+                let reason = text(&message["reason"]);
                 format!("{lines} missing between {from} and {to}: {reason}")
             }
             "agent_offline" => "the agent is offline; the session waits for it".to_owned(),
@@ -145,17 +178,18 @@ impl Watch<'_> {
 
 fn entry(message: &Value) -> LogEntry {
     let string = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    let mut labels: std::collections::BTreeMap<_, _> = message["metadata"]
-        .as_object()
-        .into_iter()
-        .flatten()
-        .map(|(name, value)| (name.as_str(), string(value)))
-        .collect();
-    labels.extend([
-        ("service_name", string(&message["source"])),
-        ("detected_level", string(&message["level"]).to_lowercase()),
-    ]);
+
+    let mut labels = BTreeMap::new();
+    if let Some(metadata) = message["metadata"].as_object() {
+        for (name, value) in metadata {
+            labels.insert(name.as_str(), string(value));
+        }
+    }
+    labels.insert("service_name", string(&message["source"]));
+    labels.insert("detected_level", string(&message["level"]).to_lowercase());
     let labels = Labels::from_pairs(labels.into_iter().map(|(name, value)| (name.into(), value.into())).collect());
-    let time = string(&message["timestamp"]).parse::<jiff::Timestamp>().map_or(0, |time| time.as_nanosecond() as i64);
-    LogEntry { timestamp: Timestamp(time), line: string(&message["message"]), labels: LabelSet::from(&labels) }
+
+    let time = string(&message["timestamp"]).parse::<jiff::Timestamp>();
+    let timestamp = Timestamp(time.map_or(0, |time| time.as_nanosecond() as i64));
+    LogEntry { timestamp, line: string(&message["message"]), labels: LabelSet::from(&labels) }
 }

@@ -1,7 +1,7 @@
 //! `tailwater storage backup` and `restore`.
 
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
@@ -91,11 +91,14 @@ struct CommonArgs {
 }
 
 pub(super) async fn backup(args: BackupArgs) -> Result<(), Error> {
-    let (common, started) = (&args.common, Instant::now());
+    let started = Instant::now();
+    let common = &args.common;
+
     let config = common.store.load()?.config;
     let store = open_storage_read_only(&config)?;
     check_apart(&config, &args.target)?;
     let target = open_backup(&config, &args.target, true, !common.env_credentials)?;
+
     let now = SystemClock.now();
     let is_flushed = if args.no_flush {
         common.say(&format!("no flush: the backup lacks {}", flush::unflushed_lines(&config)));
@@ -103,9 +106,9 @@ pub(super) async fn backup(args: BackupArgs) -> Result<(), Error> {
     } else {
         flush::flush_servers(&config, &args.server, |text| common.say(text)).await?
     };
-    let summary = common
-        .with_progress(async |progress| backup::write(&store, &target, args.replace, now, progress).await)
-        .await?;
+
+    let write = async |progress: Progress<'_>| backup::write(&store, &target, args.replace, now, progress).await;
+    let summary = common.with_progress(write).await?;
     common.say(&format!(
         "{} has {}; {} copied in {:.1} s",
         target.url(),
@@ -113,29 +116,40 @@ pub(super) async fn backup(args: BackupArgs) -> Result<(), Error> {
         format_bytes(summary.written_bytes),
         started.elapsed().as_secs_f64()
     ));
+
     report_problems(&summary, "the rest is backed up")?;
-    let incomplete =
-        || Error::Failed("the backup lacks the newest lines, because a running server has not flushed".to_owned());
-    is_flushed.then_some(()).ok_or_else(incomplete)
+    if !is_flushed {
+        return Err(Error::Failed(
+            "the backup lacks the newest lines, because a running server has not flushed".to_owned(),
+        ));
+    }
+    Ok(())
 }
 
 pub(super) async fn restore(args: RestoreArgs) -> Result<(), Error> {
     let common = &args.common;
     let config = common.store.load()?.config;
-    if let Some(folder) = folder_of(&args.source).filter(|folder| !folder.is_dir()) {
+
+    if let Some(folder) = folder_of(&args.source)
+        && !folder.is_dir()
+    {
         return Err(Error::Usage(format!("there is no folder {}", folder.display())));
     }
     let source = open_backup(&config, &args.source, false, !common.env_credentials)?;
+
     if args.dry_run {
         let summary = common.with_progress(async |progress| backup::verify(&source, progress).await).await?;
         common.say(&format!("verified the backup of {}: {}", format_utc(summary.created), describe(&summary)));
         return report_problems(&summary, "to repair the backup, delete the damaged objects and back up again");
     }
+
     check_apart(&config, &args.source)?;
     let _log = relocate::lock(&config.wal_dir(), "lock")?;
     let store = open_storage(&config)?;
+
     let restore = async |progress: Progress<'_>| backup::restore(&source, &store, args.skip_damaged, progress).await;
     let summary = common.with_progress(restore).await?;
+
     let time = format_utc(summary.created);
     if summary.problems.is_empty() {
         common.say(&format!("restored the backup of {time} to {}: {}, all verified", store.url(), describe(&summary)));
@@ -160,9 +174,13 @@ impl CommonArgs {
         if self.quiet || !Screen::detect(false).err_is_terminal {
             return work(&|_| {}).await;
         }
+
         let done = AtomicU64::new(0);
-        let show =
-            |bytes: u64| print_progress(&format_bytes(done.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes)));
+        let show = |bytes: u64| {
+            let before = done.fetch_add(bytes, Ordering::Relaxed);
+            print_progress(&format_bytes(before.saturating_add(bytes)));
+        };
+
         let result = work(&show).await;
         print_progress("");
         result
@@ -170,7 +188,8 @@ impl CommonArgs {
 }
 
 fn describe(summary: &Summary) -> String {
-    let (blocks, lines) = (format_count(summary.blocks, "block"), format_count(summary.lines, "line"));
+    let blocks = format_count(summary.blocks, "block");
+    let lines = format_count(summary.lines, "line");
     format!("{blocks}, {lines} and {}", format_bytes(summary.bytes))
 }
 
@@ -179,6 +198,7 @@ fn report_problems(summary: &Summary, outcome: &str) -> Result<(), Error> {
         // The exit code must show the problems even if nobody reads them.
         let _written = writeln!(io::stdout().lock(), "{}", escape::message(problem));
     }
+
     match summary.problems.len() {
         0 => Ok(()),
         count => Err(Error::Failed(format!("{}; {outcome}", format_count(count as u64, "problem")))),
@@ -188,16 +208,26 @@ fn report_problems(summary: &Summary, outcome: &str) -> Result<(), Error> {
 /// Refuses a backup inside the store, and a store inside the backup.
 fn check_apart(config: &Config, backup: &str) -> Result<(), Error> {
     let store = config.storage_url();
-    let [a, b] = [&store, backup].map(|url| folder_of(url).map_or_else(|| url.into(), |folder| resolve(&folder)));
-    if a.starts_with(&b) || b.starts_with(&a) {
+    let store_path = comparable_path(&store);
+    let backup_path = comparable_path(backup);
+
+    if store_path.starts_with(&backup_path) || backup_path.starts_with(&store_path) {
         return Err(Error::Usage(format!("the backup {backup} and the store {store} overlap; name another location")));
     }
     Ok(())
 }
 
-/// The absolute path of a folder that need not exist, without links.
-fn resolve(folder: &Path) -> PathBuf {
-    let folder = std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned());
-    let resolved = |above: &Path| Some(above.canonicalize().ok()?.join(folder.strip_prefix(above).ok()?));
-    folder.ancestors().find_map(resolved).unwrap_or_else(|| folder.clone())
+/// The URL of a bucket, or the absolute path of a folder without links. It need not exist.
+fn comparable_path(url: &str) -> PathBuf {
+    let Some(folder) = folder_of(url) else { return url.into() };
+    let folder = std::path::absolute(&folder).unwrap_or(folder);
+
+    for above in folder.ancestors() {
+        if let Ok(resolved) = above.canonicalize()
+            && let Ok(below) = folder.strip_prefix(above)
+        {
+            return resolved.join(below);
+        }
+    }
+    folder
 }

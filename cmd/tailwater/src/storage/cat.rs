@@ -42,22 +42,26 @@ pub(super) struct CatArgs {
 pub(super) async fn run(args: CatArgs) -> Result<(), Error> {
     let query = inspect::parse(&args.query).map_err(|error| Error::Usage(error.to_string()))?;
     let catalog = args.store.open()?;
-    let screen = Screen::detect(args.output.no_color);
-    let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
-    let mut renderer = EntryRenderer::new(args.output.options(), screen, TimeFormat::DateAndTime);
-    let mut unreadable_blocks = 0;
-    let mut blocks = 0_u64;
+
     let (start, end) = args.day.map_or((i64::MIN, i64::MAX), |day| day.range().into_inner());
     let found = catalog.blocks(&args.tenant, start, end).await?;
     let listed = found.blocks.iter().map(|block| (block.min, block.id, block.path(&args.tenant)));
     let held = found.held.iter().map(|block| (block.min, block.id, names::held_block_path(block.id)));
     let mut paths: Vec<_> = listed.chain(held).collect();
     paths.sort();
+
+    let screen = Screen::detect(args.output.no_color);
+    let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
+    let mut renderer = EntryRenderer::new(args.output.options(), screen, TimeFormat::DateAndTime);
+
+    let mut blocks = 0_u64;
+    let mut unreadable_blocks = 0;
     for (_, _, path) in paths {
         if args.block.as_ref().is_some_and(|requested| *requested != path) {
             continue;
         }
         blocks += 1;
+
         let mut write_error = None;
         let printed = inspect::lines(catalog.objects(), &path, &query, |line| {
             print(&line, &mut renderer, &mut out, &mut write_error)
@@ -71,6 +75,7 @@ pub(super) async fn run(args: CatArgs) -> Result<(), Error> {
         }
     }
     out.flush()?;
+
     if let Some(error) = found.corrupt.into_iter().next() {
         return Err(error.into());
     }
@@ -97,6 +102,7 @@ fn print(
         line: String::from_utf8_lossy(line.text).into_owned(),
         labels: line.labels.clone(),
     };
+
     match renderer.write(out, &entry) {
         Ok(()) => ControlFlow::Continue(()),
         Err(error) => {

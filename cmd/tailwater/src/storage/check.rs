@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 use std::io::{self, Write};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use futures_util::TryStreamExt as _;
@@ -15,7 +15,7 @@ use tailwater_store::catalog::{BlockMeta, Catalog};
 use tailwater_store::inspect;
 use tailwater_terminal::{Screen, escape, print_status};
 
-use super::StoreArgs;
+use super::{HeldDetail, StoreArgs};
 use crate::error::Error;
 
 #[derive(Args, Debug)]
@@ -36,8 +36,9 @@ struct CheckTotals {
     lines: u64,
     bytes: u64,
     problems: u64,
-    /// Number and bytes of the objects that no manifest references.
-    orphans: (u64, u64),
+    /// Objects that no manifest references.
+    orphans: u64,
+    orphan_bytes: u64,
 }
 
 pub(super) async fn run(args: CheckArgs) -> Result<(), Error> {
@@ -46,8 +47,10 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Error> {
         Some(tenant) => vec![tenant.clone()],
         None => catalog.tenants().await?,
     };
+
     let screen = Screen::detect(false);
     let show_progress = screen.err_is_terminal && !args.quiet;
+
     let mut totals = CheckTotals::default();
     let started = Instant::now();
     for tenant in &tenants {
@@ -56,48 +59,40 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Error> {
     if show_progress {
         print_progress("");
     }
+
     if catalog.objects().get(RESTORE_MARK).await?.is_some() {
         totals.report_problem("the restore of this store is incomplete; repeat it")?;
     }
     if let Err(error) = MarkerFile::new(catalog.objects().clone()).read().await {
         totals.report_problem(&error.to_string())?;
     }
-    match catalog.held_now().await {
-        Ok(held) => {
-            let is_wanted = |tenant: &TenantId| args.tenant.as_ref().is_none_or(|wanted| wanted == tenant);
-            let ranges = held.ranges().filter(|range| range.is_waiting() && is_wanted(&range.tenant));
-            for block in ranges.flat_map(|range| &range.blocks) {
-                totals.check_block(&catalog, held_block_path(block.id), block).await?;
-            }
-            if !args.quiet {
-                super::print_held(&held, args.tenant.as_ref(), false);
-            }
-        }
-        Err(error) => totals.report_problem(&error.to_string())?,
-    }
+    check_held(&catalog, &args, &mut totals).await?;
+
     if !args.quiet {
-        let seconds = started.elapsed().as_secs_f64().max(1e-3);
-        #[expect(clippy::cast_precision_loss, reason = "a rate for reading")]
-        let rate = totals.bytes as f64 / 1e6 / seconds;
-        let (orphans, orphan_bytes) = totals.orphans;
-        print_status(&format!(
-            "{}, {} and {} verified in {seconds:.1} s ({rate:.0} MB/s)",
-            format_count(totals.blocks, "block"),
-            format_count(totals.lines, "line"),
-            format_bytes(totals.bytes),
-        ));
-        if orphans > 0 {
-            print_status(&format!(
-                "{} ({}) in no manifest: being uploaded or replaced, or left behind by a crash; the server removes them \
-                 after a day",
-                format_count(orphans, "object"),
-                format_bytes(orphan_bytes),
-            ));
-        }
+        totals.print_summary(started.elapsed());
     }
     if totals.problems > 0 {
         print_status(&screen.err.failure(format_count(totals.problems, "problem")).to_string());
         return Err(Error::AlreadyReported);
+    }
+    Ok(())
+}
+
+/// Verifies the blocks that wait outside the manifests.
+async fn check_held(catalog: &Catalog, args: &CheckArgs, totals: &mut CheckTotals) -> Result<(), Error> {
+    let held = match catalog.held_now().await {
+        Ok(held) => held,
+        Err(error) => return totals.report_problem(&error.to_string()),
+    };
+
+    let is_wanted = |tenant: &TenantId| args.tenant.as_ref().is_none_or(|wanted| wanted == tenant);
+    let ranges = held.ranges().filter(|range| range.is_waiting() && is_wanted(&range.tenant));
+    for block in ranges.flat_map(|range| &range.blocks) {
+        totals.check_block(catalog, held_block_path(block.id), block).await?;
+    }
+
+    if !args.quiet {
+        super::print_held(&held, args.tenant.as_ref(), HeldDetail::Full);
     }
     Ok(())
 }
@@ -117,6 +112,7 @@ async fn check_tenant(
                 continue;
             }
         };
+
         for block in &manifest.blocks {
             known_blocks.insert(block.id);
             totals.check_block(catalog, block.path(tenant), block).await?;
@@ -129,12 +125,13 @@ async fn check_tenant(
             }
         }
     }
+
     let mut objects = catalog.objects().list(&tenant_folder(tenant));
     while let Some(object) = objects.try_next().await? {
-        let orphan = BlockName::parse(&object.path).is_some_and(|name| !known_blocks.contains(&name.id));
-        if orphan {
-            totals.orphans.0 += 1;
-            totals.orphans.1 += object.size;
+        let is_orphan = BlockName::parse(&object.path).is_some_and(|name| !known_blocks.contains(&name.id));
+        if is_orphan {
+            totals.orphans += 1;
+            totals.orphan_bytes += object.size;
         }
     }
     Ok(())
@@ -146,7 +143,32 @@ impl CheckTotals {
         self.blocks += 1;
         self.lines += result.lines;
         self.bytes += result.bytes;
-        result.problems.iter().try_for_each(|text| self.report_problem(&format!("{path}: {text}")))
+
+        for text in &result.problems {
+            self.report_problem(&format!("{path}: {text}"))?;
+        }
+        Ok(())
+    }
+
+    fn print_summary(&self, elapsed: Duration) {
+        let seconds = elapsed.as_secs_f64().max(1e-3);
+        #[expect(clippy::cast_precision_loss, reason = "a rate for reading")]
+        let rate = self.bytes as f64 / 1e6 / seconds;
+        print_status(&format!(
+            "{}, {} and {} verified in {seconds:.1} s ({rate:.0} MB/s)",
+            format_count(self.blocks, "block"),
+            format_count(self.lines, "line"),
+            format_bytes(self.bytes),
+        ));
+
+        if self.orphans > 0 {
+            print_status(&format!(
+                "{} ({}) in no manifest: being uploaded or replaced, or left behind by a crash; the server removes \
+                 them after a day",
+                format_count(self.orphans, "object"),
+                format_bytes(self.orphan_bytes),
+            ));
+        }
     }
 
     fn report_problem(&mut self, text: &str) -> Result<(), Error> {

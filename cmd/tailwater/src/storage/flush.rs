@@ -47,6 +47,34 @@ struct AwayLog {
     away: Vec<String>,
 }
 
+impl Ring {
+    /// The URLs of all servers that have a log. `asked` is the one that has given this answer.
+    fn ingester_urls<'a>(&'a self, asked: &'a str) -> Vec<&'a str> {
+        let Some(cluster) = &self.cluster else { return vec![asked] };
+
+        let ingesters = self.members.iter().filter(|member| member.alive && member.role != "querier");
+        ingesters.map(|member| if member.name == cluster.me { asked } else { &member.http }).collect()
+    }
+}
+
+/// The reason why a server has not flushed.
+struct FlushError {
+    reason: String,
+    /// A stopped server is no failure of the backup.
+    is_running: bool,
+}
+
+impl From<ClientError> for FlushError {
+    fn from(error: ClientError) -> Self {
+        match error {
+            ClientError::Connect { reason, .. } => {
+                Self { reason: format!("cannot connect: {reason}; --addr names another server"), is_running: false }
+            }
+            other => Self { reason: other.to_string().replace("\n  ", "; "), is_running: true },
+        }
+    }
+}
+
 /// Describes what a backup without a flush lacks.
 pub(super) fn unflushed_lines(config: &Config) -> String {
     let age = format_duration(config.ingester.max_block_age);
@@ -60,77 +88,63 @@ pub(super) fn unflushed_lines(config: &Config) -> String {
 /// The flags for the server are invalid.
 pub(super) async fn flush_servers(config: &Config, server: &ServerArgs, say: impl Fn(&str)) -> Result<bool, Error> {
     let first = server.addr.clone().unwrap_or_else(|| configured_url(config));
-    let client = |url: &str| {
-        let endpoint = ServerArgs { addr: Some(url.to_owned()), ..server.clone() }.endpoint()?;
-        Ok::<_, Error>(HttpClient::new(Arc::new(endpoint)))
-    };
     let warn = |who: &str, why: &str| {
         let lacking = unflushed_lines(config);
         print_status(&escape::message(&format!(
             "warning: {who} has not flushed ({why}), so the backup lacks {lacking}"
         )));
     };
-    let ring: Ring = match client(&first)?.get("/ring", &[("format", "json")]).await {
+
+    let ring: Ring = match client(server, &first)?.get("/ring", &[("format", "json")]).await {
         Ok(body) => serde_json::from_slice(&body).unwrap_or_default(),
         Err(error) => {
-            warn(&first, &reason(&error));
-            return Ok(!is_running(&error));
+            let error = FlushError::from(error);
+            warn(&first, &error.reason);
+            return Ok(!error.is_running);
         }
     };
     for name in ring.away_logs.iter().flat_map(|log| &log.away) {
         warn(name, "it is away");
     }
-    let urls = match &ring.cluster {
-        None => vec![&first],
-        Some(cluster) => {
-            let ingesters = ring.members.iter().filter(|member| member.alive && member.role != "querier");
-            ingesters.map(|member| if member.name == cluster.me { &first } else { &member.http }).collect()
-        }
-    };
-    let flush = async |url| {
-        let flushed = match client(String::as_str(url)) {
-            Ok(http) => flush_one(http).await.map_err(|error| (reason(&error), is_running(&error))),
-            Err(error) => Err((error.to_string(), false)),
-        };
-        (url, flushed)
-    };
-    let mut flushes = iter(urls).map(|url| flush(url)).buffered(MAX_CONCURRENT_FLUSHES);
-    let (store, mut is_complete) = (config.resolved_storage_url(), true);
+
+    let flushes = iter(ring.ingester_urls(&first)).map(|url| async move { (url, flush_one(server, url).await) });
+    let mut flushes = flushes.buffered(MAX_CONCURRENT_FLUSHES);
+
+    let store = config.resolved_storage_url();
+    let mut is_complete = true;
     while let Some((url, flushed)) = flushes.next().await {
         match flushed {
             Ok(Some(other)) if other != store => print_status(&escape::message(&format!(
                 "warning: {url} has flushed to {other}; unless that is {store}, name the server of this store with --addr"
             ))),
             Ok(_) => say(&format!("{url} has flushed")),
-            Err((why, runs)) => {
-                warn(url, &why);
-                is_complete &= !runs;
+            Err(error) => {
+                warn(url, &error.reason);
+                if error.is_running {
+                    is_complete = false;
+                }
             }
         }
     }
     Ok(is_complete)
 }
 
-const fn is_running(error: &ClientError) -> bool {
-    !matches!(error, ClientError::Connect { .. })
+/// A client for `url` with the credentials of `server`.
+fn client(server: &ServerArgs, url: &str) -> Result<HttpClient, Error> {
+    let endpoint = ServerArgs { addr: Some(url.to_owned()), ..server.clone() }.endpoint()?;
+    Ok(HttpClient::new(Arc::new(endpoint)))
 }
 
 /// Returns the store that the server names.
-async fn flush_one(mut http: HttpClient) -> Result<Option<String>, ClientError> {
+async fn flush_one(server: &ServerArgs, url: &str) -> Result<Option<String>, FlushError> {
+    let mut http = client(server, url).map_err(|error| FlushError { reason: error.to_string(), is_running: false })?;
     let response = http.post("/flush", "text/plain", Bytes::new()).await?;
     let store = response.headers.get(STORE_HEADER).map(|store| String::from_utf8_lossy(store.as_bytes()).into_owned());
 
     match response.success_body() {
-        Err(error) if error.refusal_cause() != Some(RefusalCause::LinesHeld) => Err(error),
+        Err(error) if error.refusal_cause() != Some(RefusalCause::LinesHeld) => Err(error.into()),
         // Held blocks are in the store, so the backup has their lines.
         _ => Ok(store),
-    }
-}
-
-fn reason(error: &ClientError) -> String {
-    match error {
-        ClientError::Connect { reason, .. } => format!("cannot connect: {reason}; --addr names another server"),
-        other => other.to_string().replace("\n  ", "; "),
     }
 }
 

@@ -2,18 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufWriter, Write};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use clap::Args;
 use jiff::tz::TimeZone;
-use tailwater_model::TenantId;
 use tailwater_model::format::{format_bytes, format_number};
+use tailwater_model::{TenantId, Timestamp};
 use tailwater_store::catalog::names::held_block_path;
 use tailwater_store::catalog::{BlockMeta, Catalog, Day, Held};
 use tailwater_terminal::table::{Align, TextTable};
 use tailwater_terminal::{Screen, print_status};
 
-use super::StoreArgs;
+use super::{HeldDetail, StoreArgs};
 use crate::error::Error;
 
 #[derive(Args, Debug)]
@@ -35,25 +36,27 @@ struct BlockTotals {
     lines: u64,
     raw: u64,
     stored: u64,
-    span: Option<(i64, i64)>,
+    span: Option<RangeInclusive<Timestamp>>,
 }
 
 pub(super) async fn run(args: LsArgs) -> Result<(), Error> {
     let catalog = args.store.open()?;
-    let screen = Screen::detect(false);
-    let mut out = BufWriter::new(io::stdout().lock());
-    let pretty = screen.out_is_terminal;
     let held = catalog.held_now().await.unwrap_or_else(|error| {
         print_status(&error.to_string());
         Arc::default()
     });
-    match &args.tenant {
-        None => tenants_table(&catalog, &held).await?.write(&mut out, pretty)?,
-        Some(tenant) if args.blocks => blocks_table(&catalog, &held, tenant).await?.write(&mut out, pretty)?,
-        Some(tenant) => days_table(&catalog, &held, tenant).await?.write(&mut out, pretty)?,
-    }
+
+    let table = match &args.tenant {
+        None => tenants_table(&catalog, &held).await?,
+        Some(tenant) if args.blocks => blocks_table(&catalog, &held, tenant).await?,
+        Some(tenant) => days_table(&catalog, &held, tenant).await?,
+    };
+    let mut out = BufWriter::new(io::stdout().lock());
+    table.write(&mut out, Screen::detect(false).out_is_terminal)?;
     out.flush()?;
-    super::print_held(&held, args.tenant.as_ref(), args.blocks);
+
+    let detail = if args.blocks { HeldDetail::Summary } else { HeldDetail::Full };
+    super::print_held(&held, args.tenant.as_ref(), detail);
     Ok(())
 }
 
@@ -74,7 +77,10 @@ async fn blocks_by_day(
             Err(error) => print_status(&format!("{tenant} {day}: {error}")),
         }
     }
-    held_blocks(held, tenant).for_each(|block| days.entry(block.day).or_default().push(block.clone()));
+
+    for block in held_blocks(held, tenant) {
+        days.entry(block.day).or_default().push(block.clone());
+    }
     Ok(days)
 }
 
@@ -91,13 +97,16 @@ async fn tenants_table(catalog: &Catalog, held: &Held) -> Result<TextTable, Erro
         (TOTALS_COLUMNS[4], Align::Right),
         (TOTALS_COLUMNS[5], Align::Left),
     ];
+
     let mut table = TextTable::new(COLUMNS);
+
     let mut tenants = BTreeSet::from_iter(catalog.tenants().await?);
     tenants.extend(held.days().into_iter().map(|day| day.tenant));
+
     for tenant in tenants {
-        let mut totals = BlockTotals::default();
         let days = blocks_by_day(catalog, held, &tenant).await?;
-        days.values().flatten().for_each(|block| totals.add(block));
+        let totals = BlockTotals::of(days.values().flatten());
+
         let mut row = vec![tenant.to_string(), format_number(days.len() as u64)];
         row.extend(totals.cells());
         table.push_row(row);
@@ -115,10 +124,10 @@ async fn days_table(catalog: &Catalog, held: &Held, tenant: &TenantId) -> Result
         (TOTALS_COLUMNS[4], Align::Right),
         (TOTALS_COLUMNS[5], Align::Left),
     ];
+
     let mut table = TextTable::new(COLUMNS);
     for (day, blocks) in blocks_by_day(catalog, held, tenant).await? {
-        let mut totals = BlockTotals::default();
-        blocks.iter().for_each(|block| totals.add(block));
+        let totals = BlockTotals::of(&blocks);
         let mut row = vec![day.to_string()];
         row.extend(totals.cells());
         table.push_row(row);
@@ -137,20 +146,23 @@ async fn blocks_table(catalog: &Catalog, held: &Held, tenant: &TenantId) -> Resu
         (TOTALS_COLUMNS[4], Align::Right),
         (TOTALS_COLUMNS[5], Align::Left),
     ];
+
     let mut table = TextTable::new(COLUMNS);
     let mut add = |path, block: &BlockMeta| {
-        let mut totals = BlockTotals::default();
-        totals.add(block);
+        let totals = BlockTotals::of([block]);
         let mut row = vec![path, block.level.to_string(), format_number(block.streams)];
         row.extend(totals.cells().into_iter().skip(1));
         table.push_row(row);
     };
+
     for day in &catalog.days(tenant).await?.0 {
         match catalog.manifest(tenant, *day).await {
             Ok(manifest) => {
                 let mut blocks: Vec<_> = manifest.blocks.iter().map(Arc::clone).collect();
                 blocks.sort_by_key(|block| (block.min, block.id));
-                blocks.iter().for_each(|block| add(block.path(tenant), block));
+                for block in &blocks {
+                    add(block.path(tenant), block);
+                }
             }
             Err(error) => print_status(&format!("{day}: {error}")),
         }
@@ -162,26 +174,45 @@ async fn blocks_table(catalog: &Catalog, held: &Held, tenant: &TenantId) -> Resu
 }
 
 impl BlockTotals {
+    fn of<'b>(blocks: impl IntoIterator<Item = &'b BlockMeta>) -> Self {
+        let mut totals = Self::default();
+        for block in blocks {
+            totals.add(block);
+        }
+        totals
+    }
+
     fn add(&mut self, block: &BlockMeta) {
         self.blocks += 1;
         self.lines += block.lines;
         self.raw += block.raw_bytes;
         self.stored += block.bytes;
-        let (min, max) = self.span.unwrap_or((block.min, block.max));
-        self.span = Some((min.min(block.min), max.max(block.max)));
+
+        let mut first = Timestamp(block.min);
+        let mut last = Timestamp(block.max);
+        if let Some(span) = &self.span {
+            first = first.min(*span.start());
+            last = last.max(*span.end());
+        }
+        self.span = Some(first..=last);
     }
 
     /// Cells of the columns [`TOTALS_COLUMNS`].
     fn cells(&self) -> Vec<String> {
         #[expect(clippy::cast_precision_loss, reason = "a percentage for reading")]
         let ratio = if self.raw == 0 { 0.0 } else { self.stored as f64 * 100.0 / self.raw as f64 };
+        let span = match &self.span {
+            Some(span) => format!("{} … {}", format_utc(span.start().nanos()), format_utc(span.end().nanos())),
+            None => String::new(),
+        };
+
         vec![
             format_number(self.blocks),
             format_number(self.lines),
             format_bytes(self.raw),
             format_bytes(self.stored),
             format!("{ratio:.1}%"),
-            self.span.map_or(String::new(), |(min, max)| format!("{} … {}", format_utc(min), format_utc(max))),
+            span,
         ]
     }
 }

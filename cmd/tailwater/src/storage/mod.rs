@@ -92,8 +92,13 @@ pub(crate) async fn run(args: StorageArgs) -> Result<(), Error> {
 impl StoreArgs {
     fn load(&self) -> Result<LoadedConfig, Error> {
         let mut settings = Vec::new();
-        settings.extend(self.data_dir.as_ref().map(|dir| ("data_dir".to_owned(), dir.display().to_string())));
-        settings.extend(self.storage_url.as_ref().map(|url| ("storage.url".to_owned(), url.clone())));
+        if let Some(folder) = &self.data_dir {
+            settings.push(("data_dir".to_owned(), folder.display().to_string()));
+        }
+        if let Some(url) = &self.storage_url {
+            settings.push(("storage.url".to_owned(), url.clone()));
+        }
+
         Config::load_for_storage(self.config.as_deref(), environment(), &settings)
             .map_err(|error| Error::Usage(error.to_string()))
     }
@@ -104,11 +109,21 @@ impl StoreArgs {
     }
 }
 
-/// Reports the held lines of a tenant, or of all, on standard error. `are_listed` is true if their
-/// blocks have been printed.
-fn print_held(held: &Held, tenant: Option<&TenantId>, are_listed: bool) {
+/// The length of a warning about held lines.
+#[derive(Clone, Copy)]
+enum HeldDetail {
+    /// Without the blocks, which have been listed already.
+    Summary,
+    Full,
+}
+
+/// Reports the held lines of a tenant, or of all, on standard error.
+fn print_held(held: &Held, tenant: Option<&TenantId>, detail: HeldDetail) {
     for day in held.days().iter().filter(|day| tenant.is_none_or(|tenant| *tenant == day.tenant)) {
-        let text = if are_listed { day.summary() } else { day.to_string() };
+        let text = match detail {
+            HeldDetail::Summary => day.summary(),
+            HeldDetail::Full => day.to_string(),
+        };
         print_status(&escape::message(&format!("warning: {text}")));
     }
 }

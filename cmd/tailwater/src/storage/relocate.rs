@@ -28,29 +28,37 @@ const MAX_DEPTH: usize = 8;
 pub(super) async fn run(args: &StoreArgs) -> Result<(), Error> {
     let loaded = args.load()?;
     let Some(relocation) = loaded.relocation else {
-        loaded.warnings.iter().for_each(|warning| print_status(warning));
-        let (wal, store) = (loaded.config.wal_dir(), loaded.config.storage_url());
+        for warning in &loaded.warnings {
+            print_status(warning);
+        }
+
+        let wal = loaded.config.wal_dir();
+        let store = loaded.config.storage_url();
         print_status(&format!("nothing to move: the log is in {} and the blocks are in {store}", wal.display()));
         return Ok(());
     };
+
     let mut folders = relocation.logs();
     let mut to_upload = None;
-    match (relocation.blocks(), relocation.wanted.storage_folder()) {
-        (Some(from), Some(to)) => folders.insert(0, (from, to)),
-        (from, _) => to_upload = from,
+    if let Some(from) = relocation.blocks() {
+        match relocation.wanted.storage_folder() {
+            Some(to) => folders.insert(0, (from, to)),
+            None => to_upload = Some(from),
+        }
     }
-    let all = folders.iter().flat_map(|(from, to)| [from, to]).chain(&to_upload);
-    let locks = all.flat_map(|folder| LOCK_FILES.map(|name| lock(folder, name)));
-    let _locks = locks.collect::<Result<Vec<_>, _>>()?;
+
+    let _locks = lock_all(folders.iter().flat_map(|(from, to)| [from, to]).chain(&to_upload))?;
     for (from, to) in &folders {
         check_destination(from, to)?;
     }
+
     if let Some(from) = to_upload {
         let objects = open_storage(&relocation.wanted)?;
         upload(&from, &objects).await?;
         remove(&from)?;
         print_status(&format!("moved {} to {}", from.display(), objects.url()));
     }
+
     for (from, to) in &folders {
         move_folder(from, to)?;
         print_status(&format!("moved {} to {}", from.display(), to.display()));
@@ -70,11 +78,25 @@ fn conflict(source: &Path, destination: &str) -> Error {
     ))
 }
 
+fn lock_all<'a>(folders: impl Iterator<Item = &'a PathBuf>) -> Result<Vec<File>, Error> {
+    let mut locks = Vec::new();
+    for folder in folders {
+        for name in LOCK_FILES {
+            if let Some(file) = lock(folder, name)? {
+                locks.push(file);
+            }
+        }
+    }
+    Ok(locks)
+}
+
+/// Takes a lock of a server. `None` if no server has created its file.
 pub(super) fn lock(folder: &Path, name: &str) -> Result<Option<File>, Error> {
     let path = folder.join(name);
     if !path.is_file() {
         return Ok(None);
     }
+
     let file = File::options().write(true).open(&path).map_err(failed("open", &path))?;
     match file.try_lock() {
         Ok(()) => Ok(Some(file)),
@@ -87,17 +109,26 @@ pub(super) fn lock(folder: &Path, name: &str) -> Result<Option<File>, Error> {
 
 /// The files below a folder, relative to it. Blocks come before the manifests that list them.
 fn files(root: &Path) -> Result<Vec<PathBuf>, Error> {
-    let (mut found, mut pending) = (Vec::new(), vec![PathBuf::new()]);
+    let mut found = Vec::new();
+    let mut pending = vec![PathBuf::new()];
+
     while let Some(below) = pending.pop() {
         let folder = root.join(&below);
         if below.components().count() > MAX_DEPTH {
             return Err(Error::Failed(format!("{} is not a folder of a server; move it away", folder.display())));
         }
+
         for entry in fs::read_dir(&folder).map_err(failed("read", &folder))? {
             let entry = entry.map_err(failed("read", &folder))?;
-            if entry.path().is_dir() { &mut pending } else { &mut found }.push(below.join(entry.file_name()));
+            let path = below.join(entry.file_name());
+            if entry.path().is_dir() {
+                pending.push(path);
+            } else {
+                found.push(path);
+            }
         }
     }
+
     found.sort_by_key(|file| !is_block(file));
     Ok(found)
 }
@@ -117,12 +148,15 @@ fn read(file: &Path) -> Result<Bytes, Error> {
 
 fn check_destination(from: &Path, to: &Path) -> Result<(), Error> {
     fs::create_dir_all(to).map_err(failed("create", to))?;
+
     let resolve = |folder: &Path| folder.canonicalize().map_err(failed("read", folder));
     if resolve(to)?.starts_with(resolve(from)?) {
         return Err(Error::Usage(format!("{} is inside {}; name another folder", to.display(), from.display())));
     }
+
     for file in files(from)?.iter().filter(|file| !is_auxiliary(file)) {
-        let (source, destination) = (from.join(file), to.join(file));
+        let source = from.join(file);
+        let destination = to.join(file);
         if destination.exists() && read(&source)? != read(&destination)? {
             return Err(conflict(&source, &destination.display().to_string()));
         }
@@ -135,6 +169,7 @@ fn move_folder(from: &Path, to: &Path) -> Result<(), Error> {
     if fs::rename(from, to).is_ok() {
         return sync_folders(to).map_err(failed("sync", to));
     }
+
     for file in files(from)? {
         let destination = to.join(&file);
         if !destination.exists() {
@@ -145,10 +180,13 @@ fn move_folder(from: &Path, to: &Path) -> Result<(), Error> {
 }
 
 fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
-    let (folder, temporary) = (to.parent().unwrap_or(to), to.with_added_extension("tmp"));
+    let folder = to.parent().unwrap_or(to);
+    let temporary = to.with_added_extension("tmp");
+
     fs::create_dir_all(folder)?;
     fs::copy(from, &temporary)?;
     File::open(&temporary)?.sync_all()?;
+
     fs::rename(&temporary, to)?;
     sync_folders(folder)
 }
@@ -165,21 +203,30 @@ fn sync_folders(folder: &Path) -> io::Result<()> {
 
 async fn upload(from: &Path, objects: &Objects) -> Result<(), Error> {
     objects.probe().await?;
+
     let mut files = files(from)?;
     // Names with `#` are remains of interrupted writes.
     files.retain(|file| !file.ends_with(".lock") && !file.to_string_lossy().contains('#'));
+
     for file in files.iter().filter(|file| !is_block(file) && !is_auxiliary(file)) {
         check_object(&from.join(file), &file.to_string_lossy(), objects).await?;
     }
+
     for file in &files {
-        let (source, path) = (from.join(file), file.to_string_lossy());
+        let source = from.join(file);
+        let path = file.to_string_lossy();
         let content = read(&source)?;
+
         if is_block(file) {
             // The name of a block is unique, so an existing one is from an interrupted run.
             objects.put(&path, vec![content]).await?;
-        } else if objects.put_if(&path, content, None).await? == PutOutcome::Conflict && is_auxiliary(file) {
-            continue;
+        } else {
+            let outcome = objects.put_if(&path, content, None).await?;
+            if outcome == PutOutcome::Conflict && is_auxiliary(file) {
+                continue;
+            }
         }
+
         if !check_object(&source, &path, objects).await? {
             return Err(Error::Failed(format!("{} is missing after its upload", objects.url_of(&path))));
         }
@@ -205,5 +252,6 @@ fn remove(folder: &Path) -> Result<(), Error> {
             "{folder} is copied, but cannot be removed: {error}\n  empty it and run the command again"
         ))
     })?;
+
     fs::remove_dir_all(&retired).map_err(failed("remove", &retired))
 }

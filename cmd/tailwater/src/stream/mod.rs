@@ -214,7 +214,7 @@ async fn find_target(args: &StreamArgs, joined: &mut Option<ProjectServer>) -> R
         return Ok(Target { endpoint, state_folder: state_folder()?.join(name) });
     }
 
-    let project = Project::current(false)?;
+    let project = Project::current()?;
     let server = Box::pin(ProjectServer::join(project.clone(), Role::Stream(args.http_listen.clone()))).await?;
     let endpoint = Arc::clone(&joined.insert(server).endpoint);
     Ok(Target { endpoint, state_folder: project.folder.join("positions") })

@@ -81,6 +81,7 @@ pub(crate) struct TailArgs {
 pub(crate) async fn run(args: TailArgs, server: &mut Option<ProjectServer>) -> Result<(), Error> {
     let endpoint = project::endpoint_for_reading(&args.server, args.quiet, server).await?;
     let stop = stop_on_signal()?;
+
     let now = Timestamp::now();
     let start = match &args.from {
         Some(text) => {
@@ -89,7 +90,6 @@ pub(crate) async fn run(args: TailArgs, server: &mut Option<ProjectServer>) -> R
         None if args.limit == 0 => now,
         None => now.saturating_sub(args.since),
     };
-    let screen = Screen::detect(args.output.no_color);
     let options = TailOptions {
         query: args.query,
         start,
@@ -98,7 +98,9 @@ pub(crate) async fn run(args: TailArgs, server: &mut Option<ProjectServer>) -> R
         reconnect: !args.no_reconnect,
         resume_file: args.resume_file,
     };
-    let (quiet, mut follows_gap) = (args.quiet, false);
+
+    let screen = Screen::detect(args.output.no_color);
+    let mut follows_gap = false;
     let mut on_event = |event: TailEvent| {
         let is_after_gap = std::mem::replace(&mut follows_gap, event.is_lasting_gap());
         let is_relevant = match &event {
@@ -107,20 +109,19 @@ pub(crate) async fn run(args: TailArgs, server: &mut Option<ProjectServer>) -> R
             TailEvent::Notice(Notice::Draining { .. } | Notice::NoToken { .. }) => screen.err_is_terminal,
             _ => true,
         };
-        if (!quiet && is_relevant) || event.is_loss() {
+
+        if (!args.quiet && is_relevant) || event.is_loss() {
             print_status(&event_text(&event, screen.err));
         }
     };
+
+    let renderer = EntryRenderer::new(args.output.options(), screen, TimeFormat::TimeOnly);
+    let mut tail = ReconnectingTail::new(endpoint, options, stop, renderer);
     let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
-    let mut tail = ReconnectingTail::new(
-        endpoint,
-        options,
-        stop,
-        EntryRenderer::new(args.output.options(), screen, TimeFormat::TimeOnly),
-    );
     let outcome = tail.run(&mut out, &mut on_event).await.map_err(Error::from);
+
     let has_content = outcome.is_ok() || tail.ledger().lines > 0 || tail.ledger().reconnects > 0;
-    if !quiet && has_content && !matches!(outcome, Err(Error::Output(_))) {
+    if !args.quiet && has_content && !matches!(outcome, Err(Error::Output(_))) {
         // Starts a new line after the `^C` that the terminal shows.
         let begin = if screen.err_is_terminal { "\n" } else { "" };
         print_status(&format!("{begin}{}", ledger_summary(tail.ledger(), screen.err)));

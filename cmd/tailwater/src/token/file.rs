@@ -12,41 +12,71 @@ use tailwater_terminal::print_status;
 
 use crate::error::Error;
 
-/// Reads a tokens file. Returns its entries, and whether it has comments.
-pub(super) fn read(path: &Path) -> Result<(TokenList, bool), Error> {
+/// The content of a tokens file.
+#[derive(Default)]
+pub(super) struct TokensFile {
+    pub(super) list: TokenList,
+    /// A change drops them, so the user is told.
+    has_comments: bool,
+}
+
+/// The treatment of a file that is missing or empty.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IfMissing {
+    Create,
+    Fail,
+}
+
+pub(super) fn read(path: &Path) -> Result<TokensFile, Error> {
     let failed = |what: String| Error::Failed(format!("{} {what}", path.display()));
     let text = tailwater_config::read_text(path, MAX_TOKENS_FILE_BYTES).map_err(failed)?;
     let list = TokenList::parse(&text).map_err(|error| failed(format!("is invalid: {error}")))?;
-    let in_names: usize = list.entries().iter().map(|entry| entry.name.matches('#').count()).sum();
-    Ok((list, text.matches('#').count() > in_names))
+
+    let marks_in_names: usize = list.entries().iter().map(|entry| entry.name.matches('#').count()).sum();
+    let has_comments = text.matches('#').count() > marks_in_names;
+    Ok(TokensFile { list, has_comments })
 }
 
-/// Changes the list and replaces the file. With `may_create`, a missing or empty file is an empty
-/// list.
+/// Changes the list and replaces the file.
 pub(super) fn change<T>(
     path: &Path,
-    may_create: bool,
+    if_missing: IfMissing,
     change: impl FnOnce(&mut TokenList) -> Result<T, Error>,
 ) -> Result<T, Error> {
     let unwritable = |error: io::Error| Error::Failed(format!("{} cannot be written: {error}", path.display()));
+
     // A symbolic link stays one.
     let target = fs::canonicalize(path).or_else(|_| std::path::absolute(path)).map_err(unwritable)?;
     // The folder is locked, because the file is replaced.
     let folder = File::open(target.parent().unwrap_or(&target)).map_err(unwritable)?;
     folder.lock().map_err(unwritable)?;
-    let is_new =
-        fs::metadata(&target).map_or_else(|error| error.kind() == io::ErrorKind::NotFound, |file| file.len() == 0);
-    let (mut list, has_comments) = if may_create && is_new { Default::default() } else { read(path)? };
-    let result = change(&mut list)?;
-    let mut temporary = target.clone().into_os_string();
-    temporary.push(".new");
-    let temporary = PathBuf::from(temporary);
-    let replaced = write(&temporary, &target, &list).and_then(|()| fs::rename(&temporary, &target));
-    replaced.inspect_err(|_| drop(fs::remove_file(&temporary))).and_then(|()| folder.sync_all()).map_err(unwritable)?;
-    if has_comments {
+
+    let is_new = match fs::metadata(&target) {
+        Ok(metadata) => metadata.len() == 0,
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
+    };
+    let mut file = if is_new && if_missing == IfMissing::Create { TokensFile::default() } else { read(path)? };
+    let result = change(&mut file.list)?;
+
+    replace(&target, &file.list).map_err(unwritable)?;
+    folder.sync_all().map_err(unwritable)?;
+
+    if file.has_comments {
         print_status(&format!("note: the comments of {} are not kept", path.display()));
     }
     Ok(result)
+}
+
+fn replace(target: &Path, list: &TokenList) -> io::Result<()> {
+    let mut temporary = target.as_os_str().to_owned();
+    temporary.push(".new");
+    let temporary = PathBuf::from(temporary);
+
+    let replaced = write(&temporary, target, list).and_then(|()| fs::rename(&temporary, target));
+    if replaced.is_err() {
+        let _missing = fs::remove_file(&temporary);
+    }
+    replaced
 }
 
 /// Writes a new file with the mode and the owner of `old`, so that the server can read it.
@@ -54,9 +84,10 @@ fn write(path: &Path, old: &Path, list: &TokenList) -> io::Result<()> {
     // A command that was killed may have left one.
     let _missing = fs::remove_file(path);
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+
     if let Ok(old) = fs::metadata(old) {
         let new = file.metadata()?;
-        if (new.uid(), new.gid()) != (old.uid(), old.gid()) {
+        if new.uid() != old.uid() || new.gid() != old.gid() {
             std::os::unix::fs::fchown(&file, Some(old.uid()), Some(old.gid()))?;
         }
         file.set_permissions(old.permissions())?;
@@ -64,6 +95,7 @@ fn write(path: &Path, old: &Path, list: &TokenList) -> io::Result<()> {
         // Only root may give a first file to the service that owns the folder.
         let _not_root = std::os::unix::fs::fchown(&file, Some(folder.uid()), Some(folder.gid()));
     }
+
     file.write_all(list.to_yaml().as_bytes())?;
     file.sync_all()
 }

@@ -3,7 +3,7 @@
 mod file;
 
 use std::io::{self, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueEnum};
 use jiff::tz::TimeZone;
@@ -16,6 +16,7 @@ use tailwater_model::parse::{parse_duration, parse_instant};
 use tailwater_terminal::table::{Align, TextTable};
 use tailwater_terminal::{escape, print_status};
 
+use self::file::IfMissing;
 use crate::error::Error;
 
 const EXAMPLES: &str = "\
@@ -107,42 +108,52 @@ enum Output {
 pub(crate) fn run(args: TokenArgs) -> Result<(), Error> {
     let loaded = Config::load_for_storage(args.config.as_deref(), environment(), &[]);
     let config = loaded.map_err(|error| Error::Usage(error.to_string()))?.config;
+
     let path = args.file.unwrap_or_else(|| config.auth.tokens_file.clone());
     if path.as_os_str().is_empty() {
         return Err(Error::Usage(
             "no tokens file is named; give --file FILE, or a --config with auth.tokens_file".to_owned(),
         ));
     }
+
     let now = Timestamp::now();
     match args.action {
         Action::Create(create) => {
-            let (tenants, expires) = (create.tenants(&config)?, parse_expiry(&create.expires, now)?);
+            let tenants = create.tenants(&config)?;
+            let expires = parse_expiry(&create.expires, now)?;
             let roles = config.roles().map_err(|error| Error::Usage(error.to_string()))?;
             check_role(&create.role, &roles, args.config.is_some())?;
-            let (token, entry) = file::change(&path, true, |list| {
+
+            let (token, entry) = file::change(&path, IfMissing::Create, |list| {
                 let created = list.create(&create.name, &create.role, tenants, now, expires);
                 let (token, entry) = created.map_err(|error| Error::Usage(error.to_string()))?;
                 entry.agent.clone_from(&create.agent);
                 Ok((token, entry.clone()))
             })?;
+
             writeln!(io::stdout(), "{token}")?;
             print_status(&format!("This is shown once. {}.", describe(&entry)));
             print_status(&format!("It works on servers that read {}", std::path::absolute(&path)?.display()));
         }
-        Action::List { output } => list(file::read(&path)?.0.entries(), output, now)?,
-        Action::Revoke { tokens } => {
-            let revoked = file::change(&path, false, |list| {
-                let revoke = |wanted: &String| list.revoke(wanted, now).map(title);
-                tokens
-                    .iter()
-                    .map(revoke)
-                    .collect::<Result<Vec<_>, _>>()
-                    .map_err(|error| Error::Failed(error.to_string()))
-            })?;
-            for title in revoked {
-                print_status(&format!("{title} is revoked. Servers that read this file follow within 5 seconds."));
-            }
+        Action::List { output } => list(file::read(&path)?.list.entries(), output, now)?,
+        Action::Revoke { tokens } => revoke(&path, &tokens, now)?,
+    }
+    Ok(())
+}
+
+/// Revokes all of `tokens`, or none if one of them is unknown.
+fn revoke(path: &Path, tokens: &[String], now: Timestamp) -> Result<(), Error> {
+    let titles = file::change(path, IfMissing::Fail, |list| {
+        let mut titles = Vec::new();
+        for wanted in tokens {
+            let entry = list.revoke(wanted, now).map_err(|error| Error::Failed(error.to_string()))?;
+            titles.push(title(entry));
         }
+        Ok(titles)
+    })?;
+
+    for title in titles {
+        print_status(&format!("{title} is revoked. Servers that read this file follow within 5 seconds."));
     }
     Ok(())
 }
@@ -176,8 +187,12 @@ fn parse_expiry(text: &str, now: Timestamp) -> Result<Option<Timestamp>, Error> 
     if text == "never" {
         return Ok(None);
     }
-    let time = parse_duration(text).map(|length| now.saturating_add(length));
-    match time.or_else(|_| parse_instant(text, now, &TimeZone::UTC)) {
+
+    let time = match parse_duration(text) {
+        Ok(length) => Ok(now.saturating_add(length)),
+        Err(_) => parse_instant(text, now, &TimeZone::UTC),
+    };
+    match time {
         Ok(time) if time > now => Ok(Some(time)),
         _ => Err(Error::Usage(format!(
             "--expires: {text:?} is no time in the future; write for example 90d, 2030-12-18 or never"
@@ -200,36 +215,53 @@ fn describe(entry: &TokenEntry) -> String {
     let tenants =
         if entry.tenants == Tenants::All { "all tenants".to_owned() } else { entry.tenants.names().join(", ") };
     let end = entry.expires.map_or("and never expires".to_owned(), |end| format!("until {}", date(end)));
+
     format!("{} {ability} in {tenants} {end}", title(entry))
 }
 
 fn list(entries: &[TokenEntry], output: Output, now: Timestamp) -> io::Result<()> {
-    let state = |entry: &TokenEntry| match entry.state(now) {
+    let mut out = io::BufWriter::new(io::stdout().lock());
+    match output {
+        Output::Json => {
+            let tokens: Vec<_> = entries.iter().map(|entry| to_json(entry, now)).collect();
+            writeln!(out, "{}", json!({ "tokens": tokens }))?;
+        }
+        Output::Table => to_table(entries, now).write(&mut out, true)?,
+    }
+    out.flush()
+}
+
+fn state_name(entry: &TokenEntry, now: Timestamp) -> &'static str {
+    match entry.state(now) {
         TokenState::Active => "active",
         TokenState::Expired(_) => "expired",
         TokenState::Revoked => "revoked",
-    };
-    let mut out = io::BufWriter::new(io::stdout().lock());
-    if matches!(output, Output::Json) {
-        let fields = |entry: &TokenEntry| {
-            let [created, expires, revoked] =
-                [entry.created, entry.expires, entry.revoked].map(|time| time.map(format_time));
-            json!({
-                "id": entry.id, "name": entry.name, "role": entry.role, "tenants": entry.tenants.names(),
-                "created": created, "expires": expires, "revoked": revoked, "agent": entry.agent, "state": state(entry),
-            })
-        };
-        writeln!(out, "{}", json!({ "tokens": entries.iter().map(fields).collect::<Vec<_>>() }))?;
-        return out.flush();
     }
+}
+
+fn to_json(entry: &TokenEntry, now: Timestamp) -> serde_json::Value {
+    json!({
+        "id": entry.id,
+        "name": entry.name,
+        "role": entry.role,
+        "tenants": entry.tenants.names(),
+        "created": entry.created.map(format_time),
+        "expires": entry.expires.map(format_time),
+        "revoked": entry.revoked.map(format_time),
+        "agent": entry.agent,
+        "state": state_name(entry, now),
+    })
+}
+
+fn to_table(entries: &[TokenEntry], now: Timestamp) -> TextTable {
     let mut table = TextTable::new(&COLUMNS);
     for entry in entries {
-        let (created, expires) =
-            (entry.created.map_or("-".to_owned(), date), entry.expires.map_or("never".to_owned(), date));
-        let cells =
-            [&entry.id, &entry.name, &entry.role, &entry.tenants.names().join(","), &created, &expires, state(entry)];
+        let tenants = entry.tenants.names().join(",");
+        let created = entry.created.map_or("-".to_owned(), date);
+        let expires = entry.expires.map_or("never".to_owned(), date);
+
+        let cells = [&entry.id, &entry.name, &entry.role, &tenants, &created, &expires, state_name(entry, now)];
         table.push_row(cells.map(escape::message).into());
     }
-    table.write(&mut out, true)?;
-    out.flush()
+    table
 }
