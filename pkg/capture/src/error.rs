@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-/// Why an operation failed. The text says what is wrong, where, and what to do.
+/// The failure of an operation. The text says what is wrong, where, and what to do.
 #[derive(Debug, thiserror::Error)]
 #[error("{text}")]
 pub struct Error {

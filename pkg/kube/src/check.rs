@@ -41,7 +41,10 @@ impl Serialize for Check {
 
 impl fmt::Display for Check {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.lines.iter().try_for_each(|line| writeln!(f, "{line}"))
+        for line in &self.lines {
+            writeln!(f, "{line}")?;
+        }
+        Ok(())
     }
 }
 
@@ -73,8 +76,8 @@ pub async fn check(cluster: &Cluster, memory: Quantity) -> Check {
     let mut check = Check { json: serde_json::Map::new(), lines: Vec::new() };
 
     check.add("cluster", "Cluster:", "", version(cluster).await);
-    if let Err(refusal) = preflight::guard(cluster).await {
-        check.lines.push(format!("{:12}{refusal}", "Guard:"));
+    if let Err(error) = preflight::guard(cluster).await {
+        check.lines.push(format!("{:12}{error}", "Guard:"));
     }
     check.add("rbac", "Rights:", "all that tap, untap and deploy need", access_reviews(cluster).await);
     check.add("quotas", "Quotas:", "none", quotas(cluster).await);
@@ -172,10 +175,14 @@ async fn leftovers(cluster: &Cluster, workloads: &[Workload]) -> Result<Section,
     let mut sidecars = Vec::new();
     for Tapped { workload, sessions, target, .. } in &running {
         let Some(reach) = reached.get(target) else { continue };
-        let answers = reach.counters().is_some();
+        let is_reachable = reach.counters().is_some();
         rows.push(format!("{workload} is tapped (session {}), target {target} ({reach})", sessions.join(",")));
-        sidecars
-            .push(json!({"workload": workload, "sessions": sessions, "target": target, "target_reachable": answers}));
+        sidecars.push(json!({
+                "workload": workload,
+                "sessions": sessions,
+                "target": target,
+                "target_reachable": is_reachable,
+        }));
     }
 
     let mut stale_workloads = Vec::new();

@@ -27,18 +27,36 @@ pub enum Output<'a> {
     Diff(&'a str),
 }
 
-/// An API group, and the plural of a kind in it.
-pub(crate) type Resource = (&'static str, &'static str);
+/// A kind of object, as the paths of the API name it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Resource {
+    /// Empty for the core group.
+    group: &'static str,
+    plural: &'static str,
+}
 
-pub(crate) const PODS: Resource = ("", "pods");
-pub(crate) const SERVICES: Resource = ("", "services");
-pub(crate) const CONFIG_MAPS: Resource = ("", "configmaps");
-pub(crate) const NAMESPACES: Resource = ("", "namespaces");
-pub(crate) const NODES: Resource = ("", "nodes");
-pub(crate) const QUOTAS: Resource = ("", "resourcequotas");
-pub(crate) const REVIEWS: Resource = ("authorization.k8s.io", "selfsubjectaccessreviews");
+impl Resource {
+    pub(crate) const fn new(group: &'static str, plural: &'static str) -> Self {
+        Self { group, plural }
+    }
 
-/// The text of a value. Empty if it is none.
+    /// The right that `verb` needs, for messages.
+    fn right(self, verb: &str) -> String {
+        format!("{verb} {}", self.plural)
+    }
+}
+
+pub(crate) const PODS: Resource = Resource::new("", "pods");
+pub(crate) const SERVICES: Resource = Resource::new("", "services");
+pub(crate) const CONFIG_MAPS: Resource = Resource::new("", "configmaps");
+pub(crate) const EVENTS: Resource = Resource::new("", "events");
+pub(crate) const LIMIT_RANGES: Resource = Resource::new("", "limitranges");
+pub(crate) const NAMESPACES: Resource = Resource::new("", "namespaces");
+pub(crate) const NODES: Resource = Resource::new("", "nodes");
+pub(crate) const QUOTAS: Resource = Resource::new("", "resourcequotas");
+pub(crate) const REVIEWS: Resource = Resource::new("authorization.k8s.io", "selfsubjectaccessreviews");
+
+/// The text of a string value. Empty for any other value.
 pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
@@ -58,7 +76,11 @@ pub(crate) fn metadata(name: &str, role: &str) -> Value {
 
 /// Takes a missing object for a success.
 pub(crate) fn if_found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
-    result.map(Some).or_else(|error| if error.kind == ErrorKind::NotFound { Ok(None) } else { Err(error) })
+    match result {
+        Ok(value) => Ok(Some(value)),
+        Err(error) if error.kind == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 /// A namespace of a cluster.
@@ -80,7 +102,9 @@ impl Cluster {
         print: impl Fn(Output<'_>) + 'static,
     ) -> Result<Self, Error> {
         let deadline = Instant::now() + limit;
-        let api = timeout_at(deadline, Box::pin(Api::connect(options))).await.map_err(|_| late(limit))??;
+        let connecting = Box::pin(Api::connect(options));
+        let api = timeout_at(deadline, connecting).await.map_err(|_| timed_out(limit))??;
+
         Ok(Self { api: Arc::new(api), limit, deadline: Cell::new(deadline), print: Box::new(print) })
     }
 
@@ -131,22 +155,29 @@ impl Cluster {
                 }
             }
         };
-        Ok(timeout_at(self.deadline.get(), Box::pin(attempts)).await.map_err(|_| late(self.limit))??)
+
+        let answer = timeout_at(self.deadline.get(), Box::pin(attempts)).await.map_err(|_| timed_out(self.limit))?;
+        Ok(answer?)
     }
 
-    fn collection(&self, resource @ (group, plural): Resource) -> String {
-        path(group, if [NAMESPACES, NODES, REVIEWS].contains(&resource) { "" } else { self.namespace() }, plural)
+    fn collection(&self, resource: Resource) -> String {
+        let is_cluster_wide = [NAMESPACES, NODES, REVIEWS].contains(&resource);
+        let namespace = if is_cluster_wide { "" } else { self.namespace() };
+        path(resource.group, namespace, resource.plural)
     }
 
     pub(crate) fn object(&self, resource: Resource, name: &str) -> Result<String, Error> {
         let is_name = name.starts_with(|c: char| c.is_ascii_alphanumeric())
             && name.chars().all(|c| c.is_ascii_alphanumeric() || "-.".contains(c));
-        let invalid = || Error::new(ErrorKind::Usage, format!("{name:?} is no name of an object in Kubernetes"));
-        is_name.then(|| format!("{}/{name}", self.collection(resource))).ok_or_else(invalid)
+        if !is_name {
+            return Err(Error::new(ErrorKind::Usage, format!("{name:?} is no name of an object in Kubernetes")));
+        }
+
+        Ok(format!("{}/{name}", self.collection(resource)))
     }
 
     pub(crate) async fn get(&self, resource: Resource, name: &str) -> Result<Value, Error> {
-        self.call("GET", &self.object(resource, name)?, None, &format!("get {}", resource.1)).await
+        self.call("GET", &self.object(resource, name)?, None, &resource.right("get")).await
     }
 
     /// All pages of the objects that have the labels.
@@ -155,12 +186,14 @@ impl Cluster {
     }
 
     pub(crate) async fn list_where(&self, resource: Resource, selector: (&str, &str)) -> Result<Vec<Value>, Error> {
-        let (mut all, mut next) = (Vec::new(), String::new());
+        let mut all = Vec::new();
+        let mut next = String::new();
         loop {
-            let target =
-                request_target(&self.collection(resource), &[selector, ("limit", PAGE_SIZE), ("continue", &next)]);
-            let page = self.call("GET", &target, None, &format!("list {}", resource.1)).await?;
+            let query = [selector, ("limit", PAGE_SIZE), ("continue", &next)];
+            let target = request_target(&self.collection(resource), &query);
+            let page = self.call("GET", &target, None, &resource.right("list")).await?;
             all.extend_from_slice(items(&page["items"]));
+
             text(&page["metadata"]["continue"]).clone_into(&mut next);
             if next.is_empty() {
                 return Ok(all);
@@ -169,16 +202,16 @@ impl Cluster {
     }
 
     pub(crate) async fn create(&self, resource: Resource, object: &Value) -> Result<Value, Error> {
-        self.call("POST", &self.collection(resource), Some(object), &format!("create {}", resource.1)).await
+        self.call("POST", &self.collection(resource), Some(object), &resource.right("create")).await
     }
 
     /// Deletes an object if it exists. With a `uid`, another object of its name is an error.
     pub(crate) async fn delete(&self, resource: Resource, name: &str, uid: &str) -> Result<bool, Error> {
         let options = (!uid.is_empty())
             .then(|| json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid}}));
-        let result = self
-            .call("DELETE", &self.object(resource, name)?, options.as_ref(), &format!("delete {}", resource.1))
-            .await;
+
+        let target = self.object(resource, name)?;
+        let result = self.call("DELETE", &target, options.as_ref(), &resource.right("delete")).await;
         Ok(if_found(result)?.is_some())
     }
 
@@ -198,10 +231,9 @@ impl Cluster {
             if object == before {
                 return Ok(None);
             }
-            match self
-                .call("PUT", &self.object(resource, name)?, Some(&object), &format!("update {}", resource.1))
-                .await
-            {
+
+            let target = self.object(resource, name)?;
+            match self.call("PUT", &target, Some(&object), &resource.right("update")).await {
                 Err(Error { kind: ErrorKind::Conflict, .. }) if attempt < MAX_ATTEMPTS => {
                     sleep(CONFLICT_DELAY * attempt).await
                 }
@@ -225,7 +257,7 @@ fn diffable_yaml(object: &Value) -> String {
     yaml.lines().map(|line| format!(" {line}\n")).collect()
 }
 
-fn late(limit: Duration) -> Error {
+fn timed_out(limit: Duration) -> Error {
     let limit = tailwater_model::format::format_duration(limit);
     Error::new(
         ErrorKind::Network,

@@ -14,8 +14,9 @@ pub(crate) fn config_map_name(session: &str) -> String {
 }
 
 pub(crate) fn config_map(session: &str, target: &Target) -> Value {
-    let (host, port, tls) =
-        (target.host.trim_matches(['[', ']']), target.port, if target.is_tls { "On" } else { "Off" });
+    let host = target.host.trim_matches(['[', ']']);
+    let port = target.port;
+    let tls = if target.is_tls { "On" } else { "Off" };
     let configuration = format!(
         "\
 [SERVICE]
@@ -42,6 +43,7 @@ pub(crate) fn config_map(session: &str, target: &Target) -> Value {
     Retry_Limit       False
 "
     );
+
     let labels = json!({"app.kubernetes.io/managed-by": "logtap", "logtap.dev/session": session});
     let metadata = json!({"name": config_map_name(session), "labels": labels});
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"fluent-bit.conf": configuration}})
@@ -51,6 +53,7 @@ pub(crate) fn config_map(session: &str, target: &Target) -> Value {
 pub(crate) fn mount(container: &mut Value, spec: &mut Value, session: &str) {
     container["command"] = json!(["/fluent-bit/bin/fluent-bit"]);
     container["args"] = json!(["-c", "/fluent-bit/etc/fluent-bit.conf"]);
+
     for (kind, path, mut volume) in [
         ("config", "/fluent-bit/etc", json!({"configMap": {"name": config_map_name(session)}})),
         ("varlog", "/var/log/pods", json!({"hostPath": {"path": "/var/log/pods"}})),
@@ -58,6 +61,7 @@ pub(crate) fn mount(container: &mut Value, spec: &mut Value, session: &str) {
         let name = format!("{PREFIX}{kind}");
         let is_taken = items(&spec["volumes"]).iter().any(|volume| volume["name"] == *name);
         volume["name"] = if is_taken { format!("{name}-{session}") } else { name }.into();
+
         push(&mut container["volumeMounts"], json!({"name": volume["name"], "mountPath": path, "readOnly": true}));
         push(&mut spec["volumes"], volume);
     }
@@ -66,8 +70,9 @@ pub(crate) fn mount(container: &mut Value, spec: &mut Value, session: &str) {
 /// Removes those of our volumes that no container mounts. Returns true if some remain.
 pub(crate) fn remove_unused_volumes(spec: &mut Value) -> bool {
     let mounts = items(&spec["containers"]).iter().flat_map(|container| items(&container["volumeMounts"]));
-    let used: Vec<_> =
-        mounts.map(|mount| mount["name"].clone()).filter(|name| text(name).starts_with(PREFIX)).collect();
+    let mounted = mounts.map(|mount| mount["name"].clone());
+    let used: Vec<_> = mounted.filter(|name| text(name).starts_with(PREFIX)).collect();
+
     if let Some(volumes) = spec.get_mut("volumes").and_then(Value::as_array_mut).filter(|volumes| !volumes.is_empty()) {
         volumes.retain(|volume| !text(&volume["name"]).starts_with(PREFIX) || used.contains(&volume["name"]));
         if volumes.is_empty()
@@ -76,5 +81,6 @@ pub(crate) fn remove_unused_volumes(spec: &mut Value) -> bool {
             spec.remove("volumes");
         }
     }
+
     !used.is_empty()
 }

@@ -28,14 +28,17 @@ pub(crate) fn workloads(pod: &Value) -> Vec<&str> {
 
 pub(crate) fn pod(sidecar: &Sidecar, session: &str, workloads: &[Workload], account: &str) -> Value {
     let mut container = sidecar.container(session, &Value::Null);
+
     // A container sees `$(NAME)` in a variable as the value of another. Labels have no `$`.
     let selectors = workloads.iter().map(Workload::selector).collect::<Vec<_>>().join("\n");
     push(&mut container["env"], json!({"name": "LOGTAP_SELECTORS", "value": selectors}));
     push(&mut container["env"], json!({"name": "LOGTAP_SINCE", "value": jiff::Timestamp::now().to_string()}));
-    let (mut metadata, names) =
-        (metadata(&format!("{ROLE}-{session}"), ROLE), Vec::from_iter(workloads.iter().map(ToString::to_string)));
+
+    let names: Vec<_> = workloads.iter().map(ToString::to_string).collect();
+    let mut metadata = metadata(&format!("{ROLE}-{session}"), ROLE);
     metadata["labels"]["logtap.dev/session"] = session.into();
     metadata["annotations"] = json!({TAPPED: session, TARGET: sidecar.target.to_string(), WORKLOADS: names.join(",")});
+
     let spec = json!({"serviceAccountName": account, "automountServiceAccountToken": true, "containers": [container]});
     json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
 }

@@ -93,16 +93,16 @@ impl From<tailwater_capture::Error> for Error {
 }
 
 impl From<tailwater_source::SourceError> for Error {
-    fn from(failure: tailwater_source::SourceError) -> Self {
-        let kind = match failure.status {
+    fn from(error: tailwater_source::SourceError) -> Self {
+        let kind = match error.status {
             Some(401 | 403) => ErrorKind::Permission,
             Some(404) => ErrorKind::NotFound,
             Some(409) => ErrorKind::Conflict,
             Some(429 | 502..=504) => ErrorKind::Network,
             // A failure that somebody must repair has a delay.
-            None if failure.delay.is_none() => ErrorKind::Network,
+            None if error.delay.is_none() => ErrorKind::Network,
             _ => ErrorKind::Failed,
         };
-        Self { kind, text: failure.text }
+        Self { kind, text: error.text }
     }
 }

@@ -1,8 +1,8 @@
-//! The looks at a cluster before a tap: the production guard, and warnings about room.
+//! The checks of a cluster before a tap: the production guard, and warnings about resources.
 
 use serde_json::Value;
 
-use crate::cluster::{NAMESPACES, NODES, QUOTAS, items, name_of, text};
+use crate::cluster::{LIMIT_RANGES, NAMESPACES, NODES, QUOTAS, items, name_of, text};
 use crate::{Cluster, Error, ErrorKind, Quantity, Sidecar};
 
 /// Refuses a namespace that is production, or of which that cannot be known.
@@ -14,6 +14,7 @@ pub(crate) async fn guard(cluster: &Cluster) -> Result<(), Error> {
             format!("the labels of the namespace {name} cannot be read, so it may be production; --allow-prod taps it anyway: {reason}")
         }),
     })?;
+
     let marks = [("env", "prod production"), ("environment", "prod production"), ("logtap.dev/prod", "true")];
     for (label, values) in marks {
         let value = text(&namespace["metadata"]["labels"][label]);
@@ -39,7 +40,7 @@ pub(crate) async fn warnings(cluster: &Cluster, sidecar: &Sidecar, count: u64) -
         }
     }
 
-    for range in cluster.list(("", "limitranges"), "").await.unwrap_or_default() {
+    for range in cluster.list(LIMIT_RANGES, "").await.unwrap_or_default() {
         for limit in items(&range["spec"]["limits"]).iter().filter(|limit| limit["type"] == "Container") {
             for (name, amount) in amounts {
                 all.extend(limit_warning(name_of(&range), limit, name, amount));

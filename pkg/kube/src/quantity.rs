@@ -22,6 +22,7 @@ const UNITS: [(&str, f64); 12] = [
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Quantity {
     number: f64,
+    /// An index into [`UNITS`].
     unit: usize,
 }
 
@@ -29,13 +30,17 @@ impl FromStr for Quantity {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let parse = |(unit, (name, _)): (usize, &(&str, f64))| {
-            Some(Self {
-                number: text.strip_suffix(name)?.parse().ok().filter(|n: &f64| n.is_finite() && *n >= 0.0)?,
-                unit,
-            })
-        };
-        UNITS.iter().enumerate().find_map(parse).ok_or_else(|| "write a quantity such as 16Mi, 1.5Gi or 25m".to_owned())
+        for (unit, (suffix, _)) in UNITS.iter().enumerate() {
+            if let Some(digits) = text.strip_suffix(suffix)
+                && let Ok(number) = digits.parse::<f64>()
+                && number.is_finite()
+                && number >= 0.0
+            {
+                return Ok(Self { number, unit });
+            }
+        }
+
+        Err("write a quantity such as 16Mi, 1.5Gi or 25m".to_owned())
     }
 }
 
@@ -67,9 +72,12 @@ mod tests {
 
     #[test]
     fn doubling_keeps_the_unit_and_the_fraction() {
-        let doubled =
-            ["1.5Gi", "25m", "0.05", "1e3"].map(|text| text.parse::<Quantity>().unwrap().times(2).to_string());
-        assert_eq!(doubled, ["3Gi", "50m", "0.1", "2000"]);
-        assert!(["", "16MB", "-1", "inf"].iter().all(|text| text.parse::<Quantity>().is_err()));
+        for (text, doubled) in [("1.5Gi", "3Gi"), ("25m", "50m"), ("0.05", "0.1"), ("1e3", "2000")] {
+            assert_eq!(text.parse::<Quantity>().unwrap().times(2).to_string(), doubled);
+        }
+
+        for text in ["", "16MB", "-1", "inf"] {
+            assert!(text.parse::<Quantity>().is_err(), "{text}");
+        }
     }
 }

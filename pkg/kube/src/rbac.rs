@@ -10,9 +10,9 @@ use crate::{Cluster, Error, ErrorKind, WorkloadSelector, follower};
 
 pub(crate) const NAME: &str = "logtap-forwarder";
 const GROUP: &str = "rbac.authorization.k8s.io";
-pub(crate) const ROLES: Resource = (GROUP, "roles");
-pub(crate) const BINDINGS: Resource = (GROUP, "rolebindings");
-pub(crate) const ACCOUNTS: Resource = ("", "serviceaccounts");
+pub(crate) const ROLES: Resource = Resource::new(GROUP, "roles");
+pub(crate) const BINDINGS: Resource = Resource::new(GROUP, "rolebindings");
+pub(crate) const ACCOUNTS: Resource = Resource::new("", "serviceaccounts");
 
 fn subject(cluster: &Cluster, account: &str) -> Value {
     json!({"kind": "ServiceAccount", "name": account, "namespace": cluster.namespace()})
@@ -21,10 +21,13 @@ fn subject(cluster: &Cluster, account: &str) -> Value {
 /// Lets service accounts read the logs of the namespace.
 pub(crate) async fn grant(cluster: &Cluster, accounts: &BTreeSet<&str>) -> Result<(), Error> {
     let object = |kind| json!({"apiVersion": format!("{GROUP}/v1"), "kind": kind, "metadata": metadata(NAME, NAME)});
-    let (mut role, mut binding) = (object("Role"), object("RoleBinding"));
+    let mut role = object("Role");
     role["rules"] = json!([{"apiGroups": [""], "resources": ["pods", "pods/log"], "verbs": ["get", "list", "watch"]}]);
+
+    let mut binding = object("RoleBinding");
     binding["roleRef"] = json!({"apiGroup": GROUP, "kind": "Role", "name": NAME});
     binding["subjects"] = accounts.iter().map(|account| subject(cluster, account)).collect();
+
     for (resource, object) in [(ROLES, &role), (BINDINGS, &binding)] {
         // Somebody may have made them for a user who may not.
         if if_found(cluster.get(resource, NAME).await)?.is_none() {
@@ -34,6 +37,7 @@ pub(crate) async fn grant(cluster: &Cluster, accounts: &BTreeSet<&str>) -> Resul
             }
         }
     }
+
     let add = |binding: &mut Value| {
         for account in accounts {
             let is_bound = |known: &Value| known["kind"] == "ServiceAccount" && known["name"] == *account;
@@ -48,10 +52,13 @@ pub(crate) async fn grant(cluster: &Cluster, accounts: &BTreeSet<&str>) -> Resul
 
 /// Takes the rights from the accounts that no tap needs, and removes everything after the last tap.
 pub(crate) async fn release(cluster: &Cluster) -> Result<(), Error> {
-    let (workloads, followers) = (WorkloadSelector::All.find(cluster).await?, follower::list(cluster).await?);
+    let workloads = WorkloadSelector::All.find(cluster).await?;
+    let followers = follower::list(cluster).await?;
+
     let tapped = workloads.iter().filter(|workload| !workload.sessions().is_empty());
     let of_followers = followers.iter().map(|pod| text(&pod["spec"]["serviceAccountName"]));
     let needed: BTreeSet<_> = tapped.map(|workload| workload.service_account()).chain(of_followers).collect();
+
     // Only a user who has made the account for a follower has the right to look for it.
     if !needed.contains(NAME)
         && let Ok(account) = cluster.get(ACCOUNTS, NAME).await
@@ -59,10 +66,12 @@ pub(crate) async fn release(cluster: &Cluster) -> Result<(), Error> {
     {
         cluster.delete(ACCOUNTS, NAME, "").await?;
     }
+
     if needed.is_empty() {
         cluster.delete(BINDINGS, NAME, "").await?;
         return cluster.delete(ROLES, NAME, "").await.map(drop);
     }
+
     let trim = |binding: &mut Value| {
         let is_kept = |subject: &Value| subject["kind"] != "ServiceAccount" || needed.contains(text(&subject["name"]));
         if let Some(subjects) = binding.get_mut("subjects").and_then(Value::as_array_mut) {

@@ -70,7 +70,11 @@ impl ReceiverSpec {
     }
 
     fn pod(&self, owns_namespace: bool) -> Value {
-        let fixed = ["recv", "--headless", "--listen", &format!(":{}", self.port), "--dir", "/data"].map(str::to_owned);
+        let listen = format!(":{}", self.port);
+        let mut args = vec!["recv", "--headless", "--listen", &listen, "--dir", "/data"];
+        args.extend(self.flags.iter().map(String::as_str));
+        args.extend([TOKEN_FLAG, &self.token]);
+
         let probe = |path, delay, period| {
             let request = json!({"path": path, "port": self.port});
             json!({"httpGet": request, "initialDelaySeconds": delay, "periodSeconds": period})
@@ -78,25 +82,30 @@ impl ReceiverSpec {
         let container = json!({
             "name": "receiver",
             "image": self.image,
-            "args": ([&fixed[..], &self.flags, &[TOKEN_FLAG.to_owned(), self.token.clone()]].concat()),
+            "args": args,
             "ports": [{"name": "http", "containerPort": self.port}],
             "volumeMounts": [{"name": "data", "mountPath": "/data"}],
             "livenessProbe": probe("/healthz", 5, 10),
             "readinessProbe": probe("/readyz", 2, 5),
             "securityContext": security_context(false),
         });
+
         let mut spec = json!({
             "containers": [container],
             "volumes": [{"name": "data", "emptyDir": {}}],
             "restartPolicy": "Never",
             "automountServiceAccountToken": false,
         });
-        self.ttl.into_iter().for_each(|ttl| spec["activeDeadlineSeconds"] = ttl.as_secs().max(1).into());
+        if let Some(ttl) = self.ttl {
+            spec["activeDeadlineSeconds"] = ttl.as_secs().max(1).into();
+        }
+
         let mut metadata = metadata(NAME, NAME);
         metadata["annotations"] = json!({OWNER: if self.owner == Owner::Recv { "recv" } else { "deploy" }});
         if owns_namespace {
             metadata["annotations"][OWNS_NAMESPACE] = "true".into();
         }
+
         json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
     }
 
@@ -187,10 +196,14 @@ impl Receiver {
 
     /// The reason why it has ended, or will never run.
     pub(crate) fn end_reason(&self) -> Option<String> {
-        let (status, state) = (&self.0["status"], &self.0["status"]["containerStatuses"][0]["state"]);
+        if !self.0["metadata"]["deletionTimestamp"].is_null() {
+            return Some("it is being deleted".to_owned());
+        }
+
+        let status = &self.0["status"];
+        let state = &status["containerStatuses"][0]["state"];
         let reason = |part: &Value| format!("{} {}", text(&part["reason"]), text(&part["message"])).trim().to_owned();
         match text(&status["phase"]) {
-            _ if !self.0["metadata"]["deletionTimestamp"].is_null() => Some("it is being deleted".to_owned()),
             "Failed" | "Succeeded" if status["reason"].is_null() => Some(format!(
                 "it has ended with exit code {}; `kubectl logs {NAME}` may say why",
                 state["terminated"]["exitCode"]
@@ -249,6 +262,7 @@ impl Receiver {
         cluster.renew_limit();
         cluster.delete(PODS, NAME, self.uid()).await?;
         cluster.note(format!("Deleted Pod/{NAME}"));
+
         Self::delete_service(cluster).await?;
         if annotation(&self.0, OWNS_NAMESPACE).is_empty() {
             return Ok(());

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{items, text};
+use crate::cluster::{EVENTS, items, text};
 use crate::workload::Workload;
 use crate::{Cluster, Kind};
 
@@ -16,15 +16,14 @@ const WATCH_TIME: Duration = Duration::from_secs(4);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The reason why a workload cannot create pods, if it has had one since a time.
-pub(crate) async fn refusal(cluster: &Cluster, workload: &Workload, since: Timestamp) -> Option<String> {
+pub(crate) async fn creation_failure(cluster: &Cluster, workload: &Workload, since: Timestamp) -> Option<String> {
     if workload.kind == Kind::Deployment {
         let is_failure = |condition: &&Value| condition["type"] == "ReplicaFailure" && condition["status"] == "True";
-        return items(&workload.object["status"]["conditions"])
-            .iter()
-            .find(is_failure)
-            .map(|one| text(&one["message"]).to_owned());
+        let condition = items(&workload.object["status"]["conditions"]).iter().find(is_failure)?;
+        return Some(text(&condition["message"]).to_owned());
     }
-    let events = cluster.list_where(("", "events"), ("fieldSelector", "reason=FailedCreate")).await.ok()?;
+
+    let events = cluster.list_where(EVENTS, ("fieldSelector", "reason=FailedCreate")).await.ok()?;
     let is_recent = |event: &&Value| {
         let subject = &event["involvedObject"];
         subject["name"] == workload.name()
@@ -35,7 +34,7 @@ pub(crate) async fn refusal(cluster: &Cluster, workload: &Workload, since: Times
 }
 
 /// The reason why a changed workload keeps its pods for now.
-fn standstill(Workload { object, .. }: &Workload) -> Option<&'static str> {
+fn no_rollout_reason(Workload { object, .. }: &Workload) -> Option<&'static str> {
     match &object["spec"] {
         spec if spec["paused"] == true => Some("it is paused"),
         spec if spec["updateStrategy"]["type"] == "OnDelete" => Some("its update strategy is OnDelete"),
@@ -58,7 +57,7 @@ pub(crate) async fn first_refused(
 ) -> Option<(Workload, String)> {
     let mut waiting = Vec::new();
     for workload in changed {
-        match standstill(workload) {
+        match no_rollout_reason(workload) {
             Some(reason) => cluster.warn(format!("no pod of {workload} is tapped yet: {reason}")),
             None => waiting.push(workload.clone()),
         }
@@ -70,15 +69,16 @@ pub(crate) async fn first_refused(
         for workload in std::mem::take(&mut waiting) {
             let object = cluster.get(workload.kind.resource(), workload.name()).await.unwrap_or(workload.object);
             let workload = Workload { object, kind: workload.kind };
-            match refusal(cluster, &workload, since).await {
+            match creation_failure(cluster, &workload, since).await {
                 Some(reason) => return Some((workload, reason)),
                 None if has_new_pod(&workload) => {}
                 None => waiting.push(workload),
             }
         }
     }
-    waiting
-        .iter()
-        .for_each(|workload| cluster.note(format!("{workload} has no new pod yet; `status` shows its progress")));
+
+    for workload in &waiting {
+        cluster.note(format!("{workload} has no new pod yet; `status` shows its progress"));
+    }
     None
 }

@@ -52,9 +52,8 @@ pub struct Status {
 
 /// The states of the forwarders in a pod.
 fn forwarders(pod: &Value) -> impl Iterator<Item = &Value> {
-    let own = items(&pod["status"]["containerStatuses"])
-        .iter()
-        .filter(|status| text(&status["name"]).starts_with(FORWARDER_PREFIX));
+    let containers = items(&pod["status"]["containerStatuses"]).iter();
+    let own = containers.filter(|status| text(&status["name"]).starts_with(FORWARDER_PREFIX));
     own.map(|status| &status["state"])
 }
 
@@ -90,7 +89,7 @@ async fn workload_status(cluster: &Cluster, tapped: Tapped) -> Result<WorkloadSt
     // A refusal of pods is the past once all sidecars run, and never concerns a follower.
     let running = found.iter().filter(|pod| is_running(pod)).count() as u64;
     if !tapped.workload.sessions().is_empty() && running < tapped.workload.replicas() {
-        problem = rollout::refusal(cluster, &tapped.workload, Timestamp::now() - RECENT).await.or(problem);
+        problem = rollout::creation_failure(cluster, &tapped.workload, Timestamp::now() - RECENT).await.or(problem);
     }
 
     let ready = pods.iter().filter(|pod| pod.sidecar_running).count();
@@ -117,7 +116,8 @@ impl fmt::Display for Status {
 
         writeln!(f, "Tapped workloads:")?;
         for WorkloadStatus { tapped, ready, total, problem, .. } in &self.workloads {
-            let (name, sessions) = (tapped.workload.to_string(), tapped.sessions.join(","));
+            let name = tapped.workload.to_string();
+            let sessions = tapped.sessions.join(",");
             writeln!(f, "  {name:35} ({})     {ready}/{total} pods forwarding   sessions: {sessions}", self.namespace)?;
             if let Some(problem) = problem {
                 writeln!(f, "    problem: {}", problem.trim())?;

@@ -38,12 +38,14 @@ pub struct TapOptions {
 /// # Errors
 /// A check refuses, or a workload cannot be tapped.
 pub async fn tap(cluster: &Cluster, options: &TapOptions) -> Result<String, Error> {
-    let (workloads, sidecar) = (check(cluster, options).await?, &options.sidecar);
+    let workloads = check(cluster, options).await?;
+    let sidecar = &options.sidecar;
     let session = format!("lt-{:016x}", fastrand::u64(..));
     if options.is_dry_run {
         show(cluster, options, &workloads, &session);
         return Ok(session);
     }
+
     let mut touched = Vec::new();
     let result = if options.follows {
         follow(cluster, sidecar, &workloads, &session).await
@@ -51,10 +53,12 @@ pub async fn tap(cluster: &Cluster, options: &TapOptions) -> Result<String, Erro
         inject(cluster, sidecar, &workloads, &session, &mut touched).await
     };
     let Err(error) = result else { return Ok(session) };
+
     let untap = format!("untap --session {session} -n {}", cluster.namespace());
     if !options.rolls_back && !touched.is_empty() {
         return Err(error.reworded(|text| format!("{text}. The workloads before it stay tapped; `{untap}` ends that")));
     }
+
     cluster.renew_limit();
     match roll_back(cluster, &touched, &session, sidecar.forwarder).await {
         Ok(()) => Err(error),
@@ -66,10 +70,13 @@ pub async fn tap(cluster: &Cluster, options: &TapOptions) -> Result<String, Erro
 
 /// The workloads, if all checks pass.
 async fn check(cluster: &Cluster, options: &TapOptions) -> Result<Vec<Workload>, Error> {
-    let (sidecar, target) = (&options.sidecar, &options.sidecar.target);
+    let sidecar = &options.sidecar;
+    let target = &sidecar.target;
+
     if !options.allows_production {
         preflight::guard(cluster).await?;
     }
+
     if !options.is_forced
         && let Reach::Failed(reason) = target.reach(cluster).await
     {
@@ -78,12 +85,11 @@ async fn check(cluster: &Cluster, options: &TapOptions) -> Result<Vec<Workload>,
         );
         return Err(Error::new(ErrorKind::Network, text));
     }
+
     let workloads = options.selector.find(cluster).await?;
     if workloads.is_empty() {
-        return Err(Error::new(
-            ErrorKind::NotFound,
-            format!("no matching workloads found in the namespace {}", cluster.namespace()),
-        ));
+        let text = format!("no matching workloads found in the namespace {}", cluster.namespace());
+        return Err(Error::new(ErrorKind::NotFound, text));
     }
 
     if !options.follows {
@@ -93,7 +99,9 @@ async fn check(cluster: &Cluster, options: &TapOptions) -> Result<Vec<Workload>,
     }
     if !options.is_forced {
         let count = if options.follows { 1 } else { workloads.iter().map(Workload::replicas).sum() };
-        preflight::warnings(cluster, sidecar, count).await.iter().for_each(|text| cluster.warn(text));
+        for warning in preflight::warnings(cluster, sidecar, count).await {
+            cluster.warn(warning);
+        }
     }
     Ok(workloads)
 }
@@ -118,11 +126,13 @@ fn show(cluster: &Cluster, TapOptions { sidecar, follows, .. }: &TapOptions, wor
         let pod = follower::pod(sidecar, session, workloads, rbac::NAME);
         return cluster.show(&format!("Pod/{}", name_of(&pod)), &Value::Null, &pod);
     }
+
     for workload in workloads {
         let mut changed = workload.object.clone();
         sidecar.add(&mut changed["spec"]["template"], session);
         cluster.show(&workload.to_string(), &workload.object, &changed);
     }
+
     if sidecar.forwarder == Forwarder::FluentBit {
         let config_map = fluent_bit::config_map(session, &sidecar.target);
         cluster.show(&format!("ConfigMap/{}", name_of(&config_map)), &Value::Null, &config_map);
@@ -133,7 +143,10 @@ async fn follow(cluster: &Cluster, sidecar: &Sidecar, workloads: &[Workload], se
     let account = follower::account(cluster).await?;
     rbac::grant(cluster, &BTreeSet::from([account])).await?;
     let pod = cluster.create(PODS, &follower::pod(sidecar, session, workloads, account)).await?;
-    workloads.iter().for_each(|workload| cluster.note(format!("Following {workload} (session {session})")));
+
+    for workload in workloads {
+        cluster.note(format!("Following {workload} (session {session})"));
+    }
     cluster.note(format!("Pod/{} reads their logs; no pod restarts", name_of(&pod)));
     Ok(())
 }
@@ -152,6 +165,7 @@ async fn inject(
             cluster.create(CONFIG_MAPS, &fluent_bit::config_map(session, &sidecar.target)).await?;
         }
     }
+
     let started = jiff::Timestamp::now();
     for workload in all {
         let add = |object: &mut Value| {
@@ -159,13 +173,20 @@ async fn inject(
             Ok(())
         };
         let result = cluster.update(workload.kind.resource(), workload.name(), add).await;
+
         // A request without an answer may have had its effect.
-        if result.as_ref().err().is_none_or(|error| matches!(error.kind, ErrorKind::Network | ErrorKind::Failed)) {
+        let may_be_changed = match &result {
+            Ok(_) => true,
+            Err(error) => matches!(error.kind, ErrorKind::Network | ErrorKind::Failed),
+        };
+        if may_be_changed {
             touched.push(workload.clone());
         }
+
         result.map_err(|error| error.reworded(|text| format!("{workload} cannot be tapped: {text}")))?;
         cluster.note(format!("Tapped {workload} (session {session})"));
     }
+
     let Some((workload, reason)) = rollout::first_refused(cluster, all, started).await else { return Ok(()) };
     let advice = "Raise the quota or limit, lower --sidecar-memory and --sidecar-cpu, or use --follow";
     Err(Error::failed(format!("{workload} cannot start a pod with the sidecar: {reason}. {advice}")))
@@ -181,6 +202,7 @@ async fn roll_back(cluster: &Cluster, touched: &[Workload], session: &str, forwa
         }
     }
     result?;
+
     let cleanup = match forwarder {
         Forwarder::Agent => rbac::release(cluster).await,
         Forwarder::FluentBit => cluster.delete(CONFIG_MAPS, &fluent_bit::config_map_name(session), "").await.map(drop),

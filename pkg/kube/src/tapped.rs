@@ -73,19 +73,24 @@ pub(crate) async fn wait_for_senders(cluster: &Cluster, timeout: Duration) -> Ve
     for Tapped { workload, sessions, .. } in taps.iter().filter(|tap| tap.target.starts_with(receiver::NAME)) {
         cluster.warn(format!("{workload} still sends here; `untap --session {}` ends that", sessions.join(",")));
     }
+
     let is_ending = |container: &Value| {
         let session = text(&container["name"]).strip_prefix(FORWARDER_PREFIX);
         container["state"]["running"].is_object()
             && session.is_some_and(|id| !taps.iter().any(|tap| tap.sessions.iter().any(|active| active == id)))
     };
-    let (began, mut has_warned) = (Instant::now(), false);
+
+    let began = Instant::now();
+    let mut has_warned = false;
     loop {
         let mut pods = cluster.list(PODS, "").await.unwrap_or_default();
         cluster.renew_limit();
+
         pods.retain(|pod| items(&pod["status"]["containerStatuses"]).iter().any(is_ending));
         if pods.is_empty() || began.elapsed() >= timeout {
             return pods.iter().map(|pod| name_of(pod).to_owned()).collect();
         }
+
         if !has_warned {
             has_warned = true;
             cluster.note(format!("waiting for the last lines of Pod/{}", name_of(&pods[0])));

@@ -33,13 +33,17 @@ impl FromStr for Target {
         let text = text.trim_end_matches('/');
         let address = text.strip_prefix(if is_tls { "https://" } else { "http://" }).unwrap_or(text);
         let (host, port) = address.rsplit_once(':').unwrap_or_default();
+
         let is_host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
             Some(inner) => inner.parse::<Ipv6Addr>().is_ok(),
             None => !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c)),
         };
-        let port = port.parse().ok().filter(|port| is_host && *port > 0);
-        let port = port.ok_or("write HOST:PORT, [IPV6]:PORT or https://HOST:PORT")?;
-        Ok(Self { text: if is_tls { text } else { address }.to_owned(), host: host.to_owned(), port, is_tls })
+        let Some(port) = port.parse().ok().filter(|port| is_host && *port > 0) else {
+            return Err("write HOST:PORT, [IPV6]:PORT or https://HOST:PORT".to_owned());
+        };
+
+        let shown = if is_tls { text } else { address };
+        Ok(Self { text: shown.to_owned(), host: host.to_owned(), port, is_tls })
     }
 }
 
@@ -151,13 +155,16 @@ mod tests {
 
     #[test]
     fn targets_have_a_host_and_a_port() {
-        let urls =
-            ["recv:3100", "http://a.b:1/", "https://[::1]:443"].map(|text| text.parse::<Target>().unwrap().url());
-        assert_eq!(urls, ["http://recv:3100", "http://a.b:1", "https://[::1]:443"]);
-        assert!(
-            ["recv", ":1", "a:0", "::1:80", "$(X):1", "a\n:1", "u:p@a:1"]
-                .iter()
-                .all(|text| text.parse::<Target>().is_err())
-        );
+        for (text, url) in [
+            ("recv:3100", "http://recv:3100"),
+            ("http://a.b:1/", "http://a.b:1"),
+            ("https://[::1]:443", "https://[::1]:443"),
+        ] {
+            assert_eq!(text.parse::<Target>().unwrap().url(), url);
+        }
+
+        for text in ["recv", ":1", "a:0", "::1:80", "$(X):1", "a\n:1", "u:p@a:1"] {
+            assert!(text.parse::<Target>().is_err(), "{text}");
+        }
     }
 }

@@ -75,9 +75,8 @@ pub(crate) fn sessions(template: &Value) -> Vec<String> {
 }
 
 pub(crate) fn container_sessions(template: &Value) -> impl Iterator<Item = &str> {
-    items(&template["spec"]["containers"])
-        .iter()
-        .filter_map(|container| text(&container["name"]).strip_prefix(FORWARDER_PREFIX))
+    let containers = items(&template["spec"]["containers"]).iter();
+    containers.filter_map(|container| text(&container["name"]).strip_prefix(FORWARDER_PREFIX))
 }
 
 /// The receiver of a session's container.
@@ -89,12 +88,10 @@ pub(crate) fn target_of<'a>(template: &'a Value, session: &str) -> Option<&'a st
 
 /// The containers that pull their image at each start.
 pub(crate) fn pulling(template: &Value) -> Vec<String> {
-    let always =
-        items(&template["spec"]["containers"]).iter().filter(|container| container["imagePullPolicy"] == "Always");
-    always
-        .map(|container| text(&container["name"]).to_owned())
-        .filter(|name| !name.starts_with(FORWARDER_PREFIX))
-        .collect()
+    let containers = items(&template["spec"]["containers"]).iter();
+    let always = containers.filter(|container| container["imagePullPolicy"] == "Always");
+    let names = always.map(|container| text(&container["name"]).to_owned());
+    names.filter(|name| !name.starts_with(FORWARDER_PREFIX)).collect()
 }
 
 /// Settings that the restricted level of Pod Security accepts.
@@ -119,7 +116,12 @@ impl Sidecar {
     /// The container for a pod with this `spec`.
     pub(crate) fn container(&self, session: &str, spec: &Value) -> Value {
         let field = |name, path| json!({"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}});
-        let amounts = |factor| json!({"memory": self.memory.times(factor).to_string(), "cpu": self.cpu.times(factor).to_string()});
+        let amounts = |factor| {
+            let memory = self.memory.times(factor).to_string();
+            let cpu = self.cpu.times(factor).to_string();
+            json!({"memory": memory, "cpu": cpu})
+        };
+
         let mut container = json!({
             "name": format!("{FORWARDER_PREFIX}{session}"),
             "image": self.image,
@@ -134,8 +136,10 @@ impl Sidecar {
         if self.forwarder == Forwarder::FluentBit {
             return container;
         }
+
         container["args"] = json!(["agent"]);
         container["securityContext"] = security_context(spec["securityContext"]["runAsUser"] == 0);
+
         // The probe must not reach another program that has the port.
         let mut ports = items(&spec["containers"]).iter().flat_map(|container| items(&container["ports"]));
         if ports.any(|port| port["containerPort"] == HEALTH_PORT) || spec["hostNetwork"] == true {
@@ -177,6 +181,7 @@ impl Sidecar {
         if ids.iter().any(|known| known == session) || !template["spec"].is_object() {
             return;
         }
+
         let had_none = !template["metadata"]["annotations"].is_object();
         let mut former =
             serde_json::from_str(annotation(template, RESTORE)).unwrap_or_else(|_| foreign(template, had_none));
@@ -195,7 +200,9 @@ impl Sidecar {
             set_pull_policy(template, &names, "Always", "IfNotPresent");
             former.pinned.extend(names);
         }
+
         template["metadata"]["annotations"][RESTORE] = serde_json::to_string(&former).unwrap_or_default().into();
+
         let mut container = self.container(session, &template["spec"]);
         if self.forwarder == Forwarder::FluentBit {
             fluent_bit::mount(&mut container, &mut template["spec"], session);
@@ -214,10 +221,13 @@ fn foreign(template: &Value, had_none: bool) -> Former {
 
     let port = annotation(template, TARGET).parse::<Target>().map(|target| target.port.to_string()).unwrap_or_default();
     for name in [TAPPED, TARGET, FORWARDER, LINKERD_PORTS, ISTIO_PORTS] {
-        let (present, is_mesh) = (annotation(template, name), [LINKERD_PORTS, ISTIO_PORTS].contains(&name));
-        let own: Vec<_> = split(present).into_iter().filter(|item| is_mesh && *item != port).collect();
-        if !present.is_empty() && own.len() < split(present).len() {
-            former.annotations.insert(name.to_owned(), ((!own.is_empty()).then(|| own.join(",")), present.to_owned()));
+        let present = annotation(template, name);
+        let is_mesh = [LINKERD_PORTS, ISTIO_PORTS].contains(&name);
+        let of_user: Vec<_> = split(present).into_iter().filter(|item| is_mesh && *item != port).collect();
+
+        if !present.is_empty() && of_user.len() < split(present).len() {
+            let before = (!of_user.is_empty()).then(|| of_user.join(","));
+            former.annotations.insert(name.to_owned(), (before, present.to_owned()));
         }
     }
     former
@@ -238,17 +248,21 @@ pub(crate) fn remove(template: &mut Value, removed: &[String]) {
         return;
     }
     ids.retain(|id| !removed.contains(id));
+
     let former = serde_json::from_str(annotation(template, RESTORE)).unwrap_or_else(|_| foreign(template, false));
+
     let is_removed =
         |name: &str| name.strip_prefix(FORWARDER_PREFIX).is_some_and(|id| removed.iter().any(|known| known == id));
     if let Some(containers) = template["spec"]["containers"].as_array_mut() {
         containers.retain(|container| !is_removed(text(&container["name"])));
     }
+
     let has_fluent_bit = fluent_bit::remove_unused_volumes(&mut template["spec"]);
     let newest = ids.last().and_then(|id| target_of(template, id)).map(str::to_owned);
     if ids.is_empty() {
         set_pull_policy(template, &former.pinned, "IfNotPresent", "Always");
     }
+
     let Some(annotations) = template.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) else {
         return;
     };
@@ -262,6 +276,7 @@ pub(crate) fn remove(template: &mut Value, removed: &[String]) {
         }
         return;
     }
+
     annotations.insert(TAPPED.to_owned(), ids.join(",").into());
     if let Some(target) = newest {
         annotations.insert(TARGET.to_owned(), target.into());
@@ -289,8 +304,14 @@ mod tests {
     use super::*;
 
     fn sidecar(forwarder: Forwarder, target: &str) -> Sidecar {
-        let (memory, cpu, target) = ("16Mi".parse().unwrap(), "25m".parse().unwrap(), target.parse().unwrap());
-        Sidecar { forwarder, image: "image".to_owned(), target, memory, cpu, pins_images: true }
+        Sidecar {
+            forwarder,
+            image: "image".to_owned(),
+            target: target.parse().unwrap(),
+            memory: "16Mi".parse().unwrap(),
+            cpu: "25m".parse().unwrap(),
+            pins_images: true,
+        }
     }
 
     #[test]
@@ -299,16 +320,23 @@ mod tests {
         let mesh =
             json!({"linkerd.io/inject": "enabled", LINKERD_PORTS: "25, 443", TARGET: "mine", "istio.io/rev": "a"});
         let mut random = fastrand::Rng::with_seed(1);
+
         for metadata in [json!({}), json!({"annotations": {}}), json!({"annotations": mesh})].iter().cycle().take(90) {
             let original = json!({"metadata": metadata, "spec": spec});
-            let (mut template, mut ids) = (original.clone(), ["lt-1", "lt-2", "lt-3"].map(str::to_owned));
+            let mut template = original.clone();
+            let mut ids = ["lt-1", "lt-2", "lt-3"].map(str::to_owned);
+
             for id in &ids {
                 let forwarder = if random.bool() { Forwarder::Agent } else { Forwarder::FluentBit };
                 sidecar(forwarder, if random.bool() { "a:443" } else { "b:3100" }).add(&mut template, id);
             }
-            assert_eq!((sessions(&template), pulling(&template)), (ids.to_vec(), Vec::new()));
+            assert_eq!(sessions(&template), ids);
+            assert!(pulling(&template).is_empty());
+
             random.shuffle(&mut ids);
-            ids.chunks(1).for_each(|id| remove(&mut template, id));
+            for id in ids {
+                remove(&mut template, &[id]);
+            }
             assert_eq!(template, original);
         }
     }
@@ -318,7 +346,9 @@ mod tests {
         let annotations = json!({TAPPED: "lt-1", TARGET: "a:3100", LINKERD_PORTS: "25,3100", ISTIO_PORTS: "3100"});
         let containers = json!([{"name": "app"}, {"name": "logtap-forwarder-lt-1"}]);
         let mut template = json!({"metadata": {"annotations": annotations}, "spec": {"containers": containers}});
+
         remove(&mut template, &["lt-1".to_owned()]);
+
         assert_eq!(
             template,
             json!({"metadata": {"annotations": {LINKERD_PORTS: "25"}}, "spec": {"containers": [{"name": "app"}]}})

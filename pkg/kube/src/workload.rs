@@ -26,9 +26,9 @@ impl Kind {
 
     pub(crate) fn resource(self) -> Resource {
         match self {
-            Self::Deployment => ("apps", "deployments"),
-            Self::StatefulSet => ("apps", "statefulsets"),
-            Self::DaemonSet => ("apps", "daemonsets"),
+            Self::Deployment => Resource::new("apps", "deployments"),
+            Self::StatefulSet => Resource::new("apps", "statefulsets"),
+            Self::DaemonSet => Resource::new("apps", "daemonsets"),
         }
     }
 }
@@ -58,9 +58,13 @@ impl fmt::Display for Workload {
 
 impl Serialize for Workload {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (kind, namespace) = (format!("{:?}", self.kind), &self.object["metadata"]["namespace"]);
-        json!({"kind": kind, "name": self.name(), "namespace": namespace, "replicas": self.replicas()})
-            .serialize(serializer)
+        let object = json!({
+            "kind": format!("{:?}", self.kind),
+            "name": self.name(),
+            "namespace": self.object["metadata"]["namespace"],
+            "replicas": self.replicas(),
+        });
+        object.serialize(serializer)
     }
 }
 
@@ -90,7 +94,10 @@ impl Workload {
     }
 
     pub(crate) fn service_account(&self) -> &str {
-        Some(text(&self.template()["spec"]["serviceAccountName"])).filter(|name| !name.is_empty()).unwrap_or("default")
+        match text(&self.template()["spec"]["serviceAccountName"]) {
+            "" => "default",
+            name => name,
+        }
     }
 }
 
@@ -105,7 +112,9 @@ impl WorkloadSelector {
             Self::Labels(labels) => labels.as_str(),
             Self::All => "",
         };
-        let (mut all, mut refusals) = (Vec::new(), Vec::new());
+
+        let mut all = Vec::new();
+        let mut refusals = Vec::new();
         for kind in Kind::ALL {
             match cluster.list(kind.resource(), labels).await {
                 Ok(objects) => all.extend(objects.into_iter().map(|object| Workload { kind, object })),
@@ -115,26 +124,31 @@ impl WorkloadSelector {
                 Err(error) => return Err(error),
             }
         }
-        refusals.iter().for_each(|error| cluster.warn(format!("a kind of workload is left out: {error}")));
+
+        for error in refusals {
+            cluster.warn(format!("a kind of workload is left out: {error}"));
+        }
         Ok(all)
     }
 }
 
 async fn named(cluster: &Cluster, kind: Kind, name: &str) -> Result<Workload, Error> {
-    match cluster.get(kind.resource(), name).await {
-        Err(error) if error.kind == ErrorKind::NotFound => {
-            for other in Kind::ALL.into_iter().filter(|other| *other != kind) {
-                if cluster.get(other.resource(), name).await.is_ok() {
-                    let flag = format!("--{other:?}").to_lowercase();
-                    return Err(error.reworded(|_| format!("{kind:?}/{name} not found; it is a {other:?} ({flag})")));
-                }
-            }
-            let others = cluster.list(kind.resource(), "").await.unwrap_or_default();
-            let names = others.iter().take(MAX_NAMED).map(name_of).collect::<Vec<_>>().join(", ");
-            let (namespace, names) = (cluster.namespace(), if names.is_empty() { "none" } else { &names });
-            Err(error
-                .reworded(|_| format!("{kind:?}/{name} not found in the namespace {namespace} (-n); it has: {names}")))
+    let error = match cluster.get(kind.resource(), name).await {
+        Ok(object) => return Ok(Workload { kind, object }),
+        Err(error) if error.kind == ErrorKind::NotFound => error,
+        Err(error) => return Err(error),
+    };
+
+    for other in Kind::ALL.into_iter().filter(|other| *other != kind) {
+        if cluster.get(other.resource(), name).await.is_ok() {
+            let flag = format!("--{other:?}").to_lowercase();
+            return Err(error.reworded(|_| format!("{kind:?}/{name} not found; it is a {other:?} ({flag})")));
         }
-        result => Ok(Workload { kind, object: result? }),
     }
+
+    let others = cluster.list(kind.resource(), "").await.unwrap_or_default();
+    let names = others.iter().take(MAX_NAMED).map(name_of).collect::<Vec<_>>().join(", ");
+    let names = if names.is_empty() { "none" } else { &names };
+    let namespace = cluster.namespace();
+    Err(error.reworded(|_| format!("{kind:?}/{name} not found in the namespace {namespace} (-n); it has: {names}")))
 }

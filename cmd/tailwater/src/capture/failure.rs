@@ -11,6 +11,7 @@ use tailwater_terminal::{Screen, escape, print_status};
 
 use crate::error::Error;
 
+/// The class of an error. Its value is the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Cause {
@@ -49,6 +50,7 @@ impl Failure {
             drop(error.print());
             return None;
         }
+
         let text = error.render().to_string();
         let (message, usage) = match text.strip_prefix("error: ") {
             Some(text) => text.split_once("\n\n").unwrap_or((text, "")),
@@ -69,6 +71,7 @@ impl Failure {
             message: String,
             recoverable: bool,
         }
+
         let lines: Vec<_> = self.message.lines().map(str::trim).collect();
         let message = lines.join("; ").replace(":; ", ": ");
         let report = Report {
@@ -77,14 +80,14 @@ impl Failure {
             message,
             recoverable: self.cause == Cause::Network,
         };
+
         match self.cause {
             Cause::ClosedOutput => {}
             _ if is_json => print_status(&serde_json::to_string(&report).unwrap_or_default()),
-            _ => print_status(&format!(
-                "{} {}",
-                Screen::detect(false).err.failure("error:"),
-                escape::message(&report.message)
-            )),
+            _ => {
+                let label = Screen::detect(false).err.failure("error:");
+                print_status(&format!("{label} {}", escape::message(&report.message)));
+            }
         }
         ExitCode::from(report.exit_code)
     }

@@ -1,8 +1,8 @@
 //! `tailwater capture`, and the same commands under the name `logtap`.
 //!
 //! The work is done by `tailwater_capture`, `tailwater_recorder` and `tailwater_kube`. This module
-//! has flags, output and exit codes. `flags`, `output`, `failure`, `runtime` and `settings` are
-//! shared by the commands, and import none of them.
+//! has flags, output and exit codes. `error`, `flags`, `output`, `runtime` and `settings` are shared
+//! by the commands, and import none of them.
 
 mod args;
 mod commands;
@@ -40,21 +40,29 @@ impl Invocation {
     /// Returns `None` if the arguments of the process are those of another command.
     pub(crate) fn detect(mut arguments: impl Iterator<Item = OsString>) -> Option<Self> {
         let is_logtap = Path::new(&arguments.next()?).file_name().is_some_and(|name| name == LOGTAP);
-        let first = if is_logtap { None } else { Some(arguments.next()?) };
-        let (program, kept) = match first.as_ref().map(|word| word.to_str()) {
-            None => (LOGTAP, None),
-            Some(Some("capture")) => ("tailwater capture", None),
-            Some(Some("kube")) => (KUBE, None),
+        if is_logtap {
+            return Some(Self { program: LOGTAP, arguments: arguments.collect() });
+        }
+
+        let first = arguments.next()?;
+        let mut arguments: Vec<_> = arguments.collect();
+        let program = match first.to_str()? {
+            "capture" => "tailwater capture",
+            "kube" => KUBE,
             // The arguments of a receiver's pod are those of logtap, whatever its image.
-            Some(Some("recv")) => ("tailwater capture", first.clone()),
-            Some(_) => return None,
+            "recv" => {
+                arguments.insert(0, first);
+                "tailwater capture"
+            }
+            _ => return None,
         };
-        Some(Self { program, arguments: kept.into_iter().chain(arguments).collect() })
+        Some(Self { program, arguments })
     }
 
     pub(crate) fn run(self) -> ExitCode {
         let mut command = command(self.program);
-        let (arguments, is_json) = normalize(&command, self.arguments);
+        let Normalized { arguments, is_json } = normalize(&command, self.arguments);
+
         let parsed = command.try_get_matches_from_mut(arguments).and_then(|given| match self.program {
             KUBE => KubeArgs::from_arg_matches(&given).map(|args| (Command::Kube(args.command), args.timeout)),
             _ => CaptureArgs::from_arg_matches(&given).map(|args| (args.command, args.timeout)),
@@ -63,21 +71,31 @@ impl Invocation {
             Ok((command, timeout)) => commands::run(command, Output { program: self.program, is_json, timeout }),
             Err(error) => Failure::of_arguments(&error, is_json).map_or(Ok(()), Err),
         };
-        outcome.map_or_else(|failure| failure.report(is_json), |()| ExitCode::SUCCESS)
+
+        match outcome {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => error.report(is_json),
+        }
     }
 }
 
-/// Rewrites `--flag=true` and `--flag=false` of Go's programs. Also returns whether the user asks
-/// for JSON, which applies to errors in the arguments too.
-fn normalize(command: &clap::Command, arguments: Vec<OsString>) -> (Vec<OsString>, bool) {
+/// Arguments as clap reads them.
+struct Normalized {
+    arguments: Vec<OsString>,
+    /// True if the user asks for JSON, which applies to errors in the arguments too.
+    is_json: bool,
+}
+
+/// Rewrites `--flag=true` and `--flag=false` of Go's programs.
+fn normalize(command: &clap::Command, arguments: Vec<OsString>) -> Normalized {
     let chosen = arguments.iter().find_map(|word| command.find_subcommand(word));
     let switches = || {
-        chosen
-            .iter()
-            .flat_map(|chosen| chosen.get_arguments())
-            .filter(|arg| matches!(arg.get_action(), ArgAction::SetTrue))
+        let flags = chosen.iter().flat_map(|chosen| chosen.get_arguments());
+        flags.filter(|arg| matches!(arg.get_action(), ArgAction::SetTrue))
     };
-    let (mut normal, mut rest) = (Vec::<OsString>::new(), arguments.into_iter().peekable());
+
+    let mut normal = Vec::<OsString>::new();
+    let mut rest = arguments.into_iter().peekable();
     while let Some(word) = rest.next_if(|word| word != "--") {
         let parts = word.to_str().and_then(|word| word.split_once('='));
         let switch = parts.filter(|(flag, _)| switches().any(|arg| arg.get_long() == flag.strip_prefix("--")));
@@ -87,12 +105,14 @@ fn normalize(command: &clap::Command, arguments: Vec<OsString>) -> (Vec<OsString
             None => normal.push(word),
         }
     }
+
     let has_formats = chosen.is_some_and(|chosen| ["export", "grep"].contains(&chosen.get_name()));
     let has_format_json =
         normal.iter().any(|word| word == "--format=json") || normal.windows(2).any(|pair| pair == ["--format", "json"]);
     let is_json = normal.iter().any(|word| word == "--json") || (has_format_json && !has_formats);
+
     normal.extend(rest);
-    (normal, is_json)
+    Normalized { arguments: normal, is_json }
 }
 
 #[cfg(test)]
@@ -102,15 +122,19 @@ mod tests {
     #[test]
     fn switches_take_the_values_of_go() {
         let normal = |line: &str| {
-            let (words, is_json) = normalize(&command(LOGTAP), line.split(' ').map(OsString::from).collect());
-            (words.join(" ".as_ref()).into_string().unwrap(), is_json)
+            let Normalized { arguments, is_json } =
+                normalize(&command(LOGTAP), line.split(' ').map(OsString::from).collect());
+            (arguments.join(" ".as_ref()).into_string().unwrap(), is_json)
         };
+
         assert_eq!(
             normal("grep --sort --count=T --sort=false --label=a=1 -- --count=1"),
             ("grep --count --label=a=1 -- --count=1".into(), false)
         );
         assert_eq!(normal("inspect x --json=1"), ("inspect x --json".into(), true));
-        assert_eq!([normal("diff --format json").1, normal("grep --format json").1], [true, false]);
+        assert!(normal("diff --format json").1);
+        assert!(!normal("grep --format json").1);
+
         for program in [LOGTAP, KUBE, "tailwater capture"] {
             command(program).debug_assert();
         }

@@ -32,7 +32,6 @@ use crate::project::local_config;
 
 /// A replay skips the rest of a longer pause.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
-const SECOND: i64 = 1_000_000_000;
 
 /// Show a capture in the terminal, and serve it to the web page and every client of Loki
 #[derive(Args, Debug)]
@@ -67,17 +66,20 @@ pub(super) struct OpenArgs {
 }
 
 fn parse_speed(text: &str) -> Result<f64, String> {
-    let factor = text.strip_suffix(['x', 'X']).unwrap_or(text).parse::<f64>().ok();
-    factor
-        .filter(|factor| factor.is_finite() && *factor >= 0.0)
-        .ok_or_else(|| "write a factor, such as 10x or 0.5, or 0".to_owned())
+    match text.strip_suffix(['x', 'X']).unwrap_or(text).parse::<f64>() {
+        Ok(factor) if factor.is_finite() && factor >= 0.0 => Ok(factor),
+        _ => Err("write a factor, such as 10x or 0.5, or 0".to_owned()),
+    }
 }
 
 pub(super) fn run(args: OpenArgs, output: Output) -> Result<(), Failure> {
     let selection = args.filter.selection();
     let prepare = |capture: &Capture| -> Result<_, Error> {
-        Ok((Filter::new(&selection, capture)?, Faults::new(&args.inject, args.at.as_deref(), args.duration, capture)?))
+        let filter = Filter::new(&selection, capture)?;
+        let faults = Faults::new(&args.inject, args.at.as_deref(), args.duration, capture)?;
+        Ok((filter, faults))
     };
+
     if let Some(target) = &args.inject_out {
         return with_capture(&args.dir, |capture| {
             let (filter, faults) = prepare(capture)?;
@@ -87,21 +89,28 @@ pub(super) fn run(args: OpenArgs, output: Output) -> Result<(), Failure> {
     if output.is_json {
         return Err(Failure::usage("--json needs --inject-out"));
     }
+
     let capture = Capture::open(&args.dir)?;
     let (filter, faults) = prepare(&capture)?;
-    let shows_viewer = !args.headless && tailwater_viewer::is_available();
-    let speed = args.speed.unwrap_or(if shows_viewer && output.program == LOGTAP { 1.0 } else { 0.0 });
-    let speed = Some(speed).filter(|speed| *speed > 0.0);
+
     let is_logtap = output.program == LOGTAP;
-    let is_incomplete = shows_viewer && capture.data_period().is_ok() && !capture.account().problems.is_empty();
-    let note = is_incomplete.then(|| "The capture is incomplete; `inspect` says what it lacks".to_owned());
-    let viewer = shows_viewer.then(|| tailwater_viewer::Options {
-        is_logtap,
-        replay_speed: speed,
-        note,
-        ..tailwater_viewer::Options::new(Route::default())
-    });
-    let pace = speed.filter(|_| !shows_viewer).map(|speed| Pace { speed, due: Instant::now(), newest: None });
+    let shows_viewer = !args.headless && tailwater_viewer::is_available();
+    let default_speed = if shows_viewer && is_logtap { 1.0 } else { 0.0 };
+    let speed = args.speed.unwrap_or(default_speed);
+    let speed = (speed > 0.0).then_some(speed);
+
+    // A viewer replays the lines itself.
+    let mut viewer = None;
+    let mut pace = None;
+    if shows_viewer {
+        let is_incomplete = capture.data_period().is_ok() && !capture.account().problems.is_empty();
+        let note = is_incomplete.then(|| "The capture is incomplete; `inspect` says what it lacks".to_owned());
+        let defaults = tailwater_viewer::Options::new(Route::default());
+        viewer = Some(tailwater_viewer::Options { is_logtap, replay_speed: speed, note, ..defaults });
+    } else if let Some(speed) = speed {
+        pace = Some(Pace { speed, due: Instant::now(), newest: None });
+    }
+
     block_on(serve(Opening { capture, filter, faults, pace, listen: args.http_listen.clone(), max_bytes: 0, viewer }))
 }
 
@@ -123,21 +132,24 @@ pub(super) async fn serve(opening: Opening) -> Result<(), Failure> {
     let data =
         tempfile::Builder::new().prefix("tailwater-open-").tempdir().map_err(Error::at(&std::env::temp_dir()))?;
     let mut config = config(data.path().to_owned(), &listen);
-    (config.storage.max_bytes, config.compactor.retention_enabled) = (max_bytes, max_bytes > 0);
+    config.storage.max_bytes = max_bytes;
+    config.compactor.retention_enabled = max_bytes > 0;
+
     let mut signals = EndSignals::listen()?;
-    let stop_sender = CancellationToken::new();
-    let stop = stop_sender.clone();
+    let stop = CancellationToken::new();
     tailwater_server::raise_open_file_limit();
     let server = Box::pin(Server::start(config)).await.map_err(crate::error::Error::from)?;
-    let (address, url) = (server.addrs().http, server.page_url());
+    let address = server.addrs().http;
+    let url = server.page_url();
     if !address.ip().to_canonical().is_loopback() {
         warn(format_args!("anybody who reaches {address} can read the capture"));
     }
+
     let (ready, mut range) = watch::channel(None);
     let load = Load {
         loader: server.loader(),
         runtime: Handle::current(),
-        stop,
+        stop: stop.clone(),
         ready,
         url: viewer.is_none().then(|| url.clone()),
         importer: Importer::default(),
@@ -145,37 +157,37 @@ pub(super) async fn serve(opening: Opening) -> Result<(), Failure> {
         pace,
     };
     let mut loading = tokio::task::spawn_blocking(move || load.run(&capture, &filter));
+
     let mut opened = range.clone();
     let opening = async move {
         if opened.wait_for(Option::is_some).await.is_err() {
             std::future::pending::<()>().await;
         }
     };
+
     let using = async {
-        let Some((viewer, Ok(Some(route)))) = viewer.zip(tokio::select! {
-            route = range.wait_for(Option::is_some) => Some(route.map(|route| route.clone())),
-            () = signals.next() => return Ok(()),
-        }) else {
+        let route = tokio::select! {
+        route = range.wait_for(Option::is_some) => route.ok().and_then(|route| route.clone()),
+                    () = signals.next() => return Ok(()),
+                };
+        let (Some(viewer), Some(route)) = (viewer, route) else {
             signals.next().await;
             return Ok(());
         };
-        let endpoint =
-            EndpointOptions { addr: Some(url.trim_end_matches("/ui/").to_owned()), ..EndpointOptions::local(address) }
-                .endpoint()?;
+
+        let addr = Some(url.trim_end_matches("/ui/").to_owned());
+        let endpoint = EndpointOptions { addr, ..EndpointOptions::local(address) }.endpoint()?;
         let focus = if viewer.replay_speed.is_some() { Focus::Oldest } else { Focus::Newest };
-        Box::pin(tailwater_viewer::show(
-            Arc::new(endpoint),
-            tailwater_viewer::Options { route: Route { focus, ..route }, ..viewer },
-        ))
-        .await
-        .map_err(crate::error::Error::from)
+        let options = tailwater_viewer::Options { route: Route { focus, ..route }, ..viewer };
+        Box::pin(tailwater_viewer::show(Arc::new(endpoint), options)).await.map_err(crate::error::Error::from)
     };
+
     let mut outcome = Ok(());
     let ending = async {
         let mut using = Box::pin(using);
         outcome = tokio::select! {
             used = &mut using => {
-                stop_sender.cancel();
+                stop.cancel();
                 drop(loading.await);
                 used.map_err(Failure::from)
             }
@@ -186,6 +198,7 @@ pub(super) async fn serve(opening: Opening) -> Result<(), Failure> {
             },
         };
     };
+
     Box::pin(server.run_between(opening, ending)).await;
     outcome
 }
@@ -194,21 +207,27 @@ pub(super) async fn serve(opening: Opening) -> Result<(), Failure> {
 fn config(data_dir: PathBuf, listen: &ListenAddr) -> Config {
     const ANY_SIZE: usize = 32 << 20;
     const ANY_TIME: Duration = Duration::from_secs(290 * 365 * 24 * 3600);
+
     let mut config = local_config(data_dir, listen);
-    (config.distributor.max_recv_msg_size, config.distributor.max_decompressed_size) = (2 * ANY_SIZE, 2 * ANY_SIZE);
+    config.distributor.max_recv_msg_size = 2 * ANY_SIZE;
+    config.distributor.max_decompressed_size = 2 * ANY_SIZE;
+
     let limits = &mut config.limits;
-    (limits.max_label_name_length, limits.max_label_value_length, limits.max_label_names_per_series) =
-        (ANY_SIZE, ANY_SIZE, ANY_SIZE);
-    (limits.max_structured_metadata_size, limits.max_structured_metadata_entries_count) = (ANY_SIZE, ANY_SIZE);
-    (limits.creation_grace_period, limits.out_of_order_window, limits.max_query_length) =
-        (ANY_TIME, ANY_TIME, ANY_TIME);
+    limits.max_label_name_length = ANY_SIZE;
+    limits.max_label_value_length = ANY_SIZE;
+    limits.max_label_names_per_series = ANY_SIZE;
+    limits.max_structured_metadata_size = ANY_SIZE;
+    limits.max_structured_metadata_entries_count = ANY_SIZE;
+    limits.creation_grace_period = ANY_TIME;
+    limits.out_of_order_window = ANY_TIME;
+    limits.max_query_length = ANY_TIME;
     config
 }
 
 /// The clock of a replay.
 pub(super) struct Pace {
     speed: f64,
-    /// When the line with the time `newest` is due.
+    /// The instant at which the line with the time `newest` is due.
     due: Instant,
     newest: Option<Timestamp>,
 }
@@ -244,6 +263,7 @@ impl Load {
         if let Some(pace) = &self.pace {
             self.announce(&format!("Replaying at {}x", pace.speed), capture.data_period()?, true);
         }
+
         if !capture.is_live() {
             capture.for_each(filter, |entry| self.add(entry))?;
             self.push()?;
@@ -251,12 +271,16 @@ impl Load {
             self.finish(false);
             return Ok(());
         }
+
         print_account(capture);
         let mut follower = Follower::new(capture, filter);
         loop {
             let is_live = follower.poll(|entry| self.add(entry))?;
             self.push()?;
-            follower.take_problems().into_iter().for_each(warn);
+
+            for problem in follower.take_problems() {
+                warn(problem);
+            }
             if !is_live || self.ready.borrow().is_none() {
                 self.finish(is_live);
             }
@@ -268,12 +292,14 @@ impl Load {
     }
 
     fn add(&mut self, entry: &Entry<'_>) -> Result<(), Error> {
-        if let Some(due) =
-            self.pace.as_mut().map(|pace| pace.due(entry.time.timestamp())).filter(|due| *due > Instant::now())
-        {
-            self.push()?;
-            self.wait_until(due)?;
+        if let Some(pace) = &mut self.pace {
+            let due = pace.due(entry.time.timestamp());
+            if due > Instant::now() {
+                self.push()?;
+                self.wait_until(due)?;
+            }
         }
+
         self.importer.add(entry, &self.faults);
         if self.importer.is_full() { self.push() } else { Ok(()) }
     }
@@ -289,12 +315,13 @@ impl Load {
         if self.stop.is_cancelled() {
             return self.wait_until(Instant::now());
         }
+
         let Some(body) = self.importer.take()? else { return Ok(()) };
-        let refusal =
-            self.runtime.block_on(self.loader.push(&body)).map_err(|error| Error::failed(error.to_string()))?;
-        refusal
-            .iter()
-            .for_each(|text| warn(format_args!("lines are missing, because the server refused them: {text}")));
+
+        let pushed = self.runtime.block_on(self.loader.push(&body));
+        if let Some(text) = pushed.map_err(|error| Error::failed(error.to_string()))? {
+            warn(format_args!("lines are missing, because the server refused them: {text}"));
+        }
         Ok(())
     }
 
@@ -302,42 +329,46 @@ impl Load {
         for (name, queryable) in std::mem::take(&mut self.importer.renamed) {
             print_status(&escape::one_line(&format!("The label {name:?} is {queryable} in queries.")));
         }
+
         let lines = format_count(self.importer.lines, "line");
-        let is_first = self.ready.borrow().is_none();
-        match (is_first, is_live) {
-            (true, true) => self.announce(
-                &format!("Loaded {lines}; further ones follow as they are written"),
-                self.importer.period,
-                true,
-            ),
-            (true, false) => self.announce(&format!("Loaded {lines}"), self.importer.period, false),
-            (false, _) => print_status(&format!("The capture has ended after {lines}.")),
+        let is_announced = self.ready.borrow().is_some();
+        if is_announced {
+            print_status(&format!("The capture has ended after {lines}."));
+            return;
         }
+
+        let further = if is_live { "; further ones follow as they are written" } else { "" };
+        self.announce(&format!("Loaded {lines}{further}"), self.importer.period, is_live);
     }
 
     /// Opens the server, and tells where the lines are. Clients look at the last hour by default.
     fn announce(&mut self, state: &str, period: Period, is_live: bool) {
-        let range = period.0.map(|(first, last)| {
-            (Time::utc(first.nanos).floor(SECOND), Time::utc(last.nanos.saturating_add(SECOND)).floor(SECOND))
-        });
-        let (view, flags) = match range {
-            Some((from, _)) if is_live => (format!("q=&from={from}"), format!(" --from {from}")),
-            Some((from, to)) => (format!("q=&from={from}&to={to}"), format!(" --from {from} --to {to}")),
-            None => ("q=".to_owned(), String::new()),
-        };
-        if let Some((url, address)) = self.url.as_ref().map(|url| (url, url.trim_end_matches("/ui/"))) {
+        let mut view = "q=".to_owned();
+        let mut flags = String::new();
+        let mut route = Route { terms: Some(Vec::new()), from: None, to: None, ..Route::default() };
+        if let Some((first, last)) = period.0 {
+            let from = Time::utc(first.nanos).whole_second();
+            view += &format!("&from={from}");
+            flags += &format!(" --from {from}");
+            route.from = Some(from.timestamp());
+
+            if !is_live {
+                let to = Time::utc(last.timestamp().saturating_add(Duration::from_secs(1)).nanos()).whole_second();
+                view += &format!("&to={to}");
+                flags += &format!(" --to {to}");
+                route.to = Some(to.timestamp());
+            }
+        }
+
+        if let Some(url) = &self.url {
+            let address = url.trim_end_matches("/ui/");
             print_status(&format!(
                 "{state}. Ctrl-C ends the server.\n  Web page:  {url}?{view}\n  Loki API:  {address}\n  \
-             Example:   tailwater query --addr {address}{flags} '{{service_name=~\".+\"}}'"
+                 Example:   tailwater query --addr {address}{flags} '{{service_name=~\".+\"}}'"
             ));
         }
+
         self.loader.set_first_view(view);
-        let (from, to) = range.map(|(from, to)| (Timestamp(from.nanos), Timestamp(to.nanos))).unzip();
-        self.ready.send_replace(Some(Route {
-            terms: Some(Vec::new()),
-            from,
-            to: to.filter(|_| !is_live),
-            ..Route::default()
-        }));
+        self.ready.send_replace(Some(route));
     }
 }

@@ -50,7 +50,9 @@ pub(super) fn warn(text: impl Display) {
 }
 
 pub(super) fn print_account(capture: &Capture) {
-    capture.account().to_string().lines().for_each(print_status);
+    for line in capture.account().to_string().lines() {
+        print_status(line);
+    }
 }
 
 /// Works on a capture, and then reports what it lacks.

@@ -94,15 +94,21 @@ struct Recorded {
 
 impl fmt::Display for Recorded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (lines, folder) = (format_count(self.entries, "line"), shell_word(&self.output));
+        let lines = format_count(self.entries, "line");
+        let folder = shell_word(&self.output);
         write!(f, "Recorded {lines} ({}) in {folder}\nOpen it with: {} open {folder}", size(self.bytes), self.program)
     }
 }
 
 pub(super) async fn run(args: RecordArgs, output: Output) -> Result<(), Failure> {
     let trigger_selector = args.when.as_deref().map(selector_of).transpose()?;
-    args.query.as_deref().map(selector_of).transpose()?;
-    args.out.as_deref().map(check_free).transpose()?;
+    if let Some(query) = &args.query {
+        // Refuses a query that is no log query.
+        selector_of(query)?;
+    }
+    if let Some(folder) = &args.out {
+        check_free(folder)?;
+    }
     let query = args.query.clone().or(trigger_selector).unwrap_or_default();
 
     let mut project = None;
@@ -170,7 +176,7 @@ fn plan(args: &RecordArgs) -> Result<Plan, Failure> {
 
 fn new_folder() -> PathBuf {
     let name = format!("capture-{}", jiff::Timestamp::now().strftime("%Y-%m-%dT%H%M%S"));
-    let mut names =
-        std::iter::once(name.clone()).chain((2..1000).map(|number| format!("{name}-{number}"))).map(PathBuf::from);
-    names.find(|folder| !folder.exists()).unwrap_or_else(|| name.as_str().into())
+    let numbered = (2..1000).map(|number| format!("{name}-{number}"));
+    let mut folders = std::iter::once(name.clone()).chain(numbered).map(PathBuf::from);
+    folders.find(|folder| !folder.exists()).unwrap_or_else(|| name.as_str().into())
 }

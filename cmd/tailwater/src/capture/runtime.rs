@@ -6,6 +6,7 @@ use super::failure::Failure;
 pub(super) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::failed(format!("cannot start the runtime: {error}")))?;
+
     let outcome = runtime.block_on(Box::pin(future));
     // As in `crate::block_on_threads`.
     std::mem::forget(runtime);

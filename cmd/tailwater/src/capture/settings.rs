@@ -62,6 +62,7 @@ impl Settings {
                 _ => return Err(invalid("the file")),
             };
             let section: Option<Map<String, Value>> = serde_json::from_value(section).map_err(|_| invalid(name))?;
+
             for (key, value) in section.into_iter().flatten().filter(|(_, value)| !value.is_null() && *value != "") {
                 if !keys.contains(&key.as_str()) {
                     warn(format_args!("{}: {name}.{key} is unknown; known are {}", path.display(), keys.join(", ")));
@@ -69,10 +70,13 @@ impl Settings {
                 settings.insert(key, value);
             }
         }
+
         for &key in keys {
-            let value =
-                std::env::var(format!("LOGTAP_{name}_{key}").to_uppercase()).ok().filter(|value| !value.is_empty());
-            settings.extend(value.map(|value| (key.to_owned(), value.into())));
+            if let Ok(value) = std::env::var(format!("LOGTAP_{name}_{key}").to_uppercase())
+                && !value.is_empty()
+            {
+                settings.insert(key.to_owned(), value.into());
+            }
         }
         Ok(Self(settings))
     }
@@ -80,8 +84,10 @@ impl Settings {
     /// The value of a key as a flag would have it. The items of a list are joined by commas.
     pub(super) fn get(&self, key: &str) -> Option<String> {
         let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        let value = self.0.get(key)?;
-        Some(value.as_array().map_or_else(|| text(value), |items| items.iter().map(text).collect::<Vec<_>>().join(",")))
+        match self.0.get(key)? {
+            Value::Array(items) => Some(items.iter().map(text).collect::<Vec<_>>().join(",")),
+            value => Some(text(value)),
+        }
     }
 }
 
@@ -92,10 +98,12 @@ fn user_file() -> Option<PathBuf> {
 /// Reads the file that a flag names, if it names one.
 pub(super) fn read_rules<T: DeserializeOwned + Default>(path: Option<PathBuf>) -> Result<T, Failure> {
     let Some(path) = path else { return Ok(T::default()) };
-    Ok(read_yaml(&path)?.unwrap_or_else(|| {
+
+    let rules = read_yaml(&path)?;
+    if rules.is_none() {
         warn(format_args!("{} is empty", path.display()));
-        T::default()
-    }))
+    }
+    Ok(rules.unwrap_or_default())
 }
 
 /// `None` for an empty file.
@@ -103,6 +111,7 @@ fn read_yaml<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Failure> {
     File::open(path).map_err(Error::at(path))?;
     let text = tailwater_config::read_text(path, MAX_FILE_BYTES)
         .map_err(|rest| Failure::usage(format!("{} {rest}", path.display())))?;
+
     serde_saphyr::from_str(&text).map_err(|error| {
         // The further lines quote the file.
         let text = error.to_string();
@@ -122,6 +131,7 @@ pub(super) struct Initialized {
 
 pub(super) fn init() -> Result<Initialized, Failure> {
     let path = user_file().ok_or_else(|| Failure::failed("there is no home folder; set HOME"))?;
+
     let write = || {
         fs::create_dir_all(path.parent().unwrap_or(&path))?;
         match File::create_new(&path) {
@@ -130,6 +140,7 @@ pub(super) fn init() -> Result<Initialized, Failure> {
         }
     };
     let created = write().map_err(Error::at(&path))?;
+
     Ok(Initialized {
         config_path: path.display().to_string(),
         created,

@@ -15,6 +15,7 @@ use tailwater_model::format::capture::{count, size};
 use self::parquet::ParquetWriter;
 use crate::format::entry::{ByStream, Entry, Escapes, has_byte};
 use crate::format::{parent, temporary_file};
+use crate::read::scan::ALL_CORES;
 use crate::{Capture, Error, Filter};
 
 /// The format of an export.
@@ -49,15 +50,20 @@ impl fmt::Display for Exported {
 }
 
 /// Counts the bytes that pass.
-struct Counted<'a>(&'a mut dyn Write, u64);
+struct Counted<'a> {
+    out: &'a mut dyn Write,
+    bytes: u64,
+}
 
 impl Write for Counted<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.write(bytes).inspect(|written| self.1 += *written as u64)
+        let written = self.out.write(bytes)?;
+        self.bytes += written as u64;
+        Ok(written)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
+        self.out.flush()
     }
 }
 
@@ -69,17 +75,19 @@ pub(crate) fn write_output<T>(
 ) -> Result<(T, u64), Error> {
     let failed = Error::at(path);
     let counted = |out: &mut dyn Write| {
-        let mut out = Counted(out, 0);
+        let mut out = Counted { out, bytes: 0 };
         let result = write(&mut out)?;
         out.flush().map_err(&failed)?;
-        Ok((result, out.1))
+        Ok((result, out.bytes))
     };
+
     if path == Path::new("-") {
         return counted(&mut io::stdout().lock());
     }
     if path.symlink_metadata().is_ok_and(|about| !about.is_file()) {
         return counted(&mut File::create(path).map_err(&failed)?);
     }
+
     let mut file = temporary_file(parent(path), 0o666).map_err(|error| failed(error.kind().into()))?;
     let result = counted(file.as_file_mut())?;
     file.persist(path).map_err(|error| failed(error.error))?;
@@ -93,11 +101,10 @@ impl Capture {
         let name = target.file_name().unwrap_or_default().to_string_lossy();
         let is_inside = parent(&target).canonicalize().ok() == self.folder.canonicalize().ok();
         let is_source = Path::new(&self.shown).canonicalize().is_ok_and(|source| source == target);
+
         if is_source || (is_inside && (crate::read::is_part(&name) || name == crate::format::names::AUDIT)) {
-            return Err(Error::usage(format!(
-                "{} would be a part of the capture; name a file outside it",
-                path.display()
-            )));
+            let text = format!("{} would be a part of the capture; name a file outside it", path.display());
+            return Err(Error::usage(text));
         }
         Ok(())
     }
@@ -108,6 +115,7 @@ impl Capture {
     /// The capture may not be read, or the file cannot be written.
     pub fn export(&self, filter: &Filter, format: ExportFormat, output: &Path) -> Result<Exported, Error> {
         self.check_output(output)?;
+
         let files = self.selected_files(filter);
         let (lines, bytes) = write_output(output, |out| {
             let mut lines = 0;
@@ -116,20 +124,19 @@ impl Capture {
                 self.for_each_in(filter, files, |_, entry| Ok(writer.add(entry)?))?;
                 return Ok(writer.finish()?);
             }
+
             if format != ExportFormat::Jsonl {
                 out.write_all(b"ts,labels,msg\n")?;
             }
-            self.scan(
-                filter,
-                (&files, 0),
-                |text: &mut Text, entry| text.add(entry, format),
-                |part| {
-                    lines += part.value.lines;
-                    Ok(out.write_all(&part.value.text)?)
-                },
-            )?;
+
+            let collect = |text: &mut Text, entry: &Entry<'_>| text.add(entry, format);
+            self.scan(filter, &files, ALL_CORES, collect, |part| {
+                lines += part.value.lines;
+                Ok(out.write_all(&part.value.text)?)
+            })?;
             Ok(lines)
         })?;
+
         Ok(Exported { source: self.shown.clone(), format, output: output.display().to_string(), lines, bytes })
     }
 }
@@ -142,11 +149,11 @@ fn with_meta(entry: &Entry<'_>) -> Labels {
         Ok(_) => (format!("{name}_extracted").into(), value.into()),
         Err(_) => (name.into(), value.into()),
     });
-    Labels::from_pairs_keeping_empty(
-        meta.chain(labels.iter().map(|(name, value)| (name.into(), value.into()))).collect(),
-    )
+    let own = labels.iter().map(|(name, value)| (name.into(), value.into()));
+    Labels::from_pairs_keeping_empty(meta.chain(own).collect())
 }
 
+/// The exported form of one chunk.
 #[derive(Default)]
 struct Text {
     text: Vec<u8>,
@@ -160,16 +167,18 @@ impl Text {
         if format == ExportFormat::Jsonl {
             return entry.write(&mut self.text, Escapes::Minimal);
         }
+
         let is_exact = format == ExportFormat::ExactCsv;
+
         entry.time.write(&mut self.text);
         self.text.push(b',');
         if entry.meta.is_empty() {
-            self.text.extend_from_slice(
-                self.label_cells.cached(entry.stream, || label_cell(&entry.stream.labels, is_exact)),
-            );
+            let cell = self.label_cells.cached(entry.stream, || label_cell(&entry.stream.labels, is_exact));
+            self.text.extend_from_slice(cell);
         } else {
             self.text.extend(label_cell(&with_meta(entry), is_exact));
         }
+
         self.text.push(b',');
         write_cell(&mut self.text, entry.line, is_exact);
         self.text.push(b'\n');
@@ -189,17 +198,28 @@ fn write_cell(out: &mut Vec<u8>, text: &str, is_exact: bool) {
     let is_formula = !is_exact && text.starts_with(['=', '+', '-', '@', '\t', '\r']);
     let is_quoted = has_byte(text.as_bytes(), |b| (b == b',') | (b == b'"') | (b == b'\n') | (b == b'\r'))
         || (!is_formula && text.starts_with(char::is_whitespace));
-    out.extend(is_quoted.then_some(b'"'));
-    out.extend(is_formula.then_some(b'\''));
-    let (bytes, mut from) = (text.as_bytes(), 0);
+
     if is_quoted {
+        out.push(b'"');
+    }
+    if is_formula {
+        out.push(b'\'');
+    }
+
+    let bytes = text.as_bytes();
+    let mut from = 0;
+    if is_quoted {
+        // Each quote ends one piece and begins the next, which doubles it.
         for quote in memchr::memchr_iter(b'"', bytes) {
             out.extend_from_slice(&bytes[from..=quote]);
             from = quote;
         }
     }
     out.extend_from_slice(&bytes[from..]);
-    out.extend(is_quoted.then_some(b'"'));
+
+    if is_quoted {
+        out.push(b'"');
+    }
 }
 
 #[cfg(test)]
@@ -213,6 +233,7 @@ mod tests {
             write_cell(&mut out, text, is_exact);
             String::from_utf8(out).unwrap()
         };
+
         let cells = ["plain", "a,\"b\"", " x", "=1+1", "-2,3", "\tx"].map(|text| cell(text, false));
         assert_eq!(cells, ["plain", "\"a,\"\"b\"\"\"", "\" x\"", "'=1+1", "\"'-2,3\"", "'\tx"]);
         assert_eq!(cell("=1+1", true), "=1+1");

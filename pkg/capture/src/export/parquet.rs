@@ -52,13 +52,18 @@ impl Dictionary {
 
     /// Appends the values as one bit-packed run of whole bytes, which zstd compresses well.
     fn write_values(&self, out: &mut Vec<u8>) {
-        let (width, groups) = ((self.ids.len().max(1).ilog2() as usize / 8 + 1).min(4), self.values.len().div_ceil(8));
+        let width = (self.ids.len().max(1).ilog2() as usize / 8 + 1).min(4);
+        let groups = self.values.len().div_ceil(8);
         out.push(width as u8 * 8);
         write_varint(out, (groups as u64) << 1 | 1);
+
         let end = out.len() + groups * 8 * width;
-        match width {
-            1 => out.extend(self.values.iter().map(|id| *id as u8)),
-            _ => self.values.iter().for_each(|id| out.extend_from_slice(&id.to_le_bytes()[..width])),
+        if width == 1 {
+            out.extend(self.values.iter().map(|id| *id as u8));
+        } else {
+            for id in &self.values {
+                out.extend_from_slice(&id.to_le_bytes()[..width]);
+            }
         }
         out.resize(end, 0);
     }
@@ -69,6 +74,7 @@ fn write_levels(out: &mut Vec<u8>, levels: &[u8]) {
     let mut run = Vec::new();
     write_varint(&mut run, (levels.len().div_ceil(8) as u64) << 1 | 1);
     run.extend(levels.chunks(8).map(|group| group.iter().rev().fold(0, |bits, level| bits << 1 | level)));
+
     out.extend_from_slice(&(run.len() as u32).to_le_bytes());
     out.extend(run);
 }
@@ -90,6 +96,7 @@ impl RowGroup {
     fn add(&mut self, entry: &Entry<'_>) {
         self.times.push(entry.time.nanos);
         write_text(&mut self.lines, entry.line);
+
         let [names, values] = &mut self.columns;
         let mut ids_of = |labels: &Labels| {
             let (names, values) = labels.iter().map(|(name, value)| (names.id(name), values.id(value))).unzip();
@@ -100,7 +107,10 @@ impl RowGroup {
             Some(ids) => ids,
             None => self.streams.cached(entry.stream, || ids_of(&entry.stream.labels)),
         };
-        self.columns.iter_mut().zip(ids).for_each(|(column, ids)| column.values.extend_from_slice(ids));
+        for (column, ids) in self.columns.iter_mut().zip(ids) {
+            column.values.extend_from_slice(ids);
+        }
+
         self.repetition.push(0);
         self.definition.push(u8::from(!ids[0].is_empty()));
         let levels = self.repetition.len() + ids[0].len().saturating_sub(1);
@@ -113,6 +123,13 @@ impl RowGroup {
         self.times.len() >= MAX_GROUP_ROWS
             || self.lines.len() + dictionaries * 4 + self.repetition.len() * 10 >= MAX_GROUP_BYTES
     }
+}
+
+/// The content of a column's data page.
+#[derive(Clone, Copy)]
+struct Values<'a> {
+    count: usize,
+    encoded: &'a [u8],
 }
 
 pub(super) struct ParquetWriter<'a> {
@@ -129,11 +146,11 @@ pub(super) struct ParquetWriter<'a> {
 impl<'a> ParquetWriter<'a> {
     pub(super) fn new(out: &'a mut dyn Write) -> io::Result<Self> {
         out.write_all(MAGIC)?;
-        let (position, compressor) = (MAGIC.len() as u64, Compressor::new(ZSTD_LEVEL)?);
+
         Ok(Self {
             out,
-            position,
-            compressor,
+            position: MAGIC.len() as u64,
+            compressor: Compressor::new(ZSTD_LEVEL)?,
             group: RowGroup::default(),
             groups: Vec::new(),
             rows: 0,
@@ -147,39 +164,45 @@ impl<'a> ParquetWriter<'a> {
     }
 
     fn write_page(&mut self, kind: usize, about: &Struct, content: &[u8]) -> io::Result<()> {
-        let (compressed, mut header) = (self.compressor.compress(content)?, Vec::new());
+        let compressed = self.compressor.compress(content)?;
+
+        let mut header = Vec::new();
         let sizes = Struct::default().i32(1, kind).i32(2, content.len()).i32(3, compressed.len());
         sizes.nested(if kind == DATA_PAGE { 5 } else { 7 }, about).write(&mut header);
+
         self.position += (header.len() + compressed.len()) as u64;
         self.uncompressed_bytes += (header.len() + content.len()) as u64;
         self.out.write_all(&header)?;
         self.out.write_all(&compressed)
     }
 
-    /// Writes a column of `count` values, and returns its entry for the footer.
+    /// Writes a column, and returns its entry for the footer.
     fn write_column(
         &mut self,
         path: &[&str],
-        (count, content): (usize, &[u8]),
+        values: Values<'_>,
         dictionary: Option<&Dictionary>,
         time_statistics: Option<Struct>,
     ) -> io::Result<Struct> {
-        let (start, uncompressed) = (self.position, self.uncompressed_bytes);
+        let start = self.position;
+        let uncompressed = self.uncompressed_bytes;
         if let Some(dictionary) = dictionary {
-            self.write_page(
-                DICTIONARY_PAGE,
-                &Struct::default().i32(1, dictionary.ids.len()).i32(2, PLAIN),
-                &dictionary.page,
-            )?;
+            let header = Struct::default().i32(1, dictionary.ids.len()).i32(2, PLAIN);
+            self.write_page(DICTIONARY_PAGE, &header, &dictionary.page)?;
         }
-        let (data_start, encoding) = (self.position, if dictionary.is_some() { RLE_DICTIONARY } else { PLAIN });
-        self.write_page(DATA_PAGE, &Struct::default().i32(1, count).i32(2, encoding).i32(3, RLE).i32(4, RLE), content)?;
+
+        let data_start = self.position;
+        let encoding = if dictionary.is_some() { RLE_DICTIONARY } else { PLAIN };
+        let header = Struct::default().i32(1, values.count).i32(2, encoding).i32(3, RLE).i32(4, RLE);
+        self.write_page(DATA_PAGE, &header, values.encoded)?;
+
+        let encodings: &[usize] = if dictionary.is_some() { &[PLAIN, RLE, RLE_DICTIONARY] } else { &[PLAIN, RLE] };
         let mut about = Struct::default()
             .i32(1, if time_statistics.is_some() { INT64 } else { BYTE_ARRAY })
-            .i32_list(2, &[PLAIN, RLE, RLE_DICTIONARY][..2 + usize::from(dictionary.is_some())])
+            .i32_list(2, encodings)
             .text_list(3, path)
             .i32(4, ZSTD)
-            .i64(5, count as u64)
+            .i64(5, values.count as u64)
             .i64(6, self.uncompressed_bytes - uncompressed)
             .i64(7, self.position - start)
             .i64(9, data_start);
@@ -194,25 +217,33 @@ impl<'a> ParquetWriter<'a> {
 
     fn write_group(&mut self) -> io::Result<()> {
         let group = std::mem::take(&mut self.group);
-        let (Some(min), Some(max), rows) = (group.times.iter().min(), group.times.iter().max(), group.times.len())
-        else {
-            return Ok(());
-        };
+        let rows = group.times.len();
+        let Some(min) = group.times.iter().min() else { return Ok(()) };
+        let max = group.times.iter().max().unwrap_or(min);
+
         let statistics = Struct::default().i64(3, 0).binary(5, &max.to_le_bytes()).binary(6, &min.to_le_bytes());
         let times: Vec<_> = group.times.iter().flat_map(|time| time.to_le_bytes()).collect();
-        let mut columns = vec![self.write_column(&["ts"], (rows, &times), None, Some(statistics))?];
+        let times = Values { count: rows, encoded: &times };
+        let mut columns = vec![self.write_column(&["ts"], times, None, Some(statistics))?];
+
         let mut levels = Vec::new();
         write_levels(&mut levels, &group.repetition);
         write_levels(&mut levels, &group.definition);
         for (name, dictionary) in ["key", "value"].into_iter().zip(&group.columns) {
-            let (mut content, has_values) = (levels.clone(), !dictionary.values.is_empty());
+            let mut content = levels.clone();
+            let has_values = !dictionary.values.is_empty();
             if has_values {
                 dictionary.write_values(&mut content);
             }
-            let (path, values) = (["labels", "key_value", name], (group.repetition.len(), content.as_slice()));
+
+            let path = ["labels", "key_value", name];
+            let values = Values { count: group.repetition.len(), encoded: &content };
             columns.push(self.write_column(&path, values, has_values.then_some(dictionary), None)?);
         }
-        columns.push(self.write_column(&["msg"], (rows, &group.lines), None, None)?);
+
+        let lines = Values { count: rows, encoded: &group.lines };
+        columns.push(self.write_column(&["msg"], lines, None, None)?);
+
         let bytes = std::mem::take(&mut self.uncompressed_bytes);
         self.groups.push(Struct::default().struct_list(1, &columns).i64(2, bytes).i64(3, rows as u64));
         self.rows += rows as u64;
@@ -222,6 +253,7 @@ impl<'a> ParquetWriter<'a> {
     /// Writes the footer. Returns the number of rows.
     pub(super) fn finish(mut self) -> io::Result<u64> {
         self.write_group()?;
+
         let empty = Struct::default;
         let variant = |id| empty().nested(id, &empty());
         let text = |name: &str| {
@@ -237,6 +269,7 @@ impl<'a> ParquetWriter<'a> {
             text("value"),
             text("msg"),
         ];
+
         let mut footer = Vec::new();
         let file = empty().i32(1, 2).struct_list(2, &schema).i64(3, self.rows).struct_list(4, &self.groups);
         let creator = concat!("tailwater version ", env!("CARGO_PKG_VERSION"));

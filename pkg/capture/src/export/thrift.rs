@@ -33,7 +33,8 @@ pub(super) struct Struct {
 
 impl Struct {
     fn field(mut self, id: u8, kind: u8, write: impl FnOnce(&mut Vec<u8>)) -> Self {
-        self.fields.push((id - std::mem::replace(&mut self.last_id, id)) << 4 | kind);
+        self.fields.push((id - self.last_id) << 4 | kind);
+        self.last_id = id;
         write(&mut self.fields);
         self
     }
@@ -44,7 +45,9 @@ impl Struct {
             if items.len() >= 15 {
                 write_varint(out, items.len() as u64);
             }
-            items.iter().for_each(|item| write(out, item));
+            for item in items {
+                write(out, item);
+            }
         })
     }
 

@@ -28,7 +28,8 @@ impl Stream {
     /// Creates a stream. The last of equal names counts.
     #[must_use]
     pub fn new(pairs: Vec<Pair>) -> Arc<Self> {
-        let (labels, mut field) = (Labels::from_pairs_keeping_empty(pairs), Vec::new());
+        let labels = Labels::from_pairs_keeping_empty(pairs);
+        let mut field = Vec::new();
         write_object(&mut field, "labels", labels.iter(), Escapes::Markup);
         Arc::new(Self { labels, field })
     }
@@ -36,8 +37,9 @@ impl Stream {
     /// The name by which people know the source: `app`, a similar label, or else the first one.
     pub(crate) fn name(&self) -> Option<&str> {
         let known = ["app", "service_name", "service", "container", "job"].into_iter();
-        let values = known.filter_map(|name| self.labels.get(name)).chain(self.labels.iter().map(|(_, value)| value));
-        values.into_iter().find(|value| !value.is_empty())
+        let mut values =
+            known.filter_map(|name| self.labels.get(name)).chain(self.labels.iter().map(|(_, value)| value));
+        values.find(|value| !value.is_empty())
     }
 
     /// The labels with names that LogQL can write.
@@ -45,7 +47,9 @@ impl Stream {
         if self.labels.iter().all(|(name, _)| is_queryable(name)) {
             return self.labels.clone();
         }
-        let (mut pairs, mut next_number) = (Vec::new(), HashMap::<String, usize>::new());
+
+        let mut pairs = Vec::new();
+        let mut next_number = HashMap::<String, usize>::new();
         let mut taken: hashbrown::HashSet<String> = self.labels.iter().map(|(name, _)| name.to_owned()).collect();
         for (name, value) in self.labels.iter() {
             let mut unique = name.to_owned();
@@ -108,11 +112,11 @@ impl<T> ByStream<T> {
 /// A line with its time and labels.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
-    /// Its time.
+    /// The time at which the line was logged.
     pub time: Time,
-    /// Its labels.
+    /// The labels, which the entries of a stream share.
     pub stream: &'a Arc<Stream>,
-    /// Its text.
+    /// The text, which may contain line ends.
     pub line: &'a str,
     /// Structured metadata.
     pub meta: &'a [Pair],
@@ -152,11 +156,13 @@ impl Entry<'_> {
         out.extend_from_slice(b"{\"ts\":\"");
         self.time.write(out);
         out.push(b'"');
+
         if escapes == Escapes::Minimal && memchr::memchr(b'\\', &self.stream.field).is_some() {
             write_object(out, "labels", self.stream.labels.iter(), escapes);
         } else {
             out.extend_from_slice(&self.stream.field);
         }
+
         out.extend_from_slice(b",\"msg\":");
         write_string(out, self.line, escapes);
         write_object(out, "meta", self.meta_pairs(), escapes);
@@ -178,7 +184,9 @@ fn write_object<'a>(out: &mut Vec<u8>, key: &str, pairs: impl Iterator<Item = (&
     let start = out.len();
     for (name, value) in pairs {
         if out.len() == start {
-            [",\"", key, "\":{"].iter().for_each(|part| out.extend_from_slice(part.as_bytes()));
+            out.extend_from_slice(b",\"");
+            out.extend_from_slice(key.as_bytes());
+            out.extend_from_slice(b"\":{");
         } else {
             out.push(b',');
         }
@@ -195,9 +203,12 @@ fn write_object<'a>(out: &mut Vec<u8>, key: &str, pairs: impl Iterator<Item = (&
 #[inline]
 pub(crate) fn has_byte(text: &[u8], test: impl Fn(u8) -> bool) -> bool {
     let Some(last) = text.last_chunk::<16>() else { return text.iter().any(|byte| test(*byte)) };
+
     let mut found = [false; 16];
     for chunk in text.as_chunks::<16>().0.iter().chain([last]) {
-        found.iter_mut().zip(chunk).for_each(|(found, byte)| *found |= test(*byte));
+        for (found, byte) in found.iter_mut().zip(chunk) {
+            *found |= test(*byte);
+        }
     }
     found != [false; 16]
 }
@@ -206,7 +217,9 @@ fn write_string(out: &mut Vec<u8>, text: &str, escapes: Escapes) {
     // 0xe2 begins U+2028 and U+2029.
     let may_need_escape =
         |b: u8| (b < 0x20) | (b == b'"') | (b == b'\\') | (b == b'<') | (b == b'>') | (b == b'&') | (b == 0xe2);
-    let (bytes, mut from) = (text.as_bytes(), 0);
+    let bytes = text.as_bytes();
+    let mut from = 0;
+
     out.push(b'"');
     if has_byte(bytes, may_need_escape) {
         for (at, &byte) in bytes.iter().enumerate().filter(|(_, byte)| may_need_escape(**byte)) {
@@ -231,6 +244,7 @@ fn write_string(out: &mut Vec<u8>, text: &str, escapes: Escapes) {
             from = at + len;
         }
     }
+
     out.extend_from_slice(&bytes[from..]);
     out.push(b'"');
 }
@@ -247,11 +261,13 @@ mod tests {
     fn lines_have_the_escapes_of_the_format() {
         let stream = stream(&[("z", "<"), ("a", "")]);
         let entry = Entry { time: Time::utc(5), stream: &stream, line: "<&>\"\\\u{8}\u{1}\u{2028}€", meta: &[] };
+
         let written = |escapes| {
             let mut out = Vec::new();
             entry.write(&mut out, escapes);
             String::from_utf8(out).unwrap()
         };
+
         let line =
             r#"{"ts":"1970-01-01T00:00:00.000000005Z","labels":{"a":"","z":"<"},"msg":"<&>\"\\\b\u0001\u2028€"}"#;
         assert_eq!(written(Escapes::Minimal), format!("{line}\n"));

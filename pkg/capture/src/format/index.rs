@@ -91,28 +91,36 @@ impl Summary {
         self.bytes += bytes;
         for (stream, lines) in tally.lines.iter() {
             self.lines += lines;
-            stream.labels.iter().for_each(|(name, value)| self.add_value(name, value, *lines));
+            for (name, value) in stream.labels.iter() {
+                self.add_value(name, value, *lines);
+            }
         }
     }
 
     fn add_value(&mut self, name: &str, value: &str, lines: u64) {
-        let has_room = self.labels.len() <= MAX_NAMES;
-        match self.labels.get_mut(name) {
-            Some(values) => match (values.len(), values.get_mut(value)) {
-                (0, _) => {}
-                (_, Some(count)) => *count += lines,
-                (MAX_VALUES.., None) => values.clear(),
-                (_, None) => drop(values.insert(value.to_owned(), lines)),
-            },
-            None if has_room => drop(self.labels.insert(name.to_owned(), [(value.to_owned(), lines)].into())),
-            None => {}
+        let Some(values) = self.labels.get_mut(name) else {
+            if self.labels.len() <= MAX_NAMES {
+                self.labels.insert(name.to_owned(), [(value.to_owned(), lines)].into());
+            }
+            return;
+        };
+
+        if let Some(count) = values.get_mut(value) {
+            *count += lines;
+        } else if values.len() >= MAX_VALUES {
+            // The label stays without values from now on.
+            values.clear();
+        } else if !values.is_empty() {
+            values.insert(value.to_owned(), lines);
         }
     }
 
     /// Adds times, totals and the names of labels.
     pub(crate) fn add_totals(&mut self, other: &Self) {
         self.period.join(other.period);
-        (self.lines, self.bytes) = (self.lines.saturating_add(other.lines), self.bytes.saturating_add(other.bytes));
+        self.lines = self.lines.saturating_add(other.lines);
+        self.bytes = self.bytes.saturating_add(other.bytes);
+
         for name in other.labels.keys() {
             if self.labels.len() <= MAX_NAMES && !self.labels.contains_key(name) {
                 self.labels.insert(name.clone(), BTreeMap::new());
@@ -124,13 +132,17 @@ impl Summary {
         self.labels.keys().cloned().collect()
     }
 
-    /// `None` without lines.
+    /// Returns the line of the index, or `None` without entries.
     pub(crate) fn index_entry(&self, file: String, stored_bytes: u64) -> Option<IndexEntry> {
-        let ((from, to), mut labels) = (self.period.0?, self.labels.clone());
+        let (from, to) = self.period.0?;
+
+        // The labels with the most text lose their values until the line fits.
+        let mut labels = self.labels.clone();
         let size = |values: &BTreeMap<String, u64>| serde_json::to_vec(values).map_or(0, |text| text.len());
         let mut by_size: Vec<_> =
             labels.iter_mut().map(|(name, values)| (name.len() * 6 + 8, size(values), values)).collect();
         by_size.sort_by_key(|(_, size, _)| *size);
+
         let mut used: usize = by_size.iter().map(|(name_size, ..)| name_size).sum();
         let has_room = used < MAX_LINE_BYTES && by_size.len() <= MAX_NAMES;
         for (_, size, values) in by_size {
@@ -139,13 +151,25 @@ impl Summary {
                 values.clear();
             }
         }
-        let (labels, partial_labels) = match labels.values().any(BTreeMap::is_empty) {
-            _ if !has_room => (None, Some(LabelCounts::new())),
-            true => (None, Some(labels)),
-            false => ((!labels.is_empty()).then_some(Some(labels)), None),
+
+        let mut entry = IndexEntry {
+            file,
+            from,
+            to,
+            lines: self.lines,
+            bytes: self.bytes,
+            labels: None,
+            partial_labels: None,
+            stored_bytes: Some(stored_bytes),
         };
-        let Self { lines, bytes, .. } = *self;
-        Some(IndexEntry { file, from, to, lines, bytes, labels, partial_labels, stored_bytes: Some(stored_bytes) })
+        if !has_room {
+            entry.partial_labels = Some(LabelCounts::new());
+        } else if labels.values().any(BTreeMap::is_empty) {
+            entry.partial_labels = Some(labels);
+        } else if !labels.is_empty() {
+            entry.labels = Some(Some(labels));
+        }
+        Some(entry)
     }
 }
 
@@ -157,13 +181,16 @@ mod tests {
     #[test]
     fn index_lines_stay_short_whatever_the_labels() {
         for (values, width) in [(5000, 4), (900, 200)] {
-            let (mut tally, mut summary) = (Tally::default(), Summary::default());
+            let mut tally = Tally::default();
             for value in 0..values {
                 let stream =
                     Stream::new(vec![("id".into(), format!("{value:0width$}").into()), ("app".into(), "a".into())]);
                 tally.add(&Entry { time: Time::utc(0), stream: &stream, line: "", meta: &[] });
             }
+
+            let mut summary = Summary::default();
             summary.add(&tally, 0);
+
             let line = summary.index_entry("f".into(), 0).unwrap().encode();
             let line: serde_json::Value = serde_json::from_slice(&line).unwrap();
             assert_eq!(line.get("labels"), None);

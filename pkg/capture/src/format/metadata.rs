@@ -66,7 +66,7 @@ pub(crate) struct Deleted {
 /// Lines that the writer knows it did not get.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Gap {
-    /// When it was noticed.
+    /// The time at which it was noticed.
     pub(crate) time: Time,
     /// 0 if the number is unknown.
     pub(crate) lines: u64,
@@ -98,6 +98,7 @@ impl Metadata {
             let text = || value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             T::deserialize(&value).ok().or_else(|| serde_json::from_str(text().trim_end_matches(".0")).ok())
         }
+
         let fields = &mut fields;
         Self {
             version: take(fields, "version").unwrap_or(VERSION),
@@ -130,6 +131,21 @@ impl Metadata {
     /// From start to stop, if the run has both.
     pub(crate) fn period(&self) -> Period {
         Period(self.started.zip(self.stopped))
+    }
+
+    /// The patterns with which all lines are redacted, if there are any.
+    pub(crate) fn redaction_patterns(&self) -> Option<&[String]> {
+        self.redaction.as_ref().map(|redaction| redaction.patterns.as_slice())
+    }
+
+    /// Keeps only the patterns that are also in `others`, for lines that were redacted with those.
+    pub(crate) fn keep_redaction_patterns(&mut self, others: &[String]) {
+        let Some(redaction) = &mut self.redaction else { return };
+
+        redaction.patterns.retain(|name| others.contains(name));
+        if redaction.patterns.is_empty() {
+            self.redaction = None;
+        }
     }
 
     pub(crate) fn add_gap(&mut self, gap: Gap) {

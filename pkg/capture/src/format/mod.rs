@@ -22,6 +22,7 @@ pub(crate) fn read_text(path: &Path, max: u64) -> io::Result<String> {
     let utf16 = |units: &[u8], unit: fn([u8; 2]) -> u16| {
         char::decode_utf16(units.as_chunks().0.iter().copied().map(unit)).map(|c| c.unwrap_or('\u{fffd}')).collect()
     };
+
     Ok(match bytes.as_slice() {
         [0xff, 0xfe, units @ ..] => utf16(units, u16::from_le_bytes),
         [0xfe, 0xff, units @ ..] => utf16(units, u16::from_be_bytes),

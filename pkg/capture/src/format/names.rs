@@ -56,7 +56,9 @@ impl Serial {
 /// The stem, or the next one that is not taken.
 pub(crate) fn free_stem(stem: &str, is_taken: impl Fn(&str) -> bool) -> String {
     let counted = stem.rsplit_once('-').and_then(|(head, counter)| Some((head, counter.parse::<u32>().ok()?)));
-    let (mut free, mut step) = (stem.to_owned(), 0u64);
+
+    let mut free = stem.to_owned();
+    let mut step = 0u64;
     while is_taken(&free) {
         step += 1;
         free = match counted {

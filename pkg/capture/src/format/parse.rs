@@ -14,7 +14,7 @@ use super::time::{Time, ZERO};
 
 const MAX_CACHED_BYTES: usize = 4 << 20;
 
-/// Why a line is no entry.
+/// The reason why a line is no entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flaw {
     NoObject,
@@ -40,18 +40,25 @@ pub(crate) struct Parser {
     meta: Vec<Pair>,
 }
 
-/// An entry whose line is in `unescaped` if it is `None`.
-type Parts<'a> = (Time, usize, Option<&'a str>);
+/// An entry that does not borrow its parser.
+struct Parts<'a> {
+    time: Time,
+    /// An index into `streams`.
+    stream: usize,
+    /// `None` if the line is in `unescaped`.
+    line: Option<&'a str>,
+}
 
 impl Parser {
     /// Parses a line without its line end.
     #[inline]
     pub(crate) fn parse<'a>(&'a mut self, text: &'a str) -> Result<Entry<'a>, Flawed<'a>> {
         self.meta.clear();
-        let ((time, stream, line), flaw) = match self.parse_usual(text) {
+        let (Parts { time, stream, line }, flaw) = match self.parse_usual(text) {
             Some(parts) => (parts, None),
             None => self.parse_any(text),
         };
+
         let entry =
             Entry { time, stream: &self.streams[stream], line: line.unwrap_or(&self.unescaped), meta: &self.meta };
         flaw.map_or(Ok(entry), |flaw| Err(Flawed { flaw, entry }))
@@ -62,6 +69,7 @@ impl Parser {
         let rest = text.strip_prefix("{\"ts\":\"")?;
         let (time, len) = Time::parse_prefix(rest.as_bytes())?;
         let rest = rest.get(len..)?;
+
         let (labels, rest) = match rest.strip_prefix("\",\"labels\":") {
             // No string of valid JSON contains this text.
             Some(rest) => memchr::memchr_iter(b'}', rest.as_bytes())
@@ -69,15 +77,17 @@ impl Parser {
             None => ("{}", rest.strip_prefix("\",\"msg\":\"")?),
         };
         let stream = self.stream(labels)?;
+
         let end = memchr::memchr2(b'"', b'\\', rest.as_bytes())?;
         let (line, rest) = match rest[end..].strip_prefix('"') {
             Some(after) => (Some(&rest[..end]), after),
             None => (None, unescape(rest, &mut self.unescaped)?),
         };
+
         if rest != "}" {
             self.meta = pairs(serde_json::from_str(rest.strip_prefix(",\"meta\":")?.strip_suffix('}')?).ok()?);
         }
-        Some((time, stream, line))
+        Some(Parts { time, stream, line })
     }
 
     #[inline]
@@ -85,14 +95,18 @@ impl Parser {
         if let Some(index) = self.known.get(labels) {
             return Some(*index);
         }
+
         let stream = Stream::new(pairs(serde_json::from_str(labels).ok()?));
         Some(self.add_stream(labels, stream))
     }
 
     fn add_stream(&mut self, key: &str, stream: Arc<Stream>) -> usize {
         if self.streams.len() >= MAX_CACHED_STREAMS || self.known_bytes >= MAX_CACHED_BYTES {
-            (self.known, self.streams, self.known_bytes) = Default::default();
+            self.known = HashMap::new();
+            self.streams = Vec::new();
+            self.known_bytes = 0;
         }
+
         self.known_bytes += key.len();
         self.known.insert(key.into(), self.streams.len());
         self.streams.push(stream);
@@ -102,15 +116,21 @@ impl Parser {
     #[cold]
     fn parse_any<'a>(&mut self, text: &'a str) -> (Parts<'a>, Option<Flaw>) {
         let object = serde_json::from_str::<BTreeMap<String, Value>>(text);
-        let (mut flaw, mut time, mut labels) = (Some(Flaw::NoTime), Time::default(), None);
+        let mut flaw = Some(Flaw::NoTime);
+        let mut time = Time::default();
+        let mut labels = None;
         let line = object.is_err().then_some(text);
         self.unescaped.clear();
+
         for (name, value) in object.unwrap_or_default() {
             match (name.to_ascii_lowercase().as_str(), value) {
                 (_, Value::Null) => {}
                 ("ts", value) if value == ZERO => {}
                 ("ts", value) => match value.as_str().and_then(Time::parse) {
-                    Some(parsed) => (time, flaw) = (parsed, None),
+                    Some(parsed) => {
+                        time = parsed;
+                        flaw = None;
+                    }
                     None => flaw = Some(Flaw::InvalidTime),
                 },
                 ("labels", value @ Value::Object(_)) => labels = self.stream(&value.to_string()),
@@ -119,9 +139,14 @@ impl Parser {
                 _ => {}
             }
         }
+
         let stream = labels.or_else(|| self.known.get("{}").copied());
         let stream = stream.unwrap_or_else(|| self.add_stream("{}", Stream::new(Vec::new())));
-        ((time, stream, line), if line.is_some() { Some(Flaw::NoObject) } else { flaw })
+
+        if line.is_some() {
+            flaw = Some(Flaw::NoObject);
+        }
+        (Parts { time, stream, line }, flaw)
     }
 }
 
@@ -141,12 +166,15 @@ pub(crate) fn pairs(object: Map<String, Value>) -> Vec<Pair> {
 /// Decodes a JSON string after its opening quote. Returns the text behind the string.
 fn unescape<'a>(mut text: &'a str, out: &mut String) -> Option<&'a str> {
     let unit = |text: &str| {
-        u32::from_str_radix(text.strip_prefix("\\u")?.get(..4).filter(|hex| !hex.starts_with('+'))?, 16).ok()
+        let digits = text.strip_prefix("\\u")?.get(..4).filter(|hex| !hex.starts_with('+'))?;
+        u32::from_str_radix(digits, 16).ok()
     };
+
     out.clear();
     loop {
         let (plain, rest) = text.split_at(memchr::memchr2(b'"', b'\\', text.as_bytes())?);
         out.push_str(plain);
+
         let (character, len) = match rest.as_bytes() {
             [b'"', ..] => return Some(&rest[1..]),
             [_, same @ (b'"' | b'\\' | b'/'), ..] => (char::from(*same), 2),
@@ -191,9 +219,14 @@ mod tests {
             labels in prop::collection::btree_map(TEXT, TEXT, 0..3),
             meta in prop::collection::btree_map(TEXT, TEXT, 0..2),
         ) {
-            let [labels, meta] = [labels, meta].map(|map| map.into_iter().map(|(n, v)| (n.into(), v.into())).collect::<Vec<Pair>>());
+            let to_pairs = |map: BTreeMap<String, String>| -> Vec<Pair> {
+                map.into_iter().map(|(name, value)| (name.into(), value.into())).collect()
+            };
+            let stream = Stream::new(to_pairs(labels));
+            let meta = to_pairs(meta);
+
             let mut out = Vec::new();
-            Entry { time: Time::utc(7), stream: &Stream::new(labels), line: &line, meta: &meta }.write(&mut out, Escapes::Markup);
+            Entry { time: Time::utc(7), stream: &stream, line: &line, meta: &meta }.write(&mut out, Escapes::Markup);
             let text = std::str::from_utf8(&out).unwrap().trim_end();
             prop_assert_eq!(&serde_json::from_str::<Value>(text).unwrap()["msg"], &line);
             prop_assert_eq!(rewritten(text).unwrap(), text);

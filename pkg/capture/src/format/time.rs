@@ -61,8 +61,13 @@ impl Time {
         let second = two_digits(tens, ones).filter(|second| *second <= 60)?;
         let minutes = match PARSED_MINUTE.get() {
             (text, minutes) if text == *head => minutes,
-            _ => parse_minute(head).inspect(|minutes| PARSED_MINUTE.set((*head, *minutes)))?,
+            _ => {
+                let minutes = parse_minute(head)?;
+                PARSED_MINUTE.set((*head, minutes));
+                minutes
+            }
         };
+
         let mut fraction = 0;
         if let [b'.' | b',', digits @ ..] = rest {
             let len = digits.iter().take_while(|byte| byte.is_ascii_digit()).count();
@@ -71,15 +76,19 @@ impl Time {
             fraction *= [0, 100_000_000, 10_000_000, 1_000_000, 100_000, 10_000, 1000, 100, 10, 1][used.len()];
             rest = &digits[len..];
         }
+
         let (offset, zone_len) = match *rest {
             [b'Z' | b'z', ..] => (0, 1),
             [sign @ (b'+' | b'-'), h1, h2, b':', m1, m2, ..] | [sign @ (b'+' | b'-'), h1, h2, m1, m2, ..] => {
-                let (hours, minutes) =
-                    (two_digits(h1, h2).filter(|h| *h < 24)?, two_digits(m1, m2).filter(|m| *m < 60)?);
-                ((hours * 60 + minutes) * if sign == b'-' { -1 } else { 1 }, if rest[3] == b':' { 6 } else { 5 })
+                let hours = two_digits(h1, h2).filter(|hours| *hours < 24)?;
+                let minutes = two_digits(m1, m2).filter(|minutes| *minutes < 60)?;
+                let sign = if sign == b'-' { -1 } else { 1 };
+                let zone_len = if rest[3] == b':' { 6 } else { 5 };
+                (sign * (hours * 60 + minutes), zone_len)
             }
             _ => return None,
         };
+
         let seconds = (minutes - offset) * 60 + second;
         let nanos = seconds.checked_mul(SECOND)?.checked_add(fraction)?;
         Some((Self { nanos, offset: offset as i16 }, text.len() - rest.len() + zone_len))
@@ -89,38 +98,48 @@ impl Time {
     #[inline]
     fn wall_clock(self) -> [u8; 19] {
         let seconds = self.nanos.div_euclid(SECOND) + i64::from(self.offset) * 60;
-        let (minutes, second) = (seconds.div_euclid(60), seconds.rem_euclid(60) as u8);
+        let minutes = seconds.div_euclid(60);
+        let second = seconds.rem_euclid(60) as u8;
         if WRITTEN_MINUTE.get().1 != minutes {
             WRITTEN_MINUTE.set((minute_text(minutes), minutes));
         }
+
         let mut text = [b':'; 19];
         text[..16].copy_from_slice(&WRITTEN_MINUTE.get().0);
-        (text[17], text[18]) = (b'0' + second / 10, b'0' + second % 10);
+        text[17] = b'0' + second / 10;
+        text[18] = b'0' + second % 10;
         text
     }
 
     /// Appends RFC 3339, without trailing zeros in the fraction.
     pub(crate) fn write(self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.wall_clock());
+
         let mut fraction = self.nanos.rem_euclid(SECOND) as u32;
         if fraction > 0 {
-            let (mut text, mut len) = ([b'.'; 10], 10);
+            let mut text = [b'.'; 10];
+            let mut len = 10;
             while fraction.is_multiple_of(1000) {
-                (fraction, len) = (fraction / 1000, len - 3);
+                fraction /= 1000;
+                len -= 3;
             }
             for digit in text[1..len].iter_mut().rev() {
-                (*digit, fraction) = (b'0' + (fraction % 10) as u8, fraction / 10);
+                *digit = b'0' + (fraction % 10) as u8;
+                fraction /= 10;
             }
+
             // A copy of a fixed size needs no call.
             let end = out.len() + 1 + text[..len].iter().rposition(|byte| *byte != b'0').unwrap_or(0);
             out.extend_from_slice(&text);
             out.truncate(end);
         }
+
         if self.offset == 0 { out.push(b'Z') } else { out.extend_from_slice(&self.zone()) }
     }
 
     fn zone(self) -> [u8; 6] {
-        let (minutes, digit) = (self.offset.unsigned_abs(), |value: u16| b'0' + (value % 10) as u8);
+        let minutes = self.offset.unsigned_abs();
+        let digit = |value: u16| b'0' + (value % 10) as u8;
         let sign = if self.offset < 0 { b'-' } else { b'+' };
         [sign, digit(minutes / 600), digit(minutes / 60), b':', digit(minutes % 60 / 10), digit(minutes % 60)]
     }
@@ -135,9 +154,15 @@ impl Time {
         if self.offset == 0 { String::new() } else { format!(" {}", String::from_utf8_lossy(&self.zone())) }
     }
 
-    /// The start of the period of this length that contains the time, by the clock of its offset.
+    /// The time without its fraction.
     #[must_use]
-    pub fn floor(self, length: i64) -> Self {
+    pub fn whole_second(self) -> Self {
+        self.floor(SECOND)
+    }
+
+    /// The start of the period of `length` nanoseconds that contains the time, by the clock of its
+    /// offset.
+    pub(crate) fn floor(self, length: i64) -> Self {
         let local = i128::from(self.nanos) + i128::from(i64::from(self.offset) * MINUTE);
         self.at(self.nanos.saturating_sub(local.rem_euclid(length.max(1).into()) as i64))
     }
@@ -151,8 +176,12 @@ thread_local! {
 
 fn parse_minute(text: &[u8; 16]) -> Option<i64> {
     let field = |at: usize| two_digits(text[at], text[at + 1]);
-    let (year, month, day) = (field(0)? * 100 + field(2)?, field(5)?, field(8)?);
-    let (hour, minute) = (field(11).filter(|hour| *hour < 24)?, field(14).filter(|minute| *minute < 60)?);
+    let year = field(0)? * 100 + field(2)?;
+    let month = field(5)?;
+    let day = field(8)?;
+    let hour = field(11).filter(|hour| *hour < 24)?;
+    let minute = field(14).filter(|minute| *minute < 60)?;
+
     let is_valid = [text[4], text[7], text[13]] == *b"--:"
         && matches!(text[10], b'T' | b't' | b' ')
         && jiff::civil::Date::new(year as i16, month as i8, day as i8).is_ok();
@@ -160,19 +189,21 @@ fn parse_minute(text: &[u8; 16]) -> Option<i64> {
 }
 
 fn minute_text(minutes: i64) -> [u8; 16] {
-    let ((year, month, day), of_day) = (date_of(minutes.div_euclid(1440)), minutes.rem_euclid(1440) as u32);
+    let (year, month, day) = date_of(minutes.div_euclid(1440));
+    let of_day = minutes.rem_euclid(1440) as u32;
+
     let mut text = *b"0000-00-00T00:00";
-    for (at, value) in
-        [0, 2, 5, 8, 11, 14].into_iter().zip([year / 100, year % 100, month, day, of_day / 60, of_day % 60])
-    {
-        (text[at], text[at + 1]) = (b'0' + (value / 10) as u8, b'0' + (value % 10) as u8);
+    for (at, value) in [(0, year / 100), (2, year % 100), (5, month), (8, day), (11, of_day / 60), (14, of_day % 60)] {
+        text[at] = b'0' + (value / 10) as u8;
+        text[at + 1] = b'0' + (value % 10) as u8;
     }
     text
 }
 
 #[inline]
 fn two_digits(tens: u8, ones: u8) -> Option<i64> {
-    let (tens, ones) = (tens.wrapping_sub(b'0'), ones.wrapping_sub(b'0'));
+    let tens = tens.wrapping_sub(b'0');
+    let ones = ones.wrapping_sub(b'0');
     (tens < 10 && ones < 10).then(|| i64::from(tens * 10 + ones))
 }
 
@@ -187,8 +218,11 @@ fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
 #[inline]
 fn date_of(days: i64) -> (u32, u32, u32) {
     let quarter_days = (days + 719_468) as u32 * 4 + 3;
-    let (century, in_century) = (quarter_days / 146_097, (quarter_days % 146_097) | 3);
-    let (year, in_year) = (century * 100 + in_century / 1461, in_century % 1461 / 4);
+    let century = quarter_days / 146_097;
+    let in_century = (quarter_days % 146_097) | 3;
+    let year = century * 100 + in_century / 1461;
+    let in_year = in_century % 1461 / 4;
+
     let month = (in_year * 5 + 2) / 153;
     let day = in_year - (month * 153 + 2) / 5 + 1;
     if month < 10 { (year, month + 3, day) } else { (year + 1, month - 9, day) }
@@ -236,7 +270,10 @@ impl Period {
     }
 
     pub(crate) fn join(&mut self, other: Self) {
-        other.0.into_iter().flat_map(<[_; 2]>::from).for_each(|time| self.add(time));
+        if let Some((from, to)) = other.0 {
+            self.add(from);
+            self.add(to);
+        }
     }
 
     pub(crate) fn first(self) -> Option<Time> {

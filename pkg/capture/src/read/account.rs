@@ -64,17 +64,22 @@ impl Findings {
     pub(crate) fn account(&self) -> Account {
         let mut account =
             Account { missing_lines: self.absent_lines, unreadable_lines: 0, problems: self.notes.clone() };
+
         for (name, damage) in &self.files {
             account.missing_lines = account.missing_lines.saturating_add(damage.missing_lines);
             account.unreadable_lines += damage.unreadable_lines;
-            let missing =
-                (damage.missing_lines > 0).then(|| format!("{} missing", count(damage.missing_lines, "line")));
-            let unreadable = (damage.unreadable_lines > 0).then(|| {
-                format!("{} unreadable: {}", count(damage.unreadable_lines, "line"), damage.examples.join(", "))
-            });
-            let parts: Vec<_> = [damage.cause.clone(), missing, unreadable].into_iter().flatten().collect();
+
+            let mut parts = Vec::from_iter(damage.cause.clone());
+            if damage.missing_lines > 0 {
+                parts.push(format!("{} missing", count(damage.missing_lines, "line")));
+            }
+            if damage.unreadable_lines > 0 {
+                let examples = damage.examples.join(", ");
+                parts.push(format!("{} unreadable: {examples}", count(damage.unreadable_lines, "line")));
+            }
             account.problems.push(format!("{}: {}", excerpt(name, 255), parts.join("; ")));
         }
+
         if account.problems.len() > MAX_PROBLEMS {
             let more = account.problems.drain(MAX_PROBLEMS..).len();
             account.problems.push(format!("and {}", count(more as u64, "further problem")));
@@ -86,7 +91,10 @@ impl Findings {
 /// One warning per line, or nothing.
 impl fmt::Display for Account {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.problems.iter().try_for_each(|problem| writeln!(f, "warning: {problem}"))?;
+        for problem in &self.problems {
+            writeln!(f, "warning: {problem}")?;
+        }
+
         match (count(self.missing_lines, "line"), self.unreadable_lines) {
             (_, 0) if self.missing_lines == 0 => Ok(()),
             (missing, 0) => writeln!(f, "warning: in all {missing} known to be missing"),

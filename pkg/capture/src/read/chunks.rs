@@ -6,6 +6,7 @@
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read as _, Seek as _, SeekFrom};
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use zstd::stream::raw::{DParameter, Decoder, InBuffer, Operation as _, OutBuffer};
@@ -54,8 +55,11 @@ impl Chunks {
             }
             (file, _) => file,
         };
+
         let mut input = BufReader::with_capacity(128 << 10, file?);
-        let (mut frames, mut damage) = (None, None);
+        let mut frames = None;
+        let mut damage = None;
+
         // People unpack and pack files without renaming them.
         match input.fill_buf()? {
             [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => damage = Some("it is saved as UTF-16; save it as UTF-8".to_owned()),
@@ -68,6 +72,7 @@ impl Chunks {
             }
             _ => {}
         }
+
         if frames.is_none() && position > 0 {
             input.seek(SeekFrom::Start(position))?;
         }
@@ -80,14 +85,19 @@ impl Chunks {
         let mut chunk = std::mem::take(&mut self.partial);
         while !self.is_done {
             let old = chunk.len();
-            let is_continuous = self.fill(&mut chunk).unwrap_or_else(|error| {
-                self.damage.get_or_insert(error.to_string());
-                self.is_done = true;
-                false
-            });
+            let is_continuous = match self.fill(&mut chunk) {
+                Ok(is_continuous) => is_continuous,
+                Err(error) => {
+                    self.damage.get_or_insert(error.to_string());
+                    self.is_done = true;
+                    false
+                }
+            };
+
             let skipped = self.skip.min(chunk.len() as u64);
             self.skip -= skipped;
             chunk.drain(..skipped as usize);
+
             let old = old.min(chunk.len());
             let end = memchr::memrchr(b'\n', &chunk[old..]).map_or(0, |at| old + at + 1);
             if chunk.len() - end > MAX_LINE_BYTES {
@@ -97,12 +107,14 @@ impl Chunks {
             } else if !is_continuous {
                 chunk.truncate(end);
             }
+
             if end > 0 {
                 self.partial = chunk.split_off(end);
                 self.position += end as u64;
                 return Some(chunk);
             }
         }
+
         self.partial = chunk;
         None
     }
@@ -119,20 +131,28 @@ impl Chunks {
             self.is_done = (&mut self.input).take(CHUNK_BYTES as u64).read_to_end(chunk)? < CHUNK_BYTES;
             return Ok(true);
         };
+
         chunk.reserve(MAX_CHUNK_BYTES);
-        let (start, mut verified) = (chunk.len(), chunk.len());
+        let start = chunk.len();
+        let mut verified = start;
         let cause = loop {
-            let (mut input, len) = (InBuffer::around(self.input.fill_buf()?), chunk.len());
+            let mut input = InBuffer::around(self.input.fill_buf()?);
+            let len = chunk.len();
             if input.src.is_empty() && frames.read == frames.start {
                 self.is_done = true;
                 return Ok(true);
             }
+
             let result = frames.decoder.run(&mut input, &mut OutBuffer::around_pos(chunk, len));
             let used = input.pos();
             self.input.consume(used);
             frames.read += used as u64;
+
             match result {
-                Ok(0) => (frames.start, verified) = (frames.read, chunk.len()),
+                Ok(0) => {
+                    frames.start = frames.read;
+                    verified = chunk.len();
+                }
                 Ok(_) if used == 0 && chunk.len() == len => break "the file is cut off".to_owned(),
                 Ok(_) => {}
                 Err(error) if error.to_string().contains("checksum") => {
@@ -141,16 +161,21 @@ impl Chunks {
                 }
                 Err(error) => break format!("the file is damaged ({error})"),
             }
+
             if chunk.len() == chunk.capacity() || verified - start >= CHUNK_BYTES {
                 return Ok(true);
             }
         };
+
         self.damage.get_or_insert(cause);
         frames.damaged += 1;
         frames.decoder.reinit()?;
-        match find_frame(&mut self.input, frames.start + 1)?.filter(|_| frames.damaged < MAX_DAMAGED_FRAMES) {
-            Some(next) => (frames.start, frames.read) = (next, next),
-            None => self.is_done = true,
+        match find_frame(&mut self.input, frames.start + 1)? {
+            Some(next) if frames.damaged < MAX_DAMAGED_FRAMES => {
+                frames.start = next;
+                frames.read = next;
+            }
+            _ => self.is_done = true,
         }
         Ok(false)
     }
@@ -171,29 +196,45 @@ fn find_frame(input: &mut BufReader<File>, from: u64) -> io::Result<Option<u64>>
 
 /// Returns true if the headers of the frames and blocks of a zstd file lead exactly to its end.
 pub(crate) fn has_whole_frames(file: &File) -> io::Result<bool> {
-    use std::os::unix::fs::FileExt as _;
-    let (size, mut at, mut head) = (file.metadata()?.len(), 0, [0; 8]);
+    let size = file.metadata()?.len();
+    let mut at = 0;
+    let mut head = [0; 8];
     while at < size {
         file.read_exact_at(&mut head, at)?;
-        if head[0] & 0xf0 == 0x50 && head[1..4] == [0x2a, 0x4d, 0x18] {
+        let is_skippable = head[0] & 0xf0 == 0x50 && head[1..4] == [0x2a, 0x4d, 0x18];
+        if is_skippable {
             at += 8 + (u64::from_le_bytes(head) >> 32);
             continue;
         }
         if head[..4] != FRAME_MAGIC {
             return Ok(false);
         }
-        let (flags, is_single_segment) = (usize::from(head[4]), u64::from(head[4] >> 5 & 1));
-        at += 6 - is_single_segment + [0, 1, 2, 4][flags & 3] + [is_single_segment, 2, 4, 8][flags >> 6];
+
+        // RFC 8878 has the layout of both headers.
+        let flags = usize::from(head[4]);
+        let is_single_segment = u64::from(head[4] >> 5 & 1);
+        let dictionary_id_bytes = [0, 1, 2, 4][flags & 3];
+        let content_size_bytes = [is_single_segment, 2, 4, 8][flags >> 6];
+        at += 6 - is_single_segment + dictionary_id_bytes + content_size_bytes;
+
         loop {
             let mut block = [0; 8];
             file.read_exact_at(&mut block[..3], at)?;
             let block = u64::from_le_bytes(block);
-            at += 3 + if block >> 1 & 3 == 1 { 1 } else { block >> 3 };
-            if block & 1 == 1 {
+
+            let is_run = block >> 1 & 3 == 1;
+            at += 3 + if is_run { 1 } else { block >> 3 };
+
+            let is_last = block & 1 == 1;
+            if is_last {
                 break;
             }
         }
-        at += (flags as u64 >> 2 & 1) * 4;
+
+        let has_checksum = flags & 4 != 0;
+        if has_checksum {
+            at += 4;
+        }
     }
     Ok(at == size)
 }

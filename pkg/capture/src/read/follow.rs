@@ -12,7 +12,7 @@ use tailwater_model::format::capture::count;
 use super::account::{Damage, Findings};
 use super::chunks::Chunks;
 use super::filter::Filter;
-use super::scan::LineReader;
+use super::scan::{LineReader, Parsing};
 use super::{Capture, DataFile, data_files, list_files, writer};
 use crate::Error;
 use crate::format::entry::{Entry, OwnedEntry};
@@ -61,19 +61,27 @@ impl<'a> Follower<'a> {
     ) -> Result<(), Error> {
         let mut last = VecDeque::<OwnedEntry>::new();
         for (from_end, file) in self.capture.files.iter().rev().enumerate() {
-            let (wanted, mut own) = (lines - last.len(), VecDeque::new());
+            let wanted = lines - last.len();
             if wanted == 0 && from_end > 0 && (file.index.is_some() || !file.is_plain()) {
                 self.files.insert(file.stem().to_owned(), Progress { is_done: true, ..Progress::default() });
                 continue;
             }
+
+            let mut own = VecDeque::new();
             self.read(file, !self.capture.is_live, &mut |entry| {
                 own.push_back(entry.owned());
                 own.drain(..own.len().saturating_sub(wanted));
                 Ok(())
             })?;
-            own.into_iter().rev().for_each(|entry| last.push_front(entry));
+            for entry in own.into_iter().rev() {
+                last.push_front(entry);
+            }
         }
-        last.iter().try_for_each(|entry| each(&entry.as_entry()))
+
+        for entry in &last {
+            each(&entry.as_entry())?;
+        }
+        Ok(())
     }
 
     /// Passes on the entries that are new. Returns false once the writer has ended and all is read.
@@ -85,9 +93,11 @@ impl<'a> Follower<'a> {
         // logtap rewrites the metadata in place.
         let metadata = Metadata::read(folder).unwrap_or_else(|_| self.capture.metadata.clone());
         let is_live = self.capture.is_live && writer::is_running(folder, &metadata);
+
         // A listing may miss a file while it is renamed, so the last one is not the only one.
         let files = data_files(&list_files(folder)?);
         self.note_deletions(&metadata);
+
         for file in &files {
             self.read(file, !is_live, &mut each)?;
         }
@@ -99,13 +109,18 @@ impl<'a> Follower<'a> {
         let Some(deleted) = metadata.deleted.as_ref().filter(|deleted| deleted.files > self.deleted_files) else {
             return;
         };
+
         let last = names::stem(&deleted.last_file).unwrap_or_default();
-        let mut unread = deleted.files - std::mem::replace(&mut self.deleted_files, deleted.files);
+        let mut unread = deleted.files - self.deleted_files;
+        self.deleted_files = deleted.files;
         self.files.retain(|stem, progress| {
             let is_deleted = stem.as_str() <= last && names::Serial::parse(stem).is_some();
-            unread = unread.saturating_sub((is_deleted && progress.is_done).into());
+            if is_deleted && progress.is_done {
+                unread = unread.saturating_sub(1);
+            }
             !is_deleted
         });
+
         if unread > 0 {
             self.findings.notes.push(format!(
                 "lines may be missing here: the disk cap deleted {} before the end was read",
@@ -124,20 +139,34 @@ impl<'a> Follower<'a> {
         if progress.is_done || (file.is_plain() && !is_final && progress.seen_bytes == file.stored_bytes) {
             return Ok(());
         }
+
         let mut chunks = match Chunks::open(&self.capture.folder, &file.name, progress.position) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             opened => opened.map_err(Error::at(&self.capture.folder.join(&file.name)))?,
         };
-        let (is_done, mut damage, mut result) = (is_final || !file.is_plain(), Damage::default(), Ok(()));
-        while let Some(chunk) = chunks.next().or_else(|| is_done.then(|| chunks.rest()).filter(|rest| !rest.is_empty()))
-        {
-            self.reader.read(&chunk, false, &mut damage, &mut |entry| {
+
+        let is_done = is_final || !file.is_plain();
+        let mut damage = Damage::default();
+        loop {
+            let chunk = match chunks.next() {
+                Some(chunk) => chunk,
+                // In a finished file, the last line needs no line end.
+                None if is_done => chunks.rest(),
+                None => break,
+            };
+            if chunk.is_empty() {
+                break;
+            }
+
+            let mut result = Ok(());
+            self.reader.read(&chunk, Parsing::AllLines, &mut damage, &mut |entry| {
                 if result.is_ok() {
                     result = each(entry);
                 }
             });
-            std::mem::replace(&mut result, Ok(()))?;
+            result?;
         }
+
         *progress = Progress { position: chunks.position, seen_bytes: file.stored_bytes, is_done };
         damage.cause = chunks.damage;
         if !damage.is_empty() {

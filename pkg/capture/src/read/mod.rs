@@ -1,4 +1,4 @@
-//! Reading a capture: its files, their entries, and the account of what is missing.
+//! Reading a capture: its files, their entries, and the report of what is missing.
 //!
 //! Invariants:
 //! * Nothing in the folder is changed.
@@ -23,7 +23,7 @@ use tempfile::TempDir;
 
 use self::account::{Account, Damage, Findings};
 use crate::format::index::{IndexEntry, Summary};
-use crate::format::metadata::{FORMAT, Metadata, VERSION};
+use crate::format::metadata::{Deleted, FORMAT, Metadata, VERSION};
 use crate::format::names::{self, AUDIT, INDEX, METADATA, PLAIN};
 use crate::format::time::{Period, Time};
 use crate::format::{TEMPORARY_PREFIX, read_text};
@@ -111,21 +111,26 @@ impl Capture {
         if !path.is_file() {
             return Self::open_folder(path);
         }
+
         let unpacked = tempfile::Builder::new().prefix("tailwater-capture-").tempdir();
         let unpacked = unpacked.map_err(Error::at(&std::env::temp_dir()))?;
         crate::tools::snapshot::unpack(path, unpacked.path())?;
+
         let capture = Self::open_folder(unpacked.path())?;
         Ok(Self { shown: path.display().to_string(), is_live: false, _unpacked: Some(unpacked), ..capture })
     }
 
     pub(crate) fn open_folder(folder: &Path) -> Result<Self, Error> {
         // In this order, a file that a running writer finishes or deletes is not taken for lost.
-        let (index, listing) = (read_text(&folder.join(INDEX), MAX_INDEX_BYTES), list_files(folder)?);
+        let index = read_text(&folder.join(INDEX), MAX_INDEX_BYTES);
+        let listing = list_files(folder)?;
+
         let shown = folder.display().to_string();
         if !listing.keys().any(|name| is_part(name)) {
             let text = format!("{shown}: no capture found: it has neither {METADATA} nor data files");
             return Err(Error::new(ErrorKind::NotFound, text));
         }
+
         let mut findings = Findings::default();
         let metadata = read_metadata(folder, &mut findings)?;
         let mut capture = Self {
@@ -138,6 +143,7 @@ impl Capture {
             summaries: OnceLock::new(),
             _unpacked: None,
         };
+
         match index {
             Ok(index) => {
                 capture.apply_index(&index, &listing);
@@ -146,6 +152,7 @@ impl Capture {
             Err(_) if capture.is_live || capture.files.iter().all(|file| file.stored_bytes == 0) => {}
             Err(error) => capture.note(format!("{INDEX}: {error}; `inspect --write-index` writes it")),
         }
+
         if capture.metadata.stopped.is_none() && capture.metadata.started.is_some() && !capture.is_live {
             capture.note("the capture is unfinished: its writer did not stop in order".to_owned());
         }
@@ -153,27 +160,32 @@ impl Capture {
     }
 
     fn apply_index(&mut self, text: &str, listing: &BTreeMap<String, u64>) {
-        let (mut entries, mut unreadable) = (BTreeMap::new(), 0);
+        let mut entries = BTreeMap::new();
+        let mut unreadable = 0;
         let findings = self.findings.get_mut();
         for line in text.split(['\n', '\r']).filter(|line| !line.trim().is_empty()) {
-            let Some(entry) = serde_json::from_str::<IndexEntry>(line).ok().filter(|entry| names::is_flat(&entry.file))
-            else {
+            let entry = serde_json::from_str::<IndexEntry>(line).ok();
+            let Some(entry) = entry.filter(|entry| names::is_flat(&entry.file)) else {
                 unreadable += 1;
                 continue;
             };
+
             let stem = names::stem(&entry.file).unwrap_or(&entry.file).to_owned();
             if let Some(replaced) = entries.insert(stem, entry) {
                 findings.absent_lines = findings.absent_lines.saturating_add(replaced.lines);
-                let (name, lines) = (excerpt(&replaced.file, 255), count(replaced.lines, "line"));
+                let name = excerpt(&replaced.file, 255);
+                let lines = count(replaced.lines, "line");
                 findings.notes.push(format!("{name}: a later run replaced a file of this name with {lines}"));
             }
         }
         if unreadable > 0 {
             findings.notes.push(format!("{INDEX}: {} unreadable", count(unreadable, "line")));
         }
+
         for file in &mut self.files {
             file.index = entries.remove(file.stem());
         }
+
         let last_deleted = self.metadata.deleted.as_ref().map(|deleted| deleted.last_file.as_str());
         for entry in entries.into_values() {
             let is_other_file = entry.file.starts_with("audit") || [METADATA, INDEX].contains(&entry.file.as_str());
@@ -185,11 +197,13 @@ impl Capture {
                 None if last_deleted.is_some_and(|last| *entry.file <= *last) => {}
                 None => {
                     let mut damage = Damage::default();
-                    (damage.cause, damage.missing_lines) = (Some("the file is gone".to_owned()), entry.lines);
+                    damage.cause = Some("the file is gone".to_owned());
+                    damage.missing_lines = entry.lines;
                     findings.files.insert(entry.file, damage);
                 }
             }
         }
+
         self.files.sort_by(|a, b| a.name.cmp(&b.name));
     }
 
@@ -199,24 +213,22 @@ impl Capture {
         struct Push {
             lines: u64,
         }
-        let indexed = self
-            .files
-            .iter()
-            .filter(|file| file.stored_bytes > 0)
-            .map(|file| file.index.as_ref().map(|index| index.lines));
-        let Some(indexed) =
-            indexed.collect::<Option<Vec<_>>>().filter(|_| self.metadata.writer.is_none() && !self.is_live)
-        else {
+
+        if self.metadata.writer.is_some() || self.is_live {
             return;
-        };
+        }
+
+        let mut known = self.account().missing_lines;
+        for file in self.files.iter().filter(|file| file.stored_bytes > 0) {
+            let Some(index) = &file.index else { return };
+            known = known.saturating_add(index.lines);
+        }
+
         let audit = read_text(&self.folder.join(AUDIT), MAX_AUDIT_BYTES).unwrap_or_default();
-        let received = audit
-            .lines()
-            .filter_map(|line| serde_json::from_str::<Push>(line).ok())
-            .map(|push| push.lines)
-            .fold(0, u64::saturating_add);
-        let lacking =
-            received.saturating_sub(indexed.into_iter().fold(self.account().missing_lines, u64::saturating_add));
+        let pushes = audit.lines().filter_map(|line| serde_json::from_str::<Push>(line).ok());
+        let received = pushes.map(|push| push.lines).fold(0, u64::saturating_add);
+
+        let lacking = received.saturating_sub(known);
         if lacking > 0 {
             self.note(format!(
                 "{AUDIT}: of {} received, {} dropped or deleted by the disk cap",
@@ -251,7 +263,9 @@ impl Capture {
     /// Times and counts of all files together, and the names of their labels.
     pub(crate) fn total(&self) -> Result<Summary, Error> {
         let mut total = Summary::default();
-        self.summaries(false)?.iter().for_each(|summary| total.add_totals(summary));
+        for summary in self.summaries(false)? {
+            total.add_totals(summary);
+        }
         Ok(total)
     }
 
@@ -279,23 +293,28 @@ fn read_metadata(folder: &Path, findings: &mut Findings) -> Result<Metadata, Err
         findings.notes.push(format!("{METADATA} cannot be read ({error}); the data files are read without it"));
         Metadata::default()
     });
+
     if metadata.format != FORMAT {
-        let (path, format) = (folder.join(METADATA), excerpt(&metadata.format, 40));
+        let path = folder.join(METADATA);
+        let format = excerpt(&metadata.format, 40);
         return Err(Error::failed(format!(
             "{}: the format \"{format}\" is unknown; known is {FORMAT}",
             path.display()
         )));
     }
+
     if metadata.version > VERSION {
         findings.notes.push(format!("the capture has version {}; it is read as version {VERSION}", metadata.version));
     }
+
     if let Some(deleted) = &metadata.deleted {
-        let (lines, files) = (count(deleted.lines, "line"), count(deleted.files, "file"));
-        findings
-            .notes
-            .push(format!("the disk cap deleted {lines} in {files}, from {} to {}", deleted.from, deleted.to));
+        let Deleted { from, to, .. } = deleted;
+        let lines = count(deleted.lines, "line");
+        let files = count(deleted.files, "file");
+        findings.notes.push(format!("the disk cap deleted {lines} in {files}, from {from} to {to}"));
         findings.absent_lines = deleted.lines;
     }
+
     for gap in &metadata.gaps {
         let lines =
             if gap.lines > 0 { format!("{} missing", count(gap.lines, "line")) } else { "lines may be missing".into() };

@@ -24,10 +24,27 @@ use crate::{Error, ErrorKind};
 
 /// One thread decompresses for all workers, and cannot feed more.
 const MAX_WORKERS: usize = 8;
+/// The number of jobs that stands for one per core.
+pub(crate) const ALL_CORES: usize = 0;
 /// Captures up to this size are counted from their data, which takes a few milliseconds.
 const MAX_VERIFIED_BYTES: u64 = 64 << 10;
 /// The label of lines that `--salvage` keeps.
 const UNREADABLE_LABEL: &str = "_unreadable";
+
+/// The lines of a chunk that a reader parses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Parsing {
+    AllLines,
+    /// Lines that cannot match are skipped, and so not checked for damage.
+    Candidates,
+}
+
+impl Parsing {
+    /// A file without an index entry may be torn, so all its lines are checked.
+    fn of(file: &DataFile) -> Self {
+        if file.index.is_some() { Self::Candidates } else { Self::AllLines }
+    }
+}
 
 /// Parses and filters the lines of chunks.
 pub(crate) struct LineReader<'f> {
@@ -42,24 +59,26 @@ impl<'f> LineReader<'f> {
         Self { parser: Parser::default(), sieve: Sieve::new(filter), last_time: time }
     }
 
-    /// Passes on the selected entries. With `may_skip`, lines that cannot match are not parsed, and
-    /// so not checked.
+    /// Passes on the selected entries.
     pub(crate) fn read(
         &mut self,
         chunk: &[u8],
-        may_skip: bool,
+        parsing: Parsing,
         damage: &mut Damage,
         each: &mut impl FnMut(&Entry<'_>),
     ) {
         let chunk = chunk.strip_prefix("\u{feff}".as_bytes()).unwrap_or(chunk);
-        let Some(candidates) = self.sieve.filter.candidates.as_ref().filter(|_| may_skip) else {
-            let (text, mut start) = (to_text(chunk), 0);
+        let filter = self.sieve.filter;
+        let (Parsing::Candidates, Some(candidates)) = (parsing, &filter.candidates) else {
+            let text = to_text(chunk);
+            let mut start = 0;
             for end in memchr::memchr2_iter(b'\n', b'\r', text.as_bytes()).chain([text.len()]) {
                 self.read_line(&text[start..end], damage, each);
                 start = end + 1;
             }
             return;
         };
+
         let mut from = 0;
         while let Some(found) = candidates.find_at(chunk, from) {
             let start = memchr::memrchr2(b'\n', b'\r', &chunk[..found.start()]).map_or(0, |at| at + 1);
@@ -93,12 +112,16 @@ impl<'f> LineReader<'f> {
 
 /// Each byte that is no UTF-8 becomes U+FFFD.
 pub(crate) fn to_text(bytes: &[u8]) -> Cow<'_, str> {
-    simdutf8::basic::from_utf8(bytes).map(Cow::Borrowed).unwrap_or_else(|_| {
-        let parts = bytes
-            .utf8_chunks()
-            .flat_map(|part| [part.valid()].into_iter().chain(part.invalid().iter().map(|_| "\u{fffd}")));
-        Cow::Owned(parts.collect())
-    })
+    if let Ok(text) = simdutf8::basic::from_utf8(bytes) {
+        return Cow::Borrowed(text);
+    }
+
+    let mut text = String::new();
+    for part in bytes.utf8_chunks() {
+        text.push_str(part.valid());
+        text.extend(std::iter::repeat_n('\u{fffd}', part.invalid().len()));
+    }
+    Cow::Owned(text)
 }
 
 /// Lines of a file, and what is made of them.
@@ -133,8 +156,9 @@ impl Capture {
         let mut reader = LineReader::new(filter, self.metadata.started.unwrap_or_default());
         for file in files {
             self.read_file(file, |chunk| {
-                let (mut damage, mut result) = (Damage::default(), Ok(()));
-                reader.read(&chunk, self.files[file].index.is_some(), &mut damage, &mut |entry| {
+                let mut damage = Damage::default();
+                let mut result = Ok(());
+                reader.read(&chunk, Parsing::of(&self.files[file]), &mut damage, &mut |entry| {
                     if result.is_ok() {
                         result = each(file, entry);
                     }
@@ -153,51 +177,67 @@ impl Capture {
         (0..self.files.len()).filter(is_selected).collect()
     }
 
-    /// Collects the selected entries of each chunk into a `T`, on `jobs` threads (0: one per core).
+    /// Collects the selected entries of each chunk into a `T`, on `jobs` threads or [`ALL_CORES`].
     ///
     /// # Errors
     /// A file may not be read, or `merge` fails.
     pub(crate) fn scan<T: Default + Send>(
         &self,
         filter: &Filter,
-        (files, jobs): (&[usize], usize),
+        files: &[usize],
+        jobs: usize,
         collect: impl Fn(&mut T, &Entry<'_>) + Sync,
         mut merge: impl FnMut(Part<T>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let jobs = if jobs == 0 { std::thread::available_parallelism().map_or(1, usize::from) } else { jobs };
+        let jobs = if jobs == ALL_CORES { std::thread::available_parallelism().map_or(1, usize::from) } else { jobs };
+
         std::thread::scope(|scope| {
-            let (mut inputs, mut outputs) = (Vec::new(), Vec::new());
+            let mut inputs = Vec::new();
+            let mut outputs = Vec::new();
             for _ in 0..jobs.min(MAX_WORKERS) {
-                let ((input, chunks), (results, output)) = (sync_channel::<(usize, Vec<u8>)>(1), sync_channel(1));
+                let (input, chunks) = sync_channel::<(usize, Vec<u8>)>(1);
+                let (results, output) = sync_channel(1);
                 inputs.push(input);
                 outputs.push(output);
+
                 let collect = &collect;
                 scope.spawn(move || {
                     let mut reader = LineReader::new(filter, Time::default());
                     for (file, chunk) in chunks {
-                        let (index, mut value, mut damage) =
-                            (self.files[file].index.as_ref(), T::default(), Damage::default());
-                        reader.last_time = index.map(|index| index.from).or(self.metadata.started).unwrap_or_default();
-                        reader.read(&chunk, index.is_some(), &mut damage, &mut |entry| collect(&mut value, entry));
-                        if results.send((Part { file, bytes: chunk.len() as u64, value }, damage)).is_err() {
+                        let data_file = &self.files[file];
+                        let first_time = data_file.index.as_ref().map(|index| index.from);
+                        reader.last_time = first_time.or(self.metadata.started).unwrap_or_default();
+
+                        let mut value = T::default();
+                        let mut damage = Damage::default();
+                        reader
+                            .read(&chunk, Parsing::of(data_file), &mut damage, &mut |entry| collect(&mut value, entry));
+
+                        let part = Part { file, bytes: chunk.len() as u64, value };
+                        if results.send((part, damage)).is_err() {
                             break;
                         }
                     }
                 });
             }
+
+            // Chunks are dealt out and collected in turns, which keeps their order.
             let reading = scope.spawn(move || {
                 let mut turns = inputs.iter().cycle();
-                files.iter().try_for_each(|&file| {
+                for &file in files {
                     self.read_file(file, |chunk| {
                         let sent = turns.next().and_then(|input| input.send((file, chunk)).ok());
                         sent.ok_or_else(|| Error::failed("a scan thread has ended"))
-                    })
-                })
+                    })?;
+                }
+                Ok(())
             });
+
             for (part, damage) in outputs.iter().cycle().map_while(|output| output.recv().ok()) {
                 self.add_damage(part.file, damage);
                 merge(part)?;
             }
+
             drop(outputs);
             reading.join().unwrap_or_else(|_| Err(Error::failed("a scan thread has ended")))
         })
@@ -207,6 +247,7 @@ impl Capture {
     fn read_file(&self, file: usize, mut each: impl FnMut(Vec<u8>) -> Result<(), Error>) -> Result<(), Error> {
         let DataFile { name, index, .. } = &self.files[file];
         self.findings.lock().files.remove(name);
+
         let mut lines = 0;
         let cause = match Chunks::open(&self.folder, name, 0) {
             Ok(mut chunks) => {
@@ -214,6 +255,7 @@ impl Capture {
                     lines += memchr::memchr_iter(b'\n', &chunk).count() as u64;
                     each(chunk)?;
                 }
+
                 // A running writer may be in the middle of a line.
                 let rest = chunks.rest();
                 if !rest.is_empty() && (!self.is_live || index.is_some()) {
@@ -228,11 +270,13 @@ impl Capture {
                 error => Some(error.to_string()),
             },
         };
+
         let missing_lines = index.as_ref().map_or(0, |index| index.lines.saturating_sub(lines));
         if cause.is_some() || missing_lines > 0 {
             let mut findings = self.findings.lock();
             let damage = findings.files.entry(name.clone()).or_default();
-            (damage.cause, damage.missing_lines) = (cause, missing_lines);
+            damage.cause = cause;
+            damage.missing_lines = missing_lines;
         }
         Ok(())
     }
@@ -249,14 +293,22 @@ impl Capture {
         if let Some(summaries) = self.summaries.get() {
             return Ok(summaries);
         }
+
         let verifies = verifies || self.stored_bytes() <= MAX_VERIFIED_BYTES;
-        let (mut summaries, mut unknown) = (Vec::new(), Vec::new());
+
+        let mut summaries = Vec::new();
+        let mut unknown = Vec::new();
         for (number, file) in self.files.iter().enumerate() {
-            let index = file.reliable_index().filter(|_| !verifies && self.has_indexed_size(file));
-            summaries.push(index.map(|index| index.summary()).unwrap_or_default());
-            unknown.extend(index.is_none().then_some(number));
+            match file.reliable_index() {
+                Some(index) if !verifies && self.has_indexed_size(file) => summaries.push(index.summary()),
+                _ => {
+                    summaries.push(Summary::default());
+                    unknown.push(number);
+                }
+            }
         }
-        self.scan(&Filter::default(), (&unknown, 0), Tally::add, |part| {
+
+        self.scan(&Filter::default(), &unknown, ALL_CORES, Tally::add, |part| {
             summaries[part.file].add(&part.value, part.bytes);
             Ok(())
         })?;
@@ -265,12 +317,15 @@ impl Capture {
 
     /// Finds files that are cut off, without decompressing them.
     fn has_indexed_size(&self, file: &DataFile) -> bool {
-        file.index.as_ref().is_some_and(|index| match index.stored_bytes {
-            _ if file.is_plain() => index.bytes == file.stored_bytes,
-            Some(size) => size == file.stored_bytes,
-            None => {
-                open_regular(&self.folder.join(&file.name)).and_then(|file| has_whole_frames(&file)).unwrap_or(false)
-            }
-        })
+        let Some(index) = &file.index else { return false };
+        if file.is_plain() {
+            return index.bytes == file.stored_bytes;
+        }
+        if let Some(size) = index.stored_bytes {
+            return size == file.stored_bytes;
+        }
+
+        let opened = open_regular(&self.folder.join(&file.name));
+        opened.and_then(|file| has_whole_frames(&file)).unwrap_or(false)
     }
 }

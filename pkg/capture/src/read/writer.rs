@@ -37,15 +37,18 @@ pub(crate) fn has_changed_within(folder: &Path, time: Duration) -> bool {
     })
 }
 
+/// Returns true if a process of this machine has a plain data file of the folder open for writing.
 pub(crate) fn is_open_for_writing(folder: &Path) -> bool {
-    let (Ok(folder), Ok(processes)) = (folder.canonicalize(), Path::new("/proc").read_dir()) else { return false };
-    let mut descriptors =
-        processes.flatten().filter_map(|process| process.path().join("fd").read_dir().ok()).flatten().flatten();
-    descriptors.any(|descriptor| {
-        let is_data = |target: std::path::PathBuf| {
-            target.parent() == Some(&folder) && target.extension().is_some_and(|e| e == "jsonl")
-        };
-        // The permissions of the link are the mode in which the file is open.
+    let Ok(folder) = folder.canonicalize() else { return false };
+    let Ok(processes) = Path::new("/proc").read_dir() else { return false };
+
+    let is_data = |target: std::path::PathBuf| {
+        target.parent() == Some(&folder) && target.extension().is_some_and(|extension| extension == "jsonl")
+    };
+    let tables = processes.flatten().filter_map(|process| process.path().join("fd").read_dir().ok());
+
+    // The permissions of the link are the mode in which the file is open.
+    tables.flatten().flatten().any(|descriptor| {
         descriptor.path().read_link().is_ok_and(is_data)
             && descriptor.metadata().is_ok_and(|link| !link.permissions().readonly())
     })

@@ -60,22 +60,34 @@ pub struct AlertInput {
 
 impl AlertRules {
     /// Returns the rules that have become true.
-    pub fn evaluate(&mut self, input: AlertInput) -> impl Iterator<Item = &AlertRule> {
-        self.rules.iter_mut().filter_map(move |rule| {
-            let value = match rule.metric {
-                Metric::LogsReceived => input.received as f64,
-                Metric::LogsDropped => input.dropped as f64,
-                Metric::DropRate => input.drop_rate as f64,
-                Metric::DiskPct => input.disk_percent,
-            };
-            let holds = match rule.op {
-                Comparison::Gt => value > rule.threshold,
-                Comparison::Lt => value < rule.threshold,
-                Comparison::Gte => value >= rule.threshold,
-                Comparison::Lte => value <= rule.threshold,
-            };
-            (!std::mem::replace(&mut rule.is_firing, holds) && holds).then_some(&*rule)
-        })
+    pub fn evaluate(&mut self, input: AlertInput) -> Vec<&AlertRule> {
+        let mut fired = Vec::new();
+        for rule in &mut self.rules {
+            let was_firing = rule.is_firing;
+            rule.is_firing = rule.holds(input);
+            if rule.is_firing && !was_firing {
+                fired.push(&*rule);
+            }
+        }
+        fired
+    }
+}
+
+impl AlertRule {
+    fn holds(&self, input: AlertInput) -> bool {
+        let value = match self.metric {
+            Metric::LogsReceived => input.received as f64,
+            Metric::LogsDropped => input.dropped as f64,
+            Metric::DropRate => input.drop_rate as f64,
+            Metric::DiskPct => input.disk_percent,
+        };
+
+        match self.op {
+            Comparison::Gt => value > self.threshold,
+            Comparison::Lt => value < self.threshold,
+            Comparison::Gte => value >= self.threshold,
+            Comparison::Lte => value <= self.threshold,
+        }
     }
 }
 
@@ -87,8 +99,9 @@ mod tests {
     fn a_rule_fires_again_only_after_it_was_false() {
         let rules = r#"{"rules": [{"name": "losing", "metric": "drop_rate", "op": "gt", "threshold": 0}]}"#;
         let mut rules: AlertRules = serde_json::from_str(rules).unwrap();
-        let fired =
-            [0, 5, 7, 0, 1].map(|drop_rate| rules.evaluate(AlertInput { drop_rate, ..AlertInput::default() }).count());
-        assert_eq!(fired, [0, 1, 0, 0, 1]);
+
+        for (drop_rate, fired) in [(0, 0), (5, 1), (7, 0), (0, 0), (1, 1)] {
+            assert_eq!(rules.evaluate(AlertInput { drop_rate, ..AlertInput::default() }).len(), fired, "{drop_rate}");
+        }
     }
 }

@@ -34,13 +34,13 @@ pub enum PushFormat {
 /// A push as it was sent.
 #[derive(Clone, Copy, Debug)]
 pub struct PushRequest<'a> {
-    /// Its endpoint.
+    /// The endpoint that got it.
     pub format: PushFormat,
     /// The header `Content-Type`.
     pub content_type: Option<&'a str>,
     /// The header `Content-Encoding`.
     pub encoding: Option<&'a str>,
-    /// The body.
+    /// The body, still compressed.
     pub body: &'a [u8],
 }
 
@@ -53,7 +53,9 @@ fn refused(error: &tailwater_wire::Error) -> Error {
 
 /// Passes on the entries. Returns why others were left out.
 pub(super) fn decode(request: &PushRequest<'_>, each: &mut Each<'_>) -> Result<Option<String>, Error> {
-    let (PushRequest { format, content_type, encoding, body }, now) = (*request, Time::now());
+    let PushRequest { format, content_type, encoding, body } = *request;
+    let now = Time::now();
+
     let plain = || {
         let name = encoding.unwrap_or_default();
         let encoding =
@@ -61,6 +63,7 @@ pub(super) fn decode(request: &PushRequest<'_>, each: &mut Each<'_>) -> Result<O
         encoding.decode(body, &LIMITS).map_err(|error| refused(&error))
     };
     let loki = |endpoint| push::decode_request(endpoint, content_type, encoding, body, &LIMITS);
+
     let decoded = match format {
         PushFormat::Raw => return decode_raw(&to_text(&plain()?), now, each).map(|()| None),
         PushFormat::Loki => loki(PushEndpoint::V1),
@@ -74,6 +77,7 @@ pub(super) fn decode(request: &PushRequest<'_>, each: &mut Each<'_>) -> Result<O
             &otlp::DEFAULT_INDEX_ATTRIBUTES,
         ),
     };
+
     if format == PushFormat::Loki
         && !decoded.as_ref().is_ok_and(|decoded| decoded.report.error().is_none())
         && let Ok(text) = plain()
@@ -81,6 +85,7 @@ pub(super) fn decode(request: &PushRequest<'_>, each: &mut Each<'_>) -> Result<O
     {
         return result.map(|()| None);
     }
+
     let DecodedPush { push, report } = decoded.map_err(|error| refused(&error))?;
     let mut refusal = report.error().map(str::to_owned);
     for span in push.streams() {
@@ -92,6 +97,7 @@ pub(super) fn decode(request: &PushRequest<'_>, each: &mut Each<'_>) -> Result<O
                 continue;
             }
         };
+
         for entry in push.entries(span) {
             let time = if entry.timestamp == NO_TIMESTAMP { now } else { now.at(entry.timestamp) };
             let meta: Vec<Pair> =
@@ -104,10 +110,12 @@ pub(super) fn decode(request: &PushRequest<'_>, each: &mut Each<'_>) -> Result<O
 
 /// Parses `{name="value", …}` whose names have any characters.
 fn parse_any_names(text: &str) -> Option<Vec<Pair>> {
-    let (mut rest, mut pairs) = (text.strip_prefix('{')?, Vec::new());
+    let mut rest = text.strip_prefix('{')?;
+    let mut pairs = Vec::new();
     while rest != "}" {
         let (name, quoted) = rest.split_once("=\"")?;
-        let (mut characters, mut value) = (quoted.chars(), String::new());
+        let mut characters = quoted.chars();
+        let mut value = String::new();
         loop {
             match characters.next()? {
                 '"' => break,
@@ -116,48 +124,58 @@ fn parse_any_names(text: &str) -> Option<Vec<Pair>> {
             }
         }
         pairs.push((name.into(), value.into()));
+
         rest = characters.as_str();
-        rest = rest.strip_prefix(", ").or_else(|| rest.strip_prefix(',')).or((rest == "}").then_some(rest))?;
+        if rest != "}" {
+            rest = rest.strip_prefix(", ").or_else(|| rest.strip_prefix(','))?;
+        }
     }
     Some(pairs)
+}
+
+#[derive(Deserialize)]
+struct LaxPush<'a> {
+    #[serde(borrow)]
+    streams: Vec<LaxStream<'a>>,
+}
+
+#[derive(Deserialize)]
+struct LaxStream<'a> {
+    stream: Option<Map<String, Value>>,
+    #[serde(borrow)]
+    values: Vec<&'a RawValue>,
 }
 
 /// Reads JSON that logtap takes and Loki does not: with any content type, with times that are no
 /// numbers, and with values that have no line. `None` if it is not that either.
 fn decode_as_logtap(text: &str, now: Time, each: &mut Each<'_>) -> Option<Result<(), Error>> {
-    #[derive(Deserialize)]
-    struct Request<'a> {
-        #[serde(borrow)]
-        streams: Vec<Values<'a>>,
-    }
-    #[derive(Deserialize)]
-    struct Values<'a> {
-        stream: Option<Map<String, Value>>,
-        #[serde(borrow)]
-        values: Vec<&'a RawValue>,
-    }
-    let request: Request<'_> = serde_json::Deserializer::from_str(text).into_iter().next()?.ok()?;
-    if !request.streams.iter().flat_map(|stream| &stream.values).all(|value| value.get().starts_with('[')) {
-        return None;
-    }
-    Some(request.streams.into_iter().try_for_each(|Values { stream, values }| {
+    let push: LaxPush<'_> = serde_json::Deserializer::from_str(text).into_iter().next()?.ok()?;
+
+    let mut values = push.streams.iter().flat_map(|stream| &stream.values);
+    let has_only_arrays = values.all(|value| value.get().starts_with('['));
+    has_only_arrays.then(|| decode_lax(push, now, each))
+}
+
+fn decode_lax(push: LaxPush<'_>, now: Time, each: &mut Each<'_>) -> Result<(), Error> {
+    for LaxStream { stream, values } in push.streams {
         let stream = Stream::new(parse::pairs(stream.unwrap_or_default()));
-        values.iter().try_for_each(|value| {
+
+        for value in values {
             let parts: Vec<Value> =
                 serde_json::from_str(value.get()).map_err(|error| Error::usage(format!("invalid value: {error}")))?;
             let mut parts = parts.into_iter();
-            let (Some(time), Some(line)) = (parts.next().map(parse::text_of), parts.next().map(parse::text_of)) else {
-                return Ok(());
+            let Some(time) = parts.next().map(parse::text_of) else { continue };
+            let Some(line) = parts.next().map(parse::text_of) else { continue };
+            let meta = match parts.next() {
+                Some(Value::Object(meta)) => parse::pairs(meta),
+                _ => Vec::new(),
             };
-            let meta = if let Some(Value::Object(meta)) = parts.next() { parse::pairs(meta) } else { Vec::new() };
-            each(&Entry {
-                time: time.parse().map_or(now, |nanos| now.at(nanos)),
-                stream: &stream,
-                line: &line,
-                meta: &meta,
-            })
-        })
-    }))
+
+            let time = time.parse().map_or(now, |nanos| now.at(nanos));
+            each(&Entry { time, stream: &stream, line: &line, meta: &meta })?;
+        }
+    }
+    Ok(())
 }
 
 fn decode_raw(text: &str, now: Time, each: &mut Each<'_>) -> Result<(), Error> {
@@ -165,7 +183,9 @@ fn decode_raw(text: &str, now: Time, each: &mut Each<'_>) -> Result<(), Error> {
     let values = serde_json::Deserializer::from_str(text.trim_start_matches('\u{feff}')).into_iter::<&RawValue>();
     for (number, value) in (1u64..).zip(values) {
         let invalid = |what: &str| Error::usage(format!("entry {number} {what}; nothing was stored"));
-        match parser.parse(value.map_err(|error| invalid(&format!("is not JSON ({error})")))?.get()) {
+        let value = value.map_err(|error| invalid(&format!("is not JSON ({error})")))?;
+
+        match parser.parse(value.get()) {
             Ok(entry) => each(&entry)?,
             Err(Flawed { flaw: Flaw::NoTime, entry }) => each(&Entry { time: now, ..entry })?,
             Err(Flawed { flaw: Flaw::NoObject, .. }) => {

@@ -52,7 +52,9 @@ impl Listing {
     /// # Errors
     /// The folder cannot be read.
     pub fn of(folder: &Path) -> Result<Self, Error> {
-        let (files, deleted) = (data_files(&list_files(folder)?), Metadata::read(folder)?.deleted);
+        let files = data_files(&list_files(folder)?);
+        let deleted = Metadata::read(folder)?.deleted;
+
         let last_deleted = deleted.as_ref().and_then(|deleted| names::stem(&deleted.last_file)).unwrap_or_default();
         let kept = files.iter().filter(|file| file.stem() > last_deleted);
         let files = kept.map(|file| (file.stem().to_owned(), file.name.clone())).collect();
@@ -65,7 +67,9 @@ impl Listing {
     /// A file cannot be read. It may have been deleted since the listing.
     pub fn read(&self, cursor: &Cursor) -> Result<Piece, Error> {
         let missing = self.deleted_lines.saturating_sub(cursor.lines);
-        let (mut text, mut next) = (Vec::new(), Cursor { lines: cursor.lines + missing, ..cursor.clone() });
+        let mut next = Cursor { lines: cursor.lines + missing, ..cursor.clone() };
+        let mut text = Vec::new();
+
         for (stem, name) in self.files.range(cursor.file.clone()..) {
             let offset = if *stem == cursor.file { cursor.offset } else { 0 };
             let mut chunks = Chunks::open(&self.folder, name, offset).map_err(Error::at(&self.folder.join(name)))?;
@@ -74,11 +78,14 @@ impl Listing {
             {
                 text.extend_from_slice(&chunk);
             }
-            (next.file, next.offset) = (stem.clone(), chunks.position);
+
+            next.file.clone_from(stem);
+            next.offset = chunks.position;
             if !text.is_empty() {
                 break;
             }
         }
+
         next.lines += memchr::memchr_iter(b'\n', &text).count() as u64;
         Ok(Piece { text, missing, next })
     }
@@ -94,20 +101,29 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let options =
             RecorderOptions { max_file: 3000, max_disk: 30_000, compress: true, redaction: Vec::new(), query: None };
-        let (mut recorder, mut random) = (Recorder::open(folder.path(), options).unwrap(), fastrand::Rng::with_seed(1));
-        let (mut cursor, mut expected, mut missing) = (Cursor::default(), 0, 0);
+        let mut recorder = Recorder::open(folder.path(), options).unwrap();
+        let mut random = fastrand::Rng::with_seed(1);
+        let mut cursor = Cursor::default();
+        let mut expected = 0;
+        let mut missing = 0;
+
         for number in 0..3000 {
             let body = format!(r#"{{"msg":"{number} {:x}"}}"#, random.u128(..));
             let request =
                 PushRequest { format: PushFormat::Raw, content_type: None, encoding: None, body: body.as_bytes() };
             recorder.write(&Received::decode(&request, None).unwrap().batch).unwrap();
+
             // The reader is away while the cap deletes files.
             if (number >= 500 || number % 7 != 0) && number != 2999 {
                 continue;
             }
+
             loop {
                 let piece = Listing::of(folder.path()).unwrap().read(&cursor).unwrap();
-                (cursor, expected, missing) = (piece.next, expected + piece.missing, missing + piece.missing);
+                cursor = piece.next;
+                expected += piece.missing;
+                missing += piece.missing;
+
                 for line in str::from_utf8(&piece.text).unwrap().lines() {
                     assert!(line.contains(&format!(r#""msg":"{expected} "#)), "{expected}: {line}");
                     expected += 1;
@@ -117,6 +133,8 @@ mod tests {
                 }
             }
         }
-        assert!(expected == 3000 && missing > 0, "{expected} {missing}");
+
+        assert_eq!(expected, 3000);
+        assert!(missing > 0);
     }
 }

@@ -28,7 +28,7 @@ const MAX_BATCH_BYTES: usize = 128 << 20;
 pub struct Received {
     /// The entries.
     pub batch: Batch,
-    /// Why other parts of the push cannot be stored.
+    /// The reason why other parts of the push cannot be stored.
     pub refusal: Option<String>,
     /// Replacements by pattern.
     pub redactions: Vec<(String, u64)>,
@@ -44,19 +44,21 @@ impl Received {
     /// # Errors
     /// The push is invalid or too large.
     pub fn decode(request: &PushRequest<'_>, redaction: Option<&Redaction>) -> Result<Self, Error> {
-        let (mut received, mut scratch, mut streams) = (Self::default(), Scratch::default(), ByStream::default());
+        let mut received = Self::default();
+        let mut scratch = Scratch::default();
+        let mut streams = ByStream::default();
         let mut counts = ByStream::default();
+
         let refusal = decode::decode(request, &mut |entry| {
-            if entry.line.len() + entry.meta.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
-                > MAX_LINE_BYTES
-            {
-                return Err(Error::new(
-                    ErrorKind::TooLarge,
-                    format!("an entry is larger than {} MiB", MAX_LINE_BYTES >> 20),
-                ));
+            let meta_bytes: usize = entry.meta.iter().map(|(name, value)| name.len() + value.len()).sum();
+            if entry.line.len() + meta_bytes > MAX_LINE_BYTES {
+                let text = format!("an entry is larger than {} MiB", MAX_LINE_BYTES >> 20);
+                return Err(Error::new(ErrorKind::TooLarge, text));
             }
+
             let mut redact = |text: &str| {
-                Some(String::from_utf8_lossy(redaction?.redactor.redact(text.as_bytes(), &mut scratch)?).into_owned())
+                let redacted = redaction?.redactor.redact(text.as_bytes(), &mut scratch)?;
+                Some(String::from_utf8_lossy(redacted).into_owned())
             };
             let line = redact(entry.line);
             let mut redact_pairs = |pairs: &mut dyn Iterator<Item = (&str, &str)>| -> Vec<Pair> {
@@ -71,15 +73,18 @@ impl Received {
                 }
                 _ => entry.stream,
             };
+
             let entry = Entry {
                 stream,
                 line: line.as_deref().unwrap_or(entry.line),
                 meta: meta.as_deref().unwrap_or(entry.meta),
                 ..*entry
             };
+
             received.batch.push(&entry);
             received.line_bytes += entry.line.len() as u64;
             *counts.entry(stream, || 0) += 1;
+
             if received.batch.bytes() > MAX_BATCH_BYTES {
                 let text = format!(
                     "the push is larger than {} MiB with the labels of each line; send smaller ones",
@@ -89,13 +94,16 @@ impl Received {
             }
             Ok(())
         })?;
+
         for (stream, lines) in counts.iter() {
             *received.talkers.entry(stream.name().unwrap_or("-").to_owned()).or_default() += lines;
         }
-        let hits = redaction.iter().flat_map(|redaction| {
-            redaction.redactor.hits(&scratch).map(|(name, hits)| (redaction.shown_name(name), hits))
-        });
-        Ok(Self { refusal, redactions: hits.collect(), ..received })
+        if let Some(redaction) = redaction {
+            for (name, hits) in redaction.redactor.hits(&scratch) {
+                received.redactions.push((redaction.shown_name(name), hits));
+            }
+        }
+        Ok(Self { refusal, ..received })
     }
 }
 
@@ -117,13 +125,15 @@ impl Recorder {
     /// As for [`Recorder::write`].
     pub fn receive(&mut self, push: &Received, origin: Origin) -> Result<(), Error> {
         self.write(&push.batch)?;
+
         let event = match origin.format {
             PushFormat::Raw => "raw_push_received",
             PushFormat::Otlp => "otlp_push_received",
             PushFormat::Loki | PushFormat::LokiLegacy => "loki_push_received",
         };
-        let (lines, bytes, nanos) =
-            (push.batch.lines() as u64, push.line_bytes, origin.began.elapsed().as_nanos() as u64);
+        let lines = push.batch.lines() as u64;
+        let bytes = push.line_bytes;
+        let nanos = origin.began.elapsed().as_nanos() as u64;
         let remote_ip = Some(origin.address.to_canonical());
         self.audit(&Record { remote_ip, lines, bytes, duration_ms: nanos, duration_ns: nanos, ..Record::new(event) });
         Ok(())
@@ -131,7 +141,8 @@ impl Recorder {
 
     /// Audits a push that was refused. The reason is left out, because it may quote the push.
     pub fn audit_refusal(&mut self, origin: Origin, status: u16, lines: u64) {
-        let (remote_ip, detail) = (Some(origin.address.to_canonical()), Some(format!("status {status}")));
+        let remote_ip = Some(origin.address.to_canonical());
+        let detail = Some(format!("status {status}"));
         self.audit(&Record { remote_ip, lines, detail, ..Record::new("push_refused") });
     }
 }

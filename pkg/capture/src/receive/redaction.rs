@@ -24,8 +24,23 @@ pub struct PatternItem {
 pub struct Redaction {
     pub(super) redactor: Redactor,
     pub(super) covers_labels: bool,
-    /// The redactor's names of own patterns, and the user's, which may be any text.
-    own_names: Vec<(String, String)>,
+    own_names: Vec<OwnName>,
+}
+
+/// The two names of a pattern of the user.
+#[derive(Debug)]
+struct OwnName {
+    /// A name that the redactor accepts.
+    inner: String,
+    /// The user's name, which may be any text.
+    shown: String,
+}
+
+impl OwnName {
+    fn new(number: u32, shown: &str) -> Self {
+        let word: String = shown.chars().filter(|c| c.is_ascii_alphanumeric() || "_-".contains(*c)).take(40).collect();
+        Self { inner: format!("{number}.{word}"), shown: shown.to_owned() }
+    }
 }
 
 impl Redaction {
@@ -37,25 +52,30 @@ impl Redaction {
         let given: Vec<_> = flag.split(',').map(str::trim).filter(|name| !["", "false"].contains(name)).collect();
         let covers_labels = given.contains(&LABELS);
         let has_default = given.contains(&"true") || (given == [LABELS] && own.is_empty());
-        let named = given.into_iter().filter(|name| !["true", LABELS].contains(name));
-        let own_name = |(number, item): (u32, &PatternItem)| {
-            let word: String =
-                item.name.chars().filter(|c| c.is_ascii_alphanumeric() || "_-".contains(*c)).take(40).collect();
-            (format!("{number}.{word}"), item.name.clone())
-        };
-        let own_names: Vec<_> = (1..).zip(&own).map(own_name).collect();
-        let named = named.filter(|name| DEFAULT_NAMES.contains(name) || !own.iter().any(|item| item.name == *name));
-        let names = named
-            .chain(DEFAULT_NAMES.into_iter().filter(|_| has_default))
-            .chain(own_names.iter().map(|(name, _)| name.as_str()));
-        let names: Vec<_> = names.map(str::to_owned).collect();
-        let own = own.into_iter().zip(&own_names).map(|(item, (name, _))| OwnPattern {
-            name: name.clone(),
-            pattern: item.pattern,
-            replacement: item.replacement.unwrap_or_default(),
-        });
+
+        let mut names = Vec::new();
+        for name in given {
+            let is_own = !DEFAULT_NAMES.contains(&name) && own.iter().any(|item| item.name == name);
+            if !is_own && !["true", LABELS].contains(&name) {
+                names.push(name.to_owned());
+            }
+        }
+        if has_default {
+            names.extend(DEFAULT_NAMES.map(str::to_owned));
+        }
+
+        let mut own_names = Vec::new();
+        let mut own_patterns = Vec::new();
+        for (number, item) in (1..).zip(own) {
+            let name = OwnName::new(number, &item.name);
+            let replacement = item.replacement.unwrap_or_default();
+            names.push(name.inner.clone());
+            own_patterns.push(OwnPattern { name: name.inner.clone(), pattern: item.pattern, replacement });
+            own_names.push(name);
+        }
+
         let patterns =
-            Patterns::new(own.collect()).map_err(|error| Error::usage(format!("--redact-patterns: {error}")))?;
+            Patterns::new(own_patterns).map_err(|error| Error::usage(format!("--redact-patterns: {error}")))?;
         let redactor =
             patterns.redactor(&names).map_err(|error| Error::usage(format!("--redact: {error}, and {LABELS}")))?;
         Ok(redactor.map(|redactor| Self { redactor, covers_labels, own_names }))
@@ -68,6 +88,9 @@ impl Redaction {
     }
 
     pub(super) fn shown_name(&self, name: &str) -> String {
-        self.own_names.iter().find(|(inner, _)| inner == name).map_or(name, |(_, shown)| shown).to_owned()
+        match self.own_names.iter().find(|own| own.inner == name) {
+            Some(own) => own.shown.clone(),
+            None => name.to_owned(),
+        }
     }
 }

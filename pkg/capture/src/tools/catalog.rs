@@ -10,6 +10,7 @@ use tailwater_model::Timestamp;
 use tailwater_model::format::capture::{count, duration, number, size};
 
 use crate::format::TEMPORARY_PREFIX;
+use crate::format::metadata::Metadata;
 use crate::format::names::{self, AUDIT, INDEX, MANIFEST, METADATA, Serial};
 use crate::format::time::{Time, or_zero};
 use crate::read::{is_part, list_files, writer};
@@ -47,6 +48,7 @@ fn subfolders(folder: &Path) -> Result<Vec<PathBuf>, Error> {
         entry.file_type().is_ok_and(|kind| kind.is_dir())
             && !entry.file_name().to_string_lossy().starts_with(TEMPORARY_PREFIX)
     };
+
     let mut folders: Vec<_> = entries.filter(is_folder).map(|entry| entry.path()).collect();
     folders.sort();
     Ok(folders)
@@ -57,11 +59,9 @@ fn subfolders(folder: &Path) -> Result<Vec<PathBuf>, Error> {
 fn open_if_capture(folder: &Path) -> Result<Option<Capture>, Error> {
     let files = list_files(folder)?;
     let has_serial = files.keys().any(|name| names::stem(name).and_then(Serial::parse).is_some());
-    let has_start = || {
-        crate::format::metadata::Metadata::read(folder)
-            .is_ok_and(|metadata| metadata.started.is_some() && metadata.names_format)
-    };
-    (has_serial || has_start()).then(|| Capture::open_folder(folder)).transpose()
+    let has_start = || Metadata::read(folder).is_ok_and(|metadata| metadata.started.is_some() && metadata.names_format);
+
+    if has_serial || has_start() { Capture::open_folder(folder).map(Some) } else { Ok(None) }
 }
 
 fn started(capture: &Capture) -> Result<Option<Time>, Error> {
@@ -73,17 +73,22 @@ fn started(capture: &Capture) -> Result<Option<Time>, Error> {
 /// # Errors
 /// The folder cannot be read.
 pub fn catalog(root: &Path, is_recursive: bool, mut warn: impl FnMut(Error)) -> Result<Catalog, Error> {
-    let (mut pending, mut listed) = (subfolders(root)?, Vec::new());
+    let mut listed = Vec::new();
+    let mut pending = subfolders(root)?;
     pending.push(root.to_owned());
+
     while let Some(folder) = pending.pop() {
         let mut list = || {
             if is_recursive && folder != root {
                 pending.extend(subfolders(&folder)?);
             }
+
             let Some(capture) = open_if_capture(&folder)? else { return Ok(()) };
             let total = capture.total()?;
+            let shown = if folder == root { &folder } else { folder.strip_prefix("./").unwrap_or(&folder) };
+
             listed.push(Listed {
-                dir: folder.strip_prefix("./").ok().filter(|_| folder != root).unwrap_or(&folder).display().to_string(),
+                dir: shown.display().to_string(),
                 started: started(&capture)?,
                 stopped: capture.metadata.stopped,
                 files: capture.files.len(),
@@ -95,8 +100,11 @@ pub fn catalog(root: &Path, is_recursive: bool, mut warn: impl FnMut(Error)) -> 
             });
             Ok(())
         };
-        list().unwrap_or_else(&mut warn);
+        if let Err(error) = list() {
+            warn(error);
+        }
     }
+
     listed.sort_by(|a, b| b.started.cmp(&a.started).then_with(|| a.dir.cmp(&b.dir)));
     Ok(Catalog(listed))
 }
@@ -110,35 +118,38 @@ impl fmt::Display for Catalog {
         let Some(width) = self.0.iter().map(|listed| printable(&listed.dir).chars().count().max(7)).max() else {
             return writeln!(f, "No captures found.");
         };
+
         let mut row = |[dir, started, stopped, files, entries, size, loss]: [&str; 7]| {
             writeln!(f, "{dir:width$}  {started:19}  {stopped:19}  {files:>5}  {entries:>11}  {size:>9}{loss}")
         };
         row(["CAPTURE", "STARTED", "STOPPED", "FILES", "ENTRIES", "SIZE", ""])?;
-        self.0.iter().try_for_each(|listed| {
+
+        for listed in &self.0 {
             let stopped = match listed.stopped {
                 _ if listed.active => "(active)".to_owned(),
                 None => "(unfinished)".to_owned(),
                 stopped => in_local_zone(stopped),
             };
-            let (files, entries) = (listed.files.to_string(), number(listed.entries));
+            let loss = match listed.missing_lines {
+                0 => String::new(),
+                lines => format!("  ({} missing)", count(lines, "line")),
+            };
+
             row([
                 &printable(&listed.dir),
                 &in_local_zone(listed.started),
                 &stopped,
-                &files,
-                &entries,
+                &listed.files.to_string(),
+                &number(listed.entries),
                 &size(listed.bytes),
-                &if listed.missing_lines > 0 {
-                    format!("  ({} missing)", count(listed.missing_lines, "line"))
-                } else {
-                    String::new()
-                },
-            ])
-        })
+                &loss,
+            ])?;
+        }
+        Ok(())
     }
 }
 
-/// Which captures `gc` deletes.
+/// The limits beyond which `gc` deletes captures.
 #[derive(Clone, Copy, Debug)]
 pub struct Retention {
     /// The longest time since the start of a capture.
@@ -162,10 +173,39 @@ struct Expired {
 #[serde(transparent)]
 pub struct Collected {
     deleted: Vec<Expired>,
+    /// The number of captures before the deletion.
     #[serde(skip)]
-    before: (usize, u64),
+    captures: usize,
+    /// The size of those.
+    #[serde(skip)]
+    total_bytes: u64,
     #[serde(skip)]
     is_dry_run: bool,
+}
+
+/// A capture that `gc` has found.
+struct Candidate {
+    capture: Expired,
+    folder: PathBuf,
+    may_be_running: bool,
+}
+
+impl Candidate {
+    /// Returns `None` if the folder is no capture.
+    fn read(folder: PathBuf) -> Result<Option<Self>, Error> {
+        let Some(capture) = open_if_capture(&folder)? else { return Ok(None) };
+        let Some(started) = capture.metadata.started else {
+            return Err(Error::failed(format!("{} stays: its age is unknown", folder.display())));
+        };
+
+        let is_foreign = capture.metadata.writer.is_none() && capture.metadata.stopped.is_none();
+        let may_be_running =
+            capture.is_live || (is_foreign && writer::has_changed_within(&folder, FOREIGN_WRITER_GRACE));
+        let size_bytes = own_files(&folder)?.iter().map(|(_, size)| size).sum();
+
+        let capture = Expired { dir: capture.shown, started, size_bytes, reasons: Vec::new() };
+        Ok(Some(Self { capture, folder, may_be_running }))
+    }
 }
 
 /// The files of a capture, without those that somebody has put beside them.
@@ -180,21 +220,23 @@ fn own_files(folder: &Path) -> Result<Vec<(String, u64)>, Error> {
 
 fn delete(folder: &Path, warn: &mut impl FnMut(Error)) -> Result<(), Error> {
     let mut files = own_files(folder)?;
+
     // A capture that is deleted in part stays recognizable.
     files.sort_by_key(|(name, _)| [INDEX, METADATA].iter().position(|last| last == name));
-    files
-        .iter()
-        .map(|(name, _)| folder.join(name))
-        .try_for_each(|path| fs::remove_file(&path).map_err(Error::at(&path)))?;
-    let leftovers = folder.read_dir().into_iter().flatten().flatten();
-    leftovers
-        .filter(|entry| entry.file_name().to_string_lossy().starts_with(TEMPORARY_PREFIX))
-        .for_each(|entry| drop(fs::remove_file(entry.path())));
+    for (name, _) in &files {
+        let path = folder.join(name);
+        fs::remove_file(&path).map_err(Error::at(&path))?;
+    }
+
+    for entry in folder.read_dir().into_iter().flatten().flatten() {
+        if entry.file_name().to_string_lossy().starts_with(TEMPORARY_PREFIX) {
+            drop(fs::remove_file(entry.path()));
+        }
+    }
+
     if fs::remove_dir(folder).is_err() {
-        warn(Error::failed(format!(
-            "{}: the capture is deleted; the other files in its folder stay",
-            folder.display()
-        )));
+        let text = format!("{}: the capture is deleted; the other files in its folder stay", folder.display());
+        warn(Error::failed(text));
     }
     Ok(())
 }
@@ -205,65 +247,56 @@ fn delete(folder: &Path, warn: &mut impl FnMut(Error)) -> Result<(), Error> {
 /// # Errors
 /// The folder cannot be read, or a capture cannot be deleted.
 pub fn collect(root: &Path, retention: Retention, mut warn: impl FnMut(Error)) -> Result<Collected, Error> {
-    let (mut found, now) = (Vec::new(), Time::now());
+    let now = Timestamp::now();
+    let mut found = Vec::new();
     for folder in subfolders(root)? {
-        let mut add = || {
-            let Some(capture) = open_if_capture(&folder)? else { return Ok(()) };
-            let unknown = || Error::failed(format!("{} stays: its age is unknown", folder.display()));
-            let started = capture.metadata.started.ok_or_else(unknown)?;
-            let is_foreign = capture.metadata.writer.is_none() && capture.metadata.stopped.is_none();
-            let may_run = capture.is_live || (is_foreign && writer::has_changed_within(&folder, FOREIGN_WRITER_GRACE));
-            let size_bytes = own_files(&folder)?.iter().map(|(_, size)| size).sum();
-            found.push((
-                Expired { dir: capture.shown, started, size_bytes, reasons: Vec::new() },
-                folder.clone(),
-                may_run,
-            ));
-            Ok(())
-        };
-        add().unwrap_or_else(&mut warn);
+        match Candidate::read(folder) {
+            Ok(Some(candidate)) => found.push(candidate),
+            Ok(None) => {}
+            Err(error) => warn(error),
+        }
     }
-    found.sort_by_key(|(capture, ..)| capture.started.nanos);
-    let before = (found.len(), found.iter().map(|(capture, ..)| capture.size_bytes).sum());
-    let (mut total, mut deleted) = (before.1, Vec::new());
-    for (mut capture, folder, may_run) in found {
-        let is_old = retention.max_age.is_some_and(|max| now.timestamp().since(capture.started.timestamp()) > max);
-        capture.reasons.extend(is_old.then_some("max-age"));
-        capture.reasons.extend((!is_old && retention.max_total.is_some_and(|max| total > max)).then_some("max-total"));
-        if capture.reasons.is_empty() {
+    found.sort_by_key(|candidate| candidate.capture.started.nanos);
+
+    let captures = found.len();
+    let total_bytes = found.iter().map(|candidate| candidate.capture.size_bytes).sum();
+    let mut remaining_bytes = total_bytes;
+    let mut deleted = Vec::new();
+    for Candidate { mut capture, folder, may_be_running } in found {
+        if retention.max_age.is_some_and(|max| now.since(capture.started.timestamp()) > max) {
+            capture.reasons.push("max-age");
+        } else if retention.max_total.is_some_and(|max| remaining_bytes > max) {
+            capture.reasons.push("max-total");
+        } else {
             continue;
         }
-        if may_run {
+
+        if may_be_running {
             warn(Error::failed(format!("{} stays: it is being written, or was within the last hour", capture.dir)));
             continue;
         }
         if !retention.is_dry_run {
             delete(&folder, &mut warn)?;
         }
-        total -= capture.size_bytes;
+        remaining_bytes -= capture.size_bytes;
         deleted.push(capture);
     }
-    Ok(Collected { deleted, before, is_dry_run: retention.is_dry_run })
+
+    Ok(Collected { deleted, captures, total_bytes, is_dry_run: retention.is_dry_run })
 }
 
 impl fmt::Display for Collected {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "Captures: {}   Total size: {}", self.before.0, size(self.before.1))?;
-        writeln!(
-            f,
-            "{} {} capture(s)",
-            if self.is_dry_run { "Dry run: would delete" } else { "Deleted" },
-            self.deleted.len()
-        )?;
-        self.deleted.iter().try_for_each(|Expired { dir, started, size_bytes, reasons }| {
-            let (age, started) = (duration(Timestamp::now().since(started.timestamp())), in_local_zone(Some(*started)));
-            writeln!(
-                f,
-                "  {}  {}  started {started}  age {age}  ({})",
-                printable(dir),
-                size(*size_bytes),
-                reasons.join(", ")
-            )
-        })
+        let verb = if self.is_dry_run { "Dry run: would delete" } else { "Deleted" };
+        writeln!(f, "Captures: {}   Total size: {}", self.captures, size(self.total_bytes))?;
+        writeln!(f, "{verb} {} capture(s)", self.deleted.len())?;
+
+        for Expired { dir, started, size_bytes, reasons } in &self.deleted {
+            let age = duration(Timestamp::now().since(started.timestamp()));
+            let started = in_local_zone(Some(*started));
+            let reasons = reasons.join(", ");
+            writeln!(f, "  {}  {}  started {started}  age {age}  ({reasons})", printable(dir), size(*size_bytes))?;
+        }
+        Ok(())
     }
 }

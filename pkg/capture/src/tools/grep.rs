@@ -8,6 +8,7 @@ use super::sorter::Sorter;
 use crate::format::entry::{Entry, Escapes, OwnedEntry};
 use crate::format::time::SECOND;
 use crate::read::filter::Sieve;
+use crate::read::scan::ALL_CORES;
 use crate::text::{excerpt, printable};
 use crate::{Capture, Error, Filter};
 
@@ -39,6 +40,13 @@ impl fmt::Display for Matches {
     }
 }
 
+/// The matches of one chunk.
+#[derive(Default)]
+struct ChunkMatches {
+    lines: u64,
+    text: Vec<u8>,
+}
+
 fn source_name(entry: &Entry<'_>) -> String {
     excerpt(entry.stream.name().unwrap_or("-"), MAX_NAME_BYTES)
 }
@@ -48,7 +56,8 @@ pub fn write_watched(entry: &Entry<'_>, is_json: bool, out: &mut Vec<u8>) {
     if is_json {
         return entry.write(out, Escapes::Markup);
     }
-    entry.time.floor(SECOND).write(out);
+
+    entry.time.whole_second().write(out);
     out.extend_from_slice(format!(" [{}] {}\n", source_name(entry), printable(entry.line)).as_bytes());
 }
 
@@ -58,24 +67,29 @@ impl Capture {
     /// # Errors
     /// The capture may not be read, or the output cannot be written.
     pub fn grep(&self, filter: &Filter, options: GrepOptions, out: &mut impl Write) -> Result<Matches, Error> {
-        let (files, mut matches) = (self.selected_files(filter), Matches::default());
+        let files = self.selected_files(filter);
         if !options.counts && (options.is_text || options.sorts || options.context > 0) {
             return self.grep_sorted(filter, files, options, out);
         }
-        let collect = |(lines, text): &mut (u64, Vec<u8>), entry: &Entry<'_>| {
-            *lines += 1;
+
+        let collect = |found: &mut ChunkMatches, entry: &Entry<'_>| {
+            found.lines += 1;
             if !options.counts {
-                entry.write(text, Escapes::Markup);
+                entry.write(&mut found.text, Escapes::Markup);
             }
         };
-        self.scan(filter, (&files, 0), collect, |part| {
-            if part.value.0 > 0 {
-                *matches.0.entry(part.file).or_default() += part.value.0;
+        let mut matches = Matches::default();
+        self.scan(filter, &files, ALL_CORES, collect, |part| {
+            if part.value.lines > 0 {
+                *matches.0.entry(part.file).or_default() += part.value.lines;
             }
-            Ok(out.write_all(&part.value.1)?)
+            Ok(out.write_all(&part.value.text)?)
         })?;
-        for (file, lines) in matches.0.iter().filter(|_| options.counts) {
-            writeln!(out, "{}\t{lines}", printable(&self.files[*file].name))?;
+
+        if options.counts {
+            for (file, lines) in &matches.0 {
+                writeln!(out, "{}\t{lines}", printable(&self.files[*file].name))?;
+            }
         }
         Ok(matches)
     }
@@ -89,13 +103,15 @@ impl Capture {
     ) -> Result<Matches, Error> {
         let mut sorted =
             Sorted { capture: self, is_text: options.is_text, sorter: Sorter::new(SORT_MEMORY_BYTES), name_width: 0 };
-        let (mut matches, everything) = (Matches::default(), filter.selecting_all());
+        let mut matches = Matches::default();
+
         if options.context == 0 {
             self.for_each_in(filter, files, |file, entry| {
                 *matches.0.entry(file).or_default() += 1;
                 sorted.add(entry.time.nanos, entry, "", false)
             })?;
         } else {
+            let everything = filter.selecting_all();
             let mut sieve = Sieve::new(filter);
             for file in files {
                 let mut group = Group::default();
@@ -104,11 +120,18 @@ impl Capture {
                     sieve.pass(entry, &mut |matched| {
                         result = Some(group.add_match(matched, options.context, &mut sorted))
                     });
-                    result.iter().for_each(|_| *matches.0.entry(file).or_default() += 1);
-                    result.unwrap_or_else(|| group.add_other(entry, options.context, &mut sorted))
+
+                    match result {
+                        Some(added) => {
+                            *matches.0.entry(file).or_default() += 1;
+                            added
+                        }
+                        None => group.add_other(entry, options.context, &mut sorted),
+                    }
                 })?;
             }
         }
+
         sorted.print(out)?;
         Ok(matches)
     }
@@ -128,17 +151,22 @@ impl Group {
         let mut is_first = self.time.is_none();
         let time = *self.time.get_or_insert(entry.time.nanos);
         for neighbour in self.before.drain(..) {
-            sorted.add(time, &neighbour.as_entry(), "before", std::mem::take(&mut is_first))?;
+            sorted.add(time, &neighbour.as_entry(), "before", is_first)?;
+            is_first = false;
         }
+
         self.after = context;
         sorted.add(time, entry, "", is_first)
     }
 
     fn add_other(&mut self, entry: &Entry<'_>, context: usize, sorted: &mut Sorted<'_>) -> Result<(), Error> {
-        if let Some(time) = self.time.filter(|_| self.after > 0) {
+        if self.after > 0
+            && let Some(time) = self.time
+        {
             self.after -= 1;
             return sorted.add(time, entry, "after", false);
         }
+
         if self.before.len() == context {
             self.before.pop_front();
             self.time = None;
@@ -161,20 +189,24 @@ impl Sorted<'_> {
     fn add(&mut self, time: i64, entry: &Entry<'_>, context: &str, begins_group: bool) -> Result<(), Error> {
         let added = self.sorter.add(time, |out| {
             if self.is_text {
-                let (name, time) = (source_name(entry), self.capture.local(entry.time.nanos));
-                let (width, millis) =
-                    (name.chars().count().min(MAX_NAME_BYTES) as u8, time.nanos.rem_euclid(SECOND) / 1_000_000);
+                let name = source_name(entry);
+                let width = name.chars().count().min(MAX_NAME_BYTES) as u8;
                 self.name_width = self.name_width.max(width);
+
+                let time = self.capture.local(entry.time.nanos);
+                let millis = time.nanos.rem_euclid(SECOND) / 1_000_000;
+                let text = format!("{}.{millis:03} [{name}]\n{}", &time.date_time()[11..], printable(entry.line));
                 out.extend([u8::from(begins_group), width]);
-                out.extend_from_slice(
-                    format!("{}.{millis:03} [{name}]\n{}", &time.date_time()[11..], printable(entry.line)).as_bytes(),
-                );
+                out.extend_from_slice(text.as_bytes());
                 return;
             }
+
             entry.write(out, Escapes::Markup);
             if !context.is_empty() {
                 out.truncate(out.len() - "}\n".len());
-                [",\"context\":\"", context, "\"}\n"].iter().for_each(|part| out.extend_from_slice(part.as_bytes()));
+                for part in [",\"context\":\"", context, "\"}\n"] {
+                    out.extend_from_slice(part.as_bytes());
+                }
             }
         });
         added.map_err(Error::at(&std::env::temp_dir()))
@@ -183,13 +215,22 @@ impl Sorted<'_> {
     fn print(self, out: &mut impl Write) -> std::io::Result<()> {
         let mut is_first = true;
         self.sorter.finish(|record| {
-            let (true, [begins_group, width, text @ ..]) = (self.is_text, record) else { return out.write_all(record) };
-            if !std::mem::take(&mut is_first) && *begins_group == 1 {
+            if !self.is_text {
+                return out.write_all(record);
+            }
+            let [begins_group, width, text @ ..] = record else { return out.write_all(record) };
+
+            if !is_first && *begins_group == 1 {
                 out.write_all(b"--\n")?;
             }
+            is_first = false;
+
             let (head, line) = text.split_at(memchr::memchr(b'\n', text).unwrap_or(0));
             let padding = &[b' '; MAX_NAME_BYTES + 2][..usize::from(self.name_width - width) + 2];
-            [head, padding, &line[1..], b"\n"].iter().try_for_each(|part| out.write_all(part))
+            for part in [head, padding, &line[1..], b"\n"] {
+                out.write_all(part)?;
+            }
+            Ok(())
         })
     }
 }

@@ -55,9 +55,12 @@ impl Importer {
                     self.renamed.insert(name.to_owned(), queryable_name(name));
                 }
             }
+
             let labels = entry.stream.queryable_labels();
             let mut pairs: Vec<_> = labels.iter().filter(|(_, value)| !value.is_empty()).collect();
-            pairs.extend(pairs.is_empty().then_some(("service_name", "unknown_service")));
+            if pairs.is_empty() {
+                pairs.push(("service_name", "unknown_service"));
+            }
             let text = selector_text(pairs.into_iter());
             (text.as_str().into(), xxh3_64(text.as_bytes()))
         });
@@ -65,20 +68,25 @@ impl Importer {
             self.bytes += text.len();
             self.builder.add_stream(text)
         });
+
         let texts = [entry.line].into_iter().chain(entry.meta_pairs().flat_map(<[_; 2]>::from));
         let mut hash = stream_hash.wrapping_add((entry.time.nanos as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
         for text in texts {
-            (hash, self.bytes) = (xxh3_64_with_seed(text.as_bytes(), hash), self.bytes + text.len() + 16);
+            hash = xxh3_64_with_seed(text.as_bytes(), hash);
+            self.bytes += text.len() + 16;
         }
+
         let [newer, older] = &mut self.first_pushes;
         if newer.len() >= REMEMBERED_ENTRIES {
             std::mem::swap(newer, older);
             newer.clear();
         }
         let first_push = *newer.entry(hash).or_insert_with(|| older.get(&hash).copied().unwrap_or(self.pushes));
+
         let repeat = (first_push != self.pushes).then(|| self.pushes.to_string());
         let meta: Vec<_> = entry.meta_pairs().chain(repeat.as_deref().map(|push| ("_repeat", push))).collect();
         self.builder.add_entry(stream, Timestamp(entry.time.nanos), entry.line.as_bytes(), &meta);
+
         self.period.add(entry.time);
         self.lines += 1;
     }
@@ -94,9 +102,11 @@ impl Importer {
     /// # Errors
     /// It exceeds 4 GiB.
     pub fn take(&mut self) -> Result<Option<Vec<u8>>, Error> {
-        if std::mem::take(&mut self.bytes) == 0 {
+        if self.bytes == 0 {
             return Ok(None);
         }
+
+        self.bytes = 0;
         self.streams.clear();
         self.pushes = self.pushes.wrapping_add(1);
         self.builder.finish().map(|body| Some(body.to_vec())).map_err(|error| Error::failed(error.to_string()))

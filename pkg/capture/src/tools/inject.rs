@@ -11,6 +11,7 @@ use tailwater_model::format::capture::number;
 
 use crate::format::entry::{Entry, Stream};
 use crate::read::bounds::parse_time;
+use crate::read::scan::ALL_CORES;
 use crate::write::staged::NewCapture;
 use crate::{Batch, Capture, Error, Filter};
 
@@ -41,7 +42,8 @@ pub struct Injected {
 
 impl fmt::Display for Injected {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (total, original) = (number(self.total_lines), number(self.original_lines));
+        let total = number(self.total_lines);
+        let original = number(self.original_lines);
         writeln!(f, "Wrote {total} lines to {}: {original} original, {:+} by faults", self.output, self.injected_lines)
     }
 }
@@ -65,6 +67,7 @@ impl Faults {
                 }
             }
         }
+
         if !faults.is_empty() {
             let start = match at {
                 Some(at) => parse_time("--at", at, capture)?,
@@ -80,33 +83,36 @@ impl Faults {
         if !self.window.contains(&entry.time.nanos) {
             return each(entry);
         }
+
         let is_among = |apps: &[String]| apps.iter().any(|app| entry.stream.labels.get("app") == Some(app));
         if is_among(&self.down) {
             return;
         }
+
         let marked = || -> Arc<Stream> {
-            Stream::new(
-                entry
-                    .stream
-                    .labels
-                    .iter()
-                    .chain([(LABEL, "true")])
-                    .map(|(name, value)| (name.into(), value.into()))
-                    .collect(),
-            )
+            let labels = entry.stream.labels.iter().chain([(LABEL, "true")]);
+            Stream::new(labels.map(|(name, value)| (name.into(), value.into())).collect())
         };
         if is_among(&self.slow) {
             each(&Entry { stream: &marked(), line: &format!("{}{SLOW_MARK}", entry.line), ..*entry });
         } else {
             each(entry);
         }
+
         if self.has_error_spike {
             let stream = marked();
-            SPIKE_LINES
-                .into_iter()
-                .for_each(|line| each(&Entry { time: entry.time, stream: &stream, line, meta: &[] }));
+            for line in SPIKE_LINES {
+                each(&Entry { time: entry.time, stream: &stream, line, meta: &[] });
+            }
         }
     }
+}
+
+/// One chunk with its faults.
+#[derive(Default)]
+struct InjectedChunk {
+    original_lines: u64,
+    batch: Batch,
 }
 
 impl Capture {
@@ -115,18 +121,26 @@ impl Capture {
     /// # Errors
     /// The target holds a capture, or cannot be written.
     pub fn inject(&self, filter: &Filter, faults: &Faults, target: &Path) -> Result<Injected, Error> {
-        let (mut new, mut original_lines) = (NewCapture::new(target)?, 0);
-        let collect = |(lines, batch): &mut (u64, Batch), entry: &Entry<'_>| {
-            *lines += 1;
-            faults.apply(entry, &mut |entry| batch.push(entry));
+        let mut new = NewCapture::new(target)?;
+        let mut original_lines = 0;
+
+        let collect = |chunk: &mut InjectedChunk, entry: &Entry<'_>| {
+            chunk.original_lines += 1;
+            faults.apply(entry, &mut |entry| chunk.batch.push(entry));
         };
-        self.scan(filter, (&self.selected_files(filter), 0), collect, |part| {
-            original_lines += part.value.0;
-            new.append("injected-000.jsonl", &part.value.1)
+        self.scan(filter, &self.selected_files(filter), ALL_CORES, collect, |part| {
+            original_lines += part.value.original_lines;
+            new.append("injected-000.jsonl", &part.value.batch)
         })?;
+
         let total_lines = new.publish(self.derived_metadata())?.total.lines;
-        let (source, output) = (self.shown.clone(), target.display().to_string());
-        let injected_lines = total_lines as i64 - original_lines as i64;
-        Ok(Injected { source, output, original_lines, injected_lines, total_lines, faults_applied: faults.given })
+        Ok(Injected {
+            source: self.shown.clone(),
+            output: target.display().to_string(),
+            original_lines,
+            injected_lines: total_lines as i64 - original_lines as i64,
+            total_lines,
+            faults_applied: faults.given,
+        })
     }
 }

@@ -39,7 +39,7 @@ struct FileHash {
 pub struct Verified {
     dir: String,
     root_hash: String,
-    /// Nothing differs.
+    /// True if nothing differs.
     pub valid: bool,
     mismatches: Vec<Mismatch>,
     missing: Vec<String>,
@@ -60,8 +60,11 @@ pub fn hex(bytes: &[u8]) -> String {
 }
 
 fn hash_file(path: &Path) -> io::Result<(Digest, u64)> {
-    let (mut file, mut context, mut buffer, mut bytes) =
-        (open_regular(path)?, Context::new(&SHA256), vec![0; 256 << 10], 0);
+    let mut file = open_regular(path)?;
+    let mut context = Context::new(&SHA256);
+    let mut buffer = vec![0; 256 << 10];
+    let mut bytes = 0;
+
     while let read @ 1.. = file.read(&mut buffer)? {
         context.update(&buffer[..read]);
         bytes += read as u64;
@@ -70,19 +73,22 @@ fn hash_file(path: &Path) -> io::Result<(Digest, u64)> {
 }
 
 fn hash_files(folder: &Path) -> Result<Vec<FileHash>, Error> {
-    let names = list_files(folder)?.into_keys().filter(|name| name != MANIFEST);
-    let hash = |file: String| {
+    let mut hashes = Vec::new();
+    for file in list_files(folder)?.into_keys().filter(|name| name != MANIFEST) {
         let path = folder.join(&file);
-        hash_file(&path)
-            .map(|(digest, bytes)| FileHash { file, sha256: hex(digest.as_ref()), bytes })
-            .map_err(Error::at(&path))
-    };
-    names.map(hash).collect()
+        let (digest, bytes) = hash_file(&path).map_err(Error::at(&path))?;
+        hashes.push(FileHash { file, sha256: hex(digest.as_ref()), bytes });
+    }
+    Ok(hashes)
 }
 
-fn manifest_text<'a>(files: impl Iterator<Item = (&'a String, &'a String)>) -> (String, String) {
-    let text: String = files.map(|(name, hash)| format!("{hash}  {name}\n")).collect();
-    (hex(digest(&SHA256, text.as_bytes()).as_ref()), text)
+/// Formats pairs of name and hash.
+fn manifest_text<'a>(files: impl Iterator<Item = (&'a String, &'a String)>) -> String {
+    files.map(|(name, hash)| format!("{hash}  {name}\n")).collect()
+}
+
+fn root_hash(manifest: &str) -> String {
+    hex(digest(&SHA256, manifest.as_bytes()).as_ref())
 }
 
 impl Capture {
@@ -97,13 +103,17 @@ impl Capture {
                 self.shown
             )));
         }
-        let (files, path) = (hash_files(&self.folder)?, self.folder.join(MANIFEST));
+
+        let files = hash_files(&self.folder)?;
         if let Some(odd) = files.iter().find(|hash| !is_flat(&hash.file)) {
             return Err(Error::failed(format!("a manifest cannot hold the name {:?}; rename that file", odd.file)));
         }
-        let (root_hash, text) = manifest_text(files.iter().map(|hash| (&hash.file, &hash.sha256)));
+
+        let path = self.folder.join(MANIFEST);
+        let text = manifest_text(files.iter().map(|hash| (&hash.file, &hash.sha256)));
         replace_file(&path, text.as_bytes(), 0o600).map_err(|error| Error::at(&path)(error.kind().into()))?;
-        Ok(Signed { dir: self.shown.clone(), root_hash, files, signed_at: Time::now() })
+
+        Ok(Signed { dir: self.shown.clone(), root_hash: root_hash(&text), files, signed_at: Time::now() })
     }
 
     /// Compares the files with the manifest.
@@ -118,6 +128,7 @@ impl Capture {
             }
             error => error,
         })?;
+
         let mut expected = BTreeMap::new();
         for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
             let parts = line.split_once(' ').and_then(|(hash, name)| Some((hash, name.strip_prefix([' ', '*'])?)));
@@ -126,7 +137,10 @@ impl Capture {
             };
             expected.insert(name.to_owned(), hash.to_ascii_lowercase());
         }
-        let (root_hash, mut mismatches, mut extra) = (manifest_text(expected.iter()).0, Vec::new(), Vec::new());
+        let root_hash = root_hash(&manifest_text(expected.iter()));
+
+        let mut mismatches = Vec::new();
+        let mut extra = Vec::new();
         for FileHash { file, sha256: actual, .. } in hash_files(&self.folder)? {
             match expected.remove(&file) {
                 None => extra.push(file),
@@ -134,6 +148,7 @@ impl Capture {
                 Some(_) => {}
             }
         }
+
         let valid = mismatches.is_empty() && extra.is_empty() && expected.is_empty();
         Ok(Verified {
             dir: self.shown.clone(),
@@ -150,9 +165,10 @@ impl fmt::Display for Signed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Signed {} ({})", self.dir, count(self.files.len() as u64, "file"))?;
         writeln!(f, "Root hash: {}\nManifest:  {MANIFEST}", self.root_hash)?;
-        self.files.iter().try_for_each(|hash| {
-            writeln!(f, "  {}  {} ({} bytes)", &hash.sha256[..12], printable(&hash.file), hash.bytes)
-        })
+        for hash in &self.files {
+            writeln!(f, "  {}  {} ({} bytes)", &hash.sha256[..12], printable(&hash.file), hash.bytes)?;
+        }
+        Ok(())
     }
 }
 
@@ -161,10 +177,17 @@ impl fmt::Display for Verified {
         if self.valid {
             return writeln!(f, "OK: {} integrity verified\nRoot hash: {}", self.dir, self.root_hash);
         }
+
         writeln!(f, "FAIL: {} integrity check failed", self.dir)?;
-        let mismatches = self.mismatches.iter().map(|mismatch| ("MISMATCH", &mismatch.file));
-        let others =
-            self.missing.iter().map(|name| ("MISSING", name)).chain(self.extra.iter().map(|name| ("EXTRA", name)));
-        mismatches.chain(others).try_for_each(|(finding, name)| writeln!(f, "  {finding:9} {}", printable(name)))
+        for mismatch in &self.mismatches {
+            writeln!(f, "  MISMATCH  {}", printable(&mismatch.file))?;
+        }
+        for name in &self.missing {
+            writeln!(f, "  MISSING   {}", printable(name))?;
+        }
+        for name in &self.extra {
+            writeln!(f, "  EXTRA     {}", printable(name))?;
+        }
+        Ok(())
     }
 }

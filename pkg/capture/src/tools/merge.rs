@@ -13,6 +13,7 @@ use crate::format::metadata::Metadata;
 use crate::format::names::{PLAIN, free_stem};
 use crate::format::open_regular;
 use crate::format::time::MINUTE;
+use crate::read::scan::ALL_CORES;
 use crate::triage::Analysis;
 use crate::write::staged::NewCapture;
 use crate::{Batch, Capture, Error, Filter};
@@ -48,7 +49,10 @@ impl fmt::Display for Merged {
         for Correction { source, offset_ms, confidence, .. } in &self.clock_corrections {
             writeln!(f, "Clock of {source} corrected by {offset_ms:+} ms (confidence {:.0}%)", confidence * 100.0)?;
         }
-        let (sources, lines, files) = (self.sources.len(), count(self.entries, "line"), count(self.files, "file"));
+
+        let sources = self.sources.len();
+        let lines = count(self.entries, "line");
+        let files = count(self.files, "file");
         writeln!(f, "Merged {sources} captures into {}: {lines}, {files}, {}", self.output, size(self.bytes))
     }
 }
@@ -61,37 +65,43 @@ impl fmt::Display for Merged {
 /// written.
 pub fn merge(captures: &[Capture], target: &Path, corrects_clocks: bool) -> Result<Merged, Error> {
     let mut folders = BTreeSet::new();
-    if let Some(twice) = captures.iter().find(|capture| !folders.insert(Path::new(&capture.shown).canonicalize().ok()))
-    {
-        return Err(Error::usage(format!("{} is named twice; its lines would be doubled", twice.shown)));
+    for capture in captures {
+        if !folders.insert(Path::new(&capture.shown).canonicalize().ok()) {
+            return Err(Error::usage(format!("{} is named twice; its lines would be doubled", capture.shown)));
+        }
     }
+
     let mut new = NewCapture::new(target)?;
     let corrections = if corrects_clocks { corrections(captures)? } else { captures.iter().map(|_| None).collect() };
+
     let mut stems = BTreeSet::new();
     let mut free_name = |stem: &str, ending: &str| {
         let stem = free_stem(stem, |stem| stems.contains(stem));
         stems.insert(stem.clone());
         stem + ending
     };
+
     let mut metadata =
         Metadata { redaction: captures.first().and_then(|first| first.metadata.redaction.clone()), ..Metadata::new() };
     for (capture, correction) in captures.iter().zip(&corrections) {
         if let Some(Correction { nanos, .. }) = correction {
-            let (name, all) = (free_name("corrected-000", PLAIN), Vec::from_iter(0..capture.files.len()));
+            let name = free_name("corrected-000", PLAIN);
+            let all_files = Vec::from_iter(0..capture.files.len());
             let shift = |batch: &mut Batch, entry: &Entry<'_>| {
                 batch.push(&Entry { time: entry.time.at(entry.time.nanos.saturating_add(*nanos)), ..*entry });
             };
-            capture.scan(&Filter::default(), (&all, 0), shift, |part| new.append(&name, &part.value))?;
+            capture.scan(&Filter::default(), &all_files, ALL_CORES, shift, |part| new.append(&name, &part.value))?;
             new.finish_file()?;
         } else {
             copy_files(capture, &mut new, &mut free_name)?;
         }
-        capture.gap().into_iter().for_each(|gap| metadata.add_gap(gap));
-        let patterns =
-            capture.metadata.redaction.as_ref().map(|redaction| redaction.patterns.as_slice()).unwrap_or_default();
-        metadata.redaction.iter_mut().for_each(|common| common.patterns.retain(|name| patterns.contains(name)));
+
+        if let Some(gap) = capture.gap() {
+            metadata.add_gap(gap);
+        }
+        metadata.keep_redaction_patterns(capture.metadata.redaction_patterns().unwrap_or_default());
     }
-    metadata.redaction.take_if(|common| common.patterns.is_empty());
+
     let contents = new.publish(metadata)?;
     Ok(Merged {
         sources: captures.iter().map(|capture| capture.shown.clone()).collect(),
@@ -108,9 +118,15 @@ fn copy_files(
     new: &mut NewCapture,
     free_name: &mut impl FnMut(&str, &str) -> String,
 ) -> Result<(), Error> {
-    for (file, summary) in capture.files.iter().zip(capture.summaries(false)?).filter(|(file, _)| file.stored_bytes > 0)
-    {
-        let (name, path) = (free_name(file.stem(), &file.name[file.stem().len()..]), capture.folder.join(&file.name));
+    for (file, summary) in capture.files.iter().zip(capture.summaries(false)?) {
+        if file.stored_bytes == 0 {
+            continue;
+        }
+
+        let ending = &file.name[file.stem().len()..];
+        let name = free_name(file.stem(), ending);
+        let path = capture.folder.join(&file.name);
+
         // A file that is being written is copied only as far as it was counted.
         let bytes = if file.is_plain() && capture.is_live { summary.bytes } else { u64::MAX };
         let mut source = open_regular(&path).map_err(Error::at(&path))?.take(bytes);
@@ -128,15 +144,19 @@ fn corrections(captures: &[Capture]) -> Result<Vec<Option<Correction>>, Error> {
         return Ok(Vec::new());
     };
     let expected = reference.patterns();
+
     let correction = |(capture, analysis): (&Capture, &Analysis)| {
-        let shared = analysis
-            .patterns()
-            .into_iter()
-            .filter_map(|(pattern, (_, first))| Some(expected.get(pattern)?.1.saturating_sub(first)));
-        let mut offsets: Vec<_> = shared.collect();
+        let mut offsets = Vec::new();
+        for (pattern, own) in analysis.patterns() {
+            if let Some(other) = expected.get(pattern) {
+                offsets.push(other.first_seen.nanos().saturating_sub(own.first_seen.nanos()));
+            }
+        }
         offsets.sort_unstable();
+
         let nanos = offsets.get(offsets.len() / 2)?.midpoint(offsets[(offsets.len() - 1) / 2]);
-        let (source, confidence) = (capture.shown.clone(), (offsets.len() as f64 / 5.0).clamp(0.5, 1.0));
+        let source = capture.shown.clone();
+        let confidence = (offsets.len() as f64 / 5.0).clamp(0.5, 1.0);
         let correction =
             Correction { source, offset_ms: nanos / 1_000_000, confidence, method: "error_signature", nanos };
         (nanos != 0 && nanos.unsigned_abs() <= MAX_OFFSET as u64).then_some(correction)

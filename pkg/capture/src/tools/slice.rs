@@ -8,6 +8,7 @@ use tailwater_model::format::capture::{count, size};
 
 use crate::format::metadata::{Gap, Metadata};
 use crate::format::time::Time;
+use crate::read::scan::ALL_CORES;
 use crate::write::staged::NewCapture;
 use crate::{Batch, Capture, Error, Filter};
 
@@ -23,7 +24,8 @@ pub struct Sliced {
 
 impl fmt::Display for Sliced {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (lines, files) = (count(self.entries, "line"), count(self.files, "file"));
+        let lines = count(self.entries, "line");
+        let files = count(self.files, "file");
         writeln!(f, "Sliced {lines} into {} ({files}, {})", self.output, size(self.bytes))
     }
 }
@@ -36,44 +38,52 @@ impl Capture {
     /// unchanged.
     pub fn slice(&self, filter: &Filter, target: &Path) -> Result<Sliced, Error> {
         let mut new = NewCapture::new(target)?;
-        self.scan(filter, (&self.selected_files(filter), 0), Batch::push, |part| {
+        self.scan(filter, &self.selected_files(filter), ALL_CORES, Batch::push, |part| {
             new.append(&self.files[part.file].name, &part.value)
         })?;
         new.finish_file()?;
+
         if new.contents.total.lines == 0 {
-            let period =
-                self.data_period()?.0.map(|(from, to)| super::inspect::period_text(self.local(from.nanos), to));
-            let period = period.map(|period| format!("; its lines are of {period}")).unwrap_or_default();
+            let period = match self.data_period()?.0 {
+                Some((from, to)) => {
+                    format!("; its lines are of {}", super::inspect::period_text(self.local(from.nanos), to))
+                }
+                None => String::new(),
+            };
             return Err(Error::failed(format!("no line of {} matches, so nothing was written{period}", self.shown)));
         }
+
         let contents = new.publish(self.derived_metadata())?;
-        let (output, source) = (target.display().to_string(), self.shown.clone());
         Ok(Sliced {
             bytes: contents.stored_bytes,
             entries: contents.total.lines,
             files: contents.files,
-            output,
-            source,
+            output: target.display().to_string(),
+            source: self.shown.clone(),
         })
     }
 
     /// The metadata of a capture that is made from this one, once this one has been read.
     pub(crate) fn derived_metadata(&self) -> Metadata {
         let mut metadata = Metadata { redaction: self.metadata.redaction.clone(), ..Metadata::new() };
-        self.gap().into_iter().for_each(|gap| metadata.add_gap(gap));
+        if let Some(gap) = self.gap() {
+            metadata.add_gap(gap);
+        }
         metadata
     }
 
     /// The gap that a copy records for the lines that this capture lacks.
     pub(crate) fn gap(&self) -> Option<Gap> {
         let account = self.account();
+        let is_complete = account.unreadable_lines == 0
+            && account.missing_lines == 0
+            && self.metadata.gaps.is_empty()
+            && self.findings.lock().files.is_empty();
+        if is_complete {
+            return None;
+        }
+
         let unreadable = match account.unreadable_lines {
-            0 if account.missing_lines == 0
-                && self.metadata.gaps.is_empty()
-                && self.findings.lock().files.is_empty() =>
-            {
-                return None;
-            }
             0 => String::new(),
             lines => format!(", and has {}", count(lines, "unreadable line")),
         };

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::io::{self, BufRead as _, BufReader, Read, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Component, Path};
 
 use serde::Serialize;
@@ -51,6 +52,7 @@ impl<W: Write> Packer<W> {
         let mut header = tar::Header::new_gnu();
         header.set_size(size);
         header.set_mode(0o640);
+
         self.0.append_data(&mut header, name, content.chain(io::repeat(b'\n')).take(size))
     }
 
@@ -66,7 +68,9 @@ impl Capture {
     /// A file cannot be read, or the archive cannot be written.
     pub fn pack(&self, output: &Path) -> Result<Snapshot, Error> {
         self.check_output(output)?;
-        let (own, files) = (output.canonicalize().ok(), list_files(&self.folder)?);
+        let own = output.canonicalize().ok();
+        let files = list_files(&self.folder)?;
+
         let ((), bytes) = write_output(output, |out| {
             let mut packer = Packer::new(out)?;
             for name in files.keys() {
@@ -74,15 +78,18 @@ impl Capture {
                 if own.is_some() && path.canonicalize().ok() == own {
                     continue;
                 }
+
                 // A running writer may have compressed the file.
-                let twin =
-                    names::stem(name).map(|stem| format!("{stem}{}", names::COMPRESSED)).filter(|_| !path.exists());
-                let name = twin.as_ref().unwrap_or(name);
-                let file = open_regular(&self.folder.join(name)).map_err(Error::at(&path))?;
-                packer.add(name, file.metadata()?.len(), file)?;
+                let name = match names::stem(name) {
+                    Some(stem) if !path.exists() => format!("{stem}{}", names::COMPRESSED),
+                    _ => name.clone(),
+                };
+                let file = open_regular(&self.folder.join(&name)).map_err(Error::at(&path))?;
+                packer.add(&name, file.metadata()?.len(), file)?;
             }
             Ok(packer.finish().map(drop)?)
         })?;
+
         Ok(Snapshot {
             operation: "pack",
             source: self.shown.clone(),
@@ -101,6 +108,7 @@ pub fn extract(archive: &Path, target: &Path) -> Result<Snapshot, Error> {
     let staging = Staging::new(target)?;
     unpack(archive, staging.path())?;
     staging.publish()?;
+
     Ok(Snapshot {
         operation: "extract",
         source: archive.display().to_string(),
@@ -116,36 +124,42 @@ pub(crate) fn unpack(archive: &Path, folder: &Path) -> Result<(), Error> {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::at(folder)(error),
         _ => invalid(format!("{}; name a capture's folder, or a tar archive in zstd", excerpt(&error.to_string(), 60))),
     };
+
     let mut file = BufReader::new(open_regular(archive).map_err(Error::at(archive))?);
     let input: Box<dyn Read> = match file.fill_buf().map_err(damaged)? {
         [0x28, 0xb5, ..] => Box::new(zstd::Decoder::with_buffer(file).map_err(damaged)?),
         [0x1f, 0x8b, ..] => return Err(invalid("it is compressed with gzip; unpack it with tar".to_owned())),
         _ => Box::new(file),
     };
-    let (mut tar, mut common) = (tar::Archive::new(input), None);
+
+    let mut tar = tar::Archive::new(input);
+    let mut common = None;
     for entry in tar.entries().map_err(damaged)? {
         let mut entry = entry.map_err(damaged)?;
-        let (path, kind) = (entry.path().map_err(damaged)?.into_owned(), entry.header().entry_type());
+        let path = entry.path().map_err(damaged)?.into_owned();
+        let kind = entry.header().entry_type();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         if kind.is_dir() || kind.is_pax_global_extensions() || name.starts_with("._") {
             continue;
         }
+
         let is_inside = path.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
         let place: Vec<_> =
             path.parent().into_iter().flatten().filter(|part| *part != ".").map(ToOwned::to_owned).collect();
         if !kind.is_file() || !is_inside || !is_flat(&name) || *common.get_or_insert_with(|| place.clone()) != place {
             return Err(invalid(format!("\"{}\" is not a file of one folder", excerpt(&path.to_string_lossy(), 200))));
         }
-        let mut options = std::fs::File::options();
-        std::os::unix::fs::OpenOptionsExt::mode(options.write(true).create_new(true), 0o640);
-        let copied =
-            options.open(folder.join(&*name)).and_then(|mut out| io::copy(&mut entry, &mut out)).map_err(damaged)?;
+
+        let out = std::fs::File::options().write(true).create_new(true).mode(0o640).open(folder.join(&*name));
+        let copied = io::copy(&mut entry, &mut out.map_err(damaged)?).map_err(damaged)?;
         if copied < entry.size() {
             return Err(invalid("it is cut off".to_owned()));
         }
     }
+
     // The checksum is at the end.
     io::copy(&mut tar.into_inner(), &mut io::sink()).map_err(damaged)?;
+
     if !list_files(folder)?.keys().any(|name| is_part(name)) {
         return Err(invalid(format!("it has neither {} nor data files", names::METADATA)));
     }

@@ -32,13 +32,16 @@ impl Sorter {
             Some(spilled) => spilled,
             None => self.spilled.insert((tempfile::tempfile()?, Vec::new())),
         };
+
         self.records.sort_by_key(|(time, _)| *time);
         let mut out = BufWriter::with_capacity(256 << 10, file);
         for (time, range) in self.records.drain(..) {
             out.write_all([time.to_le_bytes(), (range.len() as u64).to_le_bytes()].as_flattened())?;
             out.write_all(&self.data[range])?;
         }
-        runs.push(runs.last().map_or(0, |run| run.end)..out.stream_position()?);
+
+        let start = runs.last().map_or(0, |run| run.end);
+        runs.push(start..out.stream_position()?);
         self.data.clear();
         Ok(())
     }
@@ -47,46 +50,65 @@ impl Sorter {
         if self.spilled.is_some() {
             self.spill()?;
         }
+
         self.records.sort_by_key(|(time, _)| *time);
         let Some((file, runs)) = self.spilled else {
-            return self.records.into_iter().try_for_each(|(_, range)| each(&self.data[range]));
+            for (_, range) in self.records {
+                each(&self.data[range])?;
+            }
+            return Ok(());
         };
+
         let mut runs: Vec<_> =
-            runs.into_iter().map(|range| BufReader::with_capacity(16 << 10, Run(&file, range))).collect();
-        let (mut heads, mut record) = (BinaryHeap::new(), Vec::new());
+            runs.into_iter().map(|unread| BufReader::with_capacity(16 << 10, Run { file: &file, unread })).collect();
+        let mut heads = BinaryHeap::new();
         for (number, run) in runs.iter_mut().enumerate() {
             heads.extend(read_head(run, number)?);
         }
-        while let Some(Reverse((_, number, len))) = heads.pop() {
+
+        let mut record = Vec::new();
+        while let Some(Reverse(Head { run, len, .. })) = heads.pop() {
             record.resize(len, 0);
-            runs[number].read_exact(&mut record)?;
+            runs[run].read_exact(&mut record)?;
             each(&record)?;
-            heads.extend(read_head(&mut runs[number], number)?);
+            heads.extend(read_head(&mut runs[run], run)?);
         }
         Ok(())
     }
 }
 
-/// The time, the run and the length of a record.
-type Head = Reverse<(i64, usize, usize)>;
-
-fn read_head(run: &mut impl Read, number: usize) -> io::Result<Option<Head>> {
-    let mut head = [[0; 8]; 2];
-    match run.read_exact(head.as_flattened_mut()) {
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
-        read => {
-            read.map(|()| Some(Reverse((i64::from_le_bytes(head[0]), number, u64::from_le_bytes(head[1]) as usize))))
-        }
-    }
+/// The next record of a run. Of equal times, that of the earlier run comes first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Head {
+    time: i64,
+    run: usize,
+    len: usize,
 }
 
-/// The unread part of a run.
-struct Run<'a>(&'a File, Range<u64>);
+fn read_head(input: &mut impl Read, run: usize) -> io::Result<Option<Reverse<Head>>> {
+    let mut head = [[0; 8]; 2];
+    match input.read_exact(head.as_flattened_mut()) {
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
+        result => result?,
+    }
+
+    let time = i64::from_le_bytes(head[0]);
+    let len = u64::from_le_bytes(head[1]) as usize;
+    Ok(Some(Reverse(Head { time, run, len })))
+}
+
+/// A sorted part of the temporary file.
+struct Run<'a> {
+    file: &'a File,
+    unread: Range<u64>,
+}
 
 impl Read for Run<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let len = (self.1.end - self.1.start).min(buffer.len() as u64) as usize;
-        self.0.read_at(&mut buffer[..len], self.1.start).inspect(|read| self.1.start += *read as u64)
+        let len = (self.unread.end - self.unread.start).min(buffer.len() as u64) as usize;
+        let read = self.file.read_at(&mut buffer[..len], self.unread.start)?;
+        self.unread.start += read as u64;
+        Ok(read)
     }
 }
 
@@ -99,15 +121,20 @@ mod tests {
         let records: Vec<_> = (0..500).map(|number| (number * 37 % 11, number.to_string().into_bytes())).collect();
         let mut expected = records.clone();
         expected.sort_by_key(|(time, _)| *time);
+
         for max_bytes in [0, 700, usize::MAX] {
-            let (mut sorter, mut sorted) = (Sorter::new(max_bytes), Vec::new());
-            records.iter().for_each(|(time, text)| sorter.add(*time, |out| out.extend(text)).unwrap());
-            sorter
-                .finish(|record| {
-                    sorted.push(record.to_vec());
-                    Ok(())
-                })
-                .unwrap();
+            let mut sorter = Sorter::new(max_bytes);
+            for (time, text) in &records {
+                sorter.add(*time, |out| out.extend(text)).unwrap();
+            }
+
+            let mut sorted = Vec::new();
+            let finished = sorter.finish(|record| {
+                sorted.push(record.to_vec());
+                Ok(())
+            });
+            finished.unwrap();
+
             assert!(sorted.iter().eq(expected.iter().map(|(_, text)| text)));
         }
     }

@@ -64,17 +64,23 @@ pub struct Downloaded {
     bytes: u64,
 }
 
+fn kind_of(cause: &(dyn std::error::Error + 'static)) -> Option<ErrorKind> {
+    if let Some(error) = cause.downcast_ref::<HttpError>() {
+        return (error.kind() != HttpErrorKind::Decode).then_some(ErrorKind::Network);
+    }
+
+    match cause.downcast_ref()? {
+        object_store::Error::NotFound { .. } => Some(ErrorKind::NotFound),
+        object_store::Error::PermissionDenied { .. } | object_store::Error::Unauthenticated { .. } => {
+            Some(ErrorKind::Permission)
+        }
+        _ => None,
+    }
+}
+
 fn failure(url: &str, error: &(dyn std::error::Error + 'static)) -> Error {
     let causes = || std::iter::successors(Some(error), |error| error.source());
-    let kind_of =
-        |cause: &(dyn std::error::Error + 'static)| match (cause.downcast_ref(), cause.downcast_ref::<HttpError>()) {
-            (Some(object_store::Error::NotFound { .. }), _) => Some(ErrorKind::NotFound),
-            (Some(object_store::Error::PermissionDenied { .. } | object_store::Error::Unauthenticated { .. }), _) => {
-                Some(ErrorKind::Permission)
-            }
-            (_, Some(error)) if error.kind() != HttpErrorKind::Decode => Some(ErrorKind::Network),
-            _ => None,
-        };
+
     // Listings report a status only in their text.
     let text = error.to_string();
     let statuses = [
@@ -84,6 +90,7 @@ fn failure(url: &str, error: &(dyn std::error::Error + 'static)) -> Error {
     ];
     let by_status = statuses.into_iter().find(|(status, _)| text.contains(status)).map(|(_, kind)| kind);
     let kind = causes().find_map(kind_of).or(by_status).unwrap_or(ErrorKind::Failed);
+
     let root =
         causes().last().map(ToString::to_string).filter(|root| !text.contains(root)).map(|root| format!(": {root}"));
     let advice = "; credentials and endpoints come from the environment: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, \
@@ -102,10 +109,14 @@ impl Bucket {
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let is_name =
             !bucket.is_empty() && bucket.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
-        let prefix = Key::parse(prefix).ok().filter(|_| is_name).ok_or_else(invalid)?;
+        if !is_name {
+            return Err(invalid());
+        }
+        let prefix = Key::parse(prefix).map_err(|_| invalid())?;
+
         let _already_chosen = rustls::crypto::ring::default_provider().install_default();
-        let (retry, failed) =
-            (RetryConfig { max_retries: MAX_RETRIES, ..RetryConfig::default() }, |error| failure(url, &error));
+        let retry = RetryConfig { max_retries: MAX_RETRIES, ..RetryConfig::default() };
+        let failed = |error| failure(url, &error);
         let (store, signer): (Arc<dyn ObjectStore>, Arc<dyn Signer>) = match scheme {
             "s3" => {
                 let mut builder = AmazonS3Builder::from_env().with_bucket_name(bucket).with_retry(retry);
@@ -119,17 +130,13 @@ impl Bucket {
                 (Arc::clone(&store) as _, store)
             }
             "gs" => {
-                let store = Arc::new(
-                    GoogleCloudStorageBuilder::from_env()
-                        .with_bucket_name(bucket)
-                        .with_retry(retry)
-                        .build()
-                        .map_err(failed)?,
-                );
+                let builder = GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket).with_retry(retry);
+                let store = Arc::new(builder.build().map_err(failed)?);
                 (Arc::clone(&store) as _, store)
             }
             _ => return Err(invalid()),
         };
+
         Ok(Self { url: url.to_owned(), store, signer, prefix, concurrency: concurrency.max(1) })
     }
 
@@ -139,12 +146,8 @@ impl Bucket {
 
     /// The objects directly in the folder.
     async fn list(&self) -> Result<Vec<ObjectMeta>, Error> {
-        Ok(self
-            .store
-            .list_with_delimiter(Some(&self.prefix))
-            .await
-            .map_err(|error| failure(&self.url, &error))?
-            .objects)
+        let listing = self.store.list_with_delimiter(Some(&self.prefix)).await;
+        Ok(listing.map_err(|error| failure(&self.url, &error))?.objects)
     }
 
     /// Copies all files of a capture, and signs links that are valid for `expiry`.
@@ -165,44 +168,34 @@ impl Bucket {
             );
             return Err(Error::failed(text));
         }
+
         let files = list_files(&capture.folder)?;
-        // Some credentials may write but not list.
-        let present = if is_forced {
-            Vec::new()
-        } else {
-            self.list()
-                .await
-                .or_else(|error| if error.kind == ErrorKind::Permission { Ok(Vec::new()) } else { Err(error) })?
-        };
-        let stems: Vec<_> = files.keys().filter_map(|name| names::stem(name)).collect();
-        let is_foreign = |name: &&str| names::stem(name).is_some_and(|stem| !stems.contains(&stem));
-        if let Some(other) = present.iter().filter_map(|object| object.location.filename()).find(is_foreign) {
-            let text = format!(
-                "{} holds another capture ({}); name another prefix, or mix them with --force",
-                self.url,
-                printable(other)
-            );
-            return Err(Error::failed(text));
+        if !is_forced {
+            self.check_free_of_others(&files).await?;
         }
+
+        let others = stream::iter(files.keys().filter(|name| *name != METADATA));
+        let uploads = others.map(|name| self.put(&capture.folder, name)).buffer_unordered(self.concurrency);
+        let mut bytes: u64 = uploads.try_collect::<Vec<_>>().await?.iter().sum();
         // The metadata comes last, so that it marks a complete copy.
-        let mut bytes = 0;
-        for is_last in [false, true] {
-            let uploads = stream::iter(files.keys().filter(|name| (*name == METADATA) == is_last))
-                .map(|name| self.put(&capture.folder, name));
-            bytes += uploads.buffer_unordered(self.concurrency).try_collect::<Vec<_>>().await?.iter().sum::<u64>();
+        if files.contains_key(METADATA) {
+            bytes += self.put(&capture.folder, METADATA).await?;
         }
-        let (now, mut share_urls) = (Time::now(), BTreeMap::new());
-        for (name, expiry) in files.keys().filter_map(|name| Some((name, expiry?))) {
-            let key = self.key(name)?;
-            let link = self
-                .signer
-                .signed_url(http::Method::GET, &key, expiry)
-                .await
-                .map_err(|error| failure(&self.url, &error))?;
-            share_urls.insert(key.to_string(), link.into());
+
+        let mut expires = None;
+        let mut share_urls = BTreeMap::new();
+        if let Some(expiry) = expiry {
+            let now = Time::now();
+            expires = Some(now.at(now.nanos + expiry.as_nanos() as i64).whole_second());
+
+            for name in files.keys() {
+                let key = self.key(name)?;
+                let link = self.signer.signed_url(http::Method::GET, &key, expiry).await;
+                let link = link.map_err(|error| failure(&self.url, &error))?;
+                share_urls.insert(key.to_string(), link.into());
+            }
         }
-        let expires =
-            expiry.map(|expiry| now.at(now.nanos + expiry.as_nanos() as i64).floor(crate::format::time::SECOND));
+
         Ok(Uploaded {
             source: capture.shown.clone(),
             destination: self.url.clone(),
@@ -213,11 +206,34 @@ impl Bucket {
         })
     }
 
+    /// Refuses a folder with data files that are not among `files`.
+    async fn check_free_of_others(&self, files: &BTreeMap<String, u64>) -> Result<(), Error> {
+        let present = match self.list().await {
+            // Some credentials may write but not list.
+            Err(error) if error.kind == ErrorKind::Permission => return Ok(()),
+            listed => listed?,
+        };
+
+        let stems: Vec<_> = files.keys().filter_map(|name| names::stem(name)).collect();
+        let is_foreign = |name: &&str| names::stem(name).is_some_and(|stem| !stems.contains(&stem));
+        let Some(other) = present.iter().filter_map(|object| object.location.filename()).find(is_foreign) else {
+            return Ok(());
+        };
+
+        Err(Error::failed(format!(
+            "{} holds another capture ({}); name another prefix, or mix them with --force",
+            self.url,
+            printable(other)
+        )))
+    }
+
     async fn put(&self, folder: &Path, name: &str) -> Result<u64, Error> {
         let path = folder.join(name);
-        let (mut file, mut bytes) = (open_regular(&path).map_err(Error::at(&path))?, 0);
+        let mut file = open_regular(&path).map_err(Error::at(&path))?;
         let mut writer =
             BufWriter::with_capacity(Arc::clone(&self.store), self.key(name)?, PART_BYTES).with_max_concurrency(1);
+
+        let mut bytes = 0;
         loop {
             let mut part = Vec::new();
             if (&mut file).take(PART_BYTES as u64).read_to_end(&mut part).map_err(Error::at(&path))? == 0 {
@@ -226,6 +242,7 @@ impl Bucket {
             bytes += part.len() as u64;
             writer.put(part.into()).await.map_err(|error| failure(&self.url, &error))?;
         }
+
         writer.shutdown().await.map_err(|error| {
             error.get_ref().map_or_else(|| failure(&self.url, &error), |inner| failure(&self.url, inner))
         })?;
@@ -237,7 +254,8 @@ impl Bucket {
     /// # Errors
     /// There is no capture, or a transfer fails. The folder is then unchanged.
     pub async fn download(&self, target: &Path) -> Result<Downloaded, Error> {
-        let (staging, objects) = (Staging::new(target)?, self.list().await?);
+        let staging = Staging::new(target)?;
+        let objects = self.list().await?;
         let named: Vec<_> = objects
             .iter()
             .filter_map(|object| Some((object.location.filename().filter(|name| names::is_flat(name))?, object)))
@@ -248,20 +266,20 @@ impl Bucket {
                 format!("{}: no capture found: it has neither {METADATA} nor data files", self.url),
             ));
         }
+
         let get = async |name: &str, object: &ObjectMeta| {
-            let (mut file, failed) = (staging.create(name)?, |error| failure(&self.url, &error));
+            let failed = |error| failure(&self.url, &error);
+            let mut file = staging.create(name)?;
             let mut parts = self.store.get(&object.location).await.map_err(failed)?.into_stream();
             while let Some(part) = parts.try_next().await.map_err(failed)? {
                 file.write_all(&part).map_err(Error::at(target))?;
             }
             Ok::<_, Error>(())
         };
-        stream::iter(&named)
-            .map(|(name, object)| get(name, object))
-            .buffer_unordered(self.concurrency)
-            .try_collect::<()>()
-            .await?;
+        let downloads = stream::iter(&named).map(|(name, object)| get(name, object));
+        downloads.buffer_unordered(self.concurrency).try_collect::<()>().await?;
         staging.publish()?;
+
         let bytes = named.iter().map(|(_, object)| object.size).sum();
         Ok(Downloaded { source: self.url.clone(), output: target.display().to_string(), files: named.len(), bytes })
     }
@@ -270,8 +288,13 @@ impl Bucket {
 impl fmt::Display for Uploaded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Uploaded {} ({}) to {}", count(self.files as u64, "file"), size(self.bytes), self.destination)?;
-        self.expires.iter().try_for_each(|expires| writeln!(f, "Links, valid until {expires}:"))?;
-        self.share_urls.values().try_for_each(|link| writeln!(f, "  {link}"))
+        if let Some(expires) = self.expires {
+            writeln!(f, "Links, valid until {expires}:")?;
+        }
+        for link in self.share_urls.values() {
+            writeln!(f, "  {link}")?;
+        }
+        Ok(())
     }
 }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use hashbrown::HashMap;
 use serde::Serialize;
+use tailwater_model::Timestamp;
 
 use super::TriageOptions;
 use super::classify::Classifier;
@@ -34,8 +35,8 @@ pub(crate) struct Counts {
 
 impl Counts {
     pub(super) fn add(&mut self, other: Self) {
-        (self.total_lines, self.error_lines) =
-            (self.total_lines + other.total_lines, self.error_lines + other.error_lines);
+        self.total_lines += other.total_lines;
+        self.error_lines += other.error_lines;
     }
 }
 
@@ -49,14 +50,15 @@ pub(super) struct Errors {
 }
 
 impl Errors {
-    /// Has no errors yet.
+    /// Creates a group without errors.
     fn new() -> Self {
         Self { count: 0, first_seen: Time::utc(i64::MAX), example: String::new() }
     }
 
     fn add(&mut self, count: u64, time: Time, line: &str) {
         if self.count == 0 || time.nanos < self.first_seen.nanos {
-            (self.first_seen, self.example) = (time, line[..line.floor_char_boundary(MAX_EXAMPLE_BYTES)].to_owned());
+            self.first_seen = time;
+            self.example = line[..line.floor_char_boundary(MAX_EXAMPLE_BYTES)].to_owned();
         }
         self.count += count;
     }
@@ -79,6 +81,12 @@ impl Service {
     }
 }
 
+/// The errors of one signature, whatever their levels.
+pub(crate) struct Occurrences {
+    pub(crate) count: u64,
+    pub(crate) first_seen: Timestamp,
+}
+
 /// The counts of one chunk.
 #[derive(Default)]
 struct Chunk {
@@ -96,15 +104,19 @@ impl Chunk {
         let level = classifier.error_level(entry);
         let counts = Counts { total_lines: 1, error_lines: level.is_some().into() };
         self.period.add(entry.time);
+
         match self.windows.last_mut() {
             Some((start, sum)) if (*start..start.saturating_add(window)).contains(&entry.time.nanos) => sum.add(counts),
             _ => self.windows.push((floor(entry.time.nanos, window), counts)),
         }
+
         let (sum, service) = self.streams.entry(entry.stream, || (Counts::default(), Service::new()));
         sum.add(counts);
+
         let Some(level) = level else { return };
         service.errors.add(1, entry.time, entry.line);
         *service.steps.entry(entry.time.nanos.div_euclid(STEP)).or_default() += 1;
+
         self.key.clear();
         write_signature(entry.line, &mut self.key);
         self.key.push('\n');
@@ -145,14 +157,16 @@ impl Analysis {
         let classifier = Classifier::new(&options.errors, &options.non_errors)?;
         let window = i64::try_from(options.window.as_nanos()).unwrap_or(i64::MAX);
         let mut analysis = Self { window, ..Self::default() };
+
         let collect = |chunk: &mut Chunk, entry: &Entry<'_>| chunk.add(entry, &classifier, window);
-        capture.scan(filter, (&capture.selected_files(filter), options.jobs), collect, |part| {
+        capture.scan(filter, &capture.selected_files(filter), options.jobs, collect, |part| {
             analysis.add(part.value);
             if analysis.signatures.len() > options.max_signatures.max(1000).saturating_mul(2) {
                 analysis.keep_signatures(options.max_signatures.max(1000));
             }
             Ok(())
         })?;
+
         analysis.keep_signatures(options.max_signatures);
         Ok(analysis)
     }
@@ -164,16 +178,22 @@ impl Analysis {
             self.windows.entry(floor(start, self.window)).or_default().add(counts);
         }
         self.limit_windows(MAX_WINDOWS);
+
         for (key, errors) in chunk.signatures {
             self.signatures.entry(key).and_modify(|known| known.join(&errors)).or_insert(errors);
         }
+
         let mut streams: Vec<_> = chunk.streams.iter().collect();
         streams.sort_by(|(a, (_, x)), (b, (_, y))| {
             a.labels.iter().cmp(b.labels.iter()).then(x.errors.example.cmp(&y.errors.example))
         });
         for (stream, (counts, service)) in streams {
-            stream.labels.iter().for_each(|(name, value)| self.add_talker(name, value, *counts));
-            if let Some(name) = stream.name().filter(|_| counts.error_lines > 0) {
+            for (name, value) in stream.labels.iter() {
+                self.add_talker(name, value, *counts);
+            }
+            if counts.error_lines > 0
+                && let Some(name) = stream.name()
+            {
                 self.add_service(name, service);
             }
         }
@@ -184,13 +204,13 @@ impl Analysis {
             self.talkers.insert(name.to_owned(), HashMap::new());
         }
         let Some(values) = self.talkers.get_mut(name) else { return };
-        let (before, is_full) =
-            (values.len(), values.len() >= MAX_VALUES_PER_LABEL || self.label_values >= MAX_LABEL_VALUES);
+
+        let before = values.len();
+        let is_full = before >= MAX_VALUES_PER_LABEL || self.label_values >= MAX_LABEL_VALUES;
         let value = &value[..value.floor_char_boundary(MAX_EXAMPLE_BYTES)];
-        values
-            .entry_ref(if is_full && !values.contains_key(value) { OTHER_VALUES } else { value })
-            .or_default()
-            .add(counts);
+        let key = if is_full && !values.contains_key(value) { OTHER_VALUES } else { value };
+
+        values.entry_ref(key).or_default().add(counts);
         self.label_values += values.len() - before;
     }
 
@@ -198,10 +218,16 @@ impl Analysis {
         if !self.services.contains_key(name) && self.services.len() < MAX_SERVICES {
             self.services.insert(name.to_owned(), Service::new());
         }
-        let Some(service) = self.services.get_mut(name).filter(|_| self.steps < MAX_STEPS) else { return };
+        if self.steps >= MAX_STEPS {
+            return;
+        }
+        let Some(service) = self.services.get_mut(name) else { return };
+
         service.errors.join(&more.errors);
         self.steps -= service.steps.len();
-        more.steps.iter().for_each(|(step, errors)| *service.steps.entry(*step).or_default() += errors);
+        for (step, errors) in &more.steps {
+            *service.steps.entry(*step).or_default() += errors;
+        }
         self.steps += service.steps.len();
     }
 
@@ -229,12 +255,13 @@ impl Analysis {
             .filter_map(|(key, errors)| key.rsplit_once('\n').map(|(signature, level)| (signature, level, errors)))
     }
 
-    /// The count and the first time of each signature, whatever its levels.
-    pub(crate) fn patterns(&self) -> BTreeMap<&str, (u64, i64)> {
+    /// The errors by signature.
+    pub(crate) fn patterns(&self) -> BTreeMap<&str, Occurrences> {
         let mut patterns = BTreeMap::new();
         for (signature, _, errors) in self.groups() {
-            let (count, first) = patterns.entry(signature).or_insert((0, i64::MAX));
-            (*count, *first) = (*count + errors.count, errors.first_seen.nanos.min(*first));
+            let sum = patterns.entry(signature).or_insert(Occurrences { count: 0, first_seen: Timestamp(i64::MAX) });
+            sum.count += errors.count;
+            sum.first_seen = sum.first_seen.min(errors.first_seen.timestamp());
         }
         patterns
     }

@@ -1,4 +1,4 @@
-//! Which lines are errors: those that the user declares, else by level, else by their words.
+//! The detection of errors among lines: by the user's patterns, else by level, else by words.
 
 use tailwater_golang::regex::Matcher;
 use tailwater_logql::level;
@@ -23,9 +23,14 @@ const ERROR_WORDS: [&str; 12] = [
 ];
 /// For each byte, the words that have it at their first four places: 16 bits per place.
 const BEGINNINGS: [u64; 256] = {
-    let (mut table, mut step) = ([0; 256], 0);
+    let mut table = [0; 256];
+    let mut step = 0;
     while step < 4 * ERROR_WORDS.len() {
-        let (byte, bit) = (ERROR_WORDS[step / 4].as_bytes()[step % 4], 1 << (step % 4 * 16 + step / 4));
+        let word = step / 4;
+        let place = step % 4;
+        let byte = ERROR_WORDS[word].as_bytes()[place];
+        let bit = 1 << (place * 16 + word);
+
         table[byte as usize] |= bit;
         table[byte.to_ascii_uppercase() as usize] |= bit;
         step += 1;
@@ -50,16 +55,21 @@ impl Classifier {
     /// The level of an error, or an empty text if it has none. `None` for other lines.
     #[inline]
     pub(super) fn error_level(&self, entry: &Entry<'_>) -> Option<&'static str> {
-        let (line, meta) = (entry.line.as_bytes(), Vec::from_iter(entry.meta_pairs()));
+        let line = entry.line.as_bytes();
+        let meta = Vec::from_iter(entry.meta_pairs());
         let level = level::detect(&entry.stream.labels, &meta, line);
         let error_level = ERROR_LEVELS.into_iter().find(|known| *known == level);
+
         let is_labelled = || level::detect(&entry.stream.labels, &meta, b"") == level;
         let is_error = error_level.is_some()
             || self.errors.iter().any(|pattern| pattern.is_match(line))
             || (has_error_word(line)
                 && (!OTHER_LEVELS.contains(&level) || (is_prose(entry.line, level) && !is_labelled())));
-        (is_error && !self.non_errors.iter().any(|pattern| pattern.is_match(line)))
-            .then(|| error_level.unwrap_or_default())
+
+        if !is_error || self.non_errors.iter().any(|pattern| pattern.is_match(line)) {
+            return None;
+        }
+        Some(error_level.unwrap_or_default())
     }
 }
 
@@ -91,11 +101,10 @@ mod tests {
     #[test]
     fn error_words_are_found_anywhere_and_in_any_case() {
         for word in ERROR_WORDS {
-            assert!(
-                has_error_word(word.as_bytes())
-                    && has_error_word(format!("faifata{}s", word.to_uppercase()).as_bytes())
-            );
-            assert!(!has_error_word(&word.as_bytes()[..word.len() - 1]) && !has_error_word(&word.as_bytes()[1..]));
+            assert!(has_error_word(word.as_bytes()));
+            assert!(has_error_word(format!("faifata{}s", word.to_uppercase()).as_bytes()));
+            assert!(!has_error_word(&word.as_bytes()[..word.len() - 1]));
+            assert!(!has_error_word(&word.as_bytes()[1..]));
         }
     }
 
@@ -112,12 +121,10 @@ mod tests {
             ("info", "jam in tray 2", Some("")),
             ("", "ERROR failover done", None),
         ] {
-            let stream = Stream::new(Vec::from_iter((!label.is_empty()).then(|| ("level".into(), label.into()))));
-            assert_eq!(
-                classifier.error_level(&Entry { time: Time::utc(0), stream: &stream, line, meta: &[] }),
-                expected,
-                "{line}"
-            );
+            let labels = if label.is_empty() { Vec::new() } else { vec![("level".into(), label.into())] };
+            let entry = Entry { time: Time::utc(0), stream: &Stream::new(labels), line, meta: &[] };
+
+            assert_eq!(classifier.error_level(&entry), expected, "{line}");
         }
     }
 }

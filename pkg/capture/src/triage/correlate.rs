@@ -1,6 +1,7 @@
 //! Services whose errors rise and fall together.
 
 use std::cmp::Reverse;
+use std::ops::RangeInclusive;
 
 use serde::Serialize;
 
@@ -25,64 +26,110 @@ pub(super) struct Correlation {
     target_error: String,
 }
 
+/// The sums over a service's errors per step.
+#[derive(Default)]
+struct Sums {
+    errors: f64,
+    squares: f64,
+}
+
+impl Sums {
+    fn of(service: &Service, steps: RangeInclusive<i64>) -> Self {
+        let mut sums = Self::default();
+        for (_, &errors) in service.steps.range(steps) {
+            sums.errors += errors as f64;
+            sums.squares += (errors as f64).powi(2);
+        }
+        sums
+    }
+}
+
 /// Pearson's coefficient of the errors per step, with those of `target` taken `lag` steps later.
-fn coefficient(source: &Service, target: &Service, lag: i64, (first, last): (i64, i64)) -> Option<f64> {
+fn coefficient(source: &Service, target: &Service, lag: i64, steps: &RangeInclusive<i64>) -> Option<f64> {
+    let first = *steps.start();
+    let last = *steps.end();
     if last - lag <= first {
         return None;
     }
-    let sums = |service: &Service, from, to| {
-        service
-            .steps
-            .range(from..=to)
-            .fold((0.0, 0.0), |(sum, squares), (_, n)| (sum + *n as f64, squares + (*n as f64).powi(2)))
-    };
-    let ((x, xx), (y, yy), steps) =
-        (sums(source, first, last - lag), sums(target, first + lag, last), (last - lag - first + 1) as f64);
-    let products = source
-        .steps
-        .iter()
-        .filter_map(|(step, errors)| Some(*errors as f64 * *target.steps.get(&(step + lag))? as f64));
-    let (shared, xy) = products.fold((0, 0.0), |(shared, sum), product| (shared + 1, sum + product));
-    let spread = ((steps * xx - x * x) * (steps * yy - y * y)).sqrt();
-    (shared >= MIN_STEPS && spread > 0.0).then(|| (steps * xy - x * y) / spread)
+
+    let mut shared_steps = 0;
+    let mut products = 0.0;
+    for (step, errors) in &source.steps {
+        if let Some(later) = target.steps.get(&(step + lag)) {
+            shared_steps += 1;
+            products += *errors as f64 * *later as f64;
+        }
+    }
+
+    let x = Sums::of(source, first..=last - lag);
+    let y = Sums::of(target, first + lag..=last);
+    let n = (last - lag - first + 1) as f64;
+    let spread = ((n * x.squares - x.errors * x.errors) * (n * y.squares - y.errors * y.errors)).sqrt();
+    (shared_steps >= MIN_STEPS && spread > 0.0).then(|| (n * products - x.errors * y.errors) / spread)
 }
 
-/// The strongest first.
-pub(super) fn correlations(analysis: &Analysis) -> Vec<Correlation> {
-    let Some((first, last)) = analysis.period.0 else { return Vec::new() };
-    let range = (first.nanos.div_euclid(STEP), last.nanos.div_euclid(STEP));
-    let mut services: Vec<_> = analysis.services.iter().collect();
-    services.sort_by_key(|(_, service)| Reverse(service.errors.count));
-    services.truncate(MAX_SERVICES);
-    services.sort_by_key(|(_, service)| service.errors.first_seen.nanos);
-    let mut found = Vec::new();
-    for (a, b) in services.iter().enumerate().flat_map(|(at, a)| services[at + 1..].iter().map(move |b| (a, b))) {
-        let candidates = (0..=MAX_LAG_STEPS).flat_map(|lag| [(a, b, lag), (b, a, lag)]);
-        let rated = candidates.filter_map(|(source, target, lag)| {
-            Some(((coefficient(source.1, target.1, lag, range)? * 1000.0).round() / 1000.0, source, target, lag))
-        });
-        let best = rated.reduce(|best, other| if other.0 > best.0 { other } else { best });
-        let Some((confidence, (source, cause), (target, effect), lag)) = best.filter(|best| best.0 > MIN_COEFFICIENT)
-        else {
-            continue;
-        };
-        let (source_error, target_error) = (cause.errors.example.clone(), effect.errors.example.clone());
+/// A service with its name.
+type Named<'a> = (&'a String, &'a Service);
+
+impl Correlation {
+    fn new((source, cause): Named<'_>, (target, effect): Named<'_>, lag: i64, confidence: f64) -> Self {
+        let source_error = cause.errors.example.clone();
+        let target_error = effect.errors.example.clone();
         let pattern = match lag {
             0 => "co_failure",
-            _ if target_error.contains(*source) || source_error.contains(*target) => "cascade_timeout",
+            _ if target_error.contains(source) || source_error.contains(target) => "cascade_timeout",
             _ => "cascade_error",
         };
-        let (source, target) = ((*source).clone(), (*target).clone());
-        found.push(Correlation {
-            source,
-            target,
+
+        Self {
+            source: source.clone(),
+            target: target.clone(),
             lag_seconds: lag * STEP / SECOND,
             pattern,
             confidence,
             source_error,
             target_error,
-        });
+        }
     }
+}
+
+/// Tries all lags in both directions. Of equally strong ones, the first counts.
+fn strongest(a: Named<'_>, b: Named<'_>, steps: &RangeInclusive<i64>) -> Option<Correlation> {
+    let mut best = None;
+    let mut threshold = MIN_COEFFICIENT;
+    for lag in 0..=MAX_LAG_STEPS {
+        for (source, target) in [(a, b), (b, a)] {
+            let Some(coefficient) = coefficient(source.1, target.1, lag, steps) else { continue };
+
+            let confidence = (coefficient * 1000.0).round() / 1000.0;
+            if confidence > threshold {
+                threshold = confidence;
+                best = Some(Correlation::new(source, target, lag, confidence));
+            }
+        }
+    }
+    best
+}
+
+/// Returns the correlated pairs of services, the strongest first.
+pub(super) fn correlations(analysis: &Analysis) -> Vec<Correlation> {
+    let Some((first, last)) = analysis.period.0 else { return Vec::new() };
+    let steps = first.nanos.div_euclid(STEP)..=last.nanos.div_euclid(STEP);
+
+    let mut services: Vec<_> = analysis.services.iter().collect();
+    services.sort_by_key(|(_, service)| Reverse(service.errors.count));
+    services.truncate(MAX_SERVICES);
+    services.sort_by_key(|(_, service)| service.errors.first_seen.nanos);
+
+    let mut found = Vec::new();
+    for (at, a) in services.iter().enumerate() {
+        for b in &services[at + 1..] {
+            if let Some(correlation) = strongest(*a, *b, &steps) {
+                found.push(correlation);
+            }
+        }
+    }
+
     found.sort_by(|a, b| b.confidence.total_cmp(&a.confidence));
     found
 }

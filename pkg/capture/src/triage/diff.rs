@@ -83,34 +83,49 @@ pub struct Judgement {
 }
 
 fn side(capture: &Capture, analysis: &Analysis) -> Side {
-    let (metadata, lines) = (&capture.metadata, analysis.all.total_lines);
+    let metadata = &capture.metadata;
+    let lines = analysis.all.total_lines;
     let run = if metadata.period().0.is_some() { metadata.period() } else { analysis.period };
-    let (dir, labels) = (capture.shown.clone(), analysis.talkers.keys().cloned().collect());
+
     Side {
-        dir,
+        dir: capture.shown.clone(),
         started: metadata.started.or(run.first()),
         stopped: metadata.stopped,
         duration: run.duration().as_nanos() as i64,
         lines,
         lines_per_sec: run.rate(lines),
-        labels,
+        labels: analysis.talkers.keys().cloned().collect(),
     }
 }
 
-/// The patterns of `own` that pass a test of their count and that in `other`, most frequent first.
-fn patterns(own: &Analysis, other: &Analysis, is_listed: impl Fn(u64, u64) -> bool, names_other: bool) -> Vec<Pattern> {
-    let others = other.patterns();
-    let listed = own.patterns().into_iter().filter_map(|(pattern, (count, _))| {
-        let other = others.get(pattern).map_or(0, |(count, _)| *count);
-        is_listed(count, other).then(|| Pattern {
+/// The patterns of `own`, most frequent first, each with its count in `baseline`.
+fn compare_patterns(own: &Analysis, baseline: &Analysis) -> Vec<Pattern> {
+    let baseline = baseline.patterns();
+
+    let mut patterns = Vec::new();
+    for (pattern, occurrences) in own.patterns() {
+        let baseline_count = baseline.get(pattern).map_or(0, |occurrences| occurrences.count);
+        patterns.push(Pattern {
             pattern: pattern.to_owned(),
-            count,
-            baseline_count: names_other.then_some(other),
-        })
-    });
-    let mut listed: Vec<_> = listed.collect();
-    listed.sort_by_key(|pattern| Reverse(pattern.count));
-    listed
+            count: occurrences.count,
+            baseline_count: Some(baseline_count),
+        });
+    }
+    patterns.sort_by_key(|pattern| Reverse(pattern.count));
+    patterns
+}
+
+/// The patterns that `other` lacks.
+fn exclusive_patterns(own: &Analysis, other: &Analysis) -> Vec<Pattern> {
+    let exclusive = compare_patterns(own, other).into_iter().filter(|pattern| pattern.baseline_count == Some(0));
+    exclusive.map(|pattern| Pattern { baseline_count: None, ..pattern }).collect()
+}
+
+/// The patterns that are new, or more than twice as frequent as in `baseline`.
+fn worse_patterns(current: &Analysis, baseline: &Analysis) -> Vec<Pattern> {
+    let mut patterns = compare_patterns(current, baseline);
+    patterns.retain(|pattern| pattern.count > 2 * pattern.baseline_count.unwrap_or(0));
+    patterns
 }
 
 fn rates(a: &Analysis, b: &Analysis) -> Vec<Rates> {
@@ -122,6 +137,7 @@ fn rates(a: &Analysis, b: &Analysis) -> Vec<Rates> {
             row[column] = counts.total_lines;
         }
     }
+
     let origin = first(a).or(first(b)).unwrap_or(0);
     let row = |(offset_minutes, [rate_a, rate_b]): (i64, [u64; 2])| Rates {
         minute: Time::utc(origin.saturating_add(offset_minutes.saturating_mul(MINUTE))),
@@ -163,34 +179,37 @@ impl Diff {
     /// # Errors
     /// A pattern is invalid, or a capture may not be read.
     pub fn new(a: &Capture, b: &Capture, options: &TriageOptions) -> Result<Self, Error> {
-        let (old, new) =
-            (Analysis::new(a, &Filter::default(), options)?, Analysis::new(b, &Filter::default(), options)?);
-        let (a, b) = (side(a, &old), side(b, &new));
+        let old = Analysis::new(a, &Filter::default(), options)?;
+        let new = Analysis::new(b, &Filter::default(), options)?;
+        let a = side(a, &old);
+        let b = side(b, &new);
+
         let only = |own: &Side, other: &Side| {
             Vec::from_iter(own.labels.iter().filter(|name| !other.labels.contains(name)).cloned())
         };
         let error_rate = |analysis: &Analysis| percent(analysis.all.error_lines, analysis.all.total_lines);
-        let (errors, volume) = (change(error_rate(&old), error_rate(&new)), change(a.lines as f64, b.lines as f64));
-        let new_error_patterns = patterns(&new, &old, |count, before| count > 2 * before, true);
+        let errors = change(error_rate(&old), error_rate(&new));
+        let volume = change(a.lines as f64, b.lines as f64);
+        let new_error_patterns = worse_patterns(&new, &old);
         let (verdict, confidence) = verdict(errors, volume, !new_error_patterns.is_empty());
+
         // Adding zero removes the sign of -0.
-        let [error_rate_change, volume_change] = [errors, volume].map(|change| format!("{:+}%", change.round() + 0.0));
-        let (baseline, current, missing_labels, new_labels) =
-            (a.dir.clone(), b.dir.clone(), only(&a, &b), only(&b, &a));
+        let signed = |change: f64| format!("{:+}%", change.round() + 0.0);
+
         Ok(Self {
             labels_only_a: only(&a, &b),
             labels_only_b: only(&b, &a),
-            errors_only_a: patterns(&old, &new, |_, other| other == 0, false),
-            errors_only_b: patterns(&new, &old, |_, other| other == 0, false),
+            errors_only_a: exclusive_patterns(&old, &new),
+            errors_only_b: exclusive_patterns(&new, &old),
             rate_compare: rates(&old, &new),
             judgement: Judgement {
-                baseline,
-                current,
-                error_rate_change,
-                volume_change,
+                baseline: a.dir.clone(),
+                current: b.dir.clone(),
+                error_rate_change: signed(errors),
+                volume_change: signed(volume),
                 new_error_patterns,
-                missing_labels,
-                new_labels,
+                missing_labels: only(&a, &b),
+                new_labels: only(&b, &a),
                 verdict,
                 confidence,
             },
@@ -228,26 +247,19 @@ fn write_more(f: &mut fmt::Formatter<'_>, all: usize, shown: usize) -> fmt::Resu
 impl fmt::Display for Diff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (name, side) in [("A", &self.a), ("B", &self.b)] {
-            writeln!(
-                f,
-                "Capture {name}: {}\n  {} lines, {:.1} lines/sec, {}",
-                side.dir,
-                side.lines,
-                side.lines_per_sec,
-                format_go(side.duration)
-            )?;
+            writeln!(f, "Capture {name}: {}", side.dir)?;
+            writeln!(f, "  {} lines, {:.1} lines/sec, {}", side.lines, side.lines_per_sec, format_go(side.duration))?;
         }
+
         write_labels(f, "Labels only in A", &self.labels_only_a)?;
         write_labels(f, "Labels only in B", &self.labels_only_b)?;
         write_patterns(f, "Errors only in A", &self.errors_only_a)?;
         write_patterns(f, "Errors only in B", &self.errors_only_b)?;
+
         writeln!(f, "\nRate comparison (lines/min):\n  {:20} {:>8} {:>8}", "Minute", "A", "B")?;
         for Rates { minute, rate_a, rate_b, offset_minutes } in self.rate_compare.iter().take(MAX_SHOWN_MINUTES) {
-            writeln!(
-                f,
-                "  {:20} {rate_a:>8} {rate_b:>8}",
-                format!("{} (+{offset_minutes})", &minute.date_time()[11..16])
-            )?;
+            let minute = format!("{} (+{offset_minutes})", &minute.date_time()[11..16]);
+            writeln!(f, "  {minute:20} {rate_a:>8} {rate_b:>8}")?;
         }
         write_more(f, self.rate_compare.len(), MAX_SHOWN_MINUTES)
     }

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use tailwater_model::format::capture::{count, number};
 
+use super::windows::Point;
 use super::{Talker, Triage};
 use crate::export::write_output;
 use crate::text::{excerpt, percent, printable};
@@ -34,11 +35,9 @@ fn text_of(write: impl FnOnce(&mut String) -> fmt::Result) -> String {
     text
 }
 
-fn write_files<'a>(folder: &Path, files: impl IntoIterator<Item = (&'a str, String)>) -> Result<(), Error> {
-    std::fs::create_dir_all(folder).map_err(Error::at(folder))?;
-    files.into_iter().try_for_each(|(name, text)| {
-        write_output(&folder.join(name), |out| Ok(out.write_all(text.as_bytes())?)).map(drop)
-    })
+fn write_file(folder: &Path, name: &str, text: &str) -> Result<(), Error> {
+    write_output(&folder.join(name), |out| Ok(out.write_all(text.as_bytes())?))?;
+    Ok(())
 }
 
 impl Triage {
@@ -55,7 +54,8 @@ impl Triage {
             ("windows.json", serde_json::to_string_pretty(&self.windows).unwrap_or_default() + "\n"),
             ("sequence.txt", text_of(|out| self.sequence(out))),
         ];
-        write_files(folder, files.into_iter().chain(has_html.then(|| ("report.html", text_of(|out| self.html(out))))))
+
+        self.write_files(folder, &files, has_html)
     }
 
     /// Writes the files of `report`. Earlier ones are replaced.
@@ -64,16 +64,26 @@ impl Triage {
     /// The folder cannot be written.
     pub fn write_report(&self, folder: &Path, has_html: bool) -> Result<(), Error> {
         let json = serde_json::to_string_pretty(&self.report).unwrap_or_default() + "\n";
-        write_files(
-            folder,
-            [("report.json", json)].into_iter().chain(has_html.then(|| ("report.html", text_of(|out| self.html(out))))),
-        )
+        self.write_files(folder, &[("report.json", json)], has_html)
+    }
+
+    fn write_files(&self, folder: &Path, files: &[(&str, String)], has_html: bool) -> Result<(), Error> {
+        std::fs::create_dir_all(folder).map_err(Error::at(folder))?;
+
+        for (name, text) in files {
+            write_file(folder, name, text)?;
+        }
+        if has_html {
+            write_file(folder, "report.html", &text_of(|out| self.html(out)))?;
+        }
+        Ok(())
     }
 
     pub(super) fn period_text(&self) -> String {
-        self.period
-            .0
-            .map_or_else(|| "no lines".to_owned(), |(from, to)| period_text(Time::utc(from.nanos), to) + " UTC")
+        match self.period.0 {
+            Some((from, to)) => period_text(Time::utc(from.nanos), to) + " UTC",
+            None => "no lines".to_owned(),
+        }
     }
 
     pub(super) fn error_share(&self, errors: u64) -> f64 {
@@ -81,31 +91,23 @@ impl Triage {
     }
 
     fn summary(&self, out: &mut String) -> fmt::Result {
-        writeln!(
-            out,
-            "# Triage of {}\n\n* Period: {}\n* Lines: {}",
-            code(&self.dir),
-            self.period_text(),
-            number(self.all.total_lines)
-        )?;
-        writeln!(
-            out,
-            "* Errors: {} ({:.1}%)\n* Severity: {}",
-            number(self.all.error_lines),
-            self.report.triage.error_rate_pct,
-            self.report.severity
-        )?;
+        writeln!(out, "# Triage of {}\n", code(&self.dir))?;
+        writeln!(out, "* Period: {}", self.period_text())?;
+        writeln!(out, "* Lines: {}", number(self.all.total_lines))?;
+        writeln!(out, "* Errors: {} ({:.1}%)", number(self.all.error_lines), self.report.triage.error_rate_pct)?;
+        writeln!(out, "* Severity: {}", self.report.severity)?;
+
         let mut section = |title: &str, rows: Vec<String>| {
             if rows.is_empty() { Ok(()) } else { writeln!(out, "\n## {title}\n\n{}", rows.join("\n")) }
         };
-        section(
-            "Missing or damaged",
-            self.account.problems.iter().map(|problem| format!("* {}", code(problem))).collect(),
-        )?;
+        let problems = self.account.problems.iter().map(|problem| format!("* {}", code(problem)));
+        section("Missing or damaged", problems.collect())?;
+
         let windows = self.windows.iter().map(|(name, window)| {
             format!("* {name}: {} UTC, {}", period_text(window.from, window.to), window.description)
         });
         section("Windows", windows.collect())?;
+
         let errors = (1..).zip(&self.errors).take(SUMMARY_ERRORS).map(|(rank, group)| {
             format!(
                 "{rank}. {}: {} ({:.1}%)",
@@ -117,6 +119,7 @@ impl Triage {
         let ungrouped = (self.ungrouped_error_lines > 0)
             .then(|| format!("\n{} had signatures too rare to keep.", count(self.ungrouped_error_lines, "error")));
         section("Top errors", errors.chain(ungrouped).collect())?;
+
         let talker = |Talker { value, counts }: &Talker| {
             let share = percent(counts.total_lines, self.all.total_lines);
             format!(
@@ -130,6 +133,7 @@ impl Triage {
             [format!("* {}", code(name))].into_iter().chain(values.iter().take(SUMMARY_TALKERS).map(talker))
         });
         section("Top talkers", talkers.collect())?;
+
         let correlations = self.correlations.iter().map(|c| {
             format!(
                 "* {} → {}: {}, {}s later, confidence {:.2}",
@@ -141,27 +145,26 @@ impl Triage {
             )
         });
         section("Correlations", correlations.collect())?;
+
         section("Next steps", self.report.suggested_commands.iter().map(|command| format!("    {command}")).collect())
     }
 
     fn timeline_csv(&self, out: &mut String) -> fmt::Result {
         writeln!(out, "minute,total_lines,error_lines")?;
-        self.timeline.iter().try_for_each(|point| {
-            writeln!(out, "{},{},{}", point.time, point.counts.total_lines, point.counts.error_lines)
-        })
+        for Point { time, counts } in &self.timeline {
+            writeln!(out, "{time},{},{}", counts.total_lines, counts.error_lines)?;
+        }
+        Ok(())
     }
 
     fn top_errors(&self, out: &mut String) -> fmt::Result {
-        (1..).zip(&self.errors).try_for_each(|(rank, group)| {
-            let (signature, first) =
-                (cell(&group.signature), Time::utc(group.first_seen.nanos).floor(crate::format::time::SECOND));
-            writeln!(
-                out,
-                "{rank}. {signature}\t{}\t({:.1}%)\tfirst: {first}",
-                group.count,
-                self.error_share(group.count)
-            )
-        })
+        for (rank, group) in (1..).zip(&self.errors) {
+            let signature = cell(&group.signature);
+            let share = self.error_share(group.count);
+            let first = Time::utc(group.first_seen.nanos).whole_second();
+            writeln!(out, "{rank}. {signature}\t{}\t({share:.1}%)\tfirst: {first}", group.count)?;
+        }
+        Ok(())
     }
 
     fn top_talkers(&self, out: &mut String) -> fmt::Result {
@@ -185,16 +188,21 @@ impl Triage {
     fn sequence(&self, out: &mut String) -> fmt::Result {
         let mut services = Vec::new();
         for name in self.correlations.iter().flat_map(|correlation| [&correlation.source, &correlation.target]) {
-            services.extend((!services.contains(&name)).then_some(name));
+            if !services.contains(&name) {
+                services.push(name);
+            }
         }
+
         let names: Vec<_> = services.iter().map(|name| excerpt(name, 30)).collect();
         let Some(width) = names.iter().map(|name| name.chars().count().max(10) + 2).max() else {
             return writeln!(out, "No errors of two services are correlated.");
         };
         writeln!(out, "{}", names.iter().map(|name| format!("{name:width$}")).collect::<String>().trim_end())?;
+
+        let column = |name: &String| services.iter().position(|known| *known == name).unwrap_or(0) * width;
         for correlation in &self.correlations {
-            let [from, to] = [&correlation.source, &correlation.target]
-                .map(|name| services.iter().position(|known| *known == name).unwrap_or(0) * width);
+            let from = column(&correlation.source);
+            let to = column(&correlation.target);
             let mark = |at: usize| match at {
                 _ if from < to && at + 1 == to => '>',
                 _ if to < from && at == to + 1 => '<',
@@ -215,24 +223,21 @@ impl Triage {
 
 impl fmt::Display for Triage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (lines, errors) = (count(self.all.total_lines, "line"), count(self.all.error_lines, "error"));
+        let lines = count(self.all.total_lines, "line");
+        let errors = count(self.all.error_lines, "error");
         writeln!(
             f,
             "{}: {lines}, {errors} ({:.1}%), severity {}",
             self.dir, self.report.triage.error_rate_pct, self.report.severity
         )?;
+
         for (name, window) in self.windows.iter() {
-            writeln!(
-                f,
-                "{:16}{} UTC, {}",
-                format!("{name}:"),
-                period_text(window.from, window.to),
-                window.description
-            )?;
+            let title = format!("{name}:");
+            writeln!(f, "{title:16}{} UTC, {}", period_text(window.from, window.to), window.description)?;
         }
-        self.errors
-            .iter()
-            .take(SUMMARY_TALKERS)
-            .try_for_each(|group| writeln!(f, "{:>9}  {}", number(group.count), excerpt(&group.signature, 120)))
+        for group in self.errors.iter().take(SUMMARY_TALKERS) {
+            writeln!(f, "{:>9}  {}", number(group.count), excerpt(&group.signature, 120))?;
+        }
+        Ok(())
     }
 }

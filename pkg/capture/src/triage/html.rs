@@ -27,7 +27,7 @@ fn code(text: &str) -> String {
     format!("<code>{}</code>", escape(text))
 }
 
-/// Cells are HTML.
+/// Writes a table whose cells are HTML.
 fn table<const N: usize>(
     out: &mut String,
     class: &str,
@@ -35,13 +35,17 @@ fn table<const N: usize>(
     rows: impl Iterator<Item = [String; N]>,
 ) -> fmt::Result {
     writeln!(out, "<table class=\"{class}\"><tr><th>{}", head.join("<th>"))?;
-    rows.into_iter().try_for_each(|row| writeln!(out, "<tr><td>{}", row.join("<td>")))?;
+    for row in rows {
+        writeln!(out, "<tr><td>{}", row.join("<td>"))?;
+    }
     writeln!(out, "</table>")
 }
 
 impl Triage {
     pub(super) fn html(&self, out: &mut String) -> fmt::Result {
-        let (title, severity) = (format!("Triage of {}", escape(&self.dir)), self.report.severity);
+        let title = format!("Triage of {}", escape(&self.dir));
+        let severity = self.report.severity;
+
         writeln!(out, "<!DOCTYPE html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">")?;
         writeln!(
             out,
@@ -54,6 +58,7 @@ impl Triage {
             include_str!("report.css"),
             self.period_text()
         )?;
+
         writeln!(
             out,
             "<dl><div><dt>Severity<dd class=\"{severity}\">{severity}</div><div><dt>Lines<dd>{}</div>",
@@ -65,11 +70,13 @@ impl Triage {
             "<div><dt>Errors<dd>{}</div><div><dt>Error rate<dd>{rate:.1}%</div></dl>",
             number(self.all.error_lines)
         )?;
+
         if !self.account.problems.is_empty() {
             let problems: String =
                 self.account.problems.iter().map(|problem| format!("<li>{}\n", escape(problem))).collect();
             writeln!(out, "<h2 class=\"medium\">Missing or damaged</h2>\n<ul>{problems}</ul>")?;
         }
+
         self.chart(out)?;
         if self.windows.iter().next().is_some() {
             let rows = self
@@ -78,15 +85,17 @@ impl Triage {
                 .map(|(name, window)| [format!("{name}: {}", window.description), period_text(window.from, window.to)]);
             table(out, "counts", ["Window", "UTC"], rows)?;
         }
+
         if !self.errors.is_empty() {
             writeln!(out, "<h2>Top errors</h2>")?;
             let rows = self.errors.iter().map(|group| {
-                let (share, first) =
-                    (format!("{:.1}%", self.error_share(group.count)), Time::utc(group.first_seen.nanos).date_time());
+                let share = format!("{:.1}%", self.error_share(group.count));
+                let first = Time::utc(group.first_seen.nanos).date_time();
                 [code(&group.signature), group.level.clone(), number(group.count), share, first]
             });
             table(out, "counts", ["Signature", "Level", "Count", "Share", "First seen (UTC)"], rows)?;
         }
+
         if !self.correlations.is_empty() {
             writeln!(out, "<h2>Correlations</h2>")?;
             let rows = self.correlations.iter().map(|c| {
@@ -99,6 +108,7 @@ impl Triage {
             });
             table(out, "counts", ["Services", "Pattern", "Delay", "Confidence"], rows)?;
         }
+
         if !self.talkers.is_empty() {
             writeln!(out, "<h2>Top talkers</h2>")?;
         }
@@ -109,24 +119,31 @@ impl Triage {
             });
             table(out, "counts", [&escape(name), "Lines", "Share", "Errors"], rows)?;
         }
+
         let commands: Vec<_> = self.report.suggested_commands.iter().map(|command| escape(command)).collect();
         writeln!(out, "<h2>Next steps</h2>\n<pre>{}</pre>\n</html>", commands.join("\n"))
     }
 
     fn chart(&self, out: &mut String) -> fmt::Result {
         let Some((first, last)) = self.timeline.first().zip(self.timeline.last()) else { return Ok(()) };
-        let (per_bar, mut bars) = (self.timeline.len().div_ceil(MAX_BARS), Vec::new());
+
+        let per_bar = self.timeline.len().div_ceil(MAX_BARS);
+        let mut bars = Vec::new();
         for points in self.timeline.chunks(per_bar) {
             let mut counts = Counts::default();
-            points.iter().for_each(|point| counts.add(point.counts));
+            for point in points {
+                counts.add(point.counts);
+            }
             bars.push((points[0].time, counts));
         }
+
         let highest = bars.iter().map(|(_, counts)| counts.total_lines).max().unwrap_or(0);
         writeln!(
             out,
             r#"<h2>Timeline</h2><svg role="img" aria-label="Lines and errors over time" viewBox="0 0 {} 100" preserveAspectRatio="none">"#,
             bars.len()
         )?;
+
         for (x, (time, counts)) in bars.iter().enumerate() {
             write!(
                 out,
@@ -135,10 +152,11 @@ impl Triage {
                 number(counts.total_lines),
                 number(counts.error_lines)
             )?;
-            for (class, lines) in [("lines", counts.total_lines), ("high", counts.error_lines)]
-                .into_iter()
-                .filter(|(_, lines)| *lines > 0)
-            {
+            for (class, lines) in [("lines", counts.total_lines), ("high", counts.error_lines)] {
+                if lines == 0 {
+                    continue;
+                }
+
                 let height = percent(lines, highest).max(1.0);
                 write!(
                     out,
@@ -148,6 +166,7 @@ impl Triage {
             }
             writeln!(out, "</g>")?;
         }
+
         let unit = if per_bar == 1 { self.window.clone() } else { format!("{per_bar} × {}", self.window) };
         let legend = format!(r#"lines and <span class="high">errors</span> per {unit}, up to {}"#, number(highest));
         writeln!(

@@ -1,4 +1,4 @@
-//! `triage` and `report`: what went wrong in a capture, when and where.
+//! `triage` and `report`: the errors of a capture, with their times and sources.
 
 mod analysis;
 mod classify;
@@ -143,8 +143,12 @@ impl Capture {
     pub fn triage(&self, filter: &Filter, options: &TriageOptions) -> Result<Triage, Error> {
         let mut analysis = Analysis::new(self, filter, options)?;
         analysis.limit_windows(MAX_POINTS);
-        let (timeline, all) = (timeline(&analysis), analysis.all);
-        let (windows, errors) = (Windows::new(&analysis, &timeline), top_errors(&analysis, options.top));
+
+        let all = analysis.all;
+        let timeline = timeline(&analysis);
+        let windows = Windows::new(&analysis, &timeline);
+        let errors = top_errors(&analysis, options.top);
+
         let error_rate_pct = percent(all.error_lines, all.total_lines);
         let severity = match error_rate_pct {
             _ if errors.iter().any(|group| SEVERE_WORDS.iter().any(|word| group.signature.contains(word))) => "high",
@@ -152,6 +156,7 @@ impl Capture {
             ..=5.0 => "medium",
             _ => "high",
         };
+
         let run = if self.metadata.period().0.is_some() { self.metadata.period() } else { analysis.period };
         let report = Report {
             capture: ReportedCapture {
@@ -168,6 +173,7 @@ impl Capture {
             triage: ReportedTriage { all, error_rate_pct, top_errors: errors.clone(), windows: windows.clone() },
             severity,
         };
+
         Ok(Triage {
             dir: self.shown.clone(),
             metadata: self.metadata.clone(),
@@ -218,15 +224,17 @@ fn top_talkers(analysis: &Analysis, top: usize) -> BTreeMap<String, Vec<Talker>>
 
 fn suggestions(dir: &str, program: &str, windows: &Windows, errors: &[ErrorGroup]) -> Vec<String> {
     let dir = shell_word(&if dir.starts_with('-') { format!("./{dir}") } else { dir.to_owned() });
-    let peak = windows
-        .peak_error
-        .iter()
-        .map(|peak| format!("{program} slice {dir} --from {} --to {} --out ./peak", peak.from, peak.to));
-    let patterns = (1..).zip(errors).take(3).map(|(rank, group)| {
-        format!(
-            "{program} slice {dir} --grep {} --out ./error-{rank}",
-            shell_word(&signature::pattern_of(&group.signature))
-        )
-    });
-    peak.chain(patterns).chain(errors.is_empty().then(|| format!("{program} inspect {dir}"))).collect()
+
+    let mut commands = Vec::new();
+    if let Some(peak) = &windows.peak_error {
+        commands.push(format!("{program} slice {dir} --from {} --to {} --out ./peak", peak.from, peak.to));
+    }
+    for (rank, group) in (1..).zip(errors).take(3) {
+        let pattern = shell_word(&signature::pattern_of(&group.signature));
+        commands.push(format!("{program} slice {dir} --grep {pattern} --out ./error-{rank}"));
+    }
+    if errors.is_empty() {
+        commands.push(format!("{program} inspect {dir}"));
+    }
+    commands
 }

@@ -40,15 +40,20 @@ const PLACEHOLDERS: [(&str, &str); 6] = [
 /// Appends the signature of a line.
 pub(super) fn write_signature(line: &str, out: &mut String) {
     let line = &line[..line.floor_char_boundary(MAX_BYTES)];
-    let (text, mut copied, mut at) = (line.as_bytes(), 0, 0);
+    let text = line.as_bytes();
+    let mut copied = 0;
+    let mut at = 0;
+
     while let Some(digit) = text[at..].iter().position(u8::is_ascii_digit).map(|skipped| at + skipped) {
         let word = digit - text[at..digit].iter().rev().take_while(|byte| byte.is_ascii_alphabetic()).count();
         // The first group of a UUID may have no digit.
         let word = word.checked_sub(9).filter(|start| *start >= at && has_shape(&text[*start..], UUID)).unwrap_or(word);
+
         let (start, len, placeholder) = match whole_word(&text[..word], &text[word..]) {
             Some((len, placeholder)) => (word, len, placeholder),
             None => (digit, number_len(&text[digit..]), "<N>"),
         };
+
         at = (start + len).max(digit + 1);
         if !placeholder.is_empty() {
             out.push_str(&line[copied..start]);
@@ -63,8 +68,10 @@ pub(super) fn write_signature(line: &str, out: &mut String) {
 /// is empty.
 fn whole_word(before: &[u8], text: &[u8]) -> Option<(usize, &'static str)> {
     let len = text.iter().take_while(|byte| byte.is_ascii_alphanumeric()).count();
-    let (word, digits) = (&text[..len], digits_len(text));
+    let word = &text[..len];
+    let digits = digits_len(text);
     let is_hex = |text: &[u8]| !text.is_empty() && text.iter().all(u8::is_ascii_hexdigit);
+
     if len == 8 && has_shape(text, UUID) {
         return Some((UUID.len(), "<UUID>"));
     }
@@ -82,6 +89,7 @@ fn whole_word(before: &[u8], text: &[u8]) -> Option<(usize, &'static str)> {
     if let Some(len) = duration_len(text) {
         return Some((len, "<DUR>"));
     }
+
     let is_name = digits == 0 && NAMES.iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes()));
     let is_code = digits == len && len <= 3 && number_len(text) == len && is_status(before, word, &text[len..]);
     (is_name || is_code).then_some((len, ""))
@@ -111,8 +119,19 @@ fn number_len(text: &[u8]) -> usize {
 }
 
 fn address_len(text: &[u8]) -> Option<usize> {
-    let part = |at: usize| Some(at + Some(digits_len(&text[at..])).filter(|len| (1..=3).contains(len))?);
-    (0..3).try_fold(part(0)?, |end, _| (text.get(end) == Some(&b'.')).then(|| part(end + 1))?)
+    let end_of_part = |start: usize| {
+        let len = digits_len(&text[start..]);
+        (1..=3).contains(&len).then_some(start + len)
+    };
+
+    let mut end = end_of_part(0)?;
+    for _ in 0..3 {
+        if text.get(end) != Some(&b'.') {
+            return None;
+        }
+        end = end_of_part(end + 1)?;
+    }
+    Some(end)
 }
 
 /// `250ms`, `1m30.5s`
@@ -134,6 +153,7 @@ fn is_status(before: &[u8], number: &[u8], after: &[u8]) -> bool {
     if ["status", "code", "exit", "signal", "errno"].iter().any(ends_with) {
         return true;
     }
+
     let next = after.split(|byte| !byte.is_ascii_alphabetic()).nth(1).unwrap_or_default();
     matches!(number, [b'2'..=b'5', b'0'..=b'2', _])
         && before.last().is_none_or(is_gap)
@@ -145,8 +165,11 @@ fn is_status(before: &[u8], number: &[u8], after: &[u8]) -> bool {
 
 /// A pattern for `--grep` that matches the lines of a signature.
 pub(super) fn pattern_of(signature: &str) -> String {
-    let (mut rest, mut pattern) = (signature, String::new());
-    while let Some(first) = rest.chars().next().filter(|_| pattern.len() < 200) {
+    let mut rest = signature;
+    let mut pattern = String::new();
+    while pattern.len() < 200
+        && let Some(first) = rest.chars().next()
+    {
         let placeholder = PLACEHOLDERS.iter().find(|(name, _)| rest.starts_with(name));
         match (placeholder, first) {
             (Some((_, part)), _) => pattern.push_str(part),

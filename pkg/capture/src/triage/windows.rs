@@ -41,8 +41,10 @@ pub(super) struct Windows {
 
 /// Every window from the first to the last line. If they are too many, only those with lines.
 pub(super) fn timeline(analysis: &Analysis) -> Vec<Point> {
-    let (windows, length) = (&analysis.windows, analysis.window);
+    let windows = &analysis.windows;
+    let length = analysis.window;
     let point = |start: i64| Point { time: Time::utc(start), counts: windows.get(&start).copied().unwrap_or_default() };
+
     match windows.keys().next().zip(windows.keys().next_back()) {
         Some((&first, &last)) if last.abs_diff(first) / (length as u64) < MAX_POINTS as u64 => {
             std::iter::successors(Some(first), |start| start.checked_add(length).filter(|next| *next <= last))
@@ -70,14 +72,17 @@ impl Windows {
         };
 
         let from = |first: usize| {
-            let (points, end) = (&timeline[first..], timeline[first].time.nanos.saturating_add(PEAK_LENGTH));
+            let points = &timeline[first..];
+            let end = points[0].time.nanos.saturating_add(PEAK_LENGTH);
             &points[..points.partition_point(|point| point.time.nanos < end).max(1)]
         };
         let peak =
             (0..timeline.len()).rev().map(from).max_by_key(|points| errors(points)).filter(|points| errors(points) > 0);
 
         let mut first_seen = BTreeMap::<i64, u64>::new();
-        analysis.patterns().values().for_each(|(_, first)| *first_seen.entry(floor(*first, length)).or_default() += 1);
+        for occurrences in analysis.patterns().values() {
+            *first_seen.entry(floor(occurrences.first_seen.nanos(), length)).or_default() += 1;
+        }
         let incident = first_seen.into_iter().rev().max_by_key(|(_, signatures)| *signatures);
 
         let mut sorted: Vec<_> = timeline.iter().map(|point| point.counts.error_lines).collect();
@@ -85,6 +90,7 @@ impl Windows {
         let median = sorted.get(sorted.len() / 2).copied().unwrap_or(0);
         let runs = timeline.rsplit(|point| point.counts.error_lines > median);
         let steady = runs.max_by_key(|run| run.len()).filter(|run| run.len() >= MIN_STEADY_WINDOWS);
+
         Self {
             peak_error: peak.and_then(|points| {
                 span(points, format!("{} in {}", count(errors(points), "error"), short(duration(points))))
@@ -96,7 +102,7 @@ impl Windows {
         }
     }
 
-    /// With names for people.
+    /// The windows that exist, with their names for people.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&'static str, &Window)> {
         let all = [
             ("Incident start", &self.incident_start),

@@ -28,6 +28,13 @@ pub(super) struct ActiveFile {
     synced_bytes: u64,
 }
 
+/// A data file that takes no further lines.
+pub(super) struct StoredFile {
+    pub(super) name: String,
+    pub(super) bytes: u64,
+}
+
+/// Returns the new file and its inode.
 fn create(path: &Path) -> io::Result<(File, u64)> {
     let file = File::options().read(true).write(true).create_new(true).mode(MODE).open(path)?;
     let inode = file.metadata()?.ino();
@@ -38,31 +45,41 @@ fn new_copy(folder: &Path) -> io::Result<FrameWriter<NamedTempFile>> {
     FrameWriter::new(temporary_file(folder, MODE)?)
 }
 
-/// Gives a copy its name, and removes the plain file. Returns the name and the size.
-fn replace_plain(copy: FrameWriter<NamedTempFile>, folder: &Path, stem: &str) -> io::Result<(String, u64)> {
-    let ((file, size), name) = (copy.finish()?, format!("{stem}{COMPRESSED}"));
+/// Gives a copy its name, and removes the plain file.
+fn replace_plain(copy: FrameWriter<NamedTempFile>, folder: &Path, stem: &str) -> io::Result<StoredFile> {
+    let (file, bytes) = copy.finish()?;
+    let name = format!("{stem}{COMPRESSED}");
+
+    // The copy is durable under its name before the plain file goes.
     file.as_file().sync_data()?;
     file.persist(folder.join(&name))?;
     File::open(folder)?.sync_all()?;
+
     fs::remove_file(folder.join(format!("{stem}{PLAIN}")))?;
-    Ok((name, size))
+    Ok(StoredFile { name, bytes })
 }
 
 /// Compresses a plain file that an earlier run left, torn last line included.
-pub(super) fn compress_leftover(folder: &Path, stem: &str) -> io::Result<(String, u64)> {
-    let (mut chunks, mut copy) = (Chunks::open(folder, &format!("{stem}{PLAIN}"), 0)?, new_copy(folder)?);
+pub(super) fn compress_leftover(folder: &Path, stem: &str) -> io::Result<StoredFile> {
+    let mut chunks = Chunks::open(folder, &format!("{stem}{PLAIN}"), 0)?;
+    let mut copy = new_copy(folder)?;
+
     while let Some(chunk) = chunks.next() {
         copy.write_lines(&chunk)?;
     }
     copy.write_lines(&chunks.rest())?;
-    chunks.damage.map_or_else(|| replace_plain(copy, folder, stem), |damage| Err(io::Error::other(damage)))
+
+    match chunks.damage {
+        Some(damage) => Err(io::Error::other(damage)),
+        None => replace_plain(copy, folder, stem),
+    }
 }
 
 impl ActiveFile {
     pub(super) fn create(folder: &Path, stem: String, compresses: bool) -> io::Result<Self> {
         let path = folder.join(format!("{stem}{PLAIN}"));
         let (file, inode) = create(&path)?;
-        let copy = compresses.then(|| new_copy(folder).ok()).flatten();
+        let copy = if compresses { new_copy(folder).ok() } else { None };
         Ok(Self { stem, path, file, inode, copy, summary: Summary::default(), synced_bytes: 0 })
     }
 
@@ -70,12 +87,21 @@ impl ActiveFile {
     pub(super) fn append(&mut self, rows: Rows<'_>) -> io::Result<()> {
         self.write_at_end(rows.text())?;
         rows.add_to(&mut self.summary);
-        self.copy.take_if(|copy| copy.write_lines(rows.text()).is_err());
+
+        if let Some(copy) = &mut self.copy
+            && copy.write_lines(rows.text()).is_err()
+        {
+            self.copy = None;
+        }
         Ok(())
     }
 
     fn write_at_end(&self, bytes: &[u8]) -> io::Result<()> {
-        self.file.write_all_at(bytes, self.summary.bytes).inspect_err(|_| drop(self.file.set_len(self.summary.bytes)))
+        let written = self.file.write_all_at(bytes, self.summary.bytes);
+        if written.is_err() {
+            drop(self.file.set_len(self.summary.bytes));
+        }
+        written
     }
 
     pub(super) fn is_lost(&self) -> bool {
@@ -86,10 +112,18 @@ impl ActiveFile {
     pub(super) fn restore(&mut self, stem: String) -> io::Result<()> {
         let path = parent(&self.path).join(format!("{stem}{PLAIN}"));
         let (mut file, inode) = create(&path)?;
+
         self.file.rewind()?;
-        io::copy(&mut (&self.file).take(self.summary.bytes), &mut file)
-            .inspect_err(|_| drop(fs::remove_file(&path)))?;
-        (self.stem, self.path, self.file, self.inode, self.synced_bytes) = (stem, path, file, inode, 0);
+        if let Err(error) = io::copy(&mut (&self.file).take(self.summary.bytes), &mut file) {
+            drop(fs::remove_file(&path));
+            return Err(error);
+        }
+
+        self.stem = stem;
+        self.path = path;
+        self.file = file;
+        self.inode = inode;
+        self.synced_bytes = 0;
         Ok(())
     }
 
@@ -104,18 +138,23 @@ impl ActiveFile {
 
     /// The file, if it has lines that were not synced.
     pub(super) fn take_unsynced(&mut self) -> Option<File> {
-        (std::mem::replace(&mut self.synced_bytes, self.summary.bytes) < self.summary.bytes)
-            .then(|| self.file.try_clone().ok())?
+        let has_unsynced = self.synced_bytes < self.summary.bytes;
+        self.synced_bytes = self.summary.bytes;
+
+        if has_unsynced { self.file.try_clone().ok() } else { None }
     }
 
-    /// Returns the name and the size of the finished file, and why it was not compressed.
-    pub(super) fn finish(self) -> (String, u64, Option<io::Error>) {
-        match self.copy.map(|copy| replace_plain(copy, parent(&self.path), &self.stem)) {
-            Some(Ok((name, size))) => (name, size, None),
-            failed => {
-                let error = self.file.sync_data().err().or(failed.and_then(Result::err));
-                (format!("{}{PLAIN}", self.stem), self.summary.bytes, error)
+    /// Returns the finished file, and the reason why it was not compressed or synced.
+    pub(super) fn finish(self) -> (StoredFile, Option<io::Error>) {
+        let mut copy_error = None;
+        if let Some(copy) = self.copy {
+            match replace_plain(copy, parent(&self.path), &self.stem) {
+                Ok(compressed) => return (compressed, None),
+                Err(error) => copy_error = Some(error),
             }
         }
+
+        let error = self.file.sync_data().err().or(copy_error);
+        (StoredFile { name: format!("{}{PLAIN}", self.stem), bytes: self.summary.bytes }, error)
     }
 }

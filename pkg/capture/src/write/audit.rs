@@ -1,4 +1,4 @@
-//! `audit.jsonl`: who pushed, and what happened to the files.
+//! `audit.jsonl`: the senders of pushes, and the events of the files.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -55,7 +55,9 @@ impl Record {
 /// Opens a file of lines for appending. A torn last line is ended.
 pub(super) fn open_for_lines(path: &Path, mode: u32) -> io::Result<(File, u64)> {
     let mut file = File::options().read(true).append(true).create(true).mode(mode).open(path)?;
-    let (size, mut last) = (file.metadata()?.len(), [b'\n']);
+    let size = file.metadata()?.len();
+
+    let mut last = [b'\n'];
     if size > 0 && file.read_exact_at(&mut last, size - 1).is_ok() && last != [b'\n'] {
         file.write_all(b"\n")?;
     }
@@ -81,6 +83,7 @@ impl Audit {
     pub(super) fn write(&mut self, record: &Record) {
         let mut line = serde_json::to_vec(record).unwrap_or_default();
         line.push(b'\n');
+
         match self.file.write_all(&line) {
             Ok(()) => self.bytes += line.len() as u64,
             Err(_) => drop(self.file.set_len(self.bytes)),
@@ -92,17 +95,31 @@ impl Audit {
         if self.bytes < self.detailed_bytes {
             return self.write(record);
         }
+
         let new = || Record { remote_ip: record.remote_ip, ..Record::new(record.event) };
         let sum = self.sums.entry((record.event, record.remote_ip)).or_insert_with(new);
-        (sum.count, sum.lines, sum.bytes) = (sum.count + 1, sum.lines + record.lines, sum.bytes + record.bytes);
-        self.flush(self.sums.len() >= MAX_SUMS);
+        sum.count += 1;
+        sum.lines += record.lines;
+        sum.bytes += record.bytes;
+
+        if self.sums.len() >= MAX_SUMS {
+            self.flush();
+        } else {
+            self.flush_if_due();
+        }
     }
 
-    /// Writes the sums if they are due.
-    pub(super) fn flush(&mut self, is_forced: bool) {
-        if is_forced || self.flushed_at.elapsed() >= SUM_INTERVAL {
-            self.flushed_at = Instant::now();
-            std::mem::take(&mut self.sums).values().for_each(|sum| self.write(sum));
+    pub(super) fn flush_if_due(&mut self) {
+        if self.flushed_at.elapsed() >= SUM_INTERVAL {
+            self.flush();
+        }
+    }
+
+    /// Writes the sums.
+    pub(super) fn flush(&mut self) {
+        self.flushed_at = Instant::now();
+        for sum in std::mem::take(&mut self.sums).values() {
+            self.write(sum);
         }
     }
 }

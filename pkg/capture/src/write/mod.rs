@@ -83,10 +83,12 @@ impl<'a> Rows<'a> {
 
     /// Takes the first rows that fit into `bytes`, and at least `min` rows.
     fn take(&mut self, bytes: u64, min: usize) -> Self {
-        let count =
-            self.rows.partition_point(|row| (row.end - self.start) as u64 <= bytes).max(min).min(self.rows.len());
+        let fitting = self.rows.partition_point(|row| (row.end - self.start) as u64 <= bytes);
+        let count = fitting.max(min).min(self.rows.len());
         let first = Self { rows: &self.rows[..count], ..*self };
-        (self.start, self.rows) = (self.start + first.text().len(), &self.rows[count..]);
+
+        self.start += first.text().len();
+        self.rows = &self.rows[count..];
         first
     }
 
@@ -123,6 +125,7 @@ impl<W: Write> FrameWriter<W> {
             self.write_frame()?;
             lines = &lines[end..];
         }
+
         self.pending.extend_from_slice(lines);
         Ok(())
     }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tailwater_model::format::capture::{count, size};
 
 use super::Batch;
-use super::active::{ActiveFile, compress_leftover};
+use super::active::{ActiveFile, StoredFile, compress_leftover};
 use super::audit::{Audit, Record, open_for_lines};
 use crate::Error;
 use crate::format::index::{IndexEntry, Summary};
@@ -84,7 +84,7 @@ struct Finished {
     summary: Summary,
 }
 
-/// See the module documentation.
+/// The only writer of a capture's folder. It rotates files and keeps the folder under its cap.
 pub struct Recorder {
     folder: PathBuf,
     options: RecorderOptions,
@@ -101,7 +101,7 @@ pub struct Recorder {
     failure: Option<String>,
     has_warned: bool,
     has_deleted: bool,
-    /// The lines were logged before this run, so their times are the capture's period.
+    /// True if the lines were logged before this run, so that their times are the capture's period.
     is_past: bool,
     events: Vec<Event>,
 }
@@ -109,6 +109,7 @@ pub struct Recorder {
 fn lock_folder(folder: &Path) -> io::Result<File> {
     DirBuilder::new().recursive(true).mode(0o755).create(folder)?;
     let lock = File::open(folder)?;
+
     for _ in 0..LOCK_ATTEMPTS {
         match lock.try_lock() {
             Err(TryLockError::WouldBlock) => std::thread::park_timeout(LOCK_DELAY),
@@ -116,6 +117,7 @@ fn lock_folder(folder: &Path) -> io::Result<File> {
             Ok(()) | Err(TryLockError::Error(_)) => return Ok(lock),
         }
     }
+
     Err(io::Error::other("another process is writing this capture; name another folder"))
 }
 
@@ -129,9 +131,11 @@ impl Recorder {
         if options.query.is_some() {
             super::staged::check_free(folder)?;
         }
+
         let lock = lock_folder(folder).map_err(&failed)?;
-        let earlier =
-            list_files(folder)?.keys().any(|name| is_part(name)).then(|| Capture::open_folder(folder)).transpose()?;
+        let has_capture = list_files(folder)?.keys().any(|name| is_part(name));
+        let earlier = if has_capture { Some(Capture::open_folder(folder)?) } else { None };
+
         let patterns = options.redaction.clone();
         let metadata = Metadata {
             started: Some(Time::now()),
@@ -156,10 +160,12 @@ impl Recorder {
             has_deleted: false,
             events: Vec::new(),
         };
+
         if let Some(mut earlier) = earlier {
             earlier.is_live = false;
             recorder.continue_after(&earlier)?;
         }
+
         recorder.create_files().map_err(&failed)?;
         recorder.audit_now(&Record::new("server_started"));
         recorder.make_room(0).map_err(&failed)?;
@@ -168,52 +174,59 @@ impl Recorder {
 
     /// Takes over the files of earlier runs, and indexes those that a crash left.
     fn continue_after(&mut self, earlier: &Capture) -> Result<(), Error> {
-        let (folder, failed) = (&earlier.folder, Error::at(&earlier.folder));
-        if earlier.metadata.writer.is_none()
-            && earlier.metadata.stopped.is_none()
-            && crate::read::writer::is_open_for_writing(folder)
-        {
+        let folder = &earlier.folder;
+        let failed = Error::at(folder);
+
+        let is_unfinished_logtap = earlier.metadata.writer.is_none() && earlier.metadata.stopped.is_none();
+        if is_unfinished_logtap && crate::read::writer::is_open_for_writing(folder) {
             return Err(Error::failed(format!(
                 "{}: another process is writing this capture; name another folder",
                 folder.display()
             )));
         }
+
         for entry in folder.read_dir().map_err(&failed)?.flatten() {
             if entry.file_name().to_string_lossy().starts_with(TEMPORARY_PREFIX) {
                 drop(fs::remove_file(entry.path()));
             }
         }
-        (self.metadata.deleted, self.metadata.gaps) = (earlier.metadata.deleted.clone(), earlier.metadata.gaps.clone());
+
+        self.metadata.deleted.clone_from(&earlier.metadata.deleted);
+        self.metadata.gaps.clone_from(&earlier.metadata.gaps);
+
         let summaries = earlier.summaries(false)?;
-        let patterns = |metadata: &Metadata| metadata.redaction.as_ref().map(|redaction| redaction.patterns.clone());
-        if summaries.iter().any(|summary| summary.lines > 0) && patterns(&earlier.metadata) != patterns(&self.metadata)
-        {
+        let has_lines = summaries.iter().any(|summary| summary.lines > 0);
+        let earlier_patterns = earlier.metadata.redaction_patterns();
+        if has_lines && earlier_patterns != self.metadata.redaction_patterns() {
             // The metadata must not promise more than holds for every line.
-            let before = patterns(&earlier.metadata).unwrap_or_default();
-            self.metadata
-                .redaction
-                .iter_mut()
-                .for_each(|redaction| redaction.patterns.retain(|name| before.contains(name)));
-            self.metadata.redaction.take_if(|redaction| redaction.patterns.is_empty());
+            self.metadata.keep_redaction_patterns(earlier_patterns.unwrap_or_default());
             self.notice("earlier runs redacted otherwise; the metadata names only the patterns of all runs".to_owned());
         }
+
         let last_deleted =
             self.metadata.deleted.as_ref().and_then(|deleted| Serial::parse(names::stem(&deleted.last_file)?));
         self.serial = last_deleted.unwrap_or_default();
         for (file, summary) in earlier.files.iter().zip(summaries) {
             let Some(serial) = Serial::parse(file.stem()) else { continue };
             self.serial = self.serial.max(serial);
-            let mut stored = (file.name.clone(), file.stored_bytes);
+
+            let mut stored = StoredFile { name: file.name.clone(), bytes: file.stored_bytes };
             if file.index.is_none() && summary.lines > 0 {
                 if file.is_plain() && self.options.compress {
                     stored = compress_leftover(folder, file.stem()).unwrap_or(stored);
                 }
-                self.append_to_index(summary.index_entry(stored.0.clone(), stored.1)).map_err(&failed)?;
-                self.notice(format!("recovered {} of an unfinished run: {}", count(summary.lines, "line"), stored.0));
+                self.append_to_index(summary.index_entry(stored.name.clone(), stored.bytes)).map_err(&failed)?;
+                self.notice(format!(
+                    "recovered {} of an unfinished run: {}",
+                    count(summary.lines, "line"),
+                    stored.name
+                ));
             }
+
             let summary = Summary { labels: Default::default(), ..*summary };
-            self.finished.push_back(Finished { name: stored.0, stored_bytes: stored.1, summary });
+            self.finished.push_back(Finished { name: stored.name, stored_bytes: stored.bytes, summary });
         }
+
         self.metadata.labels_seen = Some(earlier.total()?.label_names());
         Ok(())
     }
@@ -221,10 +234,12 @@ impl Recorder {
     fn create_files(&mut self) -> io::Result<()> {
         self.metadata.write(&self.folder)?;
         self.append_to_index(None)?;
+
         if self.options.query.is_none() {
             let detailed_bytes = if self.options.max_disk == 0 { u64::MAX } else { self.options.max_disk / 4 };
             self.audit = Some(Audit::open(&self.folder, detailed_bytes)?);
         }
+
         self.count_files();
         Ok(())
     }
@@ -232,7 +247,11 @@ impl Recorder {
     fn append_to_index(&self, entry: Option<IndexEntry>) -> io::Result<()> {
         let (mut file, size) = open_for_lines(&self.folder.join(INDEX), 0o640)?;
         let Some(entry) = entry else { return Ok(()) };
-        file.write_all(&entry.encode()).inspect_err(|_| drop(file.set_len(size)))?;
+
+        if let Err(error) = file.write_all(&entry.encode()) {
+            drop(file.set_len(size));
+            return Err(error);
+        }
         file.sync_data()
     }
 
@@ -262,17 +281,19 @@ impl Recorder {
     }
 
     fn set_failure(&mut self, failure: Option<String>) {
-        match (std::mem::replace(&mut self.failure, failure.clone()), failure) {
-            (None, Some(text)) => self.add_event(Event::Failing(text)),
+        match (&self.failure, &failure) {
+            (None, Some(text)) => self.add_event(Event::Failing(text.clone())),
             (Some(_), None) => self.notice("the capture can be written again".to_owned()),
             _ => {}
         }
+        self.failure = failure;
     }
 
     fn write_rows(&mut self, batch: &Batch) -> io::Result<()> {
         // The active file and its compressed copy must leave room under the cap.
         let RecorderOptions { max_file, max_disk, .. } = self.options;
         let max_file = if max_disk == 0 { max_file } else { max_file.min(max_disk / 3) };
+
         let mut rest = batch.all();
         while !rest.rows.is_empty() {
             let used = self.active.as_ref().map_or(0, |active| active.summary.bytes);
@@ -282,8 +303,10 @@ impl Recorder {
                 self.add_event(Event::Rotated);
                 continue;
             }
+
             self.restore_if_lost()?;
             self.make_room(rows.text().len() as u64)?;
+
             let active = match &mut self.active {
                 Some(active) => active,
                 None => {
@@ -301,7 +324,9 @@ impl Recorder {
         if self.active.as_ref().is_some_and(|active| !active.is_lost()) {
             return Ok(());
         }
-        if self.folder.metadata().ok().map(|about| about.ino()) != Some(self.lock.metadata()?.ino()) {
+
+        let folder_inode = self.folder.metadata().ok().map(|about| about.ino());
+        if folder_inode != Some(self.lock.metadata()?.ino()) {
             self.lock = lock_folder(&self.folder)?;
             let lines = self.finished.drain(..).map(|file| file.summary.lines).sum();
             self.metadata.add_gap(Gap {
@@ -312,6 +337,7 @@ impl Recorder {
             self.notice("the folder was removed; it is created again".to_owned());
             self.create_files()?;
         }
+
         let Some(active) = &mut self.active else { return Ok(()) };
         self.serial = self.serial.next(Time::now());
         active.restore(self.serial.stem())?;
@@ -322,23 +348,28 @@ impl Recorder {
     fn finish_file(&mut self) {
         let restored = if self.active.is_some() { self.restore_if_lost() } else { Ok(()) };
         let Some(active) = self.active.take() else { return };
+
         let summary = active.summary.clone();
         self.total.add_totals(&summary);
+
         let seen = self.metadata.labels_seen.get_or_insert_default();
         seen.extend(summary.label_names());
         seen.sort();
         seen.dedup();
-        let (name, stored_bytes, error) = active.finish();
+
+        let (StoredFile { name, bytes: stored_bytes }, error) = active.finish();
         let indexed = self.append_to_index(summary.index_entry(name.clone(), stored_bytes));
         if let Some(error) = restored.err().or(error).or(indexed.err()) {
             self.add_event(Event::RotationFailed(format!("{}: {error}", self.folder.join(&name).display())));
         }
+
         self.audit(&Record { lines: summary.lines, bytes: summary.bytes, ..Record::new("file_finished") });
         self.finished.push_back(Finished {
             name,
             stored_bytes,
             summary: Summary { labels: Default::default(), ..summary },
         });
+
         if self.options.max_disk > 0 {
             self.count_files();
         } else {
@@ -352,18 +383,24 @@ impl Recorder {
         if cap == 0 {
             return Ok(());
         }
+
         let needed = self.stats().disk_usage + bytes;
         let is_high = needed as f64 > cap as f64 * 0.8;
         if is_high && !self.has_warned {
             self.add_event(Event::DiskWarning);
         }
         self.has_warned = is_high;
-        let (mut excess, mut doomed) = (needed.saturating_sub(cap), Vec::new());
-        while let Some(file) = self.finished.pop_front_if(|_| excess > 0) {
+
+        let mut excess = needed.saturating_sub(cap);
+        let mut oldest = Vec::new();
+        while excess > 0
+            && let Some(file) = self.finished.pop_front()
+        {
             excess = excess.saturating_sub(file.stored_bytes);
-            doomed.push(file);
+            oldest.push(file);
         }
-        if doomed.is_empty() { Ok(()) } else { self.delete(&doomed) }
+
+        if oldest.is_empty() { Ok(()) } else { self.delete(&oldest) }
     }
 
     fn delete(&mut self, files: &[Finished]) -> io::Result<()> {
@@ -372,9 +409,12 @@ impl Recorder {
             let new = || Deleted { files: 0, lines: 0, bytes: 0, from, to, last_file: String::new() };
             let deleted = self.metadata.deleted.get_or_insert_with(new);
             deleted.files = deleted.files.saturating_add(1);
-            (deleted.lines, deleted.bytes) =
-                (deleted.lines.saturating_add(summary.lines), deleted.bytes.saturating_add(summary.bytes));
-            (deleted.from, deleted.to, deleted.last_file) = (deleted.from.min(from), deleted.to.max(to), name.clone());
+            deleted.lines = deleted.lines.saturating_add(summary.lines);
+            deleted.bytes = deleted.bytes.saturating_add(summary.bytes);
+            deleted.from = deleted.from.min(from);
+            deleted.to = deleted.to.max(to);
+            deleted.last_file.clone_from(name);
+
             self.audit(&Record {
                 lines: summary.lines,
                 bytes: summary.bytes,
@@ -382,31 +422,42 @@ impl Recorder {
                 ..Record::new("file_deleted")
             });
         }
-        if !std::mem::replace(&mut self.has_deleted, true) {
-            self.notice(format!(
-                "the disk cap of {} is reached; the oldest files are deleted",
-                size(self.options.max_disk)
-            ));
+
+        if !self.has_deleted {
+            self.has_deleted = true;
+            let cap = size(self.options.max_disk);
+            self.notice(format!("the disk cap of {cap} is reached; the oldest files are deleted"));
         }
+
         // On a full disk, only the deletion makes room for the metadata.
         let recorded = self.metadata.write(&self.folder);
-        files.iter().for_each(|file| drop(fs::remove_file(self.folder.join(&file.name))));
-        recorded.or_else(|_| self.metadata.write(&self.folder))?;
-        let (path, stems) = (
-            self.folder.join(INDEX),
-            hashbrown::HashSet::<_>::from_iter(files.iter().map(|file| names::stem(&file.name))),
-        );
+        for file in files {
+            drop(fs::remove_file(self.folder.join(&file.name)));
+        }
+        if recorded.is_err() {
+            self.metadata.write(&self.folder)?;
+        }
+
+        self.remove_from_index(files)?;
+        self.count_files();
+        Ok(())
+    }
+
+    fn remove_from_index(&self, files: &[Finished]) -> io::Result<()> {
         #[derive(serde::Deserialize)]
         struct Named {
             file: String,
         }
+
+        let stems: hashbrown::HashSet<_> = files.iter().map(|file| names::stem(&file.name)).collect();
         let is_kept = |line: &&str| {
             serde_json::from_str::<Named>(line).is_ok_and(|named| !stems.contains(&names::stem(&named.file)))
         };
+
+        let path = self.folder.join(INDEX);
         let index = read_text(&path, u64::MAX).unwrap_or_default();
-        replace_file(&path, index.split_inclusive('\n').filter(is_kept).collect::<String>().as_bytes(), 0o640)?;
-        self.count_files();
-        Ok(())
+        let kept: String = index.split_inclusive('\n').filter(is_kept).collect();
+        replace_file(&path, kept.as_bytes(), 0o640)
     }
 
     /// Records in the capture that lines are missing; 0 if their number is unknown.
@@ -422,31 +473,39 @@ impl Recorder {
     }
 
     pub(crate) fn audit(&mut self, record: &Record) {
-        self.audit.iter_mut().for_each(|audit| audit.add(record));
+        if let Some(audit) = &mut self.audit {
+            audit.add(record);
+        }
     }
 
     fn audit_now(&mut self, record: &Record) {
-        self.audit.iter_mut().for_each(|audit| {
-            audit.flush(true);
+        if let Some(audit) = &mut self.audit {
+            audit.flush();
             audit.write(record);
-        });
+        }
     }
 
     /// Must be called every second. Returns a file to sync, which needs no lock on the recorder.
     pub fn tick(&mut self) -> Option<File> {
-        self.audit.iter_mut().for_each(|audit| audit.flush(false));
+        if let Some(audit) = &mut self.audit {
+            audit.flush_if_due();
+        }
+
         if self.failure.is_some() || self.active.is_some() {
-            let mut probe = || {
-                self.restore_if_lost()?;
-                if self.failure.is_some() {
-                    temporary_file(&self.folder, 0o600)?.write_all(&vec![b'\n'; PROBE_BYTES])?;
-                }
-                Ok(())
-            };
-            let failure = probe().map_err(Error::at(&self.folder)).err();
+            let failure = self.probe().map_err(Error::at(&self.folder)).err();
             self.set_failure(failure.map(|error| error.to_string()));
         }
+
         self.active.as_mut()?.take_unsynced()
+    }
+
+    /// Restores removed files. After a failure, also tests whether the disk takes data again.
+    fn probe(&mut self) -> io::Result<()> {
+        self.restore_if_lost()?;
+        if self.failure.is_some() {
+            temporary_file(&self.folder, 0o600)?.write_all(&vec![b'\n'; PROBE_BYTES])?;
+        }
+        Ok(())
     }
 
     fn notice(&mut self, text: String) {
@@ -464,7 +523,7 @@ impl Recorder {
         std::mem::take(&mut self.events)
     }
 
-    /// Why writes fail, if they do.
+    /// The reason why writes fail, if they do.
     #[must_use]
     pub fn failure(&self) -> Option<&str> {
         self.failure.as_deref()
@@ -473,14 +532,19 @@ impl Recorder {
     /// The figures of this run.
     #[must_use]
     pub fn stats(&self) -> Stats {
-        let (lines, bytes, stored) =
-            self.active.as_ref().map_or((0, 0, 0), |a| (a.summary.lines, a.summary.bytes, a.stored_bytes()));
-        Stats {
-            lines_written: self.total.lines + lines,
-            bytes_written: self.total.bytes + bytes,
-            disk_usage: self.other_bytes + stored + self.audit.as_ref().map_or(0, |audit| audit.bytes),
+        let mut stats = Stats {
+            lines_written: self.total.lines,
+            bytes_written: self.total.bytes,
+            disk_usage: self.other_bytes + self.audit.as_ref().map_or(0, |audit| audit.bytes),
             disk_cap: self.options.max_disk,
+        };
+
+        if let Some(active) = &self.active {
+            stats.lines_written += active.summary.lines;
+            stats.bytes_written += active.summary.bytes;
+            stats.disk_usage += active.stored_bytes();
         }
+        stats
     }
 
     /// Finishes the last file and the metadata. Nothing may be written afterwards.
@@ -489,14 +553,20 @@ impl Recorder {
     /// The metadata cannot be written.
     pub fn stop(&mut self) -> Result<(), Error> {
         self.finish_file();
+
         let now = Time::now();
-        (self.metadata.stopped, self.metadata.total_lines, self.metadata.total_bytes) =
-            (Some(now), self.total.lines, self.total.bytes);
+        self.metadata.stopped = Some(now);
+        self.metadata.total_lines = self.total.lines;
+        self.metadata.total_bytes = self.total.bytes;
+
         // A recording of the past began with its first line.
-        if let Some((first, last)) = self.total.period.0.filter(|_| self.is_past) {
+        if self.is_past
+            && let Some((first, last)) = self.total.period.0
+        {
             self.metadata.started = self.metadata.started.min(Some(now.at(first.nanos)));
             self.metadata.stopped = Some(now.at(last.nanos));
         }
+
         self.audit_now(&Record::new("server_stopped"));
         let result = self.make_room(0).and_then(|()| self.metadata.write(&self.folder));
         self.count_files();

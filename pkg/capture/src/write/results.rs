@@ -29,20 +29,20 @@ impl Converter {
         if self.streams.len() >= MAX_CACHED_STREAMS {
             self.streams.clear();
         }
+
         let new = || Stream::new(own().map(|(name, value)| (name.into(), value.into())).collect());
         let stream = self.streams.entry(hash).or_insert_with(new);
         if !stream.labels.iter().eq(own()) {
             *stream = new();
         }
-        let others = labels
-            .pairs()
-            .iter()
-            .filter(|pair| pair.category != Category::Stream)
-            .map(|pair| (&*pair.name, &*pair.value));
+
+        let others = labels.pairs().iter().filter(|pair| pair.category != Category::Stream);
+        let others = others.map(|pair| (&*pair.name, &*pair.value));
         let given: Vec<_> = others.clone().filter(|(name, _)| *name != level::LABEL).collect();
         let others = others
             .filter(|(name, value)| *name != level::LABEL || *value != level::detect(&stream.labels, &given, line));
         let meta: Vec<Pair> = others.map(|(name, value)| (name.into(), value.into())).collect();
+
         batch.push(&Entry { time: Time::utc(timestamp.nanos()), stream, line: &to_text(line), meta: &meta });
     }
 }

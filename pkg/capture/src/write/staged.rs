@@ -40,10 +40,12 @@ pub(crate) struct Staging {
 impl Staging {
     pub(crate) fn new(target: &Path) -> Result<Self, Error> {
         check_free(target)?;
+
         let mut place = target;
         while !place.exists() && place != parent(place) {
             place = parent(place);
         }
+
         let folder = tempfile::Builder::new()
             .prefix(TEMPORARY_PREFIX)
             .permissions(Permissions::from_mode(0o755))
@@ -64,20 +66,30 @@ impl Staging {
 
     /// Moves the files to the target. Other files there stay.
     pub(crate) fn publish(self) -> Result<(), Error> {
-        let (failed, mut names) = (Error::at(&self.target), Vec::from_iter(list_files(self.path())?.into_keys()));
-        names.iter().try_for_each(|name| File::open(self.path().join(name))?.sync_data()).map_err(&failed)?;
+        let failed = Error::at(&self.target);
+        let mut names = Vec::from_iter(list_files(self.path())?.into_keys());
+        for name in &names {
+            let file = File::open(self.path().join(name)).map_err(&failed)?;
+            file.sync_data().map_err(&failed)?;
+        }
+
         if !self.target.exists() {
             fs::create_dir_all(parent(&self.target)).map_err(&failed)?;
             return fs::rename(self.path(), &self.target).map_err(&failed);
         }
+
         check_free(&self.target)?;
-        if let Some(taken) =
-            names.iter().map(|name| self.target.join(name)).find(|path| path.symlink_metadata().is_ok())
-        {
+        let mut paths = names.iter().map(|name| self.target.join(name));
+        if let Some(taken) = paths.find(|path| path.symlink_metadata().is_ok()) {
             return Err(Error::failed(format!("{} exists already; name another folder", taken.display())));
         }
+
+        // The metadata comes last, so that it marks a complete capture.
         names.sort_by_key(|name| name == METADATA);
-        names.iter().try_for_each(|name| fs::rename(self.path().join(name), self.target.join(name))).map_err(&failed)
+        for name in &names {
+            fs::rename(self.path().join(name), self.target.join(name)).map_err(&failed)?;
+        }
+        Ok(())
     }
 }
 
@@ -94,16 +106,21 @@ impl Contents {
     pub(crate) fn add(&mut self, name: String, summary: &Summary, stored_bytes: u64) {
         self.index.extend(summary.index_entry(name, stored_bytes));
         self.total.add_totals(summary);
-        (self.files, self.stored_bytes) = (self.files + 1, self.stored_bytes + stored_bytes);
+        self.files += 1;
+        self.stored_bytes += stored_bytes;
     }
 
     /// The texts of the index and the metadata. The capture lasts from its first to its last line.
     fn encode(&mut self, mut metadata: Metadata) -> [(&'static str, Vec<u8>); 2] {
         self.index.sort_by_key(|entry| entry.from.nanos);
+
         let (first, last) = self.total.period.0.unwrap_or((Time::now(), Time::now()));
-        (metadata.started, metadata.stopped) = (Some(first), Some(first.at(last.nanos)));
-        (metadata.total_lines, metadata.total_bytes) = (self.total.lines, self.total.bytes);
+        metadata.started = Some(first);
+        metadata.stopped = Some(first.at(last.nanos));
+        metadata.total_lines = self.total.lines;
+        metadata.total_bytes = self.total.bytes;
         metadata.labels_seen = Some(self.total.label_names());
+
         [(INDEX, self.index.iter().flat_map(IndexEntry::encode).collect()), (METADATA, metadata.encode())]
     }
 }
@@ -130,6 +147,7 @@ impl NewCapture {
         if batch.lines() == 0 {
             return Ok(());
         }
+
         if self.current.as_ref().is_none_or(|(current, ..)| current != name) {
             self.finish_file()?;
             let file = self.staging.create(name)?;
@@ -137,6 +155,7 @@ impl NewCapture {
                 if name.ends_with(PLAIN) { Output::Plain(file) } else { Output::Compressed(FrameWriter::new(file)?) };
             self.current = Some((name.to_owned(), output, Summary::default()));
         }
+
         let Some((_, output, summary)) = &mut self.current else { return Ok(()) };
         batch.all().add_to(summary);
         let written = match output {
@@ -152,6 +171,7 @@ impl NewCapture {
             Output::Plain(_) => summary.bytes,
             Output::Compressed(frames) => frames.finish().map_err(Error::at(&self.staging.target))?.1,
         };
+
         self.contents.add(name, &summary, stored_bytes);
         Ok(())
     }
@@ -161,6 +181,7 @@ impl NewCapture {
         for (name, text) in self.contents.encode(metadata) {
             self.staging.create(name)?.write_all(&text).map_err(Error::at(&self.staging.target))?;
         }
+
         self.staging.publish()?;
         Ok(self.contents)
     }
@@ -214,12 +235,16 @@ impl MemoryCapture {
     /// # Errors
     /// The compressor fails.
     pub fn finish(self) -> io::Result<Vec<u8>> {
-        let ((data, stored_bytes), mut contents) = (self.frames.finish()?, Contents::default());
-        let (name, mut packer) = (Serial::default().next(Time::now()).stem() + COMPRESSED, Packer::new(Vec::new())?);
+        let (data, stored_bytes) = self.frames.finish()?;
+        let name = Serial::default().next(Time::now()).stem() + COMPRESSED;
+
+        let mut contents = Contents::default();
+        let mut packer = Packer::new(Vec::new())?;
         if self.summary.lines > 0 {
             packer.add(&name, stored_bytes, data.as_slice())?;
             contents.add(name, &self.summary, stored_bytes);
         }
+
         for (name, text) in contents.encode(self.metadata) {
             packer.add(name, text.len() as u64, text.as_slice())?;
         }

@@ -164,7 +164,7 @@ impl<'a> Fetcher<'a> {
         Ok(!self.request(LINES_PATH).await?.body.is_empty())
     }
 
-    /// Cancel-safe.
+    /// Sends a request through the tunnel. Cancel-safe.
     async fn request(&mut self, path: &str) -> Result<HttpResponse, Error> {
         self.copier.request(path, || self.tunnel.failure()).await
     }

@@ -39,8 +39,11 @@ impl Tunnel {
     pub(crate) async fn open(cluster: &Cluster, namespace: &str, pod: &str, port: u16) -> Result<Self, Error> {
         let failed = |error| Error::failed(format!("cannot listen on a local port: {error}"));
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(failed)?;
-        let (address, (report, failure)) = (listener.local_addr().map_err(failed)?, watch::channel(None));
-        let (api, target) = (Arc::clone(&cluster.api), format!("{}/{pod}/portforward", path("", namespace, "pods")));
+        let address = listener.local_addr().map_err(failed)?;
+
+        let (report, failure) = watch::channel(None);
+        let api = Arc::clone(&cluster.api);
+        let target = format!("{}/{pod}/portforward", path("", namespace, "pods"));
         let task = tokio::spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((mut socket, _)) = listener.accept().await {
@@ -48,13 +51,18 @@ impl Tunnel {
                 if connections.len() >= MAX_CONNECTIONS {
                     connections.join_next().await;
                 }
-                let (api, target, report) = (Arc::clone(&api), target.clone(), report.clone());
-                // The reason is known before the client sees the end of its connection.
+
+                let api = Arc::clone(&api);
+                let target = target.clone();
+                let report = report.clone();
                 connections.spawn(async move {
-                    report.send_replace(Box::pin(forward(&api, &target, port, &mut socket)).await.err())
+                    let result = Box::pin(forward(&api, &target, port, &mut socket)).await;
+                    // The reason is known before the client sees the end of its connection.
+                    report.send_replace(result.err());
                 });
             }
         });
+
         Ok(Self { address, failure, task })
     }
 
@@ -76,20 +84,24 @@ impl Drop for Tunnel {
 }
 
 async fn forward(api: &Api, target: &str, port: u16, socket: &mut TcpStream) -> Result<(), Error> {
-    let (_unsupported, key) = (socket.set_nodelay(true), generate_key());
+    let _unsupported = socket.set_nodelay(true);
+
+    let key = generate_key();
     let headers = [
         ("upgrade", "websocket"),
         ("sec-websocket-version", "13"),
         ("sec-websocket-key", &key),
         ("sec-websocket-protocol", "v4.channel.k8s.io"),
     ];
+
     let copied = match api.upgrade("GET", &format!("{target}?ports={port}"), &headers, RIGHT).await {
         Ok(connection) => copy_websocket(connection, socket).await,
         // A WebSocket also needs the right `get`, which roles made for kubectl lack.
         Err(SourceError { status: Some(400 | 403 | 405), .. }) => {
-            spdy::copy(api.upgrade("POST", target, &spdy::HEADERS, RIGHT).await?, port, socket).await
+            let connection = api.upgrade("POST", target, &spdy::HEADERS, RIGHT).await?;
+            spdy::copy(connection, port, socket).await
         }
-        Err(failure) => return Err(failure.into()),
+        Err(error) => return Err(error.into()),
     };
     copied.map_err(|error| Error::new(ErrorKind::Network, format!("the tunnel has broken: {error}")))
 }
@@ -98,6 +110,7 @@ async fn forward(api: &Api, target: &str, port: u16, socket: &mut TcpStream) -> 
 async fn copy_websocket(connection: Connection, socket: &mut TcpStream) -> io::Result<()> {
     let (mut out, mut messages) = WebSocketStream::from_raw_socket(connection, Role::Client, None).await.split();
     let (mut reader, mut writer) = socket.split();
+
     let sending = async {
         let mut buffer = vec![0; READ_BYTES];
         while let length @ 1.. = reader.read(&mut buffer[1..]).await? {
@@ -105,12 +118,16 @@ async fn copy_websocket(connection: Connection, socket: &mut TcpStream) -> io::R
         }
         Ok(())
     };
+
     let receiving = async {
-        let mut skipped = [2, 2];
+        // The bytes of the port that each channel has yet to send.
+        let mut port_bytes = [2, 2];
         while let Some(message) = messages.next().await {
             let Message::Binary(bytes) = message.map_err(io::Error::other)? else { continue };
             let [channel @ (0 | 1), data @ ..] = &bytes[..] else { continue };
-            match (channel, data.get(std::mem::take(&mut skipped[usize::from(*channel)])..).unwrap_or_default()) {
+
+            let skipped = std::mem::take(&mut port_bytes[usize::from(*channel)]);
+            match (channel, data.get(skipped..).unwrap_or_default()) {
                 (0, data) => writer.write_all(data).await?,
                 (_, []) => {}
                 (_, text) => return Err(io::Error::other(String::from_utf8_lossy(text))),
@@ -118,6 +135,7 @@ async fn copy_websocket(connection: Connection, socket: &mut TcpStream) -> io::R
         }
         Ok(())
     };
+
     tokio::select! {
         result = sending => result,
         result = receiving => result,

@@ -74,11 +74,14 @@ async fn read_frame(input: &mut (impl tokio::io::AsyncRead + Unpin)) -> io::Resu
 }
 
 pub(super) async fn copy(connection: Connection, port: u16, socket: &mut TcpStream) -> io::Result<()> {
-    let ((input, mut output), (mut reader, mut writer)) = (tokio::io::split(connection), socket.split());
+    let (input, mut output) = tokio::io::split(connection);
+    let (mut reader, mut writer) = socket.split();
     let mut input = tokio::io::BufReader::new(input);
+
     for (id, kind) in [(ERROR_STREAM, "error"), (DATA_STREAM, "data")] {
         output.write_all(&open_stream(id, kind, port)).await?;
         output.flush().await?;
+
         // The peer drops data that arrive before its reply.
         loop {
             match read_frame(&mut input).await?.id {
@@ -88,6 +91,7 @@ pub(super) async fn copy(connection: Connection, port: u16, socket: &mut TcpStre
             }
         }
     }
+
     let sending = async {
         let mut buffer = vec![0; READ_BYTES];
         while let length @ 1.. = reader.read(&mut buffer).await? {
@@ -96,6 +100,7 @@ pub(super) async fn copy(connection: Connection, port: u16, socket: &mut TcpStre
         }
         Ok(())
     };
+
     let receiving = async {
         loop {
             let Frame { id, flags, data } = read_frame(&mut input).await?;
@@ -108,6 +113,7 @@ pub(super) async fn copy(connection: Connection, port: u16, socket: &mut TcpStre
             }
         }
     };
+
     tokio::select! {
         result = sending => result,
         result = receiving => result,

@@ -56,7 +56,7 @@ fn has_token(headers: &HeaderMap, token: &str) -> bool {
     digest(&SHA256, given.unwrap_or_default()).as_ref() == digest(&SHA256, token.as_bytes()).as_ref()
 }
 
-/// Blocks.
+/// Reads the piece after `cursor`. Blocks.
 fn lines_after(receiver: &Receiver, cursor: &Cursor) -> Result<Response<String>, String> {
     let piece = receiver.listing().and_then(|listing| listing.read(cursor));
     let Piece { text, missing, next } = piece.map_err(|error| error.to_string())?;

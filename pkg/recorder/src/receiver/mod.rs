@@ -202,7 +202,7 @@ impl Receiver {
         self.is_closed.store(true, Ordering::Relaxed);
     }
 
-    /// Blocks.
+    /// Lists the data files while no write can rename one. Blocks.
     fn listing(&self) -> Result<Listing, Error> {
         self.with_recorder(|recorder| Listing::of(recorder.folder()))?
     }
@@ -277,7 +277,7 @@ impl Receiver {
         spawn_blocking(write).await.map_err(PushError::unavailable)?
     }
 
-    /// Blocks.
+    /// Writes a decoded push, unless the receiver is closed. Blocks.
     fn write(&self, push: Received, origin: Origin) -> Result<(), PushError> {
         let lines = push.batch.lines() as u64;
         let written = self.with_recorder(|recorder| {

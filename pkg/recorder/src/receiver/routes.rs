@@ -47,18 +47,21 @@ pub(super) async fn respond(receiver: &Arc<Receiver>, address: IpAddr, request: 
     if request.method() != Method::POST {
         return wrong_method("POST");
     }
+
     let origin = Origin { address, format, began: Instant::now() };
-    let is_json =
-        request.headers().get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(JSON.as_bytes()));
+    let content_type = request.headers().get(CONTENT_TYPE);
+    let is_json = content_type.is_some_and(|value| value.as_bytes().starts_with(JSON.as_bytes()));
     let _active = ActivePush::begin(receiver, origin.began);
+
     match push(receiver, origin, request).await {
         Ok(()) if format != PushFormat::Otlp => response(StatusCode::NO_CONTENT, TEXT, String::new()),
         Ok(()) if is_json => response(StatusCode::OK, JSON, "{}".to_owned()),
         Ok(()) => response(StatusCode::OK, "application/x-protobuf", String::new()),
-        Err(refusal) => {
-            receiver.note_refusal(origin, &refusal).await;
-            let mut response = response(refusal.status, TEXT, refusal.text + "\n");
-            if tailwater_client::is_temporary(refusal.status) {
+        Err(error) => {
+            receiver.note_refusal(origin, &error).await;
+
+            let mut response = response(error.status, TEXT, error.text + "\n");
+            if tailwater_client::is_temporary(error.status) {
                 response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
             }
             response
@@ -68,20 +71,14 @@ pub(super) async fn respond(receiver: &Arc<Receiver>, address: IpAddr, request: 
 
 /// The endpoints that only read.
 fn report(receiver: &Receiver, path: &str, method: &Method) -> Response<String> {
-    let ok = |body: serde_json::Value| response(StatusCode::OK, JSON, body.to_string());
-    let answer = match (path, receiver.not_ready_reason()) {
-        ("/healthz", _) | ("/readyz" | "/ready", None) => ok(json!({"status": "ok"})),
-        ("/readyz" | "/ready", Some(reason)) => response(
-            StatusCode::SERVICE_UNAVAILABLE,
-            JSON,
-            format!(r#"{{"status":"not_ready","reason":{}}}"#, json!(reason)),
-        ),
-        ("/api/version", _) => response(
-            StatusCode::OK,
-            JSON,
-            concat!(r#"{"version":""#, env!("CARGO_PKG_VERSION"), r#"","api":1}"#).to_owned(),
-        ),
-        ("/metrics", _) => {
+    let answer = match path {
+        "/healthz" => health_response(None),
+        "/readyz" | "/ready" => health_response(receiver.not_ready_reason().as_deref()),
+        "/api/version" => {
+            let body = concat!(r#"{"version":""#, env!("CARGO_PKG_VERSION"), r#"","api":1}"#);
+            response(StatusCode::OK, JSON, body.to_owned())
+        }
+        "/metrics" => {
             response(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", receiver.metrics().to_string())
         }
         _ => {
@@ -90,29 +87,44 @@ fn report(receiver: &Receiver, path: &str, method: &Method) -> Response<String> 
             return response(StatusCode::NOT_FOUND, TEXT, text.to_owned());
         }
     };
+
     if matches!(*method, Method::GET | Method::HEAD) { answer } else { wrong_method("GET, HEAD") }
+}
+
+fn health_response(not_ready_reason: Option<&str>) -> Response<String> {
+    let Some(reason) = not_ready_reason else {
+        return response(StatusCode::OK, JSON, json!({"status": "ok"}).to_string());
+    };
+
+    let body = format!(r#"{{"status":"not_ready","reason":{}}}"#, json!(reason));
+    response(StatusCode::SERVICE_UNAVAILABLE, JSON, body)
 }
 
 async fn push(receiver: &Arc<Receiver>, origin: Origin, request: Request<Incoming>) -> Result<(), PushError> {
     let (head, mut body) = request.into_parts();
     let mut bytes = Vec::new();
     let mut memory = receiver.body_memory.try_acquire_many(0).map_err(|_| PushError::busy())?;
+
     let read = async {
         loop {
             if body.size_hint().lower().saturating_add(bytes.len() as u64) > MAX_BODY_BYTES as u64 {
                 let text = format!("the push is larger than {} MiB; send smaller ones", MAX_BODY_BYTES >> 20);
                 return Err(PushError::new(StatusCode::PAYLOAD_TOO_LARGE, text));
             }
+
             let Some(frame) = body.frame().await else { return Ok(()) };
             let frame = frame
                 .map_err(|error| PushError::new(StatusCode::BAD_REQUEST, format!("the body is incomplete: {error}")))?;
             let data = frame.into_data().unwrap_or_default();
-            memory.merge(receiver.body_memory.try_acquire_many(data.len() as u32).map_err(|_| PushError::busy())?);
+            let permits = receiver.body_memory.try_acquire_many(data.len() as u32).map_err(|_| PushError::busy())?;
+            memory.merge(permits);
             bytes.extend_from_slice(&data);
         }
     };
+
     let late = |_| PushError::new(StatusCode::REQUEST_TIMEOUT, "the body did not arrive within 30 s");
     timeout(BODY_TIMEOUT, read).await.map_err(late)??;
+
     receiver.store(origin, head.headers, bytes.into()).await
 }
 

@@ -182,8 +182,12 @@ impl Recording {
     async fn newest(&self, start: Timestamp, end: Timestamp) -> Result<Option<Timestamp>, Error> {
         let mut pages = self.pages(QueryBatches::new(start, end.max(start), 1, 1, Direction::Backward));
         let newest = pages.next().await?.and_then(|entries| Some(entries.first()?.timestamp));
+
         // The copy must get the same warning, to record it.
-        Ok(newest.or((!pages.warnings().is_empty()).then_some(start)))
+        if newest.is_none() && !pages.warnings().is_empty() {
+            return Ok(Some(start));
+        }
+        Ok(newest)
     }
 
     async fn copy(&self, start: Timestamp, end: Timestamp, source: Source, sink: &mut Sink) -> Result<(), Error> {

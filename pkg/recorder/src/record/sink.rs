@@ -58,10 +58,9 @@ impl Sink {
             Item::Event(event) => {
                 (self.tail_reporter.on_event)(&event);
                 if event.is_loss() {
-                    let lines = if let TailEvent::Dropped(dropped) = &event {
-                        dropped.iter().map(|part| part.count).sum()
-                    } else {
-                        0
+                    let lines = match &event {
+                        TailEvent::Dropped(dropped) => dropped.iter().map(|part| part.count).sum(),
+                        _ => 0,
                     };
                     self.add_gap(lines, &(self.tail_reporter.describe)(&event));
                 }
@@ -91,6 +90,7 @@ impl Sink {
 
     pub(super) fn flush(&mut self) -> Result<(), Error> {
         let written = self.recorder.write(&std::mem::take(&mut self.batch));
+
         for event in self.recorder.take_events() {
             if let Event::RotationFailed(text) | Event::Notice(text) = event {
                 self.reporter.warn(text);
@@ -100,7 +100,9 @@ impl Sink {
     }
 
     pub(super) fn sync(&mut self) {
-        if let Some(Err(error)) = self.recorder.tick().map(|file| block_in_place(|| file.sync_data())) {
+        let Some(file) = self.recorder.tick() else { return };
+
+        if let Err(error) = block_in_place(|| file.sync_data()) {
             self.add_gap(0, &format!("the disk did not confirm the last lines: {error}"));
         }
     }
@@ -111,6 +113,7 @@ impl Sink {
         if let Some(cause) = error.map(ToString::to_string).or(flush_error) {
             self.add_gap(0, &format!("the recording ended early: {}", cause.lines().next().unwrap_or_default()));
         }
+
         self.recorder.stop()?;
         Ok(self.recorder.stats())
     }

@@ -21,7 +21,8 @@ pub(in crate::capture) async fn run(command: KubeCommand, output: Output) -> Res
             report(&tailwater_kube::status(&cluster).await?, output)
         }
         KubeCommand::Check(args) => {
-            let memory = parsed("tap.memory", &Settings::of_tap()?.get("memory").unwrap_or("16Mi".to_owned()))?;
+            let memory = Settings::of_tap()?.get("memory").unwrap_or("16Mi".to_owned());
+            let memory = parsed("tap.memory", &memory)?;
             let cluster = connect(&args.cluster, None, output).await?;
             report(&tailwater_kube::check(&cluster, memory).await, output)
         }
@@ -44,47 +45,54 @@ fn parsed<T: FromStr<Err = String>>(flag: &str, text: &str) -> Result<T, Failure
 
 impl WorkloadArgs {
     fn selector(self) -> Option<WorkloadSelector> {
-        let named = [
-            (Kind::Deployment, self.deployment),
-            (Kind::StatefulSet, self.statefulset),
-            (Kind::DaemonSet, self.daemonset),
-        ];
-        named
-            .into_iter()
-            .find_map(|(kind, name)| Some(WorkloadSelector::Named(kind, name?)))
-            .or(self.selector.map(WorkloadSelector::Labels))
+        if let Some(name) = self.deployment {
+            Some(WorkloadSelector::Named(Kind::Deployment, name))
+        } else if let Some(name) = self.statefulset {
+            Some(WorkloadSelector::Named(Kind::StatefulSet, name))
+        } else if let Some(name) = self.daemonset {
+            Some(WorkloadSelector::Named(Kind::DaemonSet, name))
+        } else {
+            self.selector.map(WorkloadSelector::Labels)
+        }
     }
 }
 
 async fn tap(args: TapArgs, output: Output) -> Result<(), Failure> {
-    let (settings, is_fluent_bit) = (Settings::of_tap()?, args.forwarder == ForwarderArg::FluentBit);
+    let settings = Settings::of_tap()?;
+    let is_fluent_bit = args.forwarder == ForwarderArg::FluentBit;
     let selector = args.workload.selector().or(args.all.then_some(WorkloadSelector::All));
     let image = if is_fluent_bit { args.image } else { image(args.image)? };
-    let missing = [
-        (selector.is_none(), "one of --deployment, --statefulset, --daemonset, --selector and --all"),
-        (args.all && !args.force && !args.dry_run, "--force or --dry-run, since --all restarts every workload"),
-        (args.target.is_none(), "--target HOST:PORT, the receiver as pods reach it"),
-        (image.is_none(), if is_fluent_bit { "--image with an image of Fluent Bit" } else { IMAGE_ADVICE }),
-    ];
-    let missing: Vec<_> = missing.into_iter().filter(|(is_missing, _)| *is_missing).map(|(_, flags)| flags).collect();
+
+    let mut missing = Vec::new();
+    if selector.is_none() {
+        missing.push("one of --deployment, --statefulset, --daemonset, --selector and --all");
+    }
+    if args.all && !args.force && !args.dry_run {
+        missing.push("--force or --dry-run, since --all restarts every workload");
+    }
+    if args.target.is_none() {
+        missing.push("--target HOST:PORT, the receiver as pods reach it");
+    }
+    if image.is_none() {
+        missing.push(if is_fluent_bit { "--image with an image of Fluent Bit" } else { IMAGE_ADVICE });
+    }
     let (Some(selector), Some(target), Some(image), []) = (selector, &args.target, image, &missing[..]) else {
         return Err(Failure::usage(format!("nothing is tapped; add {}", missing.join("; and "))));
     };
     if is_fluent_bit && args.follow {
         return Err(Failure::usage("--follow runs our own forwarder; leave out --forwarder"));
     }
-    let amount = |given: Option<String>, key: &str, defaults: [&str; 2]| {
-        parsed(
-            &format!("--sidecar-{key}"),
-            &given.or(settings.get(key)).unwrap_or(defaults[usize::from(args.follow)].to_owned()),
-        )
+
+    let amount = |given: Option<String>, key: &str, default: &str| {
+        let text = given.or(settings.get(key)).unwrap_or(default.to_owned());
+        parsed(&format!("--sidecar-{key}"), &text)
     };
     let sidecar = Sidecar {
         forwarder: if is_fluent_bit { Forwarder::FluentBit } else { Forwarder::Agent },
         image,
         target: parsed("--target", target)?,
-        memory: amount(args.sidecar_memory, "memory", ["16Mi", "64Mi"])?,
-        cpu: amount(args.sidecar_cpu, "cpu", ["25m", "100m"])?,
+        memory: amount(args.sidecar_memory, "memory", if args.follow { "64Mi" } else { "16Mi" })?,
+        cpu: amount(args.sidecar_cpu, "cpu", if args.follow { "100m" } else { "25m" })?,
         pins_images: args.pin_images,
     };
     let options = TapOptions {
@@ -96,10 +104,13 @@ async fn tap(args: TapArgs, output: Output) -> Result<(), Failure> {
         allows_production: args.allow_prod,
         rolls_back: !args.no_rollback,
     };
+
     let cluster = connect(&args.cluster, settings.get("namespace"), output).await?;
     let session = Box::pin(tailwater_kube::tap(&cluster, &options)).await?;
+
     if !args.dry_run {
-        let (program, flags) = (output.kube_program(), args.cluster.flags(&cluster));
+        let program = output.kube_program();
+        let flags = args.cluster.flags(&cluster);
         print_lines(&format!(
             "\nSession: {session}\nTarget:  {}\nTo end it: {program} untap --session {session}{flags}",
             options.sidecar.target
@@ -118,11 +129,13 @@ async fn untap(args: UntapArgs, output: Output) -> Result<(), Failure> {
             "nothing is untapped; --all also ends the taps of others, so add --force or --dry-run",
         ));
     }
+
     let options = UntapOptions {
         session,
         selector: args.workload.selector().unwrap_or(WorkloadSelector::All),
         is_dry_run: args.dry_run,
     };
+
     let cluster = connect(&args.cluster, Settings::of_tap()?.get("namespace"), output).await?;
     Ok(Box::pin(tailwater_kube::untap(&cluster, &options)).await?)
 }

@@ -30,7 +30,9 @@ impl From<tailwater_kube::Error> for Failure {
 }
 
 pub(super) fn print_lines(text: &str) {
-    text.lines().for_each(|line| print_status(&escape::one_line(line)));
+    for line in text.lines() {
+        print_status(&escape::one_line(line));
+    }
 }
 
 /// Connects to the cluster. `namespace` applies if the user has named none.
@@ -44,9 +46,12 @@ pub(in crate::capture) async fn connect(
     let configured = configured.map_err(|problem| Failure::usage(format!("defaults.timeout: {problem}")))?;
     let limit = output.timeout.or(configured).filter(|limit| !limit.is_zero()).unwrap_or(DEFAULT_TIMEOUT);
 
-    let (kubeconfig, context) = (args.kubeconfig.clone(), args.context.clone());
-    let namespace = args.namespace.clone().filter(|name| !name.is_empty()).or(namespace);
-    let options = KubernetesOptions { kubeconfig, context, namespace, ..KubernetesOptions::default() };
+    let options = KubernetesOptions {
+        kubeconfig: args.kubeconfig.clone(),
+        context: args.context.clone(),
+        namespace: args.namespace.clone().filter(|name| !name.is_empty()).or(namespace),
+        ..KubernetesOptions::default()
+    };
 
     let show = |text: tailwater_kube::Output<'_>| match text {
         tailwater_kube::Output::Note(text) => print_lines(text),
@@ -59,10 +64,14 @@ pub(in crate::capture) async fn connect(
 impl ClusterArgs {
     /// The flags with which another command reaches the same namespace.
     pub(in crate::capture) fn flags(&self, cluster: &Cluster) -> String {
-        let file = self.kubeconfig.as_ref().map(|file| file.display().to_string());
-        let given =
-            [("-n", Some(cluster.namespace().to_owned())), ("--context", self.context.clone()), ("--kubeconfig", file)];
-        given.iter().filter_map(|(flag, value)| Some(format!(" {flag} {}", shell_word(value.as_ref()?)))).collect()
+        let mut flags = format!(" -n {}", shell_word(cluster.namespace()));
+        if let Some(context) = &self.context {
+            flags += &format!(" --context {}", shell_word(context));
+        }
+        if let Some(file) = &self.kubeconfig {
+            flags += &format!(" --kubeconfig {}", shell_word(&file.to_string_lossy()));
+        }
+        flags
     }
 }
 

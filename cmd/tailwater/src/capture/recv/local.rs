@@ -79,7 +79,7 @@ impl Opened {
                 match panel::show(&receiver, address, &dir, program == LOGTAP).await {
                     Ok(()) => return,
                     // The receiver goes on if its viewer fails.
-                    Err(failure) => warn(&failure.message),
+                    Err(error) => warn(&error.message),
                 }
             }
 

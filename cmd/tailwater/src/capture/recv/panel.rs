@@ -23,50 +23,59 @@ struct Sample {
     metrics: Metrics,
 }
 
-/// `before` is of about `seconds` earlier.
+/// A source of lines.
+struct Talker<'a> {
+    name: &'a str,
+    lines_per_second: u64,
+    lines: u64,
+}
+
+/// Formats the figures beside the top talkers. `before` is of about `seconds` earlier.
 fn rows(now: &Metrics, before: &Metrics, seconds: f64, patterns: usize) -> Vec<String> {
     let rate = |now: u64, before: u64| (now.saturating_sub(before) as f64 / seconds).ceil() as u64;
     let cap = if now.stats.disk_cap == 0 { String::new() } else { format!(" / {}", size(now.stats.disk_cap)) };
+    let dropped_note = if now.dropped > 0 { " (refused; senders retry)" } else { "" };
+    let redaction = match patterns {
+        0 => "OFF; lines may hold secrets".to_owned(),
+        _ => format!("on ({})", count(patterns as u64, "pattern")),
+    };
     let figures = [
         format!("Connections:  {}", now.active_pushes),
         format!("Logs/sec:     {}", number(rate(now.stats.lines_written, before.stats.lines_written))),
         format!("Bytes/sec:    {}", size(rate(now.stats.bytes_written, before.stats.bytes_written))),
         format!("Disk used:    {}{cap}", size(now.stats.disk_usage)),
-        format!(
-            "Dropped:      {}{}",
-            number(now.dropped),
-            if now.dropped > 0 { " (refused; senders retry)" } else { "" }
-        ),
-        format!(
-            "Redact:       {}",
-            if patterns == 0 {
-                "OFF; lines may hold secrets".to_owned()
-            } else {
-                format!("on ({})", count(patterns as u64, "pattern"))
-            }
-        ),
+        format!("Dropped:      {}{dropped_note}", number(now.dropped)),
+        format!("Redact:       {redaction}"),
     ];
-    let mut talkers: Vec<_> = now
-        .talkers
-        .iter()
-        .map(|(name, lines)| (rate(*lines, before.talkers.get(name).copied().unwrap_or(0)), *lines, name))
-        .collect();
-    talkers.sort_by_key(|(rate, lines, _)| std::cmp::Reverse((*rate, *lines)));
-    let talkers = talkers.into_iter().take(TALKERS).map(|(rate, lines, name)| {
-        format!(
-            " {name:18.18} {}",
-            if rate > 0 { format!("{}/s", number(rate)) } else { format!("{} total", number(lines)) }
-        )
-    });
-    let right = ["Top talkers".to_owned()].into_iter().chain(talkers).chain(std::iter::repeat(String::new()));
-    figures.iter().zip(right).map(|(left, right)| format!(" {left:44}{right}")).collect()
+
+    let mut talkers = Vec::new();
+    for (name, &lines) in &now.talkers {
+        let lines_before = before.talkers.get(name).copied().unwrap_or(0);
+        talkers.push(Talker { name, lines_per_second: rate(lines, lines_before), lines });
+    }
+    talkers.sort_by_key(|talker| std::cmp::Reverse((talker.lines_per_second, talker.lines)));
+
+    let mut right_column = vec!["Top talkers".to_owned()];
+    for Talker { name, lines_per_second, lines } in talkers.into_iter().take(TALKERS) {
+        let amount = match lines_per_second {
+            0 => format!("{} total", number(lines)),
+            _ => format!("{}/s", number(lines_per_second)),
+        };
+        right_column.push(format!(" {name:18.18} {amount}"));
+    }
+    right_column.resize(figures.len(), String::new());
+
+    figures.iter().zip(right_column).map(|(left, right)| format!(" {left:44}{right}")).collect()
 }
 
 /// Runs until the user leaves the viewer.
 pub(super) async fn show(receiver: &Arc<Receiver>, address: &str, dir: &Path, is_logtap: bool) -> Result<(), Failure> {
-    let (title, receiver) = (format!("Receiving on {address}, writing to {}", dir.display()), Arc::clone(receiver));
+    let title = format!("Receiving on {address}, writing to {}", dir.display());
+    let receiver = Arc::clone(receiver);
+    let patterns = receiver.redaction_patterns();
     let first = receiver.metrics();
-    let (max_bytes, patterns) = (first.stats.disk_cap, receiver.redaction_patterns());
+    let max_bytes = first.stats.disk_cap;
+
     let last = Mutex::new(Sample { at: Instant::now(), rows: rows(&first, &first, 1.0, patterns), metrics: first });
     let panel = move || {
         let mut last = last.lock();
@@ -85,15 +94,14 @@ pub(super) async fn show(receiver: &Arc<Receiver>, address: &str, dir: &Path, is
     };
 
     let viewer = Some(Options { is_logtap, panel: Some(Box::new(panel)), ..Options::new(Route::default()) });
-    let (capture, listen) = (Capture::open(dir)?, ListenAddr { host: "127.0.0.1".to_owned(), port: 0 });
-    Box::pin(serve(Opening {
-        capture,
+    let opening = Opening {
+        capture: Capture::open(dir)?,
         filter: Filter::default(),
         faults: Faults::default(),
         pace: None,
-        listen,
+        listen: ListenAddr { host: "127.0.0.1".to_owned(), port: 0 },
         max_bytes,
         viewer,
-    }))
-    .await
+    };
+    Box::pin(serve(opening)).await
 }

@@ -18,13 +18,16 @@ pub(super) fn acceptor(chain_file: &Path, key_file: &Path) -> Result<TlsAcceptor
         std::fs::File::open(path).map_err(Error::at(path))?;
         tailwater_config::read_text(path, MAX_PEM_BYTES).map_err(|rest| invalid(path, &rest))
     };
+
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(read(chain_file)?.as_bytes()).collect();
     let chain =
         chain.ok().filter(|chain| !chain.is_empty()).ok_or_else(|| invalid(chain_file, "has no certificate in PEM"))?;
     let key = PrivateKeyDer::from_pem_slice(read(key_file)?.as_bytes())
         .map_err(|_| invalid(key_file, "has no unencrypted key in PEM"))?;
+
     let identity = tailwater_net::tls::identity(chain, key)
         .map_err(|text| Failure::usage(format!("{}: {text}", key_file.display())))?;
+
     let builder = rustls::ServerConfig::builder_with_provider(tailwater_net::tls::provider());
     let builder = builder.with_safe_default_protocol_versions().map_err(|error| Failure::failed(error.to_string()))?;
     Ok(Arc::new(builder.with_no_client_auth().with_cert_resolver(identity)).into())
