@@ -12,7 +12,7 @@ use tailwater_source::kubernetes::FORWARDER_PREFIX;
 
 use crate::cluster::{PODS, items, name_of, text};
 use crate::tapped::{Tapped, reach_all, tapped};
-use crate::target::{Counters, Reach};
+use crate::target::{Counters, Reachability};
 use crate::{Cluster, Error, Receiver, WorkloadSelector, rollout};
 
 /// A refusal of pods is shown for this time after its last event.
@@ -42,7 +42,7 @@ struct WorkloadStatus {
 pub struct Status {
     workloads: Vec<WorkloadStatus>,
     #[serde(skip)]
-    receivers: BTreeMap<String, Reach>,
+    receivers: BTreeMap<String, Reachability>,
     #[serde(skip)]
     namespace: String,
     /// True if nothing is tapped, and a receiver is still there.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use crate::cluster::{CONFIG_MAPS, PODS, name_of};
-use crate::target::Reach;
+use crate::target::Reachability;
 use crate::workload::Workload;
 use crate::{
     Cluster, Error, ErrorKind, Forwarder, Sidecar, WorkloadSelector, fluent_bit, follower, preflight, rbac, rollout,
@@ -78,7 +78,7 @@ async fn check(cluster: &Cluster, options: &TapOptions) -> Result<Vec<Workload>,
     }
 
     if !options.is_forced
-        && let Reach::Failed(reason) = target.reach(cluster).await
+        && let Reachability::Failed(reason) = target.reach(cluster).await
     {
         let text = format!(
             "the receiver {target} is unreachable: {reason}. Start it, or add --force if only the cluster reaches it"

@@ -8,7 +8,7 @@ use serde_json::Value;
 use tailwater_source::kubernetes::FORWARDER_PREFIX;
 
 use crate::cluster::{PODS, items, name_of, text};
-use crate::target::Reach;
+use crate::target::Reachability;
 use crate::template::{TAPPED, TARGET, annotation};
 use crate::workload::Workload;
 use crate::{Cluster, Error, Target, WorkloadSelector, follower, receiver};
@@ -52,11 +52,11 @@ pub(crate) async fn tapped(cluster: &Cluster, workloads: &[Workload]) -> Result<
 }
 
 /// The state of each distinct receiver, by its address.
-pub(crate) async fn reach_all(cluster: &Cluster, all: &[Tapped]) -> BTreeMap<String, Reach> {
+pub(crate) async fn reach_all(cluster: &Cluster, all: &[Tapped]) -> BTreeMap<String, Reachability> {
     let targets: BTreeSet<_> = all.iter().map(|tapped| &tapped.target).collect();
     let reach = async |text: &String| match text.parse::<Target>() {
         Ok(target) => (text.clone(), target.reach(cluster).await),
-        Err(problem) => (text.clone(), Reach::Failed(problem)),
+        Err(problem) => (text.clone(), Reachability::Failed(problem)),
     };
     let reached = futures_util::future::join_all(targets.into_iter().map(reach)).await;
     // A receiver that does not answer must not take the time of the other requests.

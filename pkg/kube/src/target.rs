@@ -58,7 +58,7 @@ pub(crate) type Counters = BTreeMap<String, String>;
 
 /// The state of a receiver as this machine sees it.
 #[derive(Clone, Debug)]
-pub(crate) enum Reach {
+pub(crate) enum Reachability {
     /// It has answered with these counters.
     Direct(Counters),
     /// Its name is that of a service in the cluster, which has answered with these counters or
@@ -67,7 +67,7 @@ pub(crate) enum Reach {
     Failed(String),
 }
 
-impl Reach {
+impl Reachability {
     /// The counters, if the receiver has answered.
     pub(crate) fn counters(&self) -> Option<&Counters> {
         match self {
@@ -77,7 +77,7 @@ impl Reach {
     }
 }
 
-impl fmt::Display for Reach {
+impl fmt::Display for Reachability {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Direct(_) | Self::Service(Some(_)) => f.write_str("reachable"),
@@ -118,13 +118,13 @@ impl Target {
         }
     }
 
-    pub(crate) async fn reach(&self, cluster: &Cluster) -> Reach {
+    pub(crate) async fn reach(&self, cluster: &Cluster) -> Reachability {
         // A name of the cluster is not looked up here, where it may be that of another host.
         let mut absence = String::new();
         if let Some((name, namespace)) = self.service(cluster.namespace()) {
             let service = format!("{}/{name}", path("", namespace, "services"));
             match cluster.call("GET", &service, None, "get services").await {
-                Ok(_) => return Reach::Service(self.counters_of_service(cluster, name, namespace).await),
+                Ok(_) => return Reachability::Service(self.counters_of_service(cluster, name, namespace).await),
                 Err(error) if error.kind == ErrorKind::NotFound => {
                     absence = format!(", and the namespace {namespace} has no service {name}");
                 }
@@ -133,8 +133,8 @@ impl Target {
         }
 
         match request_counters(&self.url()).await {
-            Ok(counters) => Reach::Direct(counters),
-            Err(reason) => Reach::Failed(reason + &absence),
+            Ok(counters) => Reachability::Direct(counters),
+            Err(reason) => Reachability::Failed(reason + &absence),
         }
     }
 

@@ -48,7 +48,7 @@ pub struct Sidecar {
 /// The former state of everything that a tap overwrites: the annotation [`RESTORE`], version 1.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Former {
+struct UndoRecord {
     version: u32,
     /// The value before the first tap, and that which the last one wrote.
     annotations: BTreeMap<String, (Option<String>, String)>,
@@ -212,9 +212,9 @@ impl Sidecar {
 }
 
 /// The former state of a template that we have not tapped. logtap may have.
-fn foreign(template: &Value, had_none: bool) -> Former {
+fn foreign(template: &Value, had_none: bool) -> UndoRecord {
     let is_tapped = !sessions(template).is_empty();
-    let mut former = Former { version: 1, had_none: had_none || is_tapped, ..Former::default() };
+    let mut former = UndoRecord { version: 1, had_none: had_none || is_tapped, ..UndoRecord::default() };
     if !is_tapped {
         return former;
     }

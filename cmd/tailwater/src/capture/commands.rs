@@ -13,15 +13,15 @@ use tailwater_capture::{
 use tailwater_terminal::print_status;
 
 use super::args::{self, Command, DiffArgs, ErrorRules, FileFormat, GrepArgs, TriageArgs, UploadArgs};
-use super::failure::{Cause, Failure};
-use super::output::{LOGTAP, Output, print, print_account, warn, with_capture};
+use super::error::{Cause, CommandError};
+use super::output::{LOGTAP, Output, print, print_losses, warn, with_capture};
 use super::runtime::block_on;
 use super::{kube, open, record, recv, settings};
 
 const OUTPUT_BUFFER_BYTES: usize = 64 << 10;
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-pub(super) fn run(command: Command, output: Output) -> Result<(), Failure> {
+pub(super) fn run(command: Command, output: Output) -> Result<(), CommandError> {
     let Output { program, is_json, .. } = output;
     match command {
         Command::Record(args) => block_on(record::run(*args, output)),
@@ -70,7 +70,7 @@ pub(super) fn run(command: Command, output: Output) -> Result<(), Failure> {
             let captures = dirs.iter().map(|dir| Capture::open(dir)).collect::<Result<Vec<_>, _>>()?;
             let merged = merge(&captures, &out, clock_correct);
             for (dir, capture) in dirs.iter().zip(&captures) {
-                print_named_account(dir, capture);
+                print_named_losses(dir, capture);
             }
             output.summary(&merged?)
         }
@@ -83,7 +83,7 @@ pub(super) fn run(command: Command, output: Output) -> Result<(), Failure> {
         Command::Sign { dir, .. } => {
             let verified = Capture::open(&dir)?.verify()?;
             let printed = output.document(&verified);
-            if verified.valid { printed } else { Err(Failure::new(Cause::Findings, "the integrity check failed")) }
+            if verified.valid { printed } else { Err(CommandError::new(Cause::Findings, "the integrity check failed")) }
         }
         Command::Gc { dir, max_age, max_total, dry_run, .. } => {
             output.document(&collect(&dir, Retention { max_age, max_total, is_dry_run: dry_run }, warn)?)
@@ -112,7 +112,7 @@ pub(super) fn run(command: Command, output: Output) -> Result<(), Failure> {
     }
 }
 
-fn print_completion(shell: clap_complete::Shell, program: &str) -> Result<(), Failure> {
+fn print_completion(shell: clap_complete::Shell, program: &str) -> Result<(), CommandError> {
     let name = if program == LOGTAP { LOGTAP } else { "tailwater" };
     let mut command = if program == LOGTAP { args::command(LOGTAP) } else { crate::Cli::command() };
 
@@ -121,13 +121,13 @@ fn print_completion(shell: clap_complete::Shell, program: &str) -> Result<(), Fa
     print(&String::from_utf8_lossy(&script))
 }
 
-fn print_named_account(dir: &Path, capture: &Capture) {
-    for line in capture.account().to_string().lines() {
+fn print_named_losses(dir: &Path, capture: &Capture) {
+    for line in capture.losses().to_string().lines() {
         warn(format_args!("{}: {}", dir.display(), line.trim_start_matches("warning: ")));
     }
 }
 
-fn grep(args: GrepArgs, program: &str) -> Result<(), Failure> {
+fn grep(args: GrepArgs, program: &str) -> Result<(), CommandError> {
     let capture = Capture::open(&args.dir).map_err(|error| {
         if error.kind != ErrorKind::NotFound || args.dir.exists() || !Path::new(&args.pattern).is_dir() {
             return error.into();
@@ -135,7 +135,7 @@ fn grep(args: GrepArgs, program: &str) -> Result<(), Failure> {
 
         let pattern = shell_word(&args.dir.to_string_lossy());
         let dir = shell_word(&args.pattern);
-        Failure::usage(format!("the arguments are the wrong way round; swap them: {program} grep {pattern} {dir}"))
+        CommandError::usage(format!("the arguments are the wrong way round; swap them: {program} grep {pattern} {dir}"))
     })?;
 
     let is_text = args.format == "text" && !args.json;
@@ -146,13 +146,13 @@ fn grep(args: GrepArgs, program: &str) -> Result<(), Failure> {
     let matches = capture.grep(&filter, options, &mut out)?;
     out.flush()?;
 
-    print_account(&capture);
+    print_losses(&capture);
     print_status(&matches.to_string());
     Ok(())
 }
 
-fn watch(capture: &Capture, filter: &Filter, lines: usize, is_json: bool) -> Result<(), Failure> {
-    print_account(capture);
+fn watch(capture: &Capture, filter: &Filter, lines: usize, is_json: bool) -> Result<(), CommandError> {
+    print_losses(capture);
 
     let mut out = BufWriter::with_capacity(OUTPUT_BUFFER_BYTES, io::stdout().lock());
     let mut text = Vec::new();
@@ -195,14 +195,14 @@ struct TriageFiles {
     is_report: bool,
 }
 
-fn triage(args: TriageArgs, files: TriageFiles, output: Output) -> Result<(), Failure> {
+fn triage(args: TriageArgs, files: TriageFiles, output: Output) -> Result<(), CommandError> {
     let TriageFiles { top, has_html, is_report } = files;
     let TriageArgs { dir, out, jobs, max_signatures, window, rules, filter, .. } = args;
     if out.is_none() && !output.is_json {
-        return Err(Failure::usage("--out is required: name a folder for the files, or ask for --json"));
+        return Err(CommandError::usage("--out is required: name a folder for the files, or ask for --json"));
     }
     if window < Duration::from_secs(1) {
-        return Err(Failure::usage("--window must be 1s or more"));
+        return Err(CommandError::usage("--window must be 1s or more"));
     }
 
     let options =
@@ -228,26 +228,26 @@ fn triage(args: TriageArgs, files: TriageFiles, output: Output) -> Result<(), Fa
     })
 }
 
-fn diff(args: DiffArgs, output: Output) -> Result<(), Failure> {
+fn diff(args: DiffArgs, output: Output) -> Result<(), CommandError> {
     let a = Capture::open(&args.a)?;
     let b = Capture::open(&args.b)?;
     let diff = Diff::new(&a, &b, &triage_options(args.rules, output.program))?;
 
     let printed = if args.baseline || args.ci { output.document(diff.judgement()) } else { output.document(&diff) };
-    print_named_account(&args.a, &a);
-    print_named_account(&args.b, &b);
+    print_named_losses(&args.a, &a);
+    print_named_losses(&args.b, &b);
 
     let verdict = diff.judgement().verdict;
     if args.ci && args.fail_on.iter().any(|failing| failing == verdict) {
-        return Err(Failure::new(Cause::Findings, format!("the verdict is {verdict}")));
+        return Err(CommandError::new(Cause::Findings, format!("the verdict is {verdict}")));
     }
     printed
 }
 
-fn upload(args: &UploadArgs, output: Output) -> Result<(), Failure> {
+fn upload(args: &UploadArgs, output: Output) -> Result<(), CommandError> {
     let expiry = args.share.then_some(args.expiry);
     if expiry.is_some_and(|expiry| expiry > MAX_EXPIRY || expiry.as_secs() == 0) {
-        return Err(Failure::usage("--expiry must be between 1s and 168h"));
+        return Err(CommandError::usage("--expiry must be between 1s and 168h"));
     }
 
     with_capture(&args.dir, |capture| {

@@ -6,7 +6,7 @@
 
 mod args;
 mod commands;
-mod failure;
+mod error;
 mod flags;
 mod kube;
 mod open;
@@ -24,7 +24,7 @@ use clap::{ArgAction, FromArgMatches as _};
 
 pub(crate) use self::args::CaptureArgs;
 use self::args::{Command, KUBE, command};
-use self::failure::Failure;
+use self::error::CommandError;
 pub(crate) use self::flags::parse_bool;
 pub(crate) use self::kube::args::KubeArgs;
 use self::output::{LOGTAP, Output};
@@ -69,7 +69,7 @@ impl Invocation {
         });
         let outcome = match parsed {
             Ok((command, timeout)) => commands::run(command, Output { program: self.program, is_json, timeout }),
-            Err(error) => Failure::of_arguments(&error, is_json).map_or(Ok(()), Err),
+            Err(error) => CommandError::of_arguments(&error, is_json).map_or(Ok(()), Err),
         };
 
         match outcome {

@@ -24,9 +24,9 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::failure::Failure;
+use super::error::CommandError;
 use super::flags::{FilterArgs, JsonArgs, parse_duration};
-use super::output::{LOGTAP, Output, print_account, warn, with_capture};
+use super::output::{LOGTAP, Output, print_losses, warn, with_capture};
 use super::runtime::block_on;
 use crate::project::local_config;
 
@@ -72,7 +72,7 @@ fn parse_speed(text: &str) -> Result<f64, String> {
     }
 }
 
-pub(super) fn run(args: OpenArgs, output: Output) -> Result<(), Failure> {
+pub(super) fn run(args: OpenArgs, output: Output) -> Result<(), CommandError> {
     let selection = args.filter.selection();
     let prepare = |capture: &Capture| -> Result<_, Error> {
         let filter = Filter::new(&selection, capture)?;
@@ -87,7 +87,7 @@ pub(super) fn run(args: OpenArgs, output: Output) -> Result<(), Failure> {
         });
     }
     if output.is_json {
-        return Err(Failure::usage("--json needs --inject-out"));
+        return Err(CommandError::usage("--json needs --inject-out"));
     }
 
     let capture = Capture::open(&args.dir)?;
@@ -103,7 +103,7 @@ pub(super) fn run(args: OpenArgs, output: Output) -> Result<(), Failure> {
     let mut viewer = None;
     let mut pace = None;
     if shows_viewer {
-        let is_incomplete = capture.data_period().is_ok() && !capture.account().problems.is_empty();
+        let is_incomplete = capture.data_period().is_ok() && !capture.losses().problems.is_empty();
         let note = is_incomplete.then(|| "The capture is incomplete; `inspect` says what it lacks".to_owned());
         let defaults = tailwater_viewer::Options::new(Route::default());
         viewer = Some(tailwater_viewer::Options { is_logtap, replay_speed: speed, note, ..defaults });
@@ -127,7 +127,7 @@ pub(super) struct Opening {
     pub(super) viewer: Option<tailwater_viewer::Options>,
 }
 
-pub(super) async fn serve(opening: Opening) -> Result<(), Failure> {
+pub(super) async fn serve(opening: Opening) -> Result<(), CommandError> {
     let Opening { capture, filter, faults, pace, listen, max_bytes, viewer } = opening;
     let data =
         tempfile::Builder::new().prefix("tailwater-open-").tempdir().map_err(Error::at(&std::env::temp_dir()))?;
@@ -189,12 +189,12 @@ pub(super) async fn serve(opening: Opening) -> Result<(), Failure> {
             used = &mut using => {
                 stop.cancel();
                 drop(loading.await);
-                used.map_err(Failure::from)
+                used.map_err(CommandError::from)
             }
             loaded = &mut loading => match loaded {
-                Ok(Ok(())) => using.await.map_err(Failure::from),
+                Ok(Ok(())) => using.await.map_err(CommandError::from),
                 Ok(Err(error)) => Err(error.into()),
-                Err(error) => Err(Failure::failed(error.to_string())),
+                Err(error) => Err(CommandError::failed(error.to_string())),
             },
         };
     };
@@ -267,12 +267,12 @@ impl Load {
         if !capture.is_live() {
             capture.for_each(filter, |entry| self.add(entry))?;
             self.push()?;
-            print_account(capture);
+            print_losses(capture);
             self.finish(false);
             return Ok(());
         }
 
-        print_account(capture);
+        print_losses(capture);
         let mut follower = Follower::new(capture, filter);
         loop {
             let is_live = follower.poll(|entry| self.add(entry))?;

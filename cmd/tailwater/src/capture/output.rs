@@ -10,7 +10,7 @@ use tailwater_capture::Capture;
 use tailwater_recorder::Reporter;
 use tailwater_terminal::{escape, print_status};
 
-use super::failure::Failure;
+use super::error::CommandError;
 
 /// The name under which the program stands in for logtap.
 pub(super) const LOGTAP: &str = "logtap";
@@ -31,17 +31,17 @@ pub(super) struct Output {
 
 impl Output {
     /// Prints a result. Its JSON is one line.
-    pub(super) fn summary(self, result: &(impl Serialize + Display)) -> Result<(), Failure> {
+    pub(super) fn summary(self, result: &(impl Serialize + Display)) -> Result<(), CommandError> {
         print(&if self.is_json { serde_json::to_string(result).unwrap_or_default() } else { result.to_string() })
     }
 
     /// Prints a result. Its JSON is indented.
-    pub(super) fn document(self, result: &(impl Serialize + Display)) -> Result<(), Failure> {
+    pub(super) fn document(self, result: &(impl Serialize + Display)) -> Result<(), CommandError> {
         print(&if self.is_json { serde_json::to_string_pretty(result).unwrap_or_default() } else { result.to_string() })
     }
 }
 
-pub(super) fn print(text: &str) -> Result<(), Failure> {
+pub(super) fn print(text: &str) -> Result<(), CommandError> {
     Ok(writeln!(io::stdout().lock(), "{}", text.trim_end())?)
 }
 
@@ -49,16 +49,19 @@ pub(super) fn warn(text: impl Display) {
     print_status(&format!("warning: {}", escape::one_line(&text.to_string())));
 }
 
-pub(super) fn print_account(capture: &Capture) {
-    for line in capture.account().to_string().lines() {
+pub(super) fn print_losses(capture: &Capture) {
+    for line in capture.losses().to_string().lines() {
         print_status(line);
     }
 }
 
 /// Works on a capture, and then reports what it lacks.
-pub(super) fn with_capture(dir: &Path, work: impl FnOnce(&Capture) -> Result<(), Failure>) -> Result<(), Failure> {
+pub(super) fn with_capture(
+    dir: &Path,
+    work: impl FnOnce(&Capture) -> Result<(), CommandError>,
+) -> Result<(), CommandError> {
     let capture = Capture::open(dir)?;
     let outcome = work(&capture);
-    print_account(&capture);
+    print_losses(&capture);
     outcome
 }

@@ -20,7 +20,7 @@ use tailwater_terminal::report::{event_text, print_event, printed_warnings};
 use tailwater_terminal::signals::stop_on_signal;
 use tailwater_terminal::style::Palette;
 
-use super::failure::Failure;
+use super::error::CommandError;
 use super::flags::{JsonArgs, parse_size};
 use super::output::{Output, REPORTER};
 use crate::flags::ServerArgs;
@@ -100,7 +100,7 @@ impl fmt::Display for Recorded {
     }
 }
 
-pub(super) async fn run(args: RecordArgs, output: Output) -> Result<(), Failure> {
+pub(super) async fn run(args: RecordArgs, output: Output) -> Result<(), CommandError> {
     let trigger_selector = args.when.as_deref().map(selector_of).transpose()?;
     if let Some(query) = &args.query {
         // Refuses a query that is no log query.
@@ -123,7 +123,7 @@ pub(super) async fn run(args: RecordArgs, output: Output) -> Result<(), Failure>
     outcome
 }
 
-async fn record(args: &RecordArgs, recording: Recording, output: Output) -> Result<(), Failure> {
+async fn record(args: &RecordArgs, recording: Recording, output: Output) -> Result<(), CommandError> {
     let plan = match &args.when {
         Some(query) => {
             let timeout = args.length.unwrap_or(Duration::MAX);
@@ -147,14 +147,14 @@ async fn record(args: &RecordArgs, recording: Recording, output: Output) -> Resu
     match recorded.error {
         Some(error) => Err(error.into()),
         None if recorded.is_complete => Ok(()),
-        None => Err(Failure::failed("lines may be missing; the capture records why")),
+        None => Err(CommandError::failed("lines may be missing; the capture records why")),
     }
 }
 
-fn plan(args: &RecordArgs) -> Result<Plan, Failure> {
+fn plan(args: &RecordArgs) -> Result<Plan, CommandError> {
     let now = Timestamp::now();
     let parse = |flag: &str, text: &str| {
-        parse_instant(text, now, &TimeZone::system()).map_err(|error| Failure::usage(format!("{flag}: {error}")))
+        parse_instant(text, now, &TimeZone::system()).map_err(|error| CommandError::usage(format!("{flag}: {error}")))
     };
 
     let from = match &args.from {
@@ -166,10 +166,10 @@ fn plan(args: &RecordArgs) -> Result<Plan, Failure> {
     let to = args.to.as_deref().map_or(Ok(now.saturating_add(live)), |text| parse("--to", text))?;
 
     if from >= to {
-        return Err(Failure::usage("the time to record is empty: it ends before it begins"));
+        return Err(CommandError::usage("the time to record is empty: it ends before it begins"));
     }
     if args.to.is_some() && to > now {
-        return Err(Failure::usage("--to lies in the future; --for records what is to come"));
+        return Err(CommandError::usage("--to lies in the future; --for records what is to come"));
     }
     Ok(Plan { from, to, live })
 }

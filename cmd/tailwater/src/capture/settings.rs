@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use tailwater_capture::Error;
 
-use super::failure::Failure;
+use super::error::CommandError;
 use super::output::warn;
 
 const LOCAL_FILE: &str = ".logtap.yaml";
@@ -37,25 +37,25 @@ recv:
 pub(super) struct Settings(Map<String, Value>);
 
 impl Settings {
-    pub(super) fn load() -> Result<Self, Failure> {
+    pub(super) fn load() -> Result<Self, CommandError> {
         Self::section("recv", &KEYS)
     }
 
     #[cfg(feature = "kubernetes")]
-    pub(super) fn of_tap() -> Result<Self, Failure> {
+    pub(super) fn of_tap() -> Result<Self, CommandError> {
         Self::section("tap", &["namespace", "cpu", "memory", "image"])
     }
 
     #[cfg(feature = "kubernetes")]
-    pub(super) fn of_defaults() -> Result<Self, Failure> {
+    pub(super) fn of_defaults() -> Result<Self, CommandError> {
         Self::section("defaults", &["timeout", "verbose"])
     }
 
-    fn section(name: &str, keys: &[&str]) -> Result<Self, Failure> {
+    fn section(name: &str, keys: &[&str]) -> Result<Self, CommandError> {
         let mut settings = Map::new();
         for path in user_file().into_iter().chain([LOCAL_FILE.into()]).filter(|path| path.exists()) {
             let invalid =
-                |what| Failure::usage(format!("{}: {what} must be a mapping of keys to values", path.display()));
+                |what| CommandError::usage(format!("{}: {what} must be a mapping of keys to values", path.display()));
             let section = match read_yaml(&path)?.unwrap_or_default() {
                 Value::Object(mut file) => file.remove(name).unwrap_or_default(),
                 Value::Null => Value::Null,
@@ -96,7 +96,7 @@ fn user_file() -> Option<PathBuf> {
 }
 
 /// Reads the file that a flag names, if it names one.
-pub(super) fn read_rules<T: DeserializeOwned + Default>(path: Option<PathBuf>) -> Result<T, Failure> {
+pub(super) fn read_rules<T: DeserializeOwned + Default>(path: Option<PathBuf>) -> Result<T, CommandError> {
     let Some(path) = path else { return Ok(T::default()) };
 
     let rules = read_yaml(&path)?;
@@ -107,16 +107,16 @@ pub(super) fn read_rules<T: DeserializeOwned + Default>(path: Option<PathBuf>) -
 }
 
 /// `None` for an empty file.
-fn read_yaml<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Failure> {
+fn read_yaml<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, CommandError> {
     File::open(path).map_err(Error::at(path))?;
     let text = tailwater_config::read_text(path, MAX_FILE_BYTES)
-        .map_err(|rest| Failure::usage(format!("{} {rest}", path.display())))?;
+        .map_err(|rest| CommandError::usage(format!("{} {rest}", path.display())))?;
 
     serde_saphyr::from_str(&text).map_err(|error| {
         // The further lines quote the file.
         let text = error.to_string();
         let cause = text.lines().next().unwrap_or_default().trim_start_matches("error: ");
-        Failure::usage(format!("{}: {cause}", path.display()))
+        CommandError::usage(format!("{}: {cause}", path.display()))
     })
 }
 
@@ -129,8 +129,8 @@ pub(super) struct Initialized {
     local_found: bool,
 }
 
-pub(super) fn init() -> Result<Initialized, Failure> {
-    let path = user_file().ok_or_else(|| Failure::failed("there is no home folder; set HOME"))?;
+pub(super) fn init() -> Result<Initialized, CommandError> {
+    let path = user_file().ok_or_else(|| CommandError::failed("there is no home folder; set HOME"))?;
 
     let write = || {
         fs::create_dir_all(path.parent().unwrap_or(&path))?;

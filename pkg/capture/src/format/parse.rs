@@ -16,7 +16,7 @@ const MAX_CACHED_BYTES: usize = 4 << 20;
 
 /// The reason why a line is no entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Flaw {
+pub(crate) enum LineError {
     NoObject,
     /// `ts` is missing, or the zero time.
     NoTime,
@@ -25,8 +25,8 @@ pub(crate) enum Flaw {
 
 /// The readable part of a line that is no entry. Its time is 0.
 #[derive(Debug)]
-pub(crate) struct Flawed<'a> {
-    pub(crate) flaw: Flaw,
+pub(crate) struct InvalidLine<'a> {
+    pub(crate) error: LineError,
     pub(crate) entry: Entry<'a>,
 }
 
@@ -52,16 +52,16 @@ struct Parts<'a> {
 impl Parser {
     /// Parses a line without its line end.
     #[inline]
-    pub(crate) fn parse<'a>(&'a mut self, text: &'a str) -> Result<Entry<'a>, Flawed<'a>> {
+    pub(crate) fn parse<'a>(&'a mut self, text: &'a str) -> Result<Entry<'a>, InvalidLine<'a>> {
         self.meta.clear();
-        let (Parts { time, stream, line }, flaw) = match self.parse_usual(text) {
+        let (Parts { time, stream, line }, error) = match self.parse_usual(text) {
             Some(parts) => (parts, None),
             None => self.parse_any(text),
         };
 
         let entry =
             Entry { time, stream: &self.streams[stream], line: line.unwrap_or(&self.unescaped), meta: &self.meta };
-        flaw.map_or(Ok(entry), |flaw| Err(Flawed { flaw, entry }))
+        error.map_or(Ok(entry), |error| Err(InvalidLine { error, entry }))
     }
 
     #[inline]
@@ -114,9 +114,9 @@ impl Parser {
     }
 
     #[cold]
-    fn parse_any<'a>(&mut self, text: &'a str) -> (Parts<'a>, Option<Flaw>) {
+    fn parse_any<'a>(&mut self, text: &'a str) -> (Parts<'a>, Option<LineError>) {
         let object = serde_json::from_str::<BTreeMap<String, Value>>(text);
-        let mut flaw = Some(Flaw::NoTime);
+        let mut error = Some(LineError::NoTime);
         let mut time = Time::default();
         let mut labels = None;
         let line = object.is_err().then_some(text);
@@ -129,9 +129,9 @@ impl Parser {
                 ("ts", value) => match value.as_str().and_then(Time::parse) {
                     Some(parsed) => {
                         time = parsed;
-                        flaw = None;
+                        error = None;
                     }
-                    None => flaw = Some(Flaw::InvalidTime),
+                    None => error = Some(LineError::InvalidTime),
                 },
                 ("labels", value @ Value::Object(_)) => labels = self.stream(&value.to_string()),
                 ("msg", value) => self.unescaped = text_of(value),
@@ -144,9 +144,9 @@ impl Parser {
         let stream = stream.unwrap_or_else(|| self.add_stream("{}", Stream::new(Vec::new())));
 
         if line.is_some() {
-            flaw = Some(Flaw::NoObject);
+            error = Some(LineError::NoObject);
         }
-        (Parts { time, stream, line }, flaw)
+        (Parts { time, stream, line }, error)
     }
 }
 
@@ -203,9 +203,9 @@ mod tests {
     use super::*;
     use crate::format::entry::Escapes;
 
-    fn rewritten(text: &str) -> Result<String, Flaw> {
+    fn rewritten(text: &str) -> Result<String, LineError> {
         let mut out = Vec::new();
-        Parser::default().parse(text).map_err(|flawed| flawed.flaw)?.write(&mut out, Escapes::Markup);
+        Parser::default().parse(text).map_err(|invalid| invalid.error)?.write(&mut out, Escapes::Markup);
         Ok(String::from_utf8(out).unwrap().trim_end().to_owned())
     }
 
@@ -249,9 +249,9 @@ mod tests {
     }
 
     #[test]
-    fn flaws_are_told_apart() {
-        assert_eq!(rewritten("text"), Err(Flaw::NoObject));
-        assert_eq!(rewritten(r#"{"msg":"a"}"#), Err(Flaw::NoTime));
-        assert_eq!(rewritten(r#"{"ts":"yesterday","msg":"a"}"#), Err(Flaw::InvalidTime));
+    fn errors_are_told_apart() {
+        assert_eq!(rewritten("text"), Err(LineError::NoObject));
+        assert_eq!(rewritten(r#"{"msg":"a"}"#), Err(LineError::NoTime));
+        assert_eq!(rewritten(r#"{"ts":"yesterday","msg":"a"}"#), Err(LineError::InvalidTime));
     }
 }

@@ -159,7 +159,7 @@ fn candidates(pattern: &Matcher) -> Option<regex::bytes::Regex> {
 }
 
 /// Applies a filter, and remembers what it found out about streams.
-pub(crate) struct Sieve<'f> {
+pub(crate) struct FilterRunner<'f> {
     pub(super) filter: &'f Filter,
     /// `None` for streams that are not selected.
     streams: ByStream<Option<SelectedStream>>,
@@ -173,7 +173,7 @@ struct SelectedStream {
     queryable: Labels,
 }
 
-impl<'f> Sieve<'f> {
+impl<'f> FilterRunner<'f> {
     pub(crate) fn new(filter: &'f Filter) -> Self {
         let needs_stream = !filter.labels.is_empty()
             || !filter.selectors.is_empty()

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use tailwater_model::format::capture::count;
 
-use super::account::{Damage, Findings};
 use super::chunks::Chunks;
 use super::filter::Filter;
+use super::losses::{Damage, Findings};
 use super::scan::{LineReader, Parsing};
 use super::{Capture, DataFile, data_files, list_files, writer};
 use crate::Error;
@@ -177,6 +177,6 @@ impl<'a> Follower<'a> {
 
     /// Takes the problems that were found since the last call.
     pub fn take_problems(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.findings).account().problems
+        std::mem::take(&mut self.findings).losses().problems
     }
 }

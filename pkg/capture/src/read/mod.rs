@@ -2,13 +2,13 @@
 //!
 //! Invariants:
 //! * Nothing in the folder is changed.
-//! * Damage never ends a read. It is recorded in the [`Account`].
+//! * Damage never ends a read. It is recorded in the [`Losses`].
 
-pub(crate) mod account;
 pub(crate) mod bounds;
 pub(crate) mod chunks;
 pub(crate) mod filter;
 pub(crate) mod follow;
+pub(crate) mod losses;
 pub(crate) mod scan;
 pub(crate) mod writer;
 
@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use tailwater_model::format::capture::{count, number};
 use tempfile::TempDir;
 
-use self::account::{Account, Damage, Findings};
+use self::losses::{Damage, Findings, Losses};
 use crate::format::index::{IndexEntry, Summary};
 use crate::format::metadata::{Deleted, FORMAT, Metadata, VERSION};
 use crate::format::names::{self, AUDIT, INDEX, METADATA, PLAIN};
@@ -218,7 +218,7 @@ impl Capture {
             return;
         }
 
-        let mut known = self.account().missing_lines;
+        let mut known = self.losses().missing_lines;
         for file in self.files.iter().filter(|file| file.stored_bytes > 0) {
             let Some(index) = &file.index else { return };
             known = known.saturating_add(index.lines);
@@ -245,8 +245,8 @@ impl Capture {
 
     /// The losses and the damage that have been found so far.
     #[must_use]
-    pub fn account(&self) -> Account {
-        self.findings.lock().account()
+    pub fn losses(&self) -> Losses {
+        self.findings.lock().losses()
     }
 
     /// Returns true if a writer was running when the capture was opened.

@@ -11,14 +11,14 @@ use std::borrow::Cow;
 use std::io;
 use std::sync::mpsc::sync_channel;
 
-use super::account::Damage;
 use super::chunks::{Chunks, has_whole_frames};
-use super::filter::{Filter, Sieve};
+use super::filter::{Filter, FilterRunner};
+use super::losses::Damage;
 use super::{Capture, DataFile};
 use crate::format::entry::{Entry, Stream};
 use crate::format::index::{Summary, Tally};
 use crate::format::open_regular;
-use crate::format::parse::{Flawed, Parser};
+use crate::format::parse::{InvalidLine, Parser};
 use crate::format::time::Time;
 use crate::{Error, ErrorKind};
 
@@ -49,14 +49,14 @@ impl Parsing {
 /// Parses and filters the lines of chunks.
 pub(crate) struct LineReader<'f> {
     parser: Parser,
-    sieve: Sieve<'f>,
+    runner: FilterRunner<'f>,
     /// The time of salvaged lines: that of the entry before.
     last_time: Time,
 }
 
 impl<'f> LineReader<'f> {
     pub(crate) fn new(filter: &'f Filter, time: Time) -> Self {
-        Self { parser: Parser::default(), sieve: Sieve::new(filter), last_time: time }
+        Self { parser: Parser::default(), runner: FilterRunner::new(filter), last_time: time }
     }
 
     /// Passes on the selected entries.
@@ -68,7 +68,7 @@ impl<'f> LineReader<'f> {
         each: &mut impl FnMut(&Entry<'_>),
     ) {
         let chunk = chunk.strip_prefix("\u{feff}".as_bytes()).unwrap_or(chunk);
-        let filter = self.sieve.filter;
+        let filter = self.runner.filter;
         let (Parsing::Candidates, Some(candidates)) = (parsing, &filter.candidates) else {
             let text = to_text(chunk);
             let mut start = 0;
@@ -95,15 +95,15 @@ impl<'f> LineReader<'f> {
         match self.parser.parse(line) {
             Ok(entry) => {
                 self.last_time = entry.time;
-                self.sieve.pass(&entry, each);
+                self.runner.pass(&entry, each);
             }
-            Err(Flawed { entry, .. }) => {
+            Err(InvalidLine { entry, .. }) => {
                 let text = if entry.line.is_empty() { line } else { entry.line };
                 damage.add_unreadable(text);
-                if self.sieve.filter.salvages {
+                if self.runner.filter.salvages {
                     let labels = entry.stream.labels.iter().chain([(UNREADABLE_LABEL, "true")]);
                     let stream = Stream::new(labels.map(|(name, value)| (name.into(), value.into())).collect());
-                    self.sieve.pass(&Entry { time: self.last_time, stream: &stream, line: text, ..entry }, each);
+                    self.runner.pass(&Entry { time: self.last_time, stream: &stream, line: text, ..entry }, each);
                 }
             }
         }

@@ -9,7 +9,7 @@ use tailwater_wire::push::{self, DecodedPush, NO_TIMESTAMP, PushEndpoint};
 use tailwater_wire::{labels, otlp};
 
 use crate::format::entry::{Entry, Pair, Stream};
-use crate::format::parse::{self, Flaw, Flawed, Parser};
+use crate::format::parse::{self, InvalidLine, LineError, Parser};
 use crate::format::time::Time;
 use crate::read::scan::to_text;
 use crate::{Error, ErrorKind};
@@ -187,8 +187,8 @@ fn decode_raw(text: &str, now: Time, each: &mut Each<'_>) -> Result<(), Error> {
 
         match parser.parse(value.get()) {
             Ok(entry) => each(&entry)?,
-            Err(Flawed { flaw: Flaw::NoTime, entry }) => each(&Entry { time: now, ..entry })?,
-            Err(Flawed { flaw: Flaw::NoObject, .. }) => {
+            Err(InvalidLine { error: LineError::NoTime, entry }) => each(&Entry { time: now, ..entry })?,
+            Err(InvalidLine { error: LineError::NoObject, .. }) => {
                 return Err(invalid(r#"is not an object such as {"ts":…,"labels":{…},"msg":…}"#));
             }
             Err(_) => return Err(invalid("has a ts that is not a time of RFC 3339 between the years 1678 and 2262")),

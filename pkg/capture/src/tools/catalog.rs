@@ -96,7 +96,7 @@ pub fn catalog(root: &Path, is_recursive: bool, mut warn: impl FnMut(Error)) -> 
                 bytes: capture.stored_bytes(),
                 active: capture.is_live,
                 labels: total.label_names(),
-                missing_lines: capture.account().missing_lines,
+                missing_lines: capture.losses().missing_lines,
             });
             Ok(())
         };

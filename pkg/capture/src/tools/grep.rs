@@ -7,7 +7,7 @@ use std::io::Write;
 use super::sorter::Sorter;
 use crate::format::entry::{Entry, Escapes, OwnedEntry};
 use crate::format::time::SECOND;
-use crate::read::filter::Sieve;
+use crate::read::filter::FilterRunner;
 use crate::read::scan::ALL_CORES;
 use crate::text::{excerpt, printable};
 use crate::{Capture, Error, Filter};
@@ -112,12 +112,12 @@ impl Capture {
             })?;
         } else {
             let everything = filter.selecting_all();
-            let mut sieve = Sieve::new(filter);
+            let mut runner = FilterRunner::new(filter);
             for file in files {
                 let mut group = Group::default();
                 self.for_each_in(&everything, [file], |_, entry| {
                     let mut result = None;
-                    sieve.pass(entry, &mut |matched| {
+                    runner.pass(entry, &mut |matched| {
                         result = Some(group.add_match(matched, options.context, &mut sorted))
                     });
 

@@ -11,7 +11,7 @@ use crate::format::index::{IndexEntry, Summary};
 use crate::format::metadata::Metadata;
 use crate::format::names::INDEX;
 use crate::format::time::{DAY, HOUR, MINUTE, Period, Time, or_zero};
-use crate::read::account::Account;
+use crate::read::losses::Losses;
 use crate::text::{self, excerpt, percent};
 use crate::{Capture, Error};
 
@@ -41,7 +41,7 @@ pub struct Inspection {
     timeline: Vec<Bucket>,
     active: bool,
     #[serde(flatten)]
-    account: Account,
+    losses: Losses,
     #[serde(skip)]
     period: Period,
     /// The nanoseconds of a bucket.
@@ -114,7 +114,7 @@ impl Capture {
             uncounted_labels,
             timeline: start.map(|start| timeline(summaries, start, width)).unwrap_or_default(),
             active: self.is_live,
-            account: self.account(),
+            losses: self.losses(),
             period,
             width,
         })
@@ -220,8 +220,8 @@ impl fmt::Display for Inspection {
         writeln!(f, "Size:    {} ({})", size(self.disk_size), count(self.files as u64, "file"))?;
         writeln!(f, "Data:    {} (uncompressed)", size(self.total_bytes))?;
         writeln!(f, "Lines:   {}", number(self.total_lines))?;
-        if self.account.missing_lines > 0 {
-            writeln!(f, "Missing: {}", number(self.account.missing_lines))?;
+        if self.losses.missing_lines > 0 {
+            writeln!(f, "Missing: {}", number(self.losses.missing_lines))?;
         }
 
         let run = match self.metadata.total_lines {

@@ -74,20 +74,20 @@ impl Capture {
 
     /// The gap that a copy records for the lines that this capture lacks.
     pub(crate) fn gap(&self) -> Option<Gap> {
-        let account = self.account();
-        let is_complete = account.unreadable_lines == 0
-            && account.missing_lines == 0
+        let losses = self.losses();
+        let is_complete = losses.unreadable_lines == 0
+            && losses.missing_lines == 0
             && self.metadata.gaps.is_empty()
             && self.findings.lock().files.is_empty();
         if is_complete {
             return None;
         }
 
-        let unreadable = match account.unreadable_lines {
+        let unreadable = match losses.unreadable_lines {
             0 => String::new(),
             lines => format!(", and has {}", count(lines, "unreadable line")),
         };
         let reason = format!("the source {} is incomplete{unreadable}", self.shown);
-        Some(Gap { time: Time::now(), lines: account.missing_lines, reason })
+        Some(Gap { time: Time::now(), lines: losses.missing_lines, reason })
     }
 }

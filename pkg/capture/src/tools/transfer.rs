@@ -78,7 +78,7 @@ fn kind_of(cause: &(dyn std::error::Error + 'static)) -> Option<ErrorKind> {
     }
 }
 
-fn failure(url: &str, error: &(dyn std::error::Error + 'static)) -> Error {
+fn bucket_error(url: &str, error: &(dyn std::error::Error + 'static)) -> Error {
     let causes = || std::iter::successors(Some(error), |error| error.source());
 
     // Listings report a status only in their text.
@@ -116,7 +116,7 @@ impl Bucket {
 
         let _already_chosen = rustls::crypto::ring::default_provider().install_default();
         let retry = RetryConfig { max_retries: MAX_RETRIES, ..RetryConfig::default() };
-        let failed = |error| failure(url, &error);
+        let failed = |error| bucket_error(url, &error);
         let (store, signer): (Arc<dyn ObjectStore>, Arc<dyn Signer>) = match scheme {
             "s3" => {
                 let mut builder = AmazonS3Builder::from_env().with_bucket_name(bucket).with_retry(retry);
@@ -141,13 +141,13 @@ impl Bucket {
     }
 
     fn key(&self, name: &str) -> Result<Key, Error> {
-        Key::parse(format!("{}/{name}", self.prefix)).map_err(|error| failure(&self.url, &error))
+        Key::parse(format!("{}/{name}", self.prefix)).map_err(|error| bucket_error(&self.url, &error))
     }
 
     /// The objects directly in the folder.
     async fn list(&self) -> Result<Vec<ObjectMeta>, Error> {
         let listing = self.store.list_with_delimiter(Some(&self.prefix)).await;
-        Ok(listing.map_err(|error| failure(&self.url, &error))?.objects)
+        Ok(listing.map_err(|error| bucket_error(&self.url, &error))?.objects)
     }
 
     /// Copies all files of a capture, and signs links that are valid for `expiry`.
@@ -191,7 +191,7 @@ impl Bucket {
             for name in files.keys() {
                 let key = self.key(name)?;
                 let link = self.signer.signed_url(http::Method::GET, &key, expiry).await;
-                let link = link.map_err(|error| failure(&self.url, &error))?;
+                let link = link.map_err(|error| bucket_error(&self.url, &error))?;
                 share_urls.insert(key.to_string(), link.into());
             }
         }
@@ -240,11 +240,11 @@ impl Bucket {
                 break;
             }
             bytes += part.len() as u64;
-            writer.put(part.into()).await.map_err(|error| failure(&self.url, &error))?;
+            writer.put(part.into()).await.map_err(|error| bucket_error(&self.url, &error))?;
         }
 
         writer.shutdown().await.map_err(|error| {
-            error.get_ref().map_or_else(|| failure(&self.url, &error), |inner| failure(&self.url, inner))
+            error.get_ref().map_or_else(|| bucket_error(&self.url, &error), |inner| bucket_error(&self.url, inner))
         })?;
         Ok(bytes)
     }
@@ -268,7 +268,7 @@ impl Bucket {
         }
 
         let get = async |name: &str, object: &ObjectMeta| {
-            let failed = |error| failure(&self.url, &error);
+            let failed = |error| bucket_error(&self.url, &error);
             let mut file = staging.create(name)?;
             let mut parts = self.store.get(&object.location).await.map_err(failed)?.into_stream();
             while let Some(part) = parts.try_next().await.map_err(failed)? {

@@ -100,7 +100,7 @@ impl Triage {
         let mut section = |title: &str, rows: Vec<String>| {
             if rows.is_empty() { Ok(()) } else { writeln!(out, "\n## {title}\n\n{}", rows.join("\n")) }
         };
-        let problems = self.account.problems.iter().map(|problem| format!("* {}", code(problem)));
+        let problems = self.losses.problems.iter().map(|problem| format!("* {}", code(problem)));
         section("Missing or damaged", problems.collect())?;
 
         let windows = self.windows.iter().map(|(name, window)| {

@@ -71,9 +71,9 @@ impl Triage {
             number(self.all.error_lines)
         )?;
 
-        if !self.account.problems.is_empty() {
+        if !self.losses.problems.is_empty() {
             let problems: String =
-                self.account.problems.iter().map(|problem| format!("<li>{}\n", escape(problem))).collect();
+                self.losses.problems.iter().map(|problem| format!("<li>{}\n", escape(problem))).collect();
             writeln!(out, "<h2 class=\"medium\">Missing or damaged</h2>\n<ul>{problems}</ul>")?;
         }
 

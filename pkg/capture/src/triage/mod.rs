@@ -22,7 +22,7 @@ use self::windows::{MAX_POINTS, Point, Windows, short, timeline};
 use crate::format::metadata::Metadata;
 use crate::format::time::{Period, Time, or_zero};
 use crate::text::{percent, shell_word};
-use crate::{Account, Capture, Error, Filter};
+use crate::{Capture, Error, Filter, Losses};
 
 /// A signature with one of these makes the severity high.
 const SEVERE_WORDS: [&str; 5] = ["OOMKilled", "panic", "FATAL", "segfault", "core dumped"];
@@ -99,7 +99,7 @@ pub struct Triage {
     #[serde(skip)]
     period: Period,
     #[serde(flatten)]
-    account: Account,
+    losses: Losses,
 }
 
 /// The result of `report`.
@@ -187,7 +187,7 @@ impl Capture {
             ungrouped_error_lines: analysis.ungrouped_errors,
             report,
             period: analysis.period,
-            account: self.account(),
+            losses: self.losses(),
         })
     }
 }

@@ -8,11 +8,11 @@ use tailwater_kube::{Forwarder, Kind, Sidecar, TapOptions, UntapOptions, Workloa
 
 use super::args::{ForwarderArg, KubeCommand, TapArgs, UntapArgs, WorkloadArgs};
 use super::connect::{IMAGE_ADVICE, connect, image, print_lines};
-use crate::capture::failure::Failure;
+use crate::capture::error::CommandError;
 use crate::capture::output::{Output, print};
 use crate::capture::settings::Settings;
 
-pub(in crate::capture) async fn run(command: KubeCommand, output: Output) -> Result<(), Failure> {
+pub(in crate::capture) async fn run(command: KubeCommand, output: Output) -> Result<(), CommandError> {
     match command {
         KubeCommand::Tap(args) => tap(*args, output).await,
         KubeCommand::Untap(args) => untap(*args, output).await,
@@ -31,7 +31,7 @@ pub(in crate::capture) async fn run(command: KubeCommand, output: Output) -> Res
 }
 
 /// JSON goes to standard output, and text to standard error.
-fn report(result: &(impl Serialize + Display), output: Output) -> Result<(), Failure> {
+fn report(result: &(impl Serialize + Display), output: Output) -> Result<(), CommandError> {
     if output.is_json {
         return print(&serde_json::to_string_pretty(result).unwrap_or_default());
     }
@@ -39,8 +39,8 @@ fn report(result: &(impl Serialize + Display), output: Output) -> Result<(), Fai
     Ok(())
 }
 
-fn parsed<T: FromStr<Err = String>>(flag: &str, text: &str) -> Result<T, Failure> {
-    text.parse().map_err(|problem| Failure::usage(format!("{flag} {text:?}: {problem}")))
+fn parsed<T: FromStr<Err = String>>(flag: &str, text: &str) -> Result<T, CommandError> {
+    text.parse().map_err(|problem| CommandError::usage(format!("{flag} {text:?}: {problem}")))
 }
 
 impl WorkloadArgs {
@@ -57,7 +57,7 @@ impl WorkloadArgs {
     }
 }
 
-async fn tap(args: TapArgs, output: Output) -> Result<(), Failure> {
+async fn tap(args: TapArgs, output: Output) -> Result<(), CommandError> {
     let settings = Settings::of_tap()?;
     let is_fluent_bit = args.forwarder == ForwarderArg::FluentBit;
     let selector = args.workload.selector().or(args.all.then_some(WorkloadSelector::All));
@@ -77,10 +77,10 @@ async fn tap(args: TapArgs, output: Output) -> Result<(), Failure> {
         missing.push(if is_fluent_bit { "--image with an image of Fluent Bit" } else { IMAGE_ADVICE });
     }
     let (Some(selector), Some(target), Some(image), []) = (selector, &args.target, image, &missing[..]) else {
-        return Err(Failure::usage(format!("nothing is tapped; add {}", missing.join("; and "))));
+        return Err(CommandError::usage(format!("nothing is tapped; add {}", missing.join("; and "))));
     };
     if is_fluent_bit && args.follow {
-        return Err(Failure::usage("--follow runs our own forwarder; leave out --forwarder"));
+        return Err(CommandError::usage("--follow runs our own forwarder; leave out --forwarder"));
     }
 
     let amount = |given: Option<String>, key: &str, default: &str| {
@@ -119,13 +119,15 @@ async fn tap(args: TapArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn untap(args: UntapArgs, output: Output) -> Result<(), Failure> {
+async fn untap(args: UntapArgs, output: Output) -> Result<(), CommandError> {
     let session = args.session.filter(|session| !session.is_empty());
     if session.is_none() && !args.all {
-        return Err(Failure::usage("nothing is untapped; add --session ID (`status` lists them), or --all --force"));
+        return Err(CommandError::usage(
+            "nothing is untapped; add --session ID (`status` lists them), or --all --force",
+        ));
     }
     if args.all && !args.force && !args.dry_run {
-        return Err(Failure::usage(
+        return Err(CommandError::usage(
             "nothing is untapped; --all also ends the taps of others, so add --force or --dry-run",
         ));
     }

@@ -7,7 +7,7 @@ use tailwater_kube::{Cluster, ErrorKind};
 use tailwater_source::KubernetesOptions;
 use tailwater_terminal::{escape, print_status};
 
-use crate::capture::failure::{Cause, Failure};
+use crate::capture::error::{Cause, CommandError};
 use crate::capture::flags::{ClusterArgs, parse_duration};
 use crate::capture::output::{LOGTAP, Output, print, warn};
 use crate::capture::settings::Settings;
@@ -16,7 +16,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const IMAGE_ADVICE: &str = "--image IMAGE, or LOGTAP_TAP_IMAGE. To make one, run `docker build -f docker/Dockerfile \
     -t REGISTRY/tailwater .` in Tailwater's sources, and push it to a registry that the cluster can pull from";
 
-impl From<tailwater_kube::Error> for Failure {
+impl From<tailwater_kube::Error> for CommandError {
     fn from(error: tailwater_kube::Error) -> Self {
         let cause = match error.kind {
             ErrorKind::Usage => Cause::InvalidArgs,
@@ -40,10 +40,10 @@ pub(in crate::capture) async fn connect(
     args: &ClusterArgs,
     namespace: Option<String>,
     output: Output,
-) -> Result<Cluster, Failure> {
+) -> Result<Cluster, CommandError> {
     let configured = Settings::of_defaults()?.get("timeout").or_else(|| std::env::var("LOGTAP_TIMEOUT").ok());
     let configured = configured.filter(|text| !text.is_empty()).map(|text| parse_duration(&text)).transpose();
-    let configured = configured.map_err(|problem| Failure::usage(format!("defaults.timeout: {problem}")))?;
+    let configured = configured.map_err(|problem| CommandError::usage(format!("defaults.timeout: {problem}")))?;
     let limit = output.timeout.or(configured).filter(|limit| !limit.is_zero()).unwrap_or(DEFAULT_TIMEOUT);
 
     let options = KubernetesOptions {
@@ -88,10 +88,10 @@ impl Output {
 }
 
 /// The image of a flag or of the settings.
-pub(super) fn image(given: Option<String>) -> Result<Option<String>, Failure> {
+pub(super) fn image(given: Option<String>) -> Result<Option<String>, CommandError> {
     Ok(given.or(Settings::of_tap()?.get("image")).filter(|image| !image.trim().is_empty()))
 }
 
-pub(in crate::capture) fn receiver_image(given: Option<String>) -> Result<String, Failure> {
-    image(given)?.ok_or_else(|| Failure::usage(format!("no receiver is started; add {IMAGE_ADVICE}")))
+pub(in crate::capture) fn receiver_image(given: Option<String>) -> Result<String, CommandError> {
+    image(given)?.ok_or_else(|| CommandError::usage(format!("no receiver is started; add {IMAGE_ADVICE}")))
 }

@@ -6,10 +6,10 @@ use tailwater_terminal::print_status;
 
 use super::args::DeployArgs;
 use super::connect::{connect, receiver_image};
-use crate::capture::failure::Failure;
+use crate::capture::error::CommandError;
 use crate::capture::output::{Output, REPORTER, print};
 
-pub(super) async fn run(args: DeployArgs, output: Output) -> Result<(), Failure> {
+pub(super) async fn run(args: DeployArgs, output: Output) -> Result<(), CommandError> {
     if args.cleanup {
         return cleanup(args, output).await;
     }
@@ -41,7 +41,7 @@ pub(super) async fn run(args: DeployArgs, output: Output) -> Result<(), Failure>
     if output.is_json { print(&result.to_string()) } else { Ok(()) }
 }
 
-async fn cleanup(args: DeployArgs, output: Output) -> Result<(), Failure> {
+async fn cleanup(args: DeployArgs, output: Output) -> Result<(), CommandError> {
     let cluster = connect(&args.cluster, None, output).await?;
     let options = CleanupOptions {
         dir: args.dir,

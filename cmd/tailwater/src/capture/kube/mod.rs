@@ -13,6 +13,6 @@ mod deploy;
 pub(super) use self::commands::run;
 
 #[cfg(not(feature = "kubernetes"))]
-pub(super) async fn run(_: args::KubeCommand, _: super::output::Output) -> Result<(), super::failure::Failure> {
-    Err(super::failure::Failure::failed("this build lacks the feature `kubernetes`"))
+pub(super) async fn run(_: args::KubeCommand, _: super::output::Output) -> Result<(), super::error::CommandError> {
+    Err(super::error::CommandError::failed("this build lacks the feature `kubernetes`"))
 }

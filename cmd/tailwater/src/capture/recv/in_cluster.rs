@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::RecvArgs;
 use super::local::Local;
-use crate::capture::failure::Failure;
+use crate::capture::error::CommandError;
 use crate::capture::flags::{ClusterArgs, parse_bool};
 use crate::capture::kube::connect::{connect, receiver_image};
 use crate::capture::output::{Output, warn};
@@ -19,7 +19,7 @@ use crate::capture::output::{Output, warn};
 const NAMESPACE: &str = "logtap";
 const PORT: u16 = 9000;
 
-pub(super) async fn run(args: RecvArgs, local: Local, output: Output) -> Result<(), Failure> {
+pub(super) async fn run(args: RecvArgs, local: Local, output: Output) -> Result<(), CommandError> {
     let flags = pod_flags(&args, &local.files);
     let cluster_args = ClusterArgs { namespace: args.namespace, context: args.context, kubeconfig: args.kubeconfig };
     let cluster = connect(&cluster_args, Some(NAMESPACE.to_owned()), output).await?;

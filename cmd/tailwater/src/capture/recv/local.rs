@@ -9,7 +9,7 @@ use tailwater_terminal::print_status;
 use tokio_util::sync::CancellationToken;
 
 use super::panel;
-use crate::capture::failure::Failure;
+use crate::capture::error::CommandError;
 use crate::capture::output::{LOGTAP, warn};
 
 /// A local capture with its settings, before anything is written.
@@ -36,7 +36,7 @@ pub(super) struct Opened {
 }
 
 impl Local {
-    pub(super) fn open(self) -> Result<Opened, Failure> {
+    pub(super) fn open(self) -> Result<Opened, CommandError> {
         let Self { dir, files, options, rules, is_headless } = self;
         let is_new = !dir.exists();
         let receiver = Receiver::new(Recorder::open(&dir, files)?, options);
@@ -47,7 +47,7 @@ impl Local {
 impl Opened {
     /// Ends a capture that has got no line, and removes the folder that was made for it.
     #[cfg(feature = "kubernetes")]
-    pub(super) fn abandon(self) -> Result<(), Failure> {
+    pub(super) fn abandon(self) -> Result<(), CommandError> {
         tokio::task::block_in_place(|| self.receiver.stop())?;
         if self.is_new {
             let _remains = std::fs::remove_dir_all(&self.dir);
@@ -62,7 +62,7 @@ impl Opened {
         program: &str,
         signal: &CancellationToken,
         work: impl AsyncFnOnce(CancellationToken) -> T,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, CommandError> {
         let Self { receiver, dir, rules, is_headless, .. } = self;
         let stop = CancellationToken::new();
         let ended = CancellationToken::new();

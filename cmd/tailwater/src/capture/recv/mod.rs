@@ -19,7 +19,7 @@ use tailwater_terminal::print_status;
 use tailwater_terminal::signals::stop_on_signal;
 
 use self::local::Local;
-use super::failure::Failure;
+use super::error::CommandError;
 use super::flags::{parse_bool, parse_duration, parse_size};
 use super::output::{Output, REPORTER, warn};
 use super::settings::{Settings, read_rules};
@@ -105,7 +105,7 @@ pub(super) struct RecvArgs {
     fetch_token: Option<String>,
 }
 
-pub(super) async fn run(mut args: RecvArgs, output: Output) -> Result<(), Failure> {
+pub(super) async fn run(mut args: RecvArgs, output: Output) -> Result<(), CommandError> {
     args.fill_from(&Settings::load()?)?;
     let local = args.local_capture()?;
 
@@ -113,7 +113,7 @@ pub(super) async fn run(mut args: RecvArgs, output: Output) -> Result<(), Failur
         #[cfg(feature = "kubernetes")]
         return Box::pin(in_cluster::run(args, local, output)).await;
         #[cfg(not(feature = "kubernetes"))]
-        return Err(Failure::failed("this build lacks the feature `kubernetes`"));
+        return Err(CommandError::failed("this build lacks the feature `kubernetes`"));
     }
 
     let signal = stop_on_signal()?;
@@ -134,7 +134,7 @@ pub(super) async fn run(mut args: RecvArgs, output: Output) -> Result<(), Failur
 
 impl RecvArgs {
     /// Takes the values that no flag gives from the settings.
-    fn fill_from(&mut self, settings: &Settings) -> Result<(), Failure> {
+    fn fill_from(&mut self, settings: &Settings) -> Result<(), CommandError> {
         self.listen = self.listen.take().or_else(|| settings.get("addr"));
         self.dir = self.dir.take().or_else(|| settings.get("dir").map(PathBuf::from));
         self.redact = self.redact.take().or_else(|| settings.get("redact"));
@@ -148,14 +148,15 @@ impl RecvArgs {
         if self.max_disk.is_none()
             && let Some(text) = settings.get("disk_cap")
         {
-            let size = parse_size(&text).map_err(|error| Failure::usage(format!("recv.disk_cap {text:?}: {error}")))?;
+            let size =
+                parse_size(&text).map_err(|error| CommandError::usage(format!("recv.disk_cap {text:?}: {error}")))?;
             self.max_disk = Some(size);
         }
         Ok(())
     }
 
     /// Reads the files that the flags name, and checks their values.
-    fn local_capture(&self) -> Result<Local, Failure> {
+    fn local_capture(&self) -> Result<Local, CommandError> {
         let dir = self.dir.clone().unwrap_or_else(|| "./capture".into());
         let own_patterns = read_rules(self.redact_patterns.clone())?;
         let redaction = Redaction::new(self.redact.as_deref().unwrap_or_default(), own_patterns)?;

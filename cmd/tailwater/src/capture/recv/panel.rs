@@ -11,7 +11,7 @@ use tailwater_net::ListenAddr;
 use tailwater_recorder::{Metrics, Receiver};
 use tailwater_viewer::{Options, Route};
 
-use crate::capture::failure::Failure;
+use crate::capture::error::CommandError;
 use crate::capture::open::{Opening, serve};
 
 const TALKERS: usize = 5;
@@ -69,7 +69,12 @@ fn rows(now: &Metrics, before: &Metrics, seconds: f64, patterns: usize) -> Vec<S
 }
 
 /// Runs until the user leaves the viewer.
-pub(super) async fn show(receiver: &Arc<Receiver>, address: &str, dir: &Path, is_logtap: bool) -> Result<(), Failure> {
+pub(super) async fn show(
+    receiver: &Arc<Receiver>,
+    address: &str,
+    dir: &Path,
+    is_logtap: bool,
+) -> Result<(), CommandError> {
     let title = format!("Receiving on {address}, writing to {}", dir.display());
     let receiver = Arc::clone(receiver);
     let patterns = receiver.redaction_patterns();

@@ -8,12 +8,12 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tailwater_capture::Error;
 use tokio_rustls::TlsAcceptor;
 
-use crate::capture::failure::Failure;
+use crate::capture::error::CommandError;
 
 const MAX_PEM_BYTES: u64 = 1 << 20;
 
-pub(super) fn acceptor(chain_file: &Path, key_file: &Path) -> Result<TlsAcceptor, Failure> {
-    let invalid = |path: &Path, what: &str| Failure::usage(format!("{} {what}", path.display()));
+pub(super) fn acceptor(chain_file: &Path, key_file: &Path) -> Result<TlsAcceptor, CommandError> {
+    let invalid = |path: &Path, what: &str| CommandError::usage(format!("{} {what}", path.display()));
     let read = |path: &Path| {
         std::fs::File::open(path).map_err(Error::at(path))?;
         tailwater_config::read_text(path, MAX_PEM_BYTES).map_err(|rest| invalid(path, &rest))
@@ -26,9 +26,10 @@ pub(super) fn acceptor(chain_file: &Path, key_file: &Path) -> Result<TlsAcceptor
         .map_err(|_| invalid(key_file, "has no unencrypted key in PEM"))?;
 
     let identity = tailwater_net::tls::identity(chain, key)
-        .map_err(|text| Failure::usage(format!("{}: {text}", key_file.display())))?;
+        .map_err(|text| CommandError::usage(format!("{}: {text}", key_file.display())))?;
 
     let builder = rustls::ServerConfig::builder_with_provider(tailwater_net::tls::provider());
-    let builder = builder.with_safe_default_protocol_versions().map_err(|error| Failure::failed(error.to_string()))?;
+    let builder =
+        builder.with_safe_default_protocol_versions().map_err(|error| CommandError::failed(error.to_string()))?;
     Ok(Arc::new(builder.with_no_client_auth().with_cert_resolver(identity)).into())
 }

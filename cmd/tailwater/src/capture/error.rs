@@ -1,4 +1,4 @@
-//! The failures of capture commands, with the exit codes and the JSON of logtap.
+//! The errors of capture commands, with the exit codes and the JSON of logtap.
 
 use std::io;
 use std::process::ExitCode;
@@ -26,12 +26,12 @@ pub(super) enum Cause {
 }
 
 #[derive(Debug)]
-pub(super) struct Failure {
+pub(super) struct CommandError {
     pub(super) cause: Cause,
     pub(super) message: String,
 }
 
-impl Failure {
+impl CommandError {
     pub(super) fn new(cause: Cause, message: impl Into<String>) -> Self {
         Self { cause, message: message.into() }
     }
@@ -62,7 +62,7 @@ impl Failure {
         Some(Self::usage(message))
     }
 
-    /// Prints the failure as the last line of standard error, where scripts look for it.
+    /// Prints the error as the last line of standard error, where scripts look for it.
     pub(super) fn report(self, is_json: bool) -> ExitCode {
         #[derive(Serialize)]
         struct Report {
@@ -93,7 +93,7 @@ impl Failure {
     }
 }
 
-impl From<tailwater_capture::Error> for Failure {
+impl From<tailwater_capture::Error> for CommandError {
     fn from(error: tailwater_capture::Error) -> Self {
         let cause = match error.kind {
             ErrorKind::Usage => Cause::InvalidArgs,
@@ -108,25 +108,25 @@ impl From<tailwater_capture::Error> for Failure {
 }
 
 /// For errors of standard output.
-impl From<io::Error> for Failure {
+impl From<io::Error> for CommandError {
     fn from(error: io::Error) -> Self {
         tailwater_capture::Error::from(error).into()
     }
 }
 
-impl From<tailwater_client::Error> for Failure {
+impl From<tailwater_client::Error> for CommandError {
     fn from(error: tailwater_client::Error) -> Self {
         Error::from(error).into()
     }
 }
 
-impl From<tailwater_terminal::signals::Error> for Failure {
+impl From<tailwater_terminal::signals::Error> for CommandError {
     fn from(error: tailwater_terminal::signals::Error) -> Self {
         Error::from(error).into()
     }
 }
 
-impl From<tailwater_recorder::Error> for Failure {
+impl From<tailwater_recorder::Error> for CommandError {
     fn from(error: tailwater_recorder::Error) -> Self {
         match error {
             tailwater_recorder::Error::Capture(error) => error.into(),
@@ -135,7 +135,7 @@ impl From<tailwater_recorder::Error> for Failure {
     }
 }
 
-impl From<Error> for Failure {
+impl From<Error> for CommandError {
     fn from(error: Error) -> Self {
         let cause = match &error {
             Error::Usage(_) | Error::Client(ClientError::Refused { status: StatusCode::BAD_REQUEST, .. }) => {

@@ -50,7 +50,7 @@ pub(crate) struct Findings {
 
 /// The losses of a capture, as far as it has been read.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Account {
+pub struct Losses {
     /// Lines that are known to have existed.
     pub missing_lines: u64,
     /// Lines of data files that are no entries.
@@ -61,13 +61,12 @@ pub struct Account {
 }
 
 impl Findings {
-    pub(crate) fn account(&self) -> Account {
-        let mut account =
-            Account { missing_lines: self.absent_lines, unreadable_lines: 0, problems: self.notes.clone() };
+    pub(crate) fn losses(&self) -> Losses {
+        let mut losses = Losses { missing_lines: self.absent_lines, unreadable_lines: 0, problems: self.notes.clone() };
 
         for (name, damage) in &self.files {
-            account.missing_lines = account.missing_lines.saturating_add(damage.missing_lines);
-            account.unreadable_lines += damage.unreadable_lines;
+            losses.missing_lines = losses.missing_lines.saturating_add(damage.missing_lines);
+            losses.unreadable_lines += damage.unreadable_lines;
 
             let mut parts = Vec::from_iter(damage.cause.clone());
             if damage.missing_lines > 0 {
@@ -77,19 +76,19 @@ impl Findings {
                 let examples = damage.examples.join(", ");
                 parts.push(format!("{} unreadable: {examples}", count(damage.unreadable_lines, "line")));
             }
-            account.problems.push(format!("{}: {}", excerpt(name, 255), parts.join("; ")));
+            losses.problems.push(format!("{}: {}", excerpt(name, 255), parts.join("; ")));
         }
 
-        if account.problems.len() > MAX_PROBLEMS {
-            let more = account.problems.drain(MAX_PROBLEMS..).len();
-            account.problems.push(format!("and {}", count(more as u64, "further problem")));
+        if losses.problems.len() > MAX_PROBLEMS {
+            let more = losses.problems.drain(MAX_PROBLEMS..).len();
+            losses.problems.push(format!("and {}", count(more as u64, "further problem")));
         }
-        account
+        losses
     }
 }
 
 /// One warning per line, or nothing.
-impl fmt::Display for Account {
+impl fmt::Display for Losses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for problem in &self.problems {
             writeln!(f, "warning: {problem}")?;
