@@ -2,8 +2,8 @@
 //!
 //! `template` changes and restores a pod template and has no I/O. [`tap()`] and [`untap()`] apply
 //! that to workloads, or run a follower beside them. [`check`] and [`status`] only read.
-//! [`Receiver`] is the pod that takes the lines, and `tunnel` the way to it from outside. [`Fetcher`]
-//! copies its lines to this machine.
+//! [`Receiver`] is the pod that takes the lines, and `tunnel` the way to it from outside.
+//! [`Fetcher`] copies its lines to this machine.
 
 mod check;
 mod cluster;

@@ -11,7 +11,10 @@ pub(crate) async fn guard(cluster: &Cluster) -> Result<(), Error> {
     let namespace = cluster.get(NAMESPACES, name).await.map_err(|error| match error.kind {
         ErrorKind::NotFound => error.reworded(|_| format!("namespace {name} not found; --namespace names another")),
         _ => error.reworded(|reason| {
-            format!("the labels of the namespace {name} cannot be read, so it may be production; --allow-prod taps it anyway: {reason}")
+            format!(
+                "the labels of the namespace {name} cannot be read, so it may be production; \
+                 --allow-prod taps it anyway: {reason}"
+            )
         }),
     })?;
 

@@ -189,7 +189,7 @@ impl Receiver {
         self.flag("--listen").and_then(|address| address.rsplit_once(':')?.1.parse().ok()).unwrap_or(3100)
     }
 
-    /// Its address for `--target`.
+    /// The address under which pods reach it, for `--target`.
     pub fn address(&self, cluster: &Cluster) -> String {
         format!("{NAME}.{}:{}", cluster.namespace(), self.port())
     }

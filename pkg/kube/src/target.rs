@@ -61,8 +61,8 @@ pub(crate) type Counters = BTreeMap<String, String>;
 pub(crate) enum Reachability {
     /// It has answered with these counters.
     Direct(Counters),
-    /// Its name is that of a service in the cluster, which has answered with these counters or
-    /// could not be asked.
+    /// The host is a service in the cluster, which has answered with these counters or could
+    /// not be asked.
     Service(Option<Counters>),
     Failed(String),
 }

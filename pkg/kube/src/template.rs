@@ -37,7 +37,7 @@ pub struct Sidecar {
     pub image: String,
     /// The receiver.
     pub target: Target,
-    /// Its request of memory. The limit is twice that.
+    /// The container's request of memory. The limit is twice that.
     pub memory: Quantity,
     /// The same for processor time.
     pub cpu: Quantity,

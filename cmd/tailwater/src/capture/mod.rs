@@ -1,8 +1,8 @@
 //! `tailwater capture`, and the same commands under the name `logtap`.
 //!
 //! The work is done by `tailwater_capture`, `tailwater_recorder` and `tailwater_kube`. This module
-//! has flags, output and exit codes. `error`, `flags`, `output`, `runtime` and `settings` are shared
-//! by the commands, and import none of them.
+//! has flags, output and exit codes. `error`, `flags`, `output`, `runtime` and `settings` are
+//! shared by the commands, and import none of them.
 
 mod args;
 mod commands;

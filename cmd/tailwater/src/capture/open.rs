@@ -167,9 +167,9 @@ pub(super) async fn serve(opening: Opening) -> Result<(), CommandError> {
 
     let using = async {
         let route = tokio::select! {
-        route = range.wait_for(Option::is_some) => route.ok().and_then(|route| route.clone()),
-                    () = signals.next() => return Ok(()),
-                };
+            route = range.wait_for(Option::is_some) => route.ok().and_then(|route| route.clone()),
+            () = signals.next() => return Ok(()),
+        };
         let (Some(viewer), Some(route)) = (viewer, route) else {
             signals.next().await;
             return Ok(());

@@ -76,7 +76,7 @@ pub struct TailReporter {
 /// A finished capture.
 #[derive(Debug)]
 pub struct Recorded {
-    /// Its lines and bytes.
+    /// The lines and bytes that were written.
     pub stats: Stats,
     /// False if lines may be missing. The capture records why.
     pub is_complete: bool,
