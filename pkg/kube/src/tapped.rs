@@ -8,7 +8,7 @@ use serde_json::Value;
 use tailwater_source::kubernetes::FORWARDER_PREFIX;
 
 use crate::cluster::{PODS, items, name_of, text};
-use crate::target::Reach;
+use crate::target::Reachability;
 use crate::template::{TAPPED, TARGET, annotation};
 use crate::workload::Workload;
 use crate::{Cluster, Error, Target, WorkloadSelector, follower, receiver};
@@ -52,11 +52,11 @@ pub(crate) async fn tapped(cluster: &Cluster, workloads: &[Workload]) -> Result<
 }
 
 /// The state of each distinct receiver, by its address.
-pub(crate) async fn reach_all(cluster: &Cluster, all: &[Tapped]) -> BTreeMap<String, Reach> {
+pub(crate) async fn reach_all(cluster: &Cluster, all: &[Tapped]) -> BTreeMap<String, Reachability> {
     let targets: BTreeSet<_> = all.iter().map(|tapped| &tapped.target).collect();
     let reach = async |text: &String| match text.parse::<Target>() {
         Ok(target) => (text.clone(), target.reach(cluster).await),
-        Err(problem) => (text.clone(), Reach::Failed(problem)),
+        Err(problem) => (text.clone(), Reachability::Failed(problem)),
     };
     let reached = futures_util::future::join_all(targets.into_iter().map(reach)).await;
     // A receiver that does not answer must not take the time of the other requests.
@@ -73,19 +73,24 @@ pub(crate) async fn wait_for_senders(cluster: &Cluster, timeout: Duration) -> Ve
     for Tapped { workload, sessions, .. } in taps.iter().filter(|tap| tap.target.starts_with(receiver::NAME)) {
         cluster.warn(format!("{workload} still sends here; `untap --session {}` ends that", sessions.join(",")));
     }
+
     let is_ending = |container: &Value| {
         let session = text(&container["name"]).strip_prefix(FORWARDER_PREFIX);
         container["state"]["running"].is_object()
             && session.is_some_and(|id| !taps.iter().any(|tap| tap.sessions.iter().any(|active| active == id)))
     };
-    let (began, mut has_warned) = (Instant::now(), false);
+
+    let began = Instant::now();
+    let mut has_warned = false;
     loop {
         let mut pods = cluster.list(PODS, "").await.unwrap_or_default();
         cluster.renew_limit();
+
         pods.retain(|pod| items(&pod["status"]["containerStatuses"]).iter().any(is_ending));
         if pods.is_empty() || began.elapsed() >= timeout {
             return pods.iter().map(|pod| name_of(pod).to_owned()).collect();
         }
+
         if !has_warned {
             has_warned = true;
             cluster.note(format!("waiting for the last lines of Pod/{}", name_of(&pods[0])));

@@ -33,13 +33,17 @@ impl FromStr for Target {
         let text = text.trim_end_matches('/');
         let address = text.strip_prefix(if is_tls { "https://" } else { "http://" }).unwrap_or(text);
         let (host, port) = address.rsplit_once(':').unwrap_or_default();
+
         let is_host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
             Some(inner) => inner.parse::<Ipv6Addr>().is_ok(),
             None => !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c)),
         };
-        let port = port.parse().ok().filter(|port| is_host && *port > 0);
-        let port = port.ok_or("write HOST:PORT, [IPV6]:PORT or https://HOST:PORT")?;
-        Ok(Self { text: if is_tls { text } else { address }.to_owned(), host: host.to_owned(), port, is_tls })
+        let Some(port) = port.parse().ok().filter(|port| is_host && *port > 0) else {
+            return Err("write HOST:PORT, [IPV6]:PORT or https://HOST:PORT".to_owned());
+        };
+
+        let shown = if is_tls { text } else { address };
+        Ok(Self { text: shown.to_owned(), host: host.to_owned(), port, is_tls })
     }
 }
 
@@ -54,16 +58,16 @@ pub(crate) type Counters = BTreeMap<String, String>;
 
 /// The state of a receiver as this machine sees it.
 #[derive(Clone, Debug)]
-pub(crate) enum Reach {
+pub(crate) enum Reachability {
     /// It has answered with these counters.
     Direct(Counters),
-    /// Its name is that of a service in the cluster, which has answered with these counters or
-    /// could not be asked.
+    /// The host is a service in the cluster, which has answered with these counters or could
+    /// not be asked.
     Service(Option<Counters>),
     Failed(String),
 }
 
-impl Reach {
+impl Reachability {
     /// The counters, if the receiver has answered.
     pub(crate) fn counters(&self) -> Option<&Counters> {
         match self {
@@ -73,7 +77,7 @@ impl Reach {
     }
 }
 
-impl fmt::Display for Reach {
+impl fmt::Display for Reachability {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Direct(_) | Self::Service(Some(_)) => f.write_str("reachable"),
@@ -114,13 +118,13 @@ impl Target {
         }
     }
 
-    pub(crate) async fn reach(&self, cluster: &Cluster) -> Reach {
+    pub(crate) async fn reach(&self, cluster: &Cluster) -> Reachability {
         // A name of the cluster is not looked up here, where it may be that of another host.
         let mut absence = String::new();
         if let Some((name, namespace)) = self.service(cluster.namespace()) {
             let service = format!("{}/{name}", path("", namespace, "services"));
             match cluster.call("GET", &service, None, "get services").await {
-                Ok(_) => return Reach::Service(self.counters_of_service(cluster, name, namespace).await),
+                Ok(_) => return Reachability::Service(self.counters_of_service(cluster, name, namespace).await),
                 Err(error) if error.kind == ErrorKind::NotFound => {
                     absence = format!(", and the namespace {namespace} has no service {name}");
                 }
@@ -129,8 +133,8 @@ impl Target {
         }
 
         match request_counters(&self.url()).await {
-            Ok(counters) => Reach::Direct(counters),
-            Err(reason) => Reach::Failed(reason + &absence),
+            Ok(counters) => Reachability::Direct(counters),
+            Err(reason) => Reachability::Failed(reason + &absence),
         }
     }
 
@@ -151,13 +155,16 @@ mod tests {
 
     #[test]
     fn targets_have_a_host_and_a_port() {
-        let urls =
-            ["recv:3100", "http://a.b:1/", "https://[::1]:443"].map(|text| text.parse::<Target>().unwrap().url());
-        assert_eq!(urls, ["http://recv:3100", "http://a.b:1", "https://[::1]:443"]);
-        assert!(
-            ["recv", ":1", "a:0", "::1:80", "$(X):1", "a\n:1", "u:p@a:1"]
-                .iter()
-                .all(|text| text.parse::<Target>().is_err())
-        );
+        for (text, url) in [
+            ("recv:3100", "http://recv:3100"),
+            ("http://a.b:1/", "http://a.b:1"),
+            ("https://[::1]:443", "https://[::1]:443"),
+        ] {
+            assert_eq!(text.parse::<Target>().unwrap().url(), url);
+        }
+
+        for text in ["recv", ":1", "a:0", "::1:80", "$(X):1", "a\n:1", "u:p@a:1"] {
+            assert!(text.parse::<Target>().is_err(), "{text}");
+        }
     }
 }

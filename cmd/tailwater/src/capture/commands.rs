@@ -13,15 +13,15 @@ use tailwater_capture::{
 use tailwater_terminal::print_status;
 
 use super::args::{self, Command, DiffArgs, ErrorRules, FileFormat, GrepArgs, TriageArgs, UploadArgs};
-use super::failure::{Cause, Failure};
-use super::output::{LOGTAP, Output, print, print_account, warn, with_capture};
+use super::error::{Cause, CommandError};
+use super::output::{LOGTAP, Output, print, print_losses, warn, with_capture};
 use super::runtime::block_on;
 use super::{kube, open, record, recv, settings};
 
 const OUTPUT_BUFFER_BYTES: usize = 64 << 10;
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-pub(super) fn run(command: Command, output: Output) -> Result<(), Failure> {
+pub(super) fn run(command: Command, output: Output) -> Result<(), CommandError> {
     let Output { program, is_json, .. } = output;
     match command {
         Command::Record(args) => block_on(record::run(*args, output)),
@@ -39,7 +39,8 @@ pub(super) fn run(command: Command, output: Output) -> Result<(), Failure> {
             watch(&capture, &Filter::new(&filter.selection(), &capture)?, lines as usize, is_json)
         }
         Command::Slice { dir, out, filter, .. } => with_capture(&dir, |capture| {
-            output.summary(&capture.slice(&Filter::new(&filter.selection(), capture)?, &out)?)
+            let filter = Filter::new(&filter.selection(), capture)?;
+            output.summary(&capture.slice(&filter, &out)?)
         }),
         Command::Export { dir, format, out, exact, filter, .. } => with_capture(&dir, |capture| {
             let format = match format {
@@ -48,7 +49,9 @@ pub(super) fn run(command: Command, output: Output) -> Result<(), Failure> {
                 FileFormat::Csv => ExportFormat::Csv,
                 FileFormat::Jsonl => ExportFormat::Jsonl,
             };
-            let exported = capture.export(&Filter::new(&filter.selection(), capture)?, format, &out)?;
+            let filter = Filter::new(&filter.selection(), capture)?;
+            let exported = capture.export(&filter, format, &out)?;
+
             // The summary must not end up in the data.
             if out.starts_with("/dev") && !is_json {
                 print_status(exported.to_string().trim_end());
@@ -66,7 +69,9 @@ pub(super) fn run(command: Command, output: Output) -> Result<(), Failure> {
         Command::Merge { dirs, out, clock_correct, .. } => {
             let captures = dirs.iter().map(|dir| Capture::open(dir)).collect::<Result<Vec<_>, _>>()?;
             let merged = merge(&captures, &out, clock_correct);
-            dirs.iter().zip(&captures).for_each(|(dir, capture)| print_named_account(dir, capture));
+            for (dir, capture) in dirs.iter().zip(&captures) {
+                print_named_losses(dir, capture);
+            }
             output.summary(&merged?)
         }
         Command::Catalog { dir, recursive, .. } => output.document(&catalog(&dir, recursive, warn)?),
@@ -78,7 +83,7 @@ pub(super) fn run(command: Command, output: Output) -> Result<(), Failure> {
         Command::Sign { dir, .. } => {
             let verified = Capture::open(&dir)?.verify()?;
             let printed = output.document(&verified);
-            if verified.valid { printed } else { Err(Failure::new(Cause::Findings, "the integrity check failed")) }
+            if verified.valid { printed } else { Err(CommandError::new(Cause::Findings, "the integrity check failed")) }
         }
         Command::Gc { dir, max_age, max_total, dry_run, .. } => {
             output.document(&collect(&dir, Retention { max_age, max_total, is_dry_run: dry_run }, warn)?)
@@ -89,15 +94,15 @@ pub(super) fn run(command: Command, output: Output) -> Result<(), Failure> {
             with_capture(&out, |_| output.summary(&downloaded))
         }
         Command::Init(_) => output.summary(&settings::init()?),
-        Command::Completion { shell } => {
-            let (name, mut command) =
-                if program == LOGTAP { (LOGTAP, args::command(LOGTAP)) } else { ("tailwater", crate::Cli::command()) };
-            let mut script = Vec::new();
-            clap_complete::generate(shell, &mut command, name, &mut script);
-            print(&String::from_utf8_lossy(&script))
-        }
+        Command::Completion { shell } => print_completion(shell, program),
         Command::Version(_) if is_json => {
-            let version = serde_json::json!({"version": VERSION, "commit": "unknown", "date": "unknown", "goVersion": "none", "program": "tailwater"});
+            let version = serde_json::json!({
+                "version": VERSION,
+                "commit": "unknown",
+                "date": "unknown",
+                "goVersion": "none",
+                "program": "tailwater",
+            });
             print(&version.to_string())
         }
         Command::Version(_) => print(&format!(
@@ -107,48 +112,70 @@ pub(super) fn run(command: Command, output: Output) -> Result<(), Failure> {
     }
 }
 
-fn print_named_account(dir: &Path, capture: &Capture) {
-    for line in capture.account().to_string().lines() {
+fn print_completion(shell: clap_complete::Shell, program: &str) -> Result<(), CommandError> {
+    let name = if program == LOGTAP { LOGTAP } else { "tailwater" };
+    let mut command = if program == LOGTAP { args::command(LOGTAP) } else { crate::Cli::command() };
+
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut command, name, &mut script);
+    print(&String::from_utf8_lossy(&script))
+}
+
+fn print_named_losses(dir: &Path, capture: &Capture) {
+    for line in capture.losses().to_string().lines() {
         warn(format_args!("{}: {}", dir.display(), line.trim_start_matches("warning: ")));
     }
 }
 
-fn grep(args: GrepArgs, program: &str) -> Result<(), Failure> {
+fn grep(args: GrepArgs, program: &str) -> Result<(), CommandError> {
     let capture = Capture::open(&args.dir).map_err(|error| {
         if error.kind != ErrorKind::NotFound || args.dir.exists() || !Path::new(&args.pattern).is_dir() {
             return error.into();
         }
-        let (pattern, dir) = (shell_word(&args.dir.to_string_lossy()), shell_word(&args.pattern));
-        Failure::usage(format!("the arguments are the wrong way round; swap them: {program} grep {pattern} {dir}"))
+
+        let pattern = shell_word(&args.dir.to_string_lossy());
+        let dir = shell_word(&args.pattern);
+        CommandError::usage(format!("the arguments are the wrong way round; swap them: {program} grep {pattern} {dir}"))
     })?;
+
     let is_text = args.format == "text" && !args.json;
     let options = GrepOptions { is_text, sorts: args.sort, counts: args.count, context: args.context as usize };
     let filter = Filter::new(&args.scope.selection(Some(args.pattern)), &capture)?;
+
     let mut out = BufWriter::with_capacity(OUTPUT_BUFFER_BYTES, io::stdout().lock());
     let matches = capture.grep(&filter, options, &mut out)?;
     out.flush()?;
-    print_account(&capture);
+
+    print_losses(&capture);
     print_status(&matches.to_string());
     Ok(())
 }
 
-fn watch(capture: &Capture, filter: &Filter, lines: usize, is_json: bool) -> Result<(), Failure> {
-    print_account(capture);
-    let (mut out, mut text) = (BufWriter::with_capacity(OUTPUT_BUFFER_BYTES, io::stdout().lock()), Vec::new());
-    let (mut follower, mut is_first) = (Follower::new(capture, filter), true);
+fn watch(capture: &Capture, filter: &Filter, lines: usize, is_json: bool) -> Result<(), CommandError> {
+    print_losses(capture);
+
+    let mut out = BufWriter::with_capacity(OUTPUT_BUFFER_BYTES, io::stdout().lock());
+    let mut text = Vec::new();
+    let mut follower = Follower::new(capture, filter);
+    let mut is_first = true;
     loop {
         let print = |entry: &Entry<'_>| {
             text.clear();
             write_watched(entry, is_json, &mut text);
             Ok(out.write_all(&text)?)
         };
-        let is_live = if std::mem::take(&mut is_first) {
-            follower.skip_to_last(lines, print).map(|()| capture.is_live())?
+        let is_live = if is_first {
+            follower.skip_to_last(lines, print)?;
+            capture.is_live()
         } else {
             follower.poll(print)?
         };
+        is_first = false;
         out.flush()?;
-        follower.take_problems().into_iter().for_each(warn);
+
+        for problem in follower.take_problems() {
+            warn(problem);
+        }
         if !is_live {
             return Ok(());
         }
@@ -168,55 +195,61 @@ struct TriageFiles {
     is_report: bool,
 }
 
-fn triage(args: TriageArgs, files: TriageFiles, output: Output) -> Result<(), Failure> {
+fn triage(args: TriageArgs, files: TriageFiles, output: Output) -> Result<(), CommandError> {
     let TriageFiles { top, has_html, is_report } = files;
     let TriageArgs { dir, out, jobs, max_signatures, window, rules, filter, .. } = args;
     if out.is_none() && !output.is_json {
-        return Err(Failure::usage("--out is required: name a folder for the files, or ask for --json"));
+        return Err(CommandError::usage("--out is required: name a folder for the files, or ask for --json"));
     }
     if window < Duration::from_secs(1) {
-        return Err(Failure::usage("--window must be 1s or more"));
+        return Err(CommandError::usage("--window must be 1s or more"));
     }
+
     let options =
         TriageOptions { jobs: jobs.unwrap_or(0), top, max_signatures, window, ..triage_options(rules, output.program) };
     with_capture(&dir, |capture| {
         let triage = capture.triage(&Filter::new(&filter.selection(), capture)?, &options)?;
-        match out.filter(|_| !output.is_json) {
-            None if is_report => print(&serde_json::to_string_pretty(triage.report()).unwrap_or_default()),
-            None => output.document(&triage),
-            Some(out) => {
-                if is_report { triage.write_report(&out, has_html) } else { triage.write(&out, has_html) }?;
-                let first = if has_html {
-                    "report.html"
-                } else if is_report {
-                    "report.json"
-                } else {
-                    "summary.md"
-                };
-                print(&format!("{triage}\nWrote {}; begin with {}", out.display(), out.join(first).display()))
-            }
-        }
+
+        let out = match out {
+            Some(out) if !output.is_json => out,
+            _ if is_report => return print(&serde_json::to_string_pretty(triage.report()).unwrap_or_default()),
+            _ => return output.document(&triage),
+        };
+
+        let summary_file = if is_report {
+            triage.write_report(&out, has_html)?;
+            "report.json"
+        } else {
+            triage.write(&out, has_html)?;
+            "summary.md"
+        };
+        let first = out.join(if has_html { "report.html" } else { summary_file });
+        print(&format!("{triage}\nWrote {}; begin with {}", out.display(), first.display()))
     })
 }
 
-fn diff(args: DiffArgs, output: Output) -> Result<(), Failure> {
-    let (a, b) = (Capture::open(&args.a)?, Capture::open(&args.b)?);
+fn diff(args: DiffArgs, output: Output) -> Result<(), CommandError> {
+    let a = Capture::open(&args.a)?;
+    let b = Capture::open(&args.b)?;
     let diff = Diff::new(&a, &b, &triage_options(args.rules, output.program))?;
+
     let printed = if args.baseline || args.ci { output.document(diff.judgement()) } else { output.document(&diff) };
-    print_named_account(&args.a, &a);
-    print_named_account(&args.b, &b);
+    print_named_losses(&args.a, &a);
+    print_named_losses(&args.b, &b);
+
     let verdict = diff.judgement().verdict;
     if args.ci && args.fail_on.iter().any(|failing| failing == verdict) {
-        return Err(Failure::new(Cause::Findings, format!("the verdict is {verdict}")));
+        return Err(CommandError::new(Cause::Findings, format!("the verdict is {verdict}")));
     }
     printed
 }
 
-fn upload(args: &UploadArgs, output: Output) -> Result<(), Failure> {
+fn upload(args: &UploadArgs, output: Output) -> Result<(), CommandError> {
     let expiry = args.share.then_some(args.expiry);
     if expiry.is_some_and(|expiry| expiry > MAX_EXPIRY || expiry.as_secs() == 0) {
-        return Err(Failure::usage("--expiry must be between 1s and 168h"));
+        return Err(CommandError::usage("--expiry must be between 1s and 168h"));
     }
+
     with_capture(&args.dir, |capture| {
         let upload = async { Ok(Bucket::open(&args.to, args.concurrency)?.upload(capture, expiry, args.force).await?) };
         output.summary(&block_on(upload)?)
