@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use tailwater_capture::Error;
 
-use super::failure::Failure;
+use super::error::CommandError;
 use super::output::warn;
 
 const LOCAL_FILE: &str = ".logtap.yaml";
@@ -37,31 +37,32 @@ recv:
 pub(super) struct Settings(Map<String, Value>);
 
 impl Settings {
-    pub(super) fn load() -> Result<Self, Failure> {
+    pub(super) fn load() -> Result<Self, CommandError> {
         Self::section("recv", &KEYS)
     }
 
     #[cfg(feature = "kubernetes")]
-    pub(super) fn of_tap() -> Result<Self, Failure> {
+    pub(super) fn of_tap() -> Result<Self, CommandError> {
         Self::section("tap", &["namespace", "cpu", "memory", "image"])
     }
 
     #[cfg(feature = "kubernetes")]
-    pub(super) fn of_defaults() -> Result<Self, Failure> {
+    pub(super) fn of_defaults() -> Result<Self, CommandError> {
         Self::section("defaults", &["timeout", "verbose"])
     }
 
-    fn section(name: &str, keys: &[&str]) -> Result<Self, Failure> {
+    fn section(name: &str, keys: &[&str]) -> Result<Self, CommandError> {
         let mut settings = Map::new();
         for path in user_file().into_iter().chain([LOCAL_FILE.into()]).filter(|path| path.exists()) {
             let invalid =
-                |what| Failure::usage(format!("{}: {what} must be a mapping of keys to values", path.display()));
+                |what| CommandError::usage(format!("{}: {what} must be a mapping of keys to values", path.display()));
             let section = match read_yaml(&path)?.unwrap_or_default() {
                 Value::Object(mut file) => file.remove(name).unwrap_or_default(),
                 Value::Null => Value::Null,
                 _ => return Err(invalid("the file")),
             };
             let section: Option<Map<String, Value>> = serde_json::from_value(section).map_err(|_| invalid(name))?;
+
             for (key, value) in section.into_iter().flatten().filter(|(_, value)| !value.is_null() && *value != "") {
                 if !keys.contains(&key.as_str()) {
                     warn(format_args!("{}: {name}.{key} is unknown; known are {}", path.display(), keys.join(", ")));
@@ -69,10 +70,13 @@ impl Settings {
                 settings.insert(key, value);
             }
         }
+
         for &key in keys {
-            let value =
-                std::env::var(format!("LOGTAP_{name}_{key}").to_uppercase()).ok().filter(|value| !value.is_empty());
-            settings.extend(value.map(|value| (key.to_owned(), value.into())));
+            if let Ok(value) = std::env::var(format!("LOGTAP_{name}_{key}").to_uppercase())
+                && !value.is_empty()
+            {
+                settings.insert(key.to_owned(), value.into());
+            }
         }
         Ok(Self(settings))
     }
@@ -80,8 +84,10 @@ impl Settings {
     /// The value of a key as a flag would have it. The items of a list are joined by commas.
     pub(super) fn get(&self, key: &str) -> Option<String> {
         let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        let value = self.0.get(key)?;
-        Some(value.as_array().map_or_else(|| text(value), |items| items.iter().map(text).collect::<Vec<_>>().join(",")))
+        match self.0.get(key)? {
+            Value::Array(items) => Some(items.iter().map(text).collect::<Vec<_>>().join(",")),
+            value => Some(text(value)),
+        }
     }
 }
 
@@ -90,24 +96,27 @@ fn user_file() -> Option<PathBuf> {
 }
 
 /// Reads the file that a flag names, if it names one.
-pub(super) fn read_rules<T: DeserializeOwned + Default>(path: Option<PathBuf>) -> Result<T, Failure> {
+pub(super) fn read_rules<T: DeserializeOwned + Default>(path: Option<PathBuf>) -> Result<T, CommandError> {
     let Some(path) = path else { return Ok(T::default()) };
-    Ok(read_yaml(&path)?.unwrap_or_else(|| {
+
+    let rules = read_yaml(&path)?;
+    if rules.is_none() {
         warn(format_args!("{} is empty", path.display()));
-        T::default()
-    }))
+    }
+    Ok(rules.unwrap_or_default())
 }
 
 /// `None` for an empty file.
-fn read_yaml<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Failure> {
+fn read_yaml<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, CommandError> {
     File::open(path).map_err(Error::at(path))?;
     let text = tailwater_config::read_text(path, MAX_FILE_BYTES)
-        .map_err(|rest| Failure::usage(format!("{} {rest}", path.display())))?;
+        .map_err(|rest| CommandError::usage(format!("{} {rest}", path.display())))?;
+
     serde_saphyr::from_str(&text).map_err(|error| {
         // The further lines quote the file.
         let text = error.to_string();
         let cause = text.lines().next().unwrap_or_default().trim_start_matches("error: ");
-        Failure::usage(format!("{}: {cause}", path.display()))
+        CommandError::usage(format!("{}: {cause}", path.display()))
     })
 }
 
@@ -120,8 +129,9 @@ pub(super) struct Initialized {
     local_found: bool,
 }
 
-pub(super) fn init() -> Result<Initialized, Failure> {
-    let path = user_file().ok_or_else(|| Failure::failed("there is no home folder; set HOME"))?;
+pub(super) fn init() -> Result<Initialized, CommandError> {
+    let path = user_file().ok_or_else(|| CommandError::failed("there is no home folder; set HOME"))?;
+
     let write = || {
         fs::create_dir_all(path.parent().unwrap_or(&path))?;
         match File::create_new(&path) {
@@ -130,6 +140,7 @@ pub(super) fn init() -> Result<Initialized, Failure> {
         }
     };
     let created = write().map_err(Error::at(&path))?;
+
     Ok(Initialized {
         config_path: path.display().to_string(),
         created,

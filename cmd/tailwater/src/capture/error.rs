@@ -1,4 +1,4 @@
-//! The failures of capture commands, with the exit codes and the JSON of logtap.
+//! The errors of capture commands, with the exit codes and the JSON of logtap.
 
 use std::io;
 use std::process::ExitCode;
@@ -11,6 +11,7 @@ use tailwater_terminal::{Screen, escape, print_status};
 
 use crate::error::Error;
 
+/// The class of an error. Its value is the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Cause {
@@ -25,12 +26,12 @@ pub(super) enum Cause {
 }
 
 #[derive(Debug)]
-pub(super) struct Failure {
+pub(super) struct CommandError {
     pub(super) cause: Cause,
     pub(super) message: String,
 }
 
-impl Failure {
+impl CommandError {
     pub(super) fn new(cause: Cause, message: impl Into<String>) -> Self {
         Self { cause, message: message.into() }
     }
@@ -49,6 +50,7 @@ impl Failure {
             drop(error.print());
             return None;
         }
+
         let text = error.render().to_string();
         let (message, usage) = match text.strip_prefix("error: ") {
             Some(text) => text.split_once("\n\n").unwrap_or((text, "")),
@@ -60,7 +62,7 @@ impl Failure {
         Some(Self::usage(message))
     }
 
-    /// Prints the failure as the last line of standard error, where scripts look for it.
+    /// Prints the error as the last line of standard error, where scripts look for it.
     pub(super) fn report(self, is_json: bool) -> ExitCode {
         #[derive(Serialize)]
         struct Report {
@@ -69,6 +71,7 @@ impl Failure {
             message: String,
             recoverable: bool,
         }
+
         let lines: Vec<_> = self.message.lines().map(str::trim).collect();
         let message = lines.join("; ").replace(":; ", ": ");
         let report = Report {
@@ -77,20 +80,20 @@ impl Failure {
             message,
             recoverable: self.cause == Cause::Network,
         };
+
         match self.cause {
             Cause::ClosedOutput => {}
             _ if is_json => print_status(&serde_json::to_string(&report).unwrap_or_default()),
-            _ => print_status(&format!(
-                "{} {}",
-                Screen::detect(false).err.failure("error:"),
-                escape::message(&report.message)
-            )),
+            _ => {
+                let label = Screen::detect(false).err.failure("error:");
+                print_status(&format!("{label} {}", escape::message(&report.message)));
+            }
         }
         ExitCode::from(report.exit_code)
     }
 }
 
-impl From<tailwater_capture::Error> for Failure {
+impl From<tailwater_capture::Error> for CommandError {
     fn from(error: tailwater_capture::Error) -> Self {
         let cause = match error.kind {
             ErrorKind::Usage => Cause::InvalidArgs,
@@ -105,25 +108,25 @@ impl From<tailwater_capture::Error> for Failure {
 }
 
 /// For errors of standard output.
-impl From<io::Error> for Failure {
+impl From<io::Error> for CommandError {
     fn from(error: io::Error) -> Self {
         tailwater_capture::Error::from(error).into()
     }
 }
 
-impl From<tailwater_client::Error> for Failure {
+impl From<tailwater_client::Error> for CommandError {
     fn from(error: tailwater_client::Error) -> Self {
         Error::from(error).into()
     }
 }
 
-impl From<tailwater_terminal::signals::Error> for Failure {
+impl From<tailwater_terminal::signals::Error> for CommandError {
     fn from(error: tailwater_terminal::signals::Error) -> Self {
         Error::from(error).into()
     }
 }
 
-impl From<tailwater_recorder::Error> for Failure {
+impl From<tailwater_recorder::Error> for CommandError {
     fn from(error: tailwater_recorder::Error) -> Self {
         match error {
             tailwater_recorder::Error::Capture(error) => error.into(),
@@ -132,7 +135,7 @@ impl From<tailwater_recorder::Error> for Failure {
     }
 }
 
-impl From<Error> for Failure {
+impl From<Error> for CommandError {
     fn from(error: Error) -> Self {
         let cause = match &error {
             Error::Usage(_) | Error::Client(ClientError::Refused { status: StatusCode::BAD_REQUEST, .. }) => {

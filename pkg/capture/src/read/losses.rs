@@ -50,7 +50,7 @@ pub(crate) struct Findings {
 
 /// The losses of a capture, as far as it has been read.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Account {
+pub struct Losses {
     /// Lines that are known to have existed.
     pub missing_lines: u64,
     /// Lines of data files that are no entries.
@@ -61,32 +61,39 @@ pub struct Account {
 }
 
 impl Findings {
-    pub(crate) fn account(&self) -> Account {
-        let mut account =
-            Account { missing_lines: self.absent_lines, unreadable_lines: 0, problems: self.notes.clone() };
+    pub(crate) fn losses(&self) -> Losses {
+        let mut losses = Losses { missing_lines: self.absent_lines, unreadable_lines: 0, problems: self.notes.clone() };
+
         for (name, damage) in &self.files {
-            account.missing_lines = account.missing_lines.saturating_add(damage.missing_lines);
-            account.unreadable_lines += damage.unreadable_lines;
-            let missing =
-                (damage.missing_lines > 0).then(|| format!("{} missing", count(damage.missing_lines, "line")));
-            let unreadable = (damage.unreadable_lines > 0).then(|| {
-                format!("{} unreadable: {}", count(damage.unreadable_lines, "line"), damage.examples.join(", "))
-            });
-            let parts: Vec<_> = [damage.cause.clone(), missing, unreadable].into_iter().flatten().collect();
-            account.problems.push(format!("{}: {}", excerpt(name, 255), parts.join("; ")));
+            losses.missing_lines = losses.missing_lines.saturating_add(damage.missing_lines);
+            losses.unreadable_lines += damage.unreadable_lines;
+
+            let mut parts = Vec::from_iter(damage.cause.clone());
+            if damage.missing_lines > 0 {
+                parts.push(format!("{} missing", count(damage.missing_lines, "line")));
+            }
+            if damage.unreadable_lines > 0 {
+                let examples = damage.examples.join(", ");
+                parts.push(format!("{} unreadable: {examples}", count(damage.unreadable_lines, "line")));
+            }
+            losses.problems.push(format!("{}: {}", excerpt(name, 255), parts.join("; ")));
         }
-        if account.problems.len() > MAX_PROBLEMS {
-            let more = account.problems.drain(MAX_PROBLEMS..).len();
-            account.problems.push(format!("and {}", count(more as u64, "further problem")));
+
+        if losses.problems.len() > MAX_PROBLEMS {
+            let more = losses.problems.drain(MAX_PROBLEMS..).len();
+            losses.problems.push(format!("and {}", count(more as u64, "further problem")));
         }
-        account
+        losses
     }
 }
 
 /// One warning per line, or nothing.
-impl fmt::Display for Account {
+impl fmt::Display for Losses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.problems.iter().try_for_each(|problem| writeln!(f, "warning: {problem}"))?;
+        for problem in &self.problems {
+            writeln!(f, "warning: {problem}")?;
+        }
+
         match (count(self.missing_lines, "line"), self.unreadable_lines) {
             (_, 0) if self.missing_lines == 0 => Ok(()),
             (missing, 0) => writeln!(f, "warning: in all {missing} known to be missing"),
