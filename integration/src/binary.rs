@@ -34,9 +34,8 @@ pub fn workspace() -> &'static Path {
 #[must_use]
 pub fn cargo() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // `.ci/run` sets this variable for the test harness. In a build it would recompile most
-    // dependencies.
-    command.current_dir(workspace()).env_remove("RUSTC_BOOTSTRAP");
+    command.current_dir(workspace());
+
     // Cargo sets these for tests. Build scripts of dependencies run again when they change.
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {

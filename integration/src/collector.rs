@@ -297,7 +297,7 @@ impl Drop for Process {
         // A child that has not been waited for still owns the id of its group.
         if let Some(pid) = self.child.id() {
             // After a failure, `kill_on_drop` still ends the command itself.
-            let _ = std::process::Command::new("kill").args(["-s", "KILL", "--", &format!("-{pid}")]).output();
+            let _ = std::process::Command::new("sh").args(["-c", &format!("kill -s KILL -- -{pid}")]).output();
         }
         if std::thread::panicking() {
             let (args, stdout, stderr) = (&self.args, self.stdout(), self.stderr());

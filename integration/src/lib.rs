@@ -34,6 +34,7 @@ pub mod resuming_tail;
 pub mod s3;
 pub mod seeds;
 pub mod server;
+pub mod skips;
 pub mod tail;
 pub mod wal_files;
 
@@ -45,6 +46,7 @@ pub use port::ReservedPort;
 pub use push::Batch;
 pub use resuming_tail::ResumingTail;
 pub use server::{Server, ServerConfig};
+pub use skips::skip;
 pub use tail::Tail;
 
 /// Timeout for everything that must happen. It is long, because only a failing test reaches it.
@@ -83,17 +85,4 @@ pub async fn within<F: Future>(what: &str, future: F) -> F::Output {
 pub fn now_ns() -> i64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("a clock set after 1970");
     i64::try_from(since.as_nanos()).expect("a clock set before 2262")
-}
-
-/// Reports that a test cannot run on this machine. The test must return afterwards.
-///
-/// # Panics
-/// If `TAILWATER_TEST_REQUIRE_ALL` is set and not 0. `.ci/run` sets it, so that no test is skipped
-/// unnoticed.
-pub fn skip(test: &str, reason: &str) {
-    use std::io::Write as _;
-    let required = std::env::var("TAILWATER_TEST_REQUIRE_ALL").is_ok_and(|value| !["", "0"].contains(&value.as_str()));
-    assert!(!required, "{test} cannot run here: {reason}");
-    // The test harness does not capture this. A failure to write has no remedy.
-    let _ = writeln!(std::io::stderr(), "SKIPPED {test}: {reason}");
 }

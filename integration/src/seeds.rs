@@ -46,6 +46,12 @@ pub fn is_long_run() -> bool {
     std::env::var_os("TAILWATER_TEST_LONG").is_some_and(|value| value != "0")
 }
 
+/// Returns the size of a test: `short` as a rule, and `long` in extended runs.
+#[must_use]
+pub fn short_or_long<T>(short: T, long: T) -> T {
+    if is_long_run() { long } else { short }
+}
+
 /// Parses lines of the form `NAME SEED # reason`.
 fn parse_list(list: &str, name: &str) -> Vec<u64> {
     list.lines()

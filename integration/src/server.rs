@@ -398,8 +398,9 @@ impl Drop for Server {
 /// # Panics
 /// If the process does not exist.
 pub async fn signal(pid: u32, name: &str) {
-    let status = Command::new("kill").args([format!("-{name}"), pid.to_string()]).status().await;
-    assert!(status.expect("kill can be run").success(), "no process {pid}");
+    // Small systems have `kill` only in the shell.
+    let status = Command::new("sh").args(["-c", &format!("kill -s {name} {pid}")]).status().await;
+    assert!(status.expect("sh can be run").success(), "no process {pid}");
 }
 
 /// A command of the binary, without environment variables that configure it.

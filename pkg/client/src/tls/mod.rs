@@ -1,6 +1,8 @@
 //! TLS of client connections.
 
 mod certificate;
+#[cfg(any(test, fuzzing))]
+pub mod checks;
 mod pem;
 mod verifier;
 

@@ -12,7 +12,7 @@ import { fileURLToPath } from 'node:url';
 /** @typedef {[ts: string, text: string, metadata?: Record<string, string>]} Value */
 
 export const BINARY =
-  process.env.TAILWATER_BIN ?? fileURLToPath(new URL('../../../../target/release/tailwater', import.meta.url));
+  process.env.TAILWATER_BIN ?? fileURLToPath(new URL('../../../../target/debug/tailwater', import.meta.url));
 /** At most this many numbered lines share a push and a millisecond. */
 export const BATCH_LINES = 5000;
 const NO_LIMITS = {
