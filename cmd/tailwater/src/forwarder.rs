@@ -253,7 +253,7 @@ fn start_agent(fanout: Arc<Fanout>, endpoint: Endpoint) -> Agent {
         follows: true,
     };
 
-    let server = Server::new("receiver", HttpClient::new(Arc::new(endpoint)));
+    let server = Server::new("receiver", HttpClient::with_dedicated_connection(Arc::new(endpoint)));
     Agent::with_one_server(fanout, options, server).with_maintenance_interval(MAINTENANCE_INTERVAL)
 }
 

@@ -51,7 +51,7 @@ impl BatchEncoder {
         Self { groups, request: Request::default() }
     }
 
-    /// Builds bodies in another format than protobuf, which disk buffers and sessions require.
+    /// Sets the format of the bodies. Disk buffers and sessions take only protobuf, the default.
     #[must_use]
     pub fn with_format(mut self, format: BodyFormat) -> Self {
         self.request.builder = BodyBuilder::new(format);

@@ -18,8 +18,8 @@ use tokio::time::sleep;
 
 use crate::pipeline::Pipeline;
 use crate::{
-    Agent, AgentOptions, BatchEncoder, Delivery, DiskBuffer, DrainPolicy, Enricher, Fanout, JobOptions, Processing,
-    Route, Server,
+    Agent, AgentOptions, BatchEncoder, Delivery, DiskBuffer, DrainPolicy, Enricher, Fanout, JobOptions, OnDemand,
+    Processing, Route, Server,
 };
 
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -143,11 +143,12 @@ impl Disk {
 pub(crate) struct Setup {
     pub(crate) disk: Option<DiskBuffer>,
     pub(crate) follows: bool,
+    pub(crate) on_demand: Option<Arc<OnDemand>>,
 }
 
 impl Default for Setup {
     fn default() -> Self {
-        Self { disk: None, follows: true }
+        Self { disk: None, follows: true, on_demand: None }
     }
 }
 
@@ -170,7 +171,7 @@ impl TestRun {
         let fanout = Arc::new(Fanout::with_one_server(new_sink(), setup.disk));
         let options = AgentOptions {
             encoder: BatchEncoder::new(vec![Processing { enricher: Enricher::none(), stages: None }]),
-            on_demand: None,
+            on_demand: setup.on_demand,
             batch_wait: BATCH_WAIT,
             drain_timeout: DRAIN_TIMEOUT,
             follows: setup.follows,

@@ -129,7 +129,14 @@ impl Collection {
     async fn collect(self, abort: &CancellationToken) -> Result<u8, Error> {
         let Self { sources, program, fanout, options, endpoint, own_paths } = self;
         let sink = Arc::clone(fanout.sink());
-        let agent = Agent::with_one_server(fanout, options, Server::new("server", HttpClient::new(endpoint)));
+
+        // An on-demand agent connects before its first push, and keeps to that one connection.
+        let http = if options.on_demand.is_some() {
+            HttpClient::with_dedicated_connection(endpoint)
+        } else {
+            HttpClient::new(endpoint)
+        };
+        let agent = Agent::with_one_server(fanout, options, Server::new("server", http));
 
         let has_read = CancellationToken::new();
         let reading = async {

@@ -120,8 +120,9 @@ impl Key {
         }
 
         // rustls needs each marker at the start of a line. Templates indent keys, or join their
-        // lines.
+        // lines, and web pages add no-break spaces.
         let body = rest.split_once("-----").map_or(rest, |(body, _)| body);
+        let body: String = body.split_whitespace().collect();
         let pem = format!("{PEM_BEGIN}{label}-----\n{body}\n-----END {label}-----\n");
 
         let damaged = || invalid("a PUBLIC KEY is damaged");

@@ -30,13 +30,8 @@ impl BatchJob {
 
         loop {
             self.fanout.room().await;
+            self.gather_behind_disk().await;
 
-            // While batches go to disk, lines gather for longer, because each batch takes a file.
-            tokio::select! {
-                biased;
-                () = self.fanout.drained() => {}
-                _ = timeout(STALL_TIME, queue.ready(BATCH_BYTES)) => {}
-            }
             let _elapsed = timeout_at(next_batch, queue.ready(BATCH_BYTES)).await;
             if !queue.ready(1).await {
                 return;
@@ -49,6 +44,22 @@ impl BatchJob {
         }
     }
 
+    /// Lets lines gather while the disk buffer has batches, because each batch takes a file.
+    ///
+    /// Each finished push restarts the wait. Otherwise a trickle of lines could add files faster
+    /// than a slow server takes them.
+    async fn gather_behind_disk(&self) {
+        let queue = &self.fanout.sink.to_server;
+        loop {
+            tokio::select! {
+                biased;
+                () = self.fanout.drained() => return,
+                () = self.fanout.next_push_finished() => {}
+                _ = timeout(STALL_TIME, queue.ready(BATCH_BYTES)) => return,
+            }
+        }
+    }
+
     /// Moves lines into the ring until the queue has ended. Their positions are acknowledged there.
     pub(crate) async fn fill_ring(mut self, on_demand: Arc<OnDemand>) {
         let sink = Arc::clone(&self.fanout.sink);
@@ -57,9 +68,14 @@ impl BatchJob {
         while queue.ready(1).await {
             let batch = self.take_batch(BLOCK_BYTES);
             let next_batch = Instant::now() + self.batch_wait;
-            sink.checkpoints.acknowledge(&batch.progress);
-            if let Some(encoded) = batch.encoded {
-                on_demand.add(encoded.body);
+            if self.fanout.has_given_up() {
+                // Nobody reads the ring any more, so the fanout counts the lines as unsent.
+                self.fanout.submit(vec![Vec::from_iter(batch.encoded)], batch.progress);
+            } else {
+                sink.checkpoints.acknowledge(&batch.progress);
+                if let Some(encoded) = batch.encoded {
+                    on_demand.add(encoded.body);
+                }
             }
 
             // A source that is never empty must not starve the pushes.

@@ -65,6 +65,8 @@ struct State {
     pending: VecDeque<PendingProgress>,
     /// The number of the last batch.
     batches: u64,
+    /// The number of pushes that have ended, of all servers.
+    finished_pushes: u64,
     /// True once all jobs have ended.
     has_input_ended: bool,
     /// True once no server is waited for.
@@ -227,6 +229,15 @@ impl Fanout {
         self.wait_until(|state| state.has_given_up || !state.outboxes.iter().any(|outbox| self.is_full(outbox))).await;
     }
 
+    async fn next_push_finished(&self) {
+        let before = self.state.lock().finished_pushes;
+        self.wait_until(|state| state.finished_pushes > before).await;
+    }
+
+    fn has_given_up(&self) -> bool {
+        self.state.lock().has_given_up
+    }
+
     /// Adds a batch: the bodies for each server, and the positions after them.
     fn submit(&self, bodies: Vec<Vec<Encoded>>, progress: Vec<Progress>) {
         self.update(|state| {
@@ -268,7 +279,11 @@ impl Fanout {
                 () = sender.send(body) => {}
                 () = self.keep_spilling(index) => {}
             }
-            self.update(|state| state.outboxes[index].remove_oldest());
+
+            self.update(|state| {
+                state.outboxes[index].remove_oldest();
+                state.finished_pushes += 1;
+            });
         }
     }
 

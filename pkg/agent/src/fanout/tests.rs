@@ -1,8 +1,10 @@
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
 
 use crate::testing::{DRAIN_TIMEOUT, Disk, ScriptedServer, Setup, TestRun};
+use crate::{OnDemand, OnDemandOptions};
 
 const MOMENT: Duration = Duration::from_millis(300);
 /// Longer than the longest backoff.
@@ -179,6 +181,42 @@ async fn trickle_of_lines_makes_few_files() {
     }
 
     assert!((4..=6).contains(&disk.batches()), "{}", disk.batches());
+}
+
+#[tokio::test(start_paused = true)]
+async fn trickle_adds_no_files_while_a_slow_server_catches_up() {
+    let disk = Disk::large();
+    let server = ScriptedServer::hanging().with_latency(Duration::from_millis(900));
+    let run = TestRun::one_server(&server, with_disk(&disk));
+
+    // An outage of 10 seconds leaves 10 files, and their pushes take 9 seconds.
+    for position in 1..=250 {
+        run.read(&["line"], position);
+        sleep(Duration::from_millis(100)).await;
+        if position == 100 {
+            server.recover();
+        }
+    }
+
+    assert_eq!(disk.batches(), 0);
+    assert_eq!(run.end().await.sent, 250);
+}
+
+#[tokio::test(start_paused = true)]
+async fn abort_counts_the_lines_that_miss_the_ring() {
+    let options = OnDemandOptions { history_bytes: 1 << 20, history_age: OUTAGE, max_rate: 0 };
+    let on_demand = Some(Arc::new(OnDemand::new(options, Arc::default())));
+    let run = TestRun::one_server(&ScriptedServer::default(), Setup { on_demand, ..Setup::default() });
+
+    run.read(&["a"], 1);
+    sleep(MOMENT).await;
+    run.abort();
+    sleep(MOMENT).await;
+    run.read(&["b"], 2);
+    sleep(MOMENT).await;
+
+    assert_eq!(run.position(), Some(1));
+    assert_eq!(run.end().await.postponed, 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -94,10 +94,12 @@ impl PushError {
 
 fn classify(status: StatusCode, text: &str, refused_lines: Option<u64>) -> PushErrorKind {
     match status {
+        // The text may quote labels of the push, so our server's header comes first.
+        StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY if refused_lines.is_some() => {
+            PushErrorKind::InvalidLines
+        }
         StatusCode::BAD_REQUEST if text.contains("message size too large") => PushErrorKind::TooLargeDecompressed,
-        StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY
-            if refused_lines.is_some() || !is_misdirected(text) =>
-        {
+        StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY if !is_misdirected(text) => {
             PushErrorKind::InvalidLines
         }
         StatusCode::REQUEST_TIMEOUT => PushErrorKind::Unexpected,

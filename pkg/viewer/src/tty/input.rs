@@ -74,6 +74,12 @@ impl Decoder {
             self.pending_bytes = 0;
         }
 
+        // Older terminals send `ESC O 5 C` for Ctrl-Right. termina knows parameters only after `[`.
+        if self.pending_bytes == 2 && matches!(self.last_bytes, [.., ESCAPE, b'O', b'0'..=b'9']) {
+            self.parser = Parser::default();
+            self.parser.parse(b"\x1b[", true);
+        }
+
         // Otherwise termina reads Escape and a key as Alt with that key, and `ESC ]` as a reply.
         let may_begin_sequence = matches!(next, Some(b'[' | b'O'));
         self.parser.parse(&[byte], may_begin_sequence);
@@ -184,6 +190,7 @@ mod tests {
         for (bytes, expected) in [
             (&b"\x1b[1;2C"[..], Input::Key(Key::ShiftRight)),
             (b"\x1bOA", Input::Key(Key::Up)),
+            (b"\x1bO5C", Input::Key(Key::Right)),
             (b"\x1b[6~", Input::Key(Key::PageDown)),
             (b"\x1b[24;80R", Input::CursorReply),
             (b"\x1b[<0;5;38M", Input::Key(Key::Click(37))),
