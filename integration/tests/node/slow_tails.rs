@@ -1,7 +1,6 @@
 //! Clients that are slow, silent or gone: they may be late but lose no line, their cost is bounded,
 //! and others are not affected.
 
-use std::time::Duration;
 
 use tailwater_integration::tail::TailEvent;
 use tailwater_integration::{Batch, Checker, Client, Server, eventually, now_ns, within};
@@ -151,26 +150,23 @@ async fn invalid_frames_end_only_their_connection() {
     let client = server.client();
     let s = r#"{app="frames"}"#;
     let mut good = client.tail(&[("query", s)]).await;
-    // An unmasked frame, reserved bits, an unknown opcode, a huge declared length, and a ping that
-    // is too long for a control frame.
-    let frames: [&[u8]; 5] = [
-        b"\x81\x02hi",
-        b"\xf1\x80\0\0\0\0",
-        b"\x83\x80\0\0\0\0",
-        b"\x81\xff\x7f\xff\xff\xff\xff\xff\xff\xff\0\0\0\0",
-        b"\x89\xfe\x01\x00\0\0\0\0",
-    ];
+
+    // The server discards the payload of this frame as it arrives, so the length costs nothing.
+    let mut endless = mute_tail(&client, s).await;
+    endless.write_all(b"\x81\xff\x7f\xff\xff\xff\xff\xff\xff\xff\0\0\0\0").await.unwrap();
+
+    let too_long_message = [&b"\x81\xff\0\0\0\0\0\x01\0\x01\0\0\0\0"[..], &vec![b'x'; 0x1_0001]].concat();
+    // An unmasked frame, reserved bits, an unknown opcode, and a ping that is too long.
+    let frames: [&[u8]; 5] =
+        [b"\x81\x02hi", b"\xf1\x80\0\0\0\0", b"\x83\x80\0\0\0\0", b"\x89\xfe\x01\x00\0\0\0\0", &too_long_message];
     for frame in frames {
         let mut socket = mute_tail(&client, s).await;
         socket.write_all(frame).await.unwrap();
-        let mut rest = Vec::new();
+
         // A reset is as good as an orderly end.
-        let _ = within(
-            "the bad client's end",
-            tokio::time::timeout(Duration::from_secs(30), socket.read_to_end(&mut rest)),
-        )
-        .await;
+        let _ = within("the bad client's end", socket.read_to_end(&mut Vec::new())).await;
     }
+
     client.push_ok(&Batch::one(s, "x")).await;
     assert_eq!(good.lines(1).await[0].line, "x");
     server.assert_healthy();
