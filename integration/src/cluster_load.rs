@@ -65,7 +65,8 @@ impl Default for ClusterLoadOptions {
             nodes: Vec::new(),
             pushers: 4,
             lines: 20,
-            pause: Duration::from_millis(20),
+            // Checks read all lines so far, so the cost of a test grows quickly with its load.
+            pause: Duration::from_millis(crate::seeds::short_or_long(80, 20)),
             prefix: String::new(),
             routes: true,
         }

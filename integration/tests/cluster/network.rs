@@ -34,9 +34,9 @@ async fn packet_loss_loses_no_line() {
         let far = ResumingTail::open(cluster.directory(), &["q1"], "b", LOAD).await;
         let probe = Probe::start(cluster.directory(), "q1", "a", &ledger);
         // Each check reads all lines so far, so the pushes of this long test are small.
-        let load = ClusterLoadOptions { lines: 3, ..ClusterLoadOptions::default() };
+        let load = ClusterLoadOptions { lines: seeds::short_or_long(8, 3), ..ClusterLoadOptions::default() };
         let pushers = ClusterLoad::start(cluster.directory(), &ledger, &load, seed);
-        for round in 0..if seeds::is_long_run() { 5 } else { 1 } {
+        for round in 0..seeds::short_or_long(1, 5) {
             for percent in [5, 20] {
                 net.drop_packets(percent).unwrap();
                 pause(3_000).await;

@@ -23,7 +23,7 @@ async fn replicas_survive_a_dead_or_paused_ingester() {
         ];
         let pushers = ClusterLoad::start(cluster.directory(), &ledger, &ClusterLoadOptions::default(), seed);
         let probe = Probe::start(cluster.directory(), "q0", "a", &ledger);
-        for round in 0..if seeds::is_long_run() { 20 } else { 2 } {
+        for round in 0..seeds::short_or_long(1, 20) {
             wait_for_acknowledged(&ledger, 300).await;
             let victim = format!("i{}", numbers.below(3));
             let when = format!("seed {seed}, round {round}, {victim} killed");

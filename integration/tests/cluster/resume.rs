@@ -40,7 +40,7 @@ async fn tail_resumes_at_another_querier_and_after_a_full_restart() {
         assert_eq!(outcome.statuses.keys().copied().collect::<Vec<_>>(), [204], "nobody who is pushed to has died");
         cluster.start_all().await;
 
-        for round in 0..if seeds::is_long_run() { 5 } else { 1 } {
+        for round in 0..seeds::short_or_long(1, 5) {
             let shape = ClusterLoadOptions { prefix: format!("r{round}"), ..shape.clone() };
             let pushers = ClusterLoad::start(cluster.directory(), &ledger, &shape, seed + 1 + round);
             wait_for_acknowledged(&ledger, 300).await;

@@ -46,10 +46,10 @@ async fn blocks_of_all_nodes_are_one_history() {
         let pushers = ClusterLoad::start(
             cluster.directory(),
             &ledger,
-            &ClusterLoadOptions { lines: 60, ..ClusterLoadOptions::default() },
+            &ClusterLoadOptions { lines: seeds::short_or_long(20, 60), ..ClusterLoadOptions::default() },
             seed,
         );
-        pause(if seeds::is_long_run() { 60_000 } else { 4_000 }).await;
+        pause(seeds::short_or_long(4_000, 60_000)).await;
         stop.store(true, Ordering::Relaxed);
         let flushes = flushing.await.unwrap();
         for probe in probes {

@@ -54,7 +54,7 @@ fn damage(block: &Path, kind: u64, numbers: &mut TestRng) -> String {
 async fn damaged_blocks_give_partial_results_with_warnings() {
     for seed in seeds::for_test("damaged-blocks") {
         for block_version in ["1", "2"] {
-            damage_at_random(seed, block_version, if seeds::is_long_run() { 200 } else { 24 }).await;
+            damage_at_random(seed, block_version, seeds::short_or_long(12, 200)).await;
         }
     }
 }

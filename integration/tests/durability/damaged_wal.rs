@@ -162,7 +162,7 @@ impl Damage {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damaged_wal_loses_only_damaged_records() {
     for seed in seeds::for_test("damaged-wal") {
-        damage_at_random(seed, if seeds::is_long_run() { 100 } else { 12 }).await;
+        damage_at_random(seed, seeds::short_or_long(3, 100)).await;
     }
 }
 
@@ -184,7 +184,9 @@ async fn damage_at_random(seed: u64, trials: u64) {
     assert!(used.len() > 2, "several segments are needed: {used:?}");
     let pristine = ledger.lock().clone();
     for trial in 0..trials {
-        let damage = Damage::at_random(&mut numbers, &used);
+        // No earlier segment shows the loss of the oldest one, so every run tries it.
+        let is_last = trial + 1 == trials;
+        let damage = if is_last { Damage::Removed(used[0].0.clone()) } else { Damage::at_random(&mut numbers, &used) };
         let when = format!("seed {seed}, trial {trial}, {damage:?}");
         let server_config = copy(&server_config);
         damage.inflict(&server_config.data().join("wal"));

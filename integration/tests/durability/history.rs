@@ -38,7 +38,7 @@ async fn tail_joins_blocks_to_live_lines() {
     let server_config = ServerConfig::new(&config(&[&SMALL[..], &[&wal("interval", 1, 0)]].concat()));
     let ledger = shared(10);
     let start = (now_ns() - 2 * DAY).to_string();
-    for round in 0..3 {
+    for round in 0..seeds::short_or_long(2, 3) {
         let mut server = server_config.start().await;
         let stop = Arc::new(AtomicBool::new(false));
         let flushing = keep_flushing(server.client(), stop.clone());
@@ -46,7 +46,7 @@ async fn tail_joins_blocks_to_live_lines() {
             LoadOptions { tenants: vec!["a".to_owned()], pause: Duration::from_millis(5), ..LoadOptions::default() };
         let load = ServerLoad::start(&server.client(), &ledger, &shape, round);
         let mut tails = Vec::new();
-        for i in 0..5 {
+        for i in 0..seeds::short_or_long(2, 5) {
             wait_for_acknowledged(&ledger, 300).await;
             // Every second query has its own pipeline.
             let query = if i % 2 == 0 { LOAD.to_owned() } else { format!("{LOAD} | label_format x=`{i}` | x = `{i}`") };
@@ -206,7 +206,7 @@ async fn check_all(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn queries_return_each_line_once_while_it_moves() {
     for seed in seeds::for_test("history") {
-        queries_across(seed, if seeds::is_long_run() { 400 } else { 15 }).await;
+        queries_across(seed, seeds::short_or_long(5, 400)).await;
     }
 }
 

@@ -97,21 +97,21 @@ async fn kill_again_and_again(sync: &str, seed: u64, rounds: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_loses_nothing_with_sync_always() {
     for seed in seeds::for_test("kill-always") {
-        kill_again_and_again("always", seed, if seeds::is_long_run() { 50 } else { 10 }).await;
+        kill_again_and_again("always", seed, seeds::short_or_long(4, 50)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_loses_nothing_with_sync_interval() {
     for seed in seeds::for_test("kill-interval") {
-        kill_again_and_again("interval", seed, if seeds::is_long_run() { 50 } else { 4 }).await;
+        kill_again_and_again("interval", seed, seeds::short_or_long(3, 50)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_loses_nothing_with_sync_os() {
     for seed in seeds::for_test("kill-os") {
-        kill_again_and_again("os", seed, if seeds::is_long_run() { 50 } else { 3 }).await;
+        kill_again_and_again("os", seed, seeds::short_or_long(3, 50)).await;
     }
 }
 

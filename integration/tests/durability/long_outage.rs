@@ -74,7 +74,7 @@ fn report(when: &str, server: &Server, since: Instant) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backlog_exceeds_the_limit_of_open_files() {
-    let (limit, small, large) = if seeds::is_long_run() { (1024, 30_000, 1500) } else { (128, 300, 21) };
+    let (limit, small, large) = seeds::short_or_long((128, 300, 21), (1024, 30_000, 1500));
     let mut store = S3Server::start(S3_SERVER).await;
     let yaml = config(&["target_block_mb: 8", "log_memory_mb: 8", &wal("interval", 1, 0)]);
     let server_config = with_ulimit(store.server_config(&yaml), &format!("ulimit -n {limit}"));
@@ -141,7 +141,7 @@ async fn backlog_exceeds_the_limit_of_open_files() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replica_with_many_segments_serves_a_dead_owner() {
-    let count = if seeds::is_long_run() { 10_000 } else { 100 };
+    let count = seeds::short_or_long(100, 10_000);
     let settings = Settings::new().set("common", "replication_factor: 2").set("ingester", "log_memory_mb: 1");
     let mut cluster = Cluster::start(S3_SERVER, settings, 2, 0).await;
     push_numbers(&cluster.tenant("i0", "a"), 0..count).await;

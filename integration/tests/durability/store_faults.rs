@@ -22,14 +22,15 @@ const MAX_FLUSHED_WAL_BYTES: u64 = 3 << 20;
 
 /// Runs with a fault for some seconds, or for a minute in long runs.
 async fn run_with_fault(command: &str, seconds: u64) {
-    let seconds = if seeds::is_long_run() { 60 } else { seconds };
+    let seconds = seeds::short_or_long(seconds, 60);
     let mut store = S3Server::start(S3_SERVER).await;
     let yaml = config(&["target_block_mb: 2", "max_block_age: 1s", "log_memory_mb: 64", &wal("interval", 1, 0)]);
     let server_config = store.server_config(&yaml);
     let ledger = shared(8);
     let mut server = server_config.start().await;
     let tenant = server.tenant("a");
-    let shape = LoadOptions { pause: Duration::from_millis(10), pushers: 3, ..LoadOptions::default() };
+    let pause = Duration::from_millis(seeds::short_or_long(100, 10));
+    let shape = LoadOptions { pause, pushers: 3, ..LoadOptions::default() };
     let load = ServerLoad::start(&server.client(), &ledger, &shape, 8);
     wait_for_acknowledged(&ledger, 1_000).await;
     flush(&server.client()).await;

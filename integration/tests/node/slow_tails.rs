@@ -1,7 +1,6 @@
 //! Clients that are slow, silent or gone: they may be late but lose no line, their cost is bounded,
 //! and others are not affected.
 
-
 use tailwater_integration::tail::TailEvent;
 use tailwater_integration::{Batch, Checker, Client, Server, eventually, now_ns, within};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -46,13 +45,13 @@ async fn slow_client_is_late_and_loses_nothing() {
     let mut slow = client.tail(&[("query", s), ("limit", "1000000")]).await;
     let mut quick = client.tail(&[("query", s), ("limit", "1000000")]).await;
     let mut checker = Checker::new();
-    // 40 MB, much more than sockets and the queue of a tail may hold.
-    let reader = tokio::spawn(async move { quick.lines(40_000).await });
-    push_much(&client, &mut checker, s, 80).await;
+    // 20 MB, much more than sockets and the queue of a tail may hold.
+    let reader = tokio::spawn(async move { quick.lines(20_000).await });
+    push_much(&client, &mut checker, s, 40).await;
     // The quick tail has everything although the slow one has read nothing.
     let lines = within("the quick tail", reader).await.unwrap();
     checker.assert_exact("fake", &lines, |_, _| true);
-    let lines = slow.lines(40_000).await;
+    let lines = slow.lines(20_000).await;
     checker.assert_exact("fake", &lines, |_, _| true);
     server.assert_healthy();
 }

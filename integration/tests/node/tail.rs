@@ -119,7 +119,7 @@ async fn equal_tails_get_the_same_lines() {
     let server = Server::start_with_wide_limits().await;
     let client = server.client();
     let mut tails = Vec::new();
-    for _ in 0..100 {
+    for _ in 0..tailwater_integration::seeds::short_or_long(20, 100) {
         tails.push(client.tail(&[("query", r#"{app="load"} |= "n=""#), ("limit", "1000000")]).await);
     }
     let stop = Arc::new(AtomicBool::new(false));

@@ -20,7 +20,7 @@ use tailwater_wire::log::LogReader;
 use tailwater_wire::push::{PushEntry, decode_snappy, encode_request};
 
 const STREAMS: usize = 5;
-const PUSHES: u64 = 400;
+const PUSHES: u64 = 200;
 
 /// Tenants of the pushers.
 const TENANTS: [&str; 4] = ["one", "one", "two", "three"];

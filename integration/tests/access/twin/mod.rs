@@ -100,7 +100,7 @@ impl Run {
             }
         }
         // In a short run, readers share the requests and take turns with the metric tails.
-        let (batches, shares) = if seeds::is_long_run() { (10, 1) } else { (1, readers.len().max(2)) };
+        let (batches, shares) = seeds::short_or_long((1, readers.len().max(2)), (10, 1));
         let in_turn: Vec<_> = readers.iter().skip(self.round % shares % readers.len()).step_by(shares).collect();
         for readers in &in_turn {
             let live = "query=sum by ($NAME) (count_over_time($TAIL | drop __error__ [30m]))&metrics=1&step=1";

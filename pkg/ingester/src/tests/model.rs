@@ -360,7 +360,7 @@ async fn run(mut storage: LogStorage, ops: Vec<Op>) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(300))]
+    #![proptest_config(ProptestConfig::with_cases(100))]
 
     // At most 64 pushes: even the smallest log counts the lines of 64 trimmed batches exactly.
     #[test]

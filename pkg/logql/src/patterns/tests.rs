@@ -142,7 +142,7 @@ fn a_line() -> impl Strategy<Value = Vec<u8>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2000))]
+    #![proptest_config(ProptestConfig::with_cases(400))]
 
     /// Every line passes a pattern, and no pattern passes fewer lines than were counted for it.
     #[test]

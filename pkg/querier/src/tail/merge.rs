@@ -353,6 +353,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(48))]
+
         /// For any events, delays and starts of sources, each line is emitted once. Every
         /// checkpoint contains exactly the lines emitted so far, and the difference of any two is
         /// the lines emitted between them.

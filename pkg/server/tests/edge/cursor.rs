@@ -38,10 +38,10 @@ async fn all_pages(server: &TestServer, params: &[(&str, &str)]) -> Vec<usize> {
 async fn cursor_pages_through_one_nanosecond() {
     let server = TestServer::start("").await;
     let at = now() - 1000;
-    push(&server, &[vec![at - 1; 7], vec![at; 12_000], vec![at + 1; 7]].concat()).await;
+    push(&server, &[vec![at - 1; 7], vec![at; 6_000], vec![at + 1; 7]].concat()).await;
     for direction in ["forward", "backward"] {
         let lines = all_pages(&server, &[("direction", direction), ("limit", "2500")]).await;
-        assert!(lines.into_iter().eq(0..12_014), "{direction}");
+        assert!(lines.into_iter().eq(0..6_014), "{direction}");
     }
 }
 

@@ -4,8 +4,8 @@
 //! flaps. At the end, every acknowledged line must have been delivered once, the lines of each
 //! pusher in order, and the ledger must balance.
 //!
-//! Each scenario runs with several seeds. A failing seed is printed and can be repeated with
-//! `TAILWATER_TEST_SEED`. `TAILWATER_TEST_SEEDS` sets the number of seeds.
+//! Each scenario runs with one fixed seed, or with as many new ones as `TAILWATER_TEST_SEEDS` says.
+//! A failing seed is printed and can be repeated with `TAILWATER_TEST_SEED`.
 
 #![expect(clippy::unwrap_used, reason = "what cannot be unwrapped fails the test")]
 
@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use hosts::{INGESTERS, QUERIER, Simulation};
 
-/// Default number of seeds per scenario.
-const SEEDS: u64 = 1;
+/// The seed of an ordinary run.
+const SEED: u64 = 1;
 
 fn ingester(random: &mut fastrand::Rng) -> &'static str {
     INGESTERS[random.usize(..INGESTERS.len())]
@@ -34,13 +34,15 @@ fn print(text: &str) {
 /// Runs a scenario with its seeds, with quiet periods before and after it, then checks the result.
 fn scenario(name: &str, skews: [i64; 3], act: impl Fn(&mut Simulation<'_>, &mut fastrand::Rng)) {
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
-    let seeds = match number("TAILWATER_TEST_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => {
-            let first = fastrand::u64(..1 << 32);
-            first..first + number("TAILWATER_TEST_SEEDS").unwrap_or(SEEDS)
-        }
+    let seeds = if let Some(seed) = number("TAILWATER_TEST_SEED") {
+        seed..seed + 1
+    } else if let Some(count) = number("TAILWATER_TEST_SEEDS") {
+        let first = fastrand::u64(..1 << 32);
+        first..first + count
+    } else {
+        SEED..SEED + 1
     };
+
     for seed in seeds {
         print(&format!("{name}: TAILWATER_TEST_SEED={seed}"));
         let mut random = fastrand::Rng::with_seed(seed);

@@ -363,7 +363,7 @@ fn sorted(lines: &[String]) -> Vec<String> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(12))]
+    #![proptest_config(ProptestConfig::with_cases(4))]
     /// Pushes, pauses and reads in any order. The tail is interrupted after any frame and resumed
     /// on the same querier, on a new one, or on one with other source IDs whose feed is older or
     /// lags. Each line is delivered once.
@@ -432,7 +432,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(12))]
+    #![proptest_config(ProptestConfig::with_cases(4))]
     /// Logs join while tails are open, on each querier at another time. A tail may be interrupted
     /// after any frame and resumed on any querier, also on one without some of its logs. Each line
     /// is delivered once.

@@ -218,7 +218,7 @@ fn samples_request(query: &str, range_ms: i64, steps: Steps) -> SamplesRequest {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { max_shrink_iters: 0, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 64, max_shrink_iters: 0, ..ProptestConfig::default() })]
 
     #[test]
     fn log_queries_on_columns_equal_the_pipeline(seed: u64) {

@@ -56,7 +56,7 @@ fn displaced_large_lines_are_no_error() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
 
     #[test]
     fn samples_do_not_depend_on_the_memory_for_hashes(

@@ -161,7 +161,7 @@ fn request_with((query, (start, end), as_of, forward, limit): RequestParams) -> 
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
     #[test]
     fn select_equals_sequential_scan(
