@@ -30,7 +30,7 @@ impl BatchJob {
 
         loop {
             self.fanout.room().await;
-            self.gather_behind_disk().await;
+            gather_behind_disk(&self.fanout).await;
 
             let _elapsed = timeout_at(next_batch, queue.ready(BATCH_BYTES)).await;
             if !queue.ready(1).await {
@@ -41,22 +41,6 @@ impl BatchJob {
             next_batch = Instant::now() + self.batch_wait;
             self.fanout.submit(vec![Vec::from_iter(batch.encoded)], batch.progress);
             yield_now().await;
-        }
-    }
-
-    /// Lets lines gather while the disk buffer has batches, because each batch takes a file.
-    ///
-    /// Each finished push restarts the wait. Otherwise a trickle of lines could add files faster
-    /// than a slow server takes them.
-    async fn gather_behind_disk(&self) {
-        let queue = &self.fanout.sink.to_server;
-        loop {
-            tokio::select! {
-                biased;
-                () = self.fanout.drained() => return,
-                () = self.fanout.next_push_finished() => {}
-                _ = timeout(STALL_TIME, queue.ready(BATCH_BYTES)) => return,
-            }
         }
     }
 
@@ -95,5 +79,21 @@ impl BatchJob {
             sink.report_dropped("stages", batch.oversized, "the result is too large for a push");
         }
         batch
+    }
+}
+
+/// Lets lines gather while the disk buffer has batches, because each batch takes a file.
+///
+/// Each finished push restarts the wait. Otherwise a trickle of lines could add files faster
+/// than a slow server takes them.
+async fn gather_behind_disk(fanout: &Fanout) {
+    let queue = &fanout.sink.to_server;
+    loop {
+        tokio::select! {
+            biased;
+            () = fanout.drained() => return,
+            () = fanout.next_push_finished() => {}
+            _ = timeout(STALL_TIME, queue.ready(BATCH_BYTES)) => return,
+        }
     }
 }
