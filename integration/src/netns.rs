@@ -42,6 +42,10 @@ impl TestNetwork {
     /// # Errors
     /// The missing program or permission.
     pub fn new(nodes: usize) -> Result<Self, String> {
+        Self::create(nodes).map_err(|error| format!("it needs root, ip and tc ({})", error.trim()))
+    }
+
+    fn create(nodes: usize) -> Result<Self, String> {
         static NETWORK_COUNT: AtomicU32 = AtomicU32::new(0);
         assert!(nodes <= 9, "names have room for one digit");
         remove_stale();

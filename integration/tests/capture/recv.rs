@@ -124,7 +124,10 @@ async fn a_full_disk_refuses_pushes_until_there_is_room() {
         .await
         .is_ok_and(|output| output.status.success())
     {
-        return tailwater_integration::skip("a_full_disk_refuses_pushes_until_there_is_room", "no mount namespace");
+        return tailwater_integration::skip(
+            "a_full_disk_refuses_pushes_until_there_is_room",
+            "it needs a mount namespace",
+        );
     }
     let mut command = project.program("unshare");
     command.args(["-rm", "sh", "-c", script]).arg(std::path::absolute(binary::path()).unwrap());
@@ -166,9 +169,12 @@ async fn a_start_that_fails_writes_nothing() {
 async fn tls_serves_curl() {
     let project = Project::new();
     let make = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=x -addext subjectAltName=IP:127.0.0.1 -keyout k.pem -out c.pem";
-    if !project.program("openssl").args(words(make)).output().await.is_ok_and(|output| output.status.success()) {
-        return tailwater_integration::skip("tls_serves_curl", "no openssl");
+    let made = project.program("openssl").args(words(make)).output().await;
+    let has_curl = project.program("curl").arg("--version").output().await.is_ok();
+    if !has_curl || !made.is_ok_and(|output| output.status.success()) {
+        return tailwater_integration::skip("tls_serves_curl", "it needs curl and openssl");
     }
+
     let (_process, client) = receiver(&project, "--tls-cert c.pem --tls-key k.pem").await;
     let line = format!("-sf --cacert c.pem -d '{}' https://{}/logtap/raw", entry(0, "a", "secure"), client.addr());
     assert!(project.program("curl").args(words(&line)).output().await.unwrap().status.success());

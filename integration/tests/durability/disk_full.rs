@@ -33,7 +33,7 @@ impl Disk {
         std::fs::create_dir_all(&at).map_err(|e| e.to_string())?;
         let script = format!("mount -t tmpfs -o size={DISK_MB}m tmpfs \"$0\" && echo mounted && exec sleep 3600");
         let mut why = String::new();
-        for (flags, enter) in [("-m", "-m"), ("-rm", "-mU --preserve-credentials")] {
+        for (flags, enter) in [("-m", "-m"), ("-rm", "-m -U --preserve-credentials")] {
             let mut command = Command::new("unshare");
             command.args([flags, "sh", "-c", &script]).arg(&at).kill_on_drop(true);
             let spawned = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -12,24 +12,22 @@ use tailwater_integration::ledger::Selection;
 use tailwater_integration::lines::TestRng;
 use tailwater_integration::load::{LoadOptions, ServerLoad, SharedLedger};
 use tailwater_integration::read::RangeQuery;
-use tailwater_integration::{Client, Server, ServerConfig, now_ns, seeds, within};
+use tailwater_integration::{Client, Server, ServerConfig, eventually, now_ns, seeds, within};
 use tokio::task::JoinHandle;
 
-use crate::{LOAD, SMALL, assert_complete, config, flush, note, read_until_marker, shared, wait_for_acknowledged, wal};
+use crate::{LOAD, SMALL, assert_complete, config, flush, read_until_marker, shared, wait_for_acknowledged, wal};
 
 const DAY: i64 = 86_400_000_000_000;
 const SECOND: i64 = 1_000_000_000;
 
-/// Flushes blocks until it is stopped.
-fn keep_flushing(client: Client, stop: Arc<AtomicBool>) -> JoinHandle<usize> {
+/// Flushes blocks until it is stopped, and counts the flushes.
+fn keep_flushing(client: Client, stop: Arc<AtomicBool>, flushes: Arc<AtomicUsize>) -> JoinHandle<()> {
     tokio::spawn(async move {
-        let mut flushes = 0;
         while !stop.load(Ordering::Relaxed) {
             flush(&client).await;
-            flushes += 1;
+            flushes.fetch_add(1, Ordering::Relaxed);
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        flushes
     })
 }
 
@@ -41,7 +39,7 @@ async fn tail_joins_blocks_to_live_lines() {
     for round in 0..seeds::short_or_long(2, 3) {
         let mut server = server_config.start().await;
         let stop = Arc::new(AtomicBool::new(false));
-        let flushing = keep_flushing(server.client(), stop.clone());
+        let flushing = keep_flushing(server.client(), stop.clone(), Arc::default());
         let shape =
             LoadOptions { tenants: vec!["a".to_owned()], pause: Duration::from_millis(5), ..LoadOptions::default() };
         let load = ServerLoad::start(&server.client(), &ledger, &shape, round);
@@ -234,15 +232,19 @@ async fn queries_across(seed: u64, checks: usize) {
         LoadOptions { tenants: vec!["a".to_owned()], prefix: "x".to_owned(), pushers: 2, ..LoadOptions::default() };
     let others = LoadOptions { pause: Duration::from_millis(10), ..shape };
     let load = ServerLoad::start(&server.client(), &ledger, &others, seed);
-    let flushing = keep_flushing(server.client(), stop.clone());
+    let flushes = Arc::new(AtomicUsize::new(0));
+    let flushing = keep_flushing(server.client(), stop.clone(), flushes.clone());
     check_all(&phase("while blocks are cut"), &server, &ledger, begin, checks, &mut numbers).await;
     push_random(&server, &ledger, begin, 400..500, &mut numbers).await;
     check_all(&phase("while more blocks are cut"), &server, &ledger, begin, checks, &mut numbers).await;
+    eventually("three flushes beside queries", async || {
+        check_all(&phase("until enough blocks are cut"), &server, &ledger, begin, 1, &mut numbers).await;
+        flushes.load(Ordering::Relaxed) >= 3
+    })
+    .await;
     stop.store(true, Ordering::Relaxed);
-    let flushes = within("the flushes", flushing).await.unwrap();
+    within("the flushes", flushing).await.unwrap();
     load.stop().await;
-    note(&format!("{flushes} flushes while {} queries ran", 4 * checks));
-    assert!(flushes > 2, "too few flushes to prove anything");
     assert_complete(&phase("at last"), &server, &ledger).await;
     server.assert_healthy();
 }

@@ -12,7 +12,7 @@ use std::process::{Child, Command, Stdio};
 
 use tailwater_integration::s3::S3Server;
 use tailwater_integration::server::command;
-use tailwater_integration::{ReservedPort, binary, eventually};
+use tailwater_integration::{ReservedPort, binary, eventually, skip};
 
 /// Pages, each with the commands that come before its own.
 const PAGES: [(&str, &str); 13] = [
@@ -155,6 +155,10 @@ fn read(path: &Path) -> String {
 
 #[tokio::test]
 async fn manual_commands_run() {
+    if ["curl", "openssl"].iter().any(|program| Command::new(program).arg("--help").output().is_err()) {
+        return skip("manual_commands_run", "it needs curl and openssl");
+    }
+
     let store = S3Server::start(env!("CARGO_BIN_EXE_s3-server")).await;
     let outputs = futures_util::future::join_all(PAGES.map(|(page, setup)| run_page(page, setup, &store))).await;
     assert!(outputs.concat().contains("paid with [REDACTED:cc]"), "{outputs:#?}");
