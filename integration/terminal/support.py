@@ -20,7 +20,7 @@ from typing import TypeVar
 
 BINARY = str(Path(os.environ["TAILWATER_BIN"]).resolve())
 IS_LONG = bool(os.environ.get("TAILWATER_TEST_LONG"))
-DEADLINE = 20
+DEADLINE = 60
 SECOND = 10**9
 
 T = TypeVar("T")

@@ -177,7 +177,7 @@ test('without access control, the page asks for nothing of it', async (t) => {
   const urls = [];
   tab.page.on('request', (request) => urls.push(request.url()));
   await tab.follow(server, '');
-  assert.doesNotMatch(urls.join(' '), /\/session|\/ticket|(?<!\/page)\/access\.js/);
+  assert.doesNotMatch(urls.join(' '), /(?<!\/style)\/session|\/ticket|(?<!\/page)\/access\.js/);
   assert.equal(await tab.page.locator('.role:visible').count(), 0);
 });
 

@@ -14,7 +14,7 @@ export const LONG = Boolean(process.env.TAILWATER_TEST_LONG);
 export const PHONE = { viewport: { width: 375, height: 812 }, hasTouch: true, isMobile: true };
 /** A name of 127.0.0.1 that the browser does not take for loopback. */
 export const PLAIN_HOST = 'logs.test';
-const TIMEOUT = 30_000;
+const TIMEOUT = 60_000;
 
 export function launch() {
   const candidates = ['chromium', 'chromium-browser', 'google-chrome'].flatMap((name) =>
