@@ -322,7 +322,8 @@ fn text_files_have_no_trailing_white_space() {
     let ours = ["rs", "toml", "md", "yaml", "yml", "proto", "pest", "py", "mjs", "sh"];
     let mut wrong = Vec::new();
     for path in files() {
-        let script = path.parent().is_some_and(|folder| folder.ends_with(".ci")) || path.ends_with("Dockerfile");
+        let script = path.parent().is_some_and(|folder| folder == binary::workspace().join(".ci"))
+            || path.ends_with("Dockerfile");
         if !script && !path.extension().is_some_and(|e| ours.contains(&e.to_string_lossy().as_ref())) {
             continue;
         }
