@@ -226,11 +226,17 @@ class Lines(Case):
         unseen = set(range(2500))
 
         def scroll_to_unseen() -> bool:
-            numbers = [int(n) for n in re.findall(r"n=(\d+);", pane.text())]
+            before = pane.text()
+            numbers = [int(n) for n in re.findall(r"n=(\d+);", before)]
             unseen.difference_update(numbers)
             # On a busy machine one frame answers several keys, so a page can pass without a look.
             has_passed = max(unseen, default=0) > max(numbers, default=2500)
             pane.press("d" if has_passed else "u")
+
+            # The viewer takes keys before pages, so keys that outrun its frames hold the pages up.
+            next_key = time.monotonic() + 1
+            while unseen and pane.text() == before and time.monotonic() < next_key:
+                time.sleep(0.01)
             return not unseen
 
         eventually(lambda: sorted(unseen), scroll_to_unseen)
