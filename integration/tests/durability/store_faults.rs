@@ -12,7 +12,7 @@ use tailwater_integration::s3::S3Server;
 use tailwater_integration::{eventually, now_ns, seeds};
 
 use crate::{
-    LOAD, S3_SERVER, assert_complete, config, flush, note, read_until_marker, shared, total_size,
+    LOAD, S3_SERVER, assert_complete, config, flush, note, read_until_marker, segments, shared, total_size,
     wait_for_acknowledged, wal,
 };
 
@@ -29,7 +29,10 @@ async fn run_with_fault(command: &str, seconds: u64) {
     let ledger = shared(8);
     let mut server = server_config.start().await;
     let tenant = server.tenant("a");
-    let pause = Duration::from_millis(seeds::short_or_long(100, 10));
+    // One fault lasts until a segment is full, so that the WAL has one to remove at the end.
+    let fills_wal = command == "down";
+    let wal_bytes = || total_size(&server_config.data().join("wal"), ".wal");
+    let pause = Duration::from_millis(seeds::short_or_long(if fills_wal { 30 } else { 100 }, 10));
     let shape = LoadOptions { pause, pushers: 3, ..LoadOptions::default() };
     let load = ServerLoad::start(&server.client(), &ledger, &shape, 8);
     wait_for_acknowledged(&ledger, 1_000).await;
@@ -65,8 +68,13 @@ async fn run_with_fault(command: &str, seconds: u64) {
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
+    if fills_wal {
+        eventually("a full segment", async || segments(&server_config).len() > 1).await;
+    }
+    let mut full_segments = segments(&server_config);
+    full_segments.pop();
     server.assert_healthy();
-    let grown = total_size(&server_config.data().join("wal"), ".wal");
+    let grown = wal_bytes();
     note(&format!(
         "{command}: recent lines {recent} times, all {old_answered} times, refused {old_failed} times, WAL {grown}"
     ));
@@ -80,10 +88,8 @@ async fn run_with_fault(command: &str, seconds: u64) {
     ledger.lock().assert_exact(&format!("{command}, tail"), "a", &lines, &scope);
     eventually("blocks to arrive", async || store.objects(".blk").len() > before).await;
     eventually("a flush", async || server.client().send("POST", "/flush", &[], "").await.status == 204).await;
-    eventually("the WAL to shrink", async || {
-        total_size(&server_config.data().join("wal"), ".wal") <= MAX_FLUSHED_WAL_BYTES
-    })
-    .await;
+    eventually("the WAL to shrink", async || wal_bytes() <= MAX_FLUSHED_WAL_BYTES).await;
+    eventually("full segments to be removed", async || !full_segments.iter().any(|path| path.exists())).await;
     assert_complete(&format!("{command}, well again"), &server, &ledger).await;
     server.assert_healthy();
     server.kill().await;

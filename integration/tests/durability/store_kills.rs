@@ -11,8 +11,8 @@ use tailwater_integration::{eventually, seeds};
 
 use crate::{S3_SERVER, assert_complete, config, flush, note, shared, wait_for_acknowledged, wal};
 
-/// Objects that a flush writes.
-const FLUSH_OBJECTS: [&str; 5] = [".blk", ".blk", "manifest.json", "manifest.json", "tenant.json"];
+/// Objects that a flush writes. The rounds take them in turn.
+const FLUSH_OBJECTS: [&str; 5] = ["tenant.json", "manifest.json", ".blk", "manifest.json", ".blk"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn flush_interrupted_by_a_kill_is_completed() {
@@ -32,7 +32,7 @@ async fn kill_during_flushes(seed: u64, rounds: u64) {
         let server = server_config.start().await;
         let load = ServerLoad::start(&server.client(), &ledger, &shape, numbers.next());
         wait_for_acknowledged(&ledger, 300).await;
-        let write = FLUSH_OBJECTS[numbers.below(FLUSH_OBJECTS.len() as u64) as usize];
+        let write = FLUSH_OBJECTS[round as usize % FLUSH_OBJECTS.len()];
         let fault = match numbers.below(3) {
             0 => "lost-answers".to_owned(),
             _ => format!("slow {}", 1 + numbers.below(300)),
