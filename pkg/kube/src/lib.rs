@@ -1,7 +1,7 @@
 //! Taps: the collection of a workload's logs from inside a Kubernetes cluster, and the way back.
 //!
 //! `template` changes and restores a pod template and has no I/O. [`tap()`] and [`untap()`] apply
-//! that to workloads, or run a follower beside them. [`check`] and [`status`] only read.
+//! that to workloads, or run a follower beside them. [`check()`] and [`status()`] only read.
 //! [`Receiver`] is the pod that takes the lines, and `tunnel` the way to it from outside.
 //! [`Fetcher`] copies its lines to this machine.
 
