@@ -26,37 +26,38 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("model", ""),
     ("golang", ""),
     ("net", ""),
+    ("text", ""),
     ("ui", ""),
     ("yaml", ""),
     ("logql", "golang model"),
     ("visibility", "golang logql model"),
     ("filter", "logql"),
     ("sessions", "filter golang logql model"),
-    ("access", "logql model visibility"),
+    ("access", "logql model visibility yaml"),
     ("wire", "golang logql model visibility"),
     ("cluster", "logql model visibility wire"),
     ("store", "logql model visibility wire"),
-    ("capture", "filter golang logql model visibility wire"),
+    ("capture", "filter golang logql model text visibility wire"),
     ("ingester", "golang logql model store visibility wire"),
     ("querier", "golang logql model visibility wire"),
     ("config", "access golang ingester logql model store visibility wire yaml"),
     (
         "server",
-        "access capture cluster config golang ingester logql model net querier sessions store ui visibility wire",
+        "access capture cluster config golang ingester logql model net querier sessions store text ui visibility wire",
     ),
     ("client", "model net sessions wire"),
-    ("terminal", "client model wire"),
+    ("terminal", "client model text wire"),
     ("bench", "client model terminal wire"),
     ("source", "model yaml"),
     ("recorder", "capture client model net"),
     ("kube", "capture client model recorder source"),
     ("agent", "client logql model net sessions source visibility wire"),
-    ("promtail", "agent client golang logql model net source wire yaml"),
-    ("viewer", "agent capture client filter model terminal wire"),
+    ("promtail", "agent client golang logql model net source text wire yaml"),
+    ("viewer", "agent capture client filter model terminal text wire"),
     (
         "tailwater",
         "access agent bench capture client config filter kube model net promtail recorder server sessions source store terminal \
-         viewer visibility wire",
+         viewer visibility wire yaml",
     ),
     ("integration", ""),
     ("test-summary", ""),
@@ -77,7 +78,7 @@ const CONFINED_DEPENDENCIES: &[(&str, &str)] = &[
 ];
 
 /// Crates that run without an asynchronous runtime.
-const WITHOUT_TOKIO: &str = "access filter golang logql model sessions visibility wire yaml";
+const WITHOUT_TOKIO: &str = "access filter golang logql model sessions text visibility wire yaml";
 
 fn short_name(name: &str) -> &str {
     name.strip_prefix("tailwater-").unwrap_or(name)

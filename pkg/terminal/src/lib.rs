@@ -1,7 +1,6 @@
 //! Output to people and programs: colours on a terminal, plain text in a pipe, foreign control
 //! characters escaped.
 
-pub mod escape;
 pub mod level;
 pub mod render;
 pub mod report;
@@ -13,6 +12,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 
 use clap::ValueEnum;
 use parking_lot::Mutex;
+pub use tailwater_text::escape;
 
 use self::style::Palette;
 
@@ -68,14 +68,16 @@ struct Diverted {
 
 static DIVERTED: Mutex<Option<Diverted>> = Mutex::new(None);
 
-/// Prints a message to standard error. Write errors are ignored, because standard error may be
-/// closed.
+/// Prints a message to standard error, with no control characters but colours and line breaks.
+/// Write errors are ignored, because standard error may be closed.
 pub fn print_status(message: &str) {
+    let message = escape::coloured_message(message);
+
     if let Some(diverted) = DIVERTED.lock().as_mut() {
         if diverted.messages.len() >= MAX_DIVERTED {
             diverted.messages.remove(MAX_DIVERTED / 2);
         }
-        diverted.messages.push(message.to_owned());
+        diverted.messages.push(message.clone());
         diverted.has_new = true;
 
         // A file or pipe gets the message at once, because it does not disturb the screen there.

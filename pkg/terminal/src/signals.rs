@@ -2,8 +2,12 @@
 //! SIGHUP reloads files.
 
 use std::io::{self, IsTerminal as _};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+use signal_hook::low_level::emulate_default_handler;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -45,6 +49,43 @@ fn listen(kind: SignalKind) -> Result<Signal, Error> {
     signal(kind).map_err(Error)
 }
 
+/// True once [`EndSignals`] receives the signals, so that the command ends in order.
+static ENDS_IN_ORDER: AtomicBool = AtomicBool::new(false);
+
+/// Calls `clean_up` before SIGINT, SIGTERM or SIGHUP ends the process, for commands that block. The
+/// process still dies of the signal, as shells expect. A later [`EndSignals`] takes over.
+pub fn clean_up_on_signal(clean_up: fn()) -> Result<(), Error> {
+    let deadly = [SIGINT, SIGTERM, SIGHUP].into_iter().filter(|signal| !is_ignored(*signal));
+    let mut signals = Signals::new(deadly).map_err(Error)?;
+
+    let wait = move || {
+        for signal in signals.forever() {
+            if !ENDS_IN_ORDER.load(Ordering::Relaxed) {
+                clean_up();
+                let _does_not_return = emulate_default_handler(signal);
+            }
+        }
+    };
+    std::thread::Builder::new().name("signals".to_owned()).spawn(wait).map_err(Error)?;
+    Ok(())
+}
+
+/// Returns true if the parent has turned the signal off, as `nohup` does. A handler would undo
+/// that. Only Linux tells; elsewhere a process without a terminal is taken to run under `nohup`.
+fn is_ignored(signal: i32) -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+
+    match mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok()) {
+        Some(mask) => (mask >> (signal - 1)) & 1 == 1,
+        None => signal == SIGHUP && !has_terminal(),
+    }
+}
+
+fn has_terminal() -> bool {
+    io::stdout().is_terminal() || io::stderr().is_terminal()
+}
+
 /// Each request to end, for commands that must restore the terminal and save their state.
 pub struct EndSignals {
     interrupt: Signal,
@@ -63,14 +104,17 @@ impl EndSignals {
 
     /// Installs the signal handlers. Requires a runtime.
     pub fn listen() -> Result<Self, Error> {
-        Ok(Self {
+        let signals = Self {
             interrupt: listen(SignalKind::interrupt())?,
             terminate: listen(SignalKind::terminate())?,
             quit: listen(SignalKind::quit())?,
             hangup: listen(SignalKind::hangup())?,
-            has_terminal: io::stdout().is_terminal() || io::stderr().is_terminal(),
+            has_terminal: has_terminal(),
             last: None,
-        })
+        };
+
+        ENDS_IN_ORDER.store(true, Ordering::Relaxed);
+        Ok(signals)
     }
 
     /// Waits for the next request. Cancel-safe.

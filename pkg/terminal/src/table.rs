@@ -2,6 +2,8 @@
 
 use std::io::{self, Write};
 
+use crate::escape;
+
 /// Rows of text whose columns are aligned when they are printed.
 pub struct TextTable {
     columns: &'static [(&'static str, Align)],
@@ -23,8 +25,12 @@ impl TextTable {
         Self { columns, rows: Vec::new() }
     }
 
-    /// Adds a row with one cell per column.
-    pub fn push_row(&mut self, cells: Vec<String>) {
+    /// Adds a row with one cell per column. Control characters are escaped, and a tab becomes a
+    /// blank, so that a cell stays in its row and column.
+    pub fn push_row(&mut self, mut cells: Vec<String>) {
+        for cell in &mut cells {
+            *cell = escape::one_line(cell).replace('\t', " ");
+        }
         self.rows.push(cells);
     }
 
@@ -80,5 +86,15 @@ mod tests {
     fn table_aligns_numbers_and_uses_tabs_in_pipes() {
         assert_eq!(rendered(true), "name        lines\na               1\nlonger  1,234,567\n");
         assert_eq!(rendered(false), "a\t1\nlonger\t1,234,567\n");
+    }
+
+    #[test]
+    fn cells_stay_in_their_row_and_column() {
+        let mut table = TextTable::new(&[("name", Align::Left)]);
+        table.push_row(vec!["a\tb\nc\u{9b}".to_owned()]);
+
+        let mut out = Vec::new();
+        table.write(&mut out, false).unwrap();
+        assert_eq!(out, b"a b\\nc\\x9b\n");
     }
 }

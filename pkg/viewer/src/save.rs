@@ -10,6 +10,7 @@ use tailwater_client::Error;
 use tailwater_model::format::capture::count;
 use tailwater_terminal::escape;
 use tailwater_terminal::render::source_name;
+use tailwater_text::csv;
 use tokio::task::block_in_place;
 
 use crate::backend::{Backend, Event};
@@ -18,7 +19,7 @@ use crate::time::{TimeRange, to_jiff};
 
 const MAX_FILE_BYTES: u64 = 64 << 20;
 /// The first row of CSV, after a byte order mark, without which Excel does not read UTF-8.
-const CSV_HEAD: &str = "\u{feff}\"time\",\"level\",\"source\",\"line\",\"labels\"\r\n";
+const CSV_HEAD: &str = "\u{feff}time,level,source,line,labels\r\n";
 
 /// Formats a line without control characters, because text ends up in terminals.
 pub(crate) fn as_text(line: &Line) -> String {
@@ -35,26 +36,18 @@ fn labels_of(line: &Line) -> BTreeMap<&str, &str> {
 fn as_json(line: &Line) -> String {
     let time = Time::utc(line.time.nanos());
     let object = serde_json::json!({"labels": labels_of(line), "line": line.text, "timestamp": time});
-    format!("{object}\n")
+    escape::json_document(&format!("{object}\n"))
 }
 
 fn as_csv(line: &Line) -> String {
     let cells = [
-        csv_cell(&Time::utc(line.time.nanos()).to_string()),
-        csv_cell(line.labels.get(LEVEL_LABEL).unwrap_or("unknown")),
-        csv_cell(&source_name(&line.labels)),
-        csv_cell(&line.text),
-        csv_cell(&serde_json::json!(labels_of(line)).to_string()),
+        csv::cell(&Time::utc(line.time.nanos()).to_string()),
+        csv::cell(line.labels.get(LEVEL_LABEL).unwrap_or("unknown")),
+        csv::cell(&source_name(&line.labels)),
+        csv::cell(&line.text),
+        csv::cell(&serde_json::json!(labels_of(line)).to_string()),
     ];
     cells.join(",") + "\r\n"
-}
-
-fn csv_cell(value: &str) -> String {
-    // Spreadsheets run a cell that begins like a formula. An apostrophe makes it text.
-    let is_formula =
-        value.starts_with(['\t', '\r']) || value.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
-    let apostrophe = if is_formula { "'" } else { "" };
-    format!("\"{apostrophe}{}\"", value.replace('"', "\"\""))
 }
 
 type Format = fn(&Line) -> String;

@@ -3,9 +3,11 @@
 
 mod logfmt;
 
+use std::io::{self, Write};
 use std::sync::OnceLock;
 
 use tailwater_config::Config;
+use tailwater_text::escape;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
@@ -26,11 +28,26 @@ type Level = reload::Handle<LevelFilter, Registry>;
 /// The log level. It is global because `tracing` has one subscriber per process.
 static LEVEL: OnceLock<Level> = OnceLock::new();
 
+/// Standard error for events, which quote queries and names of other users. Each write is a whole
+/// event. The escapes of JSON are also those of logfmt.
+struct EscapedStderr;
+
+impl Write for EscapedStderr {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        io::stderr().write_all(escape::json_document(&String::from_utf8_lossy(event)).as_bytes())?;
+        Ok(event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stderr().flush()
+    }
+}
+
 /// Starts the log output with `server.log_level` and `server.log_format`. Only the first call has
 /// an effect, and only if no other subscriber of `tracing` is set.
 pub fn init(config: &Config) {
     let (level, handle) = reload::Layer::new(level_of(&config.server.log_level).unwrap_or(LevelFilter::INFO));
-    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false);
+    let lines = tracing_subscriber::fmt::layer().with_writer(|| EscapedStderr).with_ansi(false);
     let lines = if config.server.log_format == "json" {
         lines.json().flatten_event(true).boxed()
     } else {

@@ -1,7 +1,9 @@
 // Layout, colours, ids and shapes of lines.
 
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
+import { escapeControls, safeJson } from '../../web/common/controls.js';
 import { correlationId } from '../../web/common/fields.js';
 import { decodeLines, hashOf, Line } from '../../web/common/line.js';
 import { present, textOf } from '../../web/common/runs.js';
@@ -80,9 +82,16 @@ test('a shape is a valid pattern that matches its line', () => {
 
 test('the hash in links stays the same', () => assert.equal(hashOf(lineOf('größe')), 'e7ff458b'));
 
-test('cells that a spreadsheet would run are text', () => {
-  for (const value of ['=1', '+1', '-1', '@a', '\t=1', ' =1']) assert.equal(csvCell(value), `"'${value}"`);
-  assert.equal(csvCell('a="b"'), '"a=""b"""');
+test('cells of CSV are those of the commands', () => {
+  /** @type {[string, string][]} */
+  const cases = JSON.parse(readFileSync(new URL('../../../text/csv-cells.json', import.meta.url), 'utf8'));
+  for (const [text, cell] of cases) assert.equal(csvCell(text), cell, JSON.stringify(text));
+});
+
+test('control characters have the escapes of the commands', () => {
+  const text = 'a\x1b\x7f\x9b\u202e';
+  assert.equal(escapeControls(text), 'a\\x1b\\x7f\\x9b\\u{202e}');
+  assert.equal(safeJson(text), '"a\\u001b\\u007f\\u009b\\u202e"');
 });
 
 test('a rise begins where errors leave their usual level', () => {

@@ -1,7 +1,7 @@
 // Lines as text, JSON lines or CSV, for the clipboard and for files.
 
 import { failureOf } from '../common/api.js';
-import { escapeControls } from '../common/controls.js';
+import { escapeControls, safeJson } from '../common/controls.js';
 import { fieldsOf, stripColours } from '../common/fields.js';
 import { levelWord } from '../common/levels.js';
 import { earlier, later, nextTs, now, toMs, toTs } from '../common/time.js';
@@ -24,12 +24,18 @@ const PAGE_LINES = 5000;
  */
 const timeOf = ({ ts }) => `${new Date(toMs(ts)).toISOString().slice(0, -1)}${ts.slice(13)}Z`;
 
+const FORMULA = /^([\t\r]|[\s\p{Cc}]*[=+\-@＝＋－＠])/u;
+const NEEDS_QUOTES = /^[\s\p{Cc}]|[,;\t"\n\r]/u;
+
 /**
  * Spreadsheets run a cell that begins like a formula. An apostrophe makes it text.
+ * The commands write the same cells; both pass pkg/text/csv-cells.json.
  * @param {string} value
  */
-export const csvCell = (value) =>
-  `"${/^([\t\r]|\s*[=+\-@＝＋－＠])/.test(value) ? "'" : ''}${value.replaceAll('"', '""')}"`;
+export function csvCell(value) {
+  const text = FORMULA.test(value) ? `'${value}` : value;
+  return NEEDS_QUOTES.test(value) ? `"${text.replaceAll('"', '""')}"` : text;
+}
 
 /** @param {string[]} cells */
 const csvRow = (cells) => `${cells.map(csvCell)}\r\n`;
@@ -50,7 +56,7 @@ function asText(log, line) {
 const WRITERS = {
   txt: asText,
   jsonl: (_log, line) =>
-    `${JSON.stringify({ labels: { ...line.stream.labels, ...line.metadata }, line: line.text, timestamp: timeOf(line) })}\n`,
+    `${safeJson({ labels: { ...line.stream.labels, ...line.metadata }, line: line.text, timestamp: timeOf(line) })}\n`,
   csv(log, line, columns) {
     const fields = columns.length ? fieldsOf(line) : null;
     const labels = JSON.stringify({ ...line.stream.labels, ...line.metadata });

@@ -2,9 +2,12 @@
 //!
 //! Invariant: the output has no C0 or C1 control character except tab and the line breaks that a
 //! function permits, no DEL and no bidirectional control. They are written as `\x1b` or
-//! `\u{202e}`.
+//! `\u{202e}`, and in JSON as `\u202e`.
 
+use std::borrow::Cow;
 use std::fmt::Write as _;
+
+use crate::has_byte;
 
 /// Appends `text` for display. Lines after the first are indented by `indent` columns. Colour codes
 /// (`ESC [ … m`) are removed.
@@ -40,6 +43,11 @@ pub fn strict(text: &str, out: &mut String) {
     }
 }
 
+/// Escapes like [`strict`], and copies only a text that needs it.
+pub fn printable(text: &str) -> Cow<'_, str> {
+    if text.contains(is_dangerous) { one_line(text).into() } else { text.into() }
+}
+
 /// Escapes like [`strict`], into a new text.
 pub fn one_line(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
@@ -47,7 +55,7 @@ pub fn one_line(text: &str) -> String {
     out
 }
 
-/// Escapes the control characters of a server's message for standard error. Line breaks stay.
+/// Escapes the control characters of a text with several lines. Line breaks stay.
 pub fn message(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
@@ -56,17 +64,61 @@ pub fn message(text: &str) -> String {
     out
 }
 
-/// Appends JSON and escapes the control characters that JSON permits (DEL, C1, bidirectional). The
-/// JSON value stays the same.
+/// Escapes like [`message`], but keeps colour codes. It is the last guard for a text that has our
+/// own colours; its foreign parts are escaped before.
+pub fn coloured_message(text: &str) -> String {
+    let mut parts = text.split('\x1b');
+    let mut out = message(parts.next().unwrap_or_default());
+    for part in parts {
+        if split_colour_code(part).is_some() {
+            out.push('\x1b');
+        } else {
+            escape('\x1b', &mut out);
+        }
+        out.push_str(&message(part));
+    }
+    out
+}
+
+/// Appends JSON, which may have several lines, and escapes the control characters that JSON permits
+/// (DEL, C1, bidirectional). The JSON value stays the same.
 pub fn json(text: &str, out: &mut String) {
     for c in text.chars() {
-        if is_dangerous(c) {
-            // All of them are in the basic multilingual plane. JSON has already escaped C0.
-            let _infallible = write!(out, "\\u{:04x}", u32::from(c));
-        } else {
-            out.push(c);
+        match c {
+            // In JSON these two occur only between values, where no escape is valid.
+            '\n' => out.push('\n'),
+            '\r' => out.push(' '),
+            _ if is_dangerous(c) => {
+                // All of them are in the basic multilingual plane.
+                let _infallible = write!(out, "\\u{:04x}", u32::from(c));
+            }
+            _ => out.push(c),
         }
     }
+}
+
+/// Escapes like [`json`], into a new text.
+pub fn json_document(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    json(text, &mut out);
+    out
+}
+
+/// Escapes like [`json`] the valid JSON that `buffer` has from `start` on.
+#[inline]
+pub fn json_in_place(buffer: &mut Vec<u8>, start: usize) {
+    // The first bytes of DEL, of C1, of U+061C, and of the controls from U+200E on.
+    let may_be_dangerous = |b: u8| (b == 0x7f) | (b == 0xc2) | (b == 0xd8) | (b == 0xe2);
+    if !has_byte(&buffer[start..], may_be_dangerous) {
+        return;
+    }
+
+    let text = String::from_utf8_lossy(&buffer[start..]);
+    let Some(first) = text.find(|c| c != '\n' && is_dangerous(c)) else { return };
+    let escaped = json_document(&text[first..]);
+
+    buffer.truncate(start + first);
+    buffer.extend_from_slice(escaped.as_bytes());
 }
 
 fn is_dangerous(c: char) -> bool {
@@ -134,5 +186,27 @@ mod tests {
         json(&serde_json::to_string(text).unwrap(), &mut safe);
         assert!(!safe.contains(is_dangerous), "{safe:?}");
         assert_eq!(serde_json::from_str::<String>(&safe).unwrap(), text);
+    }
+
+    #[test]
+    fn json_keeps_its_lines() {
+        assert_eq!(json_document("{\r\n\t\"a\": \"\u{9b}\"\n}"), "{ \n\t\"a\": \"\\u009b\"\n}");
+    }
+
+    #[test]
+    fn json_in_place_misses_no_character() {
+        for c in (0..0x3000).filter_map(char::from_u32) {
+            let line = format!("{}\n", serde_json::Value::from(format!("é{c}")));
+            let mut buffer = format!("\u{9b}{line}").into_bytes();
+            json_in_place(&mut buffer, "\u{9b}".len());
+
+            assert_eq!(String::from_utf8(buffer).unwrap(), format!("\u{9b}{}", json_document(&line)));
+        }
+    }
+
+    #[test]
+    fn coloured_messages_keep_only_colours_and_lines() {
+        let text = "\x1b[31ma\x1b[0m\n\x1b[2J\u{202e}\x1b";
+        assert_eq!(coloured_message(text), "\x1b[31ma\x1b[0m\n\\x1b[2J\\u{202e}\\x1b");
     }
 }
