@@ -149,6 +149,9 @@ impl TokenList {
     }
 
     fn parse_text(text: &str) -> Result<Self, Error> {
+        tailwater_yaml::check_aliases(text)
+            .map_err(|error| invalid(format!("line {}: {error}", error.position.line)))?;
+
         let max_nodes = MAX_TOKENS_FILE_BYTES as usize / 4;
         let budget = serde_saphyr::budget! { max_events: max_nodes, max_nodes: max_nodes };
         let options = serde_saphyr::options! { budget: budget, with_snippet: false };

@@ -30,6 +30,9 @@ pub fn read_text(path: &Path) -> Result<String, Error> {
 /// Reads a YAML file. An empty one gives the default.
 pub fn read_yaml<T: DeserializeOwned + Default>(path: &Path) -> Result<T, Error> {
     let text = read_text(path)?;
+    tailwater_yaml::check_aliases(&text)
+        .map_err(|error| Error::Usage(format!("{}:{}: {error}", path.display(), error.position)))?;
+
     // Otherwise the label value `no` would become `false`.
     let options = serde_saphyr::options! { strict_booleans: true };
     serde_saphyr::from_str_with_options::<Option<T>>(&text, options).map(Option::unwrap_or_default).map_err(|error| {

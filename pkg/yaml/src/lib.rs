@@ -3,12 +3,14 @@
 //! Scalars are text, because only the setting that uses one determines its type. The files of a
 //! server and those of Promtail follow different rules, which a [`Dialect`] selects.
 
+mod aliases;
 mod checked;
 #[cfg(test)]
 mod tests;
 mod tree;
 mod verbatim;
 
+pub use aliases::check_aliases;
 pub use tree::{Node, Pair, Position, Yaml};
 
 /// The rules by which a text becomes a tree. Both resolve aliases and merge the maps of `<<`.
@@ -37,6 +39,8 @@ pub struct Error {
 /// # Errors
 /// Invalid syntax, or a document that is too large or too deep once its aliases are resolved.
 pub fn parse(text: &str, dialect: Dialect) -> Result<Node, Error> {
+    check_aliases(text)?;
+
     match dialect {
         Dialect::Checked => checked::parse(text),
         Dialect::Verbatim => verbatim::parse(text),

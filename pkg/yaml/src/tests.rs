@@ -96,6 +96,19 @@ fn size_and_depth_are_bounded() {
 }
 
 #[test]
+fn aliases_count_by_their_bytes() {
+    let document = |aliases: usize| format!("a: &x [{}]\nb: [{}]\n", "x".repeat(100_000), "*x, ".repeat(aliases));
+
+    for dialect in [Checked, Verbatim] {
+        assert_eq!(root(&document(50), dialect).get("b").unwrap().items().len(), 50);
+
+        let error = parse(&document(10_000), dialect).unwrap_err();
+        assert!(error.message.contains("aliases repeat more than 16 MiB"), "{error}");
+        assert_eq!(error.position.line, 2);
+    }
+}
+
+#[test]
 fn syntax_errors_have_a_position() {
     for dialect in [Checked, Verbatim] {
         assert_eq!(parse("a: 1\nb: c: d\n", dialect).unwrap_err().position.line, 2);

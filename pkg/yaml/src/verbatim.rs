@@ -4,14 +4,13 @@ use std::collections::{HashMap, HashSet};
 
 use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 
+use crate::aliases::NO_ANCHOR;
 use crate::{Error, Node, Pair, Position, Yaml};
 
 const MAX_DEPTH: usize = 100;
 /// Aliases can multiply the size of a document, so each copy counts.
 const MAX_NODES: usize = 1 << 20;
 const NULLS: [&str; 5] = ["", "~", "null", "Null", "NULL"];
-/// The parser numbers anchors from 1.
-const NO_ANCHOR: usize = 0;
 
 /// A node whose last event has been read, or a list or map that still waits for it.
 struct Pending {

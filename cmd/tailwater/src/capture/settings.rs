@@ -111,6 +111,8 @@ fn read_yaml<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, CommandError
     File::open(path).map_err(Error::at(path))?;
     let text = tailwater_config::read_text(path, MAX_FILE_BYTES)
         .map_err(|rest| CommandError::usage(format!("{} {rest}", path.display())))?;
+    tailwater_yaml::check_aliases(&text)
+        .map_err(|error| CommandError::usage(format!("{}:{}: {error}", path.display(), error.position)))?;
 
     serde_saphyr::from_str(&text).map_err(|error| {
         // The further lines quote the file.
