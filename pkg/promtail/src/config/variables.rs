@@ -1,6 +1,8 @@
 //! The substitution of `${NAME}` that `-config.expand-env` asks for.
 
 const MAX_DEPTH: usize = 16;
+/// A replacement can multiply the size of a text at each level.
+const MAX_EXPANDED_BYTES: usize = 16 << 20;
 const UNCLOSED: &str = "`${` has no `}`; write $$ for a $";
 
 /// Replaces the variables in a text, and `$$`, `\\` and `\/` by their second character.
@@ -8,13 +10,16 @@ const UNCLOSED: &str = "`${` has no `}`; write $$ for a $";
 /// # Errors
 /// The number of the line with an invalid expression, and the problem.
 pub(super) fn expand(text: &str, get: &dyn Fn(&str) -> Option<String>) -> Result<String, (usize, String)> {
-    let lines = text.split_inclusive('\n').zip(1..);
-    lines
-        .map(|(line, number)| match expand_part(line, get, 0) {
-            Err(_) if line.trim_start().starts_with('#') => Ok(line.to_owned()),
-            result => result.map_err(|problem| (number, problem)),
-        })
-        .collect()
+    let mut out = String::new();
+    for (line, number) in text.split_inclusive('\n').zip(1..) {
+        match expand_part(line, get, 0) {
+            Ok(expanded) => out.push_str(&expanded),
+            Err(_) if line.trim_start().starts_with('#') => out.push_str(line),
+            Err(problem) => return Err((number, problem)),
+        }
+        check_size(out.len()).map_err(|problem| (number, problem))?;
+    }
+    Ok(out)
 }
 
 fn expand_part(mut rest: &str, get: &dyn Fn(&str) -> Option<String>, depth: usize) -> Result<String, String> {
@@ -41,8 +46,16 @@ fn expand_part(mut rest: &str, get: &dyn Fn(&str) -> Option<String>, depth: usiz
             }
         };
         rest = &rest[used..];
+        check_size(out.len())?;
     }
     Ok(out + rest)
+}
+
+fn check_size(bytes: usize) -> Result<(), String> {
+    if bytes > MAX_EXPANDED_BYTES {
+        return Err(format!("the variables expand to more than {} MiB", MAX_EXPANDED_BYTES >> 20));
+    }
+    Ok(())
 }
 
 fn closing_brace(text: &str) -> Option<usize> {
@@ -92,7 +105,10 @@ fn evaluate(expression: &str, get: &dyn Fn(&str) -> Option<String>, depth: usize
 
             match operator {
                 "/" => value.replacen(&old, &new, 1),
-                "//" => value.replace(&old, &new),
+                "//" => {
+                    check_size(value.matches(&old).count().saturating_mul(new.len()))?;
+                    value.replace(&old, &new)
+                }
                 "/#" => value.strip_prefix(&old).map_or_else(|| value.clone(), |rest| new + rest),
                 _ => value.strip_suffix(&old).map_or_else(|| value.clone(), |rest| rest.to_owned() + &new),
             }
@@ -136,6 +152,14 @@ fn is_match(pattern: &str, text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn nested_replacements_are_bounded() {
+        let get = |_: &str| Some("a".repeat(100));
+        let text = "${A//a/".repeat(8) + "b" + &"}".repeat(8);
+
+        assert_eq!(expand(&text, &get).unwrap_err().1, "the variables expand to more than 16 MiB");
+    }
 
     #[test]
     fn the_forms_of_the_shell_are_replaced() {

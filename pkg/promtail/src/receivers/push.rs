@@ -10,6 +10,7 @@ use hyper::{Method, Request};
 use tailwater_model::Timestamp;
 use tailwater_source::scrape::{self, Discovered, Job};
 use tailwater_source::{Chunk, NoticeKind, Sink, Stream};
+use tailwater_wire::ErrorKind;
 use tailwater_wire::compress::BodyLimits;
 use tailwater_wire::push::{DecodedPush, NO_TIMESTAMP, Push, PushEndpoint, decode_request};
 use tokio::net::TcpListener;
@@ -20,12 +21,42 @@ use super::{arrival_times, bind};
 use crate::config::job::Listener;
 
 const MAX_BODY_BYTES: usize = 64 << 20;
+const LIMITS: BodyLimits = BodyLimits { max_body: MAX_BODY_BYTES, max_decompressed: MAX_BODY_BYTES };
+/// Most lines of a push. All of them wait in memory, however short they are.
+const MAX_LINES: usize = 2_000_000;
+/// Most streams and pairs of metadata of a push together. Each takes some hundred bytes.
+const MAX_STREAMS_AND_PAIRS: usize = 500_000;
 /// Further requests wait before their bodies are read.
 const MAX_REQUESTS: usize = 8;
 /// Time limit for room in the queue, and for a body.
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// Approximate memory of a stream that one entry has for its metadata.
 const STREAM_BYTES: usize = 256;
+
+/// The answer to a push that was not taken, or not all of it.
+struct Refusal {
+    status: u16,
+    text: String,
+}
+
+impl Refusal {
+    fn invalid(text: String) -> Self {
+        Self { status: 400, text }
+    }
+
+    fn too_large(problem: &str) -> Self {
+        Self { status: 413, text: format!("{problem}; send smaller pushes") }
+    }
+
+    fn of_decoding(error: &tailwater_wire::Error) -> Self {
+        let text = error.to_string();
+        if error.kind() == ErrorKind::TooLarge { Self::too_large(&text) } else { Self::invalid(text) }
+    }
+}
+
+fn check_count(count: usize, max: usize, name: &str) -> Result<(), Refusal> {
+    if count > max { Err(Refusal::too_large(&format!("the push has more than {max} {name}"))) } else { Ok(()) }
+}
 
 struct Receiver {
     uses_incoming_time: bool,
@@ -74,42 +105,44 @@ impl Receiver {
 
         let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
         let result = match endpoint {
-            None => {
-                self.take_lines(&body);
-                Ok(())
-            }
-            Some(endpoint) => {
-                decode_request(endpoint, header(CONTENT_TYPE), header(CONTENT_ENCODING), &body, &BodyLimits::default())
-                    .map_err(|error| error.to_string())
-                    .and_then(|DecodedPush { push, report }| {
-                        self.take_push(&push)?;
-                        report.error().map_or(Ok(()), |error| Err(error.to_owned()))
-                    })
-            }
+            None => self.take_lines(&body),
+            Some(endpoint) => decode_request(endpoint, header(CONTENT_TYPE), header(CONTENT_ENCODING), &body, &LIMITS)
+                .map_err(|error| Refusal::of_decoding(&error))
+                .and_then(|DecodedPush { push, report }| {
+                    self.take_push(&push)?;
+                    report.error().map_or(Ok(()), |error| Err(Refusal::invalid(error.to_owned())))
+                }),
         };
 
         match result {
             Ok(()) => (204, String::new()),
-            Err(problem) => {
-                self.sink.notify(NoticeKind::Warning, self.job.name(), format!("a push is refused: {problem:.300}"));
-                (400, problem + "\n")
+            Err(Refusal { status, text }) => {
+                self.sink.notify(NoticeKind::Warning, self.job.name(), format!("a push is refused: {text:.300}"));
+                (status, text + "\n")
             }
         }
     }
 
-    fn take_lines(&self, body: &[u8]) {
+    fn take_lines(&self, body: &[u8]) -> Result<(), Refusal> {
         let stream = scrape::stream(self.job.name(), self.job.relabel(Discovered::new()));
         let lines = || body.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty());
-        let first = arrival_times(lines().count());
+        let count = lines().count();
+        check_count(count, MAX_LINES, "lines")?;
+
+        let first = arrival_times(count);
         let mut chunk = Chunk::default();
         for (line, time) in lines().zip(first.0..) {
             self.add(&mut chunk, &stream, Timestamp(time), line);
         }
         self.sink.send(chunk);
+        Ok(())
     }
 
     /// Takes the valid streams, and returns the problem of an invalid one.
-    fn take_push(&self, push: &Push) -> Result<(), String> {
+    fn take_push(&self, push: &Push) -> Result<(), Refusal> {
+        check_count(push.entries.len(), MAX_LINES, "lines")?;
+        check_count(push.streams.len() + push.metadata.len(), MAX_STREAMS_AND_PAIRS, "streams and pairs of metadata")?;
+
         let mut chunk = Chunk::default();
         let mut result = Ok(());
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -118,7 +151,7 @@ impl Receiver {
             let matchers = match tailwater_logql::parse_matchers(&text(push.labels(span))) {
                 Ok(matchers) => matchers,
                 Err(error) => {
-                    result = Err(format!("invalid labels: {error}"));
+                    result = Err(Refusal::invalid(format!("invalid labels: {error}")));
                     continue;
                 }
             };

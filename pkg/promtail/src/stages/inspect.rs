@@ -6,6 +6,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 use tailwater_agent::Route;
 use tailwater_agent::pipeline::{Record, Shared, Stage, TENANT_LABEL, Verdict};
 use tailwater_model::{Labels, Timestamp};
+use tailwater_text::escape;
 use tokio::time::Instant;
 
 use super::{BoxedStage, decide};
@@ -21,18 +22,15 @@ pub(super) fn printer(job: &str, labels: Option<Labels>) -> BoxedStage {
     let is_terminal = io::stdout().is_terminal();
     decide(None, move |record, shared| {
         let labels = shared.labels(record);
-        let mut line = String::from_utf8_lossy(record.line());
+        let line = String::from_utf8_lossy(record.line());
         let extras = labels.get(TENANT_LABEL).map(|tenant| ("tenant", tenant)).into_iter().chain(record.metadata());
         let extras: String = extras.map(|(name, value)| format!(" {name}={value:?}")).collect();
-        if is_terminal {
-            let escape =
-                |c: char| if c.is_control() && !"\n\t".contains(c) { c.escape_default().to_string() } else { c.into() };
-            line = line.chars().map(escape).collect::<String>().into();
-        }
 
         let time = time_text(record.time);
         let labels = route.sent_labels(&labels, &job);
-        let _closed = writeln!(io::stdout(), "{time}\t{labels}{extras}\t{line}");
+        let row = format!("{time}\t{labels}{extras}\t{line}");
+
+        let _closed = writeln!(io::stdout(), "{}", if is_terminal { escape::message(&row) } else { row });
         Verdict::Next
     })
 }

@@ -1,16 +1,13 @@
 //! The stage `json`. Plain paths are followed in the text itself; only other expressions of
-//! JMESPath need a tree of the line.
+//! JMESPath need a tree of the line. They find nothing in a line that is too large for a tree.
 
-use std::borrow::Cow;
-use std::fmt;
 use std::io::Write as _;
 use std::ops::Range;
 
 use jmespath::ast::Ast;
-use serde::de::{Deserialize, Deserializer as _, MapAccess, SeqAccess, Visitor};
-use serde_json::value::RawValue;
 use tailwater_agent::pipeline::{Record, Span, Value};
 use tailwater_golang::quote;
+use tailwater_text::json::{Member, fits_tree, tree, visit, write_compact};
 
 use super::{BoxedStage, Scope, filter};
 use crate::config::item::Item;
@@ -39,54 +36,6 @@ fn add_steps(ast: &Ast, steps: &mut Vec<Step>) -> Option<()> {
         _ => return None,
     }
     Some(())
-}
-
-/// The place of a value in an object or array.
-#[derive(Clone, Copy, PartialEq)]
-enum Member<'a> {
-    Key(&'a str),
-    Index(usize),
-}
-
-/// Calls a function with the key or index, and the text, of each member of an object or array.
-struct Members<F>(F);
-
-#[derive(serde::Deserialize)]
-struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
-
-impl<'de, F: FnMut(Member<'_>, &'de str)> Visitor<'de> for Members<F> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object or an array")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<(), A::Error> {
-        while let Some((Key(key), value)) = map.next_entry::<Key<'de>, &RawValue>()? {
-            self.0(Member::Key(&key), value.get());
-        }
-        Ok(())
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<(), A::Error> {
-        let mut index = 0;
-        while let Some(value) = items.next_element::<&RawValue>()? {
-            self.0(Member::Index(index), value.get());
-            index += 1;
-        }
-        Ok(())
-    }
-}
-
-/// Returns `None` if the text is no valid object or array.
-fn visit<'a>(json: &'a str, each: impl FnMut(Member<'_>, &'a str)) -> Option<()> {
-    if !json.trim_start().starts_with(['{', '[']) {
-        return None;
-    }
-
-    let mut reader = serde_json::Deserializer::from_str(json);
-    reader.deserialize_any(Members(each)).ok()?;
-    reader.end().ok()
 }
 
 impl Step {
@@ -155,7 +104,9 @@ impl Extractor {
         })?;
 
         let needs_tree = self.expressions.iter().any(|(_, expression)| matches!(expression, Expression::Other(_)));
-        let tree = needs_tree.then(|| jmespath::Variable::from_json(json).ok()).flatten().map(jmespath::Rcvar::new);
+        let has_tree = needs_tree && fits_tree(json.as_bytes());
+        let tree = has_tree.then(|| jmespath::Variable::from_json(json).ok()).flatten().map(jmespath::Rcvar::new);
+
         for ((name, expression), found) in self.expressions.iter().zip(&mut self.found) {
             scratch.clear();
             let value = match (expression, found.take(), &tree) {
@@ -187,10 +138,7 @@ fn text_of(record: &mut Record, raw: Span, scratch: &mut Vec<u8>) -> Value {
         }
         b"true" | b"false" => return Value::Text(raw),
         digits if digits.iter().all(|byte| byte.is_ascii_digit() || *byte == b'-') => return Value::Text(raw),
-        other => match serde_json::Value::deserialize(&mut serde_json::Deserializer::from_slice(other)) {
-            Ok(value) => write_json(&value, scratch),
-            Err(_) => return Value::Text(raw),
-        },
+        other => write_json(other, scratch),
     }
     Value::Text(record.add(scratch))
 }
@@ -222,8 +170,16 @@ pub(super) fn unescape(mut rest: &[u8], out: &mut Vec<u8>) -> Option<()> {
     Some(())
 }
 
-/// Appends a value as Go writes it: sorted keys, numbers without an exponent, and escaped HTML.
-pub(crate) fn write_json(value: &serde_json::Value, out: &mut Vec<u8>) {
+/// Appends valid JSON as Go writes it: sorted keys, numbers without an exponent, and escaped HTML.
+/// A value that is too large or too deep for a tree keeps its order and spelling.
+pub(crate) fn write_json(json: &[u8], out: &mut Vec<u8>) {
+    match tree(json) {
+        Some(value) => write_tree(&value, out),
+        None => write_compact(json, out),
+    }
+}
+
+fn write_tree(value: &serde_json::Value, out: &mut Vec<u8>) {
     use serde_json::Value;
     match value {
         Value::String(text) => quote::write_json(text.as_bytes(), true, out),
@@ -236,7 +192,7 @@ pub(crate) fn write_json(value: &serde_json::Value, out: &mut Vec<u8>) {
                 if index > 0 {
                     out.push(b',');
                 }
-                write_json(item, out);
+                write_tree(item, out);
             }
             out.push(b']');
         }
@@ -248,7 +204,7 @@ pub(crate) fn write_json(value: &serde_json::Value, out: &mut Vec<u8>) {
                 }
                 quote::write_json(key.as_bytes(), true, out);
                 out.push(b':');
-                write_json(member, out);
+                write_tree(member, out);
             }
             out.push(b'}');
         }

@@ -53,9 +53,10 @@ pub(super) struct Summary {
     #[serde(deserialize_with = "nullable")]
     pub(super) labels: LabelMap,
     state: String,
-    /// The fields that only the rules of a job see.
-    #[serde(flatten)]
-    others: serde_json::Map<String, serde_json::Value>,
+    // Only the rules of a job see the following fields. All others are skipped without a tree.
+    network_settings: serde_json::Value,
+    ports: serde_json::Value,
+    host_config: serde_json::Value,
 }
 
 impl Summary {
@@ -63,16 +64,15 @@ impl Summary {
     pub(super) fn discovered(&self) -> Discovered {
         use serde_json::Value;
 
-        let other = |name: &str| self.others.get(name).unwrap_or(&Value::Null);
-        let network = other("NetworkSettings")["Networks"].as_object().and_then(|networks| networks.iter().next());
+        let network = self.network_settings["Networks"].as_object().and_then(|networks| networks.iter().next());
         let (network, address) = network.map_or(("", &Value::Null), |(name, address)| (name, address));
-        let port = other("Ports").as_array().into_iter().flatten().find(|port| port["Type"] == "tcp");
+        let port = self.ports.as_array().into_iter().flatten().find(|port| port["Type"] == "tcp");
         let port = port.unwrap_or(&Value::Null);
         let name = Value::from(format!("/{}", self.name()));
         let fields = [
             ("container_id", &Value::from(self.id.as_str())),
             ("container_name", &name),
-            ("container_network_mode", &other("HostConfig")["NetworkMode"]),
+            ("container_network_mode", &self.host_config["NetworkMode"]),
             ("network_name", &Value::from(network)),
             ("network_id", &address["NetworkID"]),
             ("network_ip", &address["IPAddress"]),

@@ -8,7 +8,8 @@ use std::io::{self, Read as _};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
 use tailwater_model::Timestamp;
 use tailwater_source::scrape::{self, Discovered, Job};
 use tailwater_source::{Chunk, Sink};
@@ -93,7 +94,7 @@ pub(crate) async fn run(Listener { address, uses_incoming_time }: Listener, job:
             let Ok(length) = socket.try_recv(&mut buffer) else { break };
             let Some(message) = reassembler.add(&buffer[..length]) else { continue };
             let Some(Message { labels, time, line }) = decode(&message) else {
-                sink.report_dropped(job.name(), 1, "a message is no GELF");
+                sink.report_dropped(job.name(), 1, "a message is no GELF, or larger than 8 MiB");
                 continue;
             };
             let time = match time {
@@ -135,21 +136,30 @@ fn decompress(message: &[u8]) -> io::Result<Vec<u8>> {
     Ok(json)
 }
 
+/// The fields of a message, each with the text of its value.
+type Fields<'a> = BTreeMap<String, &'a RawValue>;
+
+/// Returns `None` if the field is missing or has another type.
+fn field<T: DeserializeOwned>(fields: &Fields<'_>, name: &str) -> Option<T> {
+    serde_json::from_str(fields.get(name)?.get()).ok()
+}
+
 fn decode(message: &[u8]) -> Option<Message> {
     let json = decompress(message).ok()?;
-    let mut fields: BTreeMap<String, Value> =
-        serde_json::from_str(String::from_utf8_lossy(&json).trim_end_matches('\0')).ok()?;
-    let text = |name: &str| fields.get(name).and_then(Value::as_str).unwrap_or_default();
-    let level = fields.get("level").and_then(Value::as_u64).unwrap_or(0) as usize;
+    let json = String::from_utf8_lossy(&json);
+    let mut fields: Fields<'_> = serde_json::from_str(json.trim_end_matches('\0')).ok()?;
+
+    let text = |name: &str| field::<String>(&fields, name).unwrap_or_default();
+    let level = field::<usize>(&fields, "level").unwrap_or(0);
     let labels = [
-        ("level", LEVELS.get(level).copied().unwrap_or_default()),
+        ("level", LEVELS.get(level).copied().unwrap_or_default().to_owned()),
         ("host", text("host")),
         ("version", text("version")),
         ("facility", text("facility")),
     ];
+    let labels = labels.map(|(name, value)| (format!("__gelf_message_{name}"), value)).into();
 
-    let labels = labels.map(|(name, value)| (format!("__gelf_message_{name}"), value.to_owned())).into();
-    let seconds = fields.get("timestamp").and_then(Value::as_f64).filter(|seconds| *seconds > 0.0);
+    let seconds = field::<f64>(&fields, "timestamp").filter(|seconds| *seconds > 0.0);
     let time = seconds.map(|seconds| Timestamp(((seconds * 1e6).round() as i64).saturating_mul(1000)));
     let known = ["version", "host", "short_message", "full_message", "timestamp", "level", "facility"];
     let first: Vec<_> = known.iter().filter_map(|name| fields.remove_entry(*name)).collect();
@@ -159,7 +169,7 @@ fn decode(message: &[u8]) -> Option<Message> {
         line.push(if line.is_empty() { b'{' } else { b',' });
         tailwater_golang::quote::write_json(name.as_bytes(), true, &mut line);
         line.push(b':');
-        write_json(&value, &mut line);
+        write_json(value.get().as_bytes(), &mut line);
     }
 
     line.extend_from_slice(if line.is_empty() { b"{}" } else { b"}" });

@@ -40,6 +40,15 @@ fn unusable_fields_stay_in_the_line() {
 }
 
 #[test]
+fn large_nested_values_stay_text() {
+    let items = r#"{"b":1e0,"a":0},"#.repeat(30_000);
+    let message =
+        decode(format!("{{\"_large\": [\n{items} 0], \"_small\": {{\"b\":1e0,\"a\":0}}}}").as_bytes()).unwrap();
+
+    assert_eq!(message.line, format!(r#"{{"_large":[{items}0],"_small":{{"a":0,"b":1}}}}"#).as_bytes());
+}
+
+#[test]
 fn other_datagrams_are_refused() {
     for datagram in [&b""[..], b"text", b"[1]", b"{\"a\":", b"\x1f\x8bbroken", b"\x1e\x0fshort"] {
         let message = Reassembler::default().add(datagram).unwrap();

@@ -1,15 +1,17 @@
 //! Reads systemd's journal through `journalctl`, which knows every file format and permission.
 
+mod record;
+
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::process::Stdio;
 use std::sync::Arc;
 
-use serde::Deserialize;
 use tailwater_model::Timestamp;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::Command;
 
+use self::record::{Origin, Record, Value};
 use crate::assembler::{Assembler, ClockCheck, UniqueTimesByStream, wait_until};
 use crate::checkpoint::{JournalPosition, Position};
 use crate::context::{BACKOFF, Context, SourceError, first_of};
@@ -52,76 +54,6 @@ impl Filter {
     }
 }
 
-/// The value of a field.
-#[derive(Default, Deserialize, PartialEq)]
-#[serde(untagged)]
-enum Value {
-    Text(String),
-    /// Text with control characters, or not in UTF-8.
-    Bytes(Vec<u8>),
-    Repeated(Vec<Value>),
-    #[default]
-    Missing,
-}
-
-impl Value {
-    /// The first value, if it is text.
-    fn text(&self) -> &str {
-        match self {
-            Self::Text(text) => text,
-            Self::Bytes(bytes) => str::from_utf8(bytes).unwrap_or_default(),
-            Self::Repeated(values) => values.first().map_or("", Self::text),
-            Self::Missing => "",
-        }
-    }
-
-    /// All values, one per line.
-    fn bytes(&self) -> Cow<'_, [u8]> {
-        match self {
-            Self::Bytes(bytes) => bytes.into(),
-            Self::Repeated(values) => values.iter().map(Self::bytes).collect::<Vec<_>>().join(&b'\n').into(),
-            _ => self.text().as_bytes().into(),
-        }
-    }
-}
-
-#[derive(Deserialize)]
-struct Record {
-    #[serde(rename = "__CURSOR")]
-    cursor: String,
-    #[serde(rename = "__REALTIME_TIMESTAMP")]
-    microseconds: String,
-    #[serde(rename = "MESSAGE", default)]
-    message: Value,
-    #[serde(flatten)]
-    origin: Origin,
-}
-
-/// The fields that determine the stream.
-#[derive(Default, Deserialize, PartialEq)]
-#[serde(default, rename_all = "SCREAMING_SNAKE_CASE")]
-struct Origin {
-    priority: Value,
-    syslog_identifier: Value,
-    /// The unit that a message of systemd itself is about.
-    #[serde(rename = "UNIT")]
-    subject: Value,
-    #[serde(rename = "_SYSTEMD_UNIT")]
-    unit: Value,
-    #[serde(rename = "_SYSTEMD_USER_UNIT")]
-    user_unit: Value,
-    #[serde(rename = "_COMM")]
-    command: Value,
-    #[serde(rename = "_PID")]
-    pid: Value,
-    #[serde(rename = "_TRANSPORT")]
-    transport: Value,
-    #[serde(rename = "_BOOT_ID")]
-    boot_id: Value,
-    #[serde(rename = "_HOSTNAME")]
-    host: Value,
-}
-
 impl Origin {
     fn stream(&self, context: &Context) -> Arc<crate::Stream> {
         let pid = self.pid.text();
@@ -161,7 +93,7 @@ fn scraped(
     let fields: BTreeMap<String, Value> = serde_json::from_slice(json).unwrap_or_default();
     let fields = fields.iter().filter(|(name, _)| !name.starts_with("__"));
     let fields: BTreeMap<_, _> =
-        fields.map(|(name, value)| (name, String::from_utf8_lossy(&value.bytes()).into_owned())).collect();
+        fields.map(|(name, value)| (name, String::from_utf8_lossy(value.bytes()).into_owned())).collect();
     let whole = settings.is_json.then(|| serde_json::to_vec(&fields).unwrap_or_default());
     let mut discovered: scrape::Discovered =
         fields.into_iter().map(|(name, value)| (format!("__journal_{}", name.to_ascii_lowercase()), value)).collect();
@@ -443,7 +375,7 @@ impl Journal {
             self.position = JournalPosition { cursor, time: time.0, count, first };
             self.unsent.push(self.position.clone());
         }
-        let text = whole.map_or_else(|| message.bytes(), Cow::Owned);
+        let text = whole.map_or(Cow::Borrowed(message.bytes()), Cow::Owned);
         self.assembler.release_before(time);
         self.assembler.push(0, unique, &text, text.len() as u64, ());
     }
@@ -470,17 +402,6 @@ mod tests {
         assert_eq!(Filter::parse("nginx,priority=3").unwrap().arguments, ["--unit=nginx", "--priority=3"]);
         assert!(Filter::parse("").unwrap().arguments.is_empty());
         assert!(Filter::parse("output=cat").is_err());
-    }
-
-    #[test]
-    fn messages_may_be_text_bytes_or_repeated() {
-        for (json, expected) in
-            [(r#""a""#, &b"a"[..]), ("[97,255]", b"a\xff"), (r#"["a",[98]]"#, b"a\nb"), ("null", b"")]
-        {
-            let json = format!(r#"{{"__CURSOR":"c","__REALTIME_TIMESTAMP":"1","MESSAGE":{json}}}"#);
-            let record: Record = serde_json::from_str(&json).unwrap();
-            assert_eq!(record.message.bytes(), expected);
-        }
     }
 
     #[test]
