@@ -7,8 +7,8 @@ use clap::Args;
 use serde::Serialize;
 use tailwater_bench::{Comparison, MAX_STREAMS, MIN_LINE_BYTES, PushFormat, Scenario, Target, measure};
 use tailwater_model::parse::{SizeSyntax, parse_duration};
-use tailwater_terminal::Screen;
 use tailwater_terminal::signals::stop_on_signal;
+use tailwater_terminal::{Screen, escape};
 
 use crate::error::Error;
 use crate::flags::ServerArgs;
@@ -219,9 +219,9 @@ fn print(report: &impl Serialize, table: &str, json: bool) -> Result<(), Error> 
     let mut out = io::stdout().lock();
     if json {
         let text = serde_json::to_string_pretty(report).map_err(io::Error::from)?;
-        writeln!(out, "{text}")?;
+        writeln!(out, "{}", escape::json_document(&text))?;
     } else {
-        write!(out, "{table}")?;
+        write!(out, "{}", escape::coloured_message(table))?;
     }
     out.flush()?;
     Ok(())

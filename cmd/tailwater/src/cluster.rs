@@ -206,8 +206,7 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
 
     let mut out = BufWriter::new(io::stdout().lock());
     if args.json {
-        out.write_all(&body)?;
-        writeln!(out)?;
+        writeln!(out, "{}", escape::json_document(&String::from_utf8_lossy(&body)))?;
         out.flush()?;
         return Ok(());
     }

@@ -1,26 +1,6 @@
 //! Foreign text, made safe for terminals and shells.
 
-use std::borrow::Cow;
-
-/// The text with escapes for the characters that control a terminal or reverse text.
-#[must_use]
-pub fn printable(text: &str) -> Cow<'_, str> {
-    let is_control =
-        |c: char| (c.is_control() && c != '\t') || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    if !text.contains(is_control) {
-        return text.into();
-    }
-
-    let mut out = String::new();
-    for c in text.chars() {
-        if is_control(c) {
-            out.extend(c.escape_default());
-        } else {
-            out.push(c);
-        }
-    }
-    out.into()
-}
+pub(crate) use tailwater_text::escape::printable;
 
 /// The printable beginning of a text.
 pub(crate) fn excerpt(text: &str, max_bytes: usize) -> String {
@@ -45,7 +25,7 @@ mod tests {
 
     #[test]
     fn foreign_text_stays_text() {
-        assert_eq!(printable("a\u{1b}[2J\nb\té"), "a\\u{1b}[2J\\nb\té");
+        assert_eq!(printable("a\u{1b}[2J\nb\té"), "a\\x1b[2J\\nb\té");
         assert_eq!(shell_word("it's $(x)"), r"'it'\''s $(x)'");
     }
 }

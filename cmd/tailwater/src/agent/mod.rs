@@ -18,7 +18,7 @@ use tailwater_model::parse::parse_duration;
 use tailwater_net::{ListenAddr, parse_listen_addr};
 use tailwater_source::{Multiline, NoticeKind, Options, Program, Sink, Sources};
 use tailwater_terminal::level::Level;
-use tailwater_terminal::{Screen, print_status};
+use tailwater_terminal::{Screen, escape, print_status};
 
 use self::config::Group;
 use self::identity::IdentityArgs;
@@ -146,7 +146,7 @@ async fn check(mut args: AgentArgs, given: &ArgMatches) -> Result<(), Error> {
     rows.push(format!("server  {}", args.server.addr.as_deref().unwrap_or("none; name one with --addr URL")));
 
     let text = format!("{}\n\nValid config file: {file}\n", rows.join("\n"));
-    Ok(io::stdout().write_all(text.as_bytes())?)
+    Ok(io::stdout().write_all(escape::message(&text).as_bytes())?)
 }
 
 /// The sources of the command line and of the file, in groups with equal flags.

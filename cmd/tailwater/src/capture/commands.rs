@@ -8,13 +8,14 @@ use clap::CommandFactory as _;
 use tailwater_capture::text::shell_word;
 use tailwater_capture::{
     Bucket, Capture, Diff, Entry, ErrorKind, ExportFormat, Filter, Follower, GrepOptions, MAX_EXPIRY, POLL_INTERVAL,
-    Retention, TriageOptions, catalog, collect, extract, merge, write_watched,
+    Retention, TriageOptions, catalog, collect, extract, merge, remove_temporary_files, write_watched,
 };
 use tailwater_terminal::print_status;
+use tailwater_terminal::signals::clean_up_on_signal;
 
 use super::args::{self, Command, DiffArgs, ErrorRules, FileFormat, GrepArgs, TriageArgs, UploadArgs};
 use super::error::{Cause, CommandError};
-use super::output::{LOGTAP, Output, print, print_losses, warn, with_capture};
+use super::output::{LOGTAP, Output, print, print_json_document, print_json_line, print_losses, warn, with_capture};
 use super::runtime::block_on;
 use super::{kube, open, record, recv, settings};
 
@@ -23,6 +24,12 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 pub(super) fn run(command: Command, output: Output) -> Result<(), CommandError> {
     let Output { program, is_json, .. } = output;
+
+    // These commands unpack no snapshot, and have their own ways to end.
+    if !matches!(command, Command::Record(_) | Command::Recv(_) | Command::Kube(_)) {
+        clean_up_on_signal(remove_temporary_files)?;
+    }
+
     match command {
         Command::Record(args) => block_on(record::run(*args, output)),
         Command::Recv(args) => block_on(recv::run(*args, output)),
@@ -103,7 +110,7 @@ pub(super) fn run(command: Command, output: Output) -> Result<(), CommandError> 
                 "goVersion": "none",
                 "program": "tailwater",
             });
-            print(&version.to_string())
+            print_json_line(&version)
         }
         Command::Version(_) => print(&format!(
             "{program} {VERSION} (commit: unknown, built: unknown, go: none)\nTailwater, with the commands of logtap 1.9.8"
@@ -212,7 +219,7 @@ fn triage(args: TriageArgs, files: TriageFiles, output: Output) -> Result<(), Co
 
         let out = match out {
             Some(out) if !output.is_json => out,
-            _ if is_report => return print(&serde_json::to_string_pretty(triage.report()).unwrap_or_default()),
+            _ if is_report => return print_json_document(triage.report()),
             _ => return output.document(&triage),
         };
 

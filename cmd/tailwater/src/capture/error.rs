@@ -83,7 +83,7 @@ impl CommandError {
 
         match self.cause {
             Cause::ClosedOutput => {}
-            _ if is_json => print_status(&serde_json::to_string(&report).unwrap_or_default()),
+            _ if is_json => print_status(&escape::json_document(&serde_json::to_string(&report).unwrap_or_default())),
             _ => {
                 let label = Screen::detect(false).err.failure("error:");
                 print_status(&format!("{label} {}", escape::message(&report.message)));

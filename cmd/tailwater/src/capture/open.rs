@@ -129,13 +129,15 @@ pub(super) struct Opening {
 
 pub(super) async fn serve(opening: Opening) -> Result<(), CommandError> {
     let Opening { capture, filter, faults, pace, listen, max_bytes, viewer } = opening;
+
+    // From here on a signal ends the command in order, which removes the folder below.
+    let mut signals = EndSignals::listen()?;
     let data =
         tempfile::Builder::new().prefix("tailwater-open-").tempdir().map_err(Error::at(&std::env::temp_dir()))?;
     let mut config = config(data.path().to_owned(), &listen);
     config.storage.max_bytes = max_bytes;
     config.compactor.retention_enabled = max_bytes > 0;
 
-    let mut signals = EndSignals::listen()?;
     let stop = CancellationToken::new();
     tailwater_server::raise_open_file_limit();
     let server = Box::pin(Server::start(config)).await.map_err(crate::error::Error::from)?;

@@ -32,17 +32,30 @@ pub(super) struct Output {
 impl Output {
     /// Prints a result. Its JSON is one line.
     pub(super) fn summary(self, result: &(impl Serialize + Display)) -> Result<(), CommandError> {
-        print(&if self.is_json { serde_json::to_string(result).unwrap_or_default() } else { result.to_string() })
+        if self.is_json { print_json_line(result) } else { print(&result.to_string()) }
     }
 
     /// Prints a result. Its JSON is indented.
     pub(super) fn document(self, result: &(impl Serialize + Display)) -> Result<(), CommandError> {
-        print(&if self.is_json { serde_json::to_string_pretty(result).unwrap_or_default() } else { result.to_string() })
+        if self.is_json { print_json_document(result) } else { print(&result.to_string()) }
     }
 }
 
+/// Prints text for people. JSON has other escapes, so it must not pass here.
 pub(super) fn print(text: &str) -> Result<(), CommandError> {
-    Ok(writeln!(io::stdout().lock(), "{}", text.trim_end())?)
+    Ok(writeln!(io::stdout().lock(), "{}", escape::message(text.trim_end()))?)
+}
+
+pub(super) fn print_json_line(value: &impl Serialize) -> Result<(), CommandError> {
+    print_json(&serde_json::to_string(value).unwrap_or_default())
+}
+
+pub(super) fn print_json_document(value: &impl Serialize) -> Result<(), CommandError> {
+    print_json(&serde_json::to_string_pretty(value).unwrap_or_default())
+}
+
+fn print_json(json: &str) -> Result<(), CommandError> {
+    Ok(writeln!(io::stdout().lock(), "{}", escape::json_document(json))?)
 }
 
 pub(super) fn warn(text: impl Display) {

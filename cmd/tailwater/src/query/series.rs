@@ -66,9 +66,7 @@ fn write_json(all: &[MetricSeries], is_matrix: bool, out: &mut impl Write) -> io
             json!({"metric": labels, "value": samples.first()})
         };
 
-        let mut text = String::new();
-        escape::json(&line.to_string(), &mut text);
-        writeln!(out, "{text}")?;
+        writeln!(out, "{}", escape::json_document(&line.to_string()))?;
     }
     Ok(())
 }

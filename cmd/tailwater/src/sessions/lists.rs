@@ -5,9 +5,9 @@ use std::io::{self, IsTerminal as _, Write as _};
 use clap::ValueEnum;
 use serde_json::Value;
 use tailwater_model::format::{format_bytes, format_count};
-use tailwater_terminal::print_status;
 use tailwater_terminal::table::Align::{Left, Right};
 use tailwater_terminal::table::{Align, TextTable};
+use tailwater_terminal::{escape, print_status};
 
 use super::text;
 use crate::error::Error;
@@ -71,7 +71,7 @@ fn items(value: &Value) -> &[Value] {
 fn print(answer: &Value, format: ListFormat, table: &TextTable, if_empty: &str) -> Result<(), Error> {
     let mut out = io::BufWriter::new(io::stdout().lock());
     match format {
-        ListFormat::Json => writeln!(out, "{answer}")?,
+        ListFormat::Json => writeln!(out, "{}", escape::json_document(&answer.to_string()))?,
         ListFormat::Table if answer["total"] == 0 => print_status(if_empty),
         ListFormat::Table => table.write(&mut out, io::stdout().is_terminal())?,
     }

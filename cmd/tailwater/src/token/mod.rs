@@ -224,7 +224,7 @@ fn list(entries: &[TokenEntry], output: Output, now: Timestamp) -> io::Result<()
     match output {
         Output::Json => {
             let tokens: Vec<_> = entries.iter().map(|entry| to_json(entry, now)).collect();
-            writeln!(out, "{}", json!({ "tokens": tokens }))?;
+            writeln!(out, "{}", escape::json_document(&json!({ "tokens": tokens }).to_string()))?;
         }
         Output::Table => to_table(entries, now).write(&mut out, true)?,
     }
@@ -261,7 +261,7 @@ fn to_table(entries: &[TokenEntry], now: Timestamp) -> TextTable {
         let expires = entry.expires.map_or("never".to_owned(), date);
 
         let cells = [&entry.id, &entry.name, &entry.role, &tenants, &created, &expires, state_name(entry, now)];
-        table.push_row(cells.map(escape::message).into());
+        table.push_row(cells.map(str::to_owned).into());
     }
     table
 }

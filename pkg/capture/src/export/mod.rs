@@ -5,17 +5,21 @@ mod thrift;
 
 use std::fmt;
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal as _, Write};
 use std::path::Path;
 
+use hashbrown::HashSet;
 use serde::Serialize;
 use tailwater_model::Labels;
 use tailwater_model::format::capture::{count, size};
+use tailwater_text::csv::{Formulas, write_cell};
+use tailwater_text::escape;
 
 use self::parquet::ParquetWriter;
-use crate::format::entry::{ByStream, Entry, Escapes, has_byte};
+use crate::format::entry::{ByStream, Entry, Escapes, Pair};
 use crate::format::{parent, temporary_file};
 use crate::read::scan::ALL_CORES;
+use crate::temporary::Temporary;
 use crate::{Capture, Error, Filter};
 
 /// The format of an export.
@@ -49,17 +53,32 @@ impl fmt::Display for Exported {
     }
 }
 
-/// Counts the bytes that pass.
+/// The kind of an output, which decides what a terminal gets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Content {
+    /// Its control characters are escaped. Each write has whole characters.
+    Text,
+    /// It is refused.
+    Binary,
+}
+
+/// Counts the bytes that pass, and escapes them for a terminal.
 struct Counted<'a> {
     out: &'a mut dyn Write,
+    is_terminal: bool,
     bytes: u64,
 }
 
 impl Write for Counted<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.out.write(bytes)?;
-        self.bytes += written as u64;
-        Ok(written)
+        if self.is_terminal {
+            self.out.write_all(escape::message(&String::from_utf8_lossy(bytes)).as_bytes())?;
+        } else {
+            self.out.write_all(bytes)?;
+        }
+
+        self.bytes += bytes.len() as u64;
+        Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -71,26 +90,34 @@ impl Write for Counted<'_> {
 /// Returns the size too.
 pub(crate) fn write_output<T>(
     path: &Path,
+    content: Content,
     write: impl FnOnce(&mut dyn Write) -> Result<T, Error>,
 ) -> Result<(T, u64), Error> {
     let failed = Error::at(path);
-    let counted = |out: &mut dyn Write| {
-        let mut out = Counted { out, bytes: 0 };
+    let counted = |out: &mut dyn Write, is_terminal: bool| {
+        if is_terminal && content == Content::Binary {
+            return Err(Error::usage("the output is binary, and would go to a terminal; name a file, or redirect it"));
+        }
+
+        let mut out = Counted { out, is_terminal, bytes: 0 };
         let result = write(&mut out)?;
         out.flush().map_err(&failed)?;
         Ok((result, out.bytes))
     };
 
     if path == Path::new("-") {
-        return counted(&mut io::stdout().lock());
+        return counted(&mut io::stdout().lock(), io::stdout().is_terminal());
     }
     if path.symlink_metadata().is_ok_and(|about| !about.is_file()) {
-        return counted(&mut File::create(path).map_err(&failed)?);
+        let mut file = File::create(path).map_err(&failed)?;
+        let is_terminal = file.is_terminal();
+        return counted(&mut file, is_terminal);
     }
 
-    let mut file = temporary_file(parent(path), 0o666).map_err(|error| failed(error.kind().into()))?;
-    let result = counted(file.as_file_mut())?;
-    file.persist(path).map_err(|error| failed(error.error))?;
+    let file = Temporary::new(|| temporary_file(parent(path), 0o666));
+    let mut file = file.map_err(|error| failed(error.kind().into()))?;
+    let result = counted(file.inner.as_file_mut(), false)?;
+    file.inner.persist(path).map_err(|error| failed(error.error))?;
     Ok(result)
 }
 
@@ -117,7 +144,8 @@ impl Capture {
         self.check_output(output)?;
 
         let files = self.selected_files(filter);
-        let (lines, bytes) = write_output(output, |out| {
+        let content = if format == ExportFormat::Parquet { Content::Binary } else { Content::Text };
+        let (lines, bytes) = write_output(output, content, |out| {
             let mut lines = 0;
             if format == ExportFormat::Parquet {
                 let mut writer = ParquetWriter::new(out)?;
@@ -141,16 +169,35 @@ impl Capture {
     }
 }
 
-/// The column `labels` of an entry with structured metadata, which has no column of its own.
+/// The column `labels` of an entry with structured metadata, which has no column of its own. A name
+/// that a label has becomes the first free one of `NAME_extracted`, `NAME_extracted_2` and so on.
 fn with_meta(entry: &Entry<'_>) -> Labels {
     let labels = &entry.stream.labels;
-    let names: Vec<&str> = labels.iter().map(|(name, _)| name).collect();
-    let meta = entry.meta_pairs().map(|(name, value)| match names.binary_search(&name) {
-        Ok(_) => (format!("{name}_extracted").into(), value.into()),
-        Err(_) => (name.into(), value.into()),
-    });
-    let own = labels.iter().map(|(name, value)| (name.into(), value.into()));
-    Labels::from_pairs_keeping_empty(meta.chain(own).collect())
+    let label_names: Vec<&str> = labels.iter().map(|(name, _)| name).collect();
+    let is_label = |name: &str| label_names.binary_search(&name).is_ok();
+
+    let mut pairs: Vec<Pair> = labels.iter().map(|(name, value)| (name.into(), value.into())).collect();
+    let mut meta_names = HashSet::new();
+    for (name, value) in entry.meta_pairs() {
+        if !is_label(name) {
+            pairs.push((name.into(), value.into()));
+            continue;
+        }
+
+        // Few entries have a collision, so the others do not pay for the set.
+        if meta_names.is_empty() {
+            meta_names.extend(entry.meta_pairs().map(|(name, _)| name));
+        }
+
+        let mut free = format!("{name}_extracted");
+        let mut number = 1;
+        while is_label(&free) || meta_names.contains(free.as_str()) {
+            number += 1;
+            free = format!("{name}_extracted_{number}");
+        }
+        pairs.push((free.into(), value.into()));
+    }
+    Labels::from_pairs_keeping_empty(pairs)
 }
 
 /// The exported form of one chunk.
@@ -165,78 +212,67 @@ impl Text {
     fn add(&mut self, entry: &Entry<'_>, format: ExportFormat) {
         self.lines += 1;
         if format == ExportFormat::Jsonl {
-            return entry.write(&mut self.text, Escapes::Minimal);
+            return entry.write_printable(&mut self.text, Escapes::Minimal);
         }
 
-        let is_exact = format == ExportFormat::ExactCsv;
+        let formulas = if format == ExportFormat::ExactCsv { Formulas::Kept } else { Formulas::Marked };
 
         entry.time.write(&mut self.text);
         self.text.push(b',');
         if entry.meta.is_empty() {
-            let cell = self.label_cells.cached(entry.stream, || label_cell(&entry.stream.labels, is_exact));
+            let cell = self.label_cells.cached(entry.stream, || label_cell(&entry.stream.labels, formulas));
             self.text.extend_from_slice(cell);
         } else {
-            self.text.extend(label_cell(&with_meta(entry), is_exact));
+            self.text.extend(label_cell(&with_meta(entry), formulas));
         }
 
         self.text.push(b',');
-        write_cell(&mut self.text, entry.line, is_exact);
+        write_cell(&mut self.text, entry.line, formulas);
         self.text.push(b'\n');
     }
 }
 
 /// `name=value;name=value`, with a backslash before `;`, `=` and `\` in names and values.
-fn label_cell(labels: &Labels, is_exact: bool) -> Vec<u8> {
+fn label_cell(labels: &Labels, formulas: Formulas) -> Vec<u8> {
     let escape = |text: &str| text.replace('\\', r"\\").replace(';', r"\;").replace('=', r"\=");
     let pairs: Vec<_> = labels.iter().map(|(name, value)| format!("{}={}", escape(name), escape(value))).collect();
     let mut cell = Vec::new();
-    write_cell(&mut cell, &pairs.join(";"), is_exact);
+    write_cell(&mut cell, &pairs.join(";"), formulas);
     cell
-}
-
-fn write_cell(out: &mut Vec<u8>, text: &str, is_exact: bool) {
-    let is_formula = !is_exact && text.starts_with(['=', '+', '-', '@', '\t', '\r']);
-    let is_quoted = has_byte(text.as_bytes(), |b| (b == b',') | (b == b'"') | (b == b'\n') | (b == b'\r'))
-        || (!is_formula && text.starts_with(char::is_whitespace));
-
-    if is_quoted {
-        out.push(b'"');
-    }
-    if is_formula {
-        out.push(b'\'');
-    }
-
-    let bytes = text.as_bytes();
-    let mut from = 0;
-    if is_quoted {
-        // Each quote ends one piece and begins the next, which doubles it.
-        for quote in memchr::memchr_iter(b'"', bytes) {
-            out.extend_from_slice(&bytes[from..=quote]);
-            from = quote;
-        }
-    }
-    out.extend_from_slice(&bytes[from..]);
-
-    if is_quoted {
-        out.push(b'"');
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Stream, Time};
+
+    fn pairs(pairs: &[(&str, &str)]) -> Vec<Pair> {
+        pairs.iter().map(|&(name, value)| (name.into(), value.into())).collect()
+    }
 
     #[test]
-    fn cells_stay_text() {
-        let cell = |text, is_exact| {
-            let mut out = Vec::new();
-            write_cell(&mut out, text, is_exact);
-            String::from_utf8(out).unwrap()
-        };
+    fn label_cells_escape_their_separators() {
+        let labels = Labels::from_pairs(pairs(&[("q", r"a=1;b\")]));
+        assert_eq!(label_cell(&labels, Formulas::Marked), br#""q=a\=1\;b\\""#);
+    }
 
-        let cells = ["plain", "a,\"b\"", " x", "=1+1", "-2,3", "\tx"].map(|text| cell(text, false));
-        assert_eq!(cells, ["plain", "\"a,\"\"b\"\"\"", "\" x\"", "'=1+1", "\"'-2,3\"", "'\tx"]);
-        assert_eq!(cell("=1+1", true), "=1+1");
-        assert_eq!(label_cell(&Labels::from_pairs(vec![("q".into(), r"a=1;b\".into())]), false), br"q=a\=1\;b\\");
+    #[test]
+    fn colliding_metadata_gets_a_free_name() {
+        let stream = Stream::new(pairs(&[("a", "1"), ("a_extracted", "2"), ("b", "3"), ("c", "4")]));
+        let meta = pairs(&[("a", "5"), ("a_extracted", "6"), ("b", "7"), ("b_extracted", "8"), ("c", "9")]);
+        let labels = with_meta(&Entry { time: Time::utc(0), stream: &stream, line: "", meta: &meta });
+
+        let expected = [
+            ("a", "1"),
+            ("a_extracted", "2"),
+            ("a_extracted_2", "5"),
+            ("a_extracted_extracted", "6"),
+            ("b", "3"),
+            ("b_extracted", "8"),
+            ("b_extracted_2", "7"),
+            ("c", "4"),
+            ("c_extracted", "9"),
+        ];
+        assert_eq!(labels.iter().collect::<Vec<_>>(), expected);
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use tailwater_model::Labels;
+use tailwater_text::{escape, has_byte};
 use tailwater_wire::labels::{is_name, normalize_name};
 
 use super::time::Time;
@@ -11,6 +12,8 @@ use super::time::Time;
 /// Bound on the streams of a cache. Labels with a value per line would make it as large as the
 /// data.
 pub(crate) const MAX_CACHED_STREAMS: usize = 16_384;
+/// Bound on the size of their labels.
+const MAX_CACHED_BYTES: usize = 8 << 20;
 
 /// A name and its value.
 pub type Pair = (Box<str>, Box<str>);
@@ -32,6 +35,11 @@ impl Stream {
         let mut field = Vec::new();
         write_object(&mut field, "labels", labels.iter(), Escapes::Markup);
         Arc::new(Self { labels, field })
+    }
+
+    /// The size of the labels in a data file.
+    pub(crate) fn encoded_bytes(&self) -> usize {
+        self.field.len()
     }
 
     /// The name by which people know the source: `app`, a similar label, or else the first one.
@@ -80,32 +88,41 @@ pub(crate) fn queryable_name(name: &str) -> String {
 
 /// A value per stream object. Equal labels may have several objects.
 #[derive(Debug)]
-pub(crate) struct ByStream<T>(HashMap<usize, (Arc<Stream>, T)>);
+pub(crate) struct ByStream<T> {
+    by_address: HashMap<usize, (Arc<Stream>, T)>,
+    /// The sum of [`Stream::encoded_bytes`].
+    bytes: usize,
+}
 
 impl<T> Default for ByStream<T> {
     fn default() -> Self {
-        Self(HashMap::new())
+        Self { by_address: HashMap::new(), bytes: 0 }
     }
 }
 
 impl<T> ByStream<T> {
     #[inline]
     pub(crate) fn entry(&mut self, stream: &Arc<Stream>, new: impl FnOnce() -> T) -> &mut T {
-        // The clone keeps the address from being used again.
-        &mut self.0.entry(Arc::as_ptr(stream).addr()).or_insert_with(|| (Arc::clone(stream), new())).1
+        let insert = || {
+            self.bytes += stream.encoded_bytes();
+            // The clone keeps the address from being used again.
+            (Arc::clone(stream), new())
+        };
+        &mut self.by_address.entry(Arc::as_ptr(stream).addr()).or_insert_with(insert).1
     }
 
     /// Like [`Self::entry`], for values that can be computed again.
     #[inline]
     pub(crate) fn cached(&mut self, stream: &Arc<Stream>, new: impl FnOnce() -> T) -> &mut T {
-        if self.0.len() >= MAX_CACHED_STREAMS {
-            self.0.clear();
+        if self.by_address.len() >= MAX_CACHED_STREAMS || self.bytes >= MAX_CACHED_BYTES {
+            self.by_address.clear();
+            self.bytes = 0;
         }
         self.entry(stream, new)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Stream, &T)> {
-        self.0.values().map(|(stream, value)| (&**stream, value))
+        self.by_address.values().map(|(stream, value)| (&**stream, value))
     }
 }
 
@@ -168,6 +185,13 @@ impl Entry<'_> {
         write_object(out, "meta", self.meta_pairs(), escapes);
         out.extend_from_slice(b"}\n");
     }
+
+    /// Like [`Self::write`], for output that may reach a terminal.
+    pub(crate) fn write_printable(&self, out: &mut Vec<u8>, escapes: Escapes) {
+        let start = out.len();
+        self.write(out, escapes);
+        escape::json_in_place(out, start);
+    }
 }
 
 /// The characters that are escaped in strings.
@@ -197,20 +221,6 @@ fn write_object<'a>(out: &mut Vec<u8>, key: &str, pairs: impl Iterator<Item = (&
     if out.len() > start {
         out.push(b'}');
     }
-}
-
-/// Returns true if a byte passes the test. There is no early exit, so that the loop is vectorized.
-#[inline]
-pub(crate) fn has_byte(text: &[u8], test: impl Fn(u8) -> bool) -> bool {
-    let Some(last) = text.last_chunk::<16>() else { return text.iter().any(|byte| test(*byte)) };
-
-    let mut found = [false; 16];
-    for chunk in text.as_chunks::<16>().0.iter().chain([last]) {
-        for (found, byte) in found.iter_mut().zip(chunk) {
-            *found |= test(*byte);
-        }
-    }
-    found != [false; 16]
 }
 
 fn write_string(out: &mut Vec<u8>, text: &str, escapes: Escapes) {

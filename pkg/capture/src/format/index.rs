@@ -5,12 +5,22 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::entry::{ByStream, Entry};
+use super::names::is_flat;
 use super::time::{Period, Time};
 
 /// Bounds on the labels of a summary. logtap's `slice` fails at index lines above 64 KiB.
 const MAX_VALUES: usize = 1000;
 const MAX_NAMES: usize = 1000;
 const MAX_LINE_BYTES: usize = 60 << 10;
+/// The longest line that is read. logtap lists every value of a label.
+pub(crate) const MAX_READ_LINE_BYTES: usize = 32 << 20;
+/// No file system has longer names.
+const MAX_FILE_NAME_BYTES: usize = 255;
+/// The memory for label counts that any capture and any single file may have.
+pub(crate) const LABEL_MEMORY_BYTES: usize = 64 << 20;
+/// Approximate memory of a label and of a value in [`LabelCounts`], without their texts.
+const NAME_BYTES: usize = 400;
+const VALUE_BYTES: usize = 64;
 
 /// Lines by label name and value.
 pub(crate) type LabelCounts = BTreeMap<String, BTreeMap<String, u64>>;
@@ -39,7 +49,38 @@ fn nullable<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Option<
     Option::deserialize(deserializer).map(Some)
 }
 
+/// The fields of an [`IndexEntry`] whose size is fixed.
+#[derive(Deserialize)]
+struct Totals {
+    file: String,
+    from: Time,
+    to: Time,
+    lines: u64,
+    bytes: u64,
+    stored_bytes: Option<u64>,
+}
+
 impl IndexEntry {
+    /// Parses a line, and subtracts the memory of its labels from `label_memory`. If that does not
+    /// suffice, the entry is unreliable, so that its file is read in its place.
+    pub(crate) fn parse(line: &[u8], label_memory: &mut usize) -> Option<Self> {
+        if line.len() > MAX_READ_LINE_BYTES {
+            return None;
+        }
+
+        let count = |byte| memchr::memchr_iter(byte, line).count();
+        let needed = line.len() + count(b'{') * NAME_BYTES + count(b':') * VALUE_BYTES;
+        let entry = if needed <= *label_memory {
+            *label_memory -= needed;
+            serde_json::from_slice(line).ok()?
+        } else {
+            let Totals { file, from, to, lines, bytes, stored_bytes } = serde_json::from_slice(line).ok()?;
+            Self { file, from, to, lines, bytes, labels: Some(None), partial_labels: None, stored_bytes }
+        };
+
+        (entry.file.len() <= MAX_FILE_NAME_BYTES && is_flat(&entry.file)).then_some(entry)
+    }
+
     pub(crate) fn is_reliable(&self) -> bool {
         self.labels != Some(None)
     }
@@ -50,7 +91,8 @@ impl IndexEntry {
 
     pub(crate) fn summary(&self) -> Summary {
         let labels = self.label_counts().cloned().unwrap_or_default();
-        Summary { period: Period(Some((self.from, self.to))), lines: self.lines, bytes: self.bytes, labels }
+        let period = Period(Some((self.from, self.to)));
+        Summary { period, lines: self.lines, bytes: self.bytes, labels, ..Summary::default() }
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -83,6 +125,10 @@ pub(crate) struct Summary {
     pub(crate) bytes: u64,
     /// A label with too many values has none.
     pub(crate) labels: LabelCounts,
+    /// Approximate memory of the labels that [`Self::add`] has counted.
+    pub(crate) label_bytes: usize,
+    /// True after [`Self::give_up_labels`].
+    pub(crate) lacks_labels: bool,
 }
 
 impl Summary {
@@ -98,8 +144,15 @@ impl Summary {
     }
 
     fn add_value(&mut self, name: &str, value: &str, lines: u64) {
+        // No line of the index could hold such a name.
+        if self.lacks_labels || self.label_bytes > LABEL_MEMORY_BYTES || name.len() > MAX_LINE_BYTES {
+            return self.give_up_labels();
+        }
+
+        let memory = |value: &str| VALUE_BYTES + value.len();
         let Some(values) = self.labels.get_mut(name) else {
             if self.labels.len() <= MAX_NAMES {
+                self.label_bytes += NAME_BYTES + name.len() + memory(value);
                 self.labels.insert(name.to_owned(), [(value.to_owned(), lines)].into());
             }
             return;
@@ -109,10 +162,19 @@ impl Summary {
             *count += lines;
         } else if values.len() >= MAX_VALUES {
             // The label stays without values from now on.
+            self.label_bytes = self.label_bytes.saturating_sub(values.keys().map(|value| memory(value)).sum());
             values.clear();
         } else if !values.is_empty() {
+            self.label_bytes += memory(value);
             values.insert(value.to_owned(), lines);
         }
+    }
+
+    /// Frees the label counts, and counts only times and totals from now on.
+    pub(crate) fn give_up_labels(&mut self) {
+        self.labels.clear();
+        self.label_bytes = 0;
+        self.lacks_labels = true;
     }
 
     /// Adds times, totals and the names of labels.
@@ -144,7 +206,7 @@ impl Summary {
         by_size.sort_by_key(|(_, size, _)| *size);
 
         let mut used: usize = by_size.iter().map(|(name_size, ..)| name_size).sum();
-        let has_room = used < MAX_LINE_BYTES && by_size.len() <= MAX_NAMES;
+        let has_room = !self.lacks_labels && used < MAX_LINE_BYTES && by_size.len() <= MAX_NAMES;
         for (_, size, values) in by_size {
             used += size;
             if used > MAX_LINE_BYTES {
@@ -177,6 +239,18 @@ impl Summary {
 mod tests {
     use super::*;
     use crate::Stream;
+
+    #[test]
+    fn entries_beyond_the_label_memory_are_unreliable() {
+        let line = br#"{"file":"a","from":"2026-01-01T00:00:00Z","to":"2026-01-01T00:00:00Z","lines":3,"bytes":9,"labels":{"app":{"a":3}}}"#;
+        let mut label_memory = 3000;
+
+        assert_eq!(IndexEntry::parse(line, &mut label_memory).unwrap().summary().labels["app"]["a"], 3);
+
+        let second = IndexEntry::parse(line, &mut label_memory).unwrap();
+        assert!(!second.is_reliable());
+        assert_eq!(second.lines, 3);
+    }
 
     #[test]
     fn index_lines_stay_short_whatever_the_labels() {

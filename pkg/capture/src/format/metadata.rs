@@ -6,6 +6,7 @@ use std::path::Path;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use tailwater_text::json::{MAX_TREE_VALUES, fits_tree};
 
 use super::names::METADATA;
 use super::time::{Period, Time, or_zero};
@@ -88,7 +89,12 @@ impl Metadata {
 
     /// Fields of a wrong type count as missing.
     pub(crate) fn read(folder: &Path) -> io::Result<Self> {
-        let fields: Map<_, _> = serde_json::from_str(&super::read_text(&folder.join(METADATA), MAX_BYTES)?)?;
+        let text = super::read_text(&folder.join(METADATA), MAX_BYTES)?;
+        if !fits_tree(text.as_bytes()) {
+            return Err(io::Error::other(format!("it has more than {MAX_TREE_VALUES} values")));
+        }
+
+        let fields: Map<_, _> = serde_json::from_str(&text)?;
         Ok(Self::from_fields(fields.into_iter().map(|(name, value)| (name.to_ascii_lowercase(), value)).collect()))
     }
 

@@ -15,19 +15,24 @@ use std::path::Path;
 /// Begins the names of files that are being written. Readers and copies ignore them.
 pub(crate) const TEMPORARY_PREFIX: &str = ".tmp-";
 
-/// Reads at most `max` bytes of a text file in UTF-8 or, with a byte order mark, UTF-16.
+/// Reads at most `max` bytes of a text file.
 pub(crate) fn read_text(path: &Path, max: u64) -> io::Result<String> {
     let mut bytes = Vec::new();
     open_regular(path)?.take(max).read_to_end(&mut bytes)?;
+    Ok(decode_text(&bytes))
+}
+
+/// Decodes UTF-8 or, with a byte order mark, UTF-16.
+pub(crate) fn decode_text(bytes: &[u8]) -> String {
     let utf16 = |units: &[u8], unit: fn([u8; 2]) -> u16| {
         char::decode_utf16(units.as_chunks().0.iter().copied().map(unit)).map(|c| c.unwrap_or('\u{fffd}')).collect()
     };
 
-    Ok(match bytes.as_slice() {
+    match bytes {
         [0xff, 0xfe, units @ ..] => utf16(units, u16::from_le_bytes),
         [0xfe, 0xff, units @ ..] => utf16(units, u16::from_be_bytes),
         [0xef, 0xbb, 0xbf, text @ ..] | text => String::from_utf8_lossy(text).into_owned(),
-    })
+    }
 }
 
 /// Opens a file for reading. A named pipe would block for ever.

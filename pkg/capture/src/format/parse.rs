@@ -1,18 +1,26 @@
 //! Parser for the lines of data files.
 //!
 //! Lines in the form that writers produce are parsed without an allocation, and their labels once
-//! per stream. All other JSON takes the general path, with the same result.
+//! per stream. All other JSON takes the general path, with the same result. Neither builds a
+//! tree of a line, so memory is proportional to its text.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
-use serde_json::{Map, Value};
+use tailwater_text::json;
 
 use super::entry::{Entry, MAX_CACHED_STREAMS, Pair, Stream};
 use super::time::{Time, ZERO};
 
 const MAX_CACHED_BYTES: usize = 4 << 20;
+/// The largest line, with escapes counted as one byte. It is twice what a receiver accepts.
+pub(crate) const MAX_ENTRY_BYTES: usize = 32 << 20;
+/// The largest JSON of the labels of an entry.
+const MAX_LABELS_BYTES: usize = 8 << 20;
+/// Most labels of an entry, and most pairs of its metadata.
+pub(crate) const MAX_PAIRS: usize = 100_000;
+const FIELDS: [&str; 4] = ["ts", "labels", "msg", "meta"];
 
 /// The reason why a line is no entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +29,8 @@ pub(crate) enum LineError {
     /// `ts` is missing, or the zero time.
     NoTime,
     InvalidTime,
+    /// Its labels or its metadata exceed a bound.
+    TooLarge,
 }
 
 /// The readable part of a line that is no entry. Its time is 0.
@@ -76,7 +86,7 @@ impl Parser {
                 .find_map(|end| Some((&rest[..=end], rest[end..].strip_prefix("},\"msg\":\"")?)))?,
             None => ("{}", rest.strip_prefix("\",\"msg\":\"")?),
         };
-        let stream = self.stream(labels)?;
+        let stream = self.stream(labels).ok()?;
 
         let end = memchr::memchr2(b'"', b'\\', rest.as_bytes())?;
         let (line, rest) = match rest[end..].strip_prefix('"') {
@@ -85,19 +95,19 @@ impl Parser {
         };
 
         if rest != "}" {
-            self.meta = pairs(serde_json::from_str(rest.strip_prefix(",\"meta\":")?.strip_suffix('}')?).ok()?);
+            self.meta = pairs(rest.strip_prefix(",\"meta\":")?.strip_suffix('}')?).ok()?;
         }
         Some(Parts { time, stream, line })
     }
 
     #[inline]
-    fn stream(&mut self, labels: &str) -> Option<usize> {
+    fn stream(&mut self, labels: &str) -> Result<usize, LineError> {
         if let Some(index) = self.known.get(labels) {
-            return Some(*index);
+            return Ok(*index);
         }
 
-        let stream = Stream::new(pairs(serde_json::from_str(labels).ok()?));
-        Some(self.add_stream(labels, stream))
+        let stream = parse_stream(labels)?;
+        Ok(self.add_stream(labels, stream))
     }
 
     fn add_stream(&mut self, key: &str, stream: Arc<Stream>) -> usize {
@@ -113,54 +123,108 @@ impl Parser {
         self.streams.len() - 1
     }
 
+    /// The index of the stream without labels.
+    fn empty_stream(&mut self) -> usize {
+        let known = self.known.get("{}").copied();
+        known.unwrap_or_else(|| self.add_stream("{}", Stream::new(Vec::new())))
+    }
+
     #[cold]
     fn parse_any<'a>(&mut self, text: &'a str) -> (Parts<'a>, Option<LineError>) {
-        let object = serde_json::from_str::<BTreeMap<String, Value>>(text);
+        self.parse_object(text).unwrap_or_else(|error| {
+            self.meta.clear();
+            (Parts { time: Time::default(), stream: self.empty_stream(), line: Some(text) }, Some(error))
+        })
+    }
+
+    /// Returns the parts and the problem of their time, or an error if no part is usable.
+    fn parse_object(&mut self, text: &str) -> Result<(Parts<'static>, Option<LineError>), LineError> {
+        let mut fields = BTreeMap::new();
+        let visited = json::visit_object(text, |name, value| {
+            if FIELDS.iter().any(|field| field.eq_ignore_ascii_case(name)) {
+                fields.insert(name.to_owned(), value);
+            }
+        });
+        visited.ok_or(LineError::NoObject)?;
+
         let mut error = Some(LineError::NoTime);
         let mut time = Time::default();
-        let mut labels = None;
-        let line = object.is_err().then_some(text);
+        let mut stream = None;
         self.unescaped.clear();
 
-        for (name, value) in object.unwrap_or_default() {
-            match (name.to_ascii_lowercase().as_str(), value) {
-                (_, Value::Null) => {}
-                ("ts", value) if value == ZERO => {}
-                ("ts", value) => match value.as_str().and_then(Time::parse) {
-                    Some(parsed) => {
-                        time = parsed;
-                        error = None;
+        for (name, value) in fields {
+            match name.to_ascii_lowercase().as_str() {
+                _ if value == "null" => {}
+                "ts" => match text_of(value)?.as_str() {
+                    ZERO => {}
+                    text => {
+                        let parsed = Time::parse(text);
+                        time = parsed.unwrap_or(time);
+                        error = parsed.is_none().then_some(LineError::InvalidTime);
                     }
-                    None => error = Some(LineError::InvalidTime),
                 },
-                ("labels", value @ Value::Object(_)) => labels = self.stream(&value.to_string()),
-                ("msg", value) => self.unescaped = text_of(value),
-                ("meta", Value::Object(meta)) => self.meta = pairs(meta),
+                "labels" if value.starts_with('{') => stream = Some(self.stream(value)?),
+                "msg" => self.unescaped = text_of(value)?,
+                "meta" if value.starts_with('{') => self.meta = pairs(value)?,
                 _ => {}
             }
         }
 
-        let stream = labels.or_else(|| self.known.get("{}").copied());
-        let stream = stream.unwrap_or_else(|| self.add_stream("{}", Stream::new(Vec::new())));
+        let stream = stream.unwrap_or_else(|| self.empty_stream());
+        Ok((Parts { time, stream, line: None }, error))
+    }
+}
 
-        if line.is_some() {
-            error = Some(LineError::NoObject);
+/// Returns true if a line exceeds [`MAX_ENTRY_BYTES`]. Such a line is not parsed, because a command
+/// holds several copies of an entry.
+pub(crate) fn is_too_long(line: &[u8]) -> bool {
+    // Writers produce only UTF-8, and the repair of other bytes would triple them.
+    line.len() > MAX_ENTRY_BYTES
+        && (simdutf8::basic::from_utf8(line).is_err() || json::unescaped_len(line) > MAX_ENTRY_BYTES)
+}
+
+/// The text of a valid value: a string as it is, null as nothing, other values as JSON. Those that
+/// are too large for a tree keep their order and spelling.
+pub(crate) fn text_of(value: &str) -> Result<String, LineError> {
+    if let Some(quoted) = value.strip_prefix('"') {
+        let mut text = String::with_capacity(json::unescaped_len(quoted.as_bytes()));
+        unescape(quoted, &mut text).ok_or(LineError::NoObject)?;
+        return Ok(text);
+    }
+    if value == "null" {
+        return Ok(String::new());
+    }
+    if let Some(tree) = json::tree(value.as_bytes()) {
+        return Ok(tree.to_string());
+    }
+
+    let mut text = Vec::with_capacity(value.len());
+    json::write_compact(value.as_bytes(), &mut text);
+    String::from_utf8(text).map_err(|_| LineError::NoObject)
+}
+
+/// The members of an object, sorted by name. The last of equal names counts.
+pub(crate) fn pairs(object: &str) -> Result<Vec<Pair>, LineError> {
+    let mut values = BTreeMap::new();
+    let visited = json::visit_object(object, |name, value| {
+        if values.len() <= MAX_PAIRS {
+            values.insert(Box::<str>::from(name), value);
         }
-        (Parts { time, stream, line }, error)
+    });
+    visited.ok_or(LineError::NoObject)?;
+
+    if values.len() > MAX_PAIRS {
+        return Err(LineError::TooLarge);
     }
+    values.into_iter().map(|(name, value)| Ok((name, text_of(value)?.into()))).collect()
 }
 
-/// A string as it is, null as nothing, other values as JSON.
-pub(crate) fn text_of(value: Value) -> String {
-    match value {
-        Value::String(text) => text,
-        Value::Null => String::new(),
-        other => other.to_string(),
+/// Makes a stream of an object of labels.
+pub(crate) fn parse_stream(labels: &str) -> Result<Arc<Stream>, LineError> {
+    if labels.len() > MAX_LABELS_BYTES {
+        return Err(LineError::TooLarge);
     }
-}
-
-pub(crate) fn pairs(object: Map<String, Value>) -> Vec<Pair> {
-    object.into_iter().map(|(name, value)| (name.into(), text_of(value).into())).collect()
+    pairs(labels).map(Stream::new)
 }
 
 /// Decodes a JSON string after its opening quote. Returns the text behind the string.
@@ -199,6 +263,7 @@ fn unescape<'a>(mut text: &'a str, out: &mut String) -> Option<&'a str> {
 mod tests {
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
+    use serde_json::Value;
 
     use super::*;
     use crate::format::entry::Escapes;
@@ -246,6 +311,26 @@ mod tests {
         );
         assert_eq!(rewritten(r#"{"ts":"2026-01-01T00:00:00Z","labels":{"n":1},"msg":"\ud83e\udd50\/"}"#), expected);
         assert!(rewritten(r#"{"ts":"2026-01-01T00:00:00Z","msg":"\ud83e."}"#).unwrap().contains("\u{fffd}."));
+    }
+
+    #[test]
+    fn nested_values_become_text() {
+        assert_eq!(text_of(r#"{"b": 1e2, "a": [null]}"#).unwrap(), r#"{"a":[null],"b":100.0}"#);
+
+        let items = "1e2,".repeat(json::MAX_TREE_VALUES);
+        assert_eq!(text_of(&format!("[ {items} 0 ]")).unwrap(), format!("[{items}0]"));
+    }
+
+    #[test]
+    fn labels_and_metadata_are_bounded() {
+        let members: String = (0..MAX_PAIRS).map(|number| format!(r#""{number}":0,"#)).collect();
+        let line = |field: &str| format!(r#"{{"ts":"2026-01-01T00:00:00Z","msg":"a",{field}}}"#);
+
+        assert_eq!(rewritten(&line(&format!(r#""meta":{{{members}"last":0}}"#))), Err(LineError::TooLarge));
+        assert_eq!(
+            rewritten(&line(&format!(r#""labels":{{"a":"{}"}}"#, "x".repeat(MAX_LABELS_BYTES)))),
+            Err(LineError::TooLarge)
+        );
     }
 
     #[test]

@@ -18,8 +18,10 @@ const CHUNK_BYTES: usize = 256 << 10;
 const MAX_CHUNK_BYTES: usize = 2 << 20;
 /// The longest line that a receiver accepts, with six bytes for each of its bytes.
 const MAX_LINE_BYTES: usize = 128 << 20;
-/// A frame may need up to 512 MiB of memory.
-const MAX_WINDOW_LOG: u32 = 29;
+/// From this size on, a line gets all its memory at once. Growing in steps would double it.
+const LONG_LINE_BYTES: usize = 16 << 20;
+/// A frame may need up to 128 MiB of memory, as at the highest level of `zstd`.
+const MAX_WINDOW_LOG: u32 = 27;
 const FRAME_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 /// Bounds the work on a file that consists of damage.
 const MAX_DAMAGED_FRAMES: usize = 1000;
@@ -31,6 +33,8 @@ pub(crate) struct Chunks {
     partial: Vec<u8>,
     /// Bytes to leave out.
     skip: u64,
+    /// True while the rest of a line beyond [`MAX_LINE_BYTES`] is left out.
+    is_discarding: bool,
     is_done: bool,
     /// The uncompressed size up to the end of the last chunk.
     pub(crate) position: u64,
@@ -77,7 +81,8 @@ impl Chunks {
             input.seek(SeekFrom::Start(position))?;
         }
         let skip = if frames.is_some() { position } else { 0 };
-        Ok(Self { input, frames, partial: Vec::new(), skip, is_done: damage.is_some(), position, damage })
+        let is_done = damage.is_some();
+        Ok(Self { input, frames, partial: Vec::new(), skip, is_discarding: false, is_done, position, damage })
     }
 
     /// The next lines, with their line ends.
@@ -85,7 +90,7 @@ impl Chunks {
         let mut chunk = std::mem::take(&mut self.partial);
         while !self.is_done {
             let old = chunk.len();
-            let is_continuous = match self.fill(&mut chunk) {
+            let is_continuous = match self.extend(&mut chunk) {
                 Ok(is_continuous) => is_continuous,
                 Err(error) => {
                     self.damage.get_or_insert(error.to_string());
@@ -98,14 +103,24 @@ impl Chunks {
             self.skip -= skipped;
             chunk.drain(..skipped as usize);
 
+            if self.is_discarding {
+                let line_end = memchr::memchr(b'\n', &chunk);
+                let discarded = line_end.map_or(chunk.len(), |at| at + 1);
+                self.is_discarding = line_end.is_none() && is_continuous;
+                self.position += discarded as u64;
+                chunk.drain(..discarded);
+            }
+
             let old = old.min(chunk.len());
             let end = memchr::memrchr(b'\n', &chunk[old..]).map_or(0, |at| old + at + 1);
             if chunk.len() - end > MAX_LINE_BYTES {
                 self.damage.get_or_insert(format!("a line is longer than {} MiB", MAX_LINE_BYTES >> 20));
                 self.position += (chunk.len() - end) as u64;
-                chunk.truncate(end);
+                self.is_discarding = is_continuous;
+                chunk = chunk[..end].to_vec();
             } else if !is_continuous {
                 chunk.truncate(end);
+                chunk.shrink_to_fit();
             }
 
             if end > 0 {
@@ -124,7 +139,23 @@ impl Chunks {
         std::mem::take(&mut self.partial)
     }
 
-    /// Appends bytes. Returns false if damage follows them.
+    /// Appends a few megabytes at most. Returns false if damage follows them.
+    fn extend(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
+        if chunk.len() <= MAX_CHUNK_BYTES {
+            return self.fill(chunk);
+        }
+        if chunk.len() > LONG_LINE_BYTES {
+            chunk.reserve_exact((MAX_LINE_BYTES + MAX_CHUNK_BYTES).saturating_sub(chunk.len()));
+        }
+
+        // The decoder would use all the capacity that the long line has left.
+        let mut piece = Vec::new();
+        let filled = self.fill(&mut piece);
+        chunk.extend_from_slice(&piece);
+        filled
+    }
+
+    /// Like [`Self::extend`], up to the capacity of the chunk.
     fn fill(&mut self, chunk: &mut Vec<u8>) -> io::Result<bool> {
         let Some(frames) = &mut self.frames else {
             chunk.reserve(CHUNK_BYTES);
@@ -158,6 +189,9 @@ impl Chunks {
                 Err(error) if error.to_string().contains("checksum") => {
                     chunk.truncate(verified);
                     break "its checksum is wrong, so the lines of that part are left out".to_owned();
+                }
+                Err(error) if error.to_string().contains("too much memory") => {
+                    break "it needs more than 128 MiB to decompress; unpack it with `zstd -d --long=31`".to_owned();
                 }
                 Err(error) => break format!("the file is damaged ({error})"),
             }

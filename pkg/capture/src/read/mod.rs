@@ -8,12 +8,15 @@ pub(crate) mod bounds;
 pub(crate) mod chunks;
 pub(crate) mod filter;
 pub(crate) mod follow;
+mod index_file;
 pub(crate) mod losses;
 pub(crate) mod scan;
 pub(crate) mod writer;
 
 use std::collections::BTreeMap;
+use std::fs::Permissions;
 use std::io;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
@@ -21,16 +24,17 @@ use parking_lot::Mutex;
 use tailwater_model::format::capture::{count, number};
 use tempfile::TempDir;
 
+use self::index_file::IndexFile;
 use self::losses::{Damage, Findings, Losses};
-use crate::format::index::{IndexEntry, Summary};
+use crate::format::index::{IndexEntry, LABEL_MEMORY_BYTES, Summary};
 use crate::format::metadata::{Deleted, FORMAT, Metadata, VERSION};
 use crate::format::names::{self, AUDIT, INDEX, METADATA, PLAIN};
 use crate::format::time::{Period, Time};
 use crate::format::{TEMPORARY_PREFIX, read_text};
+use crate::temporary::Temporary;
 use crate::text::excerpt;
 use crate::{Error, ErrorKind};
 
-const MAX_INDEX_BYTES: u64 = 1 << 30;
 /// A larger audit file would slow every command down.
 const MAX_AUDIT_BYTES: u64 = 4 << 20;
 
@@ -68,8 +72,11 @@ pub struct Capture {
     pub(crate) findings: Mutex<Findings>,
     /// One per file.
     summaries: OnceLock<Vec<Summary>>,
+    /// The bound on the label counts of all files, in the index and again in the summaries. It
+    /// grows with the size of what the user has named, so that only a large capture takes much.
+    label_memory: usize,
     /// The folder of an unpacked snapshot.
-    _unpacked: Option<TempDir>,
+    _unpacked: Option<Temporary<TempDir>>,
 }
 
 /// The regular files of a folder with their sizes, by name.
@@ -112,17 +119,25 @@ impl Capture {
             return Self::open_folder(path);
         }
 
-        let unpacked = tempfile::Builder::new().prefix("tailwater-capture-").tempdir();
+        let private = Permissions::from_mode(0o700);
+        let unpacked =
+            Temporary::new(|| tempfile::Builder::new().prefix("tailwater-capture-").permissions(private).tempdir());
         let unpacked = unpacked.map_err(Error::at(&std::env::temp_dir()))?;
         crate::tools::snapshot::unpack(path, unpacked.path())?;
 
-        let capture = Self::open_folder(unpacked.path())?;
+        let packed_bytes = path.metadata().map_err(Error::at(path))?.len();
+        let capture = Self::read_folder(unpacked.path(), Some(packed_bytes))?;
         Ok(Self { shown: path.display().to_string(), is_live: false, _unpacked: Some(unpacked), ..capture })
     }
 
     pub(crate) fn open_folder(folder: &Path) -> Result<Self, Error> {
+        Self::read_folder(folder, None)
+    }
+
+    /// `packed_bytes` is the size of the snapshot from which the folder was unpacked.
+    fn read_folder(folder: &Path, packed_bytes: Option<u64>) -> Result<Self, Error> {
         // In this order, a file that a running writer finishes or deletes is not taken for lost.
-        let index = read_text(&folder.join(INDEX), MAX_INDEX_BYTES);
+        let index = IndexFile::open(folder);
         let listing = list_files(folder)?;
 
         let shown = folder.display().to_string();
@@ -131,8 +146,13 @@ impl Capture {
             return Err(Error::new(ErrorKind::NotFound, text));
         }
 
+        let given_bytes = packed_bytes.unwrap_or_else(|| listing.values().sum());
+        let label_memory = LABEL_MEMORY_BYTES.saturating_add(given_bytes as usize);
+
         let mut findings = Findings::default();
         let metadata = read_metadata(folder, &mut findings)?;
+        let index = index.and_then(|index| index.read(listing.len(), label_memory, &mut findings));
+
         let mut capture = Self {
             shown,
             folder: folder.to_owned(),
@@ -141,12 +161,13 @@ impl Capture {
             metadata,
             findings: Mutex::new(findings),
             summaries: OnceLock::new(),
+            label_memory,
             _unpacked: None,
         };
 
         match index {
             Ok(index) => {
-                capture.apply_index(&index, &listing);
+                capture.apply_index(index, &listing);
                 capture.compare_with_audit();
             }
             Err(_) if capture.is_live || capture.files.iter().all(|file| file.stored_bytes == 0) => {}
@@ -159,33 +180,12 @@ impl Capture {
         Ok(capture)
     }
 
-    fn apply_index(&mut self, text: &str, listing: &BTreeMap<String, u64>) {
-        let mut entries = BTreeMap::new();
-        let mut unreadable = 0;
-        let findings = self.findings.get_mut();
-        for line in text.split(['\n', '\r']).filter(|line| !line.trim().is_empty()) {
-            let entry = serde_json::from_str::<IndexEntry>(line).ok();
-            let Some(entry) = entry.filter(|entry| names::is_flat(&entry.file)) else {
-                unreadable += 1;
-                continue;
-            };
-
-            let stem = names::stem(&entry.file).unwrap_or(&entry.file).to_owned();
-            if let Some(replaced) = entries.insert(stem, entry) {
-                findings.absent_lines = findings.absent_lines.saturating_add(replaced.lines);
-                let name = excerpt(&replaced.file, 255);
-                let lines = count(replaced.lines, "line");
-                findings.notes.push(format!("{name}: a later run replaced a file of this name with {lines}"));
-            }
-        }
-        if unreadable > 0 {
-            findings.notes.push(format!("{INDEX}: {} unreadable", count(unreadable, "line")));
-        }
-
+    fn apply_index(&mut self, mut entries: BTreeMap<String, IndexEntry>, listing: &BTreeMap<String, u64>) {
         for file in &mut self.files {
             file.index = entries.remove(file.stem());
         }
 
+        let findings = self.findings.get_mut();
         let last_deleted = self.metadata.deleted.as_ref().map(|deleted| deleted.last_file.as_str());
         for entry in entries.into_values() {
             let is_other_file = entry.file.starts_with("audit") || [METADATA, INDEX].contains(&entry.file.as_str());

@@ -5,10 +5,11 @@
 //! ```
 //!
 //! Invariants: results do not depend on the number of workers, and at most three chunks per worker
-//! are in memory.
+//! are in memory. Nothing is read ahead of a chunk with a long line.
 
 use std::borrow::Cow;
 use std::io;
+use std::str::Utf8Chunk;
 use std::sync::mpsc::sync_channel;
 
 use super::chunks::{Chunks, has_whole_frames};
@@ -18,7 +19,7 @@ use super::{Capture, DataFile};
 use crate::format::entry::{Entry, Stream};
 use crate::format::index::{Summary, Tally};
 use crate::format::open_regular;
-use crate::format::parse::{InvalidLine, Parser};
+use crate::format::parse::{InvalidLine, MAX_ENTRY_BYTES, Parser, is_too_long};
 use crate::format::time::Time;
 use crate::{Error, ErrorKind};
 
@@ -26,6 +27,8 @@ use crate::{Error, ErrorKind};
 const MAX_WORKERS: usize = 8;
 /// The number of jobs that stands for one per core.
 pub(crate) const ALL_CORES: usize = 0;
+/// A larger chunk has a long line. It is the only one of its size in memory.
+const MAX_USUAL_CHUNK_BYTES: usize = 3 << 20;
 /// Captures up to this size are counted from their data, which takes a few milliseconds.
 const MAX_VERIFIED_BYTES: u64 = 64 << 10;
 /// The label of lines that `--salvage` keeps.
@@ -68,6 +71,10 @@ impl<'f> LineReader<'f> {
         each: &mut impl FnMut(&Entry<'_>),
     ) {
         let chunk = chunk.strip_prefix("\u{feff}".as_bytes()).unwrap_or(chunk);
+        if chunk.len() > MAX_ENTRY_BYTES {
+            return self.read_long_lines(chunk, damage, each);
+        }
+
         let filter = self.runner.filter;
         let (Parsing::Candidates, Some(candidates)) = (parsing, &filter.candidates) else {
             let text = to_text(chunk);
@@ -84,6 +91,22 @@ impl<'f> LineReader<'f> {
             let start = memchr::memrchr2(b'\n', b'\r', &chunk[..found.start()]).map_or(0, |at| at + 1);
             from = memchr::memchr2(b'\n', b'\r', &chunk[found.end()..]).map_or(chunk.len(), |at| found.end() + at);
             self.read_line(&to_text(&chunk[start..from]), damage, each);
+        }
+    }
+
+    #[cold]
+    fn read_long_lines(&mut self, chunk: &[u8], damage: &mut Damage, each: &mut impl FnMut(&Entry<'_>)) {
+        let mut start = 0;
+        for end in memchr::memchr2_iter(b'\n', b'\r', chunk).chain([chunk.len()]) {
+            let line = &chunk[start..end];
+            start = end + 1;
+
+            if is_too_long(line) {
+                let beginning = to_text(&line[..200]);
+                damage.add_unreadable(&format!("(longer than {} MiB) {beginning}", MAX_ENTRY_BYTES >> 20));
+            } else {
+                self.read_line(&to_text(line), damage, each);
+            }
         }
     }
 
@@ -116,7 +139,8 @@ pub(crate) fn to_text(bytes: &[u8]) -> Cow<'_, str> {
         return Cow::Borrowed(text);
     }
 
-    let mut text = String::new();
+    let size = |part: Utf8Chunk<'_>| part.valid().len() + part.invalid().len() * '\u{fffd}'.len_utf8();
+    let mut text = String::with_capacity(bytes.utf8_chunks().map(size).sum());
     for part in bytes.utf8_chunks() {
         text.push_str(part.valid());
         text.extend(std::iter::repeat_n('\u{fffd}', part.invalid().len()));
@@ -214,6 +238,12 @@ impl Capture {
                             .read(&chunk, Parsing::of(data_file), &mut damage, &mut |entry| collect(&mut value, entry));
 
                         let part = Part { file, bytes: chunk.len() as u64, value };
+                        if chunk.len() > MAX_USUAL_CHUNK_BYTES {
+                            // The parser would keep buffers of the size of the long line.
+                            reader = LineReader::new(filter, Time::default());
+                        }
+
+                        drop(chunk);
                         if results.send((part, damage)).is_err() {
                             break;
                         }
@@ -221,12 +251,18 @@ impl Capture {
                 });
             }
 
+            let (long_chunk_done, long_chunks_done) = sync_channel(1);
+
             // Chunks are dealt out and collected in turns, which keeps their order.
             let reading = scope.spawn(move || {
                 let mut turns = inputs.iter().cycle();
                 for &file in files {
                     self.read_file(file, |chunk| {
-                        let sent = turns.next().and_then(|input| input.send((file, chunk)).ok());
+                        let is_long = chunk.len() > MAX_USUAL_CHUNK_BYTES;
+                        let mut sent = turns.next().and_then(|input| input.send((file, chunk)).ok());
+                        if is_long && sent.is_some() {
+                            sent = long_chunks_done.recv().ok();
+                        }
                         sent.ok_or_else(|| Error::failed("a scan thread has ended"))
                     })?;
                 }
@@ -235,10 +271,16 @@ impl Capture {
 
             for (part, damage) in outputs.iter().cycle().map_while(|output| output.recv().ok()) {
                 self.add_damage(part.file, damage);
+
+                let is_long = part.bytes > MAX_USUAL_CHUNK_BYTES as u64;
                 merge(part)?;
+                if is_long {
+                    let _reader_has_ended = long_chunk_done.send(());
+                }
             }
 
             drop(outputs);
+            drop(long_chunk_done);
             reading.join().unwrap_or_else(|_| Err(Error::failed("a scan thread has ended")))
         })
     }
@@ -308,8 +350,16 @@ impl Capture {
             }
         }
 
+        let mut label_bytes = 0;
         self.scan(&Filter::default(), &unknown, ALL_CORES, Tally::add, |part| {
-            summaries[part.file].add(&part.value, part.bytes);
+            let summary = &mut summaries[part.file];
+            label_bytes -= summary.label_bytes;
+            summary.add(&part.value, part.bytes);
+
+            if label_bytes + summary.label_bytes > self.label_memory {
+                summary.give_up_labels();
+            }
+            label_bytes += summary.label_bytes;
             Ok(())
         })?;
         Ok(self.summaries.get_or_init(|| summaries))

@@ -1,15 +1,18 @@
 //! The bodies of pushes as entries. Unlike a server, a receiver takes any label name and any time.
 
+use std::sync::Arc;
+
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use serde_json::{Map, Value};
 use tailwater_model::Timestamp;
+use tailwater_text::json;
 use tailwater_wire::compress::{BodyLimits, Encoding};
 use tailwater_wire::push::{self, DecodedPush, NO_TIMESTAMP, PushEndpoint};
 use tailwater_wire::{labels, otlp};
 
+use super::{MAX_BATCH_BYTES, MAX_LABELS_BYTES, MAX_LINE_BYTES, entry_too_large, labels_too_large};
 use crate::format::entry::{Entry, Pair, Stream};
-use crate::format::parse::{self, InvalidLine, LineError, Parser};
+use crate::format::parse::{self, InvalidLine, LineError, MAX_PAIRS, Parser};
 use crate::format::time::Time;
 use crate::read::scan::to_text;
 use crate::{Error, ErrorKind};
@@ -68,7 +71,8 @@ pub(super) fn decode(request: &PushRequest<'_>, each: &mut Each<'_>) -> Result<O
         PushFormat::Raw => return decode_raw(&to_text(&plain()?), now, each).map(|()| None),
         PushFormat::Loki => loki(PushEndpoint::V1),
         PushFormat::LokiLegacy => loki(PushEndpoint::Legacy),
-        PushFormat::Otlp => otlp::decode_request(
+        PushFormat::Otlp => otlp::decode_request_within(
+            MAX_BATCH_BYTES,
             content_type,
             encoding,
             body,
@@ -89,7 +93,12 @@ pub(super) fn decode(request: &PushRequest<'_>, each: &mut Each<'_>) -> Result<O
     let DecodedPush { push, report } = decoded.map_err(|error| refused(&error))?;
     let mut refusal = report.error().map(str::to_owned);
     for span in push.streams() {
+        // Sizes are checked before anything is copied.
         let text = push.labels(span);
+        if text.len() > MAX_LABELS_BYTES {
+            return Err(labels_too_large());
+        }
+
         let stream = match labels::parse(text).or_else(|error| parse_any_names(&to_text(text)).ok_or(error)) {
             Ok(pairs) => Stream::new(pairs),
             Err(error) => {
@@ -99,6 +108,14 @@ pub(super) fn decode(request: &PushRequest<'_>, each: &mut Each<'_>) -> Result<O
         };
 
         for entry in push.entries(span) {
+            if push.metadata(entry).len() > MAX_PAIRS {
+                return Err(labels_too_large());
+            }
+            let meta_bytes: usize = push.metadata(entry).map(|(name, value)| name.len() + value.len()).sum();
+            if push.line(entry).len() + meta_bytes > MAX_LINE_BYTES {
+                return Err(entry_too_large());
+            }
+
             let time = if entry.timestamp == NO_TIMESTAMP { now } else { now.at(entry.timestamp) };
             let meta: Vec<Pair> =
                 push.metadata(entry).map(|(name, value)| (to_text(name).into(), to_text(value).into())).collect();
@@ -136,14 +153,47 @@ fn parse_any_names(text: &str) -> Option<Vec<Pair>> {
 #[derive(Deserialize)]
 struct LaxPush<'a> {
     #[serde(borrow)]
-    streams: Vec<LaxStream<'a>>,
+    streams: &'a RawValue,
 }
 
 #[derive(Deserialize)]
 struct LaxStream<'a> {
-    stream: Option<Map<String, Value>>,
     #[serde(borrow)]
-    values: Vec<&'a RawValue>,
+    stream: Option<&'a RawValue>,
+    #[serde(borrow)]
+    values: &'a RawValue,
+}
+
+fn invalid_value() -> Error {
+    Error::usage("a stream or a value of the push is invalid")
+}
+
+fn unusable(error: LineError) -> Error {
+    if error == LineError::TooLarge { labels_too_large() } else { invalid_value() }
+}
+
+/// Passes on the text of each item of an array, up to the first error. No list of them is made.
+fn for_each_item<'a>(array: &'a str, mut each: impl FnMut(&'a str) -> Result<(), Error>) -> Result<(), Error> {
+    if !array.starts_with('[') {
+        return Err(invalid_value());
+    }
+
+    let mut result = Ok(());
+    let visited = json::visit(array, |_, item| {
+        if result.is_ok() {
+            result = each(item);
+        }
+    });
+    visited.ok_or_else(invalid_value)?;
+    result
+}
+
+/// Passes on the texts of the labels and of the values of each stream.
+fn for_each_stream(push: &LaxPush<'_>, mut each: impl FnMut(&str, &str) -> Result<(), Error>) -> Result<(), Error> {
+    for_each_item(push.streams.get(), |stream| {
+        let LaxStream { stream, values } = serde_json::from_str(stream).map_err(|_| invalid_value())?;
+        each(stream.map_or("{}", RawValue::get), values.get())
+    })
 }
 
 /// Reads JSON that logtap takes and Loki does not: with any content type, with times that are no
@@ -151,31 +201,42 @@ struct LaxStream<'a> {
 fn decode_as_logtap(text: &str, now: Time, each: &mut Each<'_>) -> Option<Result<(), Error>> {
     let push: LaxPush<'_> = serde_json::Deserializer::from_str(text).into_iter().next()?.ok()?;
 
-    let mut values = push.streams.iter().flat_map(|stream| &stream.values);
-    let has_only_arrays = values.all(|value| value.get().starts_with('['));
-    has_only_arrays.then(|| decode_lax(push, now, each))
+    let begins_with =
+        |value: &str, bracket: char| if value.starts_with(bracket) { Ok(()) } else { Err(invalid_value()) };
+    let has_form = for_each_stream(&push, |labels, values| {
+        begins_with(labels, '{')?;
+        for_each_item(values, |value| begins_with(value, '['))
+    });
+    has_form.ok()?;
+
+    Some(for_each_stream(&push, |labels, values| {
+        let stream = parse::parse_stream(labels).map_err(unusable)?;
+        for_each_item(values, |value| decode_lax_value(value, &stream, now, each))
+    }))
 }
 
-fn decode_lax(push: LaxPush<'_>, now: Time, each: &mut Each<'_>) -> Result<(), Error> {
-    for LaxStream { stream, values } in push.streams {
-        let stream = Stream::new(parse::pairs(stream.unwrap_or_default()));
-
-        for value in values {
-            let parts: Vec<Value> =
-                serde_json::from_str(value.get()).map_err(|error| Error::usage(format!("invalid value: {error}")))?;
-            let mut parts = parts.into_iter();
-            let Some(time) = parts.next().map(parse::text_of) else { continue };
-            let Some(line) = parts.next().map(parse::text_of) else { continue };
-            let meta = match parts.next() {
-                Some(Value::Object(meta)) => parse::pairs(meta),
-                _ => Vec::new(),
-            };
-
-            let time = time.parse().map_or(now, |nanos| now.at(nanos));
-            each(&Entry { time, stream: &stream, line: &line, meta: &meta })?;
-        }
+fn decode_lax_value(value: &str, stream: &Arc<Stream>, now: Time, each: &mut Each<'_>) -> Result<(), Error> {
+    if parse::is_too_long(value.as_bytes()) {
+        return Err(entry_too_large());
     }
-    Ok(())
+
+    let mut parts = [None; 3];
+    let mut free = parts.iter_mut();
+    for_each_item(value, |part| {
+        if let Some(slot) = free.next() {
+            *slot = Some(part);
+        }
+        Ok(())
+    })?;
+    let [Some(time), Some(line), meta] = parts else { return Ok(()) };
+
+    let time = parse::text_of(time).map_err(unusable)?.parse().map_or(now, |nanos| now.at(nanos));
+    let line = parse::text_of(line).map_err(unusable)?;
+    let meta = match meta {
+        Some(meta) if meta.starts_with('{') => parse::pairs(meta).map_err(unusable)?,
+        _ => Vec::new(),
+    };
+    each(&Entry { time, stream, line: &line, meta: &meta })
 }
 
 fn decode_raw(text: &str, now: Time, each: &mut Each<'_>) -> Result<(), Error> {
@@ -184,6 +245,9 @@ fn decode_raw(text: &str, now: Time, each: &mut Each<'_>) -> Result<(), Error> {
     for (number, value) in (1u64..).zip(values) {
         let invalid = |what: &str| Error::usage(format!("entry {number} {what}; nothing was stored"));
         let value = value.map_err(|error| invalid(&format!("is not JSON ({error})")))?;
+        if parse::is_too_long(value.get().as_bytes()) {
+            return Err(entry_too_large());
+        }
 
         match parser.parse(value.get()) {
             Ok(entry) => each(&entry)?,
@@ -191,6 +255,7 @@ fn decode_raw(text: &str, now: Time, each: &mut Each<'_>) -> Result<(), Error> {
             Err(InvalidLine { error: LineError::NoObject, .. }) => {
                 return Err(invalid(r#"is not an object such as {"ts":…,"labels":{…},"msg":…}"#));
             }
+            Err(InvalidLine { error: LineError::TooLarge, .. }) => return Err(labels_too_large()),
             Err(_) => return Err(invalid("has a ts that is not a time of RFC 3339 between the years 1678 and 2262")),
         }
     }

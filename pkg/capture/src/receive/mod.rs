@@ -16,12 +16,48 @@ use tailwater_visibility::redact::Scratch;
 pub use self::decode::{MAX_BODY_BYTES, PushFormat, PushRequest};
 use self::redaction::Redaction;
 use crate::format::entry::{ByStream, Entry, Pair, Stream};
+use crate::format::parse::MAX_PAIRS;
 use crate::write::audit::Record;
 use crate::{Batch, Error, ErrorKind, Recorder};
 
 const MAX_LINE_BYTES: usize = 16 << 20;
+/// The labels of a stream, as they are written.
+const MAX_LABELS_BYTES: usize = 1 << 20;
 /// Every line repeats its labels, so a small push can be a large batch.
 const MAX_BATCH_BYTES: usize = 128 << 20;
+/// The memory of a batch beside its text. It bounds a push of very short lines, or of many streams.
+const MAX_OVERHEAD_BYTES: usize = 64 << 20;
+const LINE_OVERHEAD_BYTES: usize = 40;
+const STREAM_OVERHEAD_BYTES: usize = 256;
+
+fn too_large(text: String) -> Error {
+    Error::new(ErrorKind::TooLarge, text)
+}
+
+fn entry_too_large() -> Error {
+    too_large(format!("an entry is larger than {} MiB", MAX_LINE_BYTES >> 20))
+}
+
+fn labels_too_large() -> Error {
+    let limit = MAX_LABELS_BYTES >> 20;
+    too_large(format!(
+        "an entry has more than {limit} MiB of labels, or more than {MAX_PAIRS} labels or pairs of metadata"
+    ))
+}
+
+/// Refuses an entry beyond the bounds of a receiver, which are within those of readers.
+fn check_size(entry: &Entry<'_>) -> Result<(), Error> {
+    let meta_bytes: usize = entry.meta.iter().map(|(name, value)| name.len() + value.len()).sum();
+    if entry.line.len() + meta_bytes > MAX_LINE_BYTES {
+        return Err(entry_too_large());
+    }
+
+    let pairs = entry.stream.labels.len().max(entry.meta.len());
+    if pairs > MAX_PAIRS || entry.stream.encoded_bytes() > MAX_LABELS_BYTES {
+        return Err(labels_too_large());
+    }
+    Ok(())
+}
 
 /// A decoded and redacted push.
 #[derive(Debug, Default)]
@@ -48,13 +84,10 @@ impl Received {
         let mut scratch = Scratch::default();
         let mut streams = ByStream::default();
         let mut counts = ByStream::default();
+        let mut overhead_bytes = 0;
 
         let refusal = decode::decode(request, &mut |entry| {
-            let meta_bytes: usize = entry.meta.iter().map(|(name, value)| name.len() + value.len()).sum();
-            if entry.line.len() + meta_bytes > MAX_LINE_BYTES {
-                let text = format!("an entry is larger than {} MiB", MAX_LINE_BYTES >> 20);
-                return Err(Error::new(ErrorKind::TooLarge, text));
-            }
+            check_size(entry)?;
 
             let mut redact = |text: &str| {
                 let redacted = redaction?.redactor.redact(text.as_bytes(), &mut scratch)?;
@@ -81,16 +114,27 @@ impl Received {
                 ..*entry
             };
 
+            if redaction.is_some() {
+                // A mark may be longer than what it replaces.
+                check_size(&entry)?;
+            }
+
             received.batch.push(&entry);
             received.line_bytes += entry.line.len() as u64;
-            *counts.entry(stream, || 0) += 1;
+            overhead_bytes += LINE_OVERHEAD_BYTES;
+            *counts.entry(stream, || {
+                overhead_bytes += STREAM_OVERHEAD_BYTES + stream.encoded_bytes();
+                0
+            }) += 1;
 
             if received.batch.bytes() > MAX_BATCH_BYTES {
-                let text = format!(
+                return Err(too_large(format!(
                     "the push is larger than {} MiB with the labels of each line; send smaller ones",
                     MAX_BATCH_BYTES >> 20
-                );
-                return Err(Error::new(ErrorKind::TooLarge, text));
+                )));
+            }
+            if overhead_bytes > MAX_OVERHEAD_BYTES {
+                return Err(too_large("the push has too many lines or streams; send smaller ones".to_owned()));
             }
             Ok(())
         })?;

@@ -54,7 +54,7 @@ fn source_name(entry: &Entry<'_>) -> String {
 /// Appends an entry as `watch` prints it.
 pub fn write_watched(entry: &Entry<'_>, is_json: bool, out: &mut Vec<u8>) {
     if is_json {
-        return entry.write(out, Escapes::Markup);
+        return entry.write_printable(out, Escapes::Markup);
     }
 
     entry.time.whole_second().write(out);
@@ -75,7 +75,7 @@ impl Capture {
         let collect = |found: &mut ChunkMatches, entry: &Entry<'_>| {
             found.lines += 1;
             if !options.counts {
-                entry.write(&mut found.text, Escapes::Markup);
+                entry.write_printable(&mut found.text, Escapes::Markup);
             }
         };
         let mut matches = Matches::default();
@@ -201,7 +201,7 @@ impl Sorted<'_> {
                 return;
             }
 
-            entry.write(out, Escapes::Markup);
+            entry.write_printable(out, Escapes::Markup);
             if !context.is_empty() {
                 out.truncate(out.len() - "}\n".len());
                 for part in [",\"context\":\"", context, "\"}\n"] {

@@ -7,7 +7,7 @@ use serde::Serialize;
 use tailwater_golang::duration::format_go;
 use tailwater_model::format::capture::{count, duration, number, size};
 
-use crate::format::index::{IndexEntry, Summary};
+use crate::format::index::{IndexEntry, LABEL_MEMORY_BYTES, Summary};
 use crate::format::metadata::Metadata;
 use crate::format::names::INDEX;
 use crate::format::time::{DAY, HOUR, MINUTE, Period, Time, or_zero};
@@ -132,10 +132,18 @@ impl Capture {
         }
 
         let old = crate::format::read_text(&path, u64::MAX).unwrap_or_default();
-        let old = old.lines().filter_map(|line| serde_json::from_str::<IndexEntry>(line).ok());
+        let mut text = Vec::new();
+        for line in old.split(['\n', '\r']) {
+            let mut label_memory = LABEL_MEMORY_BYTES;
+            if IndexEntry::parse(line.as_bytes(), &mut label_memory).is_some() {
+                text.extend_from_slice(line.as_bytes());
+                text.push(b'\n');
+            }
+        }
+
         let unindexed = self.files.iter().zip(self.summaries(false)?).filter(|(file, _)| file.index.is_none());
         let new = unindexed.filter_map(|(file, summary)| summary.index_entry(file.name.clone(), file.stored_bytes));
-        let text: Vec<_> = old.chain(new).flat_map(|entry| entry.encode()).collect();
+        text.extend(new.flat_map(|entry| entry.encode()));
 
         crate::format::replace_file(&path, &text, 0o640).map_err(Error::at(&path))
     }
@@ -151,11 +159,13 @@ struct ValueSum {
 
 /// Sums the values of each label. A label is `None` if a file has too many of its values.
 fn sum_labels(summaries: &[Summary]) -> BTreeMap<&str, Option<BTreeMap<&str, ValueSum>>> {
+    let lacks_labels = summaries.iter().any(|summary| summary.lacks_labels);
+
     let mut labels = BTreeMap::new();
     for summary in summaries {
         for (name, values) in &summary.labels {
             let sums = labels.entry(name.as_str()).or_insert_with(|| Some(BTreeMap::<_, ValueSum>::new()));
-            if values.is_empty() {
+            if values.is_empty() || lacks_labels {
                 *sums = None;
             }
             let Some(sums) = sums else { continue };

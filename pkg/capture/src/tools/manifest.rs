@@ -16,7 +16,7 @@ use crate::read::list_files;
 use crate::text::printable;
 use crate::{Capture, Error, ErrorKind};
 
-const MAX_MANIFEST_BYTES: u64 = 256 << 20;
+const MAX_MANIFEST_BYTES: u64 = 32 << 20;
 
 /// The result of `sign`.
 #[derive(Debug, Serialize)]
@@ -122,6 +122,14 @@ impl Capture {
     /// There is no valid manifest, or a file cannot be read.
     pub fn verify(&self) -> Result<Verified, Error> {
         let path = self.folder.join(MANIFEST);
+        if path.metadata().is_ok_and(|about| about.len() > MAX_MANIFEST_BYTES) {
+            let limit = MAX_MANIFEST_BYTES >> 20;
+            return Err(Error::failed(format!(
+                "{}: {MANIFEST} is larger than {limit} MiB; check it with `sha256sum --check`",
+                self.shown
+            )));
+        }
+
         let text = read_text(&path, MAX_MANIFEST_BYTES).map_err(|error| match Error::at(&path)(error) {
             error if error.kind == ErrorKind::NotFound => {
                 Error::new(error.kind, format!("{} has no {MANIFEST}; `sign` writes it", self.shown))

@@ -7,6 +7,7 @@ pub(crate) mod inject;
 pub(crate) mod inspect;
 pub(crate) mod manifest;
 pub(crate) mod merge;
+mod sharing;
 pub(crate) mod slice;
 pub(crate) mod snapshot;
 mod sorter;

@@ -1,23 +1,32 @@
 //! `snapshot`: a capture as one file, a tar archive in zstd.
 
+use std::cell::Cell;
 use std::fmt;
 use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Component, Path};
 
 use serde::Serialize;
-use tailwater_model::format::capture::size;
+use tailwater_model::format::capture::{number, size};
 
-use crate::export::write_output;
+use super::sharing::SharedFolder;
+use crate::export::{Content, write_output};
 use crate::format::names::{self, is_flat};
-use crate::format::open_regular;
+use crate::format::{open_regular, parent};
 use crate::read::{is_part, list_files};
 use crate::text::excerpt;
 use crate::write::staged::Staging;
-use crate::{Capture, Error};
+use crate::{Capture, Error, ErrorKind};
 
 /// Most of the content is compressed already.
 const ZSTD_LEVEL: i32 = 1;
+/// The headers of one file, with its long name and attributes. `tar` holds them in memory.
+const MAX_HEADER_BYTES: u64 = 1 << 20;
+const MAX_ENTRIES: u64 = 100_000;
+/// A snapshot may unpack to this size, plus [`MAX_RATIO`] times its own.
+const BASE_UNPACKED_BYTES: u64 = 256 << 20;
+/// zstd shrinks even a file of equal lines hardly more. Only runs of one byte reach 32,000.
+const MAX_RATIO: u64 = 12_000;
 
 /// The result of `snapshot`.
 #[derive(Debug, Serialize)]
@@ -27,6 +36,8 @@ pub struct Snapshot {
     output: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     bytes: Option<u64>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    skipped: Vec<String>,
 }
 
 impl fmt::Display for Snapshot {
@@ -62,18 +73,18 @@ impl<W: Write> Packer<W> {
 }
 
 impl Capture {
-    /// Packs all files of the folder.
+    /// Packs the files of the folder. Links that lead out of it are skipped, and reported as losses.
     ///
     /// # Errors
     /// A file cannot be read, or the archive cannot be written.
     pub fn pack(&self, output: &Path) -> Result<Snapshot, Error> {
         self.check_output(output)?;
         let own = output.canonicalize().ok();
-        let files = list_files(&self.folder)?;
+        let folder = SharedFolder::list(self)?;
 
-        let ((), bytes) = write_output(output, |out| {
+        let ((), bytes) = write_output(output, Content::Binary, |out| {
             let mut packer = Packer::new(out)?;
-            for name in files.keys() {
+            for name in &folder.files {
                 let path = self.folder.join(name);
                 if own.is_some() && path.canonicalize().ok() == own {
                     continue;
@@ -84,7 +95,7 @@ impl Capture {
                     Some(stem) if !path.exists() => format!("{stem}{}", names::COMPRESSED),
                     _ => name.clone(),
                 };
-                let file = open_regular(&self.folder.join(&name)).map_err(Error::at(&path))?;
+                let file = folder.open(&name).map_err(Error::at(&path))?;
                 packer.add(&name, file.metadata()?.len(), file)?;
             }
             Ok(packer.finish().map(drop)?)
@@ -95,6 +106,7 @@ impl Capture {
             source: self.shown.clone(),
             output: output.display().to_string(),
             bytes: Some(bytes),
+            skipped: folder.skipped,
         })
     }
 }
@@ -114,32 +126,84 @@ pub fn extract(archive: &Path, target: &Path) -> Result<Snapshot, Error> {
         source: archive.display().to_string(),
         output: target.display().to_string(),
         bytes: None,
+        skipped: Vec::new(),
     })
 }
 
-/// Unpacks into an empty folder. The archive may be plain, and may have one leading folder.
+/// The uncompressed archive. It fails beyond a number of bytes, which is set before each step.
+struct Metered<'a> {
+    input: Box<dyn Read>,
+    allowance: &'a Cell<u64>,
+}
+
+impl Read for Metered<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.input.read(buffer)?;
+        let left = self.allowance.get().checked_sub(read as u64).ok_or(io::ErrorKind::OutOfMemory)?;
+        self.allowance.set(left);
+        Ok(read)
+    }
+}
+
+/// The bytes that the file system of a folder can still take, if it tells.
+fn free_bytes(folder: &Path) -> Option<u64> {
+    let about = rustix::fs::statvfs(folder).ok().filter(|about| about.f_blocks > 0)?;
+    Some(about.f_bfree.saturating_mul(about.f_frsize))
+}
+
+/// Unpacks into an empty folder. The archive may be plain, and may have one leading folder. Each
+/// bound is checked before the memory or the disk is used.
 pub(crate) fn unpack(archive: &Path, folder: &Path) -> Result<(), Error> {
-    let invalid = |what: String| Error::failed(format!("{} is no snapshot of a capture: {what}", archive.display()));
+    let shown = archive.display();
+    let invalid = |what: String| Error::failed(format!("{shown} is no snapshot of a capture: {what}"));
+    let too_large = |what: String| {
+        Error::new(
+            ErrorKind::TooLarge,
+            format!("{shown} {what}; if you trust it, unpack it with tar and name the folder"),
+        )
+    };
     let damaged = |error: io::Error| match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::at(folder)(error),
+        io::ErrorKind::OutOfMemory => invalid(format!("a header is larger than {} MiB", MAX_HEADER_BYTES >> 20)),
         _ => invalid(format!("{}; name a capture's folder, or a tar archive in zstd", excerpt(&error.to_string(), 60))),
     };
 
-    let mut file = BufReader::new(open_regular(archive).map_err(Error::at(archive))?);
+    let file = open_regular(archive).map_err(Error::at(archive))?;
+    let packed_bytes = file.metadata().map_err(Error::at(archive))?.len();
+    let max_bytes = packed_bytes.saturating_mul(MAX_RATIO).saturating_add(BASE_UNPACKED_BYTES);
+    let beyond_max_bytes =
+        || too_large(format!("has {}, and unpacks to more than {}", size(packed_bytes), size(max_bytes)));
+
+    let mut file = BufReader::new(file);
     let input: Box<dyn Read> = match file.fill_buf().map_err(damaged)? {
         [0x28, 0xb5, ..] => Box::new(zstd::Decoder::with_buffer(file).map_err(damaged)?),
         [0x1f, 0x8b, ..] => return Err(invalid("it is compressed with gzip; unpack it with tar".to_owned())),
         _ => Box::new(file),
     };
 
-    let mut tar = tar::Archive::new(input);
+    let allowance = Cell::new(MAX_HEADER_BYTES);
+    let mut tar = tar::Archive::new(Metered { input, allowance: &allowance });
     let mut common = None;
-    for entry in tar.entries().map_err(damaged)? {
+    let mut unpacked_bytes = 0;
+    for (entry, entries) in tar.entries().map_err(damaged)?.zip(1..) {
         let mut entry = entry.map_err(damaged)?;
+        if entries > MAX_ENTRIES {
+            return Err(too_large(format!("has more than {} entries", number(MAX_ENTRIES))));
+        }
+
+        unpacked_bytes = entry.raw_file_position().saturating_add(entry.size());
+        if unpacked_bytes > max_bytes {
+            return Err(beyond_max_bytes());
+        }
+
         let path = entry.path().map_err(damaged)?.into_owned();
         let kind = entry.header().entry_type();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
+
+        allowance.set(entry.size());
         if kind.is_dir() || kind.is_pax_global_extensions() || name.starts_with("._") {
+            io::copy(&mut entry, &mut io::sink()).map_err(damaged)?;
+            allowance.set(MAX_HEADER_BYTES);
             continue;
         }
 
@@ -149,16 +213,27 @@ pub(crate) fn unpack(archive: &Path, folder: &Path) -> Result<(), Error> {
         if !kind.is_file() || !is_inside || !is_flat(&name) || *common.get_or_insert_with(|| place.clone()) != place {
             return Err(invalid(format!("\"{}\" is not a file of one folder", excerpt(&path.to_string_lossy(), 200))));
         }
+        if free_bytes(folder).is_some_and(|free| free < entry.size()) {
+            let place = parent(folder).display();
+            return Err(Error::failed(format!(
+                "{shown} does not fit into {place}; free some space, or unpack it elsewhere with `snapshot --extract`"
+            )));
+        }
 
         let out = std::fs::File::options().write(true).create_new(true).mode(0o640).open(folder.join(&*name));
         let copied = io::copy(&mut entry, &mut out.map_err(damaged)?).map_err(damaged)?;
         if copied < entry.size() {
             return Err(invalid("it is cut off".to_owned()));
         }
+        allowance.set(MAX_HEADER_BYTES);
     }
 
     // The checksum is at the end.
-    io::copy(&mut tar.into_inner(), &mut io::sink()).map_err(damaged)?;
+    let room = max_bytes - unpacked_bytes;
+    let mut rest = tar.into_inner().input.take(room.saturating_add(1));
+    if io::copy(&mut rest, &mut io::sink()).map_err(damaged)? > room {
+        return Err(beyond_max_bytes());
+    }
 
     if !list_files(folder)?.keys().any(|name| is_part(name)) {
         return Err(invalid(format!("it has neither {} nor data files", names::METADATA)));

@@ -1,6 +1,6 @@
 //! `upload` and `download`: a capture in a bucket of S3 or Google Cloud Storage.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::{Read as _, Write as _};
 use std::path::Path;
@@ -19,10 +19,10 @@ use serde::Serialize;
 use tailwater_model::format::capture::{count, size};
 use tokio::io::AsyncWriteExt as _;
 
+use super::sharing::SharedFolder;
 use crate::format::names::{self, METADATA};
-use crate::format::open_regular;
 use crate::format::time::Time;
-use crate::read::{is_part, list_files};
+use crate::read::is_part;
 use crate::text::printable;
 use crate::write::staged::Staging;
 use crate::{Capture, Error, ErrorKind};
@@ -53,6 +53,8 @@ pub struct Uploaded {
     expires: Option<Time>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     share_urls: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    skipped: Vec<String>,
 }
 
 /// The result of `download`.
@@ -150,7 +152,7 @@ impl Bucket {
         Ok(listing.map_err(|error| bucket_error(&self.url, &error))?.objects)
     }
 
-    /// Copies all files of a capture, and signs links that are valid for `expiry`.
+    /// Copies the files of a capture, and signs links that are valid for `expiry`.
     ///
     /// # Errors
     /// A capture without redaction would be shared, the folder holds another capture (both unless
@@ -169,17 +171,18 @@ impl Bucket {
             return Err(Error::failed(text));
         }
 
-        let files = list_files(&capture.folder)?;
+        let folder = SharedFolder::list(capture)?;
+        let files = &folder.files;
         if !is_forced {
-            self.check_free_of_others(&files).await?;
+            self.check_free_of_others(files).await?;
         }
 
-        let others = stream::iter(files.keys().filter(|name| *name != METADATA));
-        let uploads = others.map(|name| self.put(&capture.folder, name)).buffer_unordered(self.concurrency);
+        let others = stream::iter(files.iter().filter(|name| *name != METADATA));
+        let uploads = others.map(|name| self.put(capture, &folder, name)).buffer_unordered(self.concurrency);
         let mut bytes: u64 = uploads.try_collect::<Vec<_>>().await?.iter().sum();
         // The metadata comes last, so that it marks a complete copy.
-        if files.contains_key(METADATA) {
-            bytes += self.put(&capture.folder, METADATA).await?;
+        if files.contains(METADATA) {
+            bytes += self.put(capture, &folder, METADATA).await?;
         }
 
         let mut expires = None;
@@ -188,7 +191,7 @@ impl Bucket {
             let now = Time::now();
             expires = Some(now.at(now.nanos + expiry.as_nanos() as i64).whole_second());
 
-            for name in files.keys() {
+            for name in files {
                 let key = self.key(name)?;
                 let link = self.signer.signed_url(http::Method::GET, &key, expiry).await;
                 let link = link.map_err(|error| bucket_error(&self.url, &error))?;
@@ -203,18 +206,19 @@ impl Bucket {
             bytes,
             expires,
             share_urls,
+            skipped: folder.skipped,
         })
     }
 
     /// Refuses a folder with data files that are not among `files`.
-    async fn check_free_of_others(&self, files: &BTreeMap<String, u64>) -> Result<(), Error> {
+    async fn check_free_of_others(&self, files: &BTreeSet<String>) -> Result<(), Error> {
         let present = match self.list().await {
             // Some credentials may write but not list.
             Err(error) if error.kind == ErrorKind::Permission => return Ok(()),
             listed => listed?,
         };
 
-        let stems: Vec<_> = files.keys().filter_map(|name| names::stem(name)).collect();
+        let stems: Vec<_> = files.iter().filter_map(|name| names::stem(name)).collect();
         let is_foreign = |name: &&str| names::stem(name).is_some_and(|stem| !stems.contains(&stem));
         let Some(other) = present.iter().filter_map(|object| object.location.filename()).find(is_foreign) else {
             return Ok(());
@@ -227,9 +231,9 @@ impl Bucket {
         )))
     }
 
-    async fn put(&self, folder: &Path, name: &str) -> Result<u64, Error> {
-        let path = folder.join(name);
-        let mut file = open_regular(&path).map_err(Error::at(&path))?;
+    async fn put(&self, capture: &Capture, folder: &SharedFolder, name: &str) -> Result<u64, Error> {
+        let path = capture.folder.join(name);
+        let mut file = folder.open(name).map_err(Error::at(&path))?;
         let mut writer =
             BufWriter::with_capacity(Arc::clone(&self.store), self.key(name)?, PART_BYTES).with_max_concurrency(1);
 

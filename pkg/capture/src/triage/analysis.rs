@@ -58,7 +58,7 @@ impl Errors {
     fn add(&mut self, count: u64, time: Time, line: &str) {
         if self.count == 0 || time.nanos < self.first_seen.nanos {
             self.first_seen = time;
-            self.example = line[..line.floor_char_boundary(MAX_EXAMPLE_BYTES)].to_owned();
+            self.example = shortened(line).to_owned();
         }
         self.count += count;
     }
@@ -123,6 +123,10 @@ impl Chunk {
         self.key.push_str(level);
         self.signatures.entry_ref(self.key.as_str()).or_insert_with(Errors::new).add(1, entry.time, entry.line);
     }
+}
+
+fn shortened(text: &str) -> &str {
+    &text[..text.floor_char_boundary(MAX_EXAMPLE_BYTES)]
 }
 
 pub(super) fn floor(nanos: i64, window: i64) -> i64 {
@@ -200,6 +204,7 @@ impl Analysis {
     }
 
     fn add_talker(&mut self, name: &str, value: &str, counts: Counts) {
+        let name = shortened(name);
         if !self.talkers.contains_key(name) && self.talkers.len() < MAX_LABELS {
             self.talkers.insert(name.to_owned(), HashMap::new());
         }
@@ -207,7 +212,7 @@ impl Analysis {
 
         let before = values.len();
         let is_full = before >= MAX_VALUES_PER_LABEL || self.label_values >= MAX_LABEL_VALUES;
-        let value = &value[..value.floor_char_boundary(MAX_EXAMPLE_BYTES)];
+        let value = shortened(value);
         let key = if is_full && !values.contains_key(value) { OTHER_VALUES } else { value };
 
         values.entry_ref(key).or_default().add(counts);
@@ -215,6 +220,7 @@ impl Analysis {
     }
 
     fn add_service(&mut self, name: &str, more: &Service) {
+        let name = shortened(name);
         if !self.services.contains_key(name) && self.services.len() < MAX_SERVICES {
             self.services.insert(name.to_owned(), Service::new());
         }

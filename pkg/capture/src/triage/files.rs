@@ -4,10 +4,11 @@ use std::fmt::{self, Write as _};
 use std::path::Path;
 
 use tailwater_model::format::capture::{count, number};
+use tailwater_text::escape;
 
 use super::windows::Point;
 use super::{Talker, Triage};
-use crate::export::write_output;
+use crate::export::{Content, write_output};
 use crate::text::{excerpt, percent, printable};
 use crate::tools::inspect::period_text;
 use crate::{Error, Time};
@@ -36,7 +37,7 @@ fn text_of(write: impl FnOnce(&mut String) -> fmt::Result) -> String {
 }
 
 fn write_file(folder: &Path, name: &str, text: &str) -> Result<(), Error> {
-    write_output(&folder.join(name), |out| Ok(out.write_all(text.as_bytes())?))?;
+    write_output(&folder.join(name), Content::Text, |out| Ok(out.write_all(text.as_bytes())?))?;
     Ok(())
 }
 
@@ -63,7 +64,7 @@ impl Triage {
     /// # Errors
     /// The folder cannot be written.
     pub fn write_report(&self, folder: &Path, has_html: bool) -> Result<(), Error> {
-        let json = serde_json::to_string_pretty(&self.report).unwrap_or_default() + "\n";
+        let json = escape::json_document(&serde_json::to_string_pretty(&self.report).unwrap_or_default()) + "\n";
         self.write_files(folder, &[("report.json", json)], has_html)
     }
 

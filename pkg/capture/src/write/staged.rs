@@ -15,6 +15,7 @@ use crate::format::names::{COMPRESSED, INDEX, METADATA, PLAIN, Serial};
 use crate::format::time::Time;
 use crate::format::{TEMPORARY_PREFIX, parent};
 use crate::read::{is_part, list_files};
+use crate::temporary::{Temporary, uninterrupted};
 use crate::tools::snapshot::Packer;
 
 /// Refuses a folder that holds a capture.
@@ -33,7 +34,7 @@ pub fn check_free(target: &Path) -> Result<(), Error> {
 
 /// A folder beside or inside its target. It is removed unless it is published.
 pub(crate) struct Staging {
-    folder: TempDir,
+    folder: Temporary<TempDir>,
     target: PathBuf,
 }
 
@@ -46,10 +47,10 @@ impl Staging {
             place = parent(place);
         }
 
-        let folder = tempfile::Builder::new()
-            .prefix(TEMPORARY_PREFIX)
-            .permissions(Permissions::from_mode(0o755))
-            .tempdir_in(place);
+        let permissions = Permissions::from_mode(0o755);
+        let folder = Temporary::new(|| {
+            tempfile::Builder::new().prefix(TEMPORARY_PREFIX).permissions(permissions).tempdir_in(place)
+        });
         // The error of `tempfile` names the temporary path.
         let folder = folder.map_err(|error| Error::at(target)(error.kind().into()))?;
         Ok(Self { folder, target: target.to_owned() })
@@ -67,12 +68,17 @@ impl Staging {
     /// Moves the files to the target. Other files there stay.
     pub(crate) fn publish(self) -> Result<(), Error> {
         let failed = Error::at(&self.target);
-        let mut names = Vec::from_iter(list_files(self.path())?.into_keys());
+        let names = Vec::from_iter(list_files(self.path())?.into_keys());
         for name in &names {
             let file = File::open(self.path().join(name)).map_err(&failed)?;
             file.sync_data().map_err(&failed)?;
         }
 
+        uninterrupted(|| self.move_to_target(names))
+    }
+
+    fn move_to_target(&self, mut names: Vec<String>) -> Result<(), Error> {
+        let failed = Error::at(&self.target);
         if !self.target.exists() {
             fs::create_dir_all(parent(&self.target)).map_err(&failed)?;
             return fs::rename(self.path(), &self.target).map_err(&failed);

@@ -32,7 +32,7 @@ use crate::Reporter;
 
 /// The memory limit for the bodies of all pushes in progress.
 const BODY_MEMORY_BYTES: usize = 256 << 20;
-/// Pushes that are decoded or wait for the queue. Each takes up to 128 MiB.
+/// Pushes that are decoded or wait for the queue. Each takes up to 192 MiB once it is decoded.
 const MAX_DECODED: usize = 4;
 /// Most senders give up after 10 s.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -73,6 +73,22 @@ pub fn decode_request(
     now: Timestamp,
     index_attributes: &[impl AsRef<str>],
 ) -> Result<DecodedPush, Error> {
+    decode_request_within(MAX_EXPANDED_BYTES, content_type, content_encoding, body, limits, now, index_attributes)
+}
+
+/// Like [`decode_request`], with another bound in place of [`MAX_EXPANDED_BYTES`].
+///
+/// # Errors
+/// As for [`decode_request`].
+pub fn decode_request_within(
+    max_expanded_bytes: usize,
+    content_type: Option<&str>,
+    content_encoding: Option<&str>,
+    body: &[u8],
+    limits: &BodyLimits,
+    now: Timestamp,
+    index_attributes: &[impl AsRef<str>],
+) -> Result<DecodedPush, Error> {
     let (content_type, name) = (content_type.unwrap_or_default(), content_encoding.unwrap_or_default());
     let encoding = Encoding::parse(name).ok_or_else(|| {
         Error::malformed(format!(
@@ -82,7 +98,7 @@ pub fn decode_request(
     let body = encoding.decode(body, limits).map_err(|error| error.with_hint(|| Some(sniff::wrong_encoding(name))))?;
     let body = Bytes::from(body.into_owned());
     let index = |key: &[u8]| index_attributes.iter().any(|name| name.as_ref().as_bytes() == key);
-    let mut records = RecordWriter::new(now, &index);
+    let mut records = RecordWriter::new(now, &index, max_expanded_bytes);
     let (read_as, decoded) = match OtlpEncoding::from_content_type(content_type) {
         Some(OtlpEncoding::Protobuf) => (Some(BodyKind::OtlpProtobuf), protobuf::decode(&body, &mut records)),
         Some(OtlpEncoding::Json) => (Some(BodyKind::OtlpJson), json::decode(&body, &mut records)),
@@ -117,8 +133,8 @@ struct RecordWriter<'a> {
 }
 
 impl<'a> RecordWriter<'a> {
-    fn new(now: Timestamp, is_index_attribute: &'a dyn Fn(&[u8]) -> bool) -> Self {
-        let push = PushBuilder::with_limit(MAX_EXPANDED_BYTES);
+    fn new(now: Timestamp, is_index_attribute: &'a dyn Fn(&[u8]) -> bool, max_bytes: usize) -> Self {
+        let push = PushBuilder::with_limit(max_bytes);
         Self {
             push,
             now,

@@ -9,7 +9,7 @@ use tailwater_kube::{Forwarder, Kind, Sidecar, TapOptions, UntapOptions, Workloa
 use super::args::{ForwarderArg, KubeCommand, TapArgs, UntapArgs, WorkloadArgs};
 use super::connect::{IMAGE_ADVICE, connect, image, print_lines};
 use crate::capture::error::CommandError;
-use crate::capture::output::{Output, print};
+use crate::capture::output::{Output, print_json_document};
 use crate::capture::settings::Settings;
 
 pub(in crate::capture) async fn run(command: KubeCommand, output: Output) -> Result<(), CommandError> {
@@ -33,7 +33,7 @@ pub(in crate::capture) async fn run(command: KubeCommand, output: Output) -> Res
 /// JSON goes to standard output, and text to standard error.
 fn report(result: &(impl Serialize + Display), output: Output) -> Result<(), CommandError> {
     if output.is_json {
-        return print(&serde_json::to_string_pretty(result).unwrap_or_default());
+        return print_json_document(result);
     }
     print_lines(&result.to_string());
     Ok(())

@@ -7,7 +7,7 @@ use tailwater_terminal::print_status;
 use super::args::DeployArgs;
 use super::connect::{connect, receiver_image};
 use crate::capture::error::CommandError;
-use crate::capture::output::{Output, REPORTER, print};
+use crate::capture::output::{Output, REPORTER, print_json_line};
 
 pub(super) async fn run(args: DeployArgs, output: Output) -> Result<(), CommandError> {
     if args.cleanup {
@@ -38,7 +38,7 @@ pub(super) async fn run(args: DeployArgs, output: Output) -> Result<(), CommandE
         shell_word(&wanted.image),
     ));
     let result = serde_json::json!({"namespace": cluster.namespace(), "name": "logtap-receiver", "target": address});
-    if output.is_json { print(&result.to_string()) } else { Ok(()) }
+    if output.is_json { print_json_line(&result) } else { Ok(()) }
 }
 
 async fn cleanup(args: DeployArgs, output: Output) -> Result<(), CommandError> {
