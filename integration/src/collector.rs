@@ -28,6 +28,9 @@ use crate::{Client, DEADLINE, binary, client, eventually, server, within};
 /// Selector of all collected entries.
 pub const ALL: &str = r#"{service_name=~".+"}"#;
 
+/// The memory within which a command answers any small input.
+const MEMORY_CAP_KIB: u64 = 512 << 10;
+
 /// Pause between two queries that wait for entries.
 const QUERY_INTERVAL: Duration = Duration::from_millis(40);
 
@@ -139,6 +142,23 @@ impl Project {
     /// If the exit code is not `code`.
     pub async fn run(&self, args: &[&str], code: i32) -> Process {
         let mut process = self.spawn(args);
+        assert_eq!(process.exit_code().await, code, "exit code");
+        process
+    }
+
+    /// Like [`Self::run`], but the command gets at most 512 MiB of memory.
+    ///
+    /// # Panics
+    /// If the exit code is not `code`. A command that needs more memory aborts.
+    pub async fn run_capped(&self, args: &[&str], code: i32) -> Process {
+        let script = format!(r#"ulimit -d {MEMORY_CAP_KIB} && exec "$@""#);
+        let binary = std::path::absolute(binary::path()).expect("the binary has a path");
+
+        // The stack of each thread counts, so their number must not depend on the machine.
+        let mut shell = self.program("sh");
+        shell.env("TOKIO_WORKER_THREADS", "2").args(["-c", &script, "sh"]).arg(binary).args(args);
+
+        let mut process = Process::spawn(&mut shell);
         assert_eq!(process.exit_code().await, code, "exit code");
         process
     }
@@ -262,6 +282,18 @@ impl Process {
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.child.id().expect("the command runs")
+    }
+
+    /// Checks the peak memory of the running command, on systems that tell it.
+    ///
+    /// # Panics
+    /// If it has been above 512 MiB.
+    pub fn assert_within_memory_cap(&self) {
+        let Ok(status) = std::fs::read_to_string(format!("/proc/{}/status", self.pid())) else { return };
+        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB"));
+        let peak_kib: u64 = peak.and_then(|peak| peak.parse().ok()).expect("the command runs");
+
+        assert!(peak_kib <= MEMORY_CAP_KIB, "the command took {} MiB", peak_kib >> 10);
     }
 
     /// Sends a signal such as `INT` to the command, but not to its children.

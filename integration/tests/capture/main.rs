@@ -2,11 +2,14 @@
 
 #![expect(clippy::unwrap_used, reason = "in a test a panic is the failure")]
 
+mod limits;
 mod logtap;
 mod open;
 mod reading;
 mod record;
 mod recv;
+mod sharing;
+mod text;
 mod tools;
 
 use serde_json::{Value, json};

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::ops::Range;
 
 use tailwater_integration::collector::{Process, entries, texts, wait_for_entries};
-use tailwater_integration::{binary, eventually, now_ns};
+use tailwater_integration::{Client, ReservedPort, binary, eventually, now_ns};
 
 use crate::support::{Fault, Setup, assert_contains, assert_numbered, ends, numbered};
 
@@ -299,4 +299,59 @@ async fn doubtful_settings_and_unreadable_times_get_warnings() {
     let warnings =
         ["is no layout", r#""01/02/2026" does not match"#, r#"the value "staus""#, "has no path", "has no unit"];
     assert_contains(&run.stderr(), &warnings);
+}
+
+#[tokio::test]
+async fn aliases_are_bounded_by_their_bytes() {
+    let setup = Setup::new().await;
+    let aliases = format!("a: &x {}\nb: [{}]\n", "x".repeat(100_000), "*x, ".repeat(10_000));
+    setup.project.write("promtail.yaml", format!("{aliases}scrape_configs: []\n"));
+    setup.project.write("other.yaml", aliases);
+
+    for args in
+        [["agent", "check", "promtail.yaml"], ["agent", "check", "other.yaml"], ["config", "import", "other.yaml"]]
+    {
+        let refused = setup.project.run_capped(&args, 2).await;
+        assert_contains(&refused.stderr(), &["aliases repeat more than 16 MiB"]);
+    }
+}
+
+fn gzip(text: &str) -> Vec<u8> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+    encoder.write_all(text.as_bytes()).unwrap();
+    encoder.finish().unwrap()
+}
+
+#[tokio::test]
+async fn small_messages_from_the_network_stay_small() {
+    let setup = Setup::new().await;
+    let push_port = ReservedPort::any();
+    let gelf_address = std::net::UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let jobs = format!(
+        "
+  - job_name: gelf
+    gelf: {{listen_address: '{gelf_address}', labels: {{job: gelf}}}}
+    pipeline_stages:
+      - json: {{expressions: {{text: short_message, nested: _nested, count: 'length(_nested)'}}}}
+      - output: {{source: text}}
+  - job_name: push
+    loki_push_api: {{server: {{http_listen_address: 127.0.0.1, http_listen_port: {}}}, labels: {{job: push}}}}
+",
+        push_port.addr.port()
+    );
+    configure(&setup, &jobs);
+    let agent = promtail(&setup, &[]);
+    agent.wait_for_stderr(&format!("listening on udp://{gelf_address}")).await;
+    agent.wait_for_stderr(&format!("listening on http://{}", push_port.addr)).await;
+
+    let message = format!(r#"{{"short_message":"arrived","_nested":[{}0]}}"#, r#"{"":0},"#.repeat(900_000));
+    std::net::UdpSocket::bind("127.0.0.1:0").unwrap().send_to(&gzip(&message), gelf_address).unwrap();
+    assert_eq!(texts(&wait_for_entries(&setup.server.client(), r#"{job="gelf"}"#, 1).await), ["arrived"]);
+
+    let headers = [("Content-Type", "application/json"), ("Content-Encoding", "gzip")];
+    let blanks = gzip(&" ".repeat(1 << 20)).repeat(1000);
+    let reply = Client::new(push_port.addr).send("POST", "/loki/api/v1/push", &headers, blanks).await;
+    assert_eq!(reply.status, 413, "{}", reply.text());
+
+    agent.assert_within_memory_cap();
 }

@@ -202,11 +202,13 @@ async fn the_command_prints_a_session_and_lists_it() {
         "-o",
         "raw",
         "--reason",
-        "\u{1b}[2J",
+        "\u{1b}[2J\u{202e}",
     ];
     assert_eq!(stdout(&run(&args, &environment).await), "ERROR one\n");
     let list = stdout(&run(&["sessions", "list", "--all"], &environment).await);
     assert!(list.contains("\texpired\t") && list.contains("1 line") && !list.contains('\u{1b}'), "{list}");
+    let json = stdout(&run(&["sessions", "list", "--all", "-o", "json"], &environment).await);
+    assert!(json.contains(r"[2J\u202e") && serde_json::from_str::<Value>(&json).is_ok(), "{json}");
     let unknown = run(&["sessions", "start", "nobody"], &environment).await;
     assert!(String::from_utf8_lossy(&unknown.stderr).contains("there is no agent 'nobody'"), "{unknown:?}");
 }
