@@ -1,8 +1,9 @@
 //! The limit on wrong credentials per address.
 //!
 //! Invariants:
-//! * A blocked address can still use the credentials that it has used in the last hour, so one
-//!   sender with an old token locks out nobody who shares its address.
+//! * A repeated wrong credential counts once, so one sender with an old token locks out nobody who
+//!   shares its address.
+//! * A blocked address can still use the credentials that it has used in the last hour.
 //! * Memory is bounded by [`MAX_ENTRIES`]; the oldest entries are evicted.
 
 use std::net::{IpAddr, Ipv6Addr};
@@ -12,13 +13,13 @@ use tailwater_model::{Digest, Timestamp};
 
 use crate::BoundedMap;
 
-/// Most addresses with failures, and most pairs of an address and a good credential.
+/// Most addresses with failures, and most good and most wrong credentials of all addresses.
 const MAX_ENTRIES: usize = 100_000;
 
 const WINDOW: Duration = Duration::from_secs(60);
 const MAX_BLOCK: Duration = Duration::from_secs(15 * 60);
 
-/// Time for which a good credential, and the length of the last block, are remembered.
+/// Time for which a credential, and the length of the last block, are remembered.
 const MEMORY: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +37,7 @@ pub struct FailureLimiter {
     per_minute: u32,
     failures: BoundedMap<IpAddr, Failures>,
     last_used: BoundedMap<(IpAddr, Digest), Timestamp>,
+    last_refused: BoundedMap<(IpAddr, Digest), Timestamp>,
 }
 
 /// An IPv6 host usually controls its whole /64.
@@ -50,7 +52,12 @@ impl FailureLimiter {
     /// Creates a limiter that blocks after `per_minute` failures.
     #[must_use]
     pub fn new(per_minute: u32) -> Self {
-        Self { per_minute, failures: BoundedMap::new(MAX_ENTRIES), last_used: BoundedMap::new(MAX_ENTRIES) }
+        Self {
+            per_minute,
+            failures: BoundedMap::new(MAX_ENTRIES),
+            last_used: BoundedMap::new(MAX_ENTRIES),
+            last_refused: BoundedMap::new(MAX_ENTRIES),
+        }
     }
 
     /// The time for which a credential from this address is refused without a look at it.
@@ -72,11 +79,18 @@ impl FailureLimiter {
     }
 
     /// Records a wrong credential. Returns the length of the block, if one begins.
-    pub fn fail(&mut self, address: IpAddr, now: Timestamp) -> Option<Duration> {
+    pub fn fail(&mut self, address: IpAddr, credential: &Digest, now: Timestamp) -> Option<Duration> {
         let address = network(address);
         let first = Failures { window_start: now, count: 0, blocked_until: Timestamp::MIN, last_block: Duration::ZERO };
         let mut failures = self.failures.get(&address).copied().unwrap_or(first);
         if self.per_minute == 0 || now < failures.blocked_until {
+            return None;
+        }
+
+        let key = (address, *credential);
+        let is_counted = self.last_refused.get(&key).is_some_and(|refused| now.since(*refused) < MEMORY);
+        self.last_refused.insert(key, now);
+        if is_counted {
             return None;
         }
 
@@ -112,16 +126,31 @@ mod tests {
         let mut limiter = FailureLimiter::new(2);
         let address = IpAddr::from([192, 0, 2, 1]);
         let mut now = 0;
+        let mut guesses = (0..=u8::MAX).map(|number| Digest::of(&[number]));
+        let mut guess = |limiter: &mut FailureLimiter, now| limiter.fail(address, &guesses.next().unwrap(), now);
 
         for (pause, minutes) in [(0, 1), (0, 2), (0, 4), (0, 8), (0, 15), (0, 15), (3600, 1)] {
             now += pause;
-            assert_eq!(limiter.fail(address, at(now)), None);
-            assert_eq!(limiter.fail(address, at(now)), Some(Duration::from_secs(minutes * 60)));
+            assert_eq!(guess(&mut limiter, at(now)), None);
+            assert_eq!(guess(&mut limiter, at(now)), Some(Duration::from_secs(minutes * 60)));
             now += minutes * 60;
             assert_eq!(limiter.wait(address, &Digest::default(), at(now - 1)), Some(Duration::from_secs(1)));
             assert_eq!(limiter.wait(address, &Digest::default(), at(now)), None);
         }
-        assert_eq!([limiter.fail(address, at(now)), limiter.fail(address, at(now + 60))], [None, None]);
+        assert_eq!([guess(&mut limiter, at(now)), guess(&mut limiter, at(now + 60))], [None, None]);
+    }
+
+    #[test]
+    fn repeated_credential_counts_once() {
+        let mut limiter = FailureLimiter::new(2);
+        let address = IpAddr::from([192, 0, 2, 1]);
+        let old = Digest::of(b"old");
+
+        for second in 0..7200 {
+            assert_eq!(limiter.fail(address, &old, at(second)), None);
+        }
+        assert_eq!(limiter.fail(address, &Digest::of(b"a"), at(7200)), None);
+        assert_eq!(limiter.fail(address, &Digest::of(b"b"), at(7200)), Some(WINDOW));
     }
 
     #[test]
@@ -134,7 +163,7 @@ mod tests {
         let mut limiter = FailureLimiter::new(1);
         limiter.succeed(address, &old, at(0));
         limiter.succeed(address, &recent, at(1));
-        limiter.fail(address, at(3600));
+        limiter.fail(address, &Digest::of(b"wrong"), at(3600));
 
         let is_blocked = |address, credential| limiter.wait(address, credential, at(3600)).is_some();
         assert!(is_blocked(address, &old));

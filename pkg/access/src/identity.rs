@@ -1,4 +1,4 @@
-//! The holder of a credential, and the reasons for refusing one.
+//! The holder of a credential.
 
 use std::sync::Arc;
 
@@ -86,6 +86,9 @@ impl Method {
 pub struct Identity {
     /// Name for people, without control characters.
     pub name: String,
+    /// The `iss` of a JWT. The name is unique only within it. `None` for a token, and for a cookie
+    /// of version 1 whose key several issuers have.
+    pub issuer: Option<String>,
     /// The kind of the credential.
     pub method: Method,
     /// Public name of the credential: the ID of a token, or the first digits of a JWT's hash.
@@ -101,19 +104,6 @@ pub struct Identity {
     pub expires: Option<Timestamp>,
     /// The agent ID to which a token is bound.
     pub agent: Option<String>,
-}
-
-/// The reason for refusing a credential. Only the holder of a real one learns more than `Invalid`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CredentialError {
-    /// The form, ID, secret or signature is wrong.
-    Invalid,
-    /// It expired at this time.
-    Expired(Timestamp),
-    /// It is revoked.
-    Revoked,
-    /// A valid JWT gives no role or no tenant. The text says which.
-    NotEntitled(String),
 }
 
 /// Returns true for a name of 1 to `max` characters without control characters.

@@ -8,13 +8,15 @@ mod bounded_map;
 mod failures;
 mod identity;
 pub mod jwt;
+mod refusal;
 mod role;
 pub mod token;
 mod token_list;
 
 pub use bounded_map::BoundedMap;
 pub use failures::FailureLimiter;
-pub use identity::{CredentialError, Identity, Method, Tenants};
+pub use identity::{Identity, Method, Tenants};
+pub use refusal::{Cause, CredentialError, Fault};
 pub use role::{Right, Role, RoleConfig, Roles};
 pub use token_list::{MAX_TOKENS_FILE_BYTES, TokenEntry, TokenList, TokenState, Tokens};
 

@@ -12,7 +12,7 @@ use tailwater_model::{Digest, Timestamp};
 use tailwater_visibility::redact::Redactor;
 
 use crate::identity::is_name;
-use crate::{CredentialError, Error, Identity, Method, Roles, Tenants, token};
+use crate::{Cause, CredentialError, Error, Identity, Method, Roles, Tenants, token};
 
 /// Largest tokens file.
 pub const MAX_TOKENS_FILE_BYTES: u64 = 32 << 20;
@@ -319,6 +319,7 @@ impl Tokens {
 
             let identity = Identity {
                 name,
+                issuer: None,
                 method: Method::Token,
                 credential: id.clone(),
                 anchor: hash,
@@ -345,7 +346,8 @@ impl Tokens {
     pub fn verify(&self, text: &str, hash: &Digest, now: Timestamp) -> Result<&Arc<Identity>, CredentialError> {
         match token::id_of(text) {
             Some(id) if text != token::EXAMPLE => self.check(id, hash, now),
-            _ => Err(CredentialError::Invalid),
+            Some(_) => Err(CredentialError::invalid(Cause::UnknownToken, "it is the example of the documentation")),
+            None => Err(CredentialError::invalid(Cause::Malformed, "its length or its checksum is wrong")),
         }
     }
 
@@ -359,7 +361,8 @@ impl Tokens {
         let is_same = known.map_or(Digest::default(), |known| known.identity.anchor) == *hash;
         let KnownToken { identity, is_revoked } = match known {
             Some(known) if is_same => known,
-            _ => return Err(CredentialError::Invalid),
+            Some(_) => return Err(CredentialError::invalid(Cause::WrongSecret, "auth.tokens_file has another hash")),
+            None => return Err(CredentialError::invalid(Cause::UnknownToken, "auth.tokens_file lacks its id")),
         };
 
         if *is_revoked {
@@ -406,8 +409,8 @@ mod tests {
         assert_eq!(verify(&first, now), Ok("it's: #1".to_owned()));
         assert_eq!(verify(&first, end), Err(CredentialError::Expired(end)));
         assert_eq!(verify(&second, now), Err(CredentialError::Revoked));
-        assert_eq!(verify(token::EXAMPLE, now), Err(CredentialError::Invalid));
-        assert_eq!(tokens.verify(&second, &Digest::default(), now).err(), Some(CredentialError::Invalid));
+        assert_eq!(verify(token::EXAMPLE, now).unwrap_err().cause(), Cause::UnknownToken);
+        assert_eq!(tokens.verify(&second, &Digest::default(), now).unwrap_err().cause(), Cause::WrongSecret);
     }
 
     #[test]

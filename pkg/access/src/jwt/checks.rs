@@ -8,22 +8,27 @@ use serde_json::{Value, json};
 use tailwater_model::{Digest, Timestamp};
 
 use super::keys::MIN_SECRET_BYTES;
-use super::{Algorithm, Issuer, IssuerConfig, Keys, Verified, verify};
-use crate::{CredentialError, Roles, Tenants};
+use super::{Algorithm, Issuer, IssuerConfig, Keys, verify};
+use crate::{Cause, CredentialError, Identity, Roles, Tenants};
 
 const SECRET: &[u8] = b"a secret that only the checks know";
 const OTHER_SECRET: &[u8] = b"the secret of a different issuer";
 
 const NOW_SECONDS: i64 = 1000;
 
-fn check(keys: Keys, token: &str) -> Result<Verified, CredentialError> {
+fn check(keys: Keys, token: &str) -> Result<Identity, CredentialError> {
     let config = IssuerConfig { issuer: "i".into(), audience: vec!["a".into()], ..IssuerConfig::default() };
     let now = Timestamp(NOW_SECONDS * 1_000_000_000);
     verify(&[Issuer { config, keys }], &Roles::default(), token, &Digest::of(token.as_bytes()), now)
 }
 
-fn check_with_secret(secret: &[u8], token: &str) -> Result<Verified, CredentialError> {
+fn check_with_secret(secret: &[u8], token: &str) -> Result<Identity, CredentialError> {
     check(Keys::from_secret(secret).expect("the secret is long enough"), token)
+}
+
+/// Returns true if a token is refused before any of its claims is believed.
+fn lacks_signature(checked: &Result<Identity, CredentialError>) -> bool {
+    matches!(checked, Err(CredentialError::Invalid(fault)) if fault.cause <= Cause::Signature)
 }
 
 fn message(header: &[u8], claims: &[u8]) -> String {
@@ -36,7 +41,7 @@ fn message(header: &[u8], claims: &[u8]) -> String {
 /// # Panics
 /// A token is accepted against a rule, or tells more than `Invalid` without a valid signature.
 pub fn token(data: &[u8]) {
-    assert_eq!(check_with_secret(SECRET, &String::from_utf8_lossy(data)).err(), Some(CredentialError::Invalid));
+    assert!(lacks_signature(&check_with_secret(SECRET, &String::from_utf8_lossy(data))));
 
     let Some(line_end) = data.iter().position(|byte| *byte == b'\n') else { return };
     let (header, claims) = data.split_at(line_end);
@@ -44,10 +49,10 @@ pub fn token(data: &[u8]) {
     let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, SECRET), message.as_bytes());
     let token = format!("{message}.{}", URL_SAFE_NO_PAD.encode(signature));
 
-    assert_eq!(check_with_secret(OTHER_SECRET, &token).err(), Some(CredentialError::Invalid));
-    assert_eq!(check_with_secret(SECRET, &format!("{message}.")).err(), Some(CredentialError::Invalid));
+    assert!(lacks_signature(&check_with_secret(OTHER_SECRET, &token)));
+    assert!(lacks_signature(&check_with_secret(SECRET, &format!("{message}."))));
 
-    let Ok(Verified { identity, .. }) = check_with_secret(SECRET, &token) else { return };
+    let Ok(identity) = check_with_secret(SECRET, &token) else { return };
     let header: Value = serde_json::from_slice(header).expect("an accepted header is JSON");
     let claims: Value = serde_json::from_slice(claims).expect("accepted claims are JSON");
     let has = |claim: &str, value: &str| match &claims[claim] {
@@ -82,7 +87,7 @@ pub fn key_file(data: &[u8]) {
     }
 
     let Ok(keys) = Keys::parse(&String::from_utf8_lossy(data)) else { return };
-    let secrets = keys.0.iter().filter(|key| key.algorithm() == Algorithm::Hs256).count();
+    let secrets = keys.0.iter().filter(|key| key.is_secret()).count();
     assert!(secrets == 0 || secrets == keys.0.len());
 
     let claims = json!({"iss": "i", "aud": "a", "sub": "s", "exp": 2000, "tenants": "t", "role": "read"}).to_string();
@@ -91,7 +96,7 @@ pub fn key_file(data: &[u8]) {
         for signature_bytes in [0, 32, 64, 256] {
             let signature = URL_SAFE_NO_PAD.encode(vec![0; signature_bytes]);
             let token = format!("{}.{signature}", message(header.as_bytes(), claims.as_bytes()));
-            assert_eq!(check(keys.clone(), &token).err(), Some(CredentialError::Invalid));
+            assert!(lacks_signature(&check(keys.clone(), &token)));
         }
     }
 }

@@ -1,9 +1,9 @@
-//! Keys that verify JWTs. A key has one algorithm, whatever a token claims.
+//! Keys that verify JWTs. A key serves only algorithms of its own kind, whatever a token claims.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::hmac;
-use ring::signature::{ECDSA_P256_SHA256_FIXED, RSA_PKCS1_2048_8192_SHA256, RsaPublicKeyComponents, UnparsedPublicKey};
+use ring::signature::{self, ECDSA_P256_SHA256_FIXED, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey};
 use rustls::pki_types::SubjectPublicKeyInfoDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde_json::Value;
@@ -12,7 +12,8 @@ use x509_cert::der::Decode as _;
 use x509_cert::der::asn1::{ObjectIdentifier, UintRef};
 use x509_cert::spki::SubjectPublicKeyInfoRef;
 
-use crate::Error;
+use super::token::{Token, shown};
+use crate::{Cause, CredentialError, Error};
 
 pub(super) const MIN_SECRET_BYTES: usize = 32;
 const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
@@ -32,16 +33,47 @@ pub enum Algorithm {
     Hs256,
     /// RSA PKCS #1 v1.5 with SHA-256.
     Rs256,
+    /// RSA PSS with SHA-256.
+    Ps256,
+    /// RSA PSS with SHA-384.
+    Ps384,
+    /// RSA PSS with SHA-512.
+    Ps512,
     /// ECDSA on P-256 with SHA-256.
     Es256,
 }
 
 impl Algorithm {
     /// All algorithms with their names in `alg`.
-    pub const ALL: [(&str, Self); 3] = [("HS256", Self::Hs256), ("RS256", Self::Rs256), ("ES256", Self::Es256)];
+    pub const ALL: [(&str, Self); 6] = [
+        ("HS256", Self::Hs256),
+        ("RS256", Self::Rs256),
+        ("ES256", Self::Es256),
+        ("PS256", Self::Ps256),
+        ("PS384", Self::Ps384),
+        ("PS512", Self::Ps512),
+    ];
 
     pub(super) fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|(known, _)| *known == name).map(|(_, algorithm)| algorithm)
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        Self::ALL.into_iter().find(|(_, algorithm)| *algorithm == self).map_or("", |(name, _)| name)
+    }
+
+    fn rsa_parameters(self) -> Option<&'static RsaParameters> {
+        match self {
+            Self::Rs256 => Some(&signature::RSA_PKCS1_2048_8192_SHA256),
+            Self::Ps256 => Some(&signature::RSA_PSS_2048_8192_SHA256),
+            Self::Ps384 => Some(&signature::RSA_PSS_2048_8192_SHA384),
+            Self::Ps512 => Some(&signature::RSA_PSS_2048_8192_SHA512),
+            Self::Hs256 | Self::Es256 => None,
+        }
+    }
+
+    fn is_pss(self) -> bool {
+        matches!(self, Self::Ps256 | Self::Ps384 | Self::Ps512)
     }
 }
 
@@ -57,17 +89,23 @@ enum Material {
 pub(super) struct Key {
     pub(super) id: Option<String>,
     pub(super) fingerprint: Digest,
+    /// The only algorithm that it serves, if its JWK names one.
+    algorithm: Option<Algorithm>,
     material: Material,
 }
 
 impl Key {
+    fn new(fingerprint: Digest, material: Material) -> Self {
+        Self { id: None, fingerprint, algorithm: None, material }
+    }
+
     fn secret(secret: &[u8]) -> Result<Self, Error> {
         if secret.len() < MIN_SECRET_BYTES {
             return Err(invalid(format!("the secret has {} bytes; it needs {MIN_SECRET_BYTES}", secret.len())));
         }
 
         let material = Material::Secret(hmac::Key::new(hmac::HMAC_SHA256, secret));
-        Ok(Self { id: None, fingerprint: Digest::of(secret), material })
+        Ok(Self::new(Digest::of(secret), material))
     }
 
     fn rsa(modulus: &[u8], exponent: &[u8]) -> Result<Self, Error> {
@@ -78,17 +116,17 @@ impl Key {
             return Err(invalid(format!("an RSA key has {bits} bits; allowed: 2048 to 8192")));
         }
 
-        Ok(Self { id: None, fingerprint: Digest::of(&n), material: Material::Rsa(RsaPublicKeyComponents { n, e }) })
+        Ok(Self::new(Digest::of(&n), Material::Rsa(RsaPublicKeyComponents { n, e })))
     }
 
     fn p256(point: Vec<u8>) -> Result<Self, Error> {
         if point.len() != POINT_BYTES || point[0] != UNCOMPRESSED {
             return Err(invalid("an EC key is no uncompressed point of P-256"));
         }
-        Ok(Self { id: None, fingerprint: Digest::of(&point), material: Material::P256(point) })
+        Ok(Self::new(Digest::of(&point), Material::P256(point)))
     }
 
-    /// Returns `None` for a key for encryption or for another algorithm, which issuers publish too.
+    /// Returns `None` for a key of another `use` or algorithm, which issuers publish too.
     fn from_jwk(jwk: &Value) -> Result<Option<Self>, Error> {
         let text = |name: &str| jwk[name].as_str();
         let bytes = |name: &str| {
@@ -100,15 +138,22 @@ impl Key {
             return Ok(None);
         }
 
+        let algorithm = text("alg").and_then(Algorithm::named);
+        let rsa = || Self::rsa(&bytes("n")?, &bytes("e")?);
         let key = match (text("kty"), text("alg"), text("crv")) {
-            (Some("RSA"), None | Some("RS256"), _) => Self::rsa(&bytes("n")?, &bytes("e")?)?,
+            (Some("RSA"), None | Some("RS256"), _) => rsa()?,
+            // Release 0.2.0 ignored these keys, so an unusable one must not stop the start.
+            (Some("RSA"), _, _) if algorithm.is_some_and(Algorithm::is_pss) => {
+                let Ok(key) = rsa() else { return Ok(None) };
+                key
+            }
             (Some("EC"), None | Some("ES256"), Some("P-256")) => {
                 Self::p256([vec![UNCOMPRESSED], bytes("x")?, bytes("y")?].concat())?
             }
             (Some("oct"), None | Some("HS256"), _) => Self::secret(&bytes("k")?)?,
             _ => return Ok(None),
         };
-        Ok(Some(Self { id: text("kid").map(str::to_owned), ..key }))
+        Ok(Some(Self { id: text("kid").map(str::to_owned), algorithm, ..key }))
     }
 
     /// Reads one section of a PEM file, given its text after [`PEM_BEGIN`].
@@ -140,21 +185,31 @@ impl Key {
         }
     }
 
-    pub(super) fn algorithm(&self) -> Algorithm {
-        match self.material {
-            Material::Secret(_) => Algorithm::Hs256,
-            Material::Rsa(_) => Algorithm::Rs256,
-            Material::P256(_) => Algorithm::Es256,
-        }
+    pub(super) fn is_secret(&self) -> bool {
+        matches!(self.material, Material::Secret(_))
     }
 
-    pub(super) fn verifies(&self, message: &[u8], signature: &[u8]) -> bool {
-        let verified = match &self.material {
-            Material::Secret(key) => hmac::verify(key, message, signature),
-            Material::Rsa(key) => key.verify(&RSA_PKCS1_2048_8192_SHA256, message, signature),
-            Material::P256(point) => UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point).verify(message, signature),
+    fn serves(&self, algorithm: Algorithm) -> bool {
+        let is_of_its_kind = match self.material {
+            Material::Secret(_) => algorithm == Algorithm::Hs256,
+            Material::Rsa(_) => algorithm.rsa_parameters().is_some(),
+            Material::P256(_) => algorithm == Algorithm::Es256,
         };
-        verified.is_ok()
+        is_of_its_kind && self.algorithm.is_none_or(|only| only == algorithm)
+    }
+
+    fn has_signed(&self, token: &Token<'_>) -> bool {
+        let message = token.message.as_bytes();
+        let signature = token.signature.as_slice();
+        match &self.material {
+            Material::Secret(key) => hmac::verify(key, message, signature).is_ok(),
+            Material::Rsa(key) => {
+                token.algorithm.rsa_parameters().is_some_and(|scheme| key.verify(scheme, message, signature).is_ok())
+            }
+            Material::P256(point) => {
+                UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point).verify(message, signature).is_ok()
+            }
+        }
     }
 }
 
@@ -181,32 +236,53 @@ impl Keys {
     /// # Errors
     /// The text is neither, a key is too weak, or secrets are mixed with public keys.
     pub fn parse(text: &str) -> Result<Self, Error> {
-        let keys = if text.trim_start().starts_with('{') { parse_jwks(text)? } else { parse_pem(text)? };
+        let mut keys = if text.trim_start().starts_with('{') { parse_jwks(text)? } else { parse_pem(text)? };
 
-        let secrets = keys.iter().filter(|key| key.algorithm() == Algorithm::Hs256).count();
-        if secrets > 0 && secrets < keys.len() {
-            return Err(invalid("it has symmetric and public keys; keep one kind"));
+        if keys.iter().any(Key::is_secret) {
+            // Release 0.2.0 ignored keys for PSS, so a file of secrets may have some.
+            keys.retain(|key| !key.algorithm.is_some_and(Algorithm::is_pss));
+            if !keys.iter().all(Key::is_secret) {
+                return Err(invalid("it has symmetric and public keys; keep one kind"));
+            }
         }
         Ok(Self(keys))
     }
 
-    /// Finds the key that has signed a message. A token without `id` is refused if several keys
-    /// have its algorithm.
-    pub(super) fn find_signer(
-        &self,
-        algorithm: Algorithm,
-        id: Option<&str>,
-        message: &[u8],
-        signature: &[u8],
-    ) -> Option<&Key> {
-        // Secrets and keys in PEM have no ID, so that of the token says nothing about them.
-        let has_id = |key: &Key| id.is_none() || key.id.is_none() || key.id.as_deref() == id;
-        let candidates: Vec<_> = self.0.iter().filter(|key| key.algorithm() == algorithm && has_id(key)).collect();
-        if id.is_none() && candidates.len() > 1 {
-            return None;
+    /// Returns true if no token can be verified.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The fingerprints of the keys, which are the anchors of identities.
+    pub fn fingerprints(&self) -> impl Iterator<Item = &Digest> {
+        self.0.iter().map(|key| &key.fingerprint)
+    }
+
+    /// Finds the key that has signed a token. A token without `kid` is refused if several keys
+    /// serve its algorithm.
+    pub(super) fn find_signer(&self, token: &Token<'_>) -> Result<&Key, CredentialError> {
+        let algorithm = token.algorithm.name();
+        let mut candidates: Vec<_> = self.0.iter().filter(|key| key.serves(token.algorithm)).collect();
+        if candidates.is_empty() {
+            return Err(CredentialError::invalid(Cause::Algorithm, format!("the issuer has no key for {algorithm}")));
         }
 
-        candidates.into_iter().find(|key| key.verifies(message, signature))
+        if let Some(id) = &token.key_id {
+            // Secrets and keys in PEM have no ID, so that of the token says nothing about them.
+            candidates.retain(|key| key.id.as_ref().is_none_or(|known| known == id));
+            if candidates.is_empty() {
+                let id = shown(Some(&id.as_str().into()));
+                let detail = format!("auth.jwt.keys_file has no key for {algorithm} with the kid {id}; renew the file");
+                return Err(CredentialError::invalid(Cause::UnknownKey, detail));
+            }
+        } else if candidates.len() > 1 {
+            let detail = format!("it has no kid, and auth.jwt.keys_file has several keys for {algorithm}");
+            return Err(CredentialError::invalid(Cause::UnknownKey, detail));
+        }
+
+        let signer = candidates.into_iter().find(|key| key.has_signed(token));
+        signer.ok_or_else(|| CredentialError::invalid(Cause::Signature, "no key of its issuer has signed it"))
     }
 }
 
@@ -223,16 +299,30 @@ fn parse_jwks(text: &str) -> Result<Vec<Key>, Error> {
     let listed = document["keys"].as_array().ok_or_else(|| invalid("it is no JWKS document: it has no list `keys`"))?;
 
     let mut keys = Vec::new();
+    let mut has_supported_key = false;
     for (jwk, number) in listed.iter().zip(1..) {
         if let Some(key) = Key::from_jwk(jwk).map_err(|error| error.at(format_args!("key {number}")))? {
-            keys.push(key);
+            has_supported_key = true;
+            if is_for_signatures(jwk) {
+                keys.push(key);
+            }
         }
     }
 
-    if keys.is_empty() && !listed.is_empty() {
-        return Err(invalid("it has no key for RS256, ES256 (P-256) or HS256"));
+    if !has_supported_key && !listed.is_empty() {
+        return Err(invalid("it has no key for RS256, PS256, PS384, PS512, ES256 (P-256) or HS256"));
     }
     Ok(keys)
+}
+
+/// Returns false if `key_ops` reserves a key for other operations (RFC 7517, 4.3).
+fn is_for_signatures(jwk: &Value) -> bool {
+    let is_signature = |operation: &Value| operation == "verify" || operation == "sign";
+    match &jwk["key_ops"] {
+        Value::Null => true,
+        Value::Array(operations) => operations.iter().any(is_signature),
+        single => is_signature(single),
+    }
 }
 
 fn parse_pem(text: &str) -> Result<Vec<Key>, Error> {

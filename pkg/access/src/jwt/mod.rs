@@ -9,25 +9,22 @@ mod keys;
 mod object;
 #[cfg(test)]
 mod tests;
+mod token;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use tailwater_model::format::format_time;
 use tailwater_model::{Digest, Timestamp};
 
 pub use self::keys::{Algorithm, Keys};
 use self::object::Object;
+use self::token::{Token, shown};
 use crate::identity::is_name;
-use crate::{CredentialError, Identity, Method, Role, Roles, Tenants};
+use crate::{Cause, CredentialError, Identity, Method, Role, Roles, Tenants};
 
-const MAX_TOKEN_BYTES: usize = 8 << 10;
 const MAX_NAME_CHARS: usize = 200;
-
-/// The values of `typ` that stand for an access token.
-const TYPES: [&str; 3] = ["JWT", "at+jwt", "application/at+jwt"];
 
 /// An issuer as configured.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,10 +75,12 @@ impl Default for IssuerConfig {
 }
 
 impl IssuerConfig {
-    /// Returns true if the claims name this issuer and this server.
-    fn is_named_by(&self, claims: &Object) -> bool {
-        let is_ours = |audience: &&str| self.audience.iter().any(|ours| ours == audience);
-        claims.text("iss") == Some(&self.issuer) && claims.texts("aud").iter().any(is_ours)
+    fn is_issuer_of(&self, claims: &Object) -> bool {
+        claims.text("iss") == Some(&self.issuer)
+    }
+
+    fn is_audience_of(&self, claims: &Object) -> bool {
+        claims.texts("aud").iter().any(|audience| self.audience.iter().any(|ours| ours == audience))
     }
 
     fn allows(&self, algorithm: Algorithm) -> bool {
@@ -109,22 +108,6 @@ pub struct Issuer {
     pub keys: Keys,
 }
 
-/// An accepted token.
-#[derive(Debug)]
-pub struct Verified {
-    /// Its holder. The identity expires with `exp`.
-    pub identity: Identity,
-    /// The time until which requests are accepted: `exp` and the leeway.
-    pub accepted_until: Timestamp,
-}
-
-/// A token that has a valid signature and is meant for this server.
-struct Signed<'a> {
-    config: &'a IssuerConfig,
-    key_fingerprint: Digest,
-    claims: Object,
-}
-
 /// The role that the claims give.
 struct Grant<'a> {
     role: &'a Arc<Role>,
@@ -132,100 +115,128 @@ struct Grant<'a> {
     tenants: Option<&'a Tenants>,
 }
 
-/// Verifies a token. `hash` is that of its text.
+/// Verifies a token. `hash` is that of its text. The first entry of `issuers` that accepts it
+/// applies.
 ///
 /// # Errors
-/// The token is not accepted.
+/// The token is not accepted. The error is that of the entry with which it passed most checks.
 pub fn verify(
     issuers: &[Issuer],
     roles: &Roles,
     text: &str,
     hash: &Digest,
     now: Timestamp,
-) -> Result<Verified, CredentialError> {
-    let Signed { config, key_fingerprint, claims } = verify_signature(issuers, text).ok_or(CredentialError::Invalid)?;
-    let expires = check_times(config, &claims, now)?;
+) -> Result<Identity, CredentialError> {
+    let token = Token::parse(text)?;
+    let is_named =
+        |issuer: &&Issuer| issuer.config.is_issuer_of(&token.claims) && issuer.config.is_audience_of(&token.claims);
 
-    let name =
-        claims.text(&config.name_claim).filter(|name| is_name(name, MAX_NAME_CHARS)).ok_or(CredentialError::Invalid)?;
-    let grant = find_grant(config, roles, &claims)
-        .ok_or_else(|| CredentialError::NotEntitled(format!("no role for {name}")))?;
+    let mut refusal: Option<CredentialError> = None;
+    for issuer in issuers.iter().filter(is_named) {
+        match verify_with(issuer, roles, &token, hash, now) {
+            Ok(identity) => return Ok(identity),
+            Err(error) if refusal.as_ref().is_none_or(|earlier| earlier.cause() < error.cause()) => {
+                refusal = Some(error);
+            }
+            Err(_) => {}
+        }
+    }
+    Err(refusal.unwrap_or_else(|| misdirected(issuers, &token.claims)))
+}
+
+/// The error of a token that names no configured pair of issuer and audience.
+fn misdirected(issuers: &[Issuer], claims: &Object) -> CredentialError {
+    let configs = || issuers.iter().map(|issuer| &issuer.config);
+    let audiences: Vec<_> =
+        configs().filter(|config| config.is_issuer_of(claims)).flat_map(|config| &config.audience).collect();
+
+    if audiences.is_empty() {
+        let known: Vec<_> = configs().map(|config| &config.issuer).collect();
+        let detail = format!("iss is {}; auth.jwt.issuer allows {known:?}", shown(claims.get("iss")));
+        return CredentialError::invalid(Cause::Issuer, detail);
+    }
+
+    let detail = format!("aud is {}; auth.jwt.audience allows {audiences:?}", shown(claims.get("aud")));
+    CredentialError::invalid(Cause::Audience, detail)
+}
+
+fn verify_with(
+    Issuer { config, keys }: &Issuer,
+    roles: &Roles,
+    token: &Token<'_>,
+    hash: &Digest,
+    now: Timestamp,
+) -> Result<Identity, CredentialError> {
+    if !config.allows(token.algorithm) {
+        let detail = format!("auth.jwt.algorithms lacks {}", token.algorithm.name());
+        return Err(CredentialError::invalid(Cause::Algorithm, detail));
+    }
+    let key = keys.find_signer(token)?;
+
+    let claims = &token.claims;
+    let expires = check_times(config, claims, now)?;
+    let name = claims.text(&config.name_claim).filter(|name| is_name(name, MAX_NAME_CHARS)).ok_or_else(|| {
+        let claim = &config.name_claim;
+        let detail =
+            format!("{claim} (auth.jwt.name_claim) is missing, or no name of 1 to {MAX_NAME_CHARS} characters");
+        CredentialError::invalid(Cause::Claim, detail)
+    })?;
+
+    let grant =
+        find_grant(config, roles, claims).ok_or_else(|| CredentialError::NotEntitled(format!("no role for {name}")))?;
     let tenants = match grant.tenants {
         Some(mapped) => mapped.clone(),
-        None => claimed_tenants(config, &claims, name)?,
+        None => claimed_tenants(config, claims, name)?,
     };
 
-    let identity = Identity {
+    Ok(Identity {
         name: name.to_owned(),
+        issuer: Some(config.issuer.clone()),
         method: Method::Jwt,
-        credential: format!("sha256:{}", hash.short()),
-        anchor: key_fingerprint,
+        credential: public_name(hash),
+        anchor: key.fingerprint,
         role: Arc::clone(grant.role),
         tenants,
         expires: Some(expires),
         agent: None,
-    };
-    Ok(Verified { identity, accepted_until: expires.saturating_add(config.leeway) })
+    })
 }
 
-/// The fingerprints of all keys.
-pub fn fingerprints(issuers: &[Issuer]) -> impl Iterator<Item = &Digest> {
-    issuers.iter().flat_map(|issuer| &issuer.keys.0).map(|key| &key.fingerprint)
+/// The name of the JWT with this hash in audit records and in the log.
+#[must_use]
+pub fn public_name(hash: &Digest) -> String {
+    format!("sha256:{}", hash.short())
 }
 
-fn verify_signature<'a>(issuers: &'a [Issuer], text: &str) -> Option<Signed<'a>> {
-    if text.len() > MAX_TOKEN_BYTES {
-        return None;
-    }
-
-    let (message, signature) = text.rsplit_once('.')?;
-    let (header, claims) = message.split_once('.')?;
-    let header = Object::decode(header)?;
-    let claims = Object::decode(claims)?;
-    let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
-
-    // `crit` lists extensions that a verifier must understand, and none is supported.
-    if header.get("crit").is_some() || !is_access_token(&header) {
-        return None;
-    }
-    let algorithm = Algorithm::named(header.text("alg")?)?;
-    let key_id = match header.get("kid") {
-        Some(id) => Some(id.as_str()?),
-        None => None,
-    };
-
-    let issuer = issuers.iter().find(|issuer| issuer.config.is_named_by(&claims) && issuer.config.allows(algorithm))?;
-    let key = issuer.keys.find_signer(algorithm, key_id, message.as_bytes(), &signature)?;
-    Some(Signed { config: &issuer.config, key_fingerprint: key.fingerprint, claims })
-}
-
-fn is_access_token(header: &Object) -> bool {
-    let Some(typ) = header.get("typ") else { return true };
-    typ.as_str().is_some_and(|typ| TYPES.iter().any(|known| known.eq_ignore_ascii_case(typ)))
-}
-
-/// Returns the time of expiry.
+/// Returns the end of the identity: `exp`, or the end of the leeway once `exp` has passed. An
+/// accepted token thus always has time left for its cookie or tail.
 fn check_times(config: &IssuerConfig, claims: &Object, now: Timestamp) -> Result<Timestamp, CredentialError> {
-    let expires = claims.time("exp")?.ok_or(CredentialError::Invalid)?;
+    let expires = claims.time("exp")?.ok_or_else(|| CredentialError::invalid(Cause::Claim, "exp is missing"))?;
     let issued = claims.time("iat")?;
-    if now >= expires.saturating_add(config.leeway) {
+    let accepted_until = expires.saturating_add(config.leeway);
+    if now >= accepted_until {
         return Err(CredentialError::Expired(expires));
     }
 
     // The issuer's clock may be ahead by the leeway.
     let latest_start = now.saturating_add(config.leeway);
-    let not_before = claims.time("nbf")?;
-    if not_before.is_some_and(|time| time > latest_start) || issued.is_some_and(|time| time > latest_start) {
-        return Err(CredentialError::Invalid);
+    for (claim, start) in [("nbf", claims.time("nbf")?), ("iat", issued)] {
+        if let Some(start) = start.filter(|start| *start > latest_start) {
+            let start = format_time(start);
+            let detail = format!("{claim} is {start}, beyond auth.jwt.leeway; compare the clocks of issuer and server");
+            return Err(CredentialError::invalid(Cause::NotYetValid, detail));
+        }
     }
 
     // Without `iat`, the lifetime is at least the time that remains.
     let lifetime = expires.since(issued.unwrap_or(latest_start));
     if !config.max_lifetime.is_zero() && lifetime > config.max_lifetime {
-        return Err(CredentialError::Invalid);
+        let allowed = config.max_lifetime.as_secs();
+        let detail = format!("it is valid for {}s; auth.jwt.max_lifetime allows {allowed}s", lifetime.as_secs());
+        return Err(CredentialError::invalid(Cause::Lifetime, detail));
     }
 
-    Ok(expires)
+    Ok(if now < expires { expires } else { accepted_until })
 }
 
 fn find_grant<'a>(config: &'a IssuerConfig, roles: &'a Roles, claims: &Object) -> Option<Grant<'a>> {

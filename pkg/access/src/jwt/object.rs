@@ -8,7 +8,7 @@ use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, Visitor};
 use serde_json::{Map, Value};
 use tailwater_model::Timestamp;
 
-use crate::CredentialError;
+use crate::{Cause, CredentialError};
 
 /// The seconds since 1970 that fit into a [`Timestamp`].
 const SECONDS: std::ops::Range<f64> = 0.0..9e9;
@@ -45,7 +45,7 @@ impl Object {
         let Some(value) = self.0.get(name) else { return Ok(None) };
         match value.as_f64() {
             Some(seconds) if SECONDS.contains(&seconds) => Ok(Some(Timestamp(seconds as i64 * 1_000_000_000))),
-            _ => Err(CredentialError::Invalid),
+            _ => Err(CredentialError::invalid(Cause::Claim, format!("{name} is no number of seconds since 1970"))),
         }
     }
 }

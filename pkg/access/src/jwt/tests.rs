@@ -36,6 +36,34 @@ gVfpdKS3vmboObDmugHUSXnS/HBfGuj2Fjssp6rNf2+wQdxp77N2SB04xbD0QUiS
 Q2tjVg+rXiUjuIFASQIDAQAB
 -----END PUBLIC KEY-----";
 
+/// Made with OpenSSL, like the tokens of PS256, PS384 and PS512 that it verifies.
+const PSS_MODULUS: &str = "\
+    rCErKxfhQKCby7lKfQli4iZXhPDHVhdhc1_Co7MqIpBpbdATDA5lyQA1-sDpiYOeEBPtGp5oTkrZf5BqXP10Qtk9wBRRvLmI\
+    8pKnxyxd-l5-Aezq2oBvyiTWYTfdjrHI57Msun6zmuvV2K5x0C1QmKNhTLHjauBQG6DT6XwAep0IN16jjzg2GXdTsOIXQUcs\
+    mKKjF2Zc4VbPv_LrmUFO8KZeuKOhk4cZBBnwUXLEX6gfOaMO7JrkxufqBEnxiJMBOfbrUomfwXbHhYOEejhMNxrYQZp90IfN\
+    6FqJjsfRc7nSPDjqQVbv1To-KkyJhMzPj13I0B0OkVvESO7hRefwVw";
+
+const PSS_TOKENS: [&str; 3] = [
+    "\
+    eyJhbGciOiJQUzI1NiJ9.eyJpc3MiOiJpIiwiYXVkIjoiYSIsInN1YiI6InMiLCJleHAiOjIwMDAsInRlbmFudHMiOiJ0Iiw\
+    icm9sZSI6InJlYWQifQ.LO1KPekAI34p__PqS8mUHzbT25KWZSdB4My3hzrGiMl_mn716Hx-beCtdqOw38nIb_M7CIjII42Z\
+    u539KH0IQxhnfEsXXHkkaPHR7p7AeUL8L1NP9Ov4h-7d8Ofml3QB7SMzJFObhABjKZkzIiwhR-yWTHeu6h-Ww98Cnc74vob2\
+    0Qj9_UNMAmj0AM7AY6XqYSN3bv5WxMK56_XIFrlZMyjuxIhOzAaHYU1SwVyFgw35eGh_T3zgcqfmUYL_i_4JrqoMoQmFp56y\
+    6r5lgmE202TOE2znVnGXTOUkkw2F3oIE3lRtCdpqZQk9T0cbiL5Uaax33WeeZEDl00L92VOmbg",
+    "\
+    eyJhbGciOiJQUzM4NCJ9.eyJpc3MiOiJpIiwiYXVkIjoiYSIsInN1YiI6InMiLCJleHAiOjIwMDAsInRlbmFudHMiOiJ0Iiw\
+    icm9sZSI6InJlYWQifQ.cqyRMNl3AtwsOTQkluYlPsz6beGJTiixgYYVXQhZ9wtPArCI_4VfTuDxMwZj54h7gyTGNeY1Q-tJ\
+    V__z50DYSHkX7C3bVejGR1sCuV0xeYHAe0Tr0na9dBtGrhPo5E5S7NtRkLa22bL7BZKOBpMsrpEiytOBY4CF-KOhGQWpyWET\
+    IYvuvj4t6Cdna_r7N9wYoBZhUI40PAsjMj6v5L8T-lMkZo6LcfSXMHdfjmpTfCoQGTqSNH6FaP3SQIZnMRDXpJnM41h126sH\
+    av3swOCj9bVJvbnHm4yNLjEDum-2ZdiBuPYS1ky-D_TUfuNrRywmk-lcXZ2oIqznsAbn00wSyg",
+    "\
+    eyJhbGciOiJQUzUxMiJ9.eyJpc3MiOiJpIiwiYXVkIjoiYSIsInN1YiI6InMiLCJleHAiOjIwMDAsInRlbmFudHMiOiJ0Iiw\
+    icm9sZSI6InJlYWQifQ.gEyuA9VNlr4cufGMUsnyrbz7LPWZp8oQBEX158EGJouA6k-KvPgRJBpNFQ3d4nAlEcagMawKSVuy\
+    u7Z2ktfIq-1QELP7zglKpjq-iTWPQE8UBB6-azqtHZjpumQeqpUrW-I6Y2QmLEclH2t1U7-H6fIQCZucF9rN3QaNotxqXJtn\
+    RAdOC0NL_nsCOB_PzCSpEhm4Glfr2imkeR4OUrVL3fk6B_Hdtw9Vww3h98FRDWsYPyh-S4_FwWf06xB0fcN_BwOkVqYT29q7\
+    5r4i1rCOldNetJyeDxmcp8P2VFFJF091elRnbJOnzLXt_RRZFwlwnVyo48gxsd575YenqL_Z6g",
+];
+
 fn encode(bytes: impl AsRef<[u8]>) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
@@ -44,11 +72,14 @@ fn issuer(keys: Keys) -> Issuer {
     Issuer { config: IssuerConfig { issuer: "i".into(), audience: vec!["a".into()], ..IssuerConfig::default() }, keys }
 }
 
-/// Verifies a token at second 1000, and returns role and tenants.
-fn check(issuer: &Issuer, text: &str) -> Result<String, CredentialError> {
-    let hash = Digest::of(text.as_bytes());
-    let now = Timestamp(1_000_000_000_000);
-    let identity = verify(std::slice::from_ref(issuer), &Roles::default(), text, &hash, now)?.identity;
+/// Verifies a token at second 1000.
+fn verify_all(issuers: &[Issuer], text: &str) -> Result<Identity, CredentialError> {
+    verify(issuers, &Roles::default(), text, &Digest::of(text.as_bytes()), Timestamp(1_000_000_000_000))
+}
+
+/// Returns role and tenants.
+fn check(issuer: &Issuer, text: &str) -> Result<String, Cause> {
+    let identity = verify_all(std::slice::from_ref(issuer), text).map_err(|error| error.cause())?;
     Ok(format!("{} {}", identity.role.name(), identity.tenants.names().join(",")))
 }
 
@@ -70,8 +101,12 @@ fn with_secret(secret: &[u8], header: &str, claims: &str) -> String {
     signed(header, claims, |message| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), message).as_ref().to_vec())
 }
 
-fn check_claims(issuer: &Issuer, changes: &Value) -> Result<String, CredentialError> {
-    check(issuer, &with_secret(SECRET, r#"{"alg":"HS256"}"#, &claims(changes)))
+fn with_claims(changes: &Value) -> String {
+    with_secret(SECRET, r#"{"alg":"HS256"}"#, &claims(changes))
+}
+
+fn check_claims(issuer: &Issuer, changes: &Value) -> Result<String, Cause> {
+    check(issuer, &with_claims(changes))
 }
 
 #[test]
@@ -80,12 +115,80 @@ fn claims_must_name_us_and_the_present() {
     for valid in [json!({"exp": 971}), json!({"aud": ["x", "a"]}), json!({"nbf": 1030, "iat": 0})] {
         assert_eq!(check_claims(&issuer, &valid).as_deref(), Ok("read t"), "{valid}");
     }
-    assert_eq!(check_claims(&issuer, &json!({"exp": 969})), Err(CredentialError::Expired(Timestamp(969_000_000_000))));
+    assert_eq!(check_claims(&issuer, &json!({"exp": 969})), Err(Cause::Expired));
 
-    let invalid = json!([{"exp": null}, {"exp": "2000"}, {"exp": 1e300}, {"nbf": 1031}, {"iat": 0, "exp": 90_000},
-        {"aud": "x"}, {"aud": null}, {"iss": "I"}, {"sub": "a\nb"}, {"sub": null}, {"pad": "x".repeat(9000)}]);
-    for changes in invalid.as_array().unwrap() {
-        assert_eq!(check_claims(&issuer, changes), Err(CredentialError::Invalid), "{changes}");
+    for (changes, cause, detail) in [
+        (json!({"exp": null}), Cause::Claim, "exp is missing"),
+        (json!({"exp": "2000"}), Cause::Claim, "exp is no number"),
+        (json!({"exp": 1e300}), Cause::Claim, "exp is no number"),
+        (json!({"nbf": 1031}), Cause::NotYetValid, "nbf is 1970-01-01T00:17:11Z, beyond auth.jwt.leeway"),
+        (json!({"iat": 0, "exp": 90_000}), Cause::Lifetime, "valid for 90000s; auth.jwt.max_lifetime allows 86400s"),
+        (json!({"aud": "x"}), Cause::Audience, r#"aud is "x"; auth.jwt.audience allows ["a"]"#),
+        (json!({"aud": null}), Cause::Audience, "aud is missing"),
+        (json!({"iss": "i/\u{202e}"}), Cause::Issuer, r#"iss is "i/?"; auth.jwt.issuer allows ["i"]"#),
+        (json!({"iss": "x".repeat(9000)}), Cause::Issuer, "iss is"),
+        (json!({"sub": "a\nb"}), Cause::Claim, "sub (auth.jwt.name_claim)"),
+        (json!({"sub": null}), Cause::Claim, "sub (auth.jwt.name_claim)"),
+        (json!({"pad": "x".repeat(12_000)}), Cause::TooLarge, "allowed: 16000"),
+    ] {
+        let refusal = verify_all(std::slice::from_ref(&issuer), &with_claims(&changes));
+        let Err(CredentialError::Invalid(fault)) = refusal else { panic!("{changes}") };
+        assert!(fault.cause == cause && fault.detail.contains(detail) && fault.detail.len() < 300, "{fault:?}");
+    }
+}
+
+#[test]
+fn identity_within_the_leeway_has_time_left() {
+    let issuers = [issuer(Keys::from_secret(SECRET).unwrap())];
+    for (exp, end) in [(1001, 1001), (1000, 1030), (971, 1001)] {
+        let identity = verify_all(&issuers, &with_claims(&json!({"exp": exp}))).unwrap();
+        assert_eq!(identity.expires, Some(Timestamp(end * 1_000_000_000)));
+    }
+}
+
+#[test]
+fn every_entry_of_an_issuer_is_tried() {
+    let other_key = issuer(Keys::from_secret(&[b'x'; 32]).unwrap());
+    let ours = issuer(Keys::from_secret(SECRET).unwrap());
+    let mut other_claim = ours.clone();
+    other_claim.config.role_claim = "groups".to_owned();
+
+    for issuers in [[other_key.clone(), other_claim.clone(), ours.clone()], [ours, other_claim, other_key]] {
+        assert_eq!(verify_all(&issuers, &with_claims(&json!({}))).unwrap().role.name(), "read");
+        assert_eq!(verify_all(&issuers, &with_claims(&json!({"exp": 1}))).unwrap_err().cause(), Cause::Expired);
+    }
+}
+
+#[test]
+fn rsa_key_serves_pss_unless_it_names_another_algorithm() {
+    let issuer_with = |algorithm: Option<&str>| {
+        let jwk = json!({"kty": "RSA", "alg": algorithm, "n": PSS_MODULUS, "e": "AQAB"});
+        issuer(Keys::parse(&json!({"keys": [jwk]}).to_string()).unwrap())
+    };
+
+    for (algorithm, token) in ["PS256", "PS384", "PS512"].into_iter().zip(PSS_TOKENS) {
+        assert_eq!(check(&issuer_with(None), token).unwrap(), "read t");
+        assert_eq!(check(&issuer_with(Some(algorithm)), token).unwrap(), "read t");
+        assert_eq!(check(&issuer_with(Some("RS256")), token), Err(Cause::Algorithm));
+        assert_eq!(check(&issuer(Keys::parse(RSA_KEY).unwrap()), token), Err(Cause::Signature));
+    }
+}
+
+#[test]
+fn keys_for_pss_break_no_file_that_was_usable() {
+    let secret = json!({"kty": "oct", "k": encode(SECRET)});
+    for modulus in [PSS_MODULUS, "AQAB", "!"] {
+        let keys = json!({"keys": [{"kty": "RSA", "alg": "PS256", "n": modulus, "e": "AQAB"}, secret]});
+        assert!(check_claims(&issuer(Keys::parse(&keys.to_string()).unwrap()), &json!({})).is_ok(), "{modulus}");
+    }
+}
+
+#[test]
+fn key_for_other_operations_verifies_nothing() {
+    for (operations, verifies) in [(json!(["verify"]), true), (json!(["encrypt"]), false), (json!([]), false)] {
+        let keys = json!({"keys": [{"kty": "oct", "k": encode(SECRET), "key_ops": operations}]});
+        let issuer = issuer(Keys::parse(&keys.to_string()).unwrap());
+        assert_eq!(check_claims(&issuer, &json!({})).is_ok(), verifies, "{operations}");
     }
 }
 
@@ -104,7 +207,7 @@ fn malformed_tokens_are_invalid() {
     tokens.push(with_secret(SECRET, r#"{"alg":"HS256"}"#, &claims.replacen('{', r#"{"role":"admin","#, 1)));
 
     for token in tokens {
-        assert_eq!(check(&issuer, &token), Err(CredentialError::Invalid), "{token}");
+        assert!(check(&issuer, &token).unwrap_err() <= Cause::Signature, "{token}");
     }
 }
 
@@ -115,7 +218,7 @@ fn roles_and_tenants_come_from_claims_or_the_map() {
     for changes in
         [json!({"role": "dev"}), json!({"role": ["read", "push"]}), json!({"tenants": "*"}), json!({"tenants": "a|b"})]
     {
-        assert!(matches!(check_claims(&issuer, &changes), Err(CredentialError::NotEntitled(_))), "{changes}");
+        assert_eq!(check_claims(&issuer, &changes), Err(Cause::NotEntitled), "{changes}");
     }
 
     let mapping = |claim: &str, role: &str, tenants| RoleMapping { claim: claim.into(), role: role.into(), tenants };
@@ -130,7 +233,7 @@ fn public_key_is_no_secret() {
     let issuer = issuer(Keys::parse(RSA_KEY).unwrap());
     assert_eq!(check(&issuer, RSA_TOKEN).unwrap(), "read t");
     let forged = with_secret(RSA_KEY.as_bytes(), r#"{"alg":"HS256"}"#, &claims(&json!({})));
-    assert_eq!(check(&issuer, &forged), Err(CredentialError::Invalid));
+    assert_eq!(check(&issuer, &forged), Err(Cause::Algorithm));
     assert!(Keys::from_secret(RSA_KEY.as_bytes()).is_err());
 }
 
@@ -151,10 +254,14 @@ fn key_is_chosen_by_id_and_algorithm() {
         signed(&format!(r#"{{"alg":"ES256"{id}}}"#), &claims(&json!({})), sign)
     };
     assert!(check(&issuer, &token(r#","kid":"1""#, &ECDSA_P256_SHA256_FIXED_SIGNING)).is_ok());
-    let wrong_ids = [r#","kid":"0""#, r#","kid":"../1""#, ""].map(|id| token(id, &ECDSA_P256_SHA256_FIXED_SIGNING));
-    let zeros = signed(r#"{"alg":"ES256","kid":"1"}"#, &claims(&json!({})), |_| vec![0; 64]);
-    for token in wrong_ids.into_iter().chain([zeros, token(r#","kid":"1""#, &ECDSA_P256_SHA256_ASN1_SIGNING)]) {
-        assert_eq!(check(&issuer, &token), Err(CredentialError::Invalid), "{token}");
+    for (token, cause) in [
+        (token(r#","kid":"0""#, &ECDSA_P256_SHA256_FIXED_SIGNING), Cause::Signature),
+        (token(r#","kid":"../1""#, &ECDSA_P256_SHA256_FIXED_SIGNING), Cause::UnknownKey),
+        (token("", &ECDSA_P256_SHA256_FIXED_SIGNING), Cause::UnknownKey),
+        (token(r#","kid":"1""#, &ECDSA_P256_SHA256_ASN1_SIGNING), Cause::Signature),
+        (signed(r#"{"alg":"ES256","kid":"1"}"#, &claims(&json!({})), |_| vec![0; 64]), Cause::Signature),
+    ] {
+        assert_eq!(check(&issuer, &token), Err(cause), "{token}");
     }
 
     let mixed = json!({"keys": [jwk(0), {"kty": "oct", "k": encode(SECRET)}]}).to_string();
@@ -170,10 +277,10 @@ fn max_lifetime_bounds_the_remaining_time_without_iat() {
 
     // It is second 1000, and the leeway is 30 s.
     assert!(check_claims(&issuer, &json!({"exp": 1630})).is_ok());
-    assert_eq!(check_claims(&issuer, &json!({"exp": 1631})), Err(CredentialError::Invalid));
+    assert_eq!(check_claims(&issuer, &json!({"exp": 1631})), Err(Cause::Lifetime));
     assert!(check_claims(&issuer, &json!({"iat": 900, "exp": 1500})).is_ok());
-    assert_eq!(check_claims(&issuer, &json!({"iat": 900, "exp": 1501})), Err(CredentialError::Invalid));
-    assert_eq!(check_claims(&issuer, &json!({"iat": 1031, "exp": 1500})), Err(CredentialError::Invalid));
+    assert_eq!(check_claims(&issuer, &json!({"iat": 900, "exp": 1501})), Err(Cause::Lifetime));
+    assert_eq!(check_claims(&issuer, &json!({"iat": 1031, "exp": 1500})), Err(Cause::NotYetValid));
 
     issuer.config.max_lifetime = Duration::ZERO;
     assert!(check_claims(&issuer, &json!({"exp": 8_000_000_000_u64})).is_ok());
@@ -195,7 +302,7 @@ fn settings_limit_algorithms_and_allow_all_tenants() {
     assert_eq!(check_claims(&issuer, &json!({"tenants": "*"})).unwrap(), "read *");
 
     issuer.config.algorithms = vec![Algorithm::Rs256];
-    assert_eq!(check_claims(&issuer, &json!({})), Err(CredentialError::Invalid));
+    assert_eq!(check_claims(&issuer, &json!({})), Err(Cause::Algorithm));
 }
 
 #[test]
@@ -209,18 +316,18 @@ fn key_of_one_issuer_signs_for_no_other() {
         let token = with_secret(secret, r#"{"alg":"HS256"}"#, &claims(&json!({"iss": "other"})));
         verify(&issuers, &Roles::default(), &token, &Digest::default(), Timestamp(0))
     };
-    assert_eq!(check(SECRET).unwrap_err(), CredentialError::Invalid);
+    assert_eq!(check(SECRET).unwrap_err().cause(), Cause::Signature);
 
-    let verified = check(&other_secret).unwrap();
-    assert_eq!(verified.identity.anchor, Digest::of(&other_secret));
-    assert_eq!(verified.accepted_until, Timestamp(2_030_000_000_000));
+    let identity = check(&other_secret).unwrap();
+    assert_eq!(identity.anchor, Digest::of(&other_secret));
+    assert_eq!(identity.issuer.as_deref(), Some("other"));
 }
 
 #[test]
 fn expiry_is_told_only_with_a_valid_signature() {
     let issuer = issuer(Keys::from_secret(SECRET).unwrap());
     let token = with_secret(&[b'x'; 32], r#"{"alg":"HS256"}"#, &claims(&json!({"exp": 1})));
-    assert_eq!(check(&issuer, &token), Err(CredentialError::Invalid));
+    assert_eq!(check(&issuer, &token), Err(Cause::Signature));
 }
 
 #[test]
