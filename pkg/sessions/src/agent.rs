@@ -70,6 +70,9 @@ pub struct Agent {
     pub name: String,
     /// The principal to which the ID belongs. `None` without access control.
     pub owner: Option<String>,
+    /// The issuer of the owner's JWT, as in [`Owner::issuer`](crate::Owner::issuer).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner_issuer: Option<String>,
     /// Version of its program.
     pub version: String,
     /// Labels of all its streams.

@@ -76,8 +76,11 @@ pub enum Target {
 pub struct Owner {
     /// Name for people.
     pub name: String,
-    /// Equal for all requests of one token, or of one person with JWTs.
+    /// Equal for all requests of one token, or of one person with JWTs of one issuer.
     pub principal: String,
+    /// The issuer of its JWT. `None` for a token, and in a record that release 0.2.0 has written.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub issuer: Option<String>,
     /// Name of the role.
     pub role: String,
 }
@@ -400,6 +403,14 @@ impl Session {
         let end = self.end.into_iter().chain(other.end).min();
         let mut is_new = end != self.end;
         self.end = end;
+
+        // A member of release 0.2.0 passes records on without the issuer.
+        if let Some(owner) = &mut self.owner
+            && owner.issuer.is_none()
+        {
+            owner.issuer = other.owner.and_then(|owner| owner.issuer);
+            is_new |= owner.issuer.is_some();
+        }
 
         is_new |= other.was_viewed && !self.was_viewed;
         self.was_viewed |= other.was_viewed;

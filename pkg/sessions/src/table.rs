@@ -225,7 +225,9 @@ impl Table {
     }
 
     fn merge_agent(&mut self, other: Agent, now: Timestamp) {
-        let order = |agent: &Agent| (agent.connected_at, agent.is_forgotten, agent.revision);
+        // A member of release 0.2.0 passes records on without the issuer.
+        let order =
+            |agent: &Agent| (agent.connected_at, agent.is_forgotten, agent.revision, agent.owner_issuer.is_some());
         let known = self.agent_record(&other.tenant, &other.id);
         if !is_outdated(&other, now) && known.is_none_or(|known| order(known) < order(&other)) {
             let key = other.key();
@@ -329,6 +331,24 @@ mod tests {
         let mut other = Table::new(IDLE);
         assert_eq!(other.merge(line.as_bytes(), at(0)), 0);
         assert_eq!(other.session("s"), table.session("s"));
+    }
+
+    #[test]
+    fn issuer_survives_a_member_that_drops_it() {
+        let records = |issuer: &str| {
+            let owner = format!(r#""owner":{{"name":"n","principal":"read n","role":"read"{issuer}}}"#);
+            RECORDS.replace(r#""owner":null"#, &owner)
+        };
+        let with = records(r#","issuer":"i""#);
+        let without = records("");
+
+        for order in [[&with, &without], [&without, &with]] {
+            let mut table = Table::new(IDLE);
+            for text in order {
+                assert_eq!(table.merge(text.as_bytes(), at(0)), 0);
+            }
+            assert_eq!(table.session("s").unwrap().owner.as_ref().unwrap().issuer.as_deref(), Some("i"));
+        }
     }
 
     #[test]

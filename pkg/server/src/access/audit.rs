@@ -110,6 +110,9 @@ impl Audit {
                 ("role", identity.role.name().into()),
                 ("address", address.to_string().into()),
             ]);
+            if let Some(issuer) = &identity.issuer {
+                head.push(("issuer", issuer.as_str().into()));
+            }
         }
         if let Some(member) = self.member.get() {
             head.push(("member", member.as_str().into()));

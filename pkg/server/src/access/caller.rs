@@ -75,7 +75,19 @@ impl Caller {
         }
     }
 
-    /// Like [`Caller::owner`], but it outlasts the rotation of an issuer's keys.
+    /// The issuer of the caller's JWT.
+    pub(crate) fn issuer(&self) -> Option<&str> {
+        self.0.as_ref()?.identity.issuer.as_deref()
+    }
+
+    /// Returns true if a record with this [`Caller::principal`] and issuer is the caller's. Records
+    /// of release 0.2.0 name no issuer, and belong to the principal of any.
+    pub(crate) fn is(&self, principal: &str, issuer: Option<&str>) -> bool {
+        self.principal().as_deref() == Some(principal) && (issuer.is_none() || issuer == self.issuer())
+    }
+
+    /// The name of the caller in records. It is unique only within [`Caller::issuer`], and outlasts
+    /// the rotation of that issuer's keys.
     pub(crate) fn principal(&self) -> Option<String> {
         let identity = &self.0.as_ref()?.identity;
         Some(match identity.method {
@@ -89,7 +101,10 @@ impl Caller {
         let identity = &self.0.as_ref()?.identity;
         Some(match identity.method {
             Method::Token => identity.credential.clone(),
-            Method::Jwt => format!("{} {} {}", identity.anchor.short(), identity.role.name(), identity.name),
+            Method::Jwt => {
+                let issuer = self.issuer().unwrap_or_default();
+                format!("{} {issuer:?} {} {}", identity.anchor.short(), identity.role.name(), identity.name)
+            }
         })
     }
 }

@@ -265,6 +265,7 @@ impl<'a> Answer<'a> {
             owner: identity.zip(requester.caller.principal()).map(|(identity, principal)| Owner {
                 name: identity.name.clone(),
                 principal,
+                issuer: identity.issuer.clone(),
                 role: identity.role.name().to_owned(),
             }),
             reason: reason.map(str::to_owned),

@@ -70,7 +70,10 @@ impl Requester {
 
     /// Returns true if the caller has started a session.
     pub(super) fn owns(&self, session: &Session) -> bool {
-        self.caller.principal().as_deref() == session.owner.as_ref().map(|owner| owner.principal.as_str())
+        match &session.owner {
+            Some(owner) => self.caller.is(&owner.principal, owner.issuer.as_deref()),
+            None => self.caller.credential().is_none(),
+        }
     }
 
     pub(super) fn may_change(&self, session: &Session) -> bool {
@@ -271,6 +274,9 @@ pub(super) fn audit_fields_of_end(session: &Session) -> Vec<(&'static str, Value
     let mut fields = audit_fields(session);
     if let Some(owner) = &session.owner {
         fields.push(("owner", owner.name.as_str().into()));
+        if let Some(issuer) = &owner.issuer {
+            fields.push(("owner_issuer", issuer.as_str().into()));
+        }
     }
 
     let Volume { lines, bytes } = session.volume();

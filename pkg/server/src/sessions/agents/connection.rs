@@ -179,6 +179,7 @@ impl AgentConnection {
         let agent = state.table.update_agent(key, |agent| {
             agent.connect(hello, hub.member(), config.max_sources, self.app.clock.now());
             agent.owner = caller.principal();
+            agent.owner_issuer = caller.issuer().map(str::to_owned);
             agent.keeps_streams = hello.keeps_streams && hello.always_sends && agent.owner.is_none();
             agent.clone()
         });

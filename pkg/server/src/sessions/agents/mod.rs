@@ -29,9 +29,10 @@ const OTHER_TOKEN: &str = "agent_id belongs to another token";
 /// Checks that a caller may use an ID, which `known` has at present. The error is the reason.
 fn check_id(caller: &Caller, id: &str, known: Option<&Agent>) -> Result<(), &'static str> {
     let Some(credential) = caller.credential() else { return Ok(()) };
+    let issuer = known.and_then(|agent| agent.owner_issuer.as_deref());
     match (&credential.identity.agent, known.and_then(|agent| agent.owner.as_ref())) {
         (Some(bound), _) if bound != id => Err("the token is bound to another agent_id"),
-        (None, Some(owner)) if Some(owner) != caller.principal().as_ref() => Err(OTHER_TOKEN),
+        (None, Some(owner)) if !caller.is(owner, issuer) => Err(OTHER_TOKEN),
         _ => Ok(()),
     }
 }
@@ -188,6 +189,7 @@ pub(crate) async fn forget(
         agent.is_connected = false;
         agent.last_seen = app.clock.now();
         agent.owner = None;
+        agent.owner_issuer = None;
         agent.sources = Vec::new();
     };
     hub.change(Urgency::Now, |table| table.update_agent(&agent.key(), forget));
