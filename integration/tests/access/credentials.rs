@@ -176,10 +176,10 @@ async fn first_credential_of_a_request_decides() {
     assert_eq!(upgrade(&server.tenant("other"), &[("ticket", &ticket(&reader).await)]).await, 403);
 }
 
-/// Sends ten wrong tokens, each with the header `X-Forwarded-For` that `forwarded` makes.
+/// Sends ten different wrong tokens, each with the header `X-Forwarded-For` that `forwarded` makes.
 async fn fail_ten_times(server: &Server, forwarded: fn(u8) -> String) {
     for attempt in 0..10 {
-        let client = holder(server, "unknown").header("X-Forwarded-For", &forwarded(attempt));
+        let client = holder(server, &format!("unknown {attempt}")).header("X-Forwarded-For", &forwarded(attempt));
         assert_eq!(client.get(LABELS).await.status, 401, "attempt {attempt}");
     }
 }
@@ -211,14 +211,34 @@ async fn failures_block_credentials_new_to_the_address() {
 }
 
 #[tokio::test]
+async fn old_tokens_lock_nobody_out() {
+    let entries = [
+        entry("expired", "read", &["shop"]) + "    expires: 2021-03-04T09:00:00Z\n",
+        entry("revoked", "read", &["shop"]) + "    revoked: 2021-03-04T09:00:00Z\n",
+    ];
+    let setup = Setup::new().set("auth", "failures_per_minute: 2").tokens(&entries.concat());
+    let server = setup.start().await;
+
+    for _ in 0..3 {
+        for name in ["expired", "revoked", "removed"] {
+            assert_eq!(holder(&server, name).get(LABELS).await.status, 401, "{name}");
+        }
+    }
+    assert_eq!(holder(&server, "read").get(LABELS).await.status, 200);
+
+    assert_eq!(holder(&server, "guessed").get(LABELS).await.status, 401);
+    assert_refused(&holder(&server, "push").get(LABELS).await, 429, BLOCKED);
+}
+
+#[tokio::test]
 async fn failures_count_for_the_client_of_a_proxy() {
     let setup = Setup::new().set("auth", "trusted_proxies: [127.0.0.1/32, 10.0.0.0/8]");
     let server = setup.start().await;
     fail_ten_times(&server, |attempt| format!("192.0.2.{attempt}, 203.0.113.9")).await;
     fail_ten_times(&server, |attempt| format!("2001:db8:0:1::{attempt}")).await;
-    for _ in 0..10 {
+    for attempt in 0..10 {
         let client = server.client().header("X-Forwarded-For", "198.51.100.7");
-        assert_eq!(sign_in(&client, &token("unknown")).await.status, 401);
+        assert_eq!(sign_in(&client, &token(&format!("unknown {attempt}"))).await.status, 401);
     }
     for (forwarded, status) in [
         ("203.0.113.9", 429),
@@ -238,6 +258,7 @@ async fn failures_count_for_the_client_of_a_proxy() {
 #[tokio::test]
 async fn secrets_appear_in_no_output() {
     let setup = Setup::new().set("server", "log_level: debug").set("auth", "audit_reads: true");
+    let setup = setup.set("auth", "failures_per_minute: 2");
     let setup =
         jwt::with_secret(setup.tokens(&(entry("revoked", "read", &["shop"]) + "    revoked: 2021-03-04T09:00:00Z\n")));
     let server = setup.start().await;

@@ -7,10 +7,11 @@ use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as ES256, EcdsaKeyPair, KeyPair as _};
 use serde_json::{Value, json};
 use tailwater_integration::tail::TailEvent;
-use tailwater_integration::{Server, eventually, now_ns};
+use tailwater_integration::{Batch, Server, eventually, now_ns};
 
 use crate::support::{
-    ALL, LABELS, SECOND, Setup, assert_fields, assert_refused, audited, cookie, reload, replace_file, sha256,
+    ALL, JSON, LABELS, SECOND, Setup, assert_fields, assert_refused, audited, cookie, holder, reload, replace_file,
+    sha256, sign_in,
 };
 
 pub(crate) const SECRET: &str = "0123456789abcdef0123456789abcdef";
@@ -38,7 +39,7 @@ pub(crate) fn with_secret(setup: Setup) -> Setup {
     with_issuer(setup, &json!({"secret_file": file, "max_lifetime": 0}))
 }
 
-fn with_keys(keys: &[&Key], settings: &Value) -> Setup {
+pub(crate) fn with_keys(keys: &[&Key], settings: &Value) -> Setup {
     let setup = Setup::new().set("auth", "failures_per_minute: 0");
     write_keys(&setup, keys);
     let settings = merged(json!({"keys_file": setup.path("keys.json")}), settings);
@@ -51,25 +52,29 @@ fn write_keys(setup: &Setup, keys: &[&Key]) {
 }
 
 /// A key for ES256.
-struct Key {
+pub(crate) struct Key {
     id: &'static str,
     pair: EcdsaKeyPair,
 }
 
 impl Key {
-    fn new(id: &'static str) -> Self {
+    pub(crate) fn new(id: &'static str) -> Self {
         let random = SystemRandom::new();
         let private = EcdsaKeyPair::generate_pkcs8(&ES256, &random).unwrap();
         Self { id, pair: EcdsaKeyPair::from_pkcs8(&ES256, private.as_ref(), &random).unwrap() }
     }
 
+    pub(crate) fn point(&self) -> &[u8] {
+        self.pair.public_key().as_ref()
+    }
+
     fn public(&self) -> Value {
-        let (x, y) = self.pair.public_key().as_ref()[1..].split_at(32);
+        let (x, y) = self.point()[1..].split_at(32);
         json!({"kty": "EC", "crv": "P-256", "kid": self.id, "x": BASE64.encode(x), "y": BASE64.encode(y)})
     }
 
     /// Signs a valid token of `ann`, with these fields added or replaced.
-    fn sign(&self, header: &Value, claims: &Value) -> String {
+    pub(crate) fn sign(&self, header: &Value, claims: &Value) -> String {
         let now = now_ns() / SECOND;
         let usual = json!({
             "iss": "https://id.example", "aud": "tailwater", "iat": now, "exp": now + 600,
@@ -98,7 +103,7 @@ async fn jwt_example_is_accepted() {
     let credential = format!("sha256:{}", &sha256(EXAMPLE)[..8]);
     assert_fields(
         &audited(&server, "login")[0],
-        &json!({"actor": "user-17", "method": "jwt", "credential": credential}),
+        &json!({"actor": "user-17", "issuer": "https://id.example", "method": "jwt", "credential": credential}),
     );
 }
 
@@ -165,4 +170,138 @@ async fn jwt_claims_give_role_and_tenants() {
         assert_refused(&client(server, &claims).get(LABELS).await, 403, "no role for ann");
     }
     assert_eq!(status(&plain, &key.sign(&json!({}), &json!({"tenants": ["*"]}))).await, 403);
+}
+
+#[tokio::test]
+async fn valid_signature_is_no_guess_and_passes_a_block() {
+    let old = Key::new("a");
+    let new = Key::new("a");
+    let setup = with_keys(&[&old], &json!({})).set("auth", "failures_per_minute: 2");
+    let server = setup.start().await;
+    let of = |key: &Key, claims: Value| key.sign(&json!({}), &claims);
+
+    for claims in [json!({"exp": 1}), json!({"exp": 2}), json!({"aud": "other"}), json!({"iat": 0})] {
+        assert_eq!(status(&server, &of(&old, claims)).await, 401);
+    }
+    assert_eq!(holder(&server, "read").get(LABELS).await.status, 200);
+
+    // The issuer has changed its key, and the file lags behind.
+    for expected in [401, 401, 429] {
+        assert_eq!(status(&server, &of(&new, json!({}))).await, expected);
+    }
+    assert_eq!(status(&server, &of(&old, json!({"sub": "bob"}))).await, 200);
+    assert_eq!(status(&server, &of(&old, json!({"exp": 3}))).await, 401);
+
+    write_keys(&setup, &[&new]);
+    reload(&server).await;
+    eventually("the new key", async || status(&server, &of(&new, json!({}))).await == 200).await;
+    assert_eq!(holder(&server, "push").get(LABELS).await.status, 429, "tokens stay blocked");
+}
+
+#[tokio::test]
+async fn log_and_metrics_name_the_cause_of_a_refusal() {
+    let key = Key::new("a");
+    let setup = with_keys(&[&key], &json!({}));
+    let server = setup.start().await;
+    let now = now_ns() / SECOND;
+    let cases = [
+        (json!({}), json!({"aud": "grafana"}), "audience", "grafana"),
+        (json!({}), json!({"iss": "https://id.example/"}), "issuer", "https://id.example/"),
+        (json!({"kid": "next"}), json!({}), "unknown_key", "auth.jwt.keys_file"),
+        (json!({"alg": "EdDSA"}), json!({}), "algorithm", "EdDSA"),
+        (json!({}), json!({"nbf": now + 120}), "not_yet_valid", "auth.jwt.leeway"),
+        (json!({}), json!({"exp": now + 365 * 86_400}), "lifetime", "auth.jwt.max_lifetime"),
+        (json!({}), json!({"pad": "x".repeat(11_850)}), "too_large", "16000"),
+    ];
+
+    let mut signatures = Vec::new();
+    for (header, claims, _, _) in &cases {
+        for _ in 0..3 {
+            let jwt = key.sign(header, claims);
+            assert_refused(&server.client().bearer(&jwt).get(LABELS).await, 401, "the token is not valid");
+            signatures.push(jwt.rsplit('.').next().unwrap().to_owned());
+        }
+    }
+
+    let metrics = holder(&server, "admin").get("/metrics").await.text();
+    let log = server.terminate().await.1;
+    for (_, _, cause, detail) in cases {
+        let lines: Vec<_> = log.lines().filter(|line| line.contains(&format!(" cause={cause} "))).collect();
+        assert!(matches!(lines[..], [line] if line.contains(detail)), "{cause}: {log}");
+        assert!(metrics.contains(&format!("tailwater_auth_refusals_total{{cause=\"{cause}\"}} 3\n")), "{cause}");
+    }
+    assert!(signatures.iter().all(|signature| !log.contains(signature)), "{log}");
+}
+
+#[tokio::test]
+async fn jwt_with_200_groups_gets_a_small_cookie() {
+    let key = Key::new("a");
+    let groups: Vec<_> = (0..200).map(|number| format!("{number:08x}-7a52-7cc1-9a01-5d3c0a7be911")).collect();
+    let map = json!([{"claim": groups[199], "role": "read"}]);
+    let setup = with_keys(&[&key], &json!({"role_claim": "groups", "role_map": map}));
+    let server = setup.start().await;
+
+    let jwt = key.sign(&json!({}), &json!({"groups": groups, "other_claims": "x".repeat(1000)}));
+    assert!(jwt.len() > 11_800);
+    assert_eq!(status(&server, &jwt).await, 200);
+
+    let cookie = cookie(&server, &jwt).await;
+    assert!(cookie.len() < 1000, "{cookie}");
+    assert_eq!(server.client().header("Cookie", &cookie).get(LABELS).await.status, 200);
+}
+
+#[tokio::test]
+async fn jwt_within_the_leeway_signs_in_and_tails() {
+    let key = Key::new("a");
+    let setup = with_keys(&[&key], &json!({"leeway": "5m"}));
+    let server = setup.start().await;
+    let now = now_ns() / SECOND;
+    let jwt = key.sign(&json!({}), &json!({"iat": now - 600, "exp": now - 10}));
+
+    let reply = sign_in(&server.client(), &jwt).await;
+    let attributes: Vec<_> = reply.header("set-cookie").split("; ").collect();
+    let seconds: u64 = attributes[1].strip_prefix("Max-Age=").unwrap().parse().unwrap();
+    assert!((200..=290).contains(&seconds), "{reply:?}");
+
+    let mut tail = server.client().header("Cookie", attributes[0]).tail(&[("query", ALL)]).await;
+    holder(&server, "push").push_ok(&Batch::one(r#"{app="a"}"#, "line")).await;
+    assert_eq!(tail.lines(1).await[0].line, "line");
+}
+
+#[tokio::test]
+async fn namesake_of_another_issuer_owns_no_session() {
+    // The tenants of Entra ID are issuers with the same keys.
+    let key = Key::new("a");
+    let issuers = ["https://id.example", "https://partner.example"];
+    let setup = Setup::new();
+    write_keys(&setup, &[&key]);
+    let entries =
+        issuers.map(|iss| json!({"issuer": iss, "audience": "tailwater", "keys_file": setup.path("keys.json")}));
+    let setup = setup.set("auth", &format!("jwt: {}", json!(entries)));
+    let server = setup.start().await;
+
+    let [first, second] = issuers.map(|iss| key.sign(&json!({}), &json!({"iss": iss})));
+    let owner = server.client().header("Cookie", &cookie(&server, &second).await);
+    let body = json!({"selector": ALL, "reason": "private"}).to_string();
+    let id = owner.send("POST", "/api/v1/stream/start", JSON, body).await.json()["session"]["id"].clone();
+    let path = format!("/api/v1/stream/sessions/{}", id.as_str().unwrap());
+    let stop = json!({"session_id": id}).to_string();
+
+    let namesake = server.client().bearer(&first);
+    assert_fields(&namesake.get(&path).await.json()["session"], &json!({"reason": null, "can_change": false}));
+    assert_eq!(namesake.send("POST", "/api/v1/stream/stop", JSON, stop.clone()).await.status, 403);
+    assert_eq!(server.client().bearer(&second).get(&path).await.json()["session"]["reason"], "private");
+    assert_fields(&audited(&server, "session.started")[0], &json!({"actor": "ann", "issuer": issuers[1]}));
+
+    // Release 0.2.0 wrote the same record without the issuer.
+    let home = server.home().clone();
+    server.terminate().await;
+    let file = home.data().join("sessions.jsonl");
+    let records = std::fs::read_to_string(&file).unwrap();
+    let field = format!(r#""issuer":"{}","#, issuers[1]);
+    assert!(records.contains(&field), "{records}");
+    replace_file(&file, &records.replace(&field, ""));
+
+    let server = home.start().await;
+    assert_eq!(server.client().bearer(&second).send("POST", "/api/v1/stream/stop", JSON, stop).await.status, 200);
 }

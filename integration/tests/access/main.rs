@@ -9,6 +9,7 @@
 mod audit;
 mod browsers;
 mod commands;
+mod cookie_keys;
 mod credentials;
 mod ingest;
 mod jwt;

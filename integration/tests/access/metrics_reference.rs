@@ -32,7 +32,7 @@ const SECTIONS: [(&str, &[&str]); 9] = [
 ];
 
 /// Labels whose values are listed.
-const CLOSED_LABELS: [&str; 5] = ["limit", "part", "reason", "result", "state"];
+const CLOSED_LABELS: [&str; 6] = ["cause", "limit", "part", "reason", "result", "state"];
 
 /// Labels of the metrics that have series only with a connected agent.
 const AGENT_LABELS: [(&str, &[&str]); 3] = [

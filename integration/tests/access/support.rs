@@ -124,6 +124,10 @@ impl Setup {
         self.path("tokens.yaml")
     }
 
+    pub(crate) fn settings(&self) -> Settings {
+        self.settings.clone()
+    }
+
     pub(crate) fn yaml(&self) -> String {
         self.settings.yaml()
     }

@@ -105,6 +105,11 @@ impl Querier {
         })
     }
 
+    /// Replaces [`Config::resume_secret`]. The first secret signs resume tokens, and all verify.
+    pub fn set_resume_secrets(&self, secrets: &[Vec<u8>]) {
+        self.secret.replace(secrets);
+    }
+
     /// Adds the querier's metrics to a registry.
     pub fn register_metrics(&self, registry: &mut Registry) {
         self.metrics.register(registry);

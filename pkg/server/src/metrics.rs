@@ -11,6 +11,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
+use tailwater_access::Cause;
 use tailwater_wire::push::Flaw;
 
 use crate::tail::TailEnd;
@@ -66,10 +67,17 @@ struct ResultLabels {
     result: &'static str,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct CauseLabels {
+    cause: &'static str,
+}
+
 /// Metrics that exist only with access control.
 #[derive(Debug, Default)]
 pub(crate) struct AccessMetrics {
     failures: Family<ReasonLabels, Counter>,
+    refusals: Family<CauseLabels, Counter>,
+    pub(crate) signing_keys: Gauge,
     pub(crate) file_failures: Counter,
     pub(crate) audit_failures: Counter,
 }
@@ -78,13 +86,24 @@ impl AccessMetrics {
     pub(crate) fn register(registry: &mut Registry) -> Self {
         let metrics = Self::default();
         registry.register("tailwater_auth_failures", "Credentials refused, by reason", metrics.failures.clone());
+        let help = "Credentials refused, by the check that failed; the log has an example of each cause";
+        registry.register("tailwater_auth_refusals", help, metrics.refusals.clone());
+        let help = "Known keys of processes that sign cookies; above 1024 the oldest are dropped";
+        registry.register("tailwater_auth_signing_keys", help, metrics.signing_keys.clone());
         let help = "Reads of a file of tokens or keys that could not be used; its last good content stays in force";
         registry.register("tailwater_auth_file_failures", help, metrics.file_failures.clone());
         registry.register("tailwater_audit_failures", "Audit records not written", metrics.audit_failures.clone());
         for reason in AUTH_FAILURES {
             metrics.failures.get_or_create(&ReasonLabels { reason }).inc_by(0);
         }
+        for cause in Cause::ALL {
+            metrics.refusals.get_or_create(&CauseLabels { cause: cause.name() }).inc_by(0);
+        }
         metrics
+    }
+
+    pub(crate) fn refusal(&self, cause: Cause) {
+        self.refusals.get_or_create(&CauseLabels { cause: cause.name() }).inc();
     }
 
     pub(crate) fn failure(&self, reason: &'static str) {

@@ -6,9 +6,11 @@
 //! * Members of different versions accept each other's passes (pkg/server/FORMAT.md).
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use parking_lot::RwLock;
 use ring::hmac::{self, HMAC_SHA256, Key};
 use ring::rand::SystemRandom;
 use tailwater_model::Timestamp;
@@ -23,29 +25,40 @@ const KEY_CONTEXT: &[u8] = b"tailwater passes 1";
 
 #[derive(Clone)]
 pub(crate) struct Passes {
-    key: Key,
+    /// The first signs, and all verify.
+    keys: Arc<RwLock<Vec<Key>>>,
+}
+
+fn derive(secret: &[u8]) -> Key {
+    Key::new(HMAC_SHA256, hmac::sign(&Key::new(HMAC_SHA256, secret), KEY_CONTEXT).as_ref())
 }
 
 impl Passes {
     /// Without a secret, passes are valid only in this process.
     pub(crate) fn new(resume_secret: Option<&[u8]>) -> Self {
         let key = match resume_secret {
-            Some(secret) => Key::new(HMAC_SHA256, hmac::sign(&Key::new(HMAC_SHA256, secret), KEY_CONTEXT).as_ref()),
+            Some(secret) => derive(secret),
             None => Key::generate(HMAC_SHA256, &SystemRandom::new()).expect("supported systems provide random bytes"),
         };
-        Self { key }
+        Self { keys: Arc::new(RwLock::new(vec![key])) }
+    }
+
+    /// Replaces the secret in all clones. The first of `secrets` signs.
+    pub(crate) fn set_secrets(&self, secrets: &[Vec<u8>]) {
+        *self.keys.write() = secrets.iter().map(|secret| derive(secret)).collect();
     }
 
     pub(crate) fn issue(&self, now: Timestamp) -> String {
         let time = now.nanos().to_be_bytes();
-        URL_SAFE_NO_PAD.encode([&time, hmac::sign(&self.key, &time).as_ref()].concat())
+        let Some(signature) = self.keys.read().first().map(|key| hmac::sign(key, &time)) else { return String::new() };
+        URL_SAFE_NO_PAD.encode([&time, signature.as_ref()].concat())
     }
 
     pub(crate) fn is_valid(&self, pass: &str, now: Timestamp) -> bool {
         let bytes = URL_SAFE_NO_PAD.decode(pass).unwrap_or_default();
         bytes.split_first_chunk().is_some_and(|(time, signature)| {
             VALID_AGE.contains(&now.nanos().saturating_sub(i64::from_be_bytes(*time)))
-                && hmac::verify(&self.key, time, signature).is_ok()
+                && self.keys.read().iter().any(|key| hmac::verify(key, time, signature).is_ok())
         })
     }
 }

@@ -128,8 +128,12 @@ impl Server {
             let (options, local) =
                 JoinOptions::from_config(&config, http, &certificates, &storage, grpc::pusher(&receiver)).await?;
             secret = options.secret.as_ref().map(|secret| secret.reveal().to_owned());
-            let peer_service =
-                LocalPeer::new(Arc::clone(&distributor), storage.replicas.clone(), Arc::clone(&sessions));
+            let peer_service = LocalPeer::new(
+                Arc::clone(&distributor),
+                storage.replicas.clone(),
+                Arc::clone(&sessions),
+                access.clone(),
+            );
             let (cluster, nodes, pick_target) = Cluster::new(local, join(options, peer_service).await?, &mut registry);
             distributor.set_forwarder(PushForwarder::new(pick_target, metrics.clone()));
             if let Some(versions) = storage.block_versions() {
@@ -144,16 +148,22 @@ impl Server {
 
         let resume_secret = resume_secret::load(&config, secret.as_deref(), storage.objects()).await;
         let passes = Passes::new(resume_secret.as_deref());
+        let querier = Querier::new(
+            querier_config(&config, resume_secret.clone()),
+            nodes,
+            Arc::clone(&limits),
+            Arc::clone(&clock),
+        );
+        querier.register_metrics(&mut registry);
+
         if let Some(access) = &access {
-            access.start_signing(resume_secret.as_deref(), passes.clone());
+            resume_secret::warn_if_short(&config, secret.as_deref());
+            let origin = resume_secret::Origin::of(&config, secret.as_deref());
+            access.start_signing(resume_secret, origin, passes.clone(), &querier);
             if let Some(cluster) = &cluster {
                 access.audit.member.get_or_init(|| cluster.local.name.clone());
             }
         }
-
-        let querier =
-            Querier::new(querier_config(&config, resume_secret), nodes, Arc::clone(&limits), Arc::clone(&clock));
-        querier.register_metrics(&mut registry);
 
         let local = cluster.as_ref().map(|cluster| &cluster.local);
         let addrs = Addrs {
@@ -242,6 +252,7 @@ impl Server {
             };
             tokio::spawn(access.watch_files(announce))
         });
+        let keeping_keys = app.access.clone().map(|access| tokio::spawn(access.keep_keys(Arc::clone(&app))));
         let saving = tokio::spawn(Arc::clone(&app.bookmarks).save_continuously());
         let keeping_sessions = tokio::spawn(Hub::start(&app));
 
@@ -279,6 +290,9 @@ impl Server {
         watching.abort();
         if let Some(following) = following {
             following.abort();
+        }
+        if let Some(keeping_keys) = keeping_keys {
+            keeping_keys.abort();
         }
         saving.abort();
         app.bookmarks.save().await;

@@ -43,6 +43,12 @@ pub trait PeerService: Send + Sync + 'static {
     /// Merges records of sessions and agents, which are opaque to the transport.
     fn merge_records(&self, _records: &[u8]) {}
 
+    /// Merges keys that verify cookies, which are opaque to the transport. Returns false if this
+    /// node has no use for them.
+    fn merge_signing_keys(&self, _keys: &[u8]) -> bool {
+        false
+    }
+
     /// Creates a replica of a log, or opens the existing one.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-// Generated from proto/ e6125ae225f40125 by proto/generate.
+// Generated from proto/ 04d4b3a490fa6a45 by proto/generate.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateRequest {
     #[prost(bytes = "bytes", tag = "1")]
@@ -1363,9 +1363,14 @@ pub mod node_server {
 pub struct SessionRecords {
     #[prost(bytes = "bytes", tag = "1")]
     pub lines: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub signing_keys: ::prost::bytes::Bytes,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Merged {}
+pub struct Merged {
+    #[prost(bool, tag = "1")]
+    pub took_signing_keys: bool,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ForwardedPush {
     #[prost(string, tag = "1")]

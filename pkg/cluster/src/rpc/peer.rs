@@ -212,13 +212,27 @@ impl Peer {
     /// # Errors
     /// The peer cannot be reached, or is too old to have sessions.
     pub fn merge_records(self: &Arc<Self>, lines: bytes::Bytes) -> LogFuture<()> {
+        let merged = self.merge(proto::SessionRecords { lines, ..Default::default() });
+        Box::pin(async move { merged.await.map(drop) })
+    }
+
+    /// Sends keys that verify cookies. Returns false if the peer has answered, and ignores them.
+    ///
+    /// # Errors
+    /// The peer cannot be reached, or is too old to have access control.
+    pub fn merge_signing_keys(self: &Arc<Self>, signing_keys: bytes::Bytes) -> LogFuture<bool> {
+        let merged = self.merge(proto::SessionRecords { signing_keys, ..Default::default() });
+        Box::pin(async move { merged.await.map(|merged| merged.took_signing_keys) })
+    }
+
+    fn merge(self: &Arc<Self>, records: proto::SessionRecords) -> LogFuture<proto::Merged> {
         let peer = Arc::clone(self);
         Box::pin(async move {
             let description = peer.description();
             let mut client =
                 peer.host_client().await.map_err(|reason| peer.unavailable(&description, NO_LOG, &reason))?;
-            let response = client.merge(proto::SessionRecords { lines }).await;
-            response.map(drop).map_err(|status| peer.call_error(&status, NO_LOG, &description))
+            let response = client.merge(records).await;
+            response.map(tonic::Response::into_inner).map_err(|status| peer.call_error(&status, NO_LOG, &description))
         })
     }
 

@@ -259,8 +259,11 @@ impl proto::host_server::Host for Services {
     }
 
     async fn merge(&self, request: Request<proto::SessionRecords>) -> Result<Response<proto::Merged>, Status> {
-        self.host.merge_records(&request.into_inner().lines);
-        Ok(Response::new(proto::Merged {}))
+        let proto::SessionRecords { lines, signing_keys } = request.into_inner();
+        self.host.merge_records(&lines);
+
+        let took_signing_keys = !signing_keys.is_empty() && self.host.merge_signing_keys(&signing_keys);
+        Ok(Response::new(proto::Merged { took_signing_keys }))
     }
 
     async fn info(&self, _: Request<proto::InfoRequest>) -> Result<Response<proto::HostInfo>, Status> {

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use parking_lot::RwLock;
 use ring::{digest, hmac};
 use tailwater_model::{Seq, TenantId, Timestamp, varint};
 use tailwater_wire::frame::TailEncoding;
@@ -122,22 +123,31 @@ pub(crate) enum TokenError {
     Mismatch,
 }
 
-/// Secret with which a querier signs tokens. `None`: it neither creates nor accepts any.
-pub(crate) struct TokenSecret(Option<hmac::Key>);
+/// The first key signs, and all verify. Without one, tokens are neither created nor accepted.
+type Keys = Arc<RwLock<Vec<hmac::Key>>>;
+
+/// Secrets with which a querier signs and verifies tokens.
+pub(crate) struct TokenSecret(Keys);
 
 impl TokenSecret {
     /// Uses the given secret, or a random one that is valid for the lifetime of the process.
     pub(crate) fn new(secret: Option<&[u8]>) -> Self {
-        Self(match secret {
+        let key = match secret {
             Some(secret) => Some(hmac::Key::new(hmac::HMAC_SHA256, secret)),
             // Fails only on systems without random numbers.
             None => hmac::Key::generate(hmac::HMAC_SHA256, &ring::rand::SystemRandom::new()).ok(),
-        })
+        };
+        Self(Arc::new(RwLock::new(Vec::from_iter(key))))
+    }
+
+    /// Replaces the secrets, also in the codecs of open tails.
+    pub(crate) fn replace(&self, secrets: &[Vec<u8>]) {
+        *self.0.write() = secrets.iter().map(|secret| hmac::Key::new(hmac::HMAC_SHA256, secret)).collect();
     }
 
     pub(crate) fn codec_for(&self, key: &FeedKey) -> TokenCodec {
         TokenCodec {
-            key: self.0.clone(),
+            keys: Arc::clone(&self.0),
             query_hash: query_hash(key),
             delay: key.delay,
             tenants: key.tenants.iter().map(|tenant| tenant.view.tenant().clone()).collect(),
@@ -149,7 +159,7 @@ impl TokenSecret {
 /// encoding.
 #[derive(Clone)]
 pub(crate) struct TokenCodec {
-    key: Option<hmac::Key>,
+    keys: Keys,
     query_hash: [u8; QUERY_HASH_BYTES],
     delay: Duration,
     tenants: Arc<[TenantId]>,
@@ -185,7 +195,7 @@ fn query_hash(key: &FeedKey) -> [u8; QUERY_HASH_BYTES] {
 impl TokenCodec {
     /// Reason why [`TokenCodec::encode`] returned no token.
     pub(crate) fn missing_reason(&self) -> &'static str {
-        if self.key.is_some() { TOO_LONG } else { NO_SECRET }
+        if self.keys.read().is_empty() { NO_SECRET } else { TOO_LONG }
     }
 
     /// Encodes a token. Returns `None` if it would be too long or cannot be signed.
@@ -219,7 +229,7 @@ impl TokenCodec {
         if (body.len() + SIGNATURE_BYTES).div_ceil(3) * 4 > MAX_TOKEN_BYTES {
             return None;
         }
-        let signature = hmac::sign(self.key.as_ref()?, &body);
+        let signature = hmac::sign(self.keys.read().first()?, &body);
         body.extend_from_slice(signature.as_ref());
         Some(BASE64_URL_SAFE_NO_PAD.encode(body))
     }
@@ -242,8 +252,8 @@ impl TokenCodec {
         }
         let mut body = BASE64_URL_SAFE_NO_PAD.decode(text).ok()?;
         let signature = body.split_off(body.len().checked_sub(SIGNATURE_BYTES)?);
-        hmac::verify(self.key.as_ref()?, &body, &signature).ok()?;
-        Some(body)
+        let is_signed = self.keys.read().iter().any(|key| hmac::verify(key, &body, &signature).is_ok());
+        is_signed.then_some(body)
     }
 }
 

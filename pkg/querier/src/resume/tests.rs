@@ -212,5 +212,5 @@ fn oversized_resume_points_have_no_token() {
     assert!(token(200).is_some_and(|token| token.len() <= MAX_TOKEN_BYTES));
     assert_eq!(token(1000), None);
     assert_eq!(codec().missing_reason(), TOO_LONG);
-    assert_eq!(TokenCodec { key: None, ..codec() }.missing_reason(), NO_SECRET);
+    assert_eq!(TokenCodec { keys: Keys::default(), ..codec() }.missing_reason(), NO_SECRET);
 }

@@ -101,7 +101,7 @@ impl CodedError {
 impl From<CredentialError> for CodedError {
     fn from(error: CredentialError) -> Self {
         match error {
-            CredentialError::Invalid => Self::unauthorized("token_invalid", "the token is not valid"),
+            CredentialError::Invalid(_) => Self::unauthorized("token_invalid", "the token is not valid"),
             CredentialError::Expired(time) => {
                 Self::unauthorized("token_expired", format!("the token expired on {:.10}", format_time(time)))
             }

@@ -9,12 +9,13 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
-use tailwater_access::jwt::{self, Issuer, IssuerConfig, Keys, Verified};
+use tailwater_access::jwt::{self, Issuer, IssuerConfig, Keys};
 use tailwater_access::{BoundedMap, CredentialError, Identity, MAX_TOKENS_FILE_BYTES, Roles, TokenList, Tokens};
 use tailwater_config::{AuthConfig, ConfigError, decode_text, read_bytes};
 use tailwater_model::{Digest, Timestamp};
 
 use super::Access;
+use super::seal::Anchor;
 
 /// Time between two looks at the files.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -60,20 +61,24 @@ impl Issuers {
             return Ok(Arc::clone(identity));
         }
 
-        let Verified { identity, accepted_until } = jwt::verify(&self.issuers, roles, text, hash, now)?;
-        let identity = Arc::new(identity);
+        let identity = Arc::new(jwt::verify(&self.issuers, roles, text, hash, now)?);
 
-        let until = accepted_until.min(now.saturating_add(VERIFIED_LIFETIME));
+        let until = identity.expires.unwrap_or(now).min(now.saturating_add(VERIFIED_LIFETIME));
         self.verified.lock().insert(*hash, (Arc::clone(&identity), until));
         Ok(identity)
     }
 
-    pub(super) fn fingerprints(&self) -> impl Iterator<Item = &Digest> {
-        jwt::fingerprints(&self.issuers)
+    /// Each key with its issuer.
+    pub(super) fn anchors(&self) -> impl Iterator<Item = Anchor<'_>> {
+        self.issuers.iter().flat_map(|Issuer { config, keys }| {
+            keys.fingerprints().map(|digest| Anchor { digest: *digest, issuer: Some(&config.issuer) })
+        })
     }
 
-    pub(super) fn has_key(&self, fingerprint: &Digest) -> bool {
-        self.fingerprints().any(|known| known == fingerprint)
+    /// Returns true if the issuer of an identity still has the key that has signed its JWT.
+    pub(super) fn has_key_of(&self, identity: &Identity) -> bool {
+        let issuer = identity.issuer.as_deref();
+        self.anchors().any(|anchor| anchor.digest == identity.anchor && (issuer.is_none() || anchor.issuer == issuer))
     }
 }
 
@@ -176,8 +181,14 @@ impl WatchedFile {
             }
         };
 
+        let keys = keys.map_err(invalid)?;
+        if keys.is_empty() {
+            let path = self.path.display();
+            tracing::warn!("{}: {path} has no key for signatures, so all JWTs of its issuer are refused", self.key());
+        }
+
         let mut issuers = credentials.issuers.issuers.clone();
-        issuers[index].keys = keys.map_err(invalid)?;
+        issuers[index].keys = keys;
         credentials.issuers = Arc::new(Issuers { issuers, ..Issuers::default() });
         Ok(true)
     }

@@ -10,9 +10,13 @@ mod audit;
 mod caller;
 mod coded_error;
 mod files;
+mod keyring;
 mod presented;
+mod refusals;
+mod seal;
 pub(crate) mod sign_in;
 mod signed;
+mod signing;
 
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
@@ -32,12 +36,16 @@ pub(crate) use self::caller::{Authenticated, Caller};
 pub(crate) use self::coded_error::CodedError;
 pub use self::files::AccessFiles;
 use self::files::{Credentials, Files};
+use self::keyring::Keyring;
+pub(crate) use self::keyring::exchange::SendKeys;
 use self::presented::Presented;
 pub(crate) use self::presented::is_forwarded_https;
+use self::refusals::RefusalLog;
 use self::signed::{SignIn, Signer, StatementError};
+use self::signing::Signing;
+use crate::api_error::ApiError;
 use crate::metrics::AccessMetrics;
 use crate::origin;
-use crate::pass::Passes;
 
 /// Longest sleep of an open socket before it looks at the clock, which may have been set.
 const MAX_SLEEP: Duration = Duration::from_secs(600);
@@ -72,15 +80,12 @@ pub(crate) struct Access {
     /// Notifies open sockets of every change that may end them.
     credentials: watch::Sender<Credentials>,
     limiter: Mutex<FailureLimiter>,
+    refusals: RefusalLog,
+    pub(crate) keyring: Arc<Keyring>,
     /// Set before the first request; the secret may be in the store.
     signing: OnceLock<Signing>,
     pub(crate) audit: Audit,
     metrics: AccessMetrics,
-}
-
-struct Signing {
-    signer: Signer,
-    passes: Passes,
 }
 
 /// Decides whether a request may reach its handler.
@@ -123,7 +128,7 @@ impl Access {
         let Credentials { tokens, issuers, .. } = &*self.credentials.borrow();
         let may_stream = |hash| tokens.check(key, &hash, now).is_ok_and(|identity| identity.role.has(Right::Stream));
         match key.strip_prefix("key:") {
-            Some(digits) => issuers.fingerprints().any(|fingerprint| fingerprint.short() == digits),
+            Some(digits) => issuers.anchors().any(|anchor| anchor.digest.short() == digits),
             None => tokens.hash_of(key).is_some_and(may_stream),
         }
     }
@@ -155,18 +160,18 @@ impl Access {
             files: Mutex::new(files),
             credentials: watch::Sender::new(credentials),
             limiter: Mutex::new(FailureLimiter::new(config.auth.failures_per_minute)),
+            refusals: RefusalLog::new(),
+            keyring: Arc::new(Keyring::open(config, clock, metrics.signing_keys.clone())),
             signing: OnceLock::new(),
             metrics,
         })))
     }
 
-    /// Enables cookies and tickets. Without a secret they are valid only in this process.
-    pub(crate) fn start_signing(&self, secret: Option<&[u8]>, passes: Passes) {
-        self.signing.get_or_init(|| Signing { signer: Signer::new(secret), passes });
-    }
-
     fn signer(&self) -> Result<&Signer, CodedError> {
-        self.signing.get().map(|signing| &signing.signer).ok_or_else(|| CredentialError::Invalid.into())
+        self.signing
+            .get()
+            .map(|signing| &signing.signer)
+            .ok_or_else(|| ApiError::internal("nothing can be signed yet").into())
     }
 
     fn authenticate(&self, request: &Request, is_socket: bool) -> Result<Authenticated, CodedError> {
@@ -182,41 +187,47 @@ impl Access {
                 let verified = self.signer()?.verify(&text, via, &self.credentials.borrow(), &self.roles, now);
                 match verified {
                     Ok((identity, sign_in)) => Ok(Authenticated { identity, via, address, user: None, sign_in }),
-                    Err(StatementError::Forged) => Err(self.refuse_forged(&text, address, now).via(via)),
-                    // Nobody guesses with a valid signature, and a page may repeat it many times.
+                    Err(StatementError::Refused(error)) => Err(self.refuse(error, &text, address, now).via(via)),
                     Err(StatementError::Ended(error)) => Err(self.counted(error).via(via)),
                 }
             }
         }
     }
 
-    /// Verifies a token or JWT, unless its address is blocked.
+    /// Verifies a token or JWT.
     fn verify(&self, text: &str, address: IpAddr, now: Timestamp) -> Result<Arc<Identity>, CodedError> {
         let hash = Digest::of(text.as_bytes());
-        self.check_blocked(&hash, address, now)?;
 
-        let verified = if text.starts_with(token::PREFIX) {
-            self.credentials.borrow().tokens.verify(text, &hash, now).cloned()
-        } else {
+        // A valid signature is no guess, so it passes a block. A renewed JWT is always a new one.
+        if !text.starts_with(token::PREFIX) {
             let issuers = Arc::clone(&self.credentials.borrow().issuers);
-            issuers.verify(&self.roles, text, &hash, now)
-        };
-
-        match &verified {
-            Ok(_) => self.limiter.lock().succeed(address, &hash, now),
-            Err(CredentialError::NotEntitled(_)) => {}
-            Err(_) => self.fail(address, now),
+            return issuers
+                .verify(&self.roles, text, &hash, now)
+                .map_err(|error| self.refuse(error, text, address, now));
         }
-        verified.map_err(|error| self.counted(error.into()))
+
+        // A blocked address must not learn whether its guess is right.
+        self.check_blocked(&hash, address, now)?;
+        let verified = self.credentials.borrow().tokens.verify(text, &hash, now).cloned();
+        let identity = verified.map_err(|error| self.refuse(error, text, address, now))?;
+
+        self.limiter.lock().succeed(address, &hash, now);
+        Ok(identity)
     }
 
-    fn refuse_forged(&self, text: &str, address: IpAddr, now: Timestamp) -> CodedError {
-        if let Err(blocked) = self.check_blocked(&Digest::of(text.as_bytes()), address, now) {
-            return blocked;
-        }
+    /// Reports the cause to the operator, and counts a guess against its address.
+    fn refuse(&self, error: CredentialError, text: &str, address: IpAddr, now: Timestamp) -> CodedError {
+        self.metrics.refusal(error.cause());
+        self.refusals.report(&error, text, address);
 
-        self.fail(address, now);
-        self.counted(CredentialError::Invalid.into())
+        if error.cause().may_be_guess() {
+            let hash = Digest::of(text.as_bytes());
+            if let Err(blocked) = self.check_blocked(&hash, address, now) {
+                return blocked;
+            }
+            self.fail(&hash, address, now);
+        }
+        self.counted(error.into())
     }
 
     fn check_blocked(&self, hash: &Digest, address: IpAddr, now: Timestamp) -> Result<(), CodedError> {
@@ -224,10 +235,10 @@ impl Access {
         Err(self.counted(CodedError::blocked(wait)))
     }
 
-    fn fail(&self, address: IpAddr, now: Timestamp) {
-        let Some(block) = self.limiter.lock().fail(address, now) else { return };
+    fn fail(&self, hash: &Digest, address: IpAddr, now: Timestamp) {
+        let Some(block) = self.limiter.lock().fail(address, hash, now) else { return };
         let seconds = block.as_secs();
-        tracing::warn!(%address, seconds, "too many wrong credentials: new ones from this address are refused");
+        tracing::warn!(%address, seconds, "too many wrong credentials: new tokens from this address are refused");
         self.audit.note("auth.blocked", None, &[("address", address.to_string().into()), ("seconds", seconds.into())]);
     }
 
@@ -266,7 +277,7 @@ impl Access {
     fn end_of(&self, caller: &Authenticated, credentials: &Credentials, now: Timestamp) -> Option<&'static str> {
         let identity = &caller.identity;
         match identity.method {
-            Method::Jwt if !credentials.issuers.has_key(&identity.anchor) => return Some(REVOKED),
+            Method::Jwt if !credentials.issuers.has_key_of(identity) => return Some(REVOKED),
             Method::Jwt => {}
             Method::Token => match credentials.tokens.check(&identity.credential, &identity.anchor, now) {
                 Ok(current) if grants_the_same(current, identity) => {}

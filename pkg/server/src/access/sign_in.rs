@@ -102,7 +102,8 @@ async fn try_sign_in(app: &App, access: &Access, request: Request) -> Result<Res
         .record("login", Some(&caller), &[])
         .map_err(|error| CodedError::with_code(error, "audit_unavailable"))?;
 
-    let seconds = until.since(now).as_secs();
+    // Rounded up, because `Max-Age=0` deletes the cookie.
+    let seconds = until.since(now).as_nanos().div_ceil(1_000_000_000);
     let cookie = format!("{COOKIE_NAME}={value}; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
     Ok(([(SET_COOKIE, cookie)], describe(&caller)).into_response())
 }

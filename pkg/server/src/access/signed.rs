@@ -1,8 +1,8 @@
 //! Cookies and tickets: signed statements of an identity (pkg/access/FORMAT.md).
 //!
 //! Invariants:
-//! * They contain no secret. Every member with the same secret and files accepts them.
-//! * The signature also covers the hash of the token, or the fingerprint of the JWT's key. They end
+//! * They contain no secret. Every member of the cluster with the same files accepts them.
+//! * The signature also covers the hash of the token, or the key and issuer of the JWT. They end
 //!   when the files no longer have it.
 //! * A ticket is accepted once per member.
 
@@ -12,23 +12,25 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
-use ring::hmac::{self, HMAC_SHA256, Key};
-use ring::rand::SystemRandom;
 use serde::{Deserialize, Serialize};
-use tailwater_access::{BoundedMap, CredentialError, Identity, Method, Roles, Tenants};
-use tailwater_model::{Digest, Timestamp};
+use tailwater_access::{BoundedMap, Cause, CredentialError, Identity, Method, Roles, Tenants};
+use tailwater_model::Timestamp;
 
 use super::CodedError;
 use super::caller::{Authenticated, Via};
 use super::files::Credentials;
+use super::seal::{Anchor, Sealer, malformed};
 
 pub(super) const TICKET_LIFETIME: Duration = Duration::from_secs(30);
 
 /// Most used tickets, and most ended sign-ins, that are remembered.
 const MAX_REMEMBERED: usize = 100_000;
 
-/// Browsers drop longer cookies.
-const MAX_COOKIE_BYTES: usize = 4000;
+/// Longest value of a cookie. Browsers drop a cookie whose name and value exceed 4,096 bytes.
+const MAX_COOKIE_BYTES: usize = 4064;
+
+/// Longest statement that is read. A ticket repeats all tenants of the largest JWT.
+const MAX_TEXT_BYTES: usize = 20 << 10;
 
 /// A sign-in on the web page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -61,14 +63,14 @@ struct JwtIdentity {
 
 /// The reason for refusing a cookie or ticket.
 pub(super) enum StatementError {
-    /// This server has not signed it.
-    Forged,
+    /// It is not this server's, or its token or JWT has ended.
+    Refused(CredentialError),
+    /// The sign-in has ended, or the ticket is spent.
     Ended(CodedError),
 }
 
 pub(super) struct Signer {
-    cookie_key: Key,
-    ticket_key: Key,
+    sealer: Sealer,
     used_tickets: Mutex<UsedTickets>,
     signed_out: Mutex<BoundedMap<SignIn, ()>>,
 }
@@ -81,15 +83,9 @@ struct UsedTickets {
 }
 
 impl Signer {
-    pub(super) fn new(secret: Option<&[u8]>) -> Self {
-        let root = match secret {
-            Some(secret) => Key::new(HMAC_SHA256, secret),
-            None => Key::generate(HMAC_SHA256, &SystemRandom::new()).expect("supported systems provide random bytes"),
-        };
-        let derive = |context: &[u8]| Key::new(HMAC_SHA256, hmac::sign(&root, context).as_ref());
+    pub(super) fn new(sealer: Sealer) -> Self {
         Self {
-            cookie_key: derive(b"tailwater cookies 1"),
-            ticket_key: derive(b"tailwater tickets 1"),
+            sealer,
             used_tickets: Mutex::new(UsedTickets {
                 ends: BoundedMap::new(MAX_REMEMBERED),
                 evicted_until: Timestamp::MIN,
@@ -100,7 +96,7 @@ impl Signer {
 
     /// The value of the cookie of a caller with a sign-in.
     pub(super) fn cookie(&self, caller: &Authenticated) -> Result<String, CodedError> {
-        let cookie = sign(&self.cookie_key, caller, None);
+        let cookie = self.sign(Via::Cookie, caller, None);
         if cookie.len() > MAX_COOKIE_BYTES {
             return Err(CodedError::bad_request("the token names too many tenants for a cookie"));
         }
@@ -108,7 +104,7 @@ impl Signer {
     }
 
     pub(super) fn ticket(&self, caller: &Authenticated, now: Timestamp) -> String {
-        sign(&self.ticket_key, caller, Some((fastrand::u64(..), now.saturating_add(TICKET_LIFETIME).nanos())))
+        self.sign(Via::Ticket, caller, Some((fastrand::u64(..), now.saturating_add(TICKET_LIFETIME).nanos())))
     }
 
     pub(super) fn sign_out(&self, sign_in: SignIn) {
@@ -127,15 +123,14 @@ impl Signer {
         roles: &Roles,
         now: Timestamp,
     ) -> Result<(Arc<Identity>, Option<SignIn>), StatementError> {
-        let key = if via == Via::Ticket { &self.ticket_key } else { &self.cookie_key };
-        let (statement, anchor) = open(key, text, credentials).ok_or(StatementError::Forged)?;
+        let (statement, anchor) = self.open(via, text, credentials).map_err(StatementError::Refused)?;
         let Statement { credential, identity, sign_in, ticket } = statement;
 
         let identity = match identity {
-            None => credentials.tokens.check(&credential, &anchor, now).cloned(),
+            None => credentials.tokens.check(&credential, &anchor.digest, now).cloned(),
             Some(jwt) => jwt.into_identity(credential, anchor, roles, now),
         };
-        let identity = identity.map_err(|error| StatementError::Ended(error.into()))?;
+        let identity = identity.map_err(StatementError::Refused)?;
 
         let sign_in = sign_in.map(|(id, until)| SignIn { id, until: Timestamp(until) });
         if sign_in.is_some_and(|sign_in| sign_in.until <= now || self.is_signed_out(sign_in)) {
@@ -154,6 +149,48 @@ impl Signer {
         Ok((identity, sign_in))
     }
 
+    fn sign(&self, via: Via, caller: &Authenticated, ticket: Option<(u64, i64)>) -> String {
+        let Identity { name, issuer, method, credential, anchor, role, tenants, expires, .. } = &*caller.identity;
+        let identity = (*method == Method::Jwt).then(|| JwtIdentity {
+            name: name.clone(),
+            role: role.name().to_owned(),
+            tenants: tenants.names().into_iter().map(str::to_owned).collect(),
+            expires: expires.map(Timestamp::nanos),
+        });
+
+        let sign_in = caller.sign_in.map(|sign_in| (sign_in.id, sign_in.until.nanos()));
+        let statement = Statement { credential: credential.clone(), identity, sign_in, ticket };
+
+        let json = serde_json::to_vec(&statement).expect("texts and numbers can be encoded");
+        let seal = self.sealer.seal(via, &Anchor { digest: *anchor, issuer: issuer.as_deref() }, &json);
+        format!("{}.{}", URL_SAFE_NO_PAD.encode(json), URL_SAFE_NO_PAD.encode(seal))
+    }
+
+    /// Returns a statement with a valid signature, and the anchor of its identity.
+    fn open<'c>(
+        &self,
+        via: Via,
+        text: &str,
+        credentials: &'c Credentials,
+    ) -> Result<(Statement, Anchor<'c>), CredentialError> {
+        if text.len() > MAX_TEXT_BYTES {
+            return Err(malformed());
+        }
+
+        let (json, seal) = text.split_once('.').ok_or_else(malformed)?;
+        let json = URL_SAFE_NO_PAD.decode(json).map_err(|_| malformed())?;
+        let seal = URL_SAFE_NO_PAD.decode(seal).map_err(|_| malformed())?;
+        let statement: Statement = serde_json::from_slice(&json).map_err(|_| malformed())?;
+
+        let of_token = |digest| Anchor { digest, issuer: None };
+        let anchors = match statement.identity {
+            None => Vec::from_iter(credentials.tokens.hash_of(&statement.credential).map(of_token)),
+            Some(_) => credentials.issuers.anchors().collect(),
+        };
+        let anchor = self.sealer.open(via, &anchors, &json, &seal)?;
+        Ok((statement, anchor))
+    }
+
     /// Returns false if the ticket may have been used.
     fn use_ticket(&self, id: u64, until: Timestamp) -> bool {
         let mut used = self.used_tickets.lock();
@@ -170,7 +207,7 @@ impl JwtIdentity {
     fn into_identity(
         self,
         credential: String,
-        anchor: Digest,
+        anchor: Anchor<'_>,
         roles: &Roles,
         now: Timestamp,
     ) -> Result<Arc<Identity>, CredentialError> {
@@ -179,12 +216,14 @@ impl JwtIdentity {
             return Err(CredentialError::Expired(end));
         }
         let role = Arc::clone(roles.get(&self.role).map_err(|_| CredentialError::Revoked)?);
-        let tenants = Tenants::parse(&self.tenants).map_err(|_| CredentialError::Invalid)?;
+        let tenants =
+            Tenants::parse(&self.tenants).map_err(|error| CredentialError::invalid(Cause::Claim, error.to_string()))?;
         Ok(Arc::new(Identity {
             name: self.name,
+            issuer: anchor.issuer.map(str::to_owned),
             method: Method::Jwt,
             credential,
-            anchor,
+            anchor: anchor.digest,
             role,
             tenants,
             expires,
@@ -193,47 +232,18 @@ impl JwtIdentity {
     }
 }
 
-fn sign(key: &Key, caller: &Authenticated, ticket: Option<(u64, i64)>) -> String {
-    let Identity { name, method, credential, anchor, role, tenants, expires, .. } = &*caller.identity;
-    let identity = (*method == Method::Jwt).then(|| JwtIdentity {
-        name: name.clone(),
-        role: role.name().to_owned(),
-        tenants: tenants.names().into_iter().map(str::to_owned).collect(),
-        expires: expires.map(Timestamp::nanos),
-    });
-
-    let sign_in = caller.sign_in.map(|sign_in| (sign_in.id, sign_in.until.nanos()));
-    let statement = Statement { credential: credential.clone(), identity, sign_in, ticket };
-
-    let json = serde_json::to_vec(&statement).expect("texts and numbers can be encoded");
-    let signature = hmac::sign(key, &[&anchor.0, json.as_slice()].concat());
-    format!("{}.{}", URL_SAFE_NO_PAD.encode(json), URL_SAFE_NO_PAD.encode(signature))
-}
-
-/// Returns a statement with a valid signature, and the anchor of its identity.
-fn open(key: &Key, text: &str, credentials: &Credentials) -> Option<(Statement, Digest)> {
-    if text.len() > 4 * MAX_COOKIE_BYTES {
-        return None;
-    }
-
-    let (json, signature) = text.split_once('.')?;
-    let json = URL_SAFE_NO_PAD.decode(json).ok()?;
-    let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
-    let statement: Statement = serde_json::from_slice(&json).ok()?;
-
-    let is_signed = |anchor: &Digest| hmac::verify(key, &[&anchor.0, json.as_slice()].concat(), &signature).is_ok();
-    let anchor = match statement.identity {
-        None => credentials.tokens.hash_of(&statement.credential).filter(is_signed),
-        Some(_) => credentials.issuers.fingerprints().copied().find(is_signed),
-    };
-    Some((statement, anchor?))
-}
-
 #[cfg(test)]
 mod tests {
     use tailwater_access::{TokenList, Tokens};
+    use tailwater_model::Digest;
 
+    use super::super::keyring::tests::open;
     use super::*;
+    use crate::resume_secret::Origin;
+
+    fn signer_with(secret: &[u8]) -> Signer {
+        Signer::new(Sealer::new(open(&tempfile::tempdir().unwrap()), Some(secret), Origin::LongSecret))
+    }
 
     #[test]
     fn tickets_and_cookies_end_and_do_not_stand_for_each_other() {
@@ -247,10 +257,10 @@ mod tests {
         let caller =
             Authenticated { identity, via: Via::Cookie, address: [0; 4].into(), user: None, sign_in: Some(sign_in) };
 
-        let signer = Signer::new(Some(b"s"));
+        let signer = signer_with(b"s");
         let credentials = Credentials { tokens, ..Credentials::default() };
         let is_valid = |text: &str, via, now| signer.verify(text, via, &credentials, &roles, at(now)).is_ok();
-        let cookie = Signer::new(Some(b"s")).cookie(&caller).unwrap();
+        let cookie = signer_with(b"s").cookie(&caller).unwrap();
         let ticket = signer.ticket(&caller, at(0));
 
         assert!(!is_valid(&ticket, Via::Cookie, 0));
@@ -262,7 +272,7 @@ mod tests {
 
         assert!(is_valid(&cookie, Via::Cookie, 99));
         assert!(!is_valid(&cookie, Via::Cookie, 100));
-        assert!(!is_valid(&Signer::new(None).cookie(&caller).unwrap(), Via::Cookie, 0));
+        assert!(!is_valid(&signer_with(b"other").cookie(&caller).unwrap(), Via::Cookie, 0));
 
         signer.sign_out(sign_in);
         assert!(!is_valid(&cookie, Via::Cookie, 0));

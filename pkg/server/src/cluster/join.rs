@@ -26,6 +26,7 @@ use tokio::sync::watch;
 use super::forward::{ForwardError, ForwardTarget};
 use super::roster_sync::{OwnLog, RosterSync};
 use super::{ClusterHandles, Dialer, JoinOptions};
+use crate::access::SendKeys;
 use crate::sessions::SendRecords;
 use crate::{Error, request_id};
 
@@ -134,6 +135,11 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         let merged = recipients.peer(address).merge_records(records);
         Box::pin(async move { merged.await.map_err(|error| error.to_string()) })
     });
+    let recipients = Arc::clone(&peers);
+    let send_keys: SendKeys = Box::new(move |address, keys| {
+        let merged = recipients.peer(address).merge_signing_keys(keys);
+        Box::pin(async move { merged.await.map_err(|error| error.to_string()) })
+    });
     let pick_target = Box::new(move || forward_target(&directory, &peers));
 
     let stating = Arc::clone(&membership);
@@ -154,6 +160,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         roster: roster.clone(),
         pick_target,
         send_records,
+        send_keys,
         set_state: Box::new(move |state| {
             // Once the state is `Active`, the other members treat the announced set of logs as
             // complete.

@@ -11,6 +11,7 @@ mod join;
 pub(crate) mod maintenance;
 pub(crate) mod members_page;
 pub(crate) mod peer_service;
+pub(crate) mod peers;
 mod roster_file;
 pub(crate) mod roster_sync;
 #[cfg(test)]
@@ -40,6 +41,7 @@ pub(crate) use self::connections::{Dialer, IncomingConnections};
 pub(crate) use self::join::join;
 use self::roster_sync::RosterSync;
 use crate::Error;
+use crate::access::SendKeys;
 use crate::listener::bind;
 use crate::sessions::SendRecords;
 use crate::storage::Storage;
@@ -105,6 +107,8 @@ pub(crate) struct ClusterHandles {
     pub(crate) pick_target: forward::PickTarget,
     /// Sends records of sessions and agents.
     pub(crate) send_records: SendRecords,
+    /// Sends the keys that verify cookies.
+    pub(crate) send_keys: SendKeys,
     /// Announces the state of this process.
     pub(crate) set_state: Box<dyn Fn(MemberState) + Send + Sync>,
     /// Announces the digest of the tokens file.
@@ -140,6 +144,7 @@ pub(crate) struct Cluster {
     /// `None` if lines are in memory only.
     pub(crate) roster: Option<Arc<RosterSync>>,
     pub(crate) send_records: SendRecords,
+    pub(crate) send_keys: SendKeys,
     set_state: Box<dyn Fn(MemberState) + Send + Sync>,
     set_tokens: Box<dyn Fn(String) + Send + Sync>,
     leave: Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
@@ -253,6 +258,7 @@ impl Cluster {
             roster,
             pick_target,
             send_records,
+            send_keys,
             set_state,
             set_tokens,
             leave,
@@ -261,7 +267,8 @@ impl Cluster {
         } = handles;
         register_metrics(registry);
 
-        let cluster = Self { local, members, replication_state, roster, send_records, set_state, set_tokens, leave };
+        let cluster =
+            Self { local, members, replication_state, roster, send_records, send_keys, set_state, set_tokens, leave };
         (cluster, nodes, pick_target)
     }
 

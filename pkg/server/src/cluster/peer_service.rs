@@ -7,6 +7,7 @@ use tailwater_model::LogId;
 use tailwater_wire::log::{LogError, LogFuture, LogReader};
 use tailwater_wire::peer::{ForwardedPush, PeerService, PushResponse, ReplicaSink, ReplicationStart};
 
+use crate::access::Access;
 use crate::push::distributor::Distributor;
 use crate::sessions::Hub;
 
@@ -15,11 +16,17 @@ pub(crate) struct LocalPeer {
     /// Replicas of other members' logs.
     replicas: Option<ReplicaStore>,
     sessions: Arc<Hub>,
+    access: Option<Arc<Access>>,
 }
 
 impl LocalPeer {
-    pub(crate) fn new(distributor: Arc<Distributor>, replicas: Option<ReplicaStore>, sessions: Arc<Hub>) -> Arc<Self> {
-        Arc::new(Self { distributor, replicas, sessions })
+    pub(crate) fn new(
+        distributor: Arc<Distributor>,
+        replicas: Option<ReplicaStore>,
+        sessions: Arc<Hub>,
+        access: Option<Arc<Access>>,
+    ) -> Arc<Self> {
+        Arc::new(Self { distributor, replicas, sessions, access })
     }
 
     fn own(&self) -> Option<Arc<dyn LogReader>> {
@@ -50,6 +57,13 @@ impl PeerService for LocalPeer {
 
     fn merge_records(&self, records: &[u8]) {
         self.sessions.merge(records);
+    }
+
+    fn merge_signing_keys(&self, keys: &[u8]) -> bool {
+        // Without access control, calls need no proof.
+        let Some(access) = &self.access else { return false };
+        access.keyring.merge(keys);
+        true
     }
 
     fn replicate(&self, begin: ReplicationStart) -> LogFuture<Arc<dyn ReplicaSink>> {

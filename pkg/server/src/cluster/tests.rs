@@ -136,6 +136,7 @@ impl TestCluster {
                 state_world.announce(&state_name, &state);
             }),
             send_records: Box::new(|_, _| Box::pin(async { Ok(()) })),
+            send_keys: Box::new(|_, _| Box::pin(async { Ok(true) })),
             set_tokens: Box::new(drop),
             leave: Box::new(move || {
                 leave_world.announce(&leave_name, &"left");

@@ -256,4 +256,4 @@ impl Hub {
 }
 
 #[cfg(test)]
-mod testing;
+pub(crate) mod testing;

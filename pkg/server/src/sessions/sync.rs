@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::Hub;
+use crate::cluster::peers::Peer;
 
 /// Size after which a call takes no further record.
 const MAX_CALL_BYTES: usize = 512 << 10;
@@ -35,30 +36,15 @@ const WAIT_FOR_ONE: Duration = Duration::from_millis(800);
 /// Sends records to the member at an address.
 pub(crate) type SendRecords = Box<dyn Fn(SocketAddr, Bytes) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
-/// Another member that is alive.
-#[derive(PartialEq, Eq)]
-struct Peer {
-    name: String,
-    /// Differs after a restart.
-    generation: u64,
-    address: SocketAddr,
-}
-
-fn peers_of(hub: &Hub, members: &Members) -> Vec<Peer> {
-    let others = members.members.iter().filter(|member| member.alive && member.name != hub.member());
-    others
-        .map(|member| Peer { name: member.name.clone(), generation: member.generation, address: member.grpc })
-        .collect()
-}
-
 /// Never returns while there is gossip.
 pub(super) async fn run(hub: &Hub, mut members: watch::Receiver<Arc<Members>>, send: &SendRecords) {
     loop {
-        let peers = peers_of(hub, &members.borrow_and_update());
+        let peers = Peer::all_but(hub.member(), &members.borrow_and_update());
         hub.acknowledged.send_replace(peers.iter().map(|peer| (peer.name.clone(), 0)).collect());
 
         let sending = join_all(peers.iter().map(|peer| keep_current(hub, &peer.name, peer.address, send)));
-        let peers_changed = async { members.wait_for(|members| peers_of(hub, members) != peers).await.is_ok() };
+        let peers_changed =
+            async { members.wait_for(|members| Peer::all_but(hub.member(), members) != peers).await.is_ok() };
         tokio::select! {
             _ = sending, if !peers.is_empty() => {}
             has_gossip = peers_changed => {

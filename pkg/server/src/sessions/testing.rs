@@ -52,7 +52,7 @@ pub(super) fn filter(pattern: &str) -> Filter {
 }
 
 /// Members that are alive. Nothing connects to their addresses.
-pub(super) fn members(names: &[&str]) -> Arc<Members> {
+pub(crate) fn members(names: &[&str]) -> Arc<Members> {
     let address = SocketAddr::from(([127, 0, 0, 1], 0));
     let member = |name: &&str| Member {
         name: (*name).to_owned(),

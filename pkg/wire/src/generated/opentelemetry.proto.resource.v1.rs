@@ -1,4 +1,4 @@
-// Generated from proto/ e6125ae225f40125 by proto/generate.
+// Generated from proto/ 04d4b3a490fa6a45 by proto/generate.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Resource {
     #[prost(message, repeated, tag = "1")]
