@@ -26,6 +26,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("model", ""),
     ("golang", ""),
     ("net", ""),
+    ("private", ""),
     ("ui", ""),
     ("yaml", ""),
     ("logql", "golang model"),
@@ -35,27 +36,27 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("access", "logql model visibility"),
     ("wire", "golang logql model visibility"),
     ("cluster", "logql model visibility wire"),
-    ("store", "logql model visibility wire"),
-    ("capture", "filter golang logql model visibility wire"),
-    ("ingester", "golang logql model store visibility wire"),
+    ("store", "logql model private visibility wire"),
+    ("capture", "filter golang logql model private visibility wire"),
+    ("ingester", "golang logql model private store visibility wire"),
     ("querier", "golang logql model visibility wire"),
-    ("config", "access golang ingester logql model store visibility wire yaml"),
+    ("config", "access golang ingester logql model private store visibility wire yaml"),
     (
         "server",
-        "access capture cluster config golang ingester logql model net querier sessions store ui visibility wire",
+        "access capture cluster config golang ingester logql model net private querier sessions store ui visibility wire",
     ),
-    ("client", "model net sessions wire"),
+    ("client", "model net private sessions wire"),
     ("terminal", "client model wire"),
     ("bench", "client model terminal wire"),
-    ("source", "model yaml"),
+    ("source", "model private yaml"),
     ("recorder", "capture client model net"),
-    ("kube", "capture client model recorder source"),
-    ("agent", "client logql model net sessions source visibility wire"),
-    ("promtail", "agent client golang logql model net source wire yaml"),
+    ("kube", "capture client model private recorder source"),
+    ("agent", "client logql model net private sessions source visibility wire"),
+    ("promtail", "agent client golang logql model net private source wire yaml"),
     ("viewer", "agent capture client filter model terminal wire"),
     (
         "tailwater",
-        "access agent bench capture client config filter kube model net promtail recorder server sessions source store terminal \
+        "access agent bench capture client config filter kube model net private promtail recorder server sessions source store terminal \
          viewer visibility wire",
     ),
     ("integration", ""),
@@ -77,7 +78,7 @@ const CONFINED_DEPENDENCIES: &[(&str, &str)] = &[
 ];
 
 /// Crates that run without an asynchronous runtime.
-const WITHOUT_TOKIO: &str = "access filter golang logql model sessions visibility wire yaml";
+const WITHOUT_TOKIO: &str = "access filter golang logql model private sessions visibility wire yaml";
 
 fn short_name(name: &str) -> &str {
     name.strip_prefix("tailwater-").unwrap_or(name)
