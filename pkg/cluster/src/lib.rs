@@ -13,7 +13,7 @@ mod testing;
 pub use directory::{AwayLog, Directory, DirectoryMetrics, LogTransport, Logs, PickedMember, SharedStorage};
 pub use error::Error;
 pub use member::{Member, MemberState, Members, Role};
-pub use membership::{Membership, MembershipConfig, MembershipMetrics, Secret, generation};
+pub use membership::{Confirmer, Membership, MembershipConfig, MembershipMetrics, Secret, generation};
 pub use replicate::{
     AckStream, RecordSink, ReplicaConnection, ReplicaStatus, ReplicaTransport, Replication, Replicator,
     ReplicatorMetrics,

@@ -58,7 +58,8 @@ pub struct Member {
     pub protocol: u32,
     /// Number of the newest version of blocks that the node reads.
     pub max_block_version: u32,
-    /// URL of the HTTP API as other nodes reach it: `http://10.0.0.7:3100`.
+    /// URL of the HTTP API as other nodes reach it: `http://10.0.0.7:3100`. It is empty if
+    /// gossip has no secret and the node cannot confirm it.
     pub http: String,
     /// Address of the gRPC services as other nodes reach it.
     pub grpc: SocketAddr,

@@ -43,6 +43,12 @@ pub trait PeerService: Send + Sync + 'static {
     /// Merges records of sessions and agents, which are opaque to the transport.
     fn merge_records(&self, _records: &[u8]) {}
 
+    /// Flushes the node's own log, and resolves once that is complete.
+    fn flush(&self) -> LogFuture<FlushOutcome> {
+        let error = Some("this node creates no blocks".to_owned());
+        Box::pin(async { Ok(FlushOutcome { error, store: String::new() }) })
+    }
+
     /// Creates a replica of a log, or opens the existing one.
     ///
     /// # Errors
@@ -68,6 +74,15 @@ pub struct PushResponse {
     pub message: String,
     /// Number of entries that were refused one by one; the others are stored. 0 if it is unknown.
     pub refused_lines: u64,
+}
+
+/// Result of a flush that another node has asked for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FlushOutcome {
+    /// The reason why some accepted lines are not in blocks.
+    pub error: Option<String>,
+    /// Location of the store to which the node flushes.
+    pub store: String,
 }
 
 /// First message of a replication stream.

@@ -46,6 +46,26 @@ pub(super) fn encode(member: &Member) -> Vec<(String, String)> {
     .into()
 }
 
+/// Returns all values of a member as `key=value`, for an answer to a call.
+pub(crate) fn describe(member: &Member) -> Vec<String> {
+    let further = [
+        ("name", Some(member.name.clone())),
+        ("generation", Some(member.generation.to_string())),
+        ("gossip", Some(member.gossip.to_string())),
+        (FLUSHED, member.flushed.map(|head| head.get().to_string())),
+        (TOKENS, member.tokens.clone()),
+    ];
+
+    let further = further.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?)));
+    encode(member).into_iter().chain(further).map(|(key, value)| format!("{key}={value}")).collect()
+}
+
+/// Parses the result of [`describe`]. Returns `None` if a value is missing or invalid.
+pub(super) fn parse_description(values: &[String]) -> Option<Member> {
+    let get = |key: &str| values.iter().find_map(|pair| pair.strip_prefix(key)?.strip_prefix('='));
+    parse((get("name")?, get("generation")?.parse().ok()?, get("gossip")?.parse().ok()?), get)
+}
+
 pub(super) fn logs(logs: &[LogId]) -> String {
     logs.iter().take(MAX_LOGS).map(LogId::to_string).collect::<Vec<_>>().join(",")
 }

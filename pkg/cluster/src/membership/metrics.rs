@@ -30,6 +30,7 @@ pub struct MembershipMetrics {
     pub(super) alive: Gauge,
     pub(super) silent: Gauge,
     pub(super) unready: Gauge,
+    pub(super) unconfirmed: Gauge,
     pub(super) changes: Counter,
     pub(super) received: Counter,
     pub(super) sent: Counter,
@@ -64,6 +65,11 @@ impl MembershipMetrics {
         r.register("members_alive", "Members that this node sees as alive, itself included", self.alive.clone());
         r.register("members_silent", "Members whose gossip has stopped", self.silent.clone());
         r.register("members_unready", "Members whose attributes have not all arrived", self.unready.clone());
+        r.register(
+            "members_unconfirmed",
+            "Nodes that are ignored until they prove themselves over TLS",
+            self.unconfirmed.clone(),
+        );
         r.register("name_conflicts", "Names used by more than one running node; must be 0", self.conflicts.clone());
         r.register("changes", "Changes of the member list", self.changes.clone());
         r.register("gossip_received", "Gossip messages received", self.received.clone());

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * A member is listed once all its values have arrived. Members with invalid values are not
-//!   listed, and no value causes a panic.
+//!   listed, and no value causes a panic. With a [`Confirmer`], it must also have answered a call.
 //! * This node is always listed as alive, in the state that it last announced. Of several other
 //!   nodes with one name, a living one is listed, and of those the one that started last.
 //! * A node that starts with a clock behind its last start takes a generation above the earlier
@@ -15,6 +15,7 @@
 
 mod auth;
 mod cluster_filter;
+mod confirm;
 mod keys;
 mod metrics;
 mod seeds;
@@ -33,6 +34,7 @@ use chitchat::transport::{Socket, Transport, UdpTransport};
 use chitchat::{
     Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, ProtocolVersion, spawn_chitchat,
 };
+use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use tailwater_model::{Backoff, LogId, Seq};
 use tokio::sync::{Notify, mpsc, watch};
@@ -40,6 +42,9 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 pub use self::auth::Secret;
+use self::confirm::Confirmations;
+pub use self::confirm::Confirmer;
+pub(crate) use self::keys::describe;
 pub use self::metrics::MembershipMetrics;
 use self::view::NameConflict;
 use crate::error::Error;
@@ -110,6 +115,8 @@ pub struct MembershipConfig {
     pub seeds: Vec<String>,
     /// Secret of the cluster. Without one, any host that reaches the gossip port can join.
     pub secret: Option<Secret>,
+    /// Keeps strangers out where there is no secret: nodes are listed with the values it gets.
+    pub confirmer: Option<Confirmer>,
     /// Interval between gossip rounds. Changes of this node are sent without waiting for one.
     pub gossip_interval: Duration,
 }
@@ -192,6 +199,7 @@ impl Membership {
         let interval = config.gossip_interval;
         let mut gossip = GossipTask {
             me: me.clone(),
+            confirmations: config.confirmer.clone().map(Confirmations::new),
             config: Arc::new(config),
             transport,
             gossip_addr,
@@ -219,6 +227,12 @@ impl Membership {
     #[must_use]
     pub fn me(&self) -> Member {
         self.me.borrow().clone()
+    }
+
+    /// Returns this node as it is announced, and notifies of changes.
+    #[must_use]
+    pub fn watch_me(&self) -> watch::Receiver<Member> {
+        self.me.subscribe()
     }
 
     /// Announces the state of this node. Up to 64 members receive it at once, the others within a
@@ -287,6 +301,8 @@ struct GossipTask {
     stop: Arc<Notify>,
     /// Notified when values of other nodes have arrived.
     updated: Arc<Notify>,
+    /// `None` if gossip is trusted.
+    confirmations: Option<Confirmations>,
     /// Nodes that were seen joining, with the time of discovery.
     starting: HashMap<ChitchatId, Instant>,
     /// Names that several running nodes have, with the time of discovery.
@@ -422,6 +438,7 @@ impl GossipTask {
                     Vec::new()
                 }
                 Some(addresses) = contacts.recv() => addresses,
+                Some(()) = OptionFuture::from(self.confirmations.as_mut().map(Confirmations::next_answer)) => Vec::new(),
                 _ = refresh.tick() => Vec::new(),
             };
             let own_address = self.me.borrow().gossip;
@@ -469,6 +486,7 @@ impl GossipTask {
     async fn refresh_members(&mut self, handle: &ChitchatHandle) -> (usize, u64) {
         let me = self.me.borrow().clone();
         let (starting, grace) = (&mut self.starting, self.config.gossip_interval * STARTING_INTERVALS);
+        let confirmations = &mut self.confirmations;
         let view = handle
             .with_chitchat(|gossip| {
                 starting.retain(|id, _| gossip.node_state(id).is_some());
@@ -479,13 +497,17 @@ impl GossipTask {
                 }
                 let new = starting.iter().filter(|(_, since)| since.elapsed() < grace).map(|(id, _)| id);
                 let live: HashSet<_> = gossip.live_nodes().chain(new).collect();
-                view::view(gossip.node_states().iter(), &live, &me)
+                if let Some(confirmations) = confirmations.as_mut() {
+                    confirmations.retain(|id| gossip.node_state(id).is_some());
+                }
+                view::view(gossip.node_states().iter(), &live, &me, confirmations.as_mut())
             })
             .await;
         let alive = view.members.members.iter().filter(|member| member.alive).count();
         self.metrics.alive.set(alive as i64);
         self.metrics.silent.set((view.members.members.len() - alive) as i64);
         self.metrics.unready.set(view.unready as i64);
+        self.metrics.unconfirmed.set(view.unconfirmed as i64);
         self.log_conflicts(view.conflicts);
         let changed = self.published.send_if_modified(|published| {
             let changed = **published != view.members;

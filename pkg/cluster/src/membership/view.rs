@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use chitchat::{ChitchatId, NodeState};
 
+use super::confirm::Confirmations;
 use super::keys;
 use crate::member::{Member, Members};
 
@@ -12,6 +13,8 @@ pub(super) struct MembershipView {
     pub(super) members: Members,
     /// Number of living nodes with missing or invalid values, which are not listed.
     pub(super) unready: usize,
+    /// Number of living nodes that have not proved themselves, which are not listed either.
+    pub(super) unconfirmed: usize,
     /// Names that several living nodes have.
     pub(super) conflicts: Vec<NameConflict>,
     /// Highest generation of any node with the name of this one.
@@ -29,15 +32,18 @@ pub(super) struct NameConflict {
 }
 
 /// Converts gossip state into members. Of several nodes with one name, a living one is listed, and
-/// of those the one that started last. For the name of this node, this node is listed.
+/// of those the one that started last. For the name of this node, this node is listed. With
+/// `confirmations`, only confirmed nodes count, so no stranger can take the name of a member.
 pub(super) fn view<'a>(
     states: impl Iterator<Item = (&'a ChitchatId, &'a NodeState)>,
     live: &HashSet<&ChitchatId>,
     me: &Member,
+    mut confirmations: Option<&mut Confirmations>,
 ) -> MembershipView {
     let mut by_name: BTreeMap<String, Member> = BTreeMap::new();
     by_name.insert(me.name.clone(), Member { alive: true, ..me.clone() });
     let mut unready = 0;
+    let mut unconfirmed = 0;
     let mut conflicts = Vec::new();
     let mut own_generation = me.generation;
     for (id, state) in states {
@@ -50,9 +56,14 @@ pub(super) fn view<'a>(
             continue;
         }
         let alive = live.contains(id);
-        let member = keys::parse((&id.node_id, id.generation_id, id.gossip_advertise_addr), |key| state.get(key));
+        let announced = keys::parse((&id.node_id, id.generation_id, id.gossip_advertise_addr), |key| state.get(key));
+        let unlisted = if announced.is_some() { &mut unconfirmed } else { &mut unready };
+        let member = match &mut confirmations {
+            Some(confirmations) => confirmations.check(id, announced, alive),
+            None => announced,
+        };
         let Some(member) = member.map(|member| Member { alive, ..member }) else {
-            unready += usize::from(alive);
+            *unlisted += usize::from(alive);
             continue;
         };
         let Some(other) = by_name.get(&member.name) else {
@@ -73,5 +84,6 @@ pub(super) fn view<'a>(
         }
     }
     conflicts.sort();
-    MembershipView { members: Members { members: by_name.into_values().collect() }, unready, conflicts, own_generation }
+    let members = Members { members: by_name.into_values().collect() };
+    MembershipView { members, unready, unconfirmed, conflicts, own_generation }
 }

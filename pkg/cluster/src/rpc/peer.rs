@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tailwater_model::{LogId, Timestamp};
 use tailwater_wire::log::{LogError, LogFuture, LogReader};
-use tailwater_wire::peer::{ForwardedPush, PushResponse, ReplicationStart};
+use tailwater_wire::peer::{FlushOutcome, ForwardedPush, PushResponse, ReplicationStart};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tonic::body::Body;
@@ -61,18 +61,23 @@ impl Peers {
 
     /// Returns the peer at an address. The first call opens the connection.
     pub fn peer(&self, grpc: SocketAddr) -> Arc<Peer> {
-        let mut peers = self.peers.lock();
-        let peer = peers.entry(grpc).or_insert_with(|| {
-            Arc::new(Peer {
-                address: grpc,
-                connect: Arc::clone(&self.connect),
-                cluster: Arc::clone(&self.cluster),
-                metrics: self.metrics.clone(),
-                connection: Connection::new(),
-                further_connections: Mutex::default(),
-            })
-        });
-        Arc::clone(peer)
+        Arc::clone(self.peers.lock().entry(grpc).or_insert_with(|| self.new_peer(grpc)))
+    }
+
+    /// Like [`Peers::peer`], but a new address is not remembered: a stranger may have named it.
+    pub fn candidate(&self, grpc: SocketAddr) -> Arc<Peer> {
+        self.peers.lock().get(&grpc).cloned().unwrap_or_else(|| self.new_peer(grpc))
+    }
+
+    fn new_peer(&self, grpc: SocketAddr) -> Arc<Peer> {
+        Arc::new(Peer {
+            address: grpc,
+            connect: Arc::clone(&self.connect),
+            cluster: Arc::clone(&self.cluster),
+            metrics: self.metrics.clone(),
+            connection: Connection::new(),
+            further_connections: Mutex::default(),
+        })
     }
 
     /// Removes the peers at other addresses. Their connections are closed when all current calls
@@ -135,6 +140,8 @@ pub struct PeerInfo {
     pub name: String,
     /// Every log that the node can read, its own first.
     pub logs: Vec<LogId>,
+    /// Its values as a member, each as `key=value`. Releases up to 0.2.0 report none.
+    pub values: Vec<String>,
 }
 
 impl Peer {
@@ -222,6 +229,25 @@ impl Peer {
         })
     }
 
+    /// Makes the peer flush its own log. Returns `None` if its release lacks this call.
+    ///
+    /// # Errors
+    /// The peer cannot be reached.
+    pub fn flush(self: &Arc<Self>) -> LogFuture<Option<FlushOutcome>> {
+        let peer = Arc::clone(self);
+        Box::pin(async move {
+            let description = peer.description();
+            let mut client =
+                peer.host_client().await.map_err(|reason| peer.unavailable(&description, NO_LOG, &reason))?;
+
+            match client.flush(proto::FlushRequest {}).await.map(tonic::Response::into_inner) {
+                Ok(proto::FlushAnswer { error, store }) => Ok(Some(FlushOutcome { error, store })),
+                Err(status) if status.code() == tonic::Code::Unimplemented => Ok(None),
+                Err(status) => Err(peer.call_error(&status, NO_LOG, &description)),
+            }
+        })
+    }
+
     /// Requests the identity of the peer.
     ///
     /// # Errors
@@ -237,6 +263,7 @@ impl Peer {
             Ok(PeerInfo {
                 name: response.name,
                 logs: response.logs.iter().filter_map(|log| decode_log_id(log)).collect(),
+                values: response.values,
             })
         })
     }

@@ -6,8 +6,9 @@ use std::ops::RangeInclusive;
 use http::HeaderValue;
 use ring::hmac;
 use tailwater_model::{Digest, Timestamp};
+use tokio::sync::watch;
 
-use crate::Secret;
+use crate::{Member, Secret};
 
 /// Metadata with `<unix seconds>.<nonce>.<HMAC>`.
 pub(super) const PROOF_HEADER: &str = "tailwater-member";
@@ -24,6 +25,8 @@ pub struct ClusterIdentity {
     pub(super) id: String,
     key: Option<hmac::Key>,
     requires_proof: bool,
+    /// The values with which this node answers the question who it is.
+    pub(super) me: Option<watch::Receiver<Member>>,
 }
 
 impl ClusterIdentity {
@@ -35,7 +38,14 @@ impl ClusterIdentity {
             id,
             key: secret.map(|secret| hmac::Key::new(hmac::HMAC_SHA256, derive(secret).as_ref())),
             requires_proof,
+            me: None,
         }
+    }
+
+    /// This identity for a node that tells callers its values, so that they need not trust gossip.
+    #[must_use]
+    pub fn with_member(self, me: watch::Receiver<Member>) -> Self {
+        Self { me: Some(me), ..self }
     }
 
     fn signed_text(&self, method: &str, seconds_and_nonce: &str) -> String {

@@ -63,7 +63,8 @@ pub async fn serve(
     shutdown: impl Future<Output = ()> + Send,
 ) {
     let (close, closing) = watch::channel(false);
-    let services = Services { host, queries: Arc::new(CompiledQueries::default()), closing: closing.clone() };
+    let queries = Arc::new(CompiledQueries::default());
+    let services = Services { host, queries, me: cluster.me.clone(), closing: closing.clone() };
     let routes =
         CountedRoutes { routes: routes(client_routes, services, cluster), metrics: metrics.clone(), peer: None };
     let mut connections = JoinSet::new();

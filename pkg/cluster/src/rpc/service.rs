@@ -26,6 +26,8 @@ use super::queries::CompiledQueries;
 use super::replication::{self, ReplicationDecoder, ReplicationMessage};
 use super::requests::{self, decode_log_id, encode_log_id};
 use super::{KEEPALIVE_TIMEOUT, MAX_PIECE_BYTES, errors, proto, responses};
+use crate::member::Member;
+use crate::membership::describe;
 
 /// Messages of a streamed response.
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -41,6 +43,8 @@ const MAX_APPEND_BYTES: usize = 4 << 20;
 pub(super) struct Services {
     pub(super) host: Arc<dyn peer::PeerService>,
     pub(super) queries: Arc<CompiledQueries>,
+    /// The values that this node announces.
+    pub(super) me: Option<watch::Receiver<Member>>,
     /// Becomes true when the shutdown starts.
     pub(super) closing: watch::Receiver<bool>,
 }
@@ -265,7 +269,13 @@ impl proto::host_server::Host for Services {
 
     async fn info(&self, _: Request<proto::InfoRequest>) -> Result<Response<proto::HostInfo>, Status> {
         let logs = self.host.logs().into_iter().map(encode_log_id).collect();
-        Ok(Response::new(proto::HostInfo { name: self.host.name(), logs }))
+        let values = self.me.as_ref().map(|me| describe(&me.borrow())).unwrap_or_default();
+        Ok(Response::new(proto::HostInfo { name: self.host.name(), logs, values }))
+    }
+
+    async fn flush(&self, _: Request<proto::FlushRequest>) -> Result<Response<proto::FlushAnswer>, Status> {
+        let outcome = self.host.flush().await.map_err(|error| errors::to_status(&error))?;
+        Ok(Response::new(proto::FlushAnswer { error: outcome.error, store: outcome.store }))
     }
 }
 

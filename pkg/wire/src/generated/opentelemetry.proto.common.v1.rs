@@ -1,4 +1,4 @@
-// Generated from proto/ e6125ae225f40125 by proto/generate.
+// Generated from proto/ 16c2cfaed86a51d6 by proto/generate.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AnyValue {
     #[prost(oneof = "any_value::Value", tags = "1, 2, 3, 4, 5, 6, 7")]

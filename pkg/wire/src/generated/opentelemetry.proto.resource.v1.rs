@@ -1,4 +1,4 @@
-// Generated from proto/ e6125ae225f40125 by proto/generate.
+// Generated from proto/ 16c2cfaed86a51d6 by proto/generate.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Resource {
     #[prost(message, repeated, tag = "1")]

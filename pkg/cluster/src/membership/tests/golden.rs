@@ -120,6 +120,7 @@ fn local(name: &str, seeds: Vec<String>) -> MembershipConfig {
         gossip_advertise: None,
         seeds,
         secret: Secret::new(SECRET),
+        confirmer: None,
         gossip_interval: Duration::from_millis(50),
     }
 }

@@ -34,6 +34,7 @@ fn config(node: usize, seeds: &[usize]) -> MembershipConfig {
         gossip_advertise: None,
         seeds: seeds.iter().map(|seed| address(*seed).to_string()).collect(),
         secret: None,
+        confirmer: None,
         gossip_interval: Duration::from_millis(200),
     }
 }

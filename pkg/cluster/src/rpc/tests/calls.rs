@@ -273,7 +273,7 @@ async fn pushes_are_forwarded() {
     let refusal = with_timeout(test_server.peer.push(push(limit + 2048))).await.unwrap();
     assert!(refusal.status == 413 && refusal.message.contains("nothing of it is stored"), "{refusal:?}");
     let info = with_timeout(test_server.peer.info()).await.unwrap();
-    assert_eq!(info, PeerInfo { name: "a".into(), logs: vec![LOG, LogId::from_u128(8)] });
+    assert_eq!(info, PeerInfo { name: "a".into(), logs: vec![LOG, LogId::from_u128(8)], values: Vec::new() });
 }
 
 #[tokio::test]
