@@ -15,13 +15,13 @@ use crate::error::Error;
 #[command(next_help_heading = "Server")]
 pub(crate) struct ServerArgs {
     /// URL of a Loki-compatible server; it may have a path [default: http://127.0.0.1:3100]
-    #[arg(long, alias = "url", value_name = "URL", env = "LOKI_ADDR")]
+    #[arg(long, alias = "url", value_name = "URL", env = "LOKI_ADDR", hide_env_values = true)]
     pub(crate) addr: Option<String>,
     /// Tenant, sent as X-Scope-OrgID; 'a|b' reads several tenants together
     #[arg(long, value_name = "TENANT", env = "LOKI_ORG_ID")]
     pub(crate) org_id: Option<String>,
     /// User name for basic authentication
-    #[arg(long, value_name = "USER", env = "LOKI_USERNAME")]
+    #[arg(long, value_name = "USER", env = "LOKI_USERNAME", hide_env_values = true)]
     pub(crate) username: Option<String>,
     /// Password for basic authentication
     #[arg(long, value_name = "PASSWORD", env = "LOKI_PASSWORD", hide_env_values = true)]
@@ -32,7 +32,7 @@ pub(crate) struct ServerArgs {
     /// File that holds the token for bearer authentication; it may be renewed at any time
     #[arg(long, value_name = "FILE", env = "LOKI_BEARER_TOKEN_FILE")]
     pub(crate) bearer_token_file: Option<PathBuf>,
-    /// An additional request header, `Name: value` (repeatable)
+    /// An additional request header, `Name: value`, or @FILE with one on each line (repeatable)
     #[arg(long = "header", value_name = "HEADER")]
     pub(crate) headers: Vec<String>,
     #[command(flatten)]

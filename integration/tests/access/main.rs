@@ -6,6 +6,7 @@
 
 #![expect(clippy::unwrap_used, reason = "in a test a panic is the failure")]
 
+mod addresses;
 mod audit;
 mod browsers;
 mod commands;
@@ -14,6 +15,7 @@ mod ingest;
 mod jwt;
 mod members;
 mod metrics_reference;
+mod privacy;
 mod redaction;
 mod routes;
 mod scope;

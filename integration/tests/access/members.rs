@@ -55,7 +55,7 @@ async fn check_calls_without_proof(cluster: &Cluster) {
     let (port, label) = (server.listening().grpc.unwrap(), ring["cluster"]["name"].as_str().unwrap());
     let (forged, bearer) = (format!("{}.1.{}", now_ns() / SECOND, sha256("")), format!("Bearer {}", token("admin")));
     let of_node = ["State", "Follow", "Read", "Select", "Samples", "Labels", "Series", "Stats", "Volume", "Patterns"];
-    let of_host = ["Push", "Copy", "Info", "Merge"].map(|method| format!("tailwater.v1.Host/{method}"));
+    let of_host = ["Push", "Copy", "Info", "Merge", "Flush"].map(|method| format!("tailwater.v1.Host/{method}"));
     for method in of_node.map(|method| format!("tailwater.v1.Node/{method}")).iter().chain(&of_host) {
         for proof in [("x-scope-orgid", "shop"), ("tailwater-member", &forged), ("authorization", &bearer)] {
             let status = grpc(port, method, &[("tailwater-cluster", label), proof], &[]).await;

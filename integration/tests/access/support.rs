@@ -71,6 +71,13 @@ pub(crate) fn replace_file(path: &Path, text: &str) {
     file.persist(path).unwrap();
 }
 
+async fn start_cluster(settings: Settings, ingesters: usize, queriers: usize) -> Cluster {
+    let store = S3Server::start(env!("CARGO_BIN_EXE_s3-server")).await;
+    let mut cluster = Cluster::new(store, settings).with_admin_token(&token("admin"));
+    cluster.populate(ingesters, queriers).await;
+    cluster
+}
+
 /// Settings and tokens file of servers with access control. It must outlive them.
 pub(crate) struct Setup {
     folder: tempfile::TempDir,
@@ -138,11 +145,12 @@ impl Setup {
 
     /// Starts ingesters `i0`, `i1`… and queriers `q0`, `q1`…
     pub(crate) async fn cluster(&self, ingesters: usize, queriers: usize) -> Cluster {
-        let store = S3Server::start(env!("CARGO_BIN_EXE_s3-server")).await;
-        let settings = self.settings.clone().set("cluster", "secret: tailwater-test-secret");
-        let mut cluster = Cluster::new(store, settings).with_admin_token(&token("admin"));
-        cluster.populate(ingesters, queriers).await;
-        cluster
+        start_cluster(self.settings.clone().set("cluster", "secret: tailwater-test-secret"), ingesters, queriers).await
+    }
+
+    /// Like [`Self::cluster`], for settings with mutual TLS.
+    pub(crate) async fn cluster_without_secret(&self, ingesters: usize, queriers: usize) -> Cluster {
+        start_cluster(self.settings.clone(), ingesters, queriers).await
     }
 
     /// Runs a server that must refuse to start, and returns its message.

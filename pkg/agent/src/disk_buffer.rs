@@ -77,7 +77,7 @@ impl DiskBuffer {
         };
 
         let temporary = self.folder.join("batch.tmp");
-        let mut file = File::create(&temporary)?;
+        let mut file = tailwater_private::files::create(&temporary)?;
         file.write_all(&header)?;
         file.write_all(&body.bytes)?;
         file.sync_data()?;

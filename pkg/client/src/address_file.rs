@@ -20,7 +20,7 @@ impl AddressFile {
     /// Writes the address. It counts as running until the returned file is closed.
     pub fn publish(&self, address: SocketAddr) -> io::Result<File> {
         let temporary = self.0.with_extension("tmp");
-        let mut file = File::create(&temporary)?;
+        let mut file = tailwater_private::files::create(&temporary)?;
         file.lock()?;
         writeln!(file, "{address}")?;
 

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use hyper::header::{AUTHORIZATION, HOST, HeaderMap, HeaderName, HeaderValue, USER_AGENT};
 use hyper::{Method, Request, Uri};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use tailwater_private::url::hide_secrets;
 use tailwater_sessions::protocol::{AGENT_HEADER, Hello, KEEP_STREAMS_HEADER};
 
 use crate::address_file::AddressFile;
@@ -59,7 +60,7 @@ pub struct EndpointOptions {
     pub bearer_token: Option<String>,
     /// File with that token, which is read again for each request.
     pub bearer_token_file: Option<PathBuf>,
-    /// Further headers, each as `Name: value`.
+    /// Further headers, each as `Name: value`, or as `@FILE` for the lines of a file.
     pub headers: Vec<String>,
     /// Used if the URL begins with `https`.
     pub tls: TlsOptions,
@@ -104,14 +105,16 @@ impl EndpointOptions {
         }
 
         for header in &self.headers {
-            let Some((name, value)) = header.split_once(':') else {
-                return Err(Error::Usage(format!("--header {header:?} has no colon; write 'Name: value'")));
+            let Some(path) = header.strip_prefix('@') else {
+                append_header(&mut headers, "--header", header)?;
+                continue;
             };
-            let name = name.trim();
-            let Ok(name) = name.parse::<HeaderName>() else {
-                return Err(Error::Usage(format!("--header {header:?}: {name:?} is not a valid header name")));
-            };
-            headers.append(name, header_value("--header", value.trim())?);
+
+            let setting = format!("--header {header}");
+            let text = std::fs::read_to_string(path).map_err(|error| Error::Usage(format!("{setting}: {error}")))?;
+            for line in text.lines().filter(|line| !line.trim().is_empty()) {
+                append_header(&mut headers, &setting, line)?;
+            }
         }
         Ok(headers)
     }
@@ -160,6 +163,19 @@ fn non_empty(text: Option<&str>) -> Option<&str> {
     text.filter(|text| !text.is_empty())
 }
 
+/// Adds `Name: value`. Errors quote no part of it, because a mistyped one has its secret anywhere.
+fn append_header(headers: &mut HeaderMap, setting: &str, header: &str) -> Result<(), Error> {
+    let Some((name, value)) = header.split_once(':') else {
+        return Err(Error::Usage(format!("{setting}: a header has no colon; write 'Name: value'")));
+    };
+    let Ok(name) = name.trim().parse::<HeaderName>() else {
+        return Err(Error::Usage(format!("{setting}: the text before the colon is not a valid header name")));
+    };
+
+    headers.append(name, header_value(setting, value.trim())?);
+    Ok(())
+}
+
 fn header_value(setting: &str, text: &str) -> Result<HeaderValue, Error> {
     HeaderValue::from_str(text)
         .map_err(|_| Error::Usage(format!("{setting} contains a character that headers cannot have")))
@@ -184,9 +200,13 @@ pub struct Endpoint {
 
 impl Endpoint {
     /// The endpoint of another node of the same cluster, with the same headers. `None` if `addr` is
-    /// not a valid URL.
-    pub(crate) fn with_addr(&self, addr: &str) -> Option<Self> {
+    /// not a valid URL, or if it would send in clear what this endpoint sends over TLS.
+    pub fn with_addr(&self, addr: &str) -> Option<Self> {
         let endpoint = Self::parse(addr, self.headers.clone(), &self.tls_options).ok()?;
+        if self.tls.is_some() && endpoint.tls.is_none() {
+            return None;
+        }
+
         Some(Self { token_file: self.token_file.clone(), ..endpoint })
     }
 
@@ -237,7 +257,8 @@ impl Endpoint {
     }
 
     fn parse_with_names(addr: &str, headers: HeaderMap, tls: &TlsOptions, names: &SettingNames) -> Result<Self, Error> {
-        let usage_error = |problem: &str| Error::Usage(format!("{} {addr:?}: {problem}", names.addr));
+        let shown = hide_secrets(addr);
+        let usage_error = |problem: &str| Error::Usage(format!("{} {shown:?}: {problem}", names.addr));
 
         let uri: Uri =
             addr.trim().parse().map_err(|_| usage_error("not a URL; write for example http://127.0.0.1:3100"))?;
@@ -245,7 +266,7 @@ impl Endpoint {
             Some("http") => false,
             Some("https") => true,
             Some(other) => return Err(usage_error(&format!("{other:?} is not supported; write http://host:port"))),
-            None => return Err(usage_error(&format!("the scheme is missing; write http://{addr}"))),
+            None => return Err(usage_error(&format!("the scheme is missing; write http://{shown}"))),
         };
         let authority = uri.authority().ok_or_else(|| usage_error("the host is missing"))?;
         if authority.as_str().contains('@') {
@@ -400,6 +421,43 @@ mod tests {
             assert!(error.to_string().contains(expected), "{addr}: {error}");
             assert!(matches!(error, Error::Usage(_)));
         }
+    }
+
+    #[test]
+    fn errors_quote_no_secret() {
+        for addr in ["http://u:hunter2@x", "u:hunter2@x", "http://x?key=hunter2", "ftp://u:hunter2@x y"] {
+            let error = options(addr).endpoint().unwrap_err().to_string();
+            assert!(!error.contains("hunter2"), "{error}");
+        }
+
+        for header in ["Authorization Bearer hunter2", "Authorization Basic hunter2:x"] {
+            let options = EndpointOptions { headers: vec![header.to_owned()], ..options("http://x") };
+            let error = options.endpoint().unwrap_err().to_string();
+            assert!(!error.contains("hunter2"), "{error}");
+        }
+    }
+
+    #[test]
+    fn headers_are_read_from_a_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "X-Key: a:b\r\n\nX-Other: c\n").unwrap();
+
+        let options = EndpointOptions { headers: vec![format!("@{}", file.path().display())], ..options("http://x") };
+        let headers = options.endpoint().unwrap().headers;
+
+        assert_eq!(headers["x-key"], "a:b");
+        assert_eq!(headers["x-other"], "c");
+    }
+
+    #[test]
+    fn endpoint_with_tls_moves_only_to_tls() {
+        let tls = TlsOptions { skips_verification: true, ..TlsOptions::default() };
+        let endpoint = |addr| EndpointOptions { tls: tls.clone(), ..options(addr) }.endpoint().unwrap();
+
+        assert!(endpoint("https://a").with_addr("http://a:443").is_none());
+        assert!(endpoint("https://a").with_addr("https://b").is_some());
+        assert!(endpoint("http://a").with_addr("http://b").is_some());
+        assert!(endpoint("http://a").with_addr("https://b").is_some());
     }
 
     #[test]

@@ -62,6 +62,7 @@ pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
             if endpoint.is_empty() || endpoint.starts_with("https://") || endpoint.starts_with("http://") {
                 Ok(())
             } else {
+                let endpoint = tailwater_private::url::hide_secrets(endpoint);
                 Err(format!("{endpoint:?} is no address of a service; allowed: https://HOST or http://HOST:PORT"))
             }
         }

@@ -287,6 +287,7 @@ pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
             if is_valid {
                 Ok(())
             } else {
+                let url = tailwater_private::url::hide_secrets(url);
                 Err(format!("{url:?} is no URL; allowed: http://HOST:PORT or https://HOST:PORT"))
             }
         }

@@ -3,6 +3,7 @@
 use serde_json::{Map, Value};
 
 use tailwater_model::Limits;
+use tailwater_private::url::hide_secrets;
 
 use super::Config;
 use super::keys::{CONFIG_KEYS, LIMIT_KEYS};
@@ -27,7 +28,7 @@ impl Config {
         for key in CONFIG_KEYS {
             let value = (key.get)(shown);
             if mode != PrintMode::Diff || value != (key.get)(&defaults) {
-                insert(&mut root, key.path, value);
+                insert(&mut root, key.path, without_url_secrets(key.path, value));
             }
         }
 
@@ -57,6 +58,15 @@ impl Config {
             return "{}\n".to_owned();
         }
         yaml(&Value::Object(root))
+    }
+}
+
+/// Hides the secrets of a setting that is a URL. Patterns and selectors may only look like one.
+fn without_url_secrets(key: &str, value: Value) -> Value {
+    let is_address = key.ends_with("url") || key.ends_with("endpoint");
+    match value {
+        Value::String(text) if is_address && text.contains("://") => hide_secrets(&text).into(),
+        other => other,
     }
 }
 

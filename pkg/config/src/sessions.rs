@@ -81,6 +81,7 @@ pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
             return Err(format!("{} is out of range; allowed: 1 to {MAX_SOURCES}", agents.max_sources));
         }
         "server.public_url" if !url.is_empty() && !is_base_url(url) => {
+            let url = tailwater_private::url::hide_secrets(url);
             return Err(format!("{url:?} is no address of a server; allowed: https://HOST or http://HOST:PORT/PREFIX"));
         }
         _ => return Ok(()),

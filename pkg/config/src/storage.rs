@@ -9,15 +9,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::Value;
+use tailwater_private::url::{HIDDEN, hide_secrets};
 use tailwater_store::block::BlockVersion;
 use tailwater_store::objects::{self, BackendOption};
 use tailwater_yaml::Yaml;
 
 use super::Config;
 use super::formats::{NamedValues, ValueFormat, scalar};
-
-/// Replacement for a secret in the output.
-const HIDDEN: &str = "********";
 
 /// `ingester.wal.*`
 #[derive(Clone, Debug, PartialEq)]
@@ -214,9 +212,11 @@ impl StorageConfig {
         const ALLOWED: &str =
             "a folder, file:///FOLDER, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";
 
+        let no_place = || format!("{:?} is no place; allowed: {ALLOWED}", hide_secrets(&self.url));
+
         let Some((scheme, rest)) = self.url.split_once("://") else {
             let forgotten = ["file:", "s3:", "gs:", "az:"].iter().any(|scheme| self.url.starts_with(scheme));
-            return if forgotten { Err(format!("{:?} is no place; allowed: {ALLOWED}", self.url)) } else { Ok(()) };
+            return if forgotten { Err(no_place()) } else { Ok(()) };
         };
 
         // The text before an `@` may contain a secret, so it is not repeated in the error.
@@ -230,7 +230,7 @@ impl StorageConfig {
         match scheme {
             "file" if rest.starts_with('/') => Ok(()),
             "s3" | "gs" | "az" if !root.is_empty() => Ok(()),
-            _ => Err(format!("{:?} is no place; allowed: {ALLOWED}", self.url)),
+            _ => Err(no_place()),
         }
     }
 }

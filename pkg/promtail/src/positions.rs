@@ -3,7 +3,7 @@
 //! Its first line has a checksum of its entries. A file without the right one is Promtail's.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -173,13 +173,13 @@ fn write_file(path: &Path, text: &str) -> io::Result<()> {
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Err(error),
         // A file that is mounted into a container cannot be replaced.
-        _ => fs::write(path, text),
+        _ => tailwater_private::files::write(path, text),
     }
 }
 
 fn replace_file(path: &Path, text: &str) -> io::Result<()> {
     let temporary = path.with_added_extension("tmp");
-    let mut file = File::create(&temporary)?;
+    let mut file = tailwater_private::files::create(&temporary)?;
     file.write_all(text.as_bytes())?;
 
     // Promtail may run as another user.

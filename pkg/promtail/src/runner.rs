@@ -13,7 +13,6 @@ use tokio::task::{JoinSet, block_in_place};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::config::yaml::without_credentials;
 use crate::job::JobContext;
 use crate::positions::PositionsFile;
 use crate::status::{ClientKey, Running};
@@ -265,7 +264,7 @@ async fn print_notices(sink: &Sink, print: &impl Fn(Timestamp, &Notice)) {
 fn open_disks(folder: &Path, clients: &[Client], bytes: u64, sink: &Sink) -> Vec<Option<DiskBuffer>> {
     let mut paths = Vec::new();
     for client in clients {
-        let identity = format!("{} {:?}", without_credentials(&client.url), client.tenant);
+        let identity = format!("{} {:?}", tailwater_private::url::without_user(&client.url), client.tenant);
         // Equal clients get different folders.
         let mut candidates =
             (0..).map(|seed| folder.join(format!("{:016x}", xxh3_64_with_seed(identity.as_bytes(), seed))));

@@ -25,9 +25,6 @@ use crate::{logging, metrics};
 /// The components listed at `/services`.
 const SERVICES: [&str; 4] = ["server", "distributor", "ingester", "querier"];
 
-/// Header of a flush's response that names the store. A backup compares it with the one it copies.
-pub const STORE_HEADER: &str = "x-tailwater-store";
-
 /// `/ready`
 pub(crate) async fn ready(State(app): State<Arc<App>>) -> Response {
     match not_ready_reason(&app).await {
@@ -56,28 +53,6 @@ async fn not_ready_reason(app: &App) -> Option<String> {
         return Some("Ingester not ready: ingester not ready: joining the cluster".to_owned());
     }
     None
-}
-
-/// `/flush`: flushes all accepted lines to blocks, and responds once that is complete.
-pub(crate) async fn flush(State(app): State<Arc<App>>) -> Response {
-    if app.distributor.ingester().is_none() {
-        let text = "this process is a querier and keeps no log; ask the ingesters, which /ring names";
-        return ApiError::new(StatusCode::NOT_FOUND, text).with_newline().into_response();
-    }
-
-    let mut response = match app.storage.flush().await {
-        Ok(()) => StatusCode::NO_CONTENT.into_response(),
-        Err(error) => {
-            let text =
-                format!("not everything could be put into blocks; no line is lost, and it is tried again: {error}");
-            ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text).with_newline().into_response()
-        }
-    };
-
-    if let Ok(store) = HeaderValue::from_bytes(app.config.resolved_storage_url().as_bytes()) {
-        response.headers_mut().insert(STORE_HEADER, store);
-    }
-    response
 }
 
 /// `/services`

@@ -38,7 +38,6 @@ pub(crate) async fn add(State(app): State<Arc<App>>, caller: Caller, request: Re
         Err(why) => return ApiError::bad_request(why).with_newline().into_response(),
     };
 
-    let query = new.query.clone();
     let id = match context.deletes.add(&context.tenant, new).await {
         Ok(id) => id,
         Err(error) => return api_error(&error).with_newline().into_response(),
@@ -56,7 +55,8 @@ pub(crate) async fn add(State(app): State<Arc<App>>, caller: Caller, request: Re
             return error.with_newline().into_response();
         }
     }
-    tracing::info!(tenant = %context.tenant, id, query, "lines are to be deleted");
+    // The query is left out: people delete exactly what must not be logged.
+    tracing::info!(tenant = %context.tenant, id, "lines are to be deleted");
 
     let mut response = StatusCode::NO_CONTENT.into_response();
     if let Ok(id) = HeaderValue::from_str(&id) {

@@ -29,6 +29,7 @@ use crate::access::{self, Need};
 use crate::api_error::{CLIENT_GONE, FailureReason};
 use crate::app::App;
 use crate::cluster::members_page;
+use crate::flush::flush;
 use crate::push::PushReceiver;
 use crate::read::{self, endpoint};
 use crate::request_id::{REQUEST_ID, RequestId};
@@ -154,7 +155,7 @@ fn table(receiver: &Arc<PushReceiver>) -> Vec<Route> {
         Route(TICKET_PATH, Need::Any, post(sign_in::ticket)),
         Route(SESSION_PATH, Need::Any, get(sign_in::show).delete(sign_in::sign_out)),
         Route(SESSION_PATH, Need::Open, post(sign_in::sign_in)),
-        Route("/flush", SERVER, get(admin::flush).post(admin::flush)),
+        Route("/flush", SERVER, get(flush).post(flush)),
         Route(READY_PATH, Need::Open, get(admin::ready)),
         Route("/metrics", Need::Global(Right::Metrics), get(admin::metrics)),
         Route("/config", SERVER, get(admin::config)),

@@ -128,8 +128,7 @@ impl Server {
             let (options, local) =
                 JoinOptions::from_config(&config, http, &certificates, &storage, grpc::pusher(&receiver)).await?;
             secret = options.secret.as_ref().map(|secret| secret.reveal().to_owned());
-            let peer_service =
-                LocalPeer::new(Arc::clone(&distributor), storage.replicas.clone(), Arc::clone(&sessions));
+            let peer_service = LocalPeer::new(&config, Arc::clone(&distributor), &storage, Arc::clone(&sessions));
             let (cluster, nodes, pick_target) = Cluster::new(local, join(options, peer_service).await?, &mut registry);
             distributor.set_forwarder(PushForwarder::new(pick_target, metrics.clone()));
             if let Some(versions) = storage.block_versions() {

@@ -95,6 +95,8 @@ impl Storage {
         maintenance: &Arc<MaintenanceLeader>,
     ) -> Result<Self, Error> {
         let mebibytes = |n: u32| u64::from(n) << 20;
+        crate::data_folder::protect(config);
+
         let ingester = if config.target.ingests() { Some(open_log(config, limits, clock).await?) } else { None };
         if !config.ingester.wal.enabled {
             return Ok(Self { ingester, history: None, deletes: None, replicas: None, stores: None });
@@ -327,11 +329,12 @@ impl Storage {
     /// # Errors
     /// The text of the error. No lines are lost.
     pub(crate) async fn flush(&self) -> Result<(), String> {
-        let Some((ingester, _)) = self.ingester.as_ref().zip(self.stores.as_ref()) else { return Ok(()) };
-        if ingester.recovering().is_some() {
-            return Err("the server is starting".to_owned());
-        }
-        ingester.flush().await.map_err(|error| error.to_string())
+        flush_log(self.flushing_ingester()).await
+    }
+
+    /// The ingester, unless its lines are in memory only.
+    pub(crate) fn flushing_ingester(&self) -> Option<Arc<Ingester>> {
+        self.stores.as_ref().and(self.ingester.clone())
     }
 
     /// Flushes all accepted lines for a shutdown, as far as possible until a deadline. Returns true
@@ -377,6 +380,15 @@ impl Storage {
 }
 
 /// Opens the arrival log, on disk if enabled.
+/// Like [`Storage::flush`], for the result of [`Storage::flushing_ingester`].
+pub(crate) async fn flush_log(ingester: Option<Arc<Ingester>>) -> Result<(), String> {
+    let Some(ingester) = ingester else { return Ok(()) };
+    if ingester.recovering().is_some() {
+        return Err("the server is starting".to_owned());
+    }
+    ingester.flush().await.map_err(|error| error.to_string())
+}
+
 async fn open_log(
     config: &Config,
     limits: &Arc<dyn TenantLimits>,

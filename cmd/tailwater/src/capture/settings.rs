@@ -1,7 +1,7 @@
 //! The settings of logtap: `~/.logtap/config.yaml`, then `./.logtap.yaml`, then the environment.
 
 use std::fmt;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use tailwater_capture::Error;
+use tailwater_private::files;
 
 use super::error::CommandError;
 use super::output::warn;
@@ -16,7 +17,17 @@ use super::output::warn;
 const LOCAL_FILE: &str = ".logtap.yaml";
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// The keys below `recv`. The variable of a key is `LOGTAP_RECV_` and its name in capitals.
-const KEYS: [&str; 7] = ["addr", "dir", "disk_cap", "redact", "redact_patterns", "webhooks", "webhook_events"];
+const KEYS: [&str; 9] = [
+    "addr",
+    "dir",
+    "disk_cap",
+    "redact",
+    "redact_patterns",
+    "webhooks",
+    "webhook_events",
+    "webhook_auth",
+    "fetch_token",
+];
 
 const TEMPLATE: &str = "\
 # Settings of `tailwater capture recv` and `logtap recv`.
@@ -31,6 +42,7 @@ recv:
   # webhooks:
   #   - https://hooks.example.com/captures
   # webhook_events: start,stop,error
+  # webhook_auth: hmac-sha256:SECRET
 ";
 
 /// One section of the settings.
@@ -133,8 +145,8 @@ pub(super) fn init() -> Result<Initialized, CommandError> {
     let path = user_file().ok_or_else(|| CommandError::failed("there is no home folder; set HOME"))?;
 
     let write = || {
-        fs::create_dir_all(path.parent().unwrap_or(&path))?;
-        match File::create_new(&path) {
+        files::create_folder(path.parent().unwrap_or(&path))?;
+        match files::options(&path).write(true).create_new(true).open(&path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
             file => file?.write_all(TEMPLATE.as_bytes()).map(|()| true),
         }

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use tailwater_client::address_file::AddressFile;
 use tailwater_client::{Endpoint, EndpointOptions};
+use tailwater_private::files;
 use tailwater_source::COMPOSE_FILES;
 use tailwater_terminal::{Screen, escape, print_status};
 use xxhash_rust::xxh3::xxh3_64;
@@ -99,7 +100,7 @@ impl Project {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
 
         // It is outside the folder, so that it also covers the removal of the folder.
-        let file = File::create(self.folder.with_added_extension("lock"))?;
+        let file = files::create(&self.folder.with_added_extension("lock"))?;
         match file.try_lock() {
             Ok(()) => Ok(Some(file)),
             Err(fs::TryLockError::WouldBlock) => Ok(None),
@@ -109,7 +110,7 @@ impl Project {
 
     /// Notes that a `stream` is running with a server at this address.
     fn mark_used(&self, address: SocketAddr) {
-        let _full_disk_is_reported_by_pushes = fs::write(self.folder.join("used"), address.to_string());
+        let _full_disk_is_reported_by_pushes = files::write(&self.folder.join("used"), address.to_string());
     }
 
     /// The address that the last `stream` used. `None` if its lines have expired.

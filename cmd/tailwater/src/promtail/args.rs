@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use tailwater_private::url::hide_secrets_in;
 use tailwater_promtail::{Overrides, Settings};
 
 use crate::agent::parse_disk_buffer;
@@ -95,7 +96,8 @@ impl Args {
         let mut words = words.iter();
 
         while let Some(word) = words.next() {
-            let (name, value) = split_flag(word).ok_or(format!("unexpected {word:?}: the sources are in the file"))?;
+            let unexpected = || format!("unexpected {:?}: the sources are in the file", hide_secrets_in(word));
+            let (name, value) = split_flag(word).ok_or_else(unexpected)?;
             let key = KEYS.iter().find(|(flag, _)| flag.trim_end_matches('?') == name);
 
             let is_switch =

@@ -9,6 +9,8 @@ use clap::Args;
 use tailwater_config::Config;
 use tailwater_model::format::{format_bytes, format_count};
 use tailwater_model::{Clock as _, SystemClock};
+use tailwater_private::files::is_exposed;
+use tailwater_private::url::hide_secrets;
 use tailwater_server::{open_backup, open_storage, open_storage_read_only};
 use tailwater_store::backup::{self, Progress, Summary};
 use tailwater_store::objects::folder_of;
@@ -98,6 +100,10 @@ pub(super) async fn backup(args: BackupArgs) -> Result<(), Error> {
     let store = open_storage_read_only(&config)?;
     check_apart(&config, &args.target)?;
     let target = open_backup(&config, &args.target, true, !common.env_credentials)?;
+    if folder_of(&args.target).is_some_and(|folder| is_exposed(&folder)) {
+        let url = target.url();
+        print_status(&escape::message(&format!("warning: all users can read the lines in {url}; run chmod o= on it")));
+    }
 
     let now = SystemClock.now();
     let is_flushed = if args.no_flush {
@@ -212,6 +218,7 @@ fn check_apart(config: &Config, backup: &str) -> Result<(), Error> {
     let backup_path = comparable_path(backup);
 
     if store_path.starts_with(&backup_path) || backup_path.starts_with(&store_path) {
+        let backup = hide_secrets(backup);
         return Err(Error::Usage(format!("the backup {backup} and the store {store} overlap; name another location")));
     }
     Ok(())

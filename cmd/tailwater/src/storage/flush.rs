@@ -1,15 +1,23 @@
 //! The flush before a backup. Failures do not stop it: a backup without the newest lines is better
 //! than none.
+//!
+//! The asked server passes the request on to each ingester. Releases up to 0.2.0 cannot do that, so
+//! those ingesters are asked at the URLs that they announce.
+//!
+//! Invariant: such a URL gets credentials only if `cluster.secret` keeps strangers from announcing
+//! one, and if it has TLS whenever the user's address has.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream::{StreamExt as _, iter};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::{HeaderMap, StatusCode};
 use serde::Deserialize;
-use tailwater_client::{ClientError, HttpClient, RefusalCause};
+use tailwater_client::{ClientError, Endpoint, EndpointOptions, HttpClient, HttpResponse, RefusalCause};
 use tailwater_config::Config;
 use tailwater_model::format::format_duration;
-use tailwater_server::STORE_HEADER;
+use tailwater_server::{MEMBER_HEADER, STORE_HEADER};
 use tailwater_terminal::{escape, print_status};
 
 use crate::error::Error;
@@ -47,13 +55,24 @@ struct AwayLog {
     away: Vec<String>,
 }
 
+/// A server that has a log.
+#[derive(Clone, Copy)]
+enum Ingester<'a> {
+    /// The asked server, outside a cluster.
+    Single,
+    /// The member that has listed the others.
+    Asked(&'a Member),
+    Other(&'a Member),
+}
+
 impl Ring {
-    /// The URLs of all servers that have a log. `asked` is the one that has given this answer.
-    fn ingester_urls<'a>(&'a self, asked: &'a str) -> Vec<&'a str> {
-        let Some(cluster) = &self.cluster else { return vec![asked] };
+    fn ingesters(&self) -> Vec<Ingester<'_>> {
+        let Some(cluster) = &self.cluster else { return vec![Ingester::Single] };
 
         let ingesters = self.members.iter().filter(|member| member.alive && member.role != "querier");
-        ingesters.map(|member| if member.name == cluster.me { asked } else { &member.http }).collect()
+        ingesters
+            .map(|member| if member.name == cluster.me { Ingester::Asked(member) } else { Ingester::Other(member) })
+            .collect()
     }
 }
 
@@ -95,7 +114,10 @@ pub(super) async fn flush_servers(config: &Config, server: &ServerArgs, say: imp
         )));
     };
 
-    let ring: Ring = match client(server, &first)?.get("/ring", &[("format", "json")]).await {
+    let options = EndpointOptions { addr: Some(first.clone()), ..server.options() };
+    let flusher = Flusher { asked: Arc::new(options.endpoint()?), options, has_secret: has_cluster_secret(config) };
+
+    let ring: Ring = match HttpClient::new(Arc::clone(&flusher.asked)).get("/ring", &[("format", "json")]).await {
         Ok(body) => serde_json::from_slice(&body).unwrap_or_default(),
         Err(error) => {
             let error = FlushError::from(error);
@@ -107,19 +129,25 @@ pub(super) async fn flush_servers(config: &Config, server: &ServerArgs, say: imp
         warn(name, "it is away");
     }
 
-    let flushes = iter(ring.ingester_urls(&first)).map(|url| async move { (url, flush_one(server, url).await) });
+    let flusher = &flusher;
+    let flushes = iter(ring.ingesters()).map(|ingester| async move { (ingester, flusher.flush(ingester).await) });
     let mut flushes = flushes.buffered(MAX_CONCURRENT_FLUSHES);
 
     let store = config.resolved_storage_url();
     let mut is_complete = true;
-    while let Some((url, flushed)) = flushes.next().await {
+    while let Some((ingester, flushed)) = flushes.next().await {
+        let who = match ingester {
+            Ingester::Single => &first,
+            Ingester::Asked(member) | Ingester::Other(member) => &member.name,
+        };
+
         match flushed {
             Ok(Some(other)) if other != store => print_status(&escape::message(&format!(
-                "warning: {url} has flushed to {other}; unless that is {store}, name the server of this store with --addr"
+                "warning: {who} has flushed to {other}; unless that is {store}, name the server of this store with --addr"
             ))),
-            Ok(_) => say(&format!("{url} has flushed")),
+            Ok(_) => say(&format!("{who} has flushed")),
             Err(error) => {
-                warn(url, &error.reason);
+                warn(who, &error.reason);
                 if error.is_running {
                     is_complete = false;
                 }
@@ -129,16 +157,72 @@ pub(super) async fn flush_servers(config: &Config, server: &ServerArgs, say: imp
     Ok(is_complete)
 }
 
-/// A client for `url` with the credentials of `server`.
-fn client(server: &ServerArgs, url: &str) -> Result<HttpClient, Error> {
-    let endpoint = ServerArgs { addr: Some(url.to_owned()), ..server.clone() }.endpoint()?;
-    Ok(HttpClient::new(Arc::new(endpoint)))
+fn has_cluster_secret(config: &Config) -> bool {
+    !config.cluster.secret.is_empty() || !config.cluster.secret_file.as_os_str().is_empty()
 }
 
-/// Returns the store that the server names.
-async fn flush_one(server: &ServerArgs, url: &str) -> Result<Option<String>, FlushError> {
-    let mut http = client(server, url).map_err(|error| FlushError { reason: error.to_string(), is_running: false })?;
-    let response = http.post("/flush", "text/plain", Bytes::new()).await?;
+struct Flusher {
+    /// The server that the user has named.
+    asked: Arc<Endpoint>,
+    options: EndpointOptions,
+    /// True if only members can announce URLs.
+    has_secret: bool,
+}
+
+impl Flusher {
+    /// Returns the store that the ingester names.
+    async fn flush(&self, ingester: Ingester<'_>) -> Result<Option<String>, FlushError> {
+        let (Ingester::Asked(member) | Ingester::Other(member)) = ingester else {
+            return store_of(post(Arc::clone(&self.asked), &[]).await?);
+        };
+
+        // The asked member is named too: a load balancer may pass this request to another one.
+        let response = post(Arc::clone(&self.asked), &[("member", &member.name)]).await?;
+        let is_answer_of_member = if response.headers.contains_key(MEMBER_HEADER) {
+            response.status != StatusCode::NOT_IMPLEMENTED
+        } else {
+            matches!(ingester, Ingester::Asked(_))
+        };
+
+        if is_answer_of_member { store_of(response) } else { self.flush_directly(&member.http).await }
+    }
+
+    /// Asks a member at the URL that it announces.
+    async fn flush_directly(&self, url: &str) -> Result<Option<String>, FlushError> {
+        let failure = |reason: String| FlushError { reason, is_running: true };
+        if url.is_empty() {
+            return Err(failure("its release cannot prove its address without cluster.secret; upgrade it".to_owned()));
+        }
+
+        let why_withheld = match self.asked.with_addr(url) {
+            Some(endpoint) if self.has_secret => return store_of(post(Arc::new(endpoint), &[]).await?),
+            Some(_) => "the configuration of this command has no cluster.secret, so a stranger may have announced it",
+            None => "it has no TLS",
+        };
+
+        // A member without access control needs no credentials.
+        let tls = self.options.tls.clone();
+        let anonymous = EndpointOptions { addr: Some(url.to_owned()), tls, ..EndpointOptions::default() };
+        let endpoint = anonymous.endpoint().map_err(|error| failure(error.to_string()))?;
+
+        let response = post(Arc::new(endpoint), &[]).await?;
+        if matches!(response.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+            return Err(failure(format!(
+                "{url} gets no credentials, because {why_withheld}; upgrade all members, which then ask each other"
+            )));
+        }
+        store_of(response)
+    }
+}
+
+async fn post(endpoint: Arc<Endpoint>, parameters: &[(&str, &str)]) -> Result<HttpResponse, ClientError> {
+    let target = endpoint.target("/flush", parameters);
+    let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("text/plain"))]);
+    HttpClient::new(endpoint).post_to(&target, headers, Bytes::new()).await
+}
+
+/// Returns the store that the response to a successful flush names.
+fn store_of(response: HttpResponse) -> Result<Option<String>, FlushError> {
     let store = response.headers.get(STORE_HEADER).map(|store| String::from_utf8_lossy(store.as_bytes()).into_owned());
 
     match response.success_body() {

@@ -147,7 +147,7 @@ fn read(file: &Path) -> Result<Bytes, Error> {
 }
 
 fn check_destination(from: &Path, to: &Path) -> Result<(), Error> {
-    fs::create_dir_all(to).map_err(failed("create", to))?;
+    tailwater_private::files::create_folder(to).map_err(failed("create", to))?;
 
     let resolve = |folder: &Path| folder.canonicalize().map_err(failed("read", folder));
     if resolve(to)?.starts_with(resolve(from)?) {
@@ -183,9 +183,10 @@ fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
     let folder = to.parent().unwrap_or(to);
     let temporary = to.with_added_extension("tmp");
 
-    fs::create_dir_all(folder)?;
-    fs::copy(from, &temporary)?;
-    File::open(&temporary)?.sync_all()?;
+    tailwater_private::files::create_folder(folder)?;
+    let mut copy = tailwater_private::files::create(&temporary)?;
+    io::copy(&mut File::open(from)?, &mut copy)?;
+    copy.sync_all()?;
 
     fs::rename(&temporary, to)?;
     sync_folders(folder)

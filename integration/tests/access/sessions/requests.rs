@@ -210,3 +210,15 @@ async fn the_command_prints_a_session_and_lists_it() {
     let unknown = run(&["sessions", "start", "nobody"], &environment).await;
     assert!(String::from_utf8_lossy(&unknown.stderr).contains("there is no agent 'nobody'"), "{unknown:?}");
 }
+
+#[tokio::test]
+async fn websocket_url_keeps_the_tls_of_a_proxy() {
+    let setup = setup().set("server", "public_url: http://logs.example");
+    let server = setup.start().await;
+    let reader = holder(&server, "read").header("X-Forwarded-Proto", "https");
+
+    let reply = post(&reader, "start", &json!({"selector": SHOP})).await.json();
+
+    let url = reply["session"]["websocket_url"].as_str().unwrap();
+    assert!(url.starts_with(&format!("wss://{}/", server.addr())), "{url}");
+}

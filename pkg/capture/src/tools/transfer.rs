@@ -17,6 +17,7 @@ use object_store::signer::Signer;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _, RetryConfig};
 use serde::Serialize;
 use tailwater_model::format::capture::{count, size};
+use tailwater_private::url::{hide_secrets, hide_secrets_in};
 use tokio::io::AsyncWriteExt as _;
 
 use crate::format::names::{self, METADATA};
@@ -95,7 +96,8 @@ fn bucket_error(url: &str, error: &(dyn std::error::Error + 'static)) -> Error {
         causes().last().map(ToString::to_string).filter(|root| !text.contains(root)).map(|root| format!(": {root}"));
     let advice = "; credentials and endpoints come from the environment: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, \
         AWS_ENDPOINT_URL, GOOGLE_APPLICATION_CREDENTIALS";
-    Error::new(kind, format!("{url}: {}{}{advice}", printable(&text), root.unwrap_or_default()))
+    let text = format!("{url}: {}{}{advice}", printable(&text), root.unwrap_or_default());
+    Error::new(kind, hide_secrets_in(&text))
 }
 
 impl Bucket {
@@ -104,7 +106,9 @@ impl Bucket {
     /// # Errors
     /// The URL or the environment is invalid.
     pub fn open(url: &str, concurrency: usize) -> Result<Self, Error> {
-        let invalid = || Error::usage(format!("{url:?} is no bucket; write s3://BUCKET/PREFIX or gs://BUCKET/PREFIX"));
+        let shown = hide_secrets(url);
+        let invalid =
+            || Error::usage(format!("{shown:?} is no bucket; write s3://BUCKET/PREFIX or gs://BUCKET/PREFIX"));
         let (scheme, rest) = url.split_once("://").ok_or_else(invalid)?;
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let is_name =

@@ -84,7 +84,7 @@ fn replace(path: &Path, token: &str) -> io::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".new");
 
-    let mut file = std::fs::File::create(&temporary)?;
+    let mut file = tailwater_private::files::create(Path::new(&temporary))?;
     file.write_all(token.as_bytes())?;
     file.write_all(b"\n")?;
     file.sync_data()?;

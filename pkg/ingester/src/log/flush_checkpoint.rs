@@ -51,7 +51,7 @@ impl FlushCheckpoint {
             return;
         }
         let new = self.dir.join("covered.tmp");
-        let written = std::fs::write(&new, print(seq.min(before_held), self.log))
+        let written = tailwater_private::files::write(&new, print(seq.min(before_held), self.log))
             .and_then(|()| std::fs::rename(&new, self.dir.join(FILE_NAME)));
         if let Err(error) = written {
             tracing::debug!(%error, "cannot remember up to where the log is in blocks");

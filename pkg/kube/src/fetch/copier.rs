@@ -81,7 +81,8 @@ impl Copier {
         let failed = |error| Error::failed(format!("cannot write {}: {error}", self.file.display()));
         let temporary = self.file.with_added_extension("tmp");
 
-        std::fs::write(&temporary, serde_json::to_vec(&self.state).unwrap_or_default()).map_err(failed)?;
+        tailwater_private::files::write(&temporary, serde_json::to_vec(&self.state).unwrap_or_default())
+            .map_err(failed)?;
         std::fs::rename(&temporary, &self.file).map_err(failed)
     }
 

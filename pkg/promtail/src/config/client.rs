@@ -216,7 +216,7 @@ impl Client {
 
     /// `host:port` as the URL has it.
     pub(crate) fn host(&self) -> String {
-        super::yaml::without_credentials(&self.url).split('/').nth(2).unwrap_or_default().to_owned()
+        tailwater_private::url::without_user(&self.url).split(['/', '?', '#']).nth(2).unwrap_or_default().to_owned()
     }
 }
 

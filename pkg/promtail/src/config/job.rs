@@ -144,7 +144,9 @@ impl JobConfig {
             Source::Push(listener) => format!("pushes on {}", listener.address),
             Source::Gelf(listener) => format!("GELF on udp://{}", listener.address),
             Source::Docker(engines) => {
-                format!("containers of {}", engines.iter().map(|(host, _)| &**host).collect::<Vec<_>>().join(", "))
+                let hosts: Vec<_> =
+                    engines.iter().map(|(host, _)| tailwater_private::url::hide_secrets(host)).collect();
+                format!("containers of {}", hosts.join(", "))
             }
             Source::Stdin => "standard input".to_owned(),
         };

@@ -220,7 +220,7 @@ impl Config {
         let mut rows: Vec<_> = self.jobs.iter().map(|job| (format!("job {}", job.name), job.describe())).collect();
         for client in &self.clients {
             let tenant = client.tenant.as_ref().map(|tenant| format!(" as tenant {tenant}")).unwrap_or_default();
-            rows.push(("client".to_owned(), format!("{}{tenant}", yaml::without_credentials(&client.url))));
+            rows.push(("client".to_owned(), format!("{}{tenant}", tailwater_private::url::hide_secrets(&client.url))));
         }
         rows.push(("positions".to_owned(), self.positions.file.display().to_string()));
         if let Some(address) = &self.server.address {

@@ -1,9 +1,23 @@
 //! Writes YAML: single values, and a whole file without its secrets.
 
+use tailwater_private::url::hide_secrets;
 use tailwater_yaml::Yaml;
 
-const SECRET_KEYS: [&str; 8] =
-    ["password", "bearer_token", "credentials", "client_secret", "key", "headers", "endpoint_params", "api_token"];
+const SECRET_KEYS: [&str; 10] = [
+    "password",
+    "bearer_token",
+    "credentials",
+    "client_secret",
+    "key",
+    "headers",
+    "http_headers",
+    "proxy_connect_header",
+    "endpoint_params",
+    "api_token",
+];
+
+/// Keys whose values are URLs, besides those that end in `url`.
+const URL_KEYS: [&str; 2] = ["api_server", "host"];
 
 /// The text of a document, with `<secret>` in place of its secrets.
 pub(super) fn render(root: &Yaml) -> String {
@@ -17,7 +31,9 @@ fn write_value(value: &Yaml, key: &str, indent: usize, out: &mut String) {
     match value {
         Yaml::Null => out.push('\n'),
         _ if SECRET_KEYS.contains(&key) => out.push_str(" <secret>\n"),
-        Yaml::Scalar(text) if key.ends_with("url") => out.extend([" ", &yaml_text(&without_credentials(text)), "\n"]),
+        Yaml::Scalar(text) if key.ends_with("url") || URL_KEYS.contains(&key) => {
+            out.extend([" ", &yaml_text(&hide_secrets(text)), "\n"]);
+        }
         Yaml::Scalar(text) => out.extend([" ", &yaml_text(text), "\n"]),
         Yaml::List(items) if items.is_empty() => out.push_str(" []\n"),
         Yaml::Map(pairs) if pairs.is_empty() => out.push_str(" {}\n"),
@@ -52,14 +68,6 @@ pub(crate) fn yaml_text(text: &str) -> String {
     if is_plain { text.to_owned() } else { serde_json::Value::from(text).to_string() }
 }
 
-pub(crate) fn without_credentials(url: &str) -> String {
-    let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
-    match rest.split('/').next().and_then(|authority| authority.rfind('@')) {
-        Some(at) => format!("{scheme}://{}", &rest[at + 1..]),
-        None => url.to_owned(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use tailwater_yaml::Dialect;
@@ -68,12 +76,12 @@ mod tests {
 
     #[test]
     fn aliases_are_merged_and_secrets_are_hidden() {
-        let text = "a: &x {b: 1.0, password: p}\nc:\n- {<<: *x, b: yes, url: 'http://u:p@h/@'}\n- ~\n";
+        let text = "a: &x {b: 1.0, password: p}\nc:\n- {<<: *x, b: yes, url: 'http://u:p@h/@?k=v'}\n- ~\n";
         let root = tailwater_yaml::parse(text, Dialect::Verbatim).unwrap();
 
         assert_eq!(
             render(&root.value),
-            "a:\n  b: 1.0\n  password: <secret>\nc:\n  - b: yes\n    url: \"http://h/@\"\n    password: <secret>\n  -\n"
+            "a:\n  b: 1.0\n  password: <secret>\nc:\n  - b: yes\n    url: \"http://********@h/@?k=********\"\n    password: <secret>\n  -\n"
         );
     }
 }

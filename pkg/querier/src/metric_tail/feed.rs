@@ -248,7 +248,7 @@ impl StepFeedTask {
         metrics.step_late_lines.inc_by(notices.late.lines);
         metrics.trimmed_lines.inc_by(notices.trimmed);
         if notices.trimmed > 0 {
-            tracing::warn!(query = %plan.key.query, lines = notices.trimmed, "a feed of steps fell behind a trimmed log");
+            tracing::warn!(lines = notices.trimmed, "a feed of steps fell behind a trimmed log");
         }
         failures.extend(read_warnings);
         StepFrame {

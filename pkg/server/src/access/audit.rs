@@ -141,7 +141,7 @@ impl Audit {
             Some(file) => file,
             None => {
                 if let Some(folder) = path.parent() {
-                    std::fs::create_dir_all(folder)?;
+                    tailwater_private::files::create_folder(folder)?;
                 }
                 OpenOptions::new().append(true).create(true).mode(0o600).open(path)?
             }

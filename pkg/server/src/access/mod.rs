@@ -33,7 +33,6 @@ pub(crate) use self::coded_error::CodedError;
 pub use self::files::AccessFiles;
 use self::files::{Credentials, Files};
 use self::presented::Presented;
-pub(crate) use self::presented::is_forwarded_https;
 use self::signed::{SignIn, Signer, StatementError};
 use crate::metrics::AccessMetrics;
 use crate::origin;

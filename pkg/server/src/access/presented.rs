@@ -104,7 +104,7 @@ pub(super) fn address(request: &Request, proxies: &[IpNet]) -> IpAddr {
 }
 
 /// Returns true if a trusted proxy has received the request over TLS.
-pub(crate) fn is_forwarded_https(request: &Request, proxies: &[IpNet]) -> bool {
+pub(super) fn is_forwarded_https(request: &Request, proxies: &[IpNet]) -> bool {
     let protocol = request.headers().get("x-forwarded-proto");
     is_trusted(peer(request), proxies) && protocol.is_some_and(|protocol| protocol.as_bytes().starts_with(b"https"))
 }

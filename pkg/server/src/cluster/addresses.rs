@@ -77,7 +77,8 @@ impl AdvertisedAddresses {
                 let scheme = if config.server.http_tls.is_on() { "https" } else { "http" };
                 format!("{scheme}://{}", SocketAddr::new(of(http.ip()).await, http.port()))
             }
-            url => url.to_owned(),
+            // All members and the clients of tails get it.
+            url => tailwater_private::url::without_user(url),
         };
 
         Ok(Self {

@@ -133,6 +133,11 @@ impl Dialer {
         Ok(Self { tls, name })
     }
 
+    /// Returns true if the called member must have a valid certificate.
+    pub(crate) fn verifies_members(&self) -> bool {
+        self.tls.is_some()
+    }
+
     /// Opens a connection without Nagle's algorithm.
     ///
     /// # Errors

@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use serde_json::json;
 use tailwater_cluster::rpc::{self, ClusterIdentity, Connect, Incoming, Io, Peers, RpcMetrics, ServeMetrics};
 use tailwater_cluster::{
-    Directory, DirectoryMetrics, Logs, Members, Membership, MembershipConfig, MembershipMetrics, Replicator,
+    Confirmer, Directory, DirectoryMetrics, Logs, Members, Membership, MembershipConfig, MembershipMetrics, Replicator,
     ReplicatorMetrics, Secret, SharedStorage, generation,
 };
 use tailwater_querier::{LogCoverage, LogSet};
@@ -25,7 +25,7 @@ use tokio::sync::watch;
 
 use super::forward::{ForwardError, ForwardTarget};
 use super::roster_sync::{OwnLog, RosterSync};
-use super::{ClusterHandles, Dialer, JoinOptions};
+use super::{ClusterHandles, Dialer, JoinOptions, RequestFlush};
 use crate::sessions::SendRecords;
 use crate::{Error, request_id};
 
@@ -49,6 +49,17 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
 
     let secret = options.secret.as_ref().map(gossip_secret).transpose()?;
     let identity = ClusterIdentity::new(options.cluster_id.clone(), secret.as_ref(), options.has_access_control);
+    let confirms_members = secret.is_none() && options.dialer.verifies_members();
+    let peers = Peers::new(Arc::new(options.dialer), identity.clone(), call_metrics.clone());
+    let confirmer = confirms_members.then(|| confirmer(&peers));
+    if confirms_members {
+        tracing::warn!(
+            "gossip has no secret: only nodes with a certificate become members, but anybody who reaches UDP {} can \
+             list them and make them seem away; set cluster.secret on all members",
+            options.gossip_listen
+        );
+    }
+
     let config = MembershipConfig {
         cluster_id: options.cluster_id.clone(),
         name: me.name.clone(),
@@ -63,6 +74,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         gossip_advertise: Some(options.gossip_advertise),
         seeds: options.seeds,
         secret,
+        confirmer,
         gossip_interval: options.gossip_interval,
     };
 
@@ -83,13 +95,12 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     tokio::spawn(rpc::serve(
         incoming,
         Arc::clone(&host),
-        identity.clone(),
+        identity.with_member(membership.watch_me()),
         options.client_routes.into(),
         serve_metrics.clone(),
         shutdown,
     ));
 
-    let peers = Peers::new(Arc::new(options.dialer), identity, call_metrics.clone());
     let members = membership.members();
     let log_transport = Arc::clone(&peers) as _;
     let certain = !options.allow_partial;
@@ -134,6 +145,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         let merged = recipients.peer(address).merge_records(records);
         Box::pin(async move { merged.await.map_err(|error| error.to_string()) })
     });
+    let request_flush = flush_requests(&peers);
     let pick_target = Box::new(move || forward_target(&directory, &peers));
 
     let stating = Arc::clone(&membership);
@@ -154,6 +166,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         roster: roster.clone(),
         pick_target,
         send_records,
+        request_flush,
         set_state: Box::new(move |state| {
             // Once the state is `Active`, the other members treat the announced set of logs as
             // complete.
@@ -186,6 +199,27 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
             serve_metrics.register(registry);
         }),
     })
+}
+
+fn confirmer(peers: &Arc<Peers>) -> Confirmer {
+    let peers = Arc::clone(peers);
+    Confirmer(Arc::new(move |address| peers.candidate(address).info()))
+}
+
+fn flush_requests(peers: &Arc<Peers>) -> RequestFlush {
+    let peers = Arc::clone(peers);
+    Box::new(move |address| {
+        let flushed = peers.peer(address).flush();
+        Box::pin(async move { flushed.await.map_err(reason) })
+    })
+}
+
+/// The text of an error of a call that concerns no log.
+fn reason(error: LogError) -> String {
+    match error {
+        LogError::Unavailable { reason, .. } => reason,
+        other => other.to_string(),
+    }
 }
 
 /// Checks the length of the secret.
@@ -254,11 +288,6 @@ fn forward_target(directory: &Directory, peers: &Arc<Peers>) -> Option<ForwardTa
     let pick = directory.pick(&[])?;
     let name = pick.member.name.clone();
     let peer = peers.peer(pick.member.grpc);
-    // These calls concern no log.
-    let reason = |error| match error {
-        LogError::Unavailable { reason, .. } => reason,
-        other => other.to_string(),
-    };
     let send = Box::new(move |push| {
         Box::pin(async move {
             // The balancer counts the push as pending until this is dropped.

@@ -32,7 +32,7 @@ use tailwater_store::block::BlockVersion;
 use tailwater_store::block_reader::BlockReader;
 use tailwater_store::objects::Objects;
 use tailwater_wire::log::LogReader as _;
-use tailwater_wire::peer::PeerService;
+use tailwater_wire::peer::{FlushOutcome, PeerService};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -54,6 +54,10 @@ const MAX_ALTERNATIVES: usize = 16;
 /// The way to join a cluster: [`join()`], or a fake in tests.
 pub(crate) type JoinFn =
     Box<dyn FnOnce(JoinOptions, Arc<dyn PeerService>) -> BoxFuture<'static, Result<ClusterHandles, Error>> + Send>;
+
+/// Makes the member at a gRPC address flush. The result is `None` if its release lacks that call.
+pub(crate) type RequestFlush =
+    Box<dyn Fn(SocketAddr) -> BoxFuture<'static, Result<Option<FlushOutcome>, String>> + Send + Sync>;
 
 /// The properties and components of a process that joins a cluster.
 pub(crate) struct JoinOptions {
@@ -105,6 +109,7 @@ pub(crate) struct ClusterHandles {
     pub(crate) pick_target: forward::PickTarget,
     /// Sends records of sessions and agents.
     pub(crate) send_records: SendRecords,
+    pub(crate) request_flush: RequestFlush,
     /// Announces the state of this process.
     pub(crate) set_state: Box<dyn Fn(MemberState) + Send + Sync>,
     /// Announces the digest of the tokens file.
@@ -140,6 +145,7 @@ pub(crate) struct Cluster {
     /// `None` if lines are in memory only.
     pub(crate) roster: Option<Arc<RosterSync>>,
     pub(crate) send_records: SendRecords,
+    pub(crate) request_flush: RequestFlush,
     set_state: Box<dyn Fn(MemberState) + Send + Sync>,
     set_tokens: Box<dyn Fn(String) + Send + Sync>,
     leave: Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
@@ -253,6 +259,7 @@ impl Cluster {
             roster,
             pick_target,
             send_records,
+            request_flush,
             set_state,
             set_tokens,
             leave,
@@ -261,7 +268,17 @@ impl Cluster {
         } = handles;
         register_metrics(registry);
 
-        let cluster = Self { local, members, replication_state, roster, send_records, set_state, set_tokens, leave };
+        let cluster = Self {
+            local,
+            members,
+            replication_state,
+            roster,
+            send_records,
+            request_flush,
+            set_state,
+            set_tokens,
+            leave,
+        };
         (cluster, nodes, pick_target)
     }
 
@@ -293,6 +310,7 @@ impl Cluster {
     pub(crate) fn alternative_urls(&self) -> Vec<String> {
         let members = self.members.borrow();
         let there = |m: &&Member| m.alive && m.state == MemberState::Active && m.name != self.local.name;
-        members.members.iter().filter(there).map(|member| member.http.clone()).take(MAX_ALTERNATIVES).collect()
+        let urls = members.members.iter().filter(there).map(|member| member.http.clone());
+        urls.filter(|url| !url.is_empty()).take(MAX_ALTERNATIVES).collect()
     }
 }

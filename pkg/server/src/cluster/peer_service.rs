@@ -2,24 +2,41 @@
 
 use std::sync::Arc;
 
-use tailwater_ingester::ReplicaStore;
+use tailwater_config::Config;
+use tailwater_ingester::{Ingester, ReplicaStore};
 use tailwater_model::LogId;
 use tailwater_wire::log::{LogError, LogFuture, LogReader};
-use tailwater_wire::peer::{ForwardedPush, PeerService, PushResponse, ReplicaSink, ReplicationStart};
+use tailwater_wire::peer::{FlushOutcome, ForwardedPush, PeerService, PushResponse, ReplicaSink, ReplicationStart};
 
 use crate::push::distributor::Distributor;
 use crate::sessions::Hub;
+use crate::storage::{Storage, flush_log};
 
 pub(crate) struct LocalPeer {
     distributor: Arc<Distributor>,
     /// Replicas of other members' logs.
     replicas: Option<ReplicaStore>,
     sessions: Arc<Hub>,
+    /// `None` if this process creates no blocks.
+    flushing: Option<Arc<Ingester>>,
+    /// Location of the blocks.
+    store: String,
 }
 
 impl LocalPeer {
-    pub(crate) fn new(distributor: Arc<Distributor>, replicas: Option<ReplicaStore>, sessions: Arc<Hub>) -> Arc<Self> {
-        Arc::new(Self { distributor, replicas, sessions })
+    pub(crate) fn new(
+        config: &Config,
+        distributor: Arc<Distributor>,
+        storage: &Storage,
+        sessions: Arc<Hub>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            distributor,
+            replicas: storage.replicas.clone(),
+            sessions,
+            flushing: storage.flushing_ingester(),
+            store: config.resolved_storage_url(),
+        })
     }
 
     fn own(&self) -> Option<Arc<dyn LogReader>> {
@@ -50,6 +67,12 @@ impl PeerService for LocalPeer {
 
     fn merge_records(&self, records: &[u8]) {
         self.sessions.merge(records);
+    }
+
+    fn flush(&self) -> LogFuture<FlushOutcome> {
+        let ingester = self.flushing.clone();
+        let store = self.store.clone();
+        Box::pin(async move { Ok(FlushOutcome { error: flush_log(ingester).await.err(), store }) })
     }
 
     fn replicate(&self, begin: ReplicationStart) -> LogFuture<Arc<dyn ReplicaSink>> {

@@ -136,6 +136,7 @@ impl TestCluster {
                 state_world.announce(&state_name, &state);
             }),
             send_records: Box::new(|_, _| Box::pin(async { Ok(()) })),
+            request_flush: Box::new(|_| Box::pin(async { Ok(None) })),
             set_tokens: Box::new(drop),
             leave: Box::new(move || {
                 leave_world.announce(&leave_name, &"left");

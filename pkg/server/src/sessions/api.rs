@@ -72,14 +72,16 @@ struct Answer<'a> {
 
 impl<'a> Answer<'a> {
     fn new(app: &'a App, caller: Caller, request: &Request) -> Result<Self, CodedError> {
+        // Clients send their credentials to this address, so it has TLS if their request had. A
+        // false claim of TLS harms only its sender, so the proxy need not be a trusted one.
+        let header = |name: &str| request.headers().get(name).and_then(|value| value.to_str().ok());
+        let first_scheme = header("x-forwarded-proto").and_then(|schemes| schemes.split(',').next());
+        let is_tls = app.config.server.http_tls.is_on()
+            || first_scheme.is_some_and(|scheme| scheme.trim().eq_ignore_ascii_case("https"));
+
         let base = match app.config.server.public_url.trim_end_matches('/').strip_prefix("http") {
-            Some(rest) => format!("ws{rest}"),
-            None => {
-                let is_tls = app.config.server.http_tls.is_on()
-                    || access::is_forwarded_https(request, &app.config.auth.trusted_proxies);
-                let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
-                format!("ws{}://{}", if is_tls { "s" } else { "" }, host.unwrap_or("localhost"))
-            }
+            Some(rest) if !is_tls || rest.starts_with('s') => format!("ws{rest}"),
+            _ => format!("ws{}://{}", if is_tls { "s" } else { "" }, header(HOST.as_str()).unwrap_or("localhost")),
         };
         Ok(Self { app, requester: Requester::new(app, caller, request)?, base })
     }

@@ -94,7 +94,7 @@ impl RecordFile {
 
     fn rewrite(&mut self, hub: &Hub) -> io::Result<()> {
         if let Some(folder) = self.path.parent() {
-            fs::create_dir_all(folder)?;
+            tailwater_private::files::create_folder(folder)?;
         }
 
         let temporary = self.path.with_added_extension("tmp");

@@ -184,9 +184,12 @@ impl Bookmarks {
 
         let temporary = file.with_extension("tmp");
         if let Some(folder) = file.parent() {
-            std::fs::create_dir_all(folder)?;
+            tailwater_private::files::create_folder(folder)?;
         }
-        std::fs::write(&temporary, serde_json::to_vec(&BookmarkFile { version: VERSION, bookmarks })?)?;
+        tailwater_private::files::write(
+            &temporary,
+            serde_json::to_vec(&BookmarkFile { version: VERSION, bookmarks })?,
+        )?;
         std::fs::rename(temporary, &*file)
     }
 }

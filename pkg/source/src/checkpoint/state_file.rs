@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use tailwater_model::Timestamp;
+use tailwater_private::files;
 
 use super::{Position, Positions};
 use crate::Error;
@@ -43,10 +44,10 @@ impl StateFile {
             return Err(failed(io::Error::other("it is not a regular file")));
         }
         if let Some(folder) = path.parent() {
-            fs::create_dir_all(folder).map_err(failed)?;
+            files::create_folder(folder).map_err(failed)?;
         }
 
-        let lock = File::create(path.with_added_extension("lock")).map_err(failed)?;
+        let lock = files::create(&path.with_added_extension("lock")).map_err(failed)?;
         lock.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => Error::StateInUse(path.to_owned()),
             TryLockError::Error(error) => failed(error),
@@ -104,7 +105,7 @@ impl StateFile {
         }
 
         let temporary = self.path.with_added_extension("tmp");
-        let replaced = File::create(&temporary).and_then(|mut file| {
+        let replaced = files::create(&temporary).and_then(|mut file| {
             file.write_all(&text)?;
             file.sync_data()?;
             fs::rename(&temporary, &self.path)?;

@@ -77,9 +77,9 @@ impl Address {
     }
 
     pub(super) async fn connect(&self) -> Result<Box<dyn Connection>, SourceError> {
-        let url = &self.url;
+        let url = self.shown_url();
         let failed = |error| self.failure(&error);
-        let authority = match url.split_once("://") {
+        let authority = match self.url.split_once("://") {
             Some(("unix", path)) => return Ok(Box::new(UnixStream::connect(path).await.map_err(failed)?)),
             Some(("tcp" | "http" | "https", authority)) => authority.trim_end_matches('/'),
             Some(("ssh", host)) => {
@@ -105,8 +105,13 @@ impl Address {
         Ok(Box::new(tls_connector(folder)?.connect(name, tcp).await.map_err(failed)?))
     }
 
+    /// The URL for messages.
+    pub(super) fn shown_url(&self) -> String {
+        tailwater_private::url::hide_secrets(&self.url)
+    }
+
     fn failure(&self, error: &io::Error) -> SourceError {
-        let url = &self.url;
+        let url = self.shown_url();
         match error.kind() {
             io::ErrorKind::NotFound => SourceError::temporary(format!(
                 "no Docker engine at {url}: is it installed and running? DOCKER_HOST or \"docker context use\" name another."

@@ -271,7 +271,7 @@ impl Engine {
 
     /// Sends a request on a connection of its own.
     async fn get(&self, path: &str) -> Result<Response<Body>, SourceError> {
-        let url = &self.address.url;
+        let url = self.address.shown_url();
         let failed = |error: &dyn std::error::Error| {
             SourceError::temporary(format!("the Docker engine at {url} does not answer: {}", root_cause(error)))
         };

@@ -216,7 +216,8 @@ impl Api {
         namespace: &str,
     ) -> Result<Response<kube::client::Body>, SourceError> {
         let failed = |error: &dyn std::error::Error| {
-            SourceError::temporary(format!("cannot reach the cluster at {}: {}", self.url, root_cause(error)))
+            let url = tailwater_private::url::hide_secrets(&self.url);
+            SourceError::temporary(format!("cannot reach the cluster at {url}: {}", root_cause(error)))
         };
         let _permit = self.opening.acquire().await;
         let body = if body.is_empty() { kube::client::Body::empty() } else { body.into() };

@@ -5,6 +5,7 @@
 //! * The index is replaced in one step, after all objects that it lists are durable. Objects are
 //!   deleted only afterwards, so an interrupted backup leaves the previous one complete.
 //! * An object never gets other content.
+//! * A backup has no key. That of an earlier release is not restored.
 
 mod restore;
 mod write;

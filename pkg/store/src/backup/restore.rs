@@ -55,7 +55,9 @@ pub async fn restore(
     // which has no marker, would then be converted without anybody having asked for it.
     store.delete(MARKER_PATH).await?;
     let (mut summary, mut documents) = (index.summary(), Vec::new());
-    let copies = iter(&index.objects).map(|(path, entry)| async move {
+    // All who could read the backup of an earlier release know its key. A server creates a new one.
+    let objects: Vec<_> = index.objects.iter().filter(|(path, _)| *path != RESUME_SECRET_PATH).collect();
+    let copies = iter(objects).map(|(path, entry)| async move {
         Ok::<_, Error>(match fetch(backup, path, entry, progress).await? {
             Ok(content) if entry.lines.is_some() => store.put(path, vec![content]).await.map(|()| Ok(None))?,
             other => other.map(|content| Some((path, content))),
@@ -135,4 +137,34 @@ async fn check_empty(store: &Objects, index: &Index, mark: &Bytes) -> Result<(),
             "a server has started on {url} and may still run; name another prefix, or stop all servers and delete {traces}"
         ),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use tailwater_model::Timestamp;
+
+    use super::*;
+    use crate::backup::{VERSION, write};
+    use crate::objects::Options;
+
+    #[tokio::test]
+    async fn key_in_backup_of_earlier_release_is_dropped() {
+        let backup = Objects::open("memory:", &Options::default()).unwrap();
+        let key = Bytes::from_static(b"a key");
+        let entry = Entry::new(&key, "", None);
+        backup.put(&entry.path(), vec![key.clone()]).await.unwrap();
+
+        let mut index = Index { version: VERSION, ..Index::default() };
+        index.objects.insert(RESUME_SECRET_PATH.to_owned(), entry.clone());
+        index.checksum = index.checksum_of_objects();
+        backup.put(INDEX_PATH, vec![serde_json::to_vec(&index).unwrap().into()]).await.unwrap();
+
+        let store = Objects::open("memory:", &Options::default()).unwrap();
+        assert!(restore(&backup, &store, false, &|_| {}).await.unwrap().problems.is_empty());
+        assert!(store.get(RESUME_SECRET_PATH).await.unwrap().is_none());
+
+        store.put(RESUME_SECRET_PATH, vec![key]).await.unwrap();
+        write(&store, &backup, false, Timestamp(1), &|_| {}).await.unwrap();
+        assert!(backup.get(&entry.path()).await.unwrap().is_none());
+    }
 }

@@ -147,9 +147,6 @@ impl Writer<'_> {
         let days: Vec<_> = days.buffer_unordered(MAX_CONCURRENT_COPIES).try_concat().await?;
         let copies = iter(days).map(|(tenant, day)| self.copy_day(tenant, day));
         copies.buffer_unordered(MAX_CONCURRENT_COPIES).try_collect::<()>().await?;
-        if let Some((secret, _)) = self.catalog.objects().get(names::RESUME_SECRET_PATH).await? {
-            self.add_document(names::RESUME_SECRET_PATH.to_owned(), secret).await?;
-        }
         self.copy_marker().await
     }
 

@@ -431,12 +431,13 @@ impl Deletes {
 impl CachedRequests {
     fn new(tenant: &TenantId, file: RequestsFile, now: Timestamp) -> Self {
         let active = file.requests.iter().filter(|r| r.is_active(now)).filter_map(|request| {
-            Deletion::new(request)
-                .inspect_err(|error| {
-                    let id = &request.request_id;
-                    tracing::error!(%tenant, id, %error, "a delete request cannot be understood and is not applied");
-                })
-                .ok()
+            let deletion = Deletion::new(request).ok();
+            if deletion.is_none() {
+                // The error may quote the text that is to be deleted.
+                let id = &request.request_id;
+                tracing::error!(%tenant, id, "a delete request cannot be understood and is not applied");
+            }
+            deletion
         });
         Self { at: now, active: active.collect(), requests: file.requests.into() }
     }

@@ -7,6 +7,7 @@ use std::error::Error as StdError;
 use std::io;
 
 use object_store::client::{HttpError, HttpErrorKind};
+use tailwater_private::url::hide_secrets_in;
 
 use crate::Error;
 
@@ -186,7 +187,7 @@ fn causes<'a>(error: &'a object_store::Error) -> impl Iterator<Item = &'a (dyn S
 
 /// Message of the root cause.
 pub(super) fn innermost(error: &object_store::Error) -> String {
-    causes(error).last().map(ToString::to_string).unwrap_or_default()
+    causes(error).last().map(|cause| hide_secrets_in(&cause.to_string())).unwrap_or_default()
 }
 
 #[cfg(test)]

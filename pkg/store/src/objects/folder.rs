@@ -9,16 +9,17 @@
 //! * An object is replaced by renaming a synced file, so a crash leaves the old or the new content.
 //!   Temporary files such as `name#1` are deleted when the folder is opened.
 
-use std::fs::{File, OpenOptions, TryLockError};
-use std::io;
+use std::fs::{File, TryLockError};
 use std::path::{Path as FilePath, PathBuf};
 use std::sync::Arc;
 
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{Error as Source, ObjectStoreExt, PutPayload, PutResult, UpdateVersion};
+use object_store::{Error as Source, ObjectStoreExt, PutPayload, UpdateVersion};
+use tailwater_private::files::Readers;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
+use super::folder_writer::{FolderWriter, make_durably};
 use crate::Error;
 
 /// File that the writing process locks.
@@ -37,7 +38,7 @@ pub(super) const MAX_OPEN_FILES: usize = 64;
 #[derive(Debug)]
 pub(super) struct Folder {
     root: PathBuf,
-    store: Arc<LocalFileSystem>,
+    writer: FolderWriter,
     /// Held during a conditional write, chosen by the hash of the path.
     write_locks: Arc<[Mutex<()>]>,
     /// Lock of a writable folder. Conditional writes hold it too, since they may outlive the
@@ -54,9 +55,10 @@ impl Folder {
     /// [`Error::Io`]: it cannot be created.
     pub(super) fn open(root: &FilePath, write: bool) -> Result<Self, Error> {
         let io = |what: &str, source| Error::Io { what: format!("{what} {}", root.display()), source };
+        let readers = Readers::inside_own(root);
         let lock = if write {
-            make_durably(root).map_err(|source| io("make folder", source))?;
-            let lock = OpenOptions::new().create(true).truncate(false).write(true).open(root.join(LOCK_FILE));
+            make_durably(root, readers).map_err(|source| io("make folder", source))?;
+            let lock = readers.options().create(true).truncate(false).write(true).open(root.join(LOCK_FILE));
             let lock = lock.map_err(|source| io("lock folder", source))?;
             match lock.try_lock() {
                 Ok(()) => {}
@@ -79,7 +81,7 @@ impl Folder {
             .map_err(|source| Error::Config { reason: format!("storage folder {}: {source}", root.display()) })?;
         Ok(Self {
             root: root.to_owned(),
-            store: Arc::new(store.with_fsync(true).with_automatic_cleanup(true)),
+            writer: FolderWriter { store: Arc::new(store.with_fsync(true).with_automatic_cleanup(true)), readers },
             write_locks: (0..WRITE_LOCKS).map(|_| Mutex::default()).collect(),
             lock,
             file_permits: Arc::new(Semaphore::new(MAX_OPEN_FILES)),
@@ -93,7 +95,12 @@ impl Folder {
 
     /// The folder as an `object_store` backend.
     pub(super) fn store(&self) -> Arc<LocalFileSystem> {
-        Arc::clone(&self.store)
+        Arc::clone(&self.writer.store)
+    }
+
+    /// Creates or replaces an object. Objects that [`Self::store`] writes would not be private.
+    pub(super) async fn put(&self, path: &Path, payload: PutPayload) -> object_store::Result<()> {
+        self.writer.put(path, payload).await
     }
 
     /// Returns true if the folder exists. If its disk is not mounted, objects are unavailable
@@ -107,45 +114,36 @@ impl Folder {
         path == LOCK_FILE
     }
 
-    /// Replaces an object if it still has the expected version.
+    /// Replaces an object if it still has the expected version. Returns its new entity tag.
     pub(super) async fn put_if(
         &self,
         path: Path,
         payload: PutPayload,
         expected: Option<UpdateVersion>,
-    ) -> object_store::Result<PutResult> {
-        let (store, write_locks, lock) = (self.store(), Arc::clone(&self.write_locks), self.lock.clone());
+    ) -> object_store::Result<Option<String>> {
+        let writer = self.writer.clone();
+        let write_locks = Arc::clone(&self.write_locks);
+        let lock = self.lock.clone();
+
         // Paths that differ only in case may name one file.
         let hash = xxhash_rust::xxh3::xxh3_64(path.as_ref().to_ascii_lowercase().as_bytes());
         let step = tokio::spawn(async move {
             let _lock = lock;
             let _guard = write_locks[hash as usize % WRITE_LOCKS].lock().await;
-            let current = match store.head(&path).await {
+            let current = match writer.store.head(&path).await {
                 Ok(meta) => meta.e_tag,
                 Err(Source::NotFound { .. }) => None,
                 Err(other) => return Err(other),
             };
             if current == expected.and_then(|version| version.e_tag) {
-                return store.put(&path, payload).await;
+                writer.put(&path, payload).await?;
+                return Ok(writer.store.head(&path).await?.e_tag);
             }
             let source = "it has changed".into();
             Err(Source::Precondition { path: path.to_string(), source })
         });
         step.await.map_err(|source| Source::JoinError { source })?
     }
-}
-
-/// Creates a folder and its parents so that they survive a power failure.
-pub(crate) fn make_durably(folder: &FilePath) -> io::Result<()> {
-    let folder = std::path::absolute(folder)?;
-    let missing: Vec<_> = folder.ancestors().take_while(|above| !above.exists()).collect();
-    std::fs::create_dir_all(&folder)?;
-    for made in missing {
-        if let Some(above) = made.parent() {
-            File::open(above)?.sync_all()?;
-        }
-    }
-    Ok(())
 }
 
 /// Deletes temporary files that a crash has left. Files that cannot be deleted stay and do no harm.

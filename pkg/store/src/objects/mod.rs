@@ -44,6 +44,7 @@ mod emulation;
 mod failure;
 mod file;
 mod folder;
+mod folder_writer;
 mod listing;
 mod metrics;
 mod open;
@@ -58,7 +59,7 @@ mod upload;
 mod url;
 
 pub(crate) use file::ObjectFile;
-pub(crate) use folder::make_durably;
+pub(crate) use folder_writer::make_durably;
 pub use open::{BackendOption, Options, Secret, Timing};
 pub use url::{folder_of, is_endpoint};
 
@@ -243,7 +244,10 @@ impl Objects {
             }
             _ => {
                 let payload: PutPayload = content.into_iter().collect();
-                retry.run(|| inner.store.put(&location, payload.clone())).await.map(|_| ())
+                match &inner.folder {
+                    Some(folder) => retry.run(|| folder.put(&location, payload.clone())).await,
+                    None => retry.run(|| inner.store.put(&location, payload.clone())).await.map(|_| ()),
+                }
             }
         };
         if written.is_ok() {
@@ -459,12 +463,13 @@ impl ObjectsInner {
     ) -> object_store::Result<Version> {
         let payload = PutPayload::from(content.clone());
         let expected = expected.map(|v| UpdateVersion { e_tag: v.e_tag.clone(), version: v.number.clone() });
-        let result = if let Some(folder) = &self.folder {
-            folder.put_if(location.clone(), payload, expected).await?
-        } else {
-            let mode = expected.map_or(PutMode::Create, PutMode::Update);
-            self.store.put_opts(location, payload, PutOptions { mode, ..PutOptions::default() }).await?
-        };
+        if let Some(folder) = &self.folder {
+            let e_tag = folder.put_if(location.clone(), payload, expected).await?;
+            return Ok(Version { e_tag, number: None });
+        }
+
+        let mode = expected.map_or(PutMode::Create, PutMode::Update);
+        let result = self.store.put_opts(location, payload, PutOptions { mode, ..PutOptions::default() }).await?;
         Ok(Version { e_tag: result.e_tag, number: result.version })
     }
 }

@@ -17,6 +17,7 @@ use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::memory::InMemory;
 use object_store::multipart::MultipartStore;
 use object_store::{BackoffConfig, Certificate, ClientConfigKey, ClientOptions, ObjectStore, RetryConfig};
+use tailwater_private::url::{hide_secrets, hide_secrets_in};
 
 use super::addressing::Addressing;
 use super::conditions::WriteGate;
@@ -263,7 +264,7 @@ fn config(error: &object_store::Error) -> Error {
     if reason.contains(NO_ROOTS) {
         reason += "; install the package ca-certificates, or name a file of root certificates in SSL_CERT_FILE";
     }
-    Error::Config { reason }
+    Error::Config { reason: hide_secrets_in(&reason) }
 }
 
 /// Creates a client. Without root certificates this fails, unless the client is configured to trust
@@ -312,7 +313,7 @@ fn check_endpoint(endpoint: Option<&str>, allow_http: Option<&str>) -> Result<()
     } else {
         "has to begin with https:// or http://"
     };
-    Err(Error::Config { reason: format!("the endpoint {endpoint} {reason}") })
+    Err(Error::Config { reason: format!("the endpoint {} {reason}", hide_secrets(endpoint)) })
 }
 
 fn s3(url: &StorageUrl, options: &Options) -> Result<Opened, Error> {

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use object_store::path::Path;
+use tailwater_private::url::hide_secrets;
 
 use crate::Error;
 
@@ -33,6 +34,7 @@ impl StorageUrl {
     /// [`Error::Config`], with the expected form.
     pub(super) fn parse(url: &str) -> Result<Self, Error> {
         let config = |reason: String| Error::Config { reason };
+        let shown = hide_secrets(url);
         if url == "memory:" {
             return Ok(Self { scheme: Scheme::Memory, root: url.to_owned(), prefix: String::new() });
         }
@@ -41,7 +43,7 @@ impl StorageUrl {
                 return Err(config("the storage url is empty; a folder or s3://bucket/prefix is wanted".to_owned()));
             }
             if let Some(scheme) = ["s3:", "gs:", "az:", "file:"].into_iter().find(|scheme| url.starts_with(scheme)) {
-                return Err(config(format!("storage url {url}: {scheme}// is wanted")));
+                return Err(config(format!("storage url {shown}: {scheme}// is wanted")));
             }
             return Ok(Self { scheme: Scheme::Folder, root: url.to_owned(), prefix: String::new() });
         };
@@ -49,7 +51,7 @@ impl StorageUrl {
             "file" => {
                 let path = reqwest::Url::parse(url).ok().and_then(|url| url.to_file_path().ok());
                 let path = path.and_then(|path| path.into_os_string().into_string().ok());
-                let path = path.ok_or_else(|| config(format!("storage url {url}: file:///folder is wanted")))?;
+                let path = path.ok_or_else(|| config(format!("storage url {shown}: file:///folder is wanted")))?;
                 return Ok(Self { scheme: Scheme::Folder, root: path, prefix: String::new() });
             }
             "s3" => Scheme::S3,
@@ -58,17 +60,17 @@ impl StorageUrl {
             _ => {
                 let expected_forms =
                     "a folder, file:///folder, s3://bucket/prefix, gs://bucket/prefix or az://container/prefix";
-                return Err(config(format!("storage url {url}: {expected_forms} is wanted")));
+                return Err(config(format!("storage url {shown}: {expected_forms} is wanted")));
             }
         };
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let prefix = prefix.trim_matches('/');
         let at_allowed = scheme == Scheme::Azure;
         if bucket.is_empty() || bucket.contains(['?', '#', ' ', ':']) || (bucket.contains('@') && !at_allowed) {
-            return Err(config(format!("storage url {url}: '{bucket}' is no name of a bucket")));
+            return Err(config(format!("storage url {shown}: it has no valid name of a bucket")));
         }
         if prefix.contains(['?', '#']) || Path::parse(prefix).is_err() {
-            return Err(config(format!("storage url {url}: '{prefix}' is no prefix of objects")));
+            return Err(config(format!("storage url {shown}: its path is no prefix of objects")));
         }
         let word = url.split("://").next().unwrap_or_default();
         Ok(Self { scheme, root: format!("{word}://{bucket}"), prefix: prefix.to_owned() })
@@ -149,7 +151,7 @@ mod tests {
         ] {
             let error = StorageUrl::parse(url).unwrap_err();
             assert!(matches!(error, Error::Config { .. }), "{url}: {error}");
-            assert!(!error.to_string().is_empty());
+            assert!(!error.to_string().contains("secret"), "{error}");
         }
         let url = StorageUrl::parse("memory:").unwrap();
         for path in ["a/../b", "a//b", "."] {

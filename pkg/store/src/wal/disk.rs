@@ -10,6 +10,8 @@ use std::io::{self, IoSlice, Write as _};
 use std::path::Path;
 use std::sync::Arc;
 
+use tailwater_private::files::{self, Readers};
+
 /// A file system.
 pub trait Disk: Send + Sync + 'static {
     /// Creates a folder and its parents if missing, so that they survive a power failure.
@@ -57,7 +59,7 @@ pub struct LocalDisk;
 
 impl Disk for LocalDisk {
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        crate::objects::make_durably(path)
+        crate::objects::make_durably(path, Readers::inside(path))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
@@ -69,7 +71,7 @@ impl Disk for LocalDisk {
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(OpenOptions::new().read(true).append(true).create_new(true).open(path)?))
+        Ok(Arc::new(files::options(path).read(true).append(true).create_new(true).open(path)?))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
@@ -89,7 +91,7 @@ impl Disk for LocalDisk {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn LockGuard>>> {
-        let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
+        let file = files::options(path).write(true).create(true).truncate(false).open(path)?;
         match file.try_lock() {
             Ok(()) => Ok(Some(Box::new(file))),
             Err(TryLockError::WouldBlock) => Ok(None),

@@ -75,7 +75,8 @@ pub(super) struct RecvArgs {
     webhook: Vec<String>,
     #[arg(long, value_name = "EVENTS", help = format!("The events to send, with commas [default: {}]", WEBHOOK_EVENTS.join(",")))]
     webhook_events: Option<String>,
-    /// bearer:TOKEN or hmac-sha256:SECRET
+    /// bearer:TOKEN or hmac-sha256:SECRET. Other users see flags, so prefer
+    /// LOGTAP_RECV_WEBHOOK_AUTH
     #[arg(long, value_name = "AUTH")]
     webhook_auth: Option<String>,
     /// YAML file of rules that send the event alert
@@ -141,6 +142,8 @@ impl RecvArgs {
         self.redact_patterns =
             self.redact_patterns.take().or_else(|| settings.get("redact_patterns").map(PathBuf::from));
         self.webhook_events = self.webhook_events.take().or_else(|| settings.get("webhook_events"));
+        self.webhook_auth = self.webhook_auth.take().or_else(|| settings.get("webhook_auth"));
+        self.fetch_token = self.fetch_token.take().or_else(|| settings.get("fetch_token"));
         if self.webhook.is_empty() {
             self.webhook.extend(settings.get("webhooks"));
         }

@@ -11,7 +11,8 @@
 //!   token.
 //! * A token is stored only after its frame has been printed. Lines printed after it arrive again
 //!   on the next connection and are skipped as far as [`PrintedLines`] remembers them.
-//! * After a draining notice the tail reconnects to one of the nodes that the notice names.
+//! * After a draining notice the tail reconnects to one of the nodes that the notice names. A
+//!   tail with TLS skips those without it. If none remains, it returns to its own address.
 //! * Output is flushed before the tail waits.
 //! * A server that has sent pings is considered dead after [`PING_TIMEOUT`] without data.
 
@@ -409,9 +410,13 @@ impl<R: EntryWriter> ReconnectingTail<R> {
         self.store_token(frame.resume, out)?;
 
         let mut moved = false;
-        for notice in frame.notices {
-            if let Notice::Draining { nodes } = &notice {
+        for mut notice in frame.notices {
+            if let Notice::Draining { nodes } = &mut notice {
                 moved = self.set_other_nodes(nodes);
+                if self.other_nodes.is_empty() {
+                    // The user must not be told that the tail moves.
+                    nodes.clear();
+                }
             }
 
             let event = TailEvent::Notice(notice);
