@@ -39,7 +39,6 @@ use self::files::{Credentials, Files};
 use self::keyring::Keyring;
 pub(crate) use self::keyring::exchange::SendKeys;
 use self::presented::Presented;
-pub(crate) use self::presented::is_forwarded_https;
 use self::refusals::RefusalLog;
 use self::signed::{SignIn, Signer, StatementError};
 use self::signing::Signing;

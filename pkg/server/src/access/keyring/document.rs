@@ -93,7 +93,7 @@ impl Document {
     /// Replaces the file in one step. Blocks.
     pub(super) fn save(&self, path: &Path) -> io::Result<()> {
         if let Some(folder) = path.parent() {
-            fs::create_dir_all(folder)?;
+            tailwater_private::files::create_folder(folder)?;
         }
 
         let temporary = path.with_added_extension("tmp");
