@@ -116,7 +116,7 @@ async fn oversized_lines_are_reported_and_their_neighbours_read() {
 
     for (lines, count, warning) in [
         (line_of(0xff, 600), 2, "a line is longer than 128 MiB"),
-        (line_of(0xff, 120), 2, "1 line unreadable: \"(longer than 32 MiB)"),
+        (line_of(0xff, 40), 2, "1 line unreadable: \"(longer than 32 MiB)"),
         (frame(nested), 3, ""),
     ] {
         project.write("capture/a.jsonl.zst", between(lines));
@@ -139,12 +139,12 @@ async fn receiver_keeps_nested_values_as_text_or_refuses_them() {
     let array = costly_array(6);
     let resource = "x".repeat(MIB);
     let otlp = otlp_protobuf(&[("large", resource.as_str())], &vec![(1, "line", &[][..]); 600]);
-    let raw = |field: &str| format!(r#"{{"msg":"raw","{field}":{{"a":{array}}}}}"#).into_bytes();
+    let raw = |field: &str, array: &str| format!(r#"{{"msg":"raw","{field}":{{"a":{array}}}}}"#).into_bytes();
     let lax = format!(r#"{{"streams":[{{"values":[["now",{array}]]}}]}}"#).into_bytes();
 
     for (path, content_type, body, status) in [
-        ("/logtap/raw", "application/json", raw("labels"), 413),
-        ("/logtap/raw", "application/json", raw("meta"), 204),
+        ("/logtap/raw", "application/json", raw("labels", &costly_array(1)), 413),
+        ("/logtap/raw", "application/json", raw("meta", &array), 204),
         ("/loki/api/v1/push", "application/json", lax, 204),
         ("/otlp/v1/logs", "application/x-protobuf", otlp, 413),
     ] {
