@@ -73,7 +73,7 @@ impl<W: Write> Packer<W> {
 }
 
 impl Capture {
-    /// Packs the files of the folder. Links that lead out of it are skipped, and reported as losses.
+    /// Packs the files of the folder. Links that lead out of it are skipped and reported.
     ///
     /// # Errors
     /// A file cannot be read, or the archive cannot be written.
