@@ -1,10 +1,12 @@
 //! The stage `geoip`: labels and values from a database in MaxMind's format.
 
+use std::fmt;
 use std::io::Write as _;
 use std::net::IpAddr;
 
 use maxminddb::PathElement::{self, IndexFromEnd, Key};
 use maxminddb::Reader;
+use serde::de::{self, Deserialize, Deserializer, Visitor};
 
 use super::{BoxedStage, Scope, change};
 use crate::config::item::Item;
@@ -12,8 +14,63 @@ use crate::config::item::Item;
 #[derive(Clone, Copy)]
 enum Kind {
     Text,
-    Coordinate,
     Number,
+}
+
+/// A number of any type. Writers of databases choose the type, often the smallest that fits.
+enum Number {
+    Signed(i64),
+    Unsigned(u128),
+    Float(f32),
+    Double(f64),
+}
+
+impl fmt::Display for Number {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Signed(number) => number.fmt(f),
+            Self::Unsigned(number) => number.fmt(f),
+            Self::Float(number) => number.fmt(f),
+            Self::Double(number) => number.fmt(f),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Number {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        // The reader refuses a request for one type if the database has another.
+        deserializer.deserialize_any(NumberVisitor)
+    }
+}
+
+struct NumberVisitor;
+
+impl Visitor<'_> for NumberVisitor {
+    type Value = Number;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a number")
+    }
+
+    fn visit_i64<E: de::Error>(self, number: i64) -> Result<Number, E> {
+        Ok(Number::Signed(number))
+    }
+
+    fn visit_u64<E: de::Error>(self, number: u64) -> Result<Number, E> {
+        Ok(Number::Unsigned(number.into()))
+    }
+
+    fn visit_u128<E: de::Error>(self, number: u128) -> Result<Number, E> {
+        Ok(Number::Unsigned(number))
+    }
+
+    fn visit_f32<E: de::Error>(self, number: f32) -> Result<Number, E> {
+        Ok(Number::Float(number))
+    }
+
+    fn visit_f64<E: de::Error>(self, number: f64) -> Result<Number, E> {
+        Ok(Number::Double(number))
+    }
 }
 
 type Field = (&'static str, Kind, &'static [PathElement<'static>]);
@@ -23,8 +80,8 @@ const CITY: [Field; 10] = [
     ("geoip_country_name", Kind::Text, &[Key("country"), Key("names"), Key("en")]),
     ("geoip_continent_name", Kind::Text, &[Key("continent"), Key("names"), Key("en")]),
     ("geoip_continent_code", Kind::Text, &[Key("continent"), Key("code")]),
-    ("geoip_location_latitude", Kind::Coordinate, &[Key("location"), Key("latitude")]),
-    ("geoip_location_longitude", Kind::Coordinate, &[Key("location"), Key("longitude")]),
+    ("geoip_location_latitude", Kind::Number, &[Key("location"), Key("latitude")]),
+    ("geoip_location_longitude", Kind::Number, &[Key("location"), Key("longitude")]),
     ("geoip_postal_code", Kind::Text, &[Key("postal"), Key("code")]),
     ("geoip_timezone", Kind::Text, &[Key("location"), Key("time_zone")]),
     ("geoip_subdivision_name", Kind::Text, &[Key("subdivisions"), IndexFromEnd(0), Key("names"), Key("en")]),
@@ -57,8 +114,7 @@ pub(super) fn parse(item: &Item<'_>, scope: &mut Scope<'_>) -> Option<BoxedStage
             out.clear();
             let written = match kind {
                 Kind::Text => found.decode_path::<&str>(path).ok().flatten().map(|text| write!(out, "{text}")),
-                Kind::Coordinate => found.decode_path::<f64>(path).ok().flatten().map(|number| write!(out, "{number}")),
-                Kind::Number => found.decode_path::<u32>(path).ok().flatten().map(|number| write!(out, "{number}")),
+                Kind::Number => found.decode_path::<Number>(path).ok().flatten().map(|number| write!(out, "{number}")),
             };
 
             if written.is_some() && !out.is_empty() {

@@ -137,3 +137,62 @@ fn damaged_lines_leave_every_stage() {
     let lines: Vec<_> = seeds.iter().cycle().take(3000).map(damage).collect();
     assert_eq!(run(stages, &Vec::from_iter(lines.iter().map(Vec::as_slice))).len(), lines.len());
 }
+
+/// A map in MaxMind's format, from keys of less than 29 bytes and encoded values.
+fn mmdb_map(pairs: &[(&str, &[u8])]) -> Vec<u8> {
+    let mut map = vec![0xe0 | pairs.len() as u8];
+    for (key, value) in pairs {
+        map.push(0x40 | key.len() as u8);
+        map.extend(key.bytes());
+        map.extend(*value);
+    }
+    map
+}
+
+/// A database in which every IPv4 address has this record.
+fn mmdb(record: &[u8]) -> tempfile::NamedTempFile {
+    // Both branches of the only node point behind the separator.
+    const TREE: [u8; 6] = [0, 0, 17, 0, 0, 17];
+    const SEPARATOR: [u8; 16] = [0; 16];
+
+    let metadata = mmdb_map(&[
+        ("binary_format_major_version", b"\xa1\x02"),
+        ("binary_format_minor_version", b"\xa0"),
+        ("build_epoch", b"\x01\x02\x01"),
+        ("database_type", b"\x44test"),
+        ("description", &mmdb_map(&[("en", b"\x44test")])),
+        ("ip_version", b"\xa1\x04"),
+        ("languages", b"\x00\x04"),
+        ("node_count", b"\xc1\x01"),
+        ("record_size", b"\xa1\x18"),
+    ]);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, [&TREE[..], &SEPARATOR, record, b"\xab\xcd\xefMaxMind.com", &metadata].concat()).unwrap();
+    file
+}
+
+#[test]
+fn geoip_takes_numbers_of_every_type() {
+    let values: [(&[u8], &str); 8] = [
+        (b"\xa2\x0c\xf8", "3320"),
+        (b"\xc3\x01\x00\x00", "65536"),
+        (b"\x05\x02\x01\x00\x00\x00\x00", "4294967296"),
+        (b"\x02\x03\x0c\xf8", "3320"),
+        (b"\x04\x01\xff\xff\xff\xfe", "-2"),
+        (b"\x04\x08\x42\x52\x14\x7b", "52.52"),
+        (b"\x68\x40\x4a\x40\0\0\0\0\0", "52.5"),
+        (b"\xa0", "0"),
+    ];
+    for (value, text) in values {
+        let location = mmdb_map(&[("latitude", value)]);
+        let file = mmdb(&mmdb_map(&[("autonomous_system_number", value), ("location", &location)]));
+
+        for (kind, label) in [("asn", "geoip_autonomous_system_number"), ("city", "geoip_location_latitude")] {
+            let stages = format!(
+                "regex: {{expression: '(?P<ip>.+)'}}, geoip: {{db: '{}', source: ip, db_type: {kind}}}",
+                file.path().display()
+            );
+            check(&stages, &["192.0.2.1"], &[&format!("{label}={text} | 192.0.2.1")]);
+        }
+    }
+}
