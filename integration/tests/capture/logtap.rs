@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tailwater_integration::binary;
 use tailwater_integration::collector::{Process, Project};
 
-use crate::{entry, push_raw, result, run, texts, words};
+use crate::{capture_of, entry, push_raw, result, run, texts, words};
 
 fn logtap(project: &Project, line: &str) -> Process {
     let link = project.home().join("logtap");
@@ -59,4 +59,16 @@ async fn failures_end_with_a_line_for_scripts() {
     assert!(run(&project, "recv --in-cluster --image x --redact", 1).await.stderr().contains("no kubeconfig"));
     let mut completion = logtap(&project, "completion bash");
     assert!(completion.exit_code().await == 0 && completion.stdout().contains("--clock-correct"));
+}
+
+#[tokio::test]
+async fn inspect_writes_the_bucket_width_of_each_program() {
+    let project = Project::new();
+    capture_of(&project, "--dir c", [entry(0, "a", "line")]).await;
+
+    let mut inspect = logtap(&project, "inspect c --json");
+    assert_eq!(inspect.exit_code().await, 0);
+
+    assert_eq!(serde_json::from_str::<Value>(&inspect.stdout()).unwrap()["bucket_width"], "1-min buckets");
+    assert_eq!(result(&project, "inspect c").await["bucket_width"], "1m0s");
 }

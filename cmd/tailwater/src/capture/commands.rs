@@ -31,7 +31,10 @@ pub(super) fn run(command: Command, output: Output) -> Result<(), CommandError> 
             if write_index {
                 with_capture(&dir, |capture| Ok(capture.write_index()?))?;
             }
-            with_capture(&dir, |capture| output.document(&capture.inspect(verify)?))
+            with_capture(&dir, |capture| {
+                let inspection = capture.inspect(verify)?;
+                output.document(&if program == LOGTAP { inspection.with_logtap_width() } else { inspection })
+            })
         }
         Command::Grep(args) => grep(args, program),
         Command::Watch { dir, lines, filter, .. } => {

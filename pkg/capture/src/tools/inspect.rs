@@ -244,6 +244,18 @@ impl fmt::Display for Inspection {
 }
 
 impl Inspection {
+    /// Writes `bucket_width` as logtap does, `1-min buckets` in place of `1m0s`.
+    #[must_use]
+    pub fn with_logtap_width(self) -> Self {
+        Self { bucket_width: self.width_text(), ..self }
+    }
+
+    fn width_text(&self) -> String {
+        let units = [(DAY, "day"), (HOUR, "hour"), (MINUTE, "min")];
+        let (amount, unit) = units.into_iter().find(|(unit, _)| self.width >= *unit).unwrap_or((1, "ns"));
+        format!("{}-{unit} buckets", self.width / amount)
+    }
+
     fn write_labels(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.labels.is_empty() {
             writeln!(f, "\nLabels:")?;
@@ -281,9 +293,7 @@ impl Inspection {
 
     fn write_timeline(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(highest) = self.timeline.iter().map(|bucket| bucket.lines).max() else { return Ok(()) };
-        let units = [(DAY, "day"), (HOUR, "hour"), (MINUTE, "min")];
-        let (amount, unit) = units.into_iter().find(|(unit, _)| self.width >= *unit).unwrap_or((1, "ns"));
-        writeln!(f, "\nTimeline ({}-{unit} buckets):", self.width / amount)?;
+        writeln!(f, "\nTimeline ({}):", self.width_text())?;
 
         let has_days = self.width.saturating_mul(self.timeline.len() as i64) > DAY;
         for row in self.timeline.chunks(MARKS_PER_ROW) {
