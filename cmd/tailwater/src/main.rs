@@ -21,6 +21,7 @@ mod promtail;
 mod push;
 mod query;
 mod request;
+mod runtime;
 mod serve;
 mod sessions;
 mod storage;
@@ -146,22 +147,13 @@ fn block_on(command: impl Future<Output = Result<(), Error>>) -> ExitCode {
 }
 
 fn block_on_threads(workers: Option<usize>, command: impl Future<Output = Result<(), Error>>) -> ExitCode {
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    if let Some(count) = workers {
-        builder.worker_threads(count);
-    }
-    let runtime = match builder.enable_all().build() {
-        Ok(runtime) => runtime,
+    let outcome = match runtime::run(workers, command) {
+        Ok(outcome) => outcome,
         Err(e) => {
             print_status(&format!("error: cannot start the runtime: {e}"));
             return ExitCode::FAILURE;
         }
     };
-
-    let outcome = runtime.block_on(command);
-    // Background tasks have no more output, and end with the process. A shutdown of the runtime
-    // would make blocking threads panic if they still wait for one of its timers.
-    std::mem::forget(runtime);
 
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

@@ -181,6 +181,27 @@ async fn resumed_tail_does_not_wait_for_a_forgotten_member() {
     assert!(resumed.lines().len() == 1 && resumed.stderr().contains("at least 1 dropped"), "{}", resumed.stderr());
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn open_tails_say_that_a_member_is_given_up() {
+    let mut cluster = start(Settings::new()).await;
+    let project = Project::new();
+    let url = cluster.server("q0").url();
+    let tail = project.spawn(&["tail", "--addr", &url, "--org-id", "a", STREAM]);
+    let quiet = project.spawn(&["tail", "--addr", &url, "--org-id", "a", "--quiet", STREAM]);
+    for tail in [&tail, &quiet] {
+        tail.wait_until("the history", |tail| tail.lines().len() == 2).await;
+    }
+
+    cluster.kill("i1").await;
+    tail.wait_for_stderr("is unavailable").await;
+    eventually("it to be given up", async || command(&cluster, "q0", &["forget", "i1"]).await.0 == 0).await;
+
+    // A loss is printed in spite of `--quiet`.
+    for tail in [&tail, &quiet] {
+        tail.wait_for_stderr("does not return: it has ended or was given up").await;
+    }
+}
+
 async fn request_status(client: &Client) -> String {
     client::text(&client.get("/loki/api/v1/delete").await.json()[0]["status"])
 }

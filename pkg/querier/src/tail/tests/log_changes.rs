@@ -1,11 +1,13 @@
 //! Tails while logs appear, disappear and are unavailable for a while.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use proptest::prelude::*;
 use tailwater_model::{Clock, LogId, ManualClock, Seq, Timestamp};
+use tailwater_wire::frame::Notice;
 use tailwater_wire::log::{BlockStore, LogReader};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -182,6 +184,25 @@ async fn logs_appear_disappear_and_return() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn log_that_is_given_up_is_announced_as_ended() {
+    for has_answered in [true, false] {
+        let w = world(2, Config::default());
+        if !has_answered {
+            w.logs[1].set_unavailable(Some("cut"));
+        }
+        let mut session = w.tail().await;
+        w.logs[1].set_unavailable(Some("cut"));
+        assert_eq!(events_of(&mut session).await[0], "away 2");
+
+        w.log_set.set(&[&w.logs[0]]);
+        let SessionEvent::Frame(frame) = session.next().await else { panic!("the tail has ended") };
+
+        assert_eq!(events_of_frame(&frame), ["away 2", "back 2"], "{has_answered}");
+        assert!(String::from_utf8_lossy(&frame).contains(Notice::ENDED_LOG), "{frame:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn closing_ends_tails_of_open_logs() {
     let w = world(2, Config::default());
     let mut session = w.tail().await;
@@ -310,6 +331,25 @@ fn with_blocks(w: &LogChangeFixture) -> (Arc<Querier>, Arc<FlushedBlocks>) {
     let blocks = Arc::new(FlushedBlocks { logs: w.logs.clone(), outage: Mutex::default() });
     let log_set = LogSetWithOutages { log_set: Arc::clone(&w.log_set), blocks: Arc::clone(&blocks) };
     (querier(Arc::new(log_set), Config::default(), &w.clock), blocks)
+}
+
+#[tokio::test(start_paused = true)]
+async fn history_does_not_warn_of_an_ended_log() {
+    let w = world(2, Config::default());
+    let (querier, _) = with_blocks(&w);
+    let w = LogChangeFixture { querier, ..w };
+    let mut first = w.tail().await;
+    w.push(0, "a");
+    w.push(1, "b");
+    assert_eq!(events_of(&mut first).await, ["a", "b"]);
+
+    // The open feed keeps the log among its sources.
+    *w.logs[1].flushed_through.lock() = Seq::new(1);
+    w.logs[1].fails_requests.store(true, Ordering::Relaxed);
+    assert_eq!(events_of(&mut w.tail().await).await, ["away 2", "back 2", "a", "b"], "it is still listed");
+
+    w.log_set.set(&[&w.logs[0]]);
+    assert_eq!(events_of(&mut w.tail().await).await, ["a", "b"]);
 }
 
 #[tokio::test(start_paused = true)]
