@@ -196,6 +196,26 @@ async fn labels_values_and_series_are_listed() {
 }
 
 #[tokio::test]
+async fn every_route_refuses_wrong_times() {
+    const ROUTES: &str = "query_range labels label/a/values series index/stats index/shards index/volume \
+        index/volume_range detected_labels detected_fields detected_field/a/values patterns tail";
+    const OTHER_ROUTES: &str =
+        "/api/prom/query /api/prom/label /api/prom/label/a/values /api/prom/series /api/prom/tail /api/v1/capture";
+    const NO_TIME: &str = "could not parse 'start' parameter: strconv.ParseInt: parsing \"yesterday\": invalid syntax. Write Unix seconds";
+
+    let server = Server::start().await;
+    let routes = ROUTES.split(' ').map(|route| format!("/loki/api/v1/{route}"));
+    for path in routes.chain(OTHER_ROUTES.split(' ').map(str::to_owned)) {
+        for (start, text) in [("1700000001", "end timestamp must not be before"), ("yesterday", NO_TIME)] {
+            let params =
+                [("query", r#"{a="b"}"#), ("targetBytesPerShard", "1MB"), ("start", start), ("end", "1700000000")];
+            let reply = server.client().get_with(&path, &params).await;
+            assert!(reply.status == 400 && reply.text().starts_with(text), "{path}: {} {}", reply.status, reply.text());
+        }
+    }
+}
+
+#[tokio::test]
 async fn invalid_parameters_get_loki_error_texts() {
     let server = Server::start().await;
     let client = server.client();

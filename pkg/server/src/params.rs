@@ -64,7 +64,7 @@ pub(crate) struct RangeParams {
 
 impl RangeParams {
     pub(crate) fn parse(form: &Form, now: Timestamp) -> Result<Self, String> {
-        let (start, end) = ordered_time_range(form, now)?;
+        let (start, end) = time_range(form, now)?;
         let limit = parse_limit(form)?;
         let direction = parse_direction(form)?;
         let step = parse_step(form, start, end)?;
@@ -116,9 +116,9 @@ impl TailParams {
             return Err(format!("delay_for can't be greater than {MAX_DELAY_FOR}"));
         }
 
-        // Tails refuse a word of any length with Loki's text alone.
-        let (start, _end) = time_range(form, now)
-            .map_err(|why| if is_word(form.get("start")) { why.replace(TIME_FORMS, "") } else { why })?;
+        // Without an end, a tail may start in the future.
+        let parse = if form.get("end").is_empty() { unordered_time_range } else { time_range };
+        let (start, _end) = parse(form, now)?;
         Ok(Self { limit, delay_for: Duration::from_secs(delay_for.unsigned_abs()), start })
     }
 }
@@ -163,7 +163,7 @@ pub(crate) struct FieldsParams {
 
 impl FieldsParams {
     pub(crate) fn parse(form: &Form, now: Timestamp) -> Result<Self, String> {
-        let (start, end) = ordered_time_range(form, now)?;
+        let (start, end) = time_range(form, now)?;
         let line_limit = parse_positive(form.get("line_limit"), DEFAULT_LIMIT)?;
         let limit = match form.get("limit") {
             "" => form.get("field_limit"),
@@ -196,7 +196,7 @@ impl VolumeParams {
             Ok(0) => DEFAULT_LIMIT,
             _ => parse_limit(form)?,
         };
-        let (start, end) = ordered_time_range(form, now)?;
+        let (start, end) = time_range(form, now)?;
         let step = if in_steps { Some(parse_step(form, start, end)?) } else { None };
 
         let by_labels = match form.get("aggregateBy") {
@@ -210,7 +210,7 @@ impl VolumeParams {
 }
 
 /// `start` and `end`, in any order.
-pub(crate) fn time_range(form: &Form, now: Timestamp) -> Result<(Timestamp, Timestamp), String> {
+fn unordered_time_range(form: &Form, now: Timestamp) -> Result<(Timestamp, Timestamp), String> {
     let bad = |name: &'static str| move |why: String| format!("could not parse '{name}' parameter: {why}");
     let since = match form.get("since") {
         "" => DEFAULT_SINCE,
@@ -228,8 +228,8 @@ pub(crate) fn time_range(form: &Form, now: Timestamp) -> Result<(Timestamp, Time
 ///
 /// # Errors
 /// The end is before the start.
-pub(crate) fn ordered_time_range(form: &Form, now: Timestamp) -> Result<(Timestamp, Timestamp), String> {
-    let (start, end) = time_range(form, now)?;
+pub(crate) fn time_range(form: &Form, now: Timestamp) -> Result<(Timestamp, Timestamp), String> {
+    let (start, end) = unordered_time_range(form, now)?;
     if end < start {
         return Err("end timestamp must not be before or equal to start time".to_owned());
     }
@@ -491,8 +491,11 @@ mod tests {
             ("delay_for=1s", "strconv.Atoi: parsing \"1s\": invalid syntax"),
             (
                 "start=yesterday",
-                "could not parse 'start' parameter: strconv.ParseInt: parsing \"yesterday\": invalid syntax",
+                &format!(
+                    "could not parse 'start' parameter: strconv.ParseInt: parsing \"yesterday\": invalid syntax{TIME_FORMS}"
+                ),
             ),
+            ("start=2&end=1", "end timestamp must not be before or equal to start time"),
             ("end=x", "could not parse 'end' parameter: strconv.ParseInt: parsing \"x\": invalid syntax"),
         ] {
             assert_eq!(TailParams::parse(&form(query), NOW), Err(wanted.to_owned()), "{query}");

@@ -13,7 +13,7 @@ use super::logs::{allowed_range, check_limits};
 use super::{QueryContext, label_in_path, with_warnings};
 use crate::api_error::ApiError;
 use crate::app::App;
-use crate::params::{FieldsParams, ordered_time_range, parse_step, time_range};
+use crate::params::{FieldsParams, parse_step, time_range};
 
 /// Smallest step of `patterns`, in nanoseconds.
 const MIN_PATTERN_STEP: i64 = 1_000_000_000;
@@ -74,7 +74,7 @@ fn lines(context: &QueryContext, params: &FieldsParams) -> Result<Option<LogsReq
 
 /// `/loki/api/v1/patterns`
 pub(crate) async fn patterns(app: Arc<App>, context: QueryContext) -> Result<Vec<u8>, ApiError> {
-    let (start, end) = ordered_time_range(&context.form, context.now).map_err(ApiError::bad_request)?;
+    let (start, end) = time_range(&context.form, context.now).map_err(ApiError::bad_request)?;
     let step = parse_step(&context.form, start, end).map_err(ApiError::bad_request)?;
     let selector = run_blocking(|| parse_selector(context.form.get("query")))?;
     let Some((start, end)) = allowed_range(&context, start, end)? else { return Ok(response::patterns(&[], &[])) };

@@ -18,7 +18,7 @@ use super::logs::allowed_range;
 use super::{QueryContext, label_in_path, with_warnings};
 use crate::api_error::ApiError;
 use crate::app::App;
-use crate::params::{ordered_time_range, time_range};
+use crate::params::time_range;
 
 /// Resolution of the time range of labels, label values and series, in nanoseconds.
 const RESOLUTION: i64 = 60 * 1_000_000_000;
@@ -134,7 +134,7 @@ pub(crate) async fn index_shards(app: Arc<App>, context: QueryContext) -> Result
 }
 
 async fn stats(app: &App, context: &QueryContext) -> Result<Partial<Stats>, ApiError> {
-    let (start, end) = ordered_time_range(&context.form, context.now).map_err(ApiError::bad_request)?;
+    let (start, end) = time_range(&context.form, context.now).map_err(ApiError::bad_request)?;
     let selector = run_blocking(|| parse_selector(context.form.get("query")))?;
     let Some((start, end)) = allowed_range(context, start, end)? else { return Ok(Partial::default()) };
     let request = MetaRequest { views: context.views.clone(), selectors: vec![selector], start, end };
