@@ -139,7 +139,10 @@ impl Client {
         stream.set_nodelay(true)?;
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         tokio::spawn(connection);
-        let mut request = Request::builder().method(method).uri(target).header("Host", self.addr.to_string());
+        let mut request = Request::builder().method(method).uri(target);
+        if !self.headers.iter().any(|(name, _)| name == "Host") {
+            request = request.header("Host", self.addr.to_string());
+        }
         for (name, value) in &self.headers {
             request = request.header(name, value);
         }

@@ -182,6 +182,10 @@ async fn start_server(listen: Option<&ListenAddr>) -> Result<StartedServer, Erro
     config.server.http_listen_address = listen.map_or_else(|| "127.0.0.1".to_owned(), |l| l.host.clone());
     config.server.http_listen_port = listen.map_or(DEFAULT_PORT, |l| l.port);
 
+    let allowed = tailwater_net::browser::AllowLists::from_environment();
+    config.server.allowed_hosts = allowed.hosts;
+    config.server.allowed_origins = allowed.origins;
+
     match Server::start(config.clone()).await {
         Ok(server) => Ok(StartedServer { server, port_taken: false }),
         Err(error) if listen.is_none() && is_port_taken(&error) => {

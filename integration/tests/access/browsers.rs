@@ -105,6 +105,24 @@ async fn credential_in_the_request_admits_any_origin() {
 }
 
 #[tokio::test]
+async fn foreign_pages_change_nothing_with_a_login_of_the_browser() {
+    let setup = setup();
+    let server = setup.start().await;
+    let browser = server.tenant("shop").header("User-Agent", "Mozilla/5.0");
+
+    // A proxy adds this token to every request of its user.
+    let proxied = browser.clone().bearer(&token("push"));
+    for (origin, status) in [(FOREIGN, 403), (ALLOWED, 204)] {
+        let reply = proxied.clone().header("Origin", origin).push(&Batch::one(r#"{app="a"}"#, "line")).await;
+        assert_eq!(reply.status, status, "{origin}: {}", reply.text());
+    }
+
+    let neighbour = browser.header("Cookie", &cookie(&server, &token("admin")).await);
+    let reply = neighbour.header("Sec-Fetch-Site", "same-site").get("/flush").await;
+    assert!(reply.status == 403 && reply.text().contains("server.allowed_origins"), "{}", reply.text());
+}
+
+#[tokio::test]
 async fn cors_is_for_allowed_origins_without_credentials() {
     let setup = setup();
     let server = setup.start().await;

@@ -16,6 +16,7 @@ mod manual;
 mod metric_tail;
 mod metrics;
 mod monitoring;
+mod other_sites;
 mod partial_pushes;
 mod push;
 mod queries;

@@ -129,7 +129,7 @@ pub struct ServerConfig {
     /// without a default port.
     pub allowed_origins: Vec<String>,
     /// Names that the header `Host` may have besides loopback names and IP addresses, in lower
-    /// case. `None` allows all.
+    /// case. `None` refuses only browsers that rebind a name to a loopback listener.
     pub allowed_hosts: Option<Vec<String>>,
     /// The address of the server for links. Empty: that of the request.
     pub public_url: String,

@@ -4,9 +4,11 @@
 //! * At most [`Limits::connections`] are served at a time. Further ones wait in the kernel.
 //! * After a stop the port is closed at once, and requests in progress get [`SHUTDOWN_TIMEOUT`].
 //! * Dropping the future of [`Server::serve`] closes all connections.
+//! * Handlers see no request that the rules of [`crate::browser`] refuse.
 
 use std::convert::Infallible;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::body::Incoming;
@@ -22,6 +24,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
+use crate::browser::{AllowLists, Guard, ListSource, Protection};
 use crate::prometheus;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -51,13 +54,15 @@ pub struct Server {
     pub limits: Limits,
     /// Ends the server.
     pub stop: CancellationToken,
+    /// Returns true for the paths at which a GET changes something too.
+    pub changes_on_get: fn(&str) -> bool,
 }
 
 impl Server {
     /// A server without TLS that runs until its future is dropped.
     #[must_use]
     pub fn plain(listener: TcpListener, limits: Limits) -> Self {
-        Self { listener, tls: None, limits, stop: CancellationToken::new() }
+        Self { listener, tls: None, limits, stop: CancellationToken::new(), changes_on_get: |_| false }
     }
 
     /// Answers requests with `respond`, which also gets the address of the client.
@@ -66,6 +71,7 @@ impl Server {
         R: Fn(IpAddr, Request<Incoming>) -> F + Clone + Send + Sync + 'static,
         F: Future<Output = Response<String>> + Send + 'static,
     {
+        let gate = Arc::new(self.gate());
         let mut connections = JoinSet::new();
         loop {
             let accepted = tokio::select! {
@@ -79,14 +85,44 @@ impl Server {
                 continue;
             };
 
-            let connection =
-                Connection { peer: peer.ip(), respond: respond.clone(), limits: self.limits, stop: self.stop.clone() };
+            let connection = Connection {
+                peer: peer.ip(),
+                gate: Arc::clone(&gate),
+                respond: respond.clone(),
+                limits: self.limits,
+                stop: self.stop.clone(),
+            };
             let lifetime = self.limits.single_request.unwrap_or(Duration::MAX);
             connections.spawn(timeout(lifetime, connection.open(socket, self.tls.clone())));
         }
 
         drop(self.listener);
         let _unfinished = timeout(SHUTDOWN_TIMEOUT, async { while connections.join_next().await.is_some() {} }).await;
+    }
+
+    fn gate(&self) -> Gate {
+        // A socket that is bound has an address.
+        let address = self.listener.local_addr().unwrap_or(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)));
+        let protection = if self.tls.is_some() { Protection::TlsOrCredentials } else { Protection::None };
+        let guard = Guard::new(AllowLists::from_environment(), ListSource::Environment, address, protection);
+        Gate { guard, changes_on_get: self.changes_on_get }
+    }
+}
+
+/// Keeps pages of other sites from the handler.
+struct Gate {
+    guard: Guard,
+    changes_on_get: fn(&str) -> bool,
+}
+
+impl Gate {
+    fn check(&self, request: &Request<Incoming>) -> Result<(), String> {
+        self.guard.check_host(request.headers())?;
+
+        if !request.method().is_safe() || (self.changes_on_get)(request.uri().path()) {
+            self.guard.check_change(request.method(), request.headers())?;
+        }
+        Ok(())
     }
 }
 
@@ -101,6 +137,7 @@ pub fn text_response(status: StatusCode, text: String) -> Response<String> {
 
 struct Connection<R> {
     peer: IpAddr,
+    gate: Arc<Gate>,
     respond: R,
     limits: Limits,
     stop: CancellationToken,
@@ -122,10 +159,15 @@ where
     }
 
     async fn exchange(self, socket: impl AsyncRead + AsyncWrite + Unpin) {
-        let Self { peer, respond, limits, stop } = self;
+        let Self { peer, gate, respond, limits, stop } = self;
         let service = service_fn(move |request| {
-            let response = respond(peer, request);
-            async move { Ok::<_, Infallible>(response.await) }
+            let admitted = gate.check(&request).map(|()| respond(peer, request));
+            async move {
+                Ok::<_, Infallible>(match admitted {
+                    Ok(response) => response.await,
+                    Err(refusal) => text_response(StatusCode::FORBIDDEN, refusal + "\n"),
+                })
+            }
         });
 
         let mut builder = http1::Builder::new();
@@ -142,9 +184,6 @@ where
 
 #[cfg(test)]
 mod tests {
-    use std::net::SocketAddr;
-    use std::sync::Arc;
-
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::sync::Barrier;
 

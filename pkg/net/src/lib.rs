@@ -1,6 +1,7 @@
 //! Network helpers that servers and clients share.
 
 mod address;
+pub mod browser;
 pub mod http;
 pub mod prometheus;
 pub mod tls;

@@ -10,6 +10,7 @@ const LIMITS: Limits = Limits { connections: 1024, single_request: None };
 /// Answers with the status and text of `respond`. Dropping it closes all connections.
 pub(crate) async fn serve<F>(
     listener: TcpListener,
+    changes_on_get: fn(&str) -> bool,
     respond: impl Fn(Request<Incoming>) -> F + Clone + Send + Sync + 'static,
 ) where
     F: Future<Output = (u16, String)> + Send + 'static,
@@ -21,5 +22,5 @@ pub(crate) async fn serve<F>(
             text_response(StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), text)
         }
     };
-    Server::plain(listener, LIMITS).serve(respond).await;
+    Server { changes_on_get, ..Server::plain(listener, LIMITS) }.serve(respond).await;
 }

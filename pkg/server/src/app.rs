@@ -9,6 +9,7 @@ use prometheus_client::registry::Registry;
 use tailwater_cluster::MemberState;
 use tailwater_config::Config;
 use tailwater_model::{Clock, TenantLimits};
+use tailwater_net::browser::Guard;
 use tailwater_querier::Querier;
 use tailwater_store::deletes::Deletes;
 use tokio::sync::{mpsc, watch};
@@ -40,6 +41,8 @@ pub(crate) struct App {
     pub(crate) querier: Arc<Querier>,
     pub(crate) sessions: Arc<Hub>,
     pub(crate) passes: Passes,
+    /// The rules for web pages at the HTTP port.
+    pub(crate) browsers: Guard,
     pub(crate) metrics: Metrics,
     pub(crate) registry: Registry,
     pub(crate) tails: OpenTails,
@@ -61,6 +64,7 @@ impl App {
         storage: Storage,
         querier: Arc<Querier>,
         passes: Passes,
+        browsers: Guard,
         registry: Registry,
     ) -> Self {
         let PushReceiver { distributor, tenancy, access, sessions, limits, metrics, .. } = receiver.clone();
@@ -77,6 +81,7 @@ impl App {
             querier,
             sessions,
             passes,
+            browsers,
             metrics,
             registry,
             tails: OpenTails::new(),

@@ -17,7 +17,6 @@ mod connection;
 mod delete;
 mod exchange;
 mod form;
-mod host;
 mod listener;
 pub mod logging;
 mod metrics;

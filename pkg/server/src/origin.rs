@@ -1,51 +1,80 @@
-//! Requests of web pages: CORS, and the origins that may open a tail.
+//! Requests of web pages: CORS, and the server's use of the rules of [`tailwater_net::browser`].
 //!
-//! Browsers apply no same-origin policy to WebSockets. Without [`check_tail`], any page could read
-//! the logs of a server on its visitor's machine.
+//! Browsers apply no same-origin policy to WebSockets, and send forms to any site. Without these
+//! checks, any page could read or delete the logs of a server on its visitor's machine.
+
+use std::net::SocketAddr;
 
 use axum::extract::Request;
 use axum::http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS,
-    ACCESS_CONTROL_REQUEST_METHOD, HOST, ORIGIN, VARY,
+    ACCESS_CONTROL_REQUEST_METHOD, ORIGIN, VARY,
 };
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
+use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
+use tailwater_config::Config;
+use tailwater_net::browser::{AllowLists, Guard, ListSource, Protection, is_browser, is_listed_origin};
 
 use crate::api_error::ApiError;
+use crate::app::App;
+use crate::tail::parameters;
 
 const EXPOSED_HEADERS: &str = "Retry-After, X-Request-Id, X-Tailwater-Skip, X-Tailwater-Warning";
 
-/// Checks that a tail has no origin, that of this server, or an allowed one.
+/// The rules of the HTTP port at `address`.
+pub(crate) fn guard(config: &Config, address: SocketAddr) -> Guard {
+    let server = &config.server;
+    let allowed = AllowLists { hosts: server.allowed_hosts.clone(), origins: server.allowed_origins.clone() };
+    let is_protected = config.auth.is_on() || server.http_tls.is_on();
+    let protection = if is_protected { Protection::TlsOrCredentials } else { Protection::None };
+    Guard::new(allowed, ListSource::Configuration, address, protection)
+}
+
+/// Checks that a WebSocket has an allowed origin or a valid pass.
 ///
 /// # Errors
-/// 403 for any other origin.
-pub(crate) fn check_tail(allowed: &[String], headers: &HeaderMap) -> Result<(), ApiError> {
-    match find_foreign(allowed, headers) {
-        Some(origin) if !is_listed(allowed, b"*") => Err(refusal(origin)),
-        _ => Ok(()),
+/// 403 otherwise.
+pub(crate) fn check_socket(app: &App, request: &Request) -> Result<(), ApiError> {
+    app.browsers.check_origin(request.headers()).or_else(|refusal| check_pass(app, request, refusal))
+}
+
+/// Checks that a request which changes something is not from a page of another site.
+///
+/// # Errors
+/// 403 otherwise.
+pub(crate) fn check_change(app: &App, request: &Request) -> Result<(), ApiError> {
+    // A program's credential proves its intent. A browser may have one from a proxy's login.
+    if app.access.is_some() && !is_browser(request.headers()) {
+        return Ok(());
+    }
+
+    app.browsers.check_change(request.method(), request.headers()).or_else(|refusal| check_pass(app, request, refusal))
+}
+
+fn check_pass(app: &App, request: &Request, refusal: String) -> Result<(), ApiError> {
+    match parameters(request).get("pass") {
+        "" => Err(forbidden(refusal)),
+        pass if app.passes.is_valid(pass, app.clock.now()) => Ok(()),
+        _ => Err(forbidden(format!("the pass is invalid or has expired, and {refusal}"))),
     }
 }
 
-/// Returns the origin of a request, unless it is that of this server or is listed by name.
-pub(crate) fn find_foreign<'h>(allowed: &[String], headers: &'h HeaderMap) -> Option<&'h HeaderValue> {
-    let is_own = |origin: &HeaderValue| {
-        let (scheme, authority) = origin.to_str().ok()?.split_once("://")?;
-        let port = if scheme.eq_ignore_ascii_case("https") { ":443" } else { ":80" };
-        let host = headers.get(HOST)?.to_str().ok()?;
-        Some(authority.trim_end_matches('/').trim_end_matches(port).eq_ignore_ascii_case(host.trim_end_matches(port)))
-    };
-    headers.get_all(ORIGIN).iter().find(|origin| is_own(origin) != Some(true) && !is_listed(allowed, origin.as_bytes()))
+/// The response to a refusal of a [`Guard`].
+pub(crate) fn forbidden(refusal: String) -> ApiError {
+    ApiError::new(StatusCode::FORBIDDEN, refusal).with_newline()
 }
 
 /// Answers preflight requests, and lets pages of the allowed origins read responses. With access
 /// control they must send a token: no page gets the visitor's cookie.
 pub(crate) async fn with_cors<F: Future<Output = Response>>(
-    allowed: &[String],
-    has_access_control: bool,
+    app: &App,
     request: Request,
     respond: impl FnOnce(Request) -> F,
 ) -> Response {
+    let allowed = &app.config.server.allowed_origins;
+    let has_access_control = app.access.is_some();
+
     let headers = request.headers();
     let origin = headers.get(ORIGIN).cloned();
     let is_preflight = request.method() == Method::OPTIONS
@@ -59,7 +88,7 @@ pub(crate) async fn with_cors<F: Future<Output = Response>>(
             (StatusCode::NO_CONTENT, requested, fixed, ()).into_response()
         }
         Some(_) if is_preflight && has_access_control => StatusCode::NO_CONTENT.into_response(),
-        Some(origin) if is_preflight => refusal(origin).into_response(),
+        Some(origin) if is_preflight => forbidden(app.browsers.origin_refusal(origin.as_bytes())).into_response(),
         _ => respond(request).await,
     };
 
@@ -69,7 +98,7 @@ pub(crate) async fn with_cors<F: Future<Output = Response>>(
     }
     if let Some(origin) = origin.filter(|origin| is_allowed(allowed, origin)) {
         // With `*`, any page could otherwise use the visitor's login at a proxy.
-        if is_listed(allowed, origin.as_bytes()) && !has_access_control {
+        if is_listed_origin(allowed, origin.as_bytes()) && !has_access_control {
             headers.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
         }
         headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
@@ -88,14 +117,5 @@ fn with_credential_headers(requested: Option<&HeaderValue>) -> Option<HeaderValu
 }
 
 fn is_allowed(allowed: &[String], origin: &HeaderValue) -> bool {
-    is_listed(allowed, origin.as_bytes()) || is_listed(allowed, b"*")
-}
-
-fn is_listed(allowed: &[String], origin: &[u8]) -> bool {
-    allowed.iter().any(|listed| listed.as_bytes().eq_ignore_ascii_case(origin))
-}
-
-fn refusal(origin: &HeaderValue) -> ApiError {
-    let text = format!("the origin {origin:?} is not allowed; add it to server.allowed_origins");
-    ApiError::new(StatusCode::FORBIDDEN, text).with_newline()
+    is_listed_origin(allowed, origin.as_bytes()) || is_listed_origin(allowed, b"*")
 }

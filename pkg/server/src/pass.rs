@@ -1,4 +1,4 @@
-//! Passes: signed times with which the web page opens tails behind a proxy that rewrites `Host`.
+//! Passes: signed times with which the web page proves its origin behind a proxy.
 //!
 //! Invariants:
 //! * `/ui/pass` never has CORS headers, so only scripts of the server's own origin can read a pass.

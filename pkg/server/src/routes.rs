@@ -20,12 +20,13 @@ use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use tailwater_access::Right;
 use tailwater_model::LogLimiter;
+use tailwater_net::browser::may_be_from_page;
 use tailwater_sessions::protocol::CONNECT_PATH;
 use tracing::level_filters::LevelFilter;
 use tracing::{Instrument as _, Span};
 
 use crate::access::sign_in::{self, SESSION_PATH, TICKET_PATH};
-use crate::access::{self, Need};
+use crate::access::{self, CodedError, Need};
 use crate::api_error::{CLIENT_GONE, FailureReason};
 use crate::app::App;
 use crate::cluster::members_page;
@@ -33,9 +34,12 @@ use crate::push::PushReceiver;
 use crate::read::{self, endpoint};
 use crate::request_id::{REQUEST_ID, RequestId};
 use crate::sessions::{agents, api, viewer};
-use crate::{admin, delete, host, origin, push, tail, ui};
+use crate::{admin, delete, origin, push, tail, ui};
 
 const READY_PATH: &str = "/ready";
+
+/// The only route at which a GET changes something, as in Loki.
+const FLUSH_PATH: &str = "/flush";
 
 /// The beginnings of the paths whose errors are JSON.
 const JSON_ERRORS: [&str; 5] = [SESSION_PATH, TICKET_PATH, "/api/v1/stream/", "/api/v1/agents", "/ws/logs"];
@@ -72,7 +76,9 @@ impl Routes {
 
     /// Answers a request.
     pub(crate) fn call(&self, request: Request) -> impl Future<Output = Response> + use<> {
-        let is_called = |(path, _): &(&str, _)| request.method() == Method::POST && request.uri().path() == *path;
+        // The push of a page must pass the check of its origin, which is in the router.
+        let is_direct = request.method() == Method::POST && !may_be_from_page(request.headers());
+        let is_called = |(path, _): &(&str, _)| is_direct && request.uri().path() == *path;
         let Some((state, (path, format))) = self.pushes.clone().zip(push::http::ROUTES.into_iter().find(is_called))
         else {
             return Either::Left(TowerToHyperService::new(self.router()).call(request).map(|Ok(response)| response));
@@ -154,7 +160,7 @@ fn table(receiver: &Arc<PushReceiver>) -> Vec<Route> {
         Route(TICKET_PATH, Need::Any, post(sign_in::ticket)),
         Route(SESSION_PATH, Need::Any, get(sign_in::show).delete(sign_in::sign_out)),
         Route(SESSION_PATH, Need::Open, post(sign_in::sign_in)),
-        Route("/flush", SERVER, get(admin::flush).post(admin::flush)),
+        Route(FLUSH_PATH, SERVER, get(admin::flush).post(admin::flush)),
         Route(READY_PATH, Need::Open, get(admin::ready)),
         Route("/metrics", Need::Global(Right::Metrics), get(admin::metrics)),
         Route("/config", SERVER, get(admin::config)),
@@ -186,7 +192,7 @@ fn router(app: Arc<App>, receiver: &Arc<PushReceiver>) -> Router {
 
 /// Refuses a request, or gives it its caller.
 async fn guard(State((app, need)): State<(Arc<App>, Need)>, mut request: Request, next: Next) -> Response {
-    match access::admit(app.access.as_deref(), need, &request) {
+    match admit(&app, need, &request) {
         Ok(caller) => {
             request.extensions_mut().insert(caller);
             next.run(request).await
@@ -194,6 +200,17 @@ async fn guard(State((app, need)): State<(Arc<App>, Need)>, mut request: Request
         Err(error) if JSON_ERRORS.iter().any(|prefix| request.uri().path().starts_with(prefix)) => error.into_json(),
         Err(error) => error.into_text(),
     }
+}
+
+fn admit(app: &App, need: Need, request: &Request) -> Result<access::Caller, CodedError> {
+    let caller = access::admit(app.access.as_deref(), need, request)?;
+
+    // Queries may be posted, and change nothing.
+    let only_reads = matches!(need, Need::Any | Need::Right(Right::Read) | Need::Socket(Right::Read));
+    if (!only_reads && !request.method().is_safe()) || request.uri().path() == FLUSH_PATH {
+        origin::check_change(app, request)?;
+    }
+    Ok(caller)
 }
 
 /// `/` is no route, because clients other than browsers get 404 for every method.
@@ -284,12 +301,11 @@ async fn observe<F: Future<Output = Response>>(
     let mut measurement =
         RequestMeasurement { app, id, method, route, started_at: Instant::now(), status: CLIENT_GONE, reason: None };
 
-    let config = &app.config.server;
-    let mut response = match host::check(config.allowed_hosts.as_deref(), request.headers()) {
-        Err(error) => error.into_response(),
+    let mut response = match app.browsers.check_host(request.headers()) {
+        Err(refusal) => origin::forbidden(refusal).into_response(),
         // No other origin may read a pass.
         Ok(()) if request.uri().path() == ui::PASS_PATH => respond(request).await,
-        Ok(()) => origin::with_cors(&config.allowed_origins, app.access.is_some(), request, respond).await,
+        Ok(()) => origin::with_cors(app, request, respond).await,
     };
 
     measurement.status = response.status().as_u16();

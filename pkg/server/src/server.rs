@@ -164,7 +164,8 @@ impl Server {
         };
         warn_if_open(&config, addrs);
 
-        let app = App::new(config, &receiver, clock, cluster, storage, querier, passes, registry);
+        let browsers = crate::origin::guard(&config, http);
+        let app = App::new(config, &receiver, clock, cluster, storage, querier, passes, browsers, registry);
         let app = Arc::new(app);
         let mut listeners = vec![(listener, Routes::http(Arc::clone(&app), Arc::clone(&receiver)))];
         if let Some(listener) = pusher {
@@ -314,6 +315,9 @@ fn warn_if_open(config: &Config, Addrs { http, .. }: Addrs) {
         tracing::warn!(
             "anybody who reaches {http} can read and write everything; set auth.tokens_file, or put a proxy in front"
         );
+        if config.server.allowed_hosts.is_none() && !config.server.http_tls.is_on() {
+            tracing::warn!("web sites can reach {http} through a browser by DNS rebinding; set server.allowed_hosts");
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use tailwater_client::address_file::POLL_INTERVAL;
 use tailwater_client::{Endpoint, HttpClient};
 use tailwater_config::Config;
 use tailwater_net::ListenAddr;
+use tailwater_net::browser::AllowLists;
 use tailwater_server::Server;
 use tailwater_terminal::print_status;
 use tokio::task::JoinHandle;
@@ -236,9 +237,12 @@ pub(crate) fn local_config(data_dir: PathBuf, listen: &ListenAddr) -> Config {
     let mut config = Config { data_dir, auth_enabled: Some(false), ..Config::default() };
     config.server.http_listen_address = listen.host.clone();
     config.server.http_listen_port = listen.port;
-    // A web site that points its name at this machine must not read a developer's logs.
-    config.server.allowed_hosts = Some(Vec::new());
     config.server.graceful_shutdown_timeout = Duration::from_secs(2);
+
+    let allowed = AllowLists::from_environment();
+    // A web site that points its name at this machine must not read a developer's logs.
+    config.server.allowed_hosts = Some(allowed.hosts.unwrap_or_default());
+    config.server.allowed_origins = allowed.origins;
 
     config.ingester.log_memory_mb = 64;
     config.ingester.target_block_mb = 32;

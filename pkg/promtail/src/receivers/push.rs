@@ -41,7 +41,8 @@ pub(crate) async fn run(Listener { address, uses_incoming_time }: Listener, job:
     let receiver =
         Arc::new(Receiver { uses_incoming_time, job, sink: Arc::clone(&sink), requests: Semaphore::new(MAX_REQUESTS) });
     let shared = Arc::clone(&receiver);
-    let mut serving = Box::pin(crate::http::serve(listener, move |request| Arc::clone(&shared).respond(request)));
+    let mut serving =
+        Box::pin(crate::http::serve(listener, |_| false, move |request| Arc::clone(&shared).respond(request)));
     sink.until_stopped(&mut serving).await;
     // The requests that have begun either get their lines into the queue or are refused.
     drop(receiver.requests.acquire_many(MAX_REQUESTS as u32).await);

@@ -69,7 +69,7 @@ impl Status {
 
         let status = Arc::clone(self);
         let (reload, requests) = mpsc::channel(1);
-        tokio::spawn(crate::http::serve(listener, move |request| {
+        tokio::spawn(crate::http::serve(listener, is_reload, move |request| {
             let status = Arc::clone(&status);
             let reload = reload.clone();
             async move { status.respond(request.method().clone(), request.uri().path().to_owned(), reload).await }
@@ -138,6 +138,11 @@ impl Status {
         running.metrics.write(&mut page);
         page.into_text()
     }
+}
+
+/// Returns true for `/reload` below any prefix, which a reload may change.
+fn is_reload(path: &str) -> bool {
+    path.trim_end_matches('/').ends_with("reload")
 }
 
 async fn request_reload(reload: &mpsc::Sender<ReloadRequest>) -> (u16, String) {

@@ -57,7 +57,7 @@ impl Listener {
     /// Serves until `stop`, and then completes the requests in progress.
     pub async fn serve(self, receiver: Arc<Receiver>, stop: CancellationToken) {
         let reporter = receiver.reporter;
-        let server = Server { listener: self.socket, tls: self.tls, limits: LIMITS, stop: stop.clone() };
+        let server = Server { tls: self.tls, stop: stop.clone(), ..Server::plain(self.socket, LIMITS) };
         let serving = server.serve(move |peer, request| {
             let receiver = Arc::clone(&receiver);
             async move { routes::respond(&receiver, peer, request).await }

@@ -24,6 +24,7 @@ use prometheus_client::registry::Registry;
 use tailwater_access::{CredentialError, FailureLimiter, Identity, Method, Right, Roles, Tenants, token};
 use tailwater_config::{AuthConfig, Config, ConfigError};
 use tailwater_model::{Clock, Digest, Timestamp};
+use tailwater_net::browser::find_foreign_origin;
 use tokio::sync::watch;
 
 pub(crate) use self::audit::Audit;
@@ -36,7 +37,6 @@ use self::presented::Presented;
 pub(crate) use self::presented::is_forwarded_https;
 use self::signed::{SignIn, Signer, StatementError};
 use crate::metrics::AccessMetrics;
-use crate::origin;
 use crate::pass::Passes;
 
 /// Longest sleep of an open socket before it looks at the clock, which may have been set.
@@ -237,7 +237,7 @@ impl Access {
     }
 
     fn check_origin(&self, request: &Request) -> Result<(), CodedError> {
-        let Some(origin) = origin::find_foreign(&self.allowed_origins, request.headers()) else { return Ok(()) };
+        let Some(origin) = find_foreign_origin(&self.allowed_origins, request.headers()) else { return Ok(()) };
 
         let parameters = presented::parameters(request);
         let pass = parameters.get("pass");
@@ -246,7 +246,7 @@ impl Access {
         }
 
         let origin = String::from_utf8_lossy(origin.as_bytes());
-        Err(CodedError::forbidden(format!("requests from {origin} are not allowed")))
+        Err(CodedError::forbidden(format!("requests from {origin} are not allowed; add it to server.allowed_origins")))
     }
 
     /// Waits until a caller's credential has ended. Returns the reason.

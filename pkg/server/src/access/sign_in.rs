@@ -75,7 +75,7 @@ pub(crate) async fn sign_in(State(app): State<Arc<App>>, request: Request) -> Re
 
 async fn try_sign_in(app: &App, access: &Access, request: Request) -> Result<Response, CodedError> {
     // A form of another site could sign a visitor in as somebody else.
-    if request.headers().get("sec-fetch-site").is_some_and(|site| site == "cross-site") {
+    if request.headers().get("sec-fetch-site").is_some_and(|site| site == "cross-site" || site == "same-site") {
         access.check_origin(&request)?;
     }
     let address = presented::address(&request, &access.config.trusted_proxies);

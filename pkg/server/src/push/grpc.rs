@@ -10,6 +10,7 @@ use std::time::Instant;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
+use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, Version};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
@@ -17,6 +18,7 @@ use bytes::Bytes;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use tailwater_net::browser::may_be_from_page;
 use tailwater_wire::otlp::OtlpEncoding;
 use tracing::Instrument as _;
 
@@ -54,6 +56,11 @@ fn router(receiver: &Arc<PushReceiver>, path: &'static str, format: PushFormat) 
 }
 
 async fn call(receiver: &PushReceiver, request: Request, path: &str, format: PushFormat) -> Response {
+    if is_from_page(&request) {
+        let text = "web pages cannot push to a port of gRPC; use that of --http-listen, and server.allowed_origins";
+        return crate::origin::forbidden(text.to_owned()).into_response();
+    }
+
     let id = RequestId::from_headers(request.headers());
     let started_at = Instant::now();
     let span = id.span("push", receiver.tenancy.tenant_for_log(request.headers()));
@@ -72,6 +79,14 @@ async fn call(receiver: &PushReceiver, request: Request, path: &str, format: Pus
     let mut response = result.unwrap_or_else(|error| failure(&error));
     response.headers_mut().insert(REQUEST_ID.clone(), id.into_header());
     response
+}
+
+/// A proxy for gRPC-Web passes on the origin of its page, but makes a real call. A page cannot: it
+/// has HTTP/2 only with a certificate that fits, and this content type only after a preflight.
+fn is_from_page(request: &Request) -> bool {
+    let headers = request.headers();
+    let is_grpc = || headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
+    may_be_from_page(headers) && !(request.version() == Version::HTTP_2 && is_grpc())
 }
 
 async fn unknown_method(version: Version, uri: Uri) -> Response {

@@ -43,7 +43,7 @@ impl Requester {
     }
 
     /// # Errors
-    /// The tenant is not the caller's or invalid, or a page of another origin asks for a change.
+    /// The tenant is not the caller's or invalid, or a page of another origin opens a socket.
     pub(super) fn new(app: &App, caller: Caller, request: &Request) -> Result<Self, CodedError> {
         let is_socket = request.headers().contains_key(axum::http::header::UPGRADE);
         let parameters = tail::parameters(request);
@@ -54,8 +54,8 @@ impl Requester {
         };
 
         // Access control has an origin rule of its own.
-        if caller.credential().is_none() && (is_socket || !request.method().is_safe()) {
-            tail::check_origin(app, request)?;
+        if caller.credential().is_none() && is_socket {
+            crate::origin::check_socket(app, request)?;
         }
         Ok(Self { caller, tenant })
     }

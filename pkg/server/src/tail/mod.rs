@@ -43,7 +43,7 @@ pub(crate) use self::handshake::accept;
 use self::ledger::WithLedger;
 pub(crate) use self::list::list;
 use self::request::{SessionRequest, TailRequest};
-pub(crate) use self::request::{check_origin, flag, parameters};
+pub(crate) use self::request::{flag, parameters};
 pub(crate) use self::resume::{ResumeParam, from_request as resume_param};
 pub(crate) use self::socket::{ClientOptions, Conversation};
 use self::socket::{FrameSource, Socket};
@@ -79,7 +79,7 @@ struct AcceptedTail {
 pub(crate) async fn tail(State(app): State<Arc<App>>, caller: Caller, request: Request) -> Response {
     // Access control has an origin rule of its own.
     if caller.credential().is_none()
-        && let Err(error) = request::check_origin(&app, &request)
+        && let Err(error) = crate::origin::check_socket(&app, &request)
     {
         return error.into_response();
     }

@@ -18,7 +18,6 @@ use crate::access::Caller;
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::form::Form;
-use crate::origin;
 use crate::params::TailParams;
 use crate::read::{encoding, is_legacy, query_string};
 
@@ -140,25 +139,6 @@ pub(super) fn parse(app: &App, caller: &Caller, request: &Request) -> Result<Tai
         _ => SessionRequest::Logs(request),
     };
     Ok(TailRequest { session, options })
-}
-
-/// Checks that the request has an allowed origin or a valid pass.
-///
-/// # Errors
-/// 403 otherwise.
-pub(crate) fn check_origin(app: &App, request: &Request) -> Result<(), ApiError> {
-    let Err(mut error) = origin::check_tail(&app.config.server.allowed_origins, request.headers()) else {
-        return Ok(());
-    };
-
-    match parameters(request).get("pass") {
-        "" => Err(error),
-        pass if app.passes.is_valid(pass, app.clock.now()) => Ok(()),
-        _ => {
-            error.text = format!("the pass is invalid or has expired, and {}", error.text);
-            Err(error)
-        }
-    }
 }
 
 /// Returns true for the handshake of a web page. Libraries send `Origin` too, but name themselves.

@@ -10,6 +10,8 @@ pub(super) struct Frames {
     pub(super) buffer: BytesMut,
     /// Length of the start of `buffer` that holds no newline.
     searched: usize,
+    /// True after the first message that has no count.
+    has_begun: bool,
 }
 
 impl Frames {
@@ -32,6 +34,11 @@ impl Frames {
         };
 
         let length = std::mem::take(&mut self.searched) + found;
+        if !self.has_begun && is_http_request(&self.buffer[..length]) {
+            return Err("it speaks HTTP, not syslog");
+        }
+
+        self.has_begun = true;
         Ok(Some(self.buffer.split_to(length)))
     }
 
@@ -50,9 +57,26 @@ impl Frames {
     }
 }
 
+/// Any web page can make a browser send such a request, whose body would become messages.
+fn is_http_request(line: &[u8]) -> bool {
+    let Some(start) = line.strip_suffix(b" HTTP/1.1\r") else { return false };
+    let method = start.iter().take_while(|byte| byte.is_ascii_alphabetic()).count();
+    start[method..].starts_with(b" /")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn connection_that_begins_with_http_is_refused() {
+        let request = "POST / HTTP/1.1\r\nHost: a\r\n\r\n<1>forged\n";
+        let mut of_page = Frames { buffer: request.into(), ..Frames::default() };
+        assert_eq!(of_page.next(), Err("it speaks HTTP, not syslog"));
+
+        let mut of_log = Frames { buffer: format!("got:\n{request}").as_str().into(), ..Frames::default() };
+        assert_eq!(std::iter::from_fn(|| of_log.next().unwrap()).count(), 4);
+    }
 
     #[test]
     fn messages_do_not_depend_on_the_reads() {

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { eventually, LONG, launch, Tab } from '../support/browser.js';
+import { eventually, LONG, launch, PLAIN_HOST, Tab } from '../support/browser.js';
 import { ReverseProxy } from '../support/proxy.js';
 import { assertSequence, nanos, numbered, numbersIn, Server } from '../support/server.js';
 
@@ -189,4 +189,17 @@ test('a view that opens during an outage recovers', async (t) => {
   await tab.sees('.state', /^Connection lost/);
   proxy.fault = 'none';
   await hasAll(tab, 10);
+});
+
+test('a name that points at a local server needs a proxy', async (t) => {
+  const { server, proxy } = await setUp(t);
+  const page = await browser.newPage();
+  t.after(() => page.close());
+  const direct = await page.goto(`${server.url.replace('127.0.0.1', PLAIN_HOST)}/ui/`);
+  assert.equal(direct?.status(), 403);
+  const headers = { 'X-Forwarded-For': '192.0.2.1', Via: '1.1 proxy', Connection: 'close', 'User-Agent': 'curl' };
+  const forged = await page.evaluate(async (init) => (await fetch('/loki/api/v1/labels', init)).status, { headers });
+  assert.equal(forged, 403);
+  const proxied = await page.goto(`${proxy.url.replace('127.0.0.1', PLAIN_HOST)}/ui/`);
+  assert.equal(proxied?.status(), 200);
 });
