@@ -6,14 +6,17 @@
 
 #![expect(clippy::unwrap_used, reason = "in a test a panic is the failure")]
 
+mod addresses;
 mod audit;
 mod browsers;
 mod commands;
+mod cookie_keys;
 mod credentials;
 mod ingest;
 mod jwt;
 mod members;
 mod metrics_reference;
+mod privacy;
 mod redaction;
 mod routes;
 mod scope;
