@@ -19,7 +19,6 @@ mod delete;
 mod exchange;
 mod flush;
 mod form;
-mod host;
 mod listener;
 pub mod logging;
 mod metrics;

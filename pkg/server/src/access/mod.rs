@@ -28,6 +28,7 @@ use prometheus_client::registry::Registry;
 use tailwater_access::{CredentialError, FailureLimiter, Identity, Method, Right, Roles, Tenants, token};
 use tailwater_config::{AuthConfig, Config, ConfigError};
 use tailwater_model::{Clock, Digest, Timestamp};
+use tailwater_net::browser::find_foreign_origin;
 use tokio::sync::watch;
 
 pub(crate) use self::audit::Audit;
@@ -44,7 +45,6 @@ use self::signed::{SignIn, Signer, StatementError};
 use self::signing::Signing;
 use crate::api_error::ApiError;
 use crate::metrics::AccessMetrics;
-use crate::origin;
 
 /// Longest sleep of an open socket before it looks at the clock, which may have been set.
 const MAX_SLEEP: Duration = Duration::from_secs(600);
@@ -247,7 +247,7 @@ impl Access {
     }
 
     fn check_origin(&self, request: &Request) -> Result<(), CodedError> {
-        let Some(origin) = origin::find_foreign(&self.allowed_origins, request.headers()) else { return Ok(()) };
+        let Some(origin) = find_foreign_origin(&self.allowed_origins, request.headers()) else { return Ok(()) };
 
         let parameters = presented::parameters(request);
         let pass = parameters.get("pass");
@@ -256,7 +256,7 @@ impl Access {
         }
 
         let origin = String::from_utf8_lossy(origin.as_bytes());
-        Err(CodedError::forbidden(format!("requests from {origin} are not allowed")))
+        Err(CodedError::forbidden(format!("requests from {origin} are not allowed; add it to server.allowed_origins")))
     }
 
     /// Waits until a caller's credential has ended. Returns the reason.
