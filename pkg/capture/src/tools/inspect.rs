@@ -7,7 +7,7 @@ use serde::Serialize;
 use tailwater_golang::duration::format_go;
 use tailwater_model::format::capture::{count, duration, number, size};
 
-use crate::format::index::{IndexEntry, Summary};
+use crate::format::index::{IndexEntry, LABEL_MEMORY_BYTES, Summary};
 use crate::format::metadata::Metadata;
 use crate::format::names::INDEX;
 use crate::format::time::{DAY, HOUR, MINUTE, Period, Time, or_zero};
@@ -132,10 +132,18 @@ impl Capture {
         }
 
         let old = crate::format::read_text(&path, u64::MAX).unwrap_or_default();
-        let old = old.lines().filter_map(|line| serde_json::from_str::<IndexEntry>(line).ok());
+        let mut text = Vec::new();
+        for line in old.split(['\n', '\r']) {
+            let mut label_memory = LABEL_MEMORY_BYTES;
+            if IndexEntry::parse(line.as_bytes(), &mut label_memory).is_some() {
+                text.extend_from_slice(line.as_bytes());
+                text.push(b'\n');
+            }
+        }
+
         let unindexed = self.files.iter().zip(self.summaries(false)?).filter(|(file, _)| file.index.is_none());
         let new = unindexed.filter_map(|(file, summary)| summary.index_entry(file.name.clone(), file.stored_bytes));
-        let text: Vec<_> = old.chain(new).flat_map(|entry| entry.encode()).collect();
+        text.extend(new.flat_map(|entry| entry.encode()));
 
         crate::format::replace_file(&path, &text, 0o640).map_err(Error::at(&path))
     }
@@ -151,11 +159,13 @@ struct ValueSum {
 
 /// Sums the values of each label. A label is `None` if a file has too many of its values.
 fn sum_labels(summaries: &[Summary]) -> BTreeMap<&str, Option<BTreeMap<&str, ValueSum>>> {
+    let lacks_labels = summaries.iter().any(|summary| summary.lacks_labels);
+
     let mut labels = BTreeMap::new();
     for summary in summaries {
         for (name, values) in &summary.labels {
             let sums = labels.entry(name.as_str()).or_insert_with(|| Some(BTreeMap::<_, ValueSum>::new()));
-            if values.is_empty() {
+            if values.is_empty() || lacks_labels {
                 *sums = None;
             }
             let Some(sums) = sums else { continue };
@@ -244,6 +254,18 @@ impl fmt::Display for Inspection {
 }
 
 impl Inspection {
+    /// Writes `bucket_width` as logtap does, `1-min buckets` in place of `1m0s`.
+    #[must_use]
+    pub fn with_logtap_width(self) -> Self {
+        Self { bucket_width: self.width_text(), ..self }
+    }
+
+    fn width_text(&self) -> String {
+        let units = [(DAY, "day"), (HOUR, "hour"), (MINUTE, "min")];
+        let (amount, unit) = units.into_iter().find(|(unit, _)| self.width >= *unit).unwrap_or((1, "ns"));
+        format!("{}-{unit} buckets", self.width / amount)
+    }
+
     fn write_labels(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.labels.is_empty() {
             writeln!(f, "\nLabels:")?;
@@ -281,9 +303,7 @@ impl Inspection {
 
     fn write_timeline(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(highest) = self.timeline.iter().map(|bucket| bucket.lines).max() else { return Ok(()) };
-        let units = [(DAY, "day"), (HOUR, "hour"), (MINUTE, "min")];
-        let (amount, unit) = units.into_iter().find(|(unit, _)| self.width >= *unit).unwrap_or((1, "ns"));
-        writeln!(f, "\nTimeline ({}-{unit} buckets):", self.width / amount)?;
+        writeln!(f, "\nTimeline ({}):", self.width_text())?;
 
         let has_days = self.width.saturating_mul(self.timeline.len() as i64) > DAY;
         for row in self.timeline.chunks(MARKS_PER_ROW) {

@@ -110,6 +110,9 @@ impl Audit {
                 ("role", identity.role.name().into()),
                 ("address", address.to_string().into()),
             ]);
+            if let Some(issuer) = &identity.issuer {
+                head.push(("issuer", issuer.as_str().into()));
+            }
         }
         if let Some(member) = self.member.get() {
             head.push(("member", member.as_str().into()));
@@ -141,7 +144,7 @@ impl Audit {
             Some(file) => file,
             None => {
                 if let Some(folder) = path.parent() {
-                    std::fs::create_dir_all(folder)?;
+                    tailwater_private::files::create_folder(folder)?;
                 }
                 OpenOptions::new().append(true).create(true).mode(0o600).open(path)?
             }

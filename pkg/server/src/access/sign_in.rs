@@ -75,7 +75,7 @@ pub(crate) async fn sign_in(State(app): State<Arc<App>>, request: Request) -> Re
 
 async fn try_sign_in(app: &App, access: &Access, request: Request) -> Result<Response, CodedError> {
     // A form of another site could sign a visitor in as somebody else.
-    if request.headers().get("sec-fetch-site").is_some_and(|site| site == "cross-site") {
+    if request.headers().get("sec-fetch-site").is_some_and(|site| site == "cross-site" || site == "same-site") {
         access.check_origin(&request)?;
     }
     let address = presented::address(&request, &access.config.trusted_proxies);
@@ -102,7 +102,8 @@ async fn try_sign_in(app: &App, access: &Access, request: Request) -> Result<Res
         .record("login", Some(&caller), &[])
         .map_err(|error| CodedError::with_code(error, "audit_unavailable"))?;
 
-    let seconds = until.since(now).as_secs();
+    // Rounded up, because `Max-Age=0` deletes the cookie.
+    let seconds = until.since(now).as_nanos().div_ceil(1_000_000_000);
     let cookie = format!("{COOKIE_NAME}={value}; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
     Ok(([(SET_COOKIE, cookie)], describe(&caller)).into_response())
 }

@@ -43,7 +43,7 @@ impl Requester {
     }
 
     /// # Errors
-    /// The tenant is not the caller's or invalid, or a page of another origin asks for a change.
+    /// The tenant is not the caller's or invalid, or a page of another origin opens a socket.
     pub(super) fn new(app: &App, caller: Caller, request: &Request) -> Result<Self, CodedError> {
         let is_socket = request.headers().contains_key(axum::http::header::UPGRADE);
         let parameters = tail::parameters(request);
@@ -54,8 +54,8 @@ impl Requester {
         };
 
         // Access control has an origin rule of its own.
-        if caller.credential().is_none() && (is_socket || !request.method().is_safe()) {
-            tail::check_origin(app, request)?;
+        if caller.credential().is_none() && is_socket {
+            crate::origin::check_socket(app, request)?;
         }
         Ok(Self { caller, tenant })
     }
@@ -70,7 +70,10 @@ impl Requester {
 
     /// Returns true if the caller has started a session.
     pub(super) fn owns(&self, session: &Session) -> bool {
-        self.caller.principal().as_deref() == session.owner.as_ref().map(|owner| owner.principal.as_str())
+        match &session.owner {
+            Some(owner) => self.caller.is(&owner.principal, owner.issuer.as_deref()),
+            None => self.caller.credential().is_none(),
+        }
     }
 
     pub(super) fn may_change(&self, session: &Session) -> bool {
@@ -271,6 +274,9 @@ pub(super) fn audit_fields_of_end(session: &Session) -> Vec<(&'static str, Value
     let mut fields = audit_fields(session);
     if let Some(owner) = &session.owner {
         fields.push(("owner", owner.name.as_str().into()));
+        if let Some(issuer) = &owner.issuer {
+            fields.push(("owner_issuer", issuer.as_str().into()));
+        }
     }
 
     let Volume { lines, bytes } = session.volume();
