@@ -157,7 +157,8 @@ impl Request {
     fn add_stream(&mut self, labels: &Labels) -> usize {
         let mut sent = labels.clone();
         if let Some(redactor) = &self.redactor {
-            let redacted = labels.iter().map(|(name, value)| (name.into(), redactor.redact_str(value).into()));
+            let redacted =
+                labels.iter().map(|(name, value)| (name.into(), redactor.redact_field_str(name, value).into()));
             sent = Labels::from_pairs(redacted.collect());
         }
         if let Some(tally) = &self.tally {
@@ -182,7 +183,8 @@ impl Request {
         let Some(redactor) = &self.redactor else {
             return self.builder.add_entry(number, time, line, metadata);
         };
-        let values: SmallVec<[_; 6]> = metadata.iter().map(|(_, value)| redactor.redact_str(value)).collect();
+        let values: SmallVec<[_; 6]> =
+            metadata.iter().map(|(name, value)| redactor.redact_field_str(name, value)).collect();
         let metadata: Metadata<'_> = metadata.iter().zip(&values).map(|((name, _), value)| (*name, &**value)).collect();
         let line = redactor.redact(line, &mut self.scratch).unwrap_or(line);
         self.builder.add_entry(number, time, line, &metadata);

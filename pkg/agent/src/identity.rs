@@ -64,8 +64,8 @@ impl Identity<'_> {
         labels.retain(|_, value| !value.is_empty());
 
         if let Some(redactor) = self.redactor {
-            for value in labels.values_mut() {
-                *value = redactor.redact_str(value).into_owned();
+            for (name, value) in &mut labels {
+                *value = redactor.redact_field_str(name, value).into_owned();
             }
         }
         labels

@@ -63,7 +63,7 @@ impl<'a> PushRedactor<'a> {
 
     fn value(&mut self, name: &[u8], value: &[u8]) -> Option<&[u8]> {
         let is_kept = self.keep_labels.iter().any(|kept| kept.as_bytes() == name);
-        if is_kept { None } else { self.redactor.redact(value, &mut self.scratch) }
+        if is_kept { None } else { self.redactor.redact_field(name, value, &mut self.scratch) }
     }
 
     /// `None` also for an invalid text, whose stream is refused.

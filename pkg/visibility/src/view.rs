@@ -10,6 +10,7 @@
 //! * Restrictions are equal if their canonical texts are. That text is also their encoding between
 //!   members, so a member refuses one with a part that it does not know.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -233,6 +234,12 @@ impl Restriction {
         if is_kept { None } else { self.redactor.as_ref() }
     }
 
+    /// The value of a label or of structured metadata as it is visible.
+    #[must_use]
+    pub fn visible_value<'v>(&self, name: &str, value: &'v str) -> Cow<'v, str> {
+        self.redactor_of(name).map_or(value.into(), |redactor| redactor.redact_field_str(name, value))
+    }
+
     /// The labels with which a stored stream is visible. `None` if it is hidden.
     #[must_use]
     pub fn visible_labels(&self, stored: &Labels) -> Option<Labels> {
@@ -240,10 +247,7 @@ impl Restriction {
             return None;
         }
 
-        let pairs = stored
-            .iter()
-            .map(|(name, value)| (name, self.redactor_of(name).map_or(value.into(), |r| r.redact_str(value))));
-        let pairs: Vec<_> = pairs.collect();
+        let pairs: Vec<_> = stored.iter().map(|(name, value)| (name, self.visible_value(name, value))).collect();
         if pairs.iter().zip(stored.iter()).all(|((_, visible), (_, stored))| visible == stored) {
             return Some(stored.clone());
         }

@@ -15,7 +15,7 @@ use tailwater_visibility::redact::Scratch;
 
 pub use self::decode::{MAX_BODY_BYTES, PushFormat, PushRequest};
 use self::redaction::Redaction;
-use crate::format::entry::{ByStream, Entry, Pair, Stream};
+use crate::format::entry::{ByStream, Entry};
 use crate::write::audit::Record;
 use crate::{Batch, Error, ErrorKind, Recorder};
 
@@ -56,20 +56,11 @@ impl Received {
                 return Err(Error::new(ErrorKind::TooLarge, text));
             }
 
-            let mut redact = |text: &str| {
-                let redacted = redaction?.redactor.redact(text.as_bytes(), &mut scratch)?;
-                Some(String::from_utf8_lossy(redacted).into_owned())
-            };
-            let line = redact(entry.line);
-            let mut redact_pairs = |pairs: &mut dyn Iterator<Item = (&str, &str)>| -> Vec<Pair> {
-                pairs
-                    .map(|(name, value)| (name.into(), redact(value).map_or_else(|| value.into(), Box::from)))
-                    .collect()
-            };
-            let meta = redaction.map(|_| redact_pairs(&mut entry.meta_pairs()));
+            let line = redaction.and_then(|redaction| redaction.line(entry.line, &mut scratch));
+            let meta = redaction.map(|redaction| redaction.metadata(entry.meta_pairs(), &mut scratch));
             let stream = match redaction {
-                Some(Redaction { covers_labels: true, .. }) => {
-                    &*streams.cached(entry.stream, || Stream::new(redact_pairs(&mut entry.stream.labels.iter())))
+                Some(redaction) if redaction.may_change(entry.stream) => {
+                    &*streams.cached(entry.stream, || redaction.stream(entry.stream, &mut scratch))
                 }
                 _ => entry.stream,
             };

@@ -1,9 +1,10 @@
 //! The flags `--redact` and `--redact-patterns`.
 
 use serde::Deserialize;
-use tailwater_visibility::redact::{OwnPattern, Patterns, Redactor};
+use tailwater_visibility::redact::{OwnPattern, Patterns, Redactor, Scratch};
 
 use crate::Error;
+use crate::format::entry::{Pair, Stream};
 
 /// The patterns of `--redact` without names.
 const DEFAULT_NAMES: [&str; 7] = ["credit_card", "email", "jwt", "bearer", "ip_v4", "ssn", "phone"];
@@ -23,7 +24,7 @@ pub struct PatternItem {
 #[derive(Debug)]
 pub struct Redaction {
     pub(super) redactor: Redactor,
-    pub(super) covers_labels: bool,
+    covers_labels: bool,
     own_names: Vec<OwnName>,
 }
 
@@ -81,10 +82,45 @@ impl Redaction {
         Ok(redactor.map(|redactor| Self { redactor, covers_labels, own_names }))
     }
 
-    /// The names of the patterns, in the order in which they run.
+    /// The names of the patterns, built-in ones first.
     #[must_use]
     pub fn names(&self) -> Vec<String> {
         self.redactor.names().map(|name| self.shown_name(name)).collect()
+    }
+
+    /// The redacted line, or `None` if there is nothing to replace.
+    pub(super) fn line(&self, line: &str, scratch: &mut Scratch) -> Option<String> {
+        let redacted = self.redactor.redact(line.as_bytes(), scratch)?;
+        Some(String::from_utf8_lossy(redacted).into_owned())
+    }
+
+    pub(super) fn metadata<'a>(
+        &self,
+        pairs: impl Iterator<Item = (&'a str, &'a str)>,
+        scratch: &mut Scratch,
+    ) -> Vec<Pair> {
+        pairs.map(|(name, value)| self.field(name, value, scratch)).collect()
+    }
+
+    pub(super) fn may_change(&self, stream: &Stream) -> bool {
+        stream.labels.iter().any(|(name, _)| self.covers_label(name))
+    }
+
+    pub(super) fn stream(&self, stream: &Stream, scratch: &mut Scratch) -> Stream {
+        let labels = stream.labels.iter().map(|(name, value)| {
+            if self.covers_label(name) { self.field(name, value, scratch) } else { (name.into(), value.into()) }
+        });
+        Stream::new(labels.collect())
+    }
+
+    /// Labels name the sources, so they stay by default. One such as `api_key` names none.
+    fn covers_label(&self, name: &str) -> bool {
+        self.covers_labels || self.redactor.is_secret_field(name.as_bytes())
+    }
+
+    fn field(&self, name: &str, value: &str, scratch: &mut Scratch) -> Pair {
+        let redacted = self.redactor.redact_field(name.as_bytes(), value.as_bytes(), scratch);
+        (name.into(), redacted.map_or(value.into(), String::from_utf8_lossy).into())
     }
 
     pub(super) fn shown_name(&self, name: &str) -> String {

@@ -112,8 +112,7 @@ impl Requester {
 
     /// A value of this label as the caller sees it.
     pub(super) fn redacted(&self, label: &str, value: &str) -> String {
-        let redactor = self.restriction().and_then(|restriction| restriction.redactor_of(label));
-        redactor.map_or(value.into(), |redactor| redactor.redact_str(value)).into_owned()
+        self.restriction().map_or(value.into(), |restriction| restriction.visible_value(label, value)).into_owned()
     }
 
     /// Looks up a session.

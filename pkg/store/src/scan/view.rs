@@ -105,7 +105,8 @@ impl ViewFilter {
         }
         values.clear();
         values.extend(metadata.iter().map(|(name, value)| {
-            let redacted = view.restriction.redactor_of(name)?.redact(value.as_bytes(), scratch)?;
+            let redacted =
+                view.restriction.redactor_of(name)?.redact_field(name.as_bytes(), value.as_bytes(), scratch)?;
             Some(String::from_utf8_lossy(redacted).into_owned())
         }));
         for ((_, value), redacted) in metadata.iter_mut().zip(&*values) {

@@ -1,18 +1,26 @@
 //! Redaction: patterns, and their replacement in lines and values.
 //!
 //! Invariants:
-//! * Patterns run in a fixed order, each on the result of the last: built-in ones, then own ones.
+//! * Patterns run in a fixed order, each on the result of the last: `secret`, the other built-in
+//!   ones, then own ones. An earlier pattern could take the key of a secret and leave its value.
 //! * Redacting twice equals redacting once. A replacement can complete a match of an earlier
 //!   pattern, so the patterns are repeated until nothing changes, at most [`MAX_ROUNDS`] times.
 //! * Built-in patterns keep JSON valid, and take time in proportion to the text.
 
+mod keys;
 mod numbers;
 mod own;
 mod quotes;
+mod schemes;
+mod secret;
 #[cfg(test)]
 mod tests;
 mod triggers;
+mod units;
+mod urls;
+mod values;
 mod words;
+mod xml;
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -28,26 +36,38 @@ pub const ALL: &str = "all";
 
 const MAX_ROUNDS: usize = 6;
 
+/// The beginning of the replacements of all built-in patterns.
+const MARK_PREFIX: &[u8] = b"[REDACTED:";
+
+/// The index of `secret` in [`BUILT_IN`].
+const SECRET: usize = 9;
+
 struct BuiltIn {
     name: &'static str,
     replacement: &'static str,
-    /// Returns the first match that begins at or after a position.
-    find: fn(&[u8], usize) -> Option<Range<usize>>,
+    search: Search,
 }
 
-/// In the order in which they run.
+enum Search {
+    /// Returns the first match that begins at or after a position.
+    Find(fn(&[u8], usize) -> Option<Range<usize>>),
+    /// The values of keys, which depend on the quotes of the whole text.
+    Keys,
+}
+
+/// The order is a part of the canonical text of a restriction, and so of resume tokens.
 const BUILT_IN: [BuiltIn; 11] = [
-    BuiltIn { name: "credit_card", replacement: "[REDACTED:cc]", find: numbers::credit_card },
-    BuiltIn { name: "email", replacement: "[REDACTED:email]", find: words::email },
-    BuiltIn { name: "jwt", replacement: "[REDACTED:jwt]", find: words::jwt },
-    BuiltIn { name: "bearer", replacement: "[REDACTED:bearer]", find: words::bearer },
-    BuiltIn { name: "ip_v4", replacement: "[REDACTED:ip]", find: numbers::ip_v4 },
-    BuiltIn { name: "ssn", replacement: "[REDACTED:ssn]", find: numbers::ssn },
-    BuiltIn { name: "phone", replacement: "[REDACTED:phone]", find: numbers::phone },
-    BuiltIn { name: "ip_v6", replacement: "[REDACTED:ip]", find: numbers::ip_v6 },
-    BuiltIn { name: "basic", replacement: "[REDACTED:basic]", find: words::basic },
-    BuiltIn { name: "secret", replacement: "[REDACTED:secret]", find: words::secret },
-    BuiltIn { name: "tailwater_token", replacement: "[REDACTED:token]", find: words::tailwater_token },
+    BuiltIn { name: "credit_card", replacement: "[REDACTED:cc]", search: Search::Find(numbers::credit_card) },
+    BuiltIn { name: "email", replacement: "[REDACTED:email]", search: Search::Find(words::email) },
+    BuiltIn { name: "jwt", replacement: "[REDACTED:jwt]", search: Search::Find(words::jwt) },
+    BuiltIn { name: "bearer", replacement: "[REDACTED:bearer]", search: Search::Find(schemes::bearer) },
+    BuiltIn { name: "ip_v4", replacement: "[REDACTED:ip]", search: Search::Find(numbers::ip_v4) },
+    BuiltIn { name: "ssn", replacement: "[REDACTED:ssn]", search: Search::Find(numbers::ssn) },
+    BuiltIn { name: "phone", replacement: "[REDACTED:phone]", search: Search::Find(numbers::phone) },
+    BuiltIn { name: "ip_v6", replacement: "[REDACTED:ip]", search: Search::Find(numbers::ip_v6) },
+    BuiltIn { name: "basic", replacement: "[REDACTED:basic]", search: Search::Find(schemes::basic) },
+    BuiltIn { name: "secret", replacement: "[REDACTED:secret]", search: Search::Keys },
+    BuiltIn { name: "tailwater_token", replacement: "[REDACTED:token]", search: Search::Find(words::tailwater_token) },
 ];
 
 /// A selection of patterns; see [`Patterns::redactor`].
@@ -80,7 +100,7 @@ impl Redactor {
         Self { built_in: 1 << (BUILT_IN.len() - 1), own: Vec::new() }
     }
 
-    /// The names of the patterns, in the order in which they run.
+    /// The names of the patterns: built-in ones, then own ones.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.indexed_names().map(|(_, name)| name)
     }
@@ -111,7 +131,8 @@ impl Redactor {
         let Scratch { current, next, hits } = scratch;
         let patterns = BUILT_IN.len() + self.own.len();
         let mut last_changed = None;
-        for (step, index) in (0..patterns).cycle().take(patterns * MAX_ROUNDS).enumerate() {
+        let order = std::iter::once(SECRET).chain(0..SECRET).chain(SECRET + 1..patterns);
+        for (step, index) in order.cycle().take(patterns * MAX_ROUNDS).enumerate() {
             if step > last_changed.map_or(patterns - 1, |last| last + patterns) {
                 break;
             }
@@ -137,21 +158,58 @@ impl Redactor {
     /// Like [`Redactor::redact`], for single texts.
     #[must_use]
     pub fn redact_str<'t>(&self, text: &'t str) -> Cow<'t, str> {
-        match self.redact(text.as_bytes(), &mut Scratch::default()) {
-            Some(redacted) => String::from_utf8_lossy(redacted).into_owned().into(),
-            None => text.into(),
-        }
+        or_original(self.redact(text.as_bytes(), &mut Scratch::default()), text)
     }
+
+    /// Returns true if the name of a label or of structured metadata makes its value a secret.
+    #[must_use]
+    pub fn is_secret_field(&self, name: &[u8]) -> bool {
+        self.built_in >> SECRET & 1 == 1 && keys::is_secret_field(name)
+    }
+
+    /// Like [`Redactor::redact`], for the value of a label or of structured metadata.
+    pub fn redact_field<'s>(&self, name: &[u8], value: &[u8], scratch: &'s mut Scratch) -> Option<&'s [u8]> {
+        if !self.is_secret_field(name) {
+            return self.redact(value, scratch);
+        }
+
+        // An empty value is an absent field. Roles select by labels such as `secret="true"`, and
+        // would see those streams if ingest replaced the value.
+        let mark = BUILT_IN[SECRET].replacement.as_bytes();
+        if matches!(value, b"" | b"true" | b"false") || value == mark {
+            return None;
+        }
+
+        scratch.hits.resize(scratch.hits.len().max(BUILT_IN.len()), 0);
+        scratch.hits[SECRET] += 1;
+        Some(mark)
+    }
+
+    /// Like [`Redactor::redact_field`], for single values.
+    #[must_use]
+    pub fn redact_field_str<'t>(&self, name: &str, value: &'t str) -> Cow<'t, str> {
+        or_original(self.redact_field(name.as_bytes(), value.as_bytes(), &mut Scratch::default()), value)
+    }
+}
+
+fn or_original<'t>(redacted: Option<&[u8]>, original: &'t str) -> Cow<'t, str> {
+    redacted.map_or(original.into(), |redacted| String::from_utf8_lossy(redacted).into_owned().into())
 }
 
 impl BuiltIn {
     /// Returns the number of replacements. `out` has the result unless it is 0.
     fn replace(&self, text: &[u8], out: &mut Vec<u8>) -> u64 {
         let mut output = Output::new(text, out);
-        let mut from = 0;
-        while let Some(found) = (self.find)(text, from) {
-            from = found.end;
-            output.replace(found, self.replacement.as_bytes());
+        let replacement = self.replacement.as_bytes();
+        match self.search {
+            Search::Keys => secret::replace(text, replacement, &mut output),
+            Search::Find(find) => {
+                let mut from = 0;
+                while let Some(found) = find(text, from) {
+                    from = found.end;
+                    output.replace(found, replacement);
+                }
+            }
         }
         output.finish()
     }
@@ -169,6 +227,10 @@ fn before(text: &[u8], position: usize, distance: usize) -> u8 {
 
 fn is_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_'
+}
+
+fn is_name_part(byte: u8) -> bool {
+    is_word(byte) || byte == b'-' || byte == b'.'
 }
 
 /// The end of the run of bytes that begins at `from`.

@@ -49,6 +49,20 @@ impl<'a> Output<'a> {
         self.replaced += 1;
     }
 
+    /// Replaces a match whose pattern knows which quote, if any, the replacement needs.
+    pub(super) fn replace_in_quotes(&mut self, found: Range<usize>, replacement: &[u8], quote: &[u8]) {
+        if self.text[found.clone()] == *replacement {
+            return;
+        }
+
+        self.copy_to(found.start);
+        for part in [quote, replacement, quote] {
+            self.out.extend_from_slice(part);
+        }
+        self.copied = found.end;
+        self.replaced += 1;
+    }
+
     /// Returns the number of replacements. Without any, nothing is written.
     pub(super) fn finish(mut self) -> u64 {
         if self.replaced > 0 {

@@ -8,7 +8,9 @@
 
 use wide::u8x16;
 
+use super::keys::Key;
 use super::numbers::{CARD_DIGITS, card_at};
+use super::urls::authority_start;
 
 /// The bits of the patterns, in the order of [`super::BUILT_IN`].
 const CARD: u16 = 1;
@@ -75,7 +77,8 @@ impl Masks {
                 | ((is(a, b's') | is(a, b'p') | is(a, b't')) & is(b, b'w'))
                 | (is(a, b'y') & is(b, b'j'))
                 | (is(b, b'r') & is(c, b'e') & (is(a, b'a') | is(a, b'c')))
-                | (is(a, b's') & is(b, b'i') & is(c, b'c'))
+                | (is(a, b's') & ((is(b, b'i') & is(c, b'c')) | (is(b, b'p') & is(c, b'h'))))
+                | (is(a, b'r') & is(b, b'i') & is(c, b'z'))
                 | ((is(a, b'%') & is(b, b'4')) | (is(a, b'u') & is(b, b'0'))) & is(c, b'0');
 
             let classes = [
@@ -188,10 +191,11 @@ fn keyword_at(text: &[u8], place: usize) -> u16 {
         b'a' if has(2, b"bearer") => BEARER,
         b's' if has(2, b"basic") => BASIC,
         b't' if has(0, b"twt_") => TOKEN,
-        b's' if has(3, b"passw") => SECRET,
+        b's' if has(3, b"passw") || has(3, b"passphrase") => SECRET,
+        b'r' if has(5, b"authorization") => SECRET,
         b'p' if has(0, b"pwd") => SECRET,
         b'c' if has(2, b"secret") => SECRET,
-        b'k' if has(2, b"token") || (has(0, b"key") && (has(1, b"i") || has(1, b"_") || has(1, b"-"))) => SECRET,
+        b'k' if has(2, b"token") || (has(0, b"key") && Key::at_end(&text[..place + 3]).is_some()) => SECRET,
         _ => 0,
     }
 }
@@ -213,8 +217,14 @@ pub(super) fn candidates(text: &[u8]) -> u16 {
         }
 
         if end == text.len() {
-            return found;
+            break;
         }
         offset += STRIDE;
     }
+
+    // A password in a URL ends at `@`.
+    if found & EMAIL != 0 && memchr::memchr_iter(b':', text).any(|colon| authority_start(text, colon).is_some()) {
+        found |= SECRET;
+    }
+    found
 }

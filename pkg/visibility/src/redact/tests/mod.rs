@@ -1,5 +1,8 @@
 //! Tests of the patterns, and of the invariants of redaction.
 
+mod planted;
+mod spellings;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -35,10 +38,7 @@ fn built_in_patterns_replace_their_matches() {
         ("+1 (555) 123-4567 +15551234567 555.123.4567 tel5551234567", "[phone] [phone] [phone] tel[phone]"),
         ("2001:db8::1 src:fe80::1%eth0 2001:db8:0:0:0:0:0:1:443.", "[ip] src:[ip]%eth0 [ip]:443."),
         ("Basic dXNlcjpwYXNz", "[basic]"),
-        (
-            "password=hunter2 DB_PASSWD: x, api-key = y}",
-            r#"password=[secret] DB_PASSWD: "[secret]", api-key = [secret]}"#,
-        ),
+        ("password=hunter2 DB_PASSWD: x, api-key = y}", "password=[secret] DB_PASSWD: [secret], api-key = [secret]}"),
         (r#"token="two words" {\"pwd\":\"x\"}"#, r#"token="[secret]" {\"pwd\":\"[secret]\"}"#),
         (EXAMPLE_TOKEN, "[token]"),
     ] {
@@ -57,7 +57,7 @@ fn harmless_text_stays() {
         "trace 4bf92f3577b34da6a3ce929d5551234567",
         "bearer of news, Basic authentication, basic function",
         "Failed password for root, token::parse, root@localhost, pkg@1.2.3",
-        r#"{"msg":"password=","token":{"a":1},"secret":""}"#,
+        r#"{"msg":"password=","tokens":{"a":1},"secret":""}"#,
     ] {
         assert_eq!(redact(text), text);
     }
@@ -108,8 +108,9 @@ fn invalid_patterns_are_refused_with_their_name() {
 
 #[test]
 fn long_lines_of_near_matches_end() {
-    for part in ["eyJ", "%40", "a@", "bearer ", "Basic", "4 ", "1.", "::", "token=\"", "twt_", "pwd:[", "\\"] {
-        let text = part.repeat(50_000) + " @ :: eyJ.eyJ 4539148803436467";
+    const PARTS: &str = r#"eyJ|%40|a@|bearer |Basic|basic+!|4 |1.|::|token="|twt_|pwd:[|\|pwd=|pwd='|\t|,|%25|<pwd |<pwd> |a://b:|["pwd",|--pwd |pwd "#;
+    for (part, start) in PARTS.split('|').flat_map(|part| [(part, ""), (part, "pwd=a")]) {
+        let text = start.to_owned() + &part.repeat(10_000) + " @ :: eyJ.eyJ 4539148803436467";
         assert!(!redact(&text).contains("4539148803436467"), "{part}");
     }
 }
@@ -118,7 +119,8 @@ fn long_lines_of_near_matches_end() {
 fn texts() -> impl Strategy<Value = String> {
     const PARTS: &str = "4539148803436467|4222222222222|4539|555|123|4567|5551234567|078-05-1120|10.0.0.1|1.2|a@b.cd|\
         %40|b.cd|eyJa.eyJb.c|Bearer |Authorization: |abcdefg1|Basic |2001:db8::1|1:2:3:4:5:6:|::|token|PWD|=|:| |.|-|+|\
-        (|)|,|[|]|}|\"|'|\\|\n|é|f";
+        (|)|,|[|]|}|\"|'|\\|\n|é|f|password|pwd=|token: |secret_key|--pwd |=>|{|;|<pwd>|</pwd>|<|>|://|@|\\\"|\\n|\\u0022|%22|%3D|\
+        &quot;|\x1b[0m|value|Token |passphrase|\":|\",\"";
     let parts: Vec<&str> = PARTS.split('|').chain([EXAMPLE_TOKEN]).collect();
     prop::collection::vec(prop::sample::select(parts), 0..12).prop_map(|parts| parts.concat())
 }
@@ -141,13 +143,13 @@ proptest! {
         let text = "~".repeat(blanks) + &text;
         let candidates = triggers::candidates(text.as_bytes());
         for (index, pattern) in BUILT_IN.iter().enumerate() {
-            prop_assert!(candidates >> index & 1 == 1 || (pattern.find)(text.as_bytes(), 0).is_none(), "{}", pattern.name);
+            prop_assert!(candidates >> index & 1 == 1 || pattern.replace(text.as_bytes(), &mut Vec::new()) == 0, "{}", pattern.name);
         }
     }
 
     #[test]
     fn json_stays_json(key in texts(), text in texts(), number in "-?(0\\.)?(4539148803436467|5551234567)(\\.5551234567)?") {
-        let json = format!("{{{}:{},\"token\":[{number}],\"n\":{number}}}", serde_json::json!(key), serde_json::json!(text));
+        let json = format!("{{{0}:{1},\"token\":[{number}],\"l\":[{0},{1},{number}],{1}:{number}}}", serde_json::json!(key), serde_json::json!(text));
         let redacted = Redactor::all_built_in().redact_str(&json);
         prop_assert!(serde_json::from_str::<serde_json::Value>(&redacted).is_ok(), "{redacted}");
     }
