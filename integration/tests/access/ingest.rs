@@ -83,3 +83,23 @@ async fn ingest_redaction_precedes_truncation_and_storage() {
     let cat = ["storage", "cat", "--data-dir", data, "-o", "jsonl", "--include-common-labels", "shop", everything];
     check("blocks", &stdout(&run(&cat, &[]).await));
 }
+
+#[tokio::test]
+async fn ingest_redaction_knows_names_of_fields() {
+    let setup = Setup::new().set("limits_config", "redact: [secret]");
+    let setup = setup.set("limits_config", "redact_keep_labels: [page_token]");
+    let server = setup.start().await;
+    let client = admin(&server, "shop");
+
+    let metadata = [("password", "hunter2"), ("page_token", "7")];
+    let batch = Batch::new().with_metadata(r#"{app="a", api_key="hunter2"}"#, now_ns(), "Loki", &metadata);
+    client.push_ok(&batch).await;
+    let resource = [("service.name", "b"), ("cloud.access-key", "hunter2")];
+    let otlp = otlp_json(&resource, &[(now_ns(), "OTLP", &[("db.password", "hunter2")])]);
+    assert_eq!(client.send("POST", "/otlp/v1/logs", JSON, otlp.to_string()).await.status, 200);
+
+    let of_loki = r#"{api_key="[REDACTED:secret]"} | password="[REDACTED:secret]" | page_token="7""#;
+    assert_eq!(texts(&client, of_loki).await, ["Loki"]);
+    let of_otlp = r#"{service_name="b"} | db_password="[REDACTED:secret]" | cloud_access_key="[REDACTED:secret]""#;
+    assert_eq!(texts(&client, of_otlp).await, ["OTLP"]);
+}

@@ -85,6 +85,33 @@ async fn check_fields(client: &Client) {
 }
 
 #[tokio::test]
+async fn fields_are_secret_by_their_names() {
+    const MARK: &str = "[REDACTED:secret]";
+    let setup = setup();
+    let server = setup.start().await;
+    let at = now_ns() - SECOND;
+    let batch = Batch::new()
+        .with_metadata(r#"{app="a", api_key="swordfish"}"#, at, "one", &[("db_password", "open sesame")])
+        .with_metadata(r#"{app="a", api_key="marlin"}"#, at + 1, "two", &[("db_password", "tiger")]);
+    admin(&server, "shop").push_ok(&batch).await;
+
+    let client = holder(&server, "masked");
+    for is_in_blocks in [false, true] {
+        if is_in_blocks {
+            move_to_blocks(&server).await;
+        }
+
+        for guess in [r#"{api_key="marlin"}"#, r#"{api_key=~"s.*"}"#, r#"{app="a"} | db_password="tiger""#] {
+            assert_eq!(texts(&client, guess).await, [""; 0], "{guess}");
+            assert_eq!(texts(&holder(&server, "read"), guess).await.len(), 1, "{guess}");
+        }
+        let counts = vector(&client, r#"sum by (api_key, db_password) (count_over_time({app="a"}[1h]))"#).await;
+        assert_eq!(counts, json!([[{"api_key": MARK, "db_password": MARK}, "2"]]));
+        assert_eq!(client.get("/loki/api/v1/label/api_key/values").await.json()["data"], json!([MARK]));
+    }
+}
+
+#[tokio::test]
 async fn tenant_label_is_never_redacted() {
     let setup = setup().set("querier", "multi_tenant_queries_enabled: true").tokens(&entry("all", "masked", &["*"]));
     let server = setup.start().await;

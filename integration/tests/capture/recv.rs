@@ -76,6 +76,22 @@ async fn redaction_comes_before_the_disk() {
 }
 
 #[tokio::test]
+async fn redaction_knows_names_of_fields() {
+    let project = Project::new();
+    let (mut process, client) = receiver(&project, "--redact all --compress=false --headless").await;
+    let labels = r#"{api_key="hunter2", host="192.0.2.1"}"#;
+    let line = r#"{"password"=>"hunter2"}"#;
+    client.push_ok(&Batch::new().with_metadata(labels, 1, line, &[("password", "hunter2")])).await;
+    assert_eq!(process.stop("INT").await, 0);
+
+    let stored = &json_lines(&project, &format!("capture/{}", data_files(&project, "capture")[0]))[0];
+    assert_eq!(stored["labels"], json!({"api_key": "[REDACTED:secret]", "host": "192.0.2.1"}));
+    assert_eq!(stored["meta"], json!({"password": "[REDACTED:secret]"}));
+    assert_eq!(stored["msg"], r#"{"password"=>"[REDACTED:secret]"}"#);
+    assert!(!read(&project, "capture/index.jsonl").contains("hunter2"));
+}
+
+#[tokio::test]
 async fn acknowledged_lines_survive_kills_and_a_small_buffer() {
     let (project, mut expected) = (Project::new(), Vec::new());
     for round in 0..4 {

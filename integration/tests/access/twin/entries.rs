@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! * Entries hold no other secrets than those of [`SECRETS`], so replacing texts redacts them.
+//!   The fields of [`SECRET_FIELDS`] are secret by their names.
 //! * Entries of one timestamp are in pushes of one [`LANES`] lane. Ingesters do not compare their
 //!   entries with each other, and the order of their logs is not defined.
 
@@ -15,7 +16,7 @@ use tailwater_integration::{Batch, now_ns};
 use crate::support::SECOND;
 
 /// Two secrets, and the text that replaces both.
-pub(super) const SECRETS: [[&str; 3]; 13] = [
+pub(super) const SECRETS: [[&str; 3]; 15] = [
     ["4539148803436467", "4111111111111111", "[REDACTED:cc]"],
     ["5555-5555-5555-4444", "3782 822463 10005", "[REDACTED:cc]"],
     ["ann@example.com", "zoe.z%40example.org", "[REDACTED:email]"],
@@ -28,6 +29,8 @@ pub(super) const SECRETS: [[&str; 3]; 13] = [
     ["Basic dXNlcjpwYXNz", "Basic YW5uOnNlc2FtZTEy", "[REDACTED:basic]"],
     // The second password is a level word, which must not become the detected level.
     ["password=hunter2", "password=FATAL", "password=[REDACTED:secret]"],
+    ["pwd=>'open sesame'", "pwd=>':let, me in'", "pwd=>'[REDACTED:secret]'"],
+    ["db://app:tiger@db", "db://app:l!on@db", "db://app:[REDACTED:secret]@db"],
     [
         "twt_4kQ9xT2bExampleExampleExampleExample00001Ns3no",
         "twt_Zz81kPq4AnotherAnotherAnotherAnother000048mNLf",
@@ -35,6 +38,10 @@ pub(super) const SECRETS: [[&str; 3]; 13] = [
     ],
     ["order-481516", "order-482342", "order-48-x"],
 ];
+
+/// A label and a name of structured metadata, and their two values, which match no pattern.
+const SECRET_FIELDS: [&str; 2] = ["api_key", "db_password"];
+const FIELD_VALUES: [&str; 2] = ["swordfish", "marlin"];
 
 /// Own pattern of the last row of [`SECRETS`].
 pub(super) const OWN_PATTERN: &str =
@@ -49,8 +56,10 @@ const ENTRIES_PER_PUSH: usize = 12;
 
 type Fields = Vec<(&'static str, String)>;
 
-const STREAMS: [&[(&str, &str)]; 10] = [
+const STREAMS: [&[(&str, &str)]; 12] = [
     &[("app", "api"), ("team", "shop")],
+    &[("app", "gate"), ("team", "shop"), ("api_key", FIELD_VALUES[0])],
+    &[("app", "gate"), ("team", "shop"), ("api_key", FIELD_VALUES[1])],
     &[("app", "web"), ("team", "shop"), ("user", "ann@example.com")],
     &[("app", "web"), ("team", "shop"), ("user", "zoe.z%40example.org")],
     &[("app", "db"), ("team", "shop"), ("instance", "203.0.113.9")],
@@ -84,8 +93,21 @@ fn exchange(text: &str) -> String {
     SECRETS.iter().fold(text.to_owned(), swap)
 }
 
-fn change(fields: &Fields, kept: &[&str], how: fn(&str) -> String) -> Fields {
-    fields.iter().map(|(name, value)| (*name, if kept.contains(name) { value.clone() } else { how(value) })).collect()
+fn redact_field(name: &str, value: &str) -> String {
+    if SECRET_FIELDS.contains(&name) { "[REDACTED:secret]".to_owned() } else { redact(value) }
+}
+
+fn exchange_field(name: &str, value: &str) -> String {
+    if SECRET_FIELDS.contains(&name) {
+        FIELD_VALUES[usize::from(value == FIELD_VALUES[0])].to_owned()
+    } else {
+        exchange(value)
+    }
+}
+
+fn change(fields: &Fields, kept: &[&str], how: fn(&str, &str) -> String) -> Fields {
+    let changed = |name, value: &String| if kept.contains(&name) { value.clone() } else { how(name, value) };
+    fields.iter().map(|(name, value)| (*name, changed(*name, value))).collect()
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,8 +128,8 @@ impl Entry {
     pub(super) fn with_other_secrets(&self, rng: &mut TestRng, kept: &[&str]) -> Option<Self> {
         let mut other = self.clone();
         match rng.below(4) {
-            0 => other.labels = change(&self.labels, kept, exchange),
-            1 => other.metadata = change(&self.metadata, kept, exchange),
+            0 => other.labels = change(&self.labels, kept, exchange_field),
+            1 => other.metadata = change(&self.metadata, kept, exchange_field),
             _ => other.line = exchange(&self.line),
         }
         (other != *self).then_some(other)
@@ -174,8 +196,8 @@ impl Role {
         for stored in push.iter().filter(|entry| (self.sees)(entry)) {
             let mut entry = stored.clone();
             if self.config.get("redact").is_some() {
-                entry.labels = change(&stored.labels, kept, redact);
-                entry.metadata = change(&stored.metadata, kept, redact);
+                entry.labels = change(&stored.labels, kept, redact_field);
+                entry.metadata = change(&stored.metadata, kept, redact_field);
                 entry.line = redact(&stored.line);
             }
             let number = *numbers.entry(stored).and_modify(|number| *number += 1).or_insert(0);
@@ -225,7 +247,7 @@ impl Generator {
                 (3..=5, Some(earlier)) => push.extend(earlier.with_other_secrets(&mut self.rng, &[])),
                 (6, Some(earlier)) => push.push(Entry { timestamp: earlier.timestamp, ..new }),
                 (7, Some(Entry { labels, timestamp, .. })) if labels[0].1 != "books" => {
-                    push.push(Entry { labels: change(&labels, &[], exchange), timestamp, ..new });
+                    push.push(Entry { labels: change(&labels, &[], exchange_field), timestamp, ..new });
                 }
                 _ => single.push(new),
             }
@@ -282,8 +304,12 @@ impl Generator {
                 r#"{{"level":"{level}","msg":"{verb} {what}","who":"{who}","card":{card},"status":{status},"size":{size},"class":"{class}"}}"#
             ),
         };
-        let metadata =
-            [("client", secret(rng)), ("node", pick(rng, &SECRETS[5][..2])), ("trace", pick(rng, &["a", "b"]))];
+        let metadata = [
+            ("client", secret(rng)),
+            ("node", pick(rng, &SECRETS[5][..2])),
+            ("trace", pick(rng, &["a", "b"])),
+            ("db_password", pick(rng, &FIELD_VALUES)),
+        ];
         let metadata = metadata.iter().filter(|_| rng.below(3) == 0).map(|(name, value)| (*name, (*value).to_owned()));
         Entry { labels, timestamp, line, metadata: metadata.collect() }
     }

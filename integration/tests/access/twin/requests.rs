@@ -41,8 +41,8 @@ const GRAMMAR: [(&str, &[&str]); 23] = [
     ("$WINDOW", &["[30s]", "[2m]", "[15m]", "[15m]", "[5m] offset 1m"]),
     ("$SOME", &["", "query=$SELECTOR"]),
     ("$GROUPING", &["", "aggregateBy=labels", "targetLabels=$LABEL", "targetLabels=app,$LABEL"]),
-    ("$LABEL", &["app", "team", "user", "instance", "service_name", "env", "grade", "shelf"]),
-    ("$FIELD", &["who", "card", "msg", "client", "node", "class", "detected_level"]),
+    ("$LABEL", &["app", "team", "user", "instance", "service_name", "env", "grade", "shelf", "api_key"]),
+    ("$FIELD", &["who", "card", "msg", "client", "node", "class", "detected_level", "db_password"]),
     ("$NAME", &["$LABEL", "$FIELD"]),
     // These select the stream of the markers.
     (
@@ -66,6 +66,8 @@ const GRAMMAR: [(&str, &[&str]); 23] = [
             r#"{user=~"zoe.*|.*RED.*"}"#,
             r#"{instance="203.0.113.9"}"#,
             r#"{instance=~".+"}"#,
+            r#"{api_key="swordfish"}"#,
+            r#"{api_key=~"m.*|.*RED.*"}"#,
             r#"{service_name="order-481516"}"#,
             r#"{app=~"order-48.x"}"#,
         ],
@@ -90,6 +92,8 @@ const GRAMMAR: [(&str, &[&str]); 23] = [
             "| client=`$SECRET`",
             "| client=`$MASK`",
             "| client!=`$SECRET`",
+            r#"| db_password="marlin""#,
+            r#"| db_password!="swordfish""#,
             r#"| node="203.0.113.9""#,
             r#"| node="[REDACTED:ip]""#,
             r#"| detected_level=~"fatal|error""#,
