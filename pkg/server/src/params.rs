@@ -300,7 +300,7 @@ fn with_forms(why: String, text: &str, forms: &str) -> String {
     if is_word(text) && text.len() <= MAX_PLACEHOLDER_CHARS { why } else { why + forms }
 }
 
-fn is_word(text: &str) -> bool {
+pub(crate) fn is_word(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|b| b.is_ascii_alphabetic())
 }
 

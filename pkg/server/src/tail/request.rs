@@ -18,7 +18,7 @@ use crate::access::Caller;
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::form::Form;
-use crate::params::TailParams;
+use crate::params::{TIME_FORMS, TailParams, is_word};
 use crate::read::{encoding, is_legacy, query_string};
 
 /// Close reason for tails of metric queries without `metrics=1`. The text is Loki's.
@@ -78,7 +78,11 @@ pub(super) fn parse(app: &App, caller: &Caller, request: &Request) -> Result<Tai
 
     // As in Loki, `regexp` filters nothing but must be a valid regular expression.
     tailwater_golang::regex::validate(form.get("regexp")).map_err(ApiError::bad_request)?;
-    let params = TailParams::parse(&form, app.clock.now()).map_err(ApiError::bad_request)?;
+    let params = TailParams::parse(&form, app.clock.now()).map_err(|why| {
+        // Loki's clients get Loki's text for a word in the handshake of a WebSocket.
+        let is_lokis = headers.contains_key(axum::http::header::UPGRADE) && is_word(form.get("start"));
+        ApiError::bad_request(if is_lokis { why.replace(TIME_FORMS, "") } else { why })
+    })?;
     let on_slow = match form.get("on_slow") {
         "" | "wait" => OnSlow::Wait,
         "drop" => OnSlow::Drop,
