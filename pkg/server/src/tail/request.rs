@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::http::HeaderMap;
-use axum::http::header::{ORIGIN, USER_AGENT};
+use axum::http::header::{ORIGIN, UPGRADE, USER_AGENT};
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::Expr;
 use tailwater_logql::syntax;
@@ -80,8 +80,8 @@ pub(super) fn parse(app: &App, caller: &Caller, request: &Request) -> Result<Tai
     tailwater_golang::regex::validate(form.get("regexp")).map_err(ApiError::bad_request)?;
     let params = TailParams::parse(&form, app.clock.now()).map_err(|why| {
         // Loki's clients get Loki's text for a word in the handshake of a WebSocket.
-        let is_lokis = headers.contains_key(axum::http::header::UPGRADE) && is_word(form.get("start"));
-        ApiError::bad_request(if is_lokis { why.replace(TIME_FORMS, "") } else { why })
+        let is_plain = headers.contains_key(UPGRADE) && is_word(form.get("start"));
+        ApiError::bad_request(if is_plain { why.replace(TIME_FORMS, "") } else { why })
     })?;
     let on_slow = match form.get("on_slow") {
         "" | "wait" => OnSlow::Wait,
