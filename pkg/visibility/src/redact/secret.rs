@@ -41,9 +41,14 @@ pub(super) fn replace(text: &[u8], mark: &[u8], output: &mut Output<'_>) {
     let mut pending: Option<Secret> = None;
     let mut covered = 0;
     let mut position = 0;
+    let mut in_value: Option<Search<'_>> = None;
 
     while position < text.len() {
-        let Some(secret) = search.after(position).filter(|secret| secret.range.end > covered) else {
+        let found = match in_value.take() {
+            Some(mut in_value) => in_value.after(position),
+            None => search.after(position),
+        };
+        let Some(secret) = found.filter(|secret| secret.range.end > covered) else {
             position = covered.max(position + 1);
             continue;
         };
@@ -52,6 +57,11 @@ pub(super) fn replace(text: &[u8], mark: &[u8], output: &mut Output<'_>) {
         let mut inside = secret.range.start.max(covered) + 1..=secret.range.end;
         covered = secret.range.end;
         position = inside.rfind(|end| Key::ending_at(text, *end).is_some()).unwrap_or(covered);
+
+        // An unpaired `"` within a secret must not change how the later ones are read.
+        search.strings.advance(text, secret.range.start);
+        in_value = (position < covered).then_some(Search { text, strings: search.strings });
+        search.strings.skip_to(covered);
 
         if let Some(earlier) = pending.as_mut().filter(|earlier| earlier.range.end >= secret.range.start) {
             earlier.range.end = covered;

@@ -48,6 +48,11 @@ impl OpenStrings {
                 self.depths = self.outside(depth).depths | u64::from(opens) << depth;
             }
         }
+        self.skip_to(to);
+    }
+
+    /// Moves forward to a position, and ignores the quotes before it.
+    pub(super) fn skip_to(&mut self, to: usize) {
         self.position = self.position.max(to);
     }
 
