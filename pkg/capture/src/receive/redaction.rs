@@ -1,5 +1,7 @@
 //! The flags `--redact` and `--redact-patterns`.
 
+use std::sync::Arc;
+
 use serde::Deserialize;
 use tailwater_visibility::redact::{OwnPattern, Patterns, Redactor, Scratch};
 
@@ -106,7 +108,7 @@ impl Redaction {
         stream.labels.iter().any(|(name, _)| self.covers_label(name))
     }
 
-    pub(super) fn stream(&self, stream: &Stream, scratch: &mut Scratch) -> Stream {
+    pub(super) fn stream(&self, stream: &Stream, scratch: &mut Scratch) -> Arc<Stream> {
         let labels = stream.labels.iter().map(|(name, value)| {
             if self.covers_label(name) { self.field(name, value, scratch) } else { (name.into(), value.into()) }
         });
