@@ -99,14 +99,20 @@ async fn open_folders_are_closed_or_warned_of() {
 }
 
 #[tokio::test]
-async fn server_prints_no_secret() {
-    let yaml = format!(
-        "compactor: {{retention_enabled: true}}\nstorage: {{s3: {{endpoint: 'http://u:{SECRET}@127.0.0.1:1/?k={SECRET}'}}}}"
-    );
-    let server = Server::with_config(&yaml).await;
+async fn config_hides_the_secrets_of_an_endpoint() {
+    let endpoint = format!("http://u:{SECRET}@127.0.0.1:1/?k={SECRET}");
+    let yaml = format!("storage: {{url: 's3://logs/p', s3: {{endpoint: '{endpoint}'}}}}");
+    let with_keys = ServerConfig::new(&yaml).env("AWS_ACCESS_KEY_ID", "id").env("AWS_SECRET_ACCESS_KEY", "key");
+    let server = with_keys.launch().await;
 
     let config = server.client().get("/config").await.text();
     assert!(config.contains("http://********@127.0.0.1:1/?k=********") && !config.contains(SECRET), "{config}");
+    assert!(!server.log().contains(SECRET), "{}", server.log());
+}
+
+#[tokio::test]
+async fn log_has_no_filter_of_a_delete_request() {
+    let server = Server::with_config("compactor: {retention_enabled: true}").await;
 
     let delete = format!("/loki/api/v1/delete?query=%7Bapp%3D%22a%22%7D%7C%3D%22{SECRET}%22&start=1000000000");
     assert_eq!(server.client().send("POST", &delete, &[], "").await.status, 204);

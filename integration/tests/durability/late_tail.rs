@@ -43,11 +43,11 @@ async fn check_late_tail(yaml: &str, flushes: bool) {
         if flushes && push % 20 == 19 {
             flush(&client).await;
         }
-        // A client that reads nothing at all is disconnected, so this one reads a little.
+        // A client that reads nothing at all is disconnected, so these read a little.
         if push % 4 == 3 {
             lines.extend(late.lines(1).await);
         }
-        if push % 20 == 19 {
+        if push % 10 == 9 {
             sevens.extend(filtered.lines(1).await);
         }
     })
@@ -55,10 +55,14 @@ async fn check_late_tail(yaml: &str, flushes: bool) {
     let held = metric(&client, "tailwater_log_memory_bytes").await.unwrap();
     assert!(held < 12e6, "memory holds {held} bytes, so nobody is late");
     assert!(lines.len() < PUSHES * LINES / 2, "{} lines were taken, so nobody is late", lines.len());
-    lines.extend(late.lines(PUSHES * LINES - lines.len()).await);
-    checker.assert_exact("fake", &lines, |_, _| true);
+
+    // Both read at once, because neither may stall for as long as the other one takes.
     let wanted = (0..PUSHES).filter(|push| push % 10 == 7).count() * LINES;
-    sevens.extend(filtered.lines(wanted - sevens.len()).await);
+    let read_all = async { lines.extend(late.lines(PUSHES * LINES - lines.len()).await) };
+    let read_sevens = async { sevens.extend(filtered.lines(wanted - sevens.len()).await) };
+    tokio::join!(read_all, read_sevens);
+
+    checker.assert_exact("fake", &lines, |_, _| true);
     sevens.extend(filtered.lines_within(std::time::Duration::from_millis(200)).await);
     checker.assert_exact("fake", &sevens, |_, line| line.contains("7/"));
     // The tail has caught up and gets live lines.
