@@ -101,7 +101,7 @@ async fn open_folders_are_closed_or_warned_of() {
 #[tokio::test]
 async fn config_hides_the_secrets_of_an_endpoint() {
     let endpoint = format!("http://u:{SECRET}@127.0.0.1:1/?k={SECRET}");
-    let yaml = format!("storage: {{url: 's3://logs/p', s3: {{endpoint: '{endpoint}'}}}}");
+    let yaml = format!("storage: {{url: 's3://logs/p', s3: {{allow_http: true, endpoint: '{endpoint}'}}}}");
     let with_keys = ServerConfig::new(&yaml).env("AWS_ACCESS_KEY_ID", "id").env("AWS_SECRET_ACCESS_KEY", "key");
     let server = with_keys.launch().await;
 
