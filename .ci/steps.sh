@@ -11,6 +11,8 @@ fail() {
 # Names the programs that .ci/install has put into the build folder, for the tests.
 use_engines() {
     [ "$(id -u)" = 0 ] || return 0
+    export TAILWATER_TEST_MINIO=${TAILWATER_TEST_MINIO:-$target/minio/bin/minio}
+    export TAILWATER_TEST_AZURITE=${TAILWATER_TEST_AZURITE:-$target/azurite/node_modules/.bin/azurite-blob}
     export TAILWATER_TEST_COMPOSE=${TAILWATER_TEST_COMPOSE:-$target/engines/bin/docker-compose}
     export TAILWATER_TEST_KUBECTL=${TAILWATER_TEST_KUBECTL:-$target/engines/bin/kubectl}
     # Root has all engines and can create namespaces, so no test may be skipped.

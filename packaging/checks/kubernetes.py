@@ -59,7 +59,7 @@ def render(name: str) -> list[Object]:
         if found["kind"] == "Service":
             change = ["selector", ",".join(map("=".join, found["spec"]["selector"].items()))]
         elif found["kind"] in ("Deployment", "StatefulSet"):
-            change = ["serviceaccount", "default"]
+            change = ["serviceaccount", "tailwater"]
         else:
             continue
         decoded = json.loads(run(KUBECTL, "set", *change, *local, stdin=document))

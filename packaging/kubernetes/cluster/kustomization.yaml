@@ -17,7 +17,7 @@ namespace: tailwater
 labels:
   - pairs: {app.kubernetes.io/name: tailwater}
     includeSelectors: true
-resources: [ingester.yaml, querier.yaml, members.yaml]
+resources: [account.yaml, ingester.yaml, querier.yaml, members.yaml]
 # The name of the map contains a hash of the file, so a change restarts the pods.
 configMapGenerator:
   - name: tailwater

@@ -13,6 +13,7 @@ spec:
       labels: {app.kubernetes.io/component: querier}
       annotations: {prometheus.io/scrape: "true", prometheus.io/port: "3100"}
     spec:
+      serviceAccountName: tailwater
       automountServiceAccountToken: false
       # The variables of services would begin with TAILWATER_, like those of settings.
       enableServiceLinks: false

@@ -11,7 +11,7 @@ namespace: tailwater
 labels:
   - pairs: {app.kubernetes.io/name: tailwater}
     includeSelectors: true
-resources: [server.yaml]
+resources: [account.yaml, server.yaml]
 # The name of the map contains a hash of the file, so a change restarts the pods.
 configMapGenerator:
   - name: tailwater

@@ -158,6 +158,7 @@ pub(super) const CONFIG_KEYS: &[Key<Config>] = keys! { Config;
     "storage.s3.region" => storage.s3.region: Text,
     "storage.s3.force_path_style" => storage.s3.force_path_style: OptionalFlag,
     "storage.s3.allow_http" => storage.s3.allow_http: OptionalFlag,
+    "storage.s3.ca_file" => storage.s3.ca_file: FilePath,
     "storage.s3.access_key_id" => storage.s3.access_key_id: Text,
     "storage.s3.secret_access_key" => storage.s3.secret_access_key: Secret,
     "compactor.retention_enabled" => compactor.retention_enabled: Flag,

@@ -107,6 +107,8 @@ pub struct S3Config {
     pub force_path_style: Option<bool>,
     /// Allow an endpoint without TLS.
     pub allow_http: Option<bool>,
+    /// File with further certificates to trust. Empty means none.
+    pub ca_file: PathBuf,
     /// Access key id.
     pub access_key_id: String,
     /// Secret access key.

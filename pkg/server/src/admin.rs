@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use tailwater_config::PrintMode;
 use tailwater_logql::{level, parse, pretty};
 use tailwater_model::TenantId;
+use tailwater_store::objects::Obstacle;
 
 use crate::access::Caller;
 use crate::api_error::ApiError;
@@ -38,12 +39,24 @@ async fn not_ready_reason(app: &App) -> Option<String> {
         return Some("Application is stopping".to_owned());
     }
 
-    if let Some(url) = app.storage.missing_bucket().await {
+    if let Some(obstacle) = app.storage.obstacle().await {
         // Anybody may ask for readiness, so with access control only the log names the bucket.
-        let store = if app.access.is_some() { "the store" } else { &url };
-        return Some(format!(
-            "Store not ready: the bucket of {store} does not exist; create it, or correct storage.url"
-        ));
+        let store = match app.storage.objects() {
+            Some(objects) if app.access.is_none() => objects.url(),
+            _ => "the store".to_owned(),
+        };
+        let reason = match obstacle {
+            Obstacle::MissingBucket => {
+                format!("the bucket of {store} does not exist; create it, or correct storage.url")
+            }
+            Obstacle::MissingCredentials => {
+                format!("there are no credentials for {store}; the log says where they were looked for")
+            }
+            Obstacle::RefusedCredentials => {
+                format!("{store} refuses the credentials; the log has its answer and their source")
+            }
+        };
+        return Some(format!("Store not ready: {reason}"));
     }
 
     if app.distributor.ingester().is_some_and(|ingester| ingester.recovering().is_some()) {

@@ -19,7 +19,7 @@ use tailwater_store::block_version::IngestLoad;
 use tailwater_store::catalog::{Catalog, Refresh};
 use tailwater_store::compactor::{Compactor, Settings};
 use tailwater_store::deletes::Deletes;
-use tailwater_store::objects::{self, Objects};
+use tailwater_store::objects::{self, Objects, Obstacle};
 use tailwater_store::wal::{self, SyncPolicy};
 use tailwater_wire::log::{BlockStore, LogReader};
 use tokio::runtime::Handle;
@@ -108,6 +108,12 @@ impl Storage {
             // Only one process may write to a local folder, and that is the ingester.
             open_storage_read_only(config)?
         };
+        if let Some(source) = objects.credentials() {
+            tracing::info!(store = objects.url(), source, "the credentials of the store are chosen");
+        }
+        for warning in objects.warnings() {
+            tracing::warn!(store = objects.url(), "{warning}");
+        }
         objects.check_conditions().await?;
 
         if ingester.is_some() {
@@ -254,12 +260,12 @@ impl Storage {
         self.stores.as_ref().map(|stores| stores.catalog.objects())
     }
 
-    /// The URL of the store, if its bucket does not exist.
-    pub(crate) async fn missing_bucket(&self) -> Option<String> {
-        let objects = self.objects().filter(|objects| objects.lacks_bucket())?;
+    /// The fault of the setup for which the store cannot be used.
+    pub(crate) async fn obstacle(&self) -> Option<Obstacle> {
+        let objects = self.objects().filter(|objects| objects.obstacle().is_some())?;
         // The request updates the state.
         drop(tokio::time::timeout(BUCKET_TIMEOUT, objects.probe()).await);
-        objects.lacks_bucket().then(|| objects.url())
+        objects.obstacle()
     }
 
     /// The means to adopt replicated logs whose owners are gone for `after`. `None` without
@@ -484,7 +490,7 @@ fn options(config: &Config) -> objects::Options {
     let set = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     let defaults = objects::Options::default();
     let backend = config.storage.backend_options.iter();
-    objects::Options {
+    let bucket = objects::BucketOptions {
         backend: backend.map(|(option, value)| (*option, objects::Secret(value.reveal().to_owned()))).collect(),
         endpoint: set(&s3.endpoint),
         region: set(&s3.region),
@@ -492,6 +498,12 @@ fn options(config: &Config) -> objects::Options {
         secret_access_key: set(s3.secret_access_key.reveal()).map(objects::Secret),
         allow_http: s3.allow_http,
         path_style: s3.force_path_style,
+        ca_file: (!s3.ca_file.as_os_str().is_empty()).then(|| s3.ca_file.clone()),
+        takes_endpoint_as_given: false,
+    };
+
+    objects::Options {
+        bucket,
         timing: objects::Timing::from_request_timeout(config.storage.request_timeout),
         concurrency: defaults.concurrency,
         single_writer: !config.is_clustered(),

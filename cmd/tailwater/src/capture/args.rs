@@ -309,7 +309,7 @@ pub(super) struct DiffArgs {
 #[derive(Args, Debug)]
 #[command(
     after_help = "Credentials and endpoints come from the environment: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY,\n\
-    AWS_REGION, AWS_ENDPOINT_URL, or GOOGLE_APPLICATION_CREDENTIALS."
+    AWS_PROFILE, AWS_REGION, AWS_ENDPOINT_URL, AWS_CA_BUNDLE, or GOOGLE_APPLICATION_CREDENTIALS."
 )]
 pub(super) struct UploadArgs {
     /// A capture

@@ -100,7 +100,7 @@ pub(super) fn run(command: Command, output: Output) -> Result<(), CommandError> 
         }
         Command::Upload(args) => upload(&args, output),
         Command::Download { url, out, concurrency, .. } => {
-            let downloaded = block_on(async { Ok(Bucket::open(&url, concurrency)?.download(&out).await?) })?;
+            let downloaded = block_on(async { Ok(open_bucket(&url, concurrency)?.download(&out).await?) })?;
             with_capture(&out, |_| output.summary(&downloaded))
         }
         Command::Init(_) => output.summary(&settings::init()?),
@@ -254,6 +254,14 @@ fn diff(args: DiffArgs, output: Output) -> Result<(), CommandError> {
     printed
 }
 
+fn open_bucket(url: &str, concurrency: usize) -> Result<Bucket, CommandError> {
+    let bucket = Bucket::open(url, concurrency)?;
+    for warning in bucket.warnings() {
+        warn(warning);
+    }
+    Ok(bucket)
+}
+
 fn upload(args: &UploadArgs, output: Output) -> Result<(), CommandError> {
     let expiry = args.share.then_some(args.expiry);
     if expiry.is_some_and(|expiry| expiry > MAX_EXPIRY || expiry.as_secs() == 0) {
@@ -261,7 +269,7 @@ fn upload(args: &UploadArgs, output: Output) -> Result<(), CommandError> {
     }
 
     with_capture(&args.dir, |capture| {
-        let upload = async { Ok(Bucket::open(&args.to, args.concurrency)?.upload(capture, expiry, args.force).await?) };
+        let upload = async { Ok(open_bucket(&args.to, args.concurrency)?.upload(capture, expiry, args.force).await?) };
         output.summary(&block_on(upload)?)
     })
 }

@@ -18,7 +18,7 @@ use tailwater_terminal::{Screen, escape, print_status};
 
 use super::check::print_progress;
 use super::ls::format_utc;
-use super::{StoreArgs, flush, relocate};
+use super::{StoreArgs, flush, print_warnings, relocate};
 use crate::error::Error;
 use crate::flags::ServerArgs;
 
@@ -100,6 +100,8 @@ pub(super) async fn backup(args: BackupArgs) -> Result<(), Error> {
     let store = open_storage_read_only(&config)?;
     check_apart(&config, &args.target)?;
     let target = open_backup(&config, &args.target, true, !common.env_credentials)?;
+    print_warnings(&store);
+    print_warnings(&target);
     if folder_of(&args.target).is_some_and(|folder| is_exposed(&folder)) {
         let url = target.url();
         print_status(&escape::message(&format!("warning: all users can read the lines in {url}; run chmod o= on it")));
@@ -142,6 +144,7 @@ pub(super) async fn restore(args: RestoreArgs) -> Result<(), Error> {
         return Err(Error::Usage(format!("there is no folder {}", folder.display())));
     }
     let source = open_backup(&config, &args.source, false, !common.env_credentials)?;
+    print_warnings(&source);
 
     if args.dry_run {
         let summary = common.with_progress(async |progress| backup::verify(&source, progress).await).await?;
@@ -152,6 +155,7 @@ pub(super) async fn restore(args: RestoreArgs) -> Result<(), Error> {
     check_apart(&config, &args.source)?;
     let _log = relocate::lock(&config.wal_dir(), "lock")?;
     let store = open_storage(&config)?;
+    print_warnings(&store);
 
     let restore = async |progress: Progress<'_>| backup::restore(&source, &store, args.skip_damaged, progress).await;
     let summary = common.with_progress(restore).await?;

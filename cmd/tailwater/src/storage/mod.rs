@@ -14,6 +14,7 @@ use tailwater_config::{Config, LoadedConfig, environment};
 use tailwater_model::TenantId;
 use tailwater_server::open_storage_read_only;
 use tailwater_store::catalog::{Catalog, Day, Held, Refresh};
+use tailwater_store::objects::Objects;
 use tailwater_terminal::{escape, print_status};
 
 use crate::error::Error;
@@ -105,7 +106,15 @@ impl StoreArgs {
 
     fn open(&self) -> Result<Catalog, Error> {
         let objects = open_storage_read_only(&self.load()?.config)?;
+        print_warnings(&objects);
         Ok(Catalog::new(objects, Refresh::Exclusive))
+    }
+}
+
+/// Reports the settings of a bucket that are not used on standard error.
+fn print_warnings(objects: &Objects) {
+    for warning in objects.warnings() {
+        print_status(&escape::message(&format!("warning: {}: {warning}", objects.url())));
     }
 }
 

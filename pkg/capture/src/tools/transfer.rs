@@ -8,14 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::buffered::BufWriter;
-use object_store::client::{HttpError, HttpErrorKind};
-use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::client::{HttpClient, HttpError, HttpErrorKind};
 use object_store::path::Path as Key;
 use object_store::signer::Signer;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _, RetryConfig};
 use serde::Serialize;
+use tailwater_bucket::{BucketOptions, CredentialError, Network, Provider};
 use tailwater_model::format::capture::{count, size};
 use tailwater_private::url::{hide_secrets, hide_secrets_in};
 use tokio::io::AsyncWriteExt as _;
@@ -28,6 +27,8 @@ use crate::text::printable;
 use crate::write::staged::Staging;
 use crate::{Capture, Error, ErrorKind};
 
+const ADVICE: &str = "credentials and endpoints come from the environment: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, \
+    AWS_PROFILE, AWS_REGION, AWS_ENDPOINT_URL, GOOGLE_APPLICATION_CREDENTIALS";
 const PART_BYTES: usize = 8 << 20;
 const MAX_RETRIES: usize = 4;
 /// The longest time for which the providers sign a link.
@@ -38,6 +39,9 @@ pub struct Bucket {
     url: String,
     store: Arc<dyn ObjectStore>,
     signer: Arc<dyn Signer>,
+    /// Source of the credentials, for messages.
+    credentials: String,
+    warnings: Vec<String>,
     prefix: Key,
     /// Files that are transferred at once.
     concurrency: usize,
@@ -81,27 +85,6 @@ fn kind_of(cause: &(dyn std::error::Error + 'static)) -> Option<ErrorKind> {
     }
 }
 
-fn bucket_error(url: &str, error: &(dyn std::error::Error + 'static)) -> Error {
-    let causes = || std::iter::successors(Some(error), |error| error.source());
-
-    // Listings report a status only in their text.
-    let text = error.to_string();
-    let statuses = [
-        ("status code: 404", ErrorKind::NotFound),
-        ("status code: 403", ErrorKind::Permission),
-        ("status code: 401", ErrorKind::Permission),
-    ];
-    let by_status = statuses.into_iter().find(|(status, _)| text.contains(status)).map(|(_, kind)| kind);
-    let kind = causes().find_map(kind_of).or(by_status).unwrap_or(ErrorKind::Failed);
-
-    let root =
-        causes().last().map(ToString::to_string).filter(|root| !text.contains(root)).map(|root| format!(": {root}"));
-    let advice = "; credentials and endpoints come from the environment: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, \
-        AWS_ENDPOINT_URL, GOOGLE_APPLICATION_CREDENTIALS";
-    let text = format!("{url}: {}{}{advice}", printable(&text), root.unwrap_or_default());
-    Error::new(kind, hide_secrets_in(&text))
-}
-
 impl Bucket {
     /// Parses `s3://bucket/prefix` or `gs://bucket/prefix`.
     ///
@@ -120,40 +103,77 @@ impl Bucket {
         }
         let prefix = Key::parse(prefix).map_err(|_| invalid())?;
 
-        let _already_chosen = rustls::crypto::ring::default_provider().install_default();
-        let retry = RetryConfig { max_retries: MAX_RETRIES, ..RetryConfig::default() };
-        let failed = |error| bucket_error(url, &error);
-        let (store, signer): (Arc<dyn ObjectStore>, Arc<dyn Signer>) = match scheme {
-            "s3" => {
-                let mut builder = AmazonS3Builder::from_env().with_bucket_name(bucket).with_retry(retry);
-                let endpoint = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint]
-                    .iter()
-                    .find_map(|key| builder.get_config_value(key));
-                if endpoint.is_some_and(|endpoint| endpoint.starts_with("http://")) {
-                    builder = builder.with_allow_http(true);
-                }
-                let store = Arc::new(builder.build().map_err(failed)?);
-                (Arc::clone(&store) as _, store)
-            }
-            "gs" => {
-                let builder = GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket).with_retry(retry);
-                let store = Arc::new(builder.build().map_err(failed)?);
-                (Arc::clone(&store) as _, store)
-            }
+        let provider = match scheme {
+            "s3" => Provider::S3,
+            "gs" => Provider::Google,
             _ => return Err(invalid()),
         };
 
-        Ok(Self { url: url.to_owned(), store, signer, prefix, concurrency: concurrency.max(1) })
+        let options = BucketOptions { takes_endpoint_as_given: true, ..BucketOptions::default() };
+        let network = Network {
+            retry: RetryConfig { max_retries: MAX_RETRIES, ..RetryConfig::default() },
+            connect_timeout: None,
+            connect: |clients| Ok(HttpClient::new(clients.pooled()?)),
+        };
+        let opened = tailwater_bucket::Bucket::open(provider, &format!("{scheme}://{bucket}"), &options, network)
+            .map_err(|error| match error {
+                tailwater_bucket::Error::Value(_) => Error::usage(format!("{url}: {error}")),
+                tailwater_bucket::Error::Client(_) => Error::failed(format!("{url}: {error}")),
+            })?;
+
+        Ok(Self {
+            url: url.to_owned(),
+            store: opened.store,
+            signer: opened.signer.ok_or_else(invalid)?,
+            credentials: opened.credentials,
+            warnings: opened.warnings,
+            prefix,
+            concurrency: concurrency.max(1),
+        })
+    }
+
+    /// Sentences about settings of the bucket that are not used.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    fn error(&self, error: &(dyn std::error::Error + 'static)) -> Error {
+        let causes = || std::iter::successors(Some(error), |error| error.source());
+        let url = &self.url;
+
+        if let Some(error) = causes().find_map(|cause| cause.downcast_ref::<CredentialError>()) {
+            let kind = if error.is_transient() { ErrorKind::Network } else { ErrorKind::Permission };
+            return Error::new(kind, format!("{url}: {}", printable(&error.to_string())));
+        }
+
+        // Listings report a status only in their text.
+        let text = error.to_string();
+        let statuses = [
+            ("status code: 404", ErrorKind::NotFound),
+            ("status code: 403", ErrorKind::Permission),
+            ("status code: 401", ErrorKind::Permission),
+        ];
+        let by_status = statuses.into_iter().find(|(status, _)| text.contains(status)).map(|(_, kind)| kind);
+        let kind = causes().find_map(kind_of).or(by_status).unwrap_or(ErrorKind::Failed);
+
+        let root = causes().last().map(tailwater_bucket::describe).filter(|root| !text.contains(root));
+        let root = root.map(|root| format!(": {root}")).unwrap_or_default();
+        let text = format!(
+            "{url}: {}{root}; the source of the credentials is {}; {ADVICE}",
+            printable(&text),
+            self.credentials
+        );
+        Error::new(kind, hide_secrets_in(&text))
     }
 
     fn key(&self, name: &str) -> Result<Key, Error> {
-        Key::parse(format!("{}/{name}", self.prefix)).map_err(|error| bucket_error(&self.url, &error))
+        Key::parse(format!("{}/{name}", self.prefix)).map_err(|error| self.error(&error))
     }
 
     /// The objects directly in the folder.
     async fn list(&self) -> Result<Vec<ObjectMeta>, Error> {
         let listing = self.store.list_with_delimiter(Some(&self.prefix)).await;
-        Ok(listing.map_err(|error| bucket_error(&self.url, &error))?.objects)
+        Ok(listing.map_err(|error| self.error(&error))?.objects)
     }
 
     /// Copies the files of a capture, and signs links that are valid for `expiry`.
@@ -198,7 +218,7 @@ impl Bucket {
             for name in files {
                 let key = self.key(name)?;
                 let link = self.signer.signed_url(http::Method::GET, &key, expiry).await;
-                let link = link.map_err(|error| bucket_error(&self.url, &error))?;
+                let link = link.map_err(|error| self.error(&error))?;
                 share_urls.insert(key.to_string(), link.into());
             }
         }
@@ -248,12 +268,13 @@ impl Bucket {
                 break;
             }
             bytes += part.len() as u64;
-            writer.put(part.into()).await.map_err(|error| bucket_error(&self.url, &error))?;
+            writer.put(part.into()).await.map_err(|error| self.error(&error))?;
         }
 
-        writer.shutdown().await.map_err(|error| {
-            error.get_ref().map_or_else(|| bucket_error(&self.url, &error), |inner| bucket_error(&self.url, inner))
-        })?;
+        writer
+            .shutdown()
+            .await
+            .map_err(|error| error.get_ref().map_or_else(|| self.error(&error), |inner| self.error(inner)))?;
         Ok(bytes)
     }
 
@@ -276,7 +297,7 @@ impl Bucket {
         }
 
         let get = async |name: &str, object: &ObjectMeta| {
-            let failed = |error| bucket_error(&self.url, &error);
+            let failed = |error| self.error(&error);
             let mut file = staging.create(name)?;
             let mut parts = self.store.get(&object.location).await.map_err(failed)?.into_stream();
             while let Some(part) = parts.try_next().await.map_err(failed)? {

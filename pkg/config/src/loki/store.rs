@@ -3,7 +3,7 @@
 
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
-use tailwater_store::objects::BackendOption;
+use tailwater_store::objects::{BackendOption, ConnectionString};
 use tailwater_yaml::Yaml;
 
 use super::{LokiSettings, UNKNOWN_LOCATION, is_true, location, s3};
@@ -230,18 +230,12 @@ impl<'a> Store<'a> {
     }
 
     fn azure(&mut self) -> Option<()> {
-        let connection = self.text(&["connection_string"]);
-        let part = |name: &str| {
-            let mut parts = connection.split(';').filter_map(|part| part.trim().split_once('='));
-            parts.find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value)
-        };
+        let connection = ConnectionString(self.text(&["connection_string"]));
+        let part = |name| connection.part(name);
 
         let origin = self.get(&["account_name", "connection_string"]).unwrap_or(self.selector);
         let account = part("AccountName").unwrap_or(self.text(&["account_name"]));
-        let account = match (account, part("BlobEndpoint")) {
-            ("", Some(url)) => url.split(['/', '.']).nth(2).unwrap_or_default(),
-            _ => account,
-        };
+        let account = if account.is_empty() { connection.account().unwrap_or_default() } else { account };
 
         if !is_name(account) {
             return self.refuse(
@@ -259,7 +253,9 @@ impl<'a> Store<'a> {
 
         // The kind of authentication follows from the credentials and the environment.
         for implied in ["use_managed_identity", "use_federated_token", "use_service_principal"] {
-            self.get(&[implied]);
+            if is_true(self.get(&[implied])) {
+                self.option(BackendOption::AzureIdentity, "true");
+            }
         }
 
         let (cloud, authority) = match self.text(&["environment"]) {

@@ -6,6 +6,9 @@
 //! * If the probe fails, the store is unavailable, and the flush fails.
 //! * Otherwise the group may wait [`PROBES_OF_PATIENCE`] times as long as the probe took.
 //!
+//! A group whose writes the store throttles waits up to [`THROTTLED_PATIENCE`] before the probe.
+//! Members take turns at its manifest then, and holding the lines would only add writes.
+//!
 //! The probe comes earlier if the log is about to be full, because all pushes would be refused.
 
 use std::sync::Arc;
@@ -23,6 +26,9 @@ use crate::log::ArrivalLog;
 /// Time that a group may wait for the store while the log has room. It exceeds the delay after
 /// which a hung request is repeated.
 const MIN_PATIENCE: Duration = Duration::from_secs(3);
+
+/// Time that a group may wait while the store answers its writes with 429.
+const THROTTLED_PATIENCE: Duration = Duration::from_secs(30);
 
 /// Interval at which a waiting group checks whether the log has room.
 const ROOM_CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -93,14 +99,15 @@ impl Patience<'_> {
     /// Waits for requests that concern the object at `path`. Cancels them when the patience ends.
     pub(super) async fn wait<T>(
         &mut self,
-        path: impl FnOnce() -> String,
+        path: impl Fn() -> String,
         requests: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Trouble> {
         let (start, waited, allowance, probe) = (Instant::now(), self.waited, self.allowance, self.probe);
         let end = |patience: Duration| start + (patience + allowance).saturating_sub(waited);
+        let patience = || if probe.objects.is_throttled(&path()) { THROTTLED_PATIENCE } else { MIN_PATIENCE };
         let overdue = async {
             sleep(ROOM_CHECK_INTERVAL).await;
-            while Instant::now() < end(MIN_PATIENCE) && !probe.log.is_filling_up() {
+            while Instant::now() < end(patience()) && !probe.log.is_filling_up() {
                 sleep(ROOM_CHECK_INTERVAL).await;
             }
             loop {

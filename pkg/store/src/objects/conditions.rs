@@ -111,7 +111,9 @@ impl Objects {
                 Err(unfit @ Closed::Unfit(..)) => return Err(self.closed_error(unfit)),
                 Err(Closed::Undecided(_, reason)) => reason,
             },
-            () = silence => "it does not answer".to_owned(),
+            () = silence => {
+                self.last_error(CHECK_PATH, START_TIMEOUT).unwrap_or_else(|| "it does not answer".to_owned())
+            }
         };
         tracing::warn!(store = self.url(), reason, "the store is not checked yet; it will be before the first write");
         Ok(())

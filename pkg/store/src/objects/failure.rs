@@ -7,6 +7,7 @@ use std::error::Error as StdError;
 use std::io;
 
 use object_store::client::{HttpError, HttpErrorKind};
+use tailwater_bucket::CredentialError;
 use tailwater_private::url::hide_secrets_in;
 
 use crate::Error;
@@ -62,22 +63,34 @@ impl ObjectError {
     }
 }
 
-/// Classifies the error of an attempt. `what` is the operation and the URL.
-pub(super) fn classify(error: &object_store::Error, what: &str) -> ObjectError {
+/// Classifies the error of an attempt. `what` is the operation and the URL, and `credentials` names
+/// their source.
+pub(super) fn classify(error: &object_store::Error, what: &str, credentials: Option<&str>) -> ObjectError {
     use object_store::Error as Source;
     let refuse = |reason: String| ObjectError::Permanent(Error::Refused { what: what.to_owned(), reason });
+    if let Some(error) = credential_error(error) {
+        return if error.is_transient() {
+            ObjectError::Transient(error.to_string())
+        } else {
+            refuse(error.to_string())
+        };
+    }
+
     let response = ErrorResponse::from_error(error);
     if let Some(response) = response.as_ref().filter(|response| response.is_missing_bucket()) {
         return refuse(format!("{}: the bucket does not exist; it has to be made first", response.summary()));
+    }
+    if is_denied(error) {
+        let summary = response.map_or_else(|| innermost(error), |response| response.summary());
+        let source = credentials.map(|source| format!("; their source is {source}")).unwrap_or_default();
+        return refuse(format!(
+            "access denied ({summary}): check the credentials, and what they permit on the bucket{source}"
+        ));
     }
     match error {
         Source::NotFound { .. } => ObjectError::NotFound,
         Source::AlreadyExists { .. } | Source::Precondition { .. } => ObjectError::PreconditionFailed,
         Source::NotModified { .. } => ObjectError::NotModified,
-        Source::PermissionDenied { .. } | Source::Unauthenticated { .. } => {
-            let summary = response.map_or_else(|| innermost(error), |response| response.summary());
-            refuse(format!("access denied ({summary}): check the credentials, and what they permit on the bucket"))
-        }
         Source::NotImplemented { .. } | Source::NotSupported { .. } | Source::UnknownConfigurationKey { .. } => {
             ObjectError::Permanent(Error::Config { reason: format!("{what}: {}", innermost(error)) })
         }
@@ -95,6 +108,22 @@ pub(super) fn classify(error: &object_store::Error, what: &str) -> ObjectError {
 /// Returns true if the storage has answered that the bucket does not exist.
 pub(super) fn is_missing_bucket(error: &object_store::Error) -> bool {
     ErrorResponse::from_error(error).is_some_and(|response| response.is_missing_bucket())
+}
+
+/// Returns true if the storage has refused the credentials, or what they may do.
+pub(super) fn is_denied(error: &object_store::Error) -> bool {
+    matches!(error, object_store::Error::PermissionDenied { .. } | object_store::Error::Unauthenticated { .. })
+        || ErrorResponse::from_error(error).is_some_and(|response| response.is_denied())
+}
+
+/// Returns true if the storage has asked for fewer requests.
+pub(super) fn is_throttled(error: &object_store::Error) -> bool {
+    ErrorResponse::from_error(error).is_some_and(|response| response.status == 429)
+}
+
+/// The reason why a request was not sent for lack of credentials.
+pub(super) fn credential_error(error: &object_store::Error) -> Option<&CredentialError> {
+    causes(error).find_map(|cause| cause.downcast_ref())
 }
 
 /// Classifies an error without an HTTP response: of the network or the local disk.
@@ -154,6 +183,13 @@ impl ErrorResponse {
         is_transient(self.status) || self.text.contains("<Code>RequestTimeout</Code>")
     }
 
+    fn is_denied(&self) -> bool {
+        // S3 reports these faults of credentials with status 400.
+        const CODES: [&str; 4] = ["ExpiredToken", "InvalidToken", "InvalidTokenId", "AuthorizationHeaderMalformed"];
+
+        matches!(self.status, 401 | 403) || CODES.iter().any(|code| self.text.contains(&format!("<Code>{code}</Code>")))
+    }
+
     fn is_missing_bucket(&self) -> bool {
         ["NoSuchBucket", "ContainerNotFound", "bucket does not exist"].iter().any(|text| self.text.contains(text))
     }
@@ -187,7 +223,7 @@ fn causes<'a>(error: &'a object_store::Error) -> impl Iterator<Item = &'a (dyn S
 
 /// Message of the root cause.
 pub(super) fn innermost(error: &object_store::Error) -> String {
-    causes(error).last().map(|cause| hide_secrets_in(&cause.to_string())).unwrap_or_default()
+    causes(error).last().map(|cause| hide_secrets_in(&tailwater_bucket::describe(cause))).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -207,12 +243,12 @@ mod tests {
         let busy = generic(
             "Server returned non-2xx status code: 503 Service Unavailable: <Error><Code>SlowDown</Code><Message>Reduce your rate</Message></Error>",
         );
-        match classify(&busy, "get s3://b/x") {
+        match classify(&busy, "get s3://b/x", None) {
             ObjectError::Transient(reason) => assert_eq!(reason, "503 Service Unavailable, SlowDown: Reduce your rate"),
             other => panic!("{other:?}"),
         }
         let long = generic(&format!("Server returned non-2xx status code: 400 Bad Request: {}", "ä".repeat(500)));
-        match classify(&long, "get s3://b/x") {
+        match classify(&long, "get s3://b/x", None) {
             ObjectError::Rejected(reason) => assert!(reason.len() < 250, "{reason}"),
             other => panic!("{other:?}"),
         }
@@ -224,12 +260,12 @@ mod tests {
             store: "LocalFileSystem",
             source: Box::new(io::Error::from(io::ErrorKind::StorageFull)),
         };
-        assert!(matches!(classify(&full, "put x"), ObjectError::Permanent(Error::Full { .. })));
+        assert!(matches!(classify(&full, "put x", None), ObjectError::Permanent(Error::Full { .. })));
         let denied = object_store::Error::Generic {
             store: "LocalFileSystem",
             source: Box::new(io::Error::from(io::ErrorKind::PermissionDenied)),
         };
-        assert!(matches!(classify(&denied, "put x"), ObjectError::Permanent(Error::Refused { .. })));
-        assert!(matches!(classify(&generic("what is this"), "put x"), ObjectError::Transient(_)));
+        assert!(matches!(classify(&denied, "put x", None), ObjectError::Permanent(Error::Refused { .. })));
+        assert!(matches!(classify(&generic("what is this"), "put x", None), ObjectError::Transient(_)));
     }
 }

@@ -1,5 +1,4 @@
-//! Object storage: a local folder, S3, Google Cloud Storage, Azure, or memory. The only user of the
-//! crate `object_store`.
+//! Object storage: a local folder, S3, Google Cloud Storage, Azure, or memory.
 //!
 //! Invariants:
 //! * A write is durable when it returns. Readers see a complete object or none.
@@ -23,7 +22,6 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -38,7 +36,7 @@ use tailwater_model::Timestamp;
 
 use crate::Error;
 
-mod addressing;
+mod admission;
 mod conditions;
 mod emulation;
 mod failure;
@@ -58,11 +56,14 @@ mod transport;
 mod upload;
 mod url;
 
+pub use admission::Obstacle;
 pub(crate) use file::ObjectFile;
 pub(crate) use folder_writer::make_durably;
-pub use open::{BackendOption, Options, Secret, Timing};
+pub use open::{Options, Timing};
+pub use tailwater_bucket::{BackendOption, BucketOptions, ConnectionString, Secret};
 pub use url::{folder_of, is_endpoint};
 
+use admission::Admission;
 use conditions::{Conditions, WriteGate};
 use emulation::WriteLocks;
 use failure::ObjectError;
@@ -94,8 +95,10 @@ struct ObjectsInner {
     write_locks: WriteLocks,
     outage: OutageTracker,
     last_errors: retry::LastErrors,
-    /// True from the answer that the bucket does not exist until a request succeeds.
-    lacks_bucket: AtomicBool,
+    admission: Admission,
+    /// Source of a bucket's credentials, for messages.
+    credentials: Option<String>,
+    warnings: Vec<String>,
     metrics: ObjectMetrics,
     writable: bool,
 }
@@ -151,6 +154,12 @@ impl Objects {
         self.0.last_errors.find(path, max_age)
     }
 
+    /// Returns true if the storage has lately asked for slower writes in the top folder of `path`.
+    #[must_use]
+    pub fn is_throttled(&self, path: &str) -> bool {
+        self.0.last_errors.is_throttled(path)
+    }
+
     /// Opens a storage URL for reading and writing: a folder, `file:///folder`,
     /// `s3://bucket/prefix`, `gs://bucket/prefix`, `az://container/prefix`, or `memory:`. A missing
     /// folder is created, and locked by this process until the last clone is dropped. Servers are
@@ -201,11 +210,22 @@ impl Objects {
         self.0.outage.duration()
     }
 
-    /// Returns true if the storage has answered that the bucket does not exist, and no request has
-    /// succeeded since. An outage does not change the result.
+    /// The fault of the setup that the answers so far have shown. An outage does not change it.
     #[must_use]
-    pub fn lacks_bucket(&self) -> bool {
-        self.0.lacks_bucket.load(Ordering::Relaxed)
+    pub fn obstacle(&self) -> Option<Obstacle> {
+        self.0.admission.obstacle()
+    }
+
+    /// The source of the credentials, without secrets. `None` unless the storage is a bucket.
+    #[must_use]
+    pub fn credentials(&self) -> Option<&str> {
+        self.0.credentials.as_deref()
+    }
+
+    /// Sentences about settings of the bucket that are not used.
+    #[must_use]
+    pub fn warnings(&self) -> &[String] {
+        &self.0.warnings
     }
 
     /// Registers the metrics.

@@ -10,7 +10,6 @@
 
 use std::collections::HashMap;
 use std::future::Future;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -18,7 +17,7 @@ use tailwater_model::Backoff;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::ObjectsInner;
-use super::failure::{ObjectError, classify, is_missing_bucket};
+use super::failure::{ObjectError, classify, is_throttled};
 use super::metrics::Operation;
 use super::outage::OutageProbe;
 use super::slots::prefix_of;
@@ -34,21 +33,42 @@ const MAX_BACKOFF: Duration = Duration::from_secs(4);
 /// Beyond it, all last errors are forgotten.
 const MAX_PREFIXES: usize = 1024;
 
+/// Shortest delay after a write has got 429. Google allows one write per second to a name.
+const THROTTLE_DELAY: Duration = Duration::from_secs(1);
+
+/// Time for which a prefix counts as throttled. It covers the delay and the next attempts.
+const THROTTLE_MEMORY: Duration = Duration::from_secs(5);
+
 /// The last failed attempt of each prefix, for callers that give up before the retries do.
 #[derive(Default)]
-pub(super) struct LastErrors(Mutex<HashMap<String, (Instant, String)>>);
+pub(super) struct LastErrors(Mutex<HashMap<String, LastError>>);
+
+struct LastError {
+    at: Instant,
+    text: String,
+    /// Time of the last write that was answered with 429.
+    throttled_at: Option<Instant>,
+}
 
 impl LastErrors {
-    fn record(&self, prefix: &str, text: String) {
+    fn record(&self, prefix: &str, text: String, is_throttled: bool) {
         let mut errors = self.0.lock();
         if errors.len() >= MAX_PREFIXES {
             errors.clear();
         }
-        errors.insert(prefix.to_owned(), (Instant::now(), text));
+
+        let at = Instant::now();
+        let throttled_at = if is_throttled { Some(at) } else { errors.get(prefix).and_then(|last| last.throttled_at) };
+        errors.insert(prefix.to_owned(), LastError { at, text, throttled_at });
     }
 
     pub(super) fn find(&self, path: &str, max_age: Duration) -> Option<String> {
-        self.0.lock().get(prefix_of(path)).filter(|(at, _)| at.elapsed() <= max_age).map(|(_, text)| text.clone())
+        self.0.lock().get(prefix_of(path)).filter(|last| last.at.elapsed() <= max_age).map(|last| last.text.clone())
+    }
+
+    pub(super) fn is_throttled(&self, path: &str) -> bool {
+        let throttled_at = self.0.lock().get(prefix_of(path)).and_then(|last| last.throttled_at);
+        throttled_at.is_some_and(|at| at.elapsed() <= THROTTLE_MEMORY)
     }
 }
 
@@ -67,6 +87,8 @@ pub(super) struct Retry<'a> {
     may_hedge: bool,
     /// True if a request was sent more than once.
     repeated: bool,
+    /// True if the last attempt was a write that was answered with 429.
+    is_throttled: bool,
     backoff: Backoff,
     /// Outage tracking of reads; `None` for writes.
     outage_probe: Option<OutageProbe<'a>>,
@@ -89,6 +111,7 @@ impl<'a> Retry<'a> {
             attempts: 0,
             may_hedge: true,
             repeated: false,
+            is_throttled: false,
             backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
             outage_probe: (!operation.writes()).then(|| inner.outage.begin_read(prefix_of(path))),
         }
@@ -136,14 +159,13 @@ impl<'a> Retry<'a> {
             self.repeated = true;
             metrics.retried(self.operation);
         }
-        match &response {
-            Some(Ok(_)) => self.inner.lacks_bucket.store(false, Ordering::Relaxed),
-            Some(Err(error)) if is_missing_bucket(error) => self.inner.lacks_bucket.store(true, Ordering::Relaxed),
-            _ => {}
+        self.is_throttled = self.operation.writes() && matches!(&response, Some(Err(error)) if is_throttled(error));
+        if let Some(result) = &response {
+            self.inner.admission.record(result.as_ref().err());
         }
         let response = match response {
             Some(Ok(value)) => Ok(value),
-            Some(Err(error)) => Err(classify(&error, &self.what)),
+            Some(Err(error)) => Err(classify(&error, &self.what, self.inner.credentials.as_deref())),
             None => {
                 if let Some(outage_probe) = self.outage_probe.as_ref().filter(|_| !is_silent) {
                     outage_probe.record_timeout(timing.attempt);
@@ -166,8 +188,12 @@ impl<'a> Retry<'a> {
     /// # Errors
     /// The budget leaves no time for another attempt.
     pub(super) async fn back_off(&mut self, reason: String) -> Result<(), ObjectError> {
-        self.inner.last_errors.record(self.prefix, format!("{}: {reason}", self.what));
-        let delay = self.backoff.next_delay();
+        self.inner.last_errors.record(self.prefix, format!("{}: {reason}", self.what), self.is_throttled);
+        let mut delay = self.backoff.next_delay();
+        if self.is_throttled {
+            // The jitter spreads the members that want to write the same object.
+            delay = delay.max(THROTTLE_DELAY.mul_f64(1.0 + fastrand::f64()));
+        }
         if Instant::now() + delay >= self.deadline {
             let reason = match self.attempts {
                 1 => reason,

@@ -23,19 +23,16 @@ use futures_util::future::{BoxFuture, FutureExt, select_all};
 use futures_util::stream::{StreamExt, TryStreamExt, iter};
 use http_body_util::BodyExt;
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
-    ReqwestConnector,
+    HttpClient, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
 };
-use object_store::{ClientConfigKey, ClientOptions};
 use parking_lot::Mutex;
 use reqwest::header::CONTENT_LENGTH;
-use reqwest::tls::Certificate;
-use reqwest::{Method, NoProxy, Proxy, StatusCode};
+use reqwest::{Method, StatusCode};
+use tailwater_bucket::Clients;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::MAX_READ_BYTES;
 use super::failure::is_transient;
-use super::open::is_true;
 
 /// Time without progress after which a request is first sent again, as AWS recommends.
 const HEDGE_DELAY: Duration = Duration::from_secs(2);
@@ -101,41 +98,21 @@ impl Progress {
     }
 }
 
-/// Creates the [`Transport`] of a backend, and those for its credentials.
-#[derive(Clone, Debug)]
-pub(super) struct Connector {
-    connect_timeout: Duration,
-    /// Further certificate authorities (PEM). [`ClientOptions`] does not reveal them.
-    pub(super) roots: Vec<u8>,
+/// Creates the [`Transport`] of a backend, or that for its credentials.
+pub(super) fn connect(clients: Clients) -> object_store::Result<HttpClient> {
+    let clients = clients.without_timeout();
+    let pooled = Mutex::new(Some((HttpClient::new(clients.pooled()?), Instant::now())));
+    Ok(HttpClient::new(Transport { clients, pooled, unpooled: Mutex::default() }))
 }
 
-impl Connector {
-    pub(super) fn new(connect_timeout: Duration) -> Self {
-        Self { connect_timeout, roots: Vec::new() }
-    }
-}
-
-impl HttpConnector for Connector {
-    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let options = options.clone().with_timeout_disabled();
-        let pooled = Mutex::new(Some((ReqwestConnector::default().connect(&options)?, Instant::now())));
-        let (unpooled, uploads) = Default::default();
-        Ok(HttpClient::new(Transport { connector: self.clone(), options, pooled, unpooled, uploads }))
-    }
-}
-
-/// HTTP clients with equal settings. Missing ones are created on demand, since each loads the root
-/// certificates.
+/// HTTP clients with equal settings. Missing ones are created on demand.
 #[derive(Debug)]
 struct Transport {
-    connector: Connector,
-    options: ClientOptions,
+    clients: Clients,
     /// Client that reuses connections, with the time of its creation.
     pooled: Mutex<Option<(HttpClient, Instant)>>,
-    unpooled: Mutex<Option<HttpClient>>,
-    /// Client for large bodies, without a pool. Those of `object_store` hide the progress of a
-    /// body.
-    uploads: Mutex<Option<reqwest::Client>>,
+    /// Client for further copies of requests, and for large bodies.
+    unpooled: Mutex<Option<reqwest::Client>>,
 }
 
 /// Replaces the pool when it is dropped after a long wait for a pooled connection.
@@ -206,9 +183,9 @@ impl Transport {
                 return receive(self.upload(request, Arc::clone(progress)).await?, has_body, progress).await;
             }
             let client = if hang_limit.is_some() {
-                get_or_create(&self.pooled, || Ok((connect(&self.options)?, Instant::now())))?.0
+                get_or_create(&self.pooled, || Ok((HttpClient::new(self.clients.pooled()?), Instant::now())))?.0
             } else {
-                get_or_create(&self.unpooled, || connect(&self.options.clone().with_pool_max_idle_per_host(0)))?
+                HttpClient::new(get_or_create(&self.unpooled, || self.clients.unpooled())?)
             };
             let mut guard = HangGuard { transport: self, started: Instant::now(), limit: hang_limit };
             let response = async { receive(client.execute(request).await?, has_body, progress).await }.await;
@@ -217,9 +194,9 @@ impl Transport {
         })
     }
 
-    /// Sends a large body in pieces, each of which is progress.
+    /// Sends a large body in pieces, each of which is progress. `object_store` would hide that.
     async fn upload(&self, request: HttpRequest, progress: Arc<Progress>) -> Result<HttpResponse, HttpError> {
-        let client = get_or_create(&self.uploads, || self.upload_client().map_err(from_reqwest))?;
+        let client = get_or_create(&self.unpooled, || self.clients.unpooled())?;
         let (head, body) = request.into_parts();
         let pieces = body.into_data_stream().map_ok(|mut chunk: Bytes| {
             let next = move || (!chunk.is_empty()).then(|| Ok(chunk.split_to(PIECE_BYTES.min(chunk.len()))));
@@ -232,28 +209,6 @@ impl Transport {
         (*converted.status_mut(), *converted.headers_mut()) = (response.status(), response.headers().clone());
         *converted.body_mut() = HttpResponseBody::new(reqwest::Body::from(response).map_err(from_reqwest));
         Ok(converted)
-    }
-
-    /// Creates a client with the settings for TLS and proxies that `object_store` would apply.
-    fn upload_client(&self) -> reqwest::Result<reqwest::Client> {
-        let text = |key| self.options.get_config_value(&key);
-        let flag = |key| text(key).is_some_and(|value| is_true(&value));
-        let mut builder = reqwest::Client::builder()
-            .user_agent(text(ClientConfigKey::UserAgent).unwrap_or_default())
-            .connect_timeout(self.connector.connect_timeout)
-            .pool_max_idle_per_host(0)
-            .https_only(!flag(ClientConfigKey::AllowHttp))
-            .danger_accept_invalid_certs(flag(ClientConfigKey::AllowInvalidCertificates));
-        builder = if flag(ClientConfigKey::Http2Only) { builder.http2_prior_knowledge() } else { builder.http1_only() };
-        let mut roots = Certificate::from_pem_bundle(&self.connector.roots)?;
-        if let Some(url) = text(ClientConfigKey::ProxyUrl) {
-            let excluded = text(ClientConfigKey::ProxyExcludes).and_then(|hosts| NoProxy::from_string(&hosts));
-            builder = builder.proxy(Proxy::all(url)?.no_proxy(excluded));
-            let pem = text(ClientConfigKey::ProxyCaCertificate).unwrap_or_default();
-            roots.extend(Certificate::from_pem_bundle(pem.as_bytes())?);
-        }
-        let is_exclusive = flag(ClientConfigKey::NoSystemCertificates);
-        if is_exclusive { builder.tls_certs_only(roots) } else { builder.tls_certs_merge(roots) }.build()
     }
 }
 
@@ -283,17 +238,13 @@ async fn receive(response: HttpResponse, has_body: bool, progress: &Progress) ->
 
 fn get_or_create<T: Clone>(
     cell: &Mutex<Option<T>>,
-    create: impl FnOnce() -> Result<T, HttpError>,
+    create: impl FnOnce() -> object_store::Result<T>,
 ) -> Result<T, HttpError> {
     let mut cell = cell.lock();
     match &*cell {
         Some(client) => Ok(client.clone()),
-        None => Ok(cell.insert(create()?).clone()),
+        None => Ok(cell.insert(create().map_err(|error| HttpError::new(HttpErrorKind::Connect, error))?).clone()),
     }
-}
-
-fn connect(options: &ClientOptions) -> Result<HttpClient, HttpError> {
-    ReqwestConnector::default().connect(options).map_err(|error| HttpError::new(HttpErrorKind::Connect, error))
 }
 
 fn from_reqwest(error: reqwest::Error) -> HttpError {

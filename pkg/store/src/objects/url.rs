@@ -63,6 +63,8 @@ impl StorageUrl {
                 return Err(config(format!("storage url {shown}: {expected_forms} is wanted")));
             }
         };
+        // The URL often comes from a secret, which may end with a newline.
+        let rest = rest.trim_end_matches(['\r', '\n']);
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let prefix = prefix.trim_matches('/');
         let at_allowed = scheme == Scheme::Azure;
@@ -133,6 +135,7 @@ mod tests {
         assert_eq!(s3.url_of("t/x.blk"), "s3://logs/team/a/t/x.blk");
         assert_eq!(s3.path("t/x.blk").unwrap().as_ref(), "team/a/t/x.blk");
         assert_eq!(s3.below(&Path::parse("team/a/t/x.blk").unwrap()), "t/x.blk");
+        assert_eq!(url("s3://logs/team/a\r\n"), s3);
         assert_eq!(url("gs://logs").prefix, "");
         assert_eq!(url("az://logs@account.blob.core.windows.net/p").prefix, "p");
     }

@@ -282,7 +282,28 @@ async fn rate_limit_is_waited_out_with_few_requests() {
         server.always(Fault::None);
     });
     assert!(matches!(written, Ok(PutOutcome::Done(_))), "{written:?}");
-    assert!(server.requests() - requests <= 6, "{}", server.requests() - requests);
+    assert!(server.requests() - requests <= 2, "{}", server.requests() - requests);
+    assert!(objects.is_throttled("m.json") && !objects.is_throttled("t/m.json"));
+}
+
+#[tokio::test]
+async fn refusal_is_an_obstacle_until_the_first_acceptance() {
+    let server = Server::start().await;
+    let objects = server.objects("s3://logs");
+    assert_eq!(objects.obstacle(), None);
+
+    for status in [401, 403] {
+        server.next([Fault::Status(status)]);
+        objects.probe().await.unwrap_err();
+        assert_eq!(objects.obstacle(), Some(super::Obstacle::RefusedCredentials));
+    }
+
+    assert_eq!(objects.get("none").await.unwrap(), None);
+    assert_eq!(objects.obstacle(), None);
+
+    server.next([Fault::Status(403)]);
+    objects.get("none").await.unwrap_err();
+    assert_eq!(objects.obstacle(), None);
 }
 
 #[tokio::test]
@@ -309,7 +330,7 @@ async fn persistent_outage_fails_within_budget() {
     let objects = checked("s3://logs/p", &options).await;
     let gone = {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        options.endpoint = Some(format!("http://{}", listener.local_addr().unwrap()));
+        options.bucket.endpoint = Some(format!("http://{}", listener.local_addr().unwrap()));
         drop(listener);
         Objects::open("s3://logs/p", &options).unwrap()
     };
@@ -360,26 +381,27 @@ async fn permanent_errors_fail_at_once_with_hint() {
         );
     }
     let mut options = server.options();
-    options.secret_access_key = Some(super::Secret("wrong".to_owned()));
+    options.bucket.secret_access_key = Some(super::Secret("wrong".to_owned()));
     assert!(!format!("{options:?}").contains("wrong"));
     let denied = Objects::open("s3://logs", &options).unwrap().get("x").await.unwrap_err();
     assert!(denied.to_string().contains("check the credentials"), "{denied}");
     assert!(server.requests() - requests <= 5, "{}", server.requests());
 
-    options.allow_http = None;
+    options.bucket.allow_http = None;
     let plain = Objects::open("s3://logs", &options).unwrap_err();
     assert!(matches!(plain, Error::Config { .. }) && plain.to_string().contains("allow_http"), "{plain}");
-    options.endpoint = Some("127.0.0.1:9000".to_owned());
+    options.bucket.endpoint = Some("127.0.0.1:9000".to_owned());
     assert!(Objects::open("s3://logs", &options).unwrap_err().to_string().contains("https://"));
 }
 
 #[tokio::test]
 async fn root_certificates_are_found() {
-    let options = Options {
+    let bucket = super::BucketOptions {
         access_key_id: Some("key".to_owned()),
         secret_access_key: Some(super::Secret("secret".to_owned())),
-        ..Options::default()
+        ..super::BucketOptions::default()
     };
+    let options = Options { bucket, ..Options::default() };
     Objects::open("s3://logs", &options).unwrap();
     Objects::open("s3://logs", &options).unwrap();
 }

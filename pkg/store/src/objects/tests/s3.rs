@@ -150,11 +150,14 @@ impl Server {
     /// Options for access to the server.
     pub(crate) fn options(&self) -> Options {
         Options {
-            endpoint: Some(format!("http://{}", self.address)),
-            region: Some("us-east-1".to_owned()),
-            access_key_id: Some("key".to_owned()),
-            secret_access_key: Some(Secret("secret".to_owned())),
-            allow_http: Some(true),
+            bucket: crate::objects::BucketOptions {
+                endpoint: Some(format!("http://{}", self.address)),
+                region: Some("us-east-1".to_owned()),
+                access_key_id: Some("key".to_owned()),
+                secret_access_key: Some(Secret("secret".to_owned())),
+                allow_http: Some(true),
+                ..Default::default()
+            },
             timing: Timing {
                 attempt: Duration::from_secs(1),
                 connect: Duration::from_secs(1),

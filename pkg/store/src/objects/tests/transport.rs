@@ -13,12 +13,12 @@ use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use object_store::client::{HttpClient, HttpConnector, HttpRequestBody};
+use object_store::client::{HttpClient, HttpRequestBody};
 use object_store::{ClientOptions, PutPayload};
 use tokio::net::TcpSocket;
 use tokio::time::sleep;
 
-use crate::objects::transport::{Connector, Progress};
+use crate::objects::transport::{Progress, connect};
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -55,10 +55,9 @@ impl Pair {
                 }
             }
         });
-        let _installed = rustls::crypto::ring::default_provider().install_default();
         let options = ClientOptions::new().with_allow_http(true);
         let options = if is_http2 { options.with_http2_only() } else { options };
-        Self(Connector::new(TIMEOUT).connect(&options).unwrap(), url)
+        Self(connect(tailwater_bucket::Clients::without_tls(options)).unwrap(), url)
     }
 
     /// Returns the body of the response unless the request timed out, and the number of hedges.

@@ -9,17 +9,16 @@ use x509_cert::der::oid::ObjectIdentifier;
 use x509_cert::der::oid::db::rfc5280;
 use x509_cert::der::{AnyRef, Decode as _, Reader as _, SliceReader, Tag, Tagged as _};
 
-use crate::Error;
-
 /// The text of a file. Errors name the file and the setting that has named it.
-pub(super) struct PemFile<'a> {
-    setting: &'static str,
+pub struct PemFile<'a> {
+    setting: &'a str,
     path: &'a Path,
     text: String,
 }
 
 impl<'a> PemFile<'a> {
-    pub(super) fn read(setting: &'static str, path: &'a Path) -> Result<Self, Error> {
+    /// Reads the file at `path`.
+    pub fn read(setting: &'a str, path: &'a Path) -> Result<Self, String> {
         let mut file = Self { setting, path, text: String::new() };
         let bytes = std::fs::read(path).map_err(|error| file.error(error))?;
 
@@ -28,7 +27,7 @@ impl<'a> PemFile<'a> {
     }
 
     /// Returns at least one certificate.
-    pub(super) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, Error> {
+    pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, String> {
         let text = self.text.replace(" TRUSTED CERT", " CERT").replace(" X509 CERT", " CERT");
 
         let mut certificates = Vec::new();
@@ -45,19 +44,21 @@ impl<'a> PemFile<'a> {
         Ok(certificates)
     }
 
-    pub(super) fn private_key(&self) -> Result<PrivateKeyDer<'static>, Error> {
+    /// Returns the first key.
+    pub fn private_key(&self) -> Result<PrivateKeyDer<'static>, String> {
         PrivateKeyDer::from_pem_slice(self.text.as_bytes())
             .map_err(|error| self.error(format!("no unencrypted private key: {error}")))
     }
 
-    pub(super) fn error(&self, reason: impl fmt::Display) -> Error {
-        Error::Usage(format!("{} {}: {reason}", self.setting, self.path.display()))
+    /// Describes a fault of this file.
+    pub fn error(&self, reason: impl fmt::Display) -> String {
+        format!("{} {}: {reason}", self.setting, self.path.display())
     }
 }
 
 /// Removes the settings that OpenSSL appends in a `TRUSTED CERTIFICATE`. `None` if they do not
 /// allow it for servers.
-pub(super) fn without_trust_settings(der: CertificateDer<'static>) -> Option<CertificateDer<'static>> {
+fn without_trust_settings(der: CertificateDer<'static>) -> Option<CertificateDer<'static>> {
     let length = SliceReader::new(&der).and_then(|mut reader| reader.tlv_bytes()).map_or(der.len(), <[u8]>::len);
     if length == der.len() {
         return Some(der);

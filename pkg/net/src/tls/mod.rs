@@ -1,14 +1,31 @@
 //! The parts of TLS that servers and clients share.
 
+mod certificate;
+#[cfg(any(test, fuzzing))]
+pub mod checks;
+mod pem;
+mod verifier;
+
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, ConfigBuilder, WantsVerifier};
+
+pub use self::pem::PemFile;
+pub use self::verifier::{Advice, Verifier};
 
 /// The cryptography of all TLS connections.
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
+}
+
+/// Begins the settings of a client.
+pub fn config_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
+    ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .expect("ring has cipher suites for the default versions")
 }
 
 /// Combines a certificate chain with its key. Unlike rustls it takes certificates of version 1,

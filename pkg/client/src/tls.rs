@@ -1,11 +1,5 @@
 //! TLS of client connections.
 
-mod certificate;
-#[cfg(any(test, fuzzing))]
-pub mod checks;
-mod pem;
-mod verifier;
-
 use std::error::Error as StdError;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
@@ -13,13 +7,12 @@ use std::{fmt, io};
 
 use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
-use rustls::{AlertDescription, CertificateError, ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
+use rustls::{AlertDescription, CertificateError, ClientConfig, RootCertStore};
+use tailwater_net::tls::{PemFile, Verifier, config_builder};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use self::pem::PemFile;
-use self::verifier::Verifier;
 use crate::error::causes;
 use crate::{Error, SettingNames};
 
@@ -65,9 +58,9 @@ impl TlsOptions {
         }
 
         if let Some(path) = non_empty(self.tls_ca.as_deref()) {
-            let file = PemFile::read(names.tls_ca, path)?;
-            return Verifier::with_named(file.certificates()?)
-                .ok_or_else(|| file.error("its certificates are damaged"));
+            let file = PemFile::read(names.tls_ca, path).map_err(Error::Usage)?;
+            return Verifier::with_named(file.certificates().map_err(Error::Usage)?)
+                .ok_or_else(|| Error::Usage(file.error("its certificates are damaged")));
         }
 
         // Unreadable certificates of the machine are skipped. If one of them is needed, the
@@ -85,26 +78,23 @@ impl TlsOptions {
             return if key_path.is_some() { Err(also_needs(names.tls_key, names.tls_cert)) } else { Ok(None) };
         };
 
-        let cert_file = PemFile::read(names.tls_cert, cert_path)?;
-        let chain = cert_file.certificates()?;
+        let cert_file = PemFile::read(names.tls_cert, cert_path).map_err(Error::Usage)?;
+        let chain = cert_file.certificates().map_err(Error::Usage)?;
         let key = match key_path {
-            Some(path) => PemFile::read(names.tls_key, path)?.private_key()?,
+            Some(path) => {
+                PemFile::read(names.tls_key, path).and_then(|file| file.private_key()).map_err(Error::Usage)?
+            }
             None => cert_file.private_key().map_err(|_| also_needs(names.tls_cert, names.tls_key))?,
         };
 
-        let identity = tailwater_net::tls::identity(chain, key).map_err(|reason| cert_file.error(reason))?;
+        let identity =
+            tailwater_net::tls::identity(chain, key).map_err(|reason| Error::Usage(cert_file.error(reason)))?;
         Ok(Some(identity))
     }
 }
 
 fn non_empty(path: Option<&Path>) -> Option<&Path> {
     path.filter(|path| !path.as_os_str().is_empty())
-}
-
-fn config_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
-    ClientConfig::builder_with_provider(tailwater_net::tls::provider())
-        .with_safe_default_protocol_versions()
-        .expect("ring has cipher suites for the default versions")
 }
 
 /// Returns a configuration that trusts nobody, for clients that speak only plain HTTP.

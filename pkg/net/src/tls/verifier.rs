@@ -5,6 +5,8 @@
 //! with OpenSSL. These accept the old certificates of private servers, and unlike rustls they also
 //! check what the trusted certificate itself may do.
 //!
+//! If both kinds are trusted, a chain that mentions a named certificate is judged like curl.
+//!
 //! Invariants of an accepted certificate:
 //! * It names the host and has not expired.
 //! * It is trusted itself, or valid signatures of authorities lead from it to a trusted one.
@@ -24,9 +26,20 @@ use super::certificate::{Algorithms, Certificate, Host};
 /// Most signatures that are checked for one server. It also ends cycles of certificates.
 const MAX_SIGNATURES: usize = 64;
 
+/// The settings that a refusal advises the user to change.
+#[derive(Clone, Copy, Debug)]
+pub struct Advice {
+    /// The setting that names a file of trusted certificates.
+    pub ca_file: &'static str,
+    /// The setting with the server's address.
+    pub address: &'static str,
+}
+
+/// The judge of servers' certificates.
 #[derive(Debug)]
-pub(super) struct Verifier {
+pub struct Verifier {
     trust: Trust,
+    advice: Advice,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -36,29 +49,55 @@ enum Trust {
     System(RootCertStore),
     /// Certificates that the user has named.
     Named(Vec<CertificateDer<'static>>),
+    /// Named certificates, and the roots of this machine for chains that mention none of them.
+    Both(Vec<CertificateDer<'static>>, RootCertStore),
     /// Every certificate. Only the last invariant holds.
     Everything,
 }
 
 impl Verifier {
     /// Trusts the roots of this machine. `None` if none of them can be read.
-    pub(super) fn with_system_roots(certificates: Vec<CertificateDer<'static>>) -> Option<Self> {
+    pub fn with_system_roots(certificates: Vec<CertificateDer<'static>>) -> Option<Self> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(certificates);
         if roots.is_empty() { None } else { Some(Self::new(Trust::System(roots))) }
     }
 
     /// Trusts the certificates of a file. `None` if none of them can be read.
-    pub(super) fn with_named(certificates: Vec<CertificateDer<'static>>) -> Option<Self> {
+    pub fn with_named(certificates: Vec<CertificateDer<'static>>) -> Option<Self> {
         if parse_all(&certificates).is_empty() { None } else { Some(Self::new(Trust::Named(certificates))) }
     }
 
-    pub(super) fn trusting_all() -> Self {
+    /// Trusts named certificates beside the roots of this machine. `None` if none can be read.
+    pub fn with_both(named: Vec<CertificateDer<'static>>, system: Vec<CertificateDer<'static>>) -> Option<Self> {
+        if parse_all(&named).is_empty() {
+            return Self::with_system_roots(system);
+        }
+
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(system);
+        Some(Self::new(if roots.is_empty() { Trust::Named(named) } else { Trust::Both(named, roots) }))
+    }
+
+    /// Refuses every certificate.
+    pub fn trusting_none() -> Self {
+        Self::new(Trust::Named(Vec::new()))
+    }
+
+    /// Accepts every certificate.
+    pub fn trusting_all() -> Self {
         Self::new(Trust::Everything)
     }
 
+    /// Replaces the flags of the commands in refusals.
+    #[must_use]
+    pub fn with_advice(self, advice: Advice) -> Self {
+        Self { advice, ..self }
+    }
+
     fn new(trust: Trust) -> Self {
-        Self { trust, algorithms: tailwater_net::tls::provider().signature_verification_algorithms }
+        let advice = Advice { ca_file: "--tls-ca", address: "--addr" };
+        Self { trust, advice, algorithms: super::provider().signature_verification_algorithms }
     }
 
     fn verify_with_rustls(&self, roots: &RootCertStore, server: &Server<'_>, now: UnixTime) -> Result<(), Error> {
@@ -84,10 +123,11 @@ impl Verifier {
             hosts,
             now,
             algorithms: self.algorithms.all,
+            advice: self.advice,
         };
         search.reach_trusted(&own, 0, &mut 0)?;
 
-        own.check_server(&host)
+        own.check_server(&host, self.advice)
     }
 }
 
@@ -98,14 +138,25 @@ struct Server<'a> {
     sent: &'a [CertificateDer<'a>],
 }
 
+impl Server<'_> {
+    /// Returns true if a certificate of the chain is among `named`, or has its issuer there.
+    fn mentions(&self, named: &[CertificateDer<'_>]) -> bool {
+        let named = parse_all(named);
+        let mut chain = parse_all(self.sent);
+        chain.extend(Certificate::parse(self.own));
+
+        chain.iter().any(|sent| named.iter().any(|named| sent.der == named.der || sent.names_as_issuer(named)))
+    }
+}
+
 /// Explains why rustls has refused a certificate.
-fn explain(error: &Error, own: &[u8]) -> String {
+fn explain(error: &Error, own: &[u8], advice: Advice) -> String {
     if let Ok(own) = Certificate::parse(own)
         && (own.names_as_issuer(&own) || *error == CertificateError::UnknownIssuer.into())
     {
-        return own.untrusted();
+        return own.untrusted(advice);
     }
-    format!("{error}; if the certificate is from a private CA, name the file of that CA with --tls-ca")
+    format!("{error}; if the certificate is from a private CA, name the file of that CA with {}", advice.ca_file)
 }
 
 fn parse_all<'a>(certificates: &'a [CertificateDer<'_>]) -> Vec<Certificate<'a>> {
@@ -119,6 +170,7 @@ struct ChainSearch<'a> {
     hosts: Vec<Host>,
     now: UnixTime,
     algorithms: &'a Algorithms,
+    advice: Advice,
 }
 
 impl ChainSearch<'_> {
@@ -142,7 +194,7 @@ impl ChainSearch<'_> {
             }
 
             let chain = certificate
-                .check_signed_by(issuer, self.algorithms)
+                .check_signed_by(issuer, self.algorithms, self.advice)
                 .and_then(|()| issuer.check_authority(self.is_trusted(issuer), depth, &self.hosts))
                 .and_then(|()| self.reach_trusted(issuer, depth + 1, signatures));
             match chain {
@@ -150,7 +202,7 @@ impl ChainSearch<'_> {
                 Err(error) => first_error = first_error.or(Some(error)),
             }
         }
-        Err(first_error.unwrap_or_else(|| certificate.untrusted()))
+        Err(first_error.unwrap_or_else(|| certificate.untrusted(self.advice)))
     }
 }
 
@@ -169,7 +221,10 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, Error> {
         let server = Server { name, own, sent };
         let verdict = match &self.trust {
-            Trust::System(roots) => self.verify_with_rustls(roots, &server, now).map_err(|error| explain(&error, own)),
+            Trust::Both(trusted, _) if server.mentions(trusted) => self.verify_like_curl(trusted, &server, now),
+            Trust::System(roots) | Trust::Both(_, roots) => {
+                self.verify_with_rustls(roots, &server, now).map_err(|error| explain(&error, own, self.advice))
+            }
             Trust::Named(trusted) => self.verify_like_curl(trusted, &server, now),
             Trust::Everything => Ok(()),
         };
@@ -248,6 +303,16 @@ mod tests {
         let only_common_name = issue(&[]);
         assert!(format!("{:?}", verify(&system, &only_common_name).unwrap_err()).contains("--tls-ca"));
         assert!(verify(&named, &only_common_name).is_ok());
+
+        // A named certificate of another chain changes nothing for the roots of the machine.
+        let mut other = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+        other.distinguished_name.push(rcgen::DnType::CommonName, "other");
+        other.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        let other = other.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().der().clone();
+        let both = Verifier::with_both(vec![other.clone()], vec![root.der().clone()]).unwrap();
+        assert!(verify(&both, &other).is_ok());
+        assert!(verify(&both, &modern).is_ok());
+        assert!(verify(&both, &only_common_name).is_err());
     }
 
     #[tokio::test]

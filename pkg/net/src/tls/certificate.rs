@@ -13,6 +13,8 @@ use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, NameCon
 use x509_cert::spki::AlgorithmIdentifierOwned;
 use x509_cert::{TbsCertificate, Version};
 
+use super::Advice;
+
 /// Extensions that may be critical. Policies and revocation lists restrict nothing, because curl
 /// asks for neither.
 const UNDERSTOOD: [ObjectIdentifier; 10] = [
@@ -68,13 +70,14 @@ impl<'a> Certificate<'a> {
     }
 
     /// The error for a certificate whose issuer is not known.
-    pub(super) fn untrusted(&self) -> String {
+    pub(super) fn untrusted(&self, advice: Advice) -> String {
+        let setting = advice.ca_file;
         if self.names_as_issuer(self) {
-            self.fault("is self-signed and not trusted; to trust it, name its file with --tls-ca")
+            self.fault(&format!("is self-signed and not trusted; to trust it, name its file with {setting}"))
         } else {
             let issuer = self.fields.issuer.to_string();
             self.fault(&format!(
-                "is not trusted: its issuer {issuer:?} is unknown; name the issuer's file with --tls-ca"
+                "is not trusted: its issuer {issuer:?} is unknown; name the issuer's file with {setting}"
             ))
         }
     }
@@ -101,7 +104,7 @@ impl<'a> Certificate<'a> {
     }
 
     /// Checks that this is a certificate of the server `host`.
-    pub(super) fn check_server(&self, host: &str) -> Result<(), String> {
+    pub(super) fn check_server(&self, host: &str, advice: Advice) -> Result<(), String> {
         let serves = |usage: KeyUsage| usage.digital_signature() || usage.key_encipherment() || usage.key_agreement();
         self.require(
             self.extension()?.is_none_or(serves),
@@ -111,7 +114,8 @@ impl<'a> Certificate<'a> {
         let names = self.hosts()?;
         let wanted = Host::parse(host);
         let listed: Vec<_> = names.iter().map(Host::text).collect();
-        let what = format!("is not valid for the name {host}, only for {listed:?}; use one of these in --addr");
+        let what =
+            format!("is not valid for the name {host}, only for {listed:?}; use one of these in {}", advice.address);
         self.require(names.iter().any(|name| name.matches(&wanted)), &what)
     }
 
@@ -172,21 +176,29 @@ impl<'a> Certificate<'a> {
         Ok(())
     }
 
-    pub(super) fn check_signed_by(&self, issuer: &Certificate<'_>, algorithms: &Algorithms) -> Result<(), String> {
+    pub(super) fn check_signed_by(
+        &self,
+        issuer: &Certificate<'_>,
+        algorithms: &Algorithms,
+        advice: Advice,
+    ) -> Result<(), String> {
+        let setting = advice.ca_file;
         let id = content(&self.fields.signature);
         let fitting: Vec<_> = algorithms.iter().copied().filter(|known| *known.signature_alg_id() == id).collect();
 
         let Some(is_valid) = issuer.verifies(self.signed, &self.signature, &fitting) else {
             return Err(self.fault(&format!(
                 "is signed with a weak or unsupported algorithm ({}); to trust it directly, name its file with \
-                 --tls-ca",
+                 {setting}",
                 self.fields.signature.oid
             )));
         };
         self.require(
             is_valid,
-            "is not trusted: its signature is not from the known issuer of that name, or that key is too weak; \
-             check --tls-ca",
+            &format!(
+                "is not trusted: its signature is not from the known issuer of that name, or that key is too weak; \
+                 check {setting}"
+            ),
         )
     }
 

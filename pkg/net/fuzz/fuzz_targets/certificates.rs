@@ -1,5 +1,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    tailwater_client::tls::checks::certificates(data);
+    tailwater_net::tls::checks::certificates(data);
 });
