@@ -50,7 +50,19 @@ impl ServerArgs {
 
         let tls = TlsOptions { tls_ca, tls_cert, tls_key, ..TlsOptions::default() };
         let names = SettingNames::default();
-        EndpointOptions { addr, org_id, username, password, bearer_token, bearer_token_file, headers, tls, names }
+        let logins = crate::login::logins().ok();
+        EndpointOptions {
+            addr,
+            org_id,
+            username,
+            password,
+            bearer_token,
+            bearer_token_file,
+            logins,
+            headers,
+            tls,
+            names,
+        }
     }
 
     /// Validates the flags. Errors are [`Error::Usage`].

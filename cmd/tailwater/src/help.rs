@@ -7,7 +7,7 @@ use clap::Command;
 /// Each heading with its commands. A test checks that no visible command is missing.
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Start", &["demo", "stream", "serve"]),
-    ("Read", &["view", "tail", "query", "request", "sessions"]),
+    ("Read", &["view", "tail", "query", "request", "sessions", "login", "logout"]),
     ("Send", &["push", "agent"]),
     ("Capture", &["capture", "kube"]),
     ("Operate", &["config", "storage", "cluster", "token", "bench", "completions"]),

@@ -15,6 +15,7 @@ mod flags;
 mod forwarder;
 mod help;
 mod huge_pages;
+mod login;
 mod manual;
 mod project;
 mod promtail;
@@ -81,6 +82,8 @@ enum Command {
     Cluster(cluster::ClusterArgs),
     Sessions(sessions::SessionsArgs),
     Token(token::TokenArgs),
+    Login(login::LoginArgs),
+    Logout(login::LogoutArgs),
     Capture(Box<capture::CaptureArgs>),
     Kube(Box<capture::KubeArgs>),
     Completions(manual::CompletionsArgs),
@@ -127,6 +130,8 @@ fn main() -> ExitCode {
             Command::Cluster(args) => cluster::run(args).await,
             Command::Sessions(args) => Box::pin(sessions::run(args)).await,
             Command::Token(args) => token::run(args),
+            Command::Login(args) => Box::pin(login::log_in(args)).await,
+            Command::Logout(args) => Box::pin(login::log_out(args)).await,
             Command::Completions(args) => manual::print_completions(&args, Cli::command()),
             Command::ManPages(args) => manual::write_man_pages(&args, Cli::command()),
             Command::Capture(_) | Command::Kube(_) => {

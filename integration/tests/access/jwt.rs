@@ -27,7 +27,7 @@ fn merged(mut object: Value, more: &Value) -> Value {
     object
 }
 
-fn with_issuer(setup: Setup, settings: &Value) -> Setup {
+pub(crate) fn with_issuer(setup: Setup, settings: &Value) -> Setup {
     let jwt = merged(json!({"issuer": "https://id.example", "audience": "tailwater"}), settings);
     setup.set("auth", &format!("jwt: {jwt}"))
 }
@@ -68,7 +68,7 @@ impl Key {
         self.pair.public_key().as_ref()
     }
 
-    fn public(&self) -> Value {
+    pub(crate) fn public(&self) -> Value {
         let (x, y) = self.point()[1..].split_at(32);
         json!({"kty": "EC", "crv": "P-256", "kid": self.id, "x": BASE64.encode(x), "y": BASE64.encode(y)})
     }
@@ -86,7 +86,7 @@ impl Key {
     }
 }
 
-async fn status(server: &Server, jwt: &str) -> u16 {
+pub(crate) async fn status(server: &Server, jwt: &str) -> u16 {
     server.tenant("shop").bearer(jwt).get(LABELS).await.status
 }
 

@@ -14,6 +14,7 @@ mod cookie_keys;
 mod credentials;
 mod ingest;
 mod jwt;
+mod keys_url;
 mod members;
 mod metrics_reference;
 mod privacy;

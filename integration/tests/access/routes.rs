@@ -29,7 +29,7 @@ const RIGHTS: [(&str, &[&str]); 9] = [
     ("read", &["/loki/", "/api/prom/", "/config/tenant/", "/api/v1/tails", "/api/v1/capture", "/ws/logs"]),
     ("metrics *", &["/metrics"]),
     ("admin *", &["/config", "/services", "/ring", "/memberlist", "/log_level", "/flush"]),
-    ("open", &["/ready", "/ui"]),
+    ("open", &["/ready", "/ui", "/api/v1/oidc"]),
 ];
 
 #[derive(Debug)]

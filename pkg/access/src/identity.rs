@@ -68,6 +68,8 @@ pub enum Method {
     Token,
     /// A JSON Web Token.
     Jwt,
+    /// A sign-in at a provider of OpenID Connect.
+    Oidc,
 }
 
 impl Method {
@@ -77,6 +79,7 @@ impl Method {
         match self {
             Self::Token => "token",
             Self::Jwt => "jwt",
+            Self::Oidc => "oidc",
         }
     }
 }
@@ -93,8 +96,8 @@ pub struct Identity {
     pub method: Method,
     /// Public name of the credential: the ID of a token, or the first digits of a JWT's hash.
     pub credential: String,
-    /// The hash of a token, or the fingerprint of the key that signed a JWT. The identity ends when
-    /// the server's files no longer have it.
+    /// The hash of a token, the fingerprint of the key that signed a JWT, or the hash of the rule
+    /// that gave a sign-in its role. The identity ends when the server no longer has it.
     pub anchor: Digest,
     /// The role in all tenants.
     pub role: Arc<Role>,

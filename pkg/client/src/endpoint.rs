@@ -12,6 +12,7 @@ use tailwater_private::url::hide_secrets;
 use tailwater_sessions::protocol::{AGENT_HEADER, Hello, KEEP_STREAMS_HEADER};
 
 use crate::address_file::AddressFile;
+use crate::logins::Logins;
 use crate::proxy::Proxy;
 use crate::tls::{Tls, TlsOptions};
 use crate::{ClientError, ConnectError, Error, TransportError};
@@ -60,6 +61,8 @@ pub struct EndpointOptions {
     pub bearer_token: Option<String>,
     /// File with that token, which is read again for each request.
     pub bearer_token_file: Option<PathBuf>,
+    /// The tokens of `tailwater login`. This server's is used if no other credential is given.
+    pub logins: Option<Logins>,
     /// Further headers, each as `Name: value`, or as `@FILE` for the lines of a file.
     pub headers: Vec<String>,
     /// Used if the URL begins with `https`.
@@ -88,7 +91,13 @@ impl EndpointOptions {
         let endpoint = Endpoint::parse_with_names(self.url(), headers, &self.tls, &self.names)?;
 
         // A pipe can be read only once.
-        let token_file = self.bearer_token_file.clone().filter(|path| path.is_file());
+        let mut token_file = self.bearer_token_file.clone().filter(|path| path.is_file());
+
+        if !endpoint.headers.contains_key(AUTHORIZATION)
+            && let Some(logins) = &self.logins
+        {
+            token_file = Some(logins.path_of(&endpoint)).filter(|path| path.is_file());
+        }
         Ok(Endpoint { token_file, ..endpoint })
     }
 

@@ -55,18 +55,25 @@ impl HttpResponse {
 pub struct HttpClient {
     endpoint: Arc<Endpoint>,
     transport: Transport,
+    max_response_bytes: usize,
 }
 
 impl HttpClient {
     /// Creates a client. It connects with the first request.
     pub fn new(endpoint: Arc<Endpoint>) -> Self {
-        Self { endpoint, transport: Transport::default() }
+        Self { endpoint, transport: Transport::default(), max_response_bytes: MAX_RESPONSE_BYTES }
     }
 
     /// Creates a client that has exactly one connection and no pool, for callers that count their
     /// connections, their memory or the cost of a request.
     pub fn with_dedicated_connection(endpoint: Arc<Endpoint>) -> Self {
-        Self { endpoint, transport: Transport::dedicated() }
+        Self { endpoint, transport: Transport::dedicated(), max_response_bytes: MAX_RESPONSE_BYTES }
+    }
+
+    /// This client with a lower limit, above which a response is [`ClientError::TooLarge`].
+    #[must_use]
+    pub fn with_response_limit(self, max_response_bytes: usize) -> Self {
+        Self { max_response_bytes, ..self }
     }
 
     /// The server that gets the requests.
@@ -134,7 +141,18 @@ impl HttpClient {
         headers: HeaderMap,
         body: Bytes,
     ) -> Result<HttpResponse, ClientError> {
-        let mut request = self.endpoint.request(Method::POST, target, [], body)?;
+        self.send_to(Method::POST, target, headers, body).await
+    }
+
+    /// Like [`Self::post_to`], with any method.
+    pub async fn send_to(
+        &mut self,
+        method: Method,
+        target: &str,
+        headers: HeaderMap,
+        body: Bytes,
+    ) -> Result<HttpResponse, ClientError> {
+        let mut request = self.endpoint.request(method, target, [], body)?;
         request.headers_mut().extend(headers);
         self.send(request).await
     }
@@ -149,7 +167,7 @@ impl HttpClient {
     async fn exchange(&mut self, request: Request<Bytes>) -> Result<HttpResponse, ClientError> {
         let (head, body) = self.transport.send(&self.endpoint, request).await?.into_parts();
 
-        match Limited::new(body, MAX_RESPONSE_BYTES).collect().await {
+        match Limited::new(body, self.max_response_bytes).collect().await {
             Ok(body) => Ok(HttpResponse { status: head.status, headers: head.headers, body: body.to_bytes() }),
             Err(error) if error.is::<LengthLimitError>() => Err(ClientError::TooLarge),
             Err(error) => Err(self.endpoint.transport_error(TransportError::of_body(&*error))),

@@ -39,6 +39,8 @@ pub enum RefusalCause {
     SeveralTenants,
     /// The server needs a token.
     TokenMissing,
+    /// The token of `tailwater login` is no longer accepted.
+    SignInEnded,
     /// The token or its role does not allow the request.
     TokenInsufficient,
     /// The role lacks the right `stream`.
@@ -94,6 +96,7 @@ impl RefusalCause {
             _ if has("there is no such session") => Self::UnknownSession,
             _ if status.is_client_error() && blames_token => Self::TokenInsufficient,
             _ if has("a token is needed") => Self::TokenMissing,
+            StatusCode::UNAUTHORIZED if has("the sign-in has ended") => Self::SignInEnded,
             _ if has("belongs to another token") => Self::AgentIdTaken,
             _ if has("owner or an administrator") => Self::NotOwner,
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Self::NotLoggedIn,
@@ -121,7 +124,10 @@ impl RefusalCause {
                 "name a single tenant; to read several together, set querier.multi_tenant_queries_enabled to true in \
                  the server's configuration"
             }
-            Self::TokenMissing => "give it with LOKI_BEARER_TOKEN, --bearer-token or --bearer-token-file",
+            Self::TokenMissing => {
+                "give it with LOKI_BEARER_TOKEN, --bearer-token or --bearer-token-file, or sign in with `tailwater login`"
+            }
+            Self::SignInEnded => "sign in again with `tailwater login`",
             Self::TokenInsufficient => {
                 "this needs another token; `tailwater token create --help` shows how to make one"
             }

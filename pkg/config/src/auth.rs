@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use serde_json::{Map, Value, json};
-use tailwater_access::jwt::{Algorithm, IssuerConfig, RoleMapping};
+use tailwater_access::jwt::{Algorithm, IssuerConfig, OidcConfig, RoleMapping};
 use tailwater_access::{Right, RoleConfig, Roles, Tenants};
 use tailwater_model::{Limits, TenantId};
 use tailwater_visibility::redact::{OwnPattern, Patterns};
@@ -18,9 +18,7 @@ use tailwater_yaml::Yaml;
 
 use super::formats::{Choice, Flag, NamedValues, Text, TextList, TimeSpan, ValueFormat, scalar};
 use super::keys::CONFIG_KEYS;
-use super::{ClientAuth, Config};
-
-const MAX_LEEWAY: Duration = Duration::from_secs(300);
+use super::{ClientAuth, Config, issuers};
 
 /// `auth.*`
 #[derive(Clone, Debug, PartialEq)]
@@ -33,11 +31,13 @@ pub struct AuthConfig {
     pub jwt: IssuerConfig,
     /// The issuers, if `auth.jwt` is a list.
     pub jwt_list: Vec<IssuerConfig>,
+    /// The provider with which people sign in. See [`Self::provider`].
+    pub oidc: OidcConfig,
     /// Networks whose `X-Forwarded-For` and `X-Forwarded-Proto` count.
     pub trusted_proxies: Vec<IpNet>,
     /// Wrong credentials after which an address is blocked. 0 means no limit.
     pub failures_per_minute: u32,
-    /// Longest life of a sign-in on the web page.
+    /// Longest life of a sign-in, on the web page or by `tailwater login`.
     pub cookie_lifetime: Duration,
     /// A path, `stderr` or `off`. Empty means `audit.jsonl` in [`Config::data_dir`].
     pub audit_file: String,
@@ -54,6 +54,7 @@ impl Default for AuthConfig {
             roles: BTreeMap::new(),
             jwt: IssuerConfig::default(),
             jwt_list: Vec::new(),
+            oidc: OidcConfig::default(),
             trusted_proxies: Vec::new(),
             failures_per_minute: 10,
             cookie_lifetime: Duration::from_secs(12 * 3600),
@@ -68,7 +69,13 @@ impl AuthConfig {
     /// Returns true if requests need a credential.
     #[must_use]
     pub fn is_on(&self) -> bool {
-        !self.tokens_file.as_os_str().is_empty() || self.issuers().next().is_some()
+        !self.tokens_file.as_os_str().is_empty() || self.issuers().next().is_some() || self.provider().is_some()
+    }
+
+    /// The provider of OpenID Connect, if one is configured.
+    #[must_use]
+    pub fn provider(&self) -> Option<&OidcConfig> {
+        (self.oidc != OidcConfig::default()).then_some(&self.oidc)
     }
 
     /// The issuers of JWTs.
@@ -378,16 +385,7 @@ pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)>
 
     match config.roles() {
         Err(error) => errors.push(("auth.roles", error.to_string())),
-        Ok(roles) => {
-            for (issuer, number) in auth.jwt_list.iter().zip(1..) {
-                if let Some((path, what)) = check_issuer(issuer, &roles) {
-                    errors.push(("auth.jwt", format!("entry {number}: {}: {what}", &path[Issuers::PREFIX.len()..])));
-                }
-            }
-            if auth.jwt != IssuerConfig::default() {
-                errors.extend(check_issuer(&auth.jwt, &roles));
-            }
-        }
+        Ok(roles) => errors.extend(issuers::check(auth, &roles)),
     }
 
     if auth.audit_required && matches!(auth.audit_file.as_str(), "off" | "false") {
@@ -397,34 +395,6 @@ pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)>
         errors.push(("auth.cookie_lifetime", "it is too short; allowed: 1s and more".to_owned()));
     }
     errors
-}
-
-fn check_issuer(jwt: &IssuerConfig, roles: &Roles) -> Option<(&'static str, String)> {
-    let has_keys = !jwt.keys_file.as_os_str().is_empty();
-    let has_secret = !jwt.secret_file.as_os_str().is_empty();
-    let claims = [
-        ("auth.jwt.name_claim", &jwt.name_claim),
-        ("auth.jwt.tenants_claim", &jwt.tenants_claim),
-        ("auth.jwt.role_claim", &jwt.role_claim),
-    ];
-
-    let (path, what) = if jwt.issuer.is_empty() {
-        ("auth.jwt.issuer", "it is missing; set it to the claim iss of the tokens")
-    } else if jwt.audience.iter().all(String::is_empty) {
-        ("auth.jwt.audience", "it is missing; set it to the claim aud of tokens for this server")
-    } else if has_keys == has_secret {
-        ("auth.jwt.keys_file", "exactly one of keys_file and secret_file is needed")
-    } else if has_secret && !jwt.algorithms.is_empty() && !jwt.algorithms.contains(&Algorithm::Hs256) {
-        ("auth.jwt.algorithms", "secret_file is for HS256; give public keys in keys_file")
-    } else if jwt.leeway > MAX_LEEWAY {
-        ("auth.jwt.leeway", "it is too long; allowed: up to 5m")
-    } else if let Some((path, _)) = claims.into_iter().find(|(_, claim)| claim.split('.').any(str::is_empty)) {
-        (path, "a part of it is empty; allowed: a name, or names with dots such as realm_access.roles")
-    } else {
-        let unknown = jwt.role_map.iter().find_map(|mapping| roles.get(&mapping.role).err())?;
-        return Some(("auth.jwt.role_map", unknown.to_string()));
-    };
-    Some((path, what.to_owned()))
 }
 
 /// Checks that members of a cluster with access control prove themselves to each other.
@@ -437,13 +407,14 @@ pub(super) fn check_cluster(config: &Config) -> Option<(&'static str, String)> {
     (config.auth.is_on() && config.is_clustered() && !is_guarded).then(|| ("cluster.secret", what.to_owned()))
 }
 
-/// Warnings about selectors that admit streams by default.
+/// Warnings about selectors that admit streams by default, and about issuers without TLS.
 pub(super) fn warnings(config: &Config) -> Vec<String> {
     let roles = config.roles().unwrap_or_default();
     let open = roles.iter().flat_map(|role| role.open_selectors().map(move |selector| (role.name(), selector)));
     open.map(|(name, selector)| {
         format!("auth.roles: {name}: select: {selector} requires no label, so streams that lack its labels are visible")
     })
+    .chain(issuers::warnings(&config.auth))
     .collect()
 }
 
@@ -475,6 +446,19 @@ mod tests {
             ("auth: {tokens_file: '${UNSET}'}".to_owned(), "the environment does not set UNSET"),
             ("auth: {jwt: {keys_file: k}}".to_owned(), "auth.jwt.issuer: it is missing"),
             (format!("auth: {{jwt: [{{{JWT}, leeway: 6m}}]}}"), "entry 1: leeway: it is too long"),
+            ("auth: {jwt: {issuer: i, audience: a, keys_url: 'id/keys'}}".to_owned(), "keys_url: it is no URL"),
+            (format!("auth: {{jwt: {{{JWT}, keys_url: 'https://i'}}}}"), "exactly one of keys_file, keys_url and"),
+            ("auth: {oidc: {client_id: c}}".to_owned(), "auth.oidc.issuer: it is missing"),
+            ("auth: {oidc: {issuer: 'https://i'}}".to_owned(), "auth.oidc.client_id: it is missing"),
+            ("auth: {oidc: {issuer: 'https://u:p@i', client_id: c}}".to_owned(), "must not have a user"),
+            (
+                "auth: {oidc: {issuer: 'https://i/.well-known/openid-configuration', client_id: c}}".to_owned(),
+                "leave /.well-known/openid-configuration out",
+            ),
+            (
+                "auth: {oidc: {issuer: 'https://i', client_id: c, role_map: [{claim: g, role: r}]}}".to_owned(),
+                "auth.oidc.role_map: \"r\" is no role",
+            ),
             (role("select: []"), "r: select: it is empty"),
             (role("select: ['{a=\"b\"}', '${UNSET}']"), "does not set UNSET"),
             (role("selct: '{a=\"b\"}'"), "r: unknown key \"selct\""),

@@ -156,7 +156,7 @@ pub(super) fn reason_without_effect(config: &Config, path: &str) -> Option<&'sta
         );
 
     if path.starts_with("auth.") && !config.auth.is_on() {
-        return Some("neither auth.tokens_file nor auth.jwt.issuer is set: anybody can read and write everything");
+        return Some("none of auth.tokens_file, auth.jwt and auth.oidc is set: anybody can read and write everything");
     }
 
     if cluster::applies_only_in_cluster(path) && !config.is_clustered() {

@@ -13,6 +13,7 @@ mod file;
 mod formats;
 mod hosts;
 mod import;
+mod issuers;
 mod keys;
 mod loader;
 mod loki;

@@ -87,6 +87,19 @@ pub fn write(file: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
     create(file)?.write_all(content.as_ref())
 }
 
+/// Replaces a file in one step with one that only its owner can read, and creates its folder.
+pub fn replace_secret(file: &Path, content: &[u8]) -> io::Result<()> {
+    if let Some(folder) = file.parent() {
+        create_folder(folder)?;
+    }
+
+    let temporary = file.with_added_extension("tmp");
+    let mut new = Readers::Owner.options().write(true).create(true).truncate(true).open(&temporary)?;
+    new.write_all(content)?;
+    new.sync_data()?;
+    fs::rename(&temporary, file)
+}
+
 /// Like [`fs::create_dir_all`], for private folders.
 pub fn create_folder(folder: &Path) -> io::Result<()> {
     Readers::inside(folder).create_folder(folder)

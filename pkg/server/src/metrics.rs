@@ -21,8 +21,10 @@ const DURATION_BUCKETS: [f64; 15] =
     [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 60.0];
 
 /// Label values whose series start at 0, so that their first event has a rate.
-const AUTH_FAILURES: [&str; 5] = ["forbidden", "token_expired", "token_invalid", "token_revoked", "too_many_failures"];
+const AUTH_FAILURES: [&str; 6] =
+    ["forbidden", "provider_unavailable", "token_expired", "token_invalid", "token_revoked", "too_many_failures"];
 const FORWARD_RESULTS: [&str; 5] = ["elsewhere", "refused", "stored", "unknown", "unreachable"];
+const SIGN_IN_RESULTS: [&str; 3] = ["accepted", "failed", "refused"];
 const SESSION_LIMITS: [&str; 5] = [
     "agents.max_per_tenant",
     "sessions.max_per_agent",
@@ -79,6 +81,8 @@ pub(crate) struct AccessMetrics {
     refusals: Family<CauseLabels, Counter>,
     pub(crate) signing_keys: Gauge,
     pub(crate) file_failures: Counter,
+    pub(crate) fetch_failures: Counter,
+    sign_ins: Family<ResultLabels, Counter>,
     pub(crate) audit_failures: Counter,
 }
 
@@ -92,9 +96,16 @@ impl AccessMetrics {
         registry.register("tailwater_auth_signing_keys", help, metrics.signing_keys.clone());
         let help = "Reads of a file of tokens or keys that could not be used; its last good content stays in force";
         registry.register("tailwater_auth_file_failures", help, metrics.file_failures.clone());
+        let help = "Failed fetches of the keys of an issuer or of the provider; the last ones stay in force";
+        registry.register("tailwater_auth_key_fetch_failures", help, metrics.fetch_failures.clone());
+        let help = "Sign-ins at the provider; failed means that it was away, busy or refused this server";
+        registry.register("tailwater_auth_oidc_sign_ins", help, metrics.sign_ins.clone());
         registry.register("tailwater_audit_failures", "Audit records not written", metrics.audit_failures.clone());
         for reason in AUTH_FAILURES {
             metrics.failures.get_or_create(&ReasonLabels { reason }).inc_by(0);
+        }
+        for result in SIGN_IN_RESULTS {
+            metrics.sign_ins.get_or_create(&ResultLabels { result }).inc_by(0);
         }
         for cause in Cause::ALL {
             metrics.refusals.get_or_create(&CauseLabels { cause: cause.name() }).inc_by(0);
@@ -104,6 +115,10 @@ impl AccessMetrics {
 
     pub(crate) fn refusal(&self, cause: Cause) {
         self.refusals.get_or_create(&CauseLabels { cause: cause.name() }).inc();
+    }
+
+    pub(crate) fn sign_in(&self, result: &'static str) {
+        self.sign_ins.get_or_create(&ResultLabels { result }).inc();
     }
 
     pub(crate) fn failure(&self, reason: &'static str) {

@@ -26,7 +26,7 @@ use tracing::level_filters::LevelFilter;
 use tracing::{Instrument as _, Span};
 
 use crate::access::sign_in::{self, SESSION_PATH, TICKET_PATH};
-use crate::access::{self, CodedError, Need};
+use crate::access::{self, CodedError, Need, oidc};
 use crate::api_error::{CLIENT_GONE, FailureReason};
 use crate::app::App;
 use crate::cluster::members_page;
@@ -161,6 +161,10 @@ fn table(receiver: &Arc<PushReceiver>) -> Vec<Route> {
         Route(TICKET_PATH, Need::Any, post(sign_in::ticket)),
         Route(SESSION_PATH, Need::Any, get(sign_in::show).delete(sign_in::sign_out)),
         Route(SESSION_PATH, Need::Open, post(sign_in::sign_in)),
+        Route(oidc::PROVIDER_PATH, Need::Open, get(oidc::show)),
+        Route(oidc::AUTHORIZE_PATH, Need::Open, post(oidc::authorize)),
+        Route(oidc::DEVICE_PATH, Need::Open, post(oidc::device)),
+        Route(oidc::TOKEN_PATH, Need::Open, post(oidc::token)),
         Route(FLUSH_PATH, SERVER, get(flush).post(flush)),
         Route(READY_PATH, Need::Open, get(admin::ready)),
         Route("/metrics", Need::Global(Right::Metrics), get(admin::metrics)),
@@ -193,7 +197,9 @@ fn router(app: Arc<App>, receiver: &Arc<PushReceiver>) -> Router {
 
 /// Refuses a request, or gives it its caller.
 async fn guard(State((app, need)): State<(Arc<App>, Need)>, mut request: Request, next: Next) -> Response {
-    match admit(&app, need, &request) {
+    let fetched = access::fetch_missing_key(app.access.as_deref(), need, &request).await;
+
+    match fetched.and_then(|()| admit(&app, need, &request)) {
         Ok(caller) => {
             request.extensions_mut().insert(caller);
             next.run(request).await

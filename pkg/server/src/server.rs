@@ -250,6 +250,7 @@ impl Server {
             tokio::spawn(access.watch_files(announce))
         });
         let keeping_keys = app.access.clone().map(|access| tokio::spawn(access.keep_keys(Arc::clone(&app))));
+        let fetching_keys = app.access.clone().map(|access| tokio::spawn(access.fetch_keys()));
         let saving = tokio::spawn(Arc::clone(&app.bookmarks).save_continuously());
         let keeping_sessions = tokio::spawn(Hub::start(&app));
 
@@ -285,11 +286,8 @@ impl Server {
         };
 
         watching.abort();
-        if let Some(following) = following {
-            following.abort();
-        }
-        if let Some(keeping_keys) = keeping_keys {
-            keeping_keys.abort();
+        for task in [following, keeping_keys, fetching_keys].into_iter().flatten() {
+            task.abort();
         }
         saving.abort();
         app.bookmarks.save().await;

@@ -5,12 +5,23 @@
 //
 // A document holds the data of one identity. It is replaced when that changes or signs out.
 
-import { gateScreen, roleFacts, tenantChoice, tokenForm } from './access/forms.js';
+import {
+  gateScreen,
+  needsHttps,
+  providerButtons,
+  providerLink,
+  roleFacts,
+  tenantChoice,
+  tokenForm,
+  tokenInstead,
+} from './access/forms.js';
 import { askSession, isSame, limitsOf, mayRead } from './access/identity.js';
+import { findProvider, finishSignIn, goToProvider, SIGN_IN_HASH } from './access/provider.js';
 import { closeDialog, openDialog } from './page/dialog.js';
 import { button, fill, h, icon, setText, update } from './page/dom.js';
 
 /** @import { Answer, Identity } from './access/identity.js' */
+/** @import { Provider } from './access/provider.js' */
 
 /**
  * @typedef {object} Host
@@ -29,6 +40,7 @@ import { button, fill, h, icon, setText, update } from './page/dom.js';
 
 /** Screens without a tail learn of a changed role within this time. */
 const CHECK_INTERVAL = 60_000;
+const NO_COOKIE = 'You are signed in, but the browser does not send its cookie. Are cookies blocked?';
 
 export class Access {
   #host;
@@ -42,6 +54,15 @@ export class Access {
    * @type {Answer | null}
    */
   #refusal = null;
+  /**
+   * Undefined until the server has told whether it has one.
+   * @type {Provider | null | undefined}
+   */
+  #provider;
+  /** Why the provider's last answer has signed nobody in. */
+  #providerProblem = '';
+  /** The dialog of `openSignIn`, which closes when another tab has signed in. */
+  #signInDialog = h('div');
   /** A screen of `gate` is shown. */
   isGated = false;
   #isLeaving = false;
@@ -67,7 +88,7 @@ export class Access {
     return tenants.length > 1 || tenants[0] === '*';
   }
 
-  /** True if a token signs in again. Otherwise that is the task of a proxy. */
+  /** True if this page signs in again. Otherwise that is the task of a proxy. */
   get needsToken() {
     return this.#refusal !== null && this.#identity?.cookie !== false;
   }
@@ -87,16 +108,39 @@ export class Access {
 
   /** Asks the server who is signed in. Checks run in turn, so that the newest answer holds. */
   check() {
-    this.#checked = this.#checked.then(async () => this.#adopt(await askSession('GET')));
+    this.#checked = this.#checked.then(() => this.#ask());
     return this.#checked;
   }
 
   /** Like `check`, but only until the server has answered once. */
   identify() {
     this.#checked = this.#checked.then(async () => {
-      if (!this.#identity && !this.#refusal) this.#adopt(await askSession('GET'));
+      if (!this.#identity && !this.#refusal) await this.#ask();
     });
     return this.#checked;
+  }
+
+  /** Finishes the sign-in from which the provider has sent the browser back. */
+  async returnFromProvider() {
+    const { identity, problem } = await finishSignIn();
+    this.#providerProblem = problem;
+    if (!identity) return;
+
+    this.#tabs.postMessage('in');
+    const { status } = await askSession('GET');
+    if (status === 401) this.#providerProblem = NO_COOKIE;
+  }
+
+  async #ask() {
+    const answer = await askSession('GET');
+    const needsSignIn = !answer.identity || !mayRead(answer.identity) || this.#host.needsStream();
+    if (needsSignIn && this.#provider === undefined) this.#provider = await findProvider();
+
+    if (location.hash === SIGN_IN_HASH) {
+      history.replaceState(history.state, '', location.pathname + location.search);
+      if (answer.status === 401 && this.#provider) this.#providerProblem = await goToProvider({ otherAccount: false });
+    }
+    this.#adopt(answer);
   }
 
   /** @param {Answer} answer */
@@ -111,6 +155,7 @@ export class Access {
     this.#refusal = identity ? null : answer;
     if (!this.#identity) this.#host.endAlert();
     this.#draw();
+    if (identity && this.#signInDialog.isConnected) closeDialog();
     const hasChanged = wasRefused === Boolean(identity);
     // A screen that has lines keeps them when its credential ends.
     if (this.isGated ? hasChanged : !former && this.gate()) this.#host.show();
@@ -153,25 +198,39 @@ export class Access {
       return gateScreen(
         'Sign in',
         null,
-        this.#tokenForm(this.#refusal.problem),
-        isSecureContext && h('p', 'hint', 'You get a token from whoever runs this server. The page does not store it.'),
+        ...this.#signInChoices(this.#refusal.problem, providerButtons),
+        isSecureContext &&
+          !this.#provider &&
+          h('p', 'hint', 'You get a token from whoever runs this server. The page does not store it.'),
       );
     }
     if (!identity) return null;
+    const credential = identity.method === 'oidc' ? 'account' : 'token';
+    const another = identity.cookie ? this.#signInChoices('', providerButtons) : [];
     if (!mayRead(identity)) {
       return gateScreen(
-        'This token may not read',
+        `This ${credential} may not read`,
         role,
-        h('p', '', `The role ${identity.role} has no right to see logs.`, identity.cookie && ' Use another token.'),
-        identity.cookie && this.#tokenForm(''),
+        h(
+          'p',
+          '',
+          `The role ${identity.role} has no right to see logs.`,
+          identity.cookie && ` Use another ${credential}.`,
+        ),
+        ...another,
       );
     }
     if (this.#host.needsStream() && !this.mayStream) {
       return gateScreen(
-        'This token may not see sessions',
+        `This ${credential} may not see sessions`,
         role,
-        h('p', '', `The role ${identity.role} lacks the right stream.`, identity.cookie && ' Use another token.'),
-        identity.cookie && this.#tokenForm(''),
+        h(
+          'p',
+          '',
+          `The role ${identity.role} lacks the right stream.`,
+          identity.cookie && ` Use another ${credential}.`,
+        ),
+        ...another,
         h('p', '', h('a', { href: this.#host.overviewHref() }, 'Go to the overview')),
       );
     }
@@ -182,30 +241,45 @@ export class Access {
     return gateScreen(
       'Choose a tenant',
       role,
-      lacking && h('p', '', `Your token is not for the tenant ${lacking}.`),
+      lacking && h('p', '', `Your ${credential} is not for the tenant ${lacking}.`),
       tenantChoice(identity, '', (name) => setTenant(this.hasTenantChoice ? name : '')),
     );
+  }
+
+  /**
+   * The ways to sign in that the server offers.
+   * @param {string} problem
+   * @param {(provider: Provider, problem: string) => HTMLElement} toProvider
+   */
+  #signInChoices(problem, toProvider) {
+    if (!isSecureContext) return [needsHttps()];
+    if (!this.#provider) return [this.#tokenForm(problem)];
+
+    const choices = [toProvider(this.#provider, this.#providerProblem)];
+    if (this.#provider.acceptsTokens) choices.push(tokenInstead(this.#tokenForm('')));
+    return choices;
   }
 
   /** @param {string} problem */
   #tokenForm(problem) {
     return tokenForm(problem, async (token) => {
-      const answer = await askSession('POST', token);
+      const answer = await askSession('POST', { token });
       if (!answer.identity) return answer.problem;
       this.#tabs.postMessage('in');
       await this.check();
       if (this.#isLeaving) return '';
-      if (this.#refusal) return 'The token is right, but the browser does not send its cookie. Are cookies blocked?';
+      if (this.#refusal) return NO_COOKIE;
       closeDialog();
       return mayRead(answer.identity) ? '' : `The role ${answer.identity.role} may not read.`;
     });
   }
 
   openSignIn() {
+    this.#signInDialog = h('div', 'ways', ...this.#signInChoices(this.#refusal?.problem ?? '', providerLink));
     openDialog(
       'Sign in',
       'medium',
-      this.#tokenForm(this.#refusal?.problem ?? ''),
+      this.#signInDialog,
       this.#signOutFooter('The lines stay if your name and role are the same.', 'Drop the lines'),
     );
   }

@@ -106,4 +106,11 @@ document.addEventListener('click', (event) => {
 addEventListener('popstate', show);
 routeEvents.addEventListener('change', show);
 loadSettings();
-show();
+// Other parameters are labels, so only the server's prefix marks an answer of the identity provider.
+if (new URLSearchParams(location.search).get('state')?.startsWith('sign-in.')) {
+  accessLoaded = loadAccess()
+    .then(() => access.control?.returnFromProvider())
+    .then(show, onLoadError);
+} else {
+  show();
+}

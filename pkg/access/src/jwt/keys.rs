@@ -94,6 +94,12 @@ pub(super) struct Key {
     material: Material,
 }
 
+impl PartialEq for Key {
+    fn eq(&self, other: &Self) -> bool {
+        self.fingerprint == other.fingerprint && self.id == other.id && self.algorithm == other.algorithm
+    }
+}
+
 impl Key {
     fn new(fingerprint: Digest, material: Material) -> Self {
         Self { id: None, fingerprint, algorithm: None, material }
@@ -214,7 +220,7 @@ impl Key {
 }
 
 /// The keys of one issuer.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Keys(pub(super) Vec<Key>);
 
 impl Keys {
@@ -248,6 +254,22 @@ impl Keys {
         Ok(Self(keys))
     }
 
+    /// Takes the public keys of a JWKS document that an issuer publishes. Its other keys are
+    /// skipped, because the operator cannot remove them.
+    ///
+    /// # Errors
+    /// The document has no list of keys, or only unusable ones.
+    pub fn from_published(document: &Value) -> Result<Self, Error> {
+        let listed = listed_keys(document)?;
+        let usable = |jwk: &Value| Key::from_jwk(jwk).ok().flatten().filter(|key| !key.is_secret());
+
+        let keys: Vec<_> = listed.iter().filter(|jwk| is_for_signatures(jwk)).filter_map(usable).collect();
+        if keys.is_empty() && !listed.is_empty() {
+            return Err(invalid("it has no public key for RS256, PS256, PS384, PS512 or ES256 (P-256)"));
+        }
+        Ok(Self(keys))
+    }
+
     /// Returns true if no token can be verified.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -260,8 +282,8 @@ impl Keys {
     }
 
     /// Finds the key that has signed a token. A token without `kid` is refused if several keys
-    /// serve its algorithm.
-    pub(super) fn find_signer(&self, token: &Token<'_>) -> Result<&Key, CredentialError> {
+    /// serve its algorithm. Errors name the `origin` of the keys.
+    pub(super) fn find_signer(&self, token: &Token<'_>, origin: &str) -> Result<&Key, CredentialError> {
         let algorithm = token.algorithm.name();
         let mut candidates: Vec<_> = self.0.iter().filter(|key| key.serves(token.algorithm)).collect();
         if candidates.is_empty() {
@@ -273,11 +295,11 @@ impl Keys {
             candidates.retain(|key| key.id.as_ref().is_none_or(|known| known == id));
             if candidates.is_empty() {
                 let id = shown(Some(&id.as_str().into()));
-                let detail = format!("auth.jwt.keys_file has no key for {algorithm} with the kid {id}; renew the file");
+                let detail = format!("{origin} has no key for {algorithm} with the kid {id}");
                 return Err(CredentialError::invalid(Cause::UnknownKey, detail));
             }
         } else if candidates.len() > 1 {
-            let detail = format!("it has no kid, and auth.jwt.keys_file has several keys for {algorithm}");
+            let detail = format!("it has no kid, and {origin} has several keys for {algorithm}");
             return Err(CredentialError::invalid(Cause::UnknownKey, detail));
         }
 
@@ -294,9 +316,13 @@ fn without_leading_zeros(number: &[u8]) -> Vec<u8> {
     number.iter().copied().skip_while(|byte| *byte == 0).collect()
 }
 
+fn listed_keys(document: &Value) -> Result<&Vec<Value>, Error> {
+    document["keys"].as_array().ok_or_else(|| invalid("it is no JWKS document: it has no list `keys`"))
+}
+
 fn parse_jwks(text: &str) -> Result<Vec<Key>, Error> {
     let document: Value = serde_json::from_str(text).map_err(|error| invalid(format!("invalid JSON: {error}")))?;
-    let listed = document["keys"].as_array().ok_or_else(|| invalid("it is no JWKS document: it has no list `keys`"))?;
+    let listed = listed_keys(&document)?;
 
     let mut keys = Vec::new();
     let mut has_supported_key = false;

@@ -5,8 +5,10 @@
 
 #[cfg(any(test, fuzzing))]
 pub mod checks;
+mod id_token;
 mod keys;
 mod object;
+mod rules;
 #[cfg(test)]
 mod tests;
 mod token;
@@ -15,16 +17,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailwater_model::format::format_time;
 use tailwater_model::{Digest, Timestamp};
 
+pub use self::id_token::{IdToken, OidcConfig};
 pub use self::keys::{Algorithm, Keys};
 use self::object::Object;
+use self::rules::{Grant, Rules};
 use self::token::{Token, shown};
-use crate::identity::is_name;
-use crate::{Cause, CredentialError, Identity, Method, Role, Roles, Tenants};
-
-const MAX_NAME_CHARS: usize = 200;
+use crate::{Cause, CredentialError, Identity, Method, Roles, Tenants};
 
 /// An issuer as configured.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +35,10 @@ pub struct IssuerConfig {
     pub audience: Vec<String>,
     /// File with public keys.
     pub keys_file: PathBuf,
+    /// Address of the public keys, or of a discovery document that names it.
+    pub keys_url: String,
+    /// File with the certificates to trust when keys are fetched. Empty: those of this machine.
+    pub ca_file: PathBuf,
     /// File with a shared secret.
     pub secret_file: PathBuf,
     /// Allowed algorithms. Empty: those of the keys.
@@ -61,6 +65,8 @@ impl Default for IssuerConfig {
             issuer: String::new(),
             audience: Vec::new(),
             keys_file: PathBuf::new(),
+            keys_url: String::new(),
+            ca_file: PathBuf::new(),
             secret_file: PathBuf::new(),
             algorithms: Vec::new(),
             leeway: Duration::from_secs(30),
@@ -104,15 +110,8 @@ pub struct RoleMapping {
 pub struct Issuer {
     /// The settings.
     pub config: IssuerConfig,
-    /// The content of its key file.
+    /// The content of its key file, or the keys that were last fetched.
     pub keys: Keys,
-}
-
-/// The role that the claims give.
-struct Grant<'a> {
-    role: &'a Arc<Role>,
-    /// The tenants of the entry of [`IssuerConfig::role_map`], which replace the claimed ones.
-    tenants: Option<&'a Tenants>,
 }
 
 /// Verifies a token. `hash` is that of its text. The first entry of `issuers` that accepts it
@@ -144,6 +143,19 @@ pub fn verify(
     Err(refusal.unwrap_or_else(|| misdirected(issuers, &token.claims)))
 }
 
+/// Returns the indexes of the issuers that a token names, and that have no key for it. Newer keys
+/// may verify it.
+#[must_use]
+pub fn issuers_without_key(issuers: &[Issuer], text: &str) -> Vec<usize> {
+    let Ok(token) = Token::parse(text) else { return Vec::new() };
+
+    let lacks_key = |Issuer { config, keys }: &Issuer| {
+        let is_named = config.is_issuer_of(&token.claims) && config.is_audience_of(&token.claims);
+        is_named && config.allows(token.algorithm) && keys.find_signer(&token, "").is_err()
+    };
+    (0..issuers.len()).filter(|index| lacks_key(&issuers[*index])).collect()
+}
+
 /// The error of a token that names no configured pair of issuer and audience.
 fn misdirected(issuers: &[Issuer], claims: &Object) -> CredentialError {
     let configs = || issuers.iter().map(|issuer| &issuer.config);
@@ -171,23 +183,13 @@ fn verify_with(
         let detail = format!("auth.jwt.algorithms lacks {}", token.algorithm.name());
         return Err(CredentialError::invalid(Cause::Algorithm, detail));
     }
-    let key = keys.find_signer(token)?;
+    let origin = if config.keys_url.is_empty() { "auth.jwt.keys_file" } else { "auth.jwt.keys_url" };
+    let key = keys.find_signer(token, origin)?;
 
-    let claims = &token.claims;
-    let expires = check_times(config, claims, now)?;
-    let name = claims.text(&config.name_claim).filter(|name| is_name(name, MAX_NAME_CHARS)).ok_or_else(|| {
-        let claim = &config.name_claim;
-        let detail =
-            format!("{claim} (auth.jwt.name_claim) is missing, or no name of 1 to {MAX_NAME_CHARS} characters");
-        CredentialError::invalid(Cause::Claim, detail)
-    })?;
-
-    let grant =
-        find_grant(config, roles, claims).ok_or_else(|| CredentialError::NotEntitled(format!("no role for {name}")))?;
-    let tenants = match grant.tenants {
-        Some(mapped) => mapped.clone(),
-        None => claimed_tenants(config, claims, name)?,
-    };
+    let rules = Rules { section: "auth.jwt", config };
+    let expires = rules.check_times(&token.claims, now)?;
+    let name = rules.name(&token.claims)?;
+    let Grant { role, tenants, .. } = rules.grant(roles, &token.claims, name)?;
 
     Ok(Identity {
         name: name.to_owned(),
@@ -195,7 +197,7 @@ fn verify_with(
         method: Method::Jwt,
         credential: public_name(hash),
         anchor: key.fingerprint,
-        role: Arc::clone(grant.role),
+        role: Arc::clone(role),
         tenants,
         expires: Some(expires),
         agent: None,
@@ -206,60 +208,4 @@ fn verify_with(
 #[must_use]
 pub fn public_name(hash: &Digest) -> String {
     format!("sha256:{}", hash.short())
-}
-
-/// Returns the end of the identity: `exp`, or the end of the leeway once `exp` has passed. An
-/// accepted token thus always has time left for its cookie or tail.
-fn check_times(config: &IssuerConfig, claims: &Object, now: Timestamp) -> Result<Timestamp, CredentialError> {
-    let expires = claims.time("exp")?.ok_or_else(|| CredentialError::invalid(Cause::Claim, "exp is missing"))?;
-    let issued = claims.time("iat")?;
-    let accepted_until = expires.saturating_add(config.leeway);
-    if now >= accepted_until {
-        return Err(CredentialError::Expired(expires));
-    }
-
-    // The issuer's clock may be ahead by the leeway.
-    let latest_start = now.saturating_add(config.leeway);
-    for (claim, start) in [("nbf", claims.time("nbf")?), ("iat", issued)] {
-        if let Some(start) = start.filter(|start| *start > latest_start) {
-            let start = format_time(start);
-            let detail = format!("{claim} is {start}, beyond auth.jwt.leeway; compare the clocks of issuer and server");
-            return Err(CredentialError::invalid(Cause::NotYetValid, detail));
-        }
-    }
-
-    // Without `iat`, the lifetime is at least the time that remains.
-    let lifetime = expires.since(issued.unwrap_or(latest_start));
-    if !config.max_lifetime.is_zero() && lifetime > config.max_lifetime {
-        let allowed = config.max_lifetime.as_secs();
-        let detail = format!("it is valid for {}s; auth.jwt.max_lifetime allows {allowed}s", lifetime.as_secs());
-        return Err(CredentialError::invalid(Cause::Lifetime, detail));
-    }
-
-    Ok(if now < expires { expires } else { accepted_until })
-}
-
-fn find_grant<'a>(config: &'a IssuerConfig, roles: &'a Roles, claims: &Object) -> Option<Grant<'a>> {
-    let claimed = claims.texts(&config.role_claim);
-    if !config.role_map.is_empty() {
-        let mapping = config.role_map.iter().find(|mapping| claimed.contains(&mapping.claim.as_str()))?;
-        return Some(Grant { role: roles.get(&mapping.role).ok()?, tenants: mapping.tenants.as_ref() });
-    }
-
-    // Without a map, nothing says which of several roles is meant.
-    let known: Vec<_> = roles.iter().filter(|role| claimed.contains(&role.name())).collect();
-    match known[..] {
-        [role] => Some(Grant { role, tenants: None }),
-        _ => None,
-    }
-}
-
-fn claimed_tenants(config: &IssuerConfig, claims: &Object, name: &str) -> Result<Tenants, CredentialError> {
-    match Tenants::parse(&claims.texts(&config.tenants_claim)) {
-        Ok(Tenants::All) if !config.allow_all_tenants => Err(CredentialError::NotEntitled(format!(
-            "{name} claims all tenants, and auth.jwt.allow_all_tenants is off"
-        ))),
-        Ok(tenants) => Ok(tenants),
-        Err(_) => Err(CredentialError::NotEntitled(format!("no valid tenant for {name}"))),
-    }
 }

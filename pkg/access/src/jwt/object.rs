@@ -40,6 +40,13 @@ impl Object {
         }
     }
 
+    /// Takes the members of `other` whose names are new.
+    pub(super) fn add_missing(&mut self, other: Self) {
+        for (name, value) in other.0 {
+            self.0.entry(name).or_insert(value);
+        }
+    }
+
     /// A time in whole seconds. `None` if the claim is missing.
     pub(super) fn time(&self, name: &str) -> Result<Option<Timestamp>, CredentialError> {
         let Some(value) = self.0.get(name) else { return Ok(None) };

@@ -19,6 +19,8 @@ pub(super) enum Via {
     Request,
     Ticket,
     Cookie,
+    /// The token of `tailwater login`: the statement of a cookie, in the place of a token.
+    Login,
 }
 
 /// A caller with a verified credential.
@@ -92,7 +94,7 @@ impl Caller {
         let identity = &self.0.as_ref()?.identity;
         Some(match identity.method {
             Method::Token => identity.credential.clone(),
-            Method::Jwt => format!("{} {}", identity.role.name(), identity.name),
+            Method::Jwt | Method::Oidc => format!("{} {}", identity.role.name(), identity.name),
         })
     }
 
@@ -101,7 +103,7 @@ impl Caller {
         let identity = &self.0.as_ref()?.identity;
         Some(match identity.method {
             Method::Token => identity.credential.clone(),
-            Method::Jwt => {
+            Method::Jwt | Method::Oidc => {
                 let issuer = self.issuer().unwrap_or_default();
                 format!("{} {issuer:?} {} {}", identity.anchor.short(), identity.role.name(), identity.name)
             }

@@ -75,6 +75,10 @@ impl CodedError {
 
     /// Names the place of the refused credential.
     pub(super) fn via(self, via: Via) -> Self {
+        // Whatever has ended the token of `tailwater login`, its user can only sign in again.
+        if via == Via::Login && self.error.status == StatusCode::UNAUTHORIZED {
+            return Self::unauthorized("token_expired", "the sign-in has ended");
+        }
         Self { clears_cookie: via == Via::Cookie, ..self }
     }
 

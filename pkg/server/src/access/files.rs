@@ -8,78 +8,26 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use parking_lot::Mutex;
-use tailwater_access::jwt::{self, Issuer, IssuerConfig, Keys};
-use tailwater_access::{BoundedMap, CredentialError, Identity, MAX_TOKENS_FILE_BYTES, Roles, TokenList, Tokens};
+use tailwater_access::jwt::Keys;
+use tailwater_access::{MAX_TOKENS_FILE_BYTES, Roles, TokenList, Tokens};
 use tailwater_config::{AuthConfig, ConfigError, decode_text, read_bytes};
-use tailwater_model::{Digest, Timestamp};
+use tailwater_model::Digest;
 
 use super::Access;
-use super::seal::Anchor;
+use super::issuers::Issuers;
 
 /// Time between two looks at the files.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 const MAX_KEYS_FILE_BYTES: u64 = 1 << 20;
 
-/// Most verified JWTs that are remembered, and the longest time for that.
-const MAX_VERIFIED: usize = 10_000;
-const VERIFIED_LIFETIME: Duration = Duration::from_secs(60);
-
-/// The content of all files.
+/// The content of all files, and the keys that were fetched.
 #[derive(Clone, Default)]
 pub(super) struct Credentials {
     pub(super) tokens: Arc<Tokens>,
     /// The first digits of the hash of the tokens file.
     pub(super) tokens_digest: Option<String>,
     pub(super) issuers: Arc<Issuers>,
-}
-
-/// The issuers, and the JWTs that their current keys have verified.
-pub(super) struct Issuers {
-    issuers: Vec<Issuer>,
-    verified: Mutex<BoundedMap<Digest, (Arc<Identity>, Timestamp)>>,
-}
-
-impl Default for Issuers {
-    fn default() -> Self {
-        Self { issuers: Vec::new(), verified: Mutex::new(BoundedMap::new(MAX_VERIFIED)) }
-    }
-}
-
-impl Issuers {
-    pub(super) fn verify(
-        &self,
-        roles: &Roles,
-        text: &str,
-        hash: &Digest,
-        now: Timestamp,
-    ) -> Result<Arc<Identity>, CredentialError> {
-        if let Some((identity, until)) = self.verified.lock().get(hash)
-            && now < *until
-        {
-            return Ok(Arc::clone(identity));
-        }
-
-        let identity = Arc::new(jwt::verify(&self.issuers, roles, text, hash, now)?);
-
-        let until = identity.expires.unwrap_or(now).min(now.saturating_add(VERIFIED_LIFETIME));
-        self.verified.lock().insert(*hash, (Arc::clone(&identity), until));
-        Ok(identity)
-    }
-
-    /// Each key with its issuer.
-    pub(super) fn anchors(&self) -> impl Iterator<Item = Anchor<'_>> {
-        self.issuers.iter().flat_map(|Issuer { config, keys }| {
-            keys.fingerprints().map(|digest| Anchor { digest: *digest, issuer: Some(&config.issuer) })
-        })
-    }
-
-    /// Returns true if the issuer of an identity still has the key that has signed its JWT.
-    pub(super) fn has_key_of(&self, identity: &Identity) -> bool {
-        let issuer = identity.issuer.as_deref();
-        self.anchors().any(|anchor| anchor.digest == identity.anchor && (issuer.is_none() || anchor.issuer == issuer))
-    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -187,9 +135,7 @@ impl WatchedFile {
             tracing::warn!("{}: {path} has no key for signatures, so all JWTs of its issuer are refused", self.key());
         }
 
-        let mut issuers = credentials.issuers.issuers.clone();
-        issuers[index].keys = keys;
-        credentials.issuers = Arc::new(Issuers { issuers, ..Issuers::default() });
+        credentials.issuers = Arc::new(credentials.issuers.with_keys(index, keys));
         Ok(true)
     }
 }
@@ -199,8 +145,7 @@ pub(super) struct Files(Vec<WatchedFile>);
 
 impl Files {
     pub(super) fn open(config: &AuthConfig, roles: &Roles) -> Result<(Self, Credentials), ConfigError> {
-        let without_keys = |config: &IssuerConfig| Issuer { config: config.clone(), keys: Keys::default() };
-        let issuers = Arc::new(Issuers { issuers: config.issuers().map(without_keys).collect(), ..Issuers::default() });
+        let issuers = Arc::new(Issuers::without_keys(config));
         let mut credentials = Credentials { issuers, ..Credentials::default() };
 
         let mut paths = Vec::new();
@@ -256,6 +201,15 @@ impl Access {
         }
     }
 
+    /// Replaces the keys of the issuer with this index. Blocks.
+    pub(super) fn set_keys(&self, index: usize, keys: Keys) {
+        // A look at the files replaces all credentials, and must not bring the old keys back.
+        let _files = self.files.lock();
+        self.credentials.send_modify(|credentials| {
+            credentials.issuers = Arc::new(credentials.issuers.with_keys(index, keys));
+        });
+    }
+
     async fn look_at_files(self: &Arc<Self>, reread: Reread) {
         let access = Arc::clone(self);
         if let Err(error) = tokio::task::spawn_blocking(move || access.update_files(reread)).await {
@@ -297,6 +251,7 @@ impl AccessFiles {
         if let Some(access) = &self.0 {
             access.audit.reopen();
             access.look_at_files(Reread::All).await;
+            access.fetch_again();
         }
     }
 }

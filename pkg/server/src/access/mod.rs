@@ -9,8 +9,11 @@
 mod audit;
 mod caller;
 mod coded_error;
+mod fetch;
 mod files;
+mod issuers;
 mod keyring;
+pub(crate) mod oidc;
 mod presented;
 mod refusals;
 mod seal;
@@ -35,10 +38,13 @@ pub(crate) use self::audit::Audit;
 use self::caller::Via;
 pub(crate) use self::caller::{Authenticated, Caller};
 pub(crate) use self::coded_error::CodedError;
+use self::fetch::FetchedKeys;
+pub(crate) use self::fetch::fetch_missing_key;
 pub use self::files::AccessFiles;
 use self::files::{Credentials, Files};
 use self::keyring::Keyring;
 pub(crate) use self::keyring::exchange::SendKeys;
+use self::oidc::Provider;
 use self::presented::Presented;
 use self::refusals::RefusalLog;
 use self::signed::{SignIn, Signer, StatementError};
@@ -76,6 +82,8 @@ pub(crate) struct Access {
     roles: Roles,
     clock: Arc<dyn Clock>,
     files: Mutex<Files>,
+    fetched: FetchedKeys,
+    provider: Option<Provider>,
     /// Notifies open sockets of every change that may end them.
     credentials: watch::Sender<Credentials>,
     limiter: Mutex<FailureLimiter>,
@@ -113,11 +121,12 @@ pub(crate) fn admit(access: Option<&Access>, need: Need, request: &Request) -> R
     Ok(Caller::authenticated(caller))
 }
 
-/// A public name of what an identity ends with: its token, or the key of its JWT.
+/// A public name of what an identity ends with: its token, the key of its JWT, or the rule of its
+/// sign-in.
 pub(crate) fn revocation_key(identity: &Identity) -> String {
     match identity.method {
         Method::Token => identity.credential.clone(),
-        Method::Jwt => format!("key:{}", identity.anchor.short()),
+        Method::Jwt | Method::Oidc => format!("key:{}", identity.anchor.short()),
     }
 }
 
@@ -149,7 +158,7 @@ impl Access {
             config.roles().map_err(|error| ConfigError { at: "auth.roles".to_owned(), what: error.to_string() })?;
         let (files, credentials) = Files::open(&config.auth, &roles)?;
         let metrics = AccessMetrics::register(registry);
-        Ok(Some(Arc::new(Self {
+        let access = Self {
             audit: Audit::open(config, Arc::clone(clock), metrics.audit_failures.clone())?,
             config: config.auth.clone(),
             allowed_origins: config.server.allowed_origins.clone(),
@@ -157,13 +166,18 @@ impl Access {
             roles,
             clock: Arc::clone(clock),
             files: Mutex::new(files),
+            fetched: FetchedKeys::open(config)?,
+            provider: config.auth.provider().map(Provider::open).transpose()?,
             credentials: watch::Sender::new(credentials),
             limiter: Mutex::new(FailureLimiter::new(config.auth.failures_per_minute)),
             refusals: RefusalLog::new(),
             keyring: Arc::new(Keyring::open(config, clock, metrics.signing_keys.clone())),
             signing: OnceLock::new(),
             metrics,
-        })))
+        };
+
+        access.load_cached_keys();
+        Ok(Some(Arc::new(access)))
     }
 
     fn signer(&self) -> Result<&Signer, CodedError> {
@@ -182,10 +196,10 @@ impl Access {
                 let identity = self.verify(&text, address, now)?;
                 Ok(Authenticated { identity, via: Via::Request, address, user, sign_in: None })
             }
-            Presented::Signed(text, via) => {
+            Presented::Signed { text, via, user } => {
                 let verified = self.signer()?.verify(&text, via, &self.credentials.borrow(), &self.roles, now);
                 match verified {
-                    Ok((identity, sign_in)) => Ok(Authenticated { identity, via, address, user: None, sign_in }),
+                    Ok((identity, sign_in)) => Ok(Authenticated { identity, via, address, user, sign_in }),
                     Err(StatementError::Refused(error)) => Err(self.refuse(error, &text, address, now).via(via)),
                     Err(StatementError::Ended(error)) => Err(self.counted(error).via(via)),
                 }
@@ -276,8 +290,8 @@ impl Access {
     fn end_of(&self, caller: &Authenticated, credentials: &Credentials, now: Timestamp) -> Option<&'static str> {
         let identity = &caller.identity;
         match identity.method {
-            Method::Jwt if !credentials.issuers.has_key_of(identity) => return Some(REVOKED),
-            Method::Jwt => {}
+            Method::Jwt | Method::Oidc if !credentials.issuers.has_anchor_of(identity) => return Some(REVOKED),
+            Method::Jwt | Method::Oidc => {}
             Method::Token => match credentials.tokens.check(&identity.credential, &identity.anchor, now) {
                 Ok(current) if grants_the_same(current, identity) => {}
                 Ok(_) => return Some("the token has changed"),

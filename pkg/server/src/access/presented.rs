@@ -19,12 +19,24 @@ use crate::read::query_string;
 /// Longest header `Authorization`, and longest body of a sign-in.
 pub(super) const MAX_CREDENTIAL_BYTES: usize = 16 << 10;
 
+/// The beginning of the tokens of `tailwater login`.
+pub(super) const LOGIN_PREFIX: &str = "tws_";
+
 /// A credential that is not verified yet.
 pub(super) enum Presented<'r> {
     /// A token or JWT, with the user of basic authentication.
     Token { text: Cow<'r, str>, user: Option<TenantId> },
-    /// A ticket or cookie.
-    Signed(Cow<'r, str>, Via),
+    /// A ticket, a cookie, or a token of `tailwater login` without its prefix.
+    Signed { text: Cow<'r, str>, via: Via, user: Option<TenantId> },
+}
+
+impl<'r> Presented<'r> {
+    fn token(text: Cow<'r, str>, user: Option<TenantId>) -> Self {
+        match text.strip_prefix(LOGIN_PREFIX) {
+            Some(statement) => Self::Signed { text: statement.to_owned().into(), via: Via::Login, user },
+            None => Self::Token { text, user },
+        }
+    }
 }
 
 /// Finds the first credential of a request. No other is tried if it is wrong.
@@ -40,9 +52,11 @@ pub(super) fn find(request: &Request, is_socket: bool) -> Result<Presented<'_>, 
     let form = parameters(request);
     match (form.get("ticket"), form.get("token")) {
         ("", "") => {}
-        ("", text) if is_socket => return Ok(Presented::Token { text: text.to_owned().into(), user: None }),
+        ("", text) if is_socket => return Ok(Presented::token(text.to_owned().into(), None)),
         ("", _) => return Err(CodedError::bad_request("a token does not belong into an address")),
-        (ticket, _) if is_socket => return Ok(Presented::Signed(ticket.to_owned().into(), Via::Ticket)),
+        (ticket, _) if is_socket => {
+            return Ok(Presented::Signed { text: ticket.to_owned().into(), via: Via::Ticket, user: None });
+        }
         _ => return Err(CodedError::unauthorized("token_invalid", "a ticket opens only a WebSocket")),
     }
 
@@ -53,7 +67,7 @@ pub(super) fn find(request: &Request, is_socket: bool) -> Result<Presented<'_>, 
     let cookie = values
         .find(|value| !value.is_empty())
         .ok_or_else(|| CodedError::unauthorized("token_missing", "a token is needed"))?;
-    Ok(Presented::Signed(String::from_utf8_lossy(cookie), Via::Cookie))
+    Ok(Presented::Signed { text: String::from_utf8_lossy(cookie), via: Via::Cookie, user: None })
 }
 
 /// A header of another form is an empty token, which is not valid.
@@ -61,14 +75,14 @@ fn of_header(header: &str) -> Presented<'_> {
     let (scheme, value) = header.split_once(' ').unwrap_or((header, ""));
     let value = value.trim_ascii();
     if scheme.eq_ignore_ascii_case("bearer") {
-        return Presented::Token { text: value.into(), user: None };
+        return Presented::token(value.into(), None);
     }
 
     let is_basic = scheme.eq_ignore_ascii_case("basic");
     let decoded = if is_basic { STANDARD.decode(value).unwrap_or_default() } else { Vec::new() };
     let decoded = String::from_utf8_lossy(&decoded);
     let (user, password) = decoded.split_once(':').unwrap_or_default();
-    Presented::Token { text: password.trim_ascii().to_owned().into(), user: TenantId::parse(user).ok() }
+    Presented::token(password.trim_ascii().to_owned().into(), TenantId::parse(user).ok())
 }
 
 /// Empty if the query string is invalid, which the handler reports.

@@ -23,7 +23,7 @@ const HINT_BYTES: usize = 4;
 /// The length of a seal of version 1, which is an HMAC alone.
 const LEGACY_BYTES: usize = 32;
 
-/// The hash of a token, or a key of JWTs with its issuer.
+/// The hash of a token, or with its issuer a key of JWTs or a rule for sign-ins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Anchor<'a> {
     pub(super) digest: Digest,
@@ -61,6 +61,12 @@ fn unknown_signer(detail: &str) -> CredentialError {
 
 pub(super) fn malformed() -> CredentialError {
     CredentialError::invalid(Cause::Malformed, "it is no cookie or ticket of this server")
+}
+
+/// Returns true if a seal names its anchor, and that is none of these.
+pub(super) fn names_none_of<'a>(seal: &[u8], mut anchors: impl Iterator<Item = Anchor<'a>>) -> bool {
+    let hint = seal.strip_prefix(&[VERSION]).and_then(|rest| rest.get(KEY_ID_BYTES..KEY_ID_BYTES + HINT_BYTES));
+    seal.len() != LEGACY_BYTES && hint.is_some_and(|hint| !anchors.any(|anchor| anchor.binding().0.starts_with(hint)))
 }
 
 impl Sealer {

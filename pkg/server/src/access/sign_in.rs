@@ -11,12 +11,13 @@ use axum::http::header::{CACHE_CONTROL, HOST, ORIGIN, SET_COOKIE};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
+use tailwater_access::Identity;
 use tailwater_model::format::format_time;
 
 use super::caller::{Authenticated, Via};
 use super::presented::{self, MAX_CREDENTIAL_BYTES};
 use super::signed::{SignIn, TICKET_LIFETIME};
-use super::{Access, Caller, CodedError};
+use super::{Access, Caller, CodedError, oidc};
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::{body, response};
@@ -39,15 +40,24 @@ fn respond(
     }
 }
 
-fn json_response(body: &Value) -> Response {
+pub(super) fn json_response(body: &Value) -> Response {
     ([(CACHE_CONTROL, "no-store")], response::ok("application/json", body.to_string())).into_response()
 }
 
-fn describe(caller: &Authenticated) -> Response {
+/// Reads the body of a step of a sign-in. `null` if it is no JSON.
+pub(super) async fn read_json(app: &App, request: Request) -> Result<Value, CodedError> {
+    let timeout = app.config.server.http_server_read_timeout;
+    let body = body::collect(request.into_body(), MAX_CREDENTIAL_BYTES, timeout, app.distributor.body_memory()).await;
+    let body = body.map_err(|error| CodedError::with_code(error, "bad_request"))?;
+
+    Ok(serde_json::from_slice(&body).unwrap_or_default())
+}
+
+pub(super) fn description(caller: &Authenticated) -> Value {
     let identity = &caller.identity;
     let role = identity.role.config();
     let redactor = identity.role.restriction().and_then(|restriction| restriction.redactor());
-    json_response(&json!({
+    json!({
         "name": identity.name,
         "method": identity.method.name(),
         "role": identity.role.name(),
@@ -59,12 +69,12 @@ fn describe(caller: &Authenticated) -> Response {
         "select": role.select,
         "hides_lines": !role.lines.is_empty(),
         "cookie": caller.via == Via::Cookie,
-    }))
+    })
 }
 
 /// `GET /session`
 pub(crate) async fn show(State(app): State<Arc<App>>, caller: Caller) -> Response {
-    respond(&app, &caller, |_, caller| Ok(describe(caller)))
+    respond(&app, &caller, |_, caller| Ok(json_response(&description(caller))))
 }
 
 /// `POST /session`
@@ -81,31 +91,44 @@ async fn try_sign_in(app: &App, access: &Access, request: Request) -> Result<Res
     let address = presented::address(&request, &access.config.trusted_proxies);
     let secure = if is_secure(access, &request) { "; Secure" } else { "" };
 
-    let timeout = app.config.server.http_server_read_timeout;
-    let body = body::collect(request.into_body(), MAX_CREDENTIAL_BYTES, timeout, app.distributor.body_memory())
-        .await
-        .map_err(|error| CodedError::with_code(error, "bad_request"))?;
-    let json: Value = serde_json::from_slice(&body).unwrap_or_default();
-    drop(body);
-    let token = json["token"].as_str().ok_or_else(|| CodedError::bad_request("the body must be {\"token\":\"…\"}"))?;
+    let body = read_json(app, request).await?;
+    let identity = match body["token"].as_str().map(str::trim) {
+        Some(token) => {
+            access.fetch_key_of(token).await?;
+            access.verify(token, address, app.clock.now())?
+        }
+        None if body.get("code").is_some() => Arc::new(oidc::redeem_code(app, body, address).await?),
+        None => return Err(CodedError::bad_request("the body must be {\"token\":\"…\"}")),
+    };
 
-    let now = app.clock.now();
-    let identity = access.verify(token.trim(), address, now)?;
-    let until = now.saturating_add(access.config.cookie_lifetime);
-    let until = identity.expires.map_or(until, |expires| expires.min(until));
-    let sign_in = Some(SignIn { id: fastrand::u64(..), until });
-    let caller = Authenticated { identity, via: Via::Cookie, address, user: None, sign_in };
-
-    let value = access.signer()?.cookie(&caller)?;
-    access
-        .audit
-        .record("login", Some(&caller), &[])
-        .map_err(|error| CodedError::with_code(error, "audit_unavailable"))?;
+    let (caller, value) = access.begin_sign_in(identity, Via::Cookie, address)?;
 
     // Rounded up, because `Max-Age=0` deletes the cookie.
-    let seconds = until.since(now).as_nanos().div_ceil(1_000_000_000);
+    let left = caller.expires().map(|until| until.since(app.clock.now())).unwrap_or_default();
+    let seconds = left.as_nanos().div_ceil(1_000_000_000).max(1);
     let cookie = format!("{COOKIE_NAME}={value}; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
-    Ok(([(SET_COOKIE, cookie)], describe(&caller)).into_response())
+    Ok(([(SET_COOKIE, cookie)], json_response(&description(&caller))).into_response())
+}
+
+impl Access {
+    /// Records a sign-in. Returns its caller, and the signed statement that stands for it.
+    pub(super) fn begin_sign_in(
+        &self,
+        identity: Arc<Identity>,
+        via: Via,
+        address: IpAddr,
+    ) -> Result<(Authenticated, String), CodedError> {
+        let until = self.clock.now().saturating_add(self.config.cookie_lifetime);
+        let until = identity.expires.map_or(until, |expires| expires.min(until));
+        let sign_in = Some(SignIn { id: fastrand::u64(..), until });
+        let caller = Authenticated { identity, via, address, user: None, sign_in };
+
+        let statement = self.signer()?.cookie(&caller)?;
+        let recorded = self.audit.record("login", Some(&caller), &[]);
+        recorded.map_err(|error| CodedError::with_code(error, "audit_unavailable"))?;
+
+        Ok((caller, statement))
+    }
 }
 
 /// Returns false only for plain HTTP to loopback.

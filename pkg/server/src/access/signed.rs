@@ -19,7 +19,8 @@ use tailwater_model::Timestamp;
 use super::CodedError;
 use super::caller::{Authenticated, Via};
 use super::files::Credentials;
-use super::seal::{Anchor, Sealer, malformed};
+use super::issuers::Issuers;
+use super::seal::{self, Anchor, Sealer, malformed};
 
 pub(super) const TICKET_LIFETIME: Duration = Duration::from_secs(30);
 
@@ -44,7 +45,7 @@ pub(super) struct SignIn {
 #[serde(deny_unknown_fields)]
 struct Statement {
     credential: String,
-    /// For a JWT. That of a token is in the tokens file.
+    /// For a JWT, or a sign-in at the provider. That of a token is in the tokens file.
     identity: Option<JwtIdentity>,
     /// ID and end.
     sign_in: Option<(u64, i64)>,
@@ -94,7 +95,8 @@ impl Signer {
         }
     }
 
-    /// The value of the cookie of a caller with a sign-in.
+    /// The value of the cookie of a caller with a sign-in. The token of `tailwater login` is the
+    /// same.
     pub(super) fn cookie(&self, caller: &Authenticated) -> Result<String, CodedError> {
         let cookie = self.sign(Via::Cookie, caller, None);
         if cookie.len() > MAX_COOKIE_BYTES {
@@ -128,7 +130,7 @@ impl Signer {
 
         let identity = match identity {
             None => credentials.tokens.check(&credential, &anchor.digest, now).cloned(),
-            Some(jwt) => jwt.into_identity(credential, anchor, roles, now),
+            Some(jwt) => jwt.into_identity(credential, credentials.issuers.method_of(&anchor), anchor, roles, now),
         };
         let identity = identity.map_err(StatementError::Refused)?;
 
@@ -151,7 +153,7 @@ impl Signer {
 
     fn sign(&self, via: Via, caller: &Authenticated, ticket: Option<(u64, i64)>) -> String {
         let Identity { name, issuer, method, credential, anchor, role, tenants, expires, .. } = &*caller.identity;
-        let identity = (*method == Method::Jwt).then(|| JwtIdentity {
+        let identity = (*method != Method::Token).then(|| JwtIdentity {
             name: name.clone(),
             role: role.name().to_owned(),
             tenants: tenants.names().into_iter().map(str::to_owned).collect(),
@@ -173,14 +175,7 @@ impl Signer {
         text: &str,
         credentials: &'c Credentials,
     ) -> Result<(Statement, Anchor<'c>), CredentialError> {
-        if text.len() > MAX_TEXT_BYTES {
-            return Err(malformed());
-        }
-
-        let (json, seal) = text.split_once('.').ok_or_else(malformed)?;
-        let json = URL_SAFE_NO_PAD.decode(json).map_err(|_| malformed())?;
-        let seal = URL_SAFE_NO_PAD.decode(seal).map_err(|_| malformed())?;
-        let statement: Statement = serde_json::from_slice(&json).map_err(|_| malformed())?;
+        let Parts { statement, json, seal } = Parts::decode(text)?;
 
         let of_token = |digest| Anchor { digest, issuer: None };
         let anchors = match statement.identity {
@@ -203,10 +198,39 @@ impl Signer {
     }
 }
 
+/// A cookie or ticket whose seal is not verified yet.
+struct Parts {
+    statement: Statement,
+    /// The text of the statement, which the seal covers.
+    json: Vec<u8>,
+    seal: Vec<u8>,
+}
+
+impl Parts {
+    fn decode(text: &str) -> Result<Self, CredentialError> {
+        if text.len() > MAX_TEXT_BYTES {
+            return Err(malformed());
+        }
+
+        let (json, seal) = text.split_once('.').ok_or_else(malformed)?;
+        let json = URL_SAFE_NO_PAD.decode(json).map_err(|_| malformed())?;
+        let seal = URL_SAFE_NO_PAD.decode(seal).map_err(|_| malformed())?;
+        let statement = serde_json::from_slice(&json).map_err(|_| malformed())?;
+        Ok(Self { statement, json, seal })
+    }
+}
+
+/// Returns true if a cookie or ticket stems from a key or rule that no issuer has.
+pub(super) fn lacks_anchor(text: &str, issuers: &Issuers) -> bool {
+    let Ok(Parts { statement, seal, .. }) = Parts::decode(text) else { return false };
+    statement.identity.is_some() && seal::names_none_of(&seal, issuers.anchors())
+}
+
 impl JwtIdentity {
     fn into_identity(
         self,
         credential: String,
+        method: Method,
         anchor: Anchor<'_>,
         roles: &Roles,
         now: Timestamp,
@@ -221,7 +245,7 @@ impl JwtIdentity {
         Ok(Arc::new(Identity {
             name: self.name,
             issuer: anchor.issuer.map(str::to_owned),
-            method: Method::Jwt,
+            method,
             credential,
             anchor: anchor.digest,
             role,

@@ -86,7 +86,8 @@ impl PushReceiver {
     }
 
     async fn receive(&self, mut request: Request, format: PushFormat, id: &RequestId) -> PushOutcome {
-        let (tenant, sender) = match self.admit(&mut request) {
+        let fetched = access::fetch_missing_key(self.access.as_deref(), NEED, &request).await;
+        let (tenant, sender) = match fetched.map_err(ApiError::from).and_then(|()| self.admit(&mut request)) {
             Ok(admitted) => admitted,
             Err(error) => return error.into(),
         };

@@ -2,8 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
-import axe from 'axe-core';
-import { eventually, launch, PLAIN_HOST, Tab } from '../support/browser.js';
+import { assertAccessible, eventually, launch, PLAIN_HOST, Tab } from '../support/browser.js';
 import { ReverseProxy } from '../support/proxy.js';
 import { nanos, Server } from '../support/server.js';
 
@@ -61,13 +60,6 @@ async function startProxy(t) {
   const proxy = await new ReverseProxy(server).start();
   t.after(() => proxy.close());
   return proxy;
-}
-
-/** @param {Tab} tab */
-async function assertAccessible({ page }) {
-  await page.evaluate(axe.source);
-  const run = 'axe.run({ preload: false, resultTypes: ["violations"] }).then((all) => all.violations.map((v) => v.id))';
-  assert.deepEqual(await page.evaluate(run), []);
 }
 
 test('support signs in, finds an order, and never sees a card number', async (t) => {

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { existsSync, readFileSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import axe from 'axe-core';
 import { chromium } from 'playwright-core';
 
 /** @import { TestContext } from 'node:test' */
@@ -194,4 +195,11 @@ export class Tab {
         .filter(({ top, bottom }) => bottom > view.top + 2 && top < view.bottom - 2);
     });
   }
+}
+
+/** @param {Tab} tab */
+export async function assertAccessible({ page }) {
+  await page.evaluate(axe.source);
+  const run = 'axe.run({ preload: false, resultTypes: ["violations"] }).then((all) => all.violations.map((v) => v.id))';
+  assert.deepEqual(await page.evaluate(run), []);
 }

@@ -5,14 +5,15 @@ import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 
 /** @typedef {[ts: string, text: string, metadata?: Record<string, string>]} Value */
 
-export const BINARY =
-  process.env.TAILWATER_BIN ?? fileURLToPath(new URL('../../../../target/debug/tailwater', import.meta.url));
+export const BINARY = resolve(
+  process.env.TAILWATER_BIN ?? fileURLToPath(new URL('../../../../target/debug/tailwater', import.meta.url)),
+);
 /** At most this many numbered lines share a push and a millisecond. */
 export const BATCH_LINES = 5000;
 const NO_LIMITS = {
@@ -56,6 +57,8 @@ export function assertSequence(numbers, first, end) {
 
 export class Server {
   url = '';
+  /** All that the last process has logged. */
+  log = '';
   #folder = mkdtempSync(join(tmpdir(), 'tailwater-ui-'));
   /** @type {import('node:child_process').ChildProcess | undefined} */
   #process;
@@ -64,32 +67,44 @@ export class Server {
   #pushToken = '';
 
   /**
-   * `roles` switches access control on.
-   * @param {{ demo?: boolean, limits?: object, config?: object, roles?: object }} options
+   * `roles` switches access control on. `files` are written to the folder in which the server runs,
+   * and may replace its `config.yaml`.
+   * @param {{ demo?: boolean, limits?: object, config?: object, roles?: object, files?: Record<string, string> }} options
    */
-  constructor({ demo, limits, config, roles } = {}) {
+  constructor({ demo, limits, config, roles, files = {} } = {}) {
     const auth = roles && { tokens_file: this.#tokensFile, roles };
     if (auth) this.#pushToken = this.createToken('tests', 'push', '*');
     const file = join(this.#folder, 'config.yaml');
     writeFileSync(file, JSON.stringify({ limits_config: { ...NO_LIMITS, ...limits }, auth, ...config }));
+    for (const [name, text] of Object.entries(files)) this.write(name, text);
     this.#args = demo ? ['demo', '--seed', '7'] : ['serve', '--config', file, '--data-dir', join(this.#folder, 'data')];
   }
 
-  async start() {
-    const child = spawn(BINARY, [...this.#args, '--http-listen', '127.0.0.1:0'], {
+  /**
+   * @param {string} name
+   * @param {string} text
+   */
+  write(name, text) {
+    writeFileSync(join(this.#folder, name), text, { mode: 0o600 });
+  }
+
+  /** @param {string} address */
+  async start(address = '127.0.0.1:0') {
+    const child = spawn(BINARY, [...this.#args, '--http-listen', address], {
+      cwd: this.#folder,
       stdio: ['ignore', 'ignore', 'pipe'],
     });
     this.#process = child;
     const kill = () => child.kill();
     process.once('exit', kill);
     child.once('exit', () => process.off('exit', kill));
-    let log = '';
-    this.url = await new Promise((resolve, reject) => {
-      child.on('error', reject).on('exit', () => reject(new Error(log)));
+    this.log = '';
+    this.url = await new Promise((found, reject) => {
+      child.on('error', reject).on('exit', () => reject(new Error(this.log)));
       child.stderr.on('data', (data) => {
-        log += data;
-        const url = /(http:\S+)\/ui\//.exec(log)?.[1];
-        if (url) resolve(url);
+        this.log += data;
+        const url = /(http:\S+)\/ui\//.exec(this.log)?.[1];
+        if (url) found(url);
       });
     });
     while (!(await fetch(`${this.url}/ready`)).ok) await sleep(25);
@@ -118,6 +133,12 @@ export class Server {
   /** Ends the process and keeps its data. */
   async stop() {
     if (this.#process?.kill()) await once(this.#process, 'exit');
+  }
+
+  /** Starts a new process at the same address. */
+  async restart() {
+    await this.stop();
+    await this.start(new URL(this.url).host);
   }
 
   async close() {

@@ -1,10 +1,12 @@
 // The contents of the screens and dialogs of access control.
 
-import { button, form, h, icon, setText, textInput } from '../page/dom.js';
+import { button, fill, form, h, icon, setText, textInput } from '../page/dom.js';
 import { redactedKinds } from './identity.js';
+import { goToProvider, SIGN_IN_HASH } from './provider.js';
 
 /** @import { Child } from '../page/dom.js' */
 /** @import { Identity } from './identity.js' */
+/** @import { Provider } from './provider.js' */
 
 const DEFAULT_TENANT = 'fake';
 
@@ -46,23 +48,61 @@ function oneField(label, input, action, problem, accept) {
   return element;
 }
 
+/** Contexts are secure with HTTPS and on loopback, which is where the browser keeps the cookie. */
+export const needsHttps = () =>
+  h(
+    'p',
+    '',
+    h('b', '', 'Signing in needs HTTPS. '),
+    'Over plain HTTP, others on the network could read your token. Open this page with https://, or on the server itself as localhost.',
+  );
+
 /**
  * @param {string} problem
  * @param {(token: string) => Promise<string>} signIn returns what is wrong
  */
 export function tokenForm(problem, signIn) {
-  // Contexts are secure with HTTPS and on loopback, which is where the browser keeps the cookie.
-  if (!isSecureContext) {
-    return h(
-      'p',
-      '',
-      h('b', '', 'Signing in needs HTTPS. '),
-      'Over plain HTTP, others on the network could read your token. Open this page with https://, or on the server itself as localhost.',
-    );
-  }
   const input = textInput({ class: 'input', type: 'password', required: true, autofocus: true });
   return oneField('Token', input, 'Sign in', problem, signIn);
 }
+
+/**
+ * The buttons that take this tab to the provider.
+ * @param {Provider} provider
+ * @param {string} problem
+ */
+export function providerButtons({ host }, problem) {
+  const why = h('p', { class: 'why', role: 'alert' }, problem);
+  /** @param {boolean} otherAccount */
+  const go = async (otherAccount) => {
+    setText(why, '');
+    setText(why, await goToProvider({ otherAccount }));
+  };
+
+  return h(
+    'div',
+    'provider',
+    button({ class: 'button main', autofocus: true }, () => go(false), `Sign in with ${host}`),
+    button('button edged', () => go(true), 'Use another account'),
+    why,
+  );
+}
+
+/**
+ * Signs in at the provider in a new tab, so that the lines of this one stay.
+ * @param {Provider} provider
+ */
+export function providerLink({ host }) {
+  const href = location.pathname + location.search + SIGN_IN_HASH;
+  const link = h('a', { class: 'button main', href, target: '_blank', rel: 'noopener', autofocus: true });
+  return h('div', 'provider', fill(link, `Sign in with ${host}`), h('p', 'hint', 'This opens a new tab.'));
+}
+
+/**
+ * A token form that stays folded, because most people use the provider.
+ * @param {HTMLElement} form
+ */
+export const tokenInstead = (form) => h('details', 'instead', h('summary', '', 'Use a token instead'), form);
 
 /**
  * @param {Identity} identity
@@ -77,7 +117,7 @@ export function tenantChoice({ tenants }, current, choose) {
       choose(tenant);
       return '';
     };
-    const hint = `Your token is for all tenants. Lines that were sent without one are usually in ${DEFAULT_TENANT}.`;
+    const hint = `You may see all tenants. Lines that were sent without one are usually in ${DEFAULT_TENANT}.`;
     return h('div', '', oneField('Name', input, 'Show', '', accept), h('p', 'hint', hint));
   }
   const first = tenants.includes(current) ? current : tenants[0];

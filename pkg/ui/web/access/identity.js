@@ -3,6 +3,7 @@
 /**
  * @typedef {object} Identity
  * @property {string} name
+ * @property {'token' | 'jwt' | 'oidc'} method
  * @property {string} role
  * @property {string[]} rights
  * @property {string[]} tenants `*` stands for all
@@ -37,22 +38,22 @@ const PATTERN_NAMES = new Map(
 );
 
 /** @param {string} text */
-const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}.`;
+export const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1).replace(/\.$/, '')}.`;
 
 /**
  * @param {'GET' | 'POST' | 'DELETE'} method
- * @param {string} [token]
+ * @param {object} [proof] a token, or the answer of the provider
  * @returns {Promise<Answer>}
  */
-export async function askSession(method, token) {
+export async function askSession(method, proof, timeout = 10_000) {
   const page = location.origin + location.pathname;
   const url = new URL('../session', page);
   /** @type {RequestInit} */
-  const init = { cache: 'no-store', redirect: 'manual', signal: AbortSignal.timeout(10_000) };
+  const init = { cache: 'no-store', redirect: 'manual', signal: AbortSignal.timeout(timeout) };
   try {
     if (method !== 'GET')
       url.searchParams.set('pass', (await (await fetch(new URL('pass', page), init)).text()).trim());
-    const content = token && { headers: { 'Content-Type': 'application/json' }, body: JSON.stringify({ token }) };
+    const content = proof && { headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(proof) };
     const response = await fetch(url, { ...init, method, ...content });
     const { status, ok, headers } = response;
     if (status === 204) return { status, problem: '' };

@@ -3,10 +3,8 @@
 //!
 //! Invariant: a file of a newer version is neither read nor replaced.
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
+use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 use tailwater_model::Digest;
@@ -92,15 +90,7 @@ impl Document {
 
     /// Replaces the file in one step. Blocks.
     pub(super) fn save(&self, path: &Path) -> io::Result<()> {
-        if let Some(folder) = path.parent() {
-            tailwater_private::files::create_folder(folder)?;
-        }
-
-        let temporary = path.with_added_extension("tmp");
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-        file.write_all(&self.encode())?;
-        file.sync_data()?;
-        fs::rename(&temporary, path)
+        tailwater_private::files::replace_secret(path, &self.encode())
     }
 }
 
