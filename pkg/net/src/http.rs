@@ -8,6 +8,7 @@
 
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +34,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Accepting fails at once while the process has no free descriptor.
 const ACCEPT_ERROR_DELAY: Duration = Duration::from_millis(100);
+
+type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+type Handler = Arc<dyn Fn(IpAddr, Request<Incoming>) -> BoxFuture<Response<String>> + Send + Sync>;
 
 /// The bounds of a server.
 #[derive(Clone, Copy, Debug)]
@@ -68,9 +72,18 @@ impl Server {
     /// Answers requests with `respond`, which also gets the address of the client.
     pub async fn serve<R, F>(self, respond: R)
     where
-        R: Fn(IpAddr, Request<Incoming>) -> F + Clone + Send + Sync + 'static,
+        R: Fn(IpAddr, Request<Incoming>) -> F + Send + Sync + 'static,
         F: Future<Output = Response<String>> + Send + 'static,
     {
+        self.serve_boxed(Arc::new(move |peer, request| Box::pin(respond(peer, request)))).await;
+    }
+
+    /// Without the boxes, hyper's server would be compiled again for each handler.
+    fn serve_boxed(self, respond: Handler) -> BoxFuture<()> {
+        Box::pin(self.accept(respond))
+    }
+
+    async fn accept(self, respond: Handler) {
         let gate = Arc::new(self.gate());
         let mut connections = JoinSet::new();
         loop {
@@ -88,7 +101,7 @@ impl Server {
             let connection = Connection {
                 peer: peer.ip(),
                 gate: Arc::clone(&gate),
-                respond: respond.clone(),
+                respond: Arc::clone(&respond),
                 limits: self.limits,
                 stop: self.stop.clone(),
             };
@@ -135,19 +148,15 @@ pub fn text_response(status: StatusCode, text: String) -> Response<String> {
     response
 }
 
-struct Connection<R> {
+struct Connection {
     peer: IpAddr,
     gate: Arc<Gate>,
-    respond: R,
+    respond: Handler,
     limits: Limits,
     stop: CancellationToken,
 }
 
-impl<R, F> Connection<R>
-where
-    R: Fn(IpAddr, Request<Incoming>) -> F,
-    F: Future<Output = Response<String>>,
-{
+impl Connection {
     /// Errors only end this connection, and its client sees them.
     async fn open(self, socket: TcpStream, tls: Option<TlsAcceptor>) {
         let _slower = socket.set_nodelay(true);

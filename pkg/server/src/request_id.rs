@@ -126,7 +126,7 @@ mod tests {
 
     async fn start(settings: &str) -> crate::Addrs {
         let text = format!("server: {{http_listen_port: 0, grpc_listen_port: 0}}\n{settings}");
-        let server = Box::pin(Server::start(Config::parse(&text, "test").unwrap().config)).await.unwrap();
+        let server = Server::start(Config::parse(&text, "test").unwrap().config).await.unwrap();
         let addrs = server.addrs();
         tokio::spawn(server.run_until(std::future::pending()));
         addrs

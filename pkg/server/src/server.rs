@@ -12,7 +12,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use prometheus_client::registry::Registry;
 use tailwater_config::{ClientAuth, Config};
 use tailwater_model::{Clock, SystemClock};
@@ -88,8 +88,9 @@ impl Server {
     ///
     /// # Errors
     /// An address cannot be bound, the configuration is invalid, or the storage cannot be opened.
-    pub async fn start(config: Config) -> Result<Self, Error> {
-        Self::start_with(config, Box::new(|options, peer_service| Box::pin(cluster::join(options, peer_service)))).await
+    pub fn start(config: Config) -> BoxFuture<'static, Result<Self, Error>> {
+        let join: JoinFn = Box::new(|options, peer_service| Box::pin(cluster::join(options, peer_service)));
+        Box::pin(Self::start_with(config, join))
     }
 
     /// Like [`Server::start`], with another way to join a cluster. For tests.
@@ -228,12 +229,26 @@ impl Server {
     }
 
     /// Serves requests until `shutdown` resolves, then shuts down in order.
-    pub fn run_until(self, shutdown: impl Future<Output = ()>) -> impl Future<Output = ()> {
+    pub fn run_until<'a>(self, shutdown: impl Future<Output = ()> + Send + 'a) -> BoxFuture<'a, ()> {
         self.run_between(std::future::ready(()), shutdown)
     }
 
     /// Like [`Server::run_until`], but connections wait until `opening` resolves.
-    pub async fn run_between(self, opening: impl Future<Output = ()>, shutdown: impl Future<Output = ()>) {
+    pub fn run_between<'a>(
+        self,
+        opening: impl Future<Output = ()> + Send + 'a,
+        shutdown: impl Future<Output = ()> + Send + 'a,
+    ) -> BoxFuture<'a, ()> {
+        self.run_boxed(Box::pin(opening), Box::pin(shutdown))
+    }
+
+    /// Without the boxes, each caller's crate would compile the whole server again, once for each
+    /// type of future.
+    fn run_boxed<'a>(self, opening: BoxFuture<'a, ()>, shutdown: BoxFuture<'a, ()>) -> BoxFuture<'a, ()> {
+        Box::pin(self.run(opening, shutdown))
+    }
+
+    async fn run(self, opening: BoxFuture<'_, ()>, shutdown: BoxFuture<'_, ()>) {
         let Self { app, listeners, certificates, addrs } = self;
         tracing::info!(%addrs, "listening");
 

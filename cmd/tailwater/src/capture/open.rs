@@ -140,7 +140,7 @@ pub(super) async fn serve(opening: Opening) -> Result<(), CommandError> {
 
     let stop = CancellationToken::new();
     tailwater_server::raise_open_file_limit();
-    let server = Box::pin(Server::start(config)).await.map_err(crate::error::Error::from)?;
+    let server = Server::start(config).await.map_err(crate::error::Error::from)?;
     let address = server.addrs().http;
     let url = server.page_url();
     if !address.ip().to_canonical().is_loopback() {
@@ -201,7 +201,7 @@ pub(super) async fn serve(opening: Opening) -> Result<(), CommandError> {
         };
     };
 
-    Box::pin(server.run_between(opening, ending)).await;
+    server.run_between(opening, ending).await;
     outcome
 }
 

@@ -199,7 +199,7 @@ async fn try_host(project: &Project, listen: &Listen) -> Result<Option<Hosted>, 
     let mut config = config(project, address);
     let mut retries = 0;
     let server = loop {
-        let error = match Box::pin(Server::start(config.clone())).await {
+        let error = match Server::start(config.clone()).await {
             Ok(server) => break server,
             Err(error) => error,
         };

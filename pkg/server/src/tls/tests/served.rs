@@ -30,7 +30,7 @@ async fn start(more: &str) -> TlsServer {
     let mut config =
         Config::parse(&format!("server: {{http_listen_port: 0, http_tls_config: {{{more}}}}}"), "test").unwrap().config;
     config.ingester.wal.enabled = false;
-    let server = Box::pin(Server::start(config)).await.unwrap();
+    let server = Server::start(config).await.unwrap();
     let port = server.addrs().http.port();
     let certificates = server.certificates();
     let (stop, stopped) = oneshot::channel::<()>();
