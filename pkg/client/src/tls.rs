@@ -8,7 +8,7 @@ use std::{fmt, io};
 use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
 use rustls::{AlertDescription, CertificateError, ClientConfig, RootCertStore};
-use tailwater_net::tls::{PemFile, Verifier, config_builder};
+use tailwater_net::tls::{Advice, PemFile, Verifier, config_builder};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -42,7 +42,8 @@ impl TlsOptions {
             return Err(Error::Usage(format!("{}: {host:?} is not a valid host name for TLS", names.addr)));
         };
 
-        let verifier = Arc::new(self.verifier(names)?);
+        let advice = Advice { ca_file: names.tls_ca, address: names.addr };
+        let verifier = Arc::new(self.verifier(names)?.with_advice(advice));
         let builder = config_builder().dangerous().with_custom_certificate_verifier(verifier);
         let config = match self.identity(names)? {
             Some(identity) => builder.with_client_cert_resolver(identity),
@@ -212,7 +213,7 @@ mod tests {
         config.server.http_tls.cert_file = cert.clone();
         config.server.http_tls.key_file = key;
         config.ingester.wal.enabled = false;
-        let server = Box::pin(tailwater_server::Server::start(config)).await.unwrap();
+        let server = tailwater_server::Server::start(config).await.unwrap();
         let port = server.addrs().http.port();
         tokio::spawn(server.run_until(std::future::pending()));
 
