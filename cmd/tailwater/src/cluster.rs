@@ -22,7 +22,8 @@ Examples:
   tailwater cluster | awk '$2 != \"active\"'            in a pipe: tab-separated, no header
   tailwater cluster forget ingester-2                 give up a member that is gone for good
 
-Columns: name, state, role, zone, version, HTTP, gRPC, gossip, logs.";
+Columns: name, state, role, zone, version, HTTP, gRPC, gossip, logs. Messages below the table, on standard
+error, name what needs attention, such as an outage of the store.";
 
 const FORGET_HELP: &str = "\
 An ingester that has died, or has left without a flush, may have lines that are nowhere else. \
@@ -100,6 +101,31 @@ struct RingResponse {
     #[serde(default)]
     held: Vec<HeldDay>,
     block_version: Option<BlockVersionStatus>,
+    store: Option<StoreStatus>,
+}
+
+/// The store as the server reaches it.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct StoreStatus {
+    url: String,
+    error: Option<String>,
+    flush_error: Option<String>,
+}
+
+impl StoreStatus {
+    fn warning(&self) -> Option<String> {
+        let url = &self.url;
+        if let Some(error) = &self.error {
+            return Some(format!(
+                "warning: the store {url} is unavailable ({error}); new lines wait in the write-ahead logs, and \
+                 queries that need blocks fail"
+            ));
+        }
+
+        let error = self.flush_error.as_ref()?;
+        Some(format!("warning: the last flush to the store {url} has failed, and is tried again: {error}"))
+    }
 }
 
 /// The block version that the server wants to write, and the members that cannot read it.
@@ -181,6 +207,8 @@ struct RingMember {
     grpc: String,
     gossip: String,
     logs: Vec<String>,
+    /// Last batch of its log, once that is closed and in blocks.
+    flushed: Option<u64>,
     alive: bool,
 }
 
@@ -202,7 +230,7 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
     }
 
     let mut http = HttpClient::new(Arc::new(args.server.endpoint()?));
-    let body = http.get(RING_PATH, &[("format", "json")]).await?;
+    let body = http.get(RING_PATH, &[("format", "json"), ("check", "store")]).await?;
 
     let mut out = BufWriter::new(io::stdout().lock());
     if args.json {
@@ -219,7 +247,7 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
 
     let Some(cluster) = &response.cluster else {
         print_status("this server is not a member of a cluster");
-        warn_of_held(&response.held);
+        warn_of_store(&response);
         return Ok(());
     };
 
@@ -237,12 +265,15 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
     for advice in response.block_version.iter().flat_map(BlockVersionStatus::advice) {
         print_status(&escape::message(&advice));
     }
-    warn_of_held(&response.held);
+    warn_of_store(&response);
     Ok(())
 }
 
-fn warn_of_held(held: &[HeldDay]) {
-    for day in held {
+fn warn_of_store(response: &RingResponse) {
+    if let Some(warning) = response.store.as_ref().and_then(StoreStatus::warning) {
+        print_status(&escape::message(&warning));
+    }
+    for day in &response.held {
         print_status(&escape::message(&format!("warning: {day}")));
     }
 }
@@ -311,6 +342,16 @@ impl RingMember {
         let cells = [&self.name, &state, &self.role, &zone, &self.version, &self.http, &self.grpc, &self.gossip, &logs];
         cells.map(|text| escape::message(text).replace(['\t', '\n'], " "))
     }
+
+    /// The cells for people, which tell an orderly removal from an outage. Programs know only
+    /// `away`.
+    fn table_cells(&self) -> [String; 9] {
+        let mut cells = self.cells();
+        if !self.alive && self.state == "leaving" && (self.flushed.is_some() || self.role == "querier") {
+            "left".clone_into(&mut cells[STATE_COLUMN]);
+        }
+        cells
+    }
 }
 
 fn write_tab_separated(out: &mut impl Write, members: &[RingMember]) -> io::Result<()> {
@@ -353,7 +394,7 @@ fn write_table(
     let name = escape::message(&cluster.name);
     writeln!(out, "{}  {}, {copies}\n", palette.bold(name), format_count(members.len() as u64, "member"))?;
 
-    let rows: Vec<_> = members.iter().map(RingMember::cells).collect();
+    let rows: Vec<_> = members.iter().map(RingMember::table_cells).collect();
     let columns = filled_columns(&rows);
 
     let mut head = String::from("  ");
@@ -373,6 +414,7 @@ fn write_table(
             match cell {
                 _ if index != STATE_COLUMN => write!(out, "{text}")?,
                 "active" => write!(out, "{}", palette.good(text))?,
+                "left" => write!(out, "{}", palette.dim(text))?,
                 "away" => write!(out, "{}", palette.failure(text))?,
                 _ => write!(out, "{}", palette.warning(text))?,
             }
@@ -439,6 +481,16 @@ mod tests {
         assert!(log.advice(&[]).unwrap().contains("is read from its copy on d"));
         let starting = RingMember { name: "d".to_owned(), state: "joining".to_owned(), ..RingMember::default() };
         assert_eq!(log.advice(&[starting]), None);
+    }
+
+    #[test]
+    fn member_that_has_flushed_and_gone_has_left() {
+        let unflushed = RingMember { state: "leaving".to_owned(), ..RingMember::default() };
+        assert_eq!(unflushed.table_cells()[STATE_COLUMN], "away");
+
+        let flushed = RingMember { flushed: Some(7), ..unflushed };
+        assert_eq!(flushed.table_cells()[STATE_COLUMN], "left");
+        assert_eq!(flushed.cells()[STATE_COLUMN], "away");
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! The error of all commands and its exit codes: 1 for failures, 2 for bad usage or configuration.
+//! The error of all commands and its exit codes: 1 for failures, 2 for bad usage or configuration,
+//! 3 for a partial answer.
 
 use std::io;
 use std::process::ExitCode;
@@ -15,6 +16,9 @@ pub(crate) enum Error {
     /// As [`Error::Failed`], but the reason has already been printed.
     #[error("failed")]
     AlreadyReported,
+    /// An answer lacks lines, and `--fail-on-partial` is set. Exit code 3.
+    #[error("the answer is partial")]
+    Partial,
     /// The exit code of the user's program, or of a signal.
     #[error("exit code {0}")]
     Exit(u8),
@@ -75,6 +79,7 @@ impl Error {
         match self {
             Self::Exit(code) => ExitCode::from(*code),
             Self::Usage(_) => ExitCode::from(2),
+            Self::Partial => ExitCode::from(3),
             Self::Output(e) if e.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
             _ => ExitCode::FAILURE,
         }

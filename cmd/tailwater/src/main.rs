@@ -17,6 +17,7 @@ mod help;
 mod huge_pages;
 mod login;
 mod manual;
+mod partial;
 mod project;
 mod promtail;
 mod push;
@@ -55,7 +56,8 @@ Examples:
   tailwater cluster                                  the members of a cluster
   tailwater token create --help                      tokens and roles
 
-Exit codes: 0 success, 1 failure, 2 bad usage or configuration.";
+Exit codes: 0 success, 1 failure, 2 bad usage or configuration, 3 a partial answer with
+--fail-on-partial.";
 
 /// Live tail for logs that speaks Loki's API and loses no line silently
 #[derive(Parser)]

@@ -28,7 +28,7 @@ const RIGHTS: [(&str, &[&str]); 9] = [
     ("any", &["/loki/api/v1/format_query", "/loki/api/v1/status/", "/prometheus/", "/api/v1/ticket", "/session"]),
     ("read", &["/loki/", "/api/prom/", "/config/tenant/", "/api/v1/tails", "/api/v1/capture", "/ws/logs"]),
     ("metrics *", &["/metrics"]),
-    ("admin *", &["/config", "/services", "/ring", "/memberlist", "/log_level", "/flush"]),
+    ("admin *", &["/config", "/services", "/ring", "/memberlist", "/log_level", "/flush", "/losses"]),
     ("open", &["/ready", "/ui", "/api/v1/oidc"]),
 ];
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tailwater_integration::cluster::{Cluster, Settings};
 use tailwater_integration::cluster_load::{ClusterLoad, ClusterLoadOptions};
-use tailwater_integration::{ResumingTail, eventually, seeds};
+use tailwater_integration::{Batch, ResumingTail, eventually, seeds};
 
 use crate::{LOAD, S3_SERVER, assert_exact, finish, note, shared, wait_for_acknowledged, wait_until_complete};
 
@@ -67,4 +67,26 @@ async fn leaving_nodes_redirect_tails_and_flush() {
         assert!(outcome.longest < PUSH_TIMEOUT, "{outcome:?}");
         finish(&mut cluster, &ledger, &outcome).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn notices_name_dead_member_but_not_leaving_one() {
+    let mut cluster = Cluster::start(S3_SERVER, Settings::new(), 3, 1).await;
+    let watch = ResumingTail::open(cluster.directory(), &["q0"], "a", LOAD).await;
+    for node in ["i0", "i1", "i2"] {
+        cluster.tenant(node, "a").push_ok(&Batch::one(LOAD, node)).await;
+    }
+    watch.until("a first token", |kept| kept.token.is_some()).await;
+
+    // The flush outlasts the time in which the end of the streams alone excuses the member.
+    cluster.store().set_fault("hang 2 PUT manifest.json").await;
+    let (status, log) = cluster.terminate("i2").await;
+    assert_eq!(status.code(), Some(0), "{log}");
+
+    cluster.kill("i1").await;
+    watch.until("a notice that a log is away", |kept| kept.noticed("away")).await;
+    watch.inspect(|kept| {
+        let members: Vec<_> = kept.notices.iter().map(|(_, notice)| &notice["member"]).collect();
+        assert_eq!(members, ["i1"], "{:?}", kept.notices);
+    });
 }

@@ -76,7 +76,7 @@ async fn restore_has_unflushed_and_held_lines_and_deletes() {
     expect(2, "overlap", &["backup", &format!("{data}/store/x"), "--data-dir", &data, "--no-flush"]).await;
     let other = Server::start().await;
     back_up(&other, &backup, 2, "--replace").await;
-    expect(0, "3 blocks", &["restore", "--dry-run", target]).await;
+    expect(1, "can be restored, but is not whole", &["restore", "--dry-run", target]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -166,7 +166,7 @@ async fn refused_flush_fails_the_command_after_the_copy() {
     // It refuses every request without a signature.
     let refusing = S3Server::start(S3_SERVER).await;
     let args = ["backup", text(target.path()), "--data-dir", text(server.home().data()), "--addr", refusing.endpoint()];
-    expect(1, "a running server has not flushed", &args).await;
-    expect(0, "verified", &["restore", text(target.path()), "--dry-run", "--data-dir", text(server.home().data())])
+    expect(1, "a server has not flushed", &args).await;
+    expect(1, "is not whole", &["restore", text(target.path()), "--dry-run", "--data-dir", text(server.home().data())])
         .await;
 }

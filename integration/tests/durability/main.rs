@@ -16,6 +16,7 @@ mod housekeeping;
 mod kills;
 mod late_tail;
 mod long_outage;
+mod losses;
 mod open_files;
 mod store_checks;
 mod store_faults;

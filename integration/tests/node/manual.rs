@@ -15,13 +15,14 @@ use tailwater_integration::server::command;
 use tailwater_integration::{ReservedPort, binary, eventually, skip};
 
 /// Pages, each with the commands that come before its own.
-const PAGES: [(&str, &str); 13] = [
+const PAGES: [(&str, &str); 14] = [
     ("README.md", ""),
     ("docs/tutorial.md", SERVER),
     ("docs/install.md", "echo 'common: {path_prefix: loki}' > loki.yaml"),
     ("docs/send-logs.md", SERVER),
     ("docs/operations.md", SERVER),
     ("docs/cluster.md", ""),
+    ("docs/commands.md", SERVER),
     ("docs/loki-configuration.md", "echo 'common: {path_prefix: loki}' > loki.yaml"),
     ("docs/access.md", "mkdir -p /var/lib/tailwater"),
     ("docs/api.md", SERVER),

@@ -21,6 +21,7 @@ mod flush;
 mod form;
 mod listener;
 pub mod logging;
+mod losses;
 mod metrics;
 mod open_files;
 mod origin;
@@ -36,6 +37,7 @@ mod resume_secret;
 mod routes;
 mod server;
 mod sessions;
+mod stopped_log;
 mod storage;
 mod stream;
 mod tail;
@@ -44,12 +46,16 @@ mod tls;
 mod ui;
 
 pub use access::AccessFiles;
+pub use cluster::open_logs;
 pub use flush::{MEMBER_HEADER, STORE_HEADER};
+pub use losses::LOSSES_PATH;
 pub use open_files::raise_open_file_limit;
 pub use push::loader::Loader;
 pub use server::{Addrs, Server};
+pub use stopped_log::StoppedLog;
 pub use storage::{open_backup, open_storage, open_storage_read_only};
 use tailwater_config::ConfigError;
+pub use tailwater_ingester::LogFolder;
 pub use tls::Certificates;
 
 /// Runs the checks of the fuzz target `client_frames`.

@@ -172,6 +172,7 @@ fn table(receiver: &Arc<PushReceiver>) -> Vec<Route> {
         Route("/config/tenant/v1/limits", READ, get(admin::tenant_limits)),
         Route("/services", SERVER, get(admin::services)),
         Route("/ring", SERVER, get(members_page::members).delete(members_page::forget)),
+        Route(crate::LOSSES_PATH, SERVER, axum::routing::delete(crate::losses::accept)),
         Route("/memberlist", SERVER, get(members_page::members)),
         Route("/log_level", SERVER, get(admin::log_level).post(admin::log_level)),
         Route("/ui", Need::Open, get(ui::redirect)),

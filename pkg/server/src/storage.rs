@@ -469,7 +469,7 @@ pub fn open_backup(config: &Config, url: &str, writable: bool, as_store: bool) -
     Ok(if writable { Objects::open(url, &options) } else { Objects::open_read_only(url, &options) }?)
 }
 
-fn wal(config: &Config) -> wal::Config {
+pub(crate) fn wal(config: &Config) -> wal::Config {
     let settings = &config.ingester.wal;
     let mebibytes = |n: u32| u64::from(n) << 20;
     wal::Config {

@@ -15,7 +15,12 @@ use crate::{Screen, escape, print_status};
 /// Prints the warnings of queries as they arrive. `--quiet` does not hide them, because they
 /// report missing lines.
 pub fn printed_warnings(screen: Screen) -> Warnings {
-    Warnings::new(move |text| print_status(&format!("{} {}", screen.err.warning("warning:"), escape::message(text))))
+    Warnings::new(move |text| print_warning(screen, text))
+}
+
+/// Prints a warning of a server to standard error.
+pub fn print_warning(screen: Screen, text: &str) {
+    print_status(&format!("{} {}", screen.err.warning("warning:"), escape::message(text)));
 }
 
 /// Prints an event, unless it only reports the lag.
@@ -91,15 +96,17 @@ fn notice_text(notice: &Notice, palette: Palette) -> String {
         Notice::Away { reason, .. } if reason.starts_with(Notice::INCOMPLETE_HISTORY) => {
             palette.warning(format!("{}; query that time again later", escape::message(reason))).to_string()
         }
-        Notice::Away { what, reason } if reason == Notice::ENDED_LOG => {
-            palette.warning(format!("{} does not return: {reason}", escape::message(what))).to_string()
+        Notice::Away { reason, .. } if reason == Notice::ENDED_LOG => {
+            palette.warning(format!("{} does not return: {reason}", escape::message(notice.subject()))).to_string()
         }
-        Notice::Away { what, reason } => {
-            let what = escape::message(what);
+        Notice::Away { reason, .. } => {
+            let what = escape::message(notice.subject());
             let reason = escape::message(reason);
             palette.warning(format!("{what} is unavailable ({reason}); its lines will follow later")).to_string()
         }
-        Notice::Back { what } => palette.good(format!("{} is available again", escape::message(what))).to_string(),
+        Notice::Back { .. } => {
+            palette.good(format!("{} is available again", escape::message(notice.subject()))).to_string()
+        }
         Notice::Draining { nodes } if nodes.is_empty() => palette.dim("the server is shutting down").to_string(),
         Notice::Draining { .. } => {
             palette.dim("the server is shutting down; the tail continues on another node").to_string()

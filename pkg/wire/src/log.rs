@@ -46,6 +46,11 @@ pub trait LogReader: Send + Sync + 'static {
     /// The log that is read.
     fn log_id(&self) -> LogId;
 
+    /// Name of the member that owns the log. `None` outside a cluster, or if it is unknown.
+    fn owner(&self) -> Option<Arc<str>> {
+        None
+    }
+
     /// Positions and clock of the log.
     fn state(&self, request: StateRequest) -> LogFuture<LogState>;
 
@@ -129,6 +134,10 @@ impl<T> Partial<T> {
         self.value
     }
 }
+
+/// The reason of a [`FollowEvent::Unavailable`] whose owner shuts down in good order. That is no
+/// outage. Another such event with another reason follows if it becomes one.
+pub const OWNER_IS_LEAVING: &str = "its owner is shutting down";
 
 /// Adds warnings without duplicates.
 pub fn add_warnings(warnings: &mut Vec<String>, more: impl IntoIterator<Item = String>) {

@@ -17,11 +17,11 @@ use tailwater_model::format::format_count;
 use tailwater_model::parse::{parse_duration, parse_instant};
 use tailwater_terminal::level::Level;
 use tailwater_terminal::render::{EntryRenderer, TimeFormat, common_labels};
-use tailwater_terminal::report::printed_warnings;
 use tailwater_terminal::{Screen, escape, print_status};
 
 use crate::error::Error;
 use crate::flags::{OutputArgs, ServerArgs};
+use crate::partial::PartialArgs;
 use crate::project::{self, ProjectServer};
 
 const EXAMPLES: &str = "\
@@ -29,12 +29,13 @@ Examples:
   tailwater query '{app=\"web\"} |= \"error\"'                    the newest lines of the last hour
   tailwater query --since 24h --limit 0 -o raw '{app=\"web\"}'  every line of a day
   tailwater query --from 2026-11-20T10:00:00Z --to 2026-11-20T11:00:00Z --forward '{app=\"web\"}'
-  tailwater query -o jsonl '{app=\"web\"} | json' | jq .
+  tailwater query --fail-on-partial -o jsonl '{app=\"web\"} | json' > web.jsonl    in a script
   tailwater query 'sum by (app) (rate({app=~\".+\"}[5m]))'     the value of a metric query now
   tailwater query --step 1m 'sum(rate({app=\"web\"}[5m]))'     and over time
 
 Lines are printed newest first unless --forward is given. Labels that all lines share are printed
-once, to standard error.";
+once, to standard error. If the server cannot read all lines, a warning says so. The exit code is
+then still 0, or 3 with --fail-on-partial.";
 
 const QUERY_PATH: &str = "/loki/api/v1/query";
 
@@ -73,6 +74,8 @@ pub(crate) struct QueryArgs {
     #[arg(short, long)]
     quiet: bool,
     #[command(flatten)]
+    partial: PartialArgs,
+    #[command(flatten)]
     output: OutputArgs,
     #[command(flatten)]
     server: ServerArgs,
@@ -107,6 +110,10 @@ impl QueryArgs {
 /// # Errors
 /// The arguments are invalid, the server refuses the query, or the output cannot be written.
 pub(crate) async fn run(args: QueryArgs, server: &mut Option<ProjectServer>) -> Result<(), Error> {
+    args.partial.judge(print_answer(&args, server).await)
+}
+
+async fn print_answer(args: &QueryArgs, server: &mut Option<ProjectServer>) -> Result<(), Error> {
     let http = HttpClient::new(project::endpoint_for_reading(&args.server, args.quiet, server).await?);
     let Range { start, end } = args.range()?;
     let screen = Screen::detect(args.output.no_color);
@@ -120,8 +127,8 @@ pub(crate) async fn run(args: QueryArgs, server: &mut Option<ProjectServer>) -> 
             None => args.query.clone(),
         };
 
-        let pages = Pages::new(http, &query, batches, printed_warnings(screen));
-        let printed = print_lines(pages, &args, screen, &mut out).await?;
+        let pages = Pages::new(http, &query, batches, args.partial.warnings(screen));
+        let printed = print_lines(pages, args, screen, &mut out).await?;
         if printed == 0
             && !args.quiet
             && let Some(server) = server
@@ -131,7 +138,7 @@ pub(crate) async fn run(args: QueryArgs, server: &mut Option<ProjectServer>) -> 
     } else if args.level.is_some() {
         return Err(Error::Usage("--level needs a log query, such as '{service_name=~\".+\"}'".to_owned()));
     } else {
-        let mut result = run_metric_query(http, &args, start, end, &mut printed_warnings(screen)).await?;
+        let mut result = run_metric_query(http, args, start, end, &mut args.partial.warnings(screen)).await?;
         series::rank(&mut result, &args.query, args.output.output);
 
         let count = series::write_result(&result, args.output.output, screen.out, &args.output.zone(), &mut out)?;

@@ -21,13 +21,14 @@ use tailwater_model::Timestamp;
 use tailwater_model::format::{format_count, format_number};
 use tailwater_model::parse::parse_duration;
 use tailwater_terminal::render::{EntryRenderer, TimeFormat};
-use tailwater_terminal::report::{event_text, printed_warnings};
+use tailwater_terminal::report::event_text;
 use tailwater_terminal::signals::stop_on_signal;
 use tailwater_terminal::{OutputFormat, Screen, escape, print_status};
 
 use self::timeline::Timeline;
 use crate::error::Error;
 use crate::flags::{OutputArgs, ServerArgs};
+use crate::partial::PartialArgs;
 use crate::project::{self, ProjectServer};
 
 const EXAMPLES: &str = "\
@@ -62,7 +63,7 @@ pub(crate) struct RequestArgs {
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
     since: Duration,
     /// Also print new lines of the request as they arrive
-    #[arg(short, long)]
+    #[arg(short, long, conflicts_with = "fail_on_partial")]
     follow: bool,
     /// The streams to search
     #[arg(long, value_name = "SELECTOR", default_value = "{service_name=~\".+\"}")]
@@ -70,6 +71,8 @@ pub(crate) struct RequestArgs {
     /// Print only errors to standard error
     #[arg(short, long)]
     quiet: bool,
+    #[command(flatten)]
+    partial: PartialArgs,
     #[command(flatten)]
     output: OutputArgs,
     #[command(flatten)]
@@ -178,7 +181,7 @@ impl Search<'_> {
             let batches = QueryBatches::new(self.start(), end, MAX_LINES, PAGE_LINES, Direction::Forward);
             let http = HttpClient::new(Arc::clone(&self.endpoint));
 
-            let mut pages = Pages::new(http, &query, batches, printed_warnings(self.screen));
+            let mut pages = Pages::new(http, &query, batches, self.args.partial.warnings(self.screen));
             while let Some(page) = pages.next().await? {
                 entries.extend(page);
             }
@@ -297,9 +300,13 @@ impl<W: EntryWriter> EntryWriter for NewEntries<W> {
 /// # Errors
 /// No ID or several match, or the server refuses the queries.
 pub(crate) async fn run(args: RequestArgs, server: &mut Option<ProjectServer>) -> Result<(), Error> {
+    args.partial.judge(print_request(&args, server).await)
+}
+
+async fn print_request(args: &RequestArgs, server: &mut Option<ProjectServer>) -> Result<(), Error> {
     let endpoint = project::endpoint_for_reading(&args.server, args.quiet, server).await?;
     let screen = Screen::detect(args.output.no_color);
-    let search = Search { args: &args, endpoint, screen, now: Timestamp::now() };
+    let search = Search { args, endpoint, screen, now: Timestamp::now() };
 
     let mut id = args.id.clone();
     let mut entries = search.lines_of(&id).await?;

@@ -3,20 +3,23 @@
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use tailwater_config::Config;
-use tailwater_model::format::{format_bytes, format_count};
-use tailwater_model::{Clock as _, SystemClock};
+use tailwater_model::format::{format_bytes, format_count, format_duration};
+use tailwater_model::parse::parse_duration;
+use tailwater_model::{Clock as _, SystemClock, Timestamp};
 use tailwater_private::files::is_exposed;
 use tailwater_private::url::hide_secrets;
 use tailwater_server::{open_backup, open_storage, open_storage_read_only};
-use tailwater_store::backup::{self, Progress, Summary};
+use tailwater_store::backup::{self, Progress, Source, Summary};
 use tailwater_store::objects::folder_of;
 use tailwater_terminal::{Screen, escape, print_status};
 
 use super::check::print_progress;
+use super::flush::StoreFlush;
+use super::local_log::LocalLog;
 use super::ls::format_utc;
 use super::{StoreArgs, flush, print_warnings, relocate};
 use crate::error::Error;
@@ -29,21 +32,25 @@ Examples:
 
 The server, or every ingester of a cluster, is asked to flush first. Without --addr, its address is
 that of the configuration; with access control it needs an admin's token of --tenant '*'.
-If the flush fails, a warning says which lines are missing. The exit code is then 1, unless nothing
-listens at that address.
+If the server is stopped, the lines of its write-ahead log are backed up too, by way of a copy in
+TMPDIR.
 
 Only new blocks are copied. The previous backup stays usable until the new one replaces it. What
 retention and delete requests have removed leaves the backup too; for generations use several
 targets. The configuration, the tokens file, the audit file and sessions are not in the backup.
-Exit code 1 if the store has damage.";
+
+Exit code 1 if the backup lacks acknowledged lines, or the store has damage. The rest is backed up,
+and `storage restore --dry-run` reports the same gaps later.";
 
 const RESTORE_HELP: &str = "\
 Examples:
   tailwater storage restore /mnt/backup/logs --data-dir /var/lib/tailwater
   tailwater storage restore --dry-run s3://backups/logs    only verify the backup
+  tailwater storage restore --dry-run --max-age 26h /mnt/backup/logs
 
 Stop the server first, and run the command as its user. The store must be empty. An interrupted
-restore can be repeated. Exit code 1 if the backup has damage.";
+restore can be repeated. Exit code 1 if the backup has damage, and with --dry-run also if it lacked
+lines when it was made.";
 
 #[derive(Args, Debug)]
 #[command(after_help = BACKUP_HELP)]
@@ -51,7 +58,7 @@ pub(super) struct BackupArgs {
     /// Location of the backup: a folder, s3://bucket/prefix, gs://…, az://…
     #[arg(value_name = "TARGET")]
     target: String,
-    /// Do not ask a server to flush
+    /// Do not ask a server to flush; the lack of its unflushed lines is then no failure
     #[arg(long)]
     no_flush: bool,
     /// Replace the backup in TARGET even if it is of another store
@@ -72,6 +79,9 @@ pub(super) struct RestoreArgs {
     /// Only verify the backup; write nothing
     #[arg(long)]
     dry_run: bool,
+    /// With --dry-run, also fail if the backup began longer ago than this
+    #[arg(long, value_name = "DURATION", requires = "dry_run", value_parser = parse_duration)]
+    max_age: Option<Duration>,
     /// Restore the rest of a damaged backup. Queries name the missing blocks; if delete requests
     /// are missing, their lines may be back
     #[arg(long, conflicts_with = "dry_run")]
@@ -104,18 +114,32 @@ pub(super) async fn backup(args: BackupArgs) -> Result<(), Error> {
     print_warnings(&target);
     if folder_of(&args.target).is_some_and(|folder| is_exposed(&folder)) {
         let url = target.url();
-        print_status(&escape::message(&format!("warning: all users can read the lines in {url}; run chmod o= on it")));
+        warn(&format!("all users can read the lines in {url}; run chmod o= on it"));
     }
 
     let now = SystemClock.now();
-    let is_flushed = if args.no_flush {
-        common.say(&format!("no flush: the backup lacks {}", flush::unflushed_lines(&config)));
-        true
-    } else {
-        flush::flush_servers(&config, &args.server, |text| common.say(text)).await?
-    };
+    let local = LocalLog::read(&config, &store).await;
+    let mut gaps = Vec::new();
+    if !args.no_flush {
+        let flush = StoreFlush { config: &config, store: &store, local: &local };
+        gaps = Box::pin(flush.run(&args.server, |text| common.say(text))).await?;
+    }
 
-    let write = async |progress: Progress<'_>| backup::write(&store, &target, args.replace, now, progress).await;
+    match &local {
+        LocalLog::Stopped { .. } => {
+            common.say(&format!("no server runs on {}, so its lines are read there", config.wal_dir().display()));
+        }
+        _ if args.no_flush => common.say(&format!("no flush: the backup lacks {}", flush::unflushed_lines(&config))),
+        LocalLog::Unreadable(reason) => gaps.push(reason.clone()),
+        LocalLog::Absent | LocalLog::InUse(_) => {}
+    }
+    for gap in &gaps {
+        warn(gap);
+    }
+
+    let unflushed = gaps.len();
+    let source = Source { store: &store, log: local.blocks(), gaps, no_flush: args.no_flush };
+    let write = async |progress: Progress<'_>| backup::write(source, &target, args.replace, now, progress).await;
     let summary = common.with_progress(write).await?;
     common.say(&format!(
         "{} has {}; {} copied in {:.1} s",
@@ -125,11 +149,9 @@ pub(super) async fn backup(args: BackupArgs) -> Result<(), Error> {
         started.elapsed().as_secs_f64()
     ));
 
-    report_problems(&summary, "the rest is backed up")?;
-    if !is_flushed {
-        return Err(Error::Failed(
-            "the backup lacks the newest lines, because a running server has not flushed".to_owned(),
-        ));
+    report_problems(summary.gaps.iter().skip(unflushed).chain(&summary.problems), "the rest is backed up")?;
+    if unflushed > 0 {
+        return Err(Error::Failed("the backup lacks the newest lines, because a server has not flushed".to_owned()));
     }
     Ok(())
 }
@@ -148,8 +170,7 @@ pub(super) async fn restore(args: RestoreArgs) -> Result<(), Error> {
 
     if args.dry_run {
         let summary = common.with_progress(async |progress| backup::verify(&source, progress).await).await?;
-        common.say(&format!("verified the backup of {}: {}", format_utc(summary.created), describe(&summary)));
-        return report_problems(&summary, "to repair the backup, delete the damaged objects and back up again");
+        return judge(&summary, &args);
     }
 
     check_apart(&config, &args.source)?;
@@ -169,7 +190,36 @@ pub(super) async fn restore(args: RestoreArgs) -> Result<(), Error> {
     } else {
         "the store is not usable yet; --skip-damaged restores the rest"
     };
-    report_problems(&summary, outcome)
+    for gap in &summary.gaps {
+        warn(&format!("the backup was made with a gap: {gap}"));
+    }
+    report_problems(&summary.problems, outcome)
+}
+
+/// Reports whether a backup is whole and recent, after all of it was read.
+fn judge(summary: &Summary, args: &RestoreArgs) -> Result<(), Error> {
+    let time = format_utc(summary.created);
+    if !summary.problems.is_empty() {
+        let advice = "to repair the backup, delete the damaged objects and back up again";
+        return report_problems(summary.gaps.iter().chain(&summary.problems), advice);
+    }
+    report_problems(&summary.gaps, &format!("the backup of {time} can be restored, but is not whole"))?;
+
+    let age = Timestamp::now().since(Timestamp(summary.created));
+    if let Some(max_age) = args.max_age.filter(|max_age| age > *max_age) {
+        let max_age = format_duration(max_age);
+        return Err(Error::Failed(format!("the backup of {time} is older than {max_age}; no later run has finished")));
+    }
+
+    if summary.no_flush {
+        warn("the backup was made with --no-flush, so it lacks the lines that running servers had not flushed");
+    }
+    args.common.say(&format!("verified the backup of {time}: {}", describe(summary)));
+    Ok(())
+}
+
+fn warn(text: &str) {
+    print_status(&escape::message(&format!("warning: {text}")));
 }
 
 impl CommonArgs {
@@ -203,15 +253,17 @@ fn describe(summary: &Summary) -> String {
     format!("{blocks}, {lines} and {}", format_bytes(summary.bytes))
 }
 
-fn report_problems(summary: &Summary, outcome: &str) -> Result<(), Error> {
-    for problem in &summary.problems {
+fn report_problems<'a>(problems: impl IntoIterator<Item = &'a String>, outcome: &str) -> Result<(), Error> {
+    let mut count = 0;
+    for problem in problems {
+        count += 1;
         // The exit code must show the problems even if nobody reads them.
         let _written = writeln!(io::stdout().lock(), "{}", escape::message(problem));
     }
 
-    match summary.problems.len() {
+    match count {
         0 => Ok(()),
-        count => Err(Error::Failed(format!("{}; {outcome}", format_count(count as u64, "problem")))),
+        count => Err(Error::Failed(format!("{}; {outcome}", format_count(count, "problem")))),
     }
 }
 

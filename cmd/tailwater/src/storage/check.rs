@@ -1,20 +1,23 @@
-//! `tailwater storage check`: verifies all blocks.
+//! `tailwater storage check`: verifies all blocks, and names the lines that logs have lost.
 
 use std::collections::HashSet;
 use std::io::{self, Write};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use futures_util::TryStreamExt as _;
 use tailwater_model::TenantId;
 use tailwater_model::format::{format_bytes, format_count, format_number};
+use tailwater_server::open_storage_read_only;
 use tailwater_store::backup::RESTORE_MARK;
 use tailwater_store::block_version::MarkerFile;
 use tailwater_store::catalog::names::{BlockName, held_block_path, tenant_folder};
-use tailwater_store::catalog::{BlockMeta, Catalog};
+use tailwater_store::catalog::{BlockMeta, Catalog, Loss, Refresh};
 use tailwater_store::inspect;
 use tailwater_terminal::{Screen, escape, print_status};
 
+use super::local_log::LocalLog;
 use super::{HeldDetail, StoreArgs};
 use crate::error::Error;
 
@@ -42,7 +45,8 @@ struct CheckTotals {
 }
 
 pub(super) async fn run(args: CheckArgs) -> Result<(), Error> {
-    let catalog = args.store.open()?;
+    let config = args.store.load()?.config;
+    let catalog = Catalog::new(open_storage_read_only(&config)?, Refresh::Exclusive);
     let tenants = match &args.tenant {
         Some(tenant) => vec![tenant.clone()],
         None => catalog.tenants().await?,
@@ -67,6 +71,7 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Error> {
         totals.report_problem(&error.to_string())?;
     }
     check_held(&catalog, &args, &mut totals).await?;
+    check_losses(&catalog, &LocalLog::read(&config, catalog.objects()).await, &args, &mut totals).await?;
 
     if !args.quiet {
         totals.print_summary(started.elapsed());
@@ -74,6 +79,34 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Error> {
     if totals.problems > 0 {
         print_status(&screen.err.failure(format_count(totals.problems, "problem")).to_string());
         return Err(Error::AlreadyReported);
+    }
+    Ok(())
+}
+
+/// Reports the losses that servers have recorded, and those in the log of a stopped one.
+async fn check_losses(
+    catalog: &Catalog,
+    log: &LocalLog,
+    args: &CheckArgs,
+    totals: &mut CheckTotals,
+) -> Result<(), Error> {
+    // A user who may read the store but not the data folder can still verify the store.
+    if let LocalLog::Unreadable(reason) = log {
+        print_status(&escape::message(&format!("warning: {reason}")));
+    }
+
+    let mut losses = match catalog.losses(None).await {
+        Ok(losses) => losses,
+        Err(error) => return totals.report_problem(&error.to_string()),
+    };
+    if let Some(blocks) = log.blocks() {
+        losses = Arc::new(blocks.add_losses(&losses).await?);
+    }
+
+    let is_wanted =
+        |loss: &&Loss| args.tenant.as_ref().is_none_or(|tenant| loss.lines.may_have(tenant, (i64::MIN, i64::MAX)));
+    for loss in losses.open().filter(is_wanted) {
+        totals.report_problem(&loss.to_error().to_string())?;
     }
     Ok(())
 }

@@ -1,5 +1,5 @@
 //! The flush before a backup. Failures do not stop it: a backup without the newest lines is better
-//! than none.
+//! than none. They are recorded in it, and fail the command.
 //!
 //! The asked server passes the request on to each ingester. Releases up to 0.2.0 cannot do that, so
 //! those ingesters are asked at the URLs that they announce.
@@ -16,10 +16,13 @@ use hyper::{HeaderMap, StatusCode};
 use serde::Deserialize;
 use tailwater_client::{ClientError, Endpoint, EndpointOptions, HttpClient, HttpResponse, RefusalCause};
 use tailwater_config::Config;
+use tailwater_model::Seq;
 use tailwater_model::format::format_duration;
-use tailwater_server::{MEMBER_HEADER, STORE_HEADER};
+use tailwater_server::{LogFolder, MEMBER_HEADER, STORE_HEADER, open_logs};
+use tailwater_store::objects::Objects;
 use tailwater_terminal::{escape, print_status};
 
+use super::local_log::LocalLog;
 use crate::error::Error;
 use crate::flags::ServerArgs;
 
@@ -52,6 +55,7 @@ struct Member {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct AwayLog {
+    log: String,
     away: Vec<String>,
 }
 
@@ -79,7 +83,7 @@ impl Ring {
 /// The reason why a server has not flushed.
 struct FlushError {
     reason: String,
-    /// A stopped server is no failure of the backup.
+    /// False if nothing listens at the address.
     is_running: bool,
 }
 
@@ -100,61 +104,110 @@ pub(super) fn unflushed_lines(config: &Config) -> String {
     format!("the lines that are only in the write-ahead log, normally at most its last {age}")
 }
 
-/// Flushes the server, or all ingesters of its cluster. `say` gets a text for each success.
-/// Returns false if a running server has not flushed. One that is stopped is no failure.
-///
-/// # Errors
-/// The flags for the server are invalid.
-pub(super) async fn flush_servers(config: &Config, server: &ServerArgs, say: impl Fn(&str)) -> Result<bool, Error> {
-    let first = server.addr.clone().unwrap_or_else(|| configured_url(config));
-    let warn = |who: &str, why: &str| {
-        let lacking = unflushed_lines(config);
-        print_status(&escape::message(&format!(
-            "warning: {who} has not flushed ({why}), so the backup lacks {lacking}"
-        )));
-    };
+/// The flush of all logs of one store.
+pub(super) struct StoreFlush<'a> {
+    pub(super) config: &'a Config,
+    pub(super) store: &'a Objects,
+    pub(super) local: &'a LocalLog,
+}
 
-    let options = EndpointOptions { addr: Some(first.clone()), ..server.options() };
-    let flusher = Flusher { asked: Arc::new(options.endpoint()?), options, has_secret: has_cluster_secret(config) };
+impl StoreFlush<'_> {
+    /// Flushes the server, or all ingesters of its cluster. `say` gets a text for each success.
+    /// Returns a description of each log whose lines the backup will lack.
+    ///
+    /// # Errors
+    /// The flags for the server are invalid.
+    pub(super) async fn run(&self, server: &ServerArgs, say: impl Fn(&str)) -> Result<Vec<String>, Error> {
+        let first = server.addr.clone().unwrap_or_else(|| configured_url(self.config));
+        let options = EndpointOptions { addr: Some(first.clone()), ..server.options() };
+        let flusher =
+            Flusher { asked: Arc::new(options.endpoint()?), options, has_secret: has_cluster_secret(self.config) };
 
-    let ring: Ring = match HttpClient::new(Arc::clone(&flusher.asked)).get("/ring", &[("format", "json")]).await {
-        Ok(body) => serde_json::from_slice(&body).unwrap_or_default(),
-        Err(error) => {
-            let error = FlushError::from(error);
-            warn(&first, &error.reason);
-            return Ok(!error.is_running);
-        }
-    };
-    for name in ring.away_logs.iter().flat_map(|log| &log.away) {
-        warn(name, "it is away");
-    }
-
-    let flusher = &flusher;
-    let flushes = iter(ring.ingesters()).map(|ingester| async move { (ingester, flusher.flush(ingester).await) });
-    let mut flushes = flushes.buffered(MAX_CONCURRENT_FLUSHES);
-
-    let store = config.resolved_storage_url();
-    let mut is_complete = true;
-    while let Some((ingester, flushed)) = flushes.next().await {
-        let who = match ingester {
-            Ingester::Single => &first,
-            Ingester::Asked(member) | Ingester::Other(member) => &member.name,
+        let ring: Ring = match HttpClient::new(Arc::clone(&flusher.asked)).get("/ring", &[("format", "json")]).await {
+            Ok(body) => serde_json::from_slice(&body).unwrap_or_default(),
+            Err(error) => return Ok(self.without_server(&first, &error.into()).await),
         };
 
-        match flushed {
-            Ok(Some(other)) if other != store => print_status(&escape::message(&format!(
-                "warning: {who} has flushed to {other}; unless that is {store}, name the server of this store with --addr"
-            ))),
-            Ok(_) => say(&format!("{who} has flushed")),
-            Err(error) => {
-                warn(who, &error.reason);
-                if error.is_running {
-                    is_complete = false;
-                }
+        let mut gaps = Vec::new();
+        for AwayLog { log, away } in ring.away_logs.iter().filter(|away| !self.local.has_read(&away.log)) {
+            let who = if away.is_empty() { format!("the owner of log {log}") } else { away.join(", ") };
+            gaps.push(self.gap(&who, "it is away; see `tailwater cluster`"));
+        }
+
+        let flusher = &flusher;
+        let flushes = iter(ring.ingesters()).map(|ingester| async move { (ingester, flusher.flush(ingester).await) });
+        let mut flushes = flushes.buffered(MAX_CONCURRENT_FLUSHES);
+
+        let store = self.config.resolved_storage_url();
+        while let Some((ingester, flushed)) = flushes.next().await {
+            let who = match ingester {
+                Ingester::Single => &first,
+                Ingester::Asked(member) | Ingester::Other(member) => &member.name,
+            };
+
+            match flushed {
+                Ok(Some(other)) if other != store && !self.is_other_path_of_store(&other) => gaps.push(format!(
+                    "{who} has flushed to {other}, not to {store}, so the backup may lack {}; name the server of this \
+                     store with --addr",
+                    unflushed_lines(self.config)
+                )),
+                Ok(_) => say(&format!("{who} has flushed")),
+                Err(error) => gaps.push(self.gap(who, &error.reason)),
             }
         }
+
+        if gaps.is_empty() && self.is_local_log_flushed() == Some(false) {
+            gaps.push(self.local_gap(&format!("{first} is another server; name this one with --addr")));
+        }
+        Ok(gaps)
     }
-    Ok(is_complete)
+
+    /// Returns the gaps if the first server has not listed the ingesters.
+    async fn without_server(&self, url: &str, error: &FlushError) -> Vec<String> {
+        if error.is_running {
+            return vec![self.gap(url, &error.reason)];
+        }
+        if matches!(self.local, LocalLog::InUse(_)) {
+            return vec![self.local_gap(&format!("{url}: {}", error.reason))];
+        }
+
+        let logs = match open_logs(self.store).await {
+            Ok(logs) => logs,
+            Err(error) => return vec![format!("the members with unflushed lines are unknown: {error}")],
+        };
+        if logs.is_empty() && matches!(self.local, LocalLog::Absent) {
+            let folder = self.config.wal_dir();
+            print_status(&escape::message(&format!(
+                "warning: {url} has not flushed ({}), and {} has no write-ahead log, so only the store is backed up",
+                error.reason,
+                folder.display()
+            )));
+        }
+
+        let reason = format!("no member answers at {url}; start the cluster, or name a member with --addr");
+        logs.iter().filter(|(log, _)| !self.local.has_read(log)).map(|(_, owner)| self.gap(owner, &reason)).collect()
+    }
+
+    /// Returns whether the store has the lines that the server of the data folder had acknowledged
+    /// when the command began. `None` if no such server runs, or it has no lines that it has noted.
+    fn is_local_log_flushed(&self) -> Option<bool> {
+        let LocalLog::InUse(acknowledged) = self.local else { return None };
+        (*acknowledged > Seq::BEGINNING).then(|| LogFolder(self.config.wal_dir()).flushed() >= *acknowledged)
+    }
+
+    /// Returns true if the server of the data folder has evidently flushed, although the answer
+    /// names another folder. A server in a container has its own path for the store.
+    fn is_other_path_of_store(&self, named: &str) -> bool {
+        self.config.is_storage_local() && !named.contains("://") && self.is_local_log_flushed() == Some(true)
+    }
+
+    fn gap(&self, who: &str, why: &str) -> String {
+        format!("{who} has not flushed ({why}), so the backup lacks {}", unflushed_lines(self.config))
+    }
+
+    fn local_gap(&self, why: &str) -> String {
+        self.gap(&format!("the server that runs on {}", self.config.wal_dir().display()), why)
+    }
 }
 
 fn has_cluster_secret(config: &Config) -> bool {

@@ -1,9 +1,11 @@
 //! `tailwater storage`: lists, verifies, prints, backs up, restores and moves a store.
 
+mod accept_loss;
 mod backup;
 mod cat;
 mod check;
 mod flush;
+mod local_log;
 mod ls;
 mod relocate;
 
@@ -30,11 +32,13 @@ Examples:
   tailwater storage cat --day 2026-11-20 -o jsonl fake '{app=\"web\"}'
   tailwater storage backup /mnt/backup/logs                  copy what is new since the last backup
   tailwater storage restore /mnt/backup/logs                 into an empty store
+  tailwater storage restore --dry-run /mnt/backup/logs       verify that a backup is whole
+  tailwater storage accept-loss                              end the warnings about a damaged log
   tailwater storage move --config loki.yaml                  from ./data to where the file says
 
-All but restore and move only read the store, so a server may be running on it. ls, check and cat
-do not show lines that the server has not written to blocks yet. Settings are those of serve: the
-file, TAILWATER_* and AWS_* environment, flags.";
+Only restore and move need the server to be stopped. ls and cat do not show lines that the server
+has not written to blocks yet. Settings are those of serve: the file, TAILWATER_* and AWS_*
+environment, flags.";
 
 /// Inspect, back up, restore or move a store
 #[derive(Args, Debug)]
@@ -48,8 +52,10 @@ pub(crate) struct StorageArgs {
 enum StorageCommand {
     /// List tenants, the days of a tenant, or its blocks
     Ls(ls::LsArgs),
-    /// Read every block and verify every checksum; exit code 1 if something is wrong
+    /// Verify every block, and name lost lines; exit code 1 if something is wrong
     Check(check::CheckArgs),
+    /// Accept that a write-ahead log has lost lines, so that queries no longer warn of them
+    AcceptLoss(Box<accept_loss::AcceptLossArgs>),
     /// Print the lines of a tenant that match a query
     Cat(cat::CatArgs),
     /// Copy the store to a folder or bucket, beside a running server
@@ -82,7 +88,8 @@ struct StoreArgs {
 pub(crate) async fn run(args: StorageArgs) -> Result<(), Error> {
     match args.command {
         StorageCommand::Ls(args) => ls::run(args).await,
-        StorageCommand::Check(args) => check::run(args).await,
+        StorageCommand::Check(args) => Box::pin(check::run(args)).await,
+        StorageCommand::AcceptLoss(args) => accept_loss::run(&args).await,
         StorageCommand::Cat(args) => cat::run(args).await,
         StorageCommand::Backup(args) => Box::pin(backup::backup(*args)).await,
         StorageCommand::Restore(args) => Box::pin(backup::restore(args)).await,

@@ -49,7 +49,7 @@ Examples:
 All lines are kept for 24 hours. In the same project, also after the end:
   tailwater request req-abc-123                one request through all services
   tailwater query '{service_name=\"api\"}'       any query
-  tailwater query -l error --limit 0 --forward '{service_name=~\".+\"}' > errors.txt
+  tailwater query --fail-on-partial -l error --limit 0 --forward '{service_name=~\".+\"}' > errors.txt
 
 Keys: Space pauses, C clears, Enter marks, T and S hide times and sources, Q quits.";
 

@@ -10,6 +10,8 @@
 //! * If no holder can be followed, the follow yields `Unavailable` once and keeps trying. It does
 //!   the same when its replica has no more lines while another replica, which may have more, is
 //!   silent.
+//! * While the owner shuts down in good order, the reason is [`OWNER_IS_LEAVING`]. A second
+//!   `Unavailable` follows if its lines are not in blocks in time.
 //! * The follow ends when the log has ended for good, or with its directory.
 
 use std::future::Future;
@@ -19,11 +21,13 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use tailwater_model::{Backoff, Seq, SeqRange, Timestamp};
-use tailwater_wire::log::{FollowEvent, FollowRequest, FollowStream, Gap, MatchedBatch};
+use tailwater_wire::log::{FollowEvent, FollowRequest, FollowStream, Gap, MatchedBatch, OWNER_IS_LEAVING};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::routes::{Heads, LogRoutes, Route, Routes};
+use crate::member::MemberState;
+use crate::rpc::FOLLOW_ENDED;
 
 /// Silence after which a stream is considered broken: twelve times
 /// [`HEARTBEAT`](tailwater_wire::log::HEARTBEAT).
@@ -37,6 +41,12 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Lifetime after which a stream counts as stable. The backoff is reset then.
 const MIN_STABLE_LIFETIME: Duration = Duration::from_secs(1);
+
+/// Time that an owner may take to flush and leave before its log counts as unavailable.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Time in which gossip tells why an owner has ended its streams.
+const GOSSIP_DELAY: Duration = Duration::from_secs(3);
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
@@ -73,6 +83,12 @@ pub(super) struct RoutedFollow {
     reason: Arc<str>,
     /// True after `Unavailable` was yielded, until a stream works again.
     is_unavailable: bool,
+    /// True if the last `Unavailable` has only said that the owner is leaving.
+    is_excused: bool,
+    /// Time at which a stream last worked, or the follow began.
+    worked_at: Instant,
+    /// True if the last stream that worked has ended without an error, as at a shutdown.
+    has_ended_in_order: bool,
     /// True while the followed replica has no more lines but another replica may have some.
     is_uncertain: bool,
     backoff: Backoff,
@@ -93,6 +109,9 @@ impl RoutedFollow {
             failed: Vec::new(),
             reason: "no node that has it is known".into(),
             is_unavailable: false,
+            is_excused: false,
+            worked_at: Instant::now(),
+            has_ended_in_order: false,
             is_uncertain: false,
             backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
             probe: None,
@@ -130,11 +149,28 @@ impl RoutedFollow {
 
     /// Returns `Unavailable`, unless it has been yielded already.
     fn mark_unavailable(&mut self) -> Option<FollowEvent> {
-        if std::mem::replace(&mut self.is_unavailable, true) {
+        let is_leaving = self.is_owner_leaving();
+        let is_new = !std::mem::replace(&mut self.is_unavailable, true);
+        if is_new {
+            self.log_routes.metrics.follows_away.inc();
+        } else if is_leaving || !self.is_excused {
             return None;
         }
-        self.log_routes.metrics.follows_away.inc();
-        Some(FollowEvent::Unavailable { reason: Arc::clone(&self.reason) })
+
+        self.is_excused = is_leaving;
+        let reason = if is_leaving { OWNER_IS_LEAVING.into() } else { Arc::clone(&self.reason) };
+        Some(FollowEvent::Unavailable { reason })
+    }
+
+    /// Returns true while the owner shuts down, and its lines can still be expected in blocks.
+    fn is_owner_leaving(&self) -> bool {
+        let silence = self.worked_at.elapsed();
+        let is_leaving = self
+            .log_routes
+            .owning_member()
+            .is_some_and(|owner| owner.state == MemberState::Leaving && (owner.alive || owner.flushed.is_some()));
+
+        (is_leaving && silence < LEAVE_TIMEOUT) || (self.has_ended_in_order && silence < GOSSIP_DELAY)
     }
 
     /// Opens a stream from the holder that is most likely to work. Returns false if none is left.
@@ -201,7 +237,7 @@ impl RoutedFollow {
             tokio::select! {
                 biased;
                 event = stream.events.next() => return match event {
-                    None => self.on_broken("it ended"),
+                    None => self.on_broken(FOLLOW_ENDED),
                     Some(FollowEvent::Unavailable { reason }) => self.on_broken(&reason),
                     // While lines may be missing, an idle replica does not make the log available.
                     Some(FollowEvent::Idle { .. }) if self.is_uncertain => None,
@@ -285,6 +321,8 @@ impl RoutedFollow {
             Instant::now()
         });
         self.failed.clear();
+        self.worked_at = Instant::now();
+        self.has_ended_in_order = false;
         if since.elapsed() >= MIN_STABLE_LIFETIME {
             self.backoff.reset();
         }
@@ -299,6 +337,7 @@ impl RoutedFollow {
         self.probe = None;
         self.log_routes.metrics.follow_breaks.inc();
         stream.route.mark_failed();
+        self.has_ended_in_order |= stream.route.owner && stream.works_since.is_some() && reason.ends_with(FOLLOW_ENDED);
         self.reason = format!("{}: {reason}", stream.route.name).into();
         // A holder whose stream was stable is retried at once, any other one after the next
         // backoff.

@@ -186,6 +186,10 @@ impl LogReader for RoutedLog {
         self.0.log
     }
 
+    fn owner(&self) -> Option<Arc<str>> {
+        self.0.owner.lock().clone()
+    }
+
     fn state(&self, request: StateRequest) -> LogFuture<LogState> {
         self.call(request, Seq::BEGINNING, |reader, request| reader.state(request))
     }

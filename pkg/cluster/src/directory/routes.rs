@@ -167,6 +167,8 @@ pub(super) struct LogRoutes {
     /// Turns responses that may be incomplete into errors (`querier.allow_partial: false`).
     pub(super) require_complete: bool,
     pub(super) routes: watch::Sender<Arc<Routes>>,
+    /// Name of the last known owner. It outlasts the routes.
+    pub(super) owner: Mutex<Option<Arc<str>>>,
     pub(super) access: Arc<MemberAccess>,
     pub(super) metrics: DirectoryMetrics,
 }
@@ -174,6 +176,13 @@ pub(super) struct LogRoutes {
 impl LogRoutes {
     pub(super) fn routes(&self) -> Arc<Routes> {
         Arc::clone(&self.routes.borrow())
+    }
+
+    /// Returns the owner as gossip lists it, unless it has started again with another log.
+    pub(super) fn owning_member(&self) -> Option<Member> {
+        let name = self.owner.lock().clone()?;
+        let members = self.access.members.borrow();
+        members.get(&name).filter(|member| member.own_log() == Some(self.log)).cloned()
     }
 
     /// Marks the log as ended for good.

@@ -130,6 +130,10 @@ impl DirectoryUpdater {
             let list: Vec<_> = planned.iter().map(|route| self.route(&mut entry, route, recorded)).collect();
             unreachable += i64::from(!list.iter().any(|route| route.usable));
             let owner_absence = recorded.and_then(|recorded| plan::owner_absence(recorded, &planned, &members));
+            let owner = planned.iter().find(|route| route.owner).map(|route| route.name);
+            if let Some(name) = owner.or(recorded.map(|recorded| recorded.owner.as_str())) {
+                *entry.log_routes.owner.lock() = Some(name.into());
+            }
             publish_routes(&entry.log_routes, list, owner_absence);
             current.insert(log, entry);
         }
@@ -148,6 +152,7 @@ impl DirectoryUpdater {
             log,
             require_complete: self.require_complete,
             routes: watch::Sender::default(),
+            owner: Mutex::default(),
             access: Arc::clone(&self.access),
             metrics: self.metrics.clone(),
         });

@@ -21,7 +21,7 @@ use super::peer::{FollowSlot, Peer, PeerChannel};
 use super::proto::node_client::NodeClient;
 use super::proto::record::What;
 use super::responses::{self, ResponseBuilder};
-use super::{DecodeError, MAX_EVENT_BYTES, MAX_RESPONSE_BYTES, errors, proto, requests};
+use super::{DecodeError, FOLLOW_ENDED, MAX_EVENT_BYTES, MAX_RESPONSE_BYTES, errors, proto, requests};
 
 /// Allowance for the encoding of a response, in addition to twice the requested limit.
 const ENCODING_MARGIN_BYTES: usize = 16 << 20;
@@ -243,7 +243,7 @@ impl OpenFollow {
         loop {
             let message = match self.events.message().await {
                 Ok(Some(message)) => message,
-                Ok(None) => return Err(self.failed("it ended the follow")),
+                Ok(None) => return Err(self.failed(FOLLOW_ENDED)),
                 Err(status) => return Err(self.failed(&errors::status_reason(&status))),
             };
             let message = match message.what {

@@ -34,6 +34,14 @@ impl Ingester {
         }
     }
 
+    /// Makes the catalog list the batches that the log is known to have lost.
+    ///
+    /// # Errors
+    /// The store is unavailable.
+    pub async fn record_losses(&self, catalog: &Catalog) -> Result<(), Error> {
+        if self.log.has_unflushed_loss() { self.log.record_losses(catalog).await } else { Ok(()) }
+    }
+
     /// Stops the flusher. Lines that are not in blocks stay in the write-ahead log.
     pub async fn stop_flusher(&self) {
         if let Some(flusher) = self.flusher.get() {

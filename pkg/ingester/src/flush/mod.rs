@@ -30,7 +30,8 @@
 //!    up to `P`, provided that it still covers it up to `K`. Otherwise another writer was first:
 //!    this process before a crash, an attempt whose response was lost, or a node with a replica.
 //!    The flusher then deletes the blocks, unless the manifest lists them, and repeats from step 2.
-//! 5. When all groups are done, the flush checkpoint becomes `P`.
+//! 5. When all groups are done, and the catalog lists the batches that the log has lost, the flush
+//!    checkpoint becomes `P`.
 //!
 //! A crash is possible after each step. Before step 3 nothing has changed. After step 3 some
 //! objects are in no manifest; the compactor deletes them. After step 4 a repeated flush finds
@@ -242,7 +243,7 @@ impl Flusher {
         let mut worker = FlushWorker::new(
             Arc::clone(&log),
             Arc::clone(&clock),
-            catalog,
+            Arc::clone(&catalog),
             config.block,
             metrics.clone(),
             Arc::clone(&stop),
@@ -264,12 +265,14 @@ impl Flusher {
         });
         let state = Arc::clone(&shared);
         let task = tokio::spawn(async move {
-            // A task of its own keeps releases going while a flush is busy. It ends with the set.
-            let mut releases = JoinSet::new();
+            // Tasks of their own go on while a flush is busy. They end with the set.
+            let mut helpers = JoinSet::new();
             let of_releases = Arc::clone(&state);
-            releases.spawn(async move { Box::pin(of_releases.releaser.run(!of_releases.log.is_replica())).await });
+            helpers.spawn(async move { Box::pin(of_releases.releaser.run(!of_releases.log.is_replica())).await });
+            let log = Arc::clone(&state.log);
+            helpers.spawn(async move { Box::pin(log.keep_losses_recorded(&catalog)).await });
             run(state).await;
-            releases.shutdown().await;
+            helpers.shutdown().await;
         });
         Self { shared, task: Mutex::new(Some(task)) }
     }

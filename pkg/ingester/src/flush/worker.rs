@@ -176,6 +176,9 @@ impl FlushWorker {
             summary.held = held.len() as u64;
             Box::pin(self.catalog.hold(held)).await?;
         }
+        if self.log.has_unflushed_loss() {
+            Box::pin(self.log.record_losses(&self.catalog)).await?;
+        }
         self.after_step(FlushStep::AllCommitted).await?;
         let log = Arc::clone(&self.log);
         blocking("remembering what is in blocks", move || {

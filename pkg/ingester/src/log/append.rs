@@ -20,6 +20,7 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 use tailwater_model::Seq;
 use tailwater_store::Error;
+use tailwater_store::catalog::LineBounds;
 use tailwater_store::wal::{Record, SyncPolicy};
 use tailwater_wire::peer::ReplicatedRecord;
 use tokio::sync::oneshot;
@@ -205,6 +206,7 @@ impl ArrivalLog {
         evicted: &mut Evicted,
     ) {
         let seq = batch.seq;
+        self.note_written(seq, LineBounds::new(&batch.account.tenant, batch.min, batch.max), batch.line_bytes);
         let record = payload.map(|payload| ReplicatedRecord::Batch {
             seq,
             accepted_at: batch.accepted_at,

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tailwater_model::{Seq, SeqRange};
-use tailwater_store::wal::{GapReason, StoredRecord, SyncPolicy, Wal};
+use tailwater_store::wal::{GapReason, StoredRecord, SyncPolicy, Wal, WrittenFile};
 use tailwater_store::{Error, Stream};
 use tailwater_wire::log::Gap;
 use tokio::sync::Semaphore;
@@ -44,6 +44,8 @@ pub(super) struct DiskLog {
     pub(super) appender: Mutex<Appender>,
     pub(super) sync_signal: Arc<SyncSignal>,
     pub(super) flush_checkpoint: FlushCheckpoint,
+    /// `None` in a replica.
+    pub(super) written: Option<Mutex<WrittenFile>>,
     pub(super) backlog: Mutex<BacklogIndex>,
     stream_cache: Mutex<StreamCache<Arc<Stream>>>,
     /// Permits of followers that read from disk.
@@ -55,13 +57,19 @@ pub(super) struct DiskLog {
 }
 
 impl DiskLog {
-    pub(super) fn new(wal: Wal, sync: SyncPolicy, flush_checkpoint: FlushCheckpoint) -> Self {
+    pub(super) fn new(
+        wal: Wal,
+        sync: SyncPolicy,
+        flush_checkpoint: FlushCheckpoint,
+        written: Option<WrittenFile>,
+    ) -> Self {
         Self {
             wal,
             sync,
             appender: Mutex::default(),
             sync_signal: Arc::default(),
             flush_checkpoint,
+            written: written.map(Mutex::new),
             backlog: Mutex::default(),
             stream_cache: Mutex::default(),
             follower_permits: Arc::new(Semaphore::new(MAX_FOLLOWER_READS)),

@@ -23,6 +23,7 @@ mod append;
 mod backlog;
 mod disk;
 mod flush_checkpoint;
+mod losses;
 mod lost_ranges;
 mod memory;
 mod payload;
@@ -48,6 +49,7 @@ use tokio::time::Instant;
 
 use self::accept_clock::AcceptClock;
 use self::disk::DiskLog;
+use self::losses::FoundLosses;
 use self::lost_ranges::LostRanges;
 use self::memory::{FETCH_BATCHES, Pinned, RecentBatches};
 use crate::batch::Batch;
@@ -118,6 +120,8 @@ pub(crate) struct ArrivalLog {
     is_replica: bool,
     /// Batches that only this replica has lost.
     lost_ranges: LostRanges,
+    /// Batches that the owner has lost.
+    losses: FoundLosses,
     /// Catalog that knows which flushed lines are held.
     catalog: OnceLock<Arc<Catalog>>,
     /// Bytes of all lines since the log was opened, at which an append notifies `has_grown`.
@@ -198,6 +202,7 @@ impl ArrivalLog {
             disk,
             is_replica,
             lost_ranges: LostRanges::default(),
+            losses: FoundLosses::default(),
             catalog: OnceLock::new(),
             growth_target: AtomicU64::new(u64::MAX),
             has_grown: Notify::new(),

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use tailwater_model::{Seq, SeqRange, TenantId, Timestamp};
 use tailwater_store::Error;
-use tailwater_store::catalog::{Catalog, Held, HeldRange};
+use tailwater_store::catalog::{Catalog, Held, HeldRange, Loss};
 use tailwater_store::entries::Entries;
 use tailwater_store::scan::{SegmentEntries, Unit};
 use tailwater_store::wal::{GapReason, Segment, WalItem};
@@ -108,6 +108,9 @@ impl ArrivalLog {
         let Some(disk) = &self.disk else { return };
         let seq = seq.min(self.head());
         disk.flush_checkpoint.advance(seq, self.before_held());
+        if let Some(written) = &disk.written {
+            written.lock().set_flushed(seq);
+        }
         disk.backlog.lock().trim(seq);
         disk.wal.trim(seq);
     }
@@ -214,6 +217,9 @@ impl ArrivalLog {
                 let lost = || corrupt(missing.first, "this copy of the log cannot read it, the log itself may have it");
                 return if batches.is_empty() { Err(lost()) } else { Ok((batches, through)) };
             }
+            if let Some(missing) = read.missing {
+                self.note_missing(missing);
+            }
             for stored in &read.records {
                 let tenant = &stored.tenant;
                 let account = accounts.entry(tenant.clone()).or_insert_with(|| Arc::new(Account::new(tenant.clone())));
@@ -225,7 +231,10 @@ impl ArrivalLog {
                     // The original may still have the lines.
                     Err(error) if self.is_replica && batches.is_empty() => return Err(error),
                     Err(_) if self.is_replica => return Ok((batches, stored.seq.previous())),
-                    Err(error) => tracing::error!(%error, %tenant, lines = stored.lines, "lines are lost"),
+                    Err(error) => {
+                        tracing::error!(%error, %tenant, lines = stored.lines, "lines are lost");
+                        self.note_undecodable(stored.seq);
+                    }
                 }
                 through = stored.seq;
                 if bytes >= max_line_bytes {
@@ -379,6 +388,13 @@ impl SegmentRange {
         let no_disk = || Error::Unavailable { what: "the write-ahead log".into(), reason: "there is none".into() };
         self.log.disk.as_ref().ok_or_else(no_disk)
     }
+
+    /// Returns the warning about unreadable batches. Without a loss, they are those of a replica,
+    /// or a flush has put them into blocks that this search does not read.
+    fn warning(&self, loss: Option<Loss>, error: Error) -> Option<Error> {
+        let Some(loss) = loss else { return Some(error) };
+        (!loss.accepted && loss.lines.may_have(&self.account.tenant, self.times)).then(|| loss.to_error())
+    }
 }
 
 impl SegmentEntries for SegmentRange {
@@ -401,13 +417,14 @@ impl SegmentEntries for SegmentRange {
             WalItem::Record(stored) => match disk.batch(&stored, &self.account) {
                 Ok(batch) => f(batch.entries),
                 Err(error) => {
-                    loss = Some(error);
+                    loss = self.warning(self.log.note_undecodable(stored.seq), error).or(loss.take());
                     ControlFlow::Continue(())
                 }
             },
             WalItem::Missing(missing) => {
                 if missing.reason == GapReason::Corrupt {
-                    loss = Some(corrupt(missing.first, "it cannot be read"));
+                    let error = corrupt(missing.first, "it cannot be read");
+                    loss = self.warning(self.log.note_missing(missing), error).or(loss.take());
                 }
                 ControlFlow::Continue(())
             }

@@ -15,8 +15,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use tailwater_model::{Clock, Seq};
+use tailwater_store::catalog::LineBounds;
 use tailwater_store::wal::{
-    self, GapReason, MissingRange, OpenSummary, OpenedWal, Origin, Progress, StoredRecord, Wal, WalItem,
+    self, GapReason, MissingRange, OpenSummary, OpenedWal, Origin, Progress, StoredRecord, Wal, WalItem, WrittenFile,
 };
 use tailwater_store::{Error, Stream};
 
@@ -85,8 +86,9 @@ impl ArrivalLog {
         is_replica: bool,
     ) -> (Arc<Self>, OpenSummary) {
         let before = opened.wal.first().previous();
+        let written = (!is_replica).then(|| WrittenFile::open(&dir, opened.log));
         let flush_checkpoint = FlushCheckpoint::open(dir, opened.log, (before, opened.next.previous()));
-        let disk = Some(DiskLog::new(opened.wal, sync, flush_checkpoint));
+        let disk = Some(DiskLog::new(opened.wal, sync, flush_checkpoint, written));
         (Arc::new(Self::new(opened.log, RecentBatches::new(memory, before), disk, clock, is_replica)), opened.summary)
     }
 
@@ -168,6 +170,7 @@ impl ArrivalLog {
 
     /// Counts a record whose batch stays on disk. Memory must be empty.
     fn add_evicted(&self, disk: &DiskLog, stored: &StoredRecord, account: &Account, line_bytes: u64) {
+        self.note_written(stored.seq, LineBounds::new(&stored.tenant, stored.min, stored.max), line_bytes);
         account.set_counts(stored.tenant_lines);
         account.last.store(stored.seq, Ordering::Relaxed);
         self.accept_clock.lock().advance(stored.accepted_at);
@@ -179,6 +182,7 @@ impl ArrivalLog {
     }
 
     fn add_missing(&self, missing: MissingRange) {
+        self.note_missing(missing);
         if missing.reason == GapReason::Corrupt {
             self.record_loss(missing.first, missing.last);
         }
@@ -203,6 +207,7 @@ impl ArrivalLog {
             Err(error) => {
                 tracing::error!(%error, tenant = %stored.tenant, lines = stored.lines, "lines are lost");
                 account.total.store(stored.tenant_lines, Ordering::Relaxed);
+                self.note_undecodable(stored.seq);
                 self.record_loss(stored.seq, stored.seq);
                 self.skip_through(stored.seq, GapReason::Corrupt, || observer.on_placed(stored.seq));
             }

@@ -30,6 +30,26 @@ pub(crate) struct TenantSource {
 }
 
 impl TenantSource {
+    fn readable_units(&self, range: SeqRange, times: (i64, i64)) -> Result<Vec<Unit>, LogError> {
+        if let ReadScope::LogOnly { after } = self.scope {
+            return self.log_units(after, range, times);
+        }
+        // Deleted entries are removed from blocks but not from memory. After a deletion, as much as
+        // possible is therefore read from blocks.
+        let has_deleted = self.history.as_ref().is_some_and(|history| history.has_deleted(&self.account.tenant));
+        // Columns on a local disk answer much sooner than lines in memory.
+        let has_near_columns = self.flushes_columns && self.history.as_ref().is_some_and(BlockReader::is_near);
+        let boundary = if has_deleted || has_near_columns { ReadBoundary::Highest } else { ReadBoundary::Lowest };
+        let snapshot = self.log.snapshot(&self.account, range, times, boundary);
+        let Some(history) = &self.history else { return Ok(snapshot.units) };
+        if range.after > Seq::BEGINNING && range.after >= snapshot.boundary {
+            return Ok(snapshot.units);
+        }
+        let mut units = history.units(&self.account.tenant, times, (self.log.id(), snapshot.boundary), range)?;
+        units.extend(snapshot.units);
+        Ok(units)
+    }
+
     /// The units of the log after `boundary`.
     ///
     /// While lines are held, the caller's boundary must stay before them, because it may not know
@@ -69,22 +89,8 @@ impl EntrySource for TenantSource {
     }
 
     fn collect(&self, range: SeqRange, times: (i64, i64)) -> Result<Vec<Unit>, LogError> {
-        if let ReadScope::LogOnly { after } = self.scope {
-            return self.log_units(after, range, times);
-        }
-        // Deleted entries are removed from blocks but not from memory. After a deletion, as much as
-        // possible is therefore read from blocks.
-        let has_deleted = self.history.as_ref().is_some_and(|history| history.has_deleted(&self.account.tenant));
-        // Columns on a local disk answer much sooner than lines in memory.
-        let has_near_columns = self.flushes_columns && self.history.as_ref().is_some_and(BlockReader::is_near);
-        let boundary = if has_deleted || has_near_columns { ReadBoundary::Highest } else { ReadBoundary::Lowest };
-        let snapshot = self.log.snapshot(&self.account, range, times, boundary);
-        let Some(history) = &self.history else { return Ok(snapshot.units) };
-        if range.after > Seq::BEGINNING && range.after >= snapshot.boundary {
-            return Ok(snapshot.units);
-        }
-        let mut units = history.units(&self.account.tenant, times, (self.log.id(), snapshot.boundary), range)?;
-        units.extend(snapshot.units);
+        let mut units = self.readable_units(range, times)?;
+        units.extend(self.log.lost_units(self.history.as_ref(), &self.account.tenant, range, times));
         Ok(units)
     }
 

@@ -321,7 +321,7 @@ impl LogFollowers {
                     // A removed log has no other reader.
                     self.stop_log(log);
                 } else {
-                    self.unavailable.mark_unavailable(log, reason);
+                    self.mark_unavailable(log, reason);
                 }
                 return Some(FollowerEvent::AvailabilityChanged);
             }
@@ -331,8 +331,8 @@ impl LogFollowers {
                     return Some(FollowerEvent::AvailabilityChanged);
                 }
                 follow.unavailable = true;
-                self.unavailable.mark_unavailable(log, &"what followed it has ended".into());
                 let delay = follow.backoff.next_delay();
+                self.mark_unavailable(log, &"what followed it has ended".into());
                 self.follow(source, delay);
                 return Some(FollowerEvent::AvailabilityChanged);
             }
@@ -343,6 +343,11 @@ impl LogFollowers {
         }
         self.positions.advance(source, through);
         event.map(|event| FollowerEvent::Event(source, event))
+    }
+
+    fn mark_unavailable(&mut self, log: LogId, reason: &Arc<str>) {
+        let member = self.logs.get(&log).and_then(|entry| entry.reader.owner());
+        self.unavailable.mark_unavailable(log, member, reason);
     }
 
     /// Marks a log as available once all its sources have had an event.
@@ -382,7 +387,7 @@ impl LogFollowers {
     fn retry_position(&mut self, log: LogId, error: &LogError) {
         let Some(entry) = self.logs.get_mut(&log) else { return };
         let delay = entry.backoff.next_delay();
-        self.unavailable.mark_unavailable(log, &error.to_string().into());
+        self.mark_unavailable(log, &error.to_string().into());
         self.request_position(log, delay);
     }
 

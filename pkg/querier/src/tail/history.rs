@@ -93,7 +93,10 @@ impl History {
                 MissingPart::Log(log) => log.to_string(),
                 MissingPart::Blocks => "blocks".to_owned(),
             };
-            notices.extend([Notice::Away { what: what.clone(), reason }, Notice::Back { what }]);
+            notices.extend([
+                Notice::Away { what: what.clone(), reason, member: None },
+                Notice::Back { what, member: None },
+            ]);
         }
         notices
     }

@@ -11,7 +11,8 @@ use axum::extract::State;
 use axum::http::header::ACCEPT;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use serde_json::json;
+use serde::Serialize;
+use serde_json::{Value, json};
 use tailwater_cluster::{AwayLog, Member, MemberState};
 use tailwater_store::catalog::HeldDay;
 
@@ -26,6 +27,9 @@ use crate::response;
 
 /// Time for reading the index of held blocks. The list of members must not depend on the store.
 const HELD_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// Time after which a store that was asked on purpose counts as unavailable.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 const STYLE: &str = "body{font:14px/1.5 system-ui,sans-serif;margin:2em;color:#222;background:#fff}\
 table{border-collapse:collapse}th,td{text-align:left;padding:.3em .9em;border-bottom:1px solid #ddd;vertical-align:top}\
@@ -51,9 +55,14 @@ pub(crate) async fn members(State(app): State<Arc<App>>, uri: Uri, headers: Head
 
     let block_version = app.storage.block_versions().map(BlockVersions::status);
     let mut response = if wants_json {
-        response::ok("application/json", to_json(app.cluster.as_ref(), &held_days(&app).await, block_version.as_ref()))
+        let mut body = to_json(app.cluster.as_ref(), &held_days(&app).await, block_version.as_ref());
+        if form.get("check") == "store" {
+            body["store"] = json!(store_status(&app).await);
+        }
+        response::ok("application/json", body.to_string())
     } else {
-        response::ok("text/html; charset=utf-8", page(app.cluster.as_ref(), block_version.as_ref()))
+        let store = store_status(&app).await;
+        response::ok("text/html; charset=utf-8", page(app.cluster.as_ref(), block_version.as_ref(), store.as_ref()))
     };
     response.headers_mut().insert("cache-control", HeaderValue::from_static("no-store"));
     response
@@ -136,8 +145,33 @@ async fn held_days(app: &App) -> Vec<HeldDay> {
     read.ok().and_then(Result::ok).or_else(|| catalog.known_held()).map(|held| held.days()).unwrap_or_default()
 }
 
-fn to_json(cluster: Option<&Cluster>, held: &[HeldDay], block_version: Option<&VersionStatus>) -> String {
-    let Some(cluster) = cluster else { return json!({ "cluster": null, "members": [] }).to_string() };
+/// The store as this process reaches it.
+#[derive(Serialize)]
+struct StoreStatus {
+    url: String,
+    /// The reason why the store cannot be read now.
+    error: Option<String>,
+    /// The reason why the last flush of this process has failed.
+    flush_error: Option<String>,
+}
+
+/// Asks the store. Returns `None` if lines are in memory only.
+async fn store_status(app: &App) -> Option<StoreStatus> {
+    let objects = app.storage.objects()?;
+    let error = match tokio::time::timeout(PROBE_TIMEOUT, Box::pin(objects.probe())).await {
+        Ok(probed) => probed.err().map(|error| error.to_string()),
+        Err(_elapsed) => {
+            let silence = || format!("it has not answered within {} seconds", PROBE_TIMEOUT.as_secs());
+            Some(objects.last_error("", PROBE_TIMEOUT).unwrap_or_else(silence))
+        }
+    };
+
+    let failure = app.distributor.ingester().and_then(|ingester| ingester.flush_failure());
+    Some(StoreStatus { url: objects.url(), error, flush_error: failure.map(|failure| failure.error.to_string()) })
+}
+
+fn to_json(cluster: Option<&Cluster>, held: &[HeldDay], block_version: Option<&VersionStatus>) -> Value {
+    let Some(cluster) = cluster else { return json!({ "cluster": null, "members": [] }) };
     let local = &cluster.local;
     json!({
         "cluster": { "name": local.cluster_id, "me": local.name, "replication_factor": local.replication_factor },
@@ -147,10 +181,9 @@ fn to_json(cluster: Option<&Cluster>, held: &[HeldDay], block_version: Option<&V
         "block_version": block_version,
         "replication": cluster.replication_state.as_ref().map(|replication_state| replication_state()),
     })
-    .to_string()
 }
 
-fn page(cluster: Option<&Cluster>, block_version: Option<&VersionStatus>) -> String {
+fn page(cluster: Option<&Cluster>, block_version: Option<&VersionStatus>, store: Option<&StoreStatus>) -> String {
     let mut page = format!(
         "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width\">\
          <title>Tailwater</title><style>{STYLE}</style></head><body>"
@@ -158,6 +191,12 @@ fn page(cluster: Option<&Cluster>, block_version: Option<&VersionStatus>) -> Str
     match cluster {
         None => page.push_str("<h1>Tailwater</h1><p>This process is alone: it is in no cluster.</p>"),
         Some(cluster) => table(&mut page, cluster),
+    }
+    if let Some(StoreStatus { url, error, flush_error }) = store
+        && let Some(error) = error.as_ref().or(flush_error.as_ref())
+    {
+        // Writing to a `String` cannot fail.
+        let _written = write!(page, "<h2 class=\"away\">The store fails</h2><p>{}: {}</p>", escape(url), escape(error));
     }
     if let Some(status) = block_version {
         held_back_table(&mut page, status);

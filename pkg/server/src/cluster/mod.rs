@@ -39,6 +39,7 @@ use tokio::sync::watch;
 
 pub(crate) use self::connections::{Dialer, IncomingConnections};
 pub(crate) use self::join::join;
+pub use self::roster_file::open_logs;
 use self::roster_sync::RosterSync;
 use crate::Error;
 use crate::access::SendKeys;

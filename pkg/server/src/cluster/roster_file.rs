@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tailwater_cluster::{Roster, RosterEntry};
+use tailwater_cluster::{LogStatus, Roster, RosterEntry};
 use tailwater_model::LogId;
 use tailwater_store::objects::{Objects, PutOutcome, ReadOutcome, Version};
 
@@ -40,6 +40,19 @@ pub(crate) enum RosterError {
     Newer(String, u32),
     #[error("{0} is damaged: {1}; delete it, and the running members write it again")]
     Damaged(String, String),
+}
+
+/// Returns the owners of the logs that may have lines outside the store, by log ID, for all
+/// clusters that use the store.
+///
+/// # Errors
+/// The roster cannot be read.
+pub async fn open_logs(objects: &Objects) -> Result<BTreeMap<String, String>, crate::Error> {
+    let mut file = RosterFile::new(objects.clone(), String::new());
+    file.read().await.map_err(|error| crate::Error::Storage(error.to_string()))?;
+
+    let entries = file.content.clusters.into_values().flatten();
+    Ok(entries.filter(|(_, entry)| entry.status == LogStatus::Open).map(|(log, entry)| (log, entry.owner)).collect())
 }
 
 /// The object as it was last read or written.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tailwater_model::{TenantId, TenantIds};
+use tailwater_wire::response::OTHER_TENANTS_HINT;
 
 use crate::app::App;
 
@@ -21,19 +22,16 @@ pub(super) async fn add(app: &App, tenants: &TenantIds, body: &mut Vec<u8>) {
         return;
     }
 
-    let (other, warning) = if tenant == default {
-        (None, "lines of other tenants exist, and this request names none: name one with the header X-Scope-OrgID")
+    let (other, advice) = if tenant == default {
+        (None, ", and this request names none: name one with the header X-Scope-OrgID")
     } else {
-        (
-            Some(default),
-            "lines of other tenants exist: those that were pushed without the header X-Scope-OrgID are read without it",
-        )
+        (Some(default), ": those that were pushed without the header X-Scope-OrgID are read without it")
     };
 
     let applies =
         async { !is_in_blocks(app, Some(tenant)).await && (is_in_log(app, other) || is_in_blocks(app, other).await) };
     if tokio::time::timeout(STORE_TIMEOUT, applies).await == Ok(true) {
-        crate::response::add_warnings(body, &[warning.to_owned()]);
+        crate::response::add_warnings(body, &[format!("{OTHER_TENANTS_HINT}{advice}")]);
     }
 }
 

@@ -132,9 +132,10 @@ fn describe_dropped(dropped: &DroppedEntry) -> String {
 }
 
 fn describe_notice(notice: &Notice) -> Option<String> {
+    let what = notice.subject();
     match notice {
-        Notice::Away { what, reason } => Some(format!("Lines of {what} are delayed or missing: {reason}")),
-        Notice::Back { what } => Some(format!("New lines of {what} arrive again.")),
+        Notice::Away { reason, .. } => Some(format!("Lines of {what} are delayed or missing: {reason}")),
+        Notice::Back { .. } => Some(format!("New lines of {what} arrive again.")),
         Notice::Draining { .. } | Notice::NoToken { .. } => None,
     }
 }

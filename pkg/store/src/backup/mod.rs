@@ -5,8 +5,10 @@
 //! * The index is replaced in one step, after all objects that it lists are durable. Objects are
 //!   deleted only afterwards, so an interrupted backup leaves the previous one complete.
 //! * An object never gets other content.
+//! * The index names what its run knew to be missing, so a failed backup never verifies as whole.
 //! * A backup has no key. That of an earlier release is not restored.
 
+mod log_blocks;
 mod restore;
 mod write;
 
@@ -14,8 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+pub use self::log_blocks::LogBlocks;
 pub use self::restore::{RESTORE_MARK, restore, verify};
-pub use self::write::write;
+pub use self::write::{Source, write};
 use crate::Error;
 
 const INDEX_PATH: &str = "backup.json";
@@ -37,6 +40,12 @@ struct Index {
     objects: BTreeMap<String, Entry>,
     /// Checksum of `objects` as JSON.
     checksum: String,
+    /// The lines and objects that the run could not copy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    gaps: Vec<String>,
+    /// True if the run was told not to ask for a flush.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    no_flush: bool,
 }
 
 /// An object of the store.
@@ -65,6 +74,10 @@ pub struct Summary {
     pub written_bytes: u64,
     /// Damaged and missing objects.
     pub problems: Vec<String>,
+    /// The lines and objects that were missing when the backup was made.
+    pub gaps: Vec<String>,
+    /// True if no server was asked to flush for the backup.
+    pub no_flush: bool,
 }
 
 /// Called with the size in bytes of each object that is done.
@@ -113,7 +126,8 @@ impl Index {
     }
 
     fn summary(&self) -> Summary {
-        let mut summary = Summary { created: self.created, ..Summary::default() };
+        let mut summary =
+            Summary { created: self.created, gaps: self.gaps.clone(), no_flush: self.no_flush, ..Summary::default() };
         for entry in self.objects.values() {
             summary.blocks += u64::from(entry.lines.is_some());
             summary.lines = summary.lines.saturating_add(entry.lines.unwrap_or(0));

@@ -144,7 +144,7 @@ mod tests {
     use tailwater_model::Timestamp;
 
     use super::*;
-    use crate::backup::{VERSION, write};
+    use crate::backup::{Source, VERSION, write};
     use crate::objects::Options;
 
     #[tokio::test]
@@ -164,7 +164,7 @@ mod tests {
         assert!(store.get(RESUME_SECRET_PATH).await.unwrap().is_none());
 
         store.put(RESUME_SECRET_PATH, vec![key]).await.unwrap();
-        write(&store, &backup, false, Timestamp(1), &|_| {}).await.unwrap();
+        write(Source::new(&store), &backup, false, Timestamp(1), &|_| {}).await.unwrap();
         assert!(backup.get(&entry.path()).await.unwrap().is_none());
     }
 }

@@ -21,7 +21,8 @@ use tailwater_model::{TenantId, Timestamp};
 use ulid::Ulid;
 
 use super::{
-    Entry, INDEX_PATH, Index, MAX_CONCURRENT_COPIES, OBJECTS_FOLDER, Progress, RESTORE_MARK, Summary, VERSION,
+    Entry, INDEX_PATH, Index, LogBlocks, MAX_CONCURRENT_COPIES, OBJECTS_FOLDER, Progress, RESTORE_MARK, Summary,
+    VERSION,
 };
 use crate::block_version::{MARKER_PATH, MarkerFile};
 use crate::catalog::{BlockMeta, Catalog, Day, Days, Held, HeldRange, Manifest, Refresh, names};
@@ -34,8 +35,30 @@ const MAX_ATTEMPTS: usize = 32;
 /// Length of a checksum in hexadecimal digits.
 const CHECKSUM_DIGITS: usize = 32;
 
+/// The store to back up, and what is known of the lines outside it.
+#[derive(Debug)]
+pub struct Source<'a> {
+    /// The store.
+    pub store: &'a Objects,
+    /// The lines of a stopped server's log.
+    pub log: Option<&'a LogBlocks>,
+    /// Descriptions of acknowledged lines that are in neither.
+    pub gaps: Vec<String>,
+    /// True if no server was asked to flush.
+    pub no_flush: bool,
+}
+
+impl<'a> Source<'a> {
+    /// Describes a store that has all lines.
+    #[must_use]
+    pub fn new(store: &'a Objects) -> Self {
+        Self { store, log: None, gaps: Vec::new(), no_flush: false }
+    }
+}
+
 struct Writer<'a> {
     catalog: Catalog,
+    log: Option<&'a LogBlocks>,
     target: &'a Objects,
     previous: &'a Index,
     progress: Progress<'a>,
@@ -54,25 +77,26 @@ struct State {
     problems: Vec<String>,
 }
 
-/// Replaces the backup in `target` by the present state of `store`. With `replace`, the previous
+/// Replaces the backup in `target` by the present state of `source`. With `replace`, the previous
 /// backup may be damaged or of another store.
 ///
 /// # Errors
 /// Either side fails, or the target holds something else. The previous backup is unchanged then.
-/// Damage in the store is reported in [`Summary::problems`].
+/// Damage in the store is reported in [`Summary::gaps`].
 pub async fn write(
-    store: &Objects,
+    source: Source<'_>,
     target: &Objects,
     replace: bool,
     now: Timestamp,
     progress: Progress<'_>,
 ) -> Result<Summary, Error> {
+    let Source { store, log, mut gaps, no_flush } = source;
     let (previous, version) = read_previous(target, replace).await?;
     if store.get(RESTORE_MARK).await?.is_some() {
         return Err(Error::Config { reason: format!("the restore into {} is incomplete; repeat it", store.url()) });
     }
     let (catalog, state) = (Catalog::new(store.clone(), Refresh::Exclusive), Mutex::new(list(target).await?));
-    let writer = Writer { catalog, target, previous: &previous, progress, state };
+    let writer = Writer { catalog, log, target, previous: &previous, progress, state };
     writer.copy_store().await?;
     let State { stored, objects, logs, written_bytes, problems, .. } = writer.state.into_inner();
     if !replace && !previous.logs.is_empty() && previous.logs.is_disjoint(&logs) {
@@ -83,13 +107,15 @@ pub async fn write(
         );
         return Err(Error::Config { reason });
     }
-    let mut index = Index { version: VERSION, created: now.nanos(), logs, objects, checksum: String::new() };
+    gaps.extend(problems);
+    let mut index =
+        Index { version: VERSION, created: now.nanos(), logs, objects, checksum: String::new(), gaps, no_flush };
     index.checksum = index.checksum_of_objects();
     let content = serde_json::to_vec(&index).expect("plain data with text keys is always JSON");
     if target.put_if(INDEX_PATH, content.into(), version.as_ref()).await? == PutOutcome::Conflict {
         return Err(Error::unavailable(target.url(), "another backup has finished meanwhile; run only one at a time"));
     }
-    let mut summary = Summary { written_bytes, problems, ..index.summary() };
+    let mut summary = Summary { written_bytes, ..index.summary() };
     let used: HashSet<_> = index.objects.values().map(|entry| &entry.name).collect();
     let unused = stored.into_iter().filter(|(name, _)| !used.contains(name));
     let paths = unused.map(|(name, bytes)| Entry { name, bytes, lines: None }.path());
@@ -143,11 +169,33 @@ impl Writer<'_> {
         deletes.buffer_unordered(MAX_CONCURRENT_COPIES).try_collect::<()>().await?;
         self.copy_held().await?;
         // A release may have created a tenant's folder since the first listing.
-        let days = iter(self.catalog.tenants().await?).map(|tenant| self.copy_days(tenant));
+        let mut tenants = BTreeSet::from_iter(self.catalog.tenants().await?);
+        if let Some(log) = self.log {
+            tenants.extend(log.catalog.tenants().await?);
+        }
+        let days = iter(tenants).map(|tenant| self.copy_days(tenant));
         let days: Vec<_> = days.buffer_unordered(MAX_CONCURRENT_COPIES).try_concat().await?;
         let copies = iter(days).map(|(tenant, day)| self.copy_day(tenant, day));
         copies.buffer_unordered(MAX_CONCURRENT_COPIES).try_collect::<()>().await?;
+        self.copy_losses().await?;
         self.copy_marker().await
+    }
+
+    /// Adds the list of losses, so that a restored store warns of them too.
+    async fn copy_losses(&self) -> Result<(), Error> {
+        let mut losses = match self.catalog.losses(None).await {
+            Ok(losses) => losses,
+            Err(error) => return self.keep_previous(names::LOSSES_PATH, error),
+        };
+        if let Some(log) = self.log {
+            losses = Arc::new(log.add_losses(&losses).await?);
+        }
+
+        self.state.lock().problems.extend(losses.open().map(|loss| loss.to_error().to_string()));
+        match losses.export() {
+            Some(content) => self.add_document(names::LOSSES_PATH.to_owned(), content).await,
+            None => Ok(()),
+        }
     }
 
     async fn copy_marker(&self) -> Result<(), Error> {
@@ -196,7 +244,10 @@ impl Writer<'_> {
 
     /// Adds a tenant's list of days, and returns them.
     async fn copy_days(&self, tenant: TenantId) -> Result<Vec<(TenantId, Day)>, Error> {
-        let days = Days(self.catalog.stored_days(&tenant).await?);
+        let mut days = Days(self.catalog.stored_days(&tenant).await?);
+        if let Some(log) = self.log {
+            days.0.extend(log.catalog.stored_days(&tenant).await?);
+        }
         if !days.0.is_empty() {
             self.add_document(names::tenant_path(&tenant), days.export(&tenant)).await?;
         }
@@ -213,12 +264,46 @@ impl Writer<'_> {
             let blocks = manifest.blocks.iter().map(|block| (block.path(&tenant), &**block)).collect();
             if self.add_blocks(blocks, &mut missing).await? {
                 let blocks = manifest.blocks.iter().filter(|block| !missing.contains(&block.id)).cloned().collect();
-                let copy = Manifest { covered: manifest.covered.clone(), blocks, removed: Vec::new() };
+                let mut copy = Manifest { covered: manifest.covered.clone(), blocks, removed: Vec::new() };
+                self.add_log_blocks(&tenant, day, &mut copy).await?;
                 self.state.lock().logs.extend(copy.covered.keys().map(ToString::to_string));
                 return self.add_document(path, copy.export(&tenant, day)).await;
             }
         }
         Err(self.too_busy(&path))
+    }
+
+    /// Adds the blocks of the stopped log to the copy of a manifest, as its flush would have.
+    async fn add_log_blocks(&self, tenant: &TenantId, day: Day, copy: &mut Manifest) -> Result<(), Error> {
+        let Some(LogBlocks { catalog, log, .. }) = self.log else { return Ok(()) };
+        let flushed = catalog.manifest(tenant, day).await?;
+        let batches = || flushed.blocks.iter().flat_map(|block| &block.logs);
+        let Some(last) = batches().map(|batches| batches.last).max() else { return Ok(()) };
+
+        let covered = copy.covered.get(log).copied().unwrap_or_default();
+        if batches().any(|batches| batches.first <= covered) {
+            let reason = "a server has flushed it during the backup; repeat the backup";
+            return Err(Error::unavailable(format!("the write-ahead log {log}"), reason));
+        }
+
+        for block in &flushed.blocks {
+            let path = block.path(tenant);
+            let mut problems = Vec::new();
+            let entry = self.copy_block(catalog.objects(), &path, block, &mut problems).await?;
+            let entry = entry.ok_or_else(|| Error::NotFound { path: catalog.objects().url_of(&path) })?;
+
+            let mut state = self.state.lock();
+            state.objects.insert(path, entry);
+            state.problems.extend(problems);
+            copy.blocks.push(Arc::clone(block));
+        }
+
+        // Readers skip held blocks before `covered`.
+        let held = self.catalog.known_held().unwrap_or_default();
+        if !held.last_of(tenant, day, *log).is_some_and(|range| range.is_waiting()) {
+            copy.covered.insert(*log, last);
+        }
+        Ok(())
     }
 
     /// Reads a manifest. One that is gone while its blocks are still there counts as damaged, since
@@ -241,7 +326,7 @@ impl Writer<'_> {
         let (lost, blocks): (Vec<_>, Vec<_>) = blocks.into_iter().partition(|(_, block)| missing.contains(&block.id));
         let (mut entries, mut problems, known_missing) = (Vec::new(), Vec::new(), missing.len());
         for (path, block) in blocks {
-            match self.copy_block(&path, block, &mut problems).await? {
+            match self.copy_block(self.catalog.objects(), &path, block, &mut problems).await? {
                 Some(entry) => entries.push((path, entry)),
                 None => drop(missing.insert(block.id)),
             }
@@ -262,6 +347,7 @@ impl Writer<'_> {
     /// Copies a block unless the target has it. Returns `None` if it does not exist.
     async fn copy_block(
         &self,
+        store: &Objects,
         path: &str,
         block: &BlockMeta,
         problems: &mut Vec<String>,
@@ -270,16 +356,14 @@ impl Writer<'_> {
             (self.progress)(entry.bytes);
             return Ok(Some(entry));
         }
-        let Some((content, _)) = self.catalog.objects().get(path).await? else { return Ok(None) };
+        let Some((content, _)) = store.get(path).await? else { return Ok(None) };
         let damage = find_damage(path, block, content.clone()).await?;
         // Without its ID a damaged copy is never reused, so each run reports it or gets a repair.
         let suffix = if damage.is_some() { ".blk".to_owned() } else { format!("-{}.blk", block.id) };
         let entry = Entry::new(&content, &suffix, Some(block.lines));
         self.upload(&entry, content).await?;
         match damage {
-            Some(error) => {
-                problems.push(format!("{} is copied as it is: {error}", self.catalog.objects().url_of(path)))
-            }
+            Some(error) => problems.push(format!("{} is copied as it is: {error}", store.url_of(path))),
             None => drop(self.state.lock().blocks.insert(block.id, entry.name.clone())),
         }
         Ok(Some(entry))

@@ -35,7 +35,7 @@ pub(crate) use self::groups::{GroupSelection, OpenGroups};
 use self::metrics::{PartKind, ReaderMetrics};
 pub(crate) use self::pages::{OpenPages, PageSelection};
 pub(crate) use self::parts::ScanCounters;
-use crate::catalog::{BatchRange, BlockMeta, Catalog, names};
+use crate::catalog::{BatchRange, BlockMeta, Catalog, Losses, names};
 use crate::deletes::{Deletes, Deletion};
 use crate::objects::Objects;
 use crate::scan::Unit;
@@ -43,6 +43,9 @@ use crate::{Error, ErrorKind};
 
 /// Minimum time between two log messages about damage.
 const DAMAGE_LOG_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Longest delay of a read of the log alone by the list of losses.
+const LOSSES_TIMEOUT: Duration = Duration::from_millis(500);
 
 static NEWER_BLOCKS: LogLimiter = LogLimiter::new(Duration::from_secs(10));
 static UNKNOWN_INDEXES: LogLimiter = LogLimiter::new(Duration::from_secs(3600));
@@ -232,7 +235,7 @@ impl BlockReader {
     }
 
     /// Returns the blocks that may have entries in scope, and a [`Unit::Lost`] for each damaged
-    /// manifest.
+    /// manifest and each loss of a write-ahead log.
     fn list_blocks(
         &self,
         tenant: &TenantId,
@@ -240,9 +243,23 @@ impl BlockReader {
         scope: &BlockScope,
         fresh_since: Option<Instant>,
     ) -> Result<(Vec<ListedBlock>, Vec<Unit>), LogError> {
-        let found = self.0.runtime.block_on(self.0.catalog.blocks_since(tenant, first, last, fresh_since));
-        let found = found.map_err(|e| LogError::Unavailable { log: scope.own_log, reason: e.to_string() })?;
+        let unavailable = |error: Error| LogError::Unavailable { log: scope.own_log, reason: error.to_string() };
+        let catalog = &self.0.catalog;
+        // A read by position meets the gap itself, and later positions have lost nothing.
+        let losses = async { if scope.other_logs { catalog.losses(fresh_since).await } else { Ok(Arc::default()) } };
+        let blocks = catalog.blocks_since(tenant, first, last, fresh_since);
+        let (found, losses) = self.0.runtime.block_on(futures_util::future::join(blocks, losses));
+        let mut found = found.map_err(unavailable)?;
+
         let mut lost = Vec::new();
+        match losses {
+            Ok(losses) => {
+                let in_time = losses.open().filter(|loss| loss.lines.may_have(tenant, (first, last)));
+                lost.extend(in_time.map(|loss| Unit::Lost(Arc::new(loss.to_error()))));
+            }
+            Err(error) if error.kind() == ErrorKind::Corrupt => found.corrupt.push(error),
+            Err(error) => return Err(unavailable(error)),
+        }
         for error in found.corrupt {
             self.0.metrics.damaged("catalog");
             self.log_damage(self.0.objects.url().as_str(), &error);
@@ -267,6 +284,13 @@ impl BlockReader {
         let Some(deletes) = &self.0.deletes else { return Ok(Arc::default()) };
         let filter = self.0.runtime.block_on(deletes.filter(tenant));
         filter.map_err(|e| LogError::Unavailable { log: own_log, reason: e.to_string() })
+    }
+
+    /// Returns the list of losses, unless the store fails or is slow. Blocks the thread.
+    #[must_use]
+    pub fn losses(&self) -> Option<Arc<Losses>> {
+        let read = async { tokio::time::timeout(LOSSES_TIMEOUT, self.0.catalog.losses(None)).await };
+        self.0.runtime.block_on(read).ok()?.ok()
     }
 
     /// The delete requests. `None` if they are disabled.

@@ -51,6 +51,7 @@ mod day;
 mod export;
 mod held;
 mod load;
+mod losses;
 mod manifest;
 mod manifest_cache;
 mod metrics;
@@ -63,6 +64,7 @@ pub use change::{Advance, Change, Committed};
 pub use day::{Day, DayError};
 pub use held::{Held, HeldDay, HeldRange, HeldSize};
 pub use load::LoadSummary;
+pub use losses::{LineBounds, Loss, Losses};
 pub use manifest::{BatchRange, BlockMeta, Days, Manifest, RemovedBlock, VERSION};
 pub use release::Released;
 
@@ -129,6 +131,7 @@ pub struct Catalog {
     held: ManifestSlot<Held>,
     /// Last content of `held`. It outlasts writes whose outcome is unknown.
     known_held: RwLock<Option<Arc<Held>>>,
+    losses: ManifestSlot<Losses>,
     metrics: CatalogMetrics,
 }
 
@@ -170,6 +173,7 @@ impl Catalog {
             days: ManifestCache::new(MAX_CACHED_MANIFEST_BYTES),
             held: ManifestSlot::new(),
             known_held: RwLock::default(),
+            losses: ManifestSlot::new(),
             metrics: CatalogMetrics::default(),
         }
     }

@@ -24,6 +24,9 @@ pub const HELD_INDEX_PATH: &str = ".held/index.json";
 /// Path of an object that is read and written to learn whether the storage as a whole responds.
 pub const PROBE_PATH: &str = ".held/probe";
 
+/// Path of the object that lists the lines that write-ahead logs have lost.
+pub const LOSSES_PATH: &str = ".losses.json";
+
 /// Path of the secret that signs resume tokens.
 pub const RESUME_SECRET_PATH: &str = ".resume-secret";
 

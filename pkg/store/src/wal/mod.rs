@@ -45,6 +45,9 @@
 //!    that readers have seen may be lost. Numbers are skipped.
 //! 4. Otherwise the next number follows the last one.
 //!
+//! If the segments end before a number that a closed `meta` or [`Written`] knows, the records in
+//! between are lost. A new segment records that first.
+//!
 //! To skip numbers, the log creates a segment whose `first` is [`SKIPPED_AFTER_CRASH`] higher. The
 //! segment is synced before `meta` gets the new boot ID, so no crash leads to the reuse of a
 //! position.
@@ -99,6 +102,7 @@ mod sync_thread;
 #[cfg(test)]
 mod tests;
 mod trim;
+mod written;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -114,7 +118,8 @@ pub use meta::newer_version;
 pub use metrics::Metrics;
 pub use read::WalRead;
 pub use replica::Origin;
-pub use segment::Segment;
+pub use segment::{Segment, parse_file_name};
+pub use written::{Span, Written, WrittenFile};
 
 /// Minimum of sequence numbers skipped after a crash that may have lost records. (Small in tests,
 /// so that they reach it.)

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::{Condvar, Mutex, RwLock};
-use tailwater_model::{AtomicSeq, LogId, LogLimiter, Seq};
+use tailwater_model::{AtomicSeq, LogId, LogLimiter, Seq, SeqRange};
 
 use super::disk::{Disk, LockGuard, read_full};
 use super::file::SegmentFile;
@@ -27,6 +27,7 @@ use super::metrics::Metrics;
 use super::segment::{Segment, file_name, parse_file_name};
 use super::sync::{SYNC_ERROR_LOG_INTERVAL, SyncState};
 use super::sync_thread::{SyncSignal, SyncThread};
+use super::written::Written;
 use super::{Config, GapReason, MAX_UNSYNCED_RECORDS, OpenSummary, OpenedWal, Origin, SKIPPED_AFTER_CRASH, Wal};
 use crate::Error;
 
@@ -60,6 +61,10 @@ struct Opener {
     summary: OpenSummary,
     /// Lower bound of the next sequence number.
     min_next: Seq,
+    /// Last number that the log certainly had.
+    known_last: Seq,
+    /// Number up to which records are known to be in blocks.
+    flushed: Seq,
     /// True if records that readers have seen may be missing at the end.
     may_lack_records: bool,
     /// True if the newest segment must not be appended to.
@@ -147,14 +152,25 @@ impl LogScan {
         let synced = meta.as_ref().map_or(Seq::BEGINNING, |meta| meta.synced);
         let meta_log = meta.as_ref().map(|meta| meta.log);
         let newest = files.iter().rev().find_map(|file| Some(file.header.ok()?.log));
+        // Only the owner of a log keeps that file current.
+        let written = if origin.is_none() { Written::load(dir) } else { None };
+        let written = written.filter(|written| meta_log.or(newest).is_none_or(|log| log == written.log));
+        let closed_at = meta.as_ref().filter(|meta| meta.clean && origin.is_none()).map(|meta| meta.next.previous());
+        let known_last = closed_at.max(written.as_ref().map(Written::last)).unwrap_or_default();
+        let flushed = written.as_ref().map(|written| written.flushed);
+        let trimmed = meta.as_ref().and_then(|meta| meta.trimmed);
+        let named_log = meta_log.or(newest).or(written.as_ref().map(|written| written.log));
+        let is_new = files.is_empty() && written.is_none();
         let mut opener = Opener {
             config,
             disk,
             metrics,
-            summary: OpenSummary { clean: clean || (meta.is_none() && files.is_empty()), ..OpenSummary::default() },
-            min_next: meta.as_ref().map_or(Seq::new(1), |meta| meta.next.max(Seq::new(1))),
+            summary: OpenSummary { clean: clean || (meta.is_none() && is_new), ..OpenSummary::default() },
+            min_next: meta.as_ref().map_or(Seq::new(1), |meta| meta.next).max(known_last.next()),
+            known_last,
+            flushed: trimmed.max(flushed).unwrap_or_default(),
             may_lack_records: !(clean
-                || files.is_empty()
+                || is_new
                 || boot.is_some() && meta.as_ref().is_some_and(|meta| meta.boot == boot)),
             sealed: false,
             unreadable_records: 0,
@@ -163,12 +179,11 @@ impl LogScan {
             leftovers: Vec::new(),
             origin,
         };
-        let mut log = origin.map(|origin| origin.log).or(meta_log).or(newest).unwrap_or_else(LogId::generate);
+        let mut log = origin.map(|origin| origin.log).or(named_log).unwrap_or_else(LogId::generate);
         if let Some(other) = meta_log.filter(|meta_log| *meta_log != log) {
             return Err(Error::Config { reason: format!("{} is a copy of {log}, but it holds {other}", what()) });
         }
-        let is_new = files.is_empty();
-        let segments = opener.segments(log, files, meta.as_ref().and_then(|meta| meta.trimmed))?;
+        let segments = opener.segments(log, files, trimmed.or(flushed))?;
         for obstacle in std::mem::take(&mut opener.obstacles) {
             obstacle.remove(&*opener.disk).map_err(|error| io("clear the write-ahead log", error))?;
         }
@@ -178,7 +193,7 @@ impl LogScan {
             log = LogId::generate();
             opener.min_next = Seq::new(1);
         }
-        let is_identified = meta_log.or(newest).is_some();
+        let is_identified = named_log.is_some();
         let meta = meta.filter(|meta| meta.log == log);
         Ok(Self { opener, guard, log, is_identified, boot, clean, synced, meta, segments })
     }
@@ -187,12 +202,13 @@ impl LogScan {
     /// skipped.
     pub(super) fn is_unclean(&self) -> bool {
         let ends_early = self.segments.last().is_some_and(|last| last.last() + 1 < self.opener.min_next);
-        self.opener.may_lack_records || ends_early
+        self.opener.may_lack_records || ends_early || self.opener.lost_end(&self.segments).is_some()
     }
 
     /// Opens the scanned log.
     pub(super) fn open(self) -> Result<OpenedWal, Error> {
         let Self { mut opener, guard, log, boot, clean, synced, meta, mut segments, .. } = self;
+        opener.record_lost_end(log, &mut segments)?;
         let (next, skip) = opener.next(log, &segments)?;
         // The newest segment may have been cut, and continued under the same numbers.
         let sealed_segments = segments.split_last().map_or(&[][..], |(_, sealed)| sealed);
@@ -427,13 +443,48 @@ impl Opener {
                 let lost = start - next;
                 self.summary.lost_records += lost;
                 segment.report_loss(0, lost, "the segment before it ends too early, or is gone");
-                if start == segment.header.first {
-                    segment.header.reason = GapReason::Corrupt;
-                }
+                segment.header.reason = GapReason::Corrupt;
                 segment.header.from = next;
             }
             next = Some(segment.last() + 1);
         }
+    }
+
+    /// The numbers after the last segment that the log certainly had.
+    fn lost_end(&self, segments: &[Arc<Segment>]) -> Option<SeqRange> {
+        let last = segments.last().map_or(self.flushed, |segment| segment.last());
+        (last < self.known_last).then(|| SeqRange::new(last, self.known_last))
+    }
+
+    /// Adds a segment that reports the lost end of the log to readers.
+    fn record_lost_end(&mut self, log: LogId, segments: &mut Vec<Arc<Segment>>) -> Result<(), Error> {
+        // Records that the disk may read another time must stay a part of their segment.
+        if self.unreadable_records > 0 {
+            return Ok(());
+        }
+
+        let Some(lost) = self.lost_end(segments) else { return Ok(()) };
+        self.summary.lost_records += lost.len();
+        self.metrics.record_loss(&file_name(lost.first()), 0, lost.len(), "the end of the log is gone");
+
+        // A file that is about to be set aside may have the name of the next number.
+        let is_taken = |first: Seq| {
+            let has_name = |path: &Path| path.ends_with(file_name(first));
+            self.leftovers.iter().any(|leftover| matches!(leftover, Leftover::SetAside(path) if has_name(path)))
+        };
+        let mut first = lost.through.next();
+        while is_taken(first) && first < Seq::MAX {
+            first = first.next();
+        }
+
+        let header = SegmentHeader { log, first, from: lost.first(), reason: GapReason::Corrupt };
+        match Segment::create_synced(&self.disk, &self.config.dir, header, &self.metrics) {
+            Ok(segment) => segments.push(segment),
+            // On a full disk, the numbers are skipped once there is room.
+            Err(_) if !segments.is_empty() => {}
+            Err(error) => return Err(Error::io(format!("begin a segment in {}", self.config.dir.display()), error)),
+        }
+        Ok(())
     }
 
     /// Returns the next sequence number, and the header of the segment that must record skipped

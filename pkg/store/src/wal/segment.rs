@@ -317,7 +317,8 @@ pub(super) fn file_name(first: Seq) -> String {
 }
 
 /// Sequence number in a segment's file name; `None` for other names.
-pub(super) fn parse_file_name(name: &str) -> Option<Seq> {
+#[must_use]
+pub fn parse_file_name(name: &str) -> Option<Seq> {
     let digits = name.strip_suffix(".wal")?;
     (digits.len() == 20 && digits.bytes().all(|b| b.is_ascii_digit()))
         .then(|| digits.parse().ok())?

@@ -114,6 +114,8 @@ test('missing lines and silent nodes are shown, also after clearing', async (t) 
   const dropped = { timestamp: nanos(Date.now()), labels: { dropped_lines: '1310', reason: 'log_trimmed' } };
   proxy.inject({ streams: [], dropped_entries: [dropped], notices: [{ type: 'away', what: 'log' }] });
   await tab.sees('.banner', /One log node does not answer/);
+  proxy.inject({ streams: [], notices: [{ type: 'away', what: 'log', member: 'ingester-2' }] });
+  await tab.sees('.banner', /ingester-2 does not answer/);
   await tab.sees('.counts', /missing1,310/);
   await tab.press('C');
   await tab.sees('.seam', /Cleared/);

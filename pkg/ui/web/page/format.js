@@ -162,3 +162,14 @@ export function parseTime(text, reference = now()) {
 
 /** @param {string} text */
 export const notATime = (text) => `“${text}” is no time. Write 14:32, -10m or 2026-01-31 14:32:00.`;
+
+/**
+ * Says which logs do not answer.
+ * @param {string[]} members for each log the name of its member, or '' if the server names none
+ */
+export function describeAway(members) {
+  const isOne = members.length === 1;
+  const unnamed = isOne ? 'One log node' : `${members.length} log nodes`;
+  const subject = members.includes('') ? unnamed : members.join(', ');
+  return `${subject} ${isOne ? 'does not answer; its' : 'do not answer; their'} lines come later`;
+}

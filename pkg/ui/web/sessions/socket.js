@@ -23,6 +23,7 @@ import { isRunning, problemOf, sentence } from './client.js';
  * @property {string} [expires_at]
  * @property {number} [viewers]
  * @property {string} [log]
+ * @property {string} [member]
  */
 
 /** @typedef {{ kind: Problem['kind'] | 'connecting' | 'open' | 'ended' | 'unknown', text: string }} SocketState */

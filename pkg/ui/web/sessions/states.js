@@ -1,6 +1,6 @@
 // The sentence of a session's status line.
 
-import { counted, number } from '../page/format.js';
+import { counted, describeAway, number } from '../page/format.js';
 import { MAX_ROWS } from './rows.js';
 import { END_REASONS, oneLine } from './words.js';
 
@@ -45,7 +45,7 @@ export function stateOf({ socket, rows, session, isAgentOffline, logsAway }) {
     return { style: 'warn', title: 'The agent is offline.', detail: 'The session waits, and its time runs.' };
   }
   if (logsAway.size) {
-    return { style: 'warn', title: 'Live.', detail: 'A log node is away; its lines come later.', action: 'Pause' };
+    return { style: 'warn', title: 'Live.', detail: `${describeAway([...logsAway.values()])}.`, action: 'Pause' };
   }
   return { style: 'live', title: 'Live', detail: socket.isSwitching ? 'Changing the filter …' : '', action: 'Pause' };
 }

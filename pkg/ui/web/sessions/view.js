@@ -35,8 +35,8 @@ export class SessionView {
   /** @type {Session | null} */
   session = null;
   isAgentOffline = false;
-  /** @type {Set<string>} */
-  logsAway = new Set();
+  /** @type {Map<string, string>} */
+  logsAway = new Map();
   #fields = new FilterFields({});
   #name = h('h1', '', 'Session');
   #about = h('p', 'about hint');
@@ -335,7 +335,8 @@ export class SessionView {
         break;
       case 'log_away':
       case 'log_back':
-        this.logsAway[event === 'log_away' ? 'add' : 'delete'](fields.log ?? '');
+        if (event === 'log_away') this.logsAway.set(fields.log ?? '', fields.member ?? '');
+        else this.logsAway.delete(fields.log ?? '');
         break;
       case 'session_ended':
         session.status = STATUS_BY_END.get(reason) ?? 'stopped';

@@ -4,7 +4,7 @@ import { ranksOf } from '../common/filter.js';
 import { WARN } from '../common/levels.js';
 import { SECOND } from '../common/time.js';
 import { arrange, button, h, setText, update } from '../page/dom.js';
-import { percent, rate } from '../page/format.js';
+import { describeAway, percent, rate } from '../page/format.js';
 
 /** @import { Status } from '../window/log-window.js' */
 /** @import { Viewer } from './viewer.js' */
@@ -67,14 +67,9 @@ export class Banners {
     const time = Date.now();
     if (!feed || feed.rates.lines < FLOOD.rate || viewer.paused) this.#calmAt = time;
     if (!feed?.behind) this.#currentAt = time;
-    const away = feed?.away ?? 0;
+    const away = feed?.away ?? [];
     const notices = warnings.map((warning) => `Lines may be absent: ${warning}.`);
-    if (away)
-      notices.push(
-        away === 1
-          ? 'One log node does not answer; its lines come later'
-          : `${away} log nodes do not answer; their lines come later`,
-      );
+    if (away.length) notices.push(describeAway(away));
     setText(this.#server, notices.join(' '));
 
     const shown = [...this.#fixed];

@@ -52,10 +52,10 @@ export class Feed {
   #backlog = null;
   #back = { at: 0, lines: 0 };
   /**
-   * Logs that do not answer.
-   * @type {Set<string>}
+   * Logs that do not answer, with the names of their members.
+   * @type {Map<string, string>}
    */
-  #away = new Set();
+  #away = new Map();
   /** @type {Failure | null} */
   #pollFailure = null;
   #nextRequestAt = 0;
@@ -99,7 +99,7 @@ export class Feed {
       rates: this.rates.perSecond(),
       quiet: now() - this.#lastLineAt,
       back: now() - this.#back.at < BACK_NOTICE ? this.#back.lines : null,
-      away: this.#away.size,
+      away: [...this.#away.values()],
     };
   }
 
@@ -183,8 +183,8 @@ export class Feed {
   onFrame(frame) {
     const lines = decodeLines(frame.streams ?? []);
     if (lines.length || frame.resume) this.#pastToken = !frame.resume;
-    for (const { type, what } of frame.notices ?? []) {
-      if (type === 'away') this.#away.add(what);
+    for (const { type, what, member } of frame.notices ?? []) {
+      if (type === 'away') this.#away.set(what, member ?? '');
       if (type === 'back') this.#away.delete(what);
     }
     for (const { labels } of frame.dropped_entries ?? []) {

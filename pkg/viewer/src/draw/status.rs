@@ -5,6 +5,7 @@ use std::time::Duration;
 use anstyle::{AnsiColor, Style};
 use tailwater_client::tail::TailUnavailable;
 use tailwater_model::format::capture::{count, number};
+use tailwater_terminal::escape;
 
 use super::chart::Chart;
 use super::row::{BOLD, DIM, PLAIN, Row, coloured};
@@ -142,8 +143,14 @@ fn live_state(log: &Log) -> Row {
             };
             Row::of(&format!("Live through polling every 2 s: {reason}"), NOTABLE)
         }
-        _ if connection.away_logs > 0 => {
-            let subject = if connection.away_logs == 1 { "A log node does" } else { "Several log nodes do" };
+        _ if !connection.away_logs.is_empty() => {
+            let members: Option<Vec<_>> = connection.away_logs.values().map(Option::as_deref).collect();
+            let subject = match members.as_deref() {
+                Some([member]) => format!("{} does", escape::one_line(member)),
+                Some(members) => format!("{} do", escape::one_line(&members.join(", "))),
+                None if connection.away_logs.len() == 1 => "A log node does".to_owned(),
+                None => "Several log nodes do".to_owned(),
+            };
             Row::of(&format!("{subject} not answer; the lines come later"), NOTABLE)
         }
         _ if connection.behind >= NOTABLE_LAG => {

@@ -1,5 +1,6 @@
 //! The connection of a view to its server: the tail or the polls that stand in for it, and retries.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use tailwater_client::Error;
@@ -12,6 +13,9 @@ use tailwater_wire::frame::Notice;
 use crate::backend::{Backend, Event, RequestError, Task};
 use crate::filter::Term;
 use crate::time::{TimeRange, now};
+
+/// Maximum number of unavailable logs that are remembered. The status row has no room for more.
+const MAX_AWAY_LOGS: usize = 256;
 
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -44,8 +48,8 @@ pub(crate) struct Connection {
     pub(crate) state: ConnectionState,
     /// The lag of the tail.
     pub(crate) behind: Duration,
-    /// The number of logs that the server cannot reach.
-    pub(crate) away_logs: usize,
+    /// The logs that the server cannot reach, each with the name of its member if that is known.
+    pub(crate) away_logs: BTreeMap<String, Option<String>>,
     pub(super) backoff: Backoff,
     pub(super) task: Option<Task>,
 }
@@ -55,7 +59,7 @@ impl Connection {
         Self {
             state: ConnectionState::Connecting { since: Instant::now() },
             behind: Duration::ZERO,
-            away_logs: 0,
+            away_logs: BTreeMap::new(),
             backoff: Backoff::new(FIRST_RETRY_DELAY, MAX_RETRY_DELAY),
             task: None,
         }
@@ -112,8 +116,10 @@ impl Connection {
                 self.state = ConnectionState::Back { since: Instant::now(), arrived_before: arrived };
             }
             TailEvent::Behind(lag) => self.behind = *lag,
-            TailEvent::Notice(Notice::Away { .. }) => self.away_logs += 1,
-            TailEvent::Notice(Notice::Back { .. }) => self.away_logs = self.away_logs.saturating_sub(1),
+            TailEvent::Notice(Notice::Away { what, member, .. }) if self.away_logs.len() < MAX_AWAY_LOGS => {
+                self.away_logs.insert(what.clone(), member.clone());
+            }
+            TailEvent::Notice(Notice::Back { what, .. }) => drop(self.away_logs.remove(what.as_str())),
             _ => {}
         }
     }

@@ -181,7 +181,7 @@ impl Log {
         self.schema = schema;
         self.query = query;
         self.connection.state = ConnectionState::Open;
-        self.connection.away_logs = 0;
+        self.connection.away_logs.clear();
 
         self.count();
 

@@ -98,14 +98,15 @@ struct RawNotice {
     reason: String,
     #[serde(default)]
     nodes: Vec<String>,
+    member: Option<String>,
 }
 
 impl RawNotice {
     fn into_known(self) -> Option<Notice> {
-        let Self { r#type, what, reason, nodes } = self;
+        let Self { r#type, what, reason, nodes, member } = self;
         Some(match r#type.as_str() {
-            "away" => Notice::Away { what, reason },
-            "back" => Notice::Back { what },
+            "away" => Notice::Away { what, reason, member },
+            "back" => Notice::Back { what, member },
             "draining" => Notice::Draining { nodes },
             "no_token" => Notice::NoToken { reason },
             _ => return None,
@@ -247,7 +248,7 @@ mod tests {
     #[test]
     fn decoder_reads_notices_and_resume_tokens() {
         let frame = decode_tail(
-            br#"{"streams":[],"notices":[{"type":"away","what":"x","reason":"r"},{"type":"back","what":"x"},
+            br#"{"streams":[],"notices":[{"type":"away","what":"x","reason":"r","member":"m"},{"type":"back","what":"x"},
                 {"type":"new"},{"type":"no_token","reason":"n"},{"type":"draining","nodes":["http://b"]}],
                 "resumed":false,"resume":"token"}"#,
         )
@@ -256,8 +257,8 @@ mod tests {
         assert_eq!(
             frame.notices,
             [
-                Notice::Away { what: "x".into(), reason: "r".into() },
-                Notice::Back { what: "x".into() },
+                Notice::Away { what: "x".into(), reason: "r".into(), member: Some("m".into()) },
+                Notice::Back { what: "x".into(), member: None },
                 Notice::NoToken { reason: "n".into() },
                 Notice::Draining { nodes: vec!["http://b".into()] },
             ]

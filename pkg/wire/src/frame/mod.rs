@@ -161,11 +161,15 @@ pub enum Notice {
         what: String,
         /// The cause, for people.
         reason: String,
+        /// Name of the member that owns the log, if it is known.
+        member: Option<String>,
     },
     /// An unavailable log is available again, and continues without a gap.
     Back {
         /// As [`Notice::Away`].
         what: String,
+        /// As [`Notice::Away`].
+        member: Option<String>,
     },
     /// The node that serves this tail is shutting down. Clients should resume at another node.
     Draining {
@@ -242,12 +246,25 @@ impl Notice {
     /// [`Self::Back`].
     pub const ENDED_LOG: &str = "it has ended or was given up, so its last lines may be missing";
 
+    /// The subject of an [`Self::Away`] or [`Self::Back`] for people: the member, or else the log.
+    #[must_use]
+    pub fn subject(&self) -> &str {
+        match self {
+            Self::Away { what, member, .. } | Self::Back { what, member } => member.as_ref().unwrap_or(what),
+            Self::Draining { .. } | Self::NoToken { .. } => "",
+        }
+    }
+
     fn encode(&self, out: &mut Vec<u8>) {
         match self {
-            Self::Away { what, reason } => {
-                json::object(out, [("type", "away"), ("what", what.as_str()), ("reason", reason.as_str())]);
+            Self::Away { what, reason, member } => {
+                let fields = [("type", "away"), ("what", what.as_str()), ("reason", reason.as_str())];
+                json::object(out, fields.into_iter().chain(member.as_deref().map(|name| ("member", name))));
             }
-            Self::Back { what } => json::object(out, [("type", "back"), ("what", what.as_str())]),
+            Self::Back { what, member } => {
+                let fields = [("type", "back"), ("what", what.as_str())];
+                json::object(out, fields.into_iter().chain(member.as_deref().map(|name| ("member", name))));
+            }
             Self::Draining { nodes } => {
                 out.extend_from_slice(br#"{"type":"draining","nodes":"#);
                 json::strings(out, nodes);

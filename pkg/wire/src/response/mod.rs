@@ -263,6 +263,9 @@ fn write_success(out: &mut Vec<u8>, kind: &str, result: impl FnOnce(&mut Vec<u8>
     result(out);
 }
 
+/// The start of the only warnings that do not say that an answer lacks lines.
+pub const OTHER_TENANTS_HINT: &str = "lines of other tenants exist";
+
 /// Appends `,"warnings":[…]` if there are any.
 fn write_warnings(out: &mut Vec<u8>, warnings: &[String]) {
     if !warnings.is_empty() {

@@ -131,11 +131,17 @@ impl Messages {
         }
 
         for notice in &frame.notices {
-            match notice {
-                Notice::Away { what, .. } => self.optional("log_away", &[("log", what.as_str().into())]),
-                Notice::Back { what } => self.optional("log_back", &[("log", what.as_str().into())]),
-                Notice::Draining { .. } | Notice::NoToken { .. } => {}
+            let (event, log, member) = match notice {
+                Notice::Away { what, member, .. } => ("log_away", what, member),
+                Notice::Back { what, member } => ("log_back", what, member),
+                Notice::Draining { .. } | Notice::NoToken { .. } => continue,
+            };
+
+            let mut fields = vec![("log", log.as_str().into())];
+            if let Some(member) = member {
+                fields.push(("member", member.as_str().into()));
             }
+            self.optional(event, &fields);
         }
 
         self.add_lines(frame);

@@ -280,7 +280,7 @@ fn log_without_segments_continues_only_if_clean() {
     let opened = open(&disk);
     assert_eq!((opened.log, opened.next), (log, Seq::new(4)));
     let items = recovered(&opened.wal, Seq::BEGINNING);
-    assert_eq!(missing(&items), [MissingRange { first: Seq::new(1), last: Seq::new(3), reason: GapReason::Trimmed }]);
+    assert_eq!(missing(&items), [MissingRange { first: Seq::new(1), last: Seq::new(3), reason: GapReason::Corrupt }]);
 }
 
 #[test]

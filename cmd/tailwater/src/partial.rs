@@ -1,0 +1,52 @@
+//! `--fail-on-partial`: the exit code of commands whose answer may lack lines.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use clap::Args;
+use tailwater_client::query::pages::Warnings;
+use tailwater_terminal::Screen;
+use tailwater_terminal::report::print_warning;
+use tailwater_wire::response::OTHER_TENANTS_HINT;
+
+use crate::error::Error;
+
+#[derive(Args, Debug)]
+pub(crate) struct PartialArgs {
+    /// Exit with code 3 if lines may be missing from the answer, which is printed all the same
+    #[arg(long)]
+    fail_on_partial: bool,
+    /// Set by the warnings of all requests of the command.
+    #[arg(skip)]
+    is_partial: Arc<AtomicBool>,
+}
+
+impl PartialArgs {
+    /// Returns warnings that are printed, and that count for [`Self::judge`].
+    pub(crate) fn warnings(&self, screen: Screen) -> Warnings {
+        let is_partial = Arc::clone(&self.is_partial);
+        Warnings::new(move |text| {
+            // Any other warning counts, because Loki and later releases have their own wordings.
+            if !text.starts_with(OTHER_TENANTS_HINT) {
+                is_partial.store(true, Ordering::Relaxed);
+            }
+            print_warning(screen, text);
+        })
+    }
+
+    /// Returns the outcome of the command. A failure takes precedence over a partial answer.
+    pub(crate) fn judge(&self, outcome: Result<(), Error>) -> Result<(), Error> {
+        if !self.fail_on_partial || !self.is_partial.load(Ordering::Relaxed) {
+            return outcome;
+        }
+
+        match outcome {
+            // The only failure that is reported as a warning is that lines were skipped.
+            Ok(()) | Err(Error::AlreadyReported) => Err(Error::Partial),
+            // A closed pipe would count as success.
+            Err(Error::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => Err(Error::Partial),
+            Err(other) => Err(other),
+        }
+    }
+}

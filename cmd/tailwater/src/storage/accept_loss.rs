@@ -1,0 +1,50 @@
+//! `tailwater storage accept-loss`: ends the warnings about lines that write-ahead logs have lost.
+
+use std::sync::Arc;
+
+use clap::Args;
+use serde::Deserialize;
+use tailwater_client::{ClientError, HttpClient};
+use tailwater_server::LOSSES_PATH;
+use tailwater_store::catalog::Loss;
+use tailwater_terminal::{escape, print_status};
+
+use crate::error::Error;
+use crate::flags::ServerArgs;
+
+const HELP: &str = "\
+If a part of a write-ahead log is missing or damaged, queries over its time warn, and `storage
+check` and `storage backup` fail. This command ends that for all losses that are known now, which
+`storage check` lists. It deletes nothing.
+
+The server must run. In a cluster, any member will do. With access control, the command needs an
+admin's token of --tenant '*'.";
+
+#[derive(Args, Debug)]
+#[command(after_help = HELP)]
+pub(super) struct AcceptLossArgs {
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+#[derive(Deserialize)]
+struct AcceptResponse {
+    accepted: Vec<Loss>,
+}
+
+pub(super) async fn run(args: &AcceptLossArgs) -> Result<(), Error> {
+    let mut http = HttpClient::new(Arc::new(args.server.endpoint()?));
+    let body = http.delete(LOSSES_PATH, &[]).await?;
+    let response: AcceptResponse = serde_json::from_slice(&body).map_err(|error| ClientError::InvalidResponse {
+        address: http.endpoint().address(),
+        reason: format!("it does not list losses: {error}"),
+    })?;
+
+    if response.accepted.is_empty() {
+        print_status("there is no loss to accept");
+    }
+    for loss in response.accepted {
+        print_status(&escape::message(&format!("accepted: {loss}")));
+    }
+    Ok(())
+}

@@ -1,0 +1,84 @@
+//! The folder of a write-ahead log as other processes see it. Nothing here changes the folder, so
+//! commands may run as another user, or on a read-only snapshot.
+
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use tailwater_model::Seq;
+use tailwater_store::wal::{self, Written};
+
+use crate::log::stored_checkpoint;
+
+/// Files beside the segments that tell the condition of a log.
+const STATE_FILES: [&str; 3] = ["meta", "covered", "written"];
+
+/// The folder of a write-ahead log. It need not exist.
+#[derive(Clone, Debug)]
+pub struct LogFolder(pub PathBuf);
+
+impl LogFolder {
+    /// Returns true if a process has the log open.
+    ///
+    /// # Errors
+    /// The lock cannot be read.
+    pub fn is_in_use(&self) -> io::Result<bool> {
+        let file = match File::open(self.0.join("lock")) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+            file => file?,
+        };
+
+        match file.try_lock_shared() {
+            Ok(()) => Ok(false),
+            Err(TryLockError::WouldBlock) => Ok(true),
+            Err(TryLockError::Error(error)) => Err(error),
+        }
+    }
+
+    /// Last batch that was acknowledged. Releases up to 0.2.0 do not note it.
+    #[must_use]
+    pub fn acknowledged(&self) -> Option<Seq> {
+        Written::load(&self.0).map(|written| written.last())
+    }
+
+    /// Last batch up to which the log is known to be in blocks.
+    #[must_use]
+    pub fn flushed(&self) -> Seq {
+        Written::load(&self.0)
+            .map_or(Seq::BEGINNING, |written| written.flushed.max(stored_checkpoint(&self.0, written.log)))
+    }
+
+    /// Copies the log without the segments that are in blocks. Returns false if there is no log.
+    /// The copy must take no pushes, because it would assign the positions of the original. Blocks.
+    ///
+    /// # Errors
+    /// A file cannot be read or written.
+    pub fn copy_unflushed(&self, to: &Path) -> io::Result<bool> {
+        let entries = match fs::read_dir(&self.0) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+            entries => entries?,
+        };
+
+        let mut names = Vec::new();
+        let mut segments = Vec::new();
+        for entry in entries {
+            let name = entry?.file_name().to_string_lossy().into_owned();
+            if let Some(first) = wal::parse_file_name(&name) {
+                segments.push((first, name));
+            } else if STATE_FILES.contains(&name.as_str()) {
+                names.push(name);
+            }
+        }
+
+        segments.sort();
+        let unflushed = self.flushed().next();
+        let needed = segments.partition_point(|(first, _)| *first <= unflushed).saturating_sub(1);
+        names.extend(segments.drain(needed..).map(|(_, name)| name));
+
+        tailwater_private::files::create_folder(to)?;
+        for name in &names {
+            io::copy(&mut File::open(self.0.join(name))?, &mut tailwater_private::files::create(&to.join(name))?)?;
+        }
+        Ok(!names.is_empty())
+    }
+}

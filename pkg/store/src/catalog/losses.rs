@@ -1,0 +1,270 @@
+//! Losses: acknowledged lines that a write-ahead log could not read, and that are in no block.
+//! `.losses.json` lists them, so that queries warn after the log is trimmed or its owner is gone.
+//!
+//! Invariants:
+//! * A loss is listed before the flush checkpoint of its log passes it. Until then the owner may
+//!   withdraw it, because the segment is back.
+//! * An accepted loss stays listed, because its owner finds it again at each start until the next
+//!   flush.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tailwater_model::format::format_time;
+use tailwater_model::{LogId, Seq, TenantId, Timestamp};
+use ulid::Ulid;
+
+use super::held::INDEX_KEY;
+use super::manifest::{self, Document, DocumentError, DocumentKey, text};
+use super::manifest_cache::Fetched;
+use super::names::LOSSES_PATH;
+use super::{Catalog, Freshness, MAX_ATTEMPTS, RACE_BACKOFF, VERSION};
+use crate::Error;
+
+/// Maximum number of listed losses. Accepted ones make room first. Then the oldest are merged.
+const MAX_LOSSES: usize = 1024;
+
+/// Bounds of the timestamps and tenants of some lines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LineBounds {
+    /// Earliest timestamp, in nanoseconds.
+    pub min: i64,
+    /// Latest timestamp, in nanoseconds.
+    pub max: i64,
+    /// Bloom filter of the tenants.
+    pub tenants: u64,
+}
+
+impl LineBounds {
+    /// Bounds of lines about which nothing is known.
+    pub const UNKNOWN: Self = Self { min: i64::MIN, max: i64::MAX, tenants: u64::MAX };
+
+    /// Creates the bounds of one tenant's lines.
+    #[must_use]
+    pub fn new(tenant: &TenantId, min: i64, max: i64) -> Self {
+        let hash = xxhash_rust::xxh3::xxh3_64(tenant.as_str().as_bytes());
+        Self { min, max, tenants: 1 << (hash & 63) | 1 << (hash >> 6 & 63) }
+    }
+
+    /// Returns bounds that include both.
+    #[must_use]
+    pub fn join(self, other: Self) -> Self {
+        Self { min: self.min.min(other.min), max: self.max.max(other.max), tenants: self.tenants | other.tenants }
+    }
+
+    /// Returns true if a line of the tenant in `[first, last]` may be among the lines.
+    #[must_use]
+    pub fn may_have(self, tenant: &TenantId, (first, last): (i64, i64)) -> bool {
+        let wanted = Self::new(tenant, first, last).tenants;
+        self.tenants & wanted == wanted && self.min <= last && self.max >= first
+    }
+}
+
+/// Lost batches of one log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Loss {
+    /// ID of the log.
+    #[serde(with = "text")]
+    pub log: LogId,
+    /// First lost batch.
+    pub first: Seq,
+    /// Last lost batch.
+    pub last: Seq,
+    /// Times and tenants of the lost lines.
+    pub lines: LineBounds,
+    /// True once an operator has accepted the loss.
+    pub accepted: bool,
+}
+
+impl Loss {
+    /// Returns true if all batches of `other` belong to this loss.
+    #[must_use]
+    pub fn includes(&self, other: &Self) -> bool {
+        self.log == other.log && self.first <= other.first && self.last >= other.last
+    }
+
+    /// The error that a query reports as a warning, with advice.
+    #[must_use]
+    pub fn to_error(&self) -> Error {
+        let reason = "(this warning ends with: tailwater storage accept-loss)".to_owned();
+        Error::Foreign { what: self.to_string(), reason }
+    }
+}
+
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { log, first, last, lines, .. } = self;
+        let time = if *lines == LineBounds::UNKNOWN {
+            "of an unknown time".to_owned()
+        } else {
+            format!("between {} and {}", format_time(Timestamp(lines.min)), format_time(Timestamp(lines.max)))
+        };
+        let batches = if first == last { format!("batch {first}") } else { format!("batches {first} to {last}") };
+        write!(f, "lines {time} are lost: the write-ahead log {log} cannot read {batches}")
+    }
+}
+
+/// Content of the list of losses.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Losses(Vec<Loss>);
+
+impl Losses {
+    /// The losses that no operator has accepted.
+    pub fn open(&self) -> impl Iterator<Item = &Loss> {
+        self.0.iter().filter(|loss| !loss.accepted)
+    }
+
+    /// Returns true if an operator has accepted the loss.
+    #[must_use]
+    pub fn has_accepted(&self, loss: &Loss) -> bool {
+        self.0.iter().any(|listed| listed.accepted && listed.includes(loss))
+    }
+
+    /// Returns the list with `found` in place of the losses of a log after its flush checkpoint.
+    #[must_use]
+    pub fn with_unflushed(&self, log: LogId, flushed: Seq, found: &[Loss]) -> Self {
+        let is_unflushed = |loss: &&Loss| loss.log == log && loss.last > flushed;
+        let kept = self.0.iter().filter(|loss| !is_unflushed(loss)).copied();
+        let new = found.iter().filter(is_unflushed).map(|loss| Loss { accepted: self.has_accepted(loss), ..*loss });
+        let mut losses: Vec<_> = kept.chain(new).collect();
+
+        while losses.len() > MAX_LOSSES {
+            let removed = losses.remove(losses.iter().position(|loss| loss.accepted).unwrap_or(0));
+            if !removed.accepted {
+                losses[0].lines = losses[0].lines.join(removed.lines);
+            }
+        }
+        Self(losses)
+    }
+
+    /// The object for a backup; `None` without losses.
+    pub(crate) fn export(&self) -> Option<Bytes> {
+        (!self.0.is_empty()).then(|| self.to_bytes(INDEX_KEY, Ulid::nil()))
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct LossesJson {
+    version: u32,
+    #[serde(with = "text")]
+    change: Ulid,
+    losses: Vec<Loss>,
+}
+
+impl Document for Losses {
+    fn parse(bytes: &[u8], _: DocumentKey<'_>) -> Result<Self, DocumentError> {
+        Ok(Self(manifest::read(bytes, |json: &LossesJson| json.version)?.losses))
+    }
+
+    fn to_bytes(&self, _: DocumentKey<'_>, change: Ulid) -> Bytes {
+        let json = LossesJson { version: VERSION, change, losses: self.0.clone() };
+        Bytes::from(serde_json::to_vec(&json).expect("plain data is always JSON"))
+    }
+}
+
+impl Catalog {
+    /// Returns the list of losses. With several writers, it is read again if that was last done
+    /// before `since`.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`], [`Error::Corrupt`], [`Error::Foreign`].
+    pub async fn losses(&self, since: Option<Instant>) -> Result<Arc<Losses>, Error> {
+        let freshness = since.map_or(Freshness::Cached, Freshness::Since);
+        if let Some(cached) = self.fresh(&self.losses, freshness) {
+            return Ok(cached.value);
+        }
+        Ok(Box::pin(self.read(&self.losses, LOSSES_PATH, INDEX_KEY, freshness)).await?.value)
+    }
+
+    /// Lists the losses of a log after its flush checkpoint, and withdraws its others there.
+    ///
+    /// # Errors
+    /// As [`Self::commit`].
+    pub async fn record_losses(&self, log: LogId, flushed: Seq, found: &[Loss]) -> Result<(), Error> {
+        Box::pin(self.change_losses(|listed| Ok(listed?.with_unflushed(log, flushed, found)))).await.map(drop)
+    }
+
+    /// Accepts all listed losses, and returns those that were open. Replaces a damaged list.
+    ///
+    /// # Errors
+    /// As [`Self::commit`].
+    pub async fn accept_losses(&self) -> Result<Vec<Loss>, Error> {
+        let accept = |listed: Result<&Losses, Error>| match listed {
+            Ok(listed) => Ok(Losses(listed.0.iter().map(|loss| Loss { accepted: true, ..*loss }).collect())),
+            Err(Error::Corrupt { .. }) => Ok(Losses::default()),
+            Err(error) => Err(error),
+        };
+        Ok(Box::pin(self.change_losses(accept)).await?.open().copied().collect())
+    }
+
+    /// Replaces the list by the result of `edit`, and returns the previous one.
+    async fn change_losses(
+        &self,
+        edit: impl Fn(Result<&Losses, Error>) -> Result<Losses, Error>,
+    ) -> Result<Arc<Losses>, Error> {
+        let _guard = self.losses.lock.lock().await;
+        let mut backoff = RACE_BACKOFF;
+
+        for _ in 0..MAX_ATTEMPTS {
+            let previous;
+            let version;
+            let next = match self.losses.fetch(&self.objects, LOSSES_PATH, INDEX_KEY).await? {
+                Fetched::Valid(current) => {
+                    let next = edit(Ok(&current.value))?;
+                    if next == *current.value {
+                        return Ok(current.value);
+                    }
+                    previous = current.value;
+                    version = current.version;
+                    next
+                }
+                Fetched::Invalid(fault, of_damaged) => {
+                    previous = Arc::default();
+                    version = Some(of_damaged);
+                    edit(Err(fault.into_error(self.objects.url_of(LOSSES_PATH))))?
+                }
+            };
+
+            if self.losses.replace(&self.objects, LOSSES_PATH, INDEX_KEY, next, version.as_ref()).await?.is_some() {
+                return Ok(previous);
+            }
+            self.metrics.conflicts.inc();
+            tokio::time::sleep(backoff.next_delay()).await;
+        }
+        Err(Error::Conflict)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn loss(number: u64) -> Loss {
+        let lines = LineBounds { min: number.cast_signed(), max: number.cast_signed(), tenants: 1 };
+        Loss { log: LogId::from_u128(1), first: Seq::new(number), last: Seq::new(number), lines, accepted: false }
+    }
+
+    #[test]
+    fn losses_after_the_checkpoint_are_replaced() {
+        let accepted = Loss { accepted: true, ..loss(7) };
+        let listed = Losses(vec![loss(2), loss(5), accepted]);
+
+        let next = listed.with_unflushed(loss(1).log, Seq::new(3), &[loss(2), loss(7), loss(9)]);
+        assert_eq!(next.0, [loss(2), accepted, loss(9)]);
+    }
+
+    #[test]
+    fn losses_beyond_the_limit_keep_their_times() {
+        let found: Vec<_> = (1..=MAX_LOSSES as u64 + 2).map(loss).collect();
+        let listed = Losses::default().with_unflushed(loss(1).log, Seq::BEGINNING, &found);
+
+        assert_eq!(listed.0.len(), MAX_LOSSES);
+        assert_eq!(listed.0[0].lines, LineBounds { min: 1, max: 3, tenants: 1 });
+    }
+}
