@@ -110,6 +110,10 @@ pub(crate) async fn log_in(args: LoginArgs) -> Result<(), Error> {
     }
     let code: DeviceCode = read(&response)?;
 
+    if http.endpoint().is_in_clear() {
+        print_status("warning: without https:// in the address, others on the network can read and use your sign-in");
+    }
+
     let address = code.verification_uri_complete.as_ref().unwrap_or(&code.verification_uri);
     print_status(&format!("To sign in to {server}, open this address in a browser:\n"));
     print_status(&format!("  {}\n", escape::one_line(address)));

@@ -93,6 +93,10 @@ async fn absent_issuer_locks_nobody_out_and_loses_no_push() {
     issuer.publish(&[&known]);
     assert_eq!(push_status(&server, &known).await, 204);
 
+    *issuer.keys.lock().unwrap() = Some(json!({"keys": []}));
+    assert_eq!(push_status(&server, &unknown).await, 503);
+    assert_eq!(push_status(&server, &known).await, 204);
+
     issuer.go_away();
     server.kill().await;
     let server = config.start().await;

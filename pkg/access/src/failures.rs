@@ -40,8 +40,9 @@ pub struct FailureLimiter {
     last_refused: BoundedMap<(IpAddr, Digest), Timestamp>,
 }
 
-/// An IPv6 host usually controls its whole /64.
-fn network(address: IpAddr) -> IpAddr {
+/// The address by which a sender is limited. An IPv6 host usually controls its whole /64.
+#[must_use]
+pub fn sender_network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
         v4 @ IpAddr::V4(_) => v4,
@@ -63,7 +64,7 @@ impl FailureLimiter {
     /// The time for which a credential from this address is refused without a look at it.
     #[must_use]
     pub fn wait(&self, address: IpAddr, credential: &Digest, now: Timestamp) -> Option<Duration> {
-        let address = network(address);
+        let address = sender_network(address);
         let until = self.failures.get(&address)?.blocked_until;
         if until <= now {
             return None;
@@ -75,12 +76,12 @@ impl FailureLimiter {
 
     /// Records a good credential.
     pub fn succeed(&mut self, address: IpAddr, credential: &Digest, now: Timestamp) {
-        self.last_used.insert((network(address), *credential), now);
+        self.last_used.insert((sender_network(address), *credential), now);
     }
 
     /// Records a wrong credential. Returns the length of the block, if one begins.
     pub fn fail(&mut self, address: IpAddr, credential: &Digest, now: Timestamp) -> Option<Duration> {
-        let address = network(address);
+        let address = sender_network(address);
         let first = Failures { window_start: now, count: 0, blocked_until: Timestamp::MIN, last_block: Duration::ZERO };
         let mut failures = self.failures.get(&address).copied().unwrap_or(first);
         if self.per_minute == 0 || now < failures.blocked_until {

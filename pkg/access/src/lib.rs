@@ -14,7 +14,7 @@ pub mod token;
 mod token_list;
 
 pub use bounded_map::BoundedMap;
-pub use failures::FailureLimiter;
+pub use failures::{FailureLimiter, sender_network};
 pub use identity::{Identity, Method, Tenants};
 pub use refusal::{Cause, CredentialError, Fault};
 pub use role::{Right, Role, RoleConfig, Roles};

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use hyper::header::{AUTHORIZATION, HOST, HeaderMap, HeaderName, HeaderValue, USER_AGENT};
 use hyper::{Method, Request, Uri};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use tailwater_private::url::hide_secrets;
+use tailwater_private::url::{hide_secrets, is_loopback};
 use tailwater_sessions::protocol::{AGENT_HEADER, Hello, KEEP_STREAMS_HEADER};
 
 use crate::address_file::AddressFile;
@@ -309,6 +309,11 @@ impl Endpoint {
     pub(crate) fn origin(&self) -> String {
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         format!("{scheme}://{}:{}", self.host, self.port)
+    }
+
+    /// Returns true if requests cross a network without TLS.
+    pub fn is_in_clear(&self) -> bool {
+        self.tls.is_none() && !is_loopback(&self.host)
     }
 
     /// The tenant that requests name, if there is one.

@@ -1,11 +1,11 @@
 //! Checks of `auth.jwt` and `auth.oidc`.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use http::Uri;
 use tailwater_access::Roles;
 use tailwater_access::jwt::{Algorithm, IssuerConfig, OidcConfig};
+use tailwater_private::url::is_loopback;
 
 use super::AuthConfig;
 
@@ -146,10 +146,7 @@ pub(super) fn warnings(auth: &AuthConfig) -> Vec<String> {
 
 fn is_in_clear(text: &str) -> bool {
     let url: Uri = text.parse().unwrap_or_default();
-    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
-    let is_loopback = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
-
-    url.scheme_str() == Some("http") && !is_loopback
+    url.scheme_str() == Some("http") && !is_loopback(url.host().unwrap_or_default())
 }
 
 #[cfg(test)]

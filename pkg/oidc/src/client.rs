@@ -7,12 +7,14 @@ use oauth2::basic::{
     BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse, BasicTokenType,
 };
 use oauth2::{
-    AuthType, AuthorizationCode, ClientId, ClientSecret, CsrfToken, EndpointNotSet, EndpointSet, ErrorResponseType,
-    ExtraTokenFields, PkceCodeChallenge, RedirectUrl, RequestTokenError, Scope, StandardDeviceAuthorizationResponse,
-    StandardErrorResponse, StandardRevocableToken, StandardTokenResponse, TokenResponse as _,
+    AsyncHttpClient, AuthType, AuthorizationCode, ClientId, ClientSecret, CsrfToken, EndpointNotSet, EndpointSet,
+    ErrorResponseType, ExtraTokenFields, HttpRequest, PkceCodeChallenge, RedirectUrl, RequestTokenError, Scope,
+    StandardDeviceAuthorizationResponse, StandardErrorResponse, StandardRevocableToken, StandardTokenResponse,
+    TokenResponse as _,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use tokio::sync::mpsc;
 
 use crate::{Attempt, Error, Metadata, Transport};
 
@@ -79,7 +81,7 @@ pub struct DeviceCode(StandardDeviceAuthorizationResponse);
 
 /// The state of a [`DeviceCode`].
 pub enum DevicePoll {
-    /// The user has not decided yet, or the provider is away. The next poll is due after this time.
+    /// The user has not decided yet. The next poll is due after this time.
     Pending(Duration),
     /// The user has signed in.
     Granted(Tokens),
@@ -90,6 +92,7 @@ pub struct Client<'a> {
     transport: &'a Transport,
     metadata: &'a Metadata,
     oauth: OAuthClient,
+    has_basic_authentication: bool,
     scopes: Vec<Scope>,
 }
 
@@ -101,12 +104,14 @@ impl<'a> Client<'a> {
             .set_auth_uri(metadata.authorization_endpoint.clone())
             .set_token_uri(metadata.token_endpoint.clone())
             .set_auth_type(auth_type(metadata));
+        let has_basic_authentication =
+            registration.secret.is_some() && matches!(oauth.auth_type(), AuthType::BasicAuth);
         if let Some(secret) = registration.secret {
             oauth = oauth.set_client_secret(ClientSecret::new(secret));
         }
 
         let scopes = scopes(metadata, registration.scopes).into_iter().map(|name| Scope::new(name.to_owned()));
-        Self { transport, metadata, oauth, scopes: scopes.collect() }
+        Self { transport, metadata, oauth, has_basic_authentication, scopes: scopes.collect() }
     }
 
     /// The address to which a browser goes to sign in.
@@ -153,7 +158,12 @@ impl<'a> Client<'a> {
         };
 
         let oauth = self.oauth.clone().set_device_authorization_url(url);
-        let request = oauth.exchange_device_code().add_scopes(self.scopes.clone());
+        let mut request = oauth.exchange_device_code().add_scopes(self.scopes.clone());
+        // Some providers look for the client only in the form.
+        if self.has_basic_authentication {
+            request = request.add_extra_param("client_id", oauth.client_id().as_str());
+        }
+
         match request.request_async(self.transport).await.map_err(Error::from) {
             Ok(response) => Ok(DeviceCode(response)),
             // No user has taken part yet.
@@ -167,7 +177,7 @@ impl<'a> Client<'a> {
     /// Asks once whether the user has confirmed a device code. `interval` is the last pause.
     ///
     /// # Errors
-    /// The user has declined, or the code has expired.
+    /// The provider is away, the user has declined, or the code has expired.
     pub async fn poll_device_code(&self, device_code: &str, interval: Duration) -> Result<DevicePoll, Error> {
         // Of the provider's first answer, a poll uses only the code and the interval.
         let first_answer = json!({
@@ -177,18 +187,19 @@ impl<'a> Client<'a> {
         let first_answer: StandardDeviceAuthorizationResponse =
             serde_json::from_value(first_answer).map_err(|error| Error::Refused(error.to_string()))?;
 
-        // The library would poll in a loop. Its first pause ends the call, because it is the
-        // command that waits.
-        let (pauses, mut first_pause) = tokio::sync::mpsc::channel(1);
+        // The library would poll in a loop, also through an outage. Its first pause or failure
+        // ends the call, because it is the command that waits.
+        let (interrupt, mut interruptions) = mpsc::channel(1);
         let pause = |next: Duration| {
-            let _only_one = pauses.try_send(next);
+            let _unless_failed = interrupt.try_send(Ok(next));
             std::future::pending()
         };
-        let polling = self.oauth.exchange_device_access_token(&first_answer).request_async(self.transport, pause, None);
+        let send = Reporting { transport: self.transport.clone(), failures: interrupt.clone() };
+        let polling = self.oauth.exchange_device_access_token(&first_answer).request_async(&send, pause, None);
 
         tokio::select! {
             response = polling => Ok(DevicePoll::Granted(tokens_of(&response?)?)),
-            Some(next) = first_pause.recv() => Ok(DevicePoll::Pending(next)),
+            Some(interruption) = interruptions.recv() => interruption.map(DevicePoll::Pending),
         }
     }
 
@@ -199,6 +210,27 @@ impl<'a> Client<'a> {
     pub async fn user_info(&self, tokens: &Tokens) -> Result<Option<Vec<u8>>, Error> {
         let Some(url) = &self.metadata.userinfo_endpoint else { return Ok(None) };
         self.transport.get(url, Some(&tokens.access_token)).await.map(Some)
+    }
+}
+
+/// A transport that also reports its failures to a channel.
+struct Reporting {
+    transport: Transport,
+    failures: mpsc::Sender<Result<Duration, Error>>,
+}
+
+impl<'c> AsyncHttpClient<'c> for Reporting {
+    type Error = Error;
+    type Future = <Transport as AsyncHttpClient<'c>>::Future;
+
+    fn call(&'c self, request: HttpRequest) -> Self::Future {
+        Box::pin(async move {
+            let response = self.transport.call(request).await;
+            if let Err(error) = &response {
+                let _only_one = self.failures.try_send(Err(error.clone()));
+            }
+            response
+        })
     }
 }
 
@@ -274,7 +306,8 @@ mod tests {
 
     fn metadata(scopes: &Value, methods: &Value) -> Metadata {
         let document = json!({
-            "jwks_uri": "https://id/keys", "authorization_endpoint": "https://id/a", "token_endpoint": "https://id/t",
+            "issuer": "https://id", "jwks_uri": "https://id/keys",
+            "authorization_endpoint": "https://id/a", "token_endpoint": "https://id/t",
             "scopes_supported": scopes, "token_endpoint_auth_methods_supported": methods,
         });
         serde_json::from_value(document).unwrap()

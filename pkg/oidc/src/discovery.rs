@@ -10,6 +10,8 @@ use crate::{Error, Transport};
 /// The addresses and abilities of a provider.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Metadata {
+    issuer: String,
+    authorization_response_iss_parameter_supported: Option<bool>,
     pub(crate) authorization_endpoint: AuthUrl,
     pub(crate) token_endpoint: TokenUrl,
     pub(crate) device_authorization_endpoint: Option<DeviceAuthorizationUrl>,
@@ -40,6 +42,19 @@ impl Metadata {
             check_scheme(url, endpoint)?;
         }
         Ok(metadata)
+    }
+
+    /// Checks the `iss` with which a browser has come back, against a code of another provider
+    /// (RFC 9207).
+    ///
+    /// # Errors
+    /// [`Error::Refused`]
+    pub fn check_responder(&self, iss: Option<&str>) -> Result<(), Error> {
+        let is_expected = self.authorization_response_iss_parameter_supported == Some(true);
+        if iss.map_or(!is_expected, |issuer| issuer == self.issuer) {
+            return Ok(());
+        }
+        Err(Error::Refused("its answer does not name this server's provider in iss".to_owned()))
     }
 
     /// Fetches the provider's JWKS document.
@@ -108,6 +123,17 @@ mod tests {
 
         let error = parse("issuer", "https://id/").unwrap_err().to_string();
         assert!(error.contains(r#"calls itself "https://id/", and the configured issuer is "https://id""#), "{error}");
+    }
+
+    #[test]
+    fn answer_names_the_issuer_if_that_is_announced() {
+        let silent = parse("issuer", "https://id").unwrap();
+        let announcing = Metadata { authorization_response_iss_parameter_supported: Some(true), ..silent.clone() };
+
+        assert!(silent.check_responder(None).is_ok());
+        assert!(silent.check_responder(Some("https://other")).is_err());
+        assert!(announcing.check_responder(None).is_err());
+        assert!(announcing.check_responder(Some("https://id")).is_ok());
     }
 
     #[test]

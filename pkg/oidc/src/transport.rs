@@ -11,7 +11,7 @@ use http::{HeaderValue, Request, Uri};
 use oauth2::{AsyncHttpClient, HttpRequest, HttpResponse};
 use serde_json::Value;
 use tailwater_client::{ClientError, Endpoint, EndpointOptions, HttpClient, SettingNames, TlsOptions};
-use tailwater_private::url::hide_secrets;
+use tailwater_private::url::{hide_secrets, is_loopback};
 
 use crate::Error;
 
@@ -111,7 +111,7 @@ impl Transport {
 
         let misconfigured = |error: tailwater_client::Error| Error::Misconfigured(error.to_string());
         let mut endpoint = options.endpoint().map_err(misconfigured)?;
-        if !matches!(url.host(), Some("localhost" | "127.0.0.1" | "[::1]")) {
+        if !is_loopback(url.host().unwrap_or_default()) {
             endpoint.use_proxy().map_err(misconfigured)?;
         }
         Ok(endpoint)

@@ -89,6 +89,15 @@ pub fn without_user(url: &str) -> String {
     format!("{scheme}{rest}")
 }
 
+/// Returns true if the host of a URL is this machine. An IPv6 address may have its brackets.
+#[must_use]
+pub fn is_loopback(host: &str) -> bool {
+    let host = host.trim_matches(['[', ']']).to_ascii_lowercase();
+    let is_name = host == "localhost" || host.ends_with(".localhost");
+
+    is_name || host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

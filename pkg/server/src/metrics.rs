@@ -24,7 +24,7 @@ const DURATION_BUCKETS: [f64; 15] =
 const AUTH_FAILURES: [&str; 6] =
     ["forbidden", "provider_unavailable", "token_expired", "token_invalid", "token_revoked", "too_many_failures"];
 const FORWARD_RESULTS: [&str; 5] = ["elsewhere", "refused", "stored", "unknown", "unreachable"];
-const SIGN_IN_RESULTS: [&str; 3] = ["accepted", "failed", "refused"];
+const SIGN_IN_RESULTS: [&str; 4] = ["accepted", "failed", "refused", "throttled"];
 const SESSION_LIMITS: [&str; 5] = [
     "agents.max_per_tenant",
     "sessions.max_per_agent",
@@ -98,7 +98,7 @@ impl AccessMetrics {
         registry.register("tailwater_auth_file_failures", help, metrics.file_failures.clone());
         let help = "Failed fetches of the keys of an issuer or of the provider; the last ones stay in force";
         registry.register("tailwater_auth_key_fetch_failures", help, metrics.fetch_failures.clone());
-        let help = "Sign-ins at the provider; failed means that it was away, busy or refused this server";
+        let help = "Sign-ins at the provider; failed means that it was away or refused this server";
         registry.register("tailwater_auth_oidc_sign_ins", help, metrics.sign_ins.clone());
         registry.register("tailwater_audit_failures", "Audit records not written", metrics.audit_failures.clone());
         for reason in AUTH_FAILURES {

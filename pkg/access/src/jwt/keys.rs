@@ -258,13 +258,13 @@ impl Keys {
     /// skipped, because the operator cannot remove them.
     ///
     /// # Errors
-    /// The document has no list of keys, or only unusable ones.
+    /// The document has no usable key. That is a fault of the issuer, and withdraws nothing.
     pub fn from_published(document: &Value) -> Result<Self, Error> {
         let listed = listed_keys(document)?;
         let usable = |jwk: &Value| Key::from_jwk(jwk).ok().flatten().filter(|key| !key.is_secret());
 
         let keys: Vec<_> = listed.iter().filter(|jwk| is_for_signatures(jwk)).filter_map(usable).collect();
-        if keys.is_empty() && !listed.is_empty() {
+        if keys.is_empty() {
             return Err(invalid("it has no public key for RS256, PS256, PS384, PS512 or ES256 (P-256)"));
         }
         Ok(Self(keys))

@@ -13,6 +13,7 @@ use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 use tailwater_access::Identity;
 use tailwater_model::format::format_time;
+use tailwater_private::url::is_loopback;
 
 use super::caller::{Authenticated, Via};
 use super::presented::{self, MAX_CREDENTIAL_BYTES};
@@ -135,10 +136,8 @@ impl Access {
 fn is_secure(access: &Access, request: &Request) -> bool {
     let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let authority = header(HOST).parse::<Uri>().unwrap_or_default();
-    let host = authority.host().unwrap_or_default().trim_matches(['[', ']']).to_ascii_lowercase();
-    let is_loopback =
-        host == "localhost" || host.ends_with(".localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-    !is_loopback
+
+    !is_loopback(authority.host().unwrap_or_default())
         || access.has_tls
         || header(ORIGIN).starts_with("https:")
         || presented::is_forwarded_https(request, &access.config.trusted_proxies)

@@ -135,6 +135,7 @@ function terminal(t, server) {
   };
 
   return {
+    start,
     logIn,
     run: (/** @type {string[]} */ ...args) => start(...args).done,
     folder: join(home, '.local/state/tailwater/logins'),
@@ -233,7 +234,7 @@ test('the code of one attempt signs no other browser in', async (t) => {
   await thief.click(/^Sign in with/);
   await thief.page.getByLabel('Account').waitFor();
   await thief.page.goto(stolen.href);
-  await thief.sees('.provider .why', /state is that of another sign-in/);
+  await thief.sees('.provider .why', /begun in another tab/);
 
   const leaving = thief.page.waitForRequest((request) => request.url().includes('/auth?'));
   await thief.click(/^Sign in with/);
@@ -278,7 +279,13 @@ test('the command line signs in, needs no provider afterwards, and signs out', a
   assert.equal(statSync(file).mode & 0o777, 0o600);
   assert(!accepted.includes(token) && !server.log.includes(token));
 
+  const waiting = terminal(t, server).start('login');
+  await eventually(() => assert.match(waiting.output, /Waiting/));
   provider.isAway = true;
+  await eventually(() =>
+    assert.match(waiting.output, /warning: the identity provider cannot be reached.*trying again/),
+  );
+
   await server.restart();
   assert.equal(await run('query', '-q', '-o', 'raw', '{app=~".+"}'), '0 order 7 paid with [REDACTED:cc]\n');
   assert.match(await run('login'), /^1 error: the identity provider cannot be reached/);

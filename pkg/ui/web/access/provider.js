@@ -8,7 +8,7 @@ import { askSession, sentence } from './identity.js';
 /** @import { Answer } from './identity.js' */
 
 /** @typedef {{ host: string, acceptsTokens: boolean }} Provider */
-/** @typedef {{ secret: string, link: string }} Attempt */
+/** @typedef {{ secret: string, state: string, link: string }} Attempt */
 
 /** Makes a new tab go to the provider at once. */
 export const SIGN_IN_HASH = '#sign-in';
@@ -59,8 +59,9 @@ export async function goToProvider({ otherAccount }) {
     .catch(() => ({ error: 'the server does not answer' }));
   if (!answer.url) return sentence(answer.error);
 
+  const state = new URL(answer.url).searchParams.get('state');
   try {
-    sessionStorage.setItem(ATTEMPT_KEY, JSON.stringify({ secret: answer.secret, link: location.search }));
+    sessionStorage.setItem(ATTEMPT_KEY, JSON.stringify({ secret: answer.secret, state, link: location.search }));
   } catch {
     return 'The browser does not let this page store anything. Are cookies blocked?';
   }
@@ -89,7 +90,9 @@ export async function finishSignIn() {
   const attempt = takeAttempt();
   history.replaceState(null, '', location.pathname + (attempt?.link ?? ''));
 
-  if (!attempt) return { status: 401, problem: 'This sign-in was begun in another tab, or is used up. Try again.' };
+  if (!attempt || attempt.state !== state) {
+    return { status: 401, problem: 'This sign-in was begun in another tab, or is used up. Try again.' };
+  }
   if (!code) return { status: 401, problem: sentence(`the provider has not signed you in: ${why || error}`) };
 
   return askSession('POST', { code, state, iss, secret: attempt.secret, redirect_uri: page() }, TIMEOUT);

@@ -16,6 +16,8 @@ use super::token::{Token, shown};
 use super::{IssuerConfig, Keys, RoleMapping, public_name};
 use crate::{Cause, CredentialError, Identity, Method, Roles, Tenants};
 
+const EMAIL_VERIFIED: &str = "email_verified";
+
 /// The provider with which people sign in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OidcConfig {
@@ -67,6 +69,11 @@ impl OidcConfig {
         };
 
         Digest::of(json!(["oidc", self.client_id, role_claim, rule, tenants]).to_string().as_bytes())
+    }
+
+    fn relies_on_email(&self) -> bool {
+        let IssuerConfig { name_claim, role_claim, tenants_claim, .. } = &self.provider;
+        [name_claim, role_claim, tenants_claim].into_iter().any(|claim| claim == "email")
     }
 
     fn rules(&self) -> Rules<'_> {
@@ -135,8 +142,9 @@ impl<'c> IdToken<'c> {
         let lacks = |claim: &str| self.claims.get(claim).is_none();
         let mapping = self.config.rules().mapping(&self.claims);
         let needs_tenants = mapping.map_or(role_map.is_empty(), |mapping| mapping.tenants.is_none());
+        let lacks_proof = self.config.relies_on_email() && lacks(EMAIL_VERIFIED);
 
-        lacks(name_claim) || lacks(role_claim) || (needs_tenants && lacks(tenants_claim))
+        lacks(name_claim) || lacks(role_claim) || (needs_tenants && lacks(tenants_claim)) || lacks_proof
     }
 
     /// Adds the claims of a UserInfo response that the token lacks.
@@ -163,10 +171,11 @@ impl<'c> IdToken<'c> {
         let rules = self.config.rules();
         let name = rules.name(&self.claims)?;
 
-        // Where people choose their own address, anybody could take a colleague's name.
-        let verified = self.claims.get("email_verified");
-        if rules.config.name_claim == "email" && verified.is_some_and(|flag| *flag == false || *flag == "false") {
-            return Err(CredentialError::NotEntitled(format!("the provider has not verified the address {name}")));
+        // Where people choose their own address, anybody could take a colleague's name or role.
+        let is_unverified = self.claims.get(EMAIL_VERIFIED).is_some_and(|flag| *flag == false || *flag == "false");
+        if is_unverified && self.config.relies_on_email() {
+            let address = shown(self.claims.get("email"));
+            return Err(CredentialError::NotEntitled(format!("the provider has not verified the address {address}")));
         }
 
         let Grant { role, tenants, mapping } = match rules.grant(roles, &self.claims, name) {

@@ -111,6 +111,19 @@ fn unverified_address_is_no_name() {
 }
 
 #[test]
+fn unverified_address_gives_no_role() {
+    let mut config = config();
+    config.provider.role_claim = "email".into();
+    config.provider.role_map = vec![rule("boss@example.com", "admin", Some("*"))];
+    let mut token = verify(&config, &json!({"email": "boss@example.com"})).unwrap();
+
+    assert!(token.lacks_claims());
+    token.add_user_info(br#"{"sub":"ann","email_verified":false}"#).unwrap();
+
+    assert_eq!(token.identity(&Roles::default(), UNTIL).unwrap_err().cause(), Cause::NotEntitled);
+}
+
+#[test]
 fn sign_in_ends_only_with_its_own_rule() {
     let anchor = identity(&config(), &json!({})).unwrap().anchor;
     let is_kept = |change: fn(&mut IssuerConfig)| {

@@ -6,6 +6,7 @@
 //! * The provider's tokens never leave the server. Clients get a cookie or token of its own.
 
 mod provider;
+mod throttle;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -104,17 +105,14 @@ pub(super) async fn redeem_code(app: &App, body: Value, address: IpAddr) -> Resu
     let CodeRequest { code, state, iss, secret, redirect_uri } = parse(body)?;
 
     let redeeming = async {
-        let refused = |text: &str| Error::Refused(text.to_owned());
-        let attempt =
-            Attempt::resume(&secret, &state).ok_or_else(|| refused("its state is that of another sign-in"))?;
-        // RFC 9207 defends against a code of another provider.
-        if iss.is_some_and(|issuer| issuer != provider.config.provider.issuer) {
-            return Err(refused("its answer comes from another issuer").into());
-        }
-
+        let Some(attempt) = Attempt::resume(&secret, &state) else {
+            return Err(Error::Refused("its state is that of another sign-in".to_owned()).into());
+        };
         let published = provider.published().await?;
+        published.metadata.check_responder(iss.as_deref())?;
+
+        let _turn = provider.browsers.turn(address).await?;
         let client = provider.client(&published, Flow::Browser)?;
-        let _turn = provider.turn().await?;
         let tokens = client.exchange_code(&attempt, &redirect_uri, &code).await?;
 
         let granted = Granted { flow: Flow::Browser, client: &client, tokens, nonce: Some(attempt.nonce()) };
@@ -129,9 +127,10 @@ pub(crate) async fn device(State(app): State<Arc<App>>, request: Request) -> Res
     let address = presented::address(&request, &access.config.trusted_proxies);
 
     let requesting = async {
+        provider.devices.start(address)?;
         let published = provider.published().await?;
+        let _turn = provider.devices.turn(address).await?;
         let client = provider.client(&published, Flow::Device)?;
-        let _turn = provider.turn().await?;
         Ok(client.request_device_code().await?)
     };
     let code = Box::pin(requesting).await.map_err(|error| access.report(error, address))?;
@@ -152,8 +151,8 @@ pub(crate) async fn token(State(app): State<Arc<App>>, request: Request) -> Resu
 
     let polling = async {
         let published = provider.published().await?;
+        let _turn = provider.devices.turn(address).await?;
         let client = provider.client(&published, Flow::Device)?;
-        let _turn = provider.turn().await?;
 
         match client.poll_device_code(&device_code, Duration::from_secs(interval)).await? {
             DevicePoll::Pending(next) => Ok(Progress::Pending(next)),
@@ -193,8 +192,11 @@ impl Access {
     fn report(&self, error: SignInError, address: IpAddr) -> CodedError {
         let log = if matches!(error, SignInError::Token(_)) { &REFUSED_PEOPLE } else { &FAILED_FLOWS };
         let result = match error {
-            SignInError::Provider(Error::Unavailable(_) | Error::Misconfigured(_)) => "failed",
-            _ => "refused",
+            SignInError::Provider(Error::Unavailable(_) | Error::Misconfigured(_)) | SignInError::Interrupted(_) => {
+                "failed"
+            }
+            SignInError::Provider(Error::Refused(_)) | SignInError::Token(_) => "refused",
+            SignInError::Throttled => "throttled",
         };
         self.metrics.sign_in(result);
 
@@ -225,6 +227,15 @@ impl From<SignInError> for CodedError {
             }
             SignInError::Provider(Error::Refused(what)) => {
                 Self::unauthorized("sign_in_refused", format!("the sign-in was refused: {what}"))
+            }
+            SignInError::Interrupted(what) => {
+                let text = format!("the identity provider went away during the sign-in; sign in again: {what}");
+                Self::unauthorized("sign_in_refused", text)
+            }
+            SignInError::Throttled => {
+                let error =
+                    ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too many sign-ins at once; try again in a minute");
+                Self::with_code(error.retry_after(60), "too_many_sign_ins")
             }
             SignInError::Token(CredentialError::Invalid(fault)) => invalid(&fault.detail),
             SignInError::Token(CredentialError::Expired(time)) => {

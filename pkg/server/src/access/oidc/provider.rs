@@ -4,7 +4,6 @@
 //! while it is away.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
@@ -14,15 +13,11 @@ use tailwater_config::{ConfigError, read_text};
 use tailwater_model::Timestamp;
 use tailwater_oidc::{Client, Error, Metadata, Registration, Tokens, Transport};
 use tailwater_querier::run_blocking;
-use tokio::sync::{Semaphore, SemaphorePermit};
 
+use super::throttle::{Throttle, Throttled};
 use crate::access::fetch::Renewal;
 
 const MAX_SECRET_BYTES: u64 = 4096;
-
-/// Most requests to the provider at a time, and the longest wait for a turn. Anybody can cause one.
-const MAX_CALLS: usize = 8;
-const MAX_QUEUE_TIME: Duration = Duration::from_secs(5);
 
 /// The way by which somebody signs in.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,7 +29,16 @@ pub(super) enum Flow {
 /// The reason why a sign-in has failed.
 pub(super) enum SignInError {
     Provider(Error),
+    /// The provider has granted the flow and then gone away. Its code is used up.
+    Interrupted(Error),
     Token(CredentialError),
+    Throttled,
+}
+
+impl From<Throttled> for SignInError {
+    fn from(_: Throttled) -> Self {
+        Self::Throttled
+    }
 }
 
 impl From<Error> for SignInError {
@@ -51,7 +55,7 @@ impl From<CredentialError> for SignInError {
 
 /// The documents of the provider, as last fetched.
 pub(super) struct Published {
-    metadata: Metadata,
+    pub(super) metadata: Metadata,
     keys: Keys,
 }
 
@@ -68,7 +72,9 @@ pub(in crate::access) struct Provider {
     transport: Transport,
     published: Mutex<Option<Arc<Published>>>,
     pub(in crate::access) renewal: Renewal,
-    calls: Semaphore,
+    /// Each flow has its own bounds, so that a flood of one leaves the other open.
+    pub(super) browsers: Throttle,
+    pub(super) devices: Throttle,
 }
 
 impl Provider {
@@ -85,7 +91,8 @@ impl Provider {
             transport,
             published: Mutex::default(),
             renewal: Renewal::default(),
-            calls: Semaphore::new(MAX_CALLS),
+            browsers: Throttle::default(),
+            devices: Throttle::default(),
         })
     }
 
@@ -110,14 +117,6 @@ impl Provider {
             self.renewal.demand().await?;
         }
         self.published.lock().clone().ok_or_else(|| Error::Unavailable("it has not answered yet".to_owned()))
-    }
-
-    /// Waits for a turn to call the provider.
-    pub(super) async fn turn(&self) -> Result<SemaphorePermit<'_>, Error> {
-        match tokio::time::timeout(MAX_QUEUE_TIME, self.calls.acquire()).await {
-            Ok(Ok(permit)) => Ok(permit),
-            _ => Err(Error::Unavailable("too many sign-ins wait for it".to_owned())),
-        }
     }
 
     fn has_public_client(&self, flow: Flow) -> bool {
@@ -160,14 +159,14 @@ impl Provider {
         let mut token = match verify(self.published().await?) {
             // The provider may have rotated its keys.
             Err(error) if matches!(error.cause(), Cause::Algorithm | Cause::UnknownKey | Cause::Signature) => {
-                self.renewal.demand().await?;
+                self.renewal.demand().await.map_err(SignInError::Interrupted)?;
                 verify(self.published().await?)?
             }
             verified => verified?,
         };
 
         if token.lacks_claims()
-            && let Some(user_info) = client.user_info(&tokens).await?
+            && let Some(user_info) = client.user_info(&tokens).await.map_err(SignInError::Interrupted)?
         {
             token.add_user_info(&user_info)?;
         }
