@@ -103,3 +103,18 @@ async fn ingest_redaction_knows_names_of_fields() {
     let of_otlp = r#"{service_name="b"} | db_password="[REDACTED:secret]" | cloud_access_key="[REDACTED:secret]""#;
     assert_eq!(texts(&client, of_otlp).await, ["OTLP"]);
 }
+
+#[tokio::test]
+async fn ingest_redaction_widens_no_role() {
+    let role = json!({"rights": ["read"], "select": [r#"{app="a", secret!="yes"}"#], "lines": r#"| token != "root""#});
+    let server = Setup::new().set("limits_config", "redact: [secret]").role("guest", role).start().await;
+
+    let batch = Batch::new().line(r#"{app="a"}"#, now_ns(), "open");
+    let batch = batch.line(r#"{app="a", secret="yes"}"#, now_ns(), "hidden by its label");
+    let batch = batch.with_metadata(r#"{app="a"}"#, now_ns(), "hidden by its metadata", &[("token", "root")]);
+    admin(&server, "shop").push_ok(&batch).await;
+
+    assert_eq!(texts(&admin(&server, "shop"), ALL).await.len(), 3);
+    assert_eq!(texts(&holder(&server, "guest"), ALL).await, ["open"]);
+    assert!(server.log().contains("guest: select: redact replaces every value of the label secret"));
+}

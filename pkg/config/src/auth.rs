@@ -3,7 +3,7 @@
 //! Invariant: no mistake opens anything. A value that is empty or refers to an unset variable is an
 //! error wherever leaving it out would allow more.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -407,15 +407,39 @@ pub(super) fn check_cluster(config: &Config) -> Option<(&'static str, String)> {
     (config.auth.is_on() && config.is_clustered() && !is_guarded).then(|| ("cluster.secret", what.to_owned()))
 }
 
-/// Warnings about selectors that admit streams by default, and about issuers without TLS.
+/// Warnings about selectors that admit too much or too little, and about issuers without TLS.
 pub(super) fn warnings(config: &Config) -> Vec<String> {
-    let roles = config.roles().unwrap_or_default();
-    let open = roles.iter().flat_map(|role| role.open_selectors().map(move |selector| (role.name(), selector)));
-    open.map(|(name, selector)| {
-        format!("auth.roles: {name}: select: {selector} requires no label, so streams that lack its labels are visible")
+    let mut warnings = Vec::new();
+    for role in config.roles().unwrap_or_default().iter() {
+        let place = format!("auth.roles: {}: select", role.name());
+        for selector in role.open_selectors() {
+            warnings
+                .push(format!("{place}: {selector} requires no label, so streams that lack its labels are visible"));
+        }
+
+        let compared = role.restriction().into_iter().flat_map(|restriction| restriction.compared_labels());
+        for label in BTreeSet::from_iter(compared) {
+            if is_replaced_on_arrival(config, label) {
+                warnings.push(format!(
+                    "{place}: redact replaces every value of the label {label} when lines arrive, so the role misses \
+                     streams that have it; list it in redact_keep_labels"
+                ));
+            }
+        }
+    }
+
+    warnings.extend(issuers::warnings(&config.auth));
+    warnings
+}
+
+/// Returns true if the limits of some tenant make a label a secret by its name.
+fn is_replaced_on_arrival(config: &Config, label: &str) -> bool {
+    let overrides = config.runtime_config.overrides.as_ref().unwrap_or(&config.overrides);
+    overrides.values().chain([&config.limits]).any(|limits| {
+        let redactor = config.redaction_patterns.redactor(&limits.redact).ok().flatten();
+        let is_kept = limits.redact_keep_labels.iter().any(|kept| kept == label);
+        !is_kept && redactor.is_some_and(|redactor| redactor.is_secret_field(label.as_bytes()))
     })
-    .chain(issuers::warnings(&config.auth))
-    .collect()
 }
 
 #[cfg(test)]

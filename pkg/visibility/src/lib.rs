@@ -5,6 +5,7 @@
 //!
 //! Invariants: no I/O and no clock; no input causes a panic.
 
+mod marks;
 pub mod redact;
 mod view;
 

@@ -22,6 +22,7 @@ use tailwater_logql::{LogQuery, Runner};
 use tailwater_model::{Digest, Labels, TenantId, TenantIds, Timestamp};
 
 use crate::Error;
+use crate::marks::{MarkGuards, depends_on_original};
 use crate::redact::{OwnPattern, Patterns, Redactor};
 
 /// Precedes the stages of `lines`, which makes them a query.
@@ -132,9 +133,35 @@ pub struct Restriction {
     definition: Definition,
     canonical: Vec<u8>,
     fingerprint: Digest,
-    select: Vec<Matchers>,
-    lines: Option<Arc<LogQuery>>,
+    select: Vec<Selector>,
+    lines: Option<LineRule>,
     redactor: Option<Redactor>,
+}
+
+/// An item of `select`.
+struct Selector {
+    matchers: Matchers,
+    guards: MarkGuards,
+}
+
+impl Selector {
+    fn compile(text: &str) -> Result<Self, Error> {
+        let matchers = tailwater_logql::parse_matchers(text)
+            .and_then(|matchers| Matchers::new(&matchers))
+            .map_err(|error| Error::new(format!("select: {text:?} is no selector like {{team=\"a\"}}: {error}")))?;
+        let guards = MarkGuards::of_selector(matchers.iter());
+        Ok(Self { matchers, guards })
+    }
+
+    fn selects(&self, stored: &Labels) -> bool {
+        self.matchers.matches(stored) && self.guards.trust(|name| stored.get(name))
+    }
+}
+
+/// The stages of `lines`.
+struct LineRule {
+    query: Arc<LogQuery>,
+    guards: Arc<MarkGuards>,
 }
 
 impl Restriction {
@@ -170,12 +197,7 @@ impl Restriction {
     }
 
     fn compile(definition: Definition, redactor: Option<Redactor>) -> Result<Self, Error> {
-        let selector = |text: &String| {
-            let matchers = tailwater_logql::parse_matchers(text).and_then(|matchers| Matchers::new(&matchers));
-            matchers
-                .map_err(|error| Error::new(format!("select: {text:?} is no selector like {{team=\"a\"}}: {error}")))
-        };
-        let select = definition.select.iter().map(selector).collect::<Result<_, _>>()?;
+        let select = definition.select.iter().map(|text| Selector::compile(text)).collect::<Result<_, _>>()?;
         let lines = match definition.lines.as_str() {
             "" => None,
             stages => Some(compile_lines(stages).map_err(|error| error.at("lines"))?),
@@ -243,7 +265,7 @@ impl Restriction {
     /// The labels with which a stored stream is visible. `None` if it is hidden.
     #[must_use]
     pub fn visible_labels(&self, stored: &Labels) -> Option<Labels> {
-        if !self.select.is_empty() && !self.select.iter().any(|matchers| matchers.matches(stored)) {
+        if !self.select.is_empty() && !self.select.iter().any(|selector| selector.selects(stored)) {
             return None;
         }
 
@@ -254,14 +276,20 @@ impl Restriction {
         Some(Labels::from_pairs(pairs.into_iter().map(|(name, value)| (name.into(), value.into())).collect()))
     }
 
+    /// The labels whose original values `select` needs. A label may occur several times.
+    pub fn compared_labels(&self) -> impl Iterator<Item = &str> {
+        let matchers = self.select.iter().flat_map(|selector| selector.matchers.iter());
+        matchers.filter(|matcher| depends_on_original(matcher)).map(|matcher| matcher.name.as_str())
+    }
+
     /// Creates the test of single lines, if there is one.
     #[must_use]
     pub fn line_gate(&self) -> Option<LineGate> {
-        self.lines.as_ref().map(|query| LineGate(query.runner(true)))
+        self.lines.as_ref().map(|rule| LineGate { runner: rule.query.runner(true), guards: Arc::clone(&rule.guards) })
     }
 }
 
-fn compile_lines(stages: &str) -> Result<Arc<LogQuery>, Error> {
+fn compile_lines(stages: &str) -> Result<LineRule, Error> {
     let invalid = |mut error| {
         if let tailwater_logql::Error::Parse { line: 1, col, .. } = &mut error {
             *col = col.saturating_sub(ANY_STREAM.len() as u32).max(1);
@@ -277,7 +305,9 @@ fn compile_lines(stages: &str) -> Result<Arc<LogQuery>, Error> {
     if expr.stages.is_empty() || expr.stages.iter().any(changes) {
         return Err(Error::new("allowed are line filters, parsers and label filters, at least one"));
     }
-    LogQuery::compile(&expr).map(Arc::new).map_err(invalid)
+
+    let query = LogQuery::compile(&expr).map_err(invalid)?;
+    Ok(LineRule { query: Arc::new(query), guards: Arc::new(MarkGuards::of_stages(&expr.stages)) })
 }
 
 impl PartialEq for Restriction {
@@ -302,13 +332,17 @@ impl fmt::Debug for Restriction {
 
 /// Decides whether stored lines are visible. Every reader has its own.
 #[derive(Debug)]
-pub struct LineGate(Runner);
+pub struct LineGate {
+    runner: Runner,
+    guards: Arc<MarkGuards>,
+}
 
 impl LineGate {
     /// Returns true if a line passes. One that a parser or filter cannot read does not.
     pub fn admits(&mut self, stream: &Labels, timestamp: Timestamp, line: &[u8], metadata: &[(&str, &str)]) -> bool {
-        self.0.set_stream(stream);
-        self.0.run(timestamp, line, metadata).is_some_and(|passed| passed.labels.get("__error__").is_none())
+        self.runner.set_stream(stream);
+        let Some(passed) = self.runner.run(timestamp, line, metadata) else { return false };
+        passed.labels.get("__error__").is_none() && self.guards.trust(|name| passed.labels.get(name))
     }
 }
 

@@ -39,8 +39,8 @@ const MAX_ROUNDS: usize = 6;
 /// The beginning of the replacements of all built-in patterns.
 const MARK_PREFIX: &[u8] = b"[REDACTED:";
 
-/// The index of `secret` in [`BUILT_IN`].
-const SECRET: usize = 9;
+const SECRET: usize = index_of("secret");
+const TOKEN: usize = index_of("tailwater_token");
 
 struct BuiltIn {
     name: &'static str,
@@ -70,6 +70,19 @@ const BUILT_IN: [BuiltIn; 11] = [
     BuiltIn { name: "tailwater_token", replacement: "[REDACTED:token]", search: Search::Find(words::tailwater_token) },
 ];
 
+/// The index of a pattern in [`BUILT_IN`]. A constant with an unknown name does not compile.
+const fn index_of(name: &str) -> usize {
+    let mut index = 0;
+    while !BUILT_IN[index].name.eq_ignore_ascii_case(name) {
+        index += 1;
+    }
+    index
+}
+
+pub(crate) fn is_built_in_mark(text: &str) -> bool {
+    BUILT_IN.iter().any(|pattern| pattern.replacement == text)
+}
+
 /// A selection of patterns; see [`Patterns::redactor`].
 #[derive(Clone, Debug)]
 pub struct Redactor {
@@ -97,7 +110,7 @@ impl Redactor {
     /// A redactor that hides only the tokens of Tailwater.
     #[must_use]
     pub fn only_tokens() -> Self {
-        Self { built_in: 1 << (BUILT_IN.len() - 1), own: Vec::new() }
+        Self { built_in: 1 << TOKEN, own: Vec::new() }
     }
 
     /// The names of the patterns: built-in ones, then own ones.
@@ -173,10 +186,9 @@ impl Redactor {
             return self.redact(value, scratch);
         }
 
-        // An empty value is an absent field. Roles select by labels such as `secret="true"`, and
-        // would see those streams if ingest replaced the value.
+        // An empty value is an absent field.
         let mark = BUILT_IN[SECRET].replacement.as_bytes();
-        if matches!(value, b"" | b"true" | b"false") || value == mark {
+        if value.is_empty() || value == mark {
             return None;
         }
 

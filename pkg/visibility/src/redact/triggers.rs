@@ -8,22 +8,22 @@
 
 use wide::u8x16;
 
+use super::index_of;
 use super::keys::Key;
 use super::numbers::{CARD_DIGITS, card_at};
 use super::urls::authority_start;
 
-/// The bits of the patterns, in the order of [`super::BUILT_IN`].
-const CARD: u16 = 1;
-const EMAIL: u16 = 1 << 1;
-const JWT: u16 = 1 << 2;
-const BEARER: u16 = 1 << 3;
-const IP_V4: u16 = 1 << 4;
-const SSN: u16 = 1 << 5;
-const PHONE: u16 = 1 << 6;
-const IP_V6: u16 = 1 << 7;
-const BASIC: u16 = 1 << 8;
-const SECRET: u16 = 1 << 9;
-const TOKEN: u16 = 1 << 10;
+const CARD: u16 = 1 << index_of("credit_card");
+const EMAIL: u16 = 1 << index_of("email");
+const JWT: u16 = 1 << index_of("jwt");
+const BEARER: u16 = 1 << index_of("bearer");
+const IP_V4: u16 = 1 << index_of("ip_v4");
+const SSN: u16 = 1 << index_of("ssn");
+const PHONE: u16 = 1 << index_of("phone");
+const IP_V6: u16 = 1 << index_of("ip_v6");
+const BASIC: u16 = 1 << index_of("basic");
+const SECRET: u16 = 1 << index_of("secret");
+const TOKEN: u16 = 1 << index_of("tailwater_token");
 
 /// One bit per byte of a window, the first byte lowest.
 type Mask = u128;

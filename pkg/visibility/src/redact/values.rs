@@ -223,7 +223,7 @@ impl Values<'_> {
                 return (!self.is_separator(space, *extent)).then_some(next.start.max(space.end));
             }
             Extent::Line { .. } if !b")]}\"'".contains(&last) => !is_field(text, next.start),
-            _ if ends_in_scheme(&text[value.clone()]) => !is_field(text, next.start),
+            _ if ends_in_scheme(&text[value.clone()]) || text[value.clone()] == *b"new" => !is_field(text, next.start),
             // A type stands before the value, as in `string(7) "…"` and `Secret { … }`.
             _ if last == b')' => next.is_quote() || next.is_one_of(b"("),
             _ => next.is_one_of(b"({") && is_type_name(&text[value]),

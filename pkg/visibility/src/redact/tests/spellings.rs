@@ -29,6 +29,7 @@ fn wrappers_and_lists_go_as_a_whole() {
     check(&[
         ("password=b'a b' n=1", "password=§ n=1"),
         (r#"C { password: Some("a) b"), n: 1 }"#, "C { password: §, n: 1 }"),
+        (r#"password=new String("a b") n=1"#, "password=§ n=1"),
         (r#"C { token: Secret { inner: "a" }, n: 1 }"#, "C { token: §, n: 1 }"),
         ("[\"pwd\"]=>\n  string(3) \"a b\"\n", "[\"pwd\"]=>\n  §\n"),
         ("{ token: <Buffer 68 75>, n: 1 }", "{ token: §, n: 1 }"),
@@ -154,9 +155,10 @@ fn fields_are_secret_by_their_names() {
     {
         assert_eq!(redactor.redact_field_str(name, "a b, \"c\""), "[REDACTED:secret]", "{name}");
     }
-    for (name, value) in [("tokens", "5"), ("key", "a"), ("token", ""), ("secret", "true")] {
+    for (name, value) in [("tokens", "5"), ("key", "a"), ("token", "")] {
         assert_eq!(redactor.redact_field_str(name, value), value);
     }
+    assert_eq!(redactor.redact_field_str("secret", "true"), "[REDACTED:secret]");
     assert_eq!(redactor.redact_field_str("user", "a@b.cd"), "[REDACTED:email]");
     assert_eq!(Redactor::only_tokens().redact_field_str("password", "a"), "a");
 
