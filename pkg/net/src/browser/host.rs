@@ -71,11 +71,14 @@ pub(super) fn find_rebound(port: u16, headers: &HeaderMap) -> Option<&HeaderValu
 }
 
 /// Returns true for headers that no browser sends, whatever a script asks for.
-fn is_proxied(headers: &HeaderMap) -> bool {
+pub(super) fn is_proxied(headers: &HeaderMap) -> bool {
     let has_option =
         |name: &str| text(headers, CONNECTION).split(',').any(|option| option.trim().eq_ignore_ascii_case(name));
     let is_forwarded = FORWARDING_HEADERS.into_iter().any(|name| headers.contains_key(name));
 
+    // Browsers write `Upgrade`. This spelling is that of nginx's manual, which people copy.
+    let is_rewritten = text(headers, CONNECTION) == "upgrade";
+
     // A script can add forwarding headers, but only to requests that say `keep-alive`.
-    headers.contains_key(VIA) || has_option("close") || (is_forwarded && !has_option("keep-alive"))
+    headers.contains_key(VIA) || is_rewritten || has_option("close") || (is_forwarded && !has_option("keep-alive"))
 }

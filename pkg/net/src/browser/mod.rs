@@ -134,7 +134,7 @@ impl Guard {
     /// As [`Guard::check_origin`], or a browser sends it for a page that it does not name.
     pub fn check_change(&self, method: &Method, headers: &HeaderMap) -> Result<(), String> {
         if headers.contains_key(ORIGIN) {
-            return self.check_origin(headers);
+            return if origin::is_own_page_of_proxy(method, headers) { Ok(()) } else { self.check_origin(headers) };
         }
         if self.allows_all_origins() || !origin::may_hide_foreign_page(&self.allowed.origins, method, headers) {
             return Ok(());

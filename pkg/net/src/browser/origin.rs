@@ -1,9 +1,14 @@
 //! The page for which a browser sends a request, from `Origin`, `Sec-Fetch-Site` and `Referer`.
 
-use hyper::header::{HOST, HeaderValue, ORIGIN, REFERER};
+use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, HeaderValue, ORIGIN, REFERER};
 use hyper::{HeaderMap, Method};
 
+use super::host::is_proxied;
 use super::{FETCH_SITE, is_browser, text};
+
+/// The content types of pushes. Browsers send them to another origin only after a preflight, unlike
+/// those of forms, and those of their own reports such as `text/ping`.
+const PREFLIGHTED_TYPES: [&str; 3] = ["application/json", "application/x-protobuf", "application/x-ndjson"];
 
 /// Returns the origin of a request, unless it is that of the listener or is listed by name.
 #[must_use]
@@ -17,6 +22,30 @@ pub fn find_foreign_origin<'h>(allowed: &[String], headers: &'h HeaderMap) -> Op
         .get_all(ORIGIN)
         .iter()
         .find(|origin| !origin.to_str().is_ok_and(|origin| is_known(allowed, origin, headers)))
+}
+
+/// Returns true for a change by the proxy's own page, if the proxy has not passed `Host` on whole.
+/// Over plain HTTP, browsers do not say whether an origin is the own one.
+pub(super) fn is_own_page_of_proxy(method: &Method, headers: &HeaderMap) -> bool {
+    let origin = text(headers, ORIGIN);
+    let Some(authority) = origin.strip_prefix("http://") else { return false };
+
+    // With `Connection ""`, nginx shows only in `Host`, which is the name of its upstream block.
+    let names_upstream = !headers.contains_key(CONNECTION) && !text(headers, HOST).contains([':', '.']);
+    if headers.contains_key(FETCH_SITE) || !is_browser(headers) || !(is_proxied(headers) || names_upstream) {
+        return false;
+    }
+
+    // `$host` of nginx lacks the port.
+    let name = authority.trim_end_matches(|c: char| c.is_ascii_digit()).strip_suffix(':').unwrap_or(authority);
+    is_own(&format!("http://{name}"), headers) || needs_preflight(method, headers)
+}
+
+/// Returns true if a page of another origin can send a request only after a preflight, which it
+/// does not pass. Only what no proxy adds counts, so headers such as `Authorization` do not.
+fn needs_preflight(method: &Method, headers: &HeaderMap) -> bool {
+    let content_type = text(headers, CONTENT_TYPE).split(';').next().unwrap_or_default().trim();
+    PREFLIGHTED_TYPES.contains(&content_type) || !matches!(*method, Method::GET | Method::HEAD | Method::POST)
 }
 
 /// Returns true if the list has this very item; `*` matches only itself.

@@ -48,6 +48,7 @@ fn programs_and_proxies_may_use_any_host() {
         format!("{BROWSER}; host: logs.example:3100; x-forwarded-for: 192.0.2.1"),
         format!("{BROWSER}; host: logs.example:3100; connection: close"),
         format!("{BROWSER}; host: logs.example:3100; connection: keep-alive; via: 1.1 proxy"),
+        format!("{BROWSER}; host: logs.example:3100; connection: upgrade"),
         format!("{BROWSER}; host: logs.example"),
         format!("{BROWSER}; host: logs.example:8080; connection: keep-alive"),
         format!("{BROWSER}; host: loki:3100; connection: keep-alive"),
@@ -111,6 +112,33 @@ fn changes_need_an_own_or_listed_page() {
         assert!(result.err().is_none_or(|text| text.ends_with("TAILWATER_SERVER_ALLOWED_ORIGINS")));
         assert!(is_allowed || method.is_safe() || may_be_from_page(&request), "{request:?}");
         assert_eq!(local("", "*").check_change(&method, &request), Ok(()));
+    }
+}
+
+#[test]
+fn own_page_makes_changes_through_nginx_over_plain_http() {
+    let rewritten = "host: 127.0.0.1:3100; connection: close";
+    let without_port = "host: logs.example; connection: close";
+    let json = "content-type: application/json";
+
+    for (method, request, is_allowed) in [
+        (Method::POST, format!("{rewritten}; {json}"), true),
+        (Method::POST, format!("host: backend; {json}"), true),
+        (Method::DELETE, rewritten.to_owned(), true),
+        (Method::POST, without_port.to_owned(), true),
+        (Method::POST, format!("{rewritten}; x-forwarded-host: logs.example"), true),
+        (Method::POST, rewritten.to_owned(), false),
+        (Method::POST, format!("{rewritten}; content-type: Text/Plain;application/json"), false),
+        (Method::POST, format!("{rewritten}; content-type: text/ping"), false),
+        (Method::POST, format!("{rewritten}; authorization: Basic YTpi; x-scope-orgid: a"), false),
+        (Method::POST, format!("{rewritten}; {json}; sec-fetch-site: cross-site"), false),
+        (Method::POST, format!("{without_port}; sec-fetch-site: same-site"), false),
+        (Method::POST, "host: other.example; connection: close".to_owned(), false),
+        (Method::POST, "host: logs.example:9090; connection: close".to_owned(), false),
+        (Method::POST, format!("host: logs.example; connection: keep-alive; {json}"), false),
+    ] {
+        let request = headers(&format!("{BROWSER}; origin: http://logs.example:8080; {request}"));
+        assert_eq!(local("", "").check_change(&method, &request).is_ok(), is_allowed, "{method} {request:?}");
     }
 }
 
