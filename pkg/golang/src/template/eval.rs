@@ -3,6 +3,7 @@
 //! Invariant: before any operation that can fail, `at` is the node that Go's executor names in its
 //! error.
 
+use std::rc::Rc;
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
 
@@ -21,6 +22,8 @@ const COMPILE_COST: u64 = 1 << 16;
 /// Maximum memory of compiled regular expressions cached per template, in bytes. Further ones are
 /// compiled at each use.
 const MAX_REGEX_BYTES: usize = 2 << 20;
+/// Cost of a new map, which takes the memory of eleven members even if it has one.
+const MAP_COST: u64 = 8 * STEP_COST;
 
 type Args<'a> = SmallVec<[ReflectValue<'a>; 4]>;
 
@@ -291,7 +294,7 @@ impl<'a> Executor<'a, '_> {
                     self.at = Some(node);
                     return self.fail(format!("error calling {}: text too long", function.name));
                 }
-                self.spend(len)?;
+                self.spend(len + tree_cost(&answer.value))?;
                 Ok(answer)
             }
             Err(message) => {
@@ -407,3 +410,14 @@ impl<'a> Executor<'a, '_> {
 
 /// Placeholder for calls without a command.
 static EMPTY: Command = Command { pos: 0, operands: Vec::new(), regex: OnceLock::new() };
+
+/// The cost of the lists and maps that a function has built. Variables can keep many of them, so
+/// the fuel must bound their memory. Shared ones have been paid for.
+fn tree_cost(value: &Value<'_>) -> u64 {
+    let member_cost = |member: &Value<'_>| STEP_COST + tree_cost(member);
+    match value {
+        Value::List(items) if Rc::strong_count(items) == 1 => items.iter().map(member_cost).sum(),
+        Value::StringMap(map) if Rc::strong_count(map) == 1 => MAP_COST + map.values().map(member_cost).sum::<u64>(),
+        _ => 0,
+    }
+}

@@ -283,7 +283,7 @@ static FUNCTIONS: &[Function] = &[
             Err(at) => answer(format!("illegal base64 data at input byte {at}").into_bytes()),
         }
     }),
-    fixed("fromJson", TEXT, |c| Ok(ReflectValue::in_interface(json::decode_json(c.text(0))))),
+    fixed("fromJson", TEXT, |c| json::decode_json(c.text(0)).map(ReflectValue::in_interface)),
     // Numbers.
     fixed("bytes", TEXT, |c| float(bytes::parse_humanize(c.field(0))? as f64)),
     fixed("duration", TEXT, |c| seconds(c.field(0))),

@@ -10,20 +10,30 @@ use crate::unicode::{decode, push};
 /// Maximum nesting of a document. Go allows 10000, far more than logs contain.
 const MAX_DEPTH: u32 = 200;
 
+/// Most values of a document, because its tree takes up to a hundred times the size of its text. A
+/// line of 256 KiB, the default limit, cannot have more.
+const MAX_VALUES: usize = 1 << 17;
+
 /// Decodes any JSON value. Returns `Nil` for invalid JSON and for numbers that are too large.
-pub(super) fn decode_json<'a>(text: &[u8]) -> Value<'a> {
-    let mut reader = JsonReader { rest: text, depth: 0 };
+///
+/// # Errors
+/// The document has more than [`MAX_VALUES`] values.
+pub(super) fn decode_json<'a>(text: &[u8]) -> Result<Value<'a>, String> {
+    let mut reader = JsonReader { rest: text, depth: 0, values: 0 };
     let value = reader.value();
     reader.spaces();
+
     match value {
-        Some(value) if reader.rest.is_empty() => value,
-        _ => Value::Nil,
+        Some(value) if reader.rest.is_empty() => Ok(value),
+        _ if reader.values > MAX_VALUES => Err(format!("the JSON has more than {MAX_VALUES} values")),
+        _ => Ok(Value::Nil),
     }
 }
 
 struct JsonReader<'t> {
     rest: &'t [u8],
     depth: u32,
+    values: usize,
 }
 
 impl JsonReader<'_> {
@@ -38,6 +48,11 @@ impl JsonReader<'_> {
     }
 
     fn value<'a>(&mut self) -> Option<Value<'a>> {
+        self.values += 1;
+        if self.values > MAX_VALUES {
+            return None;
+        }
+
         self.spaces();
         match self.rest.first()? {
             b'n' => self.eat(b"null").map(|()| Value::Nil),
@@ -195,8 +210,14 @@ mod tests {
 
     fn shown(text: &str) -> String {
         let mut out = Vec::new();
-        Printer::new(&|_| {}).value(&decode_json(text.as_bytes()), &mut out);
+        Printer::new(&|_| {}).value(&decode_json(text.as_bytes()).unwrap(), &mut out);
         String::from_utf8_lossy(&out).into_owned()
+    }
+
+    #[test]
+    fn longest_default_line_decodes() {
+        let line = format!("[{}0]", "0,".repeat((256 << 10) / 2 - 2));
+        assert!(matches!(decode_json(line.as_bytes()), Ok(Value::List(items)) if items.len() == MAX_VALUES - 1));
     }
 
     #[test]

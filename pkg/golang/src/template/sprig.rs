@@ -127,7 +127,7 @@ static FUNCTIONS: &[Function] = &[
     }),
     fixed("get", ANY_TEXT, |c| plain(member(c).unwrap_or(Value::borrowed(b"")))),
     fixed("hasKey", ANY_TEXT, |c| bool(member(c).is_some())),
-    fixed("mustFromJson", TEXT, |c| match json::decode_json(c.text(0)) {
+    fixed("mustFromJson", TEXT, |c| match json::decode_json(c.text(0))? {
         Value::Nil => Err("invalid JSON".to_owned()),
         value => plain(value),
     }),

@@ -363,6 +363,11 @@ fn work_output_and_depth_are_bounded() {
     for (template, expected) in [
         ("{{ range 9223372036854775807 }}{{ end }}", "template does too much work"),
         ("{{ range 100000 }}{{ range 100000 }}{{ end }}{{ end }}", "template does too much work"),
+        ("{{ fromJson (printf `[%s0]` (repeat 200000 `0,`)) }}", "the JSON has more than 131072 values"),
+        (
+            "{{ $x := printf `[%s0]` (repeat 50000 `{\"\":0},`) }}{{ range 4 }}{{ $y := fromJson $x }}{{ end }}",
+            "template does too much work",
+        ),
         ("{{ repeat 99999999999 .n }}", "error calling repeat: text too long"),
         ("{{ indent 99999999999 .n }}", "error calling indent: text too long"),
         ("{{ alignLeft 99999999999 .n }}", "error calling alignLeft: text too long"),
