@@ -97,7 +97,7 @@ impl PipelineJob {
 
             // While a backlog waits, it may have the rest of a held entry.
             let is_overdue = self.pipeline.oldest_held().is_some_and(|held| held.due.elapsed() > MAX_OVERDUE);
-            if !has_more || queue.bytes() == 0 || is_overdue {
+            if !has_more || queue.bytes() == 0 || is_overdue || self.pipeline.is_full() {
                 self.pipeline.release(!has_more, |record, labels| add_to_all(&mut self.encoders, record, &labels));
             }
 

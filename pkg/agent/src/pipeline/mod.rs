@@ -23,6 +23,8 @@ pub const TENANT_LABEL: &str = "__tenant_id__";
 const MAX_CACHED_BYTES: usize = 8 << 20;
 /// Approximate memory of a cached label set, apart from its changed texts.
 const CACHED_SET_BYTES: usize = 1024;
+/// Most memory of the entries that the stages of one pipeline hold for all streams together.
+const MAX_HELD_BYTES: usize = 64 << 20;
 
 /// The fate of an entry after a stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +54,12 @@ pub trait Stage: Send {
         None
     }
 
-    /// Gives up the entries that are due at `now`. Without a time, it gives up all.
+    /// The memory of the entries that it keeps.
+    fn held_bytes(&self) -> usize {
+        0
+    }
+
+    /// Gives up the entries that are due at `now`. Without a time, it gives up all that it keeps.
     fn release(&mut self, _now: Option<Instant>, _released: &mut Vec<Record>) {}
 }
 
@@ -216,11 +223,22 @@ impl Pipeline {
         Some((&self.record, self.shared.labels(&self.record)))
     }
 
-    /// Passes on the held entries that are due, or all.
+    /// Returns true if the stages hold so much that [`Self::release`] must not wait.
+    pub(crate) fn is_full(&self) -> bool {
+        self.stages.iter().map(|stage| stage.held_bytes()).sum::<usize>() > MAX_HELD_BYTES
+    }
+
+    /// Passes on the held entries that are due, or all. A full pipeline passes on all.
     pub fn release(&mut self, all: bool, mut emit: impl FnMut(&Record, Labels)) {
+        let is_full = self.is_full();
+        if is_full {
+            let limit = MAX_HELD_BYTES >> 20;
+            self.shared.notices.push(format!("unfinished entries take more than {limit} MiB, and are sent in parts"));
+        }
+
         let mut released = Vec::new();
         self.shared.now = Instant::now();
-        let due = if all { None } else { Some(self.shared.now) };
+        let due = if all || is_full { None } else { Some(self.shared.now) };
 
         for at in 0..self.stages.len() {
             self.stages[at].release(due, &mut released);

@@ -147,6 +147,11 @@ impl Record {
         end
     }
 
+    /// The memory of its buffer.
+    pub fn buffer_bytes(&self) -> usize {
+        self.text.capacity()
+    }
+
     /// The number of the chunk with its first line. Positions stay before that while it is held.
     pub fn chunk(&self) -> u64 {
         self.chunk

@@ -68,6 +68,10 @@ impl<F: Unwrap> Stage for Joiner<F> {
         self.pieces.values().map(|(record, due)| (record.chunk(), *due)).reduce(|a, b| (a.0.min(b.0), a.1.min(b.1)))
     }
 
+    fn held_bytes(&self) -> usize {
+        self.pieces.values().map(|(record, _)| record.buffer_bytes()).sum()
+    }
+
     fn release(&mut self, now: Option<Instant>, released: &mut Vec<Record>) {
         let due = self.pieces.extract_if(|_, (_, due)| now.is_none_or(|now| *due <= now));
         released.extend(due.map(|(_, (record, _))| record));

@@ -26,7 +26,8 @@ struct Block {
 impl Block {
     /// Moves the held entry into `out`. Further lines get its labels and values.
     fn take(&mut self, out: &mut Record) {
-        std::mem::swap(&mut self.record, out);
+        // A stream that rests must not keep the buffer of a long line.
+        *out = std::mem::take(&mut self.record);
         self.record.copy_without_line(out);
         // Equal parts with equal times would count as one.
         self.record.time = Timestamp(out.time.0.saturating_add(1));
@@ -90,10 +91,18 @@ impl Stage for Multiline {
         held.map(|block| (block.record.chunk(), block.due)).reduce(|a, b| (a.0.min(b.0), a.1.min(b.1)))
     }
 
+    fn held_bytes(&self) -> usize {
+        self.blocks.values().map(|block| block.record.buffer_bytes()).sum()
+    }
+
     fn release(&mut self, now: Option<Instant>, released: &mut Vec<Record>) {
         for block in self.blocks.values_mut().filter(|block| block.lines > 0 && now.is_none_or(|now| block.due <= now))
         {
             block.take(released.push_mut(Record::default()));
+        }
+
+        if now.is_none() {
+            self.blocks.clear();
         }
     }
 }

@@ -2,21 +2,24 @@
 
 use std::sync::Arc;
 
-use tailwater_agent::pipeline::Record;
+use tailwater_agent::pipeline::{Pipeline, Record};
 use tailwater_model::{Labels, Timestamp};
 use tailwater_source::{Chunk, scrape};
 
 use crate::{Config, Overrides};
 
-/// Each entry as its labels apart from `job`, its metadata, its time if a stage set it, and its
-/// line.
-fn run(stages: &str, lines: &[&[u8]]) -> Vec<String> {
+fn pipeline(stages: &str) -> Pipeline {
     let text = format!(
         "client: {{url: 'http://a'}}\nscrape_configs:\n- job_name: j\n  static_configs: [{{labels: {{job: j}}}}]\n  \
          pipeline_stages: [{stages}]"
     );
-    let mut pipeline =
-        Config::parse("t", &text, &Overrides::default()).unwrap_or_else(|e| panic!("{e}")).jobs.remove(0).pipeline;
+    Config::parse("t", &text, &Overrides::default()).unwrap_or_else(|e| panic!("{e}")).jobs.remove(0).pipeline
+}
+
+/// Each entry as its labels apart from `job`, its metadata, its time if a stage set it, and its
+/// line.
+fn run(stages: &str, lines: &[&[u8]]) -> Vec<String> {
+    let mut pipeline = pipeline(stages);
     let stream: Arc<_> = scrape::stream("j", Some(Labels::from_pairs(vec![("job".into(), "j".into())])));
     let mut chunk = Chunk::default();
     let mut entries = Vec::new();
@@ -104,6 +107,33 @@ fn multiline_parts_keep_the_values_and_metadata_of_the_first_line() {
     let stages = "regex: {expression: '^!(?P<id>.)'}, structured_metadata: {id: }, \
                   multiline: {firstline: '^!', max_lines: 2}, labels: {n: id}";
     check(stages, &["a", "!1", "b", "c", "!2"], &["| a", "n=1 id:1 | !1\nb", "n=1 id:1 | c", "n=2 id:2 | !2"]);
+}
+
+#[test]
+fn unfinished_entries_of_all_streams_share_one_bound() {
+    let text = "x".repeat(1 << 20);
+    for (stages, line) in [
+        ("multiline: {firstline: '^x', max_wait_time: 1h}", text.clone()),
+        ("cri: {}", format!("2024-05-06T07:08:09Z stdout P {text}")),
+        ("docker: {}", format!(r#"{{"log":"{text}"}}"#)),
+    ] {
+        let mut pipeline = pipeline(stages);
+        let mut sizes = Vec::new();
+        let mut held = 0;
+
+        while sizes.is_empty() && held <= 64 {
+            let stream = scrape::stream("j", Some(Labels::from_pairs(vec![("n".into(), held.to_string().into())])));
+            let mut chunk = Chunk::default();
+            chunk.push(&stream, Timestamp(0), line.as_bytes());
+            assert!(pipeline.run(chunk.entries().next().unwrap(), &[]).is_none(), "{stages}");
+
+            held += 1;
+            pipeline.release(false, |record, _| sizes.push(record.line().len()));
+        }
+
+        assert!(held >= 8, "{stages}: {held}");
+        assert_eq!(sizes, vec![text.len(); held], "{stages}");
+    }
 }
 
 #[test]
