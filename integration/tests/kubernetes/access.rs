@@ -30,6 +30,16 @@ async fn broken_kubeconfig_leaves_other_sources_running() {
 }
 
 #[tokio::test]
+async fn aliases_of_a_kubeconfig_are_bounded() {
+    let (api, project) = setup().await;
+    let users = "- {name: *x}\n".repeat(10_000);
+    std::fs::write(api.kubeconfig(), format!("current-context: &x {}\nusers:\n{users}", "x".repeat(100_000))).unwrap();
+
+    let stderr = crate::taps::kube(&project, "status", 1).await.stderr();
+    assert!(stderr.contains("aliases repeat more than 16 MiB"), "{stderr:.500}");
+}
+
+#[tokio::test]
 async fn missing_context_and_login_program_are_named() {
     let api = ApiServer::start().await;
     read_once(&api, &["k8s:", "--context", "absent"], 1).await.wait_for_stderr("absent").await;

@@ -21,8 +21,13 @@ pub fn read_text(path: &Path) -> Result<String, Error> {
         return Err(invalid(&format!("the file is larger than {} MiB", MAX_BYTES >> 20)));
     }
 
-    let (detected, mark) = encoding::of_start(&bytes, EncodingChoice::Auto).map_err(|error| invalid(&error))?;
-    let encoding = if detected == UTF_8 && str::from_utf8(&bytes).is_err() { WINDOWS_1252 } else { detected };
+    decode(&bytes).map_err(|error| invalid(&error))
+}
+
+/// Like [`read_text`], for the content of a file.
+pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
+    let (detected, mark) = encoding::of_start(bytes, EncodingChoice::Auto).map_err(|error| error.to_string())?;
+    let encoding = if detected == UTF_8 && str::from_utf8(bytes).is_err() { WINDOWS_1252 } else { detected };
     let (text, _) = encoding.decode_without_bom_handling(&bytes[mark..]);
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }

@@ -1,6 +1,6 @@
 //! Requests to the API server. The crate `kube` finds the cluster and logs in.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hyper::header::{CONTENT_TYPE, RETRY_AFTER};
@@ -86,6 +86,7 @@ async fn load(options: &KubernetesOptions) -> Result<Config, SourceError> {
     let mut merged = Kubeconfig::default();
 
     for file in files.iter().filter(|file| options.kubeconfig.is_some() || file.exists()) {
+        check_aliases(file).map_err(invalid)?;
         merged = Kubeconfig::read_from(file).and_then(|next| merged.merge(next)).map_err(|e| invalid(e.to_string()))?;
     }
 
@@ -97,6 +98,18 @@ async fn load(options: &KubernetesOptions) -> Result<Config, SourceError> {
 
     let choice = KubeConfigOptions { context: options.context.clone(), ..KubeConfigOptions::default() };
     Config::from_custom_kubeconfig(merged, &choice).await.map_err(|error| invalid(error.to_string()))
+}
+
+/// Bounds the aliases of a kubeconfig, and leaves its other faults to `kube`. That reads the file
+/// itself, so a pipe cannot be checked.
+fn check_aliases(file: &Path) -> Result<(), String> {
+    if !file.is_file() {
+        return Ok(());
+    }
+
+    let bytes = std::fs::read(file).unwrap_or_default();
+    let text = crate::text_file::decode(&bytes).unwrap_or_default();
+    tailwater_yaml::check_aliases(&text).map_err(|error| format!("at {}: {error}", error.position))
 }
 
 async fn log_in(mut config: Config) -> Result<Client, SourceError> {
