@@ -3,7 +3,7 @@
 use serde_json::json;
 use tailwater_integration::collector::{Process, Project};
 use tailwater_integration::kube::ApiServer;
-use tailwater_integration::{eventually, skip};
+use tailwater_integration::{Client, eventually, skip};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::forwarder::captured;
@@ -100,6 +100,55 @@ async fn a_running_receiver_is_adopted_or_refused_and_fetched_before_its_end() {
     let time = |value: &serde_json::Value| value.as_str().unwrap().parse::<jiff::Timestamp>().unwrap();
     let started = time(&serde_json::from_slice::<serde_json::Value>(&metadata).unwrap()["started"]);
     assert!(started < pushed_at, "the period is that of the lines, not of the fetch");
+}
+
+/// Starts the receiver with three lines. Returns it with its answer to the token in its arguments.
+async fn start_and_try_token(api: &ApiServer, project: &Project) -> (Process, u16) {
+    let (pod, address) = start_pod(api, project).await;
+    push(address, 0..3).await;
+
+    let args = api.objects("pods")[0]["spec"]["containers"][0]["args"].as_array().unwrap().clone();
+    let token = args.last().unwrap().as_str().unwrap();
+    let headers = [("Authorization", &*format!("Bearer {token}")), ("X-Tailwater-Fetch-Key", token)];
+    let cursor = r#"{"file":"","offset":0,"lines":0}"#;
+    let reply = Client::new(address).send("POST", "/api/v1/capture/lines", &headers, cursor).await;
+    (pod, reply.status)
+}
+
+#[tokio::test]
+async fn pod_does_not_show_the_key_to_its_capture() {
+    let (api, project) = setup().await;
+    kube(&project, "deploy --image i", 0).await;
+    let (_pod, status) = start_and_try_token(&api, &project).await;
+
+    assert_eq!(status, 403);
+    assert!(!api.objects("pods")[0].to_string().contains(api.objects("secrets")[0]["data"]["key"].as_str().unwrap()));
+    assert!(kube(&project, "deploy --cleanup", 0).await.stderr().contains("Fetched 3 lines"));
+    assert!(api.objects("secrets").is_empty());
+}
+
+#[tokio::test]
+async fn receiver_works_without_rights_on_secrets() {
+    for right in ["get secrets", "create secrets"] {
+        let (api, project) = setup().await;
+        api.forbid(right);
+        assert!(kube(&project, "deploy --image i", 0).await.stderr().contains("can fetch its lines"));
+        let (_pod, status) = start_and_try_token(&api, &project).await;
+
+        assert_eq!(status, 200);
+        assert!(kube(&project, "deploy --cleanup", 0).await.stderr().contains("Fetched 3 lines"));
+    }
+}
+
+#[tokio::test]
+async fn receiver_stays_if_its_key_may_not_be_read() {
+    let (api, project) = setup().await;
+    kube(&project, "deploy --image i", 0).await;
+    let _pod = start_pod(&api, &project).await;
+    api.forbid("get secrets");
+
+    assert!(kube(&project, "deploy --cleanup", 4).await.stderr().contains("get secrets"));
+    assert_eq!(api.objects("pods").len(), 1);
 }
 
 #[tokio::test]

@@ -48,6 +48,7 @@ impl Resource {
 
 pub(crate) const PODS: Resource = Resource::new("", "pods");
 pub(crate) const SERVICES: Resource = Resource::new("", "services");
+pub(crate) const SECRETS: Resource = Resource::new("", "secrets");
 pub(crate) const CONFIG_MAPS: Resource = Resource::new("", "configmaps");
 pub(crate) const EVENTS: Resource = Resource::new("", "events");
 pub(crate) const LIMIT_RANGES: Resource = Resource::new("", "limitranges");

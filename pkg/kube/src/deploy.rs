@@ -10,7 +10,7 @@ use tailwater_recorder::{Receiver as LocalReceiver, ReceiverOptions, Reporter};
 
 use crate::fetch::{DRAIN_TIMEOUT, Drain, State, receiver_stays};
 use crate::tapped::wait_for_senders;
-use crate::{Cluster, Error, Fetcher, Owner, Receiver, ReceiverSpec};
+use crate::{Cluster, Error, ErrorKind, Fetcher, Owner, Receiver, ReceiverSpec};
 
 const MAX_FILE_BYTES: u64 = 256 << 20;
 
@@ -121,6 +121,13 @@ async fn fetch_capture(cluster: &Cluster, receiver: &Receiver, options: &Cleanup
             return Err(receiver_stays(Error::failed(text)));
         }
         cluster.warn(format!("{text}; its further lines are not captured"));
+    }
+
+    // Somebody else may have the right that this account lacks.
+    if receiver.token().is_some()
+        && let Err(error @ Error { kind: ErrorKind::Permission, .. }) = receiver.credentials(cluster).await
+    {
+        return Err(receiver_stays(error));
     }
 
     let dir = options.dir.clone().unwrap_or_else(|| free_folder(receiver.uid()));

@@ -1,14 +1,20 @@
 //! The receiver in a cluster: a pod with a capture, and its service.
 //!
-//! Invariant: an object is deleted only by the UID that this command has created or looked at.
+//! Invariants:
+//! * An object is deleted only by the UID that this command has created or looked at. The secret
+//!   has a name of its own for each receiver instead.
+//! * The pod shows only the hash of the key to its capture, unless the account has no rights on
+//!   secrets.
 
 use std::time::Duration;
 
+use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use serde_json::{Value, json};
+use tailwater_recorder::handover::{HASH_PREFIX, KEY_HEADER, token_of_key};
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{NAMESPACES, PODS, Resource, SERVICES, if_found, items, metadata, text};
+use crate::cluster::{NAMESPACES, PODS, Resource, SECRETS, SERVICES, if_found, items, metadata, text};
 use crate::template::{annotation, security_context};
 use crate::tunnel::Tunnel;
 use crate::{Cluster, Error, ErrorKind};
@@ -47,11 +53,11 @@ pub struct ReceiverSpec {
     /// The time after which the cluster ends it.
     pub ttl: Option<Duration>,
     /// The secret with which its capture is fetched.
-    pub token: String,
+    pub key: String,
 }
 
 impl ReceiverSpec {
-    /// Describes a receiver with a new token and without a time limit.
+    /// Describes a receiver with a new key and without a time limit.
     ///
     /// # Errors
     /// The system has no random numbers.
@@ -59,7 +65,7 @@ impl ReceiverSpec {
         let mut secret = [0; 16];
         SystemRandom::new().fill(&mut secret).map_err(|_| Error::failed("the system has no random numbers"))?;
 
-        Ok(Self { owner, image, port, flags, ttl: None, token: tailwater_capture::hex(&secret) })
+        Ok(Self { owner, image, port, flags, ttl: None, key: tailwater_capture::hex(&secret) })
     }
 
     fn service(&self) -> Value {
@@ -69,11 +75,15 @@ impl ReceiverSpec {
         json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec})
     }
 
-    fn pod(&self, owns_namespace: bool) -> Value {
+    fn token(&self) -> String {
+        token_of_key(self.key.as_bytes())
+    }
+
+    fn pod(&self, token: &str, owns_namespace: bool) -> Value {
         let listen = format!(":{}", self.port);
         let mut args = vec!["recv", "--headless", "--listen", &listen, "--dir", "/data"];
         args.extend(self.flags.iter().map(String::as_str));
-        args.extend([TOKEN_FLAG, &self.token]);
+        args.extend([TOKEN_FLAG, token]);
 
         let probe = |path, delay, period| {
             let request = json!({"path": path, "port": self.port});
@@ -112,8 +122,14 @@ impl ReceiverSpec {
     /// Prints the objects of this receiver, for a dry run.
     pub fn show(&self, cluster: &Cluster) {
         cluster.show(&format!("Service/{NAME}"), &Value::Null, &self.service());
-        cluster.show(&format!("Pod/{NAME}"), &Value::Null, &self.pod(false));
+        cluster.show(&format!("Pod/{NAME}"), &Value::Null, &self.pod(&self.token(), false));
+        cluster.note("[dry-run] a Secret would hold the key with which the capture is fetched");
     }
+}
+
+/// The name of the secret with the key of a token. `None` if the token is no hash.
+fn secret_name(token: &str) -> Option<String> {
+    token.strip_prefix(HASH_PREFIX).map(|hash| format!("{NAME}-{hash:.16}"))
 }
 
 fn is_ours(object: &Value) -> bool {
@@ -180,9 +196,30 @@ impl Receiver {
         items(&self.0["spec"]["containers"][0]["args"]).iter().skip_while(|word| *word != name).nth(1)?.as_str()
     }
 
-    /// The secret with which its capture is fetched. `None` if it cannot be.
+    /// The key to its capture, or the hash of that. `None` if the capture cannot be fetched.
     pub(crate) fn token(&self) -> Option<&str> {
         self.flag(TOKEN_FLAG)
+    }
+
+    /// The headers with which its capture is fetched.
+    ///
+    /// # Errors
+    /// It hands nothing over, or its secret cannot be read.
+    pub(crate) async fn credentials(&self, cluster: &Cluster) -> Result<HeaderMap, Error> {
+        let unusable = || Error::failed("the receiver was started by logtap, which cannot hand its capture over");
+        let token = self.token().ok_or_else(unusable)?;
+
+        // An image of 0.2.0 takes a hash for the key itself.
+        let bearer = HeaderValue::from_str(&format!("Bearer {token}")).map_err(|_| unusable())?;
+        let mut headers = HeaderMap::from_iter([(AUTHORIZATION, bearer)]);
+
+        if let Some(name) = secret_name(token) {
+            cluster.renew_limit();
+            let secret = cluster.get(SECRETS, &name).await?;
+            let key = HeaderValue::from_str(text(&secret["data"]["key"]));
+            headers.insert(KEY_HEADER, key.map_err(|_| Error::failed(format!("Secret/{name} has no valid key")))?);
+        }
+        Ok(headers)
     }
 
     pub(crate) fn port(&self) -> u16 {
@@ -264,6 +301,10 @@ impl Receiver {
         cluster.note(format!("Deleted Pod/{NAME}"));
 
         Self::delete_service(cluster).await?;
+        if let Some(name) = self.token().and_then(secret_name) {
+            // If this is refused, the cluster deletes the secret along with the service.
+            let _refused = cluster.delete(SECRETS, &name, "").await;
+        }
         if annotation(&self.0, OWNS_NAMESPACE).is_empty() {
             return Ok(());
         }
@@ -314,13 +355,28 @@ async fn create_objects(
         cluster.note(format!("Created the namespace {name}"));
     }
 
-    match if_found(cluster.get(SERVICES, NAME).await)? {
-        Some(service) if is_ours(&service) && service["spec"]["ports"][0]["port"] == spec.port => {}
+    let service = match if_found(cluster.get(SERVICES, NAME).await)? {
+        Some(service) if is_ours(&service) && service["spec"]["ports"][0]["port"] == spec.port => service,
         Some(_) => return Err(taken(cluster, "Service")),
-        None => created.push((SERVICES, cluster.create(SERVICES, &spec.service()).await?)),
-    }
+        None => {
+            let service = cluster.create(SERVICES, &spec.service()).await?;
+            created.push((SERVICES, service.clone()));
+            service
+        }
+    };
 
-    let pod = spec.pod(lacks_namespace && spec.owner == Owner::Recv);
+    let token = match store_key(cluster, spec, &service).await {
+        Ok(secret) => {
+            created.push((SECRETS, secret));
+            spec.token()
+        }
+        Err(error) => {
+            cluster.warn(format!("those who can read Pod/{NAME} can fetch its lines, since it has no secret: {error}"));
+            spec.key.clone()
+        }
+    };
+
+    let pod = spec.pod(&token, lacks_namespace && spec.owner == Owner::Recv);
     loop {
         match cluster.create(PODS, &pod).await {
             // A new namespace gets its service account a moment later.
@@ -328,4 +384,18 @@ async fn create_objects(
             result => return result,
         }
     }
+}
+
+/// Creates the secret with the key, and proves that this account can read it.
+async fn store_key(cluster: &Cluster, spec: &ReceiverSpec, service: &Value) -> Result<Value, Error> {
+    let name = secret_name(&spec.token()).unwrap_or_default();
+    if_found(cluster.get(SECRETS, &name).await)?;
+
+    let owner = json!({"apiVersion": "v1", "kind": "Service", "name": NAME, "uid": service["metadata"]["uid"]});
+    let mut metadata = metadata(&name, NAME);
+    metadata["ownerReferences"] = json!([owner]);
+
+    // Its 32 hexadecimal digits are valid base64, so the key is stored and read as it is.
+    let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": {"key": spec.key}});
+    cluster.create(SECRETS, &secret).await
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use hyper::header::{HeaderMap, HeaderValue};
 use serde::{Deserialize, Serialize};
 use tailwater_capture::{Cursor, Origin, PushFormat};
 use tailwater_client::{Endpoint, HttpClient, HttpResponse, TlsOptions};
@@ -56,14 +56,8 @@ pub(super) struct Copier {
 
 impl Copier {
     /// Continues at the state in `dir` if that is of the same pod, and else begins with `fresh`.
-    pub(super) fn new(
-        address: SocketAddr,
-        authorization: HeaderValue,
-        dir: &Path,
-        fresh: State,
-    ) -> Result<Self, Error> {
-        let headers = HeaderMap::from_iter([(AUTHORIZATION, authorization)]);
-        let endpoint = Endpoint::parse(&format!("http://{address}"), headers, &TlsOptions::default());
+    pub(super) fn new(address: SocketAddr, credentials: HeaderMap, dir: &Path, fresh: State) -> Result<Self, Error> {
+        let endpoint = Endpoint::parse(&format!("http://{address}"), credentials, &TlsOptions::default());
         let endpoint = endpoint.map_err(|error| Error::new(ErrorKind::Usage, error.to_string()))?;
 
         let file = dir.join(STATE_FILE);

@@ -61,12 +61,9 @@ impl<'a> Fetcher<'a> {
         dir: &Path,
         is_owner: bool,
     ) -> Result<Self, Error> {
-        let authorization = remote.token().and_then(|token| format!("Bearer {token}").parse().ok());
-        let authorization = authorization
-            .ok_or_else(|| Error::failed("the receiver was started by logtap, which cannot hand its capture over"))?;
-
+        let credentials = remote.credentials(cluster).await?;
         let tunnel = remote.tunnel(cluster).await?;
-        let copier = Copier::new(tunnel.address(), authorization, dir, State::new(remote.uid(), is_owner))?;
+        let copier = Copier::new(tunnel.address(), credentials, dir, State::new(remote.uid(), is_owner))?;
         Ok(Self { cluster, remote, tunnel, copier, is_lost: false })
     }
 

@@ -39,7 +39,8 @@ impl Folder {
     }
 
     fn copier(&self, address: SocketAddr, uid: &str) -> Result<Copier, Error> {
-        Copier::new(address, "Bearer secret".parse().unwrap(), self.dir.path(), State::new(uid, false))
+        let credentials = HeaderMap::from_iter([(hyper::header::AUTHORIZATION, "Bearer secret".parse().unwrap())]);
+        Copier::new(address, credentials, self.dir.path(), State::new(uid, false))
     }
 
     async fn copy_all(&self, copier: &mut Copier) -> Result<(), Error> {

@@ -1,5 +1,8 @@
 //! The endpoints with which a receiver in a cluster hands its capture over. They exist only with
 //! `--fetch-token`, and need that token.
+//!
+//! Invariant: a token that is the hash of a key admits only those who send that key. Others can see
+//! the arguments of a pod, and receivers of 0.2.0 take the token from nowhere else.
 
 use std::sync::Arc;
 
@@ -9,7 +12,7 @@ use hyper::body::Incoming;
 use hyper::header::AUTHORIZATION;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use ring::digest::{SHA256, digest};
-use tailwater_capture::{Cursor, Piece};
+use tailwater_capture::{Cursor, Piece, hex};
 
 use super::Receiver;
 
@@ -21,12 +24,25 @@ pub const CLOSE_PATH: &str = "/api/v1/capture/close";
 pub const CURSOR_HEADER: &str = "x-tailwater-cursor";
 /// The number of lines before an answer that the disk cap has deleted unread.
 pub const MISSING_HEADER: &str = "x-tailwater-missing-lines";
+/// The key of which the token is the hash.
+pub const KEY_HEADER: &str = "x-tailwater-fetch-key";
+/// The beginning of a token that is the hash of a key.
+pub const HASH_PREFIX: &str = "sha256:";
 const MAX_CURSOR_BYTES: usize = 4 << 10;
+
+/// The token that stands for a key.
+#[must_use]
+pub fn token_of_key(key: &[u8]) -> String {
+    format!("{HASH_PREFIX}{}", hex(digest(&SHA256, key).as_ref()))
+}
 
 pub(super) async fn respond(receiver: &Arc<Receiver>, token: &str, request: Request<Incoming>) -> Response<String> {
     let (head, body) = request.into_parts();
     if !has_token(&head.headers, token) || head.method != Method::POST {
-        return refusal(StatusCode::FORBIDDEN, "this needs POST with the token of --fetch-token");
+        return refusal(
+            StatusCode::FORBIDDEN,
+            "this needs POST with the token of --fetch-token or its key, which needs a client of 0.3.0",
+        );
     }
 
     let body = Limited::new(body, MAX_CURSOR_BYTES).collect().await;
@@ -51,6 +67,10 @@ pub(super) async fn respond(receiver: &Arc<Receiver>, token: &str, request: Requ
 }
 
 fn has_token(headers: &HeaderMap, token: &str) -> bool {
+    if token.starts_with(HASH_PREFIX) {
+        return headers.get(KEY_HEADER).is_some_and(|key| token_of_key(key.as_bytes()) == token);
+    }
+
     let given = headers.get(AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
     // The time of comparing hashes says nothing about the token.
     digest(&SHA256, given.unwrap_or_default()).as_ref() == digest(&SHA256, token.as_bytes()).as_ref()
