@@ -160,6 +160,24 @@ async fn receiver_keeps_nested_values_as_text_or_refuses_them() {
 }
 
 #[tokio::test]
+async fn parallel_pushes_stay_within_the_memory_cap() {
+    let project = Project::new();
+    let (process, client) = receiver(&project, "--compress=false").await;
+
+    // The labels of each line make the batch larger than a receiver takes.
+    let values = vec![json!(["1", ""]); 300];
+    let push = json!({"streams": [{"stream": {"a": "x".repeat(MIB / 2)}, "values": values}]}).to_string();
+    let body = frame(push);
+    let headers = [("Content-Encoding", "zstd"), ("Content-Type", "application/json")];
+
+    let pushes = (0..8).map(|_| client.send("POST", "/loki/api/v1/push", &headers, body.clone()));
+    for reply in futures_util::future::join_all(pushes).await {
+        assert!([413, 429].contains(&reply.status), "{}", reply.text());
+    }
+    process.assert_within_memory_cap();
+}
+
+#[tokio::test]
 async fn aliases_of_rule_files_are_bounded() {
     let project = Project::new();
     project.write("rules.yaml", format!("a: &x {}\nb: [{}]\n", "x".repeat(100_000), "*x, ".repeat(10_000)));

@@ -29,7 +29,7 @@ pub use read::losses::Losses;
 pub use receive::alerts::{AlertInput, AlertRules};
 pub use receive::fetch::{Cursor, Listing, Piece};
 pub use receive::redaction::{PatternItem, Redaction};
-pub use receive::{MAX_BODY_BYTES, Origin, PushFormat, PushRequest, Received};
+pub use receive::{MAX_BODY_BYTES, Origin, PushFormat, PushLimits, PushRequest, Received};
 pub use temporary::remove_temporary_files;
 pub use tools::catalog::{Retention, catalog, collect};
 pub use tools::grep::{GrepOptions, MAX_CONTEXT, write_watched};

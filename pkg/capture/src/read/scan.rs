@@ -139,13 +139,18 @@ pub(crate) fn to_text(bytes: &[u8]) -> Cow<'_, str> {
         return Cow::Borrowed(text);
     }
 
-    let size = |part: Utf8Chunk<'_>| part.valid().len() + part.invalid().len() * '\u{fffd}'.len_utf8();
-    let mut text = String::with_capacity(bytes.utf8_chunks().map(size).sum());
+    let mut text = String::with_capacity(text_len(bytes));
     for part in bytes.utf8_chunks() {
         text.push_str(part.valid());
         text.extend(std::iter::repeat_n('\u{fffd}', part.invalid().len()));
     }
     Cow::Owned(text)
+}
+
+/// The length of the result of [`to_text`].
+pub(crate) fn text_len(bytes: &[u8]) -> usize {
+    let size = |part: Utf8Chunk<'_>| part.valid().len() + part.invalid().len() * '\u{fffd}'.len_utf8();
+    bytes.utf8_chunks().map(size).sum()
 }
 
 /// Lines of a file, and what is made of them.

@@ -6,20 +6,19 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use tailwater_model::Timestamp;
 use tailwater_text::json;
-use tailwater_wire::compress::{BodyLimits, Encoding};
+use tailwater_wire::compress::Encoding;
 use tailwater_wire::push::{self, DecodedPush, NO_TIMESTAMP, PushEndpoint};
 use tailwater_wire::{labels, otlp};
 
-use super::{MAX_BATCH_BYTES, MAX_LABELS_BYTES, MAX_LINE_BYTES, entry_too_large, labels_too_large};
+use super::{MAX_LABELS_BYTES, MAX_LINE_BYTES, PushLimits, entry_too_large, labels_too_large, too_large};
 use crate::format::entry::{Entry, Pair, Stream};
 use crate::format::parse::{self, InvalidLine, LineError, MAX_PAIRS, Parser};
 use crate::format::time::Time;
-use crate::read::scan::to_text;
+use crate::read::scan::{text_len, to_text};
 use crate::{Error, ErrorKind};
 
 /// The largest body of a push as it is sent.
 pub const MAX_BODY_BYTES: usize = 32 << 20;
-const LIMITS: BodyLimits = BodyLimits { max_body: MAX_BODY_BYTES, max_decompressed: 64 << 20 };
 
 /// The endpoints of a receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +54,11 @@ fn refused(error: &tailwater_wire::Error) -> Error {
 }
 
 /// Passes on the entries. Returns why others were left out.
-pub(super) fn decode(request: &PushRequest<'_>, each: &mut Each<'_>) -> Result<Option<String>, Error> {
+pub(super) fn decode(
+    request: &PushRequest<'_>,
+    limits: PushLimits,
+    each: &mut Each<'_>,
+) -> Result<Option<String>, Error> {
     let PushRequest { format, content_type, encoding, body } = *request;
     let now = Time::now();
 
@@ -63,31 +66,40 @@ pub(super) fn decode(request: &PushRequest<'_>, each: &mut Each<'_>) -> Result<O
         let name = encoding.unwrap_or_default();
         let encoding =
             Encoding::parse(name).ok_or_else(|| Error::usage(format!("Content-Encoding {name:?} not supported")))?;
-        encoding.decode(body, &LIMITS).map_err(|error| refused(&error))
+        let bytes = encoding.decode(body, &limits.body).map_err(|error| refused(&error))?;
+
+        // The replacement of an invalid byte takes three.
+        if 3 * bytes.len() > limits.batch_bytes && text_len(&bytes) > limits.batch_bytes {
+            return Err(too_large("the push is too large once its invalid UTF-8 is replaced".to_owned()));
+        }
+        Ok(bytes)
     };
-    let loki = |endpoint| push::decode_request(endpoint, content_type, encoding, body, &LIMITS);
+    let loki = |endpoint| push::decode_request(endpoint, content_type, encoding, body, &limits.body);
 
     let decoded = match format {
         PushFormat::Raw => return decode_raw(&to_text(&plain()?), now, each).map(|()| None),
         PushFormat::Loki => loki(PushEndpoint::V1),
         PushFormat::LokiLegacy => loki(PushEndpoint::Legacy),
         PushFormat::Otlp => otlp::decode_request_within(
-            MAX_BATCH_BYTES,
+            limits.batch_bytes,
             content_type,
             encoding,
             body,
-            &LIMITS,
+            &limits.body,
             Timestamp(now.nanos),
             &otlp::DEFAULT_INDEX_ATTRIBUTES,
         ),
     };
 
-    if format == PushFormat::Loki
-        && !decoded.as_ref().is_ok_and(|decoded| decoded.report.error().is_none())
-        && let Ok(text) = plain()
-        && let Some(result) = decode_as_logtap(&to_text(&text), now, each)
-    {
-        return result.map(|()| None);
+    if format == PushFormat::Loki && !decoded.as_ref().is_ok_and(|decoded| decoded.report.error().is_none()) {
+        match plain() {
+            Ok(text) if let Some(result) = decode_as_logtap(&to_text(&text), now, each) => {
+                return result.map(|()| None);
+            }
+            // Larger limits may admit it.
+            Err(error) if error.kind == ErrorKind::TooLarge => return Err(error),
+            _ => {}
+        }
     }
 
     let DecodedPush { push, report } = decoded.map_err(|error| refused(&error))?;

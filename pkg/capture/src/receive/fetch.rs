@@ -111,7 +111,7 @@ mod tests {
             let body = format!(r#"{{"msg":"{number} {:x}"}}"#, random.u128(..));
             let request =
                 PushRequest { format: PushFormat::Raw, content_type: None, encoding: None, body: body.as_bytes() };
-            recorder.write(&Received::decode(&request, None).unwrap().batch).unwrap();
+            recorder.write(&Received::decode(&request, None, crate::PushLimits::LARGEST).unwrap().batch).unwrap();
 
             // The reader is away while the cap deletes files.
             if (number >= 500 || number % 7 != 0) && number != 2999 {

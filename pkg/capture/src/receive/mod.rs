@@ -12,6 +12,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use tailwater_visibility::redact::Scratch;
+use tailwater_wire::compress::BodyLimits;
 
 pub use self::decode::{MAX_BODY_BYTES, PushFormat, PushRequest};
 use self::redaction::Redaction;
@@ -23,12 +24,39 @@ use crate::{Batch, Error, ErrorKind, Recorder};
 const MAX_LINE_BYTES: usize = 16 << 20;
 /// The labels of a stream, as they are written.
 const MAX_LABELS_BYTES: usize = 1 << 20;
-/// Every line repeats its labels, so a small push can be a large batch.
-const MAX_BATCH_BYTES: usize = 128 << 20;
-/// The memory of a batch beside its text. It bounds a push of very short lines, or of many streams.
-const MAX_OVERHEAD_BYTES: usize = 64 << 20;
 const LINE_OVERHEAD_BYTES: usize = 40;
 const STREAM_OVERHEAD_BYTES: usize = 256;
+
+/// The memory that one push may take while it is decoded.
+#[derive(Clone, Copy, Debug)]
+pub struct PushLimits {
+    body: BodyLimits,
+    /// Every line repeats its labels, so a small push can be a large batch.
+    batch_bytes: usize,
+    /// The memory of a batch beside its text. It bounds very short lines, and many streams.
+    overhead_bytes: usize,
+    /// The first capacity of a batch. Pages count only once they are written, but the allocator
+    /// keeps those that a growing buffer leaves behind for a while.
+    reserved_bytes: usize,
+}
+
+impl PushLimits {
+    /// The largest push that a receiver takes.
+    pub const LARGEST: Self = Self {
+        body: BodyLimits { max_body: MAX_BODY_BYTES, max_decompressed: 64 << 20 },
+        batch_bytes: 128 << 20,
+        overhead_bytes: 64 << 20,
+        reserved_bytes: (128 << 20) + MAX_LINE_BYTES + MAX_LABELS_BYTES,
+    };
+
+    /// A push of the size that senders use by default. Several of them fit into memory at once.
+    pub const USUAL: Self = Self {
+        body: BodyLimits { max_body: 4 << 20, max_decompressed: 4 << 20 },
+        batch_bytes: 8 << 20,
+        overhead_bytes: 4 << 20,
+        reserved_bytes: 0,
+    };
+}
 
 fn too_large(text: String) -> Error {
     Error::new(ErrorKind::TooLarge, text)
@@ -79,14 +107,14 @@ impl Received {
     ///
     /// # Errors
     /// The push is invalid or too large.
-    pub fn decode(request: &PushRequest<'_>, redaction: Option<&Redaction>) -> Result<Self, Error> {
-        let mut received = Self::default();
+    pub fn decode(request: &PushRequest<'_>, redaction: Option<&Redaction>, limits: PushLimits) -> Result<Self, Error> {
+        let mut received = Self { batch: Batch::with_capacity(limits.reserved_bytes), ..Self::default() };
         let mut scratch = Scratch::default();
         let mut streams = ByStream::default();
         let mut counts = ByStream::default();
         let mut overhead_bytes = 0;
 
-        let refusal = decode::decode(request, &mut |entry| {
+        let refusal = decode::decode(request, limits, &mut |entry| {
             check_size(entry)?;
 
             let line = redaction.and_then(|redaction| redaction.line(entry.line, &mut scratch));
@@ -118,13 +146,13 @@ impl Received {
                 0
             }) += 1;
 
-            if received.batch.bytes() > MAX_BATCH_BYTES {
+            if received.batch.bytes() > limits.batch_bytes {
                 return Err(too_large(format!(
                     "the push is larger than {} MiB with the labels of each line; send smaller ones",
-                    MAX_BATCH_BYTES >> 20
+                    limits.batch_bytes >> 20
                 )));
             }
-            if overhead_bytes > MAX_OVERHEAD_BYTES {
+            if overhead_bytes > limits.overhead_bytes {
                 return Err(too_large("the push has too many lines or streams; send smaller ones".to_owned()));
             }
             Ok(())

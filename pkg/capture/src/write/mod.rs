@@ -41,6 +41,10 @@ struct Row {
 }
 
 impl Batch {
+    pub(crate) fn with_capacity(bytes: usize) -> Self {
+        Self { text: Vec::with_capacity(bytes), ..Self::default() }
+    }
+
     /// Appends an entry.
     pub fn push(&mut self, entry: &Entry<'_>) {
         entry.write(&mut self.text, Escapes::Markup);

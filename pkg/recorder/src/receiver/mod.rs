@@ -1,7 +1,10 @@
 //! The path of a push from its body to the recorder, and the bounds on the way.
 //!
-//! Invariant: a push is acknowledged after it is written. One that cannot be written is refused
-//! with a status that senders retry.
+//! Invariants:
+//! * A push is acknowledged after it is written. One that cannot be written is refused with a
+//!   status that senders retry.
+//! * Only a push's decoding shows its size. Each is first decoded within [`PushLimits::USUAL`], and
+//!   at most one larger push is in memory at a time.
 
 pub mod handover;
 pub(crate) mod listener;
@@ -19,10 +22,11 @@ use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use hyper::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
 use tailwater_capture::{
-    AlertInput, AlertRules, Error, ErrorKind, Event, Listing, Origin, PushRequest, Received, Recorder, Redaction, Stats,
+    AlertInput, AlertRules, Error, ErrorKind, Event, Listing, Origin, PushLimits, PushRequest, Received, Recorder,
+    Redaction, Stats,
 };
 use tailwater_model::format::capture::{count, size};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{block_in_place, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
@@ -31,8 +35,8 @@ use self::webhooks::Webhooks;
 use crate::Reporter;
 
 /// The memory limit for the bodies of all pushes in progress.
-const BODY_MEMORY_BYTES: usize = 256 << 20;
-/// Pushes that are decoded or wait for the queue. Each takes up to 192 MiB once it is decoded.
+const BODY_MEMORY_BYTES: usize = 64 << 20;
+/// Pushes of usual size that are decoded or wait for the queue.
 const MAX_DECODED: usize = 4;
 /// Most senders give up after 10 s.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -74,6 +78,12 @@ impl PushError {
     }
 }
 
+/// A decoded push with the permit for its memory.
+struct Decoded {
+    push: Received,
+    permit: OwnedSemaphorePermit,
+}
+
 /// The settings of a [`Receiver`], apart from those of its files.
 pub struct ReceiverOptions {
     /// The patterns that are applied before anything is written.
@@ -104,6 +114,8 @@ pub struct Receiver {
     /// One permit per byte.
     body_memory: Semaphore,
     decoders: Arc<Semaphore>,
+    /// One permit, which a push beyond the usual size has until it is written.
+    large_push: Arc<Semaphore>,
     /// One permit per line.
     queue: Arc<Semaphore>,
     queue_lines: u32,
@@ -126,6 +138,7 @@ impl Receiver {
             redaction: options.redaction,
             body_memory: Semaphore::new(BODY_MEMORY_BYTES),
             decoders: Arc::new(Semaphore::new(MAX_DECODED)),
+            large_push: Arc::new(Semaphore::new(1)),
             queue: Arc::new(Semaphore::new(queue_lines as usize)),
             queue_lines,
             webhooks: options.webhooks,
@@ -246,8 +259,38 @@ impl Receiver {
     /// # Errors
     /// The push is invalid in whole or in part, the queue is full, or the disk has failed.
     pub async fn store(self: &Arc<Self>, origin: Origin, headers: HeaderMap, body: Bytes) -> Result<(), PushError> {
-        let decoder = timeout(QUEUE_TIMEOUT, Arc::clone(&self.decoders).acquire_owned()).await;
-        let decoder = decoder.map_err(|_| PushError::busy())?;
+        let decode = |permits, limits| self.decode(origin, headers.clone(), body.clone(), permits, limits);
+        let usual = decode(&self.decoders, PushLimits::USUAL).await;
+        let is_large = usual.as_ref().is_err_and(|error| error.status == StatusCode::PAYLOAD_TOO_LARGE);
+        let Decoded { push, permit } =
+            if is_large { decode(&self.large_push, PushLimits::LARGEST).await? } else { usual? };
+
+        // A push of long lines counts by its size, so that the queue is bounded in bytes too.
+        let weight = push.batch.lines().max(push.batch.bytes() >> 10).min(self.queue_lines as usize) as u32;
+        let place = timeout(QUEUE_TIMEOUT, Arc::clone(&self.queue).acquire_many_owned(weight)).await;
+        let place = place.map_err(|_| PushError { lines: push.batch.lines() as u64, ..PushError::busy() })?;
+        let large_permit = is_large.then_some(permit);
+
+        let this = Arc::clone(self);
+        let write = move || {
+            let _place = place;
+            let _large_permit = large_permit;
+            this.write(push, origin)
+        };
+        spawn_blocking(write).await.map_err(PushError::unavailable)?
+    }
+
+    /// Waits for one of `permits`, and decodes a push within `limits`.
+    async fn decode(
+        self: &Arc<Self>,
+        origin: Origin,
+        headers: HeaderMap,
+        body: Bytes,
+        permits: &Arc<Semaphore>,
+        limits: PushLimits,
+    ) -> Result<Decoded, PushError> {
+        let permit = timeout(QUEUE_TIMEOUT, Arc::clone(permits).acquire_owned()).await;
+        let permit = permit.map_err(|_| PushError::busy())?.map_err(PushError::unavailable)?;
 
         let this = Arc::clone(self);
         let decode = move || {
@@ -258,23 +301,11 @@ impl Receiver {
                 encoding: header(CONTENT_ENCODING),
                 body: &body,
             };
-            (Received::decode(&request, this.redaction.as_ref()), decoder)
+            Received::decode(&request, this.redaction.as_ref(), limits).map(|push| Decoded { push, permit })
         };
-        let (push, decoder) = spawn_blocking(decode).await.map_err(PushError::unavailable)?;
-        let push = push.map_err(|error| PushError::invalid(&error))?;
 
-        // A push of long lines counts by its size, so that the queue is bounded in bytes too.
-        let weight = push.batch.lines().max(push.batch.bytes() >> 10).min(self.queue_lines as usize) as u32;
-        let place = timeout(QUEUE_TIMEOUT, Arc::clone(&self.queue).acquire_many_owned(weight)).await;
-        let place = place.map_err(|_| PushError { lines: push.batch.lines() as u64, ..PushError::busy() })?;
-        drop(decoder);
-
-        let this = Arc::clone(self);
-        let write = move || {
-            let _place = place;
-            this.write(push, origin)
-        };
-        spawn_blocking(write).await.map_err(PushError::unavailable)?
+        let decoded = spawn_blocking(decode).await.map_err(PushError::unavailable)?;
+        decoded.map_err(|error| PushError::invalid(&error))
     }
 
     /// Writes a decoded push, unless the receiver is closed. Blocks.

@@ -101,6 +101,21 @@ async fn full_queue_refuses_with_429_until_it_has_room() {
     assert_eq!(receiver.metrics().queue_length, 0);
 }
 
+#[tokio::test(start_paused = true)]
+async fn large_push_waits_for_the_last_one_and_delays_no_other() {
+    let (_folder, receiver) = open(options());
+    let origin = Origin { address: Ipv4Addr::LOCALHOST.into(), format: PushFormat::Raw, began: Instant::now() };
+    let large = Bytes::from(format!(r#"{{"msg":"{}"}}"#, "x".repeat(5 << 20)));
+    let other_large_push = receiver.large_push.try_acquire().unwrap();
+
+    assert_eq!(receiver.store(origin, HeaderMap::new(), large.clone()).await.unwrap_err().status, 429);
+    store(&receiver).await.unwrap();
+
+    drop(other_large_push);
+    receiver.store(origin, HeaderMap::new(), large).await.unwrap();
+    assert_eq!(receiver.stop().unwrap().lines_written, 2);
+}
+
 #[tokio::test]
 async fn exhausted_body_memory_refuses_with_429() {
     let (_folder, receiver) = open(options());
