@@ -1,6 +1,6 @@
 //! Address and credentials of a server.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -120,7 +120,7 @@ impl EndpointOptions {
             };
 
             let setting = format!("--header {header}");
-            let text = std::fs::read_to_string(path).map_err(|error| Error::Usage(format!("{setting}: {error}")))?;
+            let text = read_text(Path::new(path)).map_err(|error| Error::Usage(format!("{setting}: {error}")))?;
             for line in text.lines().filter(|line| !line.trim().is_empty()) {
                 append_header(&mut headers, &setting, line)?;
             }
@@ -160,10 +160,19 @@ impl EndpointOptions {
             return Ok(None);
         };
 
-        match std::fs::read_to_string(path) {
+        match read_text(path) {
             Ok(text) => Ok(Some(text.trim().to_owned())),
             Err(error) => Err(Error::Usage(format!("--bearer-token-file {}: {error}", path.display()))),
         }
+    }
+}
+
+/// Reads a file with credentials. Editors and shells of Windows write byte order marks and UTF-16.
+fn read_text(path: &Path) -> std::io::Result<String> {
+    let bytes = std::fs::read(path)?;
+    match encoding_rs::UTF_8.decode(&bytes) {
+        (text, _, false) => Ok(text.into_owned()),
+        _ => Err(std::io::Error::other("it is not valid text; save it as UTF-8")),
     }
 }
 
@@ -386,7 +395,7 @@ impl Endpoint {
     }
 
     fn current_token(&self) -> Option<HeaderValue> {
-        let text = std::fs::read_to_string(self.token_file.as_ref()?).ok()?;
+        let text = read_text(self.token_file.as_ref()?).ok()?;
         let token = non_empty(Some(text.trim()))?;
 
         let mut value = HeaderValue::try_from(format!("Bearer {token}")).ok()?;
@@ -461,6 +470,25 @@ mod tests {
 
         assert_eq!(headers["x-key"], "a:b");
         assert_eq!(headers["x-other"], "c");
+    }
+
+    #[test]
+    fn credential_files_may_have_a_byte_order_mark() {
+        let utf8 = |text: &str| format!("\u{feff}{text}\r\n").into_bytes();
+        let utf16 = |text: &str| format!("\u{feff}{text}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
+
+        for encode in [utf8, utf16] {
+            let folder = tempfile::tempdir().unwrap();
+            std::fs::write(folder.path().join("token"), encode("abc")).unwrap();
+            std::fs::write(folder.path().join("headers"), encode("X-Key: d")).unwrap();
+
+            let headers = vec![format!("@{}", folder.path().join("headers").display())];
+            let bearer_token_file = Some(folder.path().join("token"));
+            let endpoint = EndpointOptions { headers, bearer_token_file, ..options("http://x") }.endpoint().unwrap();
+
+            assert_eq!(endpoint.current_token().unwrap(), "Bearer abc");
+            assert_eq!(endpoint.headers["x-key"], "d");
+        }
     }
 
     #[test]

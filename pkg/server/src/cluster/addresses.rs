@@ -152,6 +152,16 @@ pub(crate) fn secret(config: &Config) -> Result<Option<Secret>, Error> {
     let wrong =
         |what: String| Error::Config(ConfigError { at: format!("cluster.secret_file: {}", file.display()), what });
     let text = std::fs::read_to_string(file).map_err(|error| wrong(error.to_string()))?;
+
+    // Without the mark, an upgraded member would not hear those of 0.2.0 that have the same file.
+    if text.starts_with('\u{feff}') {
+        tracing::warn!(
+            "cluster.secret_file: {} begins with a byte order mark, which is a part of the secret; members whose \
+             file lacks it cannot join",
+            file.display()
+        );
+    }
+
     match text.trim() {
         "" => Err(wrong("it is empty".to_owned())),
         text => Ok(Some(Secret::new(text.to_owned()))),
