@@ -13,25 +13,35 @@ pub(crate) fn protect(config: &Config) {
         return;
     }
 
+    let wal = config.wal_dir();
+    if config.ingester.wal.dir.as_os_str().is_empty() {
+        close(&wal);
+    }
+    warn_if_exposed(&wal);
+
     let replicas = ReplicaStore::folder(&config.data_dir);
-    let is_store_named = !config.storage.url.is_empty();
-    let is_wal_named = !config.ingester.wal.dir.as_os_str().is_empty();
-    let folders =
-        [(Some(config.wal_dir()), is_wal_named), (Some(replicas), false), (config.storage_folder(), is_store_named)];
+    close(&replicas);
+    warn_if_exposed(&replicas);
 
-    for (folder, is_named) in folders {
-        let Some(folder) = folder else { continue };
-        if !is_named && !folder.is_symlink() {
-            close(&folder);
+    if let Some(store) = config.storage_folder() {
+        if config.storage.url.is_empty() {
+            close(&store);
         }
+        warn_if_exposed(&store);
+    }
+}
 
-        if files::is_exposed(&folder) {
-            tracing::warn!("all users of this machine can read the lines in {}; run chmod o= on it", folder.display());
-        }
+fn warn_if_exposed(folder: &Path) {
+    if files::is_exposed(folder) {
+        tracing::warn!("all users of this machine can read the lines in {}; run chmod o= on it", folder.display());
     }
 }
 
 fn close(folder: &Path) {
+    if folder.is_symlink() {
+        return;
+    }
+
     match files::close(folder) {
         Ok(true) => tracing::info!(folder = %folder.display(), "closed a folder to other users"),
         Ok(false) => {}
