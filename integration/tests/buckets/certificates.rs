@@ -3,7 +3,7 @@
 use tailwater_integration::{Batch, eventually, now_ns};
 
 use crate::engines::{Minio, make_certificate};
-use crate::support::{STREAM, assert_has, flush, lines, store_line};
+use crate::support::{STREAM, assert_has, assert_not_ready, flush, lines, store_line};
 
 /// Returns a line of about 80 KB that compresses badly.
 fn noise(seed: u64) -> String {
@@ -59,6 +59,9 @@ async fn other_certificates_are_refused_with_advice() {
     assert_has(&user.run(list, 1).await, &untrusted);
     assert_has(&user.run("capture download s3://logs/p -o fetched", 5).await, &untrusted);
     assert_has(&user.with(&[("AWS_CA_BUNDLE", "other/public.crt")]).run(list, 1).await, &["is not trusted"]);
+
+    assert_not_ready(&user.server("s3://logs/p", "").launch().await, "certificate of s3://logs/p is not accepted")
+        .await;
 
     let by_name = minio.endpoint.replace("127.0.0.1", "localhost");
     let misnamed = user.with(&[("AWS_CA_BUNDLE", &minio.certificate()), ("AWS_ENDPOINT_URL", &by_name)]);

@@ -3,22 +3,21 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::json;
+use tailwater_integration::read::RangeQuery;
 use tailwater_integration::{Batch, ReservedPort, Server, eventually};
 
 use crate::engines::{ACCESS_KEY, ACCOUNT, ACCOUNT_KEY, Azurite, Minio, SECRET_KEY};
 use crate::google::Google;
-use crate::support::{STREAM, User, assert_has, header, reply, serve, store_line};
+use crate::support::{STREAM, User, assert_has, assert_not_ready, header, reply, serve, store_line};
 
 const LIST: &str = "storage ls --storage-url s3://logs/p";
 
-async fn assert_not_ready(server: &Server, reason: &str) {
-    let client = server.client();
-    eventually(reason, async || {
-        let reply = client.get("/ready").await;
-        reply.status == 503 && reply.text().contains(reason)
-    })
-    .await;
+async fn start_querier(user: &User) -> Server {
+    let config = user.server("gs://logs/p", "target: querier\n");
+    config.arg("--grpc-listen").arg("127.0.0.1:0").arg("--gossip-listen").arg("127.0.0.1:0").launch().await
 }
 
 async fn assert_logged(server: &Server, text: &str) {
@@ -85,7 +84,7 @@ async fn profiles_serve_unless_keys_are_set() {
 
     let sso = user.with(&[("AWS_PROFILE", "sso")]);
     assert_has(&sso.run(LIST, 1).await, &["sso_session is not supported", "no credentials were found"]);
-    assert_has(&sso.run("capture download s3://logs/capture -o fetched", 4).await, &["sso_session is not supported"]);
+    assert_has(&sso.run("capture download s3://logs/capture -o fetched", 3).await, &["sso_session is not supported"]);
 }
 
 #[tokio::test]
@@ -149,7 +148,7 @@ async fn missing_credentials_are_named_with_their_places() {
         let said = ["no credentials were found", place, "metadata service", "404"];
         assert_has(&user.run(&format!("storage ls --storage-url {url}"), 1).await, &said);
         if !url.starts_with("az:") {
-            assert_has(&user.run(&format!("capture download {url} -o fetched"), 4).await, &said);
+            assert_has(&user.run(&format!("capture download {url} -o fetched"), 3).await, &said);
         }
 
         let server = user.server(url, "").launch().await;
@@ -195,5 +194,127 @@ async fn external_accounts_of_google_are_refused_clearly() {
         let said = [variable, "workload identity federation", "not supported", "key of a service account"];
         assert_has(&user.run("storage ls --storage-url gs://logs/p", 2).await, &said);
         assert_has(&user.run("capture download gs://logs/p -o fetched", 1).await, &said);
+    }
+}
+
+#[tokio::test]
+async fn read_only_key_keeps_only_writers_from_readiness() {
+    let google = Google::start().await;
+    let user = google.user().await;
+    google.bucket.lock().is_read_only = true;
+
+    let querier = start_querier(&user).await;
+    querier.ready().await;
+    let server = user.server("gs://logs/p", "").launch().await;
+    assert_not_ready(&server, "gs://logs/p refuses writes").await;
+    assert_eq!(querier.client().get("/ready").await.status, 200);
+
+    google.bucket.lock().is_read_only = false;
+    server.ready().await;
+    store_line(&server, "stored").await;
+
+    google.bucket.lock().is_read_only = true;
+    let querier = start_querier(&user).await;
+    querier.ready().await;
+    let answer = RangeQuery::all(STREAM).read(&querier.client()).await;
+    let answer = answer.unwrap_or_else(|reply| panic!("{}", reply.text()));
+    assert_eq!(answer.lines.into_iter().map(|line| line.line).collect::<Vec<_>>(), ["stored"]);
+
+    server.client().push_ok(&Batch::one(STREAM, "line")).await;
+    assert_ne!(server.client().send("POST", "/flush", &[], "").await.status, 204);
+    assert_eq!(server.client().get("/ready").await.status, 200);
+
+    let stranger = start_querier(&user.with(&[("GOOGLE_BEARER_TOKEN", "wrong")])).await;
+    assert_not_ready(&stranger, "refuses the credentials").await;
+}
+
+/// A user of an empty store that redirects all requests whose signature lacks `scope`.
+async fn user_of_empty_store(scope: &'static str) -> User {
+    let store = serve(move |request| match header(request, "authorization") {
+        Some(signature) if signature.contains(scope) => reply(200, "<ListBucketResult></ListBucketResult>"),
+        _ => reply(301, "<Error><Code>PermanentRedirect</Code></Error>"),
+    });
+    let endpoint = format!("http://{}", store.await);
+    User::new().await.with(&[("AWS_ENDPOINT_URL", &endpoint), ("AWS_ALLOW_HTTP", "true")])
+}
+
+#[tokio::test]
+async fn wrong_region_is_named_and_a_profile_corrects_it() {
+    let user = user_of_empty_store("/eu-west-1/").await;
+    let config = user.file("config", "[profile sso]\nsso_session = company\nregion = eu-west-1\n");
+    let user = user.with(&[("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b"), ("AWS_CONFIG_FILE", &config)]);
+
+    assert_has(&user.run(LIST, 1).await, &["and set AWS_REGION"]);
+    assert_not_ready(&user.server("s3://logs/p", "").launch().await, "is in another region").await;
+    user.with(&[("AWS_PROFILE", "sso")]).run(LIST, 0).await;
+}
+
+#[tokio::test]
+async fn empty_keys_serve_a_store_without_accounts() {
+    let user = user_of_empty_store("Credential=/").await;
+    let user = user.with(&[("AWS_ACCESS_KEY_ID", ""), ("AWS_SECRET_ACCESS_KEY", "")]);
+    assert_has(&user.run(LIST, 0).await, &["warning", "AWS_SECRET_ACCESS_KEY are empty"]);
+}
+
+#[tokio::test]
+async fn captures_exit_by_the_answer_of_the_credentials_service() {
+    let user = user_of_empty_store("").await;
+    for (status, code) in [(404, 3), (403, 4), (401, 4), (400, 1)] {
+        let service = format!("http://{}", serve(move |_| reply(status, "")).await);
+        user.with(&[("AWS_METADATA_ENDPOINT", &service)]).run("capture download s3://logs/p -o fetched", code).await;
+    }
+
+    let closed = ReservedPort::any();
+    let user = user.with(&[("AWS_METADATA_ENDPOINT", &format!("http://{}", closed.addr))]);
+    user.run("capture download s3://logs/p -o fetched", 5).await;
+}
+
+#[tokio::test]
+async fn content_in_place_of_a_path_is_never_printed() {
+    let pem = "-----BEGIN PRIVATE KEY-----\nhush\n-----END PRIVATE KEY-----";
+    let key = json!({"type": "service_account", "private_key": pem});
+    let encoded = BASE64.encode(key.to_string());
+    let contents = [key.to_string(), format!("{key:#}"), encoded.clone(), pem.replace('\n', " ")];
+    let assert_hidden = |output: &str, said: &[&str]| {
+        assert_has(output, said);
+        assert!(!output.contains("hush") && !output.contains(encoded.get(..24).unwrap()), "{output}");
+    };
+
+    let google = Google::start().await.stranger().await;
+    let list = "storage ls --storage-url gs://logs/p";
+    for variable in ["GOOGLE_APPLICATION_CREDENTIALS", "GOOGLE_SERVICE_ACCOUNT", "SERVICE_ACCOUNT"] {
+        for content in &contents {
+            let user = google.with(&[(variable, content)]);
+            let said = [&format!("{variable} has the content of a file"), "GOOGLE_SERVICE_ACCOUNT_KEY"];
+            assert_hidden(&user.run(list, 2).await, &said);
+            assert_hidden(&user.run("capture download gs://logs/p -o fetched", 1).await, &said);
+        }
+    }
+
+    let quoted = json!(key.to_string()).to_string();
+    assert_hidden(&google.with(&[("GOOGLE_SERVICE_ACCOUNT_KEY", &quoted)]).run(list, 2).await, &["string in quotes"]);
+
+    let s3 = user_of_empty_store("").await;
+    let service = format!("http://{}", serve(|_| reply(404, "")).await);
+    for (variable, companion) in [
+        ("AWS_WEB_IDENTITY_TOKEN_FILE", ("AWS_ROLE_ARN", "role")),
+        ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", ("AWS_CONTAINER_CREDENTIALS_FULL_URI", &service)),
+        ("AWS_SHARED_CREDENTIALS_FILE", ("AWS_PROFILE", "team")),
+        ("AWS_CONFIG_FILE", ("AWS_PROFILE", "team")),
+        ("AWS_CA_BUNDLE", ("AWS_REGION", "eu-west-1")),
+        ("SSL_CERT_FILE", ("AWS_REGION", "eu-west-1")),
+    ] {
+        for content in &contents {
+            let user = s3.with(&[(variable, content), companion, ("AWS_ENDPOINT_URL_STS", &service)]);
+            assert_hidden(&user.run(LIST, 1).await, &[&format!("{variable} has the content of a file")]);
+        }
+    }
+
+    for (yaml, flag) in [
+        (format!("storage: {{s3: {{ca_file: {encoded}}}}}"), " --storage-url s3://logs/p"),
+        (format!("storage_config: {{aws: {{bucketnames: logs, http_config: {{ca_file: {encoded}}}}}}}"), ""),
+    ] {
+        s3.file("ca.yaml", &yaml);
+        assert_hidden(&s3.run(&format!("storage ls --config ca.yaml{flag}"), 2).await, &["ca_file has the content"]);
     }
 }

@@ -33,6 +33,7 @@ pub(crate) struct Bucket {
     pub(crate) throttled: usize,
     /// The answer to every request, if any.
     pub(crate) failure: Option<u16>,
+    pub(crate) is_read_only: bool,
 }
 
 pub(crate) struct Google {
@@ -84,6 +85,7 @@ impl Bucket {
         match request.method().as_str() {
             "GET" if name.is_empty() => reply(200, self.list(request.uri().query().unwrap_or_default())),
             "GET" | "HEAD" => self.objects.get(name).map_or_else(|| reply(404, ""), |object| object.read(request)),
+            _ if self.is_read_only => reply(403, "<Error><Code>AccessDenied</Code></Error>"),
             "PUT" => self.write(name, request),
             "DELETE" => reply(if self.objects.remove(name).is_some() { 204 } else { 404 }, ""),
             _ => reply(501, ""),

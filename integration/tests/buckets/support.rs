@@ -13,7 +13,7 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use tailwater_integration::collector::Project;
 use tailwater_integration::read::RangeQuery;
-use tailwater_integration::{Batch, Server, ServerConfig, now_ns};
+use tailwater_integration::{Batch, Server, ServerConfig, eventually, now_ns};
 use tokio::net::TcpListener;
 
 pub(crate) const STREAM: &str = r#"{app="shop"}"#;
@@ -130,6 +130,15 @@ pub(crate) fn assert_has(text: &str, parts: &[&str]) {
     for part in parts {
         assert!(text.contains(part), "{part:?} is not in: {text}");
     }
+}
+
+pub(crate) async fn assert_not_ready(server: &Server, reason: &str) {
+    let client = server.client();
+    eventually(reason, async || {
+        let reply = client.get("/ready").await;
+        reply.status == 503 && reply.text().contains(reason)
+    })
+    .await;
 }
 
 pub(crate) async fn flush(server: &Server) {

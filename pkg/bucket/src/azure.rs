@@ -65,7 +65,8 @@ pub(crate) fn open(
     network: Network,
 ) -> Result<Bucket, Error> {
     let mut warnings = Vec::new();
-    let settings = read_settings(url, options, environment, &network, &mut warnings)?;
+    let mut settings = read_settings(url, options, environment, &network, &mut warnings)?;
+    settings.hide_contents(&[Key::FederatedTokenFile], &mut warnings);
 
     let builder = settings.apply(MicrosoftAzureBuilder::new(), MicrosoftAzureBuilder::with_config)?;
     let endpoint = settings.get(Key::Endpoint);

@@ -13,8 +13,8 @@ use reqwest::{Client, ClientBuilder, NoProxy, Proxy};
 use rustls::{CertificateError, ClientConfig};
 use tailwater_net::tls::{Verifier, config_builder};
 
-use crate::Network;
 use crate::settings::is_true;
+use crate::{Network, causes};
 
 /// Creates the clients of a bucket and of its token services.
 #[derive(Clone, Debug)]
@@ -170,14 +170,26 @@ impl Resolve for ShuffledAddresses {
 /// The message of a root cause. For a refused certificate it is the verifier's own sentence, which
 /// rustls would print as a debug value.
 pub fn describe(cause: &(dyn StdError + 'static)) -> String {
+    match certificate_error(cause) {
+        Some(CertificateError::Other(reason)) => reason.to_string(),
+        _ => cause.to_string(),
+    }
+}
+
+/// Returns true if a request has failed because the certificate of its server is not accepted.
+pub fn is_refused_certificate(error: &object_store::Error) -> bool {
+    causes(error).any(|cause| certificate_error(cause).is_some())
+}
+
+fn certificate_error<'a>(cause: &'a (dyn StdError + 'static)) -> Option<&'a CertificateError> {
     // An I/O error does not list its payload as its source.
     let mut inner = cause;
     while let Some(payload) = inner.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref) {
         inner = payload;
     }
 
-    match inner.downcast_ref() {
-        Some(rustls::Error::InvalidCertificate(CertificateError::Other(reason))) => reason.to_string(),
-        _ => cause.to_string(),
+    match inner.downcast_ref()? {
+        rustls::Error::InvalidCertificate(error) => Some(error),
+        _ => None,
     }
 }

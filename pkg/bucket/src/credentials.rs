@@ -11,13 +11,13 @@ use object_store::CredentialProvider;
 use object_store::client::HttpError;
 use tailwater_private::url::hide_secrets_in;
 
-use crate::describe;
+use crate::{describe, is_refused_certificate};
 
 /// Most characters of a token service's answer in an error.
 const MAX_CAUSE_CHARS: usize = 400;
 
 /// Prefix of `object_store`'s message for an unsuccessful HTTP response.
-pub(crate) const STATUS_PREFIX: &str = "Server returned non-2xx status code: ";
+pub const STATUS_PREFIX: &str = "Server returned non-2xx status code: ";
 
 type SharedProvider<T> = Arc<dyn CredentialProvider<Credential = T>>;
 
@@ -60,7 +60,7 @@ impl Source {
         let failure = match status {
             Some(408 | 429 | 500..) => Failure::Outage,
             None if causes(error).any(|cause| cause.is::<HttpError>()) => {
-                if self.searched.is_some() {
+                if self.searched.is_some() || is_refused_certificate(error) {
                     Failure::NoService
                 } else {
                     Failure::Outage
@@ -77,7 +77,7 @@ impl Source {
             Some(searched) => format!("no credentials were found in {searched}, and {name} gives none ({cause})"),
             None => format!("no credentials come from {name} ({cause})"),
         };
-        CredentialError { text, failure }
+        CredentialError { text, failure, status }
     }
 }
 
@@ -87,19 +87,25 @@ impl Source {
 pub struct CredentialError {
     text: String,
     failure: Failure,
+    status: Option<u16>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Failure {
     /// The source has answered that it has no credentials for this process.
     Refusal,
-    /// Nothing is set up, and no metadata service can be reached.
+    /// Nothing is set up, and no metadata service can be reached; or the source is not trusted.
     NoService,
     /// The source is unreachable or overloaded.
     Outage,
 }
 
 impl CredentialError {
+    /// The HTTP status with which the source has answered.
+    pub fn status(&self) -> Option<u16> {
+        self.status
+    }
+
     /// Returns true if a retry may succeed.
     pub fn is_transient(&self) -> bool {
         self.failure != Failure::Refusal
@@ -131,6 +137,6 @@ impl<T: Send + Sync + std::fmt::Debug> CredentialProvider for Explained<T> {
 }
 
 /// The error and its causes, outermost first.
-pub(crate) fn causes(error: &object_store::Error) -> impl Iterator<Item = &(dyn StdError + 'static)> {
-    std::iter::successors(Some(error as &(dyn StdError + 'static)), |error| (*error).source())
+pub fn causes<'a>(error: &'a (dyn StdError + 'static)) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
+    std::iter::successors(Some(error), |error| (*error).source())
 }

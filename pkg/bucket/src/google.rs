@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey as Key};
 use serde::Deserialize;
+use tailwater_private::url::HIDDEN;
 
 use crate::clients::Connector;
 use crate::credentials::Source;
+use crate::paths::describe_content;
 use crate::settings::{CONFIGURATION, Environment, Settings};
 use crate::trust::Trust;
 use crate::{Bucket, BucketOptions, Error, Network};
@@ -34,11 +36,13 @@ pub(crate) fn open(
         settings.set("allow_http", "true", CONFIGURATION);
     }
 
+    let mut warnings = Vec::new();
+    settings.hide_contents(&[Key::ServiceAccount, Key::ApplicationCredentials], &mut warnings);
+
     let builder = settings.apply(GoogleCloudStorageBuilder::new(), GoogleCloudStorageBuilder::with_config)?;
     let endpoint = settings.get(Key::BaseUrl);
     settings.check_endpoint(endpoint)?;
 
-    let mut warnings = Vec::new();
     let verifier = Trust::new("SSL_CERT_FILE").into_verifier(endpoint, &settings, environment, &mut warnings)?;
     let builder =
         builder.with_url(url).with_http_connector(Connector::new(verifier, &network)).with_retry(network.retry);
@@ -89,6 +93,8 @@ struct Document {
     name: String,
     /// Empty if the file cannot be read.
     text: String,
+    /// The variable that should name its file, if that has content instead.
+    misused_variable: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -101,11 +107,16 @@ impl Document {
     fn find(settings: &Settings, environment: &Environment) -> Option<Self> {
         let file = |path: PathBuf, origin: &str| Self {
             name: format!("the file {} ({origin})", path.display()),
+            misused_variable: (path.as_os_str() == HIDDEN).then(|| origin.to_owned()),
             text: std::fs::read_to_string(path).unwrap_or_default(),
         };
         let named_file = |key: Key| Some(file(settings.get(key)?.into(), settings.origin(key)?));
         let inline = |key: Key| {
-            Some(Self { name: format!("the key in {}", settings.origin(key)?), text: settings.get(key)?.to_owned() })
+            Some(Self {
+                name: format!("the key in {}", settings.origin(key)?),
+                text: settings.get(key)?.to_owned(),
+                misused_variable: None,
+            })
         };
         let default_file = || environment.in_home(DEFAULT_FILE).filter(|path| path.exists());
 
@@ -117,6 +128,11 @@ impl Document {
 
     /// Names the cause for which no client can be built with this document.
     fn explain(&self, error: object_store::Error) -> Error {
+        if let Some(variable) = &self.misused_variable {
+            let fault = describe_content(variable);
+            return Error::Client(format!("{fault}, or put the key's JSON into GOOGLE_SERVICE_ACCOUNT_KEY instead"));
+        }
+
         let name = &self.name;
         let text = self.text.trim_start_matches('\u{feff}');
 
@@ -128,6 +144,10 @@ impl Document {
                      key of a service account, the login of a user by gcloud, and the metadata service, which also \
                      serves Workload Identity on GKE"
                 )
+            }
+            // The parser's message would quote the string.
+            _ if text.trim_start().starts_with('"') => {
+                format!("{name} is a string in quotes; it has to be the JSON object of the key")
             }
             _ if text != self.text => format!("{name} begins with a byte order mark; save it without one"),
             _ => format!("{}; the source of the credentials is {name}", Error::from(error)),

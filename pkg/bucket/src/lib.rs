@@ -5,8 +5,10 @@
 //!
 //! Invariants:
 //! * Opening a bucket sends no request.
-//! * Credentials have one source, which is chosen when the bucket is opened. A source that 0.2.0
-//!   has read takes precedence over those that it has not, so that no setup changes its identity.
+//! * Credentials have one source, which is chosen when the bucket is opened. A source that the user
+//!   could name in 0.2.0 takes precedence over newer ones. The identity of the machine comes last,
+//!   so a newer source replaces it, even the default profile of AWS.
+//! * The endpoint never comes from a profile that no variable names.
 //! * A fault in a variable or file that 0.2.0 has ignored is a warning, unless nothing else names
 //!   the bucket's account.
 //! * Errors, warnings and descriptions contain no secret.
@@ -17,6 +19,7 @@ mod clients;
 mod credentials;
 mod google;
 mod options;
+mod paths;
 mod settings;
 mod trust;
 
@@ -30,8 +33,8 @@ use object_store::{ObjectStore, RetryConfig};
 use tailwater_private::url::hide_secrets_in;
 
 pub use self::azure::ConnectionString;
-pub use self::clients::{Clients, describe};
-pub use self::credentials::CredentialError;
+pub use self::clients::{Clients, describe, is_refused_certificate};
+pub use self::credentials::{CredentialError, STATUS_PREFIX, causes};
 pub use self::options::{BackendOption, BucketOptions, Secret};
 use self::settings::Environment;
 
@@ -49,7 +52,7 @@ pub enum Error {
 impl From<object_store::Error> for Error {
     fn from(error: object_store::Error) -> Self {
         let mut reason = error.to_string();
-        for cause in credentials::causes(&error) {
+        for cause in causes(&error) {
             let text = cause.to_string();
             if !reason.contains(&text) {
                 reason = format!("{reason}: {text}");

@@ -6,8 +6,9 @@
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use tailwater_private::url::hide_secrets;
+use tailwater_private::url::{HIDDEN, hide_secrets};
 
+use crate::paths::{describe_content, is_content};
 use crate::{BackendOption, BucketOptions, Error, Network, Secret};
 
 /// The origin of settings that [`BucketOptions`] have.
@@ -135,6 +136,17 @@ impl Settings {
 
     pub(crate) fn remove(&mut self, key: impl AsRef<str>) {
         self.0.retain(|setting| setting.key != key.as_ref());
+    }
+
+    /// Replaces the values of these keys by [`HIDDEN`] if they are content instead of a path. It is
+    /// only a warning, because the file may not be needed.
+    pub(crate) fn hide_contents(&mut self, keys: &[impl AsRef<str>], warnings: &mut Vec<String>) {
+        for setting in &mut self.0 {
+            if keys.iter().any(|key| key.as_ref() == setting.key) && is_content(&setting.value) {
+                setting.value = HIDDEN.to_owned();
+                warnings.push(describe_content(&setting.origin));
+            }
+        }
     }
 
     /// Passes all settings to a builder of `object_store`.

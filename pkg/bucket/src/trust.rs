@@ -9,8 +9,8 @@ use std::path::Path;
 use rustls::pki_types::CertificateDer;
 use tailwater_net::tls::{Advice, PemFile, Verifier};
 
-use crate::Error;
 use crate::settings::{Environment, Settings};
+use crate::{Error, paths};
 
 /// The certificates that the user has named so far.
 pub(crate) struct Trust {
@@ -28,6 +28,8 @@ impl Trust {
 
     /// Trusts the certificates of the file that `setting` names.
     pub(crate) fn add(&mut self, setting: &str, path: &Path) -> Result<(), String> {
+        paths::check(setting, path)?;
+
         let file = PemFile::read(setting, path)?;
         let certificates = file.certificates()?;
         if Verifier::with_named(certificates.clone()).is_none() {

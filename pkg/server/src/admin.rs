@@ -55,6 +55,17 @@ async fn not_ready_reason(app: &App) -> Option<String> {
             Obstacle::RefusedCredentials => {
                 format!("{store} refuses the credentials; the log has its answer and their source")
             }
+            Obstacle::RefusedWrites => {
+                format!("{store} refuses writes; permit them to the credentials, whose source is in the log")
+            }
+            Obstacle::RefusedCertificate => {
+                format!("the certificate of {store} is not accepted; the log says why")
+            }
+            Obstacle::WrongRegion => {
+                format!(
+                    "the bucket of {store} is in another region; check the endpoint, and set AWS_REGION or storage.s3.region"
+                )
+            }
         };
         return Some(format!("Store not ready: {reason}"));
     }

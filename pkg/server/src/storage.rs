@@ -19,7 +19,7 @@ use tailwater_store::block_version::IngestLoad;
 use tailwater_store::catalog::{Catalog, Refresh};
 use tailwater_store::compactor::{Compactor, Settings};
 use tailwater_store::deletes::Deletes;
-use tailwater_store::objects::{self, Objects, Obstacle};
+use tailwater_store::objects::{self, Access, Objects, Obstacle};
 use tailwater_store::wal::{self, SyncPolicy};
 use tailwater_wire::log::{BlockStore, LogReader};
 use tokio::runtime::Handle;
@@ -262,10 +262,11 @@ impl Storage {
 
     /// The fault of the setup for which the store cannot be used.
     pub(crate) async fn obstacle(&self) -> Option<Obstacle> {
-        let objects = self.objects().filter(|objects| objects.obstacle().is_some())?;
-        // The request updates the state.
-        drop(tokio::time::timeout(BUCKET_TIMEOUT, objects.probe()).await);
-        objects.obstacle()
+        let access = if self.ingester.is_some() { Access::Write } else { Access::Read };
+        let objects = self.objects().filter(|objects| objects.obstacle(access).is_some())?;
+
+        drop(tokio::time::timeout(BUCKET_TIMEOUT, Box::pin(objects.recheck(access))).await);
+        objects.obstacle(access)
     }
 
     /// The means to adopt replicated logs whose owners are gone for `after`. `None` without

@@ -5,6 +5,7 @@
 
 use std::error::Error as StdError;
 use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -25,6 +26,13 @@ const RENEWAL_MARGIN: SignedDuration = SignedDuration::from_mins(5);
 
 /// Shortest time between renewals of credentials that are still valid.
 const RENEWAL_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
+
+/// The addresses of the agents of ECS and EKS, which AWS's own clients ask without TLS.
+const AGENT_ADDRESSES: [IpAddr; 3] = [
+    IpAddr::V4(Ipv4Addr::new(169, 254, 170, 2)),
+    IpAddr::V4(Ipv4Addr::new(169, 254, 170, 23)),
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x23)),
+];
 
 type Cause = Box<dyn StdError + Send + Sync>;
 
@@ -75,9 +83,10 @@ impl ContainerEndpoint {
 
     async fn authorization(&self) -> Result<Option<HeaderValue>, Cause> {
         let token = match (&self.token_file, &self.token) {
-            (Some(path), _) => tokio::fs::read_to_string(path)
-                .await
-                .map_err(|error| format!("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE {path}: {error}"))?,
+            // The path is not quoted, because a token in its place could have any form.
+            (Some(path), _) => tokio::fs::read_to_string(path).await.map_err(|error| {
+                format!("the file in AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE cannot be read: {error}")
+            })?,
             (None, Some(Secret(token))) => token.clone(),
             (None, None) => return Ok(None),
         };
@@ -120,6 +129,18 @@ impl ContainerEndpoint {
             AwsCredential { key_id: answer.access_key_id, secret_key: answer.secret_access_key, token: answer.token };
         Ok(Lease { credential: Arc::new(credential), expiry, asked: Timestamp::now() })
     }
+}
+
+/// Returns true if a URL has plain HTTP, and a host other than this machine or an agent of AWS.
+pub(super) fn is_exposed(url: &str) -> bool {
+    let Ok(url) = reqwest::Url::parse(url) else { return false };
+    let host = url.host_str().unwrap_or_default();
+    let is_local = match host.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(address) => address.is_loopback() || AGENT_ADDRESSES.contains(&address),
+        Err(_) => host == "localhost",
+    };
+
+    url.scheme() == "http" && !is_local
 }
 
 #[async_trait]

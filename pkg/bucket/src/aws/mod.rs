@@ -1,12 +1,15 @@
 //! S3: its variables, and the choice among the sources of credentials.
 //!
 //! The first source that is set up counts: keys, a web identity, a container's endpoint, a profile,
-//! and the role of the machine. The region, endpoint and certificates of a profile apply only
-//! together with its credentials.
+//! and the role of the machine. Of a profile that a variable names, the region always applies, and
+//! the endpoint and certificates apply together with its credentials. Of the default profile, the
+//! region and certificates apply together with its credentials, and the endpoint never does.
 
 mod addressing;
 mod container;
 mod profile;
+#[cfg(test)]
+mod tests;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,7 +26,7 @@ use crate::clients::Connector;
 use crate::credentials::Source;
 use crate::settings::{CONFIGURATION, Environment, Settings, is_url};
 use crate::trust::Trust;
-use crate::{BackendOption, Bucket, BucketOptions, Error, Network, Secret};
+use crate::{BackendOption, Bucket, BucketOptions, Error, Network, Secret, paths};
 
 /// The chosen credentials.
 struct Choice {
@@ -49,6 +52,7 @@ pub(crate) fn open(
     let mut warnings = Vec::new();
     let mut settings = read_settings(options, environment, &network);
     let choice = choose_credentials(&mut settings, environment, &mut warnings)?;
+    settings.hide_contents(&[Key::WebIdentityTokenFile, Key::ContainerAuthorizationTokenFile], &mut warnings);
 
     if options.takes_endpoint_as_given {
         if endpoint(&settings).is_some_and(|endpoint| endpoint.starts_with("http://")) {
@@ -132,6 +136,7 @@ fn trust(options: &BucketOptions, environment: &Environment, of_profile: Option<
         trust.add("storage.s3.ca_file", file).map_err(Error::Value)?;
     }
     if let Some(file) = options.backend_option(BackendOption::S3CaFile) {
+        paths::check("ca_file", Path::new(file)).map_err(Error::Value)?;
         std::fs::File::open(file).map_err(|error| Error::Value(format!("CA file {file}: {error}")))?;
         trust.add_or_warn("CA file", Path::new(file));
     }
@@ -144,25 +149,40 @@ fn trust(options: &BucketOptions, environment: &Environment, of_profile: Option<
     Ok(trust)
 }
 
-/// Chooses the source, and adds the settings of a profile if that is it.
+/// Chooses the source, and adds the settings of the profile that apply.
 fn choose_credentials(
     settings: &mut Settings,
     environment: &Environment,
     warnings: &mut Vec<String>,
 ) -> Result<Choice, Error> {
-    let profile = Profile::read(environment);
-
-    if let Some(choice) = choose_from_variables(settings, environment)? {
-        if let Some(variable) = profile.variable {
-            warnings.push(format!("{variable} is not used: other settings name the credentials"));
-        }
-        return Ok(choice);
+    let profile = Profile::read(environment, warnings);
+    if profile.variable.is_some() {
+        profile.apply_region(settings);
     }
 
+    let choice = match choose_from_variables(settings, environment, warnings)? {
+        Some(choice) => {
+            if let Some(variable) = profile.variable {
+                warnings.push(format!("{variable} is not used for the credentials, which other settings name"));
+            }
+            choice
+        }
+        None => choose_profile_or_machine(&profile, settings, warnings),
+    };
+
+    if profile.endpoint().is_some_and(|own| Some(own) != endpoint(settings)) {
+        let profile = profile.describe();
+        warnings
+            .push(format!("the endpoint_url of {profile} is not used; if it is meant, name it in AWS_ENDPOINT_URL"));
+    }
+    Ok(choice)
+}
+
+fn choose_profile_or_machine(profile: &Profile, settings: &mut Settings, warnings: &mut Vec<String>) -> Choice {
     match profile.apply(settings) {
         Ok(true) => {
             let ca_bundle = profile.get("ca_bundle").map(str::to_owned);
-            return Ok(Choice { ca_bundle, ..Source::named(profile.describe()).into() });
+            return Choice { ca_bundle, ..Source::named(profile.describe()).into() };
         }
         Ok(false) => {}
         Err(reason) => warnings.push(format!("{reason}; the role of the machine is asked instead")),
@@ -174,21 +194,40 @@ fn choose_credentials(
          AWS_ROLE_ARN, AWS_CONTAINER_CREDENTIALS_FULL_URI or {}",
         profile.describe()
     );
-    Ok(Source::last_resort(format!("the machine's role at the metadata service {address}"), searched).into())
+    Source::last_resort(format!("the machine's role at the metadata service {address}"), searched).into()
 }
 
-fn choose_from_variables(settings: &mut Settings, environment: &Environment) -> Result<Option<Choice>, Error> {
-    if settings.has(Key::AccessKeyId) || settings.has(Key::SecretAccessKey) {
-        for (key, variable) in
-            [(Key::AccessKeyId, "AWS_ACCESS_KEY_ID"), (Key::SecretAccessKey, "AWS_SECRET_ACCESS_KEY")]
-        {
+fn choose_from_variables(
+    settings: &mut Settings,
+    environment: &Environment,
+    warnings: &mut Vec<String>,
+) -> Result<Option<Choice>, Error> {
+    const KEYS: [(Key, &str); 2] =
+        [(Key::AccessKeyId, "AWS_ACCESS_KEY_ID"), (Key::SecretAccessKey, "AWS_SECRET_ACCESS_KEY")];
+
+    let has_key = KEYS.iter().any(|(key, _)| settings.has(key));
+    // AWS itself never takes empty keys, so without an endpoint they count as unset.
+    let has_empty_keys = !has_key
+        && KEYS.iter().all(|(_, variable)| environment.has(variable))
+        && endpoint(settings).is_some()
+        && !settings.is_on(Key::SkipSignature);
+    if has_empty_keys {
+        warnings.push(
+            "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY are empty, which only a store without accounts accepts; \
+             unset them to use other credentials, or set AWS_SKIP_SIGNATURE=true to use none"
+                .to_owned(),
+        );
+    }
+
+    if has_key || has_empty_keys {
+        for (key, variable) in KEYS {
             if settings.has(key) {
                 continue;
             }
             if !environment.has(variable) {
                 return Err(Error::Client(format!("{variable} is missing; set both the access key and its secret")));
             }
-            // Stores without accounts take an empty half.
+            // Stores without accounts take empty keys.
             settings.set(key, "", variable);
         }
     }
@@ -204,6 +243,16 @@ fn choose_from_variables(settings: &mut Settings, environment: &Environment) -> 
     } else if settings.has(Key::ContainerCredentialsRelativeUri) {
         "the container's endpoint in AWS_CONTAINER_CREDENTIALS_RELATIVE_URI".to_owned()
     } else if let Some(url) = settings.get(Key::ContainerCredentialsFullUri) {
+        // With a token in a file, 0.2.0 has asked any host.
+        if container::is_exposed(url) && !settings.has(Key::ContainerAuthorizationTokenFile) {
+            warnings.push(
+                "AWS_CONTAINER_CREDENTIALS_FULL_URI is not used: http:// is only for loopback and the addresses of \
+                 ECS and EKS; use https://"
+                    .to_owned(),
+            );
+            return Ok(None);
+        }
+
         let source = Source::named("the container's endpoint in AWS_CONTAINER_CREDENTIALS_FULL_URI");
         return Ok(Some(Choice {
             container: Some(ContainerEndpoint::new(url, settings, environment)),

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 
 use object_store::aws::AmazonS3ConfigKey as Key;
 
+use crate::paths::{describe_content, is_content};
 use crate::settings::{Environment, Settings, trim};
 
 /// The settings of one profile, from both files.
@@ -24,13 +25,17 @@ pub(super) struct Profile {
 }
 
 impl Profile {
-    pub(super) fn read(environment: &Environment) -> Self {
+    pub(super) fn read(environment: &Environment, warnings: &mut Vec<String>) -> Self {
         let variable = ["AWS_PROFILE", "AWS_DEFAULT_PROFILE"].into_iter().find(|name| environment.get(name).is_some());
         let name = variable.and_then(|variable| environment.get(variable)).unwrap_or("default");
         let mut profile =
             Self { name: name.to_owned(), variable, files: Vec::new(), values: BTreeMap::new(), fault: None };
 
-        let path = |variable, default| match environment.get(variable) {
+        let mut path = |variable, default| match environment.get(variable) {
+            Some(value) if is_content(value) => {
+                warnings.push(describe_content(variable));
+                None
+            }
             Some(path) => path.strip_prefix("~/").map_or_else(|| Some(path.into()), |path| environment.in_home(path)),
             None => environment.in_home(default),
         };
@@ -72,6 +77,20 @@ impl Profile {
         format!("the profile {:?} (AWS_PROFILE) of {files}", self.name)
     }
 
+    pub(super) fn endpoint(&self) -> Option<&str> {
+        self.get("s3.endpoint_url").or(self.get("endpoint_url"))
+    }
+
+    /// Adds the profile's region if the settings have none.
+    pub(super) fn apply_region(&self, settings: &mut Settings) {
+        if let Some(region) = self.get("region")
+            && !settings.has(Key::Region)
+            && !settings.has(Key::DefaultRegion)
+        {
+            settings.set(Key::Region, region, &self.describe());
+        }
+    }
+
     /// Adds the profile's credentials, and its region and endpoint if the settings have none.
     /// Returns false if the default profile has no credentials.
     ///
@@ -90,13 +109,11 @@ impl Profile {
             }
         }
 
-        if let Some(region) = self.get("region")
-            && !settings.has(Key::Region)
-            && !settings.has(Key::DefaultRegion)
-        {
-            settings.set(Key::Region, region, &origin);
-        }
-        if let Some(endpoint) = self.get("s3.endpoint_url").or(self.get("endpoint_url"))
+        self.apply_region(settings);
+
+        // A forgotten default profile must not send lines to another store.
+        if let Some(endpoint) = self.endpoint()
+            && self.variable.is_some()
             && super::endpoint(settings).is_none()
         {
             settings.set(Key::Endpoint, endpoint, &origin);
@@ -129,7 +146,8 @@ impl Profile {
         let unsupported = ["role_arn", "sso_session", "sso_start_url", "login_session", "credential_process"];
         if let Some(key) = unsupported.into_iter().find(|key| has(key)) {
             return Err(format!(
-                "its {key} is not supported, and `aws configure export-credentials --format env` prints its keys"
+                "its {key} is not supported; set the keys that `aws configure export-credentials --format env` \
+                 prints, and set AWS_REGION"
             ));
         }
         if let Some(fault) = &self.fault {
@@ -206,7 +224,7 @@ mod tests {
 
         let mut settings = Settings::default();
         let environment = Environment::new(&[("HOME", home.path().to_str().unwrap()), ("AWS_PROFILE", name)]);
-        assert!(Profile::read(&environment).apply(&mut settings)?);
+        assert!(Profile::read(&environment, &mut Vec::new()).apply(&mut settings)?);
 
         let keys = [Key::AccessKeyId, Key::SecretAccessKey, Key::Token, Key::Region, Key::Endpoint];
         Ok(keys.map(|key| settings.get(key).unwrap_or_default().to_owned()))
@@ -214,7 +232,8 @@ mod tests {
 
     #[test]
     fn profiles_are_merged_from_both_files() {
-        assert_eq!(apply("").unwrap(), ["A", "a#=b", "", "eu-west-1", "http://minio:9000"]);
+        assert_eq!(apply("").unwrap(), ["A", "a#=b", "", "eu-west-1", ""]);
+        assert_eq!(apply("default").unwrap(), ["A", "a#=b", "", "eu-west-1", "http://minio:9000"]);
         assert_eq!(apply("team").unwrap(), ["T", "t", "s", "", ""]);
         assert_eq!(apply("own").unwrap(), ["O", "o", "", "", ""]);
     }

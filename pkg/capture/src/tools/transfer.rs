@@ -14,7 +14,7 @@ use object_store::path::Path as Key;
 use object_store::signer::Signer;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _, RetryConfig};
 use serde::Serialize;
-use tailwater_bucket::{BucketOptions, CredentialError, Network, Provider};
+use tailwater_bucket::{BucketOptions, CredentialError, Network, Provider, causes};
 use tailwater_model::format::capture::{count, size};
 use tailwater_private::url::{hide_secrets, hide_secrets_in};
 use tokio::io::AsyncWriteExt as _;
@@ -138,11 +138,15 @@ impl Bucket {
     }
 
     fn error(&self, error: &(dyn std::error::Error + 'static)) -> Error {
-        let causes = || std::iter::successors(Some(error), |error| error.source());
         let url = &self.url;
 
-        if let Some(error) = causes().find_map(|cause| cause.downcast_ref::<CredentialError>()) {
-            let kind = if error.is_transient() { ErrorKind::Network } else { ErrorKind::Permission };
+        if let Some(error) = causes(error).find_map(|cause| cause.downcast_ref::<CredentialError>()) {
+            let kind = match error.status() {
+                Some(404) => ErrorKind::NotFound,
+                Some(401 | 403) => ErrorKind::Permission,
+                None if error.is_transient() => ErrorKind::Network,
+                _ => ErrorKind::Failed,
+            };
             return Error::new(kind, format!("{url}: {}", printable(&error.to_string())));
         }
 
@@ -154,9 +158,9 @@ impl Bucket {
             ("status code: 401", ErrorKind::Permission),
         ];
         let by_status = statuses.into_iter().find(|(status, _)| text.contains(status)).map(|(_, kind)| kind);
-        let kind = causes().find_map(kind_of).or(by_status).unwrap_or(ErrorKind::Failed);
+        let kind = causes(error).find_map(kind_of).or(by_status).unwrap_or(ErrorKind::Failed);
 
-        let root = causes().last().map(tailwater_bucket::describe).filter(|root| !text.contains(root));
+        let root = causes(error).last().map(tailwater_bucket::describe).filter(|root| !text.contains(root));
         let root = root.map(|root| format!(": {root}")).unwrap_or_default();
         let text = format!(
             "{url}: {}{root}; the source of the credentials is {}; {ADVICE}",

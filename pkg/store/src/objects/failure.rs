@@ -3,11 +3,10 @@
 //! The crate `object_store` exposes the HTTP status only in its error messages, so they are parsed
 //! here. Errors that are not recognised count as transient.
 
-use std::error::Error as StdError;
 use std::io;
 
 use object_store::client::{HttpError, HttpErrorKind};
-use tailwater_bucket::CredentialError;
+use tailwater_bucket::{CredentialError, STATUS_PREFIX, causes};
 use tailwater_private::url::hide_secrets_in;
 
 use crate::Error;
@@ -15,8 +14,8 @@ use crate::Error;
 /// Maximum length of a response body in error messages, in bytes.
 const MAX_BODY_EXCERPT_BYTES: usize = 200;
 
-/// Prefix of `object_store`'s error message for an unsuccessful HTTP response.
-const STATUS_PREFIX: &str = "Server returned non-2xx status code: ";
+/// Prefix of `object_store`'s message for a redirect that names no address, as those of S3 do.
+const BARE_REDIRECT_PREFIX: &str = "Received redirect without LOCATION";
 
 /// Reason why an attempt or an operation failed.
 #[derive(Debug)]
@@ -87,6 +86,12 @@ pub(super) fn classify(error: &object_store::Error, what: &str, credentials: Opt
             "access denied ({summary}): check the credentials, and what they permit on the bucket{source}"
         ));
     }
+    if is_misdirected(error) {
+        let summary = response.map_or_else(|| innermost(error), |response| response.summary());
+        return refuse(format!(
+            "{summary}: check the region and the endpoint, and set AWS_REGION or storage.s3.region"
+        ));
+    }
     match error {
         Source::NotFound { .. } => ObjectError::NotFound,
         Source::AlreadyExists { .. } | Source::Precondition { .. } => ObjectError::PreconditionFailed,
@@ -114,6 +119,14 @@ pub(super) fn is_missing_bucket(error: &object_store::Error) -> bool {
 pub(super) fn is_denied(error: &object_store::Error) -> bool {
     matches!(error, object_store::Error::PermissionDenied { .. } | object_store::Error::Unauthenticated { .. })
         || ErrorResponse::from_error(error).is_some_and(|response| response.is_denied())
+}
+
+/// Returns true if the storage has answered that the bucket is in another region.
+pub(super) fn is_misdirected(error: &object_store::Error) -> bool {
+    match ErrorResponse::from_error(error) {
+        Some(response) => response.is_misdirected(),
+        None => causes(error).any(|cause| cause.to_string().starts_with(BARE_REDIRECT_PREFIX)),
+    }
 }
 
 /// Returns true if the storage has asked for fewer requests.
@@ -148,11 +161,7 @@ fn classify_without_response(error: &object_store::Error, what: &str) -> ObjectE
             _ => ObjectError::Permanent(Error::unavailable(what, source.to_string())),
         };
     }
-    let text = innermost(error);
-    if text.contains("redirect") {
-        return refuse(format!("{text}: check the region and the endpoint"));
-    }
-    ObjectError::Transient(text)
+    ObjectError::Transient(innermost(error))
 }
 
 /// Returns true if a retry may succeed after a response with this status.
@@ -190,6 +199,10 @@ impl ErrorResponse {
         matches!(self.status, 401 | 403) || CODES.iter().any(|code| self.text.contains(&format!("<Code>{code}</Code>")))
     }
 
+    fn is_misdirected(&self) -> bool {
+        matches!(self.status, 301 | 307 | 308) || self.text.contains("<Code>IllegalLocationConstraintException</Code>")
+    }
+
     fn is_missing_bucket(&self) -> bool {
         ["NoSuchBucket", "ContainerNotFound", "bucket does not exist"].iter().any(|text| self.text.contains(text))
     }
@@ -214,11 +227,6 @@ impl ErrorResponse {
         let end = (0..=MAX_BODY_EXCERPT_BYTES.min(text.len())).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
         format!("{status}, {}", text.get(..end).unwrap_or_default())
     }
-}
-
-/// The error and its causes, outermost first.
-fn causes<'a>(error: &'a object_store::Error) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
-    std::iter::successors(Some(error as &'a (dyn StdError + 'static)), |error| (*error).source())
 }
 
 /// Message of the root cause.

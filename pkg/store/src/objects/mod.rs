@@ -56,7 +56,7 @@ mod transport;
 mod upload;
 mod url;
 
-pub use admission::Obstacle;
+pub use admission::{Access, Obstacle};
 pub(crate) use file::ObjectFile;
 pub(crate) use folder_writer::make_durably;
 pub use open::{Options, Timing};
@@ -208,12 +208,6 @@ impl Objects {
     #[must_use]
     pub fn read_outage(&self) -> Duration {
         self.0.outage.duration()
-    }
-
-    /// The fault of the setup that the answers so far have shown. An outage does not change it.
-    #[must_use]
-    pub fn obstacle(&self) -> Option<Obstacle> {
-        self.0.admission.obstacle()
     }
 
     /// The source of the credentials, without secrets. `None` unless the storage is a bucket.

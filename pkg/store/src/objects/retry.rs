@@ -16,12 +16,12 @@ use parking_lot::Mutex;
 use tailwater_model::Backoff;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::ObjectsInner;
 use super::failure::{ObjectError, classify, is_throttled};
 use super::metrics::Operation;
 use super::outage::OutageProbe;
 use super::slots::prefix_of;
 use super::transport::Progress;
+use super::{Access, ObjectsInner};
 use crate::Error;
 
 /// Longest delay before the second attempt.
@@ -161,7 +161,8 @@ impl<'a> Retry<'a> {
         }
         self.is_throttled = self.operation.writes() && matches!(&response, Some(Err(error)) if is_throttled(error));
         if let Some(result) = &response {
-            self.inner.admission.record(result.as_ref().err());
+            let access = if self.operation.writes() { Access::Write } else { Access::Read };
+            self.inner.admission.record(access, result.as_ref().err());
         }
         let response = match response {
             Some(Ok(value)) => Ok(value),

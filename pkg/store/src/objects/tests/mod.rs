@@ -290,20 +290,20 @@ async fn rate_limit_is_waited_out_with_few_requests() {
 async fn refusal_is_an_obstacle_until_the_first_acceptance() {
     let server = Server::start().await;
     let objects = server.objects("s3://logs");
-    assert_eq!(objects.obstacle(), None);
+    assert_eq!(objects.obstacle(super::Access::Write), None);
 
     for status in [401, 403] {
         server.next([Fault::Status(status)]);
         objects.probe().await.unwrap_err();
-        assert_eq!(objects.obstacle(), Some(super::Obstacle::RefusedCredentials));
+        assert_eq!(objects.obstacle(super::Access::Write), Some(super::Obstacle::RefusedCredentials));
     }
 
     assert_eq!(objects.get("none").await.unwrap(), None);
-    assert_eq!(objects.obstacle(), None);
+    assert_eq!(objects.obstacle(super::Access::Write), None);
 
     server.next([Fault::Status(403)]);
     objects.get("none").await.unwrap_err();
-    assert_eq!(objects.obstacle(), None);
+    assert_eq!(objects.obstacle(super::Access::Write), None);
 }
 
 #[tokio::test]
