@@ -233,8 +233,17 @@ impl Keys {
             return Err(invalid("this is a PEM file; public keys belong in keys_file"));
         }
 
-        let secret = secret.strip_suffix(b"\n").map_or(secret, |line| line.strip_suffix(b"\r").unwrap_or(line));
-        Ok(Self(vec![Key::secret(secret)?]))
+        Ok(Self(vec![Key::secret(without_line_end(secret))?]))
+    }
+
+    /// Returns true if a secret has what an editor may have added: a byte order mark, or white
+    /// space beyond one line end. That is a part of the secret, which may be any bytes.
+    #[must_use]
+    pub fn has_invisible_bytes(secret: &[u8]) -> bool {
+        let secret = without_line_end(secret);
+        let has_mark = [&b"\xef\xbb\xbf"[..], b"\xff\xfe", b"\xfe\xff"].iter().any(|mark| secret.starts_with(mark));
+
+        has_mark || secret.trim_ascii() != secret
     }
 
     /// Parses a JWKS document, or public keys in PEM.
@@ -310,6 +319,10 @@ impl Keys {
 
 fn invalid(reason: impl Into<String>) -> Error {
     Error::InvalidKey(reason.into())
+}
+
+fn without_line_end(text: &[u8]) -> &[u8] {
+    text.strip_suffix(b"\n").map_or(text, |line| line.strip_suffix(b"\r").unwrap_or(line))
 }
 
 fn without_leading_zeros(number: &[u8]) -> Vec<u8> {

@@ -364,3 +364,13 @@ fn fuzzing_corpus_passes_its_checks() {
         }
     }
 }
+
+#[test]
+fn invisible_bytes_of_a_secret_are_noticed() {
+    for clean in ["secret", "secret\n", "two words\r\n"] {
+        assert!(!Keys::has_invisible_bytes(clean.as_bytes()), "{clean:?}");
+    }
+    for edited in ["secret\n\n", "secret \n", "secret\r", " secret", "\u{feff}secret"] {
+        assert!(Keys::has_invisible_bytes(edited.as_bytes()), "{edited:?}");
+    }
+}

@@ -130,6 +130,11 @@ impl WatchedFile {
         };
 
         let keys = keys.map_err(invalid)?;
+        if matches!(self.kind, Kind::Secret(_)) && Keys::has_invisible_bytes(&bytes) {
+            let path = self.path.display();
+            let what = "has white space or a byte order mark around the secret, which counts as a part of it";
+            tracing::warn!("{}: {path} {what}; remove that if JWTs are refused", self.key());
+        }
         if keys.is_empty() {
             let path = self.path.display();
             tracing::warn!("{}: {path} has no key for signatures, so all JWTs of its issuer are refused", self.key());

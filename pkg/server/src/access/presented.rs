@@ -9,6 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ipnet::IpNet;
 use tailwater_model::TenantId;
+use tailwater_visibility::redact::LOGIN_PREFIX;
 
 use super::CodedError;
 use super::caller::Via;
@@ -18,9 +19,6 @@ use crate::read::query_string;
 
 /// Longest header `Authorization`, and longest body of a sign-in.
 pub(super) const MAX_CREDENTIAL_BYTES: usize = 16 << 10;
-
-/// The beginning of the tokens of `tailwater login`.
-pub(super) const LOGIN_PREFIX: &str = "tws_";
 
 /// A credential that is not verified yet.
 pub(super) enum Presented<'r> {

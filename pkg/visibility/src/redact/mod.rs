@@ -29,7 +29,7 @@ use std::sync::Arc;
 use self::own::CompiledPattern;
 pub use self::own::{OwnPattern, Patterns};
 use self::quotes::Output;
-pub use self::words::{TOKEN_LENGTH, TOKEN_PREFIX};
+pub use self::words::{LOGIN_PREFIX, TOKEN_LENGTH, TOKEN_PREFIX};
 
 /// The name that stands for all built-in patterns.
 pub const ALL: &str = "all";

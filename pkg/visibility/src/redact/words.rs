@@ -10,7 +10,10 @@ use super::{at, run_end, run_start};
 /// The beginning of every token of Tailwater.
 pub const TOKEN_PREFIX: &str = "twt_";
 
-/// The length of such a token in bytes.
+/// The beginning of the tokens of `tailwater login`. Two parts of base64url follow it.
+pub const LOGIN_PREFIX: &str = "twt_login_";
+
+/// The length of any other token in bytes.
 pub const TOKEN_LENGTH: usize = 50;
 
 /// Most backslashes before an address that are counted.
@@ -101,6 +104,12 @@ pub(super) fn tailwater_token(text: &[u8], mut from: usize) -> Option<Range<usiz
     loop {
         let start = from + memmem::find(text.get(from..)?, TOKEN_PREFIX.as_bytes())?;
         from = start + TOKEN_PREFIX.len();
+
+        // The first part is JSON, so it begins like that of a JWT.
+        if text[start..].strip_prefix(LOGIN_PREFIX.as_bytes()).is_some_and(|rest| rest.starts_with(b"eyJ")) {
+            return Some(start..run_end(text, from, |byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)));
+        }
+
         let end = run_end(text, from, |byte| byte.is_ascii_alphanumeric());
         if end - start == TOKEN_LENGTH {
             return Some(start..end);

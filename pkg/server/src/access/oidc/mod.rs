@@ -22,11 +22,12 @@ use tailwater_access::{CredentialError, Identity};
 use tailwater_model::LogLimiter;
 use tailwater_model::format::format_time;
 use tailwater_oidc::{Attempt, DevicePoll, Error, Prompt};
+use tailwater_visibility::redact::LOGIN_PREFIX;
 
 pub(super) use self::provider::Provider;
 use self::provider::{Flow, Granted, SignInError};
 use super::caller::Via;
-use super::presented::{self, LOGIN_PREFIX};
+use super::presented;
 use super::sign_in::{description, json_response, read_json};
 use super::{Access, CodedError};
 use crate::api_error::ApiError;

@@ -41,6 +41,7 @@ fn built_in_patterns_replace_their_matches() {
         ("password=hunter2 DB_PASSWD: x, api-key = y}", "password=[secret] DB_PASSWD: [secret], api-key = [secret]}"),
         (r#"token="two words" {\"pwd\":\"x\"}"#, r#"token="[secret]" {\"pwd\":\"[secret]\"}"#),
         (EXAMPLE_TOKEN, "[token]"),
+        ("twt_login_eyJjIjoxfQ.Ag-b_c twt_login_page", "[token] twt_login_page"),
     ] {
         assert_eq!(redact(text), expected);
     }
