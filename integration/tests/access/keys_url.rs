@@ -1,7 +1,8 @@
 //! `auth.jwt.keys_url`: keys that the server fetches, renews and remembers.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tailwater_integration::read::metric;
 use tailwater_integration::{Batch, Server, eventually};
@@ -31,7 +32,7 @@ impl Issuer {
                 let mut head = Vec::new();
                 while !head.ends_with(b"\r\n\r\n") && socket.read_buf(&mut head).await.is_ok_and(|read| read > 0) {}
 
-                let Some(keys) = published.lock().unwrap().clone() else { continue };
+                let Some(keys) = published.lock().clone() else { continue };
                 let body = if head.starts_with(b"GET /keys ") { keys } else { discovery.clone() };
                 let _gone = socket.write_all(format!("HTTP/1.0 200 OK\r\n\r\n{body}").as_bytes()).await;
             }
@@ -43,11 +44,11 @@ impl Issuer {
     fn publish(&self, keys: &[&Key]) {
         let unusable = [json!({"kty": "oct", "k": "A".repeat(43)}), json!({"kty": "RSA", "n": "AQAB", "e": "AQAB"})];
         let listed: Vec<_> = keys.iter().map(|key| key.public()).chain(unusable).collect();
-        *self.keys.lock().unwrap() = Some(json!({"keys": listed}));
+        *self.keys.lock() = Some(json!({"keys": listed}));
     }
 
     fn go_away(&self) {
-        *self.keys.lock().unwrap() = None;
+        *self.keys.lock() = None;
     }
 
     fn setup(&self, path: &str) -> Setup {
@@ -93,7 +94,7 @@ async fn absent_issuer_locks_nobody_out_and_loses_no_push() {
     issuer.publish(&[&known]);
     assert_eq!(push_status(&server, &known).await, 204);
 
-    *issuer.keys.lock().unwrap() = Some(json!({"keys": []}));
+    *issuer.keys.lock() = Some(json!({"keys": []}));
     assert_eq!(push_status(&server, &unknown).await, 503);
     assert_eq!(push_status(&server, &known).await, 204);
 
