@@ -165,6 +165,16 @@ tests:
         exp_samples: [{labels: '{alertname="TailwaterLinesHeld"}', value: 1}]
   - interval: 1m
     input_series:
+      - series: 'tailwater_wal_unaccepted_losses{job="tailwater",instance="a"}'
+        values: 0x9 1x200
+    promql_expr_test:
+      - eval_time: 11m
+        expr: *firing
+      - eval_time: 12m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="TailwaterLossNotAccepted"}', value: 1}]
+  - interval: 1m
+    input_series:
       - series: 'tailwater_objects_conditional_writes{state="unsupported",job="tailwater",instance="a"}'
         values: 0x9 1x200
       - series: 'tailwater_objects_conditional_writes{state="unchecked",job="tailwater",instance="a"}'

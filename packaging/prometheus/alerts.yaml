@@ -90,6 +90,13 @@ groups:
         annotations:
           summary: "A manifest or a prefix of the store does not take blocks."
           runbook: docs/monitoring.md, row TailwaterLinesHeld
+      - alert: TailwaterLossNotAccepted
+        expr: max by (job) (tailwater_wal_unaccepted_losses) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "A write-ahead log has lost lines, and queries warn of them."
+          runbook: docs/monitoring.md, row TailwaterLossNotAccepted
       - alert: TailwaterStoreUnsupported
         expr: tailwater_objects_conditional_writes{state="unsupported"} == 1
         labels: {severity: critical}

@@ -5,8 +5,8 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use tailwater_model::Seq;
-use tailwater_store::wal::{self, Written};
+use tailwater_model::{LogId, Seq};
+use tailwater_store::wal::{self, LastUse, Written};
 
 use crate::log::stored_checkpoint;
 
@@ -35,6 +35,13 @@ impl LogFolder {
         }
     }
 
+    /// ID of the log, unless only its segments tell it.
+    #[must_use]
+    pub fn log(&self) -> Option<LogId> {
+        let of_meta = LastUse::load(&self.0).ok().flatten().map(|last_use| last_use.log);
+        of_meta.or_else(|| Some(Written::load(&self.0)?.log))
+    }
+
     /// Last batch that was acknowledged. Releases up to 0.2.0 do not note it.
     #[must_use]
     pub fn acknowledged(&self) -> Option<Seq> {
@@ -44,8 +51,9 @@ impl LogFolder {
     /// Last batch up to which the log is known to be in blocks.
     #[must_use]
     pub fn flushed(&self) -> Seq {
-        Written::load(&self.0)
-            .map_or(Seq::BEGINNING, |written| written.flushed.max(stored_checkpoint(&self.0, written.log)))
+        let Some(log) = self.log() else { return Seq::BEGINNING };
+        let noted = Written::load(&self.0).filter(|written| written.log == log).map(|written| written.flushed);
+        stored_checkpoint(&self.0, log).max(noted.unwrap_or_default())
     }
 
     /// Copies the log without the segments that are in blocks. Returns false if there is no log.

@@ -1,69 +1,144 @@
 //! The write-ahead log of a stopped server, as backups and checks read it. A copy of the log is
 //! recovered and flushed like the original, so they find the same lines and losses as a start.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use tailwater_config::Config;
-use tailwater_ingester::{FlusherConfig, Ingester, LogFolder};
-use tailwater_model::{LogId, SystemClock};
-use tailwater_store::backup::LogBlocks;
+use tailwater_ingester::{FlushDeletes, FlusherConfig, Ingester, LogFolder};
+use tailwater_model::{LogId, Seq, SystemClock};
+use tailwater_store::backup::{LogBlocks, StoredPositions};
+use tailwater_store::deletes::Deletes;
 use tailwater_store::objects::{Objects, Options};
-use tailwater_store::wal;
+use tailwater_store::wal::{self, LastUse};
 use tailwater_wire::log::{LogReader as _, StateRequest};
 
-use crate::Error;
+use crate::{Error, open_logs};
 
 /// Memory for the newest batches of the copy, in bytes. The flush reads the others from disk.
 const LOG_MEMORY_BYTES: usize = 16 << 20;
+
+/// The reason to take the configured log for that of the store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogTie {
+    /// The user has named both, or one configuration has.
+    Configured,
+    /// The log is merely in the default folder, so the store must name it.
+    Unproven,
+}
+
+/// The evidence that a log has all records that its server has acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogEnd {
+    /// It was closed in order.
+    Closed,
+    /// Its process died, but the machine has run since.
+    Killed,
+    /// It has lost records, or a power failure may have taken some.
+    Uncertain,
+}
 
 /// A log that no process has open.
 #[derive(Debug)]
 pub struct StoppedLog {
     /// ID of the log.
     pub log: LogId,
+    /// The evidence that it is complete.
+    pub end: LogEnd,
+    /// True if it was flushed, but the store has none of its lines. They may have expired.
+    pub is_missing_in_store: bool,
     /// Its unflushed lines and its losses. `None` if all of it is in the store.
     pub blocks: Option<LogBlocks>,
 }
 
 impl StoppedLog {
-    /// Reads the configured log, which must not be in use. `scratch` is an empty folder that must
-    /// outlive the result. Returns `None` if there is no log.
+    /// Reads the configured log, which must not be in use. `scratch` creates an empty folder, which
+    /// must outlive the result. Returns `None` if there is no log of this store.
     ///
     /// # Errors
-    /// The log cannot be read or is not that of `store`, or `scratch` has no room.
-    pub async fn read(config: &Config, store: &Objects, scratch: &Path) -> Result<Option<Self>, Error> {
+    /// The log or the store cannot be read, or `scratch` has no room.
+    pub async fn read(
+        config: &Config,
+        store: &Objects,
+        tie: LogTie,
+        scratch: impl FnOnce() -> Result<PathBuf, String>,
+    ) -> Result<Option<Self>, Error> {
+        let folder = LogFolder(config.wal_dir());
+        let last_use = LastUse::load(&folder.0).map_err(storage_error)?;
+        let mut stored = None;
+        if let Some(log) = folder.log() {
+            stored = Some(Box::pin(StoredPositions::read(store, log)).await?);
+        }
+        if tie == LogTie::Unproven && !is_named(store, stored.as_ref()).await? {
+            return Ok(None);
+        }
+
+        let is_known = stored.as_ref().is_some_and(StoredPositions::has_lines);
+        if let Some(LastUse { log, closed_at: Some(last), .. }) = last_use
+            && last <= folder.flushed()
+        {
+            let is_missing_in_store = !is_known && last > Seq::BEGINNING;
+            return Ok(Some(Self { log, end: LogEnd::Closed, is_missing_in_store, blocks: None }));
+        }
+
+        let scratch = scratch().map_err(Error::Storage)?;
         let opening = {
             let config = config.clone();
             let copy = scratch.join("wal");
             tokio::task::spawn_blocking(move || open_copy(&config, &copy))
         };
-        let Some(ingester) = opening.await.map_err(|error| Error::Storage(error.to_string()))?? else {
-            return Ok(None);
-        };
+        let Some(ingester) = opening.await.map_err(storage_error)?? else { return Ok(None) };
 
         let log = ingester.log_id();
-        let state = ingester.state(StateRequest::default()).await.map_err(|error| Error::Storage(error.to_string()))?;
+        let stored = match stored.filter(|stored| stored.log == log) {
+            Some(stored) => stored,
+            None => Box::pin(StoredPositions::read(store, log)).await?,
+        };
+        let state = ingester.state(StateRequest::default()).await.map_err(storage_error)?;
         let flushed = state.stored_through;
+        let is_missing_in_store = !stored.has_lines() && flushed > Seq::BEGINNING;
+        let end = match last_use {
+            Some(LastUse { closed_at: Some(_), .. }) => LogEnd::Closed,
+            Some(LastUse { is_same_boot: true, .. }) => LogEnd::Killed,
+            _ => LogEnd::Uncertain,
+        };
         if flushed >= state.head {
-            return Ok(Some(Self { log, blocks: None }));
+            return Ok(Some(Self { log, end, is_missing_in_store, blocks: None }));
         }
 
         let objects = Objects::open(&scratch.join("store").to_string_lossy(), &Options::default())?;
-        let blocks = Box::pin(LogBlocks::prepare(store, objects, log, flushed)).await?;
-        // The default data folder may be that of another server than the named store.
-        if !blocks.is_known && flushed.get() > 0 && !config.storage.url.is_empty() {
-            let reason = format!("it was flushed to another store than {}; correct --data-dir", store.url());
-            return Err(Error::Storage(reason));
-        }
-
-        ingester.start_flusher(Arc::clone(&blocks.catalog), FlusherConfig::default());
+        let blocks = Box::pin(LogBlocks::prepare(stored, objects, flushed)).await?;
+        let flusher_config = FlusherConfig { deletes: Some(deletes(config, store)), ..FlusherConfig::default() };
+        ingester.start_flusher(Arc::clone(&blocks.catalog), flusher_config);
         let outcome = ingester.flush().await;
         ingester.stop_flusher().await;
+        outcome.map_err(storage_error)?;
 
-        outcome.map_err(|error| Error::Storage(error.to_string()))?;
-        Ok(Some(Self { log, blocks: Some(blocks) }))
+        let has_loss = blocks.catalog.losses(None).await?.open().next().is_some();
+        let end = if has_loss { LogEnd::Uncertain } else { end };
+        Ok(Some(Self { log, end, is_missing_in_store, blocks: Some(blocks) }))
     }
+}
+
+/// Returns true if a manifest or the roster names the log.
+async fn is_named(store: &Objects, stored: Option<&StoredPositions>) -> Result<bool, Error> {
+    let Some(stored) = stored else { return Ok(false) };
+    Ok(stored.has_lines() || open_logs(store).await?.contains_key(&stored.log.to_string()))
+}
+
+/// The delete requests of the store. Processed ones always apply, because the command may run
+/// without the server's configuration. The others never become due unless deletion is enabled.
+fn deletes(config: &Config, store: &Objects) -> FlushDeletes {
+    let compactor = &config.compactor;
+    let cancel_period =
+        if compactor.retention_enabled { compactor.delete_request_cancel_period } else { Duration::MAX };
+    let requests = Arc::new(Deletes::new(store.clone(), Arc::new(SystemClock), cancel_period));
+    FlushDeletes { requests, limits: config.tenant_limits() }
+}
+
+fn storage_error(error: impl std::fmt::Display) -> Error {
+    Error::Storage(error.to_string())
 }
 
 /// Copies the log and recovers the copy. Blocks.

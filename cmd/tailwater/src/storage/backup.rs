@@ -18,7 +18,7 @@ use tailwater_store::objects::folder_of;
 use tailwater_terminal::{Screen, escape, print_status};
 
 use super::check::print_progress;
-use super::flush::StoreFlush;
+use super::flush::{FlushOutcome, StoreFlush};
 use super::local_log::LocalLog;
 use super::ls::format_utc;
 use super::{StoreArgs, flush, print_warnings, relocate};
@@ -118,20 +118,34 @@ pub(super) async fn backup(args: BackupArgs) -> Result<(), Error> {
     }
 
     let now = SystemClock.now();
-    let local = LocalLog::read(&config, &store).await;
-    let mut gaps = Vec::new();
+    let tie = common.store.log_tie(&config);
+    let mut local = LocalLog::read(&config, &store, tie).await;
+    let mut outcome = FlushOutcome::default();
     if !args.no_flush {
-        let flush = StoreFlush { config: &config, store: &store, local: &local };
-        gaps = Box::pin(flush.run(&args.server, |text| common.say(text))).await?;
+        let flush = StoreFlush { config: &config, store: &store, local: &local, tie };
+        outcome = Box::pin(flush.run(&args.server, |text| common.say(text))).await?;
     }
 
+    let FlushOutcome { mut gaps, has_flushed, is_sole_writer } = outcome;
+    if is_sole_writer {
+        local = LocalLog::Absent;
+    }
     match &local {
-        LocalLog::Stopped { .. } => {
-            common.say(&format!("no server runs on {}, so its lines are read there", config.wal_dir().display()));
+        LocalLog::Stopped { log, .. } => {
+            let folder = config.wal_dir();
+            common.say(&format!("no server runs on {}, so its lines are read there", folder.display()));
+            if log.is_missing_in_store {
+                warn(&format!(
+                    "{} has none of the lines that {} has flushed; unless they have expired, the store has lost them \
+                     or is that of another server",
+                    store.url(),
+                    folder.display()
+                ));
+            }
         }
         _ if args.no_flush => common.say(&format!("no flush: the backup lacks {}", flush::unflushed_lines(&config))),
-        LocalLog::Unreadable(reason) => gaps.push(reason.clone()),
-        LocalLog::Absent | LocalLog::InUse(_) => {}
+        LocalLog::Unreadable(reason) if !has_flushed => gaps.push(reason.clone()),
+        LocalLog::Absent | LocalLog::InUse(_) | LocalLog::Unreadable(_) => {}
     }
     for gap in &gaps {
         warn(gap);

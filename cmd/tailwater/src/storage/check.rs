@@ -71,7 +71,8 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Error> {
         totals.report_problem(&error.to_string())?;
     }
     check_held(&catalog, &args, &mut totals).await?;
-    check_losses(&catalog, &LocalLog::read(&config, catalog.objects()).await, &args, &mut totals).await?;
+    let log = LocalLog::read(&config, catalog.objects(), args.store.log_tie(&config)).await;
+    check_losses(&catalog, &log, &args, &mut totals).await?;
 
     if !args.quiet {
         totals.print_summary(started.elapsed());

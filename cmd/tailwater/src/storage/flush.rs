@@ -18,7 +18,7 @@ use tailwater_client::{ClientError, Endpoint, EndpointOptions, HttpClient, HttpR
 use tailwater_config::Config;
 use tailwater_model::Seq;
 use tailwater_model::format::format_duration;
-use tailwater_server::{LogFolder, MEMBER_HEADER, STORE_HEADER, open_logs};
+use tailwater_server::{LogEnd, LogFolder, LogTie, MEMBER_HEADER, STORE_HEADER, open_logs};
 use tailwater_store::objects::Objects;
 use tailwater_terminal::{escape, print_status};
 
@@ -57,6 +57,8 @@ struct Member {
 struct AwayLog {
     log: String,
     away: Vec<String>,
+    /// Members that have a replica.
+    running: Vec<String>,
 }
 
 /// A server that has a log.
@@ -109,15 +111,26 @@ pub(super) struct StoreFlush<'a> {
     pub(super) config: &'a Config,
     pub(super) store: &'a Objects,
     pub(super) local: &'a LocalLog,
+    pub(super) tie: LogTie,
+}
+
+/// The result of a [`StoreFlush`].
+#[derive(Default)]
+pub(super) struct FlushOutcome {
+    /// A description of each log whose lines the backup will lack.
+    pub(super) gaps: Vec<String>,
+    /// True if a server has answered, and all logs that it knows of are flushed or read.
+    pub(super) has_flushed: bool,
+    /// True if a server outside a cluster has flushed to this store, so no other log belongs to it.
+    pub(super) is_sole_writer: bool,
 }
 
 impl StoreFlush<'_> {
     /// Flushes the server, or all ingesters of its cluster. `say` gets a text for each success.
-    /// Returns a description of each log whose lines the backup will lack.
     ///
     /// # Errors
     /// The flags for the server are invalid.
-    pub(super) async fn run(&self, server: &ServerArgs, say: impl Fn(&str)) -> Result<Vec<String>, Error> {
+    pub(super) async fn run(&self, server: &ServerArgs, say: impl Fn(&str)) -> Result<FlushOutcome, Error> {
         let first = server.addr.clone().unwrap_or_else(|| configured_url(self.config));
         let options = EndpointOptions { addr: Some(first.clone()), ..server.options() };
         let flusher =
@@ -125,11 +138,14 @@ impl StoreFlush<'_> {
 
         let ring: Ring = match HttpClient::new(Arc::clone(&flusher.asked)).get("/ring", &[("format", "json")]).await {
             Ok(body) => serde_json::from_slice(&body).unwrap_or_default(),
-            Err(error) => return Ok(self.without_server(&first, &error.into()).await),
+            Err(error) => {
+                let gaps = self.without_server(&first, &error.into()).await;
+                return Ok(FlushOutcome { gaps, ..FlushOutcome::default() });
+            }
         };
 
         let mut gaps = Vec::new();
-        for AwayLog { log, away } in ring.away_logs.iter().filter(|away| !self.local.has_read(&away.log)) {
+        for AwayLog { log, away, .. } in ring.away_logs.iter().filter(|away| !self.has_read(away)) {
             let who = if away.is_empty() { format!("the owner of log {log}") } else { away.join(", ") };
             gaps.push(self.gap(&who, "it is away; see `tailwater cluster`"));
         }
@@ -139,6 +155,7 @@ impl StoreFlush<'_> {
         let mut flushes = flushes.buffered(MAX_CONCURRENT_FLUSHES);
 
         let store = self.config.resolved_storage_url();
+        let mut is_store_named = false;
         while let Some((ingester, flushed)) = flushes.next().await {
             let who = match ingester {
                 Ingester::Single => &first,
@@ -151,15 +168,31 @@ impl StoreFlush<'_> {
                      store with --addr",
                     unflushed_lines(self.config)
                 )),
-                Ok(_) => say(&format!("{who} has flushed")),
+                Ok(named) => {
+                    is_store_named |= named.is_some();
+                    say(&format!("{who} has flushed"));
+                }
                 Err(error) => gaps.push(self.gap(who, &error.reason)),
             }
         }
 
-        if gaps.is_empty() && self.is_local_log_flushed() == Some(false) {
+        let is_local_log_foreign = is_store_named && self.tie == LogTie::Unproven;
+        if gaps.is_empty() && !is_local_log_foreign && self.is_local_log_flushed() == Some(false) {
             gaps.push(self.local_gap(&format!("{first} is another server; name this one with --addr")));
         }
-        Ok(gaps)
+
+        let has_flushed = gaps.is_empty();
+        Ok(FlushOutcome { gaps, has_flushed, is_sole_writer: is_store_named && ring.cluster.is_none() })
+    }
+
+    /// Returns true if the data folder has all lines of a log whose owner is away. A running
+    /// replica may have more than a folder that was not closed, which may be a snapshot.
+    fn has_read(&self, away: &AwayLog) -> bool {
+        match self.local.end_of(&away.log) {
+            LogEnd::Closed => true,
+            LogEnd::Killed => away.running.is_empty(),
+            LogEnd::Uncertain => false,
+        }
     }
 
     /// Returns the gaps if the first server has not listed the ingesters.
@@ -178,14 +211,16 @@ impl StoreFlush<'_> {
         if logs.is_empty() && matches!(self.local, LocalLog::Absent) {
             let folder = self.config.wal_dir();
             print_status(&escape::message(&format!(
-                "warning: {url} has not flushed ({}), and {} has no write-ahead log, so only the store is backed up",
+                "warning: {url} has not flushed ({}), and {} has no write-ahead log of this store, so only the store \
+                 is backed up",
                 error.reason,
                 folder.display()
             )));
         }
 
         let reason = format!("no member answers at {url}; start the cluster, or name a member with --addr");
-        logs.iter().filter(|(log, _)| !self.local.has_read(log)).map(|(_, owner)| self.gap(owner, &reason)).collect()
+        let unread = logs.iter().filter(|(log, _)| self.local.end_of(log) == LogEnd::Uncertain);
+        unread.map(|(_, owner)| self.gap(owner, &reason)).collect()
     }
 
     /// Returns whether the store has the lines that the server of the data folder had acknowledged

@@ -9,12 +9,12 @@ mod local_log;
 mod ls;
 mod relocate;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use tailwater_config::{Config, LoadedConfig, environment};
 use tailwater_model::TenantId;
-use tailwater_server::open_storage_read_only;
+use tailwater_server::{LogTie, open_storage_read_only};
 use tailwater_store::catalog::{Catalog, Day, Held, Refresh};
 use tailwater_store::objects::Objects;
 use tailwater_terminal::{escape, print_status};
@@ -109,6 +109,19 @@ impl StoreArgs {
 
         Config::load_for_storage(self.config.as_deref(), environment(), &settings)
             .map_err(|error| Error::Usage(error.to_string()))
+    }
+
+    /// A store that is named on its own says nothing about the default data folder, which may be
+    /// that of any server that was once started in the working directory.
+    fn log_tie(&self, config: &Config) -> LogTie {
+        let is_log_named = self.data_dir.is_some() || config.wal_dir() != Config::default().wal_dir();
+        let are_both_of_file = self.config.is_some() && self.storage_url.is_none();
+        let data_dir = config.data_dir.canonicalize().ok();
+        let is_store_inside =
+            data_dir.is_some_and(|folder| Path::new(&config.resolved_storage_url()).starts_with(folder));
+
+        let is_tied = is_log_named || are_both_of_file || is_store_inside || config.storage.url.is_empty();
+        if is_tied { LogTie::Configured } else { LogTie::Unproven }
     }
 
     fn open(&self) -> Result<Catalog, Error> {

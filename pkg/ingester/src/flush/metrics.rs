@@ -139,6 +139,11 @@ impl Collector for UnflushedCollector {
             ),
             ("tailwater_pager_held_bytes", "Bytes of blocks that wait for their manifests", held.size().bytes),
             ("tailwater_pager_held_age_seconds", "Age of the oldest line that waits for its manifest", age),
+            (
+                "tailwater_wal_unaccepted_losses",
+                "Losses of write-ahead logs that no operator has accepted, in the whole store",
+                self.log.open_losses() as u64,
+            ),
         ] {
             let gauge = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
             gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;

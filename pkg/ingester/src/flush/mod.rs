@@ -8,7 +8,7 @@
 //!   little as [`FlusherConfig::min_block_bytes`] if the last flush had few streams and tenants.
 //! * The oldest unflushed line is [`FlusherConfig::max_block_age`] old.
 //! * A caller waits for a flush ([`Flusher::flush`]).
-//! * The write-ahead log is full ([`Flusher::request_flush`]).
+//! * The write-ahead log is full ([`Flusher::request_flush`]), or lacks batches that are in blocks.
 //!
 //! One flush runs at a time. It writes at most the target size; if more is due, another follows.
 //! After a slow flush of many tenants, the next one may be up to [`MAX_FLUSH_SCALE`] times as
@@ -22,7 +22,7 @@
 //!
 //! 1. The flusher reads the range `(F, P]` of the log and syncs it. Without the sync, a loss of
 //!    power could make the log reuse positions that are in a block. The range is grouped by tenant
-//!    and UTC day.
+//!    and UTC day. The catalog lists the log's lost batches before anything covers them.
 //! 2. For each group, the flusher reads from the manifest how far it covers this log: up to `K`. It
 //!    omits entries up to `K`, and [`deleted`] ones. If nothing remains, the group is done.
 //! 3. The flusher builds blocks and uploads them under names that were never used before.
@@ -30,8 +30,7 @@
 //!    up to `P`, provided that it still covers it up to `K`. Otherwise another writer was first:
 //!    this process before a crash, an attempt whose response was lost, or a node with a replica.
 //!    The flusher then deletes the blocks, unless the manifest lists them, and repeats from step 2.
-//! 5. When all groups are done, and the catalog lists the batches that the log has lost, the flush
-//!    checkpoint becomes `P`.
+//! 5. When all groups are done, the flush checkpoint becomes `P`.
 //!
 //! A crash is possible after each step. Before step 3 nothing has changed. After step 3 some
 //! objects are in no manifest; the compactor deletes them. After step 4 a repeated flush finds
@@ -269,8 +268,10 @@ impl Flusher {
             let mut helpers = JoinSet::new();
             let of_releases = Arc::clone(&state);
             helpers.spawn(async move { Box::pin(of_releases.releaser.run(!of_releases.log.is_replica())).await });
-            let log = Arc::clone(&state.log);
-            helpers.spawn(async move { Box::pin(log.keep_losses_recorded(&catalog)).await });
+            let of_losses = Arc::clone(&state);
+            helpers.spawn(async move {
+                Box::pin(of_losses.log.keep_losses_recorded(&catalog, || of_losses.request_flush())).await;
+            });
             run(state).await;
             helpers.shutdown().await;
         });
@@ -310,10 +311,7 @@ impl Flusher {
 
     /// Requests a flush of everything that is in the log now, because the write-ahead log is full.
     pub(crate) fn request_flush(&self) {
-        let before = self.shared.requested_through.fetch_max(self.shared.log.head(), Ordering::AcqRel);
-        if before <= self.shared.log.flushed_through() {
-            self.shared.wake.notify_one();
-        }
+        self.shared.request_flush();
     }
 
     /// The failure of the last attempt, or `None` if it succeeded.
@@ -401,6 +399,13 @@ fn notify_flushed(waiters: &mut Vec<FlushWaiter>, flushed_through: Seq) {
 }
 
 impl FlusherState {
+    fn request_flush(&self) {
+        let before = self.requested_through.fetch_max(self.log.head(), Ordering::AcqRel);
+        if before <= self.log.flushed_through() {
+            self.wake.notify_one();
+        }
+    }
+
     /// The reason and the end of the next flush, or `None` if none is due. During a backoff only
     /// waiting callers make a flush due.
     fn due(&self, waiters: &[FlushWaiter], target: u64, backing_off: bool) -> Option<(FlushReason, Seq)> {

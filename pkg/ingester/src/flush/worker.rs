@@ -147,6 +147,9 @@ impl FlushWorker {
             Ok((plan, load, pinned))
         })
         .await?;
+        if self.log.has_unflushed_loss() {
+            Box::pin(self.log.record_losses(&self.catalog)).await?;
+        }
         self.after_step(FlushStep::RangeRead).await?;
         let choice = self.pace.begin(load, urgency);
         let options = BlockOptions { version: choice.version, ..self.options };
@@ -175,9 +178,6 @@ impl FlushWorker {
         if !held.is_empty() {
             summary.held = held.len() as u64;
             Box::pin(self.catalog.hold(held)).await?;
-        }
-        if self.log.has_unflushed_loss() {
-            Box::pin(self.log.record_losses(&self.catalog)).await?;
         }
         self.after_step(FlushStep::AllCommitted).await?;
         let log = Arc::clone(&self.log);

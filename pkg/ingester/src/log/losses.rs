@@ -3,18 +3,19 @@
 //! Invariants:
 //! * Searches of the log warn of a loss until an operator has accepted it, also while the store is
 //!   unavailable.
-//! * The flush checkpoint passes a loss only after the catalog lists it.
+//! * Manifests and the flush checkpoint pass a loss only after the catalog lists it. Missing
+//!   batches that manifests cover, and that are not listed, are therefore in blocks.
 //! * Replicas have no losses here: the owner or another replica may have their missing batches.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tailwater_model::{Seq, SeqRange, TenantId};
 use tailwater_store::block_reader::BlockReader;
 use tailwater_store::catalog::{Catalog, LineBounds, Loss};
 use tailwater_store::scan::Unit;
-use tailwater_store::wal::{GapReason, MissingRange, Span};
+use tailwater_store::wal::{GapReason, MissingRange};
 use tailwater_store::{Error, ErrorKind};
 use tokio::sync::Notify;
 
@@ -26,10 +27,15 @@ const MAX_LOSSES: usize = 64;
 /// Delay before the catalog is tried again.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
+/// Interval at which the list is read for the metric. Other members may have changed it.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+
 /// The losses that this process has found.
 #[derive(Debug, Default)]
 pub(super) struct FoundLosses {
     list: Mutex<Vec<Loss>>,
+    /// Missing batches that turned out to be in blocks. Searches that read the log there lack them.
+    stored: Mutex<Vec<Loss>>,
     has_grown: Notify,
     /// Held while the catalog is changed, so that an older list never replaces a newer one.
     recording: tokio::sync::Mutex<()>,
@@ -39,7 +45,7 @@ impl FoundLosses {
     /// Adds a loss, and returns the entry that includes it.
     fn add(&self, loss: Loss) -> Loss {
         let mut list = self.list.lock();
-        if let Some(known) = list.iter().find(|known| known.includes(&loss)) {
+        if let Some(known) = list.iter().chain(self.stored.lock().iter()).find(|known| known.includes(&loss)) {
             return *known;
         }
 
@@ -72,14 +78,18 @@ impl ArrivalLog {
         let flushed = self.flushed_through().max(written.content().flushed);
         let range = SeqRange::new(missing.first.previous().max(flushed), missing.last);
         let noted = written.content().within(range);
+        let is_all_noted = written.content().covers(range);
         drop(written);
 
-        let Span { range, lines } = match missing.reason {
+        let lines = match noted {
+            Some(span) if is_all_noted => span.lines,
+            _ => LineBounds::UNKNOWN,
+        };
+        let range = match missing.reason {
             GapReason::Failed => return None,
             // Most numbers that were skipped after a crash never had a batch.
-            GapReason::Crash | GapReason::Trimmed => noted?,
-            // Earlier releases have not noted their batches.
-            GapReason::Corrupt => noted.unwrap_or(Span { range, lines: LineBounds::UNKNOWN }),
+            GapReason::Crash | GapReason::Trimmed => noted?.range,
+            GapReason::Corrupt => range,
         };
 
         let loss = Loss { log: self.id, first: range.first(), last: range.through, lines, accepted: false };
@@ -91,28 +101,38 @@ impl ArrivalLog {
         self.note_missing(MissingRange { first: seq, last: seq, reason: GapReason::Corrupt })
     }
 
-    /// Returns a unit for each loss that may concern a search, unless it is accepted. Blocks.
-    pub(crate) fn lost_units(
+    /// Returns a warning if a loss that is not accepted may concern a search, which reads the log
+    /// after `boundary`. Blocks.
+    pub(crate) fn lost_unit(
         &self,
         history: Option<&BlockReader>,
         tenant: &TenantId,
+        boundary: Seq,
         range: SeqRange,
         times: (i64, i64),
-    ) -> Vec<Unit> {
+    ) -> Option<Unit> {
         let is_relevant = |loss: &Loss| {
             let is_in_range = loss.last > range.after && loss.first <= range.through;
             !loss.accepted && is_in_range && loss.lines.may_have(tenant, times)
         };
-        if !self.losses.list.lock().iter().any(is_relevant) {
-            return Vec::new();
+
+        let is_found = self.losses.list.lock().iter().any(is_relevant);
+        if is_found && let Some(listed) = history.and_then(BlockReader::losses) {
+            for loss in self.losses.list.lock().iter_mut() {
+                loss.accepted |= listed.has_accepted(loss);
+            }
         }
 
-        let listed = history.and_then(BlockReader::losses).unwrap_or_default();
-        let mut list = self.losses.list.lock();
-        for loss in list.iter_mut() {
-            loss.accepted |= listed.has_accepted(loss);
-        }
-        list.iter().filter(|loss| is_relevant(loss)).map(|loss| Unit::Lost(Arc::new(loss.to_error()))).collect()
+        let is_lost = is_found && self.losses.list.lock().iter().any(is_relevant);
+        let is_skipped = self.losses.stored.lock().iter().any(|loss| loss.last > boundary && is_relevant(loss));
+        (is_lost || is_skipped).then(|| Unit::Lost(Arc::new(Loss::warning())))
+    }
+
+    /// Number of losses that are not accepted: those of the whole store, and those not yet listed.
+    pub(crate) fn open_losses(&self) -> usize {
+        let listed = self.catalog.get().and_then(|catalog| catalog.known_losses()).unwrap_or_default();
+        let unlisted = self.losses.list.lock().iter().filter(|loss| !loss.accepted && !listed.overlaps(loss)).count();
+        listed.open().count() + unlisted
     }
 
     /// Returns true if the next flushes will pass a loss.
@@ -124,24 +144,46 @@ impl ArrivalLog {
     /// Makes the catalog list exactly the losses that were found after the flush checkpoint.
     ///
     /// # Errors
-    /// The store is unavailable.
+    /// The store is unavailable, or a newer version wrote the list and there is a loss.
     pub(crate) async fn record_losses(&self, catalog: &Catalog) -> Result<(), Error> {
         let _alone = self.losses.recording.lock().await;
         let flushed = self.flushed_through();
+        self.set_aside_stored(catalog, flushed).await?;
         let found = self.losses.list.lock().clone();
 
         match catalog.record_losses(self.id, flushed, &found).await {
-            // All queries warn of an unreadable list, so flushes need not wait for its repair.
-            Err(error) if error.kind() == ErrorKind::Corrupt => {
-                tracing::error!(%error, "lost lines cannot be recorded in the store");
+            // There is nothing to record, and all queries warn of an unreadable list.
+            Err(error) if error.kind() == ErrorKind::Corrupt && found.iter().all(|loss| loss.last <= flushed) => {
+                tracing::error!(%error, "the list of lost lines cannot be read");
                 Ok(())
             }
             recorded => recorded,
         }
     }
 
-    /// Keeps the catalog's list current. Never returns, unless this is a replica.
-    pub(crate) async fn keep_losses_recorded(&self, catalog: &Catalog) {
+    /// Withdraws the losses whose lines a replica or an interrupted flush has put into blocks.
+    async fn set_aside_stored(&self, catalog: &Catalog, flushed: Seq) -> Result<(), Error> {
+        let found = self.losses.list.lock().clone();
+        for loss in found.into_iter().filter(|loss| loss.last > flushed) {
+            let is_listed = match catalog.losses(Some(Instant::now())).await {
+                Err(error) if error.kind() == ErrorKind::Corrupt => true,
+                listed => listed?.overlaps(&loss),
+            };
+            if is_listed || self.losses.stored.lock().len() == MAX_LOSSES || !catalog.has_lines_of(&loss).await? {
+                continue;
+            }
+
+            let mut list = self.losses.list.lock();
+            list.retain(|known| *known != loss);
+            self.losses.stored.lock().push(loss);
+        }
+        Ok(())
+    }
+
+    /// Keeps the catalog's list current. Never returns, unless this is a replica. `request_flush`
+    /// is called for missing batches that are in blocks: searches read those only up to the
+    /// checkpoint.
+    pub(crate) async fn keep_losses_recorded(&self, catalog: &Catalog, request_flush: impl Fn()) {
         if self.is_replica {
             return;
         }
@@ -153,7 +195,14 @@ impl ArrivalLog {
                 tracing::debug!(%error, "the list of lost lines cannot be updated yet");
                 tokio::time::sleep(RETRY_DELAY).await;
             }
-            self.losses.has_grown.notified().await;
+
+            let flushed = self.flushed_through();
+            if self.losses.stored.lock().iter().any(|loss| loss.last > flushed) {
+                request_flush();
+            }
+            while tokio::time::timeout(REFRESH_INTERVAL, self.losses.has_grown.notified()).await.is_err() {
+                drop(catalog.losses(None).await);
+            }
         }
     }
 }

@@ -393,7 +393,7 @@ impl SegmentRange {
     /// or a flush has put them into blocks that this search does not read.
     fn warning(&self, loss: Option<Loss>, error: Error) -> Option<Error> {
         let Some(loss) = loss else { return Some(error) };
-        (!loss.accepted && loss.lines.may_have(&self.account.tenant, self.times)).then(|| loss.to_error())
+        (!loss.accepted && loss.lines.may_have(&self.account.tenant, self.times)).then(Loss::warning)
     }
 }
 

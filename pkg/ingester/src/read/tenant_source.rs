@@ -89,8 +89,10 @@ impl EntrySource for TenantSource {
     }
 
     fn collect(&self, range: SeqRange, times: (i64, i64)) -> Result<Vec<Unit>, LogError> {
+        // Read first, because a flush may advance it while the units are collected.
+        let boundary = if let ReadScope::LogOnly { after } = self.scope { after } else { self.log.flushed_through() };
         let mut units = self.readable_units(range, times)?;
-        units.extend(self.log.lost_units(self.history.as_ref(), &self.account.tenant, range, times));
+        units.extend(self.log.lost_unit(self.history.as_ref(), &self.account.tenant, boundary, range, times));
         Ok(units)
     }
 

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::stream::{StreamExt as _, iter};
-use tailwater_model::{LogId, Seq};
+use tailwater_model::{LogId, Seq, TenantId};
 
 use super::MAX_CONCURRENT_COPIES;
-use crate::catalog::{Advance, Catalog, Change, Losses, Refresh};
+use crate::catalog::{Advance, Catalog, Change, Day, Losses, Refresh};
 use crate::objects::Objects;
 use crate::{Error, ErrorKind};
 
@@ -20,19 +20,26 @@ use crate::{Error, ErrorKind};
 pub struct LogBlocks {
     /// Catalog of the scratch store.
     pub catalog: Arc<Catalog>,
-    /// True if the real store has or had lines of the log.
-    pub is_known: bool,
     pub(super) log: LogId,
     /// Flush checkpoint of the original log.
     flushed: Seq,
 }
 
-impl LogBlocks {
-    /// Prepares an empty store for the flush of a log's batches after `flushed`.
+/// The positions up to which the real store has the lines of one log.
+#[derive(Debug)]
+pub struct StoredPositions {
+    /// ID of the log.
+    pub log: LogId,
+    positions: BTreeMap<(TenantId, Day), Seq>,
+    losses: Arc<Losses>,
+}
+
+impl StoredPositions {
+    /// Reads all manifests.
     ///
     /// # Errors
-    /// Either store fails. Damaged objects are skipped: backups and checks report them themselves.
-    pub async fn prepare(store: &Objects, scratch: Objects, log: LogId, flushed: Seq) -> Result<Self, Error> {
+    /// The store fails. Damaged objects are skipped: backups and checks report them themselves.
+    pub async fn read(store: &Objects, log: LogId) -> Result<Self, Error> {
         let store = &Catalog::new(store.clone(), Refresh::Exclusive);
         let mut positions = BTreeMap::new();
 
@@ -51,14 +58,33 @@ impl LogBlocks {
             }
         }
 
-        let is_known = positions.values().any(|position| *position > Seq::BEGINNING);
+        Ok(Self { log, positions, losses: intact(store.losses(None).await)? })
+    }
+
+    /// Returns true if the store has lines of the log.
+    #[must_use]
+    pub fn has_lines(&self) -> bool {
+        self.positions.values().any(|position| *position > Seq::BEGINNING)
+    }
+}
+
+impl LogBlocks {
+    /// Prepares an empty store for the flush of a log's batches after `flushed`.
+    ///
+    /// # Errors
+    /// The scratch store fails.
+    pub async fn prepare(stored: StoredPositions, scratch: Objects, flushed: Seq) -> Result<Self, Error> {
+        let StoredPositions { log, positions, losses } = stored;
         let catalog = Arc::new(Catalog::new(scratch, Refresh::Exclusive));
+
+        // Without them, positions that have passed a loss would look like a proof of its lines.
+        catalog.record_losses(log, flushed, losses.all()).await?;
         for ((tenant, day), to) in positions.into_iter().filter(|(_, position)| *position > flushed) {
             let change = Change { covered: Some(Advance { log, expected: Seq::BEGINNING, to }), ..Change::default() };
             // Nothing else writes to the scratch store, so the change cannot be refused.
             let _done = Box::pin(catalog.commit(&tenant, day, &change)).await?;
         }
-        Ok(Self { catalog, is_known, log, flushed })
+        Ok(Self { catalog, log, flushed })
     }
 
     /// Returns the losses of the real store together with those that the flush has found.

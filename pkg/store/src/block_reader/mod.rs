@@ -35,7 +35,7 @@ pub(crate) use self::groups::{GroupSelection, OpenGroups};
 use self::metrics::{PartKind, ReaderMetrics};
 pub(crate) use self::pages::{OpenPages, PageSelection};
 pub(crate) use self::parts::ScanCounters;
-use crate::catalog::{BatchRange, BlockMeta, Catalog, Losses, names};
+use crate::catalog::{BatchRange, BlockMeta, Catalog, Loss, Losses, names};
 use crate::deletes::{Deletes, Deletion};
 use crate::objects::Objects;
 use crate::scan::Unit;
@@ -254,8 +254,15 @@ impl BlockReader {
         let mut lost = Vec::new();
         match losses {
             Ok(losses) => {
-                let in_time = losses.open().filter(|loss| loss.lines.may_have(tenant, (first, last)));
-                lost.extend(in_time.map(|loss| Unit::Lost(Arc::new(loss.to_error()))));
+                if losses.open().any(|loss| loss.lines.may_have(tenant, (first, last))) {
+                    lost.push(Unit::Lost(Arc::new(Loss::warning())));
+                }
+            }
+            // A policy that was written for an earlier release may not permit this object.
+            Err(error) if error.kind() == ErrorKind::Refused => {
+                // Scans turn only damage into a warning.
+                let what = "the list of lost lines cannot be read, so this answer may lack some".to_owned();
+                lost.push(Unit::Lost(Arc::new(Error::Foreign { what, reason: format!("({error})") })));
             }
             Err(error) if error.kind() == ErrorKind::Corrupt => found.corrupt.push(error),
             Err(error) => return Err(unavailable(error)),

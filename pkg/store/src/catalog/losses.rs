@@ -21,11 +21,16 @@ use super::held::INDEX_KEY;
 use super::manifest::{self, Document, DocumentError, DocumentKey, text};
 use super::manifest_cache::Fetched;
 use super::names::LOSSES_PATH;
-use super::{Catalog, Freshness, MAX_ATTEMPTS, RACE_BACKOFF, VERSION};
-use crate::Error;
+use super::{Catalog, Day, Freshness, MAX_ATTEMPTS, RACE_BACKOFF, VERSION};
+use crate::{Error, ErrorKind};
+
+const ADVICE: &str = "(this warning ends with: tailwater storage accept-loss)";
 
 /// Maximum number of listed losses. Accepted ones make room first. Then the oldest are merged.
 const MAX_LOSSES: usize = 1024;
+
+/// Bits in a filter of tenants beyond which it hides a further tenant too easily.
+const MAX_TELLING_BITS: u32 = 16;
 
 /// Bounds of the timestamps and tenants of some lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,7 +76,7 @@ pub struct Loss {
     /// ID of the log.
     #[serde(with = "text")]
     pub log: LogId,
-    /// First lost batch.
+    /// First lost batch. [`Seq::BEGINNING`] in the entry that stands for a damaged list.
     pub first: Seq,
     /// Last lost batch.
     pub last: Seq,
@@ -88,17 +93,28 @@ impl Loss {
         self.log == other.log && self.first <= other.first && self.last >= other.last
     }
 
-    /// The error that a query reports as a warning, with advice.
+    /// The description for operators, with advice.
     #[must_use]
     pub fn to_error(&self) -> Error {
-        let reason = "(this warning ends with: tailwater storage accept-loss)".to_owned();
-        Error::Foreign { what: self.to_string(), reason }
+        Error::Foreign { what: self.to_string(), reason: ADVICE.to_owned() }
+    }
+
+    /// The warning of queries. It has no times or numbers, because the lines may be those of
+    /// another tenant, or of streams that the reader must not see.
+    #[must_use]
+    pub fn warning() -> Error {
+        let what = "some lines of a write-ahead log are lost, and may be missing from this answer";
+        Error::Foreign { what: what.to_owned(), reason: ADVICE.to_owned() }
     }
 }
 
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { log, first, last, lines, .. } = self;
+        if *last == Seq::BEGINNING {
+            return write!(f, "lines of an unknown time may be lost: the list of losses was damaged");
+        }
+
         let time = if *lines == LineBounds::UNKNOWN {
             "of an unknown time".to_owned()
         } else {
@@ -123,6 +139,17 @@ impl Losses {
     #[must_use]
     pub fn has_accepted(&self, loss: &Loss) -> bool {
         self.0.iter().any(|listed| listed.accepted && listed.includes(loss))
+    }
+
+    /// Returns true if any batch of the loss is listed, accepted or not.
+    #[must_use]
+    pub fn overlaps(&self, loss: &Loss) -> bool {
+        self.0.iter().any(|listed| listed.log == loss.log && listed.first <= loss.last && loss.first <= listed.last)
+    }
+
+    /// All listed losses, accepted or not.
+    pub(crate) fn all(&self) -> &[Loss] {
+        &self.0
     }
 
     /// Returns the list with `found` in place of the losses of a log after its flush checkpoint.
@@ -182,12 +209,54 @@ impl Catalog {
         Ok(Box::pin(self.read(&self.losses, LOSSES_PATH, INDEX_KEY, freshness)).await?.value)
     }
 
-    /// Lists the losses of a log after its flush checkpoint, and withdraws its others there.
+    /// The list of losses as it was last read or written.
+    #[must_use]
+    pub fn known_losses(&self) -> Option<Arc<Losses>> {
+        self.losses.cached().map(|cached| cached.value)
+    }
+
+    /// Returns true if manifests cover the batches for all of their tenants and days. An
+    /// interrupted flush may have covered only some. The answer holds only for a loss that is not
+    /// listed, because flushes pass listed ones without their lines.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`].
+    pub async fn has_lines_of(&self, loss: &Loss) -> Result<bool, Error> {
+        let LineBounds { min, max, tenants } = loss.lines;
+        if tenants.count_ones() > MAX_TELLING_BITS {
+            return Ok(false);
+        }
+
+        let mut covered_tenants = 0;
+        for tenant in self.tenants().await?.iter().filter(|tenant| loss.lines.may_have(tenant, (min, max))) {
+            let mut time = Some(min);
+            while let Some(day) = time.filter(|time| *time <= max).map(Day::from_nanos) {
+                match self.covered(tenant, day, loss.log).await {
+                    Ok(covered) if covered >= loss.last => time = day.range().end().checked_add(1),
+                    Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
+                    Ok(_) | Err(_) => return Ok(false),
+                }
+            }
+            covered_tenants |= LineBounds::new(tenant, min, max).tenants;
+        }
+        Ok(covered_tenants == tenants)
+    }
+
+    /// Lists the losses of a log after its flush checkpoint, and withdraws its others there. If
+    /// there are any, a damaged list is replaced by them and by an entry for all that it had.
     ///
     /// # Errors
     /// As [`Self::commit`].
     pub async fn record_losses(&self, log: LogId, flushed: Seq, found: &[Loss]) -> Result<(), Error> {
-        Box::pin(self.change_losses(|listed| Ok(listed?.with_unflushed(log, flushed, found)))).await.map(drop)
+        let forgotten =
+            Loss { log, first: Seq::BEGINNING, last: Seq::BEGINNING, lines: LineBounds::UNKNOWN, accepted: false };
+        let record = |listed: Result<&Losses, Error>| match listed {
+            Err(Error::Corrupt { .. }) if found.iter().any(|loss| loss.last > flushed) => {
+                Ok(Losses(vec![forgotten]).with_unflushed(log, flushed, found))
+            }
+            listed => Ok(listed?.with_unflushed(log, flushed, found)),
+        };
+        Box::pin(self.change_losses(record)).await.map(drop)
     }
 
     /// Accepts all listed losses, and returns those that were open. Replaces a damaged list.

@@ -9,8 +9,13 @@ use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, IoSlice, Write as _};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tailwater_private::files::{self, Readers};
+
+/// A command that asks whether a log is in use holds its lock for a moment, so it is tried again.
+const LOCK_ATTEMPTS: usize = 25;
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// A file system.
 pub trait Disk: Send + Sync + 'static {
@@ -92,11 +97,14 @@ impl Disk for LocalDisk {
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn LockGuard>>> {
         let file = files::options(path).write(true).create(true).truncate(false).open(path)?;
-        match file.try_lock() {
-            Ok(()) => Ok(Some(Box::new(file))),
-            Err(TryLockError::WouldBlock) => Ok(None),
-            Err(TryLockError::Error(error)) => Err(error),
+        for _ in 0..LOCK_ATTEMPTS {
+            match file.try_lock() {
+                Ok(()) => return Ok(Some(Box::new(file))),
+                Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_RETRY_DELAY),
+                Err(TryLockError::Error(error)) => return Err(error),
+            }
         }
+        Ok(None)
     }
 
     fn boot_id(&self) -> Option<String> {
@@ -159,4 +167,25 @@ pub(super) fn read_full(file: &dyn DiskFile, buffer: &mut [u8], offset: u64) -> 
         }
     }
     Ok(read)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lock_outlasts_a_probe() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("lock");
+        let probe = File::create(&path).unwrap();
+        probe.lock_shared().unwrap();
+        std::thread::spawn(move || {
+            std::thread::sleep(2 * LOCK_RETRY_DELAY);
+            drop(probe);
+        });
+
+        let guard = LocalDisk.lock(&path).unwrap();
+        assert!(guard.is_some());
+        assert!(LocalDisk.lock(&path).unwrap().is_none());
+    }
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use tailwater_model::{LogId, Seq};
 
-use super::disk::{Disk, append_all, read_full};
+use super::disk::{Disk, LocalDisk, append_all, read_full};
 use crate::error::NewerFormat;
 
 const FILE_NAME: &str = "meta";
@@ -34,6 +34,36 @@ pub(super) struct Meta {
     pub(super) synced: Seq,
     /// Sequence number up to which segments may have been deleted. Earlier releases omit it.
     pub(super) trimmed: Option<Seq>,
+}
+
+/// The way in which a log that is not open was left.
+#[derive(Clone, Copy, Debug)]
+pub struct LastUse {
+    /// ID of the log.
+    pub log: LogId,
+    /// Its last sequence number, if it was closed in order.
+    pub closed_at: Option<Seq>,
+    /// True if this machine has run since, so that no power failure has taken unsynced records.
+    pub is_same_boot: bool,
+}
+
+impl LastUse {
+    /// Reads `meta` in a log's folder; `None` if it is missing or corrupt.
+    ///
+    /// # Errors
+    /// The file cannot be read, or a newer version wrote it.
+    pub fn load(dir: &Path) -> io::Result<Option<Self>> {
+        let bytes = match std::fs::read(dir.join(FILE_NAME)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            bytes => bytes?,
+        };
+
+        Ok(Meta::decode(&bytes)?.map(|meta| Self {
+            log: meta.log,
+            closed_at: meta.clean.then(|| meta.next.previous()),
+            is_same_boot: meta.boot.is_some() && meta.boot == LocalDisk.boot_id(),
+        }))
+    }
 }
 
 /// The file of an open log, which several threads replace.
@@ -87,14 +117,18 @@ impl Meta {
         let mut bytes = vec![0; MAX_BYTES];
         let read = read_full(&*file, &mut bytes, 0)?;
         bytes.truncate(read);
-        if let Some(version) = newer_version(&bytes, FIRST_LINE, |text| Self::parse(text).is_some()) {
-            return Err(io::Error::other(NewerFormat(format!("version {version}"))));
-        }
-        let meta = std::str::from_utf8(&bytes).ok().and_then(Self::parse);
+        let meta = Self::decode(&bytes)?;
         if meta.is_none() {
             tracing::error!(dir = %dir.display(), "the write-ahead log's file meta is corrupt; the log is taken for one that lost power");
         }
         Ok(meta)
+    }
+
+    fn decode(bytes: &[u8]) -> io::Result<Option<Self>> {
+        if let Some(version) = newer_version(bytes, FIRST_LINE, |text| Self::parse(text).is_some()) {
+            return Err(io::Error::other(NewerFormat(format!("version {version}"))));
+        }
+        Ok(std::str::from_utf8(bytes).ok().and_then(Self::parse))
     }
 
     /// Replaces the file durably.

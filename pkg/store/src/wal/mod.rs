@@ -114,7 +114,7 @@ pub use demote::{OpenOutcome, UncleanLog};
 pub use disk::{Disk, DiskFile, LocalDisk, LockGuard};
 pub use format::MAX_PAYLOAD_BYTES;
 pub use log::Wal;
-pub use meta::newer_version;
+pub use meta::{LastUse, newer_version};
 pub use metrics::Metrics;
 pub use read::WalRead;
 pub use replica::Origin;

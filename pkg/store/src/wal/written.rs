@@ -11,8 +11,9 @@ use std::fs::File;
 use std::io::Read as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
+use std::time::Duration;
 
-use tailwater_model::{LogId, Seq, SeqRange};
+use tailwater_model::{LogId, LogLimiter, Seq, SeqRange};
 
 use super::format::crc_seed;
 use crate::catalog::LineBounds;
@@ -32,6 +33,9 @@ const FILE_BYTES: usize = (1 + MAX_SPANS) * SLOT_BYTES;
 
 /// Bytes of lines after which the next record begins a span.
 const SPAN_BYTES: u64 = 256 << 10;
+
+/// Minimum time between two log messages about failed writes.
+const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Consecutive records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,6 +112,19 @@ impl Written {
         self.spans.iter().map(clip).filter(|span| !span.range.is_empty()).reduce(Span::join)
     }
 
+    /// Returns true if every number of the range is noted. Earlier releases note nothing, and the
+    /// file may be stale or partly damaged.
+    #[must_use]
+    pub fn covers(&self, range: SeqRange) -> bool {
+        let mut through = range.after;
+        for span in &self.spans {
+            if span.range.after <= through {
+                through = through.max(span.range.through);
+            }
+        }
+        through >= range.through
+    }
+
     fn header(&self) -> [u8; SLOT_BYTES] {
         let id = self.log.as_u128();
         encode_slot([MAGIC, id as u64, (id >> 64) as u64, self.flushed.get(), 0], self.log)
@@ -124,7 +141,12 @@ impl Written {
         let Some(index) = (1..self.spans.len()).min_by_key(cost) else { return };
 
         let later = self.spans.remove(index);
-        self.spans[index - 1] = self.spans[index - 1].join(later);
+        let earlier = &mut self.spans[index - 1];
+        if earlier.range.through != later.range.after {
+            // The numbers in between may be records that were never noted.
+            earlier.lines = LineBounds::UNKNOWN;
+        }
+        *earlier = earlier.join(later);
     }
 }
 
@@ -136,6 +158,7 @@ pub struct WrittenFile {
     content: Written,
     /// Bytes of lines that the last span may still take.
     room: u64,
+    failure_limiter: LogLimiter,
 }
 
 impl WrittenFile {
@@ -151,7 +174,7 @@ impl WrittenFile {
             tracing::warn!(%error, file = %path.display(), "a loss at the end of the write-ahead log would go unnoticed");
         }
 
-        let opened = Self { file: file.ok(), content, room: 0 };
+        let opened = Self { file: file.ok(), content, room: 0, failure_limiter: LogLimiter::new(FAILURE_LOG_INTERVAL) };
         opened.write_all();
         opened
     }
@@ -207,8 +230,9 @@ impl WrittenFile {
     fn write(&self, bytes: &[u8], offset: usize) {
         if let Some(file) = &self.file
             && let Err(error) = file.write_all_at(bytes, offset as u64)
+            && let Some(suppressed) = self.failure_limiter.allow()
         {
-            tracing::debug!(%error, "cannot note the end of the write-ahead log");
+            tracing::warn!(%error, suppressed, "a loss at the end of the write-ahead log would go unnoticed");
         }
     }
 }
@@ -270,6 +294,8 @@ mod tests {
         let written = Written::load(dir.path()).unwrap();
         assert_eq!(written.spans.len(), MAX_SPANS);
         assert_eq!(written.within(range(501, 502)), None);
+        assert!(written.covers(range(1, 500)) && written.covers(range(503, 1000)));
+        assert!(![range(500, 503), range(502, 503), range(1000, 1001)].iter().any(|range| written.covers(*range)));
         for number in numbers() {
             let lines = written.within(range(number, number)).unwrap().lines;
             assert!((lines.min..=lines.max).contains(&number.cast_signed()) && lines.max - lines.min < 32);

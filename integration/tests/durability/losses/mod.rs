@@ -13,6 +13,8 @@ use tailwater_integration::{Batch, Client, Server, ServerConfig, eventually, now
 
 use crate::{LOAD, S3_SERVER, flush, segments};
 
+mod evidence;
+
 const HOUR: i64 = 3_600_000_000_000;
 const COUNT: &str = r#"sum(count_over_time({app="load"}[1h]))"#;
 
