@@ -247,3 +247,23 @@ async fn interrupted_backup_removes_its_copy() {
     backup.wait().await.unwrap();
     assert_eq!(fs::read_dir(scratch.path()).unwrap().count(), 0);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn folder_of_killed_member_does_not_replace_its_replica() {
+    let settings = Settings::new().set("common", "replication_factor: 2").set("ingester", "orphan_after: 10m");
+    let mut cluster = Cluster::start(S3_SERVER, settings, 2, 0).await;
+    push(&cluster.tenant("i0", "a"), &["a"]).await;
+    cluster.kill("i0").await;
+
+    let url = cluster.server("i1").url();
+    let folder = tempfile::tempdir().unwrap();
+    let data = cluster.data("i0").to_owned();
+    let backup = ["storage", "backup", text(folder.path()), "--storage-url", "s3://logs/here"];
+    let args = [&backup[..], &["--data-dir", text(&data), "--addr", &url]].concat();
+    eventually("the absence of i0", async || {
+        let outcome = run(&args, &cluster.store().environment()).await;
+        assert_eq!(outcome.code, 1, "{}", outcome.stderr);
+        outcome.stderr.contains("i0 has not flushed (it is away")
+    })
+    .await;
+}
