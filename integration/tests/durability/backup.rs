@@ -7,6 +7,8 @@ use tailwater_integration::read::RangeQuery;
 use tailwater_integration::s3::{S3Server, files};
 use tailwater_integration::server::command;
 use tailwater_integration::{Batch, Client, Server, ServerConfig, eventually, now_ns};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
 
 use crate::{LOAD, S3_SERVER, flush};
 
@@ -103,6 +105,66 @@ async fn restore_refuses_damaged_objects() {
     let index = backup.join("backup.json");
     std::fs::write(&index, std::fs::read_to_string(&index).unwrap().replace("\"version\":1", "\"version\":2")).unwrap();
     back_up(&server, &backup, 1, "a newer version wrote it").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unfinished_restore_takes_no_other_backup_and_is_not_ready() {
+    let server = Server::start().await;
+    let damaged = server.folder().join("damaged");
+    let intact = server.folder().join("intact");
+    for backup in [&damaged, &intact] {
+        server.client().push_ok(&Batch::one(LOAD, text(backup))).await;
+        back_up(&server, backup, 0, "has flushed").await;
+    }
+    std::fs::remove_file(files(&damaged, ".blk").remove(0)).unwrap();
+
+    let home = ServerConfig::new("");
+    expect(1, "--skip-damaged", &["restore", text(&damaged), "--data-dir", text(home.data())]).await;
+    expect(2, "restore of another backup", &["restore", text(&intact), "--data-dir", text(home.data())]).await;
+
+    let started = home.launch().await;
+    let says_why = async || started.client().get("/ready").await.text().contains("its restore is incomplete");
+    eventually("the server is not ready", says_why).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lost_manifest_does_not_empty_the_backup() {
+    let home = ServerConfig::new("");
+    let backup = home.folder().join("backup");
+    let server = home.start().await;
+    server.client().push_ok(&Batch::one(LOAD, "earlier")).await;
+    back_up(&server, &backup, 0, "1 block, 1 line").await;
+    server.terminate().await;
+
+    std::fs::remove_file(files(&home.data().join("store"), "manifest.json").remove(0)).unwrap();
+    let server = home.start().await;
+    back_up(&server, &home.folder().join("first"), 1, "it is missing; the backup has no intact copy").await;
+
+    server.client().push_ok(&Batch::one(LOAD, "later")).await;
+    back_up(&server, &backup, 1, "omits earlier blocks; the backup keeps its earlier copy").await;
+    assert_eq!(lines(&restored(&backup, "").await.client()).await, ["earlier"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stopped_server_behind_a_proxy_is_backed_up_whole() {
+    let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", proxy.local_addr().unwrap());
+    tokio::spawn(async move {
+        while let Ok((mut socket, _)) = proxy.accept().await {
+            let _request = socket.read(&mut [0; 4096]).await;
+            let _gone = socket.write_all(b"HTTP/1.0 502 Bad Gateway\r\n\r\n<html>").await;
+        }
+    });
+
+    let home = ServerConfig::new("");
+    let backup = home.folder().join("backup");
+    let command = ["backup", text(&backup), "--data-dir", text(home.data()), "--addr", &url];
+    let server = home.start().await;
+    server.client().push_ok(&Batch::one(LOAD, "unflushed")).await;
+
+    expect(1, "a proxy answers 502", &command).await;
+    server.kill().await;
+    expect(0, "1 block, 1 line", &command).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -118,7 +118,9 @@ impl RefusalCause {
     /// Returns what the user can do, or `None` if the server's text is sufficient.
     pub fn advice(self) -> Option<&'static str> {
         let advice = match self {
-            Self::TenantMissing => "this server needs a tenant: set it with --org-id or LOKI_ORG_ID",
+            Self::TenantMissing => {
+                "this server needs a tenant: set it with --org-id or LOKI_ORG_ID; lines without one are in `fake`"
+            }
             Self::TenantForbidden => "name one of the token's tenants with --org-id or LOKI_ORG_ID",
             Self::SeveralTenants => {
                 "name a single tenant; to read several together, set querier.multi_tenant_queries_enabled to true in \

@@ -21,9 +21,6 @@ use crate::{Attempt, Error, Metadata, Transport};
 /// The scopes that give a name and groups. A provider refuses those that it does not know.
 const USUAL_SCOPES: [&str; 3] = ["profile", "email", "groups"];
 
-/// The errors of RFC 6749 that no user can remedy.
-const CLIENT_ERRORS: [&str; 4] = ["invalid_client", "invalid_scope", "unauthorized_client", "unsupported_grant_type"];
-
 /// Longest pause between two polls that is passed on.
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -168,7 +165,7 @@ impl<'a> Client<'a> {
             Ok(response) => Ok(DeviceCode(response)),
             // No user has taken part yet.
             Err(Error::Refused(text) | Error::Misconfigured(text)) => {
-                Err(Error::Misconfigured(format!("{text}; the client must be allowed the device flow")))
+                Err(Error::Misconfigured(format!("{text}; the client must also be allowed the device flow")))
             }
             Err(error) => Err(error),
         }
@@ -287,7 +284,13 @@ where
                 let reason = reason.map(|text| format!(" ({text:.300})")).unwrap_or_default();
 
                 let text = format!("the provider answers {code:.100}{reason}").replace(char::is_control, " ");
-                if CLIENT_ERRORS.contains(&code.as_str()) { Self::Misconfigured(text) } else { Self::Refused(text) }
+
+                match code.as_str() {
+                    "invalid_client" => Self::Misconfigured(format!("{text}; check client_id and client_secret_file")),
+                    "invalid_scope" => Self::Misconfigured(format!("{text}; check scopes")),
+                    "unauthorized_client" | "unsupported_grant_type" => Self::Misconfigured(text),
+                    _ => Self::Refused(text),
+                }
             }
             // The parser's message and the body may hold a token.
             RequestTokenError::Parse(error, _) => {

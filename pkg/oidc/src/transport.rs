@@ -86,6 +86,10 @@ impl Transport {
         let received = match tokio::time::timeout(TIMEOUT, sending).await {
             Ok(Ok(received)) => received,
             Ok(Err(ClientError::TooLarge)) => return Err(unavailable(&url, "the answer has more than 1 MiB")),
+            // The library's own text advises a command's user to start a server.
+            Ok(Err(ClientError::Connect { reason, .. })) => {
+                return Err(unavailable(&url, format_args!("cannot connect: {reason}")));
+            }
             Ok(Err(error)) => return Err(unavailable(&url, error)),
             Err(_) => return Err(unavailable(&url, format_args!("no answer came within {TIMEOUT:?}"))),
         };

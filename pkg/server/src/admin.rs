@@ -69,6 +69,9 @@ async fn not_ready_reason(app: &App) -> Option<String> {
         };
         return Some(format!("Store not ready: {reason}"));
     }
+    if app.storage.is_half_restored() {
+        return Some("Store not ready: its restore is incomplete; stop the server and repeat it".to_owned());
+    }
 
     if app.distributor.ingester().is_some_and(|ingester| ingester.recovering().is_some()) {
         return Some("Ingester not ready: ingester not ready: Starting".to_owned());

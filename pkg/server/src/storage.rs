@@ -6,6 +6,7 @@
 //! configuration, prevents the start.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use prometheus_client::registry::Registry;
@@ -61,6 +62,8 @@ struct OpenStores {
     flusher_config: FlusherConfig,
     /// `None` if this process creates no blocks. The processes that do maintain them.
     compactor: Option<Arc<Compactor>>,
+    /// True once the mark of an unfinished restore has been found.
+    is_half_restored: Arc<AtomicBool>,
 }
 
 /// The log set of a process outside a cluster: its own log and the blocks.
@@ -215,7 +218,8 @@ impl Storage {
             ))
         });
 
-        let stores = OpenStores { catalog, block_versions, flusher_config, compactor };
+        let stores =
+            OpenStores { catalog, block_versions, flusher_config, compactor, is_half_restored: Arc::default() };
         Ok(Self { ingester, history: Some(history), deletes, replicas, stores: Some(stores) })
     }
 
@@ -269,6 +273,11 @@ impl Storage {
         objects.obstacle(access)
     }
 
+    /// Returns true if a restore into the store had not finished when this process started.
+    pub(crate) fn is_half_restored(&self) -> bool {
+        self.stores.as_ref().is_some_and(|stores| stores.is_half_restored.load(Ordering::Relaxed))
+    }
+
     /// The means to adopt replicated logs whose owners are gone for `after`. `None` without
     /// replication.
     pub(crate) fn orphan_adoption(&self, after: Duration) -> Option<OrphanAdoption> {
@@ -284,7 +293,7 @@ impl Storage {
     /// Recovers the log in the background and starts the flusher and the compactor. Spawns
     /// `ready` once the ingester can accept pushes.
     pub(crate) fn recover(&self, ready: impl Future<Output = ()> + Send + 'static) {
-        let Some(OpenStores { catalog, flusher_config, compactor, .. }) = &self.stores else {
+        let Some(OpenStores { catalog, flusher_config, compactor, is_half_restored, .. }) = &self.stores else {
             tokio::spawn(ready);
             return;
         };
@@ -293,6 +302,7 @@ impl Storage {
         let catalog = Arc::clone(catalog);
         let flusher_config = flusher_config.clone();
         let compactor = compactor.clone();
+        let is_half_restored = Arc::clone(is_half_restored);
         tokio::spawn(async move {
             if let Some(ingester) = ingester {
                 let recovering = Arc::clone(&ingester);
@@ -312,6 +322,7 @@ impl Storage {
             }
 
             if let Ok(Some(_)) = catalog.objects().get(RESTORE_MARK).await {
+                is_half_restored.store(true, Ordering::Relaxed);
                 tracing::error!(
                     "the restore of this store is incomplete, so lines are missing; stop the server and repeat it"
                 );

@@ -1,5 +1,6 @@
 //! `tailwater storage accept-loss`: ends the warnings about lines that write-ahead logs have lost.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
@@ -9,6 +10,8 @@ use tailwater_server::LOSSES_PATH;
 use tailwater_store::catalog::Loss;
 use tailwater_terminal::{escape, print_status};
 
+use super::StoreArgs;
+use super::flush::configured_url;
 use crate::error::Error;
 use crate::flags::ServerArgs;
 
@@ -23,6 +26,9 @@ admin's token of --tenant '*'.";
 #[derive(Args, Debug)]
 #[command(after_help = HELP)]
 pub(super) struct AcceptLossArgs {
+    /// Configuration file (YAML), as for serve; it gives the address unless --addr does
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
     #[command(flatten)]
     server: ServerArgs,
 }
@@ -33,7 +39,13 @@ struct AcceptResponse {
 }
 
 pub(super) async fn run(args: &AcceptLossArgs) -> Result<(), Error> {
-    let mut http = HttpClient::new(Arc::new(args.server.endpoint()?));
+    let mut options = args.server.options();
+    if options.addr.is_none() && args.config.is_some() {
+        let store = StoreArgs { config: args.config.clone(), data_dir: None, storage_url: None };
+        options.addr = Some(configured_url(&store.load()?.config));
+    }
+
+    let mut http = HttpClient::new(Arc::new(options.endpoint()?));
     let body = http.delete(LOSSES_PATH, &[]).await?;
     let response: AcceptResponse = serde_json::from_slice(&body).map_err(|error| ClientError::InvalidResponse {
         address: http.endpoint().address(),

@@ -85,17 +85,29 @@ impl Ring {
 /// The reason why a server has not flushed.
 struct FlushError {
     reason: String,
-    /// False if nothing listens at the address.
-    is_running: bool,
+    responder: Responder,
+}
+
+/// The program that has answered at an address.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Responder {
+    Nobody,
+    /// A proxy that has not reached its server.
+    Proxy,
+    Server,
 }
 
 impl From<ClientError> for FlushError {
     fn from(error: ClientError) -> Self {
         match error {
-            ClientError::Connect { reason, .. } => {
-                Self { reason: format!("cannot connect: {reason}; --addr names another server"), is_running: false }
+            ClientError::Connect { reason, .. } => Self {
+                reason: format!("cannot connect: {reason}; --addr names another server"),
+                responder: Responder::Nobody,
+            },
+            ClientError::Refused { status: StatusCode::BAD_GATEWAY, .. } => {
+                Self { reason: "a proxy answers 502 Bad Gateway".to_owned(), responder: Responder::Proxy }
             }
-            other => Self { reason: other.to_string().replace("\n  ", "; "), is_running: true },
+            other => Self { reason: other.to_string().replace("\n  ", "; "), responder: Responder::Server },
         }
     }
 }
@@ -197,7 +209,12 @@ impl StoreFlush<'_> {
 
     /// Returns the gaps if the first server has not listed the ingesters.
     async fn without_server(&self, url: &str, error: &FlushError) -> Vec<String> {
-        if error.is_running {
+        let may_be_running = match error.responder {
+            Responder::Nobody => false,
+            Responder::Proxy => !matches!(self.local, LocalLog::Stopped { .. }),
+            Responder::Server => true,
+        };
+        if may_be_running {
             return vec![self.gap(url, &error.reason)];
         }
         if matches!(self.local, LocalLog::InUse(_)) {
@@ -277,7 +294,7 @@ impl Flusher {
 
     /// Asks a member at the URL that it announces.
     async fn flush_directly(&self, url: &str) -> Result<Option<String>, FlushError> {
-        let failure = |reason: String| FlushError { reason, is_running: true };
+        let failure = |reason: String| FlushError { reason, responder: Responder::Server };
         if url.is_empty() {
             return Err(failure("its release cannot prove its address without cluster.secret; upgrade it".to_owned()));
         }
@@ -321,7 +338,7 @@ fn store_of(response: HttpResponse) -> Result<Option<String>, FlushError> {
 }
 
 /// The URL at which this machine reaches a server with this configuration.
-fn configured_url(config: &Config) -> String {
+pub(super) fn configured_url(config: &Config) -> String {
     let server = &config.server;
     let scheme = if server.http_tls.cert_file.as_os_str().is_empty() { "http" } else { "https" };
     let host = match server.http_listen_address.trim_matches(['[', ']']) {

@@ -109,7 +109,17 @@ async fn fetch(
 }
 
 async fn check_empty(store: &Objects, index: &Index, mark: &Bytes) -> Result<(), Error> {
-    let is_repeated = store.get(RESTORE_MARK).await?.is_some_and(|(found, _)| found == mark);
+    let found = store.get(RESTORE_MARK).await?;
+    let is_repeated = found.as_ref().is_some_and(|(found, _)| found == mark);
+    if found.is_some() && !is_repeated {
+        let url = store.url();
+        let reason = format!(
+            "{url} has the unfinished restore of another backup; nothing is overwritten, so delete all that is in it, \
+             or name an empty store"
+        );
+        return Err(Error::Config { reason });
+    }
+
     let (mut objects, mut traces, url) = (store.list(""), Vec::new(), store.url());
     while let Some(object) = objects.try_next().await? {
         let path = object.path;

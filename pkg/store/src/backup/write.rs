@@ -25,8 +25,9 @@ use super::{
     VERSION,
 };
 use crate::block_version::{MARKER_PATH, MarkerFile};
+use crate::catalog::names::BlockName;
 use crate::catalog::{BlockMeta, Catalog, Day, Days, Held, HeldRange, Manifest, Refresh, names};
-use crate::objects::{Objects, Options, PutOutcome, Version};
+use crate::objects::{ListedObject, Objects, Options, PutOutcome, Version};
 use crate::{Error, ErrorKind, inspect};
 
 /// Number of times that a manifest is read because its blocks were replaced during the copy.
@@ -61,6 +62,8 @@ struct Writer<'a> {
     log: Option<&'a LogBlocks>,
     target: &'a Objects,
     previous: &'a Index,
+    /// A time after which all logs have flushed to the store, if there is one.
+    flushed_at: Option<Timestamp>,
     progress: Progress<'a>,
     state: Mutex<State>,
 }
@@ -96,7 +99,8 @@ pub async fn write(
         return Err(Error::Config { reason: format!("the restore into {} is incomplete; repeat it", store.url()) });
     }
     let (catalog, state) = (Catalog::new(store.clone(), Refresh::Exclusive), Mutex::new(list(target).await?));
-    let writer = Writer { catalog, log, target, previous: &previous, progress, state };
+    let flushed_at = (!no_flush && gaps.is_empty() && log.is_none()).then_some(now);
+    let writer = Writer { catalog, log, target, previous: &previous, flushed_at, progress, state };
     writer.copy_store().await?;
     let State { stored, objects, logs, written_bytes, problems, .. } = writer.state.into_inner();
     if !replace && !previous.logs.is_empty() && previous.logs.is_disjoint(&logs) {
@@ -306,18 +310,35 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Reads a manifest. One that is gone while its blocks are still there counts as damaged, since
-    /// the compactor deletes blocks first.
+    /// Reads a manifest. It counts as damaged if the store has blocks that it should know.
     async fn read_manifest(&self, tenant: &TenantId, day: Day) -> Result<Arc<Manifest>, Error> {
-        let (manifest, store) = (self.catalog.manifest_now(tenant, day).await?, self.catalog.objects());
-        if *manifest == Manifest::default() {
-            let was_listed = |path: &str| self.previous.objects.get(path).is_some_and(|entry| entry.lines.is_some());
-            let objects = store.list(&names::day_folder(tenant, day));
-            if objects.try_any(|object| std::future::ready(was_listed(&object.path))).await? {
-                return Err(Error::corrupt(store.url_of(&names::manifest_path(tenant, day)), "it is missing"));
-            }
+        let manifest = self.catalog.manifest_now(tenant, day).await?;
+        let is_missing = *manifest == Manifest::default();
+        let folder = names::day_folder(tenant, day);
+        let is_unknown = |path: &str| BlockName::parse(path).is_some_and(|name| !manifest.knows(name.id));
+
+        let mut earlier =
+            self.previous.objects.range(folder.clone()..).take_while(|(path, _)| path.starts_with(&folder));
+        if !is_missing && !earlier.any(|(path, _)| is_unknown(path)) {
+            return Ok(manifest);
         }
-        Ok(manifest)
+
+        // A flush lists all earlier blocks, unless it must hold their lines.
+        let is_holding = self.catalog.known_held().is_some_and(|held| !held.of_tenant(tenant).is_empty());
+        let listed_before = if is_missing && !is_holding { self.flushed_at } else { None };
+
+        // The compactor deletes a block before its manifest forgets it, and this listing is later.
+        let store = self.catalog.objects();
+        let is_forgotten = |object: &ListedObject| {
+            let is_old = listed_before.is_some_and(|time| object.modified < time);
+            is_unknown(&object.path) && (is_old || self.previous.objects.contains_key(&object.path))
+        };
+        if !store.list(&folder).try_any(|object| std::future::ready(is_forgotten(&object))).await? {
+            return Ok(manifest);
+        }
+
+        let reason = if is_missing { "it is missing" } else { "it was lost and begun anew, and omits earlier blocks" };
+        Err(Error::corrupt(store.url_of(&names::manifest_path(tenant, day)), reason))
     }
 
     /// Adds the blocks of a list. Returns false, and adds none, if the list must be read again

@@ -172,21 +172,23 @@ test('a sign-in outlasts its ID token, a rotation of keys, an outage and a resta
   await signIn(first, 'ada');
   await first.shows(1);
 
-  provider.rotateKey();
   const second = await open(t, `${server.url}/ui/?q=order&tenant=fake`);
-  await signIn(second, 'bob');
+  await second.click(/^Sign in with/);
+  await second.page.getByLabel('Account').waitFor();
+  provider.rotateKey();
+  await authenticate(second, 'bob');
   await second.shows(2);
   await second.sees('.role', /admin/);
 
   provider.isAway = true;
+  const newcomer = await open(t, `${server.url}/ui/?q=order`);
+  await newcomer.click(/^Sign in with/);
+  await newcomer.sees('.provider .why', /^The identity provider cannot be reached: http:\/\/localhost/);
+
   await sleep(2000 * ID_TOKEN_SECONDS);
   await server.restart();
   await first.page.reload();
   await first.shows(1);
-
-  const newcomer = await open(t, `${server.url}/ui/?q=order`);
-  await newcomer.click(/^Sign in with/);
-  await newcomer.sees('.provider .why', /^The identity provider cannot be reached: http:\/\/localhost/);
 
   provider.isAway = false;
   await signIn(newcomer, 'ada');
@@ -312,5 +314,5 @@ test('app roles of Entra ID work beside 200 groups, with a public client for the
 
   const other = await open(t, `${server.url}/ui/`);
   await signIn(other, 'ada');
-  await other.sees('.provider .why', /does not fit the identity provider: the provider answers invalid_client/);
+  await other.sees('.provider .why', /do not fit the identity provider: the provider answers invalid_client/);
 });

@@ -92,6 +92,8 @@ pub(crate) async fn authorize(State(app): State<Arc<App>>, request: Request) -> 
     let attempt = Attempt::random();
     let prompt = if other_account { Prompt::Login } else { Prompt::IfNeeded };
     let building = async {
+        // A browser that is sent to an absent provider shows an error that explains nothing.
+        provider.renewal.demand().await?;
         let published = provider.published().await?;
         Ok(provider.client(&published, Flow::Browser)?.authorization_url(&attempt, &redirect_uri, prompt)?)
     };
@@ -223,7 +225,7 @@ impl From<SignInError> for CodedError {
             }
             // No status of 500 and above, which clients would retry.
             SignInError::Provider(Error::Misconfigured(what)) => {
-                let text = format!("auth.oidc does not fit the identity provider: {what}");
+                let text = format!("the settings of auth.oidc do not fit the identity provider: {what}");
                 Self::new(StatusCode::CONFLICT, "provider_misconfigured", text)
             }
             SignInError::Provider(Error::Refused(what)) => {
