@@ -125,6 +125,19 @@ async fn jwt_cannot_bring_its_own_key() {
 }
 
 #[tokio::test]
+async fn jwt_with_unverified_address_gets_no_role() {
+    let key = Key::new("a");
+    let settings = json!({"role_claim": "email", "role_map": [{"claim": "boss@example.com", "role": "admin"}]});
+    let setup = with_keys(&[&key], &settings);
+    let server = setup.start().await;
+
+    for (is_verified, expected) in [(true, 200), (false, 403)] {
+        let jwt = key.sign(&json!({}), &json!({"email": "boss@example.com", "email_verified": is_verified}));
+        assert_eq!(status(&server, &jwt).await, expected);
+    }
+}
+
+#[tokio::test]
 async fn jwt_ends_with_its_key() {
     let (old, new) = (Key::new("old"), Key::new("new"));
     let [of_old, of_new] = [&old, &new].map(|key| key.sign(&json!({}), &json!({})));

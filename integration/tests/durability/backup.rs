@@ -141,7 +141,7 @@ async fn lost_manifest_does_not_empty_the_backup() {
     back_up(&server, &home.folder().join("first"), 1, "it is missing; the backup has no intact copy").await;
 
     server.client().push_ok(&Batch::one(LOAD, "later")).await;
-    back_up(&server, &backup, 1, "omits earlier blocks; the backup keeps its earlier copy").await;
+    back_up(&server, &backup, 1, "set this backup aside now; the backup keeps its earlier copy").await;
     assert_eq!(lines(&restored(&backup, "").await.client()).await, ["earlier"]);
 }
 

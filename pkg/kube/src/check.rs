@@ -17,7 +17,7 @@ use crate::workload::Workload;
 use crate::{Cluster, Error, Quantity, WorkloadSelector, preflight, receiver};
 
 /// The rights that the commands need: group, resources and verbs.
-const RIGHTS: [(&str, &str, &str); 7] = [
+const RIGHTS: [(&str, &str, &str); 8] = [
     ("apps", "deployments statefulsets daemonsets", "get list update"),
     ("", "namespaces", "get"),
     ("rbac.authorization.k8s.io", "roles rolebindings", "get create update delete"),
@@ -25,6 +25,7 @@ const RIGHTS: [(&str, &str, &str); 7] = [
     ("", "pods/log", "get"),
     ("", "services", "create delete"),
     ("", "pods/portforward", "create"),
+    ("", "secrets", "get create"),
 ];
 
 /// The result of [`check()`]. Parts that could not be read are left out.

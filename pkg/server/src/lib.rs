@@ -52,7 +52,7 @@ pub use losses::LOSSES_PATH;
 pub use open_files::raise_open_file_limit;
 pub use push::loader::Loader;
 pub use server::{Addrs, Server};
-pub use stopped_log::{LogEnd, LogTie, StoppedLog};
+pub use stopped_log::{LogEnd, LogTie, LogTrace, StoppedLog};
 pub use storage::{open_backup, open_storage, open_storage_read_only};
 use tailwater_config::ConfigError;
 pub use tailwater_ingester::LogFolder;

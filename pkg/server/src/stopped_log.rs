@@ -39,6 +39,29 @@ pub enum LogEnd {
     Uncertain,
 }
 
+/// The trace that a log has left in a store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogTrace {
+    /// The store has lines of it, or had until recently.
+    Found,
+    /// It has never flushed.
+    NeverFlushed,
+    /// It has flushed, but the store has none of its lines. They may have expired.
+    Missing,
+}
+
+impl LogTrace {
+    fn of(is_known: bool, flushed: Seq) -> Self {
+        if is_known {
+            Self::Found
+        } else if flushed > Seq::BEGINNING {
+            Self::Missing
+        } else {
+            Self::NeverFlushed
+        }
+    }
+}
+
 /// A log that no process has open.
 #[derive(Debug)]
 pub struct StoppedLog {
@@ -46,8 +69,8 @@ pub struct StoppedLog {
     pub log: LogId,
     /// The evidence that it is complete.
     pub end: LogEnd,
-    /// True if it was flushed, but the store has none of its lines. They may have expired.
-    pub is_missing_in_store: bool,
+    /// The store's knowledge of it.
+    pub trace: LogTrace,
     /// Its unflushed lines and its losses. `None` if all of it is in the store.
     pub blocks: Option<LogBlocks>,
 }
@@ -78,8 +101,8 @@ impl StoppedLog {
         if let Some(LastUse { log, closed_at: Some(last), .. }) = last_use
             && last <= folder.flushed()
         {
-            let is_missing_in_store = !is_known && last > Seq::BEGINNING;
-            return Ok(Some(Self { log, end: LogEnd::Closed, is_missing_in_store, blocks: None }));
+            let trace = LogTrace::of(is_known, last);
+            return Ok(Some(Self { log, end: LogEnd::Closed, trace, blocks: None }));
         }
 
         let scratch = scratch().map_err(Error::Storage)?;
@@ -97,14 +120,14 @@ impl StoppedLog {
         };
         let state = ingester.state(StateRequest::default()).await.map_err(storage_error)?;
         let flushed = state.stored_through;
-        let is_missing_in_store = !stored.has_lines() && flushed > Seq::BEGINNING;
+        let trace = LogTrace::of(stored.has_lines(), flushed);
         let end = match last_use {
             Some(LastUse { closed_at: Some(_), .. }) => LogEnd::Closed,
             Some(LastUse { is_same_boot: true, .. }) => LogEnd::Killed,
             _ => LogEnd::Uncertain,
         };
         if flushed >= state.head {
-            return Ok(Some(Self { log, end, is_missing_in_store, blocks: None }));
+            return Ok(Some(Self { log, end, trace, blocks: None }));
         }
 
         let objects = Objects::open(&scratch.join("store").to_string_lossy(), &Options::default())?;
@@ -117,7 +140,7 @@ impl StoppedLog {
 
         let has_loss = blocks.catalog.losses(None).await?.open().next().is_some();
         let end = if has_loss { LogEnd::Uncertain } else { end };
-        Ok(Some(Self { log, end, is_missing_in_store, blocks: Some(blocks) }))
+        Ok(Some(Self { log, end, trace, blocks: Some(blocks) }))
     }
 }
 

@@ -1,7 +1,8 @@
 //! The conditions of a role on values that were redacted before they were stored.
 //!
 //! Invariant: a condition holds for a value with a mark only if it holds for every original, or if
-//! it names the mark. Redaction at ingestion or in an agent therefore never widens a role.
+//! it names the mark. Redaction at ingestion or in an agent therefore does not widen a role.
+//! docs/access.md lists the exceptions.
 
 use regex_syntax::hir::{Class, Hir, HirKind};
 use tailwater_golang::regex;
@@ -10,6 +11,7 @@ use tailwater_logql::ast::{LabelFilter, MatchOp, Matcher, Stage};
 use crate::redact::{Redactor, is_built_in_mark};
 
 const MARK_START: &str = "[REDACTED";
+const SECRET_MARK: &str = "[REDACTED:secret]";
 
 /// Stands for the text that a mark has replaced. It is a noncharacter, so no role names it.
 const UNKNOWN: char = '\u{ffff}';
@@ -93,7 +95,8 @@ impl Guard {
 
         match &self.trusted {
             Trusted::None => false,
-            Trusted::BuiltInMarks => marks(value).all(is_built_in_mark),
+            // A field's name may have caused this mark, and a parser may have renamed the field.
+            Trusted::BuiltInMarks => value != SECRET_MARK && marks(value).all(is_built_in_mark),
             Trusted::Matching(regex) => {
                 let mut blind = String::new();
                 let mut rest = value;
@@ -175,6 +178,7 @@ mod tests {
             ("secret", r#"!="yes""#, SECRET, false),
             ("secret", r#"!="true""#, SECRET, false),
             ("secret", r#"!="yes""#, "no", true),
+            ("renamed", r#"!="yes""#, SECRET, false),
             ("secret", r#"!~"yes|true""#, SECRET, false),
             ("secret", r#"=~"[^y].*""#, SECRET, false),
             ("secret", r#"=~".{4,}""#, SECRET, false),

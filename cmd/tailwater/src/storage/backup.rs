@@ -12,6 +12,7 @@ use tailwater_model::parse::parse_duration;
 use tailwater_model::{Clock as _, SystemClock, Timestamp};
 use tailwater_private::files::is_exposed;
 use tailwater_private::url::hide_secrets;
+use tailwater_server::LogTrace;
 use tailwater_server::{open_backup, open_storage, open_storage_read_only};
 use tailwater_store::backup::{self, Progress, Source, Summary};
 use tailwater_store::objects::folder_of;
@@ -19,7 +20,7 @@ use tailwater_terminal::{Screen, escape, print_status};
 
 use super::check::print_progress;
 use super::flush::{FlushOutcome, StoreFlush};
-use super::local_log::LocalLog;
+use super::local_log::{LocalLog, MissingLines};
 use super::ls::format_utc;
 use super::{StoreArgs, flush, print_warnings, relocate};
 use crate::error::Error;
@@ -127,21 +128,19 @@ pub(super) async fn backup(args: BackupArgs) -> Result<(), Error> {
     }
 
     let FlushOutcome { mut gaps, has_flushed, is_sole_writer } = outcome;
-    if is_sole_writer {
+    let folder = config.wal_dir();
+
+    // A log that the store knows is that of the running server's predecessor.
+    if is_sole_writer && !matches!(&local, LocalLog::Stopped { log, .. } if log.trace == LogTrace::Found) {
+        if local.blocks().is_some() {
+            warn(&format!("{} has unflushed lines of another server, which are not backed up", folder.display()));
+        }
         local = LocalLog::Absent;
     }
+
     match &local {
-        LocalLog::Stopped { log, .. } => {
-            let folder = config.wal_dir();
+        LocalLog::Stopped { .. } => {
             common.say(&format!("no server runs on {}, so its lines are read there", folder.display()));
-            if log.is_missing_in_store {
-                warn(&format!(
-                    "{} has none of the lines that {} has flushed; unless they have expired, the store has lost them \
-                     or is that of another server",
-                    store.url(),
-                    folder.display()
-                ));
-            }
         }
         _ if args.no_flush => common.say(&format!("no flush: the backup lacks {}", flush::unflushed_lines(&config))),
         LocalLog::Unreadable(reason) if !has_flushed => gaps.push(reason.clone()),
@@ -152,6 +151,12 @@ pub(super) async fn backup(args: BackupArgs) -> Result<(), Error> {
     }
 
     let unflushed = gaps.len();
+    match local.missing_lines(&config, &store) {
+        Some(MissingLines::MayHaveExpired(text)) => warn(&text),
+        Some(MissingLines::Lost(text)) => gaps.push(text),
+        None => {}
+    }
+
     let source = Source { store: &store, log: local.blocks(), gaps, no_flush: args.no_flush };
     let write = async |progress: Progress<'_>| backup::write(source, &target, args.replace, now, progress).await;
     let summary = common.with_progress(write).await?;

@@ -17,7 +17,7 @@ use tailwater_store::catalog::{BlockMeta, Catalog, Loss, Refresh};
 use tailwater_store::inspect;
 use tailwater_terminal::{Screen, escape, print_status};
 
-use super::local_log::LocalLog;
+use super::local_log::{LocalLog, MissingLines};
 use super::{HeldDetail, StoreArgs};
 use crate::error::Error;
 
@@ -73,6 +73,9 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Error> {
     check_held(&catalog, &args, &mut totals).await?;
     let log = LocalLog::read(&config, catalog.objects(), args.store.log_tie(&config)).await;
     check_losses(&catalog, &log, &args, &mut totals).await?;
+    if let Some(MissingLines::Lost(text)) = log.missing_lines(&config, catalog.objects()) {
+        totals.report_problem(&text)?;
+    }
 
     if !args.quiet {
         totals.print_summary(started.elapsed());

@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 
 use tailwater_config::Config;
 use tailwater_model::Seq;
-use tailwater_server::{LogEnd, LogFolder, LogTie, StoppedLog};
+use tailwater_server::{LogEnd, LogFolder, LogTie, LogTrace, StoppedLog};
 use tailwater_store::backup::LogBlocks;
 use tailwater_store::objects::Objects;
 use tailwater_terminal::signals::clean_up_on_signal;
@@ -27,6 +27,14 @@ pub(super) enum LocalLog {
     Stopped { log: Box<StoppedLog>, _scratch: Option<TempDir> },
     /// The log cannot be read, for this reason.
     Unreadable(String),
+}
+
+/// Flushed lines that the store lacks, with their description.
+pub(super) enum MissingLines {
+    /// The configuration lets lines expire.
+    MayHaveExpired(String),
+    /// It does not.
+    Lost(String),
 }
 
 impl LocalLog {
@@ -55,6 +63,21 @@ impl LocalLog {
     pub(super) fn blocks(&self) -> Option<&LogBlocks> {
         let Self::Stopped { log, .. } = self else { return None };
         log.blocks.as_ref()
+    }
+
+    /// Describes the flushed lines of a stopped server that the store lacks.
+    pub(super) fn missing_lines(&self, config: &Config, store: &Objects) -> Option<MissingLines> {
+        if !matches!(self, Self::Stopped { log, .. } if log.trace == LogTrace::Missing) {
+            return None;
+        }
+
+        let what = format!("{} has none of the lines that {} has flushed", store.url(), config.wal_dir().display());
+        let why = "the store has lost them or is that of another server";
+        Some(if config.compactor.retention_enabled || config.storage.max_bytes > 0 {
+            MissingLines::MayHaveExpired(format!("{what}; unless they have expired, {why}"))
+        } else {
+            MissingLines::Lost(format!("{what}; {why}. If they have expired, name the configuration with --config"))
+        })
     }
 
     /// Returns the evidence that all lines of the log with this ID were read.

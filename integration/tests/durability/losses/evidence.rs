@@ -73,8 +73,33 @@ async fn backup_takes_own_log_whose_flushed_lines_are_gone() {
     let target = backup_of(&home);
     let args = ["--config", text(&config), "--data-dir", text(home.data()), "--addr", NOWHERE];
     let outcome = run(&[&["storage", "backup", text(&target)], &args[..]].concat(), &[]).await;
-    outcome.is(0, "1 block, 1 line");
-    outcome.is(0, "has none of the lines");
+    outcome.is(1, "1 block, 1 line");
+    outcome.is(1, "has none of the lines");
+    assert_eq!(run(&[&["storage", "check"], &args[..4]].concat(), &[]).await.code, 1);
+
+    let retention = [("TAILWATER_COMPACTOR_RETENTION_ENABLED", "true")];
+    let outcome = run(&[&["storage", "backup", text(&target)], &args[..]].concat(), &retention).await;
+    outcome.is(0, "unless they have expired");
+}
+
+#[tokio::test]
+async fn backup_keeps_log_of_a_replaced_server() {
+    let folder = tempfile::tempdir().unwrap();
+    let yaml = format!("storage: {{url: {:?}}}", folder.path().join("store"));
+    let home = ServerConfig::new(&yaml);
+    let server = home.start().await;
+    push(&server.client(), &["a"]).await;
+    flush(&server.client()).await;
+    push(&server.client(), &["b"]).await;
+    server.kill().await;
+
+    let successor = Server::with_config(&yaml).await;
+    push(&successor.client(), &["c"]).await;
+
+    let config = home.folder().join("config.yaml");
+    let target = backup_of(&home);
+    let args = ["--config", text(&config), "--data-dir", text(home.data()), "--addr", &successor.url()];
+    run(&[&["storage", "backup", text(&target)], &args[..]].concat(), &[]).await.is(0, "3 blocks, 3 lines");
 }
 
 #[tokio::test]

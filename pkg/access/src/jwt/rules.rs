@@ -6,11 +6,15 @@ use tailwater_model::Timestamp;
 use tailwater_model::format::format_time;
 
 use super::object::Object;
+use super::token::shown;
 use super::{IssuerConfig, RoleMapping};
 use crate::identity::is_name;
 use crate::{Cause, CredentialError, Role, Roles, Tenants};
 
 const MAX_NAME_CHARS: usize = 200;
+
+pub(super) const EMAIL: &str = "email";
+pub(super) const EMAIL_VERIFIED: &str = "email_verified";
 
 /// An issuer's settings with the name of their section, which messages repeat.
 #[derive(Clone, Copy)]
@@ -79,6 +83,10 @@ impl<'a> Rules<'a> {
     }
 
     pub(super) fn grant(self, roles: &'a Roles, claims: &Object, name: &str) -> Result<Grant<'a>, CredentialError> {
+        if self.config.role_claim == EMAIL || self.config.tenants_claim == EMAIL {
+            check_email(claims)?;
+        }
+
         let mapping = self.mapping(claims);
         let role = match mapping {
             Some(mapping) => roles.get(&mapping.role).ok(),
@@ -114,4 +122,13 @@ impl<'a> Rules<'a> {
             Err(_) => Err(CredentialError::NotEntitled(format!("no valid tenant for {name}"))),
         }
     }
+}
+
+/// Refuses an unverified address. Where people choose their own, anybody could take a colleague's.
+pub(super) fn check_email(claims: &Object) -> Result<(), CredentialError> {
+    if claims.get(EMAIL_VERIFIED).is_some_and(|flag| *flag == false || *flag == "false") {
+        let address = shown(claims.get(EMAIL));
+        return Err(CredentialError::NotEntitled(format!("the provider has not verified the address {address}")));
+    }
+    Ok(())
 }

@@ -337,7 +337,11 @@ impl Writer<'_> {
             return Ok(manifest);
         }
 
-        let reason = if is_missing { "it is missing" } else { "it was lost and begun anew, and omits earlier blocks" };
+        let reason = if is_missing {
+            "it is missing"
+        } else {
+            "it was lost and begun anew, so the server soon deletes the day's earlier blocks; set this backup aside now"
+        };
         Err(Error::corrupt(store.url_of(&names::manifest_path(tenant, day)), reason))
     }
 

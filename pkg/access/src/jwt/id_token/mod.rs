@@ -11,12 +11,10 @@ use serde_json::{Value, json};
 use tailwater_model::{Digest, Timestamp};
 
 use super::object::Object;
-use super::rules::{Grant, Rules};
+use super::rules::{EMAIL, EMAIL_VERIFIED, Grant, Rules, check_email};
 use super::token::{Token, shown};
 use super::{IssuerConfig, Keys, RoleMapping, public_name};
 use crate::{Cause, CredentialError, Identity, Method, Roles, Tenants};
-
-const EMAIL_VERIFIED: &str = "email_verified";
 
 /// The provider with which people sign in.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,7 +71,7 @@ impl OidcConfig {
 
     fn relies_on_email(&self) -> bool {
         let IssuerConfig { name_claim, role_claim, tenants_claim, .. } = &self.provider;
-        [name_claim, role_claim, tenants_claim].into_iter().any(|claim| claim == "email")
+        [name_claim, role_claim, tenants_claim].into_iter().any(|claim| claim == EMAIL)
     }
 
     fn rules(&self) -> Rules<'_> {
@@ -171,11 +169,8 @@ impl<'c> IdToken<'c> {
         let rules = self.config.rules();
         let name = rules.name(&self.claims)?;
 
-        // Where people choose their own address, anybody could take a colleague's name or role.
-        let is_unverified = self.claims.get(EMAIL_VERIFIED).is_some_and(|flag| *flag == false || *flag == "false");
-        if is_unverified && self.config.relies_on_email() {
-            let address = shown(self.claims.get("email"));
-            return Err(CredentialError::NotEntitled(format!("the provider has not verified the address {address}")));
+        if self.config.relies_on_email() {
+            check_email(&self.claims)?;
         }
 
         let Grant { role, tenants, mapping } = match rules.grant(roles, &self.claims, name) {
