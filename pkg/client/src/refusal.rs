@@ -253,7 +253,7 @@ mod tests {
         let refused = |code, text: &str| ClientError::Refused { status: status(code), text: text.into() }.to_string();
 
         assert_eq!(refused(400, "parse error : x"), "the server answered 400 Bad Request: parse error : x");
-        assert!(refused(401, "no org id").ends_with("--org-id or LOKI_ORG_ID"));
+        assert!(refused(401, "no org id").contains("--org-id or LOKI_ORG_ID; lines without one are in `fake`"));
         assert!(refused(400, "multiple org IDs present").contains("querier.multi_tenant_queries_enabled"));
         assert!(refused(429, "ingestion rate limit exceeded for user x").contains("limits_config.ingestion_rate_mb"));
         assert!(refused(500, TOO_MANY_TAILS).contains("max_concurrent_tail_requests"));
