@@ -95,6 +95,7 @@ impl Disk for LocalDisk {
         File::open(dir)?.sync_all()
     }
 
+    #[expect(clippy::disallowed_methods, reason = "all methods of a disk block")]
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn LockGuard>>> {
         let file = files::options(path).write(true).create(true).truncate(false).open(path)?;
         for _ in 0..LOCK_ATTEMPTS {
@@ -174,6 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "the probe has a thread of its own")]
     fn lock_outlasts_a_probe() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("lock");
