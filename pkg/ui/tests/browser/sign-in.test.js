@@ -173,10 +173,8 @@ test('a sign-in outlasts its ID token, a rotation of keys, an outage and a resta
   await first.shows(1);
 
   const second = await open(t, `${server.url}/ui/?q=order&tenant=fake`);
-  await second.click(/^Sign in with/);
-  await second.page.getByLabel('Account').waitFor();
   provider.rotateKey();
-  await authenticate(second, 'bob');
+  await signIn(second, 'bob');
   await second.shows(2);
   await second.sees('.role', /admin/);
 

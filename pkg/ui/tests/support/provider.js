@@ -40,6 +40,8 @@ export class Provider {
   #redirectUris = [];
   /** @type {Oidc | undefined} */
   #oidc;
+  /** @type {Oidc | undefined} */
+  #outdated;
   #listener = createServer((request, response) => this.#answer(request, response));
 
   /**
@@ -70,8 +72,9 @@ export class Provider {
     this.#build();
   }
 
-  /** Withdraws the old key at once. */
+  /** Withdraws the old key at once. Like a cache, the provider still publishes it one more time. */
   rotateKey() {
+    this.#outdated = this.#oidc;
     this.#key = newKey();
     this.#build();
   }
@@ -113,6 +116,11 @@ export class Provider {
 
     const url = new URL(request.url ?? '', this.issuer);
     this.requests.push(url);
+    if (url.pathname === '/jwks' && this.#outdated) {
+      const answer = this.#outdated.callback();
+      this.#outdated = undefined;
+      return answer(request, response);
+    }
     if (!url.pathname.startsWith('/interaction/')) return oidc.callback()(request, response);
 
     if (request.method === 'GET') {
