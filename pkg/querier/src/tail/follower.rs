@@ -387,7 +387,7 @@ impl LogFollowers {
     fn retry_position(&mut self, log: LogId, error: &LogError) {
         let Some(entry) = self.logs.get_mut(&log) else { return };
         let delay = entry.backoff.next_delay();
-        self.mark_unavailable(log, &error.to_string().into());
+        self.mark_unavailable(log, &error.notice_reason().into());
         self.request_position(log, delay);
     }
 

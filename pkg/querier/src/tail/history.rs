@@ -314,7 +314,7 @@ impl HistoryReader {
                     }
                     // The lines of an ended log are in blocks, unless an operator has given it up.
                     Ok(Err(_)) if !self.resumed && !self.is_listed(log) => {}
-                    Ok(Err(error)) => history.add_missing(MissingPart::Log(log), error.to_string()),
+                    Ok(Err(error)) => history.add_missing(MissingPart::Log(log), error.notice_reason()),
                     Err(_elapsed) => history.add_missing(MissingPart::Log(log), "it did not answer in time".into()),
                 }
             }
@@ -414,7 +414,7 @@ impl HistoryReader {
                     continue;
                 }
                 Err(error) => {
-                    history.add_missing(part, error.to_string());
+                    history.add_missing(part, error.notice_reason());
                     continue;
                 }
             };

@@ -143,7 +143,7 @@ impl Access {
                 return;
             }
 
-            tracing::info!("{SETTING}: the issuer has other keys, which now apply");
+            tracing::info!("{SETTING}: the keys that were fetched now apply");
             access.set_keys(index, keys);
             cache.set(&url, document);
         });
