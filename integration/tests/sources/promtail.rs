@@ -181,6 +181,18 @@ async fn received_lines_and_their_tenants_outlive_an_outage_and_a_restart() {
 }
 
 #[tokio::test]
+async fn syslog_time_that_servers_refuse_is_replaced() {
+    let setup = Setup::new().await;
+    let syslog = "{listen_address: '127.0.0.1:0', use_incoming_timestamp: true, labels: {job: net}}";
+    configure(&setup, &format!("{FILE_JOB}  - {{job_name: net, syslog: {syslog}}}"));
+    let agent = promtail(&setup, &[]);
+    send_syslog(&agent, "<14>1 2100-01-02T15:04:05Z host app - - - text").await;
+
+    let entry = wait_for_entries(&setup.server.client(), r#"{job="net"}"#, 1).await.remove(0);
+    assert_eq!([entry.line.as_str(), entry.meta("sender_time")], ["text", "2100-01-02T15:04:05Z"]);
+}
+
+#[tokio::test]
 async fn a_rotation_behind_a_disk_buffer_removes_the_old_offset() {
     let setup = Setup::new().await;
     configure(&setup, &format!("{FILE_JOB}  - {{job_name: net, syslog: {{listen_address: '127.0.0.1:0'}}}}"));

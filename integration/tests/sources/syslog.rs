@@ -60,11 +60,55 @@ async fn half_a_frame_is_dropped_and_counted() {
 }
 
 #[tokio::test]
+async fn leading_digits_and_a_missing_newline_lose_nothing() {
+    let project = Project::new();
+    let mut stream = stream(&project, LISTEN);
+    drop(send_tcp(&stream, &format!("{HEAD}failed:\n2026-12-26 detail\n404 not found\n{HEAD}last")).await);
+    stream.wait_for_stdout("last").await;
+    assert_eq!(stream.stop("INT").await, 0);
+
+    let mut lines = stream.lines();
+    lines.sort();
+    assert_eq!(lines, ["2026-12-26 detail", "404 not found", "failed:", "last"]);
+}
+
+#[tokio::test]
+async fn counters_of_a_switch_share_one_stream() {
+    let project = Project::new();
+    let stream = stream(&project, LISTEN);
+    let sent = [30, 31].map(|counter| format!("{counter}: sw1: *Mar  1 1993 00:20:10.123 UTC: %SYS-5-CONFIG_I: saved"));
+    for text in &sent {
+        send_udp(&stream, &format!("<189>{text}")).await;
+    }
+
+    let labels = serde_json::json!({"job": "syslog", "host": "sw1", "service_name": "syslog", "facility": "local7"});
+    for (entry, text) in wait_for_entries(&stream.server().await, ALL, 2).await.iter().zip(&sent) {
+        assert_eq!(serde_json::json!(entry.labels), labels);
+        assert_eq!([entry.line.as_str(), entry.meta("sender_time")], [text, "1993-03-01T00:20:10.123Z"]);
+    }
+}
+
+#[tokio::test]
+async fn other_zones_get_the_time_of_arrival() {
+    let project = Project::new().env("TZ", "UTC0");
+    let stream = stream(&project, LISTEN);
+    let before = now_ns();
+    for zone in ["CET-1", "EST5", "IST-5:30"] {
+        send_udp(&stream, &sh(&project, &format!("TZ={zone} date '+<30>%b %e %T r1 dnsmasq[1]: %FT%TZ'")).await).await;
+    }
+
+    for entry in wait_for_entries(&stream.server().await, ALL, 3).await {
+        assert!((before..now_ns()).contains(&entry.timestamp), "{entry:?}");
+        assert_eq!(entry.meta("sender_time"), entry.line);
+    }
+}
+
+#[tokio::test]
 async fn bad_length_closes_only_its_connection() {
     let project = Project::new();
     let stream = stream(&project, LISTEN);
     let mut good = send_tcp(&stream, &counted("1")).await;
-    for length in ["2000000 ", "99999999999999999999999 ", "12"] {
+    for length in ["2000000 ", "99999999999999999999999 "] {
         let mut bad = send_tcp(&stream, &format!("{length}{HEAD}bad\n")).await;
         assert_eq!(within("the connection to close", bad.read(&mut [0])).await.unwrap_or(0), 0);
     }

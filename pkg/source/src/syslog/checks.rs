@@ -20,9 +20,10 @@ pub fn syslog_message(data: &[u8]) {
     let end = data.iter().rposition(|byte| !b"\n\r\0".contains(byte)).map_or(0, |last| last + 1);
     assert!(data[..end].ends_with(text), "the text is the unchanged end of the message");
     assert!(!header.facility().is_empty());
-    for field in [header.host, header.app, header.pid, header.id] {
+    for field in [header.host, header.app, header.pid, header.id, header.sequence] {
         assert!(field.len() <= MAX_WORD_BYTES && !field.contains(' '));
     }
+    assert!(header.app.is_empty() || !header.app.bytes().all(|byte| byte.is_ascii_digit()), "a number is no program");
 
     let names: BTreeSet<_> = header.data.iter().map(|(name, _)| name).collect();
     let bytes: usize = header.data.iter().map(|(name, value)| name.len() + value.len()).sum();
@@ -57,7 +58,7 @@ pub fn syslog_frames(data: &[u8]) {
         assert_eq!((messages, error), split(input, MAX_INPUT_BYTES));
     }
 
-    let parts: Vec<_> = input.split(|byte| *byte == b' ').collect();
+    let parts: Vec<_> = input.split(|byte| *byte == b' ').map(|part| [b"<1>", part].concat()).collect();
     let mut counted = Vec::new();
     for part in &parts {
         counted.extend_from_slice(format!("{} ", part.len()).as_bytes());
@@ -83,5 +84,7 @@ fn split(input: &[u8], read_bytes: usize) -> (Vec<BytesMut>, Option<&'static str
             }
         }
     }
+
+    messages.extend(frames.finish());
     (messages, None)
 }

@@ -1,9 +1,23 @@
-//! Splits a TCP connection into messages. Each is either counted (`5 <1>ab`) or ends at a newline.
+//! Splits a TCP connection into messages, as in RFC 6587. A message is counted if digits, a space
+//! and a priority begin it (`5 <1>ab`). Any other ends at a newline, or with the connection.
 
 use bytes::{Buf as _, BytesMut};
 
 const MAX_FRAME_BYTES: usize = 1 << 20;
-const MAX_DIGITS: usize = 8;
+/// More digits than this are text.
+const MAX_DIGITS: usize = 32;
+/// The length of `<1>`.
+const MIN_FRAME_BYTES: usize = 3;
+
+enum Framing {
+    Counted {
+        digits: usize,
+        length: usize,
+    },
+    Delimited,
+    /// The bytes so far may become a count.
+    Undecided,
+}
 
 #[derive(Default)]
 pub(super) struct Frames {
@@ -12,6 +26,8 @@ pub(super) struct Frames {
     searched: usize,
     /// True after the first message that has no count.
     has_begun: bool,
+    /// True if the last message had a count.
+    was_counted: bool,
 }
 
 impl Frames {
@@ -20,8 +36,37 @@ impl Frames {
         let separators = self.buffer.iter().take_while(|byte| matches!(byte, b'\n' | b'\r' | 0)).count();
         self.buffer.advance(separators);
 
+        match self.framing() {
+            Framing::Counted { digits, length } => self.next_counted(digits, length),
+            Framing::Delimited => self.next_delimited(),
+            Framing::Undecided => Ok(None),
+        }
+    }
+
+    /// Removes the message that an orderly close has ended. A part of a counted one remains.
+    pub(super) fn finish(&mut self) -> Option<BytesMut> {
+        let is_message = match self.framing() {
+            Framing::Counted { .. } => false,
+            Framing::Delimited => true,
+            Framing::Undecided => !self.was_counted && !self.buffer.is_empty(),
+        };
+
+        self.searched = 0;
+        is_message.then(|| self.buffer.split())
+    }
+
+    fn framing(&self) -> Framing {
         let digits = self.buffer.iter().take(MAX_DIGITS).take_while(|byte| byte.is_ascii_digit()).count();
-        if digits == 0 { self.next_delimited() } else { self.next_counted(digits) }
+        let (count, rest) = self.buffer.split_at(digits);
+        let append = |length: usize, digit: &u8| length.saturating_mul(10).saturating_add(usize::from(digit - b'0'));
+        let length = count.iter().fold(0, append);
+        match rest {
+            [] => Framing::Undecided,
+            _ if length < MIN_FRAME_BYTES => Framing::Delimited,
+            [b' '] | [b' ', b'<'] => Framing::Undecided,
+            [b' ', b'<', b'0'..=b'9', ..] => Framing::Counted { digits, length },
+            _ => Framing::Delimited,
+        }
     }
 
     fn next_delimited(&mut self) -> Result<Option<BytesMut>, &'static str> {
@@ -39,21 +84,22 @@ impl Frames {
         }
 
         self.has_begun = true;
+        self.was_counted = false;
         Ok(Some(self.buffer.split_to(length)))
     }
 
     /// Reads a message whose length stands in the first `digits` bytes.
-    fn next_counted(&mut self, digits: usize) -> Result<Option<BytesMut>, &'static str> {
-        let length = self.buffer[..digits].iter().fold(0, |length, digit| length * 10 + usize::from(digit - b'0'));
-        match self.buffer.get(digits) {
-            _ if length > MAX_FRAME_BYTES => Err("the length of a frame is over 1 MiB"),
-            Some(b' ') if self.buffer.len() > digits + length => {
-                self.buffer.advance(digits + 1);
-                Ok(Some(self.buffer.split_to(length)))
-            }
-            Some(b' ') | None => Ok(None),
-            Some(_) => Err("no space follows the length of a frame"),
+    fn next_counted(&mut self, digits: usize, length: usize) -> Result<Option<BytesMut>, &'static str> {
+        if length > MAX_FRAME_BYTES {
+            return Err("the length of a frame is over 1 MiB");
         }
+        if self.buffer.len() <= digits + length {
+            return Ok(None);
+        }
+
+        self.was_counted = true;
+        self.buffer.advance(digits + 1);
+        Ok(Some(self.buffer.split_to(length)))
     }
 }
 
@@ -76,6 +122,33 @@ mod tests {
 
         let mut of_log = Frames { buffer: format!("got:\n{request}").as_str().into(), ..Frames::default() };
         assert_eq!(std::iter::from_fn(|| of_log.next().unwrap()).count(), 4);
+    }
+
+    #[test]
+    fn leading_digits_without_a_priority_are_text() {
+        let lines = ["<1>a:", "2026-12-26 b", "404 not found", "404 <html>", "7", "12 ", "0 <1>", "123456789012 c"];
+        let input = lines.join("\n") + "\n";
+        for size in 1..input.len() {
+            let mut frames = Frames::default();
+            let mut messages = Vec::new();
+            for bytes in input.as_bytes().chunks(size) {
+                frames.buffer.extend_from_slice(bytes);
+                messages.extend(std::iter::from_fn(|| frames.next().unwrap()));
+            }
+
+            assert_eq!(messages, lines);
+        }
+    }
+
+    #[test]
+    fn close_ends_only_an_uncounted_message() {
+        for (input, last) in
+            [("<1>a", Some("<1>a")), ("a\n42", Some("42")), ("a\n", None), ("9 <1>a", None), ("4 <1>a42", None)]
+        {
+            let mut frames = Frames { buffer: input.into(), ..Frames::default() };
+            while frames.next().unwrap().is_some() {}
+            assert_eq!(frames.finish(), last.map(BytesMut::from), "{input}");
+        }
     }
 
     #[test]

@@ -2,14 +2,12 @@
 //! the text, whose bytes are never changed.
 
 use jiff::Zoned;
-use jiff::civil::{Date, Time};
-use tailwater_model::Timestamp;
 
-use crate::timed::{parse_time, split_time};
+use super::time::SenderTime;
+use super::traditional;
 
 /// Facility `user`, severity `notice`.
 const DEFAULT_PRIORITY: u8 = 13;
-const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 const FACILITIES: [&str; 24] = [
     "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp", "ntp",
     "security", "console", "clock", "local0", "local1", "local2", "local3", "local4", "local5", "local6", "local7",
@@ -27,6 +25,8 @@ pub(super) struct Header<'a> {
     pub(super) app: &'a str,
     pub(super) pid: &'a str,
     pub(super) id: &'a str,
+    /// A device's counter that a relay has taken for the name of the program.
+    pub(super) sequence: &'a str,
     /// Structured data as `ID_NAME` and value.
     pub(super) data: Vec<(String, String)>,
 }
@@ -40,7 +40,7 @@ impl Header<'_> {
 #[derive(Debug)]
 pub(super) struct Message<'a> {
     pub(super) header: Header<'a>,
-    pub(super) time: Option<Timestamp>,
+    pub(super) time: Option<SenderTime>,
     pub(super) text: &'a [u8],
 }
 
@@ -52,7 +52,7 @@ impl<'a> Message<'a> {
             let header = Header { priority: DEFAULT_PRIORITY, ..Header::default() };
             return Self { header, time: None, text: &bytes[..end] };
         };
-        rfc5424(priority, rest).unwrap_or_else(|| rfc3164(priority, rest, now))
+        rfc5424(priority, rest, now).unwrap_or_else(|| traditional::parse(priority, rest, now))
     }
 }
 
@@ -64,13 +64,13 @@ fn priority(bytes: &[u8]) -> Option<(u8, &[u8])> {
 }
 
 /// Splits at the first space.
-fn word(bytes: &[u8]) -> Option<(&str, &[u8])> {
+pub(super) fn word(bytes: &[u8]) -> Option<(&str, &[u8])> {
     let end = memchr::memchr(b' ', bytes).unwrap_or(bytes.len());
     let word = str::from_utf8(&bytes[..end]).ok().filter(|word| (1..=MAX_WORD_BYTES).contains(&word.len()))?;
     Some((word, bytes.get(end + 1..).unwrap_or_default()))
 }
 
-fn rfc5424(priority: u8, bytes: &[u8]) -> Option<Message<'_>> {
+fn rfc5424<'a>(priority: u8, bytes: &'a [u8], now: &Zoned) -> Option<Message<'a>> {
     let mut rest = bytes.strip_prefix(b"1 ")?;
     let mut next_field = || {
         let (field, after) = word(rest)?;
@@ -84,14 +84,19 @@ fn rfc5424(priority: u8, bytes: &[u8]) -> Option<Message<'_>> {
     let pid = next_field()?;
     let id = next_field()?;
 
-    let time = if time.is_empty() { None } else { Some(parse_time(time.as_bytes())?) };
+    let time = if time.is_empty() { None } else { Some(SenderTime::parse_iso(time, now)?) };
     let (data, mut text) = structured_data(rest).unwrap_or((Vec::new(), rest));
 
     // The separator, the space that rsyslog adds, and the byte-order mark.
     for prefix in [" ", " ", "\u{feff}"] {
         text = text.strip_prefix(prefix.as_bytes()).unwrap_or(text);
     }
-    Some(Message { header: Header { priority, host, app, pid, id, data }, time, text })
+
+    let mut header = Header { priority, host, app, pid, id, sequence: "", data };
+    if traditional::is_counter(app.trim_end_matches(':')) {
+        header.sequence = std::mem::take(&mut header.app);
+    }
+    Some(Message { header, time, text })
 }
 
 type Parameters = Vec<(String, String)>;
@@ -114,7 +119,7 @@ fn structured_data(bytes: &[u8]) -> Option<(Parameters, &[u8])> {
 
             let name = format!("{}_{}", str::from_utf8(id).ok()?, str::from_utf8(name).ok()?);
             size += name.len() + value.len();
-            match data.iter_mut().find(|(known, _)| *known == name) {
+            match data.iter_mut().find(|(known, _)| is_same_name(known, &name)) {
                 Some((_, values)) => values.extend([",", &value]),
                 None => data.push((name, value)),
             }
@@ -127,6 +132,12 @@ fn structured_data(bytes: &[u8]) -> Option<(Parameters, &[u8])> {
         rest = rest.strip_prefix(b"]")?;
     }
     Some((data, rest))
+}
+
+/// Compares names as they are sent, with `_` for every other sign.
+fn is_same_name(left: &str, right: &str) -> bool {
+    let as_sent = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
+    left.chars().map(as_sent).eq(right.chars().map(as_sent))
 }
 
 /// Reads a value up to its closing quote.
@@ -142,57 +153,6 @@ fn unescape(mut rest: &[u8]) -> Option<(String, &[u8])> {
             }
         }
     }
-}
-
-fn rfc3164<'a>(priority: u8, bytes: &'a [u8], now: &Zoned) -> Message<'a> {
-    let mut header = Header { priority, ..Header::default() };
-    let (time, rest) = local_time(bytes, now).or_else(|| split_time(bytes)).unzip();
-    let mut text = rest.unwrap_or(bytes);
-
-    // Local senders leave the host out.
-    if time.is_some()
-        && let Some((host, rest @ [_, ..])) = word(text)
-        && tag(host).is_none()
-    {
-        header.host = host;
-        text = rest;
-    }
-
-    if let Some((first, rest)) = word(text)
-        && let Some((app, pid)) = tag(first)
-    {
-        header.app = app;
-        header.pid = pid;
-        text = rest;
-    }
-
-    Message { header, time, text }
-}
-
-/// Splits `app:`, `app[pid]:` or `app[pid]`.
-fn tag(word: &str) -> Option<(&str, &str)> {
-    let with_pid = word.trim_end_matches(':').strip_suffix(']').and_then(|word| word.split_once('['));
-    let is_name = |app: &str| !app.is_empty() && app.chars().all(|c| c.is_alphanumeric() || "-_./()@".contains(c));
-    with_pid.or_else(|| Some((word.strip_suffix(':')?, ""))).filter(|(app, _)| is_name(app))
-}
-
-/// Reads `Jan  2 15:04:05` in the year that brings it nearest to `now`.
-fn local_time<'a>(bytes: &'a [u8], now: &Zoned) -> Option<(Timestamp, &'a [u8])> {
-    let (month, rest) = word(bytes)?;
-    let month = MONTHS.iter().position(|name| name.eq_ignore_ascii_case(month))? as i8 + 1;
-    let (day, rest) = word(rest.trim_ascii_start())?;
-    let (clock, rest) = word(rest).filter(|(clock, _)| clock.contains(':'))?;
-    let day: i8 = day.parse().ok()?;
-    let clock: Time = clock.trim_end_matches(':').parse().ok()?;
-    let dates = (now.year() - 1..=now.year() + 1).filter_map(|year| Date::new(year, month, day).ok());
-    let candidates = dates.flat_map(|date| {
-        // An hour occurs twice at the end of summer time.
-        let time = now.time_zone().to_ambiguous_timestamp(date.to_datetime(clock));
-        [time.earlier(), time.later()].into_iter().flatten()
-    });
-
-    let nearest = candidates.min_by_key(|time| time.duration_since(now.timestamp()).abs())?;
-    Some((Timestamp(nearest.as_nanosecond().try_into().ok()?), rest))
 }
 
 #[cfg(test)]
@@ -221,7 +181,7 @@ mod tests {
     fn all_forms_are_parsed() {
         for (input, expected) in CASES {
             let Message { header, time, text } = Message::parse(input.as_bytes(), &now());
-            let time = time.map(|time| jiff::Timestamp::from_nanosecond(time.0.into()).unwrap().to_string());
+            let time = time.map(|time| time.instant.to_string());
             let time = time.unwrap_or_default();
             let text = str::from_utf8(text).unwrap();
             assert_eq!([header.facility(), header.host, header.app, header.pid, &time, text].join("|"), expected);
@@ -233,6 +193,18 @@ mod tests {
         let message = Message::parse(br#"<14>1 - h a - - [x@1 u="a\"b\]\n" u="c"][y][z v=""] text"#, &now());
         assert_eq!(message.header.data, [("x@1_u".into(), r#"a"b]\n,c"#.into()), ("z_v".into(), String::new())]);
         assert_eq!(message.text, b"text");
+    }
+
+    #[test]
+    fn names_that_differ_in_signs_share_a_value() {
+        let message = Message::parse(br#"<14>1 - h a - - [x a-b="1" a.b="2"] text"#, &now());
+        assert_eq!(message.header.data, [("x_a-b".into(), "1,2".into())]);
+    }
+
+    #[test]
+    fn relayed_counter_is_no_program() {
+        let header = Message::parse(b"<189>1 - sw1 30 - - - %SYS-5-X: a", &now()).header;
+        assert_eq!([header.host, header.app, header.sequence], ["sw1", "", "30"]);
     }
 
     #[test]

@@ -5,6 +5,8 @@ pub(crate) mod checks;
 mod frames;
 mod job;
 mod message;
+mod time;
+mod traditional;
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -27,7 +29,8 @@ use tokio_rustls::TlsAcceptor;
 use self::frames::Frames;
 pub use self::job::tls_config;
 use self::message::{Header, Message};
-use crate::assembler::{ClockCheck, UniqueTimesByStream, fit};
+use self::time::{Clocks, SenderTime};
+use crate::assembler::{UniqueTimesByStream, fit};
 use crate::context::{BACKOFF, Context, SourceError, first_of};
 use crate::{Chunk, NoticeKind, Stream, scrape};
 
@@ -42,8 +45,8 @@ const TCP_READ_BYTES: usize = 16 << 10;
 const MAX_CONNECTIONS: usize = 4096;
 const KEEPALIVE: Duration = Duration::from_secs(120);
 const MAX_CACHED_STREAMS: usize = 1024;
-/// A time that is further from ours is replaced.
-const MAX_CLOCK_ERROR: Duration = Duration::from_secs(24 * 3600);
+/// The metadata with a time that was replaced.
+const SENDER_TIME: &str = "sender_time";
 /// Approximate memory of a stream with its labels.
 pub(crate) const STREAM_BYTES: usize = 600;
 
@@ -129,13 +132,14 @@ struct Decoder {
     hasher: RandomState,
     streams: HashMap<u64, Arc<Stream>>,
     times: UniqueTimesByStream,
-    clock: ClockCheck,
+    clocks: Clocks,
+    has_reported_clock: bool,
     job: Option<job::Labeler>,
 }
 
 impl Decoder {
     fn push(&mut self, context: &Context, chunk: &mut Chunk, bytes: &[u8], sender: Option<IpAddr>, now: &Zoned) {
-        let Message { mut header, mut time, mut text } = Message::parse(bytes, now);
+        let Message { header, mut time, mut text } = Message::parse(bytes, now);
         if let Some(job) = &self.job {
             if !job.settings.uses_incoming_time {
                 time = None;
@@ -143,14 +147,6 @@ impl Decoder {
             if job.settings.keeps_header {
                 text = bytes.trim_ascii_end();
             }
-        }
-
-        let ours = Timestamp::now();
-        let mut time = time.unwrap_or(ours);
-        if self.job.is_none() && time.since(ours).max(ours.since(time)) > MAX_CLOCK_ERROR {
-            let theirs = jiff::Timestamp::from_nanosecond(time.0.into()).unwrap_or_default();
-            header.data.push(("sender_time".to_owned(), theirs.to_string()));
-            time = ours;
         }
 
         if self.streams.len() >= MAX_CACHED_STREAMS {
@@ -165,10 +161,39 @@ impl Decoder {
             }
         });
 
-        self.clock.check(context, &stream.name, time, ours);
-        let time = self.times.next(&stream.labels, time);
-        chunk.push(stream, time, &fit(context, &stream.name, text, text.len() as u64));
+        let mut stream = Arc::clone(stream);
+        let arrival = Timestamp::now();
+        let accepted = self.clocks.accept(stream.labels.loki_hash(), time, arrival);
+        if let (Some(sent), None) = (time, accepted) {
+            self.report_clock(context, &header, sender, sent);
+            chunk.stream_bytes += STREAM_BYTES + bytes.len() - text.len();
+            stream = with_sender_time(&stream, sent);
+        }
+
+        let time = self.times.next(&stream.labels, accepted.unwrap_or(arrival));
+        chunk.push(&stream, time, &fit(context, &stream.name, text, text.len() as u64));
     }
+
+    fn report_clock(&mut self, context: &Context, header: &Header<'_>, sender: Option<IpAddr>, sent: SenderTime) {
+        if std::mem::replace(&mut self.has_reported_clock, true) {
+            return;
+        }
+
+        let address = sender.map(|address| address.to_canonical().to_string()).unwrap_or_default();
+        let host = first_of(&[&address, header.host, "this machine"]);
+        let text = format!(
+            "a message from {host} has the time {}, so it is late, or its sender's clock or zone differs from ours; \
+             such messages get the time of their arrival, and keep their own in {SENDER_TIME}",
+            sent.instant
+        );
+        context.sink.notify(NoticeKind::Warning, NAME, text);
+    }
+}
+
+fn with_sender_time(stream: &Stream, sent: SenderTime) -> Arc<Stream> {
+    let others = stream.metadata.iter().filter(|(name, _)| name != SENDER_TIME).cloned();
+    let metadata = others.chain([(SENDER_TIME.to_owned(), sent.instant.to_string())]).collect();
+    Arc::new(Stream { name: stream.name.clone(), labels: stream.labels.clone(), metadata, group: stream.group })
 }
 
 fn stream(context: &Context, header: &Header<'_>, sender: Option<IpAddr>) -> Arc<Stream> {
@@ -182,7 +207,12 @@ fn stream(context: &Context, header: &Header<'_>, sender: Option<IpAddr>) -> Arc
         ("facility", header.facility()),
     ];
 
-    let mut metadata = vec![("level", level(header.priority)), ("pid", header.pid), ("msgid", header.id)];
+    let mut metadata = vec![
+        ("level", level(header.priority)),
+        ("pid", header.pid),
+        ("msgid", header.id),
+        ("sequence", header.sequence),
+    ];
     metadata.extend(header.data.iter().map(|(name, value)| (name.as_str(), value.as_str())));
     context.stream(service, &labels, &metadata)
 }
@@ -331,7 +361,8 @@ impl Receiver {
         // After a stop, the bytes that have arrived are still read.
         let mut reads_after_stop = RECEIVE_BUFFER_BYTES / TCP_READ_BYTES;
         let mut reason = None;
-        while reason.is_none() {
+        let mut is_closed = false;
+        while reason.is_none() && !is_closed {
             frames.buffer.reserve(TCP_READ_BYTES);
             let mut read = sink.until_stopped(socket.read_buf(&mut frames.buffer)).await;
             if read.is_none() && reads_after_stop > 0 {
@@ -339,7 +370,13 @@ impl Receiver {
                 read = tokio::task::unconstrained(socket.read_buf(&mut frames.buffer)).now_or_never();
             }
 
-            let Some(Ok(1..)) = read else { break };
+            is_closed = match read {
+                Some(Ok(length)) => length == 0,
+                // Many senders close without the last message of TLS.
+                Some(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => true,
+                _ => break,
+            };
+
             let mut chunk = Chunk::default();
             let now = Zoned::now();
             {
@@ -351,8 +388,15 @@ impl Receiver {
                         Err(error) => break Some(error),
                     }
                 };
+
+                if is_closed && let Some(frame) = frames.finish() {
+                    decoder.push(&self.context, &mut chunk, &frame, Some(sender), &now);
+                }
             }
-            self.send(chunk).await;
+
+            if !chunk.is_empty() {
+                self.send(chunk).await;
+            }
         }
 
         if !frames.buffer.is_empty() {
