@@ -38,10 +38,35 @@ pub fn read_yaml<T: DeserializeOwned + Default>(path: &Path) -> Result<T, Error>
     tailwater_yaml::check_aliases(&text)
         .map_err(|error| Error::Usage(format!("{}:{}: {error}", path.display(), error.position)))?;
 
+    // Compose files use a few anchors many times, and their expanded size has been checked.
+    let budget = serde_saphyr::budget! { enforce_alias_anchor_ratio: false };
     // Otherwise the label value `no` would become `false`.
-    let options = serde_saphyr::options! { strict_booleans: true };
+    let options = serde_saphyr::options! { strict_booleans: true, budget: budget };
     serde_saphyr::from_str_with_options::<Option<T>>(&text, options).map(Option::unwrap_or_default).map_err(|error| {
         let hint = tailwater_yaml::no_break_space_hint(&text);
         Error::Usage(format!("{}: {}{hint}", path.display(), error.without_snippet()))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    type Services = BTreeMap<String, BTreeMap<String, String>>;
+
+    #[test]
+    fn aliases_are_bounded_by_size_not_number() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("compose.yaml");
+        let services: String = (0..500).map(|number| format!("s{number}: {{<<: *base}}\n")).collect();
+
+        std::fs::write(&path, format!("base: &base {{image: shop}}\n{services}")).unwrap();
+        assert_eq!(read_yaml::<Services>(&path).unwrap()["s499"]["image"], "shop");
+
+        std::fs::write(&path, format!("base: &base {{image: {}}}\n{services}", "x".repeat(100_000))).unwrap();
+        let error = read_yaml::<Services>(&path).unwrap_err().to_string();
+        assert!(error.contains("aliases repeat more than 16 MiB"), "{error}");
+    }
 }
