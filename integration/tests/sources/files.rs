@@ -9,7 +9,7 @@ use tailwater_integration::{eventually, now_ns, skip};
 use crate::support::{Fault, Setup, assert_contains, assert_numbered, ends, numbered, shell};
 
 /// An agent that has sent the lines 0 to 4 of `app.log`.
-async fn following(args: &[&str]) -> (Setup, Process) {
+pub(crate) async fn following(args: &[&str]) -> (Setup, Process) {
     let setup = Setup::new().await;
     setup.project.write("app.log", numbered(0..5));
     let agent = setup.agent(args);
@@ -18,12 +18,12 @@ async fn following(args: &[&str]) -> (Setup, Process) {
 }
 
 /// Runs a script in which `lines FIRST LAST` prints numbered lines.
-async fn change(setup: &Setup, script: &str) {
+pub(crate) async fn change(setup: &Setup, script: &str) {
     shell(&setup.project, &format!("lines() {{ seq -f 'line %g' $1 $2; }}; {script}")).await;
 }
 
 /// Checks that the lines up to `last` arrive if `script` runs between two looks of the agent.
-async fn survives(pattern: &str, script: &str, last: usize) {
+pub(crate) async fn survives(pattern: &str, script: &str, last: usize) {
     let (setup, agent) = following(&[pattern]).await;
     agent.signal("STOP").await;
     change(&setup, script).await;
@@ -32,7 +32,7 @@ async fn survives(pattern: &str, script: &str, last: usize) {
 }
 
 /// Checks that the lines up to `last` arrive if `script` runs between two runs of the agent.
-async fn survives_while_off(pattern: &str, script: &str, last: usize) {
+pub(crate) async fn survives_while_off(pattern: &str, script: &str, last: usize) {
     let (setup, mut agent) = following(&[pattern]).await;
     assert_eq!(agent.stop("TERM").await, 0);
     change(&setup, script).await;

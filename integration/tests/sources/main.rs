@@ -10,6 +10,7 @@ mod journal;
 mod process;
 mod promtail;
 mod request;
+mod rotation;
 mod stream;
 mod support;
 mod syslog;

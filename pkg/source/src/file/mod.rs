@@ -9,7 +9,10 @@
 mod changes;
 pub(crate) mod compressed;
 mod container;
+mod folders;
 pub(crate) mod identity;
+mod missed;
+mod names;
 mod pattern;
 mod reader;
 mod rotation;
@@ -31,6 +34,7 @@ use tokio::time::Instant;
 use self::identity::Version;
 pub(crate) use self::pattern::Pattern;
 use self::reader::Shared;
+use self::scan::Candidate;
 pub(crate) use self::targets::Targets;
 use self::tracked::{Status, Tracked};
 use crate::checkpoint::{FilePosition, Inode, Position};
@@ -61,6 +65,8 @@ pub(crate) struct Files {
     tracked: Vec<Tracked>,
     /// Files that are not text or only copies, with the state in which they were examined.
     skipped: HashMap<Inode, Version>,
+    /// New files that may be copies, which a later scan decides.
+    undecided: Vec<Candidate>,
     /// Paths whose problem has been reported, with the last time it occurred.
     reported: HashMap<PathBuf, Instant>,
     shared: Shared,
@@ -93,6 +99,7 @@ impl Files {
             max_open,
             tracked: Vec::new(),
             skipped: HashMap::new(),
+            undecided: Vec::new(),
             reported: HashMap::new(),
             shared: Shared::new(),
             scans: 0,

@@ -1,122 +1,158 @@
-//! Finds a known file again after it has been renamed, or copied and truncated.
+//! Finds a known file again after it has been renamed, or copied and then truncated or deleted.
+//!
+//! A renamed file has its inode, whatever its name. A copy has the bytes that were read. Other logs
+//! may begin with the same bytes, so the less a name says, the more the times and bytes must say.
 
-use std::cmp::Reverse;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::fs::{self, File, Metadata};
 use std::io;
-use std::os::unix::fs::DirEntryExt as _;
+use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 
-use tailwater_model::Timestamp;
 use tailwater_model::format::format_bytes;
 use tokio::time::Instant;
 
-use super::identity::{self, inode, modified, version};
-use super::pattern::{is_rotation_of, without_rotation};
+use super::folders::{CLOCK_SLACK_NANOS, Folders, Found, with_link_target};
+use super::identity::{self, HEAD_BYTES, inode, modified, version};
+use super::pattern::is_rotation_of;
 use super::reader::Shared;
 use super::tracked::{Status, Tracked};
 use crate::NoticeKind;
 use crate::checkpoint::Inode;
 
-/// The times of files come from a coarse clock.
-pub(super) const CLOCK_SLACK_NANOS: i64 = 10_000_000;
-
-/// The entries of the folders that a scan has read.
-#[derive(Default)]
-pub(super) struct Folders {
-    read: HashSet<PathBuf>,
-    first_read: Option<Timestamp>,
-    pub(super) has_rotations: bool,
-    by_family: HashMap<PathBuf, Vec<PathBuf>>,
-    by_inode: HashMap<u64, PathBuf>,
-}
-
-impl Folders {
-    /// Returns true if no folder has changed since it was read.
-    pub(super) fn are_settled(&self) -> bool {
-        let since = self.first_read.unwrap_or_default().0 - CLOCK_SLACK_NANOS;
-        !self.read.iter().flat_map(fs::metadata).any(|folder| (since..=Timestamp::now().0).contains(&modified(&folder)))
-    }
-
-    fn read_parent(&mut self, origin: &Path) {
-        if let Some(folder) = origin.parent()
-            && self.read.insert(folder.to_path_buf())
-        {
-            self.first_read.get_or_insert_with(Timestamp::now);
-            for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-                self.by_inode.insert(entry.ino(), entry.path());
-                self.by_family.entry(without_rotation(&entry.path())).or_default().push(entry.path());
-            }
-        }
-    }
-
-    /// The file at `origin` and its rotations, oldest first.
-    pub(super) fn rotations(&mut self, origin: &Path) -> Vec<(PathBuf, Metadata)> {
-        self.read_parent(origin);
-        let family = self.by_family.get(&without_rotation(origin)).into_iter().flatten();
-        let paths = family.filter(|path| *path == origin || is_rotation_of(path, origin));
-        self.has_rotations |= paths.clone().any(|path| path != origin);
-
-        let mut files: Vec<_> = paths.filter_map(|path| with_metadata(path)).collect();
-        files.sort_by_cached_key(|(path, metadata)| age_order(path, metadata));
-        files
-    }
-}
-
-fn with_metadata(path: &Path) -> Option<(PathBuf, Metadata)> {
-    Some((path.to_owned(), fs::metadata(path).ok().filter(Metadata::is_file)?))
-}
-
-/// Orders rotations by their last change. At equal times `app.log.2` precedes `app.log.1`.
-pub(super) fn age_order(path: &Path, metadata: &Metadata) -> impl Ord + use<> {
-    let number = path.extension().and_then(|number| number.to_str()?.parse::<u16>().ok());
-    (without_rotation(path) == path, modified(metadata), Reverse(number), path.to_owned())
-}
-
 impl Tracked {
     /// Searches for the file, or for a copy that is not `taken`. Returns false if there is neither.
-    pub(super) fn relocate(&mut self, folders: &mut Folders, taken: &mut HashSet<Inode>, shared: &mut Shared) -> bool {
-        let known = self.position.inode;
-        folders.read_parent(self.origin());
-        let renamed = folders.by_inode.get(&known.number).and_then(|path| with_metadata(path));
-
-        // Some file systems list other numbers than their files have.
-        let is_found =
-            self.status != Status::Replaced && renamed.as_ref().is_some_and(|(_, metadata)| inode(metadata) == known);
-        let rotations = if is_found { Vec::new() } else { folders.rotations(self.origin()) };
-        let renamed = renamed.iter().chain(&rotations).find(|(_, metadata)| inode(metadata) == known);
-
-        if self.status != Status::Replaced
-            && let Some((path, metadata)) = renamed
-        {
-            self.location.clone_from(path);
-            if self.version != Some(version(metadata)) {
+    ///
+    /// `new` are the folders that have selected files which are not known.
+    pub(super) fn relocate(
+        &mut self,
+        folders: &mut Folders,
+        new: &[PathBuf],
+        taken: &mut HashSet<Inode>,
+        shared: &mut Shared,
+    ) -> bool {
+        if let Some(Found { path, metadata }) = self.locate(folders) {
+            self.location = path;
+            if self.version != Some(version(&metadata)) {
                 self.version = None;
             }
             return true;
         }
 
-        for (path, metadata) in &rotations {
-            let is_free = inode(metadata) != known && !taken.contains(&inode(metadata));
-            if is_free && self.continue_in(path, metadata, shared).unwrap_or(false) {
+        let known = self.position.inode;
+        for Found { path, metadata } in self.possible_copies(folders, new) {
+            let is_free = inode(&metadata) != known && !taken.contains(&inode(&metadata));
+            if is_free && self.continue_in(&path, &metadata, shared).unwrap_or(false) {
                 return taken.insert(self.position.inode);
             }
         }
         false
     }
 
+    /// The present place of the file itself.
+    pub(super) fn locate(&self, folders: &mut Folders) -> Option<Found> {
+        if self.status == Status::Replaced || self.is_deleted() {
+            return None;
+        }
+
+        // Linux knows the name of an open file.
+        let known = self.position.inode;
+        let descriptor = self.reader.as_ref().map(|reader| reader.file.as_raw_fd());
+        let open = descriptor.and_then(|descriptor| fs::read_link(format!("/proc/self/fd/{descriptor}")).ok());
+        let mut hinted = std::iter::once(&self.location).chain(&open).filter_map(|path| Found::at(path));
+        if let Some(file) = hinted.find(|file| file.inode() == known) {
+            return Some(file);
+        }
+
+        let logs = with_link_target(self.origin());
+        let search = |folders: &mut Folders, folder: &PathBuf| {
+            // Some file systems list other numbers than their files have.
+            folders
+                .with_inode(folder, known)
+                .or_else(|| logs.iter().flat_map(|log| folders.stamped(folder, log)).find(|file| file.inode() == known))
+        };
+
+        let homes = self.homes(&logs, folders);
+        homes.iter().find_map(|folder| search(folders, folder)).or_else(|| {
+            let nearby = folders.nearby(logs.last()?.parent()?);
+            nearby.iter().find_map(|folder| search(folders, folder))
+        })
+    }
+
+    /// The folders of the log, and that in which the file was last seen.
+    fn homes(&self, logs: &[PathBuf], folders: &mut Folders) -> Vec<PathBuf> {
+        let files = std::iter::once(&self.location).chain(logs);
+        let mut homes: Vec<_> = files.map(|file| folders.enter_parent(file)).collect();
+        homes.dedup();
+        homes
+    }
+
+    /// The files that are compared with what has been read, the most likely first.
+    fn possible_copies(&self, folders: &mut Folders, new: &[PathBuf]) -> Vec<Found> {
+        let logs = with_link_target(self.origin());
+        let homes = self.homes(&logs, folders);
+        let mut places = homes.clone();
+        if let Some(home) = logs.last().and_then(|log| log.parent()) {
+            places.extend(folders.nearby(home));
+        }
+        for folder in new {
+            if !places.contains(folder) {
+                places.push(folder.clone());
+            }
+        }
+
+        let mut others = Vec::new();
+        for folder in &places {
+            others.extend(logs.iter().flat_map(|log| folders.stamped(folder, log)));
+        }
+        let is_plain_rotation = |file: &mut Found| logs.iter().any(|log| is_rotation_of(&file.path, log));
+        let mut copies: Vec<_> = others.extract_if(.., is_plain_rotation).collect();
+
+        // Any name will do if more is known than the header that logs may have in common.
+        if self.position.offset > HEAD_BYTES as u64 {
+            let newest = homes.iter().flat_map(|folder| folders.newest(folder));
+            others.extend(newest.filter(|file| file.metadata.len() >= self.position.offset));
+        }
+
+        let present = Found::at(self.origin());
+        copies.extend(others.into_iter().filter(|file| self.has_times_of_a_copy(file, present.as_ref())));
+        copies.extend(present);
+        copies
+    }
+
+    /// Returns true if `file` began after this one was found, and ended before its truncation.
+    fn has_times_of_a_copy(&self, file: &Found, present: Option<&Found>) -> bool {
+        let created = file.inode().created;
+        let is_younger = created == 0 || created >= self.position.found.saturating_sub(CLOCK_SLACK_NANOS);
+        let truncated = present.filter(|present| present.inode() == self.position.inode);
+        let has_ended =
+            truncated.is_none_or(|log| modified(&file.metadata) <= modified(&log.metadata) + CLOCK_SLACK_NANOS);
+        self.position.offset > 0 && file.path != self.origin() && is_younger && has_ended
+    }
+
+    /// Runs `examine` on the file, which is opened for that if it is closed.
+    fn with_file(&self, examine: impl FnOnce(&File) -> io::Result<bool>) -> io::Result<bool> {
+        if let Some(reader) = &self.reader {
+            return examine(&reader.file);
+        }
+
+        let file = File::open(&self.location)?;
+        if inode(&file.metadata()?) != self.position.inode {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        examine(&file)
+    }
+
     /// Marks the file as replaced if its content has changed before the position.
     pub(super) fn check_content(&mut self) {
-        if let Some(reader) = &self.reader
-            && matches!(self.position.is_in(&reader.file), Ok(false))
-        {
+        if matches!(self.with_file(|file| self.position.is_in(file)), Ok(false)) {
             self.status = Status::Replaced;
         }
     }
 
     /// Returns true if `path` is a copy of this file, or if the next scan has to decide that.
     pub(super) fn may_have_copy(&mut self, path: &Path, size: u64) -> bool {
-        let is_copy = File::open(path).and_then(|copy| identity::is_copy(&copy, size, &File::open(&self.location)?));
+        let is_copy = self.with_file(|file| identity::is_copy(&File::open(path)?, size, file));
         self.check_content();
         is_copy.unwrap_or(false) || self.status == Status::Replaced
     }
@@ -155,12 +191,18 @@ impl Tracked {
         self.reader = None;
         self.version = None;
         let _reported_by_the_next_look = self.open();
+        self.send_position();
         Ok(true)
     }
 
+    /// The kind of the notice that lines between two runs are missing.
+    pub(super) fn unwatched_kind(&self) -> NoticeKind {
+        // A developer does not expect these lines.
+        if self.context.options.repeats_history { NoticeKind::Info } else { NoticeKind::Gap }
+    }
+
     pub(super) fn report_disappearance(&self) {
-        // A developer does not expect the lines between two runs.
-        let unwatched = if self.context.options.repeats_history { NoticeKind::Info } else { NoticeKind::Gap };
+        let unwatched = self.unwatched_kind();
         let (kind, text) = match self.reader.as_ref().map(|reader| self.size.saturating_sub(reader.offset)) {
             Some(0) => (NoticeKind::Info, "was truncated, reading from its start".to_owned()),
             Some(unread) => {

@@ -1,7 +1,7 @@
 //! Compares the known files with those that exist: finds new ones, and those that have been
 //! rotated, copied or replaced.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs::{File, Metadata};
 use std::io;
 use std::os::fd::AsFd as _;
@@ -15,9 +15,10 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use super::Files;
+use super::folders::{Folders, Found, age_order};
 use super::identity::{self, inode, modified, version};
+use super::names::{file_name, stamp, stem};
 use super::pattern::{Pattern, is_rotation_of, without_rotation};
-use super::rotation::{CLOCK_SLACK_NANOS, Folders, age_order};
 use super::tracked::{Status, Tracked, start_offset};
 use crate::checkpoint::{FilePosition, Inode, Position};
 use crate::context::Context;
@@ -31,14 +32,20 @@ const PROBLEM_LIFE: Duration = Duration::from_secs(30);
 /// A scan waits this long for a rotation to end, but not for ever in a busy folder.
 const SETTLE_TIME: Duration = Duration::from_millis(12);
 const MAX_ATTEMPTS: u32 = 10;
+/// A new file that repeats a log waits this long after its last write for the log's truncation.
+const COPY_TIME: Duration = Duration::from_secs(5);
+/// Most folders with new files in which a scan searches for copies.
+const MAX_NEW_FOLDERS: usize = 64;
+/// Most known files with which a new one is compared.
+const MAX_ORIGINALS: usize = 32;
 
 /// An existing file.
-struct Candidate {
-    path: PathBuf,
+pub(super) struct Candidate {
+    pub(super) path: PathBuf,
     /// The path before any rotation.
-    origin: PathBuf,
-    metadata: Metadata,
-    source: usize,
+    pub(super) origin: PathBuf,
+    pub(super) metadata: Metadata,
+    pub(super) source: usize,
 }
 
 /// Tells the user if a pattern selects no files at the start, or surprisingly many.
@@ -85,21 +92,25 @@ impl Files {
         // An empty file may have been filled, copied and truncated between two runs.
         let was_empty = |file: &&Tracked| self.scans == 0 && file.position.offset == 0;
         let mut renewed: Vec<_> = self.tracked.iter().filter(was_empty).map(|file| file.origin().to_owned()).collect();
-        if missing.is_empty() && listed.is_empty() && renewed.is_empty() {
+        if missing.is_empty() && listed.is_empty() && renewed.is_empty() && self.undecided.is_empty() {
             return true;
         }
 
         let present = self.tracked.iter().filter(|file| file.status != Status::Replaced);
         let mut taken: HashSet<_> = present.map(|file| file.position.inode).collect();
-        missing.retain(|index| !self.tracked[*index].relocate(&mut folders, &mut taken, &mut self.shared));
+        let new_folders: BTreeSet<_> = listed.values().filter_map(|file| file.path.parent()).collect();
+        let new_folders: Vec<_> = new_folders.into_iter().take(MAX_NEW_FOLDERS).map(Path::to_owned).collect();
+        missing
+            .retain(|index| !self.tracked[*index].relocate(&mut folders, &new_folders, &mut taken, &mut self.shared));
 
-        let mut new: Vec<_> = listed.into_values().filter(|file| taken.insert(inode(&file.metadata))).collect();
-        renewed.extend(new.iter().map(|file| file.path.clone()));
-        new.extend(self.missed_rotations(&renewed, &mut folders, &mut taken));
+        listed.retain(|inode, _| !taken.contains(inode));
+        renewed.extend(listed.values().map(|file| file.path.clone()));
+        let missed = self.missed_rotations(&renewed, &mut folders);
         if (folders.has_rotations || !missing.is_empty()) && attempt < MAX_ATTEMPTS && !folders.are_settled() {
             return false;
         }
 
+        self.report_compressed(&missed);
         for index in missing {
             let file = &mut self.tracked[index];
             let may_return = file.origin().try_exists().is_err()
@@ -111,7 +122,18 @@ impl Files {
             }
         }
 
-        self.adopt_all(new);
+        // The origins of these replace those of the listing.
+        let undecided = std::mem::take(&mut self.undecided);
+        for mut file in undecided.into_iter().chain(missed.files) {
+            let identity = inode(&file.metadata);
+            let is_free = !taken.contains(&identity) && !self.skipped.contains_key(&identity);
+            if let Some(present) = Found::at(&file.path).filter(|present| is_free && present.inode() == identity) {
+                file.metadata = present.metadata;
+                listed.insert(identity, file);
+            }
+        }
+
+        self.adopt_all(listed.into_values().collect());
         true
     }
 
@@ -206,46 +228,39 @@ impl Files {
         missing
     }
 
-    /// Files that had one of the `renewed` paths only between two scans or runs.
-    fn missed_rotations(
-        &self,
-        renewed: &[PathBuf],
-        folders: &mut Folders,
-        taken: &mut HashSet<Inode>,
-    ) -> Vec<Candidate> {
-        let is_resumed = self.sources.iter().any(|(_, context)| context.is_resumed);
-        if self.scans == 0 && !is_resumed {
-            return Vec::new();
-        }
+    /// Returns true if a new file must wait, because it may turn out to be the copy of a known one.
+    ///
+    /// `by_stem` has the indexes of the known files by their names without extension.
+    fn is_undecided(&mut self, candidate: &Candidate, by_stem: &HashMap<String, Vec<usize>>) -> bool {
+        let name = file_name(&candidate.path);
+        let stems = name.match_indices(|c: char| !c.is_alphabetic()).map(|(at, _)| &name[..at]).chain([&*name]);
+        let known = stems.filter_map(|stem| by_stem.get(stem)).flat_map(|indexes| indexes.iter().rev());
+        let is_related = |index: &usize| stamp(&name, self.tracked[*index].origin()).is_some();
+        let originals: Vec<_> = known.copied().filter(is_related).take(MAX_ORIGINALS).collect();
 
-        let found: HashMap<_, _> = self.tracked.iter().map(|file| (file.origin(), file.position.found)).collect();
-        let mut missed = Vec::new();
-        for origin in renewed {
-            let Some(source) = self.sources.iter().position(|(pattern, _)| pattern.matches(origin)) else { continue };
-            let (pattern, context) = &self.sources[source];
-            let started = match context.start.since {
-                Some(since) if context.is_resumed => since,
-                _ => context.started,
-            };
-
-            let since = found.get(origin.as_path()).unwrap_or(&started.0).saturating_sub(CLOCK_SLACK_NANOS);
-            for (path, metadata) in folders.rotations(origin) {
-                let is_unwanted = pattern.is_excluded(&path)
-                    || path.extension().is_some_and(|end| end == "bak")
-                    || self.skipped.contains_key(&inode(&metadata));
-                if modified(&metadata) >= since && !is_unwanted && taken.insert(inode(&metadata)) {
-                    missed.push(Candidate { path, origin: origin.clone(), metadata, source });
-                }
-            }
-        }
-        missed
+        let written = Timestamp(modified(&candidate.metadata));
+        let is_young = written <= Timestamp::now() && Timestamp::now().since(written) < COPY_TIME;
+        originals.into_iter().any(|index| {
+            let original = &mut self.tracked[index];
+            let may_wait = is_young && original.context.options.follow;
+            original.status != Status::Forgotten
+                && original.may_have_copy(&candidate.path, candidate.metadata.len())
+                && (may_wait || original.status == Status::Replaced || original.is_deleted())
+        })
     }
 
     fn adopt_all(&mut self, mut new: Vec<Candidate>) {
-        new.sort_by_cached_key(|file| (without_rotation(&file.path), age_order(&file.path, &file.metadata)));
+        new.sort_by_cached_key(|file| {
+            let family = without_rotation(&file.origin);
+            let is_present = family == file.path;
+            (family, is_present, age_order(&file.path, &file.metadata))
+        });
+
         let mut families: HashMap<Arc<Path>, Vec<usize>> = HashMap::new();
+        let mut by_stem: HashMap<String, Vec<usize>> = HashMap::new();
         for (index, file) in self.tracked.iter().enumerate() {
             families.entry(Arc::clone(&file.family)).or_default().push(index);
+            by_stem.entry(stem(file.origin()).into_owned()).or_default().push(index);
         }
 
         let mut open = self.open_files();
@@ -264,6 +279,14 @@ impl Files {
                     }
                     continue;
                 }
+            }
+
+            if self.is_undecided(&candidate, &by_stem) {
+                // The next listing has the others again.
+                if candidate.origin != candidate.path {
+                    self.undecided.push(candidate);
+                }
+                continue;
             }
 
             match self.adopt(&candidate) {

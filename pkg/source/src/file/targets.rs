@@ -52,6 +52,11 @@ impl Files {
     pub(super) fn update_targets(&mut self) {
         let Some(sources) = self.targets.as_mut().and_then(Targets::changed) else { return };
         self.sources = sources;
+        self.undecided.retain_mut(|file| {
+            let source = self.sources.iter().position(|(pattern, _)| pattern.matches(&file.origin));
+            file.source = source.unwrap_or_default();
+            source.is_some()
+        });
         for file in self.tracked.iter_mut().filter(|file| matches!(file.status, Status::Listed | Status::Unlisted)) {
             if let Some((_, context)) = self.sources.iter().find(|(pattern, _)| pattern.matches(file.origin()))
                 && context.target != file.context.target

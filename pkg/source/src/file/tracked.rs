@@ -35,7 +35,7 @@ pub(super) enum Status {
     Listed,
     /// The file has been renamed or deleted.
     Unlisted,
-    /// Its inode has other content. There may be a copy of the old one.
+    /// Its inode has other content, or is deleted and read. There may be a copy of the old one.
     Replaced,
     Forgotten,
 }
@@ -135,6 +135,12 @@ impl Tracked {
 
     pub(super) fn is_rotated(&self) -> bool {
         self.status != Status::Listed || self.location.to_string_lossy() != self.position.path
+    }
+
+    /// Returns true if the file exists only because it is open.
+    pub(super) fn is_deleted(&self) -> bool {
+        let Some(reader) = &self.reader else { return false };
+        self.status == Status::Unlisted && reader.file.metadata().is_ok_and(|metadata| metadata.nlink() == 0)
     }
 
     pub(super) fn is_readable(&self) -> bool {
@@ -265,7 +271,9 @@ impl Tracked {
         }
 
         if is_rotated && metadata.nlink() == 0 && quiet >= QUIET {
-            self.forget();
+            // The next scan moves the position to a copy, if there is one.
+            self.close();
+            self.status = Status::Replaced;
         } else if is_done {
             self.close();
         }
@@ -279,7 +287,7 @@ impl Tracked {
     }
 
     /// Sends the position, together with the complete entries before it.
-    fn send_position(&mut self) {
+    pub(super) fn send_position(&mut self) {
         let Some(reader) = &mut self.reader else { return };
         let (mut chunk, sent) = reader.take(&mut self.position);
         if let Some(gauges) = &self.gauges {

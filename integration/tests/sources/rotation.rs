@@ -1,0 +1,137 @@
+//! Files that are rotated under other names and into other folders, replaced, or filled in later.
+
+use futures_util::future::join_all;
+use tailwater_integration::collector::texts;
+use tailwater_integration::skip;
+
+use crate::files::{change, following, survives, survives_while_off};
+use crate::support::{Setup, assert_contains, assert_numbered, numbered};
+
+const LOGROTATE: &str = "/usr/sbin/logrotate";
+
+/// A script that rotates `app.log` twice, and writes the lines up to 59.
+fn twice(first: &str, second: &str) -> String {
+    format!(
+        "mkdir -p old/2026; lines 5 19 >>app.log; mv app.log {first}; lines 20 39 >app.log; mv app.log {second}
+        lines 40 59 >app.log"
+    )
+}
+
+#[tokio::test]
+async fn rotations_are_found_under_any_scheme() {
+    for (first, second) in [
+        ("app-2026-12-26T10-00-00.000.log", "app-2026-12-26T10-05-00.000.log"),
+        ("app.2.log", "app.1.log"),
+        ("app-9.log", "app-10.log"),
+        ("20261225-app.log", "20261226-app.log"),
+        ("old/2026/app-12-26-2026-1.log", "old/2026/app-12-26-2026-2.log"),
+    ] {
+        let script = twice(first, second);
+        tokio::join!(
+            survives("app.log", &script, 59),
+            survives("*.log", &script, 59),
+            survives_while_off("app.log", &script, 59),
+            survives_while_off("*.log", &script, 59),
+        );
+    }
+}
+
+#[tokio::test]
+async fn other_logs_are_no_rotations() {
+    let others =
+        "for name in app-2.log app2.log app-error.log app-2-20261226.log web-20261226.log b/app.log b/app.log.1
+        do mkdir -p b; { lines 0 4; echo foreign; } >$name; done";
+    let renamed = format!("{others}; {}", twice("app-20261225.log", "app-20261226.log"));
+    let truncated = format!("lines 5 9 >app.log; sleep 0.1; {others}");
+    tokio::join!(survives_while_off("app.log", &renamed, 59), survives_while_off("app.log", &truncated, 9));
+}
+
+#[tokio::test]
+async fn log_that_repeats_another_is_read() {
+    let (setup, _agent) = following(&["*.log"]).await;
+    setup.project.write("app-2.log", numbered(0..5));
+    setup.wait_for(10).await;
+    assert_numbered(&setup.stored_of("app-2").await, 0..5);
+}
+
+#[tokio::test]
+async fn rotations_are_found_beside_the_target_of_a_link() {
+    let setup = Setup::new().await;
+    change(&setup, "mkdir -p pods/a/b links; lines 0 4 >pods/a/b/0.log; ln -s ../pods/a/b/0.log links/web.log").await;
+    setup.send_once(&["links"]).await;
+    let script = "cd pods/a/b; lines 5 9 >>0.log; mv 0.log 0.log.20261226-100000; lines 10 14 >0.log
+        mv 0.log 0.log.20261226-100500; lines 15 19 >0.log; echo foreign >1.log";
+    change(&setup, script).await;
+
+    let agent = setup.send_once(&["links"]).await;
+    assert_numbered(&texts(&setup.stored().await), 0..20);
+    assert!(!agent.stderr().contains("missing"), "{}", agent.stderr());
+}
+
+#[tokio::test]
+async fn compressed_rotation_that_was_never_read_is_a_gap() {
+    let (setup, mut agent) = following(&["app.log"]).await;
+    agent.signal("STOP").await;
+    let script = "mv app.log app-20261225.log; sleep 0.1; echo lost >app-20261226.log; gzip app-*; lines 5 9 >app.log";
+    change(&setup, script).await;
+    agent.signal("CONT").await;
+
+    setup.wait_for(10).await;
+    assert_eq!(agent.stop("TERM").await, 0);
+    assert_contains(&agent.stderr(), &["lines may be missing", "1 rotated file"]);
+}
+
+/// Rotates three times under a running agent, and twice without it.
+async fn rotate_with(pattern: &str, rules: &str) {
+    let setup = Setup::new().await;
+    let log = setup.project.path("logs/app.log");
+    setup.project.write("logs/app.log", numbered(0..5));
+    setup.project.write("rules", format!("{log:?} {{\nrotate 9\n{}\n}}\n", rules.replace(", ", "\n")));
+    let rotate = async |first: usize| {
+        // Names with dates must differ.
+        let pause = if rules.contains("dateext") { "sleep 1" } else { ":" };
+        let script = format!(
+            "mkdir -p logs/old old; chmod go-w . logs rules; {pause}; lines {first} {} >>logs/app.log
+            {LOGROTATE} --force --state status rules; lines {} {} >>logs/app.log",
+            first + 9,
+            first + 10,
+            first + 19
+        );
+        change(&setup, &script).await;
+    };
+
+    let mut agent = setup.agent(&[pattern]);
+    setup.wait_for(5).await;
+    for first in [5, 25, 45] {
+        rotate(first).await;
+        setup.wait_for(first + 20).await;
+    }
+    assert_eq!(agent.stop("TERM").await, 0);
+
+    rotate(65).await;
+    rotate(85).await;
+    for _ in 0..2 {
+        let again = setup.send_once(&[pattern]).await;
+        assert_eq!(texts(&setup.stored().await).join("\n") + "\n", numbered(0..105), "{pattern}: {rules}");
+        assert!(!again.stderr().contains("missing"), "{pattern}: {rules}: {}", again.stderr());
+    }
+}
+
+#[tokio::test]
+async fn every_method_of_logrotate_gives_each_line_once() {
+    if !std::path::Path::new(LOGROTATE).exists() {
+        return skip("every_method_of_logrotate_gives_each_line_once", "logrotate is not installed");
+    }
+
+    for rules in [
+        "copytruncate, extension .log",
+        "copytruncate, extension .log, dateext, dateformat -%Y%m%d-%s",
+        "copytruncate, olddir old",
+        "create, olddir old",
+        "create, olddir ../old, extension .log",
+        "renamecopy",
+        "renamecopy, olddir old",
+    ] {
+        join_all(["logs", "logs/*.log", "logs/app.log"].map(|pattern| rotate_with(pattern, rules))).await;
+    }
+}
