@@ -7,6 +7,7 @@ use std::ops::Range;
 use tailwater_integration::collector::{Process, entries, texts, wait_for_entries};
 use tailwater_integration::{Client, ReservedPort, binary, eventually, now_ns};
 
+use crate::files::change;
 use crate::support::{Fault, Setup, assert_contains, assert_numbered, ends, numbered};
 
 const FILE_JOB: &str = "
@@ -366,4 +367,19 @@ async fn small_messages_from_the_network_stay_small() {
     assert_eq!(reply.status, 413, "{}", reply.text());
 
     agent.assert_within_memory_cap();
+}
+
+#[tokio::test]
+async fn renamed_compressed_file_is_sent_once() {
+    let setup = Setup::new().await;
+    let job = FILE_JOB.replace("*.log", "*.gz");
+    configure(&setup, &format!("{job}    decompression: {{enabled: true, format: gz}}\n"));
+    change(&setup, "lines 0 4 | gzip >m.log.1.gz").await;
+    let agent = promtail(&setup, &[]);
+    setup.wait_for(5).await;
+    change(&setup, "mv m.log.1.gz m.log.2.gz; lines 5 9 | gzip >new; mv new m.log.1.gz").await;
+    setup.finish(agent, 0..10).await;
+
+    change(&setup, "lines 10 14 | gzip >z.gz").await;
+    setup.finish(promtail(&setup, &[]), 0..15).await;
 }

@@ -135,3 +135,47 @@ async fn every_method_of_logrotate_gives_each_line_once() {
         join_all(["logs", "logs/*.log", "logs/app.log"].map(|pattern| rotate_with(pattern, rules))).await;
     }
 }
+
+#[tokio::test]
+async fn longer_replacement_continues_at_the_position() {
+    let (setup, agent) = following(&["app.log"]).await;
+    change(&setup, "lines 0 9 >.new; mv .new app.log").await;
+    setup.wait_for(10).await;
+    change(&setup, "rm app.log; sleep 0.5; lines 0 2 >app.log; sleep 0.5; lines 3 19 >>app.log").await;
+    setup.finish(agent, 0..20).await;
+
+    change(&setup, "lines 0 29 >.new; mv .new app.log").await;
+    setup.finish(setup.agent(&["app.log"]), 0..30).await;
+    survives("app.log", "lines 5 39 >.new; mv .new app.log", 39).await;
+}
+
+#[tokio::test]
+async fn positions_outlive_an_empty_mount_point() {
+    let setup = Setup::new().await;
+    setup.project.write("logs/app.log", numbered(0..5));
+    setup.send_once(&["logs"]).await;
+    change(&setup, "mkdir -p far/away/disk; mv logs/app.log far/away/disk; lines 5 9 >>far/away/disk/app.log").await;
+
+    let mut agent = setup.agent(&["logs"]);
+    agent.wait_for_stderr("its folder is empty").await;
+    change(&setup, "cp far/away/disk/app.log .new; mv .new logs/app.log").await;
+    setup.wait_for(10).await;
+    assert_eq!(agent.stop("TERM").await, 0);
+    assert_numbered(&texts(&setup.stored().await), 0..10);
+    assert!(!agent.stderr().contains("missing"), "{}", agent.stderr());
+}
+
+#[tokio::test]
+async fn deleted_file_is_a_gap_once() {
+    let (setup, mut agent) = following(&["app.log"]).await;
+    assert_eq!(agent.stop("TERM").await, 0);
+    change(&setup, "rm app.log; touch other").await;
+
+    let mut agent = setup.agent(&["app.log"]);
+    agent.wait_for_stderr("lines may be missing").await;
+    assert_eq!(agent.stop("TERM").await, 0);
+
+    setup.project.write("app.log", numbered(5..9));
+    assert!(!setup.send_once(&["app.log"]).await.stderr().contains("missing"));
+    assert_numbered(&texts(&setup.stored().await), 0..9);
+}

@@ -1,17 +1,19 @@
 //! Reads the compressed files of a job, each once. Their position is a number of lines.
 
 use std::collections::HashMap;
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tailwater_model::Timestamp;
 use tokio::runtime::Handle;
 
 use super::Targets;
+use super::folders::Found;
 use super::identity::{Version, inode, modified, version};
+use super::rotation::MAX_ABSENCE;
 use crate::assembler::fit;
 use crate::checkpoint::{Inode, Position};
 use crate::context::Context;
@@ -21,70 +23,120 @@ use crate::{Chunk, NoticeKind, Progress};
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The result of the last attempt to read a file.
-#[derive(Clone, Copy)]
-struct Attempt {
-    version: Version,
+/// A file that is being read, or was read by this run or an earlier one.
+struct Known {
+    key: Arc<str>,
+    /// The path in its position.
+    path: String,
     sent_lines: u64,
+    /// Its state at the last attempt. A file that was incomplete is read again when it has changed.
+    version: Option<Version>,
+    seen: Instant,
 }
 
 /// Reads until the sink is stopped, or all files are read once. It blocks.
-pub(crate) fn run(mut targets: Targets, Decompression { format, initial_delay }: Decompression) {
+pub(crate) fn run(mut targets: Targets, decompression: Decompression) {
     let context = Arc::clone(&targets.context);
     let sink = &context.sink;
-    let prefix = format!("{}#compressed#", context.key);
-    for (key, position) in sink.checkpoints.with_prefix(&prefix) {
-        if matches!(&position, Position::Lines { path, .. } if !Path::new(path).exists()) {
-            sink.send(Progress::removal(&key));
-        }
-    }
-    // A file that was incomplete is read again when it has changed.
+    let mut known = saved(&context);
     let mut sources = Vec::new();
-    let mut read = HashMap::<Inode, Attempt>::new();
     loop {
         if let Some(changed) = targets.changed() {
             sources = changed;
         }
-        let mut present = HashMap::new();
+
+        let started = Instant::now();
+        let mut has_files = false;
         for (pattern, context) in &sources {
             for (path, metadata) in pattern.list().files {
-                let identity = inode(&metadata);
-                let key = Arc::from(format!("{prefix}{}", path.display()));
-                let is_young = Timestamp::now().since(Timestamp(modified(&metadata))) < initial_delay;
-                let mut attempt = read.get(&identity).or(present.get(&identity)).copied();
-                let has_changed = attempt.is_none_or(|attempt| attempt.version != version(&metadata));
-
-                if has_changed && !is_young && !sink.is_stopped() {
-                    let mut lines = match attempt {
-                        Some(attempt) => attempt.sent_lines,
-                        None => saved_lines(context, &key, &path, identity),
-                    };
-                    if let Err(error) = read_file(context, format, &path, identity, &key, &mut lines) {
-                        let text = format!("cannot be unpacked after {lines} lines: {error}");
-                        sink.notify(NoticeKind::Error, &path.to_string_lossy(), text);
-                    }
-                    attempt = Some(Attempt { version: version(&metadata), sent_lines: lines });
-                }
-                if let Some(attempt) = attempt {
-                    present.insert(identity, attempt);
-                }
+                has_files = true;
+                visit(context, &decompression, &path, &metadata, &mut known);
             }
         }
-        read = present;
+
+        // Without any file, the folder may not be mounted yet.
+        let is_gone = |identity: &Inode, file: &mut Known| {
+            // Without a time of creation, a new file may soon have the same identity.
+            let patience = if identity.created == 0 { SCAN_INTERVAL * 2 } else { MAX_ABSENCE };
+            let is_overdue = !context.options.follow || file.seen.elapsed() > patience;
+            has_files && file.seen < started && is_overdue && inode_at(&file.path) != Some(*identity)
+        };
+        for (_, file) in known.extract_if(is_gone) {
+            sink.send(Progress::removal(&file.key));
+        }
+
         if !context.options.follow || !Handle::current().block_on(context.pause(SCAN_INTERVAL)) {
             return;
         }
     }
 }
 
-/// The stored lines of a file, also if rotation has given it another name.
-fn saved_lines(context: &Context, key: &str, path: &Path, identity: Inode) -> u64 {
-    let prefix = key.strip_suffix(&*path.to_string_lossy()).unwrap_or(key);
-    let saved = context.sink.checkpoints.with_prefix(prefix).into_iter().find_map(|(_, position)| match position {
-        Position::Lines { inode, lines, .. } if inode == identity => Some(lines),
-        _ => None,
+fn key_prefix(context: &Context) -> String {
+    format!("{}#compressed#", context.key)
+}
+
+fn inode_at(path: &str) -> Option<Inode> {
+    Found::at(Path::new(path)).map(|file| file.inode())
+}
+
+/// The files of earlier runs. Release 0.2.0 may have left several positions for one of them.
+fn saved(context: &Context) -> HashMap<Inode, Known> {
+    let mut known = HashMap::<Inode, Known>::new();
+    for (key, position) in context.sink.checkpoints.with_prefix(&key_prefix(context)) {
+        let Position::Lines { path, inode, lines } = position else { continue };
+        let file = Known { key, path, sent_lines: lines, version: None, seen: Instant::now() };
+        let is_behind = known.get(&inode).is_some_and(|other| other.sent_lines >= lines);
+        let outdated = if is_behind { Some(file) } else { known.insert(inode, file) };
+        if let Some(outdated) = outdated {
+            context.sink.send(Progress::removal(&outdated.key));
+        }
+    }
+    known
+}
+
+/// Reads a file if it is new or has changed, and saves its new name if it has one.
+fn visit(
+    context: &Context,
+    decompression: &Decompression,
+    path: &Path,
+    metadata: &Metadata,
+    known: &mut HashMap<Inode, Known>,
+) {
+    let identity = inode(metadata);
+    let name = path.to_string_lossy();
+    let file = known.entry(identity).or_insert_with(|| Known {
+        key: format!("{}{:016x}", key_prefix(context), fastrand::u64(..)).into(),
+        path: name.to_string(),
+        sent_lines: context.options.job.as_ref().and_then(|job| job.take_offset(path, identity)).unwrap_or(0),
+        version: None,
+        seen: Instant::now(),
     });
-    saved.or_else(|| context.options.job.as_ref()?.take_offset(path, identity)).unwrap_or(0)
+    file.seen = Instant::now();
+
+    if file.path != name && inode_at(&file.path) != Some(identity) {
+        file.path = name.to_string();
+        let position = Position::Lines { path: file.path.clone(), inode: identity, lines: file.sent_lines };
+        let mut chunk = Chunk::default();
+        chunk.progress = Progress::to(&file.key, position);
+        context.sink.send(chunk);
+    }
+
+    let is_young = Timestamp::now().since(Timestamp(modified(metadata))) < decompression.initial_delay;
+    if file.version == Some(version(metadata)) || is_young || context.sink.is_stopped() {
+        return;
+    }
+
+    file.version = Some(version(metadata));
+    if let Err(error) = read_file(context, decompression.format, path, identity, &file.key, &mut file.sent_lines) {
+        if error.kind() == io::ErrorKind::NotFound {
+            // It was renamed after the listing, and the next one has it.
+            file.version = None;
+            return;
+        }
+
+        let text = format!("cannot be unpacked after {} lines: {error}", file.sent_lines);
+        context.sink.notify(NoticeKind::Error, &name, text);
+    }
 }
 
 /// Sends the lines after the first `sent`, and counts them there.
@@ -96,7 +148,12 @@ fn read_file(
     key: &Arc<str>,
     sent: &mut u64,
 ) -> io::Result<()> {
-    let file = io::BufReader::new(File::open(path)?);
+    let file = File::open(path)?;
+    if super::identity::inode(&file.metadata()?) != inode {
+        return Err(io::ErrorKind::NotFound.into());
+    }
+
+    let file = io::BufReader::new(file);
     let path = path.to_string_lossy().into_owned();
     let mut unpacked: Box<dyn Read> = match format {
         Compression::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(file)),

@@ -181,6 +181,10 @@ impl Files {
     fn close(&mut self) {
         for file in &mut self.tracked {
             file.close();
+            // The next run would report the same gap again.
+            if file.status == Status::Unlisted && file.absence.as_ref().is_some_and(|absence| absence.is_reported) {
+                file.forget();
+            }
         }
 
         let behind = self.tracked.iter().filter(|file| file.is_readable());

@@ -104,8 +104,23 @@ impl Pattern {
 
     /// Returns true if the folder that the user named is missing, as before a late mount.
     pub(super) fn is_unavailable(&self, file: &Path) -> bool {
-        let folder = if file == self.root { file.parent().unwrap_or(file) } else { &self.root };
-        self.matches(file) && !folder.exists()
+        self.matches(file) && !self.folder_of(file).exists()
+    }
+
+    /// Returns true if the nearest folder above `file` that exists is empty, as a mount point is.
+    /// The file was on `device`.
+    pub(super) fn has_empty_folder(&self, file: &Path, device: u64) -> bool {
+        let named = self.folder_of(file);
+        let Some(folder) = file.ancestors().skip(1).find(|folder| folder.exists()) else { return false };
+
+        // A folder below the named one is usually empty because its files were removed.
+        let is_other_device = folder.metadata().is_ok_and(|metadata| metadata.dev() != device);
+        (folder == named || is_other_device) && fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_none())
+    }
+
+    /// The folder that the user named.
+    fn folder_of<'a>(&'a self, file: &'a Path) -> &'a Path {
+        if file == self.root { file.parent().unwrap_or(file) } else { &self.root }
     }
 
     /// The name of a selected file for people.

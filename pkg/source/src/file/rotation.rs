@@ -8,6 +8,7 @@ use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use tailwater_model::format::format_bytes;
 use tokio::time::Instant;
@@ -19,6 +20,22 @@ use super::reader::Shared;
 use super::tracked::{Status, Tracked};
 use crate::NoticeKind;
 use crate::checkpoint::Inode;
+
+/// The position of a file outlives its absence for this time.
+pub(super) const MAX_ABSENCE: Duration = Duration::from_secs(600);
+
+/// The state of a known file that is not found.
+pub(super) struct Absence {
+    since: Instant,
+    /// True if the user has been told that lines may be missing.
+    pub(super) is_reported: bool,
+}
+
+impl Absence {
+    fn new() -> Self {
+        Self { since: Instant::now(), is_reported: false }
+    }
+}
 
 impl Tracked {
     /// Searches for the file, or for a copy that is not `taken`. Returns false if there is neither.
@@ -33,6 +50,7 @@ impl Tracked {
     ) -> bool {
         if let Some(Found { path, metadata }) = self.locate(folders) {
             self.location = path;
+            self.absence = None;
             if self.version != Some(version(&metadata)) {
                 self.version = None;
             }
@@ -47,6 +65,23 @@ impl Tracked {
             }
         }
         false
+    }
+
+    /// Moves on to a new file with this one's name, if that has replaced it and has all its bytes.
+    pub(super) fn continue_in_replacement(&mut self, taken: &mut HashSet<Inode>, shared: &mut Shared) {
+        let Some(new) = Found::at(self.origin()).filter(|new| !taken.contains(&new.inode())) else { return };
+        let has_all = self.with_file(|old| identity::is_copy(old, old.metadata()?.len(), &File::open(&new.path)?));
+        if !has_all.unwrap_or(false) {
+            return;
+        }
+
+        // The name may have had no file for a moment.
+        let had_ended = std::mem::take(&mut self.position.ended);
+        if self.continue_in(&new.path, &new.metadata, shared).unwrap_or(false) {
+            taken.insert(new.inode());
+        } else {
+            self.position.ended = had_ended;
+        }
     }
 
     /// The present place of the file itself.
@@ -186,6 +221,7 @@ impl Tracked {
 
         self.status = if is_origin { Status::Listed } else { Status::Unlisted };
         self.location = path.to_owned();
+        self.absence = None;
         self.position.inode = inode(metadata);
         self.next_look = Instant::now();
         self.reader = None;
@@ -201,7 +237,27 @@ impl Tracked {
         if self.context.options.repeats_history { NoticeKind::Info } else { NoticeKind::Gap }
     }
 
-    pub(super) fn report_disappearance(&self) {
+    /// Keeps the position of a file that is not found, if it may return. Returns false otherwise.
+    ///
+    /// `is_unmounted` says that the folder of its source is empty, as a mount point is at first.
+    pub(super) fn await_return(&mut self, is_unmounted: bool) -> bool {
+        let is_worth_waiting = is_unmounted || (self.context.options.follow && !self.position.ended);
+        if !is_worth_waiting || self.origin().exists() {
+            return false;
+        }
+
+        let since = self.absence.get_or_insert_with(Absence::new).since;
+        if !is_unmounted || since.elapsed() >= MAX_ABSENCE {
+            self.report_disappearance();
+        }
+        is_unmounted || since.elapsed() < MAX_ABSENCE
+    }
+
+    pub(super) fn report_disappearance(&mut self) {
+        if self.absence.as_mut().is_some_and(|absence| std::mem::replace(&mut absence.is_reported, true)) {
+            return;
+        }
+
         let unwatched = self.unwatched_kind();
         let (kind, text) = match self.reader.as_ref().map(|reader| self.size.saturating_sub(reader.offset)) {
             Some(0) => (NoticeKind::Info, "was truncated, reading from its start".to_owned()),

@@ -98,6 +98,10 @@ impl Files {
 
         let present = self.tracked.iter().filter(|file| file.status != Status::Replaced);
         let mut taken: HashSet<_> = present.map(|file| file.position.inode).collect();
+        for file in self.tracked.iter_mut().filter(|file| file.is_deleted()) {
+            file.continue_in_replacement(&mut taken, &mut self.shared);
+        }
+
         let new_folders: BTreeSet<_> = listed.values().filter_map(|file| file.path.parent()).collect();
         let new_folders: Vec<_> = new_folders.into_iter().take(MAX_NEW_FOLDERS).map(Path::to_owned).collect();
         missing
@@ -115,7 +119,15 @@ impl Files {
             let file = &mut self.tracked[index];
             let may_return = file.origin().try_exists().is_err()
                 || self.sources.iter().any(|(pattern, _)| pattern.is_unavailable(file.origin()));
-            if file.status == Status::Replaced || !may_return {
+            let mut sources = self.sources.iter().filter(|(pattern, _)| pattern.matches(file.origin()));
+            let is_unmounted =
+                sources.any(|(pattern, _)| pattern.has_empty_folder(file.origin(), file.position.inode.device));
+            if file.status != Status::Replaced && is_unmounted && file.absence.is_none() {
+                let text = "its folder is empty; the positions of its files are kept until they return";
+                self.sink.notify(NoticeKind::Warning, &file.context.name, text);
+            }
+
+            if file.status == Status::Replaced || !(may_return || file.await_return(is_unmounted)) {
                 file.report_disappearance();
                 file.abandon(&mut self.shared);
                 file.forget();
@@ -194,6 +206,7 @@ impl Files {
                         file.changed_at = now;
                     }
                     file.status = Status::Listed;
+                    file.absence = None;
 
                     if file.reader.is_none() && file.version != Some(version(&found.metadata)) {
                         file.version = None;
@@ -216,7 +229,8 @@ impl Files {
                 None => {}
             }
 
-            let is_due = was_listed || file.version.is_none() || searches_all;
+            let has_news = if file.absence.is_some() { file.origin().exists() } else { file.version.is_none() };
+            let is_due = was_listed || has_news || searches_all;
             match file.status {
                 Status::Listed => {
                     listed.remove(&file.position.inode);
@@ -235,7 +249,10 @@ impl Files {
         let name = file_name(&candidate.path);
         let stems = name.match_indices(|c: char| !c.is_alphabetic()).map(|(at, _)| &name[..at]).chain([&*name]);
         let known = stems.filter_map(|stem| by_stem.get(stem)).flat_map(|indexes| indexes.iter().rev());
-        let is_related = |index: &usize| stamp(&name, self.tracked[*index].origin()).is_some();
+        let is_related = |index: &usize| {
+            let file = &self.tracked[*index];
+            stamp(&name, file.origin()).is_some() || (file.origin() == candidate.path && file.is_deleted())
+        };
         let originals: Vec<_> = known.copied().filter(is_related).take(MAX_ORIGINALS).collect();
 
         let written = Timestamp(modified(&candidate.metadata));

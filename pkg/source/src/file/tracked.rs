@@ -15,6 +15,7 @@ use super::changes::Changes;
 use super::identity::{self, Version};
 use super::pattern::{Pattern, without_rotation};
 use super::reader::{FileReader, Read, Shared, has_records};
+use super::rotation::Absence;
 use crate::checkpoint::{FilePosition, Position};
 use crate::context::Context;
 use crate::scrape::FileGauges;
@@ -53,6 +54,7 @@ pub(super) struct Tracked {
     pub(super) location: PathBuf,
     pub(super) position: FilePosition,
     pub(super) status: Status,
+    pub(super) absence: Option<Absence>,
     pub(super) reader: Option<FileReader>,
     /// The size at the last look.
     pub(super) size: u64,
@@ -116,6 +118,7 @@ impl Tracked {
             location,
             position,
             status: Status::Listed,
+            absence: None,
             reader: None,
             size: 0,
             version: None,
