@@ -179,3 +179,40 @@ async fn deleted_file_is_a_gap_once() {
     assert!(!setup.send_once(&["app.log"]).await.stderr().contains("missing"));
     assert_numbered(&texts(&setup.stored().await), 0..9);
 }
+
+#[tokio::test]
+async fn preallocated_file_is_read_as_it_is_filled() {
+    let setup = Setup::new().await;
+    let fill = async |offset: usize, text: &str| {
+        setup.project.write("piece", text);
+        change(&setup, &format!("dd if=piece of=app.log bs=1 seek={offset} conv=notrunc")).await;
+    };
+    change(&setup, "lines 0 4 >app.log; truncate -s 4M app.log").await;
+    let agent = setup.agent(&["*.log"]);
+    setup.wait_for(5).await;
+    fill(numbered(0..5).len(), "line 5\nli").await;
+    setup.finish(agent, 0..6).await;
+
+    let agent = setup.agent(&["*.log"]);
+    fill(numbered(0..6).len(), &numbered(6..300)).await;
+    setup.wait_for(300).await;
+    fill(3 << 20, &numbered(300..305)).await;
+    setup.finish(agent, 0..305).await;
+}
+
+#[tokio::test]
+async fn one_zero_makes_no_binary_file() {
+    let setup = Setup::new().await;
+    setup.project.write("logs/ldap.log", "bind failed: data 52e, v4563\0\nnext\n");
+    setup.project.write("logs/wtmp", b"\x07\0\0\0pts/0\0\0\0root\n");
+    setup.send_once(&["logs"]).await;
+    assert_eq!(texts(&setup.stored().await), ["bind failed: data 52e, v4563\0", "next"]);
+}
+
+#[tokio::test]
+async fn push_skips_holes() {
+    let setup = Setup::new().await;
+    change(&setup, "truncate -s 400K app.log; lines 0 4 >>app.log; truncate -s 1M app.log").await;
+    setup.project.run(&["push", "--addr", &setup.url, "-l", "service_name=app", "app.log"], 0).await;
+    assert_numbered(&setup.stored_of("app").await, 0..5);
+}

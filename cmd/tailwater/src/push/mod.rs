@@ -195,7 +195,7 @@ impl InputPusher {
     async fn push_input(&mut self, input: Input) -> Result<(), Error> {
         let Input { name, conversion, mut chunks } = input;
         let unreadable = |e: io::Error| Error::Failed(format!("{name}: {e}"));
-        let mut reader = LineReader::new(self.encoding, MAX_LINE_BYTES);
+        let mut reader = LineReader::new(self.encoding, MAX_LINE_BYTES).skipping_holes();
         if conversion == Conversion::FromWindows1252 {
             reader.assume(WINDOWS_1252);
         }

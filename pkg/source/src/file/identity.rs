@@ -8,6 +8,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::zeros::without_zeros;
 use crate::checkpoint::{FilePosition, Inode};
 use crate::lines::{self, EncodingChoice};
 
@@ -55,6 +56,12 @@ pub(super) fn before(file: &File, offset: u64) -> io::Result<Vec<u8>> {
 }
 
 impl FilePosition {
+    /// Notes the first bytes, except for zeros at their end, which may be filled in later.
+    pub(super) fn set_head(&mut self, head: &[u8]) {
+        let written = without_zeros(head);
+        self.head = (written.len(), xxh3_64(written));
+    }
+
     pub(super) fn has_head(&self, head: &[u8]) -> bool {
         let (length, hash) = self.head;
         head.get(..length).is_some_and(|head| xxh3_64(head) == hash)
@@ -69,7 +76,7 @@ impl FilePosition {
         let head = head(file)?;
         let mark = xxh3_64(&before(file, offset)?);
 
-        self.head = (head.len(), xxh3_64(&head));
+        self.set_head(&head);
         self.offset = offset;
         self.mark = mark;
         Ok(())
@@ -96,9 +103,30 @@ pub(super) fn skip_reason(head: &[u8], choice: EncodingChoice, is_named: bool) -
         return Some(format!("is skipped: {error}"));
     }
 
-    // Leading zeros are the hole that truncation leaves.
-    let has_zero = head.iter().skip_while(|byte| **byte == 0).any(|byte| *byte == 0);
-    (has_zero && !is_named && lines::newline_of(head, choice).len() == 1).then(|| "is binary and is skipped".to_owned())
+    let is_skipped = !is_named && lines::newline_of(head, choice).len() == 1 && is_binary(head);
+    is_skipped.then(|| "is binary and is skipped".to_owned())
+}
+
+/// Returns true if a beginning has zeros that text does not explain. Text may have holes before its
+/// lines, unwritten space at its end, and the odd zero that ends a string of C.
+fn is_binary(head: &[u8]) -> bool {
+    const MIN_BYTES_PER_ZERO: usize = 8;
+
+    let is_control = |byte: &u8| matches!(byte, 1..=6 | 0x0e..=0x1a | 0x1c..=0x1f);
+    if head.contains(&0) && head.iter().any(is_control) {
+        return true;
+    }
+
+    let written = without_zeros(head);
+    let mut zeros = 0;
+    for line in written.split(|byte| *byte == b'\n') {
+        let hole = line.iter().take_while(|byte| **byte == 0).count();
+        if memchr::memmem::find(&line[hole..], &[0, 0]).is_some() {
+            return true;
+        }
+        zeros += memchr::memchr_iter(0, &line[hole..]).count();
+    }
+    zeros > 1 && zeros * MIN_BYTES_PER_ZERO > written.len()
 }
 
 /// The offset of the last `lines` complete lines of a file of `size` bytes.

@@ -19,6 +19,7 @@ mod rotation;
 mod scan;
 mod targets;
 mod tracked;
+mod zeros;
 
 use std::collections::{HashMap, HashSet};
 use std::io;

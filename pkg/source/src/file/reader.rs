@@ -20,6 +20,7 @@ use super::changes::{Changes, Watch};
 use super::container::{PodFile, Record};
 use super::identity::{self, HEAD_BYTES, MARK_BYTES};
 use super::pattern::service_name;
+use super::zeros::{Zeros, without_zeros};
 use crate::assembler::{Assembler, Pieces, UniqueTimes};
 use crate::checkpoint::{FilePosition, TimedRange};
 use crate::context::Context;
@@ -73,6 +74,7 @@ pub(super) struct FileReader {
     pub(super) offset: u64,
     /// Earlier lines were written before the start.
     pub(super) old_end: u64,
+    pub(super) zeros: Zeros,
     pub(super) assembler: Assembler<TimedRange>,
     context: Arc<Context>,
     name: String,
@@ -123,6 +125,7 @@ impl FileReader {
             file,
             watch: None,
             old_end: 0,
+            zeros: Zeros::default(),
             head,
             offset: position.offset,
             assembler,
@@ -142,25 +145,46 @@ impl FileReader {
         let wanted = known + end.saturating_sub(self.offset).min(Chunk::TARGET_BYTES as u64) as usize;
         let length = self.file.read_at(&mut shared.buffer[..wanted], start)?;
         let head = identity::head(&self.file)?;
-        let is_same_head =
-            head.starts_with(&self.head) && head.len() as u64 >= (start + length as u64).min(HEAD_BYTES as u64);
+        let is_same_head = head.starts_with(without_zeros(&self.head))
+            && head.len() as u64 >= (start + length as u64).min(HEAD_BYTES as u64);
 
         if !is_same_head || !shared.buffer[..length].starts_with(&self.last_bytes) {
             return Ok(Read::Replaced);
         }
 
-        position.head = (head.len(), xxh3_64(&head));
+        position.set_head(&head);
         self.head = head;
-        let used = known + self.push_bytes(&shared.buffer[known..length]);
+        let written = known + self.written_length(&shared.buffer[known..length]);
+        self.zeros.are_awaited = false;
+        if written < length {
+            // If data follows, the zeros are read again, because they may have been filled since.
+            self.zeros.search(&self.file, start + length as u64)?;
+        }
+
+        let used = known + self.push_bytes(&shared.buffer[known..written]);
+        self.zeros.are_awaited &= used == written;
         self.offset = start + used as u64;
         shared.buffer[used.saturating_sub(MARK_BYTES)..used].clone_into(&mut self.last_bytes);
-        self.is_at_end = self.offset >= end || length == known;
+        self.is_at_end = self.offset >= end || length == known || self.zeros.are_awaited;
         self.push_lines(shared);
         self.advance(position, &shared.buffer[..used]);
         if self.is_at_end {
             self.lines.shrink();
         }
         Ok(if self.is_at_end { Read::End } else { Read::More })
+    }
+
+    /// The length of the next bytes without the zeros that may reach the end of the file.
+    fn written_length(&self, bytes: &[u8]) -> usize {
+        let choice = self.context.options.encoding;
+        if choice == EncodingChoice::Raw || self.offset + bytes.len() as u64 <= self.zeros.last_data {
+            return bytes.len();
+        }
+
+        // A character of UTF-16 may end in a zero.
+        let unit = lines::newline_of(&self.head, choice).len() as u64;
+        let end = (self.offset + without_zeros(bytes).len() as u64).next_multiple_of(unit);
+        bytes.len().min((end - self.offset) as usize)
     }
 
     /// Passes bytes to the line reader, except the zeros that a writer leaves before its lines

@@ -202,8 +202,8 @@ impl Tracked {
 
         // Older rotations may begin with the same lines.
         let is_recent = is_origin || modified(metadata) >= position.found.saturating_sub(CLOCK_SLACK_NANOS);
-        let has_head =
-            position.has_head(&head) || self.reader.as_ref().is_some_and(|known| known.head.starts_with(&head));
+        let has_head = (position.head.0 > 0 && position.has_head(&head))
+            || self.reader.as_ref().is_some_and(|known| known.head.starts_with(&head));
         if (is_origin && position.ended) || inode(&copy.metadata()?) != inode(metadata) {
             return Ok(false);
         }

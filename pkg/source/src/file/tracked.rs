@@ -182,7 +182,8 @@ impl Tracked {
         reader.watch.get_or_insert_with(|| shared.changes.watch(&reader.file));
 
         let metadata = reader.file.metadata()?;
-        if self.version == Some(identity::version(&metadata)) {
+        let version = identity::version(&metadata);
+        if self.version == Some(version) && !reader.zeros.may_be_filled(&reader.file, reader.offset, version) {
             reader.assembler.release_due();
         } else {
             self.read_change(shared, &metadata, now)?;
@@ -227,8 +228,9 @@ impl Tracked {
         if self.position.ended && reader.offset > start {
             self.is_still_written = true;
         }
-        self.trusts_hints = std::mem::take(&mut self.has_hint);
-        self.size = metadata.len();
+        // Writes to mapped memory give no hints.
+        self.trusts_hints = std::mem::take(&mut self.has_hint) && !reader.zeros.are_awaited;
+        self.size = if reader.zeros.are_awaited { reader.offset } else { metadata.len() };
         self.changed_at = now;
         if let Some(gauges) = &self.gauges {
             gauges.set_size(self.size);

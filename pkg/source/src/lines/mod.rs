@@ -134,6 +134,7 @@ pub struct LineReader {
     dropped: u64,
     has_ended: bool,
     has_lines: bool,
+    skips_holes: bool,
     /// Buffer that converted lines share.
     converted: BytesMut,
     notices: Vec<Notice>,
@@ -154,10 +155,17 @@ impl LineReader {
             dropped: 0,
             has_ended: false,
             has_lines: false,
+            skips_holes: false,
             converted: BytesMut::new(),
             notices: Vec::new(),
             notices_taken: 0,
         }
+    }
+
+    /// Leaves out the zeros before a line and at the end, as truncation and preallocation leave
+    /// them in a file. This applies neither to raw input nor to UTF-16.
+    pub fn skipping_holes(self) -> Self {
+        Self { skips_holes: self.choice != EncodingChoice::Raw, ..self }
     }
 
     /// Continues with the line at `offset` of an input that begins with `start`.
@@ -219,6 +227,13 @@ impl LineReader {
         let Some(encoding) = self.encoding else { return Ok(None) };
         let crlf = line_ending(encoding);
         let (carriage_return, newline) = crlf.split_at(crlf.len() / 2);
+        let skips_holes = self.skips_holes && newline.len() == 1;
+        if skips_holes && self.searched == 0 {
+            let zeros = self.pending.iter().take_while(|byte| **byte == 0).count();
+            self.pending.advance(zeros);
+            self.offset += zeros as u64;
+        }
+
         let (length, ending) = match self.find(newline) {
             Some(length) => (length, newline.len()),
             None if self.has_ended && !self.pending.is_empty() => (self.pending.len(), 0),
@@ -232,6 +247,9 @@ impl LineReader {
         self.searched = 0;
         self.dropped = 0;
         text.truncate(length.min(self.max_line_bytes));
+        if skips_holes && ending == 0 {
+            text.truncate(text.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
+        }
 
         if self.choice != EncodingChoice::Raw {
             if ending > 0 && !is_partial && text.ends_with(carriage_return) {

@@ -106,3 +106,20 @@ fn random_input_is_independent_of_chunks() {
         read(&input, Auto);
     }
 }
+
+#[test]
+fn holes_are_skipped_on_request() {
+    let input = [&[0; 100][..], b"one\n\0\0t\0o\nlast\0\0\0"].concat();
+    for size in 1..=input.len() {
+        let mut reader = LineReader::new(Auto, MAX_LINE).skipping_holes();
+        let mut lines = Vec::new();
+        for chunk in input.chunks(size) {
+            reader.push_bytes(chunk);
+            lines.extend(std::iter::from_fn(|| reader.next_line().unwrap()));
+        }
+
+        reader.end();
+        lines.extend(reader.next_line().unwrap());
+        assert_eq!(texts(&lines), [&b"one"[..], b"t\0o", b"last"], "by {size}");
+    }
+}
