@@ -81,6 +81,31 @@ async fn compressed_rotation_that_was_never_read_is_a_gap() {
     assert_contains(&agent.stderr(), &["lines may be missing", "1 rotated file"]);
 }
 
+#[tokio::test]
+async fn unread_end_in_a_compressed_copy_is_a_gap() {
+    let (setup, mut agent) = following(&["app.log"]).await;
+    agent.signal("STOP").await;
+    change(&setup, "sleep 0.1; echo lost >>app.log; gzip <app.log >app.log.1.gz; lines 5 9 >app.log").await;
+    agent.signal("CONT").await;
+
+    setup.wait_for(10).await;
+    assert_eq!(agent.stop("TERM").await, 0);
+    assert_contains(&agent.stderr(), &["lines are missing", "5 B unread"]);
+}
+
+#[tokio::test]
+async fn copy_of_a_file_that_was_only_seen_empty_is_read() {
+    let (setup, agent) = following(&["app.log"]).await;
+    change(&setup, ": >app.log").await;
+    agent.wait_for_stderr("was truncated").await;
+    change(&setup, "sleep 0.5").await;
+
+    agent.signal("STOP").await;
+    change(&setup, "lines 5 9 >>app.log; cp app.log app.log.1; : >app.log").await;
+    agent.signal("CONT").await;
+    setup.finish(agent, 0..10).await;
+}
+
 /// Rotates three times under a running agent, and twice without it.
 async fn rotate_with(pattern: &str, rules: &str) {
     let setup = Setup::new().await;

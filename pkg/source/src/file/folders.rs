@@ -107,7 +107,7 @@ impl Folders {
         path
     }
 
-    /// The folders around `home`, nearest first: those in it, above it, beside it, and two below it.
+    /// The folders around `home`, nearest first: in it, above it, beside it, and two below it.
     pub(super) fn nearby(&mut self, home: &Path) -> Vec<PathBuf> {
         let inner = self.inner_folders(home);
         let mut nearby = inner.clone();

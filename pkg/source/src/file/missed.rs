@@ -75,7 +75,7 @@ impl History {
 
         let files = match &self.example {
             Some((example, scheme)) => {
-                // Some programs compress an old rotation late, so its date tells more than its time.
+                // Some programs compress an old rotation late, so the date in its name decides.
                 let own_name = file_name(&example.path);
                 let is_later = |name: &str| scheme.matches(name) && (!scheme.has_dates() || name > &*own_name);
                 let folder = folders.enter_parent(&example.path);

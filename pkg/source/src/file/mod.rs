@@ -72,6 +72,8 @@ pub(crate) struct Files {
     reported: HashMap<PathBuf, Instant>,
     shared: Shared,
     scans: u64,
+    /// The start of the scan, and a nanosecond more for each file that it has found.
+    next_found: i64,
 }
 
 impl Files {
@@ -104,6 +106,7 @@ impl Files {
             reported: HashMap::new(),
             shared: Shared::new(),
             scans: 0,
+            next_found: 0,
         };
 
         files.update_targets();

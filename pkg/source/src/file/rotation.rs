@@ -5,21 +5,24 @@
 
 use std::collections::HashSet;
 use std::fs::{self, File, Metadata};
-use std::io;
+use std::io::{self, BufReader, Read as _};
 use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use flate2::bufread::GzDecoder;
 use tailwater_model::format::format_bytes;
 use tokio::time::Instant;
 
 use super::folders::{CLOCK_SLACK_NANOS, Folders, Found, with_link_target};
 use super::identity::{self, HEAD_BYTES, inode, modified, version};
+use super::names::{stamp, stem};
 use super::pattern::is_rotation_of;
 use super::reader::Shared;
 use super::tracked::{Status, Tracked};
 use crate::NoticeKind;
-use crate::checkpoint::Inode;
+use crate::checkpoint::{FilePosition, Inode};
 
 /// The position of a file outlives its absence for this time.
 pub(super) const MAX_ABSENCE: Duration = Duration::from_secs(600);
@@ -32,9 +35,24 @@ pub(super) struct Absence {
 }
 
 impl Absence {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self { since: Instant::now(), is_reported: false }
     }
+}
+
+/// The number of bytes after `offset` in a gzip file, if it begins as the known file did.
+fn unread_in_gzip(packed: &Found, position: &FilePosition, offset: u64) -> io::Result<Option<u32>> {
+    let file = File::open(&packed.path)?;
+    let mut head = Vec::new();
+    GzDecoder::new(BufReader::new(&file)).take(HEAD_BYTES as u64).read_to_end(&mut head)?;
+    if offset == 0 || !position.has_head(&head) {
+        return Ok(None);
+    }
+
+    // The file ends with the lower 32 bits of the unpacked size.
+    let mut size = [0; 4];
+    file.read_exact_at(&mut size, packed.metadata.len().saturating_sub(4))?;
+    Ok(u32::from_le_bytes(size).checked_sub(offset as u32))
 }
 
 impl Tracked {
@@ -162,7 +180,8 @@ impl Tracked {
         let truncated = present.filter(|present| present.inode() == self.position.inode);
         let has_ended =
             truncated.is_none_or(|log| modified(&file.metadata) <= modified(&log.metadata) + CLOCK_SLACK_NANOS);
-        self.position.offset > 0 && file.path != self.origin() && is_younger && has_ended
+        let has_content = self.position.offset > 0 || self.position.head.0 > 0;
+        has_content && file.path != self.origin() && is_younger && has_ended
     }
 
     /// Runs `examine` on the file, which is opened for that if it is closed.
@@ -229,6 +248,21 @@ impl Tracked {
         let _reported_by_the_next_look = self.open();
         self.send_position();
         Ok(true)
+    }
+
+    /// Learns the last size of a truncated file from its copy, if that is already compressed.
+    pub(super) fn note_compressed_copy(&mut self, folders: &mut Folders) {
+        let Some(reader) = &self.reader else { return };
+        let log = self.origin();
+        let folder = folders.enter_parent(log);
+        let is_copy = |name: &str| name.strip_suffix(".gz").is_some_and(|name| stamp(name, log).is_some());
+        let Some(newest) = folders.named(&folder, &stem(log), is_copy).pop() else { return };
+
+        if modified(&newest.metadata) >= self.position.found
+            && let Ok(Some(unread)) = unread_in_gzip(&newest, &self.position, reader.offset)
+        {
+            self.size = self.size.max(reader.offset + u64::from(unread));
+        }
     }
 
     /// The kind of the notice that lines between two runs are missing.

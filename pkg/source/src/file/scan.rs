@@ -19,6 +19,7 @@ use super::folders::{Folders, Found, age_order};
 use super::identity::{self, inode, modified, version};
 use super::names::{file_name, stamp, stem};
 use super::pattern::{Pattern, is_rotation_of, without_rotation};
+use super::rotation::Absence;
 use super::tracked::{Status, Tracked, start_offset};
 use crate::checkpoint::{FilePosition, Inode, Position};
 use crate::context::Context;
@@ -37,7 +38,7 @@ const COPY_TIME: Duration = Duration::from_secs(5);
 /// Most folders with new files in which a scan searches for copies.
 const MAX_NEW_FOLDERS: usize = 64;
 /// Most known files with which a new one is compared.
-const MAX_ORIGINALS: usize = 32;
+const MAX_ORIGINALS: usize = 128;
 
 /// An existing file.
 pub(super) struct Candidate {
@@ -81,6 +82,7 @@ impl Files {
 
     /// Returns false if a rotation is in progress, whose renames may have hidden files.
     fn try_scan(&mut self, attempt: u32) -> bool {
+        self.next_found = self.next_found.max(Timestamp::now().0);
         let mut listed = self.list();
         let mut folders = Folders::default();
         self.skipped.retain(|inode, _| listed.contains_key(inode));
@@ -89,8 +91,9 @@ impl Files {
         let searches_all = attempt > 1 || self.scans.is_multiple_of(SEARCH_EVERY);
         let mut missing = self.update_tracked(&mut listed, searches_all);
 
-        // An empty file may have been filled, copied and truncated between two runs.
-        let was_empty = |file: &&Tracked| self.scans == 0 && file.position.offset == 0;
+        // An empty file may have been filled, copied and truncated between two looks or runs.
+        let was_empty =
+            |file: &&Tracked| file.has_changed_while_empty || (self.scans == 0 && file.position.offset == 0);
         let mut renewed: Vec<_> = self.tracked.iter().filter(was_empty).map(|file| file.origin().to_owned()).collect();
         if missing.is_empty() && listed.is_empty() && renewed.is_empty() && self.undecided.is_empty() {
             return true;
@@ -114,6 +117,10 @@ impl Files {
             return false;
         }
 
+        for file in &mut self.tracked {
+            file.has_changed_while_empty = false;
+        }
+
         self.report_compressed(&missed);
         for index in missing {
             let file = &mut self.tracked[index];
@@ -127,7 +134,10 @@ impl Files {
                 self.sink.notify(NoticeKind::Warning, &file.context.name, text);
             }
 
-            if file.status == Status::Replaced || !(may_return || file.await_return(is_unmounted)) {
+            if file.status != Status::Replaced && may_return {
+                file.absence.get_or_insert_with(Absence::new);
+            } else if file.status == Status::Replaced || !file.await_return(is_unmounted) {
+                file.note_compressed_copy(&mut folders);
                 file.report_disappearance();
                 file.abandon(&mut self.shared);
                 file.forget();
@@ -341,8 +351,14 @@ impl Files {
             Some(offset) if offset <= metadata.len() => offset,
             _ => start_offset(context, &name, origin, &file, start)?,
         };
-        let found = self.shared.next_time.max(Timestamp::now().0);
-        self.shared.next_time = found + 1;
+        let mut found = self.next_found;
+        self.next_found += 1;
+        if origin != path {
+            // The search for its successors begins at this time, and they may exist already.
+            let earlier = self.tracked.iter().rfind(|file| file.origin() == origin);
+            found = found.min(modified(metadata)).max(earlier.map_or(0, |file| file.position.found + 1));
+        }
+
         let origin = origin.to_string_lossy().into_owned();
         let mut position =
             FilePosition { path: origin, inode: inode(metadata), found, first, ..FilePosition::default() };

@@ -12,6 +12,7 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use super::changes::Changes;
+use super::folders::CLOCK_SLACK_NANOS;
 use super::identity::{self, Version};
 use super::pattern::{Pattern, without_rotation};
 use super::reader::{FileReader, Read, Shared, has_records};
@@ -64,6 +65,8 @@ pub(super) struct Tracked {
     backlog_end: u64,
     /// True if the file has grown after its rotation.
     is_still_written: bool,
+    /// True if the file has changed at offset 0 since the last scan.
+    pub(super) has_changed_while_empty: bool,
     has_hint: bool,
     /// True if the last change came with a hint.
     trusts_hints: bool,
@@ -124,6 +127,7 @@ impl Tracked {
             version: None,
             backlog_end: 0,
             is_still_written: false,
+            has_changed_while_empty: false,
             has_hint: false,
             trusts_hints: false,
             changed_at: now,
@@ -209,6 +213,8 @@ impl Tracked {
 
         // A chunk is backlog as a whole or not at all, so a read stops at the end of the backlog.
         let start = reader.offset;
+        self.has_changed_while_empty |=
+            start == 0 && identity::modified(metadata) >= self.position.found.saturating_sub(CLOCK_SLACK_NANOS);
         let end = if start < self.backlog_end { self.backlog_end.min(metadata.len()) } else { metadata.len() };
         let read = reader.read(shared, end, &mut self.position)?;
         if reader.offset == self.backlog_end {
