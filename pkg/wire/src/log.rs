@@ -112,17 +112,6 @@ pub enum LogError {
     },
 }
 
-impl LogError {
-    /// The text for a notice. It omits the log's ID, because the notice names the member.
-    #[must_use]
-    pub fn notice_reason(&self) -> String {
-        match self {
-            Self::Unavailable { reason, .. } => reason.clone(),
-            other => other.to_string(),
-        }
-    }
-}
-
 /// A response that may be incomplete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Partial<T> {

@@ -33,7 +33,7 @@ use crate::log_set::LogSetWatch;
 use crate::metrics::Metrics;
 use crate::tail::feed::FeedTenant;
 use crate::tail::sources::{Positions, Source, SourceId, Sources};
-use crate::tail::unavailable::UnavailableLogs;
+use crate::tail::unavailable::{UnavailableLogs, notice_reason};
 
 /// Delay before a log's position is requested again.
 const POSITION_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
@@ -387,7 +387,7 @@ impl LogFollowers {
     fn retry_position(&mut self, log: LogId, error: &LogError) {
         let Some(entry) = self.logs.get_mut(&log) else { return };
         let delay = entry.backoff.next_delay();
-        self.mark_unavailable(log, &error.notice_reason().into());
+        self.mark_unavailable(log, &notice_reason(error).into());
         self.request_position(log, delay);
     }
 

@@ -37,7 +37,7 @@ use crate::tail::log_access::LogAccess;
 use crate::tail::replay::{PendingRead, ReplayedLines, with_tenant_label};
 use crate::tail::session::MAX_HISTORY_LINES;
 use crate::tail::sources::{Source, SourceId};
-use crate::tail::unavailable::UnavailableLogs;
+use crate::tail::unavailable::{UnavailableLogs, notice_reason};
 
 /// Timeout of a read.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
@@ -314,7 +314,7 @@ impl HistoryReader {
                     }
                     // The lines of an ended log are in blocks, unless an operator has given it up.
                     Ok(Err(_)) if !self.resumed && !self.is_listed(log) => {}
-                    Ok(Err(error)) => history.add_missing(MissingPart::Log(log), error.notice_reason()),
+                    Ok(Err(error)) => history.add_missing(MissingPart::Log(log), notice_reason(&error)),
                     Err(_elapsed) => history.add_missing(MissingPart::Log(log), "it did not answer in time".into()),
                 }
             }
@@ -414,7 +414,7 @@ impl HistoryReader {
                     continue;
                 }
                 Err(error) => {
-                    history.add_missing(part, error.notice_reason());
+                    history.add_missing(part, notice_reason(&error));
                     continue;
                 }
             };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tailwater_model::LogId;
 use tailwater_wire::frame::Notice;
-use tailwater_wire::log::OWNER_IS_LEAVING;
+use tailwater_wire::log::{LogError, OWNER_IS_LEAVING};
 
 /// Most ended logs that are remembered.
 const MAX_ENDED: usize = 64;
@@ -35,6 +35,14 @@ impl Absence {
 
     fn back(&self, log: LogId) -> Notice {
         Notice::Back { what: log.to_string(), member: self.member.as_deref().map(str::to_owned) }
+    }
+}
+
+/// The text of an error in a notice. It omits the log's ID, because the notice names the member.
+pub(super) fn notice_reason(error: &LogError) -> String {
+    match error {
+        LogError::Unavailable { reason, .. } => reason.clone(),
+        other => other.to_string(),
     }
 }
 
