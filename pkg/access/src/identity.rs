@@ -97,7 +97,7 @@ pub struct Identity {
     /// Public name of the credential: the ID of a token, or the first digits of a JWT's hash.
     pub credential: String,
     /// The hash of a token, the fingerprint of the key that signed a JWT, or the hash of the rule
-    /// that gave a sign-in its role. The identity ends when the server no longer has it.
+    /// that gave a sign-in its role. The identity lasts only while the server has it.
     pub anchor: Digest,
     /// The role in all tenants.
     pub role: Arc<Role>,

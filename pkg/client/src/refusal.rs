@@ -39,7 +39,7 @@ pub enum RefusalCause {
     SeveralTenants,
     /// The server needs a token.
     TokenMissing,
-    /// The token of `tailwater login` is no longer accepted.
+    /// The token of `tailwater login` has expired or is revoked.
     SignInEnded,
     /// The token or its role does not allow the request.
     TokenInsufficient,

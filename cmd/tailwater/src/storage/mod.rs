@@ -54,7 +54,7 @@ enum StorageCommand {
     Ls(ls::LsArgs),
     /// Verify every block, and name lost lines; exit code 1 if something is wrong
     Check(check::CheckArgs),
-    /// Accept that a write-ahead log has lost lines, so that queries no longer warn of them
+    /// Accept that a write-ahead log has lost lines, which ends the warnings of queries
     AcceptLoss(Box<accept_loss::AcceptLossArgs>),
     /// Print the lines of a tenant that match a query
     Cat(cat::CatArgs),

@@ -1,7 +1,7 @@
 //! ID tokens of OpenID Connect (Core 1.0, 3.1.3.7), and the sign-ins that they give.
 //!
 //! Invariant: a sign-in depends on the rule that gave its role, and not on the provider's keys. It
-//! outlasts their rotation, and ends when the configuration no longer has that rule.
+//! outlasts their rotation, and ends when that rule is changed or removed.
 
 use std::path::PathBuf;
 use std::sync::Arc;

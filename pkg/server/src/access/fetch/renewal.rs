@@ -12,7 +12,7 @@ use tailwater_oidc::Error;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// Time after which a key that the issuer has withdrawn is no longer accepted.
+/// Longest time for which a key is accepted after a reachable issuer has withdrawn it.
 const INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_INTERVAL: Duration = Duration::from_secs(15);
 const MIN_INTERVAL: Duration = Duration::from_secs(2);
