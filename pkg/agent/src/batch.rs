@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 use tailwater_client::push::{BodyBuilder, BodyFormat};
-use tailwater_logql::level;
+use tailwater_meaning::level;
 use tailwater_model::{Labels, Timestamp};
 use tailwater_sessions::{Level, source_of};
 use tailwater_source::{Entry, Event, Progress};

@@ -1,27 +1,20 @@
 //! Derives structured metadata from the text of a line.
 
-use std::sync::LazyLock;
+use std::borrow::Cow;
 
 use regex::bytes::Regex;
 use smallvec::SmallVec;
-use tailwater_logql::level;
-use tailwater_logql::pipeline::decolorize;
+use tailwater_meaning::id::{self, CORRELATION_ID, ID_BYTES};
+use tailwater_meaning::{Level, colour, level};
 use tailwater_source::{Entry, Stream};
 
-use crate::correlation::{self, CORRELATION_ID};
-
 const ESCAPE: u8 = 0x1b;
-
-/// A crash names no level, and must not vanish under a filter for errors.
-static STACK_TRACE: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"(?-u)^(?:Traceback |panic: |.*(?:Error|Exception)\b).*\n")
-        .expect("the expression is a constant that the tests compile")
-});
 
 /// Names and values of structured metadata.
 pub type Metadata<'a> = SmallVec<[(&'a str, &'a str); 6]>;
 
-/// Finds the correlation ID of a line, and a level that colours or a stack trace would hide.
+/// Finds the correlation ID of a line, and the level of an entry with colours or several lines,
+/// which Loki would miss.
 pub struct Enricher {
     /// `None` if nothing is derived.
     id_patterns: Option<Vec<Regex>>,
@@ -34,7 +27,7 @@ pub struct Enrichment<'a> {
     pub plain: &'a [u8],
     /// The first ID that a pattern or a known field name gives.
     pub id: Option<&'a str>,
-    /// Its level, if servers would not find it.
+    /// Its level, if Loki may not find it.
     level: Option<&'a str>,
     own: &'a [(String, String)],
 }
@@ -57,21 +50,28 @@ impl Enricher {
         };
 
         let is_usual = memchr::memchr2(ESCAPE, b'\n', entry.line).is_none();
-        let is_coloured = !is_usual && decolorize(entry.line, &mut self.plain);
-        let plain = if is_coloured { &self.plain } else { entry.line };
+        let mut plain = entry.line;
+        if !is_usual && let Cow::Owned(stripped) = colour::strip(entry.line) {
+            self.plain = stripped;
+            plain = &self.plain;
+        }
 
-        let level = if is_usual || has_level(entry.stream) {
-            None
-        } else {
-            match level::detect(&entry.stream.labels, &[], plain) {
-                "unknown" => STACK_TRACE.is_match(plain).then_some("error"),
-                level if is_coloured => Some(level),
-                _ => None,
-            }
-        };
+        let is_hidden = !is_usual && !has_level(entry.stream);
+        let level = is_hidden.then(|| level::detect(&entry.stream.labels, &[], plain));
+        let level = level.filter(|name| *name != Level::Unknown.name());
 
-        Enrichment { plain, id: correlation::find(plain, id_patterns), level, own: &entry.stream.metadata }
+        let id = captured_id(plain, id_patterns).or_else(|| id::find(plain));
+        Enrichment { plain, id, level, own: &entry.stream.metadata }
     }
+}
+
+/// Returns the first group, or else the match, of the first pattern that gives an ID.
+fn captured_id<'a>(line: &'a [u8], patterns: &[Regex]) -> Option<&'a str> {
+    patterns.iter().find_map(|pattern| {
+        let groups = pattern.captures(line)?;
+        let id = groups.iter().skip(1).flatten().next().or(groups.get(0))?.as_bytes();
+        str::from_utf8(id).ok().filter(|id| (1..=*ID_BYTES.end()).contains(&id.len()))
+    })
 }
 
 fn has_level(stream: &Stream) -> bool {
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_level_is_added_only_where_servers_find_none() {
+    fn a_level_is_added_only_where_loki_may_miss_it() {
         let stream = &Arc::new(Stream {
             name: "a".into(),
             labels: Labels::from_pairs(Vec::new()),
@@ -116,7 +116,8 @@ mod tests {
             ("\x1b[33mWARN\x1b[0m slow", Some("warn")),
             ("Traceback (most recent call last):\n  a\nKeyError: 7", Some("error")),
             ("java.io.IOException: a\n\tat A.b", Some("error")),
-            ("WARN retrying after IOException\n\tat A.b", None),
+            ("WARN retrying after IOException\n\tat A.b", Some("warn")),
+            ("WARN slow", None),
             ("order {\n  lastError: 1\n}", None),
         ] {
             let entry = Entry {
@@ -129,5 +130,13 @@ mod tests {
             };
             assert_eq!(Enricher::new(Vec::new()).enrich(entry).level, level, "{line}");
         }
+    }
+
+    #[test]
+    fn patterns_of_the_user_give_ids() {
+        let patterns = [Regex::new(r"#(\d+)").unwrap(), Regex::new(r"job-\w+").unwrap()];
+
+        assert_eq!(captured_id(b"job-a order #77", &patterns), Some("77"));
+        assert_eq!(captured_id(b"job-a", &patterns), Some("job-a"));
     }
 }

@@ -9,7 +9,6 @@
 
 mod batch;
 mod blocking;
-mod correlation;
 mod disk_buffer;
 mod drain;
 mod enrich;
@@ -27,7 +26,6 @@ mod tally;
 mod testing;
 
 pub use batch::{BatchEncoder, Processing};
-pub use correlation::{CORRELATION_ID, is_id_byte};
 pub use disk_buffer::DiskBuffer;
 pub use drain::DrainPolicy;
 pub use enrich::{Enricher, Enrichment, Metadata};

@@ -43,7 +43,7 @@ impl Stages {
         }
 
         let query = Arc::new(LogQuery::compile(&expression).map_err(invalid)?);
-        let runner = query.runner(detects_level || text.contains(tailwater_logql::level::LABEL));
+        let runner = query.runner(detects_level || text.contains(tailwater_meaning::level::LABEL));
         Ok(Self { runner, has_selector, assigned })
     }
 

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use divan::{Bencher, black_box};
-use tailwater_logql::{LogQuery, level};
+use tailwater_logql::LogQuery;
+use tailwater_meaning::level;
 use tailwater_model::{Labels, Timestamp};
 
 /// Lines per sample.

@@ -89,6 +89,8 @@ pub enum Stage {
     Regexp(Text),
     /// `| pattern "…"`, valid
     Pattern(Text),
+    /// `| detect`
+    Detect,
     /// `| unpack`
     Unpack,
     /// `| line_format "…"`

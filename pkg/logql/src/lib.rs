@@ -8,7 +8,6 @@ mod codec;
 pub mod columnar;
 mod error;
 pub mod fields;
-pub mod level;
 pub mod matchers;
 pub mod metric;
 pub mod patterns;

@@ -10,7 +10,8 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use tailwater_config::PrintMode;
-use tailwater_logql::{level, parse, pretty};
+use tailwater_logql::{parse, pretty};
+use tailwater_meaning::level;
 use tailwater_model::TenantId;
 use tailwater_store::objects::Obstacle;
 

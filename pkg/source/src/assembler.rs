@@ -9,13 +9,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tailwater_meaning::Section;
 use tailwater_model::format::{format_bytes, format_duration};
 use tailwater_model::{Labels, Timestamp};
 use tokio::time::Instant;
 
 use crate::context::Context;
-use crate::multiline::{self, Section};
-use crate::{Chunk, NoticeKind, Stream, lines};
+use crate::{Chunk, NoticeKind, Stream, lines, multiline};
 
 const MAX_BEHIND: Duration = Duration::from_secs(3600);
 const MAX_AHEAD: Duration = Duration::from_secs(60);
@@ -151,7 +151,7 @@ impl<M: Copy> Assembler<M> {
             marks: Vec::new(),
             first_time: Timestamp::MIN,
             last_time: Timestamp::MIN,
-            section: Section::Text,
+            section: Section::default(),
             deadline: None,
         }));
     }
@@ -164,14 +164,14 @@ impl<M: Copy> Assembler<M> {
         let has_room = (1..multiline::MAX_LINES).contains(&output.marks.len())
             && output.text.len() + text.len() < options.max_line_bytes;
 
-        if has_room && let Some(section) = options.multiline.follow(output.section, &text) {
+        if has_room && let Some(section) = options.multiline.follow(output.section, &output.text, &text) {
             output.section = section;
             output.text.push(b'\n');
         } else {
             output.release(&mut self.chunk, &mut self.marks);
             output.section = options.multiline.begin(&text);
             output.first_time = time;
-            if output.section == Section::Complete {
+            if output.section == Section::COMPLETE {
                 self.marks.push(mark);
                 self.chunk.push(&output.stream, time, &text);
                 return;
@@ -182,17 +182,14 @@ impl<M: Copy> Assembler<M> {
         output.marks.push(mark);
         output.last_time = time;
         output.deadline = None;
-        if output.section == Section::Complete {
-            output.release(&mut self.chunk, &mut self.marks);
-        }
     }
 
     /// The moment for the next [`Self::release_due`]. `None` if no entry is held.
     pub(crate) fn deadline(&mut self) -> Option<Instant> {
         let rule = &self.context.options.multiline;
         let held = self.outputs.iter_mut().filter(|output| !output.marks.is_empty());
-        let deadlines = held.map(|Output { deadline, section, text, marks, .. }| {
-            *deadline.get_or_insert_with(|| Instant::now() + rule.wait(*section, text, marks.len()))
+        let deadlines = held.map(|Output { deadline, section, text, .. }| {
+            *deadline.get_or_insert_with(|| Instant::now() + rule.wait(*section, text))
         });
         deadlines.min()
     }
@@ -210,7 +207,7 @@ impl<M: Copy> Assembler<M> {
         for output in self.outputs.iter_mut().filter(|output| !output.marks.is_empty()) {
             let pause = time.since(output.last_time);
             let rule = &self.context.options.multiline;
-            if pause > shortest && pause > rule.wait(output.section, &output.text, output.marks.len()) {
+            if pause > shortest && pause > rule.wait(output.section, &output.text) {
                 output.release(&mut self.chunk, &mut self.marks);
             }
         }

@@ -4,6 +4,7 @@
 pub mod csv;
 pub mod escape;
 pub mod json;
+pub mod json_scan;
 
 /// Returns true if a byte passes the test. There is no early exit, so that the loop is vectorized.
 #[inline]

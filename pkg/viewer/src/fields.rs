@@ -147,7 +147,7 @@ pub(crate) fn correlation_id(line: &Line) -> Option<String> {
 
 fn is_id(text: &str) -> bool {
     (6..=128).contains(&text.len())
-        && text.bytes().all(tailwater_agent::is_id_byte)
+        && text.bytes().all(tailwater_meaning::id::is_id_byte)
         && text.contains(|c: char| c.is_ascii_digit())
 }
 

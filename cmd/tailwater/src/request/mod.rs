@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use tailwater_agent::{CORRELATION_ID, is_id_byte};
 use tailwater_client::query::batches::{Direction, QueryBatches};
 use tailwater_client::query::pages::Pages;
 use tailwater_client::response::LogEntry;
@@ -17,6 +16,7 @@ use tailwater_client::tail::event::TailEvent;
 use tailwater_client::tail::reconnect::{ReconnectingTail, TailOptions};
 use tailwater_client::tail::writer::EntryWriter;
 use tailwater_client::{Endpoint, HttpClient};
+use tailwater_meaning::id::{CORRELATION_ID, is_id_byte};
 use tailwater_model::Timestamp;
 use tailwater_model::format::{format_count, format_number};
 use tailwater_model::parse::parse_duration;

@@ -6,8 +6,8 @@ use std::io::{self, BufWriter, Seek as _, Stdout, Write as _};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tailwater_agent::CORRELATION_ID;
 use tailwater_client::response::LogEntry;
+use tailwater_meaning::id::CORRELATION_ID;
 use tailwater_model::format::format_count;
 use tailwater_model::{LabelSet, Timestamp};
 use tailwater_source::{Entry, Event, Notice, NoticeKind, Sink};

@@ -1,7 +1,7 @@
 //! The detection of errors among lines: by the user's patterns, else by level, else by words.
 
 use tailwater_golang::regex::Matcher;
-use tailwater_logql::level;
+use tailwater_meaning::level;
 
 use crate::Error;
 use crate::format::entry::Entry;

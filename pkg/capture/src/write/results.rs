@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use tailwater_logql::ast::{Expr, LogExpr};
-use tailwater_logql::{level, syntax};
+use tailwater_logql::syntax;
+use tailwater_meaning::level;
 use tailwater_model::{Category, LabelSet, Timestamp};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

@@ -197,6 +197,7 @@ impl Codec for Stage {
                 out.push(11);
                 filter.encode(out);
             }
+            Self::Detect => out.push(12),
         }
     }
 
@@ -226,6 +227,7 @@ impl Codec for Stage {
             9 => Self::Drop(Vec::decode(from)?),
             10 => Self::Keep(Vec::decode(from)?),
             11 => Self::Label(LabelFilter::decode(from)?),
+            12 => Self::Detect,
             _ => return Err(DecodeError("no such stage")),
         })
     }

@@ -3,11 +3,12 @@
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+use tailwater_meaning::level;
+use tailwater_text::json_scan::{Escapes, unescape};
+
 use crate::ast::Conversion;
-use crate::level;
 use crate::matchers::ValueTest;
 use crate::metric::sample::convert;
-use crate::pipeline::json_scan::{Escapes, unescape};
 use crate::pipeline::label_filter::{LabelTest, holds};
 use crate::pipeline::logfmt;
 use crate::pipeline::names::push_replacing;
@@ -164,7 +165,7 @@ impl Decoding {
         let (text, escapes) = match self {
             Self::Lossy => return push_replacing(stored, "\u{fffd}", false, out),
             Self::Level => return out.push_str(level::normalize(&String::from_utf8_lossy(stored))),
-            Self::SeverityNumber => return out.push_str(level::from_number(&String::from_utf8_lossy(stored)).as_str()),
+            Self::SeverityNumber => return out.push_str(level::from_number(&String::from_utf8_lossy(stored)).name()),
             Self::Bare => (stored, Escapes::Valid),
             Self::JsonString => unescape(stored, scratch),
             Self::LogfmtString => logfmt::unescape(stored, scratch),

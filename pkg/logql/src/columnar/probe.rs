@@ -4,13 +4,13 @@
 //! to any parser. Each parser gets markers of its own, so a marker also tells how its value is
 //! decoded.
 
+use tailwater_meaning::level;
 use tailwater_model::Labels;
 
 use super::inert::{self, NON_ASCII};
 use super::plan::{Condition, Decoding, Input, LabelCheck, LabelValue, Plan, SamplePlan, SampleValue};
 use super::plan::{SeriesLabel, ValuePart};
 use super::planner::Template;
-use crate::level;
 use crate::metric::sample::{Extractor, SeriesKey};
 use crate::pipeline::label_filter::LabelTest;
 use crate::pipeline::logfmt::LogfmtFlags;

@@ -53,7 +53,8 @@ pub(crate) fn hints(aggregation: &RangeAggregation, pushed: Option<&Grouping>) -
     if grouped.is_empty() && required.is_empty() {
         stages.retain(|stage| !is_skipped(stage));
     }
-    let sees_level = required.iter().any(|name| name == crate::level::LABEL) || stages.iter().any(sees_every_label);
+    let sees_level =
+        required.iter().any(|name| name == tailwater_meaning::level::LABEL) || stages.iter().any(sees_every_label);
     let preserve_error = required.iter().any(|name| name == ERROR);
     ExtractionHints { labelling, required: Some(required), preserve_error, stages, sees_level }
 }
@@ -137,6 +138,7 @@ fn without_idle_formats(stages: Vec<Stage>) -> Vec<Stage> {
                 | Stage::Logfmt { .. }
                 | Stage::Regexp(_)
                 | Stage::Pattern(_)
+                | Stage::Detect
                 | Stage::Unpack
         )
     };
@@ -147,7 +149,7 @@ fn without_idle_formats(stages: Vec<Stage>) -> Vec<Stage> {
 
 /// Returns true if a stage has no effect when no labels are used.
 fn is_skipped(stage: &Stage) -> bool {
-    matches!(stage, Stage::Json(_) | Stage::Logfmt { .. } | Stage::Pattern(_) | Stage::Unpack)
+    matches!(stage, Stage::Json(_) | Stage::Logfmt { .. } | Stage::Pattern(_) | Stage::Detect | Stage::Unpack)
 }
 
 /// Returns true if a stage may use labels that it does not name.

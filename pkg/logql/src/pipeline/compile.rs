@@ -7,6 +7,7 @@
 //! * The reported error is the one that Loki finds first. Loki checks the line filters of a segment
 //!   before its other stages, and reports them together.
 
+use super::detect::Detect;
 use super::drop_keep;
 use super::format::{self, LineFormat};
 use super::json_expr;
@@ -34,6 +35,7 @@ pub(crate) enum CompiledStage {
     /// With its index among the `regexp` stages.
     Regexp(Box<Regexp>, usize),
     Pattern(PatternParser),
+    Detect(Detect),
     Unpack,
     Decolorize,
     LineFormat(LineFormat),
@@ -185,6 +187,7 @@ fn compile(stage: &ast::Stage, names: &mut Names, regexps: &mut usize) -> Result
             CompiledStage::Regexp(Box::new(Regexp::new(expression.as_bytes(), intern)?), *regexps - 1)
         }
         ast::Stage::Pattern(pattern) => CompiledStage::Pattern(PatternParser::new(pattern.as_bytes(), intern)?),
+        ast::Stage::Detect => CompiledStage::Detect(Detect::new(intern)),
         ast::Stage::Unpack => CompiledStage::Unpack,
         ast::Stage::Decolorize => CompiledStage::Decolorize,
         ast::Stage::Drop(items) => CompiledStage::Drop(drop_keep::compile(items, intern)?),

@@ -7,8 +7,9 @@
 //! * Objects deeper than [`MAX_DEPTH`] and names longer than [`MAX_NAME`] are not read. New names
 //!   per line are limited to [`MAX_NEW_NAMES`] bytes. Nothing recurses.
 
+use tailwater_text::json_scan::{self as scan, Escapes, Member, ValueKind};
+
 use super::Scratch;
-use super::json_scan::{self as scan, Escapes, Member, ValueKind};
 use super::labels::LineLabels;
 use super::names::{EXTRACTED_SUFFIX, NameId, sanitize};
 

@@ -9,8 +9,9 @@
 //! * The first value on a path is used.
 //! * A path without a value makes its label empty.
 
+use tailwater_text::json_scan::{self as scan, ValueKind};
+
 use super::Scratch;
-use super::json_scan::{self as scan, ValueKind};
 use super::labels::LineLabels;
 use super::names::NameId;
 

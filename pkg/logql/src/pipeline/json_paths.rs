@@ -4,8 +4,9 @@
 //! reported. Fields are omitted if they are malformed, too deep or have too long a name. Nothing
 //! recurses.
 
+use tailwater_text::json_scan::{self as scan, Member, ValueKind};
+
 use super::json::{MAX_DEPTH, push_part};
-use super::json_scan::{self as scan, Member, ValueKind};
 
 /// Maximum length of a name in bytes.
 const MAX_NAME_BYTES: usize = 4096;

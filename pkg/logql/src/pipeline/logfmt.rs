@@ -7,10 +7,10 @@
 //! * With `--strict`, any malformed pair ends parsing with an error. Earlier pairs are kept.
 
 use memchr::memmem::Finder;
+use tailwater_text::json_scan::{Escapes, ONES, TOPS, string_end, unescape_with, zero_bytes};
 
 use super::Scratch;
 use super::json_expr::first_char;
-use super::json_scan::{Escapes, ONES, TOPS, string_end, unescape_with, zero_bytes};
 use super::labels::LineLabels;
 use super::names::NameId;
 use crate::syntax::advice;

@@ -12,6 +12,7 @@
 
 mod compile;
 mod decolorize;
+mod detect;
 pub(crate) mod drop_keep;
 mod fold;
 pub(crate) mod format;
@@ -19,7 +20,6 @@ mod ip;
 pub(crate) mod json;
 pub(crate) mod json_expr;
 pub(crate) mod json_paths;
-pub(crate) mod json_scan;
 pub(crate) mod label_filter;
 mod label_set_cache;
 mod labels;
@@ -212,6 +212,10 @@ impl PipelineRunner {
                 }
                 CompiledStage::Pattern(pattern) => {
                     pattern.run(current, labels);
+                    StageOutcome::Pass
+                }
+                CompiledStage::Detect(detect) => {
+                    detect.run(current, metadata, labels);
                     StageOutcome::Pass
                 }
                 CompiledStage::Unpack => unpack::run(current, labels, next, scratch),

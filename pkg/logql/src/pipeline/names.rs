@@ -8,8 +8,7 @@ use std::hash::BuildHasher as _;
 
 use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 use memchr::memmem::Finder;
-
-use crate::level;
+use tailwater_meaning::level;
 
 /// Maximum number of names, excluding those of the query.
 const MAX_NAMES: usize = 16_384;

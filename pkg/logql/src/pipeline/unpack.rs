@@ -3,8 +3,9 @@
 //! Invariants: only strings are used. `_entry` becomes the line. Without it, the other members do
 //! not become labels.
 
+use tailwater_text::json_scan::{self as scan, Member, ValueKind};
+
 use super::json;
-use super::json_scan::{self as scan, Member, ValueKind};
 use super::labels::LineLabels;
 use super::{Scratch, StageOutcome};
 

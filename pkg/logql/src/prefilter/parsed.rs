@@ -147,7 +147,8 @@ pub(crate) fn derive(stages: &[CompiledStage], names: &Names) -> Vec<ParsedLiter
             | CompiledStage::Pattern(_) => has_parser = true,
             CompiledStage::Label(filter) if has_parser => conditions.extend(required(filter, names, 0)),
             CompiledStage::Label(_) | CompiledStage::Lines(_) | CompiledStage::Drop(_) | CompiledStage::Keep(_) => {}
-            CompiledStage::Unpack
+            CompiledStage::Detect(_)
+            | CompiledStage::Unpack
             | CompiledStage::Decolorize
             | CompiledStage::LineFormat(_)
             | CompiledStage::LabelFormat(_) => break,

@@ -3,8 +3,9 @@
 //! This is stricter than the parsers, which accept much that is malformed. For the lines accepted
 //! here, all parsers find the same structure whatever the values are.
 
+use tailwater_text::json_scan::string_end;
+
 use super::{MAX_SLOTS, Role, Slot};
-use crate::pipeline::json_scan::string_end;
 
 /// Maximum nesting of objects and maximum length of a key in bytes. With them no line reaches the
 /// limits that `| json` has for names.

@@ -1,8 +1,9 @@
 //! Values of a line of plain text or logfmt: tokens with a digit or a slash, tokens after `=`,
 //! quoted strings, and everything after the first line feed.
 
+use tailwater_text::json_scan::string_end;
+
 use super::{MAX_SLOTS, Role, Slot};
-use crate::pipeline::json_scan::string_end;
 
 /// Maximum number of words of a quoted string that become values of their own. The request of an
 /// access log has three, and queries ask for them one by one.

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a keyword becomes a name only between tokens where no valid query has the keyword.
 //! `| json != "x"` therefore is a parser and a line filter; the label filter needs parentheses.
+//! `detect` is no keyword in Loki, so `| detect != "x"` stays the label filter that it is there.
 
 use super::token::{self, Token, TokenKind};
 

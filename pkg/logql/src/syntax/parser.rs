@@ -153,6 +153,7 @@ impl Builder<'_> {
                 checks::pattern_parser(pattern.as_bytes()).map_err(wrong)?;
                 Stage::Pattern(pattern)
             }
+            Rule::detect => Stage::Detect,
             Rule::unpack => Stage::Unpack,
             Rule::decolorize => Stage::Decolorize,
             Rule::line_format => {

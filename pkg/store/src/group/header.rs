@@ -136,7 +136,7 @@ pub(super) struct ColumnInfo {
 /// Decoded header.
 #[derive(Debug)]
 pub(crate) struct GroupHeader {
-    /// [`tailwater_logql::level::RULE_VERSION`] of the stored levels.
+    /// [`tailwater_meaning::level::RULE_VERSION`] of the stored levels.
     pub(super) level_rule: u8,
     pub(super) columns: Vec<ColumnInfo>,
     pub(super) pieces: Vec<Piece>,

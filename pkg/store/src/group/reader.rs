@@ -228,9 +228,9 @@ impl<'a> GroupReader<'a> {
         Ok(bytes)
     }
 
-    /// Returns indexes into [`tailwater_logql::level::NAMES`].
+    /// Returns indexes into [`tailwater_meaning::level::Level::ALL`].
     pub(super) fn levels(&self) -> Result<&[u8], Error> {
-        let count = tailwater_logql::level::NAMES.len();
+        let count = tailwater_meaning::level::Level::ALL.len();
         let decode = || Ok(read_indexes(&mut Decoder::new(&self.part(Part::LEVELS)?), self.rows(), count)?);
         filled(&self.levels, decode).map(Vec::as_slice)
     }

@@ -1,9 +1,9 @@
 //! Patterns of the lines in a time range.
 
 use parking_lot::Mutex;
-use tailwater_logql::level;
 use tailwater_logql::metric::Steps;
 use tailwater_logql::patterns::{Groups, Pattern, PatternMiner};
+use tailwater_meaning::level;
 use tailwater_model::Timestamp;
 use tailwater_wire::log::{LogError, Partial, PatternsRequest};
 

@@ -4,11 +4,11 @@
 //! Invariants: lines with equal labels of equal categories share one set. Cache keys differ for all
 //! lines whose results differ, and distinguish missing from empty labels.
 
+use tailwater_meaning::level;
 use tailwater_model::{Category, LabelPair, LabelSet, Labels};
 
 use super::super::names::{DETECTED_LEVEL, ERROR, ERROR_DETAILS, NameId};
 use super::{DELETED, LineLabels, PARSED, PRESENT, SHADOWS};
-use crate::level;
 
 impl LineLabels {
     /// Appends the grouping key of these labels; different keys mean different groups. A label that
@@ -54,7 +54,7 @@ impl LineLabels {
                 Some(level) if !in_stream => {
                     let create = || {
                         let mut pairs = stream.set.pairs().to_vec();
-                        let (name, value) = (level::LABEL.into(), level.as_str().into());
+                        let (name, value) = (level::LABEL.into(), level.name().into());
                         pairs.push(LabelPair { name, value, category: Category::Metadata });
                         LabelSet::from_pairs(pairs)
                     };

@@ -19,14 +19,14 @@ mod projection;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
+use tailwater_meaning::level::{self, Level};
 use tailwater_model::{LabelSet, Labels};
+use tailwater_text::json_scan::Escapes;
 
 pub(crate) use self::projection::Projection;
 pub(super) use self::projection::ProjectionState;
-use super::json_scan::Escapes;
 use super::label_set_cache::LabelSetCache;
 use super::names::{DETECTED_LEVEL, ERROR, ERROR_DETAILS, NameId, Names, push_replacing, sanitize};
-use crate::level::{self, Level};
 
 /// Maximum number of cached streams.
 const MAX_STREAMS: usize = 8_192;
@@ -66,7 +66,7 @@ struct CachedStream {
     /// Level in the stream's own labels.
     level: Option<Arc<str>>,
     /// Stream labels with a detected level and nothing else.
-    with_level: [Option<LabelSet>; Level::COUNT],
+    with_level: [Option<LabelSet>; Level::ALL.len()],
 }
 
 /// Labels of the current line.
@@ -165,7 +165,7 @@ impl LineLabels {
             base,
             set: LabelSet::from(stream),
             level,
-            with_level: [const { None }; Level::COUNT],
+            with_level: [const { None }; Level::ALL.len()],
         });
     }
 
@@ -216,8 +216,8 @@ impl LineLabels {
         } else if let Some(level) = level::from_metadata(metadata) {
             self.load_id(DETECTED_LEVEL, level);
         } else {
-            let level = level::from_line(line);
-            self.load_id(DETECTED_LEVEL, level.as_str());
+            let level = level::of_line(line);
+            self.load_id(DETECTED_LEVEL, level.name());
             self.only_level = metadata.is_empty().then_some(level);
         }
     }
@@ -231,7 +231,7 @@ impl LineLabels {
             match detect_level_of {
                 None => return stream.set.clone(),
                 Some(line) if stream.level.is_none() => {
-                    if let Some(set) = &stream.with_level[level::from_line(line) as usize] {
+                    if let Some(set) = &stream.with_level[level::of_line(line) as usize] {
                         return set.clone();
                     }
                 }

@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
-use tailwater_logql::level;
+use tailwater_meaning::level;
 use tailwater_model::Timestamp;
 use tailwater_sessions::{Level, Volume, source_of};
 use tailwater_wire::frame::{Notice, TailEntry, TailFrame};

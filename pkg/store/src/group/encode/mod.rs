@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use hashbrown::HashMap;
-use tailwater_logql::level;
+use tailwater_meaning::level;
 use tailwater_model::{LogId, varint};
 
 use self::column::{ColumnEncoder, Texts};
@@ -117,7 +117,7 @@ impl GroupEncoder {
         let mut shapes = Vec::new();
         writer.integers(&layout.shape_of_row, &mut shapes)?;
         let mut levels = Vec::new();
-        writer.integers(&rows.iter().map(|row| level::of_line(row.line)).collect::<Vec<_>>(), &mut levels)?;
+        writer.integers(&rows.iter().map(|row| level::of_line(row.line) as u8).collect::<Vec<_>>(), &mut levels)?;
         let mut lengths = Vec::new();
         writer.integers(&rows.iter().map(|row| row.line.len() as u32).collect::<Vec<_>>(), &mut lengths)?;
         writer.integers(&rows.iter().map(|row| row.metadata_bytes() as u32).collect::<Vec<_>>(), &mut lengths)?;

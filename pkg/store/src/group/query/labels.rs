@@ -4,8 +4,8 @@
 
 use tailwater_logql::ast::Conversion;
 use tailwater_logql::columnar::{Condition, Decoding, LabelCheck, LabelValue, SampleValue, ValuePart, Verdict};
-use tailwater_logql::level;
 use tailwater_logql::shape::ByteSet;
+use tailwater_meaning::level;
 
 use super::Verdicts;
 use super::column_search::equal_values;
@@ -127,7 +127,9 @@ impl<'r> Printer<'r> {
                     let text = streams.code(stream, *name).map_or("", |code| streams.value(*name, code));
                     decoding.append(text.as_bytes(), &mut self.scratch, out);
                 }
-                Some(Values::LineLevel(levels)) => out.push_str(level::NAMES[usize::from(levels[row as usize])]),
+                Some(Values::LineLevel(levels)) => {
+                    out.push_str(level::Level::ALL[usize::from(levels[row as usize])].name())
+                }
                 None => {}
             }
         }
@@ -161,7 +163,7 @@ impl<'r> Printer<'r> {
             match *input {
                 Values::StreamLabel(name) => names.push(name),
                 Values::LineLevel(levels) => {
-                    combinations.add(rows, level::NAMES.len(), |row| levels[row as usize].into())?
+                    combinations.add(rows, level::Level::ALL.len(), |row| levels[row as usize].into())?
                 }
                 Values::Column { column, index, payload, .. } => {
                     combinations.add(rows, column.forms.len(), |row| column.code(index.of(row)))?;

@@ -18,8 +18,8 @@ use std::sync::Arc;
 use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
 use tailwater_logql::columnar::{self, Condition, Input, Plan, Planner, SamplePlan, SampleValue, Template, Verdict};
-use tailwater_logql::level;
 use tailwater_logql::shape::Role;
+use tailwater_meaning::level;
 
 use self::labels::Source;
 use self::line_search::{LineSearch, Outlook};

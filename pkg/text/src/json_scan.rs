@@ -1,45 +1,53 @@
-//! Lenient JSON scanner, shared by the parsers. It accepts the same malformed input as Loki.
+//! Lenient JSON scanner for log lines. It accepts the same malformed input as Loki.
 //!
 //! Invariants: only syntax needed to find the next element is validated. Anything that starts like
 //! a number is a number. A string ends at the first quote with an even number of backslashes before
 //! it. Every function is a single forward scan.
 
 /// The object has no end, or the value is not an object.
-pub(crate) const NO_OBJECT: &str = "Value looks like object, but can't find closing '}' symbol";
+pub const NO_OBJECT: &str = "Value looks like object, but can't find closing '}' symbol";
 /// The array has no end, or the text ends within an object.
-pub(crate) const NO_ARRAY: &str = "Value is array, but can't find closing ']' symbol";
+pub const NO_ARRAY: &str = "Value is array, but can't find closing ']' symbol";
 /// The string has no end.
-pub(crate) const NO_STRING: &str = "Value is string, but can't find closing '\"' symbol";
+pub const NO_STRING: &str = "Value is string, but can't find closing '\"' symbol";
 /// The key has no end or no colon.
-pub(crate) const MALFORMED: &str = "Malformed JSON error";
+pub const MALFORMED: &str = "Malformed JSON error";
 /// The first byte starts no value.
-pub(crate) const UNKNOWN: &str = "Unknown value type";
+pub const UNKNOWN: &str = "Unknown value type";
 /// Has no equivalent in Loki. Deeper objects are not read.
-pub(crate) const TOO_DEEP: &str = "objects are nested too deeply";
+pub const TOO_DEEP: &str = "objects are nested too deeply";
 
 /// Type of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ValueKind {
+pub enum ValueKind {
     /// The span excludes the quotes.
     String,
+    /// Anything that starts like a number.
     Number,
+    /// `true` or `false`.
     Bool,
+    /// `null`.
     Null,
+    /// The span includes the braces.
     Object,
+    /// The span includes the brackets.
     Array,
 }
 
 /// Value, and the position after it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct JsonValue<'a> {
-    pub(crate) kind: ValueKind,
-    pub(crate) raw: &'a [u8],
-    pub(crate) end: usize,
+pub struct JsonValue<'a> {
+    /// The type, by the first byte.
+    pub kind: ValueKind,
+    /// The text, with its escapes.
+    pub raw: &'a [u8],
+    /// The position after the value and its closing quote.
+    pub end: usize,
 }
 
 /// Returns the position of the first byte at or after `from` that is not white space.
 #[inline]
-pub(crate) fn skip_space(text: &[u8], from: usize) -> Option<usize> {
+pub fn skip_space(text: &[u8], from: usize) -> Option<usize> {
     text.get(from..)?.iter().position(|b| !matches!(b, b' ' | b'\t' | b'\n' | b'\r')).map(|i| from + i)
 }
 
@@ -49,18 +57,20 @@ const SHORT: usize = 16;
 /// Number of words of a string that are tested before a vectorised search. Most end in them.
 const SHORT_WORDS: usize = 5;
 
-pub(super) const ONES: u64 = 0x0101_0101_0101_0101;
-pub(super) const TOPS: u64 = 0x8080_8080_8080_8080;
+/// The lowest bit of each byte of a word.
+pub const ONES: u64 = 0x0101_0101_0101_0101;
+/// The highest bit of each byte of a word.
+pub const TOPS: u64 = 0x8080_8080_8080_8080;
 
 /// The lowest set top bit marks the first byte that is zero. Higher ones may be wrong.
 #[inline]
-pub(super) fn zero_bytes(x: u64) -> u64 {
+pub fn zero_bytes(x: u64) -> u64 {
     x.wrapping_sub(ONES) & !x & TOPS
 }
 
 /// Returns the position of the closing quote of a string. `from` is after the opening quote.
 #[inline]
-pub(crate) fn string_end(text: &[u8], mut from: usize) -> Option<usize> {
+pub fn string_end(text: &[u8], mut from: usize) -> Option<usize> {
     for word in text.get(from..)?.as_chunks().0.iter().take(SHORT_WORDS) {
         let word = u64::from_le_bytes(*word);
         let found = zero_bytes(word ^ (ONES * u64::from(b'"'))) | zero_bytes(word ^ (ONES * u64::from(b'\\')));
@@ -87,7 +97,7 @@ fn long_string_end(text: &[u8], mut from: usize) -> Option<usize> {
 }
 
 /// Returns the position after the bracket that closes the one at `from`; skips strings.
-pub(crate) fn block_end(text: &[u8], from: usize, open: u8, close: u8) -> Option<usize> {
+pub fn block_end(text: &[u8], from: usize, open: u8, close: u8) -> Option<usize> {
     let mut depth = 0_usize;
     let mut at = from;
     loop {
@@ -108,7 +118,7 @@ pub(crate) fn block_end(text: &[u8], from: usize, open: u8, close: u8) -> Option
 
 /// Reads the value whose first byte is at `at`.
 #[inline]
-pub(crate) fn value(text: &[u8], at: usize) -> Result<JsonValue<'_>, &'static str> {
+pub fn value(text: &[u8], at: usize) -> Result<JsonValue<'_>, &'static str> {
     let Some(first) = text.get(at) else { return Err(MALFORMED) };
     let (kind, end) = match first {
         b'"' => {
@@ -133,7 +143,7 @@ pub(crate) fn value(text: &[u8], at: usize) -> Result<JsonValue<'_>, &'static st
 }
 
 /// Next element of an object.
-pub(crate) enum Member<'a> {
+pub enum Member<'a> {
     /// Key as written between its quotes, and the position of its value.
     Key(&'a [u8], usize),
     /// End of the object.
@@ -142,7 +152,7 @@ pub(crate) enum Member<'a> {
 
 /// Reads up to the value of the next member. `at` is after `{` (`first`) or after a comma.
 #[inline]
-pub(crate) fn member(text: &[u8], at: usize, first: bool) -> Result<Member<'_>, &'static str> {
+pub fn member(text: &[u8], at: usize, first: bool) -> Result<Member<'_>, &'static str> {
     let at = skip_space(text, at).ok_or(if first { MALFORMED } else { NO_ARRAY })?;
     match text[at] {
         b'}' => return Ok(Member::End),
@@ -157,7 +167,7 @@ pub(crate) fn member(text: &[u8], at: usize, first: bool) -> Result<Member<'_>, 
 
 /// Reads up to the position after the next comma. Returns `None` at the end of the object.
 #[inline]
-pub(crate) fn after_value(text: &[u8], at: usize) -> Result<Option<usize>, &'static str> {
+pub fn after_value(text: &[u8], at: usize) -> Result<Option<usize>, &'static str> {
     let at = skip_space(text, at).ok_or(NO_ARRAY)?;
     match text[at] {
         b',' => Ok(Some(at + 1)),
@@ -174,7 +184,7 @@ fn has_escape(raw: &[u8]) -> bool {
 
 /// Condition of the escapes of a string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Escapes {
+pub enum Escapes {
     /// All are decoded, or there are none.
     Valid,
     /// All are decoded; half of a surrogate pair became U+FFFD.
@@ -185,13 +195,13 @@ pub(crate) enum Escapes {
 
 /// Returns the text of a JSON string. `out` holds it if it differs from `raw`.
 #[inline]
-pub(crate) fn unescape<'a>(raw: &'a [u8], out: &'a mut Vec<u8>) -> (&'a [u8], Escapes) {
+pub fn unescape<'a>(raw: &'a [u8], out: &'a mut Vec<u8>) -> (&'a [u8], Escapes) {
     unescape_with(raw, br#""\/"#, out)
 }
 
 /// Like [`unescape`]. `verbatim` lists the bytes that stand for themselves after a backslash.
 #[inline]
-pub(crate) fn unescape_with<'a>(raw: &'a [u8], verbatim: &[u8], out: &'a mut Vec<u8>) -> (&'a [u8], Escapes) {
+pub fn unescape_with<'a>(raw: &'a [u8], verbatim: &[u8], out: &'a mut Vec<u8>) -> (&'a [u8], Escapes) {
     if !has_escape(raw) {
         return (raw, Escapes::Valid);
     }

@@ -1,0 +1,55 @@
+//! Colour codes and the other control sequences that programs write for terminals.
+
+use std::borrow::Cow;
+
+use crate::scan::split_while;
+
+const ESCAPE: u8 = 0x1b;
+
+/// Removes the sequences `ESC [ parameters letter`.
+#[must_use]
+pub fn strip(text: &[u8]) -> Cow<'_, [u8]> {
+    if memchr::memchr(ESCAPE, text).is_none() {
+        return Cow::Borrowed(text);
+    }
+
+    let mut plain = Vec::with_capacity(text.len());
+    let mut rest = text;
+    while let Some(at) = memchr::memchr(ESCAPE, rest) {
+        plain.extend_from_slice(&rest[..at]);
+        rest = &rest[at + 1..];
+        match after_sequence(rest) {
+            Some(after) => rest = after,
+            None => plain.push(ESCAPE),
+        }
+    }
+    plain.extend_from_slice(rest);
+    Cow::Owned(plain)
+}
+
+/// [`strip`] for a string.
+#[must_use]
+pub fn strip_str(text: &str) -> Cow<'_, str> {
+    match strip(text.as_bytes()) {
+        Cow::Borrowed(_) => Cow::Borrowed(text),
+        Cow::Owned(plain) => Cow::Owned(String::from_utf8_lossy(&plain).into_owned()),
+    }
+}
+
+/// Skips the rest of a sequence. `text` follows the escape.
+fn after_sequence(text: &[u8]) -> Option<&[u8]> {
+    let (_, rest) = split_while(text.strip_prefix(b"[")?, |byte| matches!(byte, b'0'..=b'?'));
+    let (command, after) = rest.split_first()?;
+    command.is_ascii_alphabetic().then_some(after)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_whole_sequences_are_removed() {
+        assert_eq!(strip_str("\x1b[1;31mrot\x1b[m \x1b[38:5:3mgrün\x1b[K"), "rot grün");
+        assert_eq!(strip_str("a \x1b[ b \x1b"), "a \x1b[ b \x1b");
+    }
+}

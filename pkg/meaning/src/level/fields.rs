@@ -1,0 +1,163 @@
+//! Levels in the fields of JSON and logfmt.
+
+use std::ops::Range;
+use std::sync::LazyLock;
+
+use memchr::memmem::Finder;
+use tailwater_text::json_scan::{block_end, string_end};
+
+use super::{LEVEL_LABELS, Level};
+use crate::record::{Best, Field, Record};
+use crate::request::{self, level_of_status};
+use crate::scan::start_of;
+
+/// Loki's names for logfmt keys, compared without case. Earlier names take precedence.
+const KEYS: [&[u8]; 6] = [b"level", b"log.level", b"severity", b"severitytext", b"lvl", b"severity_text"];
+/// The names that count if a record has none of Loki's.
+const OTHER_NAMES: [&str; 6] = ["level", "levelname", "loglevel", "l", "s", "sev"];
+/// Maximum depth of nested objects that are searched; the line's own object has depth 1.
+const MAX_JSON_DEPTH: usize = 2;
+/// A time and the name of a logger fit into this many bytes after the level.
+const MAX_LOGGER_OFFSET: usize = 80;
+
+static ACCESS_LOGGER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(".access"));
+
+/// Returns the level of a text that begins with a brace.
+pub(super) fn in_json(object: &[u8]) -> Option<Level> {
+    let members = &object[1..];
+    let mut number = None;
+    let Some(value) = json_value(members, &mut number) else {
+        // A number is a level only in a log record, which has other fields too.
+        let level = number.filter(|_number| object.contains(&b',')).and_then(Level::from_value);
+        return level.or_else(|| by_other_names(Record::of(object)?));
+    };
+
+    let name = &members[value.clone()];
+    let Some(level) = Level::from_value(name).or_else(|| Level::from_text(name)) else {
+        return Level::from_text(&Field::new(b"", name, true).text());
+    };
+
+    // The level of an access log is a constant of the server, and says nothing about the request.
+    let after = &members[value.end..];
+    let is_access_log =
+        || after.starts_with(br#"","msg":"""#) || ACCESS_LOGGER.find(start_of(after, MAX_LOGGER_OFFSET)).is_some();
+    if matches!(level, Level::Info | Level::Error) && is_access_log() {
+        return by_status(Record::Json(object)).or(Some(level));
+    }
+    Some(level)
+}
+
+fn by_other_names(record: Record<'_>) -> Option<Level> {
+    let mut level = Best::default();
+    let mut is_compact = false;
+    let mut has_status = false;
+    record.visit(|field| {
+        if field.depth == 1 && field.is_quoted {
+            level.offer(field.rank(&OTHER_NAMES), || {
+                Level::from_text(field.raw).or_else(|| Level::from_letter(field.raw))
+            });
+        }
+        is_compact |= matches!(field.key, b"@mt" | b"@m");
+        has_status |= field.raw.len() == "200".len();
+    });
+
+    // The compact format of .NET's loggers leaves the level out if it is info.
+    let default = is_compact.then_some(Level::Info);
+    level.value.or(default).or_else(|| if has_status { by_status(record) } else { None })
+}
+
+pub(super) fn by_status(record: Record<'_>) -> Option<Level> {
+    request::in_record(record).map(|request| level_of_status(request.status))
+}
+
+pub(super) fn in_logfmt(line: &[u8]) -> Option<Level> {
+    let value = logfmt_value(line)?;
+    Level::from_value(value).or_else(|| Level::from_text(value))
+}
+
+/// Finds the first string in a JSON object whose key is one of Loki's names. Sets `number` to the
+/// first numeric `level` that it passes in the outermost object.
+fn json_value<'a>(object: &'a [u8], number: &mut Option<&'a [u8]>) -> Option<Range<usize>> {
+    let mut at = 0;
+    let mut depth = 1;
+    loop {
+        at += memchr::memchr3(b'"', b'{', b'}', object.get(at..)?)?;
+        match object[at] {
+            b'{' => depth += 1,
+            b'}' => depth -= 1,
+            _ => {
+                let end = string_end(object, at + 1)?;
+                let key = &object[at + 1..end];
+                at = end + 1;
+                let colon = at + object.get(at..)?.iter().position(|b| !b.is_ascii_whitespace())?;
+                if object[colon] != b':' {
+                    continue;
+                }
+                at = colon + 1;
+                let value = at + object.get(at..)?.iter().position(|b| !b.is_ascii_whitespace())?;
+                if object[value] == b'[' {
+                    at = block_end(object, value, b'[', b']')?;
+                    continue;
+                }
+                if object[value] != b'"' {
+                    if depth == 1 && number.is_none() && key == b"level" {
+                        *number = object[value..].split(|b| !b.is_ascii_digit() && *b != b'.').next();
+                    }
+                    continue;
+                }
+                let end = string_end(object, value + 1)?;
+                at = end + 1;
+                if depth <= MAX_JSON_DEPTH && LEVEL_LABELS.iter().any(|n| n.as_bytes() == key) {
+                    return Some(value + 1..end);
+                }
+                continue;
+            }
+        }
+        at += 1;
+        if depth == 0 {
+            return None;
+        }
+    }
+}
+
+/// Returns the logfmt value of the name with the highest precedence.
+fn logfmt_value(line: &[u8]) -> Option<&[u8]> {
+    let mut best = KEYS.len();
+    let mut found = None;
+    let mut at = 0;
+    while let Some(next) = line.get(at..).and_then(|rest| memchr::memchr2(b'=', b'"', rest)) {
+        let sign = at + next;
+        if line[sign] == b'"' {
+            // A quote that does not start a value invalidates the pair.
+            at = word_end(line, sign + 1);
+            continue;
+        }
+        let key = &line[at..sign];
+        let key = match key {
+            [.., b' ', b'l', b'e', b'v', b'e', b'l'] => KEYS[0],
+            _ => &key[key.iter().rposition(|b| *b <= b' ').map_or(0, |i| i + 1)..],
+        };
+        let value = if line.get(sign + 1) == Some(&b'"') {
+            let end = string_end(line, sign + 2).unwrap_or(line.len());
+            at = end + 1;
+            &line[sign + 2..end]
+        } else {
+            at = word_end(line, sign + 1);
+            &line[sign + 1..at]
+        };
+        if let Some(rank) = KEYS[..best].iter().position(|k| *k == key || k.eq_ignore_ascii_case(key)) {
+            found = Some(value);
+            best = rank;
+            if rank == 0 {
+                // `level=notice` has no level, as in Loki.
+                return found.filter(|value| *value != b"notice");
+            }
+        }
+    }
+    found
+}
+
+/// Returns the end of the word at `from`.
+fn word_end(line: &[u8], from: usize) -> usize {
+    line.get(from..).and_then(|rest| rest.iter().position(|b| *b <= b' ')).map_or(line.len(), |i| from + i)
+}

@@ -1,0 +1,100 @@
+//! Levels that are letters, signs or numbers in a header.
+
+use super::Level;
+use crate::header;
+use crate::scan::{find, has_form, is_number, split_while, start_of};
+
+/// Levels of syslog's severities 0 to 7.
+const SEVERITIES: [Level; 8] =
+    [Level::Fatal, Level::Critical, Level::Critical, Level::Error, Level::Warn, Level::Info, Level::Info, Level::Debug];
+
+/// Largest syslog priority: facility 23, severity 7.
+const MAX_PRIORITY: u8 = 191;
+
+/// Number of bytes in which `facility.severity` is searched. It follows the time and the host.
+const MAX_HEADER_BYTES: usize = 64;
+
+/// Returns the level of a header with a fixed form, and the end of that header.
+pub(crate) fn fixed(line: &[u8]) -> Option<(Level, usize)> {
+    match line.first()? {
+        b'I' | b'W' | b'E' | b'F' => klog(line),
+        b'0'..=b'9' => redis(line),
+        _ => None,
+    }
+}
+
+/// Reads `W0102 15:04:05.000000 7 file.go:1] `, the format of klog and glog.
+fn klog(line: &[u8]) -> Option<(Level, usize)> {
+    let (letter, rest) = line.split_at(1);
+    if !has_form(rest, b"0000 00:00:00.0") && !has_form(rest, b"00000000 00:00:00.0") {
+        return None;
+    }
+
+    let end = find(start_of(line, header::MAX_HEADER_BYTES), b"] ").map_or(0, |at| at + "] ".len());
+    Some((Level::from_letter(letter)?, end))
+}
+
+/// Reads `7:M 02 Jan 2026 15:04:05.000 # `, the format of Redis and its relatives.
+fn redis(line: &[u8]) -> Option<(Level, usize)> {
+    const TIME_BYTES: usize = "02 Jan 2026 15:04:05.000".len();
+
+    let (_, [b':', b'M' | b'S' | b'C' | b'X', b' ', rest @ ..]) = split_while(line, |byte| byte.is_ascii_digit())
+    else {
+        return None;
+    };
+    let [b' ', sign, b' ', message @ ..] = rest.get(TIME_BYTES..)? else { return None };
+    let level = match sign {
+        b'.' | b'-' => Level::Debug,
+        b'*' => Level::Info,
+        b'#' => Level::Warn,
+        _ => return None,
+    };
+    Some((level, line.len() - message.len()))
+}
+
+/// Returns the level of an initial next to the time: `[E 15:04:05]`, `15:04:05 [E]`, `15:04:05 E!`,
+/// `15:04:05 E/Tag` or `15:04:05 170 867 E Tag`.
+pub(super) fn letter(line: &[u8]) -> Option<Level> {
+    if let [b'[', letter, b' ', b'0'..=b'9', ..] = line {
+        return Level::from_letter(&[*letter]);
+    }
+
+    let time = header::find_time(line)?;
+    let words = start_of(&line[time.end..], MAX_HEADER_BYTES).split(|byte| *byte == b' ');
+    let mut numbers = 0;
+    for word in words.filter(|word| !matches!(word, [] | [b']'])) {
+        match word {
+            [b'[', letter, b']'] | [letter, b'!'] | [letter, b'/', b'A'..=b'Z', _, ..] => {
+                return Level::from_letter(&[*letter]);
+            }
+            [_] if numbers == 2 => return Level::from_letter(word),
+            _ if is_number(word) => numbers += 1,
+            _ => return None,
+        }
+    }
+    None
+}
+
+/// Returns the level of `<28>…` (RFC 3164, RFC 5424) or `Jan  2 15:04:05 host daemon.warn …`.
+pub(super) fn syslog(line: &[u8]) -> Option<Level> {
+    match line {
+        [b'<', rest @ ..] => {
+            let end = rest.iter().take(4).position(|b| *b == b'>')?;
+            let priority: u8 = std::str::from_utf8(&rest[..end]).ok()?.parse().ok()?;
+            (priority <= MAX_PRIORITY).then(|| SEVERITIES[usize::from(priority % 8)])
+        }
+        [b'A'..=b'Z', b'a'..=b'z', b'a'..=b'z', b' ', ..] => {
+            memchr::memchr_iter(b'.', &line[..line.len().min(MAX_HEADER_BYTES)]).find_map(|dot| {
+                line[..dot].rsplit(|b| *b == b' ').next().filter(|word| is_facility(word))?;
+                Level::from_name(line[dot + 1..].split(|b| *b == b' ').next()?)
+            })
+        }
+        _ => None,
+    }
+}
+
+fn is_facility(word: &[u8]) -> bool {
+    const NAMES: [&str; 12] =
+        ["kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp"];
+    matches!(word.strip_prefix(b"local"), Some([b'0'..=b'7'])) || NAMES.iter().any(|name| name.as_bytes() == word)
+}

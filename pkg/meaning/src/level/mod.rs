@@ -1,0 +1,194 @@
+//! `detected_level`: the severity of an entry, derived from its labels, its metadata or its line.
+//! It is a pure function of the entry, so readers compute it and the push path does not.
+//!
+//! Invariants: a line that names its level in the usual place is scanned only up to there, and
+//! nothing is allocated for it unless it has colours.
+
+mod fields;
+mod headers;
+mod scale;
+mod words;
+
+use tailwater_model::Labels;
+
+pub(crate) use self::headers::fixed as in_fixed_header;
+pub use self::scale::Level;
+use self::words::Word;
+use crate::record::Record;
+use crate::request::{self, level_of_status};
+use crate::scan::first_line;
+use crate::{colour, header, trace};
+
+/// Name of the label.
+pub const LABEL: &str = "detected_level";
+
+/// Version of [`of_line`]. Blocks store its results with this number, and queries use only those of
+/// the current version. Raise it with every change that gives any line another level.
+pub const RULE_VERSION: u8 = 2;
+
+/// Names of labels, metadata and JSON fields that contain the level. Among labels, earlier names
+/// take precedence.
+pub const LEVEL_LABELS: [&str; 14] = [
+    "level",
+    "LEVEL",
+    "Level",
+    "log.level",
+    "severity",
+    "SEVERITY",
+    "Severity",
+    "SeverityText",
+    "lvl",
+    "LVL",
+    "Lvl",
+    "severity_text",
+    "Severity_Text",
+    "SEVERITY_TEXT",
+];
+
+/// Name of the metadata with OpenTelemetry's numeric severity.
+pub const SEVERITY_NUMBER: &str = "severity_number";
+
+/// Returns `detected_level` of an entry. A label or metadata may name a level that is no [`Level`].
+#[must_use]
+pub fn detect<'a>(stream: &'a Labels, metadata: &[(&'a str, &'a str)], line: &[u8]) -> &'a str {
+    if let Some((_, value)) = metadata.iter().find(|(n, _)| *n == LABEL) {
+        return normalize(value);
+    }
+    from_labels(stream.iter()).or_else(|| from_metadata(metadata)).unwrap_or_else(|| of_line(line).name())
+}
+
+/// Returns the index of the name whose value [`from_labels`] takes.
+#[must_use]
+pub fn position_of_label(names: &[&str]) -> Option<usize> {
+    LEVEL_LABELS.iter().find_map(|wanted| names.iter().position(|name| name == wanted))
+}
+
+/// Normalises an explicit level. Unknown values stay as they are.
+#[must_use]
+pub fn normalize(value: &str) -> &str {
+    match Level::from_value(value.as_bytes()) {
+        Some(level) => level.name(),
+        None => value,
+    }
+}
+
+/// Returns the level in a list of labels.
+pub fn from_labels<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Option<&'a str> {
+    let mut best = LEVEL_LABELS.len();
+    let mut found = None;
+    for (name, value) in pairs {
+        // All names start with one of these letters.
+        if matches!(name.as_bytes().first(), Some(b'l' | b'L' | b's' | b'S'))
+            && let Some(rank) = LEVEL_LABELS[..best].iter().position(|n| *n == name)
+        {
+            best = rank;
+            found = Some(value);
+        }
+    }
+    found.map(normalize)
+}
+
+/// Returns the level in structured metadata, as text or number.
+#[must_use]
+pub fn from_metadata<'a>(metadata: &[(&'a str, &'a str)]) -> Option<&'a str> {
+    if metadata.is_empty() {
+        return None;
+    }
+    from_labels(metadata.iter().copied()).or_else(|| {
+        let (_, number) = metadata.iter().find(|(n, _)| *n == SEVERITY_NUMBER)?;
+        Some(from_number(number).name())
+    })
+}
+
+/// Returns the level of OpenTelemetry's numeric severity.
+#[must_use]
+pub fn from_number(text: &str) -> Level {
+    match text.parse::<i64>() {
+        Err(_) => Level::Info,
+        Ok(1..=4) => Level::Trace,
+        Ok(5..=8) => Level::Debug,
+        Ok(9..=12) => Level::Info,
+        Ok(13..=16) => Level::Warn,
+        Ok(17..=20) => Level::Error,
+        Ok(21..=24) => Level::Fatal,
+        Ok(_) => Level::Unknown,
+    }
+}
+
+/// Returns the level that the text of an entry shows.
+#[must_use]
+pub fn of_line(line: &[u8]) -> Level {
+    let level = match line.trim_ascii_start() {
+        object @ [b'{', ..] => fields::in_json(object).or_else(|| words::find(object).map(|word| word.level)),
+        _ => of_text(&colour::strip(line)),
+    };
+    level.unwrap_or(Level::Unknown)
+}
+
+fn of_text(text: &[u8]) -> Option<Level> {
+    if let Some((level, _)) = headers::fixed(text) {
+        return Some(level);
+    }
+
+    let has_pairs = memchr::memchr(b'=', text).is_some();
+    if has_pairs && let Some(level) = fields::in_logfmt(text) {
+        return Some(level);
+    }
+    if let Some(level) = headers::syslog(text) {
+        return Some(level);
+    }
+    // Loki gives `panic: a` alone no level.
+    if trace::is_crash(text) && (text.contains(&b'\n') || !text.starts_with(b"panic")) {
+        return Some(Level::Fatal);
+    }
+
+    // A level in the header decides. One after a quote may be part of a request or a user agent.
+    let word = words::find(text);
+    let is_in_header = |word: &Word| word.is_marked && memchr::memchr2(b'"', b'\n', &text[..word.start]).is_none();
+    if let Some(word) = word.filter(is_in_header) {
+        return Some(word.level);
+    }
+    without_header(text, word, has_pairs)
+}
+
+/// Returns the level of a text whose first line has no level word in its header.
+fn without_header(text: &[u8], word: Option<Word>, has_pairs: bool) -> Option<Level> {
+    if let Some(level) = headers::letter(text) {
+        return Some(level);
+    }
+    if let Some(word) = word.filter(|word| word.start == line_of_header(text) && word.is_marked) {
+        return Some(word.level);
+    }
+
+    let headline = trace::headline_at_start(first_line(text));
+    if trace::has_frames(text) || trace::is_uncaught(text) || headline.is_some_and(|found| found.kind != b"Failure") {
+        return Some(Level::Error);
+    }
+
+    if let Some(found) = request::in_text(text) {
+        return Some(level_of_status(found.status));
+    }
+    if has_pairs && let Some(level) = Record::of(text).and_then(fields::by_status) {
+        return Some(level);
+    }
+    word.map(|word| word.level)
+}
+
+/// Finds the word in the header of a line without colours that names its level.
+pub(crate) fn in_header(line: &[u8]) -> Option<Word> {
+    words::find(line).filter(|word| word.is_marked && header::is_header(&line[..word.start]))
+}
+
+/// Returns the start of the line that has the level. It is the second, `LEVEL: message`, if the
+/// first has only the time and the method.
+pub(crate) fn line_of_header(entry: &[u8]) -> usize {
+    let Some(end) = memchr::memchr(b'\n', entry) else { return 0 };
+    let second = &entry[end + 1..];
+    let len = second.iter().take_while(|byte| byte.is_ascii_uppercase()).count();
+
+    let has_level = second[len..].starts_with(b": ") && Level::from_text(&second[..len]).is_some();
+    if has_level && words::find(&entry[..end]).is_none() { end + 1 } else { 0 }
+}
+
+#[cfg(test)]
+mod tests;

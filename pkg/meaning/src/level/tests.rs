@@ -1,0 +1,104 @@
+use super::*;
+
+fn line(text: &str) -> &'static str {
+    of_line(text.as_bytes()).name()
+}
+
+fn labels(pairs: &[(&str, &str)]) -> Labels {
+    Labels::from_pairs(pairs.iter().map(|(n, v)| ((*n).into(), (*v).into())).collect())
+}
+
+#[test]
+fn level_sources_have_a_fixed_precedence() {
+    let none = labels(&[("app", "a")]);
+    let stream = labels(&[("app", "a"), ("severity", "WRN"), ("lvl", "trace")]);
+    let text = b"level=fatal";
+    assert_eq!(detect(&stream, &[("level", "debug")], text), "warn");
+    assert_eq!(detect(&none, &[("level", "debug")], text), "debug");
+    assert_eq!(detect(&none, &[("level", "Odd")], text), "Odd");
+    assert_eq!(detect(&none, &[("severity_number", "10"), ("Level", "err")], text), "error");
+    assert_eq!(detect(&none, &[], text), "fatal");
+    assert_eq!(detect(&stream, &[("detected_level", "ERR")], text), "error");
+    assert_eq!(detect(&stream, &[("detected_level", "own")], text), "own");
+}
+
+#[test]
+fn severity_numbers_follow_opentelemetry() {
+    let of = |n: &str| from_number(n).name();
+    assert_eq!(
+        ["-1", "0", "1", "8", "9", "13", "20", "24", "25", "x"].map(of),
+        ["unknown", "unknown", "trace", "debug", "info", "warn", "error", "fatal", "unknown", "info"]
+    );
+}
+
+#[test]
+fn json_level_is_the_first_known_key() {
+    assert_eq!(line(r#"{"msg":"level","level":"warn"}"#), "warn");
+    assert_eq!(line(r#" { "a" : {"lvl" : "dbg"} , "level":"error"}"#), "debug");
+    assert_eq!(line(r#"{"a":{"b":{"level":"TRC"}}}"#), "unknown", "too deep, and TRC is no word");
+    assert_eq!(line(r#"{"tags":["level",{"level":"debug"}],"level":"warn"}"#), "warn");
+    assert_eq!(line(r#"{"level":50,"x":"y"}"#), "error");
+    assert_eq!(line(r#"{"level":"odd","msg":"fatal crash"}"#), "fatal", "no level there, so the words count");
+    assert_eq!(line(r#"{"m":"a \" level\":","level":"info"#), "info");
+}
+
+#[test]
+fn logfmt_level_is_the_highest_ranked_key() {
+    assert_eq!(line("lvl=debug LEVEL=Warning"), "warn");
+    assert_eq!(line("msg=\"level=debug\" severity=\"ERROR\""), "error");
+    assert_eq!(line("a=b log.level=fatal"), "fatal");
+    assert_eq!(line("mylevel=debug x=1"), "debug", "the word, not the key");
+    assert_eq!(line("level=odd x=1"), "unknown");
+}
+
+#[test]
+fn level_words_must_stand_alone() {
+    assert_eq!(line("first warn then error"), "warn");
+    assert_eq!(line("[ERROR] (info)"), "error");
+    assert_eq!(line("Critical! err"), "critical");
+    assert_eq!(line("terror, errors, information, the_error, at:error"), "unknown");
+    assert_eq!(line("ERR 42"), "error");
+    assert_eq!(line(""), "unknown");
+    assert_eq!(line("\x1b[31merror\x1b[0m"), "error");
+}
+
+#[test]
+fn levels_of_known_formats_are_detected() {
+    for (text, level) in [
+        ("W0307 09:15:02.000731      12 trace.go:9] error budget is low", "warn"),
+        ("F20260307 09:15:02.000731 12 main.cc:9] no disk", "fatal"),
+        ("E1234 is a part number", "unknown"),
+        (r#"{"name":"api","level": 20,"msg":"error page drawn"}"#, "debug"),
+        (r#"{"level":30,"severity":"ERROR"}"#, "error"),
+        (r#"{"player":{"level":50},"level":500}"#, "unknown"),
+        ("<28>1 2026-03-07T09:15:02Z gw ntpd - - - clock error", "warn"),
+        ("<14>Mar  7 09:15:02 gw app: level=error", "error"),
+        ("<200> items", "unknown"),
+        ("Mar  7 09:15:02 gw.lan local3.crit fan stopped", "critical"),
+        ("[Sat Mar 07 09:15:02 2026] [mpm_event:notice] [pid 3] error log opened", "info"),
+        ("[Sat Mar 07 09:15:02 2026] [rewrite:trace3] [pid 3] rule applied", "trace"),
+        ("2026/03/07 09:15:02 [emerg] 1#1: bind() failed", "fatal"),
+        ("07-Mar-2026 09:15:02 SEVERE [main] stopped", "error"),
+        ("an alert was sent without notice", "unknown"),
+    ] {
+        assert_eq!(line(text), level, "{text}");
+    }
+    assert_eq!(["Informational", "crit", "40", "41"].map(normalize), ["info", "critical", "warn", "41"]);
+}
+
+#[test]
+fn incidental_words_are_no_levels() {
+    for text in [
+        r#"{"error": false,"warning":[],"err":""}"#,
+        r#"{"trace":"7f3a","info":{"a":1}}"#,
+        "{'error': None}",
+        "saved err=<nil> error= fatal=0\r",
+        "saved, error: null",
+        "rotated error.log for info@example.org with no error",
+    ] {
+        assert_eq!(line(text), "unknown", "{text}");
+    }
+    for text in [r#"{"err":"timeout"}"#, "error: null pointer", "ERROR: 0", "err=0x1f", "warn=0 error=2"] {
+        assert_eq!(line(text), "error", "{text}");
+    }
+}

@@ -1,0 +1,38 @@
+//! The meaning of a log entry. Servers, agents, viewers and captures all ask this crate, so they
+//! agree.
+//!
+//! | question | answer |
+//! |---|---|
+//! | Where does an entry end? | [`Section`] |
+//! | How severe is it? | [`level`] |
+//! | When was it written? | [`TimeReader`] |
+//! | Which request does it belong to? | [`id`] |
+//! | What does it say, and which entries say the same? | [`Reading`] |
+//! | Is it a line of an access log? | [`Request`] |
+//!
+//! Invariants:
+//! * The rules describe forms of text, such as "a header, then a message". None asks which program
+//!   wrote the text.
+//! * An entry is either a *record* of fields in JSON or logfmt, or *text*: a header, a message, and
+//!   possibly fields and a stack trace after it.
+//! * Colour codes change no result.
+//! * Any bytes are accepted, in time that is linear in their length.
+
+mod boundary;
+pub mod colour;
+mod header;
+pub mod id;
+pub mod level;
+mod reading;
+mod record;
+mod request;
+mod scan;
+pub mod shape;
+mod time;
+mod trace;
+
+pub use self::boundary::{Section, is_json};
+pub use self::level::Level;
+pub use self::reading::Reading;
+pub use self::request::Request;
+pub use self::time::{TimeReader, zone_offset};

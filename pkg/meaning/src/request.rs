@@ -1,0 +1,194 @@
+//! The HTTP request that a line of an access log reports.
+
+use crate::Level;
+use crate::colour;
+use crate::record::{Best, Field, Record};
+use crate::scan::{find, first_line, is_any, split_while, split_word, start_of};
+
+const METHODS: [&str; 14] = [
+    "GET", "POST", "PUT", "DELETE", "PATCH", "HEAD", "OPTIONS", "CONNECT", "TRACE", "PROPFIND", "MKCOL", "COPY",
+    "MOVE", "PRI",
+];
+const METHOD_FIELDS: [&str; 6] = ["method", "requestmethod", "httpmethod", "httprequestmethod", "reqmethod", "verb"];
+const PATH_FIELDS: [&str; 12] = [
+    "path",
+    "uri",
+    "url",
+    "requestpath",
+    "requesturi",
+    "requesturl",
+    "originalurl",
+    "urlpath",
+    "urloriginal",
+    "httptarget",
+    "httpurl",
+    "httppath",
+];
+const STATUS_FIELDS: [&str; 8] = [
+    "status",
+    "statuscode",
+    "responsecode",
+    "downstreamstatus",
+    "responsestatus",
+    "httpstatus",
+    "httpstatuscode",
+    "httpresponsestatuscode",
+];
+/// Words that may stand between a request and its status.
+const FILLERS: [&str; 9] = ["-", "->", "=>", "-->", "|", "status", "status:", "responded", "returned"];
+const MAX_FILLERS: usize = 3;
+/// The address, the user, the time and the timers of a proxy fit before the method.
+const MAX_METHOD_OFFSET: usize = 400;
+
+/// A request with its answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Request {
+    /// Empty if the server could not read the request.
+    pub method: String,
+    /// The target as it is written, with its query.
+    pub path: String,
+    /// The status of the response, from 100 to 599.
+    pub status: u16,
+}
+
+impl Request {
+    /// Finds the request in a line of text, or in the fields of a record.
+    #[must_use]
+    pub fn find(line: &[u8]) -> Option<Self> {
+        let plain = colour::strip(line);
+        match Record::of(&plain) {
+            Some(record) => in_record(record),
+            None => in_text(&plain).map(Self::from),
+        }
+    }
+}
+
+/// A [`Request`] within its line.
+pub(crate) struct RequestText<'a> {
+    method: &'a [u8],
+    path: &'a [u8],
+    pub(crate) status: u16,
+    /// The position of the method in the line.
+    pub(crate) start: usize,
+}
+
+impl From<RequestText<'_>> for Request {
+    fn from(text: RequestText<'_>) -> Self {
+        let string = |bytes| String::from_utf8_lossy(bytes).into_owned();
+        Self { method: string(text.method), path: string(text.path), status: text.status }
+    }
+}
+
+pub(crate) fn level_of_status(status: u16) -> Level {
+    match status {
+        500.. => Level::Error,
+        400.. => Level::Warn,
+        _ => Level::Info,
+    }
+}
+
+pub(crate) fn in_record(record: Record<'_>) -> Option<Request> {
+    let mut method = Best::<Field<'_>>::default();
+    let mut path = Best::<Field<'_>>::default();
+    let mut status = Best::default();
+    let mut request_line = None;
+    record.visit(|field| {
+        method.offer(field.rank(&METHOD_FIELDS), || is_any(field.raw, &METHODS).then_some(*field));
+        path.offer(field.rank(&PATH_FIELDS), || Some(*field));
+        status.offer(field.rank(&STATUS_FIELDS), || parse_status(field.raw));
+        if field.is(&["request"]) {
+            request_line = Some(*field);
+        }
+    });
+
+    let status = status.value?;
+    if let Some(method) = method.value
+        && let Some(path) = path.value
+    {
+        return Some(RequestText { method: method.raw, path: &path.text(), status, start: 0 }.into());
+    }
+
+    let request_line = request_line?.text();
+    let (method, rest) = split_word(&request_line);
+    let (path, _) = split_word(rest.trim_ascii_start());
+    is_any(method, &METHODS).then(|| RequestText { method, path, status, start: 0 }.into())
+}
+
+/// Finds `METHOD /path` with a status after or before it.
+pub(crate) fn in_text(text: &[u8]) -> Option<RequestText<'_>> {
+    let head = first_line(start_of(text, MAX_METHOD_OFFSET));
+    let mut targets = memchr::memchr_iter(b'/', head).filter_map(|slash| start_of_target(head, slash));
+    let Some((start, method, target)) = targets.find_map(|target| method_before(head, target)) else {
+        return in_common_format(first_line(text));
+    };
+
+    let line = first_line(text);
+    let (path, rest) = split_while(&line[target..], |byte| !matches!(byte, b' ' | b'"' | b'\t'));
+    let status = status_after(rest).or_else(|| status_before(&line[..start]))?;
+    Some(RequestText { method, path, status, start })
+}
+
+/// Returns the start of a path or URL whose first slash is at `slash`.
+fn start_of_target(line: &[u8], slash: usize) -> Option<usize> {
+    match &line[..slash] {
+        [.., b' ' | b'"' | b'\t'] => Some(slash),
+        [.., b'h', b't', b't', b'p', b':'] => Some(slash - "http:".len()),
+        [.., b'h', b't', b't', b'p', b's', b':'] => Some(slash - "https:".len()),
+        _ => None,
+    }
+}
+
+/// Returns the start of the method before a target, the method, and the start of the target.
+fn method_before(line: &[u8], target: usize) -> Option<(usize, &[u8], usize)> {
+    let before = &line[..target];
+    let before = before.strip_suffix(b"\"").unwrap_or(before).trim_ascii_end();
+    let start = before.iter().rposition(|byte| !byte.is_ascii_alphanumeric()).map_or(0, |at| at + 1);
+
+    let method = &before[start..];
+    is_any(method, &METHODS).then_some((start, method, target))
+}
+
+/// Reads the status after a path: `HTTP/1.1" 502`, or ` -> 502`.
+fn status_after(text: &[u8]) -> Option<u16> {
+    let words = text.split(|byte| matches!(byte, b' ' | b'"' | b'\t')).filter(|word| !word.is_empty());
+    let mut words = words.take(MAX_FILLERS + 1).skip_while(|word| word.starts_with(b"HTTP/") || is_any(word, &FILLERS));
+
+    let word = words.next()?;
+    let word = word.strip_prefix(b"status=").unwrap_or(word);
+    parse_status(word.strip_suffix(b",").unwrap_or(word))
+}
+
+/// Reads the status that proxies write after their timers, and routers between bars.
+fn status_before(text: &[u8]) -> Option<u16> {
+    let is_timer = |word: &[u8]| {
+        let has_only_numbers = word.iter().all(|byte| byte.is_ascii_digit() || b"/.+-".contains(byte));
+        word == b"-1" || (has_only_numbers && (word.contains(&b'/') || word.split(|byte| *byte == b'.').count() == 2))
+    };
+
+    let words = text.split(|byte| *byte == b' ').filter(|word| !word.is_empty());
+    let mut pairs = words.clone().zip(words.skip(1));
+    pairs.find_map(|(before, word)| parse_status(word).filter(|_status| before == b"|" || is_timer(before)))
+}
+
+/// Reads `[time] "anything" 400 0`, the Common Log Format with a request that has no path.
+fn in_common_format(line: &[u8]) -> Option<RequestText<'_>> {
+    let start = find(start_of(line, MAX_METHOD_OFFSET), b"] \"")? + "] \"".len();
+    let end = start + find(&line[start..], b"\" ")?;
+    let (status, rest) = split_word(&line[end + "\" ".len()..]);
+    let status = parse_status(status)?;
+    if !matches!(rest, [b' ', b'0'..=b'9' | b'-', ..]) {
+        return None;
+    }
+
+    let request = &line[start..end];
+    let (method, rest) = split_word(request);
+    if is_any(method, &METHODS) {
+        return Some(RequestText { method, path: split_word(rest.trim_ascii_start()).0, status, start });
+    }
+    Some(RequestText { method: b"", path: request, status, start })
+}
+
+fn parse_status(word: &[u8]) -> Option<u16> {
+    let [b'1'..=b'5', b'0'..=b'9', b'0'..=b'9'] = word else { return None };
+    Some(word.iter().fold(0, |number, digit| number * 10 + u16::from(digit - b'0')))
+}
