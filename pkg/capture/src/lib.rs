@@ -9,6 +9,7 @@
 mod error;
 mod export;
 mod format;
+mod progress;
 mod read;
 mod receive;
 mod temporary;
@@ -21,6 +22,7 @@ pub use error::{Error, ErrorKind};
 pub use export::ExportFormat;
 pub use format::entry::{Entry, Pair, Stream};
 pub use format::time::{Period, Time};
+pub use progress::{Progress, observe_progress};
 pub use read::Capture;
 pub use read::bounds::parse_duration;
 pub use read::filter::{Filter, Selection};

@@ -13,7 +13,7 @@ pub use receiver::listener::Listener;
 pub use receiver::metrics::Metrics;
 pub use receiver::webhooks::{WEBHOOK_EVENTS, WebhookOptions, Webhooks};
 pub use receiver::{PushError, Receiver, ReceiverOptions, handover};
-pub use record::{Plan, Recorded, Recording, TailReporter, Trigger};
+pub use record::{Elapsed, Plan, Recorded, Recording, TailReporter, Trigger};
 
 /// The failure of a recording.
 #[derive(Debug, thiserror::Error)]

@@ -2,6 +2,7 @@
 //! characters escaped.
 
 pub mod level;
+pub mod progress;
 pub mod render;
 pub mod report;
 pub mod signals;
@@ -86,7 +87,7 @@ pub fn print_status(message: &str) {
         }
     }
 
-    let _closed = writeln!(io::stderr().lock(), "{message}");
+    let _closed = progress::without_line(|| writeln!(io::stderr().lock(), "{message}"));
 }
 
 /// Keeps messages from the screen until [`restore_status`].

@@ -62,6 +62,7 @@ pub fn clean_up_on_signal(clean_up: fn()) -> Result<(), Error> {
         for signal in signals.forever() {
             if !ENDS_IN_ORDER.load(Ordering::Relaxed) {
                 clean_up();
+                crate::progress::end();
                 let _does_not_return = emulate_default_handler(signal);
             }
         }

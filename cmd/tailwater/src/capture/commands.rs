@@ -1,6 +1,6 @@
 //! Runs a command, and prints its result to standard output and its warnings to standard error.
 
-use std::io::{self, BufWriter, Write as _};
+use std::io::{self, BufWriter, IsTerminal as _, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
@@ -10,12 +10,14 @@ use tailwater_capture::{
     Bucket, Capture, Diff, Entry, ErrorKind, ExportFormat, Filter, Follower, GrepOptions, MAX_EXPIRY, POLL_INTERVAL,
     Retention, TriageOptions, catalog, collect, extract, merge, remove_temporary_files, write_watched,
 };
-use tailwater_terminal::print_status;
 use tailwater_terminal::signals::clean_up_on_signal;
+use tailwater_terminal::{print_status, progress};
 
 use super::args::{self, Command, DiffArgs, ErrorRules, FileFormat, GrepArgs, TriageArgs, UploadArgs};
 use super::error::{Cause, CommandError};
-use super::output::{LOGTAP, Output, print, print_json_document, print_json_line, print_losses, warn, with_capture};
+use super::output::{
+    LOGTAP, Output, print, print_json_document, print_json_line, print_losses, show_passes, warn, with_capture,
+};
 use super::runtime::block_on;
 use super::{kube, open, record, recv, settings};
 
@@ -29,6 +31,8 @@ pub(super) fn run(command: Command, output: Output) -> Result<(), CommandError> 
     if !matches!(command, Command::Record(_) | Command::Recv(_) | Command::Kube(_)) {
         clean_up_on_signal(remove_temporary_files)?;
     }
+
+    let _line = has_progress(&command).then(show_passes);
 
     match command {
         Command::Record(args) => block_on(record::run(*args, output)),
@@ -122,6 +126,18 @@ pub(super) fn run(command: Command, output: Output) -> Result<(), CommandError> 
     }
 }
 
+/// Returns false for commands that run until they are stopped, or that have the terminal.
+fn has_progress(command: &Command) -> bool {
+    match command {
+        Command::Record(_) | Command::Recv(_) | Command::Kube(_) | Command::Open(_) | Command::Watch { .. } => false,
+        Command::Export { out, .. } => {
+            let may_be_screen = out == Path::new("-") || out.starts_with("/dev");
+            !may_be_screen || !io::stdout().is_terminal()
+        }
+        _ => true,
+    }
+}
+
 fn print_completion(shell: clap_complete::Shell, program: &str) -> Result<(), CommandError> {
     let name = if program == LOGTAP { LOGTAP } else { "tailwater" };
     let mut command = if program == LOGTAP { args::command(LOGTAP) } else { crate::Cli::command() };
@@ -152,7 +168,7 @@ fn grep(args: GrepArgs, program: &str) -> Result<(), CommandError> {
     let options = GrepOptions { is_text, sorts: args.sort, counts: args.count, context: args.context as usize };
     let filter = Filter::new(&args.scope.selection(Some(args.pattern)), &capture)?;
 
-    let mut out = BufWriter::with_capacity(OUTPUT_BUFFER_BYTES, io::stdout().lock());
+    let mut out = BufWriter::with_capacity(OUTPUT_BUFFER_BYTES, progress::stdout());
     let matches = capture.grep(&filter, options, &mut out)?;
     out.flush()?;
 

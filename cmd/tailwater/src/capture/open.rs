@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::error::CommandError;
 use super::flags::{FilterArgs, JsonArgs, parse_duration};
-use super::output::{LOGTAP, Output, print_losses, warn, with_capture};
+use super::output::{LOGTAP, Output, print_losses, show_passes, warn, with_capture};
 use super::runtime::block_on;
 use crate::project::local_config;
 
@@ -81,6 +81,7 @@ pub(super) fn run(args: OpenArgs, output: Output) -> Result<(), CommandError> {
     };
 
     if let Some(target) = &args.inject_out {
+        let _line = show_passes();
         return with_capture(&args.dir, |capture| {
             let (filter, faults) = prepare(capture)?;
             output.summary(&capture.inject(&filter, &faults, target)?)
@@ -90,8 +91,10 @@ pub(super) fn run(args: OpenArgs, output: Output) -> Result<(), CommandError> {
         return Err(CommandError::usage("--json needs --inject-out"));
     }
 
+    let line = show_passes();
     let capture = Capture::open(&args.dir)?;
     let (filter, faults) = prepare(&capture)?;
+    drop(line);
 
     let is_logtap = output.program == LOGTAP;
     let shows_viewer = !args.headless && tailwater_viewer::is_available();
@@ -267,8 +270,11 @@ impl Load {
         }
 
         if !capture.is_live() {
+            let line = self.pace.is_none().then(show_passes);
             capture.for_each(filter, |entry| self.add(entry))?;
             self.push()?;
+            drop(line);
+
             print_losses(capture);
             self.finish(false);
             return Ok(());

@@ -1,13 +1,14 @@
 //! The output of capture commands: results go to standard output, and warnings to standard error.
 
 use std::fmt::Display;
-use std::io::{self, Write as _};
+use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
 use serde::Serialize;
-use tailwater_capture::Capture;
+use tailwater_capture::{Capture, observe_progress};
 use tailwater_recorder::Reporter;
+use tailwater_terminal::progress::{self, ProgressLine, Share};
 use tailwater_terminal::{escape, print_status};
 
 use super::error::CommandError;
@@ -43,7 +44,7 @@ impl Output {
 
 /// Prints text for people. JSON has other escapes, so it must not pass here.
 pub(super) fn print(text: &str) -> Result<(), CommandError> {
-    Ok(writeln!(io::stdout().lock(), "{}", escape::message(text.trim_end()))?)
+    Ok(writeln!(progress::stdout(), "{}", escape::message(text.trim_end()))?)
 }
 
 pub(super) fn print_json_line(value: &impl Serialize) -> Result<(), CommandError> {
@@ -55,7 +56,16 @@ pub(super) fn print_json_document(value: &impl Serialize) -> Result<(), CommandE
 }
 
 fn print_json(json: &str) -> Result<(), CommandError> {
-    Ok(writeln!(io::stdout().lock(), "{}", escape::json_document(json))?)
+    Ok(writeln!(progress::stdout(), "{}", escape::json_document(json))?)
+}
+
+/// Shows the passes over captures until the result is dropped.
+pub(super) fn show_passes() -> ProgressLine {
+    observe_progress(|pass| {
+        let share = Share { done: pass.done, total: pass.total };
+        progress::update(Some(share), &format!("{} {}", pass.action, pass.subject));
+    });
+    ProgressLine::start("working", false)
 }
 
 pub(super) fn warn(text: impl Display) {

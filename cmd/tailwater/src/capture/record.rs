@@ -9,13 +9,14 @@ use clap::Args;
 use jiff::tz::TimeZone;
 use serde::Serialize;
 use tailwater_capture::text::shell_word;
-use tailwater_capture::{check_free, selector_of};
+use tailwater_capture::{Stats, check_free, selector_of};
 use tailwater_model::Timestamp;
 use tailwater_model::format::capture::size;
 use tailwater_model::format::format_count;
 use tailwater_model::parse::{parse_duration, parse_instant};
-use tailwater_recorder::{Plan, Recording, TailReporter, Trigger};
+use tailwater_recorder::{Elapsed, Plan, Recording, TailReporter, Trigger};
 use tailwater_terminal::Screen;
+use tailwater_terminal::progress::{self, ProgressLine, Share};
 use tailwater_terminal::report::{event_text, print_event, printed_warnings};
 use tailwater_terminal::signals::stop_on_signal;
 use tailwater_terminal::style::Palette;
@@ -30,6 +31,7 @@ const TAIL_REPORTER: TailReporter = TailReporter {
     on_event: print_event,
     describe: |event| event_text(event, Palette::new(false)),
     warnings: || printed_warnings(Screen::detect(false)),
+    on_progress: show_progress,
 };
 
 const EXAMPLES: &str = "\
@@ -133,7 +135,9 @@ async fn record(args: &RecordArgs, recording: Recording, output: Output) -> Resu
     };
 
     let folder = args.out.clone().unwrap_or_else(new_folder);
+    let line = ProgressLine::start("recording", false);
     let recorded = Box::pin(recording.record(plan, &folder, args.max_disk)).await?;
+    drop(line);
 
     output.summary(&Recorded {
         output: folder.display().to_string(),
@@ -149,6 +153,12 @@ async fn record(args: &RecordArgs, recording: Recording, output: Output) -> Resu
         None if recorded.is_complete => Ok(()),
         None => Err(CommandError::failed("lines may be missing; the capture records why")),
     }
+}
+
+fn show_progress(stats: Stats, elapsed: Option<Elapsed>) {
+    let share = elapsed.map(|elapsed| Share::of_time(elapsed.done, elapsed.total));
+    let lines = format_count(stats.lines_written, "line");
+    progress::update(share, &format!("recorded {lines} ({})", size(stats.bytes_written)));
 }
 
 fn plan(args: &RecordArgs) -> Result<Plan, CommandError> {

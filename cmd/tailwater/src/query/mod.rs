@@ -2,7 +2,7 @@
 
 mod series;
 
-use std::io::{self, BufWriter, Write};
+use std::io::{BufWriter, Write};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use tailwater_model::Timestamp;
 use tailwater_model::format::format_count;
 use tailwater_model::parse::{parse_duration, parse_instant};
 use tailwater_terminal::level::Level;
+use tailwater_terminal::progress::{self, ProgressLine, Share};
 use tailwater_terminal::render::{EntryRenderer, TimeFormat, common_labels};
 use tailwater_terminal::{Screen, escape, print_status};
 
@@ -117,7 +118,7 @@ async fn print_answer(args: &QueryArgs, server: &mut Option<ProjectServer>) -> R
     let http = HttpClient::new(project::endpoint_for_reading(&args.server, args.quiet, server).await?);
     let Range { start, end } = args.range()?;
     let screen = Screen::detect(args.output.no_color);
-    let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
+    let mut out = BufWriter::with_capacity(64 << 10, progress::stdout());
 
     if is_log_query(&args.query) {
         let direction = if args.forward { Direction::Forward } else { Direction::Backward };
@@ -128,7 +129,7 @@ async fn print_answer(args: &QueryArgs, server: &mut Option<ProjectServer>) -> R
         };
 
         let pages = Pages::new(http, &query, batches, args.partial.warnings(screen));
-        let printed = print_lines(pages, args, screen, &mut out).await?;
+        let printed = print_lines(pages, start..end, args, screen, &mut out).await?;
         if printed == 0
             && !args.quiet
             && let Some(server) = server
@@ -168,6 +169,7 @@ async fn print_services(mut http: HttpClient, start: Timestamp, screen: Screen) 
 /// Returns the number of lines.
 async fn print_lines(
     mut pages: Pages<'_>,
+    range: Range<Timestamp>,
     args: &QueryArgs,
     screen: Screen,
     out: &mut impl Write,
@@ -175,6 +177,8 @@ async fn print_lines(
     let mut renderer = EntryRenderer::new(args.output.options(), screen, TimeFormat::DateAndTime);
     let shows_common = !args.quiet && !args.output.no_labels && !args.output.include_common_labels;
 
+    let line = ProgressLine::start("querying", args.quiet);
+    let mut first = None;
     let mut printed = 0_u64;
     while let Some(entries) = pages.next().await? {
         if printed == 0 && !entries.is_empty() {
@@ -191,14 +195,33 @@ async fn print_lines(
             renderer.write(out, entry)?;
         }
         printed += entries.len() as u64;
+        out.flush()?;
+
+        if let Some(last) = entries.last() {
+            let first = *first.get_or_insert(entries[0].timestamp);
+            let share = printed_share(args, &range, first, last.timestamp, printed);
+            progress::update(Some(share), &format!("{} so far", format_count(printed, "line")));
+        }
     }
-    out.flush()?;
+    drop(line);
 
     if !args.quiet {
         let more = if args.limit > 0 && printed == args.limit { " (--limit reached; 0 prints all)" } else { "" };
         print_status(&screen.err.dim(format!("{}{more}", format_count(printed, "line"))).to_string());
     }
     if pages.is_complete { Ok(printed) } else { Err(Error::AlreadyReported) }
+}
+
+/// The part of the limit that is printed, or else of the time from the first line to the range's
+/// far end.
+fn printed_share(args: &QueryArgs, range: &Range<Timestamp>, first: Timestamp, last: Timestamp, printed: u64) -> Share {
+    if args.limit > 0 {
+        Share { done: printed, total: args.limit }
+    } else if args.forward {
+        Share::of_time(last.since(first), range.end.since(first))
+    } else {
+        Share::of_time(first.since(last), first.since(range.start))
+    }
 }
 
 async fn run_metric_query(

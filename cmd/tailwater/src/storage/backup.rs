@@ -16,9 +16,9 @@ use tailwater_server::LogTrace;
 use tailwater_server::{open_backup, open_storage, open_storage_read_only};
 use tailwater_store::backup::{self, Progress, Source, Summary};
 use tailwater_store::objects::folder_of;
-use tailwater_terminal::{Screen, escape, print_status};
+use tailwater_terminal::progress::{self, ProgressLine, Share};
+use tailwater_terminal::{escape, print_status};
 
-use super::check::print_progress;
 use super::flush::{FlushOutcome, StoreFlush};
 use super::local_log::{LocalLog, MissingLines};
 use super::ls::format_utc;
@@ -159,7 +159,7 @@ pub(super) async fn backup(args: BackupArgs) -> Result<(), Error> {
 
     let source = Source { store: &store, log: local.blocks(), gaps, no_flush: args.no_flush };
     let write = async |progress: Progress<'_>| backup::write(source, &target, args.replace, now, progress).await;
-    let summary = common.with_progress(write).await?;
+    let summary = common.with_progress("backing up", None, write).await?;
     common.say(&format!(
         "{} has {}; {} copied in {:.1} s",
         target.url(),
@@ -187,8 +187,12 @@ pub(super) async fn restore(args: RestoreArgs) -> Result<(), Error> {
     let source = open_backup(&config, &args.source, false, !common.env_credentials)?;
     print_warnings(&source);
 
+    // The work itself reports an index that cannot be read.
+    let total = backup::total_bytes(&source).await.ok();
+
     if args.dry_run {
-        let summary = common.with_progress(async |progress| backup::verify(&source, progress).await).await?;
+        let summary =
+            common.with_progress("verifying", total, async |progress| backup::verify(&source, progress).await).await?;
         return judge(&summary, &args);
     }
 
@@ -198,7 +202,7 @@ pub(super) async fn restore(args: RestoreArgs) -> Result<(), Error> {
     print_warnings(&store);
 
     let restore = async |progress: Progress<'_>| backup::restore(&source, &store, args.skip_damaged, progress).await;
-    let summary = common.with_progress(restore).await?;
+    let summary = common.with_progress("restoring", total, restore).await?;
 
     let time = format_utc(summary.created);
     if summary.problems.is_empty() {
@@ -249,20 +253,16 @@ impl CommonArgs {
     }
 
     /// Runs `work`, and shows on a terminal how many bytes are done.
-    async fn with_progress<T>(&self, work: impl AsyncFnOnce(Progress<'_>) -> T) -> T {
-        if self.quiet || !Screen::detect(false).err_is_terminal {
-            return work(&|_| {}).await;
-        }
+    async fn with_progress<T>(&self, action: &str, total: Option<u64>, work: impl AsyncFnOnce(Progress<'_>) -> T) -> T {
+        let _line = ProgressLine::start(action, self.quiet);
 
-        let done = AtomicU64::new(0);
+        let sum = AtomicU64::new(0);
         let show = |bytes: u64| {
-            let before = done.fetch_add(bytes, Ordering::Relaxed);
-            print_progress(&format_bytes(before.saturating_add(bytes)));
+            let done = sum.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
+            let share = total.map(|total| Share { done, total });
+            progress::update(share, &format!("{action}, {} so far", format_bytes(done)));
         };
-
-        let result = work(&show).await;
-        print_progress("");
-        result
+        work(&show).await
     }
 }
 

@@ -1,20 +1,21 @@
 //! `tailwater storage check`: verifies all blocks, and names the lines that logs have lost.
 
 use std::collections::HashSet;
-use std::io::{self, Write};
+use std::io::Write as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use futures_util::TryStreamExt as _;
 use tailwater_model::TenantId;
-use tailwater_model::format::{format_bytes, format_count, format_number};
+use tailwater_model::format::{format_bytes, format_count};
 use tailwater_server::open_storage_read_only;
 use tailwater_store::backup::RESTORE_MARK;
 use tailwater_store::block_version::MarkerFile;
 use tailwater_store::catalog::names::{BlockName, held_block_path, tenant_folder};
 use tailwater_store::catalog::{BlockMeta, Catalog, Loss, Refresh};
 use tailwater_store::inspect;
+use tailwater_terminal::progress::{self, ProgressLine};
 use tailwater_terminal::{Screen, escape, print_status};
 
 use super::local_log::{LocalLog, MissingLines};
@@ -53,16 +54,14 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Error> {
     };
 
     let screen = Screen::detect(false);
-    let show_progress = screen.err_is_terminal && !args.quiet;
+    let line = ProgressLine::start("verifying", args.quiet);
 
     let mut totals = CheckTotals::default();
     let started = Instant::now();
     for tenant in &tenants {
-        check_tenant(&catalog, tenant, &mut totals, show_progress).await?;
+        check_tenant(&catalog, tenant, &mut totals).await?;
     }
-    if show_progress {
-        print_progress("");
-    }
+    drop(line);
 
     if catalog.objects().get(RESTORE_MARK).await?.is_some() {
         totals.report_problem("the restore of this store is incomplete; repeat it")?;
@@ -134,12 +133,7 @@ async fn check_held(catalog: &Catalog, args: &CheckArgs, totals: &mut CheckTotal
     Ok(())
 }
 
-async fn check_tenant(
-    catalog: &Catalog,
-    tenant: &TenantId,
-    totals: &mut CheckTotals,
-    show_progress: bool,
-) -> Result<(), Error> {
+async fn check_tenant(catalog: &Catalog, tenant: &TenantId, totals: &mut CheckTotals) -> Result<(), Error> {
     let mut known_blocks = HashSet::new();
     for day in &catalog.days(tenant).await?.0 {
         let manifest = match catalog.manifest(tenant, *day).await {
@@ -153,13 +147,9 @@ async fn check_tenant(
         for block in &manifest.blocks {
             known_blocks.insert(block.id);
             totals.check_block(catalog, block.path(tenant), block).await?;
-            if show_progress {
-                print_progress(&format!(
-                    "{tenant} {day}: {} blocks, {}",
-                    format_number(totals.blocks),
-                    format_bytes(totals.bytes)
-                ));
-            }
+
+            let blocks = format_count(totals.blocks, "block");
+            progress::update(None, &format!("verifying {tenant} {day}: {blocks}, {}", format_bytes(totals.bytes)));
         }
     }
 
@@ -210,13 +200,7 @@ impl CheckTotals {
 
     fn report_problem(&mut self, text: &str) -> Result<(), Error> {
         self.problems += 1;
-        writeln!(io::stdout().lock(), "{}", escape::message(text))?;
+        writeln!(progress::stdout(), "{}", escape::message(text))?;
         Ok(())
     }
-}
-
-/// Replaces the progress line on the terminal.
-pub(super) fn print_progress(text: &str) {
-    // A closed terminal does not stop the check.
-    let _written = write!(io::stderr().lock(), "\r\x1b[K{text}");
 }

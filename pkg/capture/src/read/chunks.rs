@@ -134,6 +134,11 @@ impl Chunks {
         None
     }
 
+    /// The bytes of the file that have been read.
+    pub(crate) fn stored_position(&self) -> u64 {
+        self.frames.as_ref().map_or(self.position, |frames| frames.read)
+    }
+
     /// Takes the bytes after the last line end, once all chunks are read.
     pub(crate) fn rest(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.partial)

@@ -21,7 +21,7 @@ use crate::format::index::{Summary, Tally};
 use crate::format::open_regular;
 use crate::format::parse::{InvalidLine, MAX_ENTRY_BYTES, Parser, is_too_long};
 use crate::format::time::Time;
-use crate::{Error, ErrorKind};
+use crate::{Error, ErrorKind, Progress};
 
 /// One thread decompresses for all workers, and cannot feed more.
 const MAX_WORKERS: usize = 8;
@@ -295,12 +295,16 @@ impl Capture {
         let DataFile { name, index, .. } = &self.files[file];
         self.findings.lock().files.remove(name);
 
+        let before: u64 = self.files[..file].iter().map(|earlier| earlier.stored_bytes).sum();
+        let progress = Progress { action: "reading", subject: &self.shown, done: before, total: self.stored_bytes() };
+
         let mut lines = 0;
         let cause = match Chunks::open(&self.folder, name, 0) {
             Ok(mut chunks) => {
                 while let Some(chunk) = chunks.next() {
                     lines += memchr::memchr_iter(b'\n', &chunk).count() as u64;
                     each(chunk)?;
+                    Progress { done: before + chunks.stored_position(), ..progress }.report();
                 }
 
                 // A running writer may be in the middle of a line.

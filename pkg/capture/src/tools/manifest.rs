@@ -12,6 +12,7 @@ use tailwater_model::format::capture::count;
 use crate::format::names::{MANIFEST, is_flat};
 use crate::format::time::Time;
 use crate::format::{open_regular, read_text, replace_file};
+use crate::progress::{Observed, Progress};
 use crate::read::list_files;
 use crate::text::printable;
 use crate::{Capture, Error, ErrorKind};
@@ -59,8 +60,8 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn hash_file(path: &Path) -> io::Result<(Digest, u64)> {
-    let mut file = open_regular(path)?;
+fn hash_file(path: &Path, progress: &mut Progress<'_>) -> io::Result<(Digest, u64)> {
+    let mut file = Observed { input: open_regular(path)?, progress };
     let mut context = Context::new(&SHA256);
     let mut buffer = vec![0; 256 << 10];
     let mut bytes = 0;
@@ -73,10 +74,14 @@ fn hash_file(path: &Path) -> io::Result<(Digest, u64)> {
 }
 
 fn hash_files(folder: &Path) -> Result<Vec<FileHash>, Error> {
+    let files = list_files(folder)?;
+    let subject = folder.display().to_string();
+    let mut progress = Progress { action: "hashing", subject: &subject, done: 0, total: files.values().sum() };
+
     let mut hashes = Vec::new();
-    for file in list_files(folder)?.into_keys().filter(|name| name != MANIFEST) {
+    for file in files.into_keys().filter(|name| name != MANIFEST) {
         let path = folder.join(&file);
-        let (digest, bytes) = hash_file(&path).map_err(Error::at(&path))?;
+        let (digest, bytes) = hash_file(&path, &mut progress).map_err(Error::at(&path))?;
         hashes.push(FileHash { file, sha256: hex(digest.as_ref()), bytes });
     }
     Ok(hashes)

@@ -13,6 +13,7 @@ use super::sharing::SharedFolder;
 use crate::export::{Content, write_output};
 use crate::format::names::{self, is_flat};
 use crate::format::{open_regular, parent};
+use crate::progress::{Observed, Progress};
 use crate::read::{is_part, list_files};
 use crate::text::excerpt;
 use crate::write::staged::Staging;
@@ -82,6 +83,8 @@ impl Capture {
         let own = output.canonicalize().ok();
         let folder = SharedFolder::list(self)?;
 
+        let mut progress = Progress { action: "packing", subject: &self.shown, done: 0, total: self.stored_bytes() };
+
         let ((), bytes) = write_output(output, Content::Binary, |out| {
             let mut packer = Packer::new(out)?;
             for name in &folder.files {
@@ -96,7 +99,7 @@ impl Capture {
                     _ => name.clone(),
                 };
                 let file = folder.open(&name).map_err(Error::at(&path))?;
-                packer.add(&name, file.metadata()?.len(), file)?;
+                packer.add(&name, file.metadata()?.len(), Observed { input: file, progress: &mut progress })?;
             }
             Ok(packer.finish().map(drop)?)
         })?;
@@ -132,7 +135,7 @@ pub fn extract(archive: &Path, target: &Path) -> Result<Snapshot, Error> {
 
 /// The uncompressed archive. It fails beyond a number of bytes, which is set before each step.
 struct Metered<'a> {
-    input: Box<dyn Read>,
+    input: Box<dyn Read + 'a>,
     allowance: &'a Cell<u64>,
 }
 
@@ -174,14 +177,17 @@ pub(crate) fn unpack(archive: &Path, folder: &Path) -> Result<(), Error> {
     let beyond_max_bytes =
         || too_large(format!("has {}, and unpacks to more than {}", size(packed_bytes), size(max_bytes)));
 
-    let mut file = BufReader::new(file);
+    let subject = shown.to_string();
+    let mut progress = Progress { action: "unpacking", subject: &subject, done: 0, total: packed_bytes };
+    let allowance = Cell::new(MAX_HEADER_BYTES);
+
+    let mut file = BufReader::new(Observed { input: file, progress: &mut progress });
     let input: Box<dyn Read> = match file.fill_buf().map_err(damaged)? {
         [0x28, 0xb5, ..] => Box::new(zstd::Decoder::with_buffer(file).map_err(damaged)?),
         [0x1f, 0x8b, ..] => return Err(invalid("it is compressed with gzip; unpack it with tar".to_owned())),
         _ => Box::new(file),
     };
 
-    let allowance = Cell::new(MAX_HEADER_BYTES);
     let mut tar = tar::Archive::new(Metered { input, allowance: &allowance });
     let mut common = None;
     let mut unpacked_bytes = 0;

@@ -5,6 +5,7 @@ use std::fmt;
 use std::io::{Read as _, Write as _};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -25,7 +26,7 @@ use crate::format::time::Time;
 use crate::read::is_part;
 use crate::text::printable;
 use crate::write::staged::Staging;
-use crate::{Capture, Error, ErrorKind};
+use crate::{Capture, Error, ErrorKind, Progress};
 
 const ADVICE: &str = "credentials and endpoints come from the environment: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, \
     AWS_PROFILE, AWS_REGION, AWS_ENDPOINT_URL, GOOGLE_APPLICATION_CREDENTIALS";
@@ -69,6 +70,23 @@ pub struct Downloaded {
     output: String,
     files: usize,
     bytes: u64,
+}
+
+/// The progress of files that are transferred at once.
+struct Transfer<'a> {
+    whole: Progress<'a>,
+    done: AtomicU64,
+}
+
+impl<'a> Transfer<'a> {
+    fn new(action: &'static str, subject: &'a str, total: u64) -> Self {
+        Self { whole: Progress { action, subject, done: 0, total }, done: AtomicU64::new(0) }
+    }
+
+    fn advance(&self, bytes: u64) {
+        let done = self.done.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        Progress { done, ..self.whole }.report();
+    }
 }
 
 fn kind_of(cause: &(dyn std::error::Error + 'static)) -> Option<ErrorKind> {
@@ -205,12 +223,13 @@ impl Bucket {
             self.check_free_of_others(files).await?;
         }
 
+        let transfer = Transfer::new("uploading", &capture.shown, capture.stored_bytes());
         let others = stream::iter(files.iter().filter(|name| *name != METADATA));
-        let uploads = others.map(|name| self.put(capture, &folder, name)).buffer_unordered(self.concurrency);
+        let uploads = others.map(|name| self.put(capture, &folder, name, &transfer)).buffer_unordered(self.concurrency);
         let mut bytes: u64 = uploads.try_collect::<Vec<_>>().await?.iter().sum();
         // The metadata comes last, so that it marks a complete copy.
         if files.contains(METADATA) {
-            bytes += self.put(capture, &folder, METADATA).await?;
+            bytes += self.put(capture, &folder, METADATA, &transfer).await?;
         }
 
         let mut expires = None;
@@ -259,7 +278,13 @@ impl Bucket {
         )))
     }
 
-    async fn put(&self, capture: &Capture, folder: &SharedFolder, name: &str) -> Result<u64, Error> {
+    async fn put(
+        &self,
+        capture: &Capture,
+        folder: &SharedFolder,
+        name: &str,
+        transfer: &Transfer<'_>,
+    ) -> Result<u64, Error> {
         let path = capture.folder.join(name);
         let mut file = folder.open(name).map_err(Error::at(&path))?;
         let mut writer =
@@ -271,8 +296,10 @@ impl Bucket {
             if (&mut file).take(PART_BYTES as u64).read_to_end(&mut part).map_err(Error::at(&path))? == 0 {
                 break;
             }
-            bytes += part.len() as u64;
+            let part_bytes = part.len() as u64;
+            bytes += part_bytes;
             writer.put(part.into()).await.map_err(|error| self.error(&error))?;
+            transfer.advance(part_bytes);
         }
 
         writer
@@ -300,12 +327,17 @@ impl Bucket {
             ));
         }
 
+        let bytes = named.iter().map(|(_, object)| object.size).sum();
+        let shown = hide_secrets(&self.url);
+        let transfer = Transfer::new("downloading", &shown, bytes);
+
         let get = async |name: &str, object: &ObjectMeta| {
             let failed = |error| self.error(&error);
             let mut file = staging.create(name)?;
             let mut parts = self.store.get(&object.location).await.map_err(failed)?.into_stream();
             while let Some(part) = parts.try_next().await.map_err(failed)? {
                 file.write_all(&part).map_err(Error::at(target))?;
+                transfer.advance(part.len() as u64);
             }
             Ok::<_, Error>(())
         };
@@ -313,7 +345,6 @@ impl Bucket {
         downloads.buffer_unordered(self.concurrency).try_collect::<()>().await?;
         staging.publish()?;
 
-        let bytes = named.iter().map(|(_, object)| object.size).sum();
         Ok(Downloaded { source: self.url.clone(), output: target.display().to_string(), files: named.len(), bytes })
     }
 }

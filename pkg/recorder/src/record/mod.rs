@@ -71,6 +71,17 @@ pub struct TailReporter {
     pub describe: fn(&TailEvent) -> String,
     /// Creates the collector of one query's warnings.
     pub warnings: fn() -> Warnings,
+    /// Takes the totals of the capture, and the state of the present step if that has an end.
+    pub on_progress: fn(Stats, Option<Elapsed>),
+}
+
+/// The part of a span of time that is recorded.
+#[derive(Clone, Copy, Debug)]
+pub struct Elapsed {
+    /// The recorded part.
+    pub done: Duration,
+    /// The whole span.
+    pub total: Duration,
 }
 
 /// A finished capture.
@@ -192,11 +203,19 @@ impl Recording {
 
     async fn copy(&self, start: Timestamp, end: Timestamp, source: Source, sink: &mut Sink) -> Result<(), Error> {
         let mut pages = self.pages(QueryBatches::new(start, end, 0, PAGE_LINES, Direction::Forward));
+        let mut first = None;
         while let Some(entries) = pages.next().await? {
             for entry in &entries {
                 sink.add(entry, source);
             }
             sink.flush()?;
+
+            if source == Source::Past
+                && let Some(last) = entries.last()
+            {
+                let first = *first.get_or_insert(entries[0].timestamp);
+                sink.report(Some(Elapsed { done: last.timestamp.since(first), total: end.since(first) }));
+            }
 
             let has_more = entries.last().is_some_and(|last| last.timestamp.saturating_add(NANOSECOND) < end);
             if source == Source::Past && has_more && self.stop.is_cancelled() {
@@ -213,13 +232,18 @@ impl Recording {
     /// Saves the lines of the tail for `duration` or until the stop. Returns the time of its end.
     async fn follow(&self, mut feed: Feed, duration: Duration, sink: &mut Sink) -> Result<Timestamp, Error> {
         let mut end = std::pin::pin!(tokio::time::sleep(duration));
+        let began = Instant::now();
         let mut syncs = tokio::time::interval(SYNC_INTERVAL);
         loop {
             tokio::select! {
                 biased;
                 () = self.stop.cancelled() => break,
                 () = &mut end => break,
-                _ = syncs.tick() => sink.sync(),
+                _ = syncs.tick() => {
+                    sink.sync();
+                    let has_end = duration < Duration::from_secs(u32::MAX.into());
+                    sink.report(has_end.then(|| Elapsed { done: began.elapsed(), total: duration }));
+                }
                 item = feed.next() => {
                     sink.add_item(item?);
                     if feed.is_empty() || sink.is_full() {

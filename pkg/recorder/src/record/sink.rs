@@ -9,8 +9,8 @@ use tailwater_client::tail::feed::Item;
 use tailwater_model::Timestamp;
 use tokio::task::block_in_place;
 
-use super::TailReporter;
 use super::overlap::{Overlap, Source};
+use super::{Elapsed, TailReporter};
 use crate::Reporter;
 
 const BATCH_BYTES: usize = 1 << 20;
@@ -97,6 +97,10 @@ impl Sink {
             }
         }
         written
+    }
+
+    pub(super) fn report(&self, elapsed: Option<Elapsed>) {
+        (self.tail_reporter.on_progress)(self.recorder.stats(), elapsed);
     }
 
     pub(super) fn sync(&mut self) {

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 pub use self::log_blocks::{LogBlocks, StoredPositions};
-pub use self::restore::{RESTORE_MARK, restore, verify};
+pub use self::restore::{RESTORE_MARK, restore, total_bytes, verify};
 pub use self::write::{Source, write};
 use crate::Error;
 

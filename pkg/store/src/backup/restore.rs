@@ -24,6 +24,15 @@ const MARK_TITLE: &str = "tailwater restore 1";
 /// Objects without lines that a server leaves in a store.
 const TRACES: [&str; 5] = [RESUME_SECRET_PATH, MARKER_PATH, ".roster", ".clock", names::PROBE_PATH];
 
+/// The bytes that [`verify`] and [`restore`] read.
+///
+/// # Errors
+/// The backup or its index cannot be read.
+pub async fn total_bytes(backup: &Objects) -> Result<u64, Error> {
+    let index = read_index(backup).await?;
+    Ok(index.objects.values().fold(0, |sum, entry| entry.bytes.saturating_add(sum)))
+}
+
 /// Reads a backup and verifies every checksum.
 ///
 /// # Errors
