@@ -161,8 +161,7 @@ impl<M: Copy> Assembler<M> {
         let options = &self.context.options;
         let output = &mut self.outputs[output];
         let text = fit(&self.context, &output.stream.name, text, size);
-        let has_room = (1..multiline::MAX_LINES).contains(&output.marks.len())
-            && output.text.len() + text.len() < options.max_line_bytes;
+        let has_room = multiline::has_room(&output.text, output.marks.len(), &text, options.max_line_bytes);
 
         if has_room && let Some(section) = options.multiline.follow(output.section, &output.text, &text) {
             output.section = section;
@@ -230,7 +229,7 @@ impl<M: Copy> Assembler<M> {
 
     /// Removes the complete entries and the marks of their lines.
     pub(crate) fn take(&mut self) -> (Chunk, Vec<M>) {
-        if self.outputs.len() > 1 {
+        if self.outputs.len() > 1 && self.context.options.own_times.is_none() {
             self.chunk.sort_by_time();
         }
         (std::mem::take(&mut self.chunk), std::mem::take(&mut self.marks))

@@ -5,7 +5,8 @@
 //! they are stored.
 //!
 //! The rules that sources share are written once: `assembler` (times, long lines), `multiline`,
-//! `timed` (resuming by time), `sink` (full queues) and `context` (labels, retries).
+//! `own_times`, `unpack`, `timed` (resuming by time), `sink` (full queues) and `context` (labels,
+//! retries).
 
 mod assembler;
 mod checkpoint;
@@ -24,6 +25,7 @@ pub mod lines;
 mod multiline;
 mod notice;
 mod options;
+mod own_times;
 mod pipe;
 mod process;
 mod queue;
@@ -35,6 +37,7 @@ mod syslog;
 mod testing;
 mod text_file;
 mod timed;
+pub mod unpack;
 
 pub use checkpoint::{Checkpoints, Progress};
 pub use chunk::{Chunk, Entry, Stream};
@@ -42,8 +45,10 @@ pub use context::SourceError;
 pub use docker::compose::COMPOSE_FILES;
 pub use http::target as request_target;
 pub use ledger::{Counts, Ledger};
+pub use multiline::{Joined, Joiner};
 pub use notice::{Notice, NoticeKind};
 pub use options::{ApiServer, DockerOptions, FileFormat, KubernetesOptions, Multiline, Options, Start};
+pub use own_times::OwnTimes;
 pub use process::Program;
 pub use queue::{Event, Queue};
 pub use sink::Sink;

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use tailwater_meaning::{Section, is_json};
+use tailwater_model::Timestamp;
 
 use crate::Multiline;
 
-pub(crate) const MAX_LINES: usize = 500;
+const MAX_LINES: usize = 500;
 /// Time for which an entry waits for its next line.
 const WAIT: Duration = Duration::from_millis(200);
 /// The same for a single line that does not look like the start of a stack trace. Otherwise every
@@ -36,5 +38,81 @@ impl Multiline {
     /// The time for which an entry waits for its next line.
     pub(crate) fn wait(&self, section: Section, entry: &[u8]) -> Duration {
         if matches!(self, Self::StackTraces) && !section.expects_more(entry) { SHORT_WAIT } else { WAIT }
+    }
+}
+
+/// Returns true if `line` fits into an entry that has `lines` lines.
+pub(crate) fn has_room(entry: &[u8], lines: usize, line: &[u8], max_bytes: usize) -> bool {
+    (1..MAX_LINES).contains(&lines) && entry.len() + line.len() < max_bytes
+}
+
+/// A complete entry.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Joined {
+    /// The time of its first line.
+    pub time: Timestamp,
+    /// Its lines, separated by newlines.
+    pub text: Bytes,
+}
+
+/// Joins the lines of an input that has no positions.
+pub struct Joiner {
+    rule: Multiline,
+    max_bytes: usize,
+    /// The first line of the held entry.
+    first: Option<Joined>,
+    /// The held entry, once it has several lines.
+    text: Vec<u8>,
+    lines: usize,
+    section: Section,
+}
+
+impl Joiner {
+    /// Creates a joiner whose entries have at most `max_bytes`, unless a single line has more.
+    pub fn new(rule: Multiline, max_bytes: usize) -> Self {
+        Self { rule, max_bytes, first: None, text: Vec::new(), lines: 0, section: Section::default() }
+    }
+
+    /// Adds a line, and appends the entries that are complete to `entries`.
+    pub fn push(&mut self, time: Timestamp, line: Bytes, entries: &mut Vec<Joined>) {
+        if let Some(first) = &self.first
+            && has_room(self.held(), self.lines, &line, self.max_bytes)
+            && let Some(section) = self.rule.follow(self.section, self.held(), &line)
+        {
+            if self.lines == 1 {
+                self.text.extend_from_slice(&first.text);
+            }
+            self.text.push(b'\n');
+            self.text.extend_from_slice(&line);
+            self.lines += 1;
+            self.section = section;
+            return;
+        }
+
+        entries.extend(self.take());
+        self.section = self.rule.begin(&line);
+        self.lines = 1;
+        self.first = Some(Joined { time, text: line });
+        if self.section == Section::COMPLETE {
+            entries.extend(self.take());
+        }
+    }
+
+    /// The time for which the held entry waits for its next line. `None` if none is held.
+    pub fn wait(&self) -> Option<Duration> {
+        self.first.is_some().then(|| self.rule.wait(self.section, self.held()))
+    }
+
+    /// Completes the held entry.
+    pub fn take(&mut self) -> Option<Joined> {
+        let first = self.first.take()?;
+        Some(if self.lines == 1 { first } else { Joined { text: std::mem::take(&mut self.text).into(), ..first } })
+    }
+
+    fn held(&self) -> &[u8] {
+        match &self.first {
+            Some(first) if self.lines == 1 => &first.text,
+            _ => &self.text,
+        }
     }
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use std::sync::Arc;
 
+use jiff::tz::TimeZone;
 use regex::bytes::Regex;
 use tailwater_model::Timestamp;
 
@@ -110,6 +111,9 @@ pub struct Options {
     pub keep_labels: Vec<String>,
     /// The rule that joins lines.
     pub multiline: Multiline,
+    /// Makes lines of files, pipes and programs keep the times in their text. Times without a zone
+    /// are in this one.
+    pub own_times: Option<TimeZone>,
     /// Longer lines are cut.
     pub max_line_bytes: usize,
     /// The encoding of files and pipes.
@@ -143,6 +147,7 @@ impl Default for Options {
             labels: Vec::new(),
             keep_labels: Vec::new(),
             multiline: Multiline::Off,
+            own_times: None,
             max_line_bytes: 256 << 10,
             encoding: EncodingChoice::Auto,
             blocks_when_full: false,

@@ -1,5 +1,5 @@
 //! Reads the outputs of a program, standard input and named pipes. Their lines cannot be read
-//! again, and get the time of reading.
+//! again, and get the time of reading or their own.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -13,7 +13,8 @@ use tokio::sync::mpsc;
 use crate::assembler::{Assembler, wait_until};
 use crate::context::Context;
 use crate::lines::{EncodingChoice, LineReader};
-use crate::{Chunk, NoticeKind, Stream};
+use crate::unpack::unpack;
+use crate::{Chunk, NoticeKind, OwnTimes, Stream};
 
 pub(crate) const READ_BYTES: usize = 64 << 10;
 const MAX_QUEUED_READS: usize = 4;
@@ -26,6 +27,13 @@ pub(crate) fn report_encoding(context: &Context, name: &str, reader: &mut LineRe
         } else if matches!(notice, crate::lines::Notice::Converted(_)) {
             context.sink.notify(NoticeKind::Info, name, notice.text());
         }
+    }
+}
+
+/// Reports times that could not be kept.
+pub(crate) fn report_times(context: &Context, name: &str, times: &mut OwnTimes) {
+    if let Some(text) = times.take_notice() {
+        context.sink.notify(NoticeKind::Warning, name, text);
     }
 }
 
@@ -43,6 +51,7 @@ pub(crate) struct PipeLines {
     /// Drop the text that carriage returns overwrite.
     pub(crate) is_terminal: bool,
     last_time: Timestamp,
+    own_times: Option<OwnTimes>,
 }
 
 impl PipeLines {
@@ -56,6 +65,7 @@ impl PipeLines {
             assembler,
             is_terminal: false,
             last_time: Timestamp::MIN,
+            own_times: context.options.own_times.clone().map(OwnTimes::for_several_inputs),
         }
     }
 
@@ -67,6 +77,9 @@ impl PipeLines {
             reader.end();
         } else {
             reader.push_bytes(bytes);
+        }
+        if let Some(times) = &mut self.own_times {
+            times.look_ahead(bytes, self.context.options.encoding, now);
         }
 
         loop {
@@ -86,7 +99,12 @@ impl PipeLines {
             let text = if self.is_terminal { last_overwrite(&line.text) } else { &line.text };
             self.last_time = now.max(Timestamp(self.last_time.0 + 1));
             let size = if line.is_partial { line.size() } else { 0 };
-            self.assembler.push(output, self.last_time, text, size, ());
+            let mut time = self.last_time;
+            if let Some(times) = &mut self.own_times {
+                time = times.next(text, now, time);
+                report_times(&self.context, &self.name, times);
+            }
+            self.assembler.push(output, time, text, size, ());
         }
     }
 
@@ -129,10 +147,10 @@ pub(crate) async fn run(context: Arc<Context>, path: Option<PathBuf>) {
 
     // Opening and reading block, and cannot be cancelled.
     let reading = tokio::task::spawn_blocking(move || -> io::Result<()> {
-        let mut file = match path {
+        let mut file = unpack(match path {
             Some(path) => open(path)?,
             None => File::from(io::stdin().as_fd().try_clone_to_owned()?),
-        };
+        })?;
 
         let mut buffer = vec![0; READ_BYTES];
         loop {

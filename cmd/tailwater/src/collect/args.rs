@@ -11,6 +11,7 @@ use tailwater_model::parse::{SizeSyntax, parse_duration};
 use tailwater_source::lines::EncodingChoice;
 use tailwater_source::{DockerOptions, FileFormat, KubernetesOptions, Multiline, Options, Program, Start};
 
+use super::reading::{MultilineArgs, TimeArgs};
 use crate::push::parse_label;
 
 pub(crate) const SOURCES_HELP: &str = "\
@@ -102,15 +103,10 @@ pub(crate) struct SourceArgs {
     /// Copy this label of containers and pods (repeatable)
     #[arg(long, value_name = "KEY")]
     keep_label: Vec<String>,
-    /// Join the lines of stack traces; the default of stream
-    #[arg(long)]
-    multiline: bool,
-    /// Keep each line an entry of its own; the default of agent
-    #[arg(long, overrides_with_all = ["multiline", "multiline_start"])]
-    no_multiline: bool,
-    /// Join each line that does not match to the one before
-    #[arg(long, value_name = "REGEX")]
-    multiline_start: Option<Regex>,
+    #[command(flatten)]
+    pub(crate) time: TimeArgs,
+    #[command(flatten)]
+    multiline: MultilineArgs,
     /// A pattern whose first group is a correlation ID (repeatable)
     #[arg(long, value_name = "REGEX")]
     pub(crate) id_pattern: Vec<Regex>,
@@ -195,12 +191,6 @@ impl SourceArgs {
     pub(crate) fn options(&self, collect: &CollectArgs, default_multiline: Multiline) -> Options {
         let tail = if self.has_start() || collect.no_follow { self.tail } else { Some(DEFAULT_TAIL) };
         let since = self.since.map(|period| Timestamp::now().saturating_sub(period));
-        let multiline = match &self.multiline_start {
-            Some(start) => Multiline::StartsWith(start.clone()),
-            None if self.multiline => Multiline::StackTraces,
-            None if self.no_multiline => Multiline::Off,
-            None => default_multiline,
-        };
 
         Options {
             group: 0,
@@ -209,7 +199,8 @@ impl SourceArgs {
             follow: !collect.no_follow,
             labels: self.labels.clone(),
             keep_labels: self.keep_label.clone(),
-            multiline,
+            multiline: self.multiline.rule(default_multiline),
+            own_times: self.time.own_times(),
             max_line_bytes: self.max_line_size,
             encoding: self.encoding,
             blocks_when_full: self.when_full == WhenFull::Block,

@@ -3,6 +3,7 @@
 
 pub(crate) mod args;
 pub(crate) mod flags;
+pub(crate) mod reading;
 pub(crate) mod report;
 
 use std::io::{self, IsTerminal as _};

@@ -1,11 +1,15 @@
 //! Reads the inputs of `push` on a thread, because reads of standard input cannot be cancelled.
 
 use std::fs::File;
-use std::io::{self, Read as _, Seek as _};
+use std::io::{self, Read, Seek as _};
 use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use tailwater_source::lines::{EncodingChoice, Windows1252Evidence};
+use tailwater_model::Timestamp;
+use tailwater_source::lines::EncodingChoice;
+use tailwater_source::unpack::{Counted, examine, last_write, unpack};
 use tokio::sync::mpsc;
 
 const CHUNK_BYTES: usize = 64 << 10;
@@ -26,60 +30,98 @@ pub(super) enum Conversion {
 pub(super) struct Input {
     pub(super) name: String,
     pub(super) conversion: Conversion,
+    /// The time of the last write. `None` for a pipe.
+    pub(super) modified: Option<Timestamp>,
     /// Closed at the end of the input.
     pub(super) chunks: mpsc::Receiver<io::Result<Vec<u8>>>,
 }
 
+/// The progress through all inputs, in bytes before unpacking.
+#[derive(Clone)]
+pub(super) struct InputProgress {
+    read: Arc<AtomicU64>,
+    total: Option<u64>,
+}
+
+impl InputProgress {
+    /// The reader is about 1 MB ahead of the sender.
+    pub(super) fn read_bytes(&self) -> u64 {
+        self.read.load(Ordering::Relaxed).min(self.total.unwrap_or(u64::MAX))
+    }
+
+    /// `None` if an input is a pipe.
+    pub(super) fn total_bytes(&self) -> Option<u64> {
+        self.total
+    }
+}
+
+struct Opened {
+    file: File,
+    conversion: Conversion,
+    modified: Option<Timestamp>,
+}
+
 /// Starts to read the files in order; standard input if there are none.
-pub(super) fn start(mut files: Vec<PathBuf>, encoding: EncodingChoice) -> io::Result<mpsc::Receiver<Input>> {
+pub(super) fn start(
+    mut files: Vec<PathBuf>,
+    encoding: EncodingChoice,
+) -> io::Result<(mpsc::Receiver<Input>, InputProgress)> {
     if files.is_empty() {
         files.push("-".into());
     }
 
+    let progress = InputProgress { read: Arc::default(), total: files.iter().map(|path| size(path)).sum() };
+    let counter = Arc::clone(&progress.read);
     let (inputs, receiver) = mpsc::channel(1);
-    std::thread::Builder::new().name("input".to_owned()).spawn(move || read_all(files, encoding, &inputs))?;
-    Ok(receiver)
+    std::thread::Builder::new().name("input".to_owned()).spawn(move || read_all(files, encoding, &counter, &inputs))?;
+    Ok((receiver, progress))
+}
+
+fn standard_input() -> io::Result<File> {
+    Ok(io::stdin().as_fd().try_clone_to_owned()?.into())
+}
+
+fn size(path: &Path) -> Option<u64> {
+    let metadata = if path.as_os_str() == "-" { standard_input().ok()?.metadata() } else { path.metadata() };
+    metadata.ok().filter(|metadata| metadata.is_file()).map(|metadata| metadata.len())
 }
 
 /// Stops at the first error, which is the last chunk of its input.
-fn read_all(files: Vec<PathBuf>, encoding: EncodingChoice, inputs: &mpsc::Sender<Input>) {
+fn read_all(files: Vec<PathBuf>, encoding: EncodingChoice, counter: &AtomicU64, inputs: &mpsc::Sender<Input>) {
     for path in files {
         let name = if path.as_os_str() == "-" { "standard input".to_owned() } else { path.display().to_string() };
         let opened = open(&path, encoding);
-        let conversion = opened.as_ref().map_or(Conversion::Undecided, |(_, conversion)| *conversion);
+        let conversion = opened.as_ref().map_or(Conversion::Undecided, |opened| opened.conversion);
+        let modified = opened.as_ref().ok().and_then(|opened| opened.modified);
 
         let (sender, chunks) = mpsc::channel(MAX_QUEUED_CHUNKS);
-        if inputs.blocking_send(Input { name, conversion, chunks }).is_err() {
+        if inputs.blocking_send(Input { name, conversion, modified, chunks }).is_err() {
             return;
         }
 
-        if let Err(error) = opened.and_then(|(file, _)| read(file, &sender)) {
+        if let Err(error) = opened.and_then(|opened| read(unpack(Counted::new(opened.file, counter))?, &sender)) {
             let _stopped = sender.blocking_send(Err(error));
             return;
         }
     }
 }
 
-fn open(path: &Path, encoding: EncodingChoice) -> io::Result<(File, Conversion)> {
-    let mut file =
-        if path.as_os_str() == "-" { io::stdin().as_fd().try_clone_to_owned()?.into() } else { File::open(path)? };
-    if encoding != EncodingChoice::Auto {
-        return Ok((file, Conversion::None));
-    }
+fn open(path: &Path, encoding: EncodingChoice) -> io::Result<Opened> {
+    let mut file = if path.as_os_str() == "-" { standard_input()? } else { File::open(path)? };
+    let is_detected = encoding == EncodingChoice::Auto;
 
     // Files of the kernel have the length 0, and some cannot be read twice.
     let metadata = file.metadata()?;
-    let start = match file.stream_position() {
-        Ok(start) if metadata.is_file() && metadata.len() > 0 => start,
-        _ => return Ok((file, Conversion::Undecided)),
-    };
+    if !metadata.is_file() || metadata.len() == 0 || file.stream_position().is_err() {
+        let conversion = if is_detected { Conversion::Undecided } else { Conversion::None };
+        return Ok(Opened { file, conversion, modified: None });
+    }
 
-    let evidence = Windows1252Evidence::of(&file)?;
-    file.seek(io::SeekFrom::Start(start))?;
-    Ok((file, if evidence.holds() { Conversion::FromWindows1252 } else { Conversion::None }))
+    let conversion = if examine(&file)? && is_detected { Conversion::FromWindows1252 } else { Conversion::None };
+    Ok(Opened { file, conversion, modified: Some(last_write(&metadata)) })
 }
 
-fn read(mut file: File, chunks: &mpsc::Sender<io::Result<Vec<u8>>>) -> io::Result<()> {
+fn read(mut file: impl Read, chunks: &mpsc::Sender<io::Result<Vec<u8>>>) -> io::Result<()> {
     let mut buffer = vec![0; CHUNK_BYTES];
     loop {
         match file.read(&mut buffer) {

@@ -5,6 +5,7 @@
 
 mod filter;
 mod keys;
+mod merge;
 mod preset;
 mod printer;
 mod status;
@@ -20,7 +21,7 @@ use tailwater_client::Endpoint;
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_number;
 use tailwater_net::{ListenAddr, parse_listen_addr};
-use tailwater_source::{COMPOSE_FILES, Multiline, Options, Program, Sink, Sources};
+use tailwater_source::{COMPOSE_FILES, Multiline, NoticeKind, Options, Program, Sink, Sources};
 use tailwater_terminal::render::{EntryRenderer, TimeFormat};
 use tailwater_terminal::{OutputFormat, Screen, print_status};
 use tailwater_viewer::Route;
@@ -44,6 +45,7 @@ Examples:
   tailwater stream --preset dev --since 5m     without debug lines and health checks
   tailwater stream logs/ -- npm run dev        files and a program
   tailwater stream k8s:deploy/web -n shop      all pods of a deployment
+  tailwater stream --no-follow --time auto .   old files, merged by their own times
   tailwater stream --no-follow -o jsonl > out  the present lines, for programs
 
 All lines are kept for 24 hours. In the same project, also after the end:
@@ -112,6 +114,10 @@ pub(crate) async fn run(args: StreamArgs, given: &ArgMatches, joined: &mut Optio
     let shows_viewer = args.view && tailwater_viewer::is_available();
     let sink = open_state(&args, &sources, default_state(&state_folder, sources.keys()), !shows_viewer)?;
 
+    if let Some(text) = args.source.time.warning() {
+        sink.notify(NoticeKind::Warning, "tailwater", text);
+    }
+
     let page = joined.as_ref().map(|server| format!("http://{}/ui/", server.address));
     if !collect.quiet && !collect.no_follow {
         welcome(page.as_deref(), &args, screen);
@@ -171,6 +177,7 @@ pub(crate) async fn run(args: StreamArgs, given: &ArgMatches, joined: &mut Optio
         keys,
         shows_ids: args.ids,
         shows_backlog: !screen.out_is_terminal && !collect.no_follow,
+        merges: collect.no_follow && collect.program.is_empty() && args.source.time.is_auto(),
         quiet: collect.quiet,
         started,
     };

@@ -17,6 +17,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use super::filter::Filter;
+use super::merge::Merge;
 use super::status::{REFRESH_INTERVAL, StatusLine, columns};
 use crate::collect::report::notice_line;
 
@@ -54,6 +55,8 @@ pub(super) struct Printer {
     pub(super) shows_ids: bool,
     /// A pipe continues without a gap, but a person wants the present lines, not the night's.
     pub(super) shows_backlog: bool,
+    /// Print all entries at the end, in order of time.
+    pub(super) merges: bool,
     pub(super) quiet: bool,
     /// Earlier lines are history.
     pub(super) started: Timestamp,
@@ -62,6 +65,7 @@ pub(super) struct Printer {
 struct Output {
     out: BufWriter<Stdout>,
     paused: Option<Paused>,
+    merge: Option<Merge>,
     entry: LogEntry,
     latest: Timestamp,
     printed: Printed,
@@ -122,6 +126,7 @@ impl Printer {
         let mut output = Output {
             out: BufWriter::with_capacity(64 << 10, io::stdout()),
             paused: None,
+            merge: self.merges.then(Merge::new),
             entry: LogEntry { timestamp: Timestamp::MIN, line: String::new(), labels: LabelSet::default() },
             latest: Timestamp::MIN,
             printed: Printed::default(),
@@ -166,6 +171,9 @@ impl Printer {
 
         self.resume(output)?;
         self.status.erase(&mut output.out)?;
+        if let Some(merge) = output.merge.take() {
+            merge.write_to(&mut output.out)?;
+        }
         output.out.flush()
     }
 
@@ -275,6 +283,11 @@ impl Printer {
             id: if self.shows_ids { output.entry.labels.get(CORRELATION_ID) } else { None },
             is_undated: entry.is_undated,
         };
+        if let Some(merge) = &mut output.merge {
+            let mut text = Vec::new();
+            self.renderer.write_as(&mut text, &output.entry, notes)?;
+            return merge.add(&entry.stream.name, entry.time, &text);
+        }
         if let Some(paused) = &mut output.paused {
             paused.lines += 1;
             return self.renderer.write_as(&mut paused.file, &output.entry, notes);

@@ -1,7 +1,7 @@
 //! Batches of lines.
 //!
-//! Invariant: timestamps increase from line to line. So the order of lines is kept, and equal lines
-//! stay separate entries.
+//! Invariant: the timestamps that a batch chooses increase from line to line. So the order of lines
+//! is kept, and equal lines stay separate entries.
 
 use std::time::{Duration, Instant};
 
@@ -47,6 +47,11 @@ impl LineBatch {
     pub fn push(&mut self, line: Bytes, now: Timestamp) {
         let at = now.max(Timestamp(self.last.nanos().saturating_add(1)));
         self.last = at;
+        self.push_at(line, at);
+    }
+
+    /// Adds a line at exactly this time. The caller keeps equal lines apart.
+    pub fn push_at(&mut self, line: Bytes, at: Timestamp) {
         self.bytes += line.len();
         self.lines.push((at, line));
         self.started.get_or_insert_with(Instant::now);

@@ -24,11 +24,11 @@ use crate::{Chunk, NoticeKind, Progress};
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A file that is being read, or was read by this run or an earlier one.
-struct Known {
-    key: Arc<str>,
+pub(super) struct Known {
+    pub(super) key: Arc<str>,
     /// The path in its position.
-    path: String,
-    sent_lines: u64,
+    pub(super) path: String,
+    pub(super) sent_lines: u64,
     /// Its state at the last attempt. A file that was incomplete is read again when it has changed.
     version: Option<Version>,
     seen: Instant,
@@ -71,7 +71,7 @@ pub(crate) fn run(mut targets: Targets, decompression: Decompression) {
     }
 }
 
-fn key_prefix(context: &Context) -> String {
+pub(super) fn key_prefix(context: &Context) -> String {
     format!("{}#compressed#", context.key)
 }
 
@@ -80,7 +80,7 @@ fn inode_at(path: &str) -> Option<Inode> {
 }
 
 /// The files of earlier runs. Release 0.2.0 may have left several positions for one of them.
-fn saved(context: &Context) -> HashMap<Inode, Known> {
+pub(super) fn saved(context: &Context) -> HashMap<Inode, Known> {
     let mut known = HashMap::<Inode, Known>::new();
     for (key, position) in context.sink.checkpoints.with_prefix(&key_prefix(context)) {
         let Position::Lines { path, inode, lines } = position else { continue };

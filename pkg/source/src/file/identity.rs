@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::zeros::without_zeros;
 use crate::checkpoint::{FilePosition, Inode};
 use crate::lines::{self, EncodingChoice};
+use crate::unpack::Packing;
 
 pub(super) const HEAD_BYTES: usize = 1024;
 pub(super) const MARK_BYTES: usize = 64;
@@ -30,7 +31,7 @@ pub(crate) fn inode(metadata: &Metadata) -> Inode {
     Inode { device: metadata.dev(), number: metadata.ino(), created: nanos(metadata.created()) }
 }
 
-pub(super) fn modified(metadata: &Metadata) -> i64 {
+pub(crate) fn modified(metadata: &Metadata) -> i64 {
     nanos(metadata.modified())
 }
 
@@ -90,10 +91,14 @@ pub(super) fn is_copy(copy: &File, size: u64, original: &File) -> io::Result<boo
 
 /// The reason why a file with this beginning is not read.
 pub(super) fn skip_reason(head: &[u8], choice: EncodingChoice, is_named: bool) -> Option<String> {
-    const COMPRESSED: [&[u8]; 4] = [b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"BZh", b"\xfd7zXZ"];
-
-    if COMPRESSED.iter().any(|magic| head.starts_with(magic)) {
-        let advice = if is_named { "; unpack it into the source -, as in: zcat FILE | tailwater stream -" } else { "" };
+    if let Some(packing) = Packing::of(head) {
+        let advice = match packing {
+            _ if !is_named => String::new(),
+            Packing::Other(command) => {
+                format!("; unpack it into the source -, as in: {command} FILE | tailwater stream -")
+            }
+            _ => "; --no-follow unpacks it".to_owned(),
+        };
         return Some(format!("is compressed and is skipped{advice}"));
     }
 

@@ -13,11 +13,13 @@ mod folders;
 pub(crate) mod identity;
 mod missed;
 mod names;
+pub(crate) mod packed;
 mod pattern;
 mod reader;
 mod rotation;
 mod scan;
 mod targets;
+mod times;
 mod tracked;
 mod zeros;
 

@@ -14,6 +14,7 @@ const MAX_DEPTH: usize = 64;
 /// Most entries of folders that one pattern may visit.
 const MAX_ENTRIES: usize = 1_000_000;
 
+#[derive(Clone)]
 pub(crate) struct Pattern {
     /// The user's text as an absolute path.
     pub(crate) path: PathBuf,

@@ -20,12 +20,13 @@ use super::changes::{Changes, Watch};
 use super::container::{PodFile, Record};
 use super::identity::{self, HEAD_BYTES, MARK_BYTES};
 use super::pattern::service_name;
+use super::times::{FileTimes, Handovers};
 use super::zeros::{Zeros, without_zeros};
 use crate::assembler::{Assembler, Pieces, UniqueTimes};
 use crate::checkpoint::{FilePosition, TimedRange};
 use crate::context::Context;
 use crate::lines::{self, EncodingChoice, Line, LineReader, Windows1252Evidence};
-use crate::pipe::{line_reader, report_encoding};
+use crate::pipe::{line_reader, report_encoding, report_times};
 use crate::{Chunk, FileFormat};
 
 /// Fewer zeros at the start may be UTF-16.
@@ -39,11 +40,17 @@ pub(super) struct Shared {
     pub(super) changes: Changes,
     /// The time after the last line. It keeps the order from a rotated file to the next.
     pub(super) next_time: i64,
+    handovers: Handovers,
 }
 
 impl Shared {
     pub(super) fn new() -> Self {
-        Self { buffer: vec![0; MARK_BYTES + Chunk::TARGET_BYTES], changes: Changes::new(), next_time: 0 }
+        Self {
+            buffer: vec![0; MARK_BYTES + Chunk::TARGET_BYTES],
+            changes: Changes::new(),
+            next_time: 0,
+            handovers: Handovers::default(),
+        }
     }
 }
 
@@ -83,6 +90,8 @@ pub(super) struct FileReader {
     lines: LineReader,
     sent: VecDeque<TimedRange>,
     records: Option<Records>,
+    /// `None` if lines get the time of reading.
+    times: Option<FileTimes>,
     is_at_end: bool,
 }
 
@@ -120,7 +129,10 @@ impl FileReader {
             lines.assume(WINDOWS_1252);
         }
         lines.seek(&head, position.offset);
+
+        let zone = if records.is_none() { options.own_times.as_ref() } else { None };
         Ok(Self {
+            times: zone.map(|zone| FileTimes::new(context, zone, &file, position.offset)).transpose()?,
             last_bytes: identity::before(&file, position.offset)?,
             file,
             watch: None,
@@ -161,6 +173,13 @@ impl FileReader {
             self.zeros.search(&self.file, start + length as u64)?;
         }
 
+        if let Some(times) = &mut self.times
+            && written > known
+        {
+            times.prepare(&self.context, &self.file, self.lines.offset())?;
+            times.take_over(&shared.handovers, position);
+        }
+
         let used = known + self.push_bytes(&shared.buffer[known..written]);
         self.zeros.are_awaited &= used == written;
         self.offset = start + used as u64;
@@ -168,6 +187,9 @@ impl FileReader {
         self.is_at_end = self.offset >= end || length == known || self.zeros.are_awaited;
         self.push_lines(shared);
         self.advance(position, &shared.buffer[..used]);
+        if let Some(times) = &self.times {
+            times.hand_over(&mut shared.handovers, position);
+        }
         if self.is_at_end {
             self.lines.shrink();
         }
@@ -218,20 +240,32 @@ impl FileReader {
 
             while self.sent.pop_front_if(|range| range.end <= start).is_some() {}
             let sent = self.sent.front().filter(|range| range.start <= start);
+            let next_time = self.times.as_mut().map_or(&mut shared.next_time, |times| &mut times.next_fallback);
             let time = match sent {
                 Some(range) => range.time.saturating_add_unsigned(start - range.start),
-                None => shared.next_time,
+                None => *next_time,
             };
 
-            shared.next_time += (end - start).min(MAX_TIME_STEP) as i64;
+            *next_time += (end - start).min(MAX_TIME_STEP) as i64;
             let mark = TimedRange { start, end, time, ends_entry: false };
-            self.assembler.push(0, Timestamp(time), &line.text, line.size(), mark);
+            let mut time = Timestamp(time);
+            if let Some(times) = &mut self.times {
+                time = times.own.next(&line.text, times.last_write, time);
+                if !self.context.is_resumed && Some(time) < self.context.start.since {
+                    continue;
+                }
+            }
+
+            self.assembler.push(0, time, &line.text, line.size(), mark);
             if sent.is_some_and(|range| range.ends_entry && range.end == end) {
                 self.assembler.release_all();
             }
         }
 
         report_encoding(&self.context, &self.name, &mut self.lines);
+        if let Some(times) = &mut self.times {
+            report_times(&self.context, &self.name, &mut times.own);
+        }
     }
 
     /// Returns false if the line is plain text.
@@ -342,7 +376,8 @@ impl FileReader {
         ranges.shrink_to_fit();
         if let Some(last) = ranges.last_mut() {
             last.ends_entry = true;
-            chunk.is_undated = last.end <= self.old_end;
+            chunk.is_undated =
+                last.end <= self.old_end && !self.times.as_ref().is_some_and(|times| times.own.has_time());
         }
         (chunk, ranges)
     }

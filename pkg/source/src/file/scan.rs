@@ -14,13 +14,13 @@ use tailwater_model::format::format_count;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use super::Files;
 use super::folders::{Folders, Found, age_order};
 use super::identity::{self, inode, modified, version};
 use super::names::{file_name, stamp, stem};
 use super::pattern::{Pattern, is_rotation_of, without_rotation};
 use super::rotation::Absence;
 use super::tracked::{Status, Tracked, start_offset};
+use super::{Files, packed};
 use crate::checkpoint::{FilePosition, Inode, Position};
 use crate::context::Context;
 use crate::{NoticeKind, Start};
@@ -339,8 +339,9 @@ impl Files {
         }
         let name = pattern.name_of(path);
         let is_named = pattern.path == *origin;
-        if let Some(reason) = identity::skip_reason(&identity::head(&file)?, context.options.encoding, is_named) {
-            if self.skipped.insert(inode(metadata), version(metadata)).is_none() {
+        let head = identity::head(&file)?;
+        if let Some(reason) = identity::skip_reason(&head, context.options.encoding, is_named) {
+            if self.skipped.insert(inode(metadata), version(metadata)).is_none() && !packed::is_read(context, &head) {
                 self.sink.notify(if is_named { NoticeKind::Error } else { NoticeKind::Info }, &name, reason);
             }
             return Ok(None);

@@ -86,13 +86,13 @@ fn poll_interval(quiet: Duration) -> Duration {
 /// The offset at which reading begins.
 pub(super) fn start_offset(context: &Context, name: &str, path: &Path, file: &File, start: Start) -> io::Result<u64> {
     let metadata = file.metadata()?;
+    let has_times = has_records(context, path) || context.options.own_times.is_some();
     let tail = match start.since {
         Some(since) if identity::modified(&metadata) < since.0 => Some(0),
-        Some(since)
-            if start.tail.is_none() && identity::inode(&metadata).created < since.0 && !has_records(context, path) =>
-        {
-            let text =
-                format!("--since cannot select lines of a file; beginning with the last {LINES_WITHOUT_TIME} (--tail)");
+        Some(since) if start.tail.is_none() && identity::inode(&metadata).created < since.0 && !has_times => {
+            let text = format!(
+                "--since cannot select lines of a file without --time auto; beginning with the last {LINES_WITHOUT_TIME} (--tail)"
+            );
             context.sink.notify(NoticeKind::Warning, name, text);
             Some(LINES_WITHOUT_TIME)
         }

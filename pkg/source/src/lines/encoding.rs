@@ -108,6 +108,10 @@ impl Windows1252Evidence {
         }
     }
 
+    pub(crate) fn is_refuted(&self) -> bool {
+        self.is_refuted
+    }
+
     /// Returns true if the input is Windows-1252, provided that it ends here.
     pub fn holds(&self) -> bool {
         self.has_high_bytes && !self.is_refuted

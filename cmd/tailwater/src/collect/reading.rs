@@ -1,0 +1,123 @@
+//! The flags that say how `push`, `stream`, `agent` and `open` read times and join lines.
+
+use clap::{Args, ValueEnum};
+use jiff::tz::{Offset, TimeZone};
+use regex::bytes::Regex;
+use tailwater_source::Multiline;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum TimeChoice {
+    /// The moment at which the line is read
+    Read,
+    /// The time in the line; a line without one follows the line before
+    Auto,
+}
+
+/// The source of the time of a line.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct TimeArgs {
+    /// The time of lines from files, pipes and programs: read (the moment of reading), or auto (their own)
+    #[arg(long, value_enum, value_name = "FROM", default_value = "read", hide_possible_values = true)]
+    time: TimeChoice,
+    #[command(flatten)]
+    zone: ZoneArgs,
+}
+
+impl TimeArgs {
+    /// Returns true if lines keep their own times.
+    pub(crate) fn is_auto(&self) -> bool {
+        self.time == TimeChoice::Auto
+    }
+
+    /// The zone of times that name none. `None` if lines get the time of reading.
+    pub(crate) fn own_times(&self) -> Option<TimeZone> {
+        self.is_auto().then(|| self.zone.zone())
+    }
+
+    /// A message if the flags do not do what they seem to.
+    pub(crate) fn warning(&self) -> Option<&'static str> {
+        (self.zone.input_zone.is_some() && !self.is_auto()).then_some("--input-zone has no effect without --time auto")
+    }
+}
+
+/// The zone of times in lines.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct ZoneArgs {
+    /// Zone of own times that name none: Europe/Berlin, +02:00, utc or local [default: local]
+    #[arg(long, value_name = "ZONE", value_parser = parse_zone, allow_hyphen_values = true)]
+    input_zone: Option<TimeZone>,
+}
+
+impl ZoneArgs {
+    pub(crate) fn zone(&self) -> TimeZone {
+        self.input_zone.clone().unwrap_or_else(TimeZone::system)
+    }
+}
+
+/// The rule that joins lines into entries.
+#[derive(Args, Debug)]
+pub(crate) struct MultilineArgs {
+    /// Join the lines of stack traces; the default of stream, open and push --time auto
+    #[arg(long)]
+    multiline: bool,
+    /// Keep each line an entry of its own; the default of agent and push
+    #[arg(long, overrides_with_all = ["multiline", "multiline_start"])]
+    no_multiline: bool,
+    /// Join each line that does not match to the one before
+    #[arg(long, value_name = "REGEX")]
+    multiline_start: Option<Regex>,
+}
+
+impl MultilineArgs {
+    /// `default` applies if no flag is given.
+    pub(crate) fn rule(&self, default: Multiline) -> Multiline {
+        match &self.multiline_start {
+            Some(start) => Multiline::StartsWith(start.clone()),
+            None if self.multiline => Multiline::StackTraces,
+            None if self.no_multiline => Multiline::Off,
+            None => default,
+        }
+    }
+}
+
+fn parse_zone(text: &str) -> Result<TimeZone, String> {
+    let zone = match text.to_ascii_lowercase().as_str() {
+        "local" => Some(TimeZone::system()),
+        "utc" | "z" => Some(TimeZone::UTC),
+        lower => match parse_offset(lower.strip_prefix("utc").unwrap_or(lower)) {
+            Some(offset) => Some(TimeZone::fixed(offset)),
+            None => TimeZone::get(text).ok(),
+        },
+    };
+    zone.ok_or_else(|| "this machine does not know the zone; write a name such as Europe/Berlin, an offset such as +02:00, utc or local".to_owned())
+}
+
+/// Parses `+2`, `-05`, `+0530` and `+05:30`.
+fn parse_offset(text: &str) -> Option<Offset> {
+    let digits = text.strip_prefix(['+', '-'])?;
+    let (hours, minutes) = match digits.split_once(':') {
+        Some(parts) => parts,
+        None if digits.len() > 2 => digits.split_at_checked(digits.len() - 2)?,
+        None => (digits, "0"),
+    };
+
+    let hours = hours.parse::<u8>().ok().filter(|hours| *hours < 24)?;
+    let minutes = minutes.parse::<u8>().ok().filter(|minutes| *minutes < 60)?;
+    let seconds = i32::from(hours) * 3600 + i32::from(minutes) * 60;
+    Offset::from_seconds(if text.starts_with('-') { -seconds } else { seconds }).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn zones_are_names_or_offsets() {
+        let minutes =
+            |text| parse_zone(text).map(|zone| zone.to_offset(jiff::Timestamp::UNIX_EPOCH).seconds() / 60).ok();
+
+        let valid = ["UTC", "Europe/Berlin", "+05:30", "-0330", "+2", "UTC-5"];
+        assert_eq!(valid.map(minutes), [0, 60, 330, -210, 120, -300].map(Some));
+        assert_eq!(["", "Mars/Olympus", "+25", "+01:60", "2"].map(minutes), [None; 5]);
+    }
+}

@@ -1,0 +1,259 @@
+//! Gives lines the times that their text names.
+//!
+//! Invariants:
+//! * A line without a time follows the line before it. Lines before the first time take that time.
+//! * Lines with equal times are numbered in nanoseconds, so they keep their order and servers do
+//!   not take them for one.
+//! * The result depends only on the lines before, so a line that is read again gets the same time.
+//! * No line gets a time that servers refuse as too new.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use jiff::tz::TimeZone;
+use tailwater_meaning::TimeReader;
+use tailwater_model::Timestamp;
+use tailwater_model::format::format_duration;
+
+use crate::lines::{EncodingChoice, LineReader};
+
+/// Half of the time by which servers let a line be ahead by default.
+const MAX_AHEAD: Duration = Duration::from_secs(300);
+/// A time that is further ahead has another cause than its zone, and counts as none.
+const MAX_ZONE_ERROR: Duration = Duration::from_hours(26);
+/// The part of each line that a search for times keeps.
+const SEARCHED_LINE_BYTES: usize = 512 << 10;
+const NANOS_PER_SECOND: i64 = 1_000_000_000;
+
+/// The number of lines that have had each recent time.
+#[derive(Debug)]
+struct Counts {
+    capacity: usize,
+    current: HashMap<Timestamp, i64>,
+    /// The map before it was full.
+    previous: HashMap<Timestamp, i64>,
+}
+
+impl Counts {
+    fn new(capacity: usize) -> Self {
+        Self { capacity, current: HashMap::new(), previous: HashMap::new() }
+    }
+
+    fn get(&self, time: Timestamp) -> i64 {
+        self.current.get(&time).or_else(|| self.previous.get(&time)).copied().unwrap_or(0)
+    }
+
+    fn set(&mut self, time: Timestamp, lines: i64) {
+        if self.current.len() >= self.capacity {
+            std::mem::swap(&mut self.current, &mut self.previous);
+            self.current.clear();
+        }
+        self.current.insert(time, lines);
+    }
+}
+
+/// The time of the last line, and the number of lines that have had it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Run {
+    pub(crate) time: Timestamp,
+    pub(crate) lines: i64,
+}
+
+/// The times of the lines of one stream.
+#[derive(Debug)]
+pub struct OwnTimes {
+    zone: TimeZone,
+    reader: TimeReader,
+    /// `None` until a line of the input has named a time.
+    run: Option<Run>,
+    /// Whole seconds repeat most often, so other times do not displace them.
+    seconds: Counts,
+    fractions: Counts,
+    /// The greatest time that is known not to be ahead. It saves reading the clock for each line.
+    limit: Timestamp,
+    has_been_ahead: bool,
+    notice: Option<String>,
+}
+
+impl OwnTimes {
+    /// Creates the times of one of many inputs. `zone` applies to times that name none.
+    pub fn new(zone: TimeZone) -> Self {
+        Self::remembering(zone, 1 << 10)
+    }
+
+    /// Creates the times of a stream whose inputs may cover the same days. They take up to 20 MB.
+    pub fn for_several_inputs(zone: TimeZone) -> Self {
+        Self::remembering(zone, 200_000)
+    }
+
+    fn remembering(zone: TimeZone, times: usize) -> Self {
+        Self {
+            reader: TimeReader::new(zone.clone()),
+            zone,
+            run: None,
+            seconds: Counts::new(times),
+            fractions: Counts::new(times),
+            limit: Timestamp::MIN,
+            has_been_ahead: false,
+            notice: None,
+        }
+    }
+
+    /// Begins another input of the same stream.
+    pub fn begin_input(&mut self) {
+        self.save_run();
+        self.reader = TimeReader::new(self.zone.clone());
+        self.has_been_ahead = false;
+    }
+
+    /// Returns true if a line of the input has named a time.
+    pub fn has_time(&self) -> bool {
+        self.run.is_some()
+    }
+
+    /// Searches the coming bytes for the first time of the input, unless it is known.
+    pub fn look_ahead(&mut self, bytes: &[u8], encoding: EncodingChoice, last_write: Timestamp) {
+        if self.has_time() {
+            return;
+        }
+
+        let mut lines = LineReader::new(encoding, SEARCHED_LINE_BYTES).skipping_holes();
+        lines.push_bytes(bytes);
+        lines.end();
+        self.look_through(&mut lines, last_write);
+    }
+
+    pub(crate) fn look_through(&mut self, lines: &mut LineReader, last_write: Timestamp) {
+        let mut reader = self.reader.clone();
+        let limit = Timestamp::now().saturating_add(MAX_AHEAD);
+        while let Ok(Some(line)) = lines.next_line() {
+            if let Some(time) = reader.read(&line.text, last_write).filter(|time| time.0 > 0 && *time <= limit) {
+                self.move_to(time);
+                return;
+            }
+        }
+    }
+
+    /// The time of the next line. `last_write` is the time of the input's last change.
+    ///
+    /// `fallback` is for an input without times, and must grow from line to line.
+    pub fn next(&mut self, line: &[u8], last_write: Timestamp, fallback: Timestamp) -> Timestamp {
+        match self.reader.read(line, last_write).filter(|time| time.0 > 0) {
+            Some(time) if self.is_ahead(time) => self.replace_time_ahead(time, fallback),
+            Some(time) => self.move_to(time),
+            None => {}
+        }
+
+        let Some(run) = &mut self.run else { return fallback };
+        run.lines += 1;
+        Timestamp(run.time.0 + run.lines - 1)
+    }
+
+    /// Like [`Self::next`] for a complete file. One without times has that of its last write.
+    pub fn next_or_last_write(&mut self, line: &[u8], last_write: Timestamp) -> Timestamp {
+        if !self.has_time() {
+            self.move_to(last_write);
+        }
+        self.next(line, last_write, last_write)
+    }
+
+    /// Removes the message for the user. There is at most one per input.
+    pub fn take_notice(&mut self) -> Option<String> {
+        self.notice.take()
+    }
+
+    pub(crate) fn run(&self) -> Option<Run> {
+        self.run
+    }
+
+    /// Continues the numbers of lines that this reader has not seen.
+    pub(crate) fn continue_after(&mut self, earlier: Run) {
+        match &mut self.run {
+            Some(run) if run.time == earlier.time => run.lines += earlier.lines,
+            _ => self.counts(earlier.time).set(earlier.time, earlier.lines),
+        }
+    }
+
+    fn is_ahead(&mut self, time: Timestamp) -> bool {
+        if time > self.limit {
+            self.limit = Timestamp::now().saturating_add(MAX_AHEAD);
+        }
+        time > self.limit
+    }
+
+    fn replace_time_ahead(&mut self, time: Timestamp, fallback: Timestamp) {
+        let ahead = time.since(Timestamp::now());
+        if ahead <= MAX_ZONE_ERROR {
+            self.move_to(self.run.map_or(fallback, |run| run.time.max(fallback)));
+        }
+
+        if !std::mem::replace(&mut self.has_been_ahead, true) {
+            self.notice = Some(format!(
+                "the time of a line is {} ahead, so such lines are stored at an earlier time; if their times \
+                 have no zone, name it with --input-zone",
+                format_duration(ahead)
+            ));
+        }
+    }
+
+    fn move_to(&mut self, time: Timestamp) {
+        if self.run.is_none_or(|run| run.time != time) {
+            self.save_run();
+            self.run = Some(Run { time, lines: self.counts(time).get(time) });
+        }
+    }
+
+    fn save_run(&mut self) {
+        if let Some(Run { time, lines }) = self.run.take() {
+            self.counts(time).set(time, lines);
+        }
+    }
+
+    fn counts(&mut self, time: Timestamp) -> &mut Counts {
+        if time.0 % NANOS_PER_SECOND == 0 { &mut self.seconds } else { &mut self.fractions }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: i64 = NANOS_PER_SECOND;
+    const FALLBACK: Timestamp = Timestamp(77 * SECOND);
+
+    fn read(times: &mut OwnTimes, text: &str) -> Vec<i64> {
+        times.begin_input();
+        times.look_ahead(text.as_bytes(), EncodingChoice::Auto, Timestamp::now());
+        text.lines().map(|line| times.next(line.as_bytes(), Timestamp::now(), FALLBACK).0).collect()
+    }
+
+    #[test]
+    fn lines_without_a_time_stay_beside_their_neighbours() {
+        let text = "banner\n1970-01-01T00:00:05Z a\nmore\n1970-01-01T00:00:09Z b";
+        let mut times = OwnTimes::new(TimeZone::UTC);
+
+        assert_eq!(read(&mut times, text), [5 * SECOND, 5 * SECOND + 1, 5 * SECOND + 2, 9 * SECOND]);
+        assert_eq!(read(&mut times, "no time"), [FALLBACK.0]);
+    }
+
+    #[test]
+    fn alternating_seconds_are_numbered_across_inputs() {
+        let text: String = (10..30).map(|second| format!("1970-01-01T00:00:{second}Z a\n")).collect();
+        let mut times = OwnTimes::new(TimeZone::UTC);
+        let expected = |number: i64| (10..30).map(move |second| second * SECOND + number);
+
+        assert_eq!(read(&mut times, &text.repeat(2)), Vec::from_iter(expected(0).chain(expected(1))));
+        assert_eq!(read(&mut times, &text), Vec::from_iter(expected(2)));
+    }
+
+    #[test]
+    fn times_ahead_are_replaced_and_reported_once() {
+        let ahead = jiff::Timestamp::now() + Duration::from_hours(2);
+        let text = format!("1970-01-01T00:00:05Z a\n2150-01-01T00:00:00Z b\n{ahead} c\n{ahead} c");
+        let mut times = OwnTimes::new(TimeZone::UTC);
+
+        assert_eq!(read(&mut times, &text), [5 * SECOND, 5 * SECOND + 1, FALLBACK.0, FALLBACK.0 + 1]);
+        assert!(times.take_notice().unwrap().contains("--input-zone"));
+        assert_eq!(times.take_notice(), None);
+    }
+}
