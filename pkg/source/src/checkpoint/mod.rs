@@ -15,7 +15,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-pub(crate) use self::position::{FilePosition, Inode, JournalPosition, Position, SeenLine, TimePosition, TimedRange};
+pub(crate) use self::position::{
+    FilePosition, Inode, JournalPosition, Naming, Position, SeenLine, TimePosition, TimedRange,
+};
 use self::state_file::StateFile;
 use crate::{Chunk, Error, Sources};
 

@@ -59,6 +59,17 @@ impl From<Inode> for (u64, u64, i64) {
     }
 }
 
+/// The rule for the service of an input. An input keeps its rule, so that its queries keep working.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Naming {
+    /// Dates and instances are part of the name. Positions of 0.2.0 have this rule.
+    #[default]
+    Verbatim,
+    /// All dates and instances of a program share a name.
+    Grouped,
+}
+
 /// The identity of a file, and the end of its last stored line.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FilePosition {
@@ -78,6 +89,8 @@ pub(crate) struct FilePosition {
     pub(crate) ended: bool,
     /// The times of lines after `offset` that the server may have.
     pub(crate) sent: Vec<TimedRange>,
+    #[serde(default)]
+    pub(crate) naming: Naming,
 }
 
 /// Lines of a file that were read together. A line at `start + n` has the time `time + n`.

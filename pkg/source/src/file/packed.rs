@@ -17,8 +17,7 @@ use tokio::runtime::Handle;
 
 use super::compressed::{Known, key_prefix, saved};
 use super::identity::{self, HEAD_BYTES};
-use super::names::{before_compression, file_name};
-use super::pattern::service_name;
+use super::service::service_name;
 use super::{KEY_PREFIX, Pattern};
 use crate::assembler::Assembler;
 use crate::checkpoint::{FilePosition, Inode, Position};
@@ -199,8 +198,7 @@ impl Reading<'_> {
 
     /// An assembler whose marks count the lines before each line.
     fn assembler(&self) -> Assembler<u64> {
-        let name = file_name(self.path);
-        let service = service_name(Path::new(before_compression(&name).unwrap_or(&name)));
+        let service = service_name(self.path);
         let filename = self.path.to_string_lossy();
         let labels = [("service_name", &*service), ("job", "files"), ("filename", &filename)];
 

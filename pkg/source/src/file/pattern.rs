@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use globset::{GlobBuilder, GlobMatcher};
 
 use super::container::PodFile;
+use super::service::service_by;
+use crate::checkpoint::Naming;
 
 const MAX_DEPTH: usize = 64;
 /// Most entries of folders that one pattern may visit.
@@ -196,8 +198,8 @@ impl Pattern {
     /// The names of the present files, and of their services.
     pub(crate) fn services(&self) -> BTreeSet<String> {
         let names = |(path, _): (PathBuf, _)| match PodFile::of(&path) {
-            Some(pod) => [pod.app().to_owned(), pod.name()],
-            None => [service_name(&path), self.name_of(&path)],
+            Some(pod) => vec![pod.app().to_owned(), pod.name()],
+            None => vec![service_by(Naming::Grouped, &path), service_by(Naming::Verbatim, &path), self.name_of(&path)],
         };
         self.list().files.into_iter().flat_map(names).collect()
     }
@@ -224,11 +226,6 @@ pub(super) fn without_rotation(path: &Path) -> PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let end = (1..name.len()).find(|at| is_rotation_suffix(&name.as_bytes()[*at..]));
     end.map_or_else(|| path.to_owned(), |end| path.with_file_name(&name[..end]))
-}
-
-/// The name of a file without its extension and rotation.
-pub(super) fn service_name(path: &Path) -> String {
-    without_rotation(path).file_stem().unwrap_or_default().to_string_lossy().into_owned()
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::changes::{Changes, Watch};
 use super::container::{PodFile, Record};
 use super::identity::{self, HEAD_BYTES, MARK_BYTES};
-use super::pattern::service_name;
+use super::service::service_by;
 use super::times::{FileTimes, Handovers};
 use super::zeros::{Zeros, without_zeros};
 use crate::assembler::{Assembler, Pieces, UniqueTimes};
@@ -109,7 +109,7 @@ impl FileReader {
         let options = &context.options;
         let records = has_records(context, path).then(Records::default);
         let pod = records.as_ref().and_then(|_| PodFile::of(path));
-        let service = service_name(path);
+        let service = service_by(position.naming, path);
         let stream = |output: &&str| match &pod {
             Some(pod) => pod.stream(context, &position.path, output),
             None => context.stream(

@@ -21,7 +21,7 @@ use super::pattern::{Pattern, is_rotation_of, without_rotation};
 use super::rotation::Absence;
 use super::tracked::{Status, Tracked, start_offset};
 use super::{Files, packed};
-use crate::checkpoint::{FilePosition, Inode, Position};
+use crate::checkpoint::{FilePosition, Inode, Naming, Position};
 use crate::context::Context;
 use crate::{NoticeKind, Start};
 
@@ -285,7 +285,9 @@ impl Files {
 
         let mut families: HashMap<Arc<Path>, Vec<usize>> = HashMap::new();
         let mut by_stem: HashMap<String, Vec<usize>> = HashMap::new();
+        let mut namings = HashMap::new();
         for (index, file) in self.tracked.iter().enumerate() {
+            namings.insert(file.origin().to_owned(), file.position.naming);
             families.entry(Arc::clone(&file.family)).or_default().push(index);
             by_stem.entry(stem(file.origin()).into_owned()).or_default().push(index);
         }
@@ -316,7 +318,9 @@ impl Files {
                 continue;
             }
 
-            match self.adopt(&candidate) {
+            // A log keeps its service through its rotations.
+            let naming = namings.get(&candidate.origin).copied().unwrap_or(Naming::Grouped);
+            match self.adopt(&candidate, naming) {
                 Ok(Some(mut file)) => {
                     if open < self.max_open && file.open().is_ok() {
                         open += 1;
@@ -330,7 +334,8 @@ impl Files {
     }
 
     /// Gives a new file its first position. Returns `None` if it is not to be read.
-    fn adopt(&mut self, Candidate { path, origin, metadata, source }: &Candidate) -> io::Result<Option<Tracked>> {
+    fn adopt(&mut self, candidate: &Candidate, naming: Naming) -> io::Result<Option<Tracked>> {
+        let Candidate { path, origin, metadata, source } = candidate;
         let source = &self.sources[*source];
         let (pattern, context) = source;
         let file = File::open(path)?;
@@ -362,7 +367,7 @@ impl Files {
 
         let origin = origin.to_string_lossy().into_owned();
         let mut position =
-            FilePosition { path: origin, inode: inode(metadata), found, first, ..FilePosition::default() };
+            FilePosition { path: origin, inode: inode(metadata), found, first, naming, ..FilePosition::default() };
         position.move_to(&file, first)?;
         let key = format!("{}{:016x}", self.key_prefix, fastrand::u64(..));
         self.sink.checkpoints.insert(&key, Position::File(position.clone()));
