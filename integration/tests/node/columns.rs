@@ -1,7 +1,10 @@
 //! Flushed lines are answered on the columns of their blocks, and the answers stay the same.
 
+use std::path::Path;
+use std::process::Command;
+
 use serde_json::Value;
-use tailwater_integration::{Batch, Server, now_ns};
+use tailwater_integration::{Batch, Server, ServerConfig, eventually, now_ns};
 
 const SECOND: i64 = 1_000_000_000;
 const LINES_PER_SERVICE: i64 = 200;
@@ -109,4 +112,27 @@ async fn very_many_sets_of_labels_are_left_to_the_pipeline() {
     let total = ask(&server, r#"sum(bytes_over_time({app="a"} [1m]))"#, start).await;
     assert_eq!(total["result"][0]["values"][0][1], "1200");
     assert_eq!(total["stats"]["tailwater"]["columnLines"], 300);
+}
+
+#[tokio::test]
+async fn levels_of_an_earlier_rule_are_replaced_at_once_and_renewed() {
+    const START: i64 = 1_767_268_800 * SECOND;
+    const ERRORS: &str = r#"sum(count_over_time({app="a"} | detected_level="error" [5m]))"#;
+
+    // While version 1 is written, nothing is converted.
+    for (version, column_lines) in [(1, 0), (2, 3)] {
+        let config = ServerConfig::new(&format!(
+            "storage: {{block_version: {version}}}\ncompactor: {{compaction_interval: 1s}}"
+        ));
+        let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/level-rule-1");
+        assert!(Command::new("cp").arg("-R").arg(fixture).arg(config.data()).status().unwrap().success());
+        let server = config.start().await;
+
+        eventually("the levels are renewed", async || {
+            let answer = ask(&server, ERRORS, START + 60 * SECOND).await;
+            assert_eq!(answer["result"][0]["values"][0][1], "2");
+            answer["stats"]["tailwater"]["columnLines"] == column_lines
+        })
+        .await;
+    }
 }

@@ -10,6 +10,7 @@ mod columns;
 mod config_import;
 mod drilldown;
 mod equal_entries;
+mod formats;
 mod http;
 mod limits;
 mod manual;

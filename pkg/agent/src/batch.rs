@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use tailwater_client::push::{BodyBuilder, BodyFormat};
 use tailwater_meaning::level;
 use tailwater_model::{Labels, Timestamp};
-use tailwater_sessions::{Level, source_of};
+use tailwater_sessions::{counted_as, level_of, source_of};
 use tailwater_source::{Entry, Event, Progress};
 use tailwater_visibility::redact::{Redactor, Scratch};
 
@@ -175,9 +175,9 @@ impl Request {
     fn push(&mut self, number: usize, time: Timestamp, line: &[u8], metadata: &[(&str, &str)]) {
         if self.tally.is_some() {
             let stream = &mut self.streams[number];
-            let level = Level::of_detected(level::detect(&stream.labels, metadata, line));
+            let level = level_of(level::detect(&stream.labels, metadata, line));
             stream.totals[0] += line.len() as u64;
-            stream.totals[1 + level.counted_as()] += 1;
+            stream.totals[1 + counted_as(level)] += 1;
         }
 
         let Some(redactor) = &self.redactor else {

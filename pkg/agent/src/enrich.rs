@@ -8,8 +8,6 @@ use tailwater_meaning::id::{self, CORRELATION_ID, ID_BYTES};
 use tailwater_meaning::{Level, colour, level};
 use tailwater_source::{Entry, Stream};
 
-const ESCAPE: u8 = 0x1b;
-
 /// Names and values of structured metadata.
 pub type Metadata<'a> = SmallVec<[(&'a str, &'a str); 6]>;
 
@@ -49,7 +47,7 @@ impl Enricher {
             return Enrichment { plain: entry.line, id: None, level: None, own: &entry.stream.metadata };
         };
 
-        let is_usual = memchr::memchr2(ESCAPE, b'\n', entry.line).is_none();
+        let is_usual = memchr::memchr2(colour::ESCAPE, b'\n', entry.line).is_none();
         let mut plain = entry.line;
         if !is_usual && let Cow::Owned(stripped) = colour::strip(entry.line) {
             self.plain = stripped;

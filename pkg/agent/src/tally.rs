@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, HashMap};
 
 use parking_lot::Mutex;
 use tailwater_model::Labels;
-use tailwater_sessions::Level;
+use tailwater_sessions::COUNTED_LEVELS;
 use tailwater_sessions::protocol::{FromAgent, LabelMap};
 
-/// Bytes, then lines by [`Level::COUNTED`].
-pub(crate) type Totals = [u64; 1 + Level::COUNTED.len()];
+/// Bytes, then lines by [`COUNTED_LEVELS`].
+pub(crate) type Totals = [u64; 1 + COUNTED_LEVELS.len()];
 
 /// Most sources until a server names its limit.
 const DEFAULT_MAX_SOURCES: usize = 1000;

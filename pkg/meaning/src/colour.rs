@@ -4,7 +4,8 @@ use std::borrow::Cow;
 
 use crate::scan::split_while;
 
-const ESCAPE: u8 = 0x1b;
+/// The first byte of every sequence.
+pub const ESCAPE: u8 = 0x1b;
 
 /// Removes the sequences `ESC [ parameters letter`.
 #[must_use]

@@ -198,8 +198,7 @@ fn strip_context(text: &[u8]) -> &[u8] {
         rest = time_len.map_or(after, |len| &rest[len..]).trim_ascii_start();
 
         let is_column = after.starts_with(b"\t") && !rest.starts_with(b"{") && !rest.is_empty();
-        let is_level = matches!(token, [b'A'..=b'Z', b'!']) || (matches!(token, [b'A'..=b'Z']) && unmarked == 2);
-        let kind = if time_len.is_some() || is_column || is_level { Token::Context } else { classify(token) };
+        let kind = if time_len.is_some() || is_column { Token::Context } else { classify(token) };
         // `host program[7]:` is a header, but `connect [db] failed` a message.
         let is_marked = kind == Token::Separator || (kind == Token::Context && (words == 0 || token.ends_with(b"]:")));
         if is_marked {

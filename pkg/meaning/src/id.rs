@@ -8,7 +8,7 @@ use aho_corasick::{AhoCorasick, MatchKind};
 
 use crate::colour;
 use crate::record::Field;
-use crate::scan::{UUID, contains, first_line, has_form, split_while, start_of};
+use crate::scan::{UUID, contains, has_form, start_of};
 
 /// Name of the structured metadata.
 pub const CORRELATION_ID: &str = "correlation_id";
@@ -193,7 +193,12 @@ fn trace_id(text: &[u8]) -> Option<&[u8]> {
 
 fn in_brackets(line: &[u8]) -> Option<&[u8]> {
     memchr::memchr_iter(b'[', start_of(line, MAX_BRACKET_OFFSET)).find_map(|at| {
-        let (content, _) = split_while(start_of(&line[at + 1..], MAX_BRACKET_OFFSET), |byte| byte != b']');
+        let content = start_of(&line[at + 1..], MAX_BRACKET_OFFSET);
+        let content = &content[..memchr::memchr(b']', content).unwrap_or(content.len())];
+        if at > 0 && content.len() < TRACE_ID_BYTES && !content.starts_with(b"req-") {
+            return None;
+        }
+
         // Tracers put their IDs beside others: `[shop,TRACE,SPAN]`.
         if content.len() >= TRACE_ID_BYTES
             && !content.starts_with(b"req-")
@@ -219,15 +224,19 @@ fn in_column(line: &[u8]) -> Option<&[u8]> {
 
 /// Finds the column without a name in which proxies write the ID of a request.
 fn in_access_log(line: &[u8]) -> Option<&[u8]> {
-    let line = first_line(line);
-    let request_end = memchr::memchr_iter(b'"', line).nth(1)?;
-    let (request, rest) = line.split_at(request_end);
+    let mut quotes = memchr::memchr_iter(b'"', line);
+    let request = &line[..quotes.nth(1)?];
     if !contains(&request[request.len().saturating_sub(" HTTP/1.1".len())..], b" HTTP/") {
         return None;
     }
 
-    let mut columns = rest.split(|byte| b" \"".contains(byte));
-    columns.find(|column| is_trace_id(column) || is_uuid(column)).and_then(id_at)
+    // It is the last column, or one in quotes.
+    let last = memchr::memrchr(b' ', line).map(|at| line[at + 1..].trim_ascii_end());
+    let quoted = quotes.filter_map(|at| {
+        let mut ends = [TRACE_ID_BYTES, UUID.len()].into_iter().map(|len| at + 1 + len);
+        ends.find(|end| line.get(*end) == Some(&b'"')).map(|end| &line[at + 1..end])
+    });
+    last.into_iter().chain(quoted).find(|column| is_trace_id(column) || is_uuid(column)).and_then(id_at)
 }
 
 #[cfg(test)]

@@ -280,8 +280,10 @@ fn of_text(entry: &[u8], depth: usize) -> Reading {
 
     let (message, fields) = if is_record { (line, None) } else { split_fields(line) };
     reading.message = string(message);
-    if let Some(found) = request::in_text(entry).filter(|found| is_access_line(entry, text, found.start)) {
-        reading.request = Some(found.into());
+    let found = if Record::of(entry).is_none() { request::in_line(first_line(entry)) } else { None };
+    let is_access_line = found.as_ref().is_some_and(|found| is_whole_statement(entry, text, found.start));
+    reading.request = found.map(Request::from);
+    if is_access_line {
         reading.message = reading.request.as_ref().map(message_of).unwrap_or_default();
     }
 
@@ -296,14 +298,14 @@ fn of_text(entry: &[u8], depth: usize) -> Reading {
     }
     errors.apply(&mut reading);
 
-    if reading.error.is_none() && reading.request.is_none() {
+    if reading.error.is_none() && (!is_access_line || trace::has_frames(text)) {
         read_error(text, message, &mut reading);
     }
     reading
 }
 
 /// Returns true if the request at `start` is the whole statement of the entry.
-fn is_access_line(entry: &[u8], text: &[u8], start: usize) -> bool {
+fn is_whole_statement(entry: &[u8], text: &[u8], start: usize) -> bool {
     let message_start = entry.len() - text.len();
     header::is_header(&entry[message_start.min(start)..start]) || entry[..start].ends_with(b"\"")
 }

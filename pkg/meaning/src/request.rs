@@ -1,9 +1,8 @@
 //! The HTTP request that a line of an access log reports.
 
-use crate::Level;
-use crate::colour;
 use crate::record::{Best, Field, Record};
-use crate::scan::{find, first_line, is_any, split_while, split_word, start_of};
+use crate::scan::{contains, find, first_line, is_any, split_while, split_word, start_of};
+use crate::{Level, Reading, colour};
 
 const METHODS: [&str; 14] = [
     "GET", "POST", "PUT", "DELETE", "PATCH", "HEAD", "OPTIONS", "CONNECT", "TRACE", "PROPFIND", "MKCOL", "COPY",
@@ -56,10 +55,11 @@ impl Request {
     #[must_use]
     pub fn find(line: &[u8]) -> Option<Self> {
         let plain = colour::strip(line);
-        match Record::of(&plain) {
-            Some(record) => in_record(record),
-            None => in_text(&plain).map(Self::from),
+        if contains(&plain, b"tatus") || contains(&plain, b"esponse") {
+            // Fields may stand after a header, or within other fields.
+            return Reading::of(&plain, &[]).request;
         }
+        in_line(first_line(&plain)).filter(|_found| Record::of(&plain).is_none()).map(Self::from)
     }
 }
 
@@ -115,14 +115,13 @@ pub(crate) fn in_record(record: Record<'_>) -> Option<Request> {
 }
 
 /// Finds `METHOD /path` with a status after or before it.
-pub(crate) fn in_text(text: &[u8]) -> Option<RequestText<'_>> {
-    let head = first_line(start_of(text, MAX_METHOD_OFFSET));
+pub(crate) fn in_line(line: &[u8]) -> Option<RequestText<'_>> {
+    let head = start_of(line, MAX_METHOD_OFFSET);
     let mut targets = memchr::memchr_iter(b'/', head).filter_map(|slash| start_of_target(head, slash));
     let Some((start, method, target)) = targets.find_map(|target| method_before(head, target)) else {
-        return in_common_format(first_line(text));
+        return in_common_format(head);
     };
 
-    let line = first_line(text);
     let (path, rest) = split_while(&line[target..], |byte| !matches!(byte, b' ' | b'"' | b'\t'));
     let status = status_after(rest).or_else(|| status_before(&line[..start]))?;
     Some(RequestText { method, path, status, start })
@@ -172,7 +171,7 @@ fn status_before(text: &[u8]) -> Option<u16> {
 
 /// Reads `[time] "anything" 400 0`, the Common Log Format with a request that has no path.
 fn in_common_format(line: &[u8]) -> Option<RequestText<'_>> {
-    let start = find(start_of(line, MAX_METHOD_OFFSET), b"] \"")? + "] \"".len();
+    let start = memchr::memchr(b'"', line).filter(|at| line[..*at].ends_with(b"] "))? + 1;
     let end = start + find(&line[start..], b"\" ")?;
     let (status, rest) = split_word(&line[end + "\" ".len()..]);
     let status = parse_status(status)?;
@@ -188,7 +187,7 @@ fn in_common_format(line: &[u8]) -> Option<RequestText<'_>> {
     Some(RequestText { method: b"", path: request, status, start })
 }
 
-fn parse_status(word: &[u8]) -> Option<u16> {
+pub(crate) fn parse_status(word: &[u8]) -> Option<u16> {
     let [b'1'..=b'5', b'0'..=b'9', b'0'..=b'9'] = word else { return None };
     Some(word.iter().fold(0, |number, digit| number * 10 + u16::from(digit - b'0')))
 }

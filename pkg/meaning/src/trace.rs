@@ -4,7 +4,7 @@ use crate::header;
 use crate::scan::{contains, find, is_number, lines, split_once, split_while, split_word, start_of, starts_with_any};
 
 const TRACEBACK: &[u8] = b"Traceback (most recent call last):";
-const EXCEPTION_SUFFIXES: [&str; 6] = ["Exception", "Error", "Throwable", "Fault", "Interrupt", "Failure"];
+const EXCEPTION_SUFFIXES: [&str; 5] = ["Exception", "Error", "Throwable", "Fault", "Interrupt"];
 const SOURCE_EXTENSIONS: [&str; 22] = [
     "go", "rs", "py", "js", "mjs", "cjs", "ts", "rb", "erb", "java", "kt", "scala", "cs", "php", "c", "cc", "cpp", "h",
     "ex", "exs", "lua", "swift",
@@ -142,7 +142,7 @@ pub(crate) fn split_headline(line: &[u8]) -> Option<(&[u8], &[u8])> {
         [b':', b' ', message @ ..] => message,
         [b' ', b'(', message @ .., b')', b':'] => message,
         [b' ', b'(' | b'[', ..] | [b'(', ..] => {
-            let close = rest.iter().position(|byte| b")]".contains(byte))?;
+            let close = memchr::memchr2(b')', b']', start_of(rest, MAX_NAME_BYTES))?;
             rest[close + 1..].strip_prefix(b": ")?
         }
         _ => return None,

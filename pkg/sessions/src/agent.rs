@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use tailwater_model::Timestamp;
 
 use crate::protocol::{Hello, LabelMap};
-use crate::{AGENT_LABEL, Level, nanos};
+use crate::{AGENT_LABEL, COUNTED_LEVELS, nanos};
 
 const MAX_ID_BYTES: usize = 64;
 
@@ -49,10 +49,10 @@ pub fn is_agent_id(text: &str) -> bool {
 pub struct SourceCounts {
     /// The `source` of its lines.
     pub name: String,
-    /// Bytes, then lines by [`Level::COUNTED`], since the agent began.
-    pub totals: [u64; 1 + Level::COUNTED.len()],
+    /// Bytes, then lines by [`COUNTED_LEVELS`], since the agent began.
+    pub totals: [u64; 1 + COUNTED_LEVELS.len()],
     /// The same per second, between the last two reports.
-    pub rates: Option<[f32; 1 + Level::COUNTED.len()]>,
+    pub rates: Option<[f32; 1 + COUNTED_LEVELS.len()]>,
     /// Time of `totals`.
     #[serde(default, with = "nanos::optional")]
     at: Option<Timestamp>,

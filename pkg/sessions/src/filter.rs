@@ -5,9 +5,14 @@ use serde_json::Value;
 use tailwater_filter::{Condition, MatchOp, Stage, TextMatch, escape_regex, one_of};
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LogExpr, Matcher};
+use tailwater_meaning::Level;
 
 use crate::line::{NO_SERVICE, NO_SOURCE};
-use crate::{Error, Level};
+use crate::{Error, level_of};
+
+/// The levels that a filter may name, from the lowest. Lines without a level rank with info.
+const LEVELS: [Level; 7] =
+    [Level::Trace, Level::Debug, Level::Info, Level::Unknown, Level::Warn, Level::Error, Level::Fatal];
 
 /// The size limit of a filter as JSON, which is part of records and resume tokens.
 const MAX_BYTES: usize = 2 << 10;
@@ -55,7 +60,7 @@ impl Filter {
         if filter.to_json().to_string().len() > MAX_BYTES {
             return Err(Error::TooLarge { max_bytes: MAX_BYTES });
         }
-        if let Some(name) = filter.level_names().iter().find(|name| Level::parse(name).is_none()) {
+        if let Some(name) = filter.level_names().iter().find(|name| parse_level(name).is_none()) {
             return Err(Error::UnknownLevel(name.clone()));
         }
         let regex = filter.regex.as_deref().unwrap_or_default();
@@ -105,14 +110,15 @@ impl Filter {
     }
 
     fn level_stage(&self) -> Option<Stage> {
-        let named: Vec<_> = self.level_names().iter().filter_map(|name| Level::parse(name)).collect();
+        let named: Vec<_> = self.level_names().iter().filter_map(|name| parse_level(name)).collect();
         let lowest = *named.first()?;
         let is_threshold = matches!(self.level, Some(Levels::AtLeast(_)));
-        let is_wanted = |level: Level| if is_threshold { level >= lowest } else { named.contains(&level) };
+        let rank = |level| LEVELS.iter().position(|known| *known == level);
+        let is_wanted = |level: Level| if is_threshold { rank(level) >= rank(lowest) } else { named.contains(&level) };
 
         // Every value that is no known level counts as unknown, so the others are listed then.
         let lists_wanted = !is_wanted(Level::Unknown);
-        let listed = Level::ALL.into_iter().filter(|level| is_wanted(*level) == lists_wanted);
+        let listed = LEVELS.into_iter().filter(|level| is_wanted(*level) == lists_wanted);
         let values: Vec<_> =
             listed.map(|level| if level == Level::Fatal { "fatal|critical" } else { level.name() }).collect();
         if values.is_empty() {
@@ -211,6 +217,12 @@ pub fn compile_stages(selector: Vec<Matcher>, stages: &str) -> Result<(LogExpr, 
     let expr = filter.to_expr().map_err(invalid)?;
     let query = LogQuery::compile(&expr).map_err(invalid)?;
     Ok((expr, query))
+}
+
+fn parse_level(name: &str) -> Option<Level> {
+    let name = name.trim();
+    let known = Level::from_name(name.as_bytes()).map(|level| level_of(level.name()));
+    known.or_else(|| name.eq_ignore_ascii_case(Level::Unknown.name()).then_some(Level::Unknown))
 }
 
 #[cfg(test)]

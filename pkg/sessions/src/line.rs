@@ -1,5 +1,7 @@
 //! The level and the source of a line, as sessions and counts name them.
 
+use tailwater_meaning::Level;
+
 /// The stream label with the ID of the agent that has pushed a line.
 pub const AGENT_LABEL: &str = "agent_id";
 
@@ -9,74 +11,28 @@ pub(crate) const NO_SERVICE: &str = "unknown_service";
 /// The source of lines without any label that names one.
 pub(crate) const NO_SOURCE: &str = "unknown";
 
-/// Severity of a line. Lines without a level rank with `Info`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[expect(missing_docs, reason = "the names say it")]
-pub enum Level {
-    Trace,
-    Debug,
-    Info,
-    Unknown,
-    Warn,
-    Error,
-    Fatal,
+/// The levels of an agent's counts, in their order. `trace` counts as `debug`.
+pub const COUNTED_LEVELS: [&str; 6] = ["unknown", "debug", "info", "warn", "error", "fatal"];
+
+/// Returns the level that sessions name for a value of `detected_level`. They have no `critical`.
+#[must_use]
+pub fn level_of(detected: &str) -> Level {
+    match Level::of_detected(detected) {
+        Level::Critical => Level::Fatal,
+        level => level,
+    }
 }
 
-impl Level {
-    /// The levels of an agent's counts, in their order. `trace` counts as `debug`.
-    pub const COUNTED: [&str; 6] = ["unknown", "debug", "info", "warn", "error", "fatal"];
-
-    pub(crate) const ALL: [Self; 7] =
-        [Self::Trace, Self::Debug, Self::Info, Self::Unknown, Self::Warn, Self::Error, Self::Fatal];
-
-    /// The level of a value of `detected_level`.
-    #[must_use]
-    pub fn of_detected(value: &str) -> Self {
-        match value {
-            "trace" => Self::Trace,
-            "debug" => Self::Debug,
-            "info" => Self::Info,
-            "warn" => Self::Warn,
-            "error" => Self::Error,
-            "fatal" | "critical" => Self::Fatal,
-            _ => Self::Unknown,
-        }
-    }
-
-    pub(crate) fn parse(name: &str) -> Option<Self> {
-        match name.trim().to_ascii_lowercase().as_str() {
-            "unknown" => Some(Self::Unknown),
-            "warning" => Some(Self::Warn),
-            "err" => Some(Self::Error),
-            name => Some(Self::of_detected(name)).filter(|level| *level != Self::Unknown),
-        }
-    }
-
-    /// The name in small letters.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Trace => "trace",
-            Self::Debug => "debug",
-            Self::Info => "info",
-            Self::Unknown => "unknown",
-            Self::Warn => "warn",
-            Self::Error => "error",
-            Self::Fatal => "fatal",
-        }
-    }
-
-    /// The index in [`Level::COUNTED`].
-    #[must_use]
-    pub fn counted_as(self) -> usize {
-        match self {
-            Self::Unknown => 0,
-            Self::Trace | Self::Debug => 1,
-            Self::Info => 2,
-            Self::Warn => 3,
-            Self::Error => 4,
-            Self::Fatal => 5,
-        }
+/// Returns the index of a level in [`COUNTED_LEVELS`].
+#[must_use]
+pub fn counted_as(level: Level) -> usize {
+    match level {
+        Level::Unknown => 0,
+        Level::Trace | Level::Debug => 1,
+        Level::Info => 2,
+        Level::Warn => 3,
+        Level::Error => 4,
+        Level::Fatal | Level::Critical => 5,
     }
 }
 

@@ -10,7 +10,7 @@ use tailwater_client::tail::writer::EntryWriter;
 use tailwater_model::{Category, LabelSet, Timestamp};
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
-use super::level::Level;
+use super::level;
 use super::style::{Palette, SourceColour, SourceColours};
 use super::{OutputFormat, Screen, escape};
 
@@ -168,7 +168,7 @@ impl EntryRenderer {
 
     fn columns(&mut self, entry: &LogEntry, notes: Annotations<'_>) {
         let palette = self.palette;
-        let level = Level::detect(&entry.labels, &entry.line);
+        let level = level::of_entry(&entry.labels, &entry.line);
 
         let mut indent = LEVEL_CELLS + 1;
         if self.shows_time {
@@ -178,7 +178,7 @@ impl EntryRenderer {
             let _infallible = write!(self.text, "{} ", palette.dim(time));
         }
 
-        let tag = level.tag();
+        let tag = level::tag(level);
         let pad = LEVEL_CELLS - tag.len();
         let _infallible = write!(self.text, "{}{:pad$} ", palette.level(level, tag), "");
 

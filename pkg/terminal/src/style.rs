@@ -100,7 +100,7 @@ impl Palette {
             Level::Info => colour(AnsiColor::Green),
             Level::Warn => colour(AnsiColor::Yellow),
             Level::Error => colour(AnsiColor::Red).bold(),
-            Level::Fatal => colour(AnsiColor::Magenta).bold(),
+            Level::Fatal | Level::Critical => colour(AnsiColor::Magenta).bold(),
         };
         self.styled(style, text)
     }
@@ -108,7 +108,7 @@ impl Palette {
     /// Colours the text of a line: only errors and trace lines differ from the terminal's default.
     pub fn line<T: fmt::Display>(self, level: Level, text: T) -> Styled<T> {
         match level {
-            Level::Error | Level::Fatal => self.level(level, text),
+            Level::Error | Level::Fatal | Level::Critical => self.level(level, text),
             Level::Trace => self.dim(text),
             _ => self.styled(Style::new(), text),
         }

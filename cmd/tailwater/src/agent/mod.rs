@@ -17,7 +17,7 @@ use tailwater_model::format::{format_count, format_number};
 use tailwater_model::parse::parse_duration;
 use tailwater_net::{ListenAddr, parse_listen_addr};
 use tailwater_source::{Multiline, NoticeKind, Options, Program, Sink, Sources};
-use tailwater_terminal::level::Level;
+use tailwater_terminal::level::{self, Level};
 use tailwater_terminal::{Screen, escape, print_status};
 
 use self::config::Group;
@@ -93,7 +93,7 @@ pub(crate) struct DiskBufferArg {
 #[derive(Args, Debug)]
 struct GroupArgs {
     /// Send only this level and above; lines without a level count as info
-    #[arg(long, value_name = "LEVEL", value_parser = Level::parse)]
+    #[arg(long, value_name = "LEVEL", value_parser = level::parse)]
     level: Option<Level>,
     /// LogQL stages that drop, rewrite or relabel lines (repeatable)
     #[arg(long, alias = "query", value_name = "LOGQL", value_parser = check_stages)]
@@ -105,7 +105,7 @@ struct GroupArgs {
 impl GroupArgs {
     fn processing(&self) -> Result<Processing, Error> {
         // The level comes first, because `keep` would remove it.
-        let level = self.level.and_then(Level::filter_stage);
+        let level = self.level.and_then(level::filter_stage);
         let texts: Vec<_> = level.into_iter().chain(self.stages.iter().map(String::as_str)).collect();
 
         let stages = if texts.is_empty() {

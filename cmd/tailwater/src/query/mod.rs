@@ -15,7 +15,7 @@ use tailwater_client::tail::writer::EntryWriter as _;
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_count;
 use tailwater_model::parse::{parse_duration, parse_instant};
-use tailwater_terminal::level::Level;
+use tailwater_terminal::level::{self, Level};
 use tailwater_terminal::progress::{self, ProgressLine, Share};
 use tailwater_terminal::render::{EntryRenderer, TimeFormat, common_labels};
 use tailwater_terminal::{Screen, escape, print_status};
@@ -48,7 +48,7 @@ pub(crate) struct QueryArgs {
     #[arg(value_name = "QUERY")]
     query: String,
     /// Print this level and above, by the label detected_level; lines without one count as info
-    #[arg(short, long, value_name = "LEVEL", value_parser = Level::parse)]
+    #[arg(short, long, value_name = "LEVEL", value_parser = level::parse)]
     level: Option<Level>,
     /// Length of the range before its end
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
@@ -123,7 +123,7 @@ async fn print_answer(args: &QueryArgs, server: &mut Option<ProjectServer>) -> R
     if is_log_query(&args.query) {
         let direction = if args.forward { Direction::Forward } else { Direction::Backward };
         let batches = QueryBatches::new(start, end, args.limit, args.batch, direction);
-        let query = match args.level.and_then(Level::filter_stage) {
+        let query = match args.level.and_then(level::filter_stage) {
             Some(stage) => format!("{}\n{stage}", args.query),
             None => args.query.clone(),
         };

@@ -9,7 +9,7 @@ use tailwater_client::tail::writer::EntryWriter;
 use tailwater_model::Timestamp;
 use tailwater_model::format::{format_count, format_duration};
 use tailwater_terminal::escape;
-use tailwater_terminal::level::Level;
+use tailwater_terminal::level::{self, Level};
 use tailwater_terminal::render::{cut_to_cells, source_name};
 use tailwater_terminal::style::{Palette, SourceColours};
 use unicode_width::UnicodeWidthStr as _;
@@ -53,7 +53,10 @@ impl Timeline {
         self.slowest = slowest.filter(|step| entries.len() > 2 && step.pause.as_millis() > 0);
 
         let services: HashSet<_> = entries.iter().map(|entry| source_name(&entry.labels)).collect();
-        let errors = entries.iter().filter(|entry| Level::detect(&entry.labels, &entry.line) >= Level::Error).count();
+        let errors = entries
+            .iter()
+            .filter(|entry| level::of_entry(&entry.labels, &entry.line).is_at_least(Level::Error))
+            .count();
         let mut parts = vec![
             format_count(entries.len() as u64, "line"),
             format_count(services.len() as u64, "service"),
@@ -76,7 +79,7 @@ impl EntryWriter for Timeline {
     fn write(&mut self, out: &mut impl Write, entry: &LogEntry) -> io::Result<()> {
         let palette = self.palette;
         let name = cut_to_cells(&source_name(&entry.labels), MAX_SOURCE_CELLS);
-        let level = Level::detect(&entry.labels, &entry.line);
+        let level = level::of_entry(&entry.labels, &entry.line);
 
         let time = entry.timestamp;
         let first = *self.first.get_or_insert(time);
@@ -102,7 +105,7 @@ impl EntryWriter for Timeline {
             palette.dim(format!("{offset:OFFSET_CELLS$}")),
             palette.source(self.colours.colour_of(&name), &name),
             " ".repeat(self.source_cells.saturating_sub(name.width())),
-            palette.level(level, format!("{:LEVEL_CELLS$}", level.tag())),
+            palette.level(level, format!("{:LEVEL_CELLS$}", level::tag(level))),
             palette.line(level, line),
             note,
             palette.line(level, rest),

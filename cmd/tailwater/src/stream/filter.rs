@@ -9,7 +9,7 @@ use tailwater_client::response::LogEntry;
 use tailwater_filter::{MatchOp, Stage, matcher};
 use tailwater_model::Timestamp;
 use tailwater_source::{Entry, Stream};
-use tailwater_terminal::level::Level;
+use tailwater_terminal::level::{self, Level};
 use tailwater_viewer::filter::{Kind, Operator, Term};
 
 use crate::error::Error;
@@ -23,7 +23,7 @@ pub(super) struct FilterArgs {
     #[arg(short, long, alias = "service", value_name = "NAMES", value_delimiter = ',')]
     pub(super) services: Vec<String>,
     /// Print this level and above: trace, debug, info, warn, error, fatal
-    #[arg(short, long, value_name = "LEVEL", value_parser = Level::parse)]
+    #[arg(short, long, value_name = "LEVEL", value_parser = level::parse)]
     level: Option<Level>,
     /// Print lines that match; case matters if the pattern has capitals (repeatable)
     #[arg(short, long, value_name = "REGEX", value_parser = parse_pattern)]
@@ -58,7 +58,7 @@ impl FilterArgs {
     pub(super) fn summary(&self) -> String {
         let mut parts = self.services.clone();
         if let Some(level) = self.level {
-            parts.push(format!("{}+", level.tag().to_lowercase()));
+            parts.push(format!("{}+", level::tag(level).to_lowercase()));
         }
         parts.extend(self.pattern.iter().map(|pattern| format!("/{pattern}/")));
         parts.extend(self.exclude_pattern.iter().map(|pattern| format!("not /{pattern}/")));
@@ -85,7 +85,7 @@ impl FilterArgs {
         terms.extend(services_term(MatchOp::Neq, &hidden));
 
         if let Some(level) = self.level {
-            terms.extend(tailwater_viewer::filter::parse(&format!("level>={}", level.tag())));
+            terms.extend(tailwater_viewer::filter::parse(&format!("level>={}", level::tag(level))));
         }
 
         if !self.pattern.is_empty() {
@@ -176,9 +176,8 @@ impl Filter {
         if let Some(least) = args.level
             && let Some(labelled) = self.labelling.run(entry, &found)
         {
-            let level = Level::detect(&labelled.labels, &String::from_utf8_lossy(found.plain));
-            let level = if level == Level::Unknown { Level::Info } else { level };
-            if level < least {
+            let level = level::of_entry(&labelled.labels, &String::from_utf8_lossy(found.plain));
+            if !level.is_at_least(least) {
                 return false;
             }
         }

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 use hashbrown::HashMap;
 use serde::Serialize;
+use tailwater_meaning::Reading;
 use tailwater_model::Timestamp;
 
 use super::TriageOptions;
 use super::classify::Classifier;
-use super::signature::write_signature;
 use crate::format::entry::{ByStream, Entry};
 use crate::format::time::{Period, SECOND, Time};
 use crate::{Capture, Error, Filter};
@@ -40,7 +40,7 @@ impl Counts {
     }
 }
 
-/// Errors of one signature, or of one service.
+/// Errors of one shape, or of one service.
 #[derive(Clone, Debug)]
 pub(super) struct Errors {
     pub(super) count: u64,
@@ -55,8 +55,12 @@ impl Errors {
         Self { count: 0, first_seen: Time::utc(i64::MAX), example: String::new() }
     }
 
+    fn is_preceded_by(&self, time: Time) -> bool {
+        self.count == 0 || time.nanos < self.first_seen.nanos
+    }
+
     fn add(&mut self, count: u64, time: Time, line: &str) {
-        if self.count == 0 || time.nanos < self.first_seen.nanos {
+        if self.is_preceded_by(time) {
             self.first_seen = time;
             self.example = shortened(line).to_owned();
         }
@@ -81,8 +85,33 @@ impl Service {
     }
 }
 
-/// The errors of one signature, whatever their levels.
-pub(crate) struct Occurrences {
+/// Errors of one shape and level.
+#[derive(Debug)]
+pub(super) struct Group {
+    /// The shape of the first one, with named placeholders.
+    pub(super) signature: String,
+    pub(super) errors: Errors,
+}
+
+impl Group {
+    fn new() -> Self {
+        Self { signature: String::new(), errors: Errors::new() }
+    }
+
+    fn join(&mut self, other: Self) {
+        if self.errors.is_preceded_by(other.errors.first_seen) {
+            self.signature = other.signature;
+        }
+        self.errors.join(&other.errors);
+    }
+}
+
+/// A shape with a level, which is empty for lines without one.
+type GroupKey = (String, &'static str);
+
+/// The errors of one shape, whatever their levels.
+pub(crate) struct Occurrences<'a> {
+    pub(crate) signature: &'a str,
     pub(crate) count: u64,
     pub(crate) first_seen: Timestamp,
 }
@@ -94,8 +123,7 @@ struct Chunk {
     streams: ByStream<(Counts, Service)>,
     /// Runs of lines in one window.
     windows: Vec<(i64, Counts)>,
-    signatures: HashMap<String, Errors>,
-    key: String,
+    signatures: HashMap<GroupKey, Group>,
 }
 
 impl Chunk {
@@ -117,11 +145,12 @@ impl Chunk {
         service.errors.add(1, entry.time, entry.line);
         *service.steps.entry(entry.time.nanos.div_euclid(STEP)).or_default() += 1;
 
-        self.key.clear();
-        write_signature(entry.line, &mut self.key);
-        self.key.push('\n');
-        self.key.push_str(level);
-        self.signatures.entry_ref(self.key.as_str()).or_insert_with(Errors::new).add(1, entry.time, entry.line);
+        let reading = Reading::of(entry.line.as_bytes(), &Vec::from_iter(entry.meta_pairs()));
+        let group = self.signatures.entry((reading.shape(), level)).or_insert_with(Group::new);
+        if group.errors.is_preceded_by(entry.time) {
+            group.signature = reading.signature();
+        }
+        group.errors.add(1, entry.time, entry.line);
     }
 }
 
@@ -142,8 +171,7 @@ pub(crate) struct Analysis {
     pub(super) window: i64,
     /// By their start. Windows without lines are left out.
     pub(super) windows: BTreeMap<i64, Counts>,
-    /// By signature, line end and level.
-    signatures: HashMap<String, Errors>,
+    signatures: HashMap<GroupKey, Group>,
     /// Errors of signatures that were too rare to keep.
     pub(super) ungrouped_errors: u64,
     pub(super) talkers: BTreeMap<String, HashMap<String, Counts>>,
@@ -183,8 +211,8 @@ impl Analysis {
         }
         self.limit_windows(MAX_WINDOWS);
 
-        for (key, errors) in chunk.signatures {
-            self.signatures.entry(key).and_modify(|known| known.join(&errors)).or_insert(errors);
+        for (key, group) in chunk.signatures {
+            self.signatures.entry(key).or_insert_with(Group::new).join(group);
         }
 
         let mut streams: Vec<_> = chunk.streams.iter().collect();
@@ -249,25 +277,25 @@ impl Analysis {
 
     fn keep_signatures(&mut self, max: usize) {
         let mut all: Vec<_> = self.signatures.drain().collect();
-        all.sort_unstable_by(|(a, x), (b, y)| y.count.cmp(&x.count).then_with(|| a.cmp(b)));
-        self.ungrouped_errors += all.drain(max.min(all.len())..).map(|(_, errors)| errors.count).sum::<u64>();
+        all.sort_unstable_by(|(a, x), (b, y)| y.errors.count.cmp(&x.errors.count).then_with(|| a.cmp(b)));
+        self.ungrouped_errors += all.drain(max.min(all.len())..).map(|(_, group)| group.errors.count).sum::<u64>();
         self.signatures.extend(all);
     }
 
     /// Signature, level and errors of each group, in no order.
     pub(super) fn groups(&self) -> impl Iterator<Item = (&str, &str, &Errors)> {
-        self.signatures
-            .iter()
-            .filter_map(|(key, errors)| key.rsplit_once('\n').map(|(signature, level)| (signature, level, errors)))
+        self.signatures.iter().map(|((_, level), group)| (group.signature.as_str(), *level, &group.errors))
     }
 
-    /// The errors by signature.
-    pub(crate) fn patterns(&self) -> BTreeMap<&str, Occurrences> {
+    /// The errors by shape.
+    pub(crate) fn patterns(&self) -> BTreeMap<&str, Occurrences<'_>> {
         let mut patterns = BTreeMap::new();
-        for (signature, _, errors) in self.groups() {
-            let sum = patterns.entry(signature).or_insert(Occurrences { count: 0, first_seen: Timestamp(i64::MAX) });
+        for ((shape, _), Group { signature, errors }) in &self.signatures {
+            let first_seen = errors.first_seen.timestamp();
+            let sum = patterns.entry(shape.as_str()).or_insert(Occurrences { signature, count: 0, first_seen });
             sum.count += errors.count;
-            sum.first_seen = sum.first_seen.min(errors.first_seen.timestamp());
+            sum.signature = sum.signature.min(signature);
+            sum.first_seen = sum.first_seen.min(first_seen);
         }
         patterns
     }

@@ -103,10 +103,10 @@ fn compare_patterns(own: &Analysis, baseline: &Analysis) -> Vec<Pattern> {
     let baseline = baseline.patterns();
 
     let mut patterns = Vec::new();
-    for (pattern, occurrences) in own.patterns() {
-        let baseline_count = baseline.get(pattern).map_or(0, |occurrences| occurrences.count);
+    for (shape, occurrences) in own.patterns() {
+        let baseline_count = baseline.get(shape).map_or(0, |occurrences| occurrences.count);
         patterns.push(Pattern {
-            pattern: pattern.to_owned(),
+            pattern: occurrences.signature.to_owned(),
             count: occurrences.count,
             baseline_count: Some(baseline_count),
         });

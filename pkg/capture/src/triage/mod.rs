@@ -24,7 +24,7 @@ use crate::format::time::{Period, Time, or_zero};
 use crate::text::{percent, shell_word};
 use crate::{Capture, Error, Filter, Losses};
 
-/// A signature with one of these makes the severity high.
+/// An error with one of these makes the severity high.
 const SEVERE_WORDS: [&str; 5] = ["OOMKilled", "panic", "FATAL", "segfault", "core dumped"];
 
 /// The options of a triage.
@@ -151,7 +151,7 @@ impl Capture {
 
         let error_rate_pct = percent(all.error_lines, all.total_lines);
         let severity = match error_rate_pct {
-            _ if errors.iter().any(|group| SEVERE_WORDS.iter().any(|word| group.signature.contains(word))) => "high",
+            _ if errors.iter().any(|group| SEVERE_WORDS.iter().any(|word| group.example.contains(word))) => "high",
             ..=1.0 => "low",
             ..=5.0 => "medium",
             _ => "high",
@@ -230,7 +230,8 @@ fn suggestions(dir: &str, program: &str, windows: &Windows, errors: &[ErrorGroup
         commands.push(format!("{program} slice {dir} --from {} --to {} --out ./peak", peak.from, peak.to));
     }
     for (rank, group) in (1..).zip(errors).take(3) {
-        let pattern = shell_word(&signature::pattern_of(&group.signature));
+        let Some(pattern) = signature::pattern_of(&group.signature, &group.example) else { continue };
+        let pattern = shell_word(&pattern);
         commands.push(format!("{program} slice {dir} --grep {pattern} --out ./error-{rank}"));
     }
     if errors.is_empty() {

@@ -175,7 +175,8 @@ impl Entry<'_> {
             return Some(State::PythonChain);
         }
 
-        // Libraries append remarks to a message. Only a logger with times tells them from its lines.
+        // Libraries append remarks to a message. Only a logger with times tells them from its
+        // lines.
         let (first, _) = split_word(line);
         let is_remark = matches!(line, [b'[', b'A'..=b'z', .., b']'] | [b'(', b'A'..=b'z', .., b')'])
             || first.strip_suffix(b":").is_some_and(|name| is_any(name, &REPORT_PARTS));

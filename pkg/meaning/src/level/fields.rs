@@ -9,7 +9,7 @@ use tailwater_text::json_scan::{block_end, string_end};
 use super::{LEVEL_LABELS, Level};
 use crate::record::{Best, Field, Record};
 use crate::request::{self, level_of_status};
-use crate::scan::start_of;
+use crate::scan::{split_while, start_of};
 
 /// Loki's names for logfmt keys, compared without case. Earlier names take precedence.
 const KEYS: [&[u8]; 6] = [b"level", b"log.level", b"severity", b"severitytext", b"lvl", b"severity_text"];
@@ -21,19 +21,32 @@ const MAX_JSON_DEPTH: usize = 2;
 const MAX_LOGGER_OFFSET: usize = 80;
 
 static ACCESS_LOGGER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(".access"));
+/// Parts that the names of a status have, in any case of their first letter.
+static STATUS_NAMES: LazyLock<[Finder<'static>; 2]> = LazyLock::new(|| ["tatus", "esponse"].map(Finder::new));
+
+/// The fields that count if a record has none with Loki's names.
+#[derive(Default)]
+struct OtherFields<'a> {
+    /// The first numeric `level`.
+    number: Option<&'a [u8]>,
+    named: Best<Level>,
+    /// True for the compact format of .NET's loggers, which leaves the level out if it is info.
+    is_compact: bool,
+}
 
 /// Returns the level of a text that begins with a brace.
 pub(super) fn in_json(object: &[u8]) -> Option<Level> {
     let members = &object[1..];
-    let mut number = None;
-    let Some(value) = json_value(members, &mut number) else {
+    let mut others = OtherFields::default();
+    let Some(value) = json_value(members, &mut others) else {
         // A number is a level only in a log record, which has other fields too.
-        let level = number.filter(|_number| object.contains(&b',')).and_then(Level::from_value);
-        return level.or_else(|| by_other_names(Record::of(object)?));
+        let by_number = others.number.filter(|_number| object.contains(&b',')).and_then(Level::from_value);
+        let named = by_number.or(others.named.value).or(others.is_compact.then_some(Level::Info));
+        return named.or_else(|| by_status(object));
     };
 
     let name = &members[value.clone()];
-    let Some(level) = Level::from_value(name).or_else(|| Level::from_text(name)) else {
+    let Some(level) = Level::from_value(name) else {
         return Level::from_text(&Field::new(b"", name, true).text());
     };
 
@@ -42,32 +55,25 @@ pub(super) fn in_json(object: &[u8]) -> Option<Level> {
     let is_access_log =
         || after.starts_with(br#"","msg":"""#) || ACCESS_LOGGER.find(start_of(after, MAX_LOGGER_OFFSET)).is_some();
     if matches!(level, Level::Info | Level::Error) && is_access_log() {
-        return by_status(Record::Json(object)).or(Some(level));
+        return first_status(object).map(level_of_status).or(Some(level));
     }
     Some(level)
 }
 
-fn by_other_names(record: Record<'_>) -> Option<Level> {
-    let mut level = Best::default();
-    let mut is_compact = false;
-    let mut has_status = false;
-    record.visit(|field| {
-        if field.depth == 1 && field.is_quoted {
-            level.offer(field.rank(&OTHER_NAMES), || {
-                Level::from_text(field.raw).or_else(|| Level::from_letter(field.raw))
-            });
-        }
-        is_compact |= matches!(field.key, b"@mt" | b"@m");
-        has_status |= field.raw.len() == "200".len();
-    });
-
-    // The compact format of .NET's loggers leaves the level out if it is info.
-    let default = is_compact.then_some(Level::Info);
-    level.value.or(default).or_else(|| if has_status { by_status(record) } else { None })
+/// Finds the first number whose name ends in `status`.
+fn first_status(object: &[u8]) -> Option<u16> {
+    STATUS_NAMES[0].find_iter(object).find_map(|at| {
+        let value = object[at..].strip_prefix(b"tatus\":")?.trim_ascii_start();
+        request::parse_status(split_while(value, |byte| byte.is_ascii_digit()).0)
+    })
 }
 
-pub(super) fn by_status(record: Record<'_>) -> Option<Level> {
-    request::in_record(record).map(|request| level_of_status(request.status))
+/// Returns the level of a record that has a request and a status.
+pub(super) fn by_status(text: &[u8]) -> Option<Level> {
+    if !STATUS_NAMES.iter().any(|name| name.find(text).is_some()) {
+        return None;
+    }
+    request::in_record(Record::of(text)?).map(|request| level_of_status(request.status))
 }
 
 pub(super) fn in_logfmt(line: &[u8]) -> Option<Level> {
@@ -75,9 +81,9 @@ pub(super) fn in_logfmt(line: &[u8]) -> Option<Level> {
     Level::from_value(value).or_else(|| Level::from_text(value))
 }
 
-/// Finds the first string in a JSON object whose key is one of Loki's names. Sets `number` to the
-/// first numeric `level` that it passes in the outermost object.
-fn json_value<'a>(object: &'a [u8], number: &mut Option<&'a [u8]>) -> Option<Range<usize>> {
+/// Finds the first string in a JSON object whose key is one of Loki's names. Notes the `others`
+/// that it passes in the outermost object.
+fn json_value<'a>(object: &'a [u8], others: &mut OtherFields<'a>) -> Option<Range<usize>> {
     let mut at = 0;
     let mut depth = 1;
     loop {
@@ -100,15 +106,26 @@ fn json_value<'a>(object: &'a [u8], number: &mut Option<&'a [u8]>) -> Option<Ran
                     continue;
                 }
                 if object[value] != b'"' {
-                    if depth == 1 && number.is_none() && key == b"level" {
-                        *number = object[value..].split(|b| !b.is_ascii_digit() && *b != b'.').next();
+                    if depth == 1 && others.number.is_none() && key == b"level" {
+                        others.number = object[value..].split(|b| !b.is_ascii_digit() && *b != b'.').next();
                     }
                     continue;
                 }
                 let end = string_end(object, value + 1)?;
                 at = end + 1;
+                // All names start with one of these bytes.
+                if !matches!(key.first(), Some(b'l' | b'L' | b's' | b'S' | b'@')) {
+                    continue;
+                }
+
                 if depth <= MAX_JSON_DEPTH && LEVEL_LABELS.iter().any(|n| n.as_bytes() == key) {
                     return Some(value + 1..end);
+                }
+                if depth == 1 {
+                    let name = &object[value + 1..end];
+                    let rank = Field::new(key, name, true).rank(&OTHER_NAMES);
+                    others.named.offer(rank, || Level::from_text(name).or_else(|| Level::from_letter(name)));
+                    others.is_compact |= matches!(key, b"@mt" | b"@m");
                 }
                 continue;
             }

@@ -54,25 +54,19 @@ fn redis(line: &[u8]) -> Option<(Level, usize)> {
 
 /// Returns the level of an initial next to the time: `[E 15:04:05]`, `15:04:05 [E]`, `15:04:05 E!`,
 /// `15:04:05 E/Tag` or `15:04:05 170 867 E Tag`.
-pub(super) fn letter(line: &[u8]) -> Option<Level> {
-    if let [b'[', letter, b' ', b'0'..=b'9', ..] = line {
-        return Level::from_letter(&[*letter]);
-    }
+pub(super) fn letter(before: &[u8], letter: &[u8], after: &[u8]) -> Option<Level> {
+    let level = Level::from_letter(letter).filter(|_level| before.len() <= MAX_HEADER_BYTES)?;
+    let (before, numbers) = match (before, after) {
+        (b"[", [b' ', b'0'..=b'9', ..]) => return Some(level),
+        ([before @ .., b'['], [b']', ..]) => (before, 0),
+        (_, [b'!', b' ', ..] | [b'/', b'A'..=b'Z', ..]) => (before, 0),
+        (_, [b' ', ..]) => (before, 2),
+        _ => return None,
+    };
 
-    let time = header::find_time(line)?;
-    let words = start_of(&line[time.end..], MAX_HEADER_BYTES).split(|byte| *byte == b' ');
-    let mut numbers = 0;
-    for word in words.filter(|word| !matches!(word, [] | [b']'])) {
-        match word {
-            [b'[', letter, b']'] | [letter, b'!'] | [letter, b'/', b'A'..=b'Z', _, ..] => {
-                return Level::from_letter(&[*letter]);
-            }
-            [_] if numbers == 2 => return Level::from_letter(word),
-            _ if is_number(word) => numbers += 1,
-            _ => return None,
-        }
-    }
-    None
+    let time = header::find_time(before)?;
+    let mut words = before[time.end..].split(|byte| b" ]".contains(byte)).filter(|word| !word.is_empty());
+    (words.clone().count() == numbers && words.all(is_number)).then_some(level)
 }
 
 /// Returns the level of `<28>…` (RFC 3164, RFC 5424) or `Jan  2 15:04:05 host daemon.warn …`.

@@ -7,6 +7,7 @@
 mod fields;
 mod headers;
 mod scale;
+mod starts;
 mod words;
 
 use tailwater_model::Labels;
@@ -14,7 +15,6 @@ use tailwater_model::Labels;
 pub(crate) use self::headers::fixed as in_fixed_header;
 pub use self::scale::Level;
 use self::words::Word;
-use crate::record::Record;
 use crate::request::{self, level_of_status};
 use crate::scan::first_line;
 use crate::{colour, header, trace};
@@ -120,18 +120,20 @@ pub fn from_number(text: &str) -> Level {
 pub fn of_line(line: &[u8]) -> Level {
     let level = match line.trim_ascii_start() {
         object @ [b'{', ..] => fields::in_json(object).or_else(|| words::find(object).map(|word| word.level)),
-        _ => of_text(&colour::strip(line)),
+        // One search shows that most lines have no colours, no pairs and no stack trace.
+        _ if memchr::memchr3(colour::ESCAPE, b'=', b'\n', line).is_none() => of_text(line, true),
+        _ => of_text(&colour::strip(line), false),
     };
     level.unwrap_or(Level::Unknown)
 }
 
-fn of_text(text: &[u8]) -> Option<Level> {
+/// `is_simple` is true if the text has only one line and no `=`.
+fn of_text(text: &[u8], is_simple: bool) -> Option<Level> {
     if let Some((level, _)) = headers::fixed(text) {
         return Some(level);
     }
 
-    let has_pairs = memchr::memchr(b'=', text).is_some();
-    if has_pairs && let Some(level) = fields::in_logfmt(text) {
+    if !is_simple && let Some(level) = fields::in_logfmt(text) {
         return Some(level);
     }
     if let Some(level) = headers::syslog(text) {
@@ -148,27 +150,25 @@ fn of_text(text: &[u8]) -> Option<Level> {
     if let Some(word) = word.filter(is_in_header) {
         return Some(word.level);
     }
-    without_header(text, word, has_pairs)
+    without_header(text, word, is_simple)
 }
 
 /// Returns the level of a text whose first line has no level word in its header.
-fn without_header(text: &[u8], word: Option<Word>, has_pairs: bool) -> Option<Level> {
-    if let Some(level) = headers::letter(text) {
-        return Some(level);
-    }
-    if let Some(word) = word.filter(|word| word.start == line_of_header(text) && word.is_marked) {
+fn without_header(text: &[u8], word: Option<Word>, is_simple: bool) -> Option<Level> {
+    if let Some(word) = word.filter(|word| word.is_marked && word.start == line_of_header(text)) {
         return Some(word.level);
     }
 
-    let headline = trace::headline_at_start(first_line(text));
-    if trace::has_frames(text) || trace::is_uncaught(text) || headline.is_some_and(|found| found.kind != b"Failure") {
+    let has_frames = !is_simple && trace::has_frames(text);
+    let first = if is_simple { text } else { first_line(text) };
+    if has_frames || trace::is_uncaught(text) || trace::headline_at_start(first).is_some() {
         return Some(Level::Error);
     }
 
-    if let Some(found) = request::in_text(text) {
+    if let Some(found) = request::in_line(first) {
         return Some(level_of_status(found.status));
     }
-    if has_pairs && let Some(level) = Record::of(text).and_then(fields::by_status) {
+    if !is_simple && let Some(level) = fields::by_status(text) {
         return Some(level);
     }
     word.map(|word| word.level)

@@ -1,5 +1,7 @@
 //! The levels, their order and their names.
 
+const MAX_NAME_BYTES: usize = "informational".len();
+
 /// The severity of an entry. Blocks store the number of the variant, so the order never changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Level {
@@ -66,29 +68,23 @@ impl Level {
     /// Parses the name of a level in any case, as labels and users spell it.
     #[must_use]
     pub fn from_name(value: &[u8]) -> Option<Self> {
-        // The usual spellings, without a comparison per letter.
+        // The usual spellings need no conversion.
         match value {
             b"info" | b"INFO" => return Some(Self::Info),
             b"debug" | b"DEBUG" => return Some(Self::Debug),
             _ => {}
         }
-        let is = |name: &str| value.eq_ignore_ascii_case(name.as_bytes());
-        let level = match value.first()?.to_ascii_lowercase() {
-            b't' if is("trace") || is("trc") => Self::Trace,
-            b'd' if is("debug") || is("dbg") => Self::Debug,
-            b'i' if is("info") || is("inf") || is("information") || is("informational") => Self::Info,
-            b'w' if is("warn") || is("wrn") || is("warning") => Self::Warn,
-            b'e' if is("error") || is("err") => Self::Error,
-            b'f' if is("fatal") => Self::Fatal,
-            b'c' if is("critical") || is("crit") => Self::Critical,
-            b'n' if is("notice") => Self::Info,
-            b's' if is("severe") => Self::Error,
-            b'a' if is("alert") => Self::Critical,
-            b'e' if is("emerg") || is("emergency") => Self::Fatal,
-            b'p' if is("panic") => Self::Fatal,
+
+        Some(match in_small_letters(value, &mut [0; MAX_NAME_BYTES])? {
+            b"trace" | b"trc" => Self::Trace,
+            b"debug" | b"dbg" => Self::Debug,
+            b"info" | b"inf" | b"information" | b"informational" | b"notice" => Self::Info,
+            b"warn" | b"wrn" | b"warning" => Self::Warn,
+            b"error" | b"err" | b"severe" => Self::Error,
+            b"fatal" | b"emerg" | b"emergency" | b"panic" => Self::Fatal,
+            b"critical" | b"crit" | b"alert" => Self::Critical,
             _ => return None,
-        };
-        Some(level)
+        })
     }
 
     /// Parses the value of a level field: a name, or a number of pino and bunyan.
@@ -105,23 +101,23 @@ impl Level {
     }
 
     /// Parses a name, or one of the abbreviations and rarer names that loggers write into lines.
-    pub(crate) fn from_text(value: &[u8]) -> Option<Self> {
-        const NAMES: [(Level, &[&str]); 6] = [
-            (Level::Trace, &["trce", "trac", "vrb", "verbose", "finer", "finest", "silly"]),
-            (Level::Debug, &["dbug", "debu", "fine", "config"]),
-            (Level::Info, &["log", "note", "success"]),
-            (Level::Error, &["eror", "erro", "dpanic"]),
-            (Level::Fatal, &["ftl", "fata", "pnc", "pani"]),
-            (Level::Critical, &["crt"]),
-        ];
-
+    #[must_use]
+    pub fn from_text(value: &[u8]) -> Option<Self> {
         // Go's `slog` writes the levels between two names as `WARN+2`.
         let name = match value {
             [name @ .., b'+' | b'-', b'0'..=b'9'] => name,
             name => name,
         };
-        let is_named = |names: &[&str]| names.iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()));
-        Self::from_name(name).or_else(|| NAMES.iter().find(|(_, names)| is_named(names)).map(|(level, _)| *level))
+
+        Some(match in_small_letters(name, &mut [0; MAX_NAME_BYTES])? {
+            b"trce" | b"trac" | b"vrb" | b"verbose" | b"finer" | b"finest" | b"silly" => Self::Trace,
+            b"dbug" | b"debu" | b"fine" | b"config" => Self::Debug,
+            b"log" | b"note" | b"success" => Self::Info,
+            b"eror" | b"erro" | b"dpanic" => Self::Error,
+            b"ftl" | b"fata" | b"pnc" | b"pani" => Self::Fatal,
+            b"crt" => Self::Critical,
+            _ => return Self::from_name(name),
+        })
     }
 
     /// Parses the initial of a level, also with the number of a debug level.
@@ -136,4 +132,12 @@ impl Level {
             _ => return None,
         })
     }
+}
+
+fn in_small_letters<'a>(name: &[u8], buffer: &'a mut [u8; MAX_NAME_BYTES]) -> Option<&'a [u8]> {
+    let small = buffer.get_mut(..name.len())?;
+    for (small, byte) in small.iter_mut().zip(name) {
+        *small = byte.to_ascii_lowercase();
+    }
+    Some(small)
 }

@@ -1,6 +1,6 @@
 //! Levels that are words in the text of a line.
 
-use super::Level;
+use super::{Level, headers, starts};
 use crate::header::{self, MAX_HEADER_BYTES};
 use crate::scan::{split_while, split_word, starts_with_any};
 
@@ -12,44 +12,6 @@ const EMPTY_VALUES: [&str; 11] = ["null", "nil", "<nil>", "none", "undefined", "
 /// Words after which `the error` is the subject of a sentence.
 const VERBS: [&str; 4] = [" is ", " was", " occur", " happen"];
 
-/// The bytes before a word.
-const OPENINGS: &[u8] = b" \t\n\x0b\x0c\r[({<\"'`=|,;";
-const CAPITALS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ";
-const TAG_BYTES: &[u8] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ:";
-
-/// For each kind of level word: the bytes that may stand before it, and at its first three places.
-const PREFIXES: [[&[u8]; 4]; 10] = [
-    [OPENINGS, b"tT", b"rR", b"aAc"],
-    [OPENINGS, b"dD", b"eEb", b"bBu"],
-    [OPENINGS, b"iI", b"nN", b"fF"],
-    [OPENINGS, b"wW", b"aA", b"rR"],
-    [OPENINGS, b"eE", b"rR", b"rR"],
-    [OPENINGS, b"fF", b"aA", b"tTi"],
-    [OPENINGS, b"cC", b"rR", b"iI"],
-    [OPENINGS, b"ACDEFLNPSTVW", CAPITALS, CAPITALS],
-    [b".", b"ACDEINW", CAPITALS, CAPITALS],
-    [b" \t\n]", b"[", TAG_BYTES, TAG_BYTES],
-];
-
-/// The lowest of the four bits of each prefix.
-const STARTS: u64 = 0x1111_1111_1111_1111;
-
-/// For each byte, the bits of the positions at which it may stand.
-const POSITIONS: [u64; 256] = {
-    let mut positions = [0; 256];
-    let mut bit = 0;
-    while bit < 4 * PREFIXES.len() {
-        let bytes = PREFIXES[bit / 4][bit % 4];
-        let mut index = 0;
-        while index < bytes.len() {
-            positions[bytes[index] as usize] |= 1 << bit;
-            index += 1;
-        }
-        bit += 1;
-    }
-    positions
-};
-
 /// A word that names a level.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Word {
@@ -60,22 +22,15 @@ pub(crate) struct Word {
     pub(crate) is_marked: bool,
 }
 
-/// Returns the first level word that stands alone, unless the header has a marked one after it. All
-/// prefixes are searched at once with the Shift-And algorithm, so the loop branches only at likely
-/// words.
+/// Returns the first level word that stands alone, unless the header has a marked one after it.
 pub(super) fn find(line: &[u8]) -> Option<Word> {
     let mut first = None;
-    let mut matched = POSITIONS[usize::from(b' ')] & STARTS;
-    for (at, b) in line.iter().enumerate() {
-        matched = (matched << 1 | STARTS) & POSITIONS[usize::from(*b)];
-        if matched & (STARTS << 3) == 0 {
-            continue;
-        }
-        if first.is_some() && at > MAX_HEADER_BYTES {
+    for start in starts::candidates(line) {
+        if first.is_some() && start > MAX_HEADER_BYTES {
             break;
         }
 
-        let Some(word) = word_at(line, at - 2) else { continue };
+        let Some(word) = word_at(line, start) else { continue };
         if word.is_marked && (first.is_none() || header::is_header(&line[..word.start])) {
             return Some(word);
         }
@@ -84,12 +39,20 @@ pub(super) fn find(line: &[u8]) -> Option<Word> {
     first
 }
 
-#[inline(never)]
 fn word_at(line: &[u8], start: usize) -> Option<Word> {
     let (before, text) = line.split_at(start);
-    if let [b'[', tag @ ..] = text {
-        let (level, len) = in_brackets(tag)?;
-        return Some(Word { level, start: start + 1, end: start + 1 + len, is_marked: true });
+    let previous = before.last().copied().unwrap_or(b' ');
+    let opens_word = previous.is_ascii_whitespace()
+        || matches!(previous, b'[' | b'(' | b'{' | b'<' | b'"' | b'\'' | b'`' | b'=' | b'|' | b',' | b';' | b'.');
+    if !opens_word {
+        return None;
+    }
+
+    if let [] | [.., b' ' | b'\t' | b'\n' | b']'] = &before[..start.saturating_sub(1)]
+        && previous == b'['
+        && let Some((level, len)) = in_brackets(text)
+    {
+        return Some(Word { level, start, end: start + len, is_marked: true });
     }
 
     let (word, after) = split_while(text, |b| b.is_ascii_alphabetic());
@@ -111,7 +74,11 @@ fn word_at(line: &[u8], start: usize) -> Option<Word> {
         return found(level, is_capital || is_set_apart(before, after));
     }
 
-    let level = if is_capital { in_capitals(before, word, after) } else { before_category(word, after) };
+    let level = match word {
+        [_] => headers::letter(before, word, after),
+        _ if is_capital => in_capitals(before, word, after),
+        _ => before_category(word, after),
+    };
     found(level?, true)
 }
 
@@ -151,7 +118,11 @@ fn in_capitals(before: &[u8], word: &[u8], after: &[u8]) -> Option<Level> {
     }
 
     // Abbreviations and words such as `LOG` count only as a column of the header.
-    let level = Level::from_text(word).filter(|_level| begins_field && ends_field)?;
+    if !begins_field || !ends_field {
+        return None;
+    }
+
+    let level = Level::from_text(word)?;
     let is_english = matches!(word, b"LOG" | b"FINE" | b"CONFIG" | b"NOTE" | b"SUCCESS" | b"VERBOSE");
     let is_column =
         !is_english || before.ends_with(b"  ") || starts_with_any(after, &[": ", "]", " [", " |", "  ", "\t"]);
@@ -170,8 +141,8 @@ fn before_category(word: &[u8], after: &[u8]) -> Option<Level> {
     matches!(category, [.., b'0'..=b'9', b']']).then_some(level)
 }
 
-/// Returns the level in `[crit]` (nginx) or `[ssl:warn]` (Apache), and the length of the tag. `text`
-/// follows the bracket.
+/// Returns the level in `[crit]` (nginx) or `[ssl:warn]` (Apache), and the length of the tag.
+/// `text` follows the bracket.
 fn in_brackets(text: &[u8]) -> Option<(Level, usize)> {
     let ends = |b: &u8| !b.is_ascii_alphanumeric() && !matches!(b, b'_' | b':');
     let end = text.iter().take(MAX_TAG_BYTES).position(ends).filter(|end| text[*end] == b']')?;

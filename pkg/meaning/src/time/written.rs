@@ -172,7 +172,8 @@ fn clock_alone(cursor: &mut Cursor<'_>) -> Option<Written> {
     Some(Written::Civil { days: [None; 3], clock, offset: cursor.zone() })
 }
 
-/// `Jan  2 15:04:05`, `Jan 02, 2026 3:04:05 PM`, `Fri Jan 02 15:04:05 2026` and `Fri, 02 Jan 2026 …`
+/// `Jan  2 15:04:05`, `Jan 02, 2026 3:04:05 PM`, `Fri Jan 02 15:04:05 2026` and
+/// `Fri, 02 Jan 2026 …`
 fn named(cursor: &mut Cursor<'_>) -> Option<Written> {
     if cursor.rest.get(..3).is_some_and(|name| is_any(name, &WEEKDAYS)) {
         cursor.rest = &cursor.rest[3..];

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::stripes::{LoadedStripe, Stripe, decode_streams};
+use super::stripes::{LoadedStripe, Stripe, decode_header, decode_streams};
 use super::{BlockFooter, Footer, StripedFooter, decode_page, service_of};
 use crate::Error;
 use crate::catalog::BatchRange;
@@ -95,6 +95,23 @@ impl SequentialReader {
             }
         }
         Ok(())
+    }
+
+    /// Returns true if the block stores levels of an earlier rule. Rewrites copy no such stripe, so
+    /// one group stands for all.
+    ///
+    /// # Errors
+    /// The header of the group cannot be read or is corrupt.
+    pub(crate) async fn has_outdated_levels(&self) -> Result<bool, Error> {
+        let BlockFooter::Stripes(footer) = &self.footer else { return Ok(false) };
+        // The last header is the nearest to the footer, and often fetched with it.
+        let Some(group) = footer.groups.last() else { return Ok(false) };
+
+        let bytes = match footer.at_hand(&group.header.range) {
+            Some(bytes) => bytes,
+            None => self.read(group.header.range.clone()).await?,
+        };
+        Ok(decode_header(&bytes, group)?.has_outdated_levels())
     }
 
     /// Returns the service of a unit's first stream and its earliest timestamp; `None` after the

@@ -1,4 +1,5 @@
-//! Conversion of blocks of version 1 to the version that the process writes.
+//! Conversion of blocks to what the process writes: those of version 1, and those whose levels an
+//! earlier rule has detected.
 //!
 //! A pass begins at the end of a round and continues beside later rounds. It first surveys the days
 //! whose blocks have changed, and then converts one block at a time, newest days first.
@@ -9,7 +10,7 @@
 //!   left to a later pass.
 //! * A pass works for at most half of the time, and converts at most [`MAX_BYTES_PER_SECOND`]. It
 //!   ends when ingest is busy.
-//! * Manifests do not name versions, so these are read from the blocks' trailers. A day without
+//! * Manifests do not name versions, so these are read from the ends of the blocks. A day without
 //!   work costs no request until its blocks change.
 
 use std::cmp::Reverse;
@@ -30,7 +31,7 @@ use super::round::Work;
 use super::summary::DaySummary;
 use super::{CompactionWorker, MAX_CACHED_BLOCKS, RoundBudget};
 use crate::Error;
-use crate::block::BlockVersion;
+use crate::block::{BlockVersion, SequentialReader};
 use crate::catalog::{BlockMeta, Day, Manifest};
 
 /// Maximum size of the lines that are converted per second, in bytes.
@@ -45,6 +46,13 @@ pub(super) struct Backlog {
     pub(super) blocks: u64,
     /// Size of their lines in bytes.
     pub(super) bytes: u64,
+}
+
+/// The way in which a block was written.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct BlockFormat {
+    pub(super) version: BlockVersion,
+    has_outdated_levels: bool,
 }
 
 /// A day of a tenant.
@@ -100,8 +108,8 @@ impl CompactionWorker {
             return Ok(false);
         }
 
-        let versions = self.block_versions(tenant, blocks).await?;
-        Ok(versions.into_iter().flatten().any(|version| version > allowed))
+        let formats = self.block_formats(tenant, blocks).await?;
+        Ok(formats.into_iter().flatten().any(|format| format.version > allowed))
     }
 
     /// Runs a pass. Returns true if it has used up its budget.
@@ -166,14 +174,14 @@ impl CompactionWorker {
 
         let unknown: Vec<_> = {
             let cache = self.cache.lock();
-            manifest.blocks.iter().filter(|block| !cache.versions.contains_key(&block.id)).cloned().collect()
+            manifest.blocks.iter().filter(|block| !cache.formats.contains_key(&block.id)).cloned().collect()
         };
         let allowed = usize::try_from(budget.opened).unwrap_or(usize::MAX);
         budget.opened = budget.opened.saturating_sub(unknown.len().max(1) as u64);
 
         if unknown.len() > allowed {
-            // The next pass finds these versions in the cache, and continues with the others.
-            self.block_versions(tenant, &unknown[..allowed]).await?;
+            // The next pass finds these formats in the cache, and continues with the others.
+            self.block_formats(tenant, &unknown[..allowed]).await?;
             return Ok(());
         }
         self.unconverted_blocks(tenant, day, &manifest).await?;
@@ -208,7 +216,7 @@ impl CompactionWorker {
         let took = started.elapsed();
 
         if let Some(dropped) = replaced {
-            tracing::info!(%tenant, %day, left_of_day = blocks.len() - 1, "converted a block to version 2");
+            tracing::info!(%tenant, %day, left_of_day = blocks.len() - 1, "converted a block");
             self.metrics.converted_blocks.inc();
             self.metrics.converted_bytes.inc_by(block.raw_bytes);
             self.metrics.dropped(DropReason::Repeated, dropped.lines, dropped.bytes);
@@ -222,19 +230,21 @@ impl CompactionWorker {
         Ok(Step::Converted(rest_after(block.raw_bytes, took)))
     }
 
-    /// Returns the readable blocks of version 1, and notes them as the backlog of the day.
+    /// Returns the readable blocks that need it, and notes them as the backlog of the day.
     async fn unconverted_blocks(
         &self,
         tenant: &TenantId,
         day: Day,
         manifest: &Manifest,
     ) -> Result<Vec<Arc<BlockMeta>>, Error> {
-        let versions = self.block_versions(tenant, &manifest.blocks).await?;
+        let formats = self.block_formats(tenant, &manifest.blocks).await?;
 
         let mut blocks = Vec::new();
         let mut backlog = Backlog::default();
-        for (block, version) in manifest.blocks.iter().zip(versions) {
-            if version == Some(BlockVersion::V1) && !self.cache.lock().damaged.contains_key(&block.id) {
+        for (block, format) in manifest.blocks.iter().zip(formats) {
+            let is_outdated =
+                format.is_some_and(|format| format.version == BlockVersion::V1 || format.has_outdated_levels);
+            if is_outdated && !self.cache.lock().damaged.contains_key(&block.id) {
                 blocks.push(Arc::clone(block));
                 backlog.blocks += 1;
                 backlog.bytes = backlog.bytes.saturating_add(block.raw_bytes);
@@ -250,38 +260,47 @@ impl CompactionWorker {
         Ok(blocks)
     }
 
-    /// Returns the versions of blocks in their order.
-    async fn block_versions(
+    /// Returns the formats of blocks in their order.
+    async fn block_formats(
         &self,
         tenant: &TenantId,
         blocks: &[Arc<BlockMeta>],
-    ) -> Result<Vec<Option<BlockVersion>>, Error> {
-        let reads: Vec<_> = blocks.iter().map(|block| self.block_version(tenant, block)).collect();
+    ) -> Result<Vec<Option<BlockFormat>>, Error> {
+        let reads: Vec<_> = blocks.iter().map(|block| self.block_format(tenant, block)).collect();
         iter(reads).buffered(CONCURRENT_TRAILERS).try_collect().await
     }
 
-    /// Returns the version of a block, or `None` if it is missing, damaged or of a newer one.
+    /// Returns the format of a block, or `None` if it is missing, damaged or of a newer version.
     /// Queries and merges report such blocks.
-    async fn block_version(&self, tenant: &TenantId, block: &BlockMeta) -> Result<Option<BlockVersion>, Error> {
-        let cached = self.cache.lock().versions.get(&block.id).copied();
-        if let Some(version) = cached {
-            return Ok(version);
+    async fn block_format(&self, tenant: &TenantId, block: &BlockMeta) -> Result<Option<BlockFormat>, Error> {
+        let cached = self.cache.lock().formats.get(&block.id).copied();
+        if let Some(format) = cached {
+            return Ok(format);
         }
 
         let path = block.path(tenant);
-        let read = self.requests.run(|| self.catalog.objects().tail(&path, BlockVersion::TRAILER_BYTES)).await;
-        let version = match read {
-            Ok((trailer, _)) => BlockVersion::from_trailer(&trailer),
+        let format = match self.requests.run(|| self.read_format(&path)).await {
+            Ok(format) => format,
             Err(error) if is_damage(&error) => None,
             Err(error) => return Err(error),
         };
 
         let mut cache = self.cache.lock();
-        if cache.versions.len() >= MAX_CACHED_BLOCKS {
-            cache.versions.clear();
+        if cache.formats.len() >= MAX_CACHED_BLOCKS {
+            cache.formats.clear();
         }
-        cache.versions.insert(block.id, version);
-        Ok(version)
+        cache.formats.insert(block.id, format);
+        Ok(format)
+    }
+
+    async fn read_format(&self, path: &str) -> Result<Option<BlockFormat>, Error> {
+        let objects = self.catalog.objects();
+        let (trailer, _) = objects.tail(path, BlockVersion::TRAILER_BYTES).await?;
+        let Some(version) = BlockVersion::from_trailer(&trailer) else { return Ok(None) };
+
+        let has_outdated_levels =
+            version > BlockVersion::V1 && SequentialReader::open(objects, path).await?.has_outdated_levels().await?;
+        Ok(Some(BlockFormat { version, has_outdated_levels }))
     }
 
     /// Sets the metrics of what is left, as far as it has been surveyed.

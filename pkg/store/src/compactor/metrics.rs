@@ -124,7 +124,7 @@ impl CompactorMetrics {
         counter("tailwater_housekeeping_converted_bytes", "Bytes of lines in converted blocks", &self.converted_bytes);
         registry.register(
             "tailwater_housekeeping_unconverted_blocks",
-            "Blocks found to have an earlier version than the one being written",
+            "Blocks found to have an earlier version than the one being written, or levels of an earlier rule",
             self.unconverted_blocks.clone(),
         );
         registry.register(

@@ -218,8 +218,8 @@ struct WorkerCache {
     checked: HashMap<(Ulid, BlockCheck), u64>,
     /// Damaged blocks.
     damaged: HashMap<Ulid, ()>,
-    /// Versions of blocks; `None` if the trailer names no known one.
-    versions: HashMap<Ulid, Option<BlockVersion>>,
+    /// Formats of blocks; `None` if the trailer names no known version.
+    formats: HashMap<Ulid, Option<convert::BlockFormat>>,
     /// Time at which each removed block was first seen, by the local clock. The time in the
     /// manifest may be from another node's clock.
     removed: HashMap<Ulid, Timestamp>,
@@ -230,8 +230,8 @@ struct WorkerCache {
 impl WorkerCache {
     /// Returns false if a block is known to be damaged, or to have a version above `allowed`.
     fn is_mergeable(&self, block: &BlockMeta, allowed: BlockVersion) -> bool {
-        let version = self.versions.get(&block.id).copied().flatten();
-        !self.damaged.contains_key(&block.id) && version.is_none_or(|version| version <= allowed)
+        let format = self.formats.get(&block.id).copied().flatten();
+        !self.damaged.contains_key(&block.id) && format.is_none_or(|format| format.version <= allowed)
     }
 }
 

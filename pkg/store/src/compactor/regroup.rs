@@ -1,8 +1,9 @@
 //! Rewrite of blocks of any version as blocks of version 2.
 //!
 //! The writer sorts each stripe itself, so the inputs need no exact merge. Their pages and row
-//! groups are taken by service and time, each input in its own order. Stripes that are large and
-//! lose no entry are copied as they are, so most lines are split into columns only once.
+//! groups are taken by service and time, each input in its own order. Stripes that are large, lose
+//! no entry and have current levels are copied as they are, so most lines are split into columns
+//! only once.
 //!
 //! Invariants:
 //! * Retained entries are unchanged: line, metadata, timestamp, position and log. Omitted entries
@@ -135,6 +136,8 @@ impl Regroup {
             && let Some(loaded) = self.runtime.block_on(self.inputs[input].stripe_from(unit))?
             && is_worth_copying(loaded, &self.options.block)
             && keeps_all(loaded, &mut self.filter)
+            && let Some(group) = loaded.groups.first()
+            && !loaded.stripe.has_outdated_levels(group)?
         {
             writer.copy(loaded)?;
             let table = &loaded.stripe.streams;

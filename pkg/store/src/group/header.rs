@@ -206,6 +206,11 @@ pub(super) fn write_places(places: &[Range<u64>], out: &mut Vec<u8>) {
 const INVALID: DecodeError = DecodeError("its shapes or columns are impossible");
 
 impl GroupHeader {
+    /// Returns true if an earlier rule than the current one has detected its levels.
+    pub(crate) fn has_outdated_levels(&self) -> bool {
+        self.level_rule < tailwater_meaning::level::RULE_VERSION
+    }
+
     /// Decodes a header, which has less than 4 GiB.
     pub(crate) fn decode(raw: &[u8], info: &GroupInfo) -> Result<Self, DecodeError> {
         let mut input = Decoder::new(raw);

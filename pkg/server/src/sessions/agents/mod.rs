@@ -14,7 +14,7 @@ use tailwater_model::TenantId;
 use tailwater_model::format::format_time;
 use tailwater_net::prometheus::{self, Page};
 use tailwater_sessions::protocol::{AGENT_HEADER, KEEP_STREAMS_HEADER};
-use tailwater_sessions::{Agent, AgentKey, Level, SourceCounts, Table, is_agent_id};
+use tailwater_sessions::{Agent, AgentKey, COUNTED_LEVELS, SourceCounts, Table, is_agent_id};
 
 use super::api::json_response;
 use super::request::Requester;
@@ -110,7 +110,7 @@ fn describe(hub: &Hub, requester: &Requester, agent: &Agent, sessions: usize) ->
     let rounded = |rate: f32| (f64::from(rate) * 1000.0).round() / 1000.0;
     let rate = |source: &SourceCounts| {
         let [bytes, lines @ ..] = source.rates?;
-        let lines = Level::COUNTED.into_iter().zip(lines).filter(|(_, rate)| *rate > 0.0);
+        let lines = COUNTED_LEVELS.into_iter().zip(lines).filter(|(_, rate)| *rate > 0.0);
         let lines: Value = lines.map(|(level, rate)| (level, rounded(rate))).collect();
         let name = requester.redacted("service_name", &source.name);
         Some(json!({ "source": name, "bytes_per_second": rounded(bytes), "lines_per_second": lines }))
@@ -233,7 +233,7 @@ fn metrics_text(agents: &[Agent]) -> String {
 
             let labels = [&labels[..], &[("source", name)]].concat();
             bytes.sample(&labels, *total as f64);
-            for (level, count) in Level::COUNTED.iter().zip(by_level).filter(|(_, count)| **count > 0) {
+            for (level, count) in COUNTED_LEVELS.iter().zip(by_level).filter(|(_, count)| **count > 0) {
                 lines.sample(&[&labels[..], &[("level", level)]].concat(), *count as f64);
             }
         }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use tailwater_meaning::level;
 use tailwater_model::Timestamp;
-use tailwater_sessions::{Level, Volume, source_of};
+use tailwater_sessions::{Volume, level_of, source_of};
 use tailwater_wire::frame::{Notice, TailEntry, TailFrame};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -221,7 +221,7 @@ struct StreamParts {
 impl StreamParts {
     fn new(labels: &BTreeMap<String, String>, is_plain: bool) -> Self {
         let get = |name: &str| labels.get(name).map(String::as_str);
-        let level = Level::of_detected(get(level::LABEL).unwrap_or_default()).name();
+        let level = level_of(get(level::LABEL).unwrap_or_default()).name();
 
         let others = labels.iter().filter(|(name, _)| ![level::LABEL, "filename"].contains(&name.as_str()));
         let mut metadata: serde_json::Map<_, _> = others.map(|(name, value)| (name.clone(), json!(value))).collect();

@@ -120,6 +120,11 @@ impl Stripe {
         read(&GroupReader::new(group, &header, &self.streams, &source))
     }
 
+    /// Returns true if the levels of one of its groups must be detected again.
+    pub(crate) fn has_outdated_levels(&self, group: &GroupInfo) -> Result<bool, Error> {
+        Ok(decode_header(&self.headers.get(&group.header.range)?, group)?.has_outdated_levels())
+    }
+
     /// Returns all entries of one of its groups.
     pub(crate) fn entries(&self, group: &GroupInfo) -> Result<Vec<LogEntries>, Error> {
         let rows: Vec<RowNumber> = (0..group.rows).collect();

@@ -70,9 +70,9 @@ async fn finished_days_are_not_read_again() {
     store.round().await;
 
     // Without the cache, only the summary of the day can prevent further reads.
-    store.compactor.worker.cache.lock().versions.clear();
+    store.compactor.worker.cache.lock().formats.clear();
     store.round().await;
-    assert!(store.compactor.worker.cache.lock().versions.is_empty());
+    assert!(store.compactor.worker.cache.lock().formats.is_empty());
     assert_eq!(metric(&store, "tailwater_housekeeping_written_blocks_total"), 1);
 }
 
@@ -110,7 +110,7 @@ async fn version_2_is_not_merged_while_version_1_is_written() {
     store.round().await;
 
     store.settings.write_version.set(V1);
-    store.compactor.worker.cache.lock().versions.clear();
+    store.compactor.worker.cache.lock().formats.clear();
     add_block(&store, 2, 3).await;
     add_block(&store, 3, 3).await;
     store.round().await;
