@@ -65,7 +65,7 @@ class Shop(Case):
         )
         pane = self.view("")
         pane.sees("of 1,021")
-        pane.press("x").sees(r"^-like:.*GET /health[\s\S]*shown 421 of 421")
+        pane.press("x").sees(r"^not like .*GET /health[\s\S]*shown 421 of 421")
         pane.press("/", "!refused", "Enter").sees("shown 301 of 301")
         pane.press("/", "=/(/", "Enter").sees(r"order 598 [\s\S]*The server says: ")
         pane.press("Escape").sees("shown 421 of 421")

@@ -202,7 +202,7 @@ fn welcome(palette: Palette, address: SocketAddr, page: &str, port_taken: bool, 
         "{title}\n  \
          page    {page}\n  \
          server  http://{address}{reason}\n  \
-         source  8 services of a small shop, about {rate} lines/s, --seed {seed}\n  \
+         source  12 services of a small shop, about {rate} lines/s, --seed {seed}\n  \
          tail    {query}\n\n\
          {while_it_runs}\n{hints}\n\n\
          {end}",

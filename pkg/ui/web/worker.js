@@ -6,7 +6,7 @@ import { adjustClock, now } from './common/time.js';
 import { Alert } from './window/alert.js';
 import { copyLines, exportLines, newestLines } from './window/export.js';
 import { LogWindow } from './window/log-window.js';
-import { completeEntry, describe, locate, seek } from './window/navigation.js';
+import { completeEntry, describe, findShape, locate, seek } from './window/navigation.js';
 import { rowsAround } from './window/rows.js';
 import { Search } from './window/search.js';
 import { summarizeFields, summarizeRequest, summarizeShapes } from './window/summaries.js';
@@ -46,6 +46,7 @@ const methods = {
   locate,
   seek,
   describe,
+  findShape,
   completeEntry,
   copyLines,
   newestLines,

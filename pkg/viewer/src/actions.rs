@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use tailwater_client::tail::feed::{Feed, Item};
+use tailwater_filter::MatchOp;
 use tailwater_model::format::capture::count;
 use tailwater_model::{Timestamp, selector_text};
 use tailwater_terminal::print_status;
@@ -13,8 +14,6 @@ use crate::backend::Event;
 use crate::commands::Command;
 use crate::dialog::Purpose;
 use crate::draw::{Brush, Chart, Clock};
-use crate::fields::correlation_id;
-use crate::filter::shape::shape_of;
 use crate::filter::{self, Kind, Schema, Term};
 use crate::line::{Line, LineBuilder};
 use crate::log::{Log, Replay};
@@ -129,7 +128,7 @@ impl App {
                 Some(route) => self.visit(route),
                 None => self.say("This line has no request id"),
             },
-            (Command::HideAlike, Some(line)) => self.narrow(vec![Term::excluding(Kind::Like, shape_of(&line.text))]),
+            (Command::HideAlike, Some(line)) => self.narrow(vec![Term::shape(MatchOp::Neq, line.reading().shape())]),
             (Command::Shapes, _) => self.mode = Mode::Picker(pickers::shapes(log)),
             (Command::Fields, _) => self.mode = Mode::Picker(pickers::fields(log)),
             (Command::Copy, Some(_)) => {
@@ -233,7 +232,7 @@ impl App {
 
         self.mode = Mode::Picker(pickers::labels());
         self.listing = Some(self.backend.spawn(|backend| async move {
-            let Schema { mut labels, service } = backend.schema(range).await?;
+            let Schema { mut labels, service, .. } = backend.schema(range).await?;
             labels.sort_by_key(|name| *name != service);
 
             for name in labels.into_iter().take(MAX_LABELS) {
@@ -369,7 +368,7 @@ fn context_route(log: &Log, line: &Line) -> Route {
 }
 
 fn request_route(log: &Log, line: &Line) -> Option<Route> {
-    let id = correlation_id(line)?;
+    let id = line.request_id()?;
     Some(Route {
         terms: Some(vec![Term::pattern(Kind::Id, id)]),
         since: None,

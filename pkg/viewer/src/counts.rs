@@ -1,6 +1,6 @@
-//! Counts of lines by level and time.
+//! Counts of lines by level, time and value.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use tailwater_model::Timestamp;
@@ -47,6 +47,18 @@ pub(crate) fn sum_steps<'a>(all: impl Iterator<Item = &'a Steps>) -> Steps {
     sum
 }
 
+/// Returns distinct values with their counts, most frequent first.
+pub(crate) fn ranked(values: impl Iterator<Item = String>) -> Vec<(String, u64)> {
+    let mut counts = HashMap::<_, u64>::new();
+    for value in values {
+        *counts.entry(value).or_default() += 1;
+    }
+
+    let mut ranked = Vec::from_iter(counts);
+    ranked.sort_by(|(a, count_of_a), (b, count_of_b)| count_of_b.cmp(count_of_a).then_with(|| a.cmp(b)));
+    ranked
+}
+
 /// Returns the end of the step in which errors began to rise. That step is the first of those
 /// before their peak that all have more than twice the median, and a tenth of the peak.
 pub(crate) fn rise_of(steps: &Steps, range: TimeRange, step: Duration) -> Option<Timestamp> {
@@ -76,7 +88,7 @@ mod tests {
     use super::*;
 
     fn rise(errors: &[u64]) -> Option<Timestamp> {
-        let steps = (1..).zip(errors).map(|(time, errors)| (Timestamp(time), [0, *errors, 0, 5, 0])).collect();
+        let steps = (1..).zip(errors).map(|(time, errors)| (Timestamp(time), [0, *errors, 0, 5, 0, 0])).collect();
         rise_of(&steps, TimeRange::new(Timestamp(1), Timestamp(errors.len() as i64)), Duration::from_nanos(1))
     }
 

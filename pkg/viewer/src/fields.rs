@@ -1,4 +1,4 @@
-//! Fields of JSON and logfmt lines, and the ids in lines.
+//! Fields of JSON and logfmt lines, and of access logs.
 
 use std::sync::LazyLock;
 
@@ -6,41 +6,18 @@ use regex::Regex;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use tailwater_filter::label_name;
+use tailwater_meaning::Request;
 
 use crate::filter::{fixed, unquote};
 use crate::line::Line;
 
-pub(crate) const MESSAGE_NAMES: [&str; 7] = ["msg", "message", "event", "log", "body", "@m", "@message"];
-pub(crate) const LEVEL_NAMES: [&str; 5] = ["level", "lvl", "severity", "levelname", "log.level"];
-pub(crate) const CAUSE_NAMES: [&str; 3] = ["err", "error", "reason"];
-pub(crate) const TIME_NAMES: [&str; 5] = ["time", "ts", "t", "timestamp", "@timestamp"];
-/// The names of request IDs, in the order of their precedence.
-pub(crate) const ID_NAMES: [&str; 10] = [
-    "request_id",
-    "requestId",
-    "req_id",
-    "rid",
-    "correlation_id",
-    "correlationId",
-    "trace_id",
-    "traceId",
-    "traceID",
-    "x-request-id",
-];
+/// The fields that the server's `| detect` gives the line of an access log.
+pub(crate) const REQUEST_FIELDS: [&str; 3] = ["method", "path", "status"];
 /// Longer lines are plain text.
 const MAX_PARSED_BYTES: usize = 64 << 10;
 const MAX_PREFIX_BYTES: usize = 100;
 
 pub(crate) type Field = (String, String);
-
-pub(crate) fn is_among(name: &str, names: &[&str]) -> bool {
-    names.iter().any(|known| known.eq_ignore_ascii_case(name))
-}
-
-pub(crate) fn strip_colours(text: &str) -> String {
-    static COLOUR: LazyLock<Regex> = LazyLock::new(|| fixed(r"\x1b\[[0-9;:]*m"));
-    COLOUR.replace_all(text, "").into_owned()
-}
 
 /// The members of a JSON object in their order, with values as they are written.
 struct Members<'a>(Vec<(String, &'a RawValue)>);
@@ -109,6 +86,24 @@ pub(crate) fn parse(text: &str) -> Parsed {
 
 /// Returns the labels, metadata and fields of a line, by their names in LogQL.
 pub(crate) fn fields_of(line: &Line) -> Vec<Field> {
+    let mut all = written_fields(line);
+    all.extend(missing_request_fields(line, &all));
+    all
+}
+
+/// Returns true if the line has the field only as a part of its request, where no parser finds it.
+pub(crate) fn is_only_detected(line: &Line, name: &str) -> bool {
+    missing_request_fields(line, &written_fields(line)).iter().any(|(own, _)| own == name)
+}
+
+fn missing_request_fields(line: &Line, written: &[Field]) -> Vec<Field> {
+    let Some(Request { method, path, status }) = Request::find(line.text.as_bytes()) else { return Vec::new() };
+
+    let fields = REQUEST_FIELDS.into_iter().map(str::to_owned).zip([method, path, status.to_string()]);
+    fields.filter(|(name, value)| !value.is_empty() && written.iter().all(|(own, _)| own != name)).collect()
+}
+
+fn written_fields(line: &Line) -> Vec<Field> {
     let mut all: Vec<Field> =
         line.labels.pairs().iter().map(|pair| (pair.name.to_string(), pair.value.to_string())).collect();
 
@@ -121,34 +116,6 @@ pub(crate) fn fields_of(line: &Line) -> Vec<Field> {
         }
     }
     all
-}
-
-/// Returns the ID of the request that a line belongs to.
-pub(crate) fn correlation_id(line: &Line) -> Option<String> {
-    static PATTERNS: LazyLock<[Regex; 4]> = LazyLock::new(|| {
-        let named = fixed(&format!(r#"(?i-u)\b(?:{})"?[=: ] ?"?([\w.-]*\w)"#, ID_NAMES.join("|")));
-        let traceparent = fixed(r"(?-u)\b[\da-f]{2}-([\da-f]{32})-[\da-f]{16}-");
-        // Dates and numbers in brackets are no IDs.
-        let in_brackets = fixed(r"(?-u)^\[([\w.-]*[A-Za-z_][\w.-]*)\]");
-        let uuid = fixed(r"(?i-u)\b([\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12})\b");
-        [named, traceparent, in_brackets, uuid]
-    });
-
-    let fields = fields_of(line);
-    let field = |name: &str| fields.iter().find(|(own, _)| *own == label_name(name)).map(|(_, value)| value.as_str());
-    let in_fields = line.labels.get("correlation_id").into_iter().chain(ID_NAMES.into_iter().filter_map(field));
-
-    let text = strip_colours(&line.text[..line.text.floor_char_boundary(MAX_PARSED_BYTES)]);
-    let matches = PATTERNS.iter().flat_map(|pattern| pattern.captures_iter(&text));
-    let in_text = matches.filter_map(|found| Some(found.get(1)?.as_str()));
-
-    in_fields.chain(in_text).find(|text| is_id(text)).map(str::to_owned)
-}
-
-fn is_id(text: &str) -> bool {
-    (6..=128).contains(&text.len())
-        && text.bytes().all(tailwater_meaning::id::is_id_byte)
-        && text.contains(|c: char| c.is_ascii_digit())
 }
 
 #[cfg(test)]
@@ -172,10 +139,11 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_found_in_the_order_of_the_page() {
-        let id = |text| correlation_id(&Line::of(0, text));
-        assert_eq!(id("trace_id=abc123def rid=d2c0499a").unwrap(), "d2c0499a");
-        assert_eq!(id("[req-abc-123] paid").unwrap(), "req-abc-123");
-        assert_eq!(id("[2026-03-01] request_id=none"), None);
+    fn access_lines_have_the_fields_of_their_request() {
+        let nginx = Line::of(0, r#"10.0.0.1 - - [01/Mar/2026:10:00:00 +0000] "GET /a HTTP/1.1" 502 13"#);
+        assert_eq!(joined(&Parsed { fields: fields_of(&nginx), is_whole: false }), "method:GET path:/a status:502");
+
+        let caddy = Line::of(0, r#"{"request":{"method":"GET","uri":"/a"},"status":502}"#);
+        assert_eq!(REQUEST_FIELDS.map(|name| is_only_detected(&caddy, name)), [true, true, false]);
     }
 }

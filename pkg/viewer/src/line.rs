@@ -5,18 +5,20 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use tailwater_client::response::LogEntry;
+use tailwater_meaning::{Level, Reading, id, level};
 use tailwater_model::{Category, LabelSet, Timestamp};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// The levels, worst first. An index into this list is a rank.
-pub(crate) const LEVELS: [&str; 5] = ["fatal", "error", "warn", "info", "debug"];
+/// The levels, worst first, and then that of lines without one. An index into this list is a rank.
+pub(crate) const LEVELS: [Level; 6] =
+    [Level::Fatal, Level::Error, Level::Warn, Level::Info, Level::Debug, Level::Unknown];
 pub(crate) const ERROR: usize = 1;
 pub(crate) const WARN: usize = 2;
 pub(crate) const INFO: usize = 3;
-/// Values of `detected_level` by rank. Every other value counts as info.
-pub(crate) const DETECTED_LEVELS: [&[&str]; 5] =
-    [&["fatal", "critical"], &["error"], &["warn"], &["info"], &["debug", "trace"]];
-pub(crate) const LEVEL_LABEL: &str = "detected_level";
+pub(crate) const UNKNOWN: usize = 5;
+/// The levels that each rank but the last stands for.
+pub(crate) const DETECTED_LEVELS: [&[Level]; UNKNOWN] =
+    [&[Level::Fatal, Level::Critical], &[Level::Error], &[Level::Warn], &[Level::Info], &[Level::Debug, Level::Trace]];
 
 const MAX_SHARED_LABEL_SETS: usize = 10_000;
 /// The longest time between two lines of one stack trace.
@@ -24,8 +26,10 @@ const MAX_CONTINUATION_GAP: Duration = Duration::from_millis(10);
 const FNV_OFFSET: u32 = 0x811c_9dc5;
 const FNV_PRIME: u32 = 0x0100_0193;
 
-pub(crate) fn rank_of(level: &str) -> usize {
-    DETECTED_LEVELS.iter().position(|names| names.contains(&level)).unwrap_or(INFO)
+/// Returns the rank of a value of `detected_level`.
+pub(crate) fn rank_of(name: &str) -> usize {
+    let level = Level::of_detected(name);
+    DETECTED_LEVELS.iter().position(|levels| levels.contains(&level)).unwrap_or(UNKNOWN)
 }
 
 /// The position of a line, which stays valid while other lines are loaded or forgotten.
@@ -93,7 +97,7 @@ impl LineBuilder {
             time: entry.timestamp,
             order: 0,
             text: entry.line.into(),
-            rank: rank_of(labels.get(LEVEL_LABEL).unwrap_or_default()) as u8,
+            rank: rank_of(labels.get(level::LABEL).unwrap_or_default()) as u8,
             labels,
             identity,
             label_bytes,
@@ -127,11 +131,26 @@ impl Line {
 
     /// Returns the word in the level column, which is empty for a line without a level.
     pub(crate) fn level_word(&self) -> String {
-        match self.labels.get(LEVEL_LABEL).unwrap_or_default() {
-            "critical" => "CRIT".to_owned(),
-            level if DETECTED_LEVELS.iter().any(|names| names.contains(&level)) => level.to_uppercase(),
-            _ => String::new(),
+        match Level::of_detected(self.labels.get(level::LABEL).unwrap_or_default()) {
+            Level::Critical => "CRIT".to_owned(),
+            Level::Unknown => String::new(),
+            level => level.name().to_uppercase(),
         }
+    }
+
+    pub(crate) fn metadata(&self) -> Vec<(&str, &str)> {
+        self.labels.in_category(Category::Metadata).map(|pair| (&*pair.name, &*pair.value)).collect()
+    }
+
+    /// Reads the line as the server's `| detect` does.
+    pub(crate) fn reading(&self) -> Reading {
+        Reading::of(self.text.as_bytes(), &self.metadata())
+    }
+
+    /// Returns the ID of the request that the line belongs to.
+    pub(crate) fn request_id(&self) -> Option<String> {
+        let labels: Vec<_> = self.metadata().into_iter().chain(self.stream()).collect();
+        id::of_entry(self.text.as_bytes(), &labels)
     }
 
     pub(crate) fn stream(&self) -> impl Iterator<Item = (&str, &str)> {

@@ -7,8 +7,7 @@ use tailwater_client::Error;
 use tailwater_model::Timestamp;
 
 use crate::backend::{Backend, Event, Page, RequestError, Task};
-use crate::counts::{Counts, Steps, errors_of, lines_of, rise_of, sum_counts, sum_steps};
-use crate::filter::shape::{ranked, shape_of, title_of};
+use crate::counts::{Counts, Steps, errors_of, lines_of, ranked, rise_of, sum_counts, sum_steps};
 use crate::filter::{Term, to_logql};
 use crate::line::{ERROR, Line};
 use crate::route::Route;
@@ -101,7 +100,7 @@ async fn summarize(backend: &Backend, route: &Route) -> Result<Summary, Error> {
     services.sort_by(|a, b| b.errors.cmp(&a.errors).then(b.lines_per_second.total_cmp(&a.lines_per_second)));
 
     let rise = rise_of(&steps, range, step).and_then(|end| describe_rise(end, step, &services, &errors));
-    let mut shapes = ranked(errors.lines.iter().map(|line| title_of(&shape_of(&line.text))));
+    let mut shapes = ranked(errors.lines.iter().map(|line| line.reading().shape()));
     shapes.truncate(SHOWN_SHAPES);
 
     let total = sum_counts(steps.values());

@@ -1,12 +1,13 @@
 //! The lists that commands open: keys, shapes and fields.
 
+use tailwater_filter::MatchOp;
 use tailwater_model::format::capture::{count, number};
 
 use crate::commands;
+use crate::counts::ranked;
 use crate::dialog::{Choice, Item, Picker};
 use crate::fields::fields_of;
-use crate::filter::shape::{ranked, shape_of, title_of};
-use crate::filter::{Kind, Term};
+use crate::filter::Term;
 use crate::line::Line;
 use crate::log::Log;
 
@@ -31,10 +32,9 @@ pub(crate) fn labels() -> Picker {
 
 pub(crate) fn shapes(log: &Log) -> Picker {
     let mut items = Vec::new();
-    for (shape, lines) in ranked(sample(log).map(|line| shape_of(&line.text))) {
-        let title = title_of(&shape);
-        let term = Term::pattern(Kind::Like, shape);
-        items.push(Item::new(format!("{:>5}", number(lines)), title, Choice::Filter(term)));
+    for (shape, lines) in ranked(sample(log).map(|line| line.reading().shape())) {
+        let term = Term::shape(MatchOp::Eq, shape.clone());
+        items.push(Item::new(format!("{:>5}", number(lines)), shape, Choice::Filter(term)));
     }
 
     let sampled = count(sample(log).count() as u64, "line");

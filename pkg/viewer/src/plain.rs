@@ -23,8 +23,12 @@ pub async fn print_plain(endpoint: Arc<Endpoint>, route: Route, no_color: bool) 
     // No request runs as a task here, so nothing is sent to the channel.
     let backend = Backend { endpoint: Arc::clone(&endpoint), events: mpsc::channel(1).0 };
     let range = TimeRange::new(route.range(DEFAULT_SINCE).start, end_of(route.to));
-    let schema = backend.schema(range).await?;
-    let query = backend.translate(&route.terms.unwrap_or_default(), &schema, range).await?;
+    let terms = route.terms.unwrap_or_default();
+    let schema = Box::pin(backend.schema_for(&terms, range)).await?;
+    let query = backend.translate(&terms, &schema, range).await?;
+    if let Some(note) = schema.note() {
+        print_status(note);
+    }
 
     let screen = Screen::detect(no_color);
     let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use tailwater_capture::{Batch, Converter, Recorder, RecorderOptions, Time};
 use tailwater_client::Error;
+use tailwater_meaning::level;
 use tailwater_model::format::capture::count;
 use tailwater_terminal::escape;
 use tailwater_terminal::render::source_name;
@@ -14,7 +15,7 @@ use tailwater_text::csv;
 use tokio::task::block_in_place;
 
 use crate::backend::{Backend, Event};
-use crate::line::{LEVEL_LABEL, Line, LineBuilder};
+use crate::line::{Line, LineBuilder};
 use crate::time::{TimeRange, to_jiff};
 
 const MAX_FILE_BYTES: u64 = 64 << 20;
@@ -30,7 +31,7 @@ pub(crate) fn as_text(line: &Line) -> String {
 
 fn labels_of(line: &Line) -> BTreeMap<&str, &str> {
     let pairs = line.labels.pairs().iter().map(|pair| (&*pair.name, &*pair.value));
-    pairs.filter(|(name, _)| *name != LEVEL_LABEL).collect()
+    pairs.filter(|(name, _)| *name != level::LABEL).collect()
 }
 
 fn as_json(line: &Line) -> String {
@@ -42,7 +43,7 @@ fn as_json(line: &Line) -> String {
 fn as_csv(line: &Line) -> String {
     let cells = [
         csv::cell(&Time::utc(line.time.nanos()).to_string()),
-        csv::cell(line.labels.get(LEVEL_LABEL).unwrap_or("unknown")),
+        csv::cell(line.labels.get(level::LABEL).unwrap_or("unknown")),
         csv::cell(&source_name(&line.labels)),
         csv::cell(&line.text),
         csv::cell(&serde_json::json!(labels_of(line)).to_string()),

@@ -1,5 +1,6 @@
 //! The logs of a small shop, and their pushes to a server.
 
+mod formats;
 mod request;
 mod shop;
 mod source;

@@ -103,7 +103,7 @@ impl DemoRequest<'_> {
         self.write("postgres", format!("LOG:  duration: {ms:.1} ms  statement: {sql} /* rid={} */", self.rid));
     }
 
-    /// Writes with ANSI colours. The blanks around the level let the server detect it.
+    /// Writes with ANSI colours, which touch the level.
     fn inventory(&mut self, what: &str) {
         self.wait(2..15);
 
@@ -111,7 +111,7 @@ impl DemoRequest<'_> {
         let id = u32::from_str_radix(&self.rid, 16).unwrap_or_default();
         let sku = 1000 + id % 9000;
         let count = 1 + id % 7;
-        self.log("inventory", &format!("\x1b[32m INFO \x1b[0m\x1b[36mSKU-{sku}\x1b[0m \x1b[1m{count} {what}\x1b[0m"));
+        self.log("inventory", &format!("\x1b[32mINFO\x1b[0m \x1b[36mSKU-{sku}\x1b[0m \x1b[1m{count} {what}\x1b[0m"));
     }
 
     fn respond(&mut self, method: &str, path: &str, status: u16) {

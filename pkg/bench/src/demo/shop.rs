@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
+use super::formats::service_line;
 use super::request::{USERS, request_lines};
 
 /// Time that has passed in the shop when the demo starts.
@@ -79,7 +80,7 @@ impl DemoShop {
         let is_incident = since_first.is_some_and(|time| time.as_secs() % INCIDENT_PERIOD_SECONDS < INCIDENT_SECONDS);
 
         let single = |line| vec![(Duration::ZERO, line)];
-        let lines = match self.random.u32(..1000) {
+        let lines = match self.random.u32(..1400) {
             0..560 => request_lines(&mut self.random, is_incident),
             560..780 => single(self.worker_line()),
             780..850 => single(self.database_line()),
@@ -87,6 +88,7 @@ impl DemoShop {
             940..942 => single(self.error_line()),
             942..945 if is_incident => single(self.crash_line()),
             945 => self.burst(),
+            1000.. => single(service_line(&mut self.random)),
             _ => single(self.cache_line()),
         };
 
@@ -212,8 +214,12 @@ impl DemoShop {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::collections::BTreeSet;
+
+    use tailwater_model::Timestamp;
+
+    use super::*;
+    use crate::demo::formats::with_time;
 
     const MINUTE: Duration = Duration::from_secs(60);
 
@@ -231,15 +237,18 @@ mod tests {
     #[test]
     fn shop_logs_in_every_format() {
         let lines: Vec<DemoLine> = lines(3).into_iter().map(|(_, line)| line).collect();
-        assert_eq!(lines.iter().map(|l| l.app).collect::<BTreeSet<_>>().len(), 8);
+        assert_eq!(lines.iter().map(|l| l.app).collect::<BTreeSet<_>>().len(), 12);
         assert_eq!(lines.iter().map(DemoLine::namespace).collect::<BTreeSet<_>>().len(), 2);
         let json: Vec<_> = lines.iter().filter(|l| l.text.starts_with('{')).collect();
         assert!(json.len() > 1000);
         for line in json {
-            serde_json::from_str::<serde_json::Value>(&line.text).unwrap();
+            serde_json::from_str::<serde_json::Value>(&with_time(&line.text, Timestamp::now())).unwrap();
         }
         for part in ["=info", "=debug", "=warn", "=error", "=fatal", "Traceback", "\n\tat ", "LOG:  duration", "\x1b["]
         {
+            assert!(lines.iter().any(|l| l.text.contains(part)), "{part}");
+        }
+        for part in ["\" 504 ", "ParcelService.java", "\"stack\":", "\"@x\":", "exported "] {
             assert!(lines.iter().any(|l| l.text.contains(part)), "{part}");
         }
     }

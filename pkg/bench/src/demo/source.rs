@@ -15,6 +15,7 @@ use tailwater_wire::push::{PushEntry, encode_request};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
+use super::formats::with_time;
 use super::shop::{DemoLine, DemoShop, HISTORY};
 
 const MAX_PUSH_LINES: usize = 1000;
@@ -76,12 +77,14 @@ impl DemoSource {
 
 /// Encodes a push body with the lines grouped by stream.
 fn encode_push(lines: &[(Timestamp, DemoLine)]) -> Result<Bytes, tailwater_wire::Error> {
+    let texts: Vec<_> = lines.iter().map(|(timestamp, line)| with_time(&line.text, *timestamp)).collect();
+
     let mut streams: BTreeMap<String, Vec<PushEntry<'_>>> = BTreeMap::new();
-    for (timestamp, line) in lines {
+    for ((timestamp, line), text) in lines.iter().zip(&texts) {
         let DemoLine { app, pod, .. } = line;
         let namespace = line.namespace();
         let labels = format!(r#"{{app="{app}", env="demo", namespace="{namespace}", pod="{pod}"}}"#);
-        let entry = PushEntry { timestamp: *timestamp, line: line.text.as_bytes(), metadata: &[] };
+        let entry = PushEntry { timestamp: *timestamp, line: text.as_bytes(), metadata: &[] };
         streams.entry(labels).or_default().push(entry);
     }
 

@@ -29,7 +29,7 @@ const CONTRASTS = [
   [['ink'], ['found'], 4.5],
   [['current-ink'], ['current'], 4.5],
   [['border'], GROUNDS, 3],
-  [['fatal', 'error', 'warn', 'info', 'debug'].map((level) => `${level}-fill`), ['surface'], 3],
+  [['fatal', 'error', 'warn', 'info', 'debug', 'unknown'].map((level) => `${level}-fill`), ['surface'], 3],
 ];
 
 /**

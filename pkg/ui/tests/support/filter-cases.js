@@ -2,5 +2,5 @@
 
 import { readFileSync } from 'node:fs';
 
-/** @type {{ schema: import('../../web/common/logql.js').Schema, cases: { input: string, logql: string }[] }} */
+/** @type {{ schema: import('../../web/common/logql.js').Schema, cases: { input: string, accessLog?: boolean, logql: string }[] }} */
 export const FILTER_CASES = JSON.parse(readFileSync(new URL('../filter-cases.json', import.meta.url), 'utf8'));

@@ -12,7 +12,7 @@ const PREFIX = '/a/b';
 
 export class ReverseProxy {
   url = '';
-  /** @type {'none' | 'no-upgrade' | 'signed-out' | 'down'} */
+  /** @type {'none' | 'no-upgrade' | 'signed-out' | 'down' | 'no-detect'} */
   fault = 'none';
   /** Bytes per second of each WebSocket. */
   bandwidth = Infinity;
@@ -80,6 +80,7 @@ export class ReverseProxy {
     if (url.includes('/query_range')) await this.#released;
     if (this.fault === 'down') return void outgoing.writeHead(502).end();
     if (this.fault === 'signed-out') return void outgoing.writeHead(401).end('Sign in first');
+    if (this.fault === 'no-detect' && /%7C\+detect\b/.test(url)) return void outgoing.writeHead(400).end('parse error');
     if (!url.startsWith(`${PREFIX}/`)) return void outgoing.writeHead(404).end();
     const target = new URL(this.server.url + url.slice(PREFIX.length));
     const sent = { ...headers, host: target.host, ...(this.token && { authorization: `Bearer ${this.token}` }) };

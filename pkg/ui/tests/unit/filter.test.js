@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { fieldTerm, filterOf, parseFilter, searchOf, writeFilter } from '../../web/common/filter.js';
+import { LEVELS } from '../../web/common/levels.js';
 import { toLogql } from '../../web/common/logql.js';
 import { clock, parseTime } from '../../web/page/format.js';
 import { parseRoute } from '../../web/page/route.js';
@@ -13,8 +14,17 @@ import { randomText, seeded } from '../support/random.js';
 const PIECES = [...'"\\/ -!=<>~,{}:i5ü\n', 'app', 'level', 'warn', 'id:', 'like:'];
 
 test('filters translate to LogQL', () => {
-  for (const { input, logql } of FILTER_CASES.cases)
-    assert.equal(toLogql(parseFilter(input), FILTER_CASES.schema), logql, input);
+  for (const { input, accessLog, logql } of FILTER_CASES.cases) {
+    const schema = { ...FILTER_CASES.schema, accessLines: accessLog ? /** @type {const} */ ('detected') : undefined };
+    assert.equal(toLogql(parseFilter(input), schema), logql, input);
+  }
+});
+
+test('every choice of levels reads back the same', () => {
+  for (let bits = 0; bits < 1 << LEVELS.length; bits++) {
+    const ranks = [...LEVELS.keys()].filter((rank) => bits & (1 << rank));
+    assert.deepEqual(parseFilter(writeFilter([{ kind: 'level', ranks }])), [{ kind: 'level', ranks }]);
+  }
 });
 
 test('a written filter reads back the same', () => {

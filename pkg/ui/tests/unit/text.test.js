@@ -1,13 +1,12 @@
-// Layout, colours, ids and shapes of lines.
+// Layout, colours and ids of lines.
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { escapeControls, safeJson } from '../../web/common/controls.js';
-import { correlationId } from '../../web/common/fields.js';
+import { idsOf } from '../../web/common/ids.js';
 import { decodeLines, hashOf, Line } from '../../web/common/line.js';
 import { present, textOf } from '../../web/common/runs.js';
-import { shapeOf, shapeTitle } from '../../web/common/shapes.js';
 import { findRise } from '../../web/common/steps.js';
 import { csvCell } from '../../web/window/export.js';
 import { randomText, seeded } from '../support/random.js';
@@ -27,7 +26,13 @@ test('the layout puts the message first and changes no value', () => {
       '{"level":"info","id":12345678901234567890,"msg":"done","a":{"b":[1,{"c":2}],"d":{}}}',
       'done id=12345678901234567890 a.b=[1,{"c":2}] a.d={}',
     ],
-    ['{"msg":"failed","stack":"one\\ntwo","time":"2020-01-01"}', 'failed time=2020-01-01\nstack: one\ntwo'],
+    ['{"msg":"failed","stack":"one\\ntwo","time":"2020-01-01"}', 'failed\nstack: one\ntwo'],
+    [
+      '{"level":50,"time":1700000000000,"err":{"message":"db down","code":7},"msg":"failed"}',
+      'failed: db down err.code=7',
+    ],
+    ['{"@t":"2020-01-01T00:00:00Z","@mt":"{{{Id:000}}} of {User}","@l":"Error","Id":7}', '{7} of {User} Id=7'],
+    ['msg=done time=12ms err=nil', 'done time=12ms err=nil'],
     ['level=info user="a b" msg="logged in"\r', 'logged in user="a b"'],
     ['[info] started port=80', 'started port=80'],
     ['a=1 and more', 'a=1 and more'],
@@ -54,30 +59,7 @@ test('ids are found in the order of their names', () => {
     ['rid: missing', ''],
     ['[2020-01-01] done', ''],
   ])
-    assert.equal(correlationId(lineOf(text)), id, text);
-});
-
-test('lines that differ in numbers and values have one shape', () => {
-  assert.equal(shapeOf('payment 8123 refused user=ada'), 'payment <_> refused user=<_>');
-  assert.equal(shapeOf('Jan  3 10:00:00 host sshd[1]: bye'), shapeOf('Feb 14 11:00:00 host sshd[22]: bye'));
-  assert.notEqual(shapeOf('10.0.0.1 "GET /healthz HTTP/1.1" 200'), shapeOf('10.0.0.1 "GET /cart HTTP/1.1" 200'));
-  assert.equal(shapeTitle(shapeOf('{"msg":"job 7 failed","err":"timeout","n":3}')), 'job … failed: timeout');
-});
-
-test('a shape is a valid pattern that matches its line', () => {
-  const random = seeded(2);
-  for (let round = 0; round < 20_000; round++) {
-    const text = randomText(random, [...'" =,/<>_-\n1😀', 'ab', 'msg', '<_>', 'Jan ', 'x'.repeat(199)]);
-    const shape = shapeOf(text);
-    assert.doesNotMatch(shape, /<_><_>|<(?!_>)[A-Za-z_]\w*>|\p{Cs}/u, text);
-    let end = 0;
-    for (const [index, literal] of shape.split('<_>').entries()) {
-      const at = text.indexOf(literal, end);
-      assert(!literal || at >= end + Math.min(index, 1), `${shape} on ${text}`);
-      end = at + literal.length;
-    }
-    assert.equal(end < text.length, shape.endsWith('<_>'), `${shape} on ${text}`);
-  }
+    assert.equal(idsOf(lineOf(text))[0] ?? '', id, text);
 });
 
 test('the hash in links stays the same', () => assert.equal(hashOf(lineOf('größe')), 'e7ff458b'));

@@ -52,6 +52,8 @@ export class Api {
   warnings = new Set();
   /** Known after the first response. */
   hasAccessControl = false;
+  /** Lines keep their parsed labels. Those of the page's own parsers follow from the text. */
+  keepsParsed = false;
 
   /**
    * @param {string} page address of the page
@@ -132,8 +134,9 @@ export class Api {
   /**
    * @param {string} endpoint
    * @param {Params} params
+   * @param {Set<string>} warnings gets those of the response
    */
-  async json(endpoint, params) {
+  async json(endpoint, params, warnings = this.warnings) {
     const url = this.url(endpoint, params);
     const headers = {
       'X-Loki-Response-Encoding-Flags': 'categorize-labels',
@@ -148,7 +151,7 @@ export class Api {
           })
         : this.text(url, { headers })),
     );
-    for (const warning of body.warnings ?? []) if (this.warnings.size < MAX_WARNINGS) this.warnings.add(warning);
+    for (const warning of body.warnings ?? []) if (warnings.size < MAX_WARNINGS) warnings.add(warning);
     return body;
   }
 
@@ -172,18 +175,18 @@ export class Api {
    * @param {LinesRequest} request
    * @returns {Promise<{ lines: Line[], cursor?: string }>}
    */
-  async lines(request, cursor = 'true') {
+  async lines(request, cursor = 'true', warnings = this.warnings) {
     const limit = Math.min(request.limit, this.#maxLimit);
     try {
-      const body = await this.json('query_range', { ...request, limit, cursor });
-      const lines = decodeLines(body.data.result);
+      const body = await this.json('query_range', { ...request, limit, cursor }, warnings);
+      const lines = decodeLines(body.data.result, this.keepsParsed);
       if (request.direction === 'backward') lines.reverse();
       return { lines: lines.sort(byTime), cursor: body.cursor };
     } catch (error) {
       const allowed = Number(/max_entries_limit\w* \(\d+ > (\d+)\)/.exec(String(error))?.[1]);
       if (!(allowed < limit)) throw error;
       this.#maxLimit = allowed;
-      return this.lines(request, cursor);
+      return this.lines(request, cursor, warnings);
     }
   }
 

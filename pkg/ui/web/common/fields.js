@@ -1,40 +1,23 @@
-// Fields of JSON and logfmt lines, and the ids in lines.
+// Fields of JSON and logfmt lines, and of access logs.
+
+import { requestInFields, requestInText } from './request.js';
 
 /** @import { Line } from './line.js' */
 
-/** @typedef {[name: string, value: string]} Field */
+/**
+ * The key is the name without those of the objects around it.
+ * @typedef {[name: string, value: string, key: string]} Field
+ */
 
-export const MESSAGE_NAMES = /^(msg|message|event|log|body|@m|@message)$/i;
-export const LEVEL_NAMES = /^(level|lvl|severity|levelname|log\.level)$/i;
-
-/** Names of ids, in the order of their precedence. */
-export const ID_NAMES = [
-  'request_id',
-  'requestId',
-  'req_id',
-  'rid',
-  'correlation_id',
-  'correlationId',
-  'trace_id',
-  'traceId',
-  'traceID',
-  'x-request-id',
-];
+export const LEVEL_NAMES = /^(level|lvl|severity([_.]?text)?|level_?name|log[_.]?level|@l)$/i;
 
 /** Longer lines are plain text. */
-const MAX_PARSED_LENGTH = 65_536;
+export const MAX_PARSED_LENGTH = 65_536;
 
 const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\]]|[^\s,:{}[\]"]+/g;
 const PAIR = /(?<!\S)([A-Za-z_@][\w.@-]*)=("[^"\\]*(?:\\.[^"\\]*)*"|\S*)/g;
-const ID = String.raw`(?=[\w.-]{0,127}\d)[\w.-]{5,127}\w(?!\w)`;
-const WHOLE_ID = new RegExp(`^${ID}$`);
-const ID_PATTERNS = [
-  new RegExp(String.raw`\b(?:${ID_NAMES.join('|')})"?[=: ] ?"?(${ID})`, 'gi'),
-  /\b[\da-f]{2}-([\da-f]{32})(?=-[\da-f]{16}-)/g,
-  // Dates and numbers in brackets are no ids.
-  new RegExp(String.raw`^\[(?![\d.-]+\])(${ID})(?=\])`, 'g'),
-  /\b([\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12})\b/gi,
-];
+/** The start of JSON or logfmt. */
+export const RECORD = /^\s*(\{\s*"|[A-Za-z_@][\w.@-]*=)/;
 
 /**
  * The text of a quoted value. With an invalid escape it stays as written.
@@ -81,7 +64,7 @@ export function jsonFields(text) {
       if (token === '[' || token === '{') rawDepth++;
       else if (token === ']' || token === '}') rawDepth--;
       if (rawDepth) continue;
-      fields.push([name, unquote(text.slice(rawStart, index + token.length))]);
+      fields.push([name, unquote(text.slice(rawStart, index + token.length)), name.slice(prefixes.at(-1)?.length)]);
       name = null;
     }
   }
@@ -99,7 +82,7 @@ export function logfmtFields(text) {
   for (const match of text.length > MAX_PARSED_LENGTH ? [] : text.matchAll(PAIR)) {
     if (text.slice(end, match.index).trim()) start = match.index;
     end = match.index + match[0].length;
-    fields.push([match[1], unquote(match[2])]);
+    fields.push([match[1], unquote(match[2]), match[1]]);
   }
   return { fields, start: text.slice(end).trim() ? text.length : start };
 }
@@ -111,44 +94,39 @@ export function logfmtFields(text) {
 export const labelName = (name) => name.replace(/\W/g, '_').replace(/^(?=\d|$)/, '_');
 
 /**
- * Labels, metadata and fields of a line, by their names in LogQL.
+ * The fields that parsers find, and the request.
  * @param {Line} line
  */
-export function fieldsOf({ stream, metadata, text }) {
+function readLine({ stream, metadata, parsed, text }) {
   const labels = new Map(Object.entries({ ...stream.labels, ...metadata }));
-  const all = new Map(labels);
-  for (const [field, value] of jsonFields(text) ?? logfmtFields(text).fields) {
+  const all = new Map([...labels, ...Object.entries(parsed ?? {}).filter(([name]) => !name.startsWith('__error'))]);
+  const plain = stripColours(text);
+  const fields = jsonFields(plain) ?? logfmtFields(plain).fields;
+  for (const [field, value] of fields) {
     let name = labelName(field);
     if (labels.has(name) && labels.get(name) !== value) name += '_extracted';
     if (!all.has(name)) all.set(name, value);
   }
+  const request = RECORD.test(plain) ? requestInFields(fields) : requestInText(plain.slice(0, MAX_PARSED_LENGTH));
+  return { all, detected: Object.entries(request ?? {}).filter(([name, value]) => value && !all.has(name)) };
+}
+
+/**
+ * Labels, metadata and fields of a line, by their names in LogQL.
+ * @param {Line} line
+ */
+export function fieldsOf(line) {
+  const { all, detected } = readLine(line);
+  for (const [name, value] of detected) all.set(name, value);
   return all;
 }
 
 /**
- * Start and end of each id in a text, most reliable first.
- * @param {string} text
- * @returns {[number, number][]}
- */
-export function findIds(text) {
-  return ID_PATTERNS.flatMap((pattern) =>
-    [...text.matchAll(pattern)].map(({ 0: whole, 1: id, index }) => {
-      const end = index + whole.length;
-      return /** @type {[number, number]} */ ([end - id.length, end]);
-    }),
-  );
-}
-
-/**
- * The id of the request that a line belongs to, or ''.
+ * True if the line has the field only as a part of its request, where no parser finds it.
  * @param {Line} line
+ * @param {string} name
  */
-export function correlationId(line) {
-  const fields = fieldsOf(line);
-  const named = [line.metadata?.correlation_id, ...ID_NAMES.map((name) => fields.get(labelName(name)))];
-  const text = stripColours(line.text.slice(0, MAX_PARSED_LENGTH));
-  return named.find((id) => id && WHOLE_ID.test(id)) ?? text.slice(...(findIds(text)[0] ?? [0, 0]));
-}
+export const isOnlyDetected = (line, name) => readLine(line).detected.some(([own]) => own === name);
 
 /** @param {string} text */
 export const stripColours = (text) => (text.includes('\x1b') ? text.replace(/\x1b\[[\d;:]*m/g, '') : text);

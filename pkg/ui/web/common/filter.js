@@ -1,7 +1,7 @@
 // The filter language: text to terms and back. docs/web-page.md describes it.
 
 import { labelName, unquote } from './fields.js';
-import { DETECTED_LEVELS, LEVELS } from './levels.js';
+import { INFO, LEVELS, rankOf, UNKNOWN } from './levels.js';
 
 /** @typedef {{ kind: 'text' | 'regex', value: string, anyCase: boolean, not: boolean }} TextTerm */
 /** @typedef {{ kind: 'field', name: string, op: string, values: string[] }} FieldTerm */
@@ -33,11 +33,20 @@ const ALL_RANKS = [...LEVELS.keys()];
 export const fieldTerm = (name, values, op = '=') => ({ kind: 'field', name, op, values });
 
 /**
+ * The rank by which filters compare a level. Lines without a level count as info.
+ * @param {number} rank
+ */
+const severityOf = (rank) => (rank === UNKNOWN ? INFO : rank);
+
+/** @param {number} rank */
+const ranksDownTo = (rank) => ALL_RANKS.filter((other) => severityOf(other) <= rank);
+
+/**
  * The level of this rank and worse ones.
  * @param {number} rank
  * @returns {Term}
  */
-export const minimumLevel = (rank) => ({ kind: 'level', ranks: ALL_RANKS.slice(0, rank + 1) });
+export const minimumLevel = (rank) => ({ kind: 'level', ranks: ranksDownTo(rank) });
 
 /**
  * Ranks of the levels that pass all terms.
@@ -52,14 +61,16 @@ export const ranksOf = (terms) =>
  * @returns {Term | null}
  */
 function levelTerm(op, values) {
-  const named = values.map((value) =>
-    DETECTED_LEVELS.findIndex((names) => names.includes(value.toLowerCase().replace(/ing$/, ''))),
-  );
-  if (named.includes(-1) || op.includes('~')) return null;
+  const names = values.map((value) => value.toLowerCase().replace(/ing$/, ''));
+  if (names.some((name) => rankOf(name) === UNKNOWN && name !== LEVELS[UNKNOWN]) || op.includes('~')) return null;
+  const named = names.map(rankOf);
+  const first = severityOf(named[0]);
   /** @param {number} rank */
   const passes = (rank) => {
-    if (op === '!=') return !named.includes(rank);
-    return named.includes(rank) ? op.includes('=') : op[0] === (rank < named[0] ? '>' : '<');
+    const severity = severityOf(rank);
+    const isNamed = named.includes(rank) || named.includes(severity);
+    if (!/[<>]/.test(op)) return isNamed === (op === '=');
+    return isNamed || severity === first ? op.includes('=') : op[0] === (severity < first ? '>' : '<');
   };
   return { kind: 'level', ranks: ALL_RANKS.filter(passes) };
 }
@@ -104,17 +115,24 @@ export function parseFilter(text) {
 /** @param {string} value */
 const writeValue = (value) => (/^[\p{L}\d_][\p{L}\d_.-]*$/u.test(value) ? value : JSON.stringify(value));
 
+/** @param {number[]} ranks */
+function writeLevels(ranks) {
+  if (!ranks.length) return 'level>fatal';
+  const lowest = Math.max(...ranks.map(severityOf));
+  if (ranks.length === ranksDownTo(lowest).length) return `level>=${LEVELS[lowest]}`;
+  // The name `info` includes the lines without a level.
+  const hasInfo = ranks.includes(INFO);
+  if (hasInfo && !ranks.includes(UNKNOWN)) return `level!=${LEVELS.filter((_, rank) => !ranks.includes(rank))}`;
+  return `level=${LEVELS.filter((_, rank) => ranks.includes(rank) && !(hasInfo && rank === UNKNOWN))}`;
+}
+
 /**
  * @param {Term} term
  * @returns {string}
  */
 export function writeTerm(term) {
   if (term.kind === 'field') return term.name + term.op + term.values.map(/[<>]/.test(term.op) ? String : writeValue);
-  if (term.kind === 'level') {
-    const names = term.ranks.map((rank) => LEVELS[rank]);
-    if (!names.length) return 'level>fatal';
-    return term.ranks.every((rank, index) => rank === index) ? `level>=${names.at(-1)}` : `level=${names}`;
-  }
+  if (term.kind === 'level') return writeLevels(term.ranks);
   const sign = term.not ? '-' : '';
   if (!('anyCase' in term)) return `${sign}${term.kind}:${writeValue(term.value)}`;
   if (term.kind === 'text' && term.anyCase && writeValue(term.value) === term.value) return sign + term.value;

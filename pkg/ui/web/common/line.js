@@ -34,6 +34,8 @@ export class Line {
   match = 0;
   /** Milliseconds from the timestamp to the arrival here. Only live lines have it. */
   delay = /** @type {number | null} */ (null);
+  /** Labels that the stages of a written query have made. */
+  parsed = /** @type {Labels | null} */ (null);
 
   /**
    * @param {Ts} ts
@@ -121,8 +123,11 @@ function withoutLevel(metadata) {
   return rest;
 }
 
-/** @param {ApiStream[]} streams */
-export function decodeLines(streams) {
+/**
+ * @param {ApiStream[]} streams
+ * @param {boolean} [keepsParsed]
+ */
+export function decodeLines(streams, keepsParsed) {
   /** @type {Line[]} */
   const lines = [];
   for (const { stream: labels, values } of streams) {
@@ -130,7 +135,9 @@ export function decodeLines(streams) {
     for (const value of values) {
       const metadata = value[2]?.structuredMetadata;
       const level = metadata?.detected_level ?? labels.detected_level ?? 'unknown';
-      lines.push(new Line(value[0].padStart(19, '0'), value[1], stream, level, withoutLevel(metadata)));
+      const line = new Line(value[0].padStart(19, '0'), value[1], stream, level, withoutLevel(metadata));
+      if (keepsParsed) line.parsed = value[2]?.parsed ?? null;
+      lines.push(line);
     }
   }
   return lines;
@@ -146,9 +153,10 @@ export const byTime = (a, b) => (a.ts > b.ts ? 1 : a.ts < b.ts ? -1 : 0);
  * Characters that a line keeps in memory.
  * @param {Line} line
  */
-export function sizeOf({ length, metadata }) {
+export function sizeOf({ length, metadata, parsed }) {
   let size = length;
   for (const name in metadata) size += metadata[name].length;
+  for (const name in parsed) size += parsed[name].length;
   return size;
 }
 

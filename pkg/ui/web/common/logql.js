@@ -1,12 +1,10 @@
 // Translation of filters to LogQL. Values enter a query only as quoted strings.
 
-import { ID_NAMES, labelName } from './fields.js';
 import { ranksOf } from './filter.js';
-import { DETECTED_LEVELS, INFO, LEVELS } from './levels.js';
+import { DETECTED_LEVELS, LEVELS, UNKNOWN } from './levels.js';
+import { REQUEST_FIELDS } from './request.js';
 
-/** @import { Api } from './api.js' */
 /** @import { FieldTerm, Term } from './filter.js' */
-/** @import { Ts } from './time.js' */
 
 /**
  * Properties of the stored lines that the translation depends on.
@@ -14,14 +12,24 @@ import { DETECTED_LEVELS, INFO, LEVELS } from './levels.js';
  * @property {string[]} labels names of stream labels
  * @property {string} service the label that names a service
  * @property {boolean} [idInMetadata] some lines have the followed id only as structured metadata
+ * @property {'detected' | 'unread'} [accessLines] some lines have a field of the filter only as a
+ *   part of their request; `unread` if the server cannot run `| detect`
  */
 
 /** The server gives this label to every stream, unless `discover_service_name` is empty. */
 export const SERVICE_NAME = 'service_name';
-const SERVICE_LABELS = [SERVICE_NAME, 'app', 'service', 'job', 'container', 'namespace'];
+
+/** The spellings of metadata with an id. LogQL compares names exactly, so a query lists them. */
+const ID_LABELS = [
+  ...'request_id requestId requestID RequestId req_id reqId rid correlation_id correlationId CorrelationId'.split(' '),
+  ...'trace_id traceId traceID TraceId x_request_id x_correlation_id http_x_request_id aws_request_id'.split(' '),
+  'otelTraceID',
+];
+/** The labels that only `| detect` makes. */
+export const DETECTED_LABEL = /^detected_(shape|message|error|id)$/;
 
 /** Both parsers, because one field may be JSON in one service and logfmt in the next. */
-export const PARSERS = '| json | logfmt | drop __error__, __error_details__';
+const PARSERS = '| json | logfmt | drop __error__, __error_details__';
 
 /** @param {string} text */
 const quote = (text) => JSON.stringify(text);
@@ -30,26 +38,7 @@ const quote = (text) => JSON.stringify(text);
 export const escapeRegex = (text) => text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&');
 
 /** @param {string} id */
-const metadataHas = (id) => ID_NAMES.map((name) => `${labelName(name)}=${quote(id)}`).join(' or ');
-
-/**
- * @param {Api} api
- * @param {Ts} start
- * @param {Ts} end
- * @param {Term[]} terms
- * @returns {Promise<Schema>}
- */
-export async function loadSchema(api, start, end, terms) {
-  /** @type {string[]} */
-  const found = (await api.json('labels', { start, end })).data ?? [];
-  const labels = found.length ? found : [SERVICE_NAME];
-  const service = SERVICE_LABELS.find((name) => labels.includes(name)) ?? labels[0];
-  const id = followedId(terms);
-  if (!id) return { labels, service };
-  const query = `{${service}=~".+"} != ${quote(id)} | ${metadataHas(id)}`;
-  const { lines } = await api.lines({ query, start, end, limit: 1, direction: 'backward' });
-  return { labels, service, idInMetadata: lines.length > 0 };
-}
+export const metadataHas = (id) => ID_LABELS.map((name) => `${name}=${quote(id)}`).join(' or ');
 
 /** @param {Term[]} terms */
 export const followedId = (terms) =>
@@ -64,10 +53,10 @@ function matcher({ name, op, values }) {
 /** @param {number[]} ranks */
 function levelStage(ranks) {
   if (ranks.length === LEVELS.length) return [];
-  // Info stands for all unknown levels, so with it the stage names what to leave out.
-  const hasInfo = ranks.includes(INFO);
-  const names = DETECTED_LEVELS.filter((_, rank) => ranks.includes(rank) !== hasInfo).flat();
-  return [`| detected_level${hasInfo ? '!' : '='}~${quote(names.join('|'))}`];
+  // The last rank stands for all other values, so with it the stage names what to leave out.
+  const hasUnknown = ranks.includes(UNKNOWN);
+  const names = DETECTED_LEVELS.filter((_, rank) => ranks.includes(rank) !== hasUnknown).flat();
+  return [`| detected_level${hasUnknown ? '!' : '='}~${quote(names.join('|'))}`];
 }
 
 /**
@@ -89,6 +78,14 @@ function lineStage(term, schema) {
 }
 
 /**
+ * LogQL keeps a line whose value is no number, and marks it as an error.
+ * @param {FieldTerm} term
+ */
+const fieldStage = (term) =>
+  /[<>]/.test(term.op) ? `| ${term.name} ${term.op} ${term.values[0]} | __error__=""` : `| ${matcher(term)}`;
+
+/**
+ * Orders the stages by their cost: text, levels, fields of parsers, and those of `| detect`.
  * @param {Term[]} terms
  * @param {Schema} schema
  */
@@ -101,12 +98,12 @@ export function toLogql(terms, schema) {
     matchers.unshift(`${schema.service}=~".+"`);
 
   const stages = [...terms.flatMap((term) => lineStage(term, schema)), ...levelStage(ranksOf(terms))];
-  if (fields.some(({ name }) => !schema.labels.includes(name))) stages.push(PARSERS);
-  for (const term of fields.filter((field) => !selecting.includes(field))) {
-    // LogQL keeps a line whose value is no number, and marks it as an error.
-    stages.push(
-      /[<>]/.test(term.op) ? `| ${term.name} ${term.op} ${term.values[0]} | __error__=""` : `| ${matcher(term)}`,
-    );
-  }
+  const parsed = fields.filter(({ name }) => !schema.labels.includes(name));
+  const detected = parsed.filter(
+    ({ name }) => DETECTED_LABEL.test(name) || (schema.accessLines === 'detected' && REQUEST_FIELDS.includes(name)),
+  );
+  if (parsed.some(({ name }) => !DETECTED_LABEL.test(name))) stages.push(PARSERS);
+  stages.push(...fields.filter((field) => !selecting.includes(field) && !detected.includes(field)).map(fieldStage));
+  if (detected.length) stages.push('| detect', ...detected.map(fieldStage));
   return [written ?? `{${matchers.join(', ')}}`, ...stages].join(written?.includes('#') ? '\n' : ' ');
 }

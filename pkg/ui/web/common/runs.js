@@ -1,9 +1,10 @@
 // The displayed text of a line as runs: pieces of text with one style each.
 
 import { CONTROL, escapeControls } from './controls.js';
-import { findIds, jsonFields, LEVEL_NAMES, logfmtFields, MESSAGE_NAMES } from './fields.js';
+import { jsonFields, LEVEL_NAMES, logfmtFields } from './fields.js';
+import { idsOf } from './ids.js';
 import { levelWord } from './levels.js';
-import { SECOND, toMs } from './time.js';
+import { errorOfMetadata, readFields } from './reading.js';
 
 /** @import { Field } from './fields.js' */
 /** @import { Line } from './line.js' */
@@ -19,7 +20,9 @@ const MAX_REDACTED = 8;
 const SPECIAL = new RegExp(String.raw`\x1b\[([\d;:]*)m|${CONTROL.source}`, 'g');
 const URL_PATTERN = /\bhttps?:\/\/[^\s"'<>\\]*[^\s"'<>\\.,;:!?)\]}]/g;
 const REDACTED = /\[REDACTED:[\w-]+\]/g;
-const TIME_NAMES = /^(time|ts|t|@?timestamp)$/;
+const TIME_NAMES = /^(@?t|ts|@?time(stamp|_?millis)?|asctime|datetime|t\.\$date)$/i;
+/** A date or a Unix time, and no duration. */
+const TIME_VALUE = /^(\d{4}[-/]\d\d|\d{10})/;
 const LEADING_LEVEL = /^(?:\x1b\[[\d;]*m ?([A-Z]+) ?\x1b\[(?:0|39)?m|\[(\w+)\]|([A-Z]+):? ) */;
 const COLOURS = ['dim', 'red', 'green', 'yellow', 'blue', 'magenta', 'cyan', ''];
 
@@ -115,8 +118,17 @@ export function overlay(runs, [start, end], properties) {
 const writeField = ([name, value]) => `${name}=${/^$|^[^[{].*\s/.test(value) ? JSON.stringify(value) : value}`;
 
 /**
- * Puts the message first, the other fields after it and stack traces below. Level and time are left
- * out if the columns say the same.
+ * @param {string} message
+ * @param {string} error
+ */
+export function withError(message, error) {
+  if (!error || message.includes(error)) return message;
+  return message.trim() ? `${message.trimEnd().replace(/:$/, '')}: ${error}` : error;
+}
+
+/**
+ * Puts the message first, then the error, the other fields after them and stack traces below. Level
+ * and time have their columns.
  * @param {Line} line
  * @param {string} text
  * @returns {[message: string, rest: string]}
@@ -131,17 +143,16 @@ function layOut(line, text) {
     if (pairs.start > 0) {
       const [lead = '', ...names] = LEADING_LEVEL.exec(text) ?? [];
       const repeatsLevel = word && [word, `${word}ING`].includes(names.join('').toUpperCase());
-      return [text.slice(repeatsLevel ? lead.length : 0, pairs.start), text.slice(pairs.start)];
+      const message = text.slice(repeatsLevel ? lead.length : 0, pairs.start);
+      const error = errorOfMetadata(line.metadata);
+      if (!error || text.includes(error)) return [message, text.slice(pairs.start)];
+      return [withError(message, error), text.slice(message.trimEnd().length + pairs.start - message.length)];
     }
     [fields, below] = [pairs.fields, text.slice(first.length)];
   }
-  const message = fields.find(([name, value]) => value && MESSAGE_NAMES.test(name));
-  const others = fields.filter(
-    (field) =>
-      field !== message &&
-      !(LEVEL_NAMES.test(field[0]) && word && field[1].toUpperCase().startsWith(word)) &&
-      !(TIME_NAMES.test(field[0]) && Math.abs(Date.parse(field[1]) - toMs(line.ts)) < SECOND),
-  );
+  const { message, error, said } = readFields(fields, line.metadata);
+  const time = fields.find(([name, value]) => TIME_NAMES.test(name) && TIME_VALUE.test(value));
+  const others = fields.filter((field) => !said.has(field) && field !== time && !(word && LEVEL_NAMES.test(field[0])));
   const inline = others
     .filter(([, value]) => !value.includes('\n'))
     .map(writeField)
@@ -149,8 +160,8 @@ function layOut(line, text) {
   const blocks =
     others.map(([name, value]) => (value.includes('\n') ? `\n${name}: ${value.trimEnd()}` : '')).join('') + below;
   if (!message) return inline ? [inline, blocks] : [text, ''];
-  const [title] = message[1].split(/\r?\n/, 1);
-  return [title, (inline && ` ${inline}`) + message[1].slice(title.length).trimEnd() + blocks];
+  const [title] = message.split(/\r?\n/, 1);
+  return [withError(title, error), (inline && ` ${inline}`) + message.slice(title.length).trimEnd() + blocks];
 }
 
 /**
@@ -175,8 +186,11 @@ export function present([line, ...following], { layout, maxLines, maxLength }) {
   for (const { 0: url, index } of [...text.matchAll(URL_PATTERN)].slice(0, MAX_LINKS)) {
     runs = overlay(runs, [index, index + url.length], { url });
   }
-  for (const span of findIds(text).slice(0, MAX_LINKS).reverse())
-    runs = overlay(runs, span, { id: text.slice(...span) });
+  const ids = [line, ...following.slice(0, MAX_LINKS)].flatMap(idsOf);
+  for (const id of ids.slice(0, MAX_LINKS).reverse()) {
+    const at = text.indexOf(id);
+    if (at >= 0) runs = overlay(runs, [at, at + id.length], { id });
+  }
   for (const { 0: mark, index } of [...text.matchAll(REDACTED)].slice(0, MAX_REDACTED)) {
     runs = overlay(runs, [index, index + mark.length], { redacted: true });
   }

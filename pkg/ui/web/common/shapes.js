@@ -1,103 +1,68 @@
-// Shapes: lines with their numbers, ids and values blanked. A shape is a pattern of LogQL, so the
-// server can select or hide its lines.
+// Shapes: the message and the error of a line, with `<_>` for what varies. Only the server knows
+// them.
 
-import { LEVEL_NAMES, MESSAGE_NAMES, stripColours } from './fields.js';
+import { ApiError } from './api.js';
+import { fieldTerm } from './filter.js';
 
+/** @import { Api, LinesRequest } from './api.js' */
 /** @import { Line } from './line.js' */
 
-const BLANK = '<_>';
-const MAX_LENGTH = 400;
-const QUOTED = String.raw`"[^"\\]*(?:\\.[^"\\]*)*"`;
-const VALUE = new RegExp(String.raw`("([\w.@-]+)": ?|\b([\w.]+)=)(${QUOTED}|[^\s"{}[\],]+)|${QUOTED}`, 'g');
-const CAUSE_NAMES = /^(err|error|reason)$/;
-const CALENDAR = /\b((Mon|Tue|Wed|Thu|Fri|Sat|Sun),? )?(Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)[ /]+(?=\d)/g;
+export const SHAPE = 'detected_shape';
+export const NO_SHAPES = 'The server cannot group lines, perhaps because an upgrade is under way.';
 
 /**
- * Words in angle brackets are blanked too, since LogQL reads them as captures.
- * @param {string} text
+ * @param {string} shape
+ * @param {boolean} not
  */
-const blankNumbers = (text) =>
-  text
-    .replace(CALENDAR, '')
-    .replace(/(\x1b\[[\d;]*m|HTTP\/[\d.]+(?:" \d{3}\b)?|v\d(?=\/))|<\w+>|-?\w+(?:[.:+@-]+\w+)*/g, (word, kept) =>
-      !kept && /[\d<@]|^[a-f]{8,}$/.test(word) ? BLANK : word,
-    );
-
-/** @param {string} text */
-const blankValues = (text) =>
-  text.replace(VALUE, (whole, prefix = '', jsonName, logfmtName, value = whole) => {
-    const name = jsonName ?? logfmtName ?? '';
-    if ([MESSAGE_NAMES, LEVEL_NAMES, CAUSE_NAMES].some((names) => names.test(name)) || /^"("|[A-Z]+ \/)/.test(value))
-      return whole;
-    return prefix + (value[0] === '"' ? `"${BLANK}"` : BLANK);
-  });
-
-/** @param {string} pattern */
-const joinBlanks = (pattern) => pattern.replace(/<_>(?:[/,]? *<_>)+/g, BLANK);
+export const shapeTerm = (shape, not) => fieldTerm(SHAPE, [shape], not ? '!=' : '=');
 
 /**
- * The longest start of a pattern that matches the text. As in LogQL, the first occurrence of each
- * literal counts, and a blank is never empty.
- * @param {string} pattern
- * @param {string} text
- */
-function fit(pattern, text) {
-  const literals = pattern.split(BLANK);
-  let end = 0;
-  for (const [index, literal] of literals.entries()) {
-    if (!literal) continue;
-    const at = text.indexOf(literal, end);
-    if (at < 0 || (index > 0 && at === end)) return literals.slice(0, index).join(BLANK) + BLANK;
-    end = at + literal.length;
-    if (end === text.length) return literals.slice(0, index + 1).join(BLANK);
-  }
-  return pattern.endsWith(BLANK) ? pattern : pattern + BLANK;
-}
-
-/**
- * The shape of the first line of a text. It always matches the text.
- * @param {string} text
- */
-export function shapeOf(text) {
-  if (!text) return '';
-  // U+FFFD may stand for other bytes on the server, and a cut must not split a surrogate pair.
-  const head = (/^\s*[^\r\n]*/.exec(text.slice(0, MAX_LENGTH))?.[0] ?? '').replace(/\ufffd+|[\ud800-\udbff]$/g, BLANK);
-  const blanked = blankNumbers(blankValues(head));
-  const isCut = head.length >= MAX_LENGTH;
-  const shape = fit(joinBlanks(isCut ? blanked.split(BLANK).slice(0, 8).join(BLANK) : blanked), text);
-  // A shape without a word would match nearly every line.
-  return /\p{L}{2}/u.test(shape) ? shape : fit(joinBlanks(head.replace(/<\w+>/g, BLANK)), text);
-}
-
-/**
- * A shape for people: its message, with an ellipsis for each blank.
+ * A shape for people, with an ellipsis for each blank.
  * @param {string} shape
  */
-export function shapeTitle(shape) {
-  /** @param {string} names */
-  const field = (names) =>
-    new RegExp(String.raw`\b(?:${names})(?:": ?|=)(?:"((?:[^"\\]|\\.)+)|([^\s"{},]+))`).exec(shape)?.slice(1).join('');
-  const [message, cause] = [field('msg|message'), field('err|error|reason')];
-  const title = message && cause && cause !== 'null' ? `${message}: ${cause}` : (message ?? shape);
-  return (
-    stripColours(title)
-      .replace(/<_>( *<_>)*/g, '…')
-      .trim() || 'empty line'
-  );
+export const shapeTitle = (shape) => shape.replace(/<_>( *<_>)*/g, '…').trim() || 'empty line';
+
+/**
+ * The lines of a query with `| detect`, or null if a member cannot run that stage. The server then
+ * refuses the query, or leaves out the member's lines with a warning.
+ * @param {Api} api
+ * @param {LinesRequest} request
+ */
+export async function detectLines(api, request) {
+  /** @type {Set<string>} */
+  const warnings = new Set();
+  try {
+    const { lines } = await api.lines(request, 'true', warnings);
+    return [...warnings].every((warning) => api.warnings.has(warning)) ? lines : null;
+  } catch (error) {
+    if (error instanceof ApiError && [400, 500, 501, 503].includes(error.status)) return null;
+    throw error;
+  }
 }
 
 /**
- * The shapes of lines, most frequent first, each with its lines.
- * @param {Line[]} lines
+ * The lines of a query with their shapes in place of their texts, or null as `detectLines`.
+ * @param {Api} api
+ * @param {LinesRequest} request
+ * @param {string} label the one that is kept beside the level
  */
-export function groupByShape(lines) {
+export function loadShapes(api, request, label) {
+  const query = `${request.query}\n| detect | line_format "{{.${SHAPE}}}" | keep ${label}, detected_level`;
+  return detectLines(api, { ...request, query });
+}
+
+/**
+ * Groups of lines with an equal key, the largest first.
+ * @param {Line[]} lines
+ * @param {(line: Line) => string} keyOf
+ */
+export function groupLines(lines, keyOf = (line) => line.text) {
   /** @type {Map<string, Line[]>} */
   const groups = new Map();
   for (const line of lines) {
-    const shape = shapeOf(line.text);
-    const group = groups.get(shape);
+    const group = groups.get(keyOf(line));
     if (group) group.push(line);
-    else groups.set(shape, [line]);
+    else groups.set(keyOf(line), [line]);
   }
   return [...groups].sort((a, b) => b[1].length - a[1].length);
 }

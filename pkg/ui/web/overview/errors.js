@@ -1,8 +1,9 @@
 // The top of the overview: how many errors, since when, what they say, and the mix of levels.
 
 import { fieldTerm, minimumLevel } from '../common/filter.js';
-import { ERROR, LEVELS, rankOf } from '../common/levels.js';
-import { groupByShape, shapeTitle } from '../common/shapes.js';
+import { ERROR, LEVEL_TITLES, LEVELS, rankOf } from '../common/levels.js';
+import { present, textOf } from '../common/runs.js';
+import { groupLines, NO_SHAPES, shapeTerm, shapeTitle } from '../common/shapes.js';
 import { errorsOf, sum } from '../common/steps.js';
 import { toMs } from '../common/time.js';
 import { Axis, Bars, levelTotals, timeTicks } from '../page/chart.js';
@@ -13,6 +14,7 @@ import { go, hrefOf } from '../page/route.js';
 
 /** @import { Line } from '../common/line.js' */
 /** @import { Chart } from '../common/steps.js' */
+/** @import { ErrorSample } from './survey.js' */
 
 const TOP_SHAPES = 5;
 const FATAL_SHAPES = 2;
@@ -83,30 +85,38 @@ export class Errors {
   }
 
   /**
-   * @param {Line[]} lines the newest errors
+   * Lists the newest errors by shape. Without shapes, it lists the newest error of each service.
+   * @param {ErrorSample} sample
    * @param {boolean} isSample
    * @param {string} label
    */
-  drawShapes(lines, isSample, label) {
+  drawGroups({ lines, hasShapes }, isSample, label) {
     if (this.#list.matches(':focus-within')) return;
-    setText(this.#caption, isSample ? `What the newest ${number(lines.length)} say` : 'What they say');
+    const subject = isSample ? `the newest ${number(lines.length)}` : 'they';
+    setText(this.#caption, hasShapes ? `What ${subject} say` : `Where ${subject} are`);
     let width = 0;
-    const groups = groupByShape(lines);
+    const groups = groupLines(lines, (line) => (hasShapes ? line.text : (line.stream.labels[label] ?? '')));
     /** @param {Line[]} group */
-    const isFatal = (group) => rankOf(group[0].level) < ERROR;
+    const isFatal = (group) => hasShapes && rankOf(group[0].level) < ERROR;
     // Fatal lines are rare and matter most, so they are listed whatever their number.
     const listed = [
       ...new Set([...groups.filter(([, group]) => isFatal(group)).slice(0, FATAL_SHAPES), ...groups]),
     ].slice(0, TOP_SHAPES);
     const others = lines.length - sum(listed.map(([, group]) => group.length));
-    setText(this.#others, others ? `and ${counted(others, 'other error')}` : '');
+    const notes = [others > 0 && `and ${counted(others, 'other error')}`, !hasShapes && NO_SHAPES];
+    setText(this.#others, notes.filter(Boolean).join('. '));
     const items = listed
       .sort((a, b) => b[1].length - a[1].length)
-      .map(([shape, group]) => {
+      .map(([key, group]) => {
         const [name, ...more] = new Set(group.map((line) => line.stream.labels[label] ?? ''));
         const source = shorten(name, MAX_SOURCE_LENGTH) + (more.length ? ` +${more.length}` : '');
         width = Math.max(width, source.length);
-        const href = hrefOf({ terms: [minimumLevel(ERROR), { kind: 'like', value: shape, not: false }] });
+        const href = hrefOf({
+          terms: [minimumLevel(ERROR), hasShapes ? shapeTerm(key, false) : fieldTerm(label, [key])],
+        });
+        const title = hasShapes
+          ? shapeTitle(key)
+          : `newest: ${textOf(present(group.slice(-1), { layout: true, maxLines: 1, maxLength: 200 }).runs)}`;
         return h(
           'li',
           '',
@@ -115,7 +125,7 @@ export class Errors {
             { href },
             h('b', '', number(group.length)),
             h('i', sourceStyle(name), source),
-            h('span', isFatal(group) ? 'fatal' : '', isFatal(group) && h('b', 'level', 'FATAL'), shapeTitle(shape)),
+            h('span', isFatal(group) ? 'fatal' : '', isFatal(group) && h('b', 'level', 'FATAL'), title),
           ),
         );
       });
@@ -135,7 +145,12 @@ export class LevelMix {
       'div',
       'levels',
       ...LEVELS.map((level, rank) =>
-        button(level, () => go({ terms: [{ kind: 'level', ranks: [rank] }] }), `${level} `, this.#counts[rank]),
+        button(
+          level,
+          () => go({ terms: [{ kind: 'level', ranks: [rank] }] }),
+          `${LEVEL_TITLES[rank]} `,
+          this.#counts[rank],
+        ),
       ),
     ),
     this.#total,

@@ -3,9 +3,10 @@
 import { failureOf } from '../common/api.js';
 import { filterOf, minimumLevel } from '../common/filter.js';
 import { ERROR } from '../common/levels.js';
-import { loadSchema, SERVICE_NAME } from '../common/logql.js';
+import { SERVICE_NAME } from '../common/logql.js';
 import { boundsOf, spanOf } from '../common/range.js';
 import { present } from '../common/runs.js';
+import { loadSchema } from '../common/schema.js';
 import { now, SECOND, sleep, toMs } from '../common/time.js';
 import { access, accessEvents } from '../page/access.js';
 import { bindKeys, withCommonCommands } from '../page/commands.js';
@@ -195,12 +196,12 @@ export class Overview {
     if (!api.closed) alerts.setTitle(errors ? counted(errors, 'error') : 'no errors');
     this.#mix.draw(chart);
     const drawErrors = async () => {
-      const [first, lines] = await Promise.all([
+      const [first, sample] = await Promise.all([
         survey.firstOfRise(chart),
-        errors ? survey.countedErrors(ERROR_SAMPLE) : [],
+        errors ? survey.countedErrors(ERROR_SAMPLE) : { lines: [], hasShapes: true },
       ]);
-      this.#errors.drawRise(chart, first, lines.at(-1), survey.label);
-      this.#errors.drawShapes(lines, lines.length < errors, survey.label);
+      this.#errors.drawRise(chart, first, sample.lines.at(-1), survey.label);
+      this.#errors.drawGroups(sample, sample.lines.length < errors, survey.label);
     };
     await Promise.all([drawErrors(), this.services.draw(survey, groups)]);
     [this.#failure, this.#countedAt] = [null, begin];

@@ -1,8 +1,10 @@
 // The table of services, or of namespaces, workloads or pods: worst first.
 
+import { RECORD } from '../common/fields.js';
 import { fieldTerm, minimumLevel } from '../common/filter.js';
 import { ERROR, levelWord } from '../common/levels.js';
-import { present } from '../common/runs.js';
+import { Line } from '../common/line.js';
+import { present, withError } from '../common/runs.js';
 import { errorsOf, sum } from '../common/steps.js';
 import { toMs } from '../common/time.js';
 import { Bars } from '../page/chart.js';
@@ -12,7 +14,6 @@ import { drawRuns, levelStyle } from '../page/line-view.js';
 import { labelTitle, resourceLabels } from '../page/resources.js';
 import { go, hrefOf } from '../page/route.js';
 
-/** @import { Line } from '../common/line.js' */
 /** @import { Group, Survey } from './survey.js' */
 
 const FIRST_ROWS = 12;
@@ -81,9 +82,13 @@ class ServiceRow {
     this.newest.className = `newest ${levelStyle(line.level)}`;
     setText(this.time, moment(toMs(line.ts)));
     setText(this.level, levelWord(line.level));
+    // The header of a line of text would fill the cell, so the server's reading stands for it.
+    const { detected_message: message, detected_error: error = '', status } = line.parsed ?? {};
+    const reading = message && !RECORD.test(line.text) && withError(status ? `${message} ${status}` : message, error);
+    const shown = reading ? new Line(line.ts, reading, line.stream, line.level, null) : line;
     drawRuns(
       this.text,
-      present([line], { layout: true, maxLines: 1, maxLength: 200 }).runs.map(({ text, style }) => ({ text, style })),
+      present([shown], { layout: true, maxLines: 1, maxLength: 200 }).runs.map(({ text, style }) => ({ text, style })),
     );
   }
 }
@@ -247,7 +252,7 @@ export class Services {
     const byteRates = await survey.byteRates().catch(() => new Map());
     for (const row of this.#rows) {
       setText(row.bytes, byteRates.has(row.group.name) ? bytes(byteRates.get(row.group.name)) : '–');
-      for (const line of await survey.newest(row.terms, 1)) row.drawNewest(line);
+      for (const line of await survey.newest(row.terms, 1, row.group.errors > 0)) row.drawNewest(line);
     }
   }
 }

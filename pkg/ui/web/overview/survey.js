@@ -4,13 +4,13 @@ import { fieldTerm, minimumLevel } from '../common/filter.js';
 import { ERROR, LEVELS, rankOf } from '../common/levels.js';
 import { toLogql } from '../common/logql.js';
 import { alignedStart, boundsOf, spanOf, startOf } from '../common/range.js';
-import { groupByShape, shapeOf } from '../common/shapes.js';
+import { detectLines, groupLines, loadShapes } from '../common/shapes.js';
 import { countSteps, errorsOf, findRise, stepSize, sum } from '../common/steps.js';
 import { MINUTE, now, SECOND, toMs, toTs } from '../common/time.js';
 
-/** @import { Api, Count } from '../common/api.js' */
+/** @import { Api, Count, LinesRequest } from '../common/api.js' */
 /** @import { Term } from '../common/filter.js' */
-/** @import { Labels } from '../common/line.js' */
+/** @import { Labels, Line } from '../common/line.js' */
 /** @import { Schema } from '../common/logql.js' */
 /** @import { TimeRange } from '../common/range.js' */
 /** @import { Chart } from '../common/steps.js' */
@@ -18,6 +18,11 @@ import { MINUTE, now, SECOND, toMs, toTs } from '../common/time.js';
 /**
  * The streams with one value of the grouping label. The name is '' for those without it.
  * @typedef {{ name: string, counts: number[][], errors: number, lines: number, errorRate: number, lineRate: number }} Group
+ */
+
+/**
+ * Errors with their shapes as their texts, or as they are if the server cannot tell shapes.
+ * @typedef {{ lines: Line[], hasShapes: boolean }} ErrorSample
  */
 
 const STEPS = 60;
@@ -45,6 +50,7 @@ export class Survey {
    * @param {string} label
    */
   constructor(api, range, schema, label) {
+    api.keepsParsed = true;
     this.api = api;
     this.range = range;
     this.schema = schema;
@@ -58,17 +64,15 @@ export class Survey {
   /**
    * @param {Term[]} terms
    * @param {number} limit
+   * @param {boolean} [detects] the lines get the labels of `| detect`, if the server can run it
    */
-  async newest(terms, limit) {
+  async newest(terms, limit, detects) {
     const { start, end } = boundsOf(this.range);
     const query = toLogql(terms, this.schema);
-    const { lines } = await this.api.lines({
-      query,
-      start: this.#from ? toTs(this.#from) : start,
-      end,
-      limit,
-      direction: 'backward',
-    });
+    /** @type {LinesRequest} */
+    const request = { query, start: this.#from ? toTs(this.#from) : start, end, limit, direction: 'backward' };
+    const detected = detects && (await detectLines(this.api, { ...request, query: `${query} | detect` }));
+    const lines = detected || (await this.api.lines(request)).lines;
     this.#newestTime = Math.max(this.#newestTime, ...lines.map((line) => toMs(line.ts)));
     return lines;
   }
@@ -158,10 +162,13 @@ export class Survey {
    * @param {number} to
    * @param {number} limit
    * @param {'forward' | 'backward'} direction
+   * @returns {Promise<ErrorSample>}
    */
   async #errors(from, to, limit, direction) {
     const query = toLogql([minimumLevel(ERROR)], this.schema);
-    return (await this.api.lines({ query, start: toTs(from), end: toTs(to), limit, direction })).lines;
+    const request = { query, start: toTs(from), end: toTs(to), limit, direction };
+    const shapes = await loadShapes(this.api, request, this.label);
+    return { lines: shapes ?? (await this.api.lines(request)).lines, hasShapes: shapes !== null };
   }
 
   /**
@@ -172,18 +179,19 @@ export class Survey {
     const step = findRise(counts.map(errorsOf));
     if (step < 0) return undefined;
     const begin = start + step * size;
-    const [before, during] = await Promise.all([
+    const samples = await Promise.all([
       this.#errors(begin - 2 * LEAD_STEPS * size, begin, RISE_SAMPLE, 'backward'),
       this.#errors(begin, begin + LEAD_STEPS * size, RISE_SAMPLE, 'forward'),
     ]);
+    const [before, during] = samples.map((sample) => sample.lines);
+    if (!samples.every((sample) => sample.hasShapes)) return during[0];
     const shapes = new Set(
-      groupByShape(during).flatMap(([shape, lines]) => (lines.length * 10 >= during.length ? shape : [])),
+      groupLines(during).flatMap(([shape, lines]) => (lines.length * 10 >= during.length ? shape : [])),
     );
     // A shape that occurred well before the rise does not tell when that began.
-    for (const line of before) if (line.ts < toTs(begin - LEAD_STEPS * size)) shapes.delete(shapeOf(line.text));
+    for (const line of before) if (line.ts < toTs(begin - LEAD_STEPS * size)) shapes.delete(line.text);
     return (
-      [...(before.length < RISE_SAMPLE ? before : []), ...during].find((line) => shapes.has(shapeOf(line.text))) ??
-      during[0]
+      [...(before.length < RISE_SAMPLE ? before : []), ...during].find((line) => shapes.has(line.text)) ?? during[0]
     );
   }
 }

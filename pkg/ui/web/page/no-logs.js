@@ -1,6 +1,7 @@
 // The empty state of a range without any lines.
 
-import { loadSchema, toLogql } from '../common/logql.js';
+import { toLogql } from '../common/logql.js';
+import { loadSchema } from '../common/schema.js';
 import { DAY, HOUR, now, SECOND, toMs, toTs } from '../common/time.js';
 import { access, hasTenantChoice } from './access.js';
 import { button, h } from './dom.js';

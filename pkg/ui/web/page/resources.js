@@ -2,8 +2,9 @@
 
 import { failureOf } from '../common/api.js';
 import { fieldTerm } from '../common/filter.js';
-import { loadSchema, SERVICE_NAME, toLogql } from '../common/logql.js';
+import { SERVICE_NAME, toLogql } from '../common/logql.js';
 import { boundsOf } from '../common/range.js';
+import { loadSchema } from '../common/schema.js';
 import { openDialog } from './dialog.js';
 import { button, fill, form, h, setText, textInput, update } from './dom.js';
 import { number } from './format.js';

@@ -2,6 +2,8 @@
 
 import { ranksOf } from '../common/filter.js';
 import { WARN } from '../common/levels.js';
+import { NO_REQUESTS } from '../common/schema.js';
+import { shapeTerm } from '../common/shapes.js';
 import { SECOND } from '../common/time.js';
 import { arrange, button, h, setText, update } from '../page/dom.js';
 import { describeAway, percent, rate } from '../page/format.js';
@@ -29,8 +31,8 @@ export class Banners {
     this.viewer = viewer;
     this.errors = button('', viewer.commands.errorsOnly.run);
     this.hide = button(
-      '',
-      () => viewer.addFilter([{ kind: 'like', value: this.#loudest.shape, not: true }]),
+      { hidden: true },
+      () => viewer.addFilter([shapeTerm(this.#loudest.shape, true)]),
       'Hide the loudest shape',
     );
     this.flood = h(
@@ -62,13 +64,14 @@ export class Banners {
   }
 
   /** @param {Status} status */
-  draw({ feed, warnings }) {
+  draw({ feed, warnings, lacksRequests }) {
     const { viewer } = this;
     const time = Date.now();
     if (!feed || feed.rates.lines < FLOOD.rate || viewer.paused) this.#calmAt = time;
     if (!feed?.behind) this.#currentAt = time;
     const away = feed?.away ?? [];
     const notices = warnings.map((warning) => `Lines may be absent: ${warning}.`);
+    if (lacksRequests) notices.push(`Lines may be absent: ${NO_REQUESTS}.`);
     if (away.length) notices.push(describeAway(away));
     setText(this.#server, notices.join(' '));
 
@@ -86,8 +89,11 @@ export class Banners {
 
   async #findLoudest() {
     this.#loudest.at = Date.now();
-    const { lines, shapes } = await this.viewer.call('summarizeShapes');
-    if (!shapes.length) return;
+    // The status line reports a lost connection.
+    const summary = await this.viewer.call('summarizeShapes').catch(() => null);
+    this.hide.hidden = !summary?.shapes.length;
+    if (!summary?.shapes.length) return;
+    const { lines, shapes } = summary;
     this.#loudest.shape = shapes[0].shape;
     setText(this.hide, `Hide the loudest shape (${percent(shapes[0].lines, lines)} %)`);
   }

@@ -1,8 +1,9 @@
 // Filters as people read them: one chip for each part that can be removed.
 
 import { writeTerm } from '../common/filter.js';
+import { INFO, UNKNOWN } from '../common/levels.js';
 import { SERVICE_NAME } from '../common/logql.js';
-import { shapeTitle } from '../common/shapes.js';
+import { SHAPE, shapeTitle } from '../common/shapes.js';
 import { labelTitle } from '../page/resources.js';
 
 /** @import { Term } from '../common/filter.js' */
@@ -10,12 +11,23 @@ import { labelTitle } from '../page/resources.js';
 /** @type {Record<string, string>} */
 const SIGNS = { '>=': '≥', '<=': '≤', '!=': '≠' };
 
+/**
+ * @param {number[]} ranks
+ * @returns {string}
+ */
+function levelTitle(ranks) {
+  if (`${ranks}` === `${UNKNOWN}`) return 'no level';
+  const written = writeTerm({ kind: 'level', ranks });
+  if (ranks.includes(INFO) && !ranks.includes(UNKNOWN) && ranks.length < UNKNOWN)
+    return `${levelTitle([...ranks, UNKNOWN])}, not unknown`;
+  return written.replace(/[>!]=|[=>]/, (op) => ` ${SIGNS[op] ?? op} `).replaceAll(',', ', ');
+}
+
 /** @param {Term} term */
 export function termTitle(term) {
-  if (term.kind === 'level')
-    return writeTerm(term)
-      .replace(/>=|[=>]/, (op) => ` ${SIGNS[op] ?? op} `)
-      .replaceAll(',', ', ');
+  if (term.kind === 'level') return levelTitle(term.ranks);
+  if (term.kind === 'field' && term.name === SHAPE && /^!?=$/.test(term.op))
+    return `${term.op === '=' ? '' : 'not '}like “${term.values.map(shapeTitle).join('”, “')}”`;
   if (term.kind === 'field') {
     const values = term.values.map((value) => value || 'none').join(', ');
     return term.name === SERVICE_NAME && term.op === '='

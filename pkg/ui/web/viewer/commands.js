@@ -1,7 +1,9 @@
 // The commands of the viewer, and its menus.
 
+import { failureOf } from '../common/api.js';
 import { addTerms, minimumLevel, searchOf, writeFilter } from '../common/filter.js';
-import { ERROR, INFO, WARN } from '../common/levels.js';
+import { DEBUG, ERROR, INFO, WARN } from '../common/levels.js';
+import { NO_SHAPES, shapeTerm } from '../common/shapes.js';
 import { MINUTE, SECOND, toMs } from '../common/time.js';
 import { withCommonCommands } from '../page/commands.js';
 import { openMenu } from '../page/dialog.js';
@@ -33,11 +35,22 @@ const TIME_MODES = [
 const marks = new Map();
 
 /**
+ * Runs an action with the term that keeps or hides the shape of a line.
+ * @param {Viewer} viewer
  * @param {Details} line
  * @param {boolean} not
- * @returns {Term}
+ * @param {(term: Term) => unknown} action
  */
-const alike = (line, not) => ({ kind: 'like', value: line.shape, not });
+async function withShape(viewer, { ts, identity }, not, action) {
+  try {
+    const shape = await viewer.call('findShape', ts, identity);
+    if (shape === null) viewer.statusLine.say(NO_SHAPES);
+    else if (shape === undefined) viewer.statusLine.say('The server does not find this line');
+    else action(shapeTerm(shape, not));
+  } catch (error) {
+    viewer.statusLine.say(failureOf(error).text);
+  }
+}
 
 /**
  * Runs an action on the line that the user means.
@@ -232,15 +245,19 @@ export function viewerCommands(viewer) {
       errorsOnly: level('Errors only', '1', ERROR),
       warnings: level('Warnings and worse', '2', WARN),
       info: level('Info and worse', '3', INFO),
-      allLevels: level('All levels', '4', INFO + 1),
+      allLevels: level('All levels', '4', DEBUG),
       open: onLine('Open, close the line', 'Enter', () => viewer.toggleEntry(placeOf(viewer.cursor.target()))),
       lineMenu: onLine('Menu of the line', '.', (line) => openLineMenu(viewer, line)),
       context: onLine('Lines around it', 'c', (line) => showContext(viewer, line)),
       follow: onLine('Follow its id', 'r', (line) =>
         line.id ? visit(requestHref(line.id)) : say('This line has no request id'),
       ),
-      hideAlike: onLine('Hide lines alike', 'x', (line) => viewer.addFilter([alike(line, true)])),
-      onlyAlike: onLine('Only lines alike', '', (line) => viewer.addFilter([alike(line, false)])),
+      hideAlike: onLine('Hide lines alike', 'x', (line) =>
+        withShape(viewer, line, true, (term) => viewer.addFilter([term])),
+      ),
+      onlyAlike: onLine('Only lines alike', '', (line) =>
+        withShape(viewer, line, false, (term) => viewer.addFilter([term])),
+      ),
       shapes: command('Group lines alike', 'z', () => openShapes(viewer)),
       select: command('Select lines', 'V', () =>
         viewer.cursor.choose(placeOf(viewer.cursor.target()), !viewer.cursor.origin),
@@ -256,7 +273,9 @@ export function viewerCommands(viewer) {
       save: command('Save as a file', 's', () => openSave(viewer)),
       capture: command('Save as capture', '', () => openSave(viewer, true)),
       alert: command('Alert on this filter', 'A', () => toggleAlert(viewer, searchOf(viewer.toolbar.input.value))),
-      alertAlike: onLine('Alert on lines alike', '', (line) => toggleAlert(viewer, alike(line, false))),
+      alertAlike: onLine('Alert on lines alike', '', (line) =>
+        withShape(viewer, line, false, (term) => toggleAlert(viewer, term)),
+      ),
       wrap: command('Wrap on, off', 'w', () => changeSettings({ wrap: !settings.wrap })),
       layout: command('Lay out JSON and logfmt', 'p', () => changeSettings({ layout: !settings.layout })),
       time: command('Local, UTC, ago, since last', 'T', () => cycleTime(viewer)),

@@ -13,6 +13,8 @@ import { openCountBy } from './reports.js';
 
 const MAX_RAW_LENGTH = 16_384;
 const MAX_VALUE_LENGTH = 500;
+/** A value with several lines is a stack trace, which is read whole. */
+const MAX_TRACE_LENGTH = 16_384;
 
 /**
  * @param {string} text
@@ -36,7 +38,8 @@ export function entryElement(viewer, { ts, text, fields, delay, id, reference })
     button('link', () => toggleColumn(name), 'column'),
   );
   const rows = fields.map((field, index) => {
-    const shown = id && field[1] === id ? h('a', { href: requestHref(id) }, id) : cut(field[1], MAX_VALUE_LENGTH);
+    const maxLength = field[1].includes('\n') ? MAX_TRACE_LENGTH : MAX_VALUE_LENGTH;
+    const shown = id && field[1] === id ? h('a', { href: requestHref(id) }, id) : cut(field[1].trimEnd(), maxLength);
     const slot = h('td');
     const row = h('tr', { tabindex: 0 }, h('th', { scope: 'row' }, field[0]), h('td', '', shown), slot);
     const offer = () => {

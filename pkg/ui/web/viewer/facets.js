@@ -1,12 +1,14 @@
 // The field list: which fields the lines have, and their most frequent values.
 
-import { fieldTerm, parseFilter } from '../common/filter.js';
+import { fieldTerm } from '../common/filter.js';
+import { LEVEL_TITLES, LEVELS } from '../common/levels.js';
 import { SECOND } from '../common/time.js';
 import { arrange, button, h, iconButton, moveFocus, setText, svg, update } from '../page/dom.js';
 import { counted, percent } from '../page/format.js';
 import { changeSettings, settings, toggleColumn } from '../page/settings.js';
 import { openCountBy } from './reports.js';
 
+/** @import { Term } from '../common/filter.js' */
 /** @import { Status } from '../window/log-window.js' */
 /** @import { summarizeFields } from '../window/summaries.js' */
 /** @import { Viewer } from './viewer.js' */
@@ -17,6 +19,17 @@ const REFRESH_INTERVAL = 2 * SECOND;
 
 /** Fields stay open when the filter changes. */
 const opened = new Set(['level', 'service_name']);
+
+/**
+ * Exactly this level or all others, so that the lines agree with the shares.
+ * @param {string} level
+ * @param {string} op
+ * @returns {Term}
+ */
+const levelTerm = (level, op) => ({
+  kind: 'level',
+  ranks: [...LEVELS.keys()].filter((rank) => (LEVELS[rank] === level) === (op === '=')),
+});
 
 class ValueView {
   value = '';
@@ -80,9 +93,12 @@ class Facet {
       this.#list,
       values.map(([value, count], index) => {
         this.#values[index] ??= new ValueView((chosen, op) =>
-          viewer.addFilter(name === 'level' ? parseFilter(name + op + chosen) : [fieldTerm(name, [chosen], op)]),
+          viewer.addFilter([name === 'level' ? levelTerm(chosen, op) : fieldTerm(name, [chosen], op)]),
         );
-        const [view, short] = [this.#values[index], value.slice(0, 200)];
+        const [view, short] = [
+          this.#values[index],
+          name === 'level' ? LEVEL_TITLES[LEVELS.indexOf(value)] : value.slice(0, 200),
+        ];
         view.value = value;
         setText(view.text, short);
         setText(view.share, `${percent(count, lines)}%`);

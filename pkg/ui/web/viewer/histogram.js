@@ -2,7 +2,7 @@
 // a scale of their own. A drag zooms, a click goes to a time.
 
 import { ranksOf } from '../common/filter.js';
-import { ERROR, INFO, LEVELS, WARN } from '../common/levels.js';
+import { DEBUG, ERROR, INFO, LEVEL_TITLES, LEVELS, UNKNOWN, WARN } from '../common/levels.js';
 import { errorsOf, findRise, sum } from '../common/steps.js';
 import { toTs } from '../common/time.js';
 import { Axis, Bars, levelTotals, timeTicks } from '../page/chart.js';
@@ -58,12 +58,12 @@ export class Histogram {
       const attributes = {
         class: level,
         'aria-pressed': String(isOn),
-        title: `${isOn ? 'Hide' : 'Show'} ${level} lines`,
+        title: `${isOn ? 'Hide' : 'Show'} ${rank === UNKNOWN ? 'lines without a level' : `${level} lines`}`,
       };
       return button(
         attributes,
         () => viewer.addFilter([{ kind: 'level', ranks: toggled }]),
-        `${level} `,
+        `${LEVEL_TITLES[rank]} `,
         this.#totals[rank],
       );
     });
@@ -116,7 +116,7 @@ export class Histogram {
     const { counts, start, size } = chart;
     this.#bars.frame(counts.length, HEIGHT, BASE);
     setText(this.#scale[0], compact(this.#bars.stack(counts, [ERROR, 0, WARN], BASE, 1 - BASE)));
-    setText(this.#scale[1], compact(this.#bars.stack(counts, [INFO, INFO + 1], BASE + 1, HEIGHT - BASE - 1)));
+    setText(this.#scale[1], compact(this.#bars.stack(counts, [INFO, UNKNOWN, DEBUG], BASE + 1, HEIGHT - BASE - 1)));
     setText(this.#scale[2], `/ ${duration(size)}`);
     this.#axis.draw(timeTicks(chart));
     setText(this.#errors, counted(sum(counts.map(errorsOf)), 'error'));

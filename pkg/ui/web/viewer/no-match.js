@@ -1,6 +1,6 @@
 // The empty state of a filter, with the changes that would find lines.
 
-import { toLogql } from '../common/logql.js';
+import { DETECTED_LABEL, toLogql } from '../common/logql.js';
 import { boundsOf, spanOf } from '../common/range.js';
 import { DAY, HOUR } from '../common/time.js';
 import { access } from '../page/access.js';
@@ -38,7 +38,9 @@ export async function explainNoMatch(viewer, element) {
       count,
     );
   });
-  const field = terms.filter((term) => term.kind === 'field').find(({ name }) => !schema.labels.includes(name));
+  const field = terms
+    .filter((term) => term.kind === 'field')
+    .find(({ name }) => !schema.labels.includes(name) && !DETECTED_LABEL.test(name));
   const wider = [DAY, 7 * DAY].find((since) => since > spanOf(range));
   const period =
     !isLive || range.from ? 'this range' : `the last ${range.since === HOUR ? 'hour' : duration(range.since)}`;
@@ -51,7 +53,7 @@ export async function explainNoMatch(viewer, element) {
       h(
         'p',
         'hint',
-        `${field.name} is read from labels, metadata, JSON and logfmt. In plain text, search for the value.`,
+        `${field.name} is read from labels, metadata, JSON, logfmt and access logs. In other text, search for the value.`,
       ),
     h(
       'ul',

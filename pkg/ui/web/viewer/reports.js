@@ -2,9 +2,10 @@
 
 import { countQuery, failureOf } from '../common/api.js';
 import { fieldTerm } from '../common/filter.js';
-import { LEVELS } from '../common/levels.js';
-import { PARSERS, toLogql } from '../common/logql.js';
-import { shapeTitle } from '../common/shapes.js';
+import { LEVEL_TITLES } from '../common/levels.js';
+import { toLogql } from '../common/logql.js';
+import { loadSchema, NO_REQUESTS } from '../common/schema.js';
+import { NO_SHAPES, shapeTerm, shapeTitle } from '../common/shapes.js';
 import { sum } from '../common/steps.js';
 import { toTs } from '../common/time.js';
 import { levelTotals } from '../page/chart.js';
@@ -46,7 +47,9 @@ function ranking(viewer, total, items) {
 
 /** @param {Viewer} viewer */
 export async function openShapes(viewer) {
-  const { lines, shapes } = await viewer.call('summarizeShapes');
+  const summary = await viewer.call('summarizeShapes').catch((error) => failureOf(error).text);
+  if (!summary || typeof summary === 'string') return viewer.statusLine.say(summary ?? NO_SHAPES);
+  const { lines, shapes } = summary;
   openDialog(
     'Lines alike',
     'wide',
@@ -58,7 +61,7 @@ export async function openShapes(viewer) {
         lines: count,
         text: shapeTitle(shape),
         style: levelStyle(level),
-        term: (not) => ({ kind: 'like', value: shape, not }),
+        term: (not) => shapeTerm(shape, not),
       })),
     ),
   );
@@ -73,11 +76,11 @@ export async function openCountBy(viewer, name) {
   const { api } = viewer.screen;
   const body = h('div', '', h('p', 'hint', 'Counting …'));
   openDialog(`Lines by ${name}`, 'broad', body);
-  const schema = await viewer.schema;
-  const filtered = toLogql(viewer.terms, schema);
-  const query = `${filtered}\n${schema.labels.includes(name) || filtered.includes(PARSERS) ? '' : PARSERS} | ${name}!=""`;
+  const terms = [...viewer.terms, fieldTerm(name, [''], '!=')];
   const { from, to } = viewer.fixedRange();
   try {
+    const schema = await loadSchema(api, toTs(from), toTs(to), terms);
+    const query = toLogql(terms, schema);
     const [total, top] = await Promise.all([
       api.count(query, toTs(from), toTs(to)),
       api.json('query', {
@@ -96,6 +99,7 @@ export async function openCountBy(viewer, name) {
     fill(
       body,
       h('p', 'hint', `${rangeName(viewer.range)}: ${counted(total, 'line')} with this field`),
+      schema.accessLines === 'unread' && h('p', 'why', `Lines may be absent: ${NO_REQUESTS}.`),
       ranking(
         viewer,
         total,
@@ -121,7 +125,7 @@ export function openChartTable({ status }) {
     const cells = levelTotals(counts.slice(step, step + width)).map((count) => h('td', '', number(count)));
     rows.push(h('tr', '', h('th', { scope: 'row' }, moment(start + step * size)), ...cells));
   }
-  const head = h('tr', '', ...['from', ...LEVELS].map((name) => h('th', { scope: 'col' }, name)));
+  const head = h('tr', '', ...['from', ...LEVEL_TITLES].map((name) => h('th', { scope: 'col' }, name)));
   openDialog('Lines by time and level', 'broad', h('table', 'figures', h('thead', '', head), h('tbody', '', ...rows)));
 }
 

@@ -2,8 +2,9 @@
 
 import { failureOf } from '../common/api.js';
 import { addTerms } from '../common/filter.js';
-import { followedId, loadSchema } from '../common/logql.js';
+import { followedId } from '../common/logql.js';
 import { alignedStart, boundsOf, startOf } from '../common/range.js';
+import { loadSchema } from '../common/schema.js';
 import { HISTOGRAM_STEPS, stepSize } from '../common/steps.js';
 import { HOUR, now, SECOND, toMs } from '../common/time.js';
 import { access, accessEvents } from '../page/access.js';

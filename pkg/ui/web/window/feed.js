@@ -181,7 +181,7 @@ export class Feed {
 
   /** @param {Frame} frame */
   onFrame(frame) {
-    const lines = decodeLines(frame.streams ?? []);
+    const lines = decodeLines(frame.streams ?? [], this.log.api.keepsParsed);
     if (lines.length || frame.resume) this.#pastToken = !frame.resume;
     for (const { type, what, member } of frame.notices ?? []) {
       if (type === 'away') this.#away.set(what, member ?? '');

@@ -80,6 +80,7 @@ export class LogWindow {
   constructor(api, options, onStatus) {
     const { terms, schema, range, phone } = options;
     const limits = phone ? PHONE : DESKTOP;
+    api.keepsParsed = terms.some((term) => term.kind === 'logql');
     this.api = api;
     this.options = options;
     this.onStatus = onStatus;
@@ -293,6 +294,7 @@ export class LogWindow {
       feed,
       failure: this.loader.failure,
       warnings: [...this.api.warnings],
+      lacksRequests: this.options.schema.accessLines === 'unread',
       search: this.search?.status(found ? store.indexOf(found.ts, found.id) : -1) ?? null,
     };
   }

@@ -1,11 +1,12 @@
 // Finding places in the log. What is not loaded is looked up on the server.
 
-import { correlationId, fieldsOf, LEVEL_NAMES } from '../common/fields.js';
+import { fieldsOf, LEVEL_NAMES } from '../common/fields.js';
 import { fieldTerm, minimumLevel } from '../common/filter.js';
+import { idsOf } from '../common/ids.js';
 import { ERROR, rankOf } from '../common/levels.js';
-import { hashOf, Line } from '../common/line.js';
+import { hashOf, identityOf, Line } from '../common/line.js';
 import { toLogql } from '../common/logql.js';
-import { shapeOf } from '../common/shapes.js';
+import { detectLines, SHAPE } from '../common/shapes.js';
 import { nextTs, SECOND, toMs, toTs } from '../common/time.js';
 import { entryAt, entryStart } from './entries.js';
 import { Gap } from './store.js';
@@ -17,6 +18,8 @@ import { Gap } from './store.js';
 /** @typedef {NonNullable<ReturnType<typeof describe>>} Details */
 
 const MAX_FIELDS = 200;
+/** Bounds the search among lines with one timestamp and one beginning. */
+const MAX_EQUAL_LINES = 5000;
 /** Bounds a seek whose matches on the server are none here. */
 const MAX_LOOKUPS = 20;
 
@@ -136,9 +139,27 @@ export function describe(log, place) {
     reference: `${line.ts}.${hash}.${equalLines(store, line.ts, hash).indexOf(line)}`,
     stream: streamTerms(line),
     fields: [...fieldsOf(line)].slice(0, MAX_FIELDS),
-    id: correlationId(line),
-    shape: shapeOf(line.text),
+    id: idsOf(line)[0] ?? '',
+    identity: identityOf(line),
   };
+}
+
+/**
+ * The shape of a line. It is null if the server cannot tell shapes, and undefined if it does not
+ * find the line.
+ * @param {LogWindow} log
+ * @param {Ts} ts
+ * @param {string} identity
+ */
+export async function findShape({ api, query: filter }, ts, identity) {
+  // Many lines may have this timestamp. A shape has one line, so it can follow the text.
+  const start = /^[ -~]{0,100}/.exec(identity.slice(identity.lastIndexOf('\0') + 1))?.[0];
+  const stages = `|= ${JSON.stringify(start)} | detect | line_format "{{__line__}}\\n{{.${SHAPE}}}"`;
+  const request = { query: `${filter}\n${stages}`, start: ts, end: nextTs(ts), limit: MAX_EQUAL_LINES };
+  const lines = await detectLines(api, { ...request, direction: 'forward' });
+  if (!lines) return null;
+  const found = lines.map(identityOf).find((other) => other.slice(0, other.lastIndexOf('\n')) === identity);
+  return found?.slice(identity.length + 1);
 }
 
 /**

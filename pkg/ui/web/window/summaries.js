@@ -2,8 +2,8 @@
 
 import { fieldsOf, LEVEL_NAMES } from '../common/fields.js';
 import { ERROR, LEVELS, rankOf } from '../common/levels.js';
-import { groupByShape } from '../common/shapes.js';
-import { toMs } from '../common/time.js';
+import { groupLines, loadShapes } from '../common/shapes.js';
+import { nextTs, toMs } from '../common/time.js';
 
 /** @import { LogWindow } from './log-window.js' */
 
@@ -51,10 +51,22 @@ export function summarizeFields(log) {
   };
 }
 
-/** @param {LogWindow} log */
-export function summarizeShapes(log) {
-  const lines = sample(log);
-  const shapes = groupByShape(lines).slice(0, MAX_SHAPES);
+/**
+ * The shapes of the lines in the time of the sample, or null if the server cannot tell them.
+ * @param {LogWindow} log
+ */
+export async function summarizeShapes(log) {
+  const { api, query, options } = log;
+  const loaded = sample(log);
+  if (!loaded.length) return { lines: 0, shapes: [] };
+  const range = { start: loaded[0].ts, end: nextTs(loaded[loaded.length - 1].ts) };
+  const lines = await loadShapes(
+    api,
+    { query, ...range, limit: SAMPLE_LINES, direction: 'backward' },
+    options.schema.service,
+  );
+  if (!lines) return null;
+  const shapes = groupLines(lines).slice(0, MAX_SHAPES);
   return {
     lines: lines.length,
     shapes: shapes.map(([shape, group]) => ({ shape, lines: group.length, level: group[0].level })),

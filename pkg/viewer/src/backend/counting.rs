@@ -6,13 +6,14 @@ use std::time::Duration;
 use tailwater_client::Error;
 use tailwater_client::query::pages::decode_response;
 use tailwater_client::response::{MetricSeries, QueryResult};
+use tailwater_meaning::level;
 use tailwater_model::Timestamp;
 use tailwater_terminal::Screen;
 use tailwater_terminal::report::printed_warnings;
 
 use super::Backend;
 use crate::counts::{Counts, Steps};
-use crate::line::{LEVEL_LABEL, rank_of};
+use crate::line::rank_of;
 use crate::time::{MILLISECOND, NANOSECOND, TimeRange, step_end};
 
 /// One count in the answer to [`counting_query`].
@@ -90,7 +91,7 @@ impl Backend {
         let mut all = Vec::new();
         for MetricSeries { labels, samples } in &series {
             let group = labels.get(label).unwrap_or_default();
-            let rank = rank_of(labels.get(LEVEL_LABEL).unwrap_or_default());
+            let rank = rank_of(labels.get(level::LABEL).unwrap_or_default());
             all.extend(samples.iter().map(|sample| Sample {
                 group: group.to_owned(),
                 time: Timestamp((sample.seconds.round() as i64).saturating_mul(1_000_000_000)),
@@ -103,7 +104,7 @@ impl Backend {
 }
 
 fn counting_query(query: &str, label: &str, length: &str) -> String {
-    let by = if label == LEVEL_LABEL { label.to_owned() } else { format!("{label}, {LEVEL_LABEL}") };
+    let by = if label == level::LABEL { label.to_owned() } else { format!("{label}, {}", level::LABEL) };
     // The line break ends a comment, and a line with a parser's error would fail the count.
     format!("sum by ({by}) (count_over_time({query}\n| drop __error__, __error_details__ [{length}]))")
 }

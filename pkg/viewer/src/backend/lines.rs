@@ -14,12 +14,33 @@ use tailwater_terminal::Screen;
 use tailwater_terminal::report::printed_warnings;
 
 use super::{Backend, Event};
-use crate::fields::ID_NAMES;
 use crate::filter::{Kind, Schema, Term, to_filter, to_logql};
 use crate::line::{Line, LineBuilder};
 use crate::time::{NANOSECOND, TimeRange, end_of, now};
 use crate::window::Side;
 
+/// The spellings of metadata with an ID. LogQL compares names exactly, so a query lists them.
+const ID_LABELS: [&str; 19] = [
+    "request_id",
+    "requestId",
+    "requestID",
+    "RequestId",
+    "req_id",
+    "reqId",
+    "rid",
+    "correlation_id",
+    "correlationId",
+    "CorrelationId",
+    "trace_id",
+    "traceId",
+    "traceID",
+    "TraceId",
+    "x_request_id",
+    "x_correlation_id",
+    "http_x_request_id",
+    "aws_request_id",
+    "otelTraceID",
+];
 const LINES_PER_REQUEST: u64 = 5000;
 /// The time in which a frame's lines gather, so that they are merged at once.
 const BATCH_DELAY: Duration = Duration::from_millis(5);
@@ -62,8 +83,8 @@ impl Backend {
         };
         let other_terms: Vec<_> = terms.iter().filter(|term| term.value_of(Kind::Id) != Some(id)).cloned().collect();
         let mut filter = to_filter(&other_terms, schema);
-        let has_id = |name: &&str| Condition::label(&label_name(name), MatchOp::Eq, id);
-        let in_metadata = Condition::Any(ID_NAMES.iter().map(has_id).collect());
+        let has_id = |name: &&str| Condition::label(name, MatchOp::Eq, id);
+        let in_metadata = Condition::Any(ID_LABELS.iter().map(has_id).collect());
 
         let mut only_in_metadata = filter.clone();
         only_in_metadata.push(Stage::Drop(TextMatch::Contains(id.to_owned())));

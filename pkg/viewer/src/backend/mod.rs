@@ -1,6 +1,7 @@
 //! The viewer's requests to its server. Each runs as a task, and reports through one channel.
 
 mod counting;
+mod detection;
 mod lines;
 
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use tailwater_model::format::capture::number;
 use super::LEVEL_STYLES;
 use super::row::{DIM, PLAIN, REVERSE, Row, coloured};
 use crate::counts::{Counts, Steps, add_counts, errors_of, lines_of, rise_of};
-use crate::line::{LEVELS, WARN};
+use crate::line::{LEVELS, UNKNOWN, WARN};
 use crate::log::Log;
 use crate::time::{NANOSECOND, TimeRange, multiple, round_down, step_end, whole_steps};
 use crate::window::Side;
@@ -147,8 +147,8 @@ pub(super) fn legend(total: &Counts, cells: usize) -> Row {
     let mut row = Row::default();
     for (rank, lines) in total.iter().enumerate().filter(|(_, lines)| **lines > 0) {
         let gap = if row.width() == 0 { "" } else { "  " };
-        let item =
-            Row::of(gap, PLAIN).with(LEVELS[rank], LEVEL_STYLES[rank]).with(&format!(" {}", number(*lines)), PLAIN);
+        let name = if rank == UNKNOWN { "no level" } else { LEVELS[rank].name() };
+        let item = Row::of(gap, PLAIN).with(name, LEVEL_STYLES[rank]).with(&format!(" {}", number(*lines)), PLAIN);
 
         if row.width() + item.width() > cells {
             break;

@@ -8,9 +8,10 @@ use tailwater_model::format::capture::{count, number};
 use tailwater_terminal::render::source_name;
 use tailwater_terminal::style::SourceColour;
 
+use super::pretty::laid_out;
 use super::row::{BOLD, DIM, PLAIN, Row, coloured};
 use super::{Clock, LEVEL_STYLES, Settings};
-use crate::fields::{self, LEVEL_NAMES, MESSAGE_NAMES, Parsed, TIME_NAMES, fields_of, is_among};
+use crate::fields::fields_of;
 use crate::line::{Line, Place};
 use crate::log::{Alignment, Log};
 use crate::time::{SECOND, now, round_down};
@@ -197,6 +198,7 @@ impl<'a> Layout<'a> {
 
     /// Lays out the text of an entry. A closed one shows its first lines and those with a match.
     fn entry_text(&self, entry: Range<usize>, cells: usize, is_opened: bool) -> Vec<Row> {
+        let metadata = self.log.window.lines[entry.start].metadata();
         let lines = self.log.window.lines.range(entry);
         // An empty line has one part too.
         let parts = lines.flat_map(|line| line.text.lines().chain(line.text.is_empty().then_some("")));
@@ -206,7 +208,8 @@ impl<'a> Layout<'a> {
         let mut hidden = 0;
         for (index, part) in parts.enumerate() {
             if is_opened || index < LEADING_LINES || (rows.len() < MAX_HIT_ROWS && is_hit(part)) {
-                rows.extend(self.text_rows(part, cells, is_opened));
+                let metadata = if index == 0 { &metadata[..] } else { &[] };
+                rows.extend(self.text_rows(part, metadata, cells, is_opened));
             } else {
                 hidden += 1;
             }
@@ -223,7 +226,7 @@ impl<'a> Layout<'a> {
         rows
     }
 
-    fn text_rows(&self, text: &str, cells: usize, is_opened: bool) -> Vec<Row> {
+    fn text_rows(&self, text: &str, metadata: &[(&str, &str)], cells: usize, is_opened: bool) -> Vec<Row> {
         let Settings { wraps, lays_out, scroll, .. } = *self.settings;
         let max_bytes = if is_opened {
             MAX_OPENED_BYTES
@@ -233,13 +236,9 @@ impl<'a> Layout<'a> {
             // One row needs only the start of a line, even with wide signs and colour codes.
             (8 * (scroll + cells) + 200).min(MAX_SHOWN_BYTES)
         };
-        let shown = prefix(text, max_bytes);
 
-        let as_fields = if lays_out && !is_opened { laid_out(prefix(text, MAX_SHOWN_BYTES)) } else { None };
-        let mut row = as_fields.unwrap_or_else(|| Row::of(shown, PLAIN));
-        if shown.len() < text.len() {
-            row = row.with(&format!(" … {} more", count((text.len() - shown.len()) as u64, "byte")), DIM);
-        }
+        let pretty = if lays_out && !is_opened { laid_out(text, metadata, max_bytes) } else { None };
+        let mut row = pretty.unwrap_or_else(|| as_written(text, max_bytes));
         if let Some(search) = &self.log.search {
             row = row.highlighted(&search.regex);
         }
@@ -316,8 +315,10 @@ impl<'a> Layout<'a> {
 
         let mut rows = Vec::new();
         for (name, value) in &fields {
-            let parts = Row::of(prefix(value, MAX_SHOWN_BYTES), PLAIN).wrapped(value_cells);
-            for (index, part) in parts.into_iter().enumerate() {
+            // A stack trace keeps its line breaks.
+            let lines = prefix(value, MAX_SHOWN_BYTES).trim_end().split('\n');
+            let parts = lines.flat_map(|line| Row::of(line.trim_end(), PLAIN).wrapped(value_cells));
+            for (index, part) in parts.enumerate() {
                 let name = Row::of(if index == 0 { name } else { "" }, DIM).fitted(name_cells);
                 rows.push(Row::of("    ", PLAIN).then(name).with("  ", PLAIN).then(part));
             }
@@ -344,25 +345,16 @@ impl<'a> Layout<'a> {
     }
 }
 
-/// Lays out JSON or logfmt with the message first, and without level and time, which have columns.
-fn laid_out(text: &str) -> Option<Row> {
-    let Parsed { mut fields, is_whole } = fields::parse(text);
-    let message_index = fields.iter().position(|(name, _)| is_among(name, &MESSAGE_NAMES));
-    let message = message_index.map(|index| fields.remove(index).1);
-    fields.retain(|(name, _)| !is_among(name, &LEVEL_NAMES) && !is_among(name, &TIME_NAMES));
-    if !is_whole || (message.is_none() && fields.is_empty()) {
-        return None;
+fn as_written(text: &str, max_bytes: usize) -> Row {
+    let shown = prefix(text, max_bytes);
+    let row = Row::of(shown, PLAIN);
+    match text.len() - shown.len() {
+        0 => row,
+        hidden => row.with(&format!(" … {} more", count(hidden as u64, "byte")), DIM),
     }
-
-    let mut row = Row::of(&message.unwrap_or_default(), PLAIN);
-    for (name, value) in &fields {
-        let gap = if row.width() == 0 { "" } else { "  " };
-        row = row.with(&format!("{gap}{name}="), DIM).with(value, PLAIN);
-    }
-    Some(row)
 }
 
-fn prefix(text: &str, max_bytes: usize) -> &str {
+pub(super) fn prefix(text: &str, max_bytes: usize) -> &str {
     &text[..text.floor_char_boundary(max_bytes)]
 }
 

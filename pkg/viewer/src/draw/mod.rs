@@ -4,6 +4,7 @@ mod chart;
 mod dialog;
 mod lines;
 mod overview;
+mod pretty;
 mod row;
 mod settings;
 mod status;
@@ -11,6 +12,7 @@ mod status;
 use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
+use tailwater_filter::MatchOp;
 use tailwater_model::format::capture::number;
 
 pub(crate) use self::chart::{Brush, Chart};
@@ -18,7 +20,7 @@ pub(crate) use self::row::Charset;
 use self::row::{BOLD, DIM, PLAIN, Row, coloured};
 pub(crate) use self::settings::{Clock, Settings};
 use crate::app::{App, Mode, Screen};
-use crate::filter::{self, Kind, Operator, Term};
+use crate::filter::{self, Kind, Operator, SHAPE, Term};
 use crate::line::LEVELS;
 use crate::log::Log;
 use crate::route::DEFAULT_SINCE;
@@ -36,6 +38,7 @@ const LEVEL_STYLES: [Style; LEVELS.len()] = [
     coloured(AnsiColor::Yellow),
     coloured(AnsiColor::Green),
     DIM,
+    PLAIN,
 ];
 
 /// Returns one text for each row of the screen.
@@ -116,6 +119,9 @@ fn title(log: &Log, settings: &Settings, width: usize) -> Row {
 fn term_text(term: &Term, service_label: &str) -> String {
     match term {
         Term::Field { name, op: Operator::EQUAL, values } if name == service_label => values.join(" "),
+        Term::Field { name, op: Operator::Match(op @ (MatchOp::Eq | MatchOp::Neq)), values } if name == SHAPE => {
+            format!("{}like \"{}\"", if *op == MatchOp::Eq { "" } else { "not " }, values.join("\", \""))
+        }
         Term::Pattern(pattern) if pattern.kind == Kind::Anywhere => {
             format!("{}: /{}", if pattern.is_negated { "HIDE" } else { "GREP" }, pattern.value)
         }

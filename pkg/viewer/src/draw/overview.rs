@@ -4,10 +4,10 @@ use tailwater_model::format::capture::{count, number};
 
 use super::chart::{Chart, legend};
 use super::dialog::marks;
+use super::pretty::statement;
 use super::row::{BOLD, DIM, PLAIN, Row};
 use super::{LEVEL_STYLES, Settings, length_text};
 use crate::counts::{errors_of, lines_of};
-use crate::fields::strip_colours;
 use crate::line::ERROR;
 use crate::overview::{Overview, Service, Summary};
 
@@ -96,9 +96,8 @@ fn figures(service: &Service, summary: &Summary, width: usize) -> Row {
     let chart = Chart::of_whole_bars(&service.steps, summary.range, summary.step, CURVE_CELLS);
     let curve = chart.row(lines_of, None).fitted(CURVE_CELLS);
 
-    let text = service.newest.as_ref().map_or("", |line| &line.text);
-    let text = strip_colours(&text[..text.floor_char_boundary(4 * width)]);
-    rates.then(curve).with("  ", PLAIN).with(text.lines().next().unwrap_or_default(), DIM)
+    let text = service.newest.as_ref().map(|line| statement(&line.reading())).unwrap_or_default();
+    rates.then(curve).with("  ", PLAIN).with(&text[..text.floor_char_boundary(4 * width)], DIM)
 }
 
 fn rate(value: f64) -> String {

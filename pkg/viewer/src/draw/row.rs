@@ -35,6 +35,9 @@ pub(crate) struct Charset {
 }
 
 impl Charset {
+    #[cfg(test)]
+    pub(super) const MONOCHROME: Self = Self { has_colours: false, is_ascii: false };
+
     pub(crate) fn detect(no_color: bool) -> Self {
         let locale = ["LC_ALL", "LC_CTYPE", "LANG"]
             .into_iter()
@@ -305,7 +308,7 @@ impl Row {
 mod tests {
     use super::*;
 
-    const MONOCHROME: Charset = Charset { has_colours: false, is_ascii: false };
+    const MONOCHROME: Charset = Charset::MONOCHROME;
 
     #[test]
     fn text_cannot_steer_the_terminal() {

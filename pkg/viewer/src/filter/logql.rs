@@ -1,11 +1,30 @@
 //! Translation of the viewer's terms into a [`Filter`].
 
 use tailwater_filter::{Condition, Filter, MatchOp, Matcher, Stage, TextMatch, matcher, one_of};
+use tailwater_meaning::level;
+use tailwater_meaning::shape::BLANK;
 
 use super::{Kind, LevelSet, Operator, Pattern, Term};
-use crate::line::{DETECTED_LEVELS, INFO, LEVEL_LABEL};
+use crate::fields::REQUEST_FIELDS;
+use crate::line::{DETECTED_LEVELS, UNKNOWN};
 
 const SERVICE_LABELS: [&str; 6] = ["service_name", "app", "service", "job", "container", "namespace"];
+
+/// The label in which `| detect` gives the shape of a line.
+pub(crate) const SHAPE: &str = "detected_shape";
+/// The labels that only `| detect` makes.
+const DETECTED_LABELS: [&str; 4] = [SHAPE, "detected_message", "detected_error", "detected_id"];
+
+/// The use of the stage `| detect`, which is slower than the parsers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Detection {
+    /// Only the labels that nothing else makes need it.
+    OnDemand,
+    /// The fields of requests need it too, because some lines are those of access logs.
+    OfRequests,
+    /// The filter needs it, and the server does not know it.
+    Refused,
+}
 
 /// Properties of the stored lines that the translation depends on.
 #[derive(Clone, Debug)]
@@ -14,6 +33,7 @@ pub(crate) struct Schema {
     pub(crate) labels: Vec<String>,
     /// The label that names a service.
     pub(crate) service: String,
+    pub(crate) detection: Detection,
 }
 
 impl Schema {
@@ -25,40 +45,65 @@ impl Schema {
 
         let known = SERVICE_LABELS.into_iter().find(|name| labels.iter().any(|label| label == name));
         let service = known.unwrap_or(&labels[0]).to_owned();
-        Self { labels, service }
+        Self { labels, service, detection: Detection::OnDemand }
     }
+
+    /// Returns the sentence that tells the user of a filter that cannot be run exactly.
+    pub(crate) fn note(&self) -> Option<&'static str> {
+        let note = "No | detect on this server: shapes match by their words, and no field of an access log matches";
+        (self.detection == Detection::Refused).then_some(note)
+    }
+}
+
+/// Returns true for the labels that only `| detect` makes.
+pub(crate) fn is_detected(name: &str) -> bool {
+    DETECTED_LABELS.contains(&name)
 }
 
 pub(crate) fn to_logql(terms: &[Term], schema: &Schema) -> String {
     to_filter(terms, schema).to_logql()
 }
 
-/// Orders the stages by their cost: text, then levels, then fields that need a parser.
+/// Orders the stages by their cost: text, then levels, then fields that need a parser, then
+/// those that need `| detect`.
 pub(crate) fn to_filter(terms: &[Term], schema: &Schema) -> Filter {
     let written = terms.iter().find_map(|term| term.value_of(Kind::Logql));
     let mut selector = Vec::new();
     let mut is_selective = false;
     let mut line_stages = Vec::new();
     let mut field_stages = Vec::new();
+    let mut detected_stages = Vec::new();
     let mut needs_parsers = false;
 
     for term in terms {
         match term {
             Term::Levels(_) => {}
             Term::Pattern(pattern) => line_stages.extend(pattern_stages(pattern, schema)),
+            Term::Field { name, op: Operator::Match(op @ (MatchOp::Eq | MatchOp::Neq)), values }
+                if name == SHAPE && schema.detection == Detection::Refused =>
+            {
+                let alternatives: Vec<_> = values.iter().map(|shape| words_of(shape)).collect();
+                let words = TextMatch::Regex(alternatives.join("|"));
+                line_stages.push(if *op == MatchOp::Eq { Stage::Keep(words) } else { Stage::Drop(words) });
+            }
             Term::Field { name, op, values } => {
                 let is_label = schema.labels.contains(name);
-                needs_parsers |= !is_label;
+                needs_parsers |= !is_label && !is_detected(name);
+
+                let is_of_request =
+                    schema.detection == Detection::OfRequests && REQUEST_FIELDS.contains(&name.as_str());
+                let needs_detect = !is_label && (is_detected(name) || is_of_request);
+                let stages = if needs_detect { &mut detected_stages } else { &mut field_stages };
                 match *op {
                     Operator::Order(comparison) => {
-                        field_stages.push(Stage::Compare { name: name.clone(), comparison, operand: values.concat() });
+                        stages.push(Stage::Compare { name: name.clone(), comparison, operand: values.concat() });
                     }
                     Operator::Match(op) if is_label && written.is_none() => {
                         is_selective |= op == MatchOp::Eq && !values.iter().any(String::is_empty);
                         selector.push(values_matcher(name, op, values));
                     }
                     Operator::Match(op) => {
-                        field_stages.push(Stage::Labels(Condition::Label(values_matcher(name, op, values))));
+                        stages.push(Stage::Labels(Condition::Label(values_matcher(name, op, values))));
                     }
                 }
             }
@@ -77,7 +122,23 @@ pub(crate) fn to_filter(terms: &[Term], schema: &Schema) -> Filter {
         filter.push(Stage::ParseFields);
     }
     filter.extend(field_stages);
+    if !detected_stages.is_empty() {
+        filter.push(Stage::Detect);
+    }
+    filter.extend(detected_stages);
     filter
+}
+
+/// Returns an expression for the words of a shape's message. The error may stand anywhere in a
+/// line, so it counts only if the message has no word.
+fn words_of(shape: &str) -> String {
+    for part in shape.replace(BLANK, " ").split(": ") {
+        let words: Vec<_> = part.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty()).collect();
+        if !words.is_empty() {
+            return words.join(".*");
+        }
+    }
+    r"^\PL*$".to_owned()
 }
 
 fn values_matcher(name: &str, op: MatchOp, values: &[String]) -> Matcher {
@@ -93,17 +154,17 @@ fn level_stage(levels: LevelSet) -> Option<Stage> {
         return None;
     }
 
-    // Info stands for all unknown levels, so with it the stage names what to leave out.
-    let has_info = levels.contains(INFO);
-    let mut named: Vec<&str> = Vec::new();
-    for (rank, names) in DETECTED_LEVELS.into_iter().enumerate() {
-        if levels.contains(rank) != has_info {
-            named.extend(names);
+    // The last rank stands for all other values, so with it the stage names what to leave out.
+    let has_unknown = levels.contains(UNKNOWN);
+    let mut named = Vec::new();
+    for (rank, detected) in DETECTED_LEVELS.into_iter().enumerate() {
+        if levels.contains(rank) != has_unknown {
+            named.extend(detected.iter().map(|level| level.name()));
         }
     }
 
-    let op = if has_info { MatchOp::NotRe } else { MatchOp::Re };
-    Some(Stage::Labels(Condition::label(LEVEL_LABEL, op, &one_of(&named))))
+    let op = if has_unknown { MatchOp::NotRe } else { MatchOp::Re };
+    Some(Stage::Labels(Condition::label(level::LABEL, op, &one_of(&named))))
 }
 
 fn pattern_stages(pattern: &Pattern, schema: &Schema) -> Vec<Stage> {

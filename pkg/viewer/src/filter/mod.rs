@@ -3,16 +3,15 @@
 //! Invariant: both viewers translate the cases of pkg/ui/tests/filter-cases.json alike.
 
 mod logql;
-pub(crate) mod shape;
 mod syntax;
 
 use regex::Regex;
 use tailwater_filter::{Comparison, MatchOp, label_name};
 
-pub(crate) use self::logql::{Schema, to_filter, to_logql};
+pub(crate) use self::logql::{Detection, SHAPE, Schema, is_detected, to_filter, to_logql};
 pub use self::syntax::parse;
 pub(crate) use self::syntax::{unquote, write};
-use crate::line::LEVELS;
+use crate::line::{INFO, LEVELS, UNKNOWN};
 
 /// Compiles an expression of this program. No input reaches it.
 pub(crate) fn fixed(pattern: &str) -> Regex {
@@ -30,7 +29,7 @@ pub enum Kind {
     Anywhere,
     /// The line belongs to a request with this ID.
     Id,
-    /// The line has the shape of this text.
+    /// The line matches a pattern of LogQL.
     Like,
     /// A query of LogQL, as the user wrote it.
     Logql,
@@ -65,16 +64,21 @@ impl Operator {
     pub(crate) const EQUAL: Self = Self::Match(MatchOp::Eq);
 }
 
+/// Returns the rank by which filters compare a level. Lines without a level count as info.
+fn severity_of(rank: usize) -> usize {
+    if rank == UNKNOWN { INFO } else { rank }
+}
+
 /// A set of levels, with one bit per rank.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LevelSet(u8);
 
 impl LevelSet {
-    const ALL: Self = Self::down_to(LEVELS.len() - 1);
+    const ALL: Self = Self((1 << LEVELS.len()) - 1);
 
     /// Returns the level of this rank and all worse ones.
-    const fn down_to(rank: usize) -> Self {
-        Self((2 << rank) - 1)
+    fn down_to(rank: usize) -> Self {
+        Self::from_ranks((0..LEVELS.len()).filter(|other| severity_of(*other) <= rank))
     }
 
     fn from_ranks(ranks: impl Iterator<Item = usize>) -> Self {
@@ -128,6 +132,11 @@ impl Term {
 
     pub(crate) fn field(name: &str, values: Vec<String>) -> Self {
         Self::Field { name: label_name(name), op: Operator::EQUAL, values }
+    }
+
+    /// Keeps the lines of a shape with [`MatchOp::Eq`], and leaves them out with [`MatchOp::Neq`].
+    pub(crate) fn shape(op: MatchOp, shape: String) -> Self {
+        Self::Field { name: SHAPE.to_owned(), op: Operator::Match(op), values: vec![shape] }
     }
 
     /// Keeps the level of this rank and worse ones.
@@ -210,13 +219,24 @@ mod tests {
         let file: serde_json::Value =
             serde_json::from_str(include_str!("../../../ui/tests/filter-cases.json")).unwrap();
         let labels = serde_json::from_value(file["schema"]["labels"].clone()).unwrap();
-        let schema = Schema { labels, service: file["schema"]["service"].as_str().unwrap().to_owned() };
+        let mut schema = Schema::new(labels);
 
         for case in file["cases"].as_array().unwrap() {
             let terms = parse(case["input"].as_str().unwrap());
+            schema.detection = if case["accessLog"] == true { Detection::OfRequests } else { Detection::OnDemand };
             assert_eq!(to_logql(&terms, &schema), case["logql"], "{case}");
             assert_eq!(parse(&write(&terms)), terms, "{case}");
         }
+    }
+
+    #[test]
+    fn shapes_become_words_where_detect_is_refused() {
+        let schema = Schema { detection: Detection::Refused, ..Schema::new(Vec::new()) };
+        let stages = |text| to_filter(&parse(text), &schema).stages_to_logql();
+
+        assert_eq!(stages(r#"detected_shape!="job <_> failed: timeout""#), r#"!~ "job.*failed""#);
+        assert_eq!(stages(r#"detected_shape="GET /a/<_> 502","<_>: up""#), r#"|~ "GET.*a.*502|up""#);
+        assert!(!stages("status>=500").contains("detect"));
     }
 
     #[test]

@@ -7,9 +7,10 @@ use std::sync::LazyLock;
 
 use regex::{Captures, Regex};
 use tailwater_filter::{Comparison, MatchOp, label_name};
+use tailwater_meaning::Level;
 
-use super::{Kind, LevelSet, Operator, Pattern, Term, fixed};
-use crate::line::{DETECTED_LEVELS, LEVELS};
+use super::{Kind, LevelSet, Operator, Pattern, Term, fixed, severity_of};
+use crate::line::{INFO, LEVELS, UNKNOWN, rank_of};
 
 const QUOTED: &str = r#""(?:[^"\\]|\\.)*""#;
 
@@ -130,20 +131,23 @@ fn read_levels(op: Operator, values: &[String]) -> Option<LevelSet> {
     let mut named = Vec::new();
     for value in values {
         let value = value.to_lowercase();
-        named.push(DETECTED_LEVELS.iter().position(|names| names.contains(&value.trim_end_matches("ing")))?);
+        let name = value.strip_suffix("ing").unwrap_or(&value);
+        let level = Level::ALL.into_iter().find(|level| level.name() == name)?;
+        named.push(rank_of(level.name()));
     }
 
-    let first = *named.first()?;
+    let first = severity_of(*named.first()?);
     let passes = |rank: &usize| {
-        let is_named = named.contains(rank);
-        let is_worse = *rank < first;
+        let severity = severity_of(*rank);
+        let is_named = named.contains(rank) || named.contains(&severity);
+        let is_as_severe = is_named || severity == first;
         match op {
             Operator::Match(MatchOp::Eq | MatchOp::Re) => is_named,
             Operator::Match(MatchOp::Neq | MatchOp::NotRe) => !is_named,
-            Operator::Order(Comparison::Greater) => !is_named && is_worse,
-            Operator::Order(Comparison::AtLeast) => is_named || is_worse,
-            Operator::Order(Comparison::AtMost) => is_named || !is_worse,
-            Operator::Order(Comparison::Less) => !is_named && !is_worse,
+            Operator::Order(Comparison::Greater) => !is_as_severe && severity < first,
+            Operator::Order(Comparison::AtLeast) => is_as_severe || severity < first,
+            Operator::Order(Comparison::AtMost) => is_as_severe || severity > first,
+            Operator::Order(Comparison::Less) => !is_as_severe && severity > first,
         }
     };
     Some(LevelSet::from_ranks((0..LEVELS.len()).filter(passes)))
@@ -200,13 +204,18 @@ impl fmt::Display for Term {
 
 impl fmt::Display for LevelSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ranks = (0..LEVELS.len()).filter(|rank| self.contains(*rank));
-        let names: Vec<_> = ranks.map(|rank| LEVELS[rank]).collect();
+        let names = |is_named: &dyn Fn(usize) -> bool| {
+            let ranks = (0..LEVELS.len()).filter(|rank| is_named(*rank));
+            ranks.map(|rank| LEVELS[rank].name()).collect::<Vec<_>>().join(",")
+        };
 
-        match names.last() {
-            None => f.write_str("level>fatal"),
-            Some(last) if *self == Self::down_to(names.len() - 1) => write!(f, "level>={last}"),
-            Some(_) => write!(f, "level={}", names.join(",")),
+        // The name `info` includes the lines without a level.
+        let has_info = self.contains(INFO);
+        match (0..UNKNOWN).find(|rank| *self == Self::down_to(*rank)) {
+            Some(rank) => write!(f, "level>={}", LEVELS[rank].name()),
+            None if self.0 == 0 => f.write_str("level>fatal"),
+            None if has_info && !self.contains(UNKNOWN) => write!(f, "level!={}", names(&|rank| !self.contains(rank))),
+            None => write!(f, "level={}", names(&|rank| self.contains(rank) && !(has_info && rank == UNKNOWN))),
         }
     }
 }

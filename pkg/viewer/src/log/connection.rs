@@ -131,7 +131,7 @@ async fn run(
     range: TimeRange,
     tail_start: Option<Timestamp>,
 ) -> Result<Event, Error> {
-    let schema = Box::pin(backend.schema(range)).await?;
+    let schema = Box::pin(backend.schema_for(&terms, range)).await?;
     let query = Box::pin(backend.translate(&terms, &schema, range)).await?;
     let opened = Event::Opened { schema, query: query.clone() };
     let Some(tail_start) = tail_start else { return Ok(opened) };

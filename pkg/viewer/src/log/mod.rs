@@ -14,6 +14,7 @@ mod viewport;
 use std::collections::BTreeMap;
 
 use tailwater_client::tail::event::TailEvent;
+use tailwater_meaning::level;
 use tailwater_model::Timestamp;
 use tailwater_terminal::report::event_text;
 use tailwater_terminal::style::Palette;
@@ -30,7 +31,7 @@ use self::viewport::Viewport;
 use crate::backend::{Alternative, Backend, Event, Task};
 use crate::counts::{lines_of, sum_counts, sum_steps};
 use crate::filter::{Kind, Schema, Term, to_logql};
-use crate::line::{LEVEL_LABEL, Line};
+use crate::line::Line;
 use crate::route::{DEFAULT_SINCE, Focus, Route};
 use crate::time::{TimeRange, end_of, now};
 use crate::window::{Side, Window};
@@ -178,6 +179,10 @@ impl Log {
 
     /// Requests the counts and the first pages, now that the tail is connected.
     fn begin(&mut self, schema: Schema, query: String) {
+        if let Some(note) = schema.note() {
+            self.message = Some(note.to_owned());
+        }
+
         self.schema = schema;
         self.query = query;
         self.connection.state = ConnectionState::Open;
@@ -196,8 +201,8 @@ impl Log {
         let range = self.counted_range();
         let step = self.statistics.step;
         self.counting = Some(self.backend.spawn(|backend| async move {
-            let steps = Box::pin(backend.count_steps(&query, LEVEL_LABEL, range, step)).await?;
-            let totals = backend.count(&query, LEVEL_LABEL, range).await?;
+            let steps = Box::pin(backend.count_steps(&query, level::LABEL, range, step)).await?;
+            let totals = backend.count(&query, level::LABEL, range).await?;
             Ok(Event::Counted { steps: sum_steps(steps.values()), total: sum_counts(totals.values()) })
         }));
     }
@@ -212,7 +217,7 @@ impl Log {
             let mut alternatives = Vec::new();
             for term in terms.iter().rev().take(MAX_ALTERNATIVES) {
                 let others: Vec<_> = terms.iter().filter(|other| *other != term).cloned().collect();
-                let counts = backend.count(&to_logql(&others, &schema), LEVEL_LABEL, range).await?;
+                let counts = backend.count(&to_logql(&others, &schema), level::LABEL, range).await?;
                 alternatives.push(Alternative { term: term.to_string(), lines: counts.values().map(lines_of).sum() });
             }
             Ok(Event::Alternatives(alternatives))

@@ -129,7 +129,7 @@ mod tests {
         statistics.add_tailed(&lines, lines[10].time);
 
         assert_eq!(statistics.step, 4 * SECOND);
-        assert_eq!(statistics.total, [0, 0, 0, 5000, 0]);
+        assert_eq!(statistics.total, [0, 0, 0, 0, 0, 5000]);
         assert_eq!(sum_counts(statistics.steps.values()), statistics.total);
         assert_eq!(statistics.late, 10);
     }

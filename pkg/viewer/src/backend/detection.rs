@@ -1,0 +1,92 @@
+//! Finds out whether a filter needs the stage `| detect`, and whether the server knows it.
+//!
+//! Invariant: the web page decides by the same sample (pkg/ui/web/common/schema.js).
+
+use tailwater_client::{ClientError, Error};
+use tailwater_filter::{MatchOp, Stage};
+
+use super::Backend;
+use crate::counts::ranked;
+use crate::fields::{REQUEST_FIELDS, is_only_detected};
+use crate::filter::{Detection, Kind, Operator, Schema, Term, is_detected, to_filter, to_logql};
+use crate::time::TimeRange;
+use crate::window::Side;
+
+const SAMPLE_LINES: usize = 300;
+/// The lines by which a service is judged. It is left out of the next sample.
+const LINES_PER_SERVICE: u64 = 5;
+const MAX_SAMPLES: usize = 6;
+
+impl Backend {
+    /// Returns the schema with the use of `| detect` that these terms need.
+    pub(crate) async fn schema_for(&self, terms: &[Term], range: TimeRange) -> Result<Schema, Error> {
+        let mut schema = self.schema(range).await?;
+
+        let mut selection = Vec::new();
+        let mut names = Vec::new();
+        for term in terms {
+            match term {
+                Term::Field { name, .. } if !schema.labels.contains(name) => names.push(name.as_str()),
+                Term::Field { .. } => selection.push(term.clone()),
+                _ if term.value_of(Kind::Logql).is_some() => selection.push(term.clone()),
+                _ => {}
+            }
+        }
+
+        let has_detected_label = names.iter().any(|name| is_detected(name));
+        names.retain(|name| REQUEST_FIELDS.contains(name));
+        if !names.is_empty() && Box::pin(self.may_have_access_lines(selection, &names, &schema, range)).await? {
+            schema.detection = Detection::OfRequests;
+        }
+
+        let needs_detect = has_detected_label || schema.detection == Detection::OfRequests;
+        if needs_detect && !Box::pin(self.knows_detect(&schema, range)).await? {
+            schema.detection = Detection::Refused;
+        }
+        Ok(schema)
+    }
+
+    /// Returns false if the newest lines of every selected service show that parsers find the
+    /// fields.
+    async fn may_have_access_lines(
+        &self,
+        mut selection: Vec<Term>,
+        names: &[&str],
+        schema: &Schema,
+        range: TimeRange,
+    ) -> Result<bool, Error> {
+        for sample in 0..MAX_SAMPLES {
+            let page = self.page(&to_logql(&selection, schema), range, SAMPLE_LINES, Side::Older).await?;
+            if page.lines.iter().any(|line| names.iter().any(|name| is_only_detected(line, name))) {
+                return Ok(true);
+            }
+            // Without any line, nothing is known of those that will come.
+            if !page.has_more {
+                return Ok(sample == 0 && page.lines.is_empty());
+            }
+
+            let services = page.lines.iter().map(|line| line.labels.get(&schema.service).unwrap_or_default());
+            let judged =
+                ranked(services.map(str::to_owned)).into_iter().filter(|(_, lines)| *lines >= LINES_PER_SERVICE);
+            let values: Vec<_> = judged.map(|(service, _)| service).collect();
+            if values.is_empty() {
+                break;
+            }
+            selection.push(Term::Field { name: schema.service.clone(), op: Operator::Match(MatchOp::Neq), values });
+        }
+        Ok(true)
+    }
+
+    async fn knows_detect(&self, schema: &Schema, range: TimeRange) -> Result<bool, Error> {
+        let mut filter = to_filter(&[], schema);
+        filter.push(Stage::Detect);
+
+        match self.page(&filter.to_logql(), range, 1, Side::Older).await {
+            Ok(_) => Ok(true),
+            Err(Error::Client(ClientError::Refused { status, .. })) if matches!(status.as_u16(), 400 | 500) => {
+                Ok(false)
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
