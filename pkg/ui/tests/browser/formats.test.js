@@ -136,18 +136,20 @@ test('each level of the mix leads to as many lines as it counts', async (t) => {
   await assertAccessible(tab);
 });
 
-test('a server that refuses detect gives less detail, and says so', async (t) => {
-  const proxy = await new ReverseProxy(server).start();
-  t.after(() => proxy.close());
-  proxy.fault = 'no-detect';
-  const tab = await (await Tab.create(browser, t)).overview(proxy);
-  await tab.sees('.shapes', /^Where they are.*3paynewest: charge.*cannot group lines/s);
-  await tab.page.locator('.shapes li a').first().click();
-  await tab.shows(3);
-  await tab.press('x');
-  await tab.sees('.state', /cannot group lines/);
+for (const fault of /** @type {const} */ (['no-detect', 'old-member'])) {
+  test(`with ${fault}, there is less detail, and the page says so`, async (t) => {
+    const proxy = await new ReverseProxy(server).start();
+    t.after(() => proxy.close());
+    proxy.fault = fault;
+    const tab = await (await Tab.create(browser, t)).overview(proxy);
+    await tab.sees('.shapes', /^Where they are.*3paynewest: charge.*cannot group lines/s);
+    await tab.page.locator('.shapes li a').first().click();
+    await tab.shows(3);
+    await tab.press('x');
+    await tab.sees('.state', /cannot group lines/);
 
-  await tab.follow(proxy, 'status=200');
-  await tab.sees('.banner', /cannot read the fields of access logs/);
-  await tab.sees('.counts dd', / of 400$/m);
-});
+    await tab.follow(proxy, 'status=200');
+    await tab.sees('.banner', /cannot read the fields of access logs/);
+    await tab.sees('.counts dd', / of 400$/m);
+  });
+}

@@ -9,10 +9,15 @@ import { connect } from 'node:net';
 /** @import { Server } from './server.js' */
 
 const PREFIX = '/a/b';
+/** The answer of a cluster in which a member does not know a stage. */
+const PARTIAL_ANSWER = {
+  warnings: ['the answer is partial: ingester a is unavailable: the query is refused: no such stage'],
+  data: { resultType: 'streams', result: [] },
+};
 
 export class ReverseProxy {
   url = '';
-  /** @type {'none' | 'no-upgrade' | 'signed-out' | 'down' | 'no-detect'} */
+  /** @type {'none' | 'no-upgrade' | 'signed-out' | 'down' | 'no-detect' | 'old-member'} */
   fault = 'none';
   /** Bytes per second of each WebSocket. */
   bandwidth = Infinity;
@@ -80,7 +85,9 @@ export class ReverseProxy {
     if (url.includes('/query_range')) await this.#released;
     if (this.fault === 'down') return void outgoing.writeHead(502).end();
     if (this.fault === 'signed-out') return void outgoing.writeHead(401).end('Sign in first');
-    if (this.fault === 'no-detect' && /%7C\+detect\b/.test(url)) return void outgoing.writeHead(400).end('parse error');
+    const detects = /%7C\+detect\b/.test(url);
+    if (detects && this.fault === 'no-detect') return void outgoing.writeHead(400).end('parse error');
+    if (detects && this.fault === 'old-member') return void outgoing.end(JSON.stringify(PARTIAL_ANSWER));
     if (!url.startsWith(`${PREFIX}/`)) return void outgoing.writeHead(404).end();
     const target = new URL(this.server.url + url.slice(PREFIX.length));
     const sent = { ...headers, host: target.host, ...(this.token && { authorization: `Bearer ${this.token}` }) };

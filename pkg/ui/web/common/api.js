@@ -66,6 +66,11 @@ export class Api {
     this.onAccess = onAccess;
   }
 
+  /** @param {string} warning */
+  addWarning = (warning) => {
+    if (this.warnings.size < MAX_WARNINGS) this.warnings.add(warning);
+  };
+
   /** Cancels the requests in flight, and all later ones. */
   close() {
     this.#abort.abort();
@@ -134,9 +139,9 @@ export class Api {
   /**
    * @param {string} endpoint
    * @param {Params} params
-   * @param {Set<string>} warnings gets those of the response
+   * @param {(warning: string) => unknown} onWarning
    */
-  async json(endpoint, params, warnings = this.warnings) {
+  async json(endpoint, params, onWarning = this.addWarning) {
     const url = this.url(endpoint, params);
     const headers = {
       'X-Loki-Response-Encoding-Flags': 'categorize-labels',
@@ -151,7 +156,7 @@ export class Api {
           })
         : this.text(url, { headers })),
     );
-    for (const warning of body.warnings ?? []) if (warnings.size < MAX_WARNINGS) warnings.add(warning);
+    for (const warning of body.warnings ?? []) onWarning(warning);
     return body;
   }
 
@@ -173,12 +178,14 @@ export class Api {
   /**
    * One page of lines, oldest first. It has a cursor if more may follow.
    * @param {LinesRequest} request
+   * @param {string} cursor
+   * @param {(warning: string) => unknown} onWarning
    * @returns {Promise<{ lines: Line[], cursor?: string }>}
    */
-  async lines(request, cursor = 'true', warnings = this.warnings) {
+  async lines(request, cursor = 'true', onWarning = this.addWarning) {
     const limit = Math.min(request.limit, this.#maxLimit);
     try {
-      const body = await this.json('query_range', { ...request, limit, cursor }, warnings);
+      const body = await this.json('query_range', { ...request, limit, cursor }, onWarning);
       const lines = decodeLines(body.data.result, this.keepsParsed);
       if (request.direction === 'backward') lines.reverse();
       return { lines: lines.sort(byTime), cursor: body.cursor };
@@ -186,7 +193,7 @@ export class Api {
       const allowed = Number(/max_entries_limit\w* \(\d+ > (\d+)\)/.exec(String(error))?.[1]);
       if (!(allowed < limit)) throw error;
       this.#maxLimit = allowed;
-      return this.lines(request, cursor, warnings);
+      return this.lines(request, cursor, onWarning);
     }
   }
 

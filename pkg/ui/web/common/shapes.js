@@ -9,6 +9,7 @@ import { fieldTerm } from './filter.js';
 
 export const SHAPE = 'detected_shape';
 export const NO_SHAPES = 'The server cannot group lines, perhaps because an upgrade is under way.';
+const REFUSED_BY_MEMBER = 'the query is refused';
 
 /**
  * @param {string} shape
@@ -29,13 +30,15 @@ export const shapeTitle = (shape) => shape.replace(/<_>( *<_>)*/g, '…').trim()
  * @param {LinesRequest} request
  */
 export async function detectLines(api, request) {
-  /** @type {Set<string>} */
-  const warnings = new Set();
+  /** @type {string[]} */
+  const warnings = [];
   try {
-    const { lines } = await api.lines(request, 'true', warnings);
-    return [...warnings].every((warning) => api.warnings.has(warning)) ? lines : null;
+    const { lines } = await api.lines(request, 'true', (warning) => warnings.push(warning));
+    if (warnings.some((warning) => warning.includes(REFUSED_BY_MEMBER))) return null;
+    for (const warning of warnings) api.addWarning(warning);
+    return lines;
   } catch (error) {
-    if (error instanceof ApiError && [400, 500, 501, 503].includes(error.status)) return null;
+    if (error instanceof ApiError && (error.status === 400 || error.message.includes(REFUSED_BY_MEMBER))) return null;
     throw error;
   }
 }

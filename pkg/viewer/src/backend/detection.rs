@@ -2,6 +2,7 @@
 //!
 //! Invariant: the web page decides by the same sample (pkg/ui/web/common/schema.js).
 
+use hyper::StatusCode;
 use tailwater_client::{ClientError, Error};
 use tailwater_filter::{MatchOp, Stage};
 
@@ -16,6 +17,7 @@ const SAMPLE_LINES: usize = 300;
 /// The lines by which a service is judged. It is left out of the next sample.
 const LINES_PER_SERVICE: u64 = 5;
 const MAX_SAMPLES: usize = 6;
+const REFUSED_BY_MEMBER: &str = "the query is refused";
 
 impl Backend {
     /// Returns the schema with the use of `| detect` that these terms need.
@@ -77,13 +79,23 @@ impl Backend {
         Ok(true)
     }
 
+    /// A cluster answers with a warning or an error if one of its members lacks the stage.
     async fn knows_detect(&self, schema: &Schema, range: TimeRange) -> Result<bool, Error> {
         let mut filter = to_filter(&[], schema);
         filter.push(Stage::Detect);
+        let query = filter.to_logql();
+        let start = range.start.nanos().to_string();
+        let end = range.end.nanos().to_string();
+        let parameters = [("query", query.as_str()), ("start", &start), ("end", &end), ("limit", "1")];
 
-        match self.page(&filter.to_logql(), range, 1, Side::Older).await {
-            Ok(_) => Ok(true),
-            Err(Error::Client(ClientError::Refused { status, .. })) if matches!(status.as_u16(), 400 | 500) => {
+        match self.http().get("/loki/api/v1/query_range", &parameters).await.map_err(Error::from) {
+            Ok(body) => {
+                let answer: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+                Ok(!answer["warnings"].to_string().contains(REFUSED_BY_MEMBER))
+            }
+            Err(Error::Client(ClientError::Refused { status, text }))
+                if status == StatusCode::BAD_REQUEST || text.contains(REFUSED_BY_MEMBER) =>
+            {
                 Ok(false)
             }
             Err(error) => Err(error),

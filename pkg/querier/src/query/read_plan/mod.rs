@@ -40,6 +40,9 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// query.
 const MAX_POSITION_AGE: Duration = Duration::from_secs(60);
 
+/// The words with which a member of any release refuses a query that has a stage of a later one.
+const QUERY_REFUSED: &str = "the query is refused";
+
 /// Timeout of requests for flushed positions.
 const STATE_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -307,7 +310,9 @@ impl Querier {
                     self.flushed_positions().mark_trimmed(*log, *through);
                     retry |= attempt < MAX_ATTEMPTS;
                 }
-                Err(LogError::Unavailable { reason, .. }) if reason.contains(TOO_OLD_FOR_VIEWS) => {}
+                // The member is too old for this query, and answers others.
+                Err(LogError::Unavailable { reason, .. })
+                    if reason.contains(TOO_OLD_FOR_VIEWS) || reason.contains(QUERY_REFUSED) => {}
                 // The first result is that of the blocks. One tenant's unreadable blocks must not
                 // make a log unavailable for all tenants.
                 Err(error @ LogError::Unavailable { log, .. }) if attempt == 1 && number > 0 => {

@@ -48,6 +48,8 @@ struct LogData {
     trimmed: Seq,
     /// Requests fail.
     is_unavailable: bool,
+    /// Queries are refused, as by a member that lacks one of their stages.
+    refuses_queries: bool,
     /// Reads of its blocks fail.
     has_refused_blocks: bool,
     /// Requests for the state receive no response.
@@ -90,6 +92,9 @@ impl SharedLogReader {
             log.requests.1 += 1;
             if log.is_unavailable {
                 return Err(LogError::Unavailable { log: *id, reason: "it is gone".into() });
+            }
+            if log.refuses_queries {
+                return Err(LogError::Unavailable { log: *id, reason: "the query is refused: no such stage".into() });
             }
             let ReadScope::LogOnly { after } = scope else { panic!("blocks are read separately") };
             if log.trimmed > after {
@@ -489,6 +494,20 @@ async fn unreadable_blocks_fail_only_their_query() {
     let error = querier.select_logs(request()).await.unwrap_err();
     assert_eq!(error.to_string(), "the store cannot be read: access denied");
     world.log(0).has_refused_blocks = false;
+    assert_eq!(select(&querier, request()).await, (vec!["x".to_owned()], Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_query_leaves_the_next_one_whole() {
+    let (world, querier) = world(1, true);
+    world.push(0, 1, 1, "x");
+    let request = || logs_request(ALL, Direction::Forward, 100);
+
+    world.log(0).refuses_queries = true;
+    let (lines, warnings) = select(&querier, request()).await;
+    assert_eq!((lines.len(), warnings.len()), (0, 1));
+
+    world.log(0).refuses_queries = false;
     assert_eq!(select(&querier, request()).await, (vec!["x".to_owned()], Vec::new()));
 }
 
