@@ -1,5 +1,6 @@
 """Lines of common loggers and servers in `tailwater view`."""
 
+import contextlib
 import json
 import threading
 import time
@@ -47,8 +48,10 @@ class Formats(Case):
                         body = response.read()
                 self.send_response(status)
                 self.send_header("Content-Length", str(len(body)))
-                self.end_headers()
-                self.wfile.write(body)
+                # The viewer drops the requests of a view that it leaves.
+                with contextlib.suppress(ConnectionError):
+                    self.end_headers()
+                    self.wfile.write(body)
 
             def log_message(self, *_arguments: object) -> None:
                 pass
