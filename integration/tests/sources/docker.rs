@@ -103,6 +103,28 @@ async fn long_lines_are_joined_without_timestamps() {
 }
 
 #[tokio::test]
+async fn cuts_inside_characters_and_tails_keep_lines_whole() {
+    let Some(engine) = Engine::start_docker("json-file").await else { return };
+    for (name, flags) in [("pipes", ""), ("terminal", "-t")] {
+        let script = "echo first; echo second; printf '€%.0s' $(seq 20000); echo; echo end";
+        engine.run(&format!("--name {name} {flags}"), script).await;
+        engine.sh(&format!("docker wait {name}")).await;
+
+        // The engine has replaced each byte of the characters that its cuts divide.
+        let expected = ["first".to_owned(), "second".to_owned(), "€".repeat(20_000), "end".to_owned()];
+        for (start, count) in [("--from-start", 4), ("--tail 2", 2), ("--tail 3", 3)] {
+            let lines = read_once(&engine.project, &format!("docker:{name} {start}")).await;
+            let repaired = Vec::from_iter(lines.iter().map(|line| line.replace(&"\u{fffd}".repeat(3), "€")));
+            assert!(
+                repaired == expected[4 - count..],
+                "{name} {start}: {:?}",
+                Vec::from_iter(lines.iter().map(String::len))
+            );
+        }
+    }
+}
+
+#[tokio::test]
 async fn restarts_keep_unfinished_lines_apart() {
     let Some(engine) = Engine::start().await else { return };
     let mut stream = stream_all(&engine).await;

@@ -8,10 +8,10 @@ use tailwater_model::Timestamp;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::compose;
 use super::decoder::Decoder;
 use super::engine::{Details, Engine, LabelMap, label};
 use super::rotation::{FirstRead, RotationGuard, Verdict};
+use super::{compose, tail};
 use crate::context::{BACKOFF, Context, SourceError, first_of};
 use crate::notice::ordinal;
 use crate::timed::{End, Origin, Overlap, TimedInput, parse_time};
@@ -184,9 +184,13 @@ impl ContainerReader {
 
         let is_history = self.input.repeats_history;
         let follow = is_active && context.options.follow && !is_history;
+        let start = self.input.request();
+        let search = Box::pin(tail::of_whole_lines(&info.engine, &self.id, self.details.config.tty, start));
+        let start = context.sink.until_stopped(search).await.flatten().unwrap_or(start);
+
         let history_end = info.engine.now();
         let requested = Instant::now();
-        let request = info.engine.logs(&self.id, self.input.request(), follow);
+        let request = info.engine.logs(&self.id, start, follow);
         let Some(body) = context.sink.until_stopped(request).await else {
             return Ok(Step::Stop);
         };

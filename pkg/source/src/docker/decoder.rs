@@ -17,7 +17,10 @@ const HEADER_BYTES: usize = 8;
 const STDIN_FRAME: u8 = 0;
 const ERROR_FRAME: u8 = 3;
 const MAX_FRAME_BYTES: usize = 1 << 20;
-const PIECE_BYTES: usize = 16_384;
+pub(super) const PIECE_BYTES: usize = 16_384;
+/// The driver `json-file` replaces each byte that is no UTF-8 by these three. That includes the
+/// bytes of a character that a cut divides, so a piece may grow to three times its size.
+const REPLACEMENT: &[u8] = "\u{fffd}".as_bytes();
 /// The timestamp with nine digits, and its space.
 const TIME_BYTES: usize = 31;
 
@@ -100,7 +103,7 @@ impl Decoder {
 
             // Shorter text without a newline is the last line of a run.
             let is_piece =
-                if self.is_podman { pieces.size >= PIECE_BYTES as u64 / 2 } else { piece.len() == PIECE_BYTES };
+                if self.is_podman { pieces.size >= PIECE_BYTES as u64 / 2 } else { piece.len() >= PIECE_BYTES };
             let is_complete = whole.is_some() || !is_piece;
             self.buffer.advance(HEADER_BYTES + length);
             if is_complete {
@@ -112,12 +115,10 @@ impl Decoder {
 
     fn read_text(&mut self) -> Result<Option<usize>, String> {
         while !self.buffer.is_empty() {
-            let window = &self.buffer[..self.buffer.len().min(TIME_BYTES + PIECE_BYTES)];
+            let Some(length) = self.piece_length() else { break };
+            let window = &self.buffer[..length];
             let pieces = &mut self.pieces[0];
             let newline = memchr::memchr(b'\n', window);
-            if newline.is_none() && window.len() < TIME_BYTES + PIECE_BYTES && !self.has_ended {
-                break;
-            }
 
             let piece = &window[..newline.unwrap_or(window.len())];
             let (time, text) = match (pieces.time, split_time(piece)) {
@@ -139,6 +140,28 @@ impl Decoder {
             }
         }
         Ok(None)
+    }
+
+    /// The length of the next piece of a terminal, with its time and newline. `None` if more bytes
+    /// are needed to tell.
+    fn piece_length(&self) -> Option<usize> {
+        const USUAL: usize = TIME_BYTES + PIECE_BYTES;
+        const LONGEST: usize = TIME_BYTES + REPLACEMENT.len() * PIECE_BYTES + TIME_BYTES;
+
+        let window = &self.buffer[..self.buffer.len().min(LONGEST)];
+        let line_end = memchr::memchr(b'\n', window).map(|at| at + 1);
+        let line = &window[..line_end.unwrap_or(window.len())];
+        if line.len() < USUAL {
+            return line_end.or(self.has_ended.then_some(line.len()));
+        }
+        if self.is_podman || !line[..USUAL].contains(&REPLACEMENT[0]) {
+            return Some(USUAL);
+        }
+
+        // The next piece begins with the same time.
+        let next = memchr::memmem::find(&line[USUAL..], &line[..TIME_BYTES]).map(|at| USUAL + at);
+        let is_decided = line_end.is_some() || self.has_ended || line.len() == LONGEST;
+        next.or(is_decided.then_some(line.len()))
     }
 }
 
@@ -191,6 +214,21 @@ mod tests {
 
             assert_eq!(lines, expected);
         }
+    }
+
+    #[test]
+    fn pieces_that_replacements_have_lengthened_are_joined() {
+        let cut = format!("{}\u{fffd}", "€".repeat(PIECE_BYTES / 3));
+        let binary = "\u{fffd}".repeat(PIECE_BYTES);
+        let pieces = [cut.as_str(), &binary, "\u{fffd}\u{fffd}€\n", &cut, "\n", "next\n"];
+        let expected = [&format!("{cut}{binary}\u{fffd}\u{fffd}€"), &cut, "next"];
+
+        let frames = pieces.map(|text| {
+            [&[1, 0, 0, 0], &((TIME_BYTES + text.len()) as u32).to_be_bytes(), FIRST.as_bytes(), text.as_bytes()]
+                .concat()
+        });
+        assert_lines(false, &frames.concat(), &expected);
+        assert_lines(true, pieces.map(|text| format!("{FIRST}{text}")).concat().as_bytes(), &expected);
     }
 
     #[test]

@@ -11,6 +11,7 @@ mod container;
 mod decoder;
 mod engine;
 mod rotation;
+mod tail;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
