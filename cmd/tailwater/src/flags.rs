@@ -67,7 +67,17 @@ impl ServerArgs {
 
     /// Validates the flags. Errors are [`Error::Usage`].
     pub(crate) fn endpoint(&self) -> Result<Endpoint, Error> {
-        Ok(self.options().endpoint()?)
+        let options = self.options();
+        let endpoint = options.endpoint()?;
+
+        // It is no error, because the server may need no token, or the file may be filled later.
+        if let Some(path) = options.empty_token_file() {
+            tailwater_terminal::print_status(&format!(
+                "warning: the token file {} is empty (--bearer-token-file, LOKI_BEARER_TOKEN_FILE)",
+                path.display()
+            ));
+        }
+        Ok(endpoint)
     }
 }
 

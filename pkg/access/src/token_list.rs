@@ -158,7 +158,7 @@ impl TokenList {
         let document: Document = serde_saphyr::from_str_with_options(text, options).map_err(|error| {
             let hint =
                 if text.trim().is_empty() { "; a file without tokens has `version: 1` and `tokens: []`" } else { "" };
-            invalid(format!("{}{hint}", error.without_snippet()))
+            invalid(format!("{}{hint}", tailwater_yaml::explain(&error, text)))
         })?;
 
         if document.version != VERSION {
@@ -394,6 +394,17 @@ mod tests {
 
     fn load(text: &str) -> Result<Tokens, Error> {
         Tokens::new(TokenList::parse(text)?, &Roles::default())
+    }
+
+    #[test]
+    fn empty_value_and_no_break_space_are_named() {
+        let error = |from, to| TokenList::parse(&FILE.replace(from, to)).unwrap_err().to_string();
+        assert!(
+            error("name: grafana", "name:").ends_with("line 4: `name` has no value"),
+            "{}",
+            error("name: grafana", "name:")
+        );
+        assert!(error("    role", "\u{a0}   role").ends_with("line 6 has a no-break space"));
     }
 
     #[test]

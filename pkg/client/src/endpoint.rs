@@ -101,6 +101,12 @@ impl EndpointOptions {
         Ok(Endpoint { token_file, ..endpoint })
     }
 
+    /// The file that should hold the token, if it holds none.
+    pub fn empty_token_file(&self) -> Option<&Path> {
+        let path = self.bearer_token_file.as_deref().filter(|path| path.is_file())?;
+        read_text(path).is_ok_and(|text| text.trim().is_empty()).then_some(path)
+    }
+
     fn header_map(&self) -> Result<HeaderMap, Error> {
         let mut headers = HeaderMap::new();
         if let Some(tenant) = non_empty(self.org_id.as_deref()) {

@@ -73,7 +73,13 @@ pub(crate) struct PositionsFile {
 
 impl PositionsFile {
     /// Reads the file. If Promtail has written it, it overrules the positions that it has passed.
-    pub(crate) fn open(config: &PositionsConfig, jobs: Vec<String>, sink: Arc<Sink>) -> Result<Self, Error> {
+    /// `state` is the file with our own positions.
+    pub(crate) fn open(
+        config: &PositionsConfig,
+        state: &Path,
+        jobs: Vec<String>,
+        sink: Arc<Sink>,
+    ) -> Result<Self, Error> {
         let path = config.file.clone();
         let text = if path.exists() { read(&path).map_err(Error::Positions)? } else { String::new() };
         let entries = match parse(&text) {
@@ -86,6 +92,7 @@ impl PositionsFile {
 
         let is_ours = text.starts_with(&header(&body(&entries)));
         let is_promtails = !is_ours && !entries.is_empty();
+        let entries_are_gone = !is_ours && entries.is_empty();
         let written_at = if is_ours { modified_nanos(&path) } else { None };
         let at_start = ForeignPositions::new(entries, written_at);
 
@@ -93,6 +100,14 @@ impl PositionsFile {
             at_start.overrule(&sink.checkpoints, &as_strs(&jobs))?;
             let text = format!("continuing at Promtail's positions in {}", path.display());
             sink.notify(NoticeKind::Info, "positions", text);
+        } else if entries_are_gone && !sink.checkpoints.is_empty() {
+            let text = format!(
+                "{} is missing or empty, but reading continues after the last run; to read all files again, \
+                 stop the agent and remove {} as well",
+                path.display(),
+                state.display()
+            );
+            sink.notify(NoticeKind::Warning, "positions", text);
         } else if !sink.checkpoints.is_empty() {
             sink.notify(NoticeKind::Info, "positions", "continuing after the last run");
         }

@@ -95,7 +95,7 @@ pub async fn run(
         None
     } else {
         let names = jobs.iter().map(|job| job.name.clone()).collect();
-        Some(Arc::new(PositionsFile::open(&positions_config, names, Arc::clone(&control))?))
+        Some(Arc::new(PositionsFile::open(&positions_config, &state_path, names, Arc::clone(&control))?))
     };
 
     let saved_positions = if is_saving { positions.clone() } else { None };

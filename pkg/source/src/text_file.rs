@@ -42,10 +42,9 @@ pub fn read_yaml<T: DeserializeOwned + Default>(path: &Path) -> Result<T, Error>
     let budget = serde_saphyr::budget! { enforce_alias_anchor_ratio: false };
     // Otherwise the label value `no` would become `false`.
     let options = serde_saphyr::options! { strict_booleans: true, budget: budget };
-    serde_saphyr::from_str_with_options::<Option<T>>(&text, options).map(Option::unwrap_or_default).map_err(|error| {
-        let hint = tailwater_yaml::no_break_space_hint(&text);
-        Error::Usage(format!("{}: {}{hint}", path.display(), error.without_snippet()))
-    })
+    serde_saphyr::from_str_with_options::<Option<T>>(&text, options)
+        .map(Option::unwrap_or_default)
+        .map_err(|error| Error::Usage(format!("{}: {}", path.display(), tailwater_yaml::explain(&error, &text))))
 }
 
 #[cfg(test)]

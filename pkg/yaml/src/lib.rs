@@ -47,6 +47,21 @@ pub fn parse(text: &str, dialect: Dialect) -> Result<Node, Error> {
     }
 }
 
+/// Words an error of reading `text` into a type for the person who has written the text.
+pub fn explain(error: &serde_saphyr::Error, text: &str) -> String {
+    let message = error.without_snippet().to_string();
+    let line = error.location().map_or(0, |location| location.line() as usize);
+    if !message.contains("cannot deserialize null") {
+        return message + &no_break_space_hint(text);
+    }
+
+    let content = text.lines().nth(line.saturating_sub(1)).unwrap_or_default().trim_start_matches([' ', '-']);
+    match content.split_once(':').filter(|(key, _)| key.chars().all(|c| c.is_alphanumeric() || "-_".contains(c))) {
+        Some((key, _)) => format!("line {line}: `{key}` has no value"),
+        None => format!("line {line}: a value is empty"),
+    }
+}
+
 /// A clause for the end of a syntax error that names the first no-break space, or nothing. Text
 /// from web pages has these invisible characters, and the parser fails at a later place.
 pub fn no_break_space_hint(text: &str) -> String {

@@ -126,12 +126,8 @@ fn read_yaml<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, CommandError
     tailwater_yaml::check_aliases(&text)
         .map_err(|error| CommandError::usage(format!("{}:{}: {error}", path.display(), error.position)))?;
 
-    serde_saphyr::from_str(&text).map_err(|error| {
-        // The further lines quote the file.
-        let text = error.to_string();
-        let cause = text.lines().next().unwrap_or_default().trim_start_matches("error: ");
-        CommandError::usage(format!("{}: {cause}", path.display()))
-    })
+    serde_saphyr::from_str(&text)
+        .map_err(|error| CommandError::usage(format!("{}: {}", path.display(), tailwater_yaml::explain(&error, &text))))
 }
 
 /// The result of `init`.
