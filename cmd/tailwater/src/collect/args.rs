@@ -122,7 +122,8 @@ pub(crate) struct SourceArgs {
     /// Leave out files and folders that match (repeatable)
     #[arg(long, value_name = "PATTERN", help_heading = "Files")]
     exclude: Vec<String>,
-    /// Encoding: auto, raw (every byte as it is), or a name such as windows-1252
+    /// Encoding of files, pipes and syslog: auto, raw (every byte as it is), or a name such as
+    /// windows-1251 or cp850
     #[arg(long, value_name = "NAME", default_value = "auto", value_parser = EncodingChoice::parse, help_heading = "Files")]
     encoding: EncodingChoice,
     /// Plain text, or the records of a container runtime

@@ -7,16 +7,19 @@
 //! * Lines are split before they are decoded, so [`Line::source`] is an exact place to resume at.
 //! * A line occupies a bounded amount of memory, however long it is.
 
+mod code_page;
 pub(crate) mod encoding;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 use memchr::memchr;
 
+pub use self::code_page::CodePage;
 pub use self::encoding::{EncodingChoice, Windows1252Evidence};
 
 /// A line without its line ending.
@@ -73,6 +76,25 @@ pub(crate) fn newline_of(start: &[u8], choice: EncodingChoice) -> &'static [u8] 
     &crlf[crlf.len() / 2..]
 }
 
+/// Converts one message to UTF-8. Senders differ, so a message that is valid UTF-8 stays as it is.
+pub(crate) fn decode_message(text: &[u8], choice: EncodingChoice) -> (Cow<'_, [u8]>, Option<Notice>) {
+    if choice == EncodingChoice::Raw || str::from_utf8(text).is_ok() {
+        return (text.into(), None);
+    }
+
+    let mut evidence = Windows1252Evidence::default();
+    evidence.add(text);
+    let (encoding, notice) = match choice {
+        EncodingChoice::CodePage(page) => return (page.decode(text).into_bytes().into(), None),
+        EncodingChoice::Named(encoding) if encoding != UTF_8 && encoding.is_ascii_compatible() => (encoding, None),
+        EncodingChoice::Auto if evidence.holds() => (WINDOWS_1252, Some(Notice::Converted(WINDOWS_1252))),
+        _ => return (text.into(), Some(Notice::Invalid(UTF_8))),
+    };
+
+    let (decoded, has_errors) = encoding.decode_without_bom_handling(text);
+    (decoded.into_owned().into_bytes().into(), if has_errors { Some(Notice::Invalid(encoding)) } else { notice })
+}
+
 /// Something that the user should know about an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notice {
@@ -104,7 +126,7 @@ impl Notice {
                 format!("converted from {} to UTF-8; --encoding names another encoding, or raw for none", name(from))
             }
             Self::Invalid(encoding) if encoding == UTF_8 => "some bytes are not UTF-8 and are sent as they are; to \
-                convert them, name the encoding, for example --encoding windows-1252"
+                convert them, name the encoding, for example --encoding windows-1252, windows-1250 or windows-1251"
                 .to_owned(),
             Self::Invalid(encoding) => {
                 format!("some bytes are not {} and become U+FFFD; --encoding names another encoding", name(encoding))
@@ -135,6 +157,8 @@ pub struct LineReader {
     has_ended: bool,
     has_lines: bool,
     skips_holes: bool,
+    /// The evidence of the lines so far, if they are converted as they come.
+    evidence: Option<Windows1252Evidence>,
     /// Buffer that converted lines share.
     converted: BytesMut,
     notices: Vec<Notice>,
@@ -156,6 +180,7 @@ impl LineReader {
             has_ended: false,
             has_lines: false,
             skips_holes: false,
+            evidence: None,
             converted: BytesMut::new(),
             notices: Vec::new(),
             notices_taken: 0,
@@ -210,6 +235,12 @@ impl LineReader {
     pub fn assume(&mut self, encoding: &'static Encoding) {
         self.encoding = Some(encoding);
         self.note(Notice::Converted(encoding));
+    }
+
+    /// Converts lines from Windows-1252 for as long as all so far look like it. This is for inputs
+    /// that have no end to wait for.
+    pub(crate) fn detect_windows_1252(&mut self) {
+        self.evidence = Some(Windows1252Evidence::default());
     }
 
     /// The notices since the last call. Each is returned once per input.
@@ -306,15 +337,34 @@ impl LineReader {
         None
     }
 
-    fn decode(&mut self, line: BytesMut, encoding: &'static Encoding, is_partial: bool) -> BytesMut {
+    fn decode(&mut self, line: BytesMut, mut encoding: &'static Encoding, is_partial: bool) -> BytesMut {
         /// Size of the blocks of memory that converted lines share.
         const BUFFER_BYTES: usize = 64 << 10;
 
         if encoding == UTF_8 {
-            if !is_partial && Encoding::utf8_valid_up_to(&line) < line.len() {
-                self.note(Notice::Invalid(encoding));
+            if line.is_ascii() {
+                return line;
             }
-            return line;
+
+            if let Some(evidence) = &mut self.evidence {
+                evidence.add(&line);
+                evidence.add(b"\n");
+            }
+            if Encoding::utf8_valid_up_to(&line) == line.len() {
+                return line;
+            }
+            if let EncodingChoice::CodePage(page) = self.choice {
+                return page.decode(&line).as_str().into();
+            }
+
+            if !self.evidence.as_ref().is_some_and(Windows1252Evidence::holds) {
+                if !is_partial {
+                    self.note(Notice::Invalid(encoding));
+                }
+                return line;
+            }
+            encoding = WINDOWS_1252;
+            self.note(Notice::Converted(encoding));
         }
 
         let mut decoder = encoding.new_decoder_without_bom_handling();

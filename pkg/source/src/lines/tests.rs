@@ -89,6 +89,52 @@ fn windows_1252_needs_text_without_utf8() {
 }
 
 #[test]
+fn other_code_pages_are_not_taken_for_windows_1252() {
+    let holds = |label: &str, text: &str| {
+        let (bytes, ..) = encoding_rs::Encoding::for_label(label.as_bytes()).unwrap().encode(text);
+        Windows1252Evidence::of(&*bytes).unwrap().holds()
+    };
+
+    for text in [
+        "Größe überschritten: 5 m³, 20 °C, £5",
+        "où est le fichier ? accès refusé, coût élevé",
+        "¿Qué pasó? nº 5, conexión inválida",
+        "operações não concluídas, usuário inválido",
+        "è così, più tardi",
+        "päivämäärä, blåbærsyltetøy, þýðing",
+    ] {
+        assert!(holds("windows-1252", text), "{text}");
+    }
+    for (label, text) in [
+        ("windows-1251", "Ошибка подключения"),
+        ("windows-1253", "σφάλμα σύνδεσης"),
+        ("windows-1250", "Błąd połączenia"),
+        ("windows-1250", "Chyba připojení"),
+        ("windows-1250", "Soubor neexistuje, uživatel odpověděl"),
+        ("windows-1250", "Greška pri čitanju"),
+        ("windows-1250", "Időtúllépés történt a fájlban"),
+    ] {
+        assert!(!holds(label, text), "{text}");
+    }
+}
+
+#[test]
+fn code_pages_are_known_by_their_numbers() {
+    for (name, bytes, text) in [
+        ("cp932", &b"\x93\xfa\x96\x7b"[..], "日本"),
+        ("CP936", b"\xd6\xd0\xce\xc4", "中文"),
+        ("cp850", b"Gr\x94\xe1e \xff", "Größe \u{a0}"),
+        ("ibm-852", b"b\x88\xa5d", "błąd"),
+    ] {
+        let mut reader = LineReader::new(EncodingChoice::parse(name).unwrap(), MAX_LINE);
+        reader.push_bytes(bytes);
+        reader.end();
+        assert_eq!(reader.next_line().unwrap().unwrap().text, text);
+    }
+    assert!(EncodingChoice::parse("cp9").is_err());
+}
+
+#[test]
 fn cut_lines_end_with_whole_characters() {
     let line = Line { text: "🐟".repeat(50).into(), source: 0..3_100_000, is_partial: true };
     for max in 40..48 {
