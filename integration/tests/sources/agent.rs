@@ -201,3 +201,52 @@ async fn level_drops_lower_lines_before_the_stages() {
     setup.send_once(&["app.log", "--level", "info", "--stages", r#"!= "c" | keep service_name"#]).await;
     assert_eq!(setup.stored_of("app").await, ["plain", "WARN b"]);
 }
+
+#[tokio::test]
+async fn narrower_source_reads_a_shared_file_and_a_tie_is_reported() {
+    let setup = Setup::new().await;
+    let config = "
+sources:
+  - {source: logs, labels: {team: all}}
+  - {source: logs/*.log, labels: {team: logs}}
+  - {source: logs/auth.log, labels: {team: auth}, multiline: true}
+  - {source: logs/auth.log, labels: {team: late}}
+";
+    setup.project.write("agent.yaml", config);
+    for name in ["logs/auth.log", "logs/web.log", "logs/notes.txt"] {
+        setup.project.write(name, "");
+    }
+
+    for round in 1..=2 {
+        for name in ["logs/auth.log", "logs/web.log", "logs/notes.txt"] {
+            setup.project.append(name, "failed\n  at main\n");
+        }
+        let agent = setup.send_once(&["--config", "agent.yaml"]).await;
+        assert_eq!(agent.stderr().matches("reads with its own settings").count(), usize::from(round == 1));
+
+        for (team, service, count) in [("auth", "auth", 1), ("logs", "web", 2), ("all", "notes", 2)] {
+            let found = entries(&setup.server.client(), &format!("{{team={team:?}}}")).await;
+            assert_eq!(
+                Vec::from_iter(found.iter().map(|entry| entry.label("service_name"))),
+                vec![service; count * round]
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn empty_token_file_and_no_break_space_are_named() {
+    let setup = Setup::new().await;
+    setup.project.write("app.log", "a\n");
+    setup.project.write("token", "\n");
+    let agent = setup.send_once(&["app.log", "--bearer-token-file", "token"]).await;
+    assert_contains(&agent.stderr(), &["the token file token is empty"]);
+
+    setup.project.write("rules.yaml", "-\u{a0}name: a\n");
+    for flag in ["--redact-patterns", "--alert-rules"] {
+        let mut receiver =
+            setup.project.spawn(&["capture", "recv", "--listen=127.0.0.1:0", "--dir=c", flag, "rules.yaml"]);
+        assert_ne!(receiver.exit_code().await, 0);
+        assert_contains(&receiver.stderr(), &["line 1 has a no-break space"]);
+    }
+}

@@ -254,6 +254,40 @@ async fn unreadable_state_file_is_kept_aside() {
 }
 
 #[tokio::test]
+async fn damaged_state_file_is_a_gap() {
+    let setup = Setup::new().await;
+    setup.project.write("app.log", numbered(0..50));
+    setup.project.write("state", "damaged");
+    let agent = ends(setup.agent(&["app.log", "--state", "state", "--no-follow"]), 0).await;
+    assert_contains(&agent.stderr(), &["may be missing", "1 gap"]);
+}
+
+#[tokio::test]
+async fn dates_are_no_services_unless_the_state_is_older() {
+    let setup = Setup::new().await;
+    change(&setup, "lines 0 4 >app-2026-12-25.log").await;
+    setup.send_once(&["*.log", "--state", "state"]).await;
+
+    let script = r#"sed -i 's/,"naming":"grouped"//' state; lines 0 2 >>app-2026-12-25.log
+        lines 5 9 >app-2026-12-26.log"#;
+    change(&setup, script).await;
+    setup.send_once(&["*.log", "--state", "state"]).await;
+    assert_numbered(&setup.stored_of("app").await, 0..10);
+
+    change(&setup, "mv app-2026-12-25.log old; lines 3 5 >app-2026-12-25.log").await;
+    setup.send_once(&["*.log", "--state", "state"]).await;
+    assert_numbered(&setup.stored_of("app-2026-12-25").await, 0..6);
+}
+
+#[tokio::test]
+async fn followed_file_is_converted_from_windows_1252() {
+    let (setup, agent) = following(&["app.log"]).await;
+    setup.project.append("app.log", b"Gr\xf6\xdfe\n");
+    assert_eq!(setup.wait_for(6).await[5].line, "Größe");
+    agent.wait_for_stderr("converted from Windows-1252").await;
+}
+
+#[tokio::test]
 async fn present_files_begin_at_their_last_lines() {
     let setup = Setup::new().await;
     for (name, flags, first) in

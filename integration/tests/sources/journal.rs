@@ -1,8 +1,8 @@
 //! The real `journalctl` over journal files of the test, and over a journald in its own namespace.
 
-use tailwater_integration::collector::{ALL, Process, Project, texts, wait_for_entries};
+use tailwater_integration::collector::{ALL, Process, Project, entries, texts, wait_for_entries};
 use tailwater_integration::docker::{requires, sh, system_project};
-use tailwater_integration::{eventually, now_ns};
+use tailwater_integration::{Server, eventually, now_ns};
 
 use crate::docker::{assert_numbers, finish, read_once, stream, stream_in_shell};
 
@@ -117,6 +117,101 @@ async fn fields_become_labels_levels_and_filters() {
     assert!(read_once(&journal.project, "journal --since 10s --journal-directory logs").await.is_empty());
 }
 
+const STDOUT: &str = "_TRANSPORT=stdout PRIORITY=6";
+const DOCKER: &str = "_SYSTEMD_UNIT=docker.service _TRANSPORT=journal _PID=9 CONTAINER_ID=5c9a6c1d4a8e \
+                      SYSLOG_IDENTIFIER=5c9a6c1d4a8e CONTAINER_NAME=web";
+
+#[tokio::test]
+async fn default_priority_yields_to_the_level_of_the_line() {
+    let Some(mut journal) = Journal::new().await else { return };
+    let cases = [
+        (STDOUT.to_owned(), "level=error msg=failed", "error"),
+        (STDOUT.to_owned(), "DEBUG cache hit", "debug"),
+        (STDOUT.to_owned(), "plain", "info"),
+        ("_TRANSPORT=stdout PRIORITY=5".to_owned(), "level=error msg=chosen", "info"),
+        ("_TRANSPORT=syslog PRIORITY=6".to_owned(), "level=error msg=sent", "info"),
+        (format!("{DOCKER} PRIORITY=6"), "WARN slow", "warn"),
+        (format!("{DOCKER} PRIORITY=3"), "level=info msg=stderr", "info"),
+    ];
+    for (fields, message, _) in &cases {
+        journal.add(fields, message);
+    }
+    journal.save("all").await;
+
+    let stream = stream(&journal.project, "journal --journal-directory logs");
+    let found = wait_for_entries(&stream.server().await, ALL, cases.len()).await;
+    for (entry, (_, message, level)) in found.iter().zip(&cases) {
+        assert_eq!([&entry.line, entry.meta("level")], [*message, *level]);
+    }
+    let warnings = read_once(&journal.project, "journal --journal-directory logs -l warn").await;
+    assert_eq!(warnings, ["level=error msg=failed", "WARN slow"]);
+}
+
+#[tokio::test]
+async fn traces_and_long_lines_hold_together_between_other_units() {
+    let Some(mut journal) = Journal::new().await else { return };
+    let trace = ["java.lang.IllegalStateException: no card", "\tat shop.Pay.run(Pay.java:10)", "\tat shop.Main.main"];
+    let pieces = [r#"{"level":"warn","#, r#""msg":"#, r#""long"}"#];
+    journal.add(&format!("{DOCKER} PRIORITY=6 CONTAINER_PARTIAL_ORDINAL=3"), "end");
+    for (index, (frame, piece)) in trace.iter().zip(pieces).enumerate() {
+        journal.add(&format!("{STDOUT} _SYSTEMD_UNIT=api.service _PID=1000"), frame);
+        journal.add(&format!("{DOCKER} PRIORITY=6 CONTAINER_PARTIAL_MESSAGE={}", index < 2), piece);
+        journal.add(&format!("{DOCKER} PRIORITY=3"), index.to_string());
+    }
+    journal.save("all").await;
+
+    let stream = stream(&journal.project, "journal --journal-directory logs");
+    let found = wait_for_entries(&stream.server().await, ALL, 6).await;
+    assert_eq!(texts(&found), ["[cut] … end", &trace.join("\n"), &pieces.concat(), "0", "1", "2"]);
+    assert_eq!([found[1].meta("level"), found[2].meta("level")], ["error", "warn"]);
+}
+
+#[tokio::test]
+async fn instances_become_metadata_unless_the_state_is_older() {
+    let Some(mut journal) = Journal::new().await else { return };
+    let server = Server::start().await;
+    let url = server.url();
+    let args = ["agent", "journal", "--journal-directory=logs", "--no-follow", "--state=state", "--addr", &url];
+    let send = async |journal: &mut Journal, file: &str| {
+        journal.add("_SYSTEMD_UNIT=check@19-10.0.0.1:9200-10.0.0.2:5.service", file);
+        journal.add("_SYSTEMD_UNIT=session-42.scope", file);
+        journal.add(DOCKER, file);
+        journal.save(file).await;
+        journal.project.run(&args, 0).await;
+        entries(&server.client(), &format!("{ALL} |= {file:?}")).await
+    };
+
+    let found = send(&mut journal, "new").await;
+    let names = found.iter().map(|entry| [entry.label("service_name"), entry.label("unit"), entry.meta("instance")]);
+    let expected = [
+        ["check", "check@.service", "19-10.0.0.1:9200-10.0.0.2:5"],
+        ["session", "session.scope", "42"],
+        ["web", "docker.service", ""],
+    ];
+    assert_eq!(Vec::from_iter(names), expected);
+    assert_eq!([found[2].label("syslog_identifier"), found[2].meta("container_id")], ["", "5c9a6c1d4a8e"]);
+
+    sh(&journal.project, r#"sed -i 's/,"naming":"grouped"//' state"#).await;
+    let found = send(&mut journal, "old").await;
+    let services = Vec::from_iter(found.iter().map(|entry| entry.label("service_name")));
+    assert_eq!(services, ["check@19-10.0.0.1:9200-10.0.0.2:5", "session-42.scope", "docker"]);
+}
+
+#[tokio::test]
+async fn kernel_and_containers_are_selected_and_unknown_units_reported() {
+    let Some(mut journal) = Journal::new().await else { return };
+    journal.add("_TRANSPORT=kernel SYSLOG_IDENTIFIER=kernel", "boot");
+    journal.add(DOCKER, "ready");
+    journal.save("all").await;
+
+    assert_eq!(read_once(&journal.project, "journal:kernel --journal-directory logs").await, ["boot"]);
+    assert_eq!(read_once(&journal.project, "journal:container=web --journal-directory logs").await, ["ready"]);
+    let run =
+        journal.project.run(&["stream", "journal:web,docker", "--journal-directory=logs", "--no-follow"], 0).await;
+    assert!(run.stderr().contains("the unit web has no entries"), "{}", run.stderr());
+    assert!(!run.stderr().contains("the unit docker"), "{}", run.stderr());
+}
+
 /// Runs a journald that sees neither the machine's journal nor the kernel's messages. Its sockets
 /// are in the folder `sockets`.
 const JOURNALD: &str = r"
@@ -148,6 +243,13 @@ async fn live_journal_survives_rotation_and_killed_journalctl() {
     sh(&project, &format!("kill -KILL $(pgrep --parent {}); seq 201 300 | {log}", stream.pid())).await;
     assert_numbers(&finish(&mut stream, 301).await, 0..=300);
     assert!(!stream.stderr().contains("may be missing"));
+
+    // journald cuts the lines of a unit's output at 48 KiB.
+    let long = format!("level=error msg={}", "x".repeat(120_000));
+    project.write("output", format!("{long}\nlevel=info msg=hidden\nlevel=warn msg=last\n"));
+    let mut stream = stream_in_shell(&project, &enter, "journal:identifier=unit -l warn");
+    sh(&project, &format!("{enter} systemd-cat -t unit <output")).await;
+    assert_eq!(finish(&mut stream, 2).await, [&long, "level=warn msg=last"]);
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt as _;
 
 use tailwater_integration::collector::{Process, entries, texts, wait_for_entries};
 use tailwater_integration::{Client, ReservedPort, binary, eventually, now_ns};
@@ -382,4 +383,61 @@ async fn renamed_compressed_file_is_sent_once() {
 
     change(&setup, "lines 10 14 | gzip >z.gz").await;
     setup.finish(promtail(&setup, &[]), 0..15).await;
+
+    // Release 0.2.0 finds these positions by the start of their keys and by their inodes. It adds
+    // its own, whose keys end with the path.
+    let state = std::fs::read_to_string(setup.project.path("positions.yaml.tailwater")).unwrap();
+    let mut as_released = String::new();
+    for line in state.lines() {
+        let mut record: serde_json::Value = serde_json::from_str(line).unwrap();
+        if let Some(path) = record[1]["lines"]["path"].as_str() {
+            assert!(record[0].as_str().unwrap().starts_with("job \"app\"#compressed#"), "{line}");
+            assert_eq!(record[1]["lines"]["inode"][1], std::fs::metadata(path).unwrap().ino());
+            record[0] = format!("job \"app\"#compressed#{path}").into();
+        }
+        as_released += &format!("{record}\n");
+    }
+    assert_eq!(as_released.matches("#compressed#").count(), 3);
+
+    setup.project.write("positions.yaml.tailwater", as_released);
+    change(&setup, "rm positions.yaml; lines 15 19 | gzip >zz.gz").await;
+    setup.finish(promtail(&setup, &[]), 0..20).await;
+}
+
+#[tokio::test]
+async fn each_target_of_a_file_gets_its_lines() {
+    let setup = Setup::new().await;
+    configure(&setup, FILE_JOB);
+    change(&setup, "lines 0 4 >app.log; mkdir links; ln -s ../app.log links/a").await;
+    setup.finish(promtail(&setup, &[]), 0..5).await;
+
+    let more = "      - labels: {job: auth, __path__: FOLDER/app.log}
+      - labels: {job: app, __path__: FOLDER/app.*}
+      - labels: {job: link, __path__: FOLDER/links/*}
+  - job_name: packed
+    decompression: {enabled: true, format: gz}
+    static_configs:
+      - labels: {job: all, __path__: FOLDER/*.gz}
+      - labels: {job: one, __path__: FOLDER/m.gz}
+";
+    configure(&setup, &format!("{FILE_JOB}{more}"));
+    change(&setup, "lines 5 9 >>app.log; lines 0 2 | gzip >m.gz").await;
+    let mut agent = promtail(&setup, &[]);
+    setup.wait_for(26).await;
+    assert_eq!(agent.stop("TERM").await, 0);
+
+    for (job, numbers) in [("app", 0..10), ("auth", 5..10), ("link", 5..10), ("all", 0..3), ("one", 0..3)] {
+        assert_numbered(&texts(&entries(&setup.server.client(), &format!("{{job={job:?}}}")).await), numbers);
+    }
+}
+
+#[tokio::test]
+async fn removed_positions_name_the_state_file() {
+    let setup = Setup::new().await;
+    configure(&setup, FILE_JOB);
+    setup.project.write("app.log", numbered(0..5));
+    setup.finish(promtail(&setup, &[]), 0..5).await;
+
+    change(&setup, "rm positions.yaml").await;
+    promtail(&setup, &[]).wait_for_stderr("positions.yaml.tailwater as well").await;
 }

@@ -47,6 +47,23 @@ async fn other_logs_are_no_rotations() {
 }
 
 #[tokio::test]
+async fn content_tells_a_backup_from_a_rotation() {
+    for name in ["app.log.bak", "app.log.old"] {
+        let backup = format!("cp app.log {name}; mv app.log app.log.1; lines 5 9 >app.log");
+        let rotation = format!("mv app.log {name}; lines 5 9 >app.log; mv app.log {name}; lines 10 14 >app.log");
+        tokio::join!(survives_while_off("app.log", &backup, 9), survives_while_off("app.log", &rotation, 14));
+    }
+}
+
+#[tokio::test]
+async fn search_that_reaches_its_bound_is_reported() {
+    let (setup, mut agent) = following(&["app.log"]).await;
+    assert_eq!(agent.stop("TERM").await, 0);
+    change(&setup, "mkdir $(seq 300) z; lines 5 9 >>app.log; mv app.log z/app.log.1; touch app.log").await;
+    assert_contains(&setup.send_once(&["app.log"]).await.stderr(), &["bounds of the search", "lines may be missing"]);
+}
+
+#[tokio::test]
 async fn log_that_repeats_another_is_read() {
     let (setup, _agent) = following(&["*.log"]).await;
     setup.project.write("app-2.log", numbered(0..5));

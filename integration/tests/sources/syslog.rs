@@ -2,11 +2,13 @@
 
 use tailwater_integration::collector::{ALL, Process, Project, texts, wait_for_entries};
 use tailwater_integration::docker::{requires, sh, system_project};
+use tailwater_integration::push::rfc3339;
 use tailwater_integration::{eventually, now_ns, within};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
 use crate::docker::{assert_numbers, finish, stream};
+use crate::support::Setup;
 
 const LISTEN: &str = "syslog:udp://127.0.0.1:0 syslog:tcp://127.0.0.1:0";
 const HEAD: &str = "<14>1 - vm shop - - - ";
@@ -100,6 +102,61 @@ async fn other_zones_get_the_time_of_arrival() {
     for entry in wait_for_entries(&stream.server().await, ALL, 3).await {
         assert!((before..now_ns()).contains(&entry.timestamp), "{entry:?}");
         assert_eq!(entry.meta("sender_time"), entry.line);
+    }
+}
+
+#[tokio::test]
+async fn backlog_keeps_its_times_unless_the_server_refuses_them() {
+    const HOUR: i64 = 3_600_000_000_000;
+    let setup = Setup::new().await;
+    let now = now_ns() / 1_000_000_000 * 1_000_000_000;
+    let message = |app: &str, hours: i64| format!("<14>1 {} vm {app} - - - {hours}\n", rfc3339(now - hours * HOUR));
+
+    let mut agent = setup.agent(&["syslog:tcp://127.0.0.1:0"]);
+    send_tcp(&agent, &message("reset", 0)).await;
+    setup.wait_for(1).await;
+    assert_eq!(agent.stop("TERM").await, 0);
+
+    // This run cannot know that the server has a later entry of `reset`.
+    let mut agent = setup.agent(&["syslog:tcp://127.0.0.1:0"]);
+    let backlog = [message("relay", 20), message("reset", 4), message("reset", 3), message("relay", 2)];
+    send_tcp(&agent, &backlog.concat()).await;
+    setup.wait_for(5).await;
+    assert_eq!(agent.stop("TERM").await, 0, "{}", agent.stderr());
+
+    let stored = setup.stored().await;
+    assert_eq!(texts(&stored), ["20", "2", "0", "4", "3"]);
+    assert_eq!([stored[0].timestamp, stored[1].timestamp], [now - 20 * HOUR, now - 2 * HOUR]);
+    assert!(stored[3].timestamp > now && stored[3].meta("sender_time")[..19] == rfc3339(now - 4 * HOUR)[..19]);
+}
+
+#[tokio::test]
+async fn traces_are_joined_per_sender_and_program() {
+    let setup = Setup::new().await;
+    let agent = setup.agent(&["syslog:tcp://127.0.0.1:0", "--multiline"]);
+    let messages = [
+        "<11>1 - a shop - - - java.io.IOException: a",
+        "<11>1 - b shop - - - java.io.IOException: b",
+        "<11>1 - a cron - - - done",
+        "<11>1 - a shop - - - #011at A.run(A.java:1)",
+        "<11>1 - b shop - - - \tat B.run(B.java:1)",
+        "\tat B.main(B.java:2)\n",
+    ];
+    let _connection = send_tcp(&agent, &messages.join("\n")).await;
+
+    let first = "java.io.IOException: a\n\tat A.run(A.java:1)";
+    let second = "java.io.IOException: b\n\tat B.run(B.java:1)\n\tat B.main(B.java:2)";
+    assert_eq!(texts(&setup.wait_for(3).await), [first, second, "done"]);
+}
+
+#[tokio::test]
+async fn encodings_apply_to_messages() {
+    for (flag, bytes, text) in [("auto", &b"Gr\xf6\xdfe"[..], "Größe"), ("cp1251", b"\xf1\xe1\xee\xe9", "сбой")] {
+        let project = Project::new();
+        let mut stream = stream(&project, &format!("{LISTEN} --encoding {flag}"));
+        let mut connection = send_tcp(&stream, &format!("{HEAD}é\n{HEAD}")).await;
+        connection.write_all(&[bytes, b"\n"].concat()).await.unwrap();
+        assert_eq!(finish(&mut stream, 2).await, ["é", text]);
     }
 }
 
@@ -210,7 +267,11 @@ async fn rsyslog_is_understood_in_every_form() {
         eventually("rsyslog to listen", async || socket.exists()).await;
         sh(&project, "seq 100 | logger -u log.sock -t shop -p user.err").await;
         wait_for_entries(&stream.server().await, r#"{app="shop", host="vm"} | level="error""#, 100).await;
-        assert_numbers(&finish(&mut stream, 100).await, 1..=100);
+
+        sh(&project, r"printf 'a.Error: b\n\tat A.b(A.java:1)\n' | logger -u log.sock -t java -p user.err").await;
+        let trace = wait_for_entries(&stream.server().await, r#"{app="java"}"#, 1).await;
+        assert_eq!(texts(&trace), ["a.Error: b\n\tat A.b(A.java:1)"]);
+        assert_numbers(&finish(&mut stream, 102).await[..100], 1..=100);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Turns chunks into the body of a push.
 
 use std::collections::HashMap;
+use std::fmt::Write as _;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
@@ -8,7 +9,7 @@ use tailwater_client::push::{BodyBuilder, BodyFormat};
 use tailwater_meaning::level;
 use tailwater_model::{Labels, Timestamp};
 use tailwater_sessions::{counted_as, level_of, source_of};
-use tailwater_source::{Entry, Event, Progress};
+use tailwater_source::{Detail, Entry, Event, Progress};
 use tailwater_visibility::redact::{Redactor, Scratch};
 
 use crate::enrich::Metadata;
@@ -18,6 +19,8 @@ use crate::tally::Totals;
 use crate::{Enricher, Tally};
 
 const MAX_RECENT: usize = 8;
+/// Name of the metadata with the number of a line in its file.
+const LINE_NUMBER: &str = "line";
 
 /// The treatment of the lines of a source.
 pub struct Processing {
@@ -43,12 +46,14 @@ pub struct BatchEncoder {
     /// The treatment of each group of sources.
     groups: Vec<Processing>,
     request: Request,
+    /// The text of a line number.
+    digits: String,
 }
 
 impl BatchEncoder {
     /// `groups` has an item for each group of sources.
     pub fn new(groups: Vec<Processing>) -> Self {
-        Self { groups, request: Request::default() }
+        Self { groups, request: Request::default(), digits: String::new() }
     }
 
     /// Sets the format of the bodies. Disk buffers and sessions take only protobuf, the default.
@@ -75,13 +80,19 @@ impl BatchEncoder {
     pub(crate) fn encode(&mut self, events: &[Event]) -> Batch {
         let mut batch = Batch::default();
         let mut volatile_lines = 0;
+        let numbers_lines = self.request.tally.as_ref().is_some_and(|tally| tally.numbers_lines());
 
         for event in events {
             let Event::Lines(chunk) = event else { continue };
 
             let lines_before = self.request.builder.lines();
             for entry in chunk.entries().filter(|entry| !entry.is_stored) {
-                if !self.request.add(entry, &mut self.groups[entry.stream.group]) {
+                self.digits.clear();
+                if numbers_lines && let Some(Detail::LineNumber(number)) = entry.detail {
+                    let _infallible = write!(self.digits, "{number}");
+                }
+
+                if !self.request.add(entry, &self.digits, &mut self.groups[entry.stream.group]) {
                     batch.filtered += 1;
                 }
             }
@@ -101,6 +112,14 @@ impl BatchEncoder {
         }
         batch
     }
+}
+
+#[inline]
+fn numbered<'a>(mut metadata: Metadata<'a>, line_number: &'a str) -> Metadata<'a> {
+    if !line_number.is_empty() && metadata.iter().all(|(name, _)| *name != LINE_NUMBER) {
+        metadata.push((LINE_NUMBER, line_number));
+    }
+    metadata
 }
 
 /// A stream of the present request.
@@ -124,18 +143,18 @@ struct Request {
 }
 
 impl Request {
-    /// Returns false if stages drop the entry.
-    fn add(&mut self, entry: Entry<'_>, processing: &mut Processing) -> bool {
+    /// Returns false if stages drop the entry. An empty `line_number` is not sent.
+    fn add(&mut self, entry: Entry<'_>, line_number: &str, processing: &mut Processing) -> bool {
         let found = processing.enricher.enrich(entry);
         let Some(stages) = &mut processing.stages else {
             let number = self.stream_number(&entry.stream.labels);
-            self.push(number, entry.time, entry.line, &found.metadata());
+            self.push(number, entry.time, entry.line, &numbered(found.metadata(), line_number));
             return true;
         };
 
         let Some((record, labels)) = stages.run(entry, &found.metadata()) else { return false };
         let number = self.stream_number(&labels);
-        self.push(number, record.time, record.line(), &record.metadata());
+        self.push(number, record.time, record.line(), &numbered(record.metadata(), line_number));
         true
     }
 

@@ -17,6 +17,8 @@ pub struct Enricher {
     /// `None` if nothing is derived.
     id_patterns: Option<Vec<Regex>>,
     plain: Vec<u8>,
+    /// The text of a value of metadata.
+    value: String,
 }
 
 /// The findings in a line.
@@ -27,24 +29,25 @@ pub struct Enrichment<'a> {
     pub id: Option<&'a str>,
     /// Its level, if Loki may not find it.
     level: Option<&'a str>,
-    own: &'a [(String, String)],
+    own: Metadata<'a>,
 }
 
 impl Enricher {
     /// The first group of each pattern is a correlation ID.
     pub fn new(id_patterns: Vec<Regex>) -> Self {
-        Self { id_patterns: Some(id_patterns), plain: Vec::new() }
+        Self { id_patterns: Some(id_patterns), plain: Vec::new(), value: String::new() }
     }
 
     /// An enricher that adds nothing.
     pub fn none() -> Self {
-        Self { id_patterns: None, plain: Vec::new() }
+        Self { id_patterns: None, plain: Vec::new(), value: String::new() }
     }
 
     /// Examines an entry.
     pub fn enrich<'a>(&'a mut self, entry: Entry<'a>) -> Enrichment<'a> {
+        let own = entry.metadata(&mut self.value).collect();
         let Some(id_patterns) = &self.id_patterns else {
-            return Enrichment { plain: entry.line, id: None, level: None, own: &entry.stream.metadata };
+            return Enrichment { plain: entry.line, id: None, level: None, own };
         };
 
         let is_usual = memchr::memchr2(colour::ESCAPE, b'\n', entry.line).is_none();
@@ -59,7 +62,7 @@ impl Enricher {
         let level = level.filter(|name| *name != Level::Unknown.name());
 
         let id = captured_id(plain, id_patterns).or_else(|| id::find(plain));
-        Enrichment { plain, id, level, own: &entry.stream.metadata }
+        Enrichment { plain, id, level, own }
     }
 }
 
@@ -80,10 +83,7 @@ impl<'a> Enrichment<'a> {
     /// All structured metadata of the entry.
     #[inline]
     pub(crate) fn metadata(&self) -> Metadata<'a> {
-        let mut all = Metadata::new();
-        for (name, value) in self.own {
-            all.push((name, value));
-        }
+        let mut all = Metadata::from_slice(&self.own);
         if let Some(level) = self.level {
             all.push((level::LABEL, level));
         }
@@ -125,6 +125,7 @@ mod tests {
                 is_stored: false,
                 is_backlog: false,
                 is_undated: false,
+                detail: None,
             };
             assert_eq!(Enricher::new(Vec::new()).enrich(entry).level, level, "{line}");
         }

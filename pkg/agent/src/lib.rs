@@ -14,6 +14,7 @@ mod drain;
 mod enrich;
 mod fanout;
 mod identity;
+mod late;
 mod link;
 mod metrics;
 mod on_demand;

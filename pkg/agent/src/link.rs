@@ -14,12 +14,12 @@ use tailwater_client::socket::{self, Socket};
 use tailwater_client::{ClientError, Endpoint};
 use tailwater_model::format::{format_bytes, format_duration, format_time};
 use tailwater_model::{LogLimiter, Timestamp};
-use tailwater_sessions::protocol::{self, FromAgent, Hello, ToAgent, Welcome};
+use tailwater_sessions::protocol::{self, FromAgent, Hello, Queue, ToAgent, Welcome};
 use tailwater_source::{NoticeKind, Sink};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_tungstenite::tungstenite::Message;
 
-use crate::{OnDemand, Tally};
+use crate::{Fanout, OnDemand, Tally};
 
 const READ_BUFFER_BYTES: usize = 4 << 10;
 
@@ -76,6 +76,7 @@ pub struct Link {
     tally: Arc<Tally>,
     /// `None` if the agent always sends.
     on_demand: Option<Arc<OnDemand>>,
+    fanout: Arc<Fanout>,
     sink: Arc<Sink>,
     started_at: Instant,
     welcome: Option<Welcome>,
@@ -98,7 +99,7 @@ impl Link {
         hello: Hello,
         tally: Arc<Tally>,
         on_demand: Option<Arc<OnDemand>>,
-        sink: Arc<Sink>,
+        fanout: Arc<Fanout>,
     ) -> Self {
         let now = Instant::now();
         Self {
@@ -106,7 +107,8 @@ impl Link {
             hello,
             tally,
             on_demand,
-            sink,
+            sink: Arc::clone(fanout.sink()),
+            fanout,
             started_at: now,
             welcome: None,
             is_welcome: false,
@@ -141,6 +143,8 @@ impl Link {
             let Err(error) = self.connect().await;
             if let Some(on_demand) = &self.on_demand {
                 on_demand.on_disconnect();
+            } else {
+                self.tally.set_numbers_lines(false);
             }
 
             let delay = match error {
@@ -268,7 +272,17 @@ impl Link {
         self.next_report = Instant::now() + delay;
 
         let is_regular = self.early_reports > FIRST_REPORTS.len();
-        self.tally.report(is_regular)
+        self.tally.report(self.queue(), is_regular)
+    }
+
+    fn queue(&self) -> Queue {
+        let dropped_lines = self.sink.ledger().sum(|counts| counts.dropped);
+        let unread = self.sink.to_server.bytes() as u64;
+        let (bytes, lost_lines) = match &self.on_demand {
+            Some(on_demand) => (on_demand.unsent_bytes(), on_demand.evicted_lines()),
+            None => (self.fanout.waiting_bytes(), 0),
+        };
+        Queue { bytes: unread + bytes, dropped_lines: dropped_lines + lost_lines + self.fanout.delivery().refused }
     }
 
     fn on_message(&mut self, message: Message) -> Result<Vec<FromAgent>, LinkError> {
@@ -319,6 +333,7 @@ impl Link {
 
     fn on_welcome(&mut self, welcome: &Welcome) {
         self.tally.on_welcome(welcome.labels.clone(), welcome.max_sources);
+        self.tally.set_numbers_lines(self.on_demand.is_some() || welcome.watched);
         if let Some(interval) = report_interval(welcome) {
             self.next_report = self.next_report.min(Instant::now() + interval);
         }

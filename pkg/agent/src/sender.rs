@@ -9,6 +9,7 @@ use tailwater_model::format::format_count;
 use tailwater_source::{NoticeKind, Sink};
 
 use crate::Delivery;
+use crate::late::{LateStream, is_about_age};
 
 const NOTICE_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -70,12 +71,67 @@ impl<'a, D: Destination> Sender<'a, D> {
         let reporter = &mut self.reporter;
         let sink = reporter.sink;
         reporter.has_reported_failure = false;
-        self.retrier.send(body, sink.stopped(), |part, outcome| reporter.report(part, outcome)).await;
+        let mut refused = Vec::new();
+        let report = |part: &Body, outcome| match outcome {
+            Outcome::Drop(error) => refused.push((part.clone(), error)),
+            outcome => reporter.report(part, outcome),
+        };
+        self.retrier.send(body, sink.stopped(), report).await;
 
+        for (part, error) in refused {
+            let outcome = Box::pin(self.resend_late(&part, error)).await;
+            self.reporter.report(&part, outcome);
+        }
+
+        let reporter = &mut self.reporter;
         if reporter.has_reported_failure {
             sink.notify(NoticeKind::Info, &reporter.name, "accepts lines again");
             reporter.failures = LogLimiter::new(NOTICE_INTERVAL);
         }
+    }
+
+    /// Gives the present time to the old syslog messages that `error` has refused. Returns the
+    /// outcome of `body` after that.
+    async fn resend_late(&mut self, body: &Body, mut error: PushError) -> Outcome {
+        let refused = error.refused_lines.unwrap_or(body.lines);
+        let mut resent = 0;
+        for stream in LateStream::all_of(body) {
+            // A refusal names only some of its entries, so each stream is tried alone.
+            let Some(probe) = stream.unchanged(body) else { continue };
+            let Some(refusal) = self.refusal_of(probe).await.filter(is_about_age) else { continue };
+            let count = refusal.refused_lines.unwrap_or(refused).min(refused);
+            let Some(renewed) = stream.renewed(body, count) else { continue };
+
+            let lines = renewed.lines;
+            if self.refusal_of(renewed).await.is_none() {
+                resent += lines;
+            }
+        }
+
+        if resent > 0 {
+            let text =
+                "refuses syslog messages for their age; they get the present time, and keep theirs in sender_time";
+            self.reporter.sink.notify(NoticeKind::Warning, &self.reporter.name, text);
+            if resent >= refused {
+                return Outcome::Accepted;
+            }
+            error.refused_lines = error.refused_lines.map(|lines| lines - resent);
+        }
+        Outcome::Drop(error)
+    }
+
+    /// Sends lines that have been counted before.
+    async fn refusal_of(&mut self, body: Body) -> Option<PushError> {
+        let reporter = &mut self.reporter;
+        let sink = reporter.sink;
+        let mut refusal = None;
+        let report = |part: &Body, outcome| match outcome {
+            Outcome::Accepted => {}
+            Outcome::Retry(..) => reporter.report(part, outcome),
+            Outcome::Drop(error) | Outcome::Stop(error) => refusal = Some(error),
+        };
+        self.retrier.send(body, sink.stopped(), report).await;
+        refusal
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use parking_lot::Mutex;
 use tailwater_model::Labels;
 use tailwater_sessions::COUNTED_LEVELS;
-use tailwater_sessions::protocol::{FromAgent, LabelMap};
+use tailwater_sessions::protocol::{FromAgent, LabelMap, Queue};
 
 /// Bytes, then lines by [`COUNTED_LEVELS`].
 pub(crate) type Totals = [u64; 1 + COUNTED_LEVELS.len()];
@@ -46,6 +46,9 @@ struct State {
     announced: usize,
     reports: u64,
     labels: LabelMap,
+    numbers_lines: bool,
+    /// The queue in the last report of this connection.
+    queue: Option<Queue>,
 }
 
 /// The counts that the encoder adds to and the link reports.
@@ -69,6 +72,16 @@ impl Tally {
         Labels::from_pairs(all.map(|(name, value)| (name.into(), value.into())).collect())
     }
 
+    /// Returns true if lines are sent with their numbers. Otherwise each line of a file would be a
+    /// series of its own in metric queries, so only sessions get them.
+    pub(crate) fn numbers_lines(&self) -> bool {
+        self.0.lock().numbers_lines
+    }
+
+    pub(crate) fn set_numbers_lines(&self, numbers_lines: bool) {
+        self.0.lock().numbers_lines = numbers_lines;
+    }
+
     /// Takes the labels and the limit of sources of a `welcome`. A limit of 0 is unknown.
     pub(crate) fn on_welcome(&self, labels: LabelMap, max_sources: usize) {
         let state = &mut *self.0.lock();
@@ -84,12 +97,13 @@ impl Tally {
         }
 
         state.announced = 0;
+        state.queue = None;
         state.take_names()
     }
 
     /// Returns the messages of a report. Without `even_empty` there are none if nothing has
     /// changed.
-    pub(crate) fn report(&self, even_empty: bool) -> Vec<FromAgent> {
+    pub(crate) fn report(&self, queue: Queue, even_empty: bool) -> Vec<FromAgent> {
         let state = &mut *self.0.lock();
         let mut messages = Vec::new();
         while state.announced < state.sources.len() {
@@ -98,8 +112,8 @@ impl Tally {
 
         state.reports += 1;
         let counts = state.take_counts();
-        if even_empty || !counts.is_empty() {
-            messages.push(FromAgent::Counts { seq: state.reports, n: counts });
+        if state.queue.replace(queue) != Some(queue) || even_empty || !counts.is_empty() {
+            messages.push(FromAgent::Counts { seq: state.reports, n: counts, q: Some(queue) });
         }
         messages
     }
@@ -164,7 +178,7 @@ mod tests {
     use super::*;
 
     fn reported(tally: &Tally) -> Vec<usize> {
-        let report = tally.report(true).pop().unwrap();
+        let report = tally.report(Queue::default(), true).pop().unwrap();
         assert!(encode(&report).len() <= 400);
 
         let FromAgent::Counts { n, .. } = report else { panic!("{report:?}") };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tailwater_model::Timestamp;
 
-use crate::protocol::{Hello, LabelMap};
+use crate::protocol::{Hello, LabelMap, Queue};
 use crate::{AGENT_LABEL, COUNTED_LEVELS, nanos};
 
 const MAX_ID_BYTES: usize = 64;
@@ -58,6 +58,20 @@ pub struct SourceCounts {
     at: Option<Timestamp>,
 }
 
+/// The last report of an agent about its queue.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct QueueReport {
+    /// Size of the lines that wait for the server, in memory and on disk.
+    pub bytes: u64,
+    /// Lines that were dropped or refused since the agent began.
+    pub dropped_lines: u64,
+    /// The same per second, between the last two reports.
+    pub drop_rate: Option<f32>,
+    /// Time of the report.
+    #[serde(with = "nanos")]
+    at: Timestamp,
+}
+
 /// An agent as its member last described it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -87,6 +101,9 @@ pub struct Agent {
     pub process: String,
     /// In the order in which the agent has named them.
     pub sources: Vec<SourceCounts>,
+    /// `None` before the first report, and for agents of 0.2.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queue: Option<QueueReport>,
     /// The member of its last connection.
     pub member: String,
     /// Beginning of its last connection. It also orders the versions of the record.
@@ -127,6 +144,8 @@ impl Agent {
         if self.process == hello.process {
             let of = |name: &String| known.iter().find(|source| source.name == cut(name)).cloned();
             self.sources = hello.sources.iter().take(max_sources).map_while(of).collect();
+        } else {
+            self.queue = None;
         }
         self.add_sources(&hello.sources[self.sources.len()..], max_sources);
 
@@ -167,6 +186,19 @@ impl Agent {
         source.at = Some(now);
     }
 
+    /// Takes the state of its queue.
+    pub fn count_queue(&mut self, queue: Queue, now: Timestamp) {
+        let Queue { bytes, dropped_lines } = queue;
+        let before = self.queue.map_or(0, |known| known.dropped_lines);
+        let seconds = self.queue.map(|known| known.at).or(self.began_at).map_or(0.0, |at| now.since(at).as_secs_f32());
+
+        let mut drop_rate = None;
+        if seconds > 0.0 {
+            drop_rate = dropped_lines.checked_sub(before).map(|lines| lines as f32 / seconds);
+        }
+        self.queue = Some(QueueReport { bytes, dropped_lines, drop_rate, at: now });
+    }
+
     /// The time of its last counts.
     #[must_use]
     pub fn counted_at(&self) -> Option<Timestamp> {
@@ -185,6 +217,22 @@ impl Agent {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn drop_rate_spans_two_reports_of_one_process() {
+        let at = |seconds: i64| Timestamp(seconds * 1_000_000_000);
+        let hello = |process: &str| Hello { process: process.into(), uptime_ms: Some(5000), ..Hello::default() };
+        let mut agent = Agent::default();
+        agent.connect(&hello("1"), "m", 2, at(100));
+
+        for (second, dropped_lines, rate) in [(105, 20, 2.0), (125, 30, 0.5), (130, 30, 0.0)] {
+            agent.count_queue(Queue { bytes: 7, dropped_lines }, at(second));
+            assert_eq!(agent.queue.unwrap().drop_rate, Some(rate));
+        }
+
+        agent.connect(&hello("2"), "m", 2, at(140));
+        assert_eq!(agent.queue, None);
+    }
 
     #[test]
     fn rates_span_reconnections_and_end_with_the_process() {

@@ -12,7 +12,7 @@ pub mod protocol;
 mod session;
 mod table;
 
-pub use agent::{Agent, AgentKey, SourceCounts, is_agent_id};
+pub use agent::{Agent, AgentKey, QueueReport, SourceCounts, is_agent_id};
 pub use filter::{Filter, compile_stages, scope_stages};
 pub use line::{AGENT_LABEL, COUNTED_LEVELS, counted_as, level_of, source_of};
 pub use session::{Demand, End, Ending, Feedback, Loss, Owner, Presence, Session, Target, Terms, Versioned, Volume};

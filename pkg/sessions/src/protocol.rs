@@ -80,6 +80,29 @@ pub struct Welcome {
     pub max_sources: usize,
     #[serde(skip_serializing_if = "is_default")]
     pub replaced: bool,
+    /// A session runs on an agent that always sends.
+    #[serde(skip_serializing_if = "is_default")]
+    pub watched: bool,
+}
+
+/// The state of an agent's queue. A message has it as a list of two numbers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "[u64; 2]", into = "[u64; 2]")]
+pub struct Queue {
+    pub bytes: u64,
+    pub dropped_lines: u64,
+}
+
+impl From<[u64; 2]> for Queue {
+    fn from([bytes, dropped_lines]: [u64; 2]) -> Self {
+        Self { bytes, dropped_lines }
+    }
+}
+
+impl From<Queue> for [u64; 2] {
+    fn from(queue: Queue) -> Self {
+        [queue.bytes, queue.dropped_lines]
+    }
 }
 
 /// The fields of `start` and `update`.
@@ -148,6 +171,8 @@ pub enum FromAgent {
         seq: u64,
         #[serde(default, skip_serializing_if = "is_default")]
         n: BTreeMap<String, Vec<u64>>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        q: Option<Queue>,
     },
     Started(Confirmation),
     Updated(Confirmation),

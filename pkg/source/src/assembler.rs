@@ -15,10 +15,12 @@ use tailwater_model::{Labels, Timestamp};
 use tokio::time::Instant;
 
 use crate::context::Context;
-use crate::{Chunk, NoticeKind, Stream, lines, multiline};
+use crate::{Chunk, Detail, NoticeKind, Stream, lines, multiline};
 
 const MAX_BEHIND: Duration = Duration::from_secs(3600);
 const MAX_AHEAD: Duration = Duration::from_secs(60);
+/// Most writers that have a held entry. A further one completes the entry that has waited longest.
+const MAX_WRITERS: usize = 256;
 
 /// Numbers the lines of a stream that have the same time, because servers take equal entries for
 /// one. A line that is read again gets the same number.
@@ -112,9 +114,20 @@ pub(crate) fn fit<'a>(context: &Context, name: &str, text: &'a [u8], size: u64) 
     lines::cut(text, size.max(text.len() as u64), limit).into()
 }
 
+/// The origin of a line in an input that many programs share.
+pub(crate) struct Writer {
+    /// Only lines with equal keys are joined.
+    pub(crate) key: u64,
+    /// The stream of the entry, if the line begins one.
+    pub(crate) stream: Arc<Stream>,
+}
+
 /// One output of the input, with the entry that waits for further lines.
 struct Output<M> {
     stream: Arc<Stream>,
+    /// The key of its present [`Writer`].
+    writer: u64,
+    detail: Option<Detail>,
     text: Vec<u8>,
     /// Marks of the held lines. Empty if no entry is held.
     marks: Vec<M>,
@@ -130,11 +143,22 @@ pub(crate) struct Assembler<M> {
     outputs: Vec<Output<M>>,
     pub(crate) chunk: Chunk,
     marks: Vec<M>,
+    /// The detail of the entry that the next line begins, if it begins one.
+    pub(crate) next_detail: Option<Detail>,
+    /// The same for its stream, if that is not the output's.
+    next_stream: Option<Arc<Stream>>,
 }
 
 impl<M: Copy> Assembler<M> {
     pub(crate) fn new(context: &Arc<Context>) -> Self {
-        Self { context: Arc::clone(context), outputs: Vec::new(), chunk: Chunk::default(), marks: Vec::new() }
+        Self {
+            context: Arc::clone(context),
+            outputs: Vec::new(),
+            chunk: Chunk::default(),
+            marks: Vec::new(),
+            next_detail: None,
+            next_stream: None,
+        }
     }
 
     /// Sets the stream of each output for the following lines.
@@ -145,21 +169,15 @@ impl<M: Copy> Assembler<M> {
 
         self.release_all();
         self.outputs.clear();
-        self.outputs.extend(streams.iter().map(|stream| Output {
-            stream: Arc::clone(stream),
-            text: Vec::new(),
-            marks: Vec::new(),
-            first_time: Timestamp::MIN,
-            last_time: Timestamp::MIN,
-            section: Section::default(),
-            deadline: None,
-        }));
+        self.outputs.extend(streams.iter().map(Output::new));
     }
 
     /// Adds a line to an output that [`Self::set_streams`] has created. See [`fit`] for `size`.
     pub(crate) fn push(&mut self, output: usize, time: Timestamp, text: &[u8], size: u64, mark: M) {
         let options = &self.context.options;
         let output = &mut self.outputs[output];
+        let detail = self.next_detail.take();
+        let stream = self.next_stream.take();
         let text = fit(&self.context, &output.stream.name, text, size);
         let has_room = multiline::has_room(&output.text, output.marks.len(), &text, options.max_line_bytes);
 
@@ -168,11 +186,16 @@ impl<M: Copy> Assembler<M> {
             output.text.push(b'\n');
         } else {
             output.release(&mut self.chunk, &mut self.marks);
+            if let Some(stream) = stream {
+                output.stream = stream;
+            }
+            output.detail = detail;
             output.section = options.multiline.begin(&text);
             output.first_time = time;
             if output.section == Section::COMPLETE {
                 self.marks.push(mark);
                 self.chunk.push(&output.stream, time, &text);
+                self.chunk.attach(detail);
                 return;
             }
         }
@@ -181,6 +204,43 @@ impl<M: Copy> Assembler<M> {
         output.marks.push(mark);
         output.last_time = time;
         output.deadline = None;
+    }
+
+    /// Like [`Self::push`], for an input without fixed outputs. Returns the mark of the first line
+    /// of the entry that the line belongs to.
+    pub(crate) fn push_from(&mut self, writer: Writer, time: Timestamp, text: &[u8], size: u64, mark: M) -> M {
+        let index = self.output_of(&writer);
+        self.outputs[index].writer = writer.key;
+        self.next_stream = Some(writer.stream);
+        self.push(index, time, text, size, mark);
+        self.outputs[index].marks.first().copied().unwrap_or(mark)
+    }
+
+    /// The output that holds an entry of the writer, or else one that holds none.
+    fn output_of(&mut self, writer: &Writer) -> usize {
+        let own = self.outputs.iter().position(|output| output.writer == writer.key && !output.marks.is_empty());
+        if let Some(index) = own.or_else(|| self.outputs.iter().position(|output| output.marks.is_empty())) {
+            return index;
+        }
+
+        if self.outputs.len() < MAX_WRITERS {
+            self.outputs.push(Output::new(&writer.stream));
+            return self.outputs.len() - 1;
+        }
+
+        let oldest = (0..self.outputs.len()).min_by_key(|index| self.outputs[*index].last_time).unwrap_or_default();
+        let output = &mut self.outputs[oldest];
+        if output.marks.len() > 1 {
+            let text = format!("more than {MAX_WRITERS} programs write at once, so a stack trace may be split");
+            self.context.sink.notify(NoticeKind::Warning, &self.context.name, text);
+        }
+        output.release(&mut self.chunk, &mut self.marks);
+        oldest
+    }
+
+    /// The number of lines in held entries.
+    pub(crate) fn held_lines(&self) -> usize {
+        self.outputs.iter().map(|output| output.marks.len()).sum()
     }
 
     /// The moment for the next [`Self::release_due`]. `None` if no entry is held.
@@ -237,11 +297,26 @@ impl<M: Copy> Assembler<M> {
 }
 
 impl<M> Output<M> {
+    fn new(stream: &Arc<Stream>) -> Self {
+        Self {
+            stream: Arc::clone(stream),
+            writer: 0,
+            detail: None,
+            text: Vec::new(),
+            marks: Vec::new(),
+            first_time: Timestamp::MIN,
+            last_time: Timestamp::MIN,
+            section: Section::default(),
+            deadline: None,
+        }
+    }
+
     fn release(&mut self, chunk: &mut Chunk, marks: &mut Vec<M>) {
         /// Capacity that an idle input keeps.
         const KEPT_BYTES: usize = 4 << 10;
         if !self.marks.is_empty() {
             chunk.push(&self.stream, self.first_time, &self.text);
+            chunk.attach(self.detail);
             marks.append(&mut self.marks);
             self.text.clear();
             self.text.shrink_to(KEPT_BYTES);

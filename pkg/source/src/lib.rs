@@ -40,7 +40,7 @@ mod timed;
 pub mod unpack;
 
 pub use checkpoint::{Checkpoints, Progress};
-pub use chunk::{Chunk, Entry, Stream};
+pub use chunk::{Chunk, Detail, Entry, SENDER_TIME, Stream};
 pub use context::SourceError;
 pub use docker::compose::COMPOSE_FILES;
 pub use file::service_name;

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use crate::context::Context;
 #[cfg(feature = "kubernetes")]
 use crate::kubernetes;
-use crate::{Error, NoticeKind, Options, Sink, docker, file, journal, pipe, syslog};
+use crate::{Error, NoticeKind, Options, Sink, Start, docker, file, journal, pipe, syslog};
 
 /// Time for an engine or a cluster to name its services.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -100,7 +100,12 @@ impl Sources {
         };
 
         let source = Source { text: text.to_owned(), kind, options: Arc::clone(options) };
-        if !self.0.iter().any(|known| known.text == text && known.key() == source.key()) {
+        let is_repeat = |known: &Source| {
+            // Files report which of two equal sources with their own settings reads them.
+            let is_rival = matches!(known.kind, Kind::Files(_)) && known.options.group != options.group;
+            known.text == text && known.key() == source.key() && !is_rival
+        };
+        if !self.0.iter().any(is_repeat) {
             self.0.push(source);
         }
         Ok(())
@@ -128,6 +133,11 @@ impl Sources {
     /// Returns true if files are read. Two readers would give their lines different times.
     pub fn has_files(&self) -> bool {
         self.0.iter().any(|source| matches!(source.kind, Kind::Files(_)))
+    }
+
+    /// Returns true if an input without a position may begin after its first line.
+    pub fn skip_history(&self) -> bool {
+        self.0.iter().any(|source| source.key().is_some() && source.options.start != Start::default())
     }
 
     pub(crate) fn selects(&self, file: &Path) -> bool {

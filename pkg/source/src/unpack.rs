@@ -160,7 +160,7 @@ pub fn last_write(metadata: &Metadata) -> Timestamp {
     /// Archives that are built reproducibly have times near 1970 or 1980.
     const YEAR_1981: i64 = 347_155_200_000_000_000;
 
-    match modified(metadata) {
+    match modified(metadata).0 {
         ..YEAR_1981 => Timestamp::now(),
         time => Timestamp(time).min(Timestamp::now()),
     }

@@ -270,7 +270,7 @@ pub(crate) async fn run(args: AgentArgs, given: &ArgMatches) -> Result<(), Error
     }
 
     if let Some(hello) = hello {
-        tokio::spawn(Link::new(Arc::clone(&endpoint), hello, tally, on_demand, Arc::clone(&sink)).run());
+        tokio::spawn(Link::new(Arc::clone(&endpoint), hello, tally, on_demand, Arc::clone(&fanout)).run());
     }
     let screen = Screen::detect(false);
     let printing = tokio::task::spawn_blocking(move || print_notices(&sink, quiet, screen));

@@ -55,8 +55,13 @@ pub(crate) fn open_sink(
     };
 
     let sink = Sink::new(checkpoints, args.buffer, prints_lines);
-    if let Some(text) = warning {
-        sink.notify(NoticeKind::Warning, "state", text);
+    if let Some(text) = &warning
+        && sources.skip_history()
+    {
+        let text = format!("{text}, with their last lines (--tail). Earlier lines since the last run may be missing");
+        sink.notify(NoticeKind::Gap, "state", text);
+    } else if let Some(text) = warning {
+        sink.notify(NoticeKind::Warning, "state", format!("{text}, so lines may be repeated"));
     } else if !sink.checkpoints.is_empty() {
         sink.notify(NoticeKind::Info, "tailwater", "continuing after the last run");
     }

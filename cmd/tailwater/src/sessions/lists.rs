@@ -33,7 +33,7 @@ const SESSION_COLUMNS: [(&str, Align); 9] = [
     ("REASON", Left),
 ];
 
-const AGENT_COLUMNS: [(&str, Align); 10] = [
+const AGENT_COLUMNS: [(&str, Align); 12] = [
     ("NAME", Left),
     ("ID", Left),
     ("STATUS", Left),
@@ -44,6 +44,8 @@ const AGENT_COLUMNS: [(&str, Align); 10] = [
     ("PER HOUR", Right),
     ("AS OF", Right),
     ("SOURCES", Left),
+    ("QUEUE", Right),
+    ("DROPS/S", Right),
 ];
 
 /// Most sources that a row names.
@@ -124,6 +126,8 @@ pub(super) fn agents(answer: &Value, format: ListFormat) -> Result<(), Error> {
             known(format_bytes((byte_rate * 3600.0) as u64)),
             known(age(&agent["counted_at"])),
             source_names(rates),
+            bytes(&agent["queue_bytes"]),
+            agent["drops_per_second"].as_f64().map_or_else(|| "-".to_owned(), |rate| format!("{rate:.2}")),
         ]);
     }
 

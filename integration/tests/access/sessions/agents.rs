@@ -50,6 +50,71 @@ async fn an_agent_sends_counts_always_and_lines_on_demand() {
 }
 
 #[tokio::test]
+async fn line_numbers_count_traces_and_survive_a_restart() {
+    let setup = setup();
+    let server = setup.start().await;
+    let reader = holder(&server, "read");
+    let mut agent = Agent::start(server.addr(), &["--on-demand", "--multiline"]);
+    agent.write("one\na.Error: b\n\tat c\nfour\n");
+    agent_with_status(&reader, "online").await;
+
+    let id = start(&reader, &json!({"agent_id": "edge", "history_seconds": 60})).await;
+    let mut viewer = Socket::join(&reader, &id, &[]).await;
+    for number in [1, 2, 4] {
+        assert_eq!(viewer.next().await["metadata"]["line"], number);
+    }
+
+    let state = agent.folder.path().join("state");
+    eventually("the position", async || std::fs::read_to_string(&state).unwrap().contains(r#""lines":4"#)).await;
+    agent.kill().await;
+    agent.write("five\n");
+    agent.spawn();
+    assert_eq!(viewer.until("message", "five").await["metadata"]["line"], 5);
+}
+
+#[tokio::test]
+async fn agent_that_always_sends_numbers_lines_for_sessions_only() {
+    let setup = setup();
+    let server = setup.start().await;
+    let reader = holder(&server, "read");
+    let agent = Agent::start(server.addr(), &[]);
+    agent_with_status(&reader, "online").await;
+    agent.write("1\n");
+    eventually("its line", async || texts(&reader, r#"{agent_id=~".+"} | line="""#).await == ["1"]).await;
+
+    let mut viewer = Socket::join(&reader, &start(&reader, &json!({"agent_id": "edge"})).await, &[]).await;
+    let mut number = 1;
+    eventually("a number", async || {
+        number += 1;
+        agent.write(&format!("{number}\n"));
+        viewer.next().await["metadata"]["line"] == number
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn list_has_the_queue_and_drops_of_agents_that_report_them() {
+    let setup = setup().set("agents", "report_interval: 1s").set("limits_config", "max_line_size: 100");
+    let server = setup.start().await;
+    let reader = holder(&server, "read");
+    let mut scripted = Socket::hello(&holder(&server, "other-agent"), "a-1", &json!({})).await;
+    scripted.send(&json!({"type": "counts", "seq": 1})).await;
+    assert_eq!(agent_with_status(&reader, "online").await["queue_bytes"], Value::Null);
+
+    let listed = async |field: &str, is_wanted: fn(&Value) -> bool| {
+        let agents = reader.get("/api/v1/agents").await.json();
+        agents["agents"].as_array().unwrap().iter().any(|agent| is_wanted(&agent[field]))
+    };
+    scripted.send(&json!({"type": "counts", "seq": 2, "q": [4096, 0]})).await;
+    eventually("the queue", async || listed("queue_bytes", |bytes| bytes == 4096).await).await;
+
+    let agent = Agent::start(server.addr(), &[]);
+    agent.write(&format!("{}\n", "x".repeat(200)).repeat(3));
+    eventually("a rate", async || listed("drops_per_second", |rate| rate.as_f64() > Some(0.0)).await).await;
+    eventually("the total", async || listed("dropped_lines", |lines| lines == 3).await).await;
+}
+
+#[tokio::test]
 async fn an_agent_that_always_sends_is_listed() {
     let setup = setup().set("limits_config", "max_label_names_per_series: 3");
     let server = setup.start().await;

@@ -162,6 +162,11 @@ impl Fanout {
         total
     }
 
+    /// The size of the bodies that wait for servers, in memory and on disk.
+    pub(crate) fn waiting_bytes(&self) -> u64 {
+        self.state.lock().outboxes.iter().map(|outbox| outbox.memory_bytes() as u64 + outbox.disk_bytes()).sum()
+    }
+
     /// The drops of the stages of all [`JobOptions`], by reason.
     pub fn dropped(&self) -> BTreeMap<String, Amount> {
         self.dropped.lock().clone()

@@ -134,6 +134,7 @@ impl PipelineJob {
         self.pipeline.begin_chunk(self.chunk);
         let mut last_stream = std::ptr::null();
         let mut is_dropped = false;
+        let mut value = String::new();
 
         for entry in chunk.entries_from(*done) {
             *done += 1;
@@ -145,8 +146,7 @@ impl PipelineJob {
                 continue;
             }
 
-            let metadata: Metadata<'_> =
-                entry.stream.metadata.iter().map(|(name, value)| (&**name, &**value)).collect();
+            let metadata: Metadata<'_> = entry.metadata(&mut value).collect();
             if let Some((record, labels)) = self.pipeline.run(entry, &metadata) {
                 add_to_all(&mut self.encoders, record, &labels);
             }

@@ -65,6 +65,8 @@ struct State {
     in_flight_since: Option<Instant>,
     /// True once no further lines come.
     is_closed: bool,
+    /// Lines that a session wanted and the ring has overwritten.
+    evicted_lines: u64,
 }
 
 impl State {
@@ -139,6 +141,8 @@ pub struct OnDemand {
 impl OnDemand {
     /// Creates an agent without lines or sessions.
     pub fn new(options: OnDemandOptions, tally: Arc<Tally>) -> Self {
+        // All its lines are sent for sessions.
+        tally.set_numbers_lines(true);
         Self {
             options,
             tally,
@@ -152,7 +156,7 @@ impl OnDemand {
 
     /// Adds lines to the ring, and evicts those that are too old or too many.
     pub(crate) fn add(&self, body: Body) {
-        let State { ring, runs, .. } = &mut *self.state.lock();
+        let State { ring, runs, evicted_lines, .. } = &mut *self.state.lock();
         ring.push(body);
         runs.retain(|_, run| run.ends_at.elapsed() < GRACE);
 
@@ -164,12 +168,26 @@ impl OnDemand {
                 break;
             }
 
+            // Sessions mostly want the same lines, which count once.
+            let mut lost = 0;
             for run in readers {
-                run.skip_evicted(block, &self.tally);
+                lost = lost.max(run.skip_evicted(block, &self.tally));
             }
+            *evicted_lines += lost;
             ring.evict_oldest();
         }
         self.work.notify_one();
+    }
+
+    /// The size of the lines that an active session has not looked at yet.
+    pub(crate) fn unsent_bytes(&self) -> u64 {
+        let state = &mut *self.state.lock();
+        let next = state.active().map(|(_, run)| run.next).min();
+        next.map_or(0, |number| state.ring.bytes_from(number) as u64)
+    }
+
+    pub(crate) fn evicted_lines(&self) -> u64 {
+        self.state.lock().evicted_lines
     }
 
     /// Declares that no lines follow.

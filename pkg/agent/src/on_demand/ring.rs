@@ -97,6 +97,11 @@ impl Ring {
         self.blocks.get_mut(number.checked_sub(self.first)? as usize)
     }
 
+    /// The size of the blocks from this one on.
+    pub(super) fn bytes_from(&self, number: u64) -> usize {
+        self.blocks.iter().skip(number.saturating_sub(self.first) as usize).map(Block::bytes).sum()
+    }
+
     pub(super) fn push(&mut self, body: Body) {
         let block = Block { body, added_at: Instant::now(), time: Timestamp::now(), sent: Vec::new() };
         self.bytes += block.bytes();

@@ -154,8 +154,9 @@ impl Run {
         })
     }
 
-    /// Moves past the block `next`, whose wanted lines are lost unless the server has them.
-    pub(super) fn skip_evicted(&mut self, block: &Block, tally: &Tally) {
+    /// Moves past the block `next`, whose wanted lines are lost unless the server has them. Returns
+    /// their number.
+    pub(super) fn skip_evicted(&mut self, block: &Block, tally: &Tally) -> u64 {
         let mut lost = 0;
         let mut times = TimeRange { first: Timestamp::MAX, last: Timestamp::MIN };
         block.visit_lines(tally, |line| {
@@ -170,6 +171,7 @@ impl Run {
         if lost > 0 {
             self.lose(lost, times, LossCause::Evicted);
         }
+        lost
     }
 
     /// Counts lines that will never reach the server.

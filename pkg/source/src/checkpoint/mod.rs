@@ -264,8 +264,15 @@ mod tests {
     }
 
     #[test]
+    fn intact_records_of_a_damaged_snapshot_are_used() {
+        let (keys, warning, _) = open(&VERSION_1.replace("\"latest\":9", "\0\0"));
+        assert_eq!(keys, ["file#1", "journal#cursor"]);
+        assert!(warning.unwrap().contains("inputs whose positions are lost"));
+    }
+
+    #[test]
     fn damaged_and_unknown_files_are_kept_aside() {
-        for text in [&VERSION_1[..100], "positions: {}", &VERSION_1.replace("state\":1", "state\":2")] {
+        for text in [&VERSION_1[..50], "positions: {}", &VERSION_1.replace("state\":1", "state\":2")] {
             let (keys, warning, files) = open(text);
             assert!(keys.is_empty() && warning.is_some(), "{text}");
             assert_eq!(files, 3, "the state, its lock and the copy");

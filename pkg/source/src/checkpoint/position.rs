@@ -91,6 +91,9 @@ pub(crate) struct FilePosition {
     pub(crate) sent: Vec<TimedRange>,
     #[serde(default)]
     pub(crate) naming: Naming,
+    /// The number of lines before `offset`, if all of them were read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) lines: Option<u64>,
 }
 
 /// Lines of a file that were read together. A line at `start + n` has the time `time + n`.
@@ -162,4 +165,6 @@ pub(crate) struct JournalPosition {
     pub(crate) count: i64,
     /// The time of the first entry that was read.
     pub(crate) first: i64,
+    #[serde(default)]
+    pub(crate) naming: Naming,
 }

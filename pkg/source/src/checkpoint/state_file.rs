@@ -53,22 +53,23 @@ impl StateFile {
             TryLockError::Error(error) => failed(error),
         })?;
 
-        let mut agent_id = None;
-        let (positions, warning) = match File::open(path).and_then(|file| read(file, &mut agent_id)) {
-            Ok(positions) => (positions, None),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => (Positions::new(), None),
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                let aside = path.with_added_extension(format!("damaged-{}", Timestamp::now().0 / 1_000_000));
-                fs::rename(path, &aside).map_err(failed)?;
-                let warning = format!(
-                    "{} {error}; it is kept as {}, and all sources begin as new",
-                    path.display(),
-                    aside.display()
-                );
-                (Positions::new(), Some(warning))
-            }
+        let Content { positions, agent_id, damage } = match File::open(path).and_then(read) {
+            Ok(content) => content,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Content::default(),
             Err(error) => return Err(failed(error)),
         };
+
+        let mut warning = None;
+        if let Some(damage) = damage {
+            let aside = path.with_added_extension(format!("damaged-{}", Timestamp::now().0 / 1_000_000));
+            fs::rename(path, &aside).map_err(failed)?;
+            let inputs = if positions.is_empty() { "all sources" } else { "inputs whose positions are lost" };
+            warning = Some(format!(
+                "{} {damage}; it is kept as {}, and {inputs} begin as new",
+                path.display(),
+                aside.display()
+            ));
+        }
 
         let mut file =
             Self { path: path.to_owned(), agent_id, file: None, snapshot_bytes: 0, appended_bytes: 0, _lock: lock };
@@ -138,34 +139,53 @@ pub(super) fn newer_siblings(path: &Path) -> impl Iterator<Item = Positions> {
     siblings
         .into_iter()
         .filter(move |(_, path)| is_free(path))
-        .flat_map(|(_, path)| File::open(path).and_then(|file| read(file, &mut None)))
+        .flat_map(|(_, path)| File::open(path).and_then(read))
+        .map(|content| content.positions)
 }
 
-fn read(file: File, agent_id: &mut Option<String>) -> io::Result<Positions> {
-    let invalid = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what);
+/// The usable parts of a state file.
+#[derive(Default)]
+struct Content {
+    positions: Positions,
+    agent_id: Option<String>,
+    /// The reason why there may have been more.
+    damage: Option<String>,
+}
+
+fn read(file: File) -> io::Result<Content> {
     let mut file = BufReader::new(file);
     let mut header = Vec::new();
-    let mut positions = Positions::new();
+    let mut content = Content::default();
     if file.by_ref().take(MAX_HEADER_BYTES).read_until(b'\n', &mut header)? == 0 {
-        return Ok(positions);
+        return Ok(content);
     }
 
-    let header: Header = serde_json::from_slice(&header).map_err(|_| invalid("is damaged or not a state file"))?;
+    let Ok(header) = serde_json::from_slice::<Header>(&header) else {
+        return Ok(Content { damage: Some("is damaged or not a state file".to_owned()), ..content });
+    };
     if header.tailwater_state != VERSION {
-        return Err(invalid(&format!("has the unknown version {}", header.tailwater_state)));
+        return Ok(Content { damage: Some(format!("has the unknown version {}", header.tailwater_state)), ..content });
     }
 
-    *agent_id = header.agent_id;
+    content.agent_id = header.agent_id;
     let mut records = 0;
     for line in file.split(b'\n') {
         match serde_json::from_slice::<(String, Option<Position>)>(&line?) {
-            Ok((key, Some(position))) => positions.insert(key.into(), position),
-            Ok((key, None)) => positions.remove(key.as_str()),
+            Ok((key, Some(position))) => content.positions.insert(key.into(), position),
+            Ok((key, None)) => content.positions.remove(key.as_str()),
+            // The other records of a snapshot do not depend on this one.
+            Err(_) if records < header.records => {
+                content.damage = Some("is damaged".to_owned());
+                continue;
+            }
             // A crash may tear appended records. The positions before them are older, and so safe.
             Err(_) => break,
         };
         records += 1;
     }
 
-    if records < header.records { Err(invalid("is damaged")) } else { Ok(positions) }
+    if records < header.records {
+        content.damage = Some("is damaged".to_owned());
+    }
+    Ok(content)
 }

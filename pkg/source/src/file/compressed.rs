@@ -10,10 +10,11 @@ use std::time::{Duration, Instant};
 use tailwater_model::Timestamp;
 use tokio::runtime::Handle;
 
-use super::Targets;
 use super::folders::Found;
 use super::identity::{Version, inode, modified, version};
+use super::overlap::{other_streams, selections_of};
 use super::rotation::MAX_ABSENCE;
+use super::{Pattern, Targets};
 use crate::assembler::fit;
 use crate::checkpoint::{Inode, Position};
 use crate::context::Context;
@@ -50,7 +51,7 @@ pub(crate) fn run(mut targets: Targets, decompression: Decompression) {
         for (pattern, context) in &sources {
             for (path, metadata) in pattern.list().files {
                 has_files = true;
-                visit(context, &decompression, &path, &metadata, &mut known);
+                visit(context, &sources, &decompression, &path, &metadata, &mut known);
             }
         }
 
@@ -97,6 +98,7 @@ pub(super) fn saved(context: &Context) -> HashMap<Inode, Known> {
 /// Reads a file if it is new or has changed, and saves its new name if it has one.
 fn visit(
     context: &Context,
+    sources: &[(Pattern, Arc<Context>)],
     decompression: &Decompression,
     path: &Path,
     metadata: &Metadata,
@@ -121,13 +123,15 @@ fn visit(
         context.sink.send(chunk);
     }
 
-    let is_young = Timestamp::now().since(Timestamp(modified(metadata))) < decompression.initial_delay;
+    let is_young = Timestamp::now().since(modified(metadata)) < decompression.initial_delay;
     if file.version == Some(version(metadata)) || is_young || context.sink.is_stopped() {
         return;
     }
 
     file.version = Some(version(metadata));
-    if let Err(error) = read_file(context, decompression.format, path, identity, &file.key, &mut file.sent_lines) {
+    if let Err(error) =
+        read_file(context, sources, decompression.format, path, identity, &file.key, &mut file.sent_lines)
+    {
         if error.kind() == io::ErrorKind::NotFound {
             // It was renamed after the listing, and the next one has it.
             file.version = None;
@@ -142,6 +146,7 @@ fn visit(
 /// Sends the lines after the first `sent`, and counts them there.
 fn read_file(
     context: &Context,
+    sources: &[(Pattern, Arc<Context>)],
     format: Compression,
     path: &Path,
     inode: Inode,
@@ -154,6 +159,7 @@ fn read_file(
     }
 
     let file = io::BufReader::new(file);
+    let other_streams = other_streams(context, path, selections_of(sources, path));
     let path = path.to_string_lossy().into_owned();
     let mut unpacked: Box<dyn Read> = match format {
         Compression::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(file)),
@@ -190,6 +196,7 @@ fn read_file(
             if let Some(gauges) = &gauges {
                 gauges.count(chunk.entries().len(), *sent);
             }
+            chunk.repeat_for(&other_streams);
             chunk.progress = Progress::to(key, Position::Lines { path: path.clone(), inode, lines: *sent });
             context.sink.send(chunk);
             Handle::current().block_on(context.sink.room());

@@ -13,13 +13,11 @@ use std::path::{Path, PathBuf};
 
 use tailwater_model::Timestamp;
 
-use super::identity::{inode, modified};
+use super::identity::{CLOCK_SLACK, inode, modified};
 use super::names::{file_name, stamp, stem};
 use super::pattern::without_rotation;
 use crate::checkpoint::Inode;
 
-/// The times of files come from a coarse clock.
-pub(super) const CLOCK_SLACK_NANOS: i64 = 10_000_000;
 /// Most folders around a log in which it is searched for.
 const MAX_NEARBY_FOLDERS: usize = 256;
 /// Most entries that one scan reads in such folders, in all and in each.
@@ -39,6 +37,11 @@ pub(super) struct Found {
 impl Found {
     pub(super) fn at(path: &Path) -> Option<Self> {
         Some(Self { path: path.to_owned(), metadata: fs::metadata(path).ok().filter(Metadata::is_file)? })
+    }
+
+    /// Returns true if it was last written before `other`, as far as the clock can tell.
+    pub(super) fn has_ended_before(&self, other: &Self) -> bool {
+        modified(&self.metadata) <= modified(&other.metadata).saturating_add(CLOCK_SLACK)
     }
 
     pub(super) fn inode(&self) -> Inode {
@@ -80,14 +83,16 @@ pub(super) struct Folders {
     first_read: Option<Timestamp>,
     nearby_entries: usize,
     pub(super) has_rotations: bool,
+    /// True if a bound has left out folders or entries.
+    pub(super) is_cut: bool,
 }
 
 impl Folders {
     /// Returns true if no folder has changed since it was read.
     pub(super) fn are_settled(&self) -> bool {
-        let since = self.first_read.unwrap_or_default().0 - CLOCK_SLACK_NANOS;
+        let since = self.first_read.unwrap_or_default().saturating_sub(CLOCK_SLACK);
         let mut folders = self.relevant.iter().flat_map(fs::metadata);
-        !folders.any(|folder| (since..=Timestamp::now().0).contains(&modified(&folder)))
+        !folders.any(|folder| (since..=Timestamp::now()).contains(&modified(&folder)))
     }
 
     fn folder(&mut self, path: &Path) -> &mut Folder {
@@ -121,6 +126,7 @@ impl Folders {
             }
         }
 
+        self.is_cut |= nearby.len() >= MAX_NEARBY_FOLDERS;
         nearby.truncate(MAX_NEARBY_FOLDERS);
         for folder in &nearby {
             self.read_within_bounds(folder);
@@ -137,6 +143,7 @@ impl Folders {
         if !self.read.contains_key(path) {
             let left = MAX_NEARBY_ENTRIES.saturating_sub(self.nearby_entries);
             let folder = Folder::read(path, left.min(MAX_ENTRIES_PER_FOLDER));
+            self.is_cut |= folder.is_partial;
             self.nearby_entries += folder.names.len();
             self.read.insert(path.to_owned(), folder);
         }

@@ -4,8 +4,9 @@
 use std::fs::{File, Metadata};
 use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use tailwater_model::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::zeros::without_zeros;
@@ -15,12 +16,14 @@ use crate::unpack::Packing;
 
 pub(super) const HEAD_BYTES: usize = 1024;
 pub(super) const MARK_BYTES: usize = 64;
+/// The times of files come from a coarse clock.
+pub(super) const CLOCK_SLACK: Duration = Duration::from_millis(10);
 
 /// The state of a file that shows whether it has been written to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Version {
     size: u64,
-    modified: i64,
+    modified: Timestamp,
 }
 
 fn nanos(time: io::Result<SystemTime>) -> i64 {
@@ -31,8 +34,8 @@ pub(crate) fn inode(metadata: &Metadata) -> Inode {
     Inode { device: metadata.dev(), number: metadata.ino(), created: nanos(metadata.created()) }
 }
 
-pub(crate) fn modified(metadata: &Metadata) -> i64 {
-    nanos(metadata.modified())
+pub(crate) fn modified(metadata: &Metadata) -> Timestamp {
+    Timestamp(nanos(metadata.modified()))
 }
 
 pub(super) fn version(metadata: &Metadata) -> Version {
@@ -56,7 +59,19 @@ pub(super) fn before(file: &File, offset: u64) -> io::Result<Vec<u8>> {
     read_at(file, start, (offset - start) as usize)
 }
 
+impl Inode {
+    /// Returns false if the file is known to have been created before `time`.
+    pub(super) fn may_be_created_after(self, time: Timestamp) -> bool {
+        self.created == 0 || Timestamp(self.created) >= time
+    }
+}
+
 impl FilePosition {
+    /// The earliest time that the file system may give a write after the file was found.
+    pub(super) fn known_since(&self) -> Timestamp {
+        Timestamp(self.found).saturating_sub(CLOCK_SLACK)
+    }
+
     /// Notes the first bytes, except for zeros at their end, which may be filled in later.
     pub(super) fn set_head(&mut self, head: &[u8]) {
         let written = without_zeros(head);
@@ -80,6 +95,7 @@ impl FilePosition {
         self.set_head(&head);
         self.offset = offset;
         self.mark = mark;
+        self.lines = (offset == 0).then_some(0);
         Ok(())
     }
 }

@@ -4,13 +4,15 @@
 //! log's known files were named when they were rotated.
 
 use std::collections::HashMap;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
+use tailwater_model::Timestamp;
 use tailwater_model::format::format_count;
 
 use super::Files;
-use super::folders::{CLOCK_SLACK_NANOS, Folders, Found, with_link_target};
-use super::identity::modified;
+use super::folders::{Folders, Found, with_link_target};
+use super::identity::{self, CLOCK_SLACK, modified};
 use super::names::{Scheme, before_compression, file_name, is_date, stamp, stem};
 use super::pattern::is_rotation_of;
 use super::scan::Candidate;
@@ -32,7 +34,7 @@ struct History {
     /// The log's path, and the target of its link.
     paths: Vec<PathBuf>,
     /// Files that were last written before this time are known, or were never wanted.
-    since: i64,
+    since: Timestamp,
     /// The present place of a rotated file of the log, and the scheme of its name.
     example: Option<(Found, Scheme)>,
 }
@@ -62,10 +64,8 @@ impl History {
 
     /// Returns true if the whole life of a file lies between the known file and the present one.
     fn has_room_for(&self, file: &Found) -> bool {
-        let created = file.inode().created;
         let present = self.paths.first().and_then(|path| Found::at(path));
-        let is_older = |present: Found| modified(&file.metadata) <= modified(&present.metadata) + CLOCK_SLACK_NANOS;
-        (created == 0 || created >= self.since) && present.is_some_and(is_older)
+        file.inode().may_be_created_after(self.since) && present.is_some_and(|present| file.has_ended_before(&present))
     }
 
     /// Counts the compressed rotations that are younger than the last known file.
@@ -113,7 +113,7 @@ impl Files {
         }
 
         for origin in renewed {
-            let Some(source) = self.sources.iter().position(|(pattern, _)| pattern.matches(origin)) else { continue };
+            let Some(source) = self.source_of(origin) else { continue };
             let (pattern, context) = &self.sources[source];
             let started = match context.start.since {
                 Some(since) if context.is_resumed => since,
@@ -121,13 +121,13 @@ impl Files {
             };
 
             let known = by_origin.get(origin.as_path()).map_or(&[][..], Vec::as_slice);
-            let found = known.last().map_or(started.0, |index| self.tracked[*index].position.found);
+            let found = known.last().map_or(started, |index| Timestamp(self.tracked[*index].position.found));
             let paths = with_link_target(origin);
             let example = self.example(known, &paths, folders);
-            let history = History { paths, since: found.saturating_sub(CLOCK_SLACK_NANOS), example };
+            let history = History { paths, since: found.saturating_sub(CLOCK_SLACK), example };
 
             for Found { path, metadata } in history.rotations(folders) {
-                let is_unwanted = pattern.is_excluded(&path) || path.extension().is_some_and(|end| end == "bak");
+                let is_unwanted = pattern.is_excluded(&path) || self.is_backup(&path, origin, known);
                 // Without a known file before it, a selected file is a log of its own.
                 let is_own_log = known.is_empty() && renewed.contains(&path);
                 if !is_unwanted && !is_own_log {
@@ -142,6 +142,23 @@ impl Files {
             }
         }
         missed
+    }
+
+    /// Returns true if a file is a copy of a log that is read anyway. People and programs both use
+    /// names such as `app.log.old`, so the content decides.
+    fn is_backup(&self, path: &Path, log: &Path, known: &[usize]) -> bool {
+        let name = file_name(path);
+        if stamp(&name, log).is_none_or(|stamp| stamp.contains(|c: char| c.is_ascii_digit())) {
+            return false;
+        }
+
+        let Ok(head) = File::open(path).and_then(|file| identity::head(&file)) else { return false };
+        let present = File::open(log).and_then(|file| identity::head(&file)).unwrap_or_default();
+        let is_known = |index: &usize| {
+            let position = &self.tracked[*index].position;
+            position.head.0 > 0 && position.has_head(&head)
+        };
+        present.starts_with(&head) || known.iter().any(is_known)
     }
 
     /// The newest of the `known` files of a log that has been given another name.

@@ -13,6 +13,7 @@ mod folders;
 pub(crate) mod identity;
 mod missed;
 mod names;
+mod overlap;
 pub(crate) mod packed;
 mod pattern;
 mod reader;
@@ -36,6 +37,7 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use self::identity::Version;
+use self::overlap::Selection;
 pub(crate) use self::pattern::Pattern;
 use self::reader::Shared;
 use self::scan::Candidate;
@@ -72,6 +74,8 @@ pub(crate) struct Files {
     skipped: HashMap<Inode, Version>,
     /// New files that may be copies, which a later scan decides.
     undecided: Vec<Candidate>,
+    /// The files that the last listing has found more than once.
+    overlaps: HashMap<Inode, Vec<Selection>>,
     /// Paths whose problem has been reported, with the last time it occurred.
     reported: HashMap<PathBuf, Instant>,
     shared: Shared,
@@ -107,6 +111,7 @@ impl Files {
             tracked: Vec::new(),
             skipped: HashMap::new(),
             undecided: Vec::new(),
+            overlaps: HashMap::new(),
             reported: HashMap::new(),
             shared: Shared::new(),
             scans: 0,
@@ -124,8 +129,8 @@ impl Files {
     /// Continues the files whose saved positions the patterns select.
     fn track_saved(&mut self) {
         for (key, position) in std::mem::take(&mut self.unselected) {
-            match self.sources.iter().find(|(pattern, _)| pattern.matches(Path::new(&position.path))) {
-                Some(source) => self.tracked.push(Tracked::new(source, key, position)),
+            match self.source_of(Path::new(&position.path)) {
+                Some(source) => self.tracked.push(Tracked::new(&self.sources[source], key, position)),
                 None => self.unselected.push((key, position)),
             }
         }

@@ -105,6 +105,13 @@ impl Pattern {
         self.glob.as_ref().is_none_or(|glob| parts.any(|part| glob.is_match(part))) && !self.is_excluded(path)
     }
 
+    /// Orders patterns from wide to narrow: by the depth of their fixed part, and then by the
+    /// characters after it that are no wildcards.
+    pub(super) fn narrowness(&self) -> impl Ord + use<> {
+        let rest = self.glob.as_ref().map_or("", |glob| glob.glob().glob());
+        (self.root.components().count(), rest.chars().filter(|c| !"*?/".contains(*c)).count())
+    }
+
     /// Returns true if the folder that the user named is missing, as before a late mount.
     pub(super) fn is_unavailable(&self, file: &Path) -> bool {
         self.matches(file) && !self.folder_of(file).exists()

@@ -27,7 +27,7 @@ use crate::checkpoint::{FilePosition, TimedRange};
 use crate::context::Context;
 use crate::lines::{self, EncodingChoice, Line, LineReader, Windows1252Evidence};
 use crate::pipe::{line_reader, report_encoding, report_times};
-use crate::{Chunk, FileFormat};
+use crate::{Chunk, Detail, FileFormat};
 
 /// Fewer zeros at the start may be UTF-16.
 const HOLE: &[u8] = &[0; 4];
@@ -88,6 +88,8 @@ pub(super) struct FileReader {
     /// The bytes before `offset`.
     last_bytes: Vec<u8>,
     lines: LineReader,
+    /// The number of lines that `lines` has passed, from the start of the file.
+    line_count: Option<u64>,
     sent: VecDeque<TimedRange>,
     records: Option<Records>,
     /// `None` if lines get the time of reading.
@@ -128,6 +130,9 @@ impl FileReader {
         if !options.follow && options.encoding == EncodingChoice::Auto && Windows1252Evidence::of(&file)?.holds() {
             lines.assume(WINDOWS_1252);
         }
+        if options.follow && options.encoding == EncodingChoice::Auto && options.job.is_none() {
+            lines.detect_windows_1252();
+        }
         lines.seek(&head, position.offset);
 
         let zone = if records.is_none() { options.own_times.as_ref() } else { None };
@@ -144,6 +149,7 @@ impl FileReader {
             context: Arc::clone(context),
             name: name.to_owned(),
             lines,
+            line_count: if records.is_some() { None } else { position.lines },
             sent: position.sent.iter().copied().collect(),
             records,
             is_at_end: true,
@@ -238,6 +244,7 @@ impl FileReader {
                 continue;
             }
 
+            self.line_count = self.line_count.map(|count| count + 1);
             while self.sent.pop_front_if(|range| range.end <= start).is_some() {}
             let sent = self.sent.front().filter(|range| range.start <= start);
             let next_time = self.times.as_mut().map_or(&mut shared.next_time, |times| &mut times.next_fallback);
@@ -256,6 +263,7 @@ impl FileReader {
                 }
             }
 
+            self.assembler.next_detail = self.line_count.map(Detail::LineNumber);
             self.assembler.push(0, time, &line.text, line.size(), mark);
             if sent.is_some_and(|range| range.ends_entry && range.end == end) {
                 self.assembler.release_all();
@@ -317,8 +325,11 @@ impl FileReader {
 
     /// Completes the last line, although it has no newline.
     pub(super) fn finish(&mut self, shared: &mut Shared) {
+        // The rest of the line may still come, and then has the same number.
+        let line_count = self.line_count;
         self.lines.end();
         self.push_lines(shared);
+        self.line_count = line_count;
         self.lines.seek(&self.head, self.offset);
         self.complete_records();
         self.assembler.release_all();
@@ -358,6 +369,7 @@ impl FileReader {
             _ => xxh3_64(&identity::before(&self.file, offset).unwrap_or_default()),
         };
         position.offset = offset;
+        position.lines = self.line_count.map(|count| count.saturating_sub(self.assembler.held_lines() as u64));
     }
 
     /// Removes the complete entries, and returns them with their times. Moves `position` past them.

@@ -15,7 +15,7 @@ use flate2::bufread::GzDecoder;
 use tailwater_model::format::format_bytes;
 use tokio::time::Instant;
 
-use super::folders::{CLOCK_SLACK_NANOS, Folders, Found, with_link_target};
+use super::folders::{Folders, Found, with_link_target};
 use super::identity::{self, HEAD_BYTES, inode, modified, version};
 use super::names::{stamp, stem};
 use super::pattern::is_rotation_of;
@@ -175,11 +175,9 @@ impl Tracked {
 
     /// Returns true if `file` began after this one was found, and ended before its truncation.
     fn has_times_of_a_copy(&self, file: &Found, present: Option<&Found>) -> bool {
-        let created = file.inode().created;
-        let is_younger = created == 0 || created >= self.position.found.saturating_sub(CLOCK_SLACK_NANOS);
+        let is_younger = file.inode().may_be_created_after(self.position.known_since());
         let truncated = present.filter(|present| present.inode() == self.position.inode);
-        let has_ended =
-            truncated.is_none_or(|log| modified(&file.metadata) <= modified(&log.metadata) + CLOCK_SLACK_NANOS);
+        let has_ended = truncated.is_none_or(|log| file.has_ended_before(log));
         let has_content = self.position.offset > 0 || self.position.head.0 > 0;
         has_content && file.path != self.origin() && is_younger && has_ended
     }
@@ -220,7 +218,7 @@ impl Tracked {
         let is_origin = path == self.origin();
 
         // Older rotations may begin with the same lines.
-        let is_recent = is_origin || modified(metadata) >= position.found.saturating_sub(CLOCK_SLACK_NANOS);
+        let is_recent = is_origin || modified(metadata) >= position.known_since();
         let has_head = (position.head.0 > 0 && position.has_head(&head))
             || self.reader.as_ref().is_some_and(|known| known.head.starts_with(&head));
         if (is_origin && position.ended) || inode(&copy.metadata()?) != inode(metadata) {
@@ -258,10 +256,18 @@ impl Tracked {
         let is_copy = |name: &str| name.strip_suffix(".gz").is_some_and(|name| stamp(name, log).is_some());
         let Some(newest) = folders.named(&folder, &stem(log), is_copy).pop() else { return };
 
-        if modified(&newest.metadata) >= self.position.found
+        if modified(&newest.metadata) >= self.position.known_since()
             && let Ok(Some(unread)) = unread_in_gzip(&newest, &self.position, reader.offset)
         {
             self.size = self.size.max(reader.offset + u64::from(unread));
+        }
+    }
+
+    /// Returns true if the disappearance of the file is a gap.
+    pub(super) fn may_have_unread_lines(&self) -> bool {
+        match &self.reader {
+            Some(reader) => self.size > reader.offset,
+            None => !self.position.ended && self.version.is_none(),
         }
     }
 

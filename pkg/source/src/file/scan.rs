@@ -1,6 +1,7 @@
 //! Compares the known files with those that exist: finds new ones, and those that have been
 //! rotated, copied or replaced.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs::{File, Metadata};
 use std::io;
@@ -77,6 +78,7 @@ impl Files {
             Handle::current().block_on(async { tokio::time::sleep(SETTLE_TIME).await });
             attempt += 1;
         }
+        self.share_with_targets();
         self.scans += 1;
     }
 
@@ -106,6 +108,7 @@ impl Files {
         }
 
         let new_folders: BTreeSet<_> = listed.values().filter_map(|file| file.path.parent()).collect();
+        let has_many_folders = new_folders.len() > MAX_NEW_FOLDERS;
         let new_folders: Vec<_> = new_folders.into_iter().take(MAX_NEW_FOLDERS).map(Path::to_owned).collect();
         missing
             .retain(|index| !self.tracked[*index].relocate(&mut folders, &new_folders, &mut taken, &mut self.shared));
@@ -122,6 +125,7 @@ impl Files {
         }
 
         self.report_compressed(&missed);
+        let is_search_cut = folders.is_cut || has_many_folders;
         for index in missing {
             let file = &mut self.tracked[index];
             let may_return = file.origin().try_exists().is_err()
@@ -137,6 +141,11 @@ impl Files {
             if file.status != Status::Replaced && may_return {
                 file.absence.get_or_insert_with(Absence::new);
             } else if file.status == Status::Replaced || !file.await_return(is_unmounted) {
+                if is_search_cut && file.may_have_unread_lines() {
+                    let text = "its rotation may lie beyond the bounds of the search, because the folders around it \
+                                have too many entries; rotate it within its own folder";
+                    self.sink.notify(NoticeKind::Warning, &file.name, text);
+                }
                 file.note_compressed_copy(&mut folders);
                 file.report_disappearance();
                 file.abandon(&mut self.shared);
@@ -162,6 +171,7 @@ impl Files {
     fn list(&mut self) -> HashMap<Inode, Candidate> {
         let mut listed = HashMap::new();
         let mut errors = Vec::new();
+        let mut repeated = Vec::new();
         for (source, (pattern, context)) in self.sources.iter().enumerate() {
             let listing = pattern.list();
             if self.scans == 0 && listing.errors.is_empty() {
@@ -175,14 +185,20 @@ impl Files {
                     matches!(bytes.strip_prefix(own.as_os_str().as_encoded_bytes()), Some([] | [b'/', ..]))
                 };
 
-                if !self.own_paths.iter().any(is_own) {
-                    listed.entry(inode(&metadata)).or_insert(Candidate {
-                        origin: path.clone(),
-                        path,
-                        metadata,
-                        source,
-                    });
+                match listed.entry(inode(&metadata)) {
+                    _ if self.own_paths.iter().any(is_own) => {}
+                    Entry::Occupied(first) => repeated.push((*first.key(), source, path)),
+                    Entry::Vacant(free) => {
+                        free.insert(Candidate { origin: path.clone(), path, metadata, source });
+                    }
                 }
+            }
+        }
+
+        self.overlaps.clear();
+        for (identity, source, path) in repeated {
+            if let Some(first) = listed.get_mut(&identity) {
+                self.note_overlap(first, source, path);
             }
         }
 
@@ -265,7 +281,7 @@ impl Files {
         };
         let originals: Vec<_> = known.copied().filter(is_related).take(MAX_ORIGINALS).collect();
 
-        let written = Timestamp(modified(&candidate.metadata));
+        let written = modified(&candidate.metadata);
         let is_young = written <= Timestamp::now() && Timestamp::now().since(written) < COPY_TIME;
         originals.into_iter().any(|index| {
             let original = &mut self.tracked[index];
@@ -322,6 +338,7 @@ impl Files {
             let naming = namings.get(&candidate.origin).copied().unwrap_or(Naming::Grouped);
             match self.adopt(&candidate, naming) {
                 Ok(Some(mut file)) => {
+                    self.report_rivals(&candidate);
                     if open < self.max_open && file.open().is_ok() {
                         open += 1;
                     }
@@ -362,7 +379,7 @@ impl Files {
         if origin != path {
             // The search for its successors begins at this time, and they may exist already.
             let earlier = self.tracked.iter().rfind(|file| file.origin() == origin);
-            found = found.min(modified(metadata)).max(earlier.map_or(0, |file| file.position.found + 1));
+            found = found.min(modified(metadata).0).max(earlier.map_or(0, |file| file.position.found + 1));
         }
 
         let origin = origin.to_string_lossy().into_owned();

@@ -58,6 +58,10 @@ impl Files {
             source.is_some()
         });
         for file in self.tracked.iter_mut().filter(|file| matches!(file.status, Status::Listed | Status::Unlisted)) {
+            // A file that has lost all targets is read to its end for all of them.
+            if self.sources.iter().any(|(pattern, _)| pattern.matches(file.origin())) {
+                file.is_shared = false;
+            }
             if let Some((_, context)) = self.sources.iter().find(|(pattern, _)| pattern.matches(file.origin()))
                 && context.target != file.context.target
                 && file.location.exists()

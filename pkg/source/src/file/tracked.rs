@@ -12,7 +12,6 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use super::changes::Changes;
-use super::folders::CLOCK_SLACK_NANOS;
 use super::identity::{self, Version};
 use super::pattern::{Pattern, without_rotation};
 use super::reader::{FileReader, Read, Shared, has_records};
@@ -20,7 +19,7 @@ use super::rotation::Absence;
 use crate::checkpoint::{FilePosition, Position};
 use crate::context::Context;
 use crate::scrape::FileGauges;
-use crate::{NoticeKind, Progress, Start, lines};
+use crate::{NoticeKind, Progress, Start, Stream, lines};
 
 /// Silence after which the last line of a rotated or deleted file is complete.
 const QUIET: Duration = Duration::from_secs(5);
@@ -49,6 +48,10 @@ pub(super) struct Tracked {
     is_named: bool,
     /// The figures that the metrics of a job show.
     gauges: Option<Arc<FileGauges>>,
+    /// The streams of the further targets that get its lines.
+    pub(super) other_streams: Vec<Arc<Stream>>,
+    /// True if `other_streams` are those of the present targets.
+    pub(super) is_shared: bool,
     /// The path that it shares with its rotations.
     pub(super) family: Arc<Path>,
     /// The last known path.
@@ -88,7 +91,7 @@ pub(super) fn start_offset(context: &Context, name: &str, path: &Path, file: &Fi
     let metadata = file.metadata()?;
     let has_times = has_records(context, path) || context.options.own_times.is_some();
     let tail = match start.since {
-        Some(since) if identity::modified(&metadata) < since.0 => Some(0),
+        Some(since) if identity::modified(&metadata) < since => Some(0),
         Some(since) if start.tail.is_none() && identity::inode(&metadata).created < since.0 && !has_times => {
             let text = format!(
                 "--since cannot select lines of a file without --time auto; beginning with the last {LINES_WITHOUT_TIME} (--tail)"
@@ -117,6 +120,8 @@ impl Tracked {
                 .job
                 .as_ref()
                 .map(|job| job.add_file(&position.path, position.inode, position.offset)),
+            other_streams: Vec::new(),
+            is_shared: false,
             family: without_rotation(&location).into(),
             location,
             position,
@@ -213,8 +218,7 @@ impl Tracked {
 
         // A chunk is backlog as a whole or not at all, so a read stops at the end of the backlog.
         let start = reader.offset;
-        self.has_changed_while_empty |=
-            start == 0 && identity::modified(metadata) >= self.position.found.saturating_sub(CLOCK_SLACK_NANOS);
+        self.has_changed_while_empty |= start == 0 && identity::modified(metadata) >= self.position.known_since();
         let end = if start < self.backlog_end { self.backlog_end.min(metadata.len()) } else { metadata.len() };
         let read = reader.read(shared, end, &mut self.position)?;
         if reader.offset == self.backlog_end {
@@ -305,6 +309,7 @@ impl Tracked {
             gauges.count(chunk.entries().len(), self.position.offset);
         }
 
+        chunk.repeat_for(&self.other_streams);
         let is_backlog = self.backlog_end > 0 && reader.offset <= self.backlog_end;
         chunk.backlog_until = is_backlog.then_some(Timestamp::MAX);
         let position = FilePosition { sent, path: self.position.path.clone(), ..self.position };
@@ -349,7 +354,7 @@ impl Tracked {
             return Ok(());
         }
 
-        let mut position = FilePosition { offset: start, ..self.position.clone() };
+        let mut position = FilePosition { offset: start, lines: None, ..self.position.clone() };
         let mut reader = FileReader::new(context, &self.name, file, &position)?;
         reader.old_end = u64::MAX;
 

@@ -1,9 +1,12 @@
 //! Reads systemd's journal through `journalctl`, which knows every file format and permission.
 
+mod joiner;
+mod origin;
 mod record;
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasher as _, RandomState};
 use std::process::Stdio;
 use std::sync::Arc;
 
@@ -11,20 +14,24 @@ use tailwater_model::Timestamp;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::Command;
 
-use self::record::{Origin, Record, Value};
-use crate::assembler::{Assembler, ClockCheck, UniqueTimesByStream, wait_until};
-use crate::checkpoint::{JournalPosition, Position};
+use self::joiner::{Head, Joiner, Piece};
+use self::record::{Record, Value};
+use crate::assembler::{ClockCheck, UniqueTimesByStream, Writer, wait_until};
+use crate::checkpoint::{JournalPosition, Naming, Position};
 use crate::context::{BACKOFF, Context, SourceError, first_of};
 use crate::lines::{EncodingChoice, LineReader};
 use crate::notice::{clock_time, gap_text};
 use crate::pipe::READ_BYTES;
-use crate::{NoticeKind, Progress, Start, scrape, syslog};
+use crate::{Detail, NoticeKind, Progress, Start, Stream, scrape, syslog};
 
 /// Longest entry as JSON, in which a byte may take four.
 const MAX_ENTRY_BYTES: usize = 64 << 20;
 const MAX_ERROR_BYTES: u64 = 4 << 10;
 const FIELDS: &str = "--output-fields=MESSAGE,PRIORITY,SYSLOG_IDENTIFIER,UNIT,_SYSTEMD_UNIT,_SYSTEMD_USER_UNIT,\
-                      _COMM,_PID,_TRANSPORT,_HOSTNAME";
+                      _COMM,_PID,_TRANSPORT,_HOSTNAME,_LINE_BREAK,CONTAINER_NAME,CONTAINER_ID,\
+                      CONTAINER_PARTIAL_MESSAGE,CONTAINER_PARTIAL_ORDINAL";
+/// The service of the kernel's messages.
+const KERNEL: &str = "kernel";
 /// Groups that may read the whole journal.
 const READERS: [&str; 4] = ["root", "systemd-journal", "adm", "wheel"];
 
@@ -46,33 +53,23 @@ impl Filter {
             (key @ ("unit" | "user-unit" | "identifier" | "priority" | "directory"), value) => {
                 Ok(format!("--{key}={value}"))
             }
-            (key, _) => Err(format!("{key:?} is no filter; write a unit, or identifier=, priority= or user-unit=")),
+            ("container", name) => Ok(format!("CONTAINER_NAME={name}")),
+            (key, _) => {
+                Err(format!("{key:?} is no filter; write a unit, or identifier=, container=, priority= or user-unit="))
+            }
         };
 
-        let arguments = text.split(',').filter(|part| !part.is_empty()).map(argument).collect::<Result<_, _>>()?;
+        let parts = text.split(',').filter(|part| !part.is_empty());
+        let mut arguments = parts.map(argument).collect::<Result<Vec<_>, _>>()?;
+
+        // `journalctl` cannot select the kernel together with units.
+        let mut units: Vec<_> = arguments.iter_mut().filter(|argument| argument.starts_with("--unit=")).collect();
+        if let [only] = &mut units[..]
+            && text.split(',').any(|part| part == KERNEL)
+        {
+            "_TRANSPORT=kernel".clone_into(only);
+        }
         Ok(Self { arguments, job: None })
-    }
-}
-
-impl Origin {
-    fn stream(&self, context: &Context) -> Arc<crate::Stream> {
-        let pid = self.pid.text();
-        let identifier = self.syslog_identifier.text();
-        let unit =
-            first_of(&[if pid == "1" { self.subject.text() } else { "" }, self.user_unit.text(), self.unit.text()]);
-        let service = first_of(&[unit.trim_end_matches(".service"), identifier, self.command.text(), "journal"]);
-        let labels = [
-            ("service_name", service),
-            ("job", "systemd-journal"),
-            ("unit", unit),
-            ("syslog_identifier", identifier),
-            ("host", self.host.text()),
-        ];
-
-        let level = self.priority.text().parse().map_or("", syslog::level);
-        let metadata =
-            [("level", level), ("pid", pid), ("transport", self.transport.text()), ("boot_id", self.boot_id.text())];
-        context.stream(service, &labels, &metadata)
     }
 }
 
@@ -82,7 +79,7 @@ fn scraped(
     settings: &scrape::Journal,
     json: &[u8],
     time: Timestamp,
-) -> (Arc<crate::Stream>, Option<Vec<u8>>) {
+) -> (Arc<Stream>, Option<Vec<u8>>) {
     const KEYWORDS: [&str; 8] = ["emerg", "alert", "crit", "error", "warning", "notice", "info", "debug"];
 
     if Timestamp::now().since(time) > settings.max_age {
@@ -130,14 +127,15 @@ struct Journal {
     mode: Mode,
     /// The position after the last entry that was read.
     position: JournalPosition,
-    /// The positions after each entry that has not been sent.
-    unsent: Vec<JournalPosition>,
+    /// The position of the last chunk.
+    sent: JournalPosition,
     /// The position at the start, at which the numbering of equal times continues.
     resumed_at: JournalPosition,
     /// The start of the history that the user asked for, once it has been read again.
     backlog_until: Option<Timestamp>,
-    origin: Option<(Origin, Arc<crate::Stream>)>,
-    assembler: Assembler<()>,
+    hasher: RandomState,
+    streams: HashMap<u64, Arc<Stream>>,
+    joiner: Joiner,
     times: UniqueTimesByStream,
     clock: ClockCheck,
 }
@@ -145,12 +143,18 @@ struct Journal {
 pub(crate) async fn run(context: Arc<Context>, filter: Filter) {
     context.mark_started();
     check_groups(&context).await;
+    check_units(&context, &filter).await;
     let key: Arc<str> = format!("{}#cursor", context.key).into();
     let position = match context.sink.checkpoints.get(&key) {
         Some(Position::Journal(position)) => position,
         _ => {
             let cursor = context.options.job.as_ref().and_then(|job| job.take_cursor()).unwrap_or_default();
-            JournalPosition { time: scrape::cursor_time(&cursor), cursor, ..JournalPosition::default() }
+            JournalPosition {
+                time: scrape::cursor_time(&cursor),
+                cursor,
+                naming: Naming::Grouped,
+                ..JournalPosition::default()
+            }
         }
     };
 
@@ -164,11 +168,12 @@ pub(crate) async fn run(context: Arc<Context>, filter: Filter) {
         key,
         mode: Mode::History,
         resumed_at: position.clone(),
+        sent: position.clone(),
         position,
-        unsent: Vec::new(),
         backlog_until: None,
-        origin: None,
-        assembler: Assembler::new(&context),
+        hasher: RandomState::new(),
+        streams: HashMap::new(),
+        joiner: Joiner::new(&context),
         times: UniqueTimesByStream::default(),
         clock: ClockCheck::default(),
     };
@@ -202,10 +207,40 @@ pub(crate) async fn run(context: Arc<Context>, filter: Filter) {
     }
 }
 
-/// Gives the following entries another stream, whose memory counts for the chunk.
-fn switch_stream(assembler: &mut Assembler<()>, stream: &Arc<crate::Stream>) {
-    assembler.set_streams(std::slice::from_ref(stream));
-    assembler.chunk.stream_bytes += syslog::STREAM_BYTES;
+/// Reports units without any entry. `journalctl` takes any name for a unit, and waits in silence.
+async fn check_units(context: &Context, filter: &Filter) {
+    for unit in filter.arguments.iter().filter_map(|argument| argument.strip_prefix("--unit=")) {
+        let mut command = journalctl(context);
+        command.args(filter.arguments.iter().filter(|argument| argument.starts_with("--directory=")));
+        command.args(["--lines=1", "--output-fields=_PID", &format!("--unit={unit}")]).stderr(Stdio::null());
+        let Some(Ok(output)) = context.sink.until_stopped(command.output()).await else { return };
+        if !output.stdout.is_empty() {
+            continue;
+        }
+
+        let text = match unit {
+            KERNEL => "the kernel is no unit; name it as a source of its own, journal:kernel".to_owned(),
+            _ => format!(
+                "the unit {unit} has no entries yet. A program is journal:identifier={unit}, a container \
+                 journal:container={unit}, and the instances of a template are 'journal:{unit}@*'"
+            ),
+        };
+        context.sink.notify(NoticeKind::Warning, &context.name, text);
+    }
+}
+
+fn journalctl(context: &Context) -> Command {
+    let mut command = Command::new("journalctl");
+
+    // Without --merge, --follow leaves out earlier boots.
+    command.args(["--output=json", "--all", "--quiet", "--no-pager", "--merge"]);
+    if let Some(directory) = &context.options.journal_directory {
+        command.arg("--directory").arg(directory);
+    }
+
+    // Its own process group keeps Ctrl-C from ending it first.
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0).kill_on_drop(true);
+    command
 }
 
 /// Warns users who see only their own entries. `journalctl --quiet` does not.
@@ -224,19 +259,13 @@ async fn check_groups(context: &Context) {
 impl Journal {
     fn command(&self, follow: bool) -> Command {
         let options = &self.context.options;
-        let mut command = Command::new("journalctl");
-
-        // Without --merge, --follow leaves out earlier boots.
-        command.args(["--output=json", "--all", "--quiet", "--no-pager", "--merge"]).args(&self.filter.arguments);
+        let mut command = journalctl(&self.context);
+        command.args(&self.filter.arguments);
         if self.filter.job.is_none() {
             command.arg(FIELDS);
         }
 
         let oldest = self.filter.job.as_ref().map(|job| Timestamp::now().saturating_sub(job.max_age));
-        if let Some(directory) = &options.journal_directory {
-            command.arg("--directory").arg(directory);
-        }
-
         let start = match self.mode {
             Mode::History => options.start,
             Mode::Cursor => Start::default(),
@@ -261,9 +290,6 @@ impl Journal {
         if follow {
             command.arg("--follow");
         }
-
-        // Its own process group keeps Ctrl-C from ending it first.
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0).kill_on_drop(true);
         command
     }
 
@@ -308,7 +334,7 @@ impl Journal {
                     Ok(length @ 1..) => reader.push_bytes(&buffer[..length]),
                     _ => break,
                 },
-                () = wait_until(self.assembler.deadline()) => self.assembler.release_due(),
+                () = wait_until(self.joiner.deadline()) => self.joiner.release_due(),
             }
 
             while let Ok(Some(line)) = reader.next_line() {
@@ -322,11 +348,12 @@ impl Journal {
             sink.room().await;
         }
 
-        self.assembler.release_all();
+        self.joiner.release_all();
         self.send();
     }
 
-    fn push(&mut self, Record { cursor, microseconds, message, origin }: Record, json: &[u8]) {
+    fn push(&mut self, record: Record, json: &[u8]) {
+        let Record { cursor, microseconds, message, origin, is_continued, is_continuation } = record;
         let context = &self.context;
         let time = microseconds.parse().map_or_else(|_| Timestamp::now(), |us: i64| Timestamp(us.saturating_mul(1000)));
         let previous = Timestamp(self.position.time);
@@ -346,47 +373,65 @@ impl Journal {
             }
             _ => {}
         }
-        let mut whole = None;
-        if let Some(settings) = &self.filter.job {
-            let (stream, line) = scraped(context, settings, json, time);
-            whole = line;
-            if self.origin.as_ref().is_none_or(|(_, known)| known.labels != stream.labels) {
-                switch_stream(&mut self.assembler, &stream);
-                self.origin = Some((Origin::default(), stream));
+
+        let key = self.hasher.hash_one(&origin);
+        let mut piece = Piece { pipe: self.hasher.hash_one(origin.pipe()), is_continued, is_continuation };
+        let mut text = Cow::Borrowed(message.bytes());
+        let mut detail = None;
+        let stream = match &self.filter.job {
+            Some(settings) => {
+                // Promtail sends each record as it is.
+                piece = Piece { is_continued: false, is_continuation: false, ..piece };
+                let (stream, whole) = scraped(context, settings, json, time);
+                text = whole.map_or(text, Cow::Owned);
+                self.stream_for(stream.labels.loki_hash(), || stream)
             }
-        } else if self.origin.as_ref().is_some_and(|(known, _)| *known != origin) {
-            self.origin = None;
-        }
-        let (_, stream) = self.origin.get_or_insert_with(|| {
-            let stream = origin.stream(context);
-            switch_stream(&mut self.assembler, &stream);
-            (origin, stream)
-        });
+            None => {
+                detail = origin.default_level().map(Detail::Level);
+                let context = Arc::clone(context);
+                let naming = self.position.naming;
+                self.stream_for(key, || origin.stream(&context, naming))
+            }
+        };
 
         let mut unique = self.times.next(&stream.labels, time);
         if self.mode != Mode::History {
             self.mode = Mode::New;
-            self.clock.check(context, &context.name, time, previous);
+            self.clock.check(&self.context, &self.context.name, time, previous);
             if time.0 == self.resumed_at.time {
                 unique.0 = unique.0.saturating_add(self.resumed_at.count);
             }
             let count = if time == previous { self.position.count + 1 } else { 1 };
             let first = if self.position.cursor.is_empty() { time.0 } else { self.position.first };
-            self.position = JournalPosition { cursor, time: time.0, count, first };
-            self.unsent.push(self.position.clone());
+            self.position = JournalPosition { cursor, time: time.0, count, first, naming: self.position.naming };
         }
-        let text = whole.map_or(Cow::Borrowed(message.bytes()), Cow::Owned);
-        self.assembler.release_before(time);
-        self.assembler.push(0, unique, &text, text.len() as u64, ());
+
+        let head = Head { writer: Writer { key, stream }, detail, time: unique };
+        self.joiner.push(head, &piece, &text, time, self.position.clone());
+    }
+
+    /// The stream with this hash. The memory of a new one counts for the chunk.
+    fn stream_for(&mut self, hash: u64, create: impl FnOnce() -> Arc<Stream>) -> Arc<Stream> {
+        if self.streams.len() >= syslog::MAX_CACHED_STREAMS {
+            self.streams.clear();
+        }
+
+        Arc::clone(self.streams.entry(hash).or_insert_with(|| {
+            self.joiner.assembler.chunk.stream_bytes += syslog::STREAM_BYTES;
+            create()
+        }))
     }
 
     fn send(&mut self) {
-        let (mut chunk, marks) = self.assembler.take();
+        let (mut chunk, position) = self.joiner.take();
         if self.mode == Mode::History {
             chunk.stored_from = Some(Timestamp(self.position.first));
-        } else if let Some(position) = self.unsent.drain(..marks.len()).next_back() {
+        } else if position.is_some() || !chunk.is_empty() {
+            if let Some(position) = position {
+                self.sent = position;
+            }
             chunk.backlog_until = self.backlog_until;
-            chunk.progress = Progress::to(&self.key, Position::Journal(position));
+            chunk.progress = Progress::to(&self.key, Position::Journal(self.sent.clone()));
         }
 
         self.context.sink.send(chunk);
@@ -400,6 +445,7 @@ mod tests {
     #[test]
     fn filters_become_arguments() {
         assert_eq!(Filter::parse("nginx,priority=3").unwrap().arguments, ["--unit=nginx", "--priority=3"]);
+        assert_eq!(Filter::parse("kernel,priority=3").unwrap().arguments, ["_TRANSPORT=kernel", "--priority=3"]);
         assert!(Filter::parse("").unwrap().arguments.is_empty());
         assert!(Filter::parse("output=cat").is_err());
     }

@@ -8,7 +8,7 @@ use std::fmt;
 use serde::de::{self, Deserialize, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 /// The values of a field, which may be repeated.
-#[derive(Default, PartialEq)]
+#[derive(Default, Hash)]
 pub(super) struct Value {
     /// All values, one per line.
     bytes: Vec<u8>,
@@ -94,7 +94,7 @@ impl<'de> Visitor<'de> for Append<'_> {
 }
 
 /// The fields that determine the stream.
-#[derive(Default, PartialEq)]
+#[derive(Default, Hash)]
 pub(super) struct Origin {
     pub(super) priority: Value,
     pub(super) syslog_identifier: Value,
@@ -107,6 +107,9 @@ pub(super) struct Origin {
     pub(super) transport: Value,
     pub(super) boot_id: Value,
     pub(super) host: Value,
+    /// The fields of Docker's and Podman's logging driver.
+    pub(super) container_name: Value,
+    pub(super) container_id: Value,
 }
 
 pub(super) struct Record {
@@ -114,6 +117,10 @@ pub(super) struct Record {
     pub(super) microseconds: String,
     pub(super) message: Value,
     pub(super) origin: Origin,
+    /// True if the message is a piece of a long line, and not its last one.
+    pub(super) is_continued: bool,
+    /// True if it is known not to be the first piece.
+    pub(super) is_continuation: bool,
 }
 
 impl<'de> Deserialize<'de> for Record {
@@ -148,6 +155,12 @@ enum Field {
     BootId,
     #[serde(rename = "_HOSTNAME")]
     Host,
+    ContainerName,
+    ContainerId,
+    ContainerPartialMessage,
+    ContainerPartialOrdinal,
+    #[serde(rename = "_LINE_BREAK")]
+    LineBreak,
     #[serde(other)]
     Other,
 }
@@ -166,6 +179,8 @@ impl<'de> Visitor<'de> for RecordVisitor {
         let mut microseconds = None;
         let mut message = Value::default();
         let mut origin = Origin::default();
+        let mut is_continued = false;
+        let mut is_continuation = false;
 
         while let Some(field) = fields.next_key()? {
             match field {
@@ -182,6 +197,11 @@ impl<'de> Visitor<'de> for RecordVisitor {
                 Field::Transport => origin.transport = fields.next_value()?,
                 Field::BootId => origin.boot_id = fields.next_value()?,
                 Field::Host => origin.host = fields.next_value()?,
+                Field::ContainerName => origin.container_name = fields.next_value()?,
+                Field::ContainerId => origin.container_id = fields.next_value()?,
+                Field::ContainerPartialMessage => is_continued |= fields.next_value::<Value>()?.text() == "true",
+                Field::ContainerPartialOrdinal => is_continuation = fields.next_value::<Value>()?.text() != "1",
+                Field::LineBreak => is_continued |= fields.next_value::<Value>()?.text() == "line-max",
                 Field::Other => {
                     fields.next_value::<IgnoredAny>()?;
                 }
@@ -193,6 +213,8 @@ impl<'de> Visitor<'de> for RecordVisitor {
             microseconds: microseconds.ok_or_else(|| de::Error::missing_field("__REALTIME_TIMESTAMP"))?,
             message,
             origin,
+            is_continued,
+            is_continuation,
         })
     }
 }

@@ -2,14 +2,13 @@
 
 #[cfg(any(test, fuzzing))]
 pub(crate) mod checks;
+mod decoder;
 mod frames;
 mod job;
 mod message;
 mod time;
 mod traditional;
 
-use std::collections::HashMap;
-use std::hash::{BuildHasher as _, RandomState};
 use std::net::IpAddr;
 use std::os::unix::fs::FileTypeExt as _;
 use std::sync::Arc;
@@ -20,19 +19,18 @@ use futures_util::FutureExt as _;
 use jiff::Zoned;
 use parking_lot::Mutex;
 use socket2::{SockRef, TcpKeepalive};
-use tailwater_model::Timestamp;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket, UnixDatagram};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
+use self::decoder::{Decoder, Sender};
 use self::frames::Frames;
 pub use self::job::tls_config;
-use self::message::{Header, Message};
-use self::time::{Clocks, SenderTime};
-use crate::assembler::{UniqueTimesByStream, fit};
+use crate::assembler::wait_until;
 use crate::context::{BACKOFF, Context, SourceError, first_of};
-use crate::{Chunk, NoticeKind, Stream, scrape};
+use crate::{Chunk, NoticeKind, scrape};
 
 const NAME: &str = "syslog";
 const DEFAULT_HOST: &str = "127.0.0.1";
@@ -44,9 +42,7 @@ const TCP_READ_BYTES: usize = 16 << 10;
 /// Further connections wait until one ends.
 const MAX_CONNECTIONS: usize = 4096;
 const KEEPALIVE: Duration = Duration::from_secs(120);
-const MAX_CACHED_STREAMS: usize = 1024;
-/// The metadata with a time that was replaced.
-const SENDER_TIME: &str = "sender_time";
+pub(crate) const MAX_CACHED_STREAMS: usize = 1024;
 /// Approximate memory of a stream with its labels.
 pub(crate) const STREAM_BYTES: usize = 600;
 
@@ -113,8 +109,8 @@ async fn listen_on(context: Arc<Context>, addresses: Vec<Address>, job: Option<s
     }
 
     let tls = job.as_ref().and_then(|job| job.tls.clone()).map(TlsAcceptor::from);
-    let decoder = Mutex::new(Decoder { job: job.map(job::Labeler::new), ..Decoder::default() });
-    let receiver = &Arc::new(Receiver { context, decoder, tls });
+    let decoder = Mutex::new(Decoder::new(&context, job.map(job::Labeler::new)));
+    let receiver = &Arc::new(Receiver { context, decoder, holds_entry: Notify::new(), tls });
     let listeners = addresses.iter().map(|address| async move {
         let mut backoff = BACKOFF;
         while let Err(error) = receiver.listen(address).await {
@@ -123,107 +119,43 @@ async fn listen_on(context: Arc<Context>, addresses: Vec<Address>, job: Option<s
             }
         }
     });
-    futures_util::future::join_all(listeners).await;
-}
+    tokio::join!(futures_util::future::join_all(listeners), receiver.release_due_entries());
 
-/// The state that all connections share, because a sender may open one for each message.
-#[derive(Default)]
-struct Decoder {
-    hasher: RandomState,
-    streams: HashMap<u64, Arc<Stream>>,
-    times: UniqueTimesByStream,
-    clocks: Clocks,
-    has_reported_clock: bool,
-    job: Option<job::Labeler>,
-}
-
-impl Decoder {
-    fn push(&mut self, context: &Context, chunk: &mut Chunk, bytes: &[u8], sender: Option<IpAddr>, now: &Zoned) {
-        let Message { header, mut time, mut text } = Message::parse(bytes, now);
-        if let Some(job) = &self.job {
-            if !job.settings.uses_incoming_time {
-                time = None;
-            }
-            if job.settings.keeps_header {
-                text = bytes.trim_ascii_end();
-            }
-        }
-
-        if self.streams.len() >= MAX_CACHED_STREAMS {
-            self.streams.clear();
-        }
-
-        let stream = self.streams.entry(self.hasher.hash_one((&header, sender))).or_insert_with(|| {
-            chunk.stream_bytes += STREAM_BYTES + bytes.len() - text.len();
-            match &mut self.job {
-                Some(job) => job.stream(context, &header, sender),
-                None => stream(context, &header, sender),
-            }
-        });
-
-        let mut stream = Arc::clone(stream);
-        let arrival = Timestamp::now();
-        let accepted = self.clocks.accept(stream.labels.loki_hash(), time, arrival);
-        if let (Some(sent), None) = (time, accepted) {
-            self.report_clock(context, &header, sender, sent);
-            chunk.stream_bytes += STREAM_BYTES + bytes.len() - text.len();
-            stream = with_sender_time(&stream, sent);
-        }
-
-        let time = self.times.next(&stream.labels, accepted.unwrap_or(arrival));
-        chunk.push(&stream, time, &fit(context, &stream.name, text, text.len() as u64));
-    }
-
-    fn report_clock(&mut self, context: &Context, header: &Header<'_>, sender: Option<IpAddr>, sent: SenderTime) {
-        if std::mem::replace(&mut self.has_reported_clock, true) {
-            return;
-        }
-
-        let address = sender.map(|address| address.to_canonical().to_string()).unwrap_or_default();
-        let host = first_of(&[&address, header.host, "this machine"]);
-        let text = format!(
-            "a message from {host} has the time {}, so it is late, or its sender's clock or zone differs from ours; \
-             such messages get the time of their arrival, and keep their own in {SENDER_TIME}",
-            sent.instant
-        );
-        context.sink.notify(NoticeKind::Warning, NAME, text);
-    }
-}
-
-fn with_sender_time(stream: &Stream, sent: SenderTime) -> Arc<Stream> {
-    let others = stream.metadata.iter().filter(|(name, _)| name != SENDER_TIME).cloned();
-    let metadata = others.chain([(SENDER_TIME.to_owned(), sent.instant.to_string())]).collect();
-    Arc::new(Stream { name: stream.name.clone(), labels: stream.labels.clone(), metadata, group: stream.group })
-}
-
-fn stream(context: &Context, header: &Header<'_>, sender: Option<IpAddr>) -> Arc<Stream> {
-    let sender = sender.map(|address| address.to_canonical().to_string()).unwrap_or_default();
-    let service = first_of(&[header.app, NAME]);
-    let labels = [
-        ("service_name", service),
-        ("job", NAME),
-        ("host", first_of(&[header.host, &sender])),
-        ("app", header.app),
-        ("facility", header.facility()),
-    ];
-
-    let mut metadata = vec![
-        ("level", level(header.priority)),
-        ("pid", header.pid),
-        ("msgid", header.id),
-        ("sequence", header.sequence),
-    ];
-    metadata.extend(header.data.iter().map(|(name, value)| (name.as_str(), value.as_str())));
-    context.stream(service, &labels, &metadata)
+    let last = receiver.decode(|decoder| decoder.assembler.release_all());
+    receiver.context.sink.send(last);
 }
 
 struct Receiver {
     context: Arc<Context>,
     decoder: Mutex<Decoder>,
+    /// Tells that an entry waits for further lines.
+    holds_entry: Notify,
     tls: Option<TlsAcceptor>,
 }
 
 impl Receiver {
+    /// Runs `work` on the decoder, and returns the entries that are complete afterwards.
+    fn decode(&self, work: impl FnOnce(&mut Decoder)) -> Chunk {
+        let mut decoder = self.decoder.lock();
+        work(&mut decoder);
+        if decoder.assembler.deadline().is_some() {
+            self.holds_entry.notify_one();
+        }
+        decoder.take()
+    }
+
+    /// Sends the entries that no further line has continued, until the sink is stopped.
+    async fn release_due_entries(&self) {
+        loop {
+            let deadline = self.decoder.lock().assembler.deadline();
+            tokio::select! {
+                () = self.context.sink.stopped() => return,
+                () = self.holds_entry.notified() => {}
+                () = wait_until(deadline) => self.send(self.decode(|decoder| decoder.assembler.release_due())).await,
+            }
+        }
+    }
+
     async fn listen(self: &Arc<Self>, address: &Address) -> io::Result<()> {
         let sink = &self.context.sink;
         let announce = |url: String| {
@@ -282,16 +214,14 @@ impl Receiver {
         receive: impl Fn(&mut [u8]) -> io::Result<(usize, Option<IpAddr>)>,
     ) {
         for _ in 0..2 * RECEIVE_BUFFER_BYTES / Chunk::TARGET_BYTES {
-            let mut chunk = Chunk::default();
             let now = Zoned::now();
-            {
-                let mut decoder = self.decoder.lock();
-                while !chunk.is_full()
-                    && let Ok((length, sender)) = receive(buffer)
+            let chunk = self.decode(|decoder| {
+                while !decoder.assembler.chunk.is_full()
+                    && let Ok((length, address)) = receive(buffer)
                 {
-                    decoder.push(&self.context, &mut chunk, &buffer[..length], sender, &now);
+                    decoder.push(&buffer[..length], &mut Sender::new(address), &now);
                 }
-            }
+            });
 
             if chunk.is_empty() {
                 return;
@@ -357,6 +287,7 @@ impl Receiver {
     async fn read_frames(&self, mut socket: impl AsyncRead + Unpin, sender: IpAddr) {
         let sink = &self.context.sink;
         let mut frames = Frames::default();
+        let mut origin = Sender::new(Some(sender));
 
         // After a stop, the bytes that have arrived are still read.
         let mut reads_after_stop = RECEIVE_BUFFER_BYTES / TCP_READ_BYTES;
@@ -377,26 +308,21 @@ impl Receiver {
                 _ => break,
             };
 
-            let mut chunk = Chunk::default();
             let now = Zoned::now();
-            {
-                let mut decoder = self.decoder.lock();
+            let chunk = self.decode(|decoder| {
                 reason = loop {
                     match frames.next() {
-                        Ok(Some(frame)) => decoder.push(&self.context, &mut chunk, &frame, Some(sender), &now),
+                        Ok(Some(frame)) => decoder.push(&frame, &mut origin, &now),
                         Ok(None) => break None,
                         Err(error) => break Some(error),
                     }
                 };
 
                 if is_closed && let Some(frame) = frames.finish() {
-                    decoder.push(&self.context, &mut chunk, &frame, Some(sender), &now);
+                    decoder.push(&frame, &mut origin, &now);
                 }
-            }
-
-            if !chunk.is_empty() {
-                self.send(chunk).await;
-            }
+            });
+            self.send(chunk).await;
         }
 
         if !frames.buffer.is_empty() {
@@ -412,6 +338,10 @@ impl Receiver {
     }
 
     async fn send(&self, chunk: Chunk) {
+        if chunk.is_empty() {
+            return;
+        }
+
         if self.context.options.blocks_when_full {
             self.context.sink.send(chunk);
             self.context.sink.room().await;

@@ -1,8 +1,9 @@
 //! Reads the times that senders write, and decides which of them become the time of an entry.
 //!
 //! A server with default limits takes an entry up to 10 minutes ahead of its clock, and up to an
-//! hour behind the newest of its stream. The bounds here keep every entry within both, whatever an
-//! earlier run has sent to that stream.
+//! hour behind the newest of its stream. The bounds here keep every entry within both, as far as
+//! this run knows the stream. An older entry carries its time as metadata too, by which delivery
+//! knows that it may get the present time if the server refuses it.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -16,26 +17,19 @@ use tailwater_model::Timestamp;
 use super::message::word;
 
 const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-/// Abbreviations that have one common meaning, with their hours ahead of UTC.
-#[rustfmt::skip]
-const ZONES: [(&str, i8); 25] = [
-    ("UTC", 0), ("GMT", 0), ("WET", 0), ("WEST", 1), ("CET", 1), ("CEST", 2), ("EET", 2), ("EEST", 3), ("MSK", 3),
-    ("HKT", 8), ("SGT", 8), ("AWST", 8), ("JST", 9), ("KST", 9), ("AEST", 10), ("AEDT", 11), ("NZST", 12),
-    ("NZDT", 13), ("EDT", -4), ("EST", -5), ("CDT", -5), ("MDT", -6), ("MST", -7), ("PDT", -7), ("PST", -8),
-];
 /// Abbreviations that several zones share.
 const AMBIGUOUS_ZONES: [&str; 4] = ["AST", "BST", "CST", "IST"];
 
 const MAX_AHEAD: Duration = Duration::from_secs(5 * 60);
-/// Together with [`MAX_AHEAD`] and [`MAX_DISORDER`], this is less than an hour.
+/// Together with [`MAX_AHEAD`], this is less than an hour.
 const MAX_BEHIND: Duration = Duration::from_secs(50 * 60);
-/// The distance by which a message of a backlog may be behind the newest of its stream.
-const MAX_DISORDER: Duration = Duration::from_secs(4 * 60);
 /// Zones differ by at least 15 minutes.
 const MAX_BEHIND_WITHOUT_ZONE: Duration = Duration::from_secs(10 * 60);
-const MAX_BACKLOG: Duration = Duration::from_secs(24 * 3600);
+pub(super) const MAX_BACKLOG: Duration = Duration::from_secs(24 * 3600);
+/// A job asks for the senders' times, so it keeps them for as long as servers take them.
+pub(super) const MAX_JOB_BACKLOG: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Beyond this number, all streams are forgotten, as after a restart.
-const MAX_STREAMS: usize = 50_000;
+pub(super) const MAX_STREAMS: usize = 50_000;
 
 /// The time in a header.
 #[derive(Clone, Copy, Debug)]
@@ -132,39 +126,75 @@ impl Zone {
 }
 
 fn parse_zone(word: &str) -> Option<Zone> {
-    match ZONES.iter().find(|(name, _)| *name == word) {
-        Some((_, hours)) => Offset::from_hours(*hours).ok().map(Zone::Known),
-        None => AMBIGUOUS_ZONES.contains(&word).then_some(Zone::Ambiguous),
-    }
+    let known = tailwater_meaning::zone_offset(word.as_bytes()).map(Zone::Known);
+    known.or(AMBIGUOUS_ZONES.contains(&word).then_some(Zone::Ambiguous))
 }
 
-/// Tells a backlog from a wrong clock: a backlog continues a stream whose times were right.
+/// The choice of the time of an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Choice {
+    /// The sender's time, which a server takes whatever the stream has.
+    Recent(Timestamp),
+    /// The sender's time, which a server takes unless an earlier run has sent much later ones.
+    Backlog(Timestamp),
+    Arrival,
+}
+
+/// Tells a backlog from a clock that has gone back: a backlog has no much later entry before it.
 #[derive(Default)]
 pub(super) struct Clocks {
-    /// The newest time of each stream whose last message has kept its own, by hash of labels.
+    /// The newest time that this run has given each stream, by hash of labels.
     newest: HashMap<u64, Timestamp>,
 }
 
 impl Clocks {
-    /// The sender's time, or `None` if the entry must get the time of its arrival.
-    pub(super) fn accept(&mut self, stream: u64, sent: Option<SenderTime>, arrival: Timestamp) -> Option<Timestamp> {
-        let newest = self.newest.remove(&stream);
-        let sent = sent?;
-        let time = Timestamp(sent.instant.as_nanosecond().try_into().ok().filter(|nanos| *nanos > 0)?);
-
-        let age = arrival.since(time);
-        let max_age = if sent.has_zone { MAX_BEHIND } else { MAX_BEHIND_WITHOUT_ZONE };
-        let continues_stream = newest.is_some_and(|newest| newest.since(time) <= MAX_DISORDER);
-        let is_backlog = sent.has_zone && continues_stream && age <= MAX_BACKLOG;
-        if time.since(arrival) > MAX_AHEAD || (age > max_age && !is_backlog) {
-            return None;
-        }
-
-        if self.newest.len() >= MAX_STREAMS {
+    /// Forgets all streams if there are too many, and returns true then.
+    pub(super) fn evict(&mut self) -> bool {
+        let is_full = self.newest.len() >= MAX_STREAMS;
+        if is_full {
             self.newest.clear();
         }
-        self.newest.insert(stream, newest.map_or(time, |newest| newest.max(time)));
-        Some(time)
+        is_full
+    }
+
+    pub(super) fn choose(
+        &mut self,
+        stream: u64,
+        sent: Option<SenderTime>,
+        arrival: Timestamp,
+        max_backlog: Duration,
+    ) -> Choice {
+        let newest = self.newest.entry(stream).or_default();
+        let choice = sent.map_or(Choice::Arrival, |sent| sent.choose(*newest, arrival, max_backlog));
+        *newest = choice.time(arrival).max(*newest);
+        choice
+    }
+}
+
+impl SenderTime {
+    fn choose(self, newest: Timestamp, arrival: Timestamp, max_backlog: Duration) -> Choice {
+        let Ok(time) = self.instant.as_nanosecond().try_into().map(Timestamp) else { return Choice::Arrival };
+        let age = arrival.since(time);
+        let max_age = if self.has_zone { MAX_BEHIND } else { MAX_BEHIND_WITHOUT_ZONE };
+
+        if time.since(arrival) > MAX_AHEAD {
+            Choice::Arrival
+        } else if age <= max_age {
+            Choice::Recent(time)
+        } else if self.has_zone && age <= max_backlog && newest.since(time) <= MAX_BEHIND {
+            Choice::Backlog(time)
+        } else {
+            Choice::Arrival
+        }
+    }
+}
+
+impl Choice {
+    pub(super) fn time(self, arrival: Timestamp) -> Timestamp {
+        match self {
+            Self::Recent(time) | Self::Backlog(time) => time,
+            Self::Arrival => arrival,
+        }
     }
 }
 
@@ -179,7 +209,7 @@ mod tests {
     fn stored(clocks: &mut Clocks, sent: i64, arrival: i64, has_zone: bool) -> i64 {
         let instant = jiff::Timestamp::from_nanosecond((START + sent * MINUTE).into()).unwrap();
         let arrival = Timestamp(START + arrival * MINUTE);
-        let time = clocks.accept(1, Some(SenderTime { instant, has_zone }), arrival).unwrap_or(arrival);
+        let time = clocks.choose(1, Some(SenderTime { instant, has_zone }), arrival, MAX_BACKLOG).time(arrival);
         (time.0 - START) / MINUTE
     }
 
@@ -192,7 +222,8 @@ mod tests {
             (-30, false, 0),
             (15, true, 0),
             (60, false, 0),
-            (-60, true, 0),
+            (-23 * 60, true, -23 * 60),
+            (-25 * 60, true, 0),
             (-300, false, 0),
         ] {
             assert_eq!(stored(&mut Clocks::default(), sent, 0, has_zone), expected, "{sent}");
@@ -202,7 +233,6 @@ mod tests {
     #[test]
     fn backlog_keeps_its_times_until_one_goes_back() {
         let mut clocks = Clocks::default();
-        assert_eq!(stored(&mut clocks, 0, 0, true), 0);
         assert_eq!(stored(&mut clocks, 1, 600, true), 1);
         assert_eq!(stored(&mut clocks, 300, 600, true), 300);
         assert_eq!(stored(&mut clocks, 120, 600, true), 600);
@@ -214,16 +244,12 @@ mod tests {
         let mut random = fastrand::Rng::with_seed(1);
         let mut clocks = Clocks::default();
         let mut arrival = 0;
-        let mut newest = 0;
+        let mut newest = -250;
         for _ in 0..50_000 {
             arrival += [0, 0, 1, 200][random.usize(..4)];
             let time = stored(&mut clocks, arrival + random.i64(-250..30), arrival, random.bool());
             assert!(time < arrival + 10 && time > newest - 60, "{time} at {arrival} after {newest}");
             newest = newest.max(time);
-
-            if random.u8(..20) == 0 {
-                clocks = Clocks::default();
-            }
         }
     }
 }

@@ -49,6 +49,8 @@ struct Registration {
     reconnect_seconds: u64,
     /// True if that had the label of its ID.
     is_labelled: bool,
+    /// True if that had `watched`.
+    is_watched: bool,
     orders: Orders,
 }
 
@@ -154,6 +156,7 @@ impl AgentConnection {
             has_replaced,
             reconnect_seconds: 0,
             is_labelled: false,
+            is_watched: false,
             orders: Orders::default(),
         });
         self.follow_table()
@@ -226,7 +229,10 @@ impl AgentConnection {
             agent.last_seen = now;
             match message {
                 FromAgent::Sources { add } => agent.add_sources(add, max_sources),
-                FromAgent::Counts { n, .. } => {
+                FromAgent::Counts { n, q, .. } => {
+                    if let Some(queue) = q {
+                        agent.count_queue(*queue, now);
+                    }
                     for (index, totals) in n {
                         if let Ok(index) = index.parse() {
                             agent.count(index, totals, now);
@@ -253,10 +259,13 @@ impl Registration {
         let running: Vec<_> = of_tenant.filter(|session| session.agent_id() == Some(&self.key.id)).collect();
         let served: &[&Session] = if agent.always_sends { &[] } else { &running };
         let is_labelled = !agent.keeps_streams || !running.is_empty();
+        let watched = agent.always_sends && !running.is_empty();
         let replaced = std::mem::take(&mut self.has_replaced);
 
         let mut messages = Vec::new();
-        if is_labelled != self.is_labelled || self.reconnect_seconds < state.reconnect_seconds {
+        let has_changed = is_labelled != self.is_labelled || watched != self.is_watched;
+        if has_changed || self.reconnect_seconds < state.reconnect_seconds {
+            self.is_watched = watched;
             self.is_labelled = is_labelled;
             self.reconnect_seconds = wanted_seconds(state.links.len()).max(state.reconnect_seconds);
             if is_labelled {
@@ -271,6 +280,7 @@ impl Registration {
                 labels,
                 max_sources: app.config.agents.max_sources,
                 replaced,
+                watched,
             }));
         }
         messages.extend(self.orders.update(served, app.config.sessions.idle_timeout, now));

@@ -124,6 +124,7 @@ fn describe(hub: &Hub, requester: &Requester, agent: &Agent, sessions: usize) ->
     let is_online = hub.is_online(agent);
     let rates: Vec<_> =
         if sees_all && is_online { agent.sources.iter().filter_map(rate).collect() } else { Vec::new() };
+    let queue = if sees_all && is_online { agent.queue } else { None };
 
     json!({
         "id": agent.id,
@@ -137,6 +138,9 @@ fn describe(hub: &Hub, requester: &Requester, agent: &Agent, sessions: usize) ->
         "sessions": sessions,
         "counted_at": if sees_all { agent.counted_at().map(format_time) } else { None },
         "rates": rates,
+        "queue_bytes": queue.map(|queue| queue.bytes),
+        "dropped_lines": queue.map(|queue| queue.dropped_lines),
+        "drops_per_second": queue.and_then(|queue| queue.drop_rate).map(rounded),
     })
 }
 
