@@ -258,7 +258,9 @@ async fn damaged_state_file_is_a_gap() {
     let setup = Setup::new().await;
     setup.project.write("app.log", numbered(0..50));
     setup.project.write("state", "damaged");
-    let agent = ends(setup.agent(&["app.log", "--state", "state", "--no-follow"]), 0).await;
+    let mut agent = setup.agent(&["app.log", "--state", "state"]);
+    setup.wait_for(10).await;
+    assert_eq!(agent.stop("TERM").await, 0);
     assert_contains(&agent.stderr(), &["may be missing", "1 gap"]);
 }
 

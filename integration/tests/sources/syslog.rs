@@ -107,27 +107,37 @@ async fn other_zones_get_the_time_of_arrival() {
 
 #[tokio::test]
 async fn backlog_keeps_its_times_unless_the_server_refuses_them() {
-    const HOUR: i64 = 3_600_000_000_000;
+    // The proxy hides the number of refused lines, which Loki does not give either.
     let setup = Setup::new().await;
+    send_backlog(&setup, &setup.url, 20).await;
+    let setup = Setup::new().await;
+    send_backlog(&setup, &setup.server.url(), 2).await;
+}
+
+/// Sends a backlog from 20 to `last` hours ago, and two messages of a clock that was set back.
+async fn send_backlog(setup: &Setup, url: &str, last: i64) {
+    const HOUR: i64 = 3_600_000_000_000;
+    let args = ["agent", "--addr", url, "syslog:tcp://127.0.0.1:0"];
     let now = now_ns() / 1_000_000_000 * 1_000_000_000;
     let message = |app: &str, hours: i64| format!("<14>1 {} vm {app} - - - {hours}\n", rfc3339(now - hours * HOUR));
 
-    let mut agent = setup.agent(&["syslog:tcp://127.0.0.1:0"]);
+    let mut agent = setup.project.spawn(&args);
     send_tcp(&agent, &message("reset", 0)).await;
     setup.wait_for(1).await;
     assert_eq!(agent.stop("TERM").await, 0);
 
     // This run cannot know that the server has a later entry of `reset`.
-    let mut agent = setup.agent(&["syslog:tcp://127.0.0.1:0"]);
-    let backlog = [message("relay", 20), message("reset", 4), message("reset", 3), message("relay", 2)];
+    let mut agent = setup.project.spawn(&args);
+    let backlog =
+        [message("relay", 20), message("reset", 4), message("reset", 3), message("relay", last), message("new", 0)];
     send_tcp(&agent, &backlog.concat()).await;
-    setup.wait_for(5).await;
+    setup.wait_for(6).await;
     assert_eq!(agent.stop("TERM").await, 0, "{}", agent.stderr());
 
     let stored = setup.stored().await;
-    assert_eq!(texts(&stored), ["20", "2", "0", "4", "3"]);
-    assert_eq!([stored[0].timestamp, stored[1].timestamp], [now - 20 * HOUR, now - 2 * HOUR]);
-    assert!(stored[3].timestamp > now && stored[3].meta("sender_time")[..19] == rfc3339(now - 4 * HOUR)[..19]);
+    assert_eq!(texts(&stored), ["20", &last.to_string(), "0", "0", "4", "3"]);
+    assert_eq!([stored[0].timestamp, stored[1].timestamp / 10 * 10], [now - 20 * HOUR, now - last * HOUR]);
+    assert!(stored[4].timestamp > now && stored[4].meta("sender_time")[..19] == rfc3339(now - 4 * HOUR)[..19]);
 }
 
 #[tokio::test]

@@ -34,35 +34,71 @@ pub(crate) fn is_about_age(error: &PushError) -> bool {
     ["entry too far behind", "entry out of order", "timestamp too old"].iter().any(|text| error.text.contains(text))
 }
 
-impl LateStream {
-    pub(crate) fn all_of(body: &Body) -> Vec<Self> {
-        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        let newest = Timestamp::now().saturating_sub(MIN_AGE);
-        if body.format != BodyFormat::Protobuf {
-            return Vec::new();
-        }
-        let Ok(push) = decode_snappy(&body.bytes, &BodyLimits::default()) else { return Vec::new() };
+/// The number of refused entries of a push that has one stream. Loki has it only in its text.
+pub(crate) fn refused_of_stream(error: &PushError) -> Option<u64> {
+    let in_text = || error.text.split_once("total ignored: ")?.1.split(' ').next()?.parse().ok();
+    error.refused_lines.or_else(in_text)
+}
 
-        let mut streams = Vec::new();
+/// The entries of a push, by whether they may get another time.
+pub(crate) struct Parts {
+    pub(crate) late: Vec<LateStream>,
+    /// All other entries.
+    pub(crate) rest: Body,
+}
+
+impl Parts {
+    /// Returns `None` if no entry is late.
+    pub(crate) fn of(body: &Body) -> Option<Self> {
+        if body.format != BodyFormat::Protobuf {
+            return None;
+        }
+
+        let text = |bytes| str::from_utf8(bytes).unwrap_or_default();
+        let newest = Timestamp::now().saturating_sub(MIN_AGE);
+        let push = decode_snappy(&body.bytes, &BodyLimits::default()).ok()?;
+        memchr::memmem::find(&push.body, SENDER_TIME.as_bytes())?;
+
+        let mut late = Vec::new();
+        let mut rest = BodyBuilder::default();
         for stream in push.streams() {
+            let labels = Labels::from_pairs(labels::parse(push.labels(stream)).ok()?);
+            let mut number = None;
             let mut entries = Vec::new();
+
             for entry in push.entries(stream) {
                 let time = Timestamp(entry.timestamp);
-                if time < newest && push.metadata(entry).any(|(name, _)| name == SENDER_TIME.as_bytes()) {
-                    let metadata = push.metadata(entry).map(|(name, value)| (text(name), text(value))).collect();
+                let metadata: Metadata<'_> =
+                    push.metadata(entry).map(|(name, value)| (text(name), text(value))).collect();
+                if time < newest && metadata.iter().any(|(name, _)| *name == SENDER_TIME) {
+                    let metadata = metadata.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
                     entries.push(LateEntry { time, line: push.line(entry).to_vec(), metadata });
+                } else {
+                    let number = *number.get_or_insert_with(|| rest.add_stream(&labels));
+                    rest.add_entry(number, time, push.line(entry), &metadata);
                 }
             }
 
             if !entries.is_empty() {
                 entries.sort_by_key(|entry| entry.time);
-                let labels = Labels::from_pairs(labels::parse(push.labels(stream)).unwrap_or_default());
-                streams.push(Self { labels, entries });
+                late.push(LateStream { labels, entries });
             }
         }
-        streams
-    }
 
+        if late.is_empty() {
+            return None;
+        }
+        Some(Self { late, rest: finish(rest, body)? })
+    }
+}
+
+/// A body for the same tenant as `original`.
+fn finish(mut builder: BodyBuilder, original: &Body) -> Option<Body> {
+    let Body { bytes, lines, .. } = builder.finish()?;
+    Some(Body { bytes, lines, ..original.clone() })
+}
+
+impl LateStream {
     /// The entries as they were sent in `original`. A server counts those that it has once.
     pub(crate) fn unchanged(&self, original: &Body) -> Option<Body> {
         self.encode(original, self.entries.iter().map(|entry| entry.time))
@@ -80,8 +116,6 @@ impl LateStream {
             let metadata: Metadata<'_> = entry.metadata.iter().map(|(name, value)| (&**name, &**value)).collect();
             builder.add_entry(stream, time, &entry.line, &metadata);
         }
-
-        let Body { bytes, lines, .. } = builder.finish()?;
-        Some(Body { bytes, lines, ..original.clone() })
+        finish(builder, original)
     }
 }

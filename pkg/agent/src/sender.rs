@@ -9,7 +9,7 @@ use tailwater_model::format::format_count;
 use tailwater_source::{NoticeKind, Sink};
 
 use crate::Delivery;
-use crate::late::{LateStream, is_about_age};
+use crate::late::{Parts, is_about_age, refused_of_stream};
 
 const NOTICE_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -93,35 +93,58 @@ impl<'a, D: Destination> Sender<'a, D> {
     /// Gives the present time to the old syslog messages that `error` has refused. Returns the
     /// outcome of `body` after that.
     async fn resend_late(&mut self, body: &Body, mut error: PushError) -> Outcome {
-        let refused = error.refused_lines.unwrap_or(body.lines);
-        let mut resent = 0;
-        for stream in LateStream::all_of(body) {
+        let Some(Parts { late, rest }) = Parts::of(body) else { return Outcome::Drop(error) };
+        let mut has_all_late = true;
+        let mut refusals = Vec::new();
+        for stream in &late {
             // A refusal names only some of its entries, so each stream is tried alone.
-            let Some(probe) = stream.unchanged(body) else { continue };
-            let Some(refusal) = self.refusal_of(probe).await.filter(is_about_age) else { continue };
-            let count = refusal.refused_lines.unwrap_or(refused).min(refused);
-            let Some(renewed) = stream.renewed(body, count) else { continue };
+            let Some(probe) = stream.unchanged(body) else { return Outcome::Drop(error) };
+            let lines = probe.lines;
+            match self.refusal_of(probe).await {
+                Some(refusal) if is_about_age(&refusal) => {
+                    let refused = refused_of_stream(&refusal).unwrap_or(lines);
+                    refusals.push((stream, refused, lines));
+                }
+                Some(_) => has_all_late = false,
+                None => {}
+            }
+        }
 
+        // The start of a long backlog is refused now although it is stored, because its end is.
+        // Streams that are refused as a whole therefore come first.
+        refusals.sort_by_key(|(_, refused, lines)| refused < lines);
+        let mut resent = 0;
+        for (stream, refused, _) in refusals {
+            let left = error.refused_lines.unwrap_or(body.lines).saturating_sub(resent);
+            let Some(renewed) = stream.renewed(body, refused.min(left)) else { return Outcome::Drop(error) };
             let lines = renewed.lines;
-            if self.refusal_of(renewed).await.is_none() {
-                resent += lines;
+            match self.refusal_of(renewed).await {
+                Some(_) => has_all_late = false,
+                None => resent += lines,
             }
+        }
+        if resent == 0 {
+            return Outcome::Drop(error);
         }
 
-        if resent > 0 {
-            let text =
-                "refuses syslog messages for their age; they get the present time, and keep theirs in sender_time";
-            self.reporter.sink.notify(NoticeKind::Warning, &self.reporter.name, text);
-            if resent >= refused {
-                return Outcome::Accepted;
+        let text = "refuses syslog messages for their age; they get the present time, and keep theirs in sender_time";
+        self.reporter.sink.notify(NoticeKind::Warning, &self.reporter.name, text);
+        let has_all = match &mut error.refused_lines {
+            Some(lines) => {
+                *lines = lines.saturating_sub(resent);
+                *lines == 0
             }
-            error.refused_lines = error.refused_lines.map(|lines| lines - resent);
-        }
-        Outcome::Drop(error)
+            None => has_all_late && self.refusal_of(rest).await.is_none(),
+        };
+        if has_all { Outcome::Accepted } else { Outcome::Drop(error) }
     }
 
     /// Sends lines that have been counted before.
     async fn refusal_of(&mut self, body: Body) -> Option<PushError> {
+        if body.lines == 0 {
+            return None;
+        }
+
         let reporter = &mut self.reporter;
         let sink = reporter.sink;
         let mut refusal = None;
