@@ -8,6 +8,7 @@
 
 mod addresses;
 mod audit;
+mod backfill;
 mod browsers;
 mod commands;
 mod cookie_keys;

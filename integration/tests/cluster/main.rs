@@ -8,6 +8,7 @@
 #![expect(clippy::unwrap_used, reason = "in a test a panic is the failure")]
 
 mod any_node;
+mod backfill;
 mod block_versions;
 mod deaths;
 mod leaving;

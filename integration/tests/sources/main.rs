@@ -3,14 +3,17 @@
 #![expect(clippy::unwrap_used, reason = "in a test a panic is the failure")]
 
 mod agent;
+mod backfill;
 mod compose;
 mod docker;
 mod files;
 mod journal;
 mod process;
+mod progress;
 mod promtail;
 mod request;
 mod rotation;
 mod stream;
 mod support;
+mod surplus;
 mod syslog;

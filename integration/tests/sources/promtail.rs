@@ -18,7 +18,7 @@ const FILE_JOB: &str = "
 ";
 
 /// Writes `promtail.yaml`. In `jobs`, `FOLDER` stands for the project's folder.
-fn configure(setup: &Setup, jobs: &str) {
+pub(crate) fn configure(setup: &Setup, jobs: &str) {
     let text = format!(
         "server: {{http_listen_address: 127.0.0.1, http_listen_port: 0}}
 positions: {{filename: FOLDER/positions.yaml, sync_period: 50ms}}
@@ -33,7 +33,7 @@ scrape_configs:{jobs}",
 }
 
 /// Starts the program through a link named `promtail`.
-fn promtail(setup: &Setup, flags: &[&str]) -> Process {
+pub(crate) fn promtail(setup: &Setup, flags: &[&str]) -> Process {
     let link = setup.project.path("bin/promtail");
     if !link.exists() {
         std::os::unix::fs::symlink(std::path::absolute(binary::path()).unwrap(), &link).unwrap();

@@ -55,7 +55,7 @@ async fn forward(
         Fault::Status(status) => return Ok(Response::builder().status(status).body("not today".into())?),
         Fault::None | Fault::NoAnswer => {}
     }
-    let names = ["content-type", "content-encoding", "x-scope-orgid"];
+    let names = ["content-type", "content-encoding", "x-scope-orgid", "x-tailwater-backfill"];
     let headers: Vec<_> =
         names.iter().filter_map(|&name| Some((name, head.headers.get(name)?.to_str().ok()?))).collect();
     let reply = server.try_send(head.method.as_str(), &head.uri.to_string(), &headers, body).await?;
@@ -119,7 +119,12 @@ impl Setup {
 
     /// Starts `stream` on a pseudo-terminal, with arguments for a shell. The screen is `stdout`.
     pub(crate) fn stream_on_terminal(&self, args: &str) -> Process {
-        let line = format!(r#"stty rows 40 cols 160; exec "$BINARY" stream --addr {} {args}"#, self.url);
+        self.on_terminal(&format!("stream --addr {} {args}", self.url))
+    }
+
+    /// Like [`Self::stream_on_terminal`], for any command.
+    pub(crate) fn on_terminal(&self, args: &str) -> Process {
+        let line = format!(r#"stty rows 40 cols 160; exec "$BINARY" {args}"#);
         let mut script = self.project.program("script");
         script.args(["--quiet", "--return", "--flush", "--command", &line, "/dev/null"]).stdin(Stdio::piped());
         Process::spawn(script.env("TERM", "xterm").env("BINARY", std::path::absolute(binary::path()).unwrap()))

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tailwater_client::push::{Action, Body, Destination, Outcome, PushError, Retrier, RetryPolicy};
+use tailwater_client::push::{Action, Body, Destination, Outcome, PushError, PushErrorKind, Retrier, RetryPolicy};
 use tailwater_model::LogLimiter;
 use tailwater_model::format::format_count;
 use tailwater_source::{NoticeKind, Sink};
@@ -47,6 +47,8 @@ impl<'a, D: Destination> Sender<'a, D> {
             failures: LogLimiter::new(NOTICE_INTERVAL),
             limits: LogLimiter::new(NOTICE_INTERVAL),
             refusals: LogLimiter::new(NOTICE_INTERVAL),
+            surplus: LogLimiter::new(NOTICE_INTERVAL),
+            given_advice: Vec::new(),
             has_reported_failure: false,
         };
         Self { retrier: Retrier::new(server.destination, server.policy), reporter }
@@ -167,6 +169,8 @@ struct Reporter<'a> {
     failures: LogLimiter,
     limits: LogLimiter,
     refusals: LogLimiter,
+    surplus: LogLimiter,
+    given_advice: Vec<&'static str>,
     /// True if the user was told that the present body waits.
     has_reported_failure: bool,
 }
@@ -186,7 +190,7 @@ impl Reporter<'_> {
 
         let text = (self.describe)(error);
         match action {
-            Action::Split => {}
+            Action::Split | Action::Separate => {}
             Action::Throttle => {
                 self.warn(&self.limits, format!("{text}; retrying"));
             }
@@ -194,11 +198,21 @@ impl Reporter<'_> {
         }
     }
 
-    fn report_refusal(&self, body: &Body, error: &PushError) {
+    fn report_refusal(&mut self, body: &Body, error: &PushError) {
         let refused = error.refused_lines.unwrap_or(body.lines).min(body.lines);
         let bound = if error.refused_lines.is_some() { "" } else { "up to " };
         let text = (self.describe)(error);
-        self.warn(&self.refusals, format!("{bound}{} refused: {text}", format_count(refused, "line")));
+        let lines = format_count(refused, "line");
+        if error.kind == PushErrorKind::StreamLimit {
+            self.warn(&self.surplus, format!("{bound}{lines} refused and dropped, other streams go on: {text}"));
+        } else {
+            self.warn(&self.refusals, format!("{bound}{lines} refused: {text}"));
+        }
+
+        if let Some(advice) = error.backfill_advice.filter(|advice| !self.given_advice.contains(advice)) {
+            self.given_advice.push(advice);
+            self.sink.notify(NoticeKind::Warning, &self.name, advice);
+        }
 
         let mut counters = self.counters.lock();
         counters.sent += body.lines - refused;

@@ -56,24 +56,33 @@ pub struct HttpClient {
     endpoint: Arc<Endpoint>,
     transport: Transport,
     max_response_bytes: usize,
+    /// True if pushes ask for backfill of their old lines.
+    pub(crate) backfills: bool,
 }
 
 impl HttpClient {
     /// Creates a client. It connects with the first request.
     pub fn new(endpoint: Arc<Endpoint>) -> Self {
-        Self { endpoint, transport: Transport::default(), max_response_bytes: MAX_RESPONSE_BYTES }
+        Self { endpoint, transport: Transport::default(), max_response_bytes: MAX_RESPONSE_BYTES, backfills: false }
     }
 
     /// Creates a client that has exactly one connection and no pool, for callers that count their
     /// connections, their memory or the cost of a request.
     pub fn with_dedicated_connection(endpoint: Arc<Endpoint>) -> Self {
-        Self { endpoint, transport: Transport::dedicated(), max_response_bytes: MAX_RESPONSE_BYTES }
+        Self { endpoint, transport: Transport::dedicated(), max_response_bytes: MAX_RESPONSE_BYTES, backfills: false }
     }
 
     /// This client with a lower limit, above which a response is [`ClientError::TooLarge`].
     #[must_use]
     pub fn with_response_limit(self, max_response_bytes: usize) -> Self {
         Self { max_response_bytes, ..self }
+    }
+
+    /// This client for lines with their own times: its pushes ask the server to store those as
+    /// backfill that are too old to be live.
+    #[must_use]
+    pub fn with_backfill(self, backfills: bool) -> Self {
+        Self { backfills, ..self }
     }
 
     /// The server that gets the requests.

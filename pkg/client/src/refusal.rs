@@ -67,6 +67,8 @@ pub enum RefusalCause {
     StreamRateLimit,
     /// The tenant gets lines too fast.
     TenantRateLimit,
+    /// The tenant has reached its limit of active streams.
+    StreamLimit,
     /// A query asks for more lines than the server returns at once.
     TooManyEntries {
         /// The server's limit, if its text has one.
@@ -105,6 +107,8 @@ impl RefusalCause {
             _ if has(METRIC_TAIL) => Self::MetricTail,
             _ if has("Per stream rate limit exceeded") => Self::StreamRateLimit,
             _ if has("ingestion rate limit exceeded") => Self::TenantRateLimit,
+            // The case of the first letter differs between releases of Loki.
+            _ if has("aximum active stream limit exceeded") => Self::StreamLimit,
             _ if has("max entries limit per query exceeded") => Self::TooManyEntries { limit: quoted_limit(text) },
             StatusCode::NOT_FOUND if has("404 page not found") => Self::UnknownPath,
             _ if has("the lines of the query need more than") => Self::QueryMemory,
@@ -155,6 +159,10 @@ impl RefusalCause {
             Self::TenantRateLimit => {
                 "push less at a time, or raise limits_config.ingestion_rate_mb and ingestion_burst_size_mb in the \
                  server's configuration (default 4 and 6)"
+            }
+            Self::StreamLimit => {
+                "use fewer labels or label values, or raise limits_config.max_global_streams_per_user in the server's \
+                 configuration"
             }
             Self::TooManyEntries { .. } => {
                 "use a smaller --limit; limits_config.max_entries_limit_per_query sets the largest"

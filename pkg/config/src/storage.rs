@@ -120,6 +120,9 @@ pub struct S3Config {
 pub struct CompactorConfig {
     /// Delete lines after their retention period, and process delete requests.
     pub retention_enabled: bool,
+    /// Count `retention_period` from the arrival of old lines. It has no key, and is set for the
+    /// server of a project.
+    pub retention_from_arrival: bool,
     /// Interval between runs of the compactor.
     pub compaction_interval: Duration,
     /// Time for which unused blocks are kept for queries that are still running.
@@ -161,6 +164,7 @@ impl Default for CompactorConfig {
     fn default() -> Self {
         Self {
             retention_enabled: false,
+            retention_from_arrival: false,
             compaction_interval: Duration::from_secs(10 * 60),
             retention_delete_delay: Duration::from_secs(2 * 3600),
             delete_request_cancel_period: Duration::from_secs(24 * 3600),

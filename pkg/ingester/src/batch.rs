@@ -47,16 +47,18 @@ pub(crate) struct Batch {
 impl Batch {
     /// Creates a batch without a position. `push.entries` must be the entries of `runs`, in order,
     /// and not empty.
-    pub(crate) fn new(account: Arc<Account>, runs: Vec<Run>, push: Push) -> Self {
+    pub(crate) fn new(account: Arc<Account>, runs: Vec<Run>, push: Push, is_backfill: bool) -> Self {
+        let line_bytes = runs.iter().map(|run| run.bytes).sum();
+        let entries = Entries::from_batch(runs, push);
         Self {
             seq: Seq::BEGINNING,
             accepted_at: Timestamp::MIN,
             tenant_lines: 0,
             account,
             cumulative_max: i64::MIN,
-            line_bytes: runs.iter().map(|run| run.bytes).sum(),
+            line_bytes,
             bytes_before: 0,
-            entries: Arc::new(Entries::from_batch(runs, push)),
+            entries: Arc::new(if is_backfill { entries.into_backfill() } else { entries }),
         }
     }
 

@@ -27,12 +27,22 @@ pub struct PushError {
     pub kind: PushErrorKind,
     /// Text of the response.
     pub text: String,
-    /// Number of entries that were refused one by one. 0 if the push failed as a whole.
+    /// Number of entries that were refused one by one. 0 if the push failed as a whole, or if
+    /// entries have exceeded a rate, so that a retry may store more.
     pub refused_lines: u64,
 }
 
 impl PushError {
     pub(crate) fn new(kind: PushErrorKind, text: impl Into<String>) -> Self {
         Self { kind, text: text.into(), refused_lines: 0 }
+    }
+
+    /// The error of a push of two parts. It allows a retry if either part does.
+    pub(crate) fn join(self, other: Self) -> Self {
+        let is_final = |kind| matches!(kind, PushErrorKind::BadRequest | PushErrorKind::TooLarge);
+        let kind = if is_final(self.kind) && other.kind != PushErrorKind::BadRequest { other.kind } else { self.kind };
+        let is_counted = self.refused_lines > 0 && other.refused_lines > 0;
+        let refused_lines = if is_counted { self.refused_lines + other.refused_lines } else { 0 };
+        Self { kind, text: format!("{}; {}", self.text, other.text), refused_lines }
     }
 }

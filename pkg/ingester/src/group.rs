@@ -95,6 +95,8 @@ pub(crate) struct Follower {
     heartbeat_at: Instant,
     /// False until the first heartbeat, which is sent as soon as the follower has caught up.
     sent_heartbeat: bool,
+    /// Position in the last heartbeat.
+    reported: Seq,
     closed: Arc<AtomicBool>,
 }
 
@@ -238,6 +240,7 @@ impl Follower {
             catch_up_to: Seq::BEGINNING,
             disk_read: None,
             sent_heartbeat: false,
+            reported: at.position,
             closed,
         }
     }
@@ -259,7 +262,9 @@ impl Follower {
                 FollowStep::Idle if self.closed.load(Ordering::Acquire) && self.at.position >= self.log.head() => {
                     return None;
                 }
-                FollowStep::Idle if !self.sent_heartbeat => return Some(self.heartbeat()),
+                FollowStep::Idle if !self.sent_heartbeat || self.has_passed_backfill() => {
+                    return Some(self.heartbeat());
+                }
                 FollowStep::ReadingDisk => match self.finish_disk_read().await {
                     FollowStep::Event(event) => {
                         self.heartbeat_at = next_heartbeat(&self.log);
@@ -326,7 +331,15 @@ impl Follower {
         Box::pin(log.fetch_in_turn(account, SeqRange::new(start.position, through), start.seen))
     }
 
+    /// The history of a new session ends at the position of its feed, so that position must pass
+    /// backfill at once.
+    fn has_passed_backfill(&self) -> bool {
+        let last = self.group.tenant.tails.last_backfill.load(Ordering::Acquire);
+        self.reported < last && last <= self.at.position
+    }
+
     fn heartbeat(&mut self) -> FollowEvent {
+        self.reported = self.at.position;
         self.sent_heartbeat = true;
         self.heartbeat_at = next_heartbeat(&self.log);
         FollowEvent::Idle { through: self.at.position, watermark: self.at.watermark }

@@ -21,15 +21,15 @@ use tailwater_wire::log::{
     ReadChunk, ReadRequest, ReadScope, SampledSeries, SamplesRequest, SelectRequest, SelectedLines, SeriesRequest,
     StateRequest, Stats, StreamVolume, VolumeRequest,
 };
-use tailwater_wire::push::Push;
+use tailwater_wire::push::{Push, PushMode};
 use tokio::sync::{Semaphore, watch};
 
+use crate::backfill;
 use crate::error::{PushError, PushErrorKind};
 use crate::flush::{FlushMetrics, Flusher};
 use crate::group::{Follower, TailGroup};
 use crate::log::{Account, ArrivalLog};
 use crate::metrics::{LogCollector, Metrics};
-use crate::push;
 use crate::push_ack::PushAck;
 use crate::push_volume::PushVolume;
 use crate::quorum::{Quorum, Replication};
@@ -107,6 +107,7 @@ pub struct Ingester {
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) push_volume: PushVolume,
     pub(crate) quorum: Arc<Quorum>,
+    pub(crate) refuses_expired: AtomicBool,
     closed: Arc<AtomicBool>,
     reads: Arc<Semaphore>,
     /// Time of the last removal of idle streams and tenants, in nanoseconds.
@@ -214,6 +215,7 @@ impl Ingester {
             fingerprinter: Fingerprinter::default(),
             redaction,
             metrics,
+            refuses_expired: AtomicBool::new(false),
             closed: Arc::new(AtomicBool::new(false)),
             reads: Arc::new(Semaphore::new(cores * READS_PER_CORE)),
             swept_at: AtomicI64::new(clock.now().nanos()),
@@ -298,6 +300,11 @@ impl Ingester {
     /// The refused entries. All other entries are stored, unless [`PushErrorKind`] states
     /// otherwise.
     pub fn push(&self, tenant: &TenantId, push: Push, original_body: Option<&[u8]>) -> PushAck {
+        self.push_as(PushMode::Live, tenant, push, original_body)
+    }
+
+    /// Like [`Ingester::push`], with any treatment of old lines.
+    pub fn push_as(&self, mode: PushMode, tenant: &TenantId, push: Push, original_body: Option<&[u8]>) -> PushAck {
         let unavailable = |text| PushAck::ready(Err(PushError::new(PushErrorKind::Unavailable, text)));
         if self.closed.load(Ordering::Acquire) {
             return unavailable("Ingester is shutting down");
@@ -314,9 +321,15 @@ impl Ingester {
         if let Some(text) = self.flusher.get().and_then(|flusher| flusher.refusal(tenant)) {
             return PushAck::ready(Err(PushError::new(PushErrorKind::RateLimited, text)));
         }
-        let answer = push::push(self, tenant, push, original_body);
+        let answer = backfill::push(self, tenant, push, original_body, mode);
         self.sweep_if_due();
         answer
+    }
+
+    /// Declares that a compactor deletes lines by their timestamps. All modes but
+    /// [`PushMode::Live`] then refuse lines beyond retention.
+    pub fn set_refuses_expired(&self, refuses: bool) {
+        self.refuses_expired.store(refuses, Ordering::Relaxed);
     }
 
     /// Registers the metrics of the ingester, and those of its block reader if one is attached.

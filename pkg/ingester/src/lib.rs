@@ -6,6 +6,7 @@
 //!
 //! A log can be replicated to other nodes. [`ReplicaStore`] holds the replicas of their logs.
 
+mod backfill;
 mod batch;
 mod bucket;
 mod error;

@@ -7,6 +7,7 @@
 //!   [`ReadStep::OnDisk`], and the caller reads them.
 //! * Its results end at the end of a batch. Each step does bounded work; a large batch takes
 //!   several.
+//! * No line of backfill matches.
 //! * An idle reader owns no buffers.
 
 use std::collections::VecDeque;
@@ -256,6 +257,9 @@ impl MatchReader {
         let batch = Arc::clone(&scan.batch);
         if scan.run == 0 && scan.entry == 0 {
             *budget = budget.saturating_sub(BATCH_COST);
+            if batch.has_backfill() {
+                return ScanProgress::Complete;
+            }
             if !self.evaluator.may_match(&batch) {
                 *budget = budget.saturating_sub(batch.body().len() / 16);
                 return ScanProgress::Complete;

@@ -59,6 +59,8 @@ pub(crate) struct Metrics {
     discarded_total: Family<TotalLabels, Counter>,
     truncated_lines: Family<TenantLabels, Counter>,
     duplicate_lines: Family<TenantLabels, Counter>,
+    backfill_lines: Family<TenantLabels, Counter>,
+    backfill_bytes: Family<TenantLabels, Counter>,
     redactions: Family<PatternLabels, Counter>,
     /// The patterns that have a series in `redactions`.
     patterns: Arc<Mutex<BTreeSet<String>>>,
@@ -84,6 +86,8 @@ pub(crate) struct TenantMetrics {
     pub(crate) truncated_lines: Counter,
     /// Lines dropped because an earlier push had them.
     pub(crate) duplicate_lines: Counter,
+    backfill_lines: Counter,
+    backfill_bytes: Counter,
 }
 
 impl Metrics {
@@ -112,6 +116,8 @@ impl Metrics {
             received_bytes: self.received_bytes.get_or_create_owned(&labels),
             streams: self.streams.get_or_create_owned(&labels),
             streams_created: self.streams_created.get_or_create_owned(&labels),
+            backfill_lines: self.backfill_lines.get_or_create_owned(&labels),
+            backfill_bytes: self.backfill_bytes.get_or_create_owned(&labels),
             truncated_lines: self.truncated_lines.get_or_create_owned(&labels),
             duplicate_lines: self.duplicate_lines.get_or_create_owned(&labels),
         }
@@ -139,6 +145,8 @@ impl Metrics {
             "Lines dropped as a retry of an earlier push",
             self.duplicate_lines.clone(),
         );
+        registry.register("tailwater_backfill_lines", "Accepted lines that are backfill", self.backfill_lines.clone());
+        registry.register("tailwater_backfill_bytes", "Accepted bytes that are backfill", self.backfill_bytes.clone());
         registry.register("tailwater_redactions", "Texts redacted before they were stored", self.redactions.clone());
         registry.register(
             "tailwater_tail_groups",
@@ -177,6 +185,8 @@ impl Metrics {
             &self.streams_created,
             &self.truncated_lines,
             &self.duplicate_lines,
+            &self.backfill_lines,
+            &self.backfill_bytes,
         ] {
             family.remove(&labels);
         }
@@ -193,6 +203,11 @@ impl Metrics {
 }
 
 impl TenantMetrics {
+    pub(crate) fn backfilled(&self, lines: u64, bytes: u64) {
+        self.backfill_lines.inc_by(lines);
+        self.backfill_bytes.inc_by(bytes);
+    }
+
     pub(crate) fn redacted(&self, pattern: &str, matches: u64) {
         self.all.patterns.lock().insert(pattern.to_owned());
         let labels = PatternLabels { tenant: self.tenant.clone(), pattern: pattern.to_owned() };

@@ -20,6 +20,7 @@ use tailwater_store::entries::Run;
 use tailwater_store::wal::MAX_PAYLOAD_BYTES;
 use tailwater_wire::push::{self, EntrySpan, Push};
 
+use crate::backfill::BatchRules;
 use crate::batch::Batch;
 use crate::error::{PushError, PushErrorKind};
 use crate::ingester::Ingester;
@@ -31,8 +32,8 @@ use crate::stream::StreamState;
 use crate::tails::MatchingGroups;
 use crate::tenant::{StreamLookup, Tenant};
 use crate::validate::{
-    EntryRules, Reason, Refusals, Verdict, byte_size, entry_bytes, go_time, increment_timestamp, oldest_in_order,
-    retain_entries, rfc3339, stream_labels,
+    EntryRules, Reason, Refusals, Verdict, byte_size, entry_bytes, ignored_text, increment_timestamp, oldest_in_order,
+    retain_entries, stream_labels, too_far_behind_text,
 };
 
 /// Maximum number of refused entries listed in the error text of a stream.
@@ -76,6 +77,7 @@ struct PushValidator<'a> {
     ingester: &'a Ingester,
     tenant: &'a Arc<Tenant>,
     limits: &'a Arc<Limits>,
+    rules: BatchRules<'a>,
     now: Timestamp,
     push: &'a Push,
     /// The push before its redaction, if that has changed it.
@@ -115,11 +117,23 @@ struct ValidatedPush {
     refusals: Refusals,
 }
 
-pub(crate) fn push(ingester: &Ingester, id: &TenantId, push: Push, original_body: Option<&[u8]>) -> PushAck {
-    accept(ingester, id, push, original_body).unwrap_or_else(|error| PushAck::ready(Err(error)))
+pub(crate) fn push(
+    ingester: &Ingester,
+    id: &TenantId,
+    push: Push,
+    original_body: Option<&[u8]>,
+    rules: BatchRules<'_>,
+) -> PushAck {
+    accept(ingester, id, push, original_body, rules).unwrap_or_else(|error| PushAck::ready(Err(error)))
 }
 
-fn accept(ingester: &Ingester, id: &TenantId, push: Push, original_body: Option<&[u8]>) -> Result<PushAck, PushError> {
+fn accept(
+    ingester: &Ingester,
+    id: &TenantId,
+    push: Push,
+    original_body: Option<&[u8]>,
+    rules: BatchRules<'_>,
+) -> Result<PushAck, PushError> {
     if push.streams.is_empty() {
         return Err(PushError::new(PushErrorKind::NoStreams, push::NO_STREAMS));
     }
@@ -142,6 +156,7 @@ fn accept(ingester: &Ingester, id: &TenantId, push: Push, original_body: Option<
         ingester,
         tenant: &tenant,
         limits: &limits,
+        rules,
         now: ingester.clock.now(),
         push: &push,
         sent: sent.as_ref(),
@@ -198,16 +213,18 @@ fn accept(ingester: &Ingester, id: &TenantId, push: Push, original_body: Option<
     let (mut head, mut label_texts) = (Vec::new(), Vec::new());
     if durable {
         head.reserve(runs.len() * USUAL_HEAD_BYTES_PER_RUN);
-        log::encode_head(&mut head, runs.iter().map(|run| &run.stream.labels));
+        log::encode_head(&mut head, runs.iter().map(|run| &run.stream.labels), rules.is_backfill);
         if !is_unchanged {
             label_texts =
                 stream_indexes.iter().filter_map(|n| push.streams.get(*n)).map(|s| push.labels(s).to_vec()).collect();
         }
     }
     let lines = entries.len() as u64;
-    let batch = Batch::new(Arc::clone(&tenant.account), runs, retain_entries(push, entries, rewrite));
+    let batch =
+        Batch::new(Arc::clone(&tenant.account), runs, retain_entries(push, entries, rewrite), rules.is_backfill);
     groups.iter_mut().for_each(|groups| groups.narrow(batch.body()));
-    let mut rollback = PushRollback::new(Arc::clone(&tenant), groups, (lines, bytes), charged, changes);
+    let mut rollback =
+        PushRollback::new(Arc::clone(&tenant), groups, (lines, bytes), charged, changes).of_backfill(rules.is_backfill);
     let body = match body {
         _ if !durable => Cow::Borrowed(&[][..]),
         Some(body) if is_unchanged => body,
@@ -277,7 +294,7 @@ impl<'a> PushValidator<'a> {
 
     fn check_streams(mut self, candidates: Vec<CandidateStream<'a>>) -> ValidatedPush {
         self.mark_duplicates(&candidates);
-        let mut groups = self.tenant.tails.groups();
+        let mut groups = if self.rules.is_backfill { None } else { self.tenant.tails.groups() };
         let mut runs = Vec::with_capacity(candidates.len());
         let mut stream_indexes = Vec::with_capacity(candidates.len());
         let mut kept = 0;
@@ -312,7 +329,9 @@ impl<'a> PushValidator<'a> {
         for CandidateStream { found, first, len, stream_index, .. } in candidates {
             let StreamLookup::Active(stream) = found else { continue };
             let (range, highest) = (*first..first + len, stream.state.lock().highest);
-            if self.entries[range.clone()].iter().any(|entry| Some(entry.timestamp) <= highest) {
+            if self.rules.is_backfill
+                || self.entries[range.clone()].iter().any(|entry| Some(entry.timestamp) <= highest)
+            {
                 suspects.push((stream, range, *stream_index));
             }
         }
@@ -358,7 +377,7 @@ impl<'a> PushValidator<'a> {
     /// Validates labels and entries, stream by stream.
     fn check_entries(&mut self) -> Vec<CandidateStream<'a>> {
         let push = self.push;
-        let rules = EntryRules::new(self.limits, self.now);
+        let mut rules = EntryRules::new(self.limits, self.now, self.rules);
         let spans = || push.streams.iter().enumerate().filter(|(_, span)| span.entries_len > 0);
         let label_texts = spans().map(|(_, span)| push.labels(span));
         let found = self.tenant.find_streams(label_texts, self.limits, self.ingester.seed, self.now);
@@ -375,6 +394,7 @@ impl<'a> PushValidator<'a> {
                     continue;
                 }
             };
+            rules.begin_stream(labels);
             let first = self.entries.len();
             let mut stream_text = None;
             let mut before = None;
@@ -444,8 +464,13 @@ impl<'a> PushValidator<'a> {
         let begin = *kept;
         let passed = self.check_order(&state, first..first + len, kept);
         if !passed.too_far_behind.is_empty() {
-            let text =
-                self.too_far_behind_text(&stream.labels, &passed.too_far_behind, passed.too_far_behind_lines, len);
+            let text = too_far_behind_text(
+                &self.tenant.id,
+                &stream.labels,
+                &passed.too_far_behind,
+                passed.too_far_behind_lines,
+                len,
+            );
             let lost = (passed.too_far_behind_lines, passed.too_far_behind_bytes);
             self.refusals.add(Reason::TooFarBehind, stream_index, 0, lost, || text);
         }
@@ -466,7 +491,8 @@ impl<'a> PushValidator<'a> {
             *kept = begin;
             return None;
         }
-        let (before, after) = (state.highest, state.highest.max(Some(passed.max)));
+        let before = state.highest;
+        let after = if self.rules.is_backfill { before } else { before.max(Some(passed.max)) };
         state.highest = after;
         let fingerprints = self.fingerprints[begin..*kept].iter().map(|fingerprint| fingerprint.unwrap_or_default());
         state.recent.record(self.id, fingerprints, self.ingester.tenants.active_streams());
@@ -494,7 +520,7 @@ impl<'a> PushValidator<'a> {
                 passed.duplicates += 1;
                 continue;
             }
-            let is_behind = highest.is_some_and(|highest| entry.timestamp < highest);
+            let is_behind = !self.rules.is_backfill && highest.is_some_and(|highest| entry.timestamp < highest);
             let cutoff = if is_behind { oldest_in_order(highest, self.limits.out_of_order_window) } else { None };
             if let Some(cutoff) = cutoff.filter(|cutoff| entry.timestamp < cutoff.nanos()) {
                 passed.too_far_behind_lines += 1;
@@ -526,24 +552,6 @@ impl<'a> PushValidator<'a> {
         });
     }
 
-    fn too_far_behind_text(
-        &self,
-        stream: &Labels,
-        behind: &[(Timestamp, Timestamp)],
-        ignored: u64,
-        total: usize,
-    ) -> String {
-        let listed = behind.iter().map(|(at, cutoff)| {
-            let reason = format!(
-                "entry too far behind, entry timestamp is: {}, oldest acceptable timestamp is: {}",
-                rfc3339(*at),
-                rfc3339(*cutoff)
-            );
-            (*at, reason)
-        });
-        ignored_text(&self.tenant.id, stream, listed, ignored, total)
-    }
-
     fn stream_rate_text(&self, stream: &Labels, entries: Range<usize>, total: usize) -> String {
         let ignored = entries.len() as u64;
         let listed = self.entries[entries].iter().take(MAX_LISTED).map(|entry| {
@@ -570,20 +578,4 @@ struct OrderedEntries {
     too_far_behind: Vec<(Timestamp, Timestamp)>,
     too_far_behind_lines: u64,
     too_far_behind_bytes: u64,
-}
-
-/// Formats refused entries of a stream as Loki's ingesters do.
-fn ignored_text(
-    tenant: &TenantId,
-    stream: &Labels,
-    listed: impl Iterator<Item = (Timestamp, String)>,
-    ignored: u64,
-    total: usize,
-) -> String {
-    let mut text = String::new();
-    for (at, reason) in listed {
-        text.push_str(&format!("entry with timestamp {} ignored, reason: '{reason}',\n", go_time(at)));
-    }
-    text.push_str(&format!("user '{tenant}', total ignored: {ignored} out of {total} for stream: {stream}"));
-    text
 }

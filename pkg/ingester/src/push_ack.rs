@@ -10,8 +10,10 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
+use futures_util::future::{Join, join};
 use parking_lot::Mutex;
 use tailwater_model::Seq;
 use tailwater_store::Error;
@@ -34,6 +36,8 @@ pub struct PushAck(AckState);
 enum AckState {
     Ready(Result<Accepted, PushError>),
     Pending(Box<PendingAck>),
+    /// The two batches of one push.
+    Joined(Box<Join<PushAck, PushAck>>),
     Done,
 }
 
@@ -51,6 +55,11 @@ struct PendingAck {
 impl PushAck {
     pub(crate) fn ready(result: Result<Accepted, PushError>) -> Self {
         Self(AckState::Ready(result))
+    }
+
+    /// Resolves once both parts of a push have their result.
+    pub(crate) fn join(self, other: Self) -> Self {
+        Self(AckState::Joined(Box::new(join(self, other))))
     }
 
     /// Resolves to `result` once the conditions are met. A condition that is `None` is met already.
@@ -94,6 +103,10 @@ impl Future for PushAck {
     type Output = Result<Accepted, PushError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        if let AckState::Joined(parts) = &mut self.0 {
+            let (first, second) = ready!(Pin::new(&mut **parts).poll(context));
+            self.0 = AckState::Ready(join_results(first, second));
+        }
         if let AckState::Pending(pending) = &mut self.0
             && let Err(error) = ready!(pending.poll(context))
         {
@@ -103,8 +116,23 @@ impl Future for PushAck {
         match std::mem::replace(&mut self.0, AckState::Done) {
             AckState::Ready(result) => Poll::Ready(result),
             AckState::Pending(pending) => Poll::Ready(pending.result),
-            AckState::Done => Poll::Pending,
+            AckState::Joined(_) | AckState::Done => Poll::Pending,
         }
+    }
+}
+
+fn join_results(
+    first: Result<Accepted, PushError>,
+    second: Result<Accepted, PushError>,
+) -> Result<Accepted, PushError> {
+    match (first, second) {
+        (Ok(first), Ok(second)) => Ok(Accepted {
+            lines: first.lines + second.lines,
+            bytes: first.bytes + second.bytes,
+            seq: first.seq.max(second.seq),
+        }),
+        (Ok(_), Err(error)) | (Err(error), Ok(_)) => Err(error),
+        (Err(first), Err(second)) => Err(first.join(second)),
     }
 }
 
@@ -120,6 +148,7 @@ pub(crate) struct PushRollback {
     groups: Option<MatchingGroups>,
     /// Wake all groups instead of `groups`; see [`Tails::mark`](crate::tails::Tails::mark).
     wake_all: bool,
+    is_backfill: bool,
     lines: u64,
     bytes: u64,
     /// Bytes charged to the tenant's rate limit.
@@ -146,7 +175,12 @@ impl PushRollback {
         charged: u64,
         changes: Vec<StreamChange>,
     ) -> Self {
-        Self { tenant, groups, wake_all: false, lines, bytes, charged, changes }
+        Self { tenant, groups, wake_all: false, is_backfill: false, lines, bytes, charged, changes }
+    }
+
+    /// Sets the kind of the batch. Backfill wakes all tails, but only to move their positions.
+    pub(crate) fn of_backfill(self, is_backfill: bool) -> Self {
+        Self { is_backfill, ..self }
     }
 
     /// Undoes the changes of the push. The caller must hold the tenant's push lock.
@@ -166,13 +200,19 @@ impl PushRollback {
 
 impl AppendObserver for PushRollback {
     fn on_placed(&mut self, seq: Seq) {
-        self.wake_all = self.tenant.tails.mark(self.groups.as_ref(), seq);
+        if self.is_backfill {
+            self.tenant.tails.last_backfill.store(seq, Ordering::Release);
+        }
+        self.wake_all = self.is_backfill || self.tenant.tails.mark(self.groups.as_ref(), seq);
     }
 
     fn on_published(&mut self) {
         self.tenant.tails.wake(self.groups.as_ref(), self.wake_all);
         self.tenant.metrics.lines.inc_by(self.lines);
         self.tenant.metrics.bytes.inc_by(self.bytes);
+        if self.is_backfill {
+            self.tenant.metrics.backfilled(self.lines, self.bytes);
+        }
     }
 
     fn on_failed(&mut self) {

@@ -216,7 +216,9 @@ impl RecordRestorer {
         let (id, active_streams) = (PushId::next(), ingester.tenants.active_streams());
         for (run, stream) in batch.runs.iter().zip(&self.streams) {
             let mut state = stream.state.lock();
-            state.highest = state.highest.max(Some(run.max));
+            if !batch.has_backfill() {
+                state.highest = state.highest.max(Some(run.max));
+            }
             // Replicas accept no pushes.
             if !ingester.log.is_replica() {
                 let entries = batch.entries(run).iter().map(|e| ingester.fingerprinter.of(batch.push(), e));
@@ -231,13 +233,14 @@ impl RecordRestorer {
     fn observer(&self, batch: Option<&Batch>) -> Option<PushRollback> {
         let tenant = self.tenant.as_ref()?;
         let mut groups = tenant.tails.groups().filter(|_| batch.is_some());
-        if let Some((groups, batch)) = groups.as_mut().zip(batch) {
+        let is_backfill = batch.is_some_and(|batch| batch.has_backfill());
+        if !is_backfill && let Some((groups, batch)) = groups.as_mut().zip(batch) {
             for stream in &self.streams {
                 groups.add(&mut stream.state.lock().tails, &stream.labels);
             }
             groups.narrow(batch.body());
         }
         let (lines, bytes) = batch.map_or((0, 0), |batch| (batch.lines(), batch.line_bytes));
-        Some(PushRollback::new(Arc::clone(tenant), groups, (lines, bytes), 0, Vec::new()))
+        Some(PushRollback::new(Arc::clone(tenant), groups, (lines, bytes), 0, Vec::new()).of_backfill(is_backfill))
     }
 }

@@ -57,7 +57,7 @@ impl Destination for Metered {
         let push = match &result {
             Ok(status) => CountedPush { body, status: Some(*status), duration, refused_lines: Some(0) },
             Err(error) => {
-                let is_dropped = self.policy.action(error.kind, body.lines) == Action::Drop;
+                let is_dropped = self.policy.action(error, body) == Action::Drop;
                 let refused_lines = is_dropped.then(|| error.refused_lines.unwrap_or(body.lines).min(body.lines));
                 CountedPush { body, status: error.status, duration, refused_lines }
             }

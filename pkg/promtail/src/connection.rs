@@ -218,9 +218,7 @@ fn invalid_tenant(tenant: &str) -> PushError {
     PushError {
         kind: PushErrorKind::InvalidLines,
         status: Some(StatusCode::BAD_REQUEST),
-        text: format!("{tenant:?} cannot be a tenant"),
-        retry_after: None,
-        refused_lines: None,
+        ..PushError::connection(format!("{tenant:?} cannot be a tenant"))
     }
 }
 

@@ -140,6 +140,8 @@ impl Storage {
         let history = BlockReader::new(Arc::clone(&catalog), deletes.clone(), cache_bytes, Handle::current());
         if let Some(ingester) = &ingester {
             ingester.attach(history.clone());
+            ingester
+                .set_refuses_expired(config.compactor.retention_enabled && !config.compactor.retention_from_arrival);
         }
 
         let replicas = match &ingester {
@@ -183,6 +185,7 @@ impl Storage {
             delete_delay: config.compactor.retention_delete_delay,
             max_bytes: config.storage.max_bytes,
             retention: config.compactor.retention_enabled,
+            retention_from_arrival: config.compactor.retention_from_arrival,
             write_version: block_versions.write_version(),
             ingest_load,
             ..Settings::default()

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 use tailwater_model::{Seq, Timestamp};
-use tailwater_wire::push::{EntrySpan, PairSpan, Push};
+use tailwater_wire::push::{EntrySpan, FIRST_BACKFILL_INDEX, PairSpan, Push};
 
 use crate::Stream;
 
@@ -61,11 +61,17 @@ pub struct EntryPosition {
     /// Acceptance time of the batch. It never decreases within a log, so it orders entries with
     /// `seq` 0.
     pub accepted_at: Timestamp,
-    /// Index in the batch.
+    /// Index in the batch; see [`FIRST_BACKFILL_INDEX`].
     pub index: u32,
 }
 
 impl EntryPosition {
+    /// Returns true if the entry is backfill, which is never live.
+    #[must_use]
+    pub fn is_backfill(self) -> bool {
+        self.index >= FIRST_BACKFILL_INDEX
+    }
+
     /// Returns true if `position` is `entries` entries after this one in a run of consecutive
     /// positions.
     pub(crate) fn is_followed_by(self, entries: u32, position: Self) -> bool {
@@ -121,7 +127,31 @@ impl Entries {
 
     /// Sets the position of the batch.
     pub fn set_position(&mut self, seq: Seq, accepted_at: Timestamp) {
-        self.positions = EntryPositions::Batch(EntryPosition { seq, index: 0, accepted_at });
+        self.positions = EntryPositions::Batch(EntryPosition { seq, accepted_at, ..self.position_in_own_log(0) });
+    }
+
+    /// Marks the entries of a batch as backfill.
+    #[must_use]
+    pub fn into_backfill(mut self) -> Self {
+        let first = EntryPosition { index: FIRST_BACKFILL_INDEX, ..self.position_in_own_log(0) };
+        self.positions = EntryPositions::Batch(first);
+        self
+    }
+
+    /// Returns true if any entry is backfill.
+    #[must_use]
+    pub fn has_backfill(&self) -> bool {
+        match &self.positions {
+            EntryPositions::Batch(first) => first.is_backfill(),
+            EntryPositions::PositionRuns(runs) => runs.iter().any(|(_, first)| first.is_backfill()),
+        }
+    }
+
+    /// Returns the entries that are no backfill, or `None` if all are.
+    pub(crate) fn without_backfill(&self) -> Option<Self> {
+        let positions = self.runs.iter().flat_map(|run| self.positions(run));
+        let is_live: Vec<bool> = positions.map(|position| !position.is_backfill()).collect();
+        self.keep(&is_live)
     }
 
     /// Returns the position of an entry by its number over all runs.
@@ -166,7 +196,9 @@ impl Entries {
     #[inline]
     fn position_in_own_log(&self, number: u32) -> EntryPosition {
         match &self.positions {
-            EntryPositions::Batch(position) => EntryPosition { index: number, ..*position },
+            EntryPositions::Batch(position) => {
+                EntryPosition { index: position.index.saturating_add(number), ..*position }
+            }
             EntryPositions::PositionRuns(position_runs) => {
                 let after = position_runs.partition_point(|(first, _)| *first <= number);
                 let stretch = after.checked_sub(1).and_then(|i| position_runs.get(i));

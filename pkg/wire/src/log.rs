@@ -9,6 +9,7 @@
 //!   consumer is late; it never loses lines.
 //! * [`LogReader::read`] of a range yields the same lines as `follow` did between the same
 //!   positions, or the same gap, whenever it runs.
+//! * Backfill is in neither, nor in samples that continue after a position.
 //! * A reader answers as if it had only what the request's [`View`] shows. Only positions and
 //!   [`Gap::lines`] tell of other lines.
 //! * The identity of a line is (log, seq, index): its batch and its index in the batch. It never
@@ -267,7 +268,7 @@ pub struct MatchedLine {
     pub accepted_at: Timestamp,
     /// Batch of the line. [`Seq::BEGINNING`] for lines of earlier logs, which precede all others.
     pub seq: Seq,
-    /// Index of the line in its batch.
+    /// Index of the line in its batch; see [`crate::push::FIRST_BACKFILL_INDEX`].
     pub index: u32,
     /// Byte offset of the line in the text.
     pub offset: u32,
@@ -391,7 +392,8 @@ pub struct SamplesRequest {
     pub from: Timestamp,
     /// For callers that continue after `range.after`: timestamps up to this one were answered as of
     /// that position, so later batches with such timestamps are late. Without it no line is late,
-    /// and batches that were trimmed before the first one are not reported as a gap.
+    /// and batches that were trimmed before the first one are not reported as a gap. With it,
+    /// backfill is left out.
     pub settled: Option<Timestamp>,
     /// Maximum memory of the response and of its computation, in bytes. The search for duplicates
     /// may take a quarter more.

@@ -18,6 +18,7 @@ use futures_core::Stream;
 use tailwater_model::{LogId, Seq, SeqRange, TenantId, Timestamp};
 
 use crate::log::{LogError, LogFuture, LogReader};
+use crate::push::PushMode;
 
 /// The services of a node for other nodes.
 pub trait PeerService: Send + Sync + 'static {
@@ -69,6 +70,8 @@ pub struct ForwardedPush {
     pub tenant: TenantId,
     /// The push as a protobuf message in a snappy block.
     pub body: Bytes,
+    /// The treatment of its old lines.
+    pub mode: PushMode,
 }
 
 /// Result of a [`ForwardedPush`].

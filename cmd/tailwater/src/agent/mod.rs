@@ -158,6 +158,7 @@ struct Inputs {
     processing: Vec<Processing>,
     /// The `--label`s of each group that has something to read.
     labels: Vec<Vec<(String, String)>>,
+    has_own_times: bool,
 }
 
 impl Inputs {
@@ -197,6 +198,7 @@ impl Inputs {
 
         if !texts.is_empty() || program.is_some() {
             self.labels.push(options.labels.clone());
+            self.has_own_times |= options.own_times.is_some();
         }
         if let Some(program) = program {
             self.program = Some((program, options));
@@ -223,7 +225,7 @@ pub(crate) async fn run(args: AgentArgs, given: &ArgMatches) -> Result<(), Error
     let mut endpoint = args.server.endpoint()?;
     let redactor = args.identity.redactor()?;
     let proxy = if args.identity.on_demand { endpoint.use_proxy()? } else { None };
-    let Inputs { sources, program, processing, labels } = Inputs::new(&args, &configured).await?;
+    let Inputs { sources, program, processing, labels, has_own_times } = Inputs::new(&args, &configured).await?;
 
     let has_state = args.collect.state.is_some() || !sources.keys().is_empty() || args.identity.needs_state();
     let state = if has_state { Some(state_path(&args, &sources)?) } else { None };
@@ -274,7 +276,8 @@ pub(crate) async fn run(args: AgentArgs, given: &ArgMatches) -> Result<(), Error
     }
     let screen = Screen::detect(false);
     let printing = tokio::task::spawn_blocking(move || print_notices(&sink, quiet, screen));
-    let (outcome, _) = Collection { sources, program, fanout, options, endpoint, own_paths }.run(printing).await?;
+    let (outcome, _) =
+        Collection { sources, program, fanout, options, endpoint, has_own_times, own_paths }.run(printing).await?;
 
     conclude(&outcome, &[format!("{} sent", format_number(outcome.delivery.sent))], &args.collect, screen)
 }

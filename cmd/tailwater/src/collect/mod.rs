@@ -75,6 +75,8 @@ pub(crate) struct Collection {
     pub(crate) fanout: Arc<Fanout>,
     pub(crate) options: AgentOptions,
     pub(crate) endpoint: Arc<Endpoint>,
+    /// True if a source has lines with their own times, which may need backfill.
+    pub(crate) has_own_times: bool,
     /// The state file and the disk buffer.
     pub(crate) own_paths: Vec<PathBuf>,
 }
@@ -133,14 +135,15 @@ impl Collection {
 
     /// Reads and delivers everything. Returns the exit code of the program.
     async fn collect(self, abort: &CancellationToken) -> Result<u8, Error> {
-        let Self { sources, program, fanout, options, endpoint, own_paths } = self;
+        let Self { sources, program, fanout, options, endpoint, has_own_times, own_paths } = self;
         let sink = Arc::clone(fanout.sink());
 
         // An on-demand agent connects before its first push, and keeps to that one connection.
+        // Its lines are for sessions, which backfill would not reach.
         let http = if options.on_demand.is_some() {
             HttpClient::with_dedicated_connection(endpoint)
         } else {
-            HttpClient::new(endpoint)
+            HttpClient::new(endpoint).with_backfill(has_own_times)
         };
         let agent = Agent::with_one_server(fanout, options, Server::new("server", http));
 

@@ -223,6 +223,7 @@ fn config(project: &Project, listen: &ListenAddr) -> Config {
     let mut config = local_config(project.folder.join("data"), listen);
     config.storage.max_bytes = BLOCK_BYTES;
     config.compactor.retention_enabled = true;
+    config.compactor.retention_from_arrival = true;
     config.compactor.compaction_interval = MARK_INTERVAL;
     config.compactor.retention_delete_delay = MARK_INTERVAL;
     config.limits.retention_period = RETENTION;

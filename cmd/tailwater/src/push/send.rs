@@ -1,15 +1,17 @@
 //! The sending half of `push`: batches, retries, refusals and totals.
 
-use std::io::{self, Write as _};
+use std::io::{self, IsTerminal as _};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tailwater_client::HttpClient;
+use tailwater_client::push::PushError;
 use tailwater_client::push::batch::{BatchLimits, LineBatch};
-use tailwater_client::push::sender::{PushOutcome, PushSender};
+use tailwater_client::push::sender::{PushOutcome, PushSender, RetryNotice};
 use tailwater_model::format::{format_bytes, format_count, format_duration, format_number};
 use tailwater_model::{Backoff, Timestamp};
 use tailwater_source::lines::{EncodingChoice, Line};
+use tailwater_terminal::progress::{self, ProgressLine, Share};
 use tailwater_terminal::{Screen, escape, print_status};
 use tokio_util::sync::CancellationToken;
 
@@ -18,7 +20,10 @@ use super::{DEFAULT_LINE_LIMIT, MAX_LINE_BYTES, PushArgs};
 use crate::error::Error;
 
 const MAX_BATCH_LINES: usize = 10_000;
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+/// The most by which the reader is ahead of the server.
+const MAX_READ_AHEAD_BYTES: u64 = 2 << 20;
+/// A push counts as slowed for this long after it has met a rate limit.
+const SLOWED_TIME: Duration = Duration::from_secs(10);
 /// Later refusals are only counted.
 const MAX_PRINTED_REFUSALS: u64 = 5;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
@@ -30,6 +35,8 @@ struct PushTotals {
     batches: u64,
     refused_batches: u64,
     refused_lines: u64,
+    /// True if `refused_lines` has whole batches that may be stored in part.
+    has_uncounted: bool,
     too_long: u64,
     cut: u64,
 }
@@ -38,6 +45,14 @@ impl PushTotals {
     fn is_clean(&self) -> bool {
         self.refused_lines == 0 && self.too_long == 0
     }
+}
+
+/// The last time that a rate limit has held a batch back.
+struct Slowdown {
+    at: Instant,
+    text: String,
+    /// The settings that raise the limit, on a line of their own.
+    hint: String,
 }
 
 /// Sends the entries of one stream.
@@ -51,11 +66,12 @@ pub(super) struct Pusher {
     line_limit: Option<usize>,
     quiet: bool,
     screen: Screen,
-    shows_progress: bool,
+    line: ProgressLine,
     input: InputProgress,
     totals: PushTotals,
     started: Instant,
-    progress_shown_at: Option<Instant>,
+    slowdown: Option<Slowdown>,
+    given_advice: Vec<&'static str>,
 }
 
 impl Pusher {
@@ -67,8 +83,9 @@ impl Pusher {
         stop: CancellationToken,
     ) -> Self {
         let screen = Screen::detect(false);
+        let is_typed = args.files.is_empty() && io::stdin().is_terminal();
         Self {
-            sender: PushSender::new(http, BACKOFF, args.retries, stop),
+            sender: PushSender::new(http.with_backfill(args.time.is_auto()), BACKOFF, args.retries, stop),
             labels,
             limits: BatchLimits {
                 lines: MAX_BATCH_LINES,
@@ -80,11 +97,12 @@ impl Pusher {
             line_limit: None,
             quiet: args.quiet,
             screen,
-            shows_progress: screen.err_is_terminal && !args.quiet,
+            line: ProgressLine::start("pushing", args.quiet || is_typed),
             input,
             totals: PushTotals::default(),
             started: Instant::now(),
-            progress_shown_at: None,
+            slowdown: None,
+            given_advice: Vec::new(),
         }
     }
 
@@ -101,9 +119,10 @@ impl Pusher {
 
     /// Prints the summary. `outcome` is that of reading.
     pub(super) fn conclude(self, outcome: Result<(), Error>) -> Result<(), Error> {
+        let summary = self.summary();
+        drop(self.line);
         if !self.quiet || !self.totals.is_clean() || self.totals.cut > 0 {
-            self.clear_progress();
-            print_status(&self.summary());
+            print_status(&summary);
         }
 
         outcome?;
@@ -140,7 +159,6 @@ impl Pusher {
     }
 
     pub(super) fn print_notice(&self, name: &str, text: &str) {
-        self.clear_progress();
         print_status(&self.screen.err.warning(escape::message(&format!("{name}: {text}"))).to_string());
     }
 
@@ -153,72 +171,79 @@ impl Pusher {
         let body = self.batch.encode_and_clear(&self.labels)?;
 
         let palette = self.screen.err;
-        let shows_progress = self.shows_progress;
-        let mut notice = |text: String| {
-            if shows_progress {
-                clear_line();
+        let share = self.share();
+        // Without a terminal the summary may be far away, as behind `tail -F`.
+        let announces_slowdown = !self.quiet && !self.screen.err_is_terminal;
+        let slowdown = &mut self.slowdown;
+        let mut on_retry = |notice: RetryNotice<'_>| match notice {
+            RetryNotice::Failed(text) => print_status(&palette.warning(escape::message(&text)).to_string()),
+            RetryNotice::Slowed { text, error } => {
+                progress::update(share, &text);
+                if announces_slowdown && slowdown.is_none() {
+                    print_status(&format!("{text}; lines wait for their turn"));
+                }
+                *slowdown = Some(Slowdown { at: Instant::now(), text, hint: error.hint() });
             }
-            print_status(&palette.warning(escape::message(&text)).to_string());
         };
-        let outcome = self.sender.send(body, &mut notice).await;
+        let outcome = self.sender.send(body, &mut on_retry).await;
 
         self.totals.batches += 1;
-        match outcome {
-            PushOutcome::Accepted => {
-                self.totals.lines += lines;
-                self.totals.bytes += bytes;
-            }
-            PushOutcome::Refused(reason) => self.record_refusal(lines, &reason, ""),
-            PushOutcome::GivenUp(reason) => self.record_refusal(lines, &reason, "gave up; "),
-        }
+        let stored = match outcome {
+            PushOutcome::Accepted => lines,
+            PushOutcome::Refused(error) => self.record_refusal(lines, &error, ""),
+            PushOutcome::GivenUp(error) => self.record_refusal(lines, &error, "gave up; "),
+        };
+        self.totals.lines += stored;
+        // The server does not tell the size of refused lines.
+        self.totals.bytes += bytes * stored / lines;
         self.show_progress();
         Ok(())
     }
 
-    /// `prefix` precedes the sentence about the batch.
-    fn record_refusal(&mut self, lines: u64, reason: &str, prefix: &str) {
+    /// Returns the number of lines that are known to be stored. `prefix` precedes the sentence
+    /// about the batch.
+    fn record_refusal(&mut self, lines: u64, error: &PushError, prefix: &str) -> u64 {
+        let refused = error.refused_lines.unwrap_or(lines).min(lines);
         self.totals.refused_batches += 1;
-        self.totals.refused_lines += lines;
+        self.totals.refused_lines += refused;
+        self.totals.has_uncounted |= error.refused_lines.is_none();
 
-        if self.totals.refused_batches <= MAX_PRINTED_REFUSALS {
-            let reason = escape::message(reason);
+        if let Some(advice) = error.backfill_advice {
+            // The server's text has a sentence for each line, and the cause is the same for all.
+            if !self.given_advice.contains(&advice) {
+                self.given_advice.push(advice);
+                self.print_failure(&format!("{}\n  {advice}", escape::message(&error.one_line())));
+            }
+        } else if self.totals.refused_batches <= MAX_PRINTED_REFUSALS {
+            let reason = escape::message(&error.to_string());
             let lines = format_count(lines, "line");
             self.print_failure(&format!("{reason}\n  {prefix}this batch of {lines} is not stored, or only in part"));
         }
+        lines - refused
     }
 
     fn print_failure(&self, text: &str) {
-        self.clear_progress();
         print_status(&self.screen.err.failure(text).to_string());
     }
 
-    fn show_progress(&mut self) {
-        let is_recent = self.progress_shown_at.is_some_and(|at| at.elapsed() < PROGRESS_INTERVAL);
-        if !self.shows_progress || is_recent {
-            return;
-        }
-
-        self.progress_shown_at = Some(Instant::now());
-        let totals = &self.totals;
-        let rate = totals.bytes as f64 / self.started.elapsed().as_secs_f64().max(0.001);
-        let share =
-            self.input.total_bytes().map(|total| format!("{} % · ", self.input.read_bytes() * 100 / total.max(1)));
-        let share = share.unwrap_or_default();
-        let text = format!(
-            "\r\u{1b}[2K{share}{} · {} · {}/s",
-            format_count(totals.lines, "line"),
-            format_bytes(totals.bytes),
-            format_bytes(rate as u64)
-        );
-
-        let mut err = io::stderr().lock();
-        let _closed = err.write_all(text.as_bytes()).and_then(|()| err.flush());
+    fn share(&self) -> Option<Share> {
+        // The text is exact for plain files. For packed or converted ones the reader bounds it.
+        let read = self.input.read_bytes();
+        let text = self.totals.bytes + self.totals.lines;
+        let done = text.clamp(read.saturating_sub(MAX_READ_AHEAD_BYTES), read);
+        self.input.total_bytes().map(|total| Share { done, total })
     }
 
-    fn clear_progress(&self) {
-        if self.shows_progress {
-            clear_line();
-        }
+    fn show_progress(&self) {
+        let lines = format_count(self.totals.lines, "line");
+        let text = match self.slowdown.as_ref().filter(|slowdown| slowdown.at.elapsed() < SLOWED_TIME) {
+            Some(slowdown) => slowdown.text.clone(),
+            None => {
+                let rate = self.totals.bytes as f64 / self.started.elapsed().as_secs_f64().max(0.001);
+                format!("pushed {lines} ({}), {}/s", format_bytes(self.totals.bytes), format_bytes(rate as u64))
+            }
+        };
+        progress::update(self.share(), &text);
     }
 
     fn summary(&self) -> String {
@@ -238,12 +263,15 @@ impl Pusher {
             format_duration(self.started.elapsed()),
         );
 
-        if totals.refused_lines > 0 {
+        if totals.has_uncounted {
             let refused = format!(
                 "; not stored, or only in part: {} with {}",
                 format_count(totals.refused_batches, "batch"),
                 format_count(totals.refused_lines, "line")
             );
+            text.push_str(&palette.failure(refused).to_string());
+        } else if totals.refused_lines > 0 {
+            let refused = format!("; {} refused", format_count(totals.refused_lines, "line"));
             text.push_str(&palette.failure(refused).to_string());
         }
         if totals.cut > 0 {
@@ -254,11 +282,9 @@ impl Pusher {
                 &palette.failure(format!("; {} too long", format_count(totals.too_long, "line"))).to_string(),
             );
         }
+        if let Some(Slowdown { text: slowed, hint, .. }) = &self.slowdown {
+            text.push_str(&palette.dim(format!("; {slowed}{hint}")).to_string());
+        }
         text
     }
-}
-
-fn clear_line() {
-    let mut err = io::stderr().lock();
-    let _closed = err.write_all(b"\r\x1b[2K").and_then(|()| err.flush());
 }

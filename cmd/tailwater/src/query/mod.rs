@@ -13,7 +13,7 @@ use tailwater_client::query::pages::{Pages, QUERY_RANGE_PATH, Warnings, decode_r
 use tailwater_client::response::QueryResult;
 use tailwater_client::tail::writer::EntryWriter as _;
 use tailwater_model::Timestamp;
-use tailwater_model::format::format_count;
+use tailwater_model::format::{format_count, format_time};
 use tailwater_model::parse::{parse_duration, parse_instant};
 use tailwater_terminal::level::{self, Level};
 use tailwater_terminal::progress::{self, ProgressLine, Share};
@@ -129,7 +129,7 @@ async fn print_answer(args: &QueryArgs, server: &mut Option<ProjectServer>) -> R
         };
 
         let pages = Pages::new(http, &query, batches, args.partial.warnings(screen));
-        let printed = print_lines(pages, start..end, args, screen, &mut out).await?;
+        let printed = print_lines(pages, args, screen, &mut out).await?;
         if printed == 0
             && !args.quiet
             && let Some(server) = server
@@ -169,7 +169,6 @@ async fn print_services(mut http: HttpClient, start: Timestamp, screen: Screen) 
 /// Returns the number of lines.
 async fn print_lines(
     mut pages: Pages<'_>,
-    range: Range<Timestamp>,
     args: &QueryArgs,
     screen: Screen,
     out: &mut impl Write,
@@ -178,7 +177,6 @@ async fn print_lines(
     let shows_common = !args.quiet && !args.output.no_labels && !args.output.include_common_labels;
 
     let line = ProgressLine::start("querying", args.quiet);
-    let mut first = None;
     let mut printed = 0_u64;
     while let Some(entries) = pages.next().await? {
         if printed == 0 && !entries.is_empty() {
@@ -198,30 +196,25 @@ async fn print_lines(
         out.flush()?;
 
         if let Some(last) = entries.last() {
-            let first = *first.get_or_insert(entries[0].timestamp);
-            let share = printed_share(args, &range, first, last.timestamp, printed);
-            progress::update(Some(share), &format!("{} so far", format_count(printed, "line")));
+            let share = (args.limit > 0).then_some(Share { done: printed, total: args.limit });
+            let lines = format_count(printed, "line");
+            progress::update(share, &format!("{lines} so far, now at {}", format_time(last.timestamp)));
         }
     }
     drop(line);
 
     if !args.quiet {
-        let more = if args.limit > 0 && printed == args.limit { " (--limit reached; 0 prints all)" } else { "" };
+        let more = match printed {
+            0 if args.from.is_none() => {
+                let period = jiff::SignedDuration::try_from(args.since).unwrap_or_default();
+                format!(" in {period:#}; --since and --from look further back")
+            }
+            1.. if printed == args.limit => " (--limit reached; 0 prints all)".to_owned(),
+            _ => String::new(),
+        };
         print_status(&screen.err.dim(format!("{}{more}", format_count(printed, "line"))).to_string());
     }
     if pages.is_complete { Ok(printed) } else { Err(Error::AlreadyReported) }
-}
-
-/// The part of the limit that is printed, or else of the time from the first line to the range's
-/// far end.
-fn printed_share(args: &QueryArgs, range: &Range<Timestamp>, first: Timestamp, last: Timestamp, printed: u64) -> Share {
-    if args.limit > 0 {
-        Share { done: printed, total: args.limit }
-    } else if args.forward {
-        Share::of_time(last.since(first), range.end.since(first))
-    } else {
-        Share::of_time(first.since(last), first.since(range.start))
-    }
 }
 
 async fn run_metric_query(

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tailwater_client::push::Body;
-use tailwater_client::push::sender::{PushOutcome, PushSender};
+use tailwater_client::push::sender::{PushOutcome, PushSender, RetryNotice};
 use tailwater_client::{Endpoint, HttpClient};
 use tailwater_model::{Backoff, Timestamp};
 use tailwater_terminal::{escape, print_status};
@@ -65,10 +65,15 @@ impl DemoSource {
         let Ok(body) = encode_push(&lines) else { return false };
         let body = Body::protobuf(body, lines.len() as u64);
 
-        match self.sender.send(body, &mut |reason: String| print_status(&escape::message(&reason))).await {
+        let mut on_retry = |notice: RetryNotice<'_>| {
+            if let RetryNotice::Failed(text) = notice {
+                print_status(&escape::message(&text));
+            }
+        };
+        match self.sender.send(body, &mut on_retry).await {
             PushOutcome::Accepted => true,
             PushOutcome::Refused(reason) | PushOutcome::GivenUp(reason) => {
-                print_status(&escape::message(&reason));
+                print_status(&escape::message(&reason.to_string()));
                 false
             }
         }

@@ -29,6 +29,18 @@ impl BodyFormat {
     }
 }
 
+/// The streams of a body, as far as they matter to a server at its limit of streams.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Grouping {
+    /// Any streams.
+    #[default]
+    Mixed,
+    /// One stream, which is stored or refused as a whole.
+    OneStream,
+    /// Streams that the server is expected to refuse.
+    Surplus,
+}
+
 /// The body of a push.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Body {
@@ -40,12 +52,14 @@ pub struct Body {
     pub lines: u64,
     /// The tenant, if it is not that of the destination.
     pub tenant: Option<Arc<str>>,
+    /// The streams that it has.
+    pub grouping: Grouping,
 }
 
 impl Body {
     /// A body in protobuf for the tenant of the destination.
     pub fn protobuf(bytes: Bytes, lines: u64) -> Self {
-        Self { bytes, format: BodyFormat::Protobuf, lines, tenant: None }
+        Self { bytes, format: BodyFormat::Protobuf, lines, ..Self::default() }
     }
 
     /// The first and the second half of the lines. `None` for a single line.
@@ -144,7 +158,7 @@ impl BodyBuilder {
         match &mut self.encoder {
             Encoder::Protobuf(request) => Some(Body::protobuf(Bytes::copy_from_slice(request.finish().ok()?), lines)),
             Encoder::Json(request) => {
-                Some(Body { bytes: request.finish(), format: BodyFormat::Json, lines, tenant: None })
+                Some(Body { bytes: request.finish(), format: BodyFormat::Json, lines, ..Body::default() })
             }
         }
     }

@@ -1,19 +1,28 @@
 //! The classification of failed pushes.
 //!
 //! Invariant: this is the only place where a server's text bears on the fate of lines. It is read
-//! only where Loki and proxies use the status 400 for different things.
+//! only where Loki and proxies use the status 400 or 429 for different things.
 
 use std::fmt;
 use std::time::Duration;
 
 use hyper::StatusCode;
+use tailwater_model::format::format_bytes;
+use tailwater_model::parse::parse_size;
+use tailwater_wire::push::{BACKFILL_HEADER, PushMode};
 
-use crate::{ClientError, HttpResponse, hint};
+use crate::{ClientError, HttpResponse, RefusalCause, hint};
 
 /// The header in which Tailwater counts the refused lines of a push.
 const REFUSED_LINES_HEADER: &str = "x-tailwater-refused-lines";
 const MAX_RETRY_AFTER_SECONDS: u64 = 300;
 const MAX_REASON_CHARS: usize = 400;
+
+const BACKFILL_DENIED: &str = "old lines need backfill, which needs a token with the right `admin`; without it, the \
+    server's limits_config.reject_old_samples_max_age and ingester.max_chunk_age say which lines it takes";
+const BACKFILL_UNKNOWN: &str = "old lines need backfill, which this server does not know; its \
+    limits_config.reject_old_samples_max_age and the newer lines of the stream say which lines it takes";
+const BEYOND_RETENTION: &str = "`tailwater open FILE` shows files of any age without this server";
 
 /// The reason why a push is not stored, or only in part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,8 +33,10 @@ pub enum PushErrorKind {
     Tls,
     /// 5xx.
     Unavailable,
-    /// 429.
+    /// 429, except for the limit of streams.
     Throttled,
+    /// 429 for streams beyond the tenant's limit. The server may have stored the others.
+    StreamLimit,
     /// 413.
     TooLarge,
     /// 400, for a body that is too large once it is decompressed.
@@ -51,12 +62,21 @@ pub struct PushError {
     pub retry_after: Option<Duration>,
     /// The number of refused lines, if it is known.
     pub refused_lines: Option<u64>,
+    /// The reason why old lines were not stored as backfill. It holds for all later pushes too.
+    pub backfill_advice: Option<&'static str>,
 }
 
 impl PushError {
     /// A push that has got no response.
     pub fn connection(text: String) -> Self {
-        Self { kind: PushErrorKind::Connection, status: None, text, retry_after: None, refused_lines: None }
+        Self {
+            kind: PushErrorKind::Connection,
+            status: None,
+            text,
+            retry_after: None,
+            refused_lines: None,
+            backfill_advice: None,
+        }
     }
 
     /// Classifies a response.
@@ -75,7 +95,44 @@ impl PushError {
 
         let text = response.text();
         let kind = classify(response.status, &text, refused_lines);
-        Err(Self { kind, status: Some(response.status), text, retry_after, refused_lines })
+        Err(Self { kind, status: Some(response.status), text, retry_after, refused_lines, backfill_advice: None })
+    }
+
+    /// Explains the refusal of old lines in a push that has asked for backfill.
+    pub(super) fn with_backfill_advice(self, response: &HttpResponse) -> Self {
+        let mode = response.headers.get(BACKFILL_HEADER).and_then(|value| PushMode::from_header(value.as_bytes()));
+        let has_old_lines =
+            ["timestamp too old", "too far behind", "out of order"].iter().any(|part| self.text.contains(part));
+
+        let backfill_advice = match mode {
+            None if has_old_lines => Some(BACKFILL_UNKNOWN),
+            Some(PushMode::Denied) if has_old_lines => Some(BACKFILL_DENIED),
+            _ if self.text.contains("is beyond retention") => Some(BEYOND_RETENTION),
+            _ => None,
+        };
+        Self { backfill_advice, ..self }
+    }
+
+    /// Words the rate limit that holds a push back. `None` for any other failure. The server's text
+    /// would list lines as ignored that a retry then delivers.
+    pub fn slowdown(&self) -> Option<String> {
+        let cause = RefusalCause::of(self.status?, &self.text);
+        if self.kind != PushErrorKind::Throttled
+            || !matches!(cause, RefusalCause::StreamRateLimit | RefusalCause::TenantRateLimit)
+        {
+            return None;
+        }
+
+        let limit = self.text.split_once("(limit: ").and_then(|(_, rest)| rest.split_once("/sec"));
+        Some(match limit.and_then(|(size, _)| parse_size(size.trim_end_matches(" bytes"))) {
+            Some(bytes) => format!("slowed to {}/s by the server's limit", format_bytes(bytes)),
+            None => "slowed by the server's limit".to_owned(),
+        })
+    }
+
+    /// Advice for the server's text, on a new line. Empty without advice.
+    pub fn hint(&self) -> String {
+        self.status.map(|status| hint(status, &self.text)).unwrap_or_default()
     }
 
     /// The beginning of the first line of the text.
@@ -85,9 +142,10 @@ impl PushError {
 
     /// The status, the reason and advice, for a notice.
     pub fn one_line(&self) -> String {
+        let reason = self.slowdown().unwrap_or_else(|| self.reason());
         match self.status {
-            Some(status) => format!("{status}: {}{}", self.reason(), hint(status, &self.text).replace("\n ", ";")),
-            None => self.reason(),
+            Some(status) => format!("{status}: {reason}{}", self.hint().replace("\n ", ";")),
+            None => reason,
         }
     }
 }
@@ -104,6 +162,9 @@ fn classify(status: StatusCode, text: &str, refused_lines: Option<u64>) -> PushE
         }
         StatusCode::REQUEST_TIMEOUT => PushErrorKind::Unexpected,
         StatusCode::PAYLOAD_TOO_LARGE => PushErrorKind::TooLarge,
+        StatusCode::TOO_MANY_REQUESTS if RefusalCause::of(status, text) == RefusalCause::StreamLimit => {
+            PushErrorKind::StreamLimit
+        }
         StatusCode::TOO_MANY_REQUESTS => PushErrorKind::Throttled,
         _ if status.is_client_error() => PushErrorKind::Denied,
         _ if status.is_server_error() => PushErrorKind::Unavailable,
@@ -165,6 +226,9 @@ mod tests {
             (413, "", PushErrorKind::TooLarge),
             (422, "stream is blocked", PushErrorKind::InvalidLines),
             (429, "", PushErrorKind::Throttled),
+            (429, "Maximum active stream limit exceeded, reduce the number", PushErrorKind::StreamLimit),
+            (429, "maximum active stream limit exceeded when trying to create", PushErrorKind::StreamLimit),
+            (429, "maximum active stream limit exceeded; Per stream rate limit exceeded", PushErrorKind::Throttled),
             (503, "message size too large", PushErrorKind::Unavailable),
         ] {
             assert_eq!(error(status, text, None).kind, kind, "{status} {text}");
@@ -176,6 +240,17 @@ mod tests {
         let error = error(400, "entry of {scheme=\"HTTPS\"} is too old", Some((REFUSED_LINES_HEADER, 2)));
         assert_eq!(error.kind, PushErrorKind::InvalidLines);
         assert_eq!(error.refused_lines, Some(2));
+    }
+
+    #[test]
+    fn slowdown_names_the_limit() {
+        for (text, rate) in [
+            ("entry ignored, reason: 'Per stream rate limit exceeded (limit: 3MB/sec) while", "3.0 MiB"),
+            ("ingestion rate limit exceeded for user a (limit: 4194304 bytes/sec) while", "4.0 MiB"),
+        ] {
+            assert_eq!(error(429, text, None).slowdown(), Some(format!("slowed to {rate}/s by the server's limit")));
+        }
+        assert_eq!(error(429, "too many active tenants", None).slowdown(), None);
     }
 
     #[test]

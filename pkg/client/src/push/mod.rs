@@ -11,8 +11,9 @@ mod json;
 mod policy;
 mod retry;
 pub mod sender;
+mod surplus;
 
-pub use body::{Body, BodyBuilder, BodyFormat};
+pub use body::{Body, BodyBuilder, BodyFormat, Grouping};
 pub use error::{PushError, PushErrorKind};
 pub use policy::{Action, RetryPolicy};
 pub use retry::{Destination, Outcome, Retrier};

@@ -11,12 +11,13 @@
 //! | 413 | drop | split | split |
 //! | 400, too large | drop | split | drop |
 //! | 429 | retry | throttle | throttle or drop |
+//! | 429, too many streams | retry | drop the surplus | drop the surplus |
 
 use std::time::Duration;
 
 use tailwater_model::Backoff;
 
-use super::PushErrorKind;
+use super::{Body, Grouping, PushError, PushErrorKind};
 
 /// The response of a sender to a failed push.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +28,8 @@ pub enum Action {
     Throttle,
     /// Send it, and later pushes of its size, in smaller parts.
     Split,
+    /// Send its streams apart, to learn which of them the server refuses.
+    Separate,
     /// Count its lines as refused.
     Drop,
     /// Give it up without an answer of the server about its lines.
@@ -45,6 +48,7 @@ pub struct RetryPolicy {
     on_denied: Action,
     on_unexpected: Action,
     on_throttled: Action,
+    on_stream_limit: Action,
     on_too_large: Action,
     on_too_large_line: Action,
     on_too_large_decompressed: Action,
@@ -60,6 +64,8 @@ impl RetryPolicy {
         on_denied: Action::Retry,
         on_unexpected: Action::Retry,
         on_throttled: Action::Throttle,
+        // A place may take half an hour to become free, and all other streams would wait as long.
+        on_stream_limit: Action::Drop,
         on_too_large: Action::Split,
         on_too_large_line: Action::Split,
         on_too_large_decompressed: Action::Split,
@@ -75,6 +81,7 @@ impl RetryPolicy {
             on_denied: Action::Drop,
             on_unexpected: Action::Drop,
             on_throttled: Action::Retry,
+            on_stream_limit: Action::Retry,
             on_too_large: Action::Drop,
             on_too_large_line: Action::Drop,
             on_too_large_decompressed: Action::Drop,
@@ -94,14 +101,23 @@ impl RetryPolicy {
         }
     }
 
-    /// Decides on a push of this many lines.
-    pub fn action(&self, kind: PushErrorKind, lines: u64) -> Action {
+    /// Decides on a failed push.
+    pub fn action(&self, error: &PushError, body: &Body) -> Action {
+        let action = self.action_of_kind(error.kind, body.lines);
+        let hides_surplus = error.kind == PushErrorKind::StreamLimit
+            && error.refused_lines.is_none()
+            && body.grouping == Grouping::Mixed;
+        if action == Action::Drop && hides_surplus { Action::Separate } else { action }
+    }
+
+    fn action_of_kind(&self, kind: PushErrorKind, lines: u64) -> Action {
         match kind {
             PushErrorKind::Connection | PushErrorKind::Tls | PushErrorKind::Unavailable => Action::Retry,
             PushErrorKind::InvalidLines => Action::Drop,
             PushErrorKind::Denied => self.on_denied,
             PushErrorKind::Unexpected => self.on_unexpected,
             PushErrorKind::Throttled => self.on_throttled,
+            PushErrorKind::StreamLimit => self.on_stream_limit,
             PushErrorKind::TooLarge if lines == 1 => self.on_too_large_line,
             PushErrorKind::TooLarge => self.on_too_large,
             PushErrorKind::TooLargeDecompressed => self.on_too_large_decompressed,
@@ -126,11 +142,12 @@ mod tests {
             (PushErrorKind::Denied, 2, [Drop, Retry, Drop]),
             (PushErrorKind::Unexpected, 2, [Drop, Retry, Retry]),
             (PushErrorKind::Throttled, 2, [Retry, Throttle, Throttle]),
+            (PushErrorKind::StreamLimit, 2, [Retry, Drop, Drop]),
             (PushErrorKind::TooLarge, 2, [Drop, Split, Split]),
             (PushErrorKind::TooLarge, 1, [Drop, Split, Drop]),
             (PushErrorKind::TooLargeDecompressed, 2, [Drop, Split, Drop]),
         ] {
-            assert_eq!(policies.map(|policy| policy.action(kind, lines)), expected, "{kind:?}");
+            assert_eq!(policies.map(|policy| policy.action_of_kind(kind, lines)), expected, "{kind:?}");
         }
     }
 }

@@ -9,11 +9,15 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::maybe_done;
+use hyper::HeaderMap;
+use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use tailwater_model::Backoff;
+use tailwater_wire::push::{BACKFILL_HEADER, PushMode};
 use tokio::time::{sleep, timeout};
 
 use super::sender::PUSH_PATH;
-use super::{Action, Body, PushError, PushErrorKind, RetryPolicy};
+use super::surplus::StreamFates;
+use super::{Action, Body, Grouping, PushError, PushErrorKind, RetryPolicy};
 use crate::HttpClient;
 
 /// The longest backoff under a rate limit, whose allowance would go unused, and after a stop.
@@ -34,8 +38,18 @@ pub trait Destination: Send {
 
 impl Destination for HttpClient {
     async fn push(&mut self, body: &Body) -> Result<(), PushError> {
-        let response = self.post(PUSH_PATH, body.format.content_type(), body.bytes.clone()).await?;
-        PushError::check(&response)
+        let content_type = body.format.content_type();
+        if !self.backfills {
+            return PushError::check(&self.post(PUSH_PATH, content_type, body.bytes.clone()).await?);
+        }
+
+        let headers = HeaderMap::from_iter([
+            (CONTENT_TYPE, HeaderValue::from_static(content_type)),
+            (HeaderName::from_static(BACKFILL_HEADER), HeaderValue::from_static(PushMode::Auto.header_value())),
+        ]);
+        let target = self.endpoint().target(PUSH_PATH, &[]);
+        let response = self.post_to(&target, headers, body.bytes.clone()).await?;
+        PushError::check(&response).map_err(|error| error.with_backfill_advice(&response))
     }
 
     async fn prepare(&mut self) {
@@ -90,12 +104,13 @@ pub struct Retrier<D> {
     /// Larger bodies have been refused for their size.
     max_bytes: usize,
     has_succeeded: bool,
+    streams: StreamFates,
 }
 
 impl<D: Destination> Retrier<D> {
     /// Creates a retrier. It sends nothing yet.
     pub fn new(destination: D, policy: RetryPolicy) -> Self {
-        Self { destination, policy, max_bytes: usize::MAX, has_succeeded: false }
+        Self { destination, policy, max_bytes: usize::MAX, has_succeeded: false, streams: StreamFates::default() }
     }
 
     /// The server that gets the pushes.
@@ -108,7 +123,8 @@ impl<D: Destination> Retrier<D> {
     pub async fn send(&mut self, body: Body, stop: impl Future<Output = ()>, mut report: impl FnMut(&Body, Outcome)) {
         let mut stop = pin!(maybe_done(stop));
         let mut attempts = Attempts::new(&self.policy);
-        let mut parts = vec![body];
+        let mut parts = self.streams.parts(body);
+        parts.reverse();
 
         while let Some(part) = parts.pop() {
             if self.is_oversized(&part, &attempts)
@@ -123,6 +139,21 @@ impl<D: Destination> Retrier<D> {
             self.has_succeeded |= response.is_ok();
             let is_stopping = stop.as_mut().now_or_never().is_some();
             let outcome = self.outcome(response, &part, &attempts, is_stopping);
+
+            match &outcome {
+                Outcome::Accepted => self.streams.on_accepted(&part),
+                Outcome::Drop(error)
+                    if error.kind == PushErrorKind::StreamLimit && part.grouping != Grouping::Mixed =>
+                {
+                    self.streams.on_refused(&part);
+                }
+                Outcome::Retry(_, Action::Separate) => {
+                    report(&part, outcome);
+                    parts.extend(self.streams.parts_after_refusal(part).into_iter().rev());
+                    continue;
+                }
+                _ => {}
+            }
 
             let Outcome::Retry(error, action) = &outcome else {
                 report(&part, outcome);
@@ -153,12 +184,15 @@ impl<D: Destination> Retrier<D> {
 
         let action = match error.kind {
             PushErrorKind::Tls if !self.has_succeeded => self.policy.on_first_tls_failure,
-            kind => self.policy.action(kind, part.lines),
+            _ => self.policy.action(&error, part),
         };
         let is_exhausted =
             self.policy.max_retries.is_some_and(|max| attempts.retries >= max || (is_stopping && attempts.retries > 0));
 
         match action {
+            Action::Drop if error.kind == PushErrorKind::StreamLimit && part.grouping == Grouping::OneStream => {
+                Outcome::Drop(PushError { refused_lines: Some(part.lines), ..error })
+            }
             Action::Drop => Outcome::Drop(error),
             Action::Stop => Outcome::Stop(error),
             // It was sent whole because it cannot be split.

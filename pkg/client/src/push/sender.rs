@@ -4,7 +4,7 @@ use tailwater_model::Backoff;
 use tailwater_model::parse::parse_size;
 use tokio_util::sync::CancellationToken;
 
-use super::{Body, Outcome, Retrier, RetryPolicy};
+use super::{Body, Outcome, PushError, Retrier, RetryPolicy};
 use crate::{HttpClient, is_temporary};
 
 /// The route of pushes.
@@ -18,10 +18,24 @@ pub const PROTOBUF_CONTENT_TYPE: &str = "application/x-protobuf";
 pub enum PushOutcome {
     /// All lines are stored.
     Accepted,
-    /// The server refused some or all lines, with this text.
-    Refused(String),
-    /// All retries failed. The text is the last error.
-    GivenUp(String),
+    /// The server refused some or all lines.
+    Refused(PushError),
+    /// All retries failed. This is the last error.
+    GivenUp(PushError),
+}
+
+/// The reason why a batch is sent again.
+#[derive(Debug)]
+pub enum RetryNotice<'a> {
+    /// The batch has failed for the first time. The text must be escaped for a terminal.
+    Failed(String),
+    /// A rate limit holds the batch back, which is no failure.
+    Slowed {
+        /// The result of [`PushError::slowdown`].
+        text: String,
+        /// The server's answer.
+        error: &'a PushError,
+    },
 }
 
 /// Sends batches over one connection.
@@ -63,22 +77,27 @@ impl PushSender {
         })
     }
 
-    /// Sends a body. `on_first_failure` receives the first error that is retried.
-    pub async fn send(&mut self, body: Body, on_first_failure: &mut (dyn FnMut(String) + Send)) -> PushOutcome {
-        let earlier_retries = self.retries;
+    /// Sends a body. `on_retry` receives each slowdown, and the first other error that is retried.
+    pub async fn send(&mut self, body: Body, on_retry: &mut (dyn FnMut(RetryNotice<'_>) + Send)) -> PushOutcome {
+        let mut has_failed = false;
         let mut result = PushOutcome::Accepted;
 
         let report = |_: &Body, outcome| match outcome {
             Outcome::Accepted => {}
             Outcome::Retry(error, _) => {
-                if self.retries == earlier_retries {
-                    let limit = self.max_retries;
-                    on_first_failure(format!("{error}\n  retrying up to {limit} times (--retries); Ctrl-C gives up"));
-                }
                 self.retries += 1;
+                if let Some(text) = error.slowdown() {
+                    on_retry(RetryNotice::Slowed { text, error: &error });
+                } else if !has_failed {
+                    has_failed = true;
+                    let limit = self.max_retries;
+                    on_retry(RetryNotice::Failed(format!(
+                        "{error}\n  retrying up to {limit} times (--retries); Ctrl-C gives up"
+                    )));
+                }
             }
-            Outcome::Drop(error) => result = PushOutcome::Refused(error.to_string()),
-            Outcome::Stop(error) => result = PushOutcome::GivenUp(error.to_string()),
+            Outcome::Drop(error) => result = PushOutcome::Refused(error),
+            Outcome::Stop(error) => result = PushOutcome::GivenUp(error),
         };
         self.retrier.send(body, self.stop.cancelled(), report).await;
 
@@ -113,27 +132,32 @@ mod tests {
         let body = batch.encode_and_clear("{app=\"a\"}").unwrap();
 
         let mut notices = Vec::new();
-        let outcome = sender.send(body, &mut |text| notices.push(text)).await;
+        let mut on_retry = |notice: RetryNotice<'_>| match notice {
+            RetryNotice::Failed(text) | RetryNotice::Slowed { text, .. } => notices.push(text),
+        };
+        let outcome = sender.send(body, &mut on_retry).await;
 
         Sent { outcome, retries: sender.retries(), stored_lines: loki.stored().len(), notices }
     }
 
     #[tokio::test]
     async fn push_retries_temporary_errors_and_reports_once() {
-        let sent = send(vec![(429, "ingestion rate limit exceeded"), (503, "wait")]).await;
+        let sent = send(vec![(429, "ingestion rate limit exceeded"), (503, "wait"), (503, "more")]).await;
 
         assert_eq!(sent.outcome, PushOutcome::Accepted);
-        assert_eq!(sent.retries, 2);
+        assert_eq!(sent.retries, 3);
         assert_eq!(sent.stored_lines, 1);
-        assert_eq!(sent.notices.len(), 1);
-        assert!(sent.notices[0].contains("limits_config.ingestion_rate_mb"), "{}", sent.notices[0]);
+        assert_eq!(sent.notices.len(), 2);
+        assert_eq!(sent.notices[0], "slowed by the server's limit");
+        assert!(sent.notices[1].contains("wait"), "{}", sent.notices[1]);
     }
 
     #[tokio::test]
     async fn push_refusal_is_final_and_keeps_server_text() {
         let sent = send(vec![(400, "entry too old\n")]).await;
 
-        assert_eq!(sent.outcome, PushOutcome::Refused("the server answered 400 Bad Request: entry too old".to_owned()));
+        let PushOutcome::Refused(error) = &sent.outcome else { panic!("{:?}", sent.outcome) };
+        assert_eq!(error.to_string(), "the server answered 400 Bad Request: entry too old");
         assert_eq!(sent.retries, 0);
         assert_eq!(sent.stored_lines, 0);
     }
@@ -142,7 +166,7 @@ mod tests {
     async fn push_gives_up_after_max_retries() {
         let sent = send(vec![(500, "x"), (500, "x"), (500, "x"), (500, "last"), (500, "x")]).await;
 
-        assert!(matches!(sent.outcome, PushOutcome::GivenUp(reason) if reason.contains("last")));
+        assert!(matches!(sent.outcome, PushOutcome::GivenUp(error) if error.text == "last"));
         assert_eq!(sent.retries, 3);
     }
 }

@@ -1,4 +1,4 @@
-// Generated from proto/ b6c71b74c0b184fa by proto/generate.
+// Generated from proto/ 766bff38492a73de by proto/generate.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateRequest {
     #[prost(bytes = "bytes", tag = "1")]
@@ -1386,6 +1386,10 @@ pub struct ForwardedPush {
     pub tenant: ::prost::alloc::string::String,
     #[prost(bytes = "bytes", tag = "2")]
     pub body: ::prost::bytes::Bytes,
+    #[prost(string, tag = "3")]
+    pub backfill: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub backfill_tenant: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PushAnswer {

@@ -53,10 +53,15 @@ pub(super) fn from_status(status: &Status, log: LogId, peer: &str) -> LogError {
 /// Describes a call that `peer` has not answered.
 pub(super) fn call_failure(status: &Status, peer: &str) -> String {
     // Only requests with a restricted view have an empty tenant.
-    if status.code() == Code::InvalidArgument && status.message() == TenantError::Missing.to_string() {
+    if lacks_tenant(status) {
         return format!("{} {TOO_OLD_FOR_VIEWS}", peer.rsplit_once(" at ").map_or(peer, |(name, _)| name));
     }
     format!("{peer}: {}", status_reason(status))
+}
+
+/// Returns true if the peer has not found the tenant, which is in a field that it does not know.
+pub(super) fn lacks_tenant(status: &Status) -> bool {
+    status.code() == Code::InvalidArgument && status.message() == TenantError::Missing.to_string()
 }
 
 /// Returns the message of a status with its causes.

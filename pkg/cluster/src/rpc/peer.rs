@@ -176,7 +176,8 @@ impl Peer {
         })
     }
 
-    /// Sends a push to be stored by the peer. The response is 413 if it exceeds the peer's limit.
+    /// Sends a push to be stored by the peer. The response is 413 if it exceeds the peer's limit,
+    /// and 421 if the peer does not know its mode.
     ///
     /// # Errors
     /// The peer may or may not have stored the push.
@@ -187,8 +188,8 @@ impl Peer {
             let bytes = push.body.len();
             let mut client =
                 peer.host_client().await.map_err(|reason| peer.unavailable(&description, NO_LOG, &reason))?;
-            let push = proto::ForwardedPush { tenant: push.tenant.to_string(), body: push.body };
-            let response = match client.push(push).await {
+            let allows_backfill = push.mode.allows_backfill();
+            let response = match client.push(super::requests::encode_push(push)).await {
                 Ok(response) => response.into_inner(),
                 // The peer has read no more than the length of the message.
                 Err(status) if status.code() == tonic::Code::OutOfRange && status.details().is_empty() => {
@@ -198,6 +199,10 @@ impl Peer {
                         status.message()
                     );
                     return Ok(PushResponse { status: 413, message, refused_lines: 0 });
+                }
+                Err(status) if allows_backfill && super::errors::lacks_tenant(&status) => {
+                    let message = "it is too old for backfill; upgrade it".to_owned();
+                    return Ok(PushResponse { status: 421, message, refused_lines: 0 });
                 }
                 Err(status) => return Err(peer.call_error(&status, NO_LOG, &description)),
             };

@@ -10,6 +10,8 @@ use tailwater_wire::log::{
     Direction, FollowRequest, LabelsRequest, LogState, PatternsRequest, ReadRequest, ReadScope, SamplesRequest,
     SelectRequest, SeriesRequest, StateRequest, VolumeRequest,
 };
+use tailwater_wire::peer::ForwardedPush;
+use tailwater_wire::push::PushMode;
 use tonic::Status;
 
 use super::proto;
@@ -329,4 +331,24 @@ pub(super) async fn decode_patterns(
         detect_level: request.detect_level,
         limit: to_usize(request.limit),
     })
+}
+
+pub(super) fn encode_push(push: ForwardedPush) -> proto::ForwardedPush {
+    let mut message = proto::ForwardedPush { body: push.body, ..proto::ForwardedPush::default() };
+    if push.mode != PushMode::Live {
+        push.mode.header_value().clone_into(&mut message.backfill);
+    }
+
+    if push.mode.allows_backfill() {
+        message.backfill_tenant = push.tenant.to_string();
+    } else {
+        message.tenant = push.tenant.to_string();
+    }
+    message
+}
+
+pub(super) fn decode_push(message: proto::ForwardedPush) -> Result<ForwardedPush, Status> {
+    let mode = PushMode::from_header(message.backfill.as_bytes()).unwrap_or_default();
+    let tenant = if mode.allows_backfill() { &message.backfill_tenant } else { &message.tenant };
+    Ok(ForwardedPush { tenant: decode_tenant(tenant)?, body: message.body, mode })
 }

@@ -227,8 +227,7 @@ impl proto::host_server::Host for Services {
     type CopyStream = ResponseStream<proto::CopyDown>;
 
     async fn push(&self, request: Request<proto::ForwardedPush>) -> Result<Response<proto::PushAnswer>, Status> {
-        let request = request.into_inner();
-        let push = peer::ForwardedPush { tenant: requests::decode_tenant(&request.tenant)?, body: request.body };
+        let push = requests::decode_push(request.into_inner())?;
         let response = self.host.push(push).await.map_err(|error| errors::to_status(&error))?;
         Ok(Response::new(proto::PushAnswer {
             status: response.status.into(),

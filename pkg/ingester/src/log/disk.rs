@@ -108,7 +108,7 @@ pub(super) fn decode_batch(
         if is_complete { Ok((runs, push)) } else { Err("its lines are not all there".to_owned()) }
     });
     let (runs, push) = decoded.map_err(|reason| corrupt(stored.seq, &reason))?;
-    let mut batch = Batch::new(Arc::clone(account), runs, push);
+    let mut batch = Batch::new(Arc::clone(account), runs, push, payload::is_backfill(&stored.payload));
     batch.set_position(stored.seq, stored.accepted_at, stored.tenant_lines);
     Ok(batch)
 }

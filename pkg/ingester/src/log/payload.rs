@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! version   1 byte    1
-//! streams   varint    number of streams of the push that have entries
+//! streams   varint    number of streams of the push that have entries;
+//!                     with a redundant last byte 0 if the batch is backfill
 //! per stream, in the order of the push:
 //!   service varint    0: the label text gives all labels;
 //!                     otherwise 1 + length of the value of `service_name`, which follows
@@ -15,6 +16,8 @@
 //!   ignored.
 //! * The labels of a stream depend on its text and, for `service_name` only, on the tenant's
 //!   limits. The payload stores `service_name`, so the labels of a batch never change.
+//! * Releases without backfill read the redundant byte as part of the number, and keep it in
+//!   replicas.
 //! * A request body whose entries were all accepted is stored unchanged.
 
 use std::sync::Arc;
@@ -29,6 +32,9 @@ use crate::validate::SERVICE_NAME;
 
 const VERSION: u8 = 1;
 
+/// The bit of all bytes of a varint but its last.
+const CONTINUES: u8 = 0x80;
+
 /// Maximum number of streams: each of them is a record of the push.
 const MAX_STREAMS: u64 = tailwater_wire::push::MAX_RECORDS as u64;
 
@@ -40,9 +46,18 @@ const ENTRY_OVERHEAD: u64 = 18;
 
 /// Appends the part of a payload that precedes the push. `streams`: labels of the streams with
 /// entries.
-pub(crate) fn encode_head<'a>(out: &mut Vec<u8>, streams: impl ExactSizeIterator<Item = &'a Labels>) {
+pub(crate) fn encode_head<'a>(
+    out: &mut Vec<u8>,
+    streams: impl ExactSizeIterator<Item = &'a Labels>,
+    is_backfill: bool,
+) {
     out.push(VERSION);
     varint::write(out, streams.len() as u64);
+    if is_backfill && let Some(last) = out.last_mut() {
+        *last |= CONTINUES;
+        out.push(0);
+    }
+
     for labels in streams {
         match labels.get(SERVICE_NAME) {
             None => out.push(0),
@@ -52,6 +67,12 @@ pub(crate) fn encode_head<'a>(out: &mut Vec<u8>, streams: impl ExactSizeIterator
             }
         }
     }
+}
+
+/// Returns true if a payload has the mark of backfill.
+pub(super) fn is_backfill(payload: &[u8]) -> bool {
+    // A batch has at least one stream, so no other number ends with 0.
+    payload.iter().skip(1).find(|byte| **byte & CONTINUES == 0) == Some(&0)
 }
 
 /// The version of a payload, if it is newer than this one.
@@ -127,6 +148,22 @@ fn run(stream: Arc<Stream>, first: u32, entries: &[EntrySpan]) -> Run {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn mark_of_backfill_keeps_the_number_of_streams() {
+        let labels = Labels::from_pairs(Vec::new());
+        for count in [1, 127, 128, 16_384] {
+            for is_marked in [false, true] {
+                let mut head = Vec::new();
+                encode_head(&mut head, std::iter::repeat_n(&labels, count), is_marked);
+
+                assert_eq!(is_backfill(&head), is_marked, "{count}");
+                let mut input = &head[1..];
+                assert_eq!(varint::read(&mut input).unwrap(), count as u64);
+                assert_eq!(input.len(), count);
+            }
+        }
+    }
 
     #[test]
     fn service_lengths_may_have_redundant_bytes() {

@@ -35,6 +35,8 @@ pub(crate) struct Tails {
     generation: AtomicU64,
     table: ArcSwap<TailTable>,
     groups: Mutex<Groups>,
+    /// The tenant's last batch of backfill.
+    pub(crate) last_backfill: AtomicSeq,
 }
 
 #[derive(Debug, Default)]

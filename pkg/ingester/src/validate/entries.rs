@@ -2,11 +2,15 @@
 
 use std::time::Duration;
 
-use tailwater_model::{Limits, Timestamp};
+use tailwater_model::{Labels, Limits, Timestamp};
 use tailwater_wire::push::{EntrySpan, NO_TIMESTAMP, Push};
 
 use super::metadata;
 use super::{Reason, rfc3339};
+use crate::backfill::BatchRules;
+
+/// Earlier timestamps are missing or in another unit, so backfill does not take them either.
+const OLDEST_BACKFILL: Timestamp = Timestamp(10_000_000_000_000_000);
 
 /// Limits for the entries of one push.
 #[derive(Debug)]
@@ -16,6 +20,10 @@ pub(crate) struct EntryRules<'a> {
     oldest: Timestamp,
     /// Newest accepted timestamp.
     newest: Timestamp,
+    now: Timestamp,
+    batch: BatchRules<'a>,
+    /// Oldest timestamp that the retention of the present stream keeps.
+    oldest_retained: Timestamp,
 }
 
 /// Result of validating an entry.
@@ -30,13 +38,19 @@ pub(crate) enum Verdict {
 }
 
 impl<'a> EntryRules<'a> {
-    pub(crate) fn new(limits: &'a Limits, now: Timestamp) -> Self {
-        let oldest = if limits.reject_old_samples {
-            now.saturating_sub(limits.reject_old_samples_max_age)
-        } else {
-            Timestamp::MIN
-        };
-        Self { limits, oldest, newest: now.saturating_add(limits.creation_grace_period) }
+    pub(crate) fn new(limits: &'a Limits, now: Timestamp, batch: BatchRules<'a>) -> Self {
+        let by_age = oldest_by_age(limits, now);
+        let oldest = if batch.is_backfill { by_age.min(OLDEST_BACKFILL) } else { by_age };
+        let newest = now.saturating_add(limits.creation_grace_period);
+        Self { limits, oldest, newest, now, batch, oldest_retained: Timestamp::MIN }
+    }
+
+    /// Applies the retention of a stream to the next entries.
+    pub(crate) fn begin_stream(&mut self, labels: &Labels) {
+        if let Some(retention) = self.batch.retention {
+            let period = retention.period_of(labels);
+            self.oldest_retained = if period.is_zero() { Timestamp::MIN } else { self.now.saturating_sub(period) };
+        }
     }
 
     /// Truncates a line above the size limit, if the limits permit it. Returns whether it was
@@ -61,6 +75,9 @@ impl<'a> EntryRules<'a> {
         let at = Timestamp(entry.timestamp);
         if at < self.oldest {
             return Verdict::Refuse(Reason::TooOld, at.nanos());
+        }
+        if at < self.oldest_retained {
+            return Verdict::Refuse(Reason::BeyondRetention, 0);
         }
         if at > self.newest {
             return Verdict::Refuse(Reason::TooNew, at.nanos());
@@ -118,6 +135,11 @@ impl<'a> EntryRules<'a> {
                 rfc3339(self.oldest),
                 timestamp_hint(detail)
             ),
+            Reason::BeyondRetention => format!(
+                "entry for stream '{stream}' is beyond retention, oldest retained timestamp is: {}. It would be deleted \
+                 at once; see `limits_config.retention_period` and `retention_stream`",
+                rfc3339(self.oldest_retained)
+            ),
             Reason::TooNew => {
                 format!("entry for stream '{stream}' has timestamp too new: {}", rfc3339(Timestamp(detail)))
             }
@@ -170,6 +192,11 @@ pub(crate) fn metadata_bytes(push: &Push, entry: &EntrySpan) -> u64 {
 pub(crate) fn entry_bytes(push: &Push, entry: &EntrySpan) -> u64 {
     let metadata = if entry.metadata_len == 0 { 0 } else { metadata_bytes(push, entry) };
     u64::from(entry.line_len) + metadata
+}
+
+/// Oldest timestamp of a live line.
+pub(crate) fn oldest_by_age(limits: &Limits, now: Timestamp) -> Timestamp {
+    if limits.reject_old_samples { now.saturating_sub(limits.reject_old_samples_max_age) } else { Timestamp::MIN }
 }
 
 /// Oldest timestamp that a stream accepts; `None` for a new stream.

@@ -25,6 +25,7 @@ pub(crate) enum Reason {
     DuplicateLabelNames,
     TooOld,
     TooNew,
+    BeyondRetention,
     LineTooLong,
     MetadataDisallowed,
     MetadataTooLarge,
@@ -37,7 +38,7 @@ pub(crate) enum Reason {
 }
 
 impl Reason {
-    pub(crate) const ALL: [Self; 18] = [
+    pub(crate) const ALL: [Self; 19] = [
         Self::InvalidLabels,
         Self::MissingLabels,
         Self::ReservedLabels,
@@ -47,6 +48,7 @@ impl Reason {
         Self::DuplicateLabelNames,
         Self::TooOld,
         Self::TooNew,
+        Self::BeyondRetention,
         Self::LineTooLong,
         Self::MetadataDisallowed,
         Self::MetadataTooLarge,
@@ -70,6 +72,7 @@ impl Reason {
             Self::DuplicateLabelNames => "duplicate_label_names",
             Self::TooOld => "greater_than_max_sample_age",
             Self::TooNew => "too_far_in_future",
+            Self::BeyondRetention => "beyond_retention",
             Self::LineTooLong => "line_too_long",
             Self::MetadataDisallowed => "disallowed_structured_metadata",
             Self::MetadataTooLarge => "structured_metadata_too_large",
@@ -164,7 +167,9 @@ impl Refusals {
             return None;
         }
         let kind = if self.is_rate_limited { PushErrorKind::RateLimited } else { PushErrorKind::BadRequest };
-        let refused_lines = self.discarded.iter().map(|(_, lines, _)| lines).sum();
+        let exceeds_rate =
+            self.discarded.iter().any(|(reason, ..)| matches!(reason, Reason::RateLimited | Reason::StreamRateLimit));
+        let refused_lines = if exceeds_rate { 0 } else { self.discarded.iter().map(|(_, lines, _)| lines).sum() };
         if self.omitted == 0 && self.errors.len() == 1 {
             return self.errors.into_iter().next().map(|error| PushError { kind, text: error.text, refused_lines });
         }

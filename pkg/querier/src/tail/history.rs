@@ -27,6 +27,7 @@ use tailwater_wire::frame::Notice;
 use tailwater_wire::log::{
     BlockStore, Direction, LogError, LogReader, MatchedLine, ReadScope, SelectedLines, StateRequest, memory_of_lines,
 };
+use tailwater_wire::push::FIRST_BACKFILL_INDEX;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::log_position::{STATE_TIMEOUT, position_at};
@@ -421,8 +422,10 @@ impl HistoryReader {
             for warning in selected.warnings {
                 history.add_missing(part, warning);
             }
-            let emitted =
-                selected.lines.into_iter().filter(|(line, _)| checkpoint.inner().contains(id, line)).take(*limit);
+            // No feed emits backfill, so it is history even within `delay_for`.
+            let is_history =
+                |line: &MatchedLine| line.index >= FIRST_BACKFILL_INDEX || checkpoint.inner().contains(id, line);
+            let emitted = selected.lines.into_iter().filter(|(line, _)| is_history(line)).take(*limit);
             let new =
                 emitted.filter(|(line, _)| last_sent.is_none_or(|last_sent| last_sent.compare(line) != Ordering::Less));
             lines.extend(new.map(|(line, text)| (with_tenant_label(&mut tenant_labels, id, line), text)));

@@ -162,7 +162,11 @@ mod tests {
             Some(ForwardTarget { name: name.to_owned(), send })
         });
         let forward = PushForwarder::new(pick, Metrics::register(&mut Registry::default()));
-        let push = ForwardedPush { tenant: TenantId::parse("t").unwrap(), body: Bytes::from_static(b"x") };
+        let push = ForwardedPush {
+            tenant: TenantId::parse("t").unwrap(),
+            body: Bytes::from_static(b"x"),
+            mode: Default::default(),
+        };
         let result = forward.send(push).await.map_err(|error| (error.status.as_u16(), error.text));
         let receivers = receivers.lock().clone();
         (result, receivers)

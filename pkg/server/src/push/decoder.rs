@@ -8,7 +8,7 @@ use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderName};
 use tailwater_model::{Clock, selector_text};
 use tailwater_wire::compress::{self, BodyLimits, Encoding};
 use tailwater_wire::otlp::{self, OtlpEncoding};
-use tailwater_wire::push::{self, DecodedPush, Push, PushEndpoint, PushReport};
+use tailwater_wire::push::{self, DecodedPush, Push, PushEndpoint, PushMode, PushReport};
 use tailwater_wire::{Error, labels};
 
 use crate::body::RequestBody;
@@ -38,6 +38,7 @@ pub(crate) struct PushDecoder {
     /// Labels of all streams, in place of those that were sent. Empty once no stream has needed
     /// them.
     labels: BTreeMap<String, String>,
+    pub(super) mode: PushMode,
 }
 
 /// Settings that are the same for all pushes.
@@ -51,7 +52,12 @@ pub(crate) struct DecodeOptions {
 
 impl PushDecoder {
     pub(crate) fn new(format: PushFormat, headers: HeaderMap) -> Self {
-        Self { format, headers, labels: BTreeMap::new() }
+        Self { format, headers, labels: BTreeMap::new(), mode: PushMode::Live }
+    }
+
+    /// Sets the treatment of the push's old lines.
+    pub(crate) fn with_mode(self, mode: PushMode) -> Self {
+        Self { mode, ..self }
     }
 
     /// Makes the decoder give every stream these labels. An empty value removes one.

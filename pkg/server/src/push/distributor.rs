@@ -163,13 +163,14 @@ impl Distributor {
         self.wait_for_recovery().await;
 
         let forwarder = if decoder.is_forwarded() { None } else { self.forwarder.get() };
+        let mode = decoder.mode;
         let (destination, outcome) = self.decode(tenant, decoder, body, forwarder.is_some()).await?;
 
         let stored = match (destination, forwarder) {
             (Destination::Nowhere, _) => Ok(()),
             (Destination::Local(receipt), _) => receipt.await.map(drop).map_err(ApiError::from),
             (Destination::Remote(body), Some(forwarder)) => {
-                forwarder.send(ForwardedPush { tenant: tenant.clone(), body }).await
+                forwarder.send(ForwardedPush { tenant: tenant.clone(), body, mode }).await
             }
             (Destination::Remote(_), None) => Err(not_accepting()),
         };
@@ -182,10 +183,12 @@ impl Distributor {
             if self.accepting_ingester().is_none() {
                 return Err(not_accepting());
             }
-            let ForwardedPush { tenant, body } = push;
+            let ForwardedPush { tenant, body, mode } = push;
             let request_body = RequestBody::from_bytes(body.to_vec(), &self.body_memory)?;
             drop(body);
-            self.push(&tenant, PushDecoder::new(PushFormat::Forwarded, HeaderMap::new()), request_body).await?.stored
+            self.push(&tenant, PushDecoder::new(PushFormat::Forwarded, HeaderMap::new()).with_mode(mode), request_body)
+                .await?
+                .stored
         };
         match result.await {
             Ok(()) => {
@@ -212,7 +215,8 @@ impl Distributor {
         let work = move || {
             let DecodedPush { push, report } = decoder.decode(&body, &distributor.decode_options)?;
             let is_whole = report.error().is_none();
-            let outcome = PushOutcome { entries: push.entries.len() as u64, report, stored: Ok(()) };
+            let outcome =
+                PushOutcome { entries: push.entries.len() as u64, report, stored: Ok(()), mode: decoder.mode };
             let mut original_body = decoder.original_body(body);
             if !is_whole {
                 original_body = None;
@@ -220,7 +224,9 @@ impl Distributor {
 
             let destination = match distributor.accepting_ingester() {
                 _ if push.streams.is_empty() && (decoder.allows_empty() || !is_whole) => Destination::Nowhere,
-                Some(ingester) => Destination::Local(ingester.push(&tenant, push, original_body.as_deref())),
+                Some(ingester) => {
+                    Destination::Local(ingester.push_as(decoder.mode, &tenant, push, original_body.as_deref()))
+                }
                 None if may_forward => {
                     let body = match original_body {
                         Some(body) => body,

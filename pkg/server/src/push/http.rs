@@ -15,7 +15,8 @@ use super::{PushReceiver, grpc};
 use crate::request_id::RequestId;
 use crate::response;
 
-/// The number of lines that a response with status 400 has not stored.
+/// The number of lines that a response has not stored: with status 400, and with 429 for the
+/// limit of streams.
 const REFUSED_LINES_HEADER: &str = "x-tailwater-refused-lines";
 
 /// The paths that take pushes.
@@ -33,10 +34,12 @@ pub(crate) async fn respond(receiver: &PushReceiver, request: Request, format: P
         content_type.and_then(OtlpEncoding::from_content_type).unwrap_or(OtlpEncoding::Json)
     });
     let outcome = receiver.receive(request, format, id).await;
-    match otlp_encoding {
+    let mode = outcome.mode_header();
+    let response = match otlp_encoding {
         Some(encoding) => otlp_response(outcome, encoding),
         None => loki_response(outcome),
-    }
+    };
+    (mode, response).into_response()
 }
 
 fn loki_response(outcome: PushOutcome) -> Response {
@@ -44,7 +47,7 @@ fn loki_response(outcome: PushOutcome) -> Response {
     let is_counted = outcome.report.error().is_none();
     match outcome.into_loki() {
         Ok(headers) => (StatusCode::NO_CONTENT, headers).into_response(),
-        Err(error) if is_counted && error.status == StatusCode::BAD_REQUEST && error.refused_lines > 0 => {
+        Err(error) if is_counted && error.status.is_client_error() && error.refused_lines > 0 => {
             ([(REFUSED_LINES_HEADER, error.refused_lines)], error.with_newline()).into_response()
         }
         Err(error) => error.with_newline().into_response(),

@@ -13,13 +13,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::Request;
+use axum::http::{HeaderMap, StatusCode};
 use tailwater_access::Right;
 use tailwater_config::{Config, ConfigError};
 use tailwater_model::{LogLimiter, TenantId, TenantLimits};
 use tailwater_sessions::protocol::LabelMap;
 use tailwater_sessions::{AGENT_LABEL, AgentKey};
 use tailwater_visibility::redact::Patterns;
-use tailwater_wire::push::Flaw;
+use tailwater_wire::push::{BACKFILL_HEADER, Flaw, PushMode};
 
 use self::decoder::{PushDecoder, PushFormat};
 use self::distributor::Distributor;
@@ -49,6 +50,25 @@ struct Sender {
     /// Labels of all its streams. An empty value removes one.
     labels: LabelMap,
     agent: Option<AgentKey>,
+    mode: PushMode,
+}
+
+/// The mode that a push asks for, as far as its caller may have it.
+fn granted_mode(caller: &Caller, headers: &HeaderMap) -> Result<PushMode, ApiError> {
+    let Some(value) = headers.get(BACKFILL_HEADER) else { return Ok(PushMode::Live) };
+
+    match PushMode::from_header(value.as_bytes()) {
+        None | Some(PushMode::Denied) => {
+            Err(ApiError::bad_request("the header X-Tailwater-Backfill takes true, auto or false"))
+        }
+        Some(PushMode::Auto) if !caller.may(Right::Admin) => Ok(PushMode::Denied),
+        Some(PushMode::Backfill) if !caller.may(Right::Admin) => {
+            let role = caller.credential().map(|caller| caller.identity.role.name()).unwrap_or_default();
+            let text = format!("the role '{role}' may not push backfill, which needs the right `admin`");
+            Err(ApiError::new(StatusCode::FORBIDDEN, text))
+        }
+        Some(mode) => Ok(mode),
+    }
 }
 
 /// The state of the push endpoints. It exists before the process joins a cluster.
@@ -92,7 +112,9 @@ impl PushReceiver {
             Err(error) => return error.into(),
         };
 
-        let outcome = self.store(request, &tenant, format, sender).await.unwrap_or_else(PushOutcome::from);
+        let mode = sender.mode;
+        let stored = self.store(request, &tenant, format, sender).await;
+        let outcome = stored.unwrap_or_else(|error| PushOutcome { mode, ..error.into() });
         self.record(&tenant, &outcome, id);
         outcome
     }
@@ -111,7 +133,8 @@ impl PushReceiver {
             labels.insert(AGENT_LABEL.to_owned(), agent.as_ref().map(|agent| agent.id.clone()).unwrap_or_default());
         }
 
-        Ok((tenant, Sender { labels, agent }))
+        let mode = granted_mode(&caller, request.headers())?;
+        Ok((tenant, Sender { labels, agent, mode }))
     }
 
     async fn store(
@@ -119,7 +142,7 @@ impl PushReceiver {
         request: Request,
         tenant: &TenantId,
         format: PushFormat,
-        Sender { labels, agent }: Sender,
+        Sender { labels, agent, mode }: Sender,
     ) -> Result<PushOutcome, ApiError> {
         let (head, body) = request.into_parts();
         let distributor = &self.distributor;
@@ -127,11 +150,11 @@ impl PushReceiver {
 
         let agent = agent.map(|agent| (agent, xxhash_rust::xxh3::xxh3_64(&body)));
         if agent.as_ref().is_some_and(|(agent, hash)| self.sessions.is_last_push(agent, *hash)) {
-            return Ok(PushOutcome { entries: 0, report: Default::default(), stored: Ok(()) });
+            return Ok(PushOutcome { entries: 0, report: Default::default(), stored: Ok(()), mode });
         }
 
-        let outcome =
-            distributor.push(tenant, PushDecoder::new(format, head.headers).with_labels(labels), body).await?;
+        let decoder = PushDecoder::new(format, head.headers).with_labels(labels).with_mode(mode);
+        let outcome = distributor.push(tenant, decoder, body).await?;
         if let Some((agent, hash)) = agent
             && outcome.error().is_none()
         {

@@ -2,7 +2,7 @@
 
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use tailwater_wire::otlp::OtlpEncoding;
-use tailwater_wire::push::{Flaw, PushReport};
+use tailwater_wire::push::{BACKFILL_HEADER, Flaw, PushMode, PushReport};
 
 use super::WARNING_HEADER;
 use crate::api_error::ApiError;
@@ -14,15 +14,22 @@ pub(crate) struct PushOutcome {
     pub(super) report: PushReport,
     /// The result for the decoded entries.
     pub(super) stored: Result<(), ApiError>,
+    /// The treatment of its old lines.
+    pub(super) mode: PushMode,
 }
 
 impl From<ApiError> for PushOutcome {
     fn from(error: ApiError) -> Self {
-        Self { entries: 0, report: PushReport::default(), stored: Err(error) }
+        Self { entries: 0, report: PushReport::default(), stored: Err(error), mode: PushMode::Live }
     }
 }
 
 impl PushOutcome {
+    /// The header that tells a sender that this server knows backfill, and what it has applied.
+    pub(super) fn mode_header(&self) -> Option<[(&'static str, &'static str); 1]> {
+        (self.mode != PushMode::Live).then(|| [(BACKFILL_HEADER, self.mode.header_value())])
+    }
+
     /// The errors of decoder and ingester as one. `None` if everything is stored.
     pub(super) fn error(&self) -> Option<ApiError> {
         let Some(cause) = self.report.error() else { return self.stored.clone().err() };

@@ -40,6 +40,12 @@ fn fingerprint(retention: &Retention, passed: usize) -> u64 {
 }
 
 impl CompactionWorker {
+    /// Returns true if an expired day stays, because its lines have arrived lately.
+    pub(super) fn keeps_for_arrival(&self, manifest: &Manifest, retention: &Retention, now: Timestamp) -> bool {
+        self.settings.retention_from_arrival
+            && manifest.blocks.iter().any(|block| now.since(Timestamp(block.created)) <= retention.period)
+    }
+
     /// Returns true if blocks may contain streams that have expired after `passed` periods.
     pub(super) fn has_unchecked(&self, manifest: &Manifest, retention: &Retention, passed: usize) -> bool {
         let fingerprint = fingerprint(retention, passed);

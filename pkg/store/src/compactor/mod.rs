@@ -139,6 +139,8 @@ pub struct Settings {
     pub max_bytes: u64,
     /// Applies retention periods and delete requests.
     pub retention: bool,
+    /// Keeps an expired day until the tenant's period has passed since its last block was written.
+    pub retention_from_arrival: bool,
     /// Merges small blocks.
     pub compaction: bool,
     /// Maximum size of the lines in a merged block, in bytes.
@@ -160,6 +162,7 @@ impl Default for Settings {
             orphan_interval: Duration::from_secs(6 * 3600),
             max_bytes: 0,
             retention: false,
+            retention_from_arrival: false,
             compaction: true,
             block_bytes: 1 << 30,
             block: BlockOptions::default(),

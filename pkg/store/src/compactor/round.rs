@@ -242,14 +242,17 @@ impl<'a> TenantRound<'a> {
         if idle_tag().is_some() {
             return None;
         }
+        let is_deferred = expiry == DayRetention::Nothing
+            && self.retention.as_ref().is_some_and(|rules| worker.keeps_for_arrival(&manifest, rules, now));
         let (expire, filter) = match (expiry, &self.retention) {
+            _ if is_deferred => (false, false),
             (DayRetention::Nothing, _) => (super::apply_retention::needs_expiry(&manifest, day, now), false),
             (DayRetention::SomeStreams(passed), Some(rules)) => (false, worker.has_unchecked(&manifest, rules, passed)),
             _ => (false, false),
         };
         let rewrite = filter || (expiry != DayRetention::Nothing && worker.merge_inputs(day, &manifest).is_some());
         if !expire && !rewrite && manifest.removed.is_empty() {
-            worker.with_summary(tenant, day, |known| known.idle = Some(rules));
+            worker.with_summary(tenant, day, |known| known.idle = (!is_deferred).then_some(rules));
             return None;
         }
         let claim = |is_needed: bool, job| is_needed.then(|| worker.jobs.claim(tenant, job)).flatten();

@@ -6,6 +6,7 @@
 //! Invariants:
 //! * The response ends with the batch that reaches the requested bytes or [`line_limit`], or with
 //!   the range. It depends on the stored entries, not on their distribution over blocks.
+//! * Backfill is left out, as in the log.
 //! * Memory: about twice the requested bytes, one batch, and the fetches of [`PageScheduler`].
 //! * Unreadable parts cause an error, because clients would take a gap for lines that do not match.
 
@@ -134,7 +135,7 @@ impl MatchedLines {
     fn add_run(&mut self, entries: &Entries, run: &Run, evaluator: &mut Evaluator) {
         for (entry, number) in entries.entries(run).iter().zip(run.first..) {
             let position = entries.position(number);
-            if position.seq > self.through {
+            if position.seq > self.through || position.is_backfill() {
                 continue;
             }
             let Some(hit) = evaluator.run(run, entries, entry) else { continue };

@@ -1,4 +1,4 @@
-// Generated from proto/ b6c71b74c0b184fa by proto/generate.
+// Generated from proto/ 766bff38492a73de by proto/generate.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AnyValue {
     #[prost(oneof = "any_value::Value", tags = "1, 2, 3, 4, 5, 6, 7")]

@@ -10,6 +10,7 @@
 mod decode;
 mod encode;
 mod json;
+mod mode;
 mod report;
 mod request;
 mod request_builder;
@@ -18,6 +19,7 @@ use bytes::Bytes;
 
 pub use self::decode::decode_protobuf;
 pub use self::encode::{PushBuilder, PushEntry, encode_request, encode_snappy, extract};
+pub use self::mode::{BACKFILL_HEADER, FIRST_BACKFILL_INDEX, PushMode};
 pub use self::report::{DecodedPush, Flaw, PushReport};
 pub use self::request::{PushEndpoint, decode_message, decode_request, decode_snappy, is_snappy_protobuf};
 pub use self::request_builder::RequestBuilder;

@@ -553,7 +553,7 @@ async fn calls_match_the_release() {
     let unknown_log = peer.reader(LogId::from_u128(5), "ingester-0");
     assert!(with_timeout(unknown_log.state(StateRequest { age: None })).await.is_err());
 
-    let push = ForwardedPush { tenant, body: Bytes::from_static(b"\x00\xffsnappy") };
+    let push = ForwardedPush { tenant, body: Bytes::from_static(b"\x00\xffsnappy"), mode: Default::default() };
     let response = with_timeout(peer.push(push.clone())).await.unwrap();
     assert_eq!(response, PushResponse { status: 429, refused_lines: 0, message: "slower".to_owned() });
     assert_eq!(debug_text(&*fixed.last_push.lock()), debug_text(&Some(push)));

@@ -181,6 +181,19 @@ async fn retention_removes_whole_days() {
 }
 
 #[tokio::test]
+async fn retention_from_arrival_keeps_old_lines_for_its_period() {
+    let limits = Limits { retention_period: Duration::from_secs(24 * 3600), ..Limits::default() };
+    let store = TestStore::new(Settings { retention_from_arrival: true, ..retention() }, limits);
+    store.add("t", &some_lines("a", Seq::new(1), &[store.clock.now().nanos() - 9 * DAY])).await;
+
+    for (hours, lines) in [(0, 1), (23, 1), (2, 0)] {
+        store.wait(Duration::from_secs(hours * 3600));
+        store.round().await;
+        assert_eq!(store.lines("t").await.len(), lines);
+    }
+}
+
+#[tokio::test]
 async fn without_retention_nothing_expires() {
     let limits = Limits { retention_period: Duration::from_secs(24 * 3600), ..Limits::default() };
     let store = TestStore::new(settings(), limits);

@@ -167,6 +167,11 @@ impl SampleScan<'_> {
                 rows.retain(|row| panes.of(*row) != NO_PANE as usize);
             }
 
+            if self.is_live() {
+                let positions = reader.positions()?;
+                rows.retain(|row| !positions.of(*row).is_backfill());
+            }
+
             let mut diverted = take_rows_in_spans(reader, &self.spans, rows)?;
             diverted.extend(group.take_deletable(rows)?);
             let is_late = |timestamp: i64| timestamp < self.from || timestamp <= self.settled;

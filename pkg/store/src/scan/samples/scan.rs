@@ -171,7 +171,16 @@ impl SampleScan<'_> {
         worker.runner.into_series(worker.columns)
     }
 
+    /// Returns true if the request continues a tail, which no backfill reaches.
+    pub(super) fn is_live(&self) -> bool {
+        self.request.settled.is_some()
+    }
+
     pub(super) fn visit_entries(&self, batch: &Entries, worker: &mut SampleWorker<'_>) -> Result<(), Stopped> {
+        if self.is_live() && batch.has_backfill() {
+            return batch.without_backfill().map_or(Ok(()), |live| self.visit_entries(&live, worker));
+        }
+
         let (first, last) = self.bounds;
         let query = &self.request.query;
         let may_match = batch.lines() < MIN_LINES_FOR_PREFILTER
@@ -241,8 +250,11 @@ impl SampleScan<'_> {
     fn visit_page(&self, page: &PageVisit<'_>, worker: &mut SampleWorker<'_>) -> Result<(), Stopped> {
         let Some(columns) = &page.columns else { return Ok(()) };
         worker.runner.set_stream(&page.stream.labels);
-        let Some(number) =
-            worker.runner.series_of_stream().filter(|_| !may_have_duplicates(&columns.times, &columns.lengths))
+        let skips_lines = self.is_live() && columns.position_runs.iter().any(|(_, first)| first.is_backfill());
+        let Some(number) = worker
+            .runner
+            .series_of_stream()
+            .filter(|_| !skips_lines && !may_have_duplicates(&columns.times, &columns.lengths))
         else {
             self.columns_insufficient.store(true, Ordering::Relaxed);
             match page.entries() {

@@ -1,0 +1,56 @@
+//! Backfill needs the right `admin`.
+
+use tailwater_integration::push::rfc3339;
+use tailwater_integration::read::RangeQuery;
+use tailwater_integration::{Batch, Server, now_ns};
+
+use crate::support::{ALL, SECOND, Setup, admin, assert_refused, holder, run, token};
+
+const HEADER: &str = "x-tailwater-backfill";
+const DAY: i64 = 86_400 * SECOND;
+
+async fn stored(server: &Server) -> usize {
+    let query = RangeQuery { start: now_ns() - 29 * DAY, ..RangeQuery::all(ALL) };
+    query.read(&holder(server, "read")).await.unwrap().lines.len()
+}
+
+#[tokio::test]
+async fn only_admins_push_backfill() {
+    let setup = Setup::new();
+    let server = setup.start().await;
+    let old = Batch::new().line(r#"{app="a"}"#, now_ns() - 20 * DAY, "old");
+
+    let reply = holder(&server, "push").header(HEADER, "true").push(&old).await;
+    assert_refused(&reply, 403, "the role 'push' may not push backfill, which needs the right `admin`");
+    let reply = holder(&server, "push").header(HEADER, "auto").push(&old).await;
+    assert_eq!(reply.status, 400);
+    assert_eq!(reply.header(HEADER), "denied");
+    assert_eq!(stored(&server).await, 0);
+
+    admin(&server, "shop").header(HEADER, "true").push_ok(&old).await;
+    assert_eq!(stored(&server).await, 1);
+}
+
+#[tokio::test]
+async fn commands_without_the_right_deliver_the_rest_and_say_so_once() {
+    let setup = Setup::new();
+    let server = setup.start().await;
+    let line = |age: i64| format!("{} {}\n", rfc3339(now_ns() - age), "x".repeat(2000));
+    let file = setup.path("app.log");
+    std::fs::write(&file, [21 * DAY, 20 * DAY, DAY, 0].map(line).concat()).unwrap();
+
+    let url = server.url();
+    let state = format!("--state={}", setup.path("state").display());
+    let common = [file.to_str().unwrap(), "--addr", &url, "--time=auto", "--bearer-token", &token("push")];
+    let push = ["push", "--label=app=push", "--batch-kib=1"];
+    let agent = ["agent", "--label=app=agent", "--from-start", "--no-follow", &state];
+
+    for (command, lines) in [(&push[..], 2), (&agent, 4)] {
+        let output = run(&[command, &common].concat(), &[]).await;
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{errors}");
+        assert_eq!(errors.matches("the right `admin`").count(), 1, "{errors}");
+        assert!(errors.contains("reject_old_samples_max_age") && errors.contains("2 lines refused"), "{errors}");
+        assert_eq!(stored(&server).await, lines);
+    }
+}
