@@ -261,7 +261,7 @@ async fn damaged_state_file_is_a_gap() {
     let mut agent = setup.agent(&["app.log", "--state", "state"]);
     setup.wait_for(10).await;
     assert_eq!(agent.stop("TERM").await, 0);
-    assert_contains(&agent.stderr(), &["may be missing", "1 gap"]);
+    assert_contains(&agent.stderr(), &["may be missing", "1 possible gap"]);
 }
 
 #[tokio::test]
