@@ -282,6 +282,17 @@ class Hosts(Case):
         )
         assert not inspected.stderr
 
+    def test_open_marks_its_counts_until_all_is_loaded(self) -> None:
+        (self.folder / "app.log").write_text("2020-03-04T05:06:07Z INFO first\n")
+        os.mkfifo(self.folder / "db.log")
+        pane = Pane(self, f"{BINARY} open app.log db.log; echo ended $?; sleep 60")
+        pane.sees(r"^Loading.*Counts are incomplete[\s\S]*app .*first[\s\S]*^Incomplete .*shown 1 of 1")
+
+        (self.folder / "db.log").write_text("2020-03-01T00:00:00Z ERROR earlier\n")
+        pane.sees(r"db .*earlier[\s\S]*app .*first[\s\S]*shown 2 of 2")
+        pane.lacks("ncomplete")
+        pane.press("q").sees(r"\Aended 0")
+
     def test_stream_and_demo_show_the_viewer(self) -> None:
         for command, pattern in [
             (

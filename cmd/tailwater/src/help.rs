@@ -6,7 +6,7 @@ use clap::Command;
 
 /// Each heading with its commands. A test checks that no visible command is missing.
 const GROUPS: [(&str, &[&str]); 5] = [
-    ("Start", &["demo", "stream", "serve"]),
+    ("Start", &["demo", "stream", "open", "serve"]),
     ("Read", &["view", "tail", "query", "request", "sessions", "login", "logout"]),
     ("Send", &["push", "agent"]),
     ("Capture", &["capture", "kube"]),

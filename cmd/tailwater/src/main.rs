@@ -17,6 +17,7 @@ mod help;
 mod huge_pages;
 mod login;
 mod manual;
+mod open;
 mod partial;
 mod project;
 mod promtail;
@@ -44,6 +45,7 @@ Examples:
   tailwater demo                                     try it, with nothing else to set up
   tailwater stream                                   the logs of this compose project
   tailwater stream logs/ -- npm run dev              or of files and a program
+  tailwater open /var/log/nginx app.log*             old files and archives, merged by time
   tailwater agent journal --addr http://logs:3100    send the logs of this machine
   tailwater serve                                    a server on 127.0.0.1:3100
   tailwater view                                     errors, services and lines, in the terminal
@@ -72,6 +74,7 @@ enum Command {
     Serve(serve::ServeArgs),
     Demo(demo::DemoArgs),
     Stream(Box<stream::StreamArgs>),
+    Open(open::OpenArgs),
     Agent(Box<agent::AgentArgs>),
     Request(request::RequestArgs),
     View(view::ViewArgs),
@@ -119,6 +122,7 @@ fn main() -> ExitCode {
         let outcome = match cli.command {
             Command::Stream(args) => Box::pin(stream::run(*args, given, &mut project)).await,
             Command::Agent(args) => Box::pin(agent::run(*args, given)).await,
+            Command::Open(args) => Box::pin(open::run(args)).await,
             Command::Request(args) => request::run(args, &mut project).await,
             Command::Serve(args) => serve::run(args).await,
             Command::Demo(args) => Box::pin(demo::run(args)).await,

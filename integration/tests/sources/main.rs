@@ -1,4 +1,4 @@
-//! `stream`, `agent` and `request` as users run them. One module per source or command.
+//! `stream`, `agent`, `open` and `request` as users run them. One module per source or command.
 
 #![expect(clippy::unwrap_used, reason = "in a test a panic is the failure")]
 
@@ -8,6 +8,7 @@ mod compose;
 mod docker;
 mod files;
 mod journal;
+mod open;
 mod process;
 mod progress;
 mod promtail;
@@ -17,3 +18,4 @@ mod stream;
 mod support;
 mod surplus;
 mod syslog;
+mod times;

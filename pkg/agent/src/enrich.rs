@@ -82,7 +82,7 @@ fn has_level(stream: &Stream) -> bool {
 impl<'a> Enrichment<'a> {
     /// All structured metadata of the entry.
     #[inline]
-    pub(crate) fn metadata(&self) -> Metadata<'a> {
+    pub fn metadata(&self) -> Metadata<'a> {
         let mut all = Metadata::from_slice(&self.own);
         if let Some(level) = self.level {
             all.push((level::LABEL, level));

@@ -1,7 +1,7 @@
 //! The state shared by all request handlers, and the lifecycle of the process.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -49,8 +49,8 @@ pub(crate) struct App {
     pub(crate) bookmarks: Arc<Bookmarks>,
     pub(crate) query_queue: Arc<QueryQueue>,
     pub(crate) recent_stats: RecentStats,
-    /// See [`crate::Loader::set_first_view`].
-    pub(crate) first_view: OnceLock<String>,
+    /// See [`crate::Loader::set_state`].
+    pub(crate) load_state: parking_lot::Mutex<Option<crate::LoadState>>,
     stopping: AtomicBool,
 }
 
@@ -87,7 +87,7 @@ impl App {
             tails: OpenTails::new(),
             query_queue: Arc::default(),
             recent_stats: RecentStats::default(),
-            first_view: OnceLock::new(),
+            load_state: parking_lot::Mutex::default(),
             stopping: AtomicBool::new(false),
         }
     }

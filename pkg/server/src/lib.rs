@@ -50,7 +50,7 @@ pub use cluster::open_logs;
 pub use flush::{MEMBER_HEADER, STORE_HEADER};
 pub use losses::LOSSES_PATH;
 pub use open_files::raise_open_file_limit;
-pub use push::loader::Loader;
+pub use push::loader::{LoadState, Loader};
 pub use server::{Addrs, Server};
 pub use stopped_log::{LogEnd, LogTie, LogTrace, StoppedLog};
 pub use storage::{open_backup, open_storage, open_storage_read_only};

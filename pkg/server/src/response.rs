@@ -89,9 +89,34 @@ pub(crate) fn add_warnings(body: &mut Vec<u8>, warnings: &[String]) {
     body.splice(end..end, format!(r#"{comma}"warnings":{}"#, serde_json::json!(warnings)).into_bytes());
 }
 
+/// Like [`add_warnings`] for a body that may have warnings already.
+pub(crate) fn join_warnings(body: &mut Vec<u8>, warnings: &[String]) {
+    // Quotes within strings are escaped, so only a key matches.
+    const KEY: &[u8] = br#""warnings":[""#;
+
+    if warnings.is_empty() {
+        return;
+    }
+    let Some(key) = body.windows(KEY.len()).rposition(|window| window == KEY) else {
+        return add_warnings(body, warnings);
+    };
+
+    let first = key + KEY.len() - 1;
+    let items: String = warnings.iter().map(|warning| format!("{},", serde_json::json!(warning))).collect();
+    body.splice(first..first, items.into_bytes());
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn warnings_join_those_of_the_body() {
+        let mut body = br#"{"data":["\"warnings\":[\""]}"#.to_vec();
+        join_warnings(&mut body, &["a".to_owned()]);
+        join_warnings(&mut body, &["b".to_owned()]);
+        assert_eq!(body, br#"{"data":["\"warnings\":[\""],"warnings":["b","a"]}"#);
+    }
 
     #[test]
     fn gzip_is_used_only_if_accepted() {

@@ -14,6 +14,7 @@ use axum::http::{HeaderMap, HeaderName, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use tailwater_ui::{Caching, Files, HASH};
 
+use crate::LoadState;
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::read::query_string;
@@ -36,7 +37,16 @@ const SECURITY_HEADERS: [(HeaderName, &str); 4] = [
 /// `/ui/` and the files below it.
 pub(crate) async fn file(State(app): State<Arc<App>>, uri: Uri, headers: HeaderMap) -> Response {
     let path = uri.path().strip_prefix("/ui/").unwrap_or_default();
-    if let Some(view) = app.first_view.get()
+    let state = app.load_state.lock().clone();
+    if let Some(LoadState { view, progress, .. }) = &state
+        && path == "loading"
+    {
+        let body =
+            response::ok(response::JSON_UTF8, serde_json::json!({ "view": view, "progress": progress }).to_string());
+        return (SECURITY_HEADERS, [(CACHE_CONTROL, "no-store")], body).into_response();
+    }
+
+    if let Some(LoadState { view, .. }) = &state
         && path.is_empty()
         && query_string(&uri, &headers).is_empty()
     {

@@ -9,13 +9,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use jiff::tz::TimeZone;
 use tailwater_meaning::Section;
 use tailwater_model::format::{format_bytes, format_duration};
 use tailwater_model::{Labels, Timestamp};
 use tokio::time::Instant;
 
 use crate::context::Context;
-use crate::{Chunk, Detail, NoticeKind, Stream, lines, multiline};
+use crate::{Chunk, Detail, NoticeKind, Stream, lines, multiline, own_times};
 
 const MAX_BEHIND: Duration = Duration::from_secs(3600);
 const MAX_AHEAD: Duration = Duration::from_secs(60);
@@ -133,6 +134,8 @@ struct Output<M> {
     marks: Vec<M>,
     first_time: Timestamp,
     last_time: Timestamp,
+    /// The zone, if the lines have the times that their text names.
+    own_times: Option<TimeZone>,
     section: Section,
     /// `None` until it is asked for after the last line.
     deadline: Option<Instant>,
@@ -147,6 +150,8 @@ pub(crate) struct Assembler<M> {
     pub(crate) next_detail: Option<Detail>,
     /// The same for its stream, if that is not the output's.
     next_stream: Option<Arc<Stream>>,
+    /// True if the times do not tell the order of writing.
+    keeps_order: bool,
 }
 
 impl<M: Copy> Assembler<M> {
@@ -158,6 +163,7 @@ impl<M: Copy> Assembler<M> {
             marks: Vec::new(),
             next_detail: None,
             next_stream: None,
+            keeps_order: false,
         }
     }
 
@@ -170,6 +176,14 @@ impl<M: Copy> Assembler<M> {
         self.release_all();
         self.outputs.clear();
         self.outputs.extend(streams.iter().map(Output::new));
+    }
+
+    /// Declares that [`crate::Options::own_times`] applies to the lines of the present outputs.
+    pub(crate) fn use_own_times(&mut self) {
+        for output in &mut self.outputs {
+            output.own_times.clone_from(&self.context.options.own_times);
+        }
+        self.keeps_order = self.context.options.own_times.is_some();
     }
 
     /// Adds a line to an output that [`Self::set_streams`] has created. See [`fit`] for `size`.
@@ -289,7 +303,7 @@ impl<M: Copy> Assembler<M> {
 
     /// Removes the complete entries and the marks of their lines.
     pub(crate) fn take(&mut self) -> (Chunk, Vec<M>) {
-        if self.outputs.len() > 1 && self.context.options.own_times.is_none() {
+        if self.outputs.len() > 1 && !self.keeps_order {
             self.chunk.sort_by_time();
         }
         (std::mem::take(&mut self.chunk), std::mem::take(&mut self.marks))
@@ -306,6 +320,7 @@ impl<M> Output<M> {
             marks: Vec::new(),
             first_time: Timestamp::MIN,
             last_time: Timestamp::MIN,
+            own_times: None,
             section: Section::default(),
             deadline: None,
         }
@@ -315,7 +330,8 @@ impl<M> Output<M> {
         /// Capacity that an idle input keeps.
         const KEPT_BYTES: usize = 4 << 10;
         if !self.marks.is_empty() {
-            chunk.push(&self.stream, self.first_time, &self.text);
+            let time = own_times::of_record(self.own_times.as_ref(), &self.text, self.last_time);
+            chunk.push(&self.stream, time.unwrap_or(self.first_time), &self.text);
             chunk.attach(self.detail);
             marks.append(&mut self.marks);
             self.text.clear();

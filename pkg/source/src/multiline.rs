@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use jiff::tz::TimeZone;
 use tailwater_meaning::{Section, is_json};
 use tailwater_model::Timestamp;
 
-use crate::Multiline;
+use crate::{Multiline, own_times};
 
 const MAX_LINES: usize = 500;
 /// Time for which an entry waits for its next line.
@@ -64,13 +65,29 @@ pub struct Joiner {
     /// The held entry, once it has several lines.
     text: Vec<u8>,
     lines: usize,
+    last_time: Timestamp,
+    own_times: Option<TimeZone>,
     section: Section,
 }
 
 impl Joiner {
     /// Creates a joiner whose entries have at most `max_bytes`, unless a single line has more.
     pub fn new(rule: Multiline, max_bytes: usize) -> Self {
-        Self { rule, max_bytes, first: None, text: Vec::new(), lines: 0, section: Section::default() }
+        Self {
+            rule,
+            max_bytes,
+            first: None,
+            text: Vec::new(),
+            lines: 0,
+            last_time: Timestamp::MIN,
+            own_times: None,
+            section: Section::default(),
+        }
+    }
+
+    /// Declares the zone of lines that have [their own times](crate::OwnTimes).
+    pub fn with_own_times(self, own_times: Option<TimeZone>) -> Self {
+        Self { own_times, ..self }
     }
 
     /// Adds a line, and appends the entries that are complete to `entries`.
@@ -85,6 +102,7 @@ impl Joiner {
             self.text.push(b'\n');
             self.text.extend_from_slice(&line);
             self.lines += 1;
+            self.last_time = time;
             self.section = section;
             return;
         }
@@ -106,7 +124,12 @@ impl Joiner {
     /// Completes the held entry.
     pub fn take(&mut self) -> Option<Joined> {
         let first = self.first.take()?;
-        Some(if self.lines == 1 { first } else { Joined { text: std::mem::take(&mut self.text).into(), ..first } })
+        if self.lines == 1 {
+            return Some(first);
+        }
+
+        let time = own_times::of_record(self.own_times.as_ref(), &self.text, self.last_time).unwrap_or(first.time);
+        Some(Joined { time, text: std::mem::take(&mut self.text).into() })
     }
 
     fn held(&self) -> &[u8] {

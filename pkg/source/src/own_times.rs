@@ -71,6 +71,7 @@ pub struct OwnTimes {
     fractions: Counts,
     /// The greatest time that is known not to be ahead. It saves reading the clock for each line.
     limit: Timestamp,
+    max_ahead: Duration,
     has_been_ahead: bool,
     notice: Option<String>,
 }
@@ -94,9 +95,15 @@ impl OwnTimes {
             seconds: Counts::new(times),
             fractions: Counts::new(times),
             limit: Timestamp::MIN,
+            max_ahead: MAX_AHEAD,
             has_been_ahead: false,
             notice: None,
         }
+    }
+
+    /// Keeps the times that a wrong zone puts into the future, for a server that takes them.
+    pub fn keeping_times_ahead(self) -> Self {
+        Self { max_ahead: MAX_ZONE_ERROR, ..self }
     }
 
     /// Begins another input of the same stream.
@@ -125,7 +132,7 @@ impl OwnTimes {
 
     pub(crate) fn look_through(&mut self, lines: &mut LineReader, last_write: Timestamp) {
         let mut reader = self.reader.clone();
-        let limit = Timestamp::now().saturating_add(MAX_AHEAD);
+        let limit = Timestamp::now().saturating_add(self.max_ahead);
         while let Ok(Some(line)) = lines.next_line() {
             if let Some(time) = reader.read(&line.text, last_write).filter(|time| time.0 > 0 && *time <= limit) {
                 self.move_to(time);
@@ -176,7 +183,7 @@ impl OwnTimes {
 
     fn is_ahead(&mut self, time: Timestamp) -> bool {
         if time > self.limit {
-            self.limit = Timestamp::now().saturating_add(MAX_AHEAD);
+            self.limit = Timestamp::now().saturating_add(self.max_ahead);
         }
         time > self.limit
     }
@@ -214,9 +221,24 @@ impl OwnTimes {
     }
 }
 
+/// The time of an entry that is JSON over several lines, whose first line cannot tell. `last_line`
+/// is the time that its last line got, which keeps equal entries apart.
+pub(crate) fn of_record(zone: Option<&TimeZone>, entry: &[u8], last_line: Timestamp) -> Option<Timestamp> {
+    const NANOS_PER_MILLISECOND: i64 = 1_000_000;
+
+    if !entry.starts_with(b"{\n") {
+        return None;
+    }
+    let now = Timestamp::now();
+    let time = TimeReader::new(zone?.clone()).read(entry, now)?;
+    let is_storable = time.0 > 0 && time <= now.saturating_add(MAX_AHEAD);
+    is_storable.then(|| Timestamp(time.0 + (last_line.0 - time.0).rem_euclid(NANOS_PER_MILLISECOND)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Joiner, Multiline};
 
     const SECOND: i64 = NANOS_PER_SECOND;
     const FALLBACK: Timestamp = Timestamp(77 * SECOND);
@@ -244,6 +266,21 @@ mod tests {
 
         assert_eq!(read(&mut times, &text.repeat(2)), Vec::from_iter(expected(0).chain(expected(1))));
         assert_eq!(read(&mut times, &text), Vec::from_iter(expected(2)));
+    }
+
+    #[test]
+    fn records_of_several_lines_have_their_own_time() {
+        let record = |second| format!("{{\n  \"time\": \"1970-01-01T00:00:0{second}Z\"\n}}\n");
+        let text = [5, 9, 9].map(record).concat();
+        let mut joiner = Joiner::new(Multiline::StackTraces, 1000).with_own_times(Some(TimeZone::UTC));
+        let mut entries = Vec::new();
+        for (line, time) in text.lines().zip(read(&mut OwnTimes::new(TimeZone::UTC), &text)) {
+            joiner.push(Timestamp(time), line.to_owned().into(), &mut entries);
+        }
+        entries.extend(joiner.take());
+
+        assert_eq!(Vec::from_iter(entries.iter().map(|entry| entry.time.0 / SECOND)), [5, 9, 9]);
+        assert!(entries[1].time < entries[2].time);
     }
 
     #[test]

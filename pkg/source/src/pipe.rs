@@ -58,6 +58,7 @@ impl PipeLines {
     pub(crate) fn new(context: &Arc<Context>, streams: &[Arc<Stream>]) -> Self {
         let mut assembler = Assembler::new(context);
         assembler.set_streams(streams);
+        assembler.use_own_times();
         Self {
             context: Arc::clone(context),
             name: streams.first().map(|stream| Arc::clone(&stream.name)).unwrap_or_default(),

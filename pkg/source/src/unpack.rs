@@ -28,13 +28,13 @@ pub enum Packing {
 
 /// The first bytes of each format. `?` stands for any byte.
 const SIGNATURES: [(&[u8], Packing); 8] = [
-    (b"\x1f\x8b\x08", Packing::Gzip),
+    (b"\x1f\x8b", Packing::Gzip),
     (b"\x28\xb5\x2f\xfd", Packing::Zstd),
     // A skippable frame, with which parallel compressors begin.
     (b"\x50\x2a\x4d\x18", Packing::Zstd),
     (b"BZh?1AY&SY", Packing::Bzip2),
     (b"BZh?\x17\x72\x45\x38\x50\x90", Packing::Bzip2),
-    (b"\xfd7zXZ\0", Packing::Other("xzcat")),
+    (b"\xfd7zXZ", Packing::Other("xzcat")),
     (b"\x04\x22\x4d\x18", Packing::Other("lz4cat")),
     (b"PK\x03\x04", Packing::Other("unzip -p")),
 ];
@@ -155,12 +155,17 @@ impl<R: Read> Read for Counted<'_, R> {
     }
 }
 
-/// The time of a file's last write, or the present if the file's is ahead or unset.
+/// The time of a file's last write; see [`plausible_last_write`].
 pub fn last_write(metadata: &Metadata) -> Timestamp {
+    plausible_last_write(modified(metadata))
+}
+
+/// Replaces a time of a last write that is ahead or unset by the present.
+pub fn plausible_last_write(time: Timestamp) -> Timestamp {
     /// Archives that are built reproducibly have times near 1970 or 1980.
     const YEAR_1981: i64 = 347_155_200_000_000_000;
 
-    match modified(metadata).0 {
+    match time.0 {
         ..YEAR_1981 => Timestamp::now(),
         time => Timestamp(time).min(Timestamp::now()),
     }

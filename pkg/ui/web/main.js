@@ -10,6 +10,7 @@ import { closest, fill, h } from './page/dom.js';
 import { dateTime } from './page/format.js';
 import { host } from './page/host.js';
 import { resolveIdLink } from './page/line-view.js';
+import { watchLoading } from './page/loading.js';
 import { currentRoute, go, hrefOf, parseRoute, routeEvents, visit } from './page/route.js';
 import { changeSettings, loadSettings } from './page/settings.js';
 import { WorkerClient } from './page/worker-client.js';
@@ -81,6 +82,7 @@ function show() {
   const { route, problem } = parseRoute(location.search);
   // Without the user and password of the address, which `fetch` refuses.
   const api = new Api(location.origin + location.pathname, route.tenant, onAccess);
+  api.onLoading = watchLoading;
   lifetime.signal.addEventListener('abort', () => api.close());
   const context = { route, problem, api, worker, alerts, signal: lifetime.signal };
   if (route.session === undefined) return mount(new (route.terms ? Viewer : Overview)(context));

@@ -7,6 +7,7 @@ use crate::backend::{Backend, Event, Task, TaskEvent};
 use crate::dialog::{Choice, Field, Item, Picker, Prompt, Purpose};
 use crate::draw::{Brush, Charset, Settings};
 use crate::filter::{self, Term};
+use crate::import::PendingImport;
 use crate::line::Line;
 use crate::log::{Log, Replay};
 use crate::overview::Overview;
@@ -78,6 +79,7 @@ pub(crate) struct App {
     pub(crate) settings: Settings,
     pub(crate) charset: Charset,
     pub(crate) panel: Option<Panel>,
+    pub(crate) import: Option<PendingImport>,
     pub(crate) is_logtap: bool,
     pub(crate) message: Option<Message>,
     pub(crate) hits: Hits,
@@ -99,7 +101,8 @@ pub(crate) struct App {
 
 impl App {
     pub(crate) fn new(backend: Backend, options: Options) -> Self {
-        let Options { route, max_lines, no_color, is_logtap, panel, replay_speed, note } = options;
+        let Options { route, max_lines, no_color, is_logtap, panel, replay_speed, note, import } = options;
+        let import = PendingImport::of(import.as_ref(), &route);
         let mut screen = Screen::open(&backend, route, max_lines);
         if let Screen::Log(log) = &mut screen {
             log.replay = replay_speed.map(Replay::new);
@@ -112,6 +115,7 @@ impl App {
             settings: Settings::new(),
             charset: Charset::detect(no_color),
             panel,
+            import,
             is_logtap,
             message: note.map(|text| Message { text, since: Instant::now() }),
             hits: Hits::default(),
@@ -212,8 +216,12 @@ impl App {
             self.message = None;
         }
 
+        self.finish_import();
         let Screen::Log(log) = &mut self.screen else { return };
         log.tick();
+        if self.import.as_mut().is_some_and(PendingImport::take_poll) {
+            log.load_imported();
+        }
 
         let are_hits_stale = is_after_key || self.hits.counted_at.is_none_or(|at| at.elapsed() >= HIT_COUNT_INTERVAL);
         if are_hits_stale && let Some(hits) = count_hits(log) {
@@ -222,6 +230,18 @@ impl App {
         if let Some(text) = log.message.take() {
             self.say(text);
         }
+    }
+
+    /// Opens the view again when all lines are there, unless the user is in the middle of an input.
+    fn finish_import(&mut self) {
+        let is_idle = matches!(self.mode, Mode::Normal);
+        let Some(import) = self.import.take_if(|import| is_idle && import.is_done()) else { return };
+
+        let mut route = self.route();
+        for route in self.history.iter_mut().chain([&mut route]) {
+            import.correct(route);
+        }
+        self.show(route);
     }
 
     /// Passes an event to the owner of its task. The events of dropped tasks have none.

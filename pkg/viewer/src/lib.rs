@@ -17,6 +17,7 @@ mod dialog;
 mod draw;
 mod fields;
 pub mod filter;
+mod import;
 mod keys;
 mod line;
 mod log;
@@ -43,6 +44,7 @@ use tokio::sync::mpsc;
 
 use self::app::{App, Effect};
 use self::backend::{Backend, Event};
+pub use self::import::{Import, ImportState};
 pub use self::plain::print_plain;
 pub use self::route::{Focus, Link, Route};
 pub use self::tty::is_available;
@@ -87,6 +89,8 @@ pub struct Options {
     pub replay_speed: Option<f64>,
     /// The first text of the status line.
     pub note: Option<String>,
+    /// Lines that the calling command is loading. The view is renewed when all are there.
+    pub import: Option<ImportState>,
 }
 
 impl Options {
@@ -100,6 +104,7 @@ impl Options {
             panel: None,
             replay_speed: None,
             note: None,
+            import: None,
         }
     }
 }
@@ -113,7 +118,7 @@ pub async fn show(endpoint: Arc<Endpoint>, options: Options) -> Result<(), Error
     let mut suspends = listen(Signal::TSTP)?;
 
     let (event_sender, mut events) = mpsc::channel(MAX_QUEUED_EVENTS);
-    let mut app = App::new(Backend { endpoint, events: event_sender }, options);
+    let mut app = App::new(Backend { endpoint, events: event_sender, import: options.import.clone() }, options);
     let mut terminal = Terminal::open()?;
 
     let mut last_frame = Instant::now();

@@ -21,7 +21,7 @@ const PLAIN_HISTORY_LINES: u32 = 10;
 /// Prints a past range, or tails a live one.
 pub async fn print_plain(endpoint: Arc<Endpoint>, route: Route, no_color: bool) -> Result<(), Error> {
     // No request runs as a task here, so nothing is sent to the channel.
-    let backend = Backend { endpoint: Arc::clone(&endpoint), events: mpsc::channel(1).0 };
+    let backend = Backend { endpoint: Arc::clone(&endpoint), events: mpsc::channel(1).0, import: None };
     let range = TimeRange::new(route.range(DEFAULT_SINCE).start, end_of(route.to));
     let terms = route.terms.unwrap_or_default();
     let schema = Box::pin(backend.schema_for(&terms, range)).await?;

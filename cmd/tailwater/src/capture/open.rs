@@ -12,11 +12,10 @@ use tailwater_capture::{
     Capture, Entry, Error, ErrorKind, Faults, Filter, Follower, Importer, POLL_INTERVAL, Period, Time,
 };
 use tailwater_client::EndpointOptions;
-use tailwater_config::Config;
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_count;
 use tailwater_net::{ListenAddr, parse_listen_addr};
-use tailwater_server::{Loader, Server};
+use tailwater_server::{LoadState, Loader, Server};
 use tailwater_terminal::signals::EndSignals;
 use tailwater_terminal::{escape, print_status};
 use tailwater_viewer::{Focus, Route};
@@ -28,7 +27,7 @@ use super::error::CommandError;
 use super::flags::{FilterArgs, JsonArgs, parse_duration};
 use super::output::{LOGTAP, Output, print_losses, show_passes, warn, with_capture};
 use super::runtime::block_on;
-use crate::project::local_config;
+use crate::project::temporary_config;
 
 /// A replay skips the rest of a longer pause.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
@@ -137,7 +136,7 @@ pub(super) async fn serve(opening: Opening) -> Result<(), CommandError> {
     let mut signals = EndSignals::listen()?;
     let data =
         tempfile::Builder::new().prefix("tailwater-open-").tempdir().map_err(Error::at(&std::env::temp_dir()))?;
-    let mut config = config(data.path().to_owned(), &listen);
+    let mut config = temporary_config(data.path().to_owned(), &listen);
     config.storage.max_bytes = max_bytes;
     config.compactor.retention_enabled = max_bytes > 0;
 
@@ -206,27 +205,6 @@ pub(super) async fn serve(opening: Opening) -> Result<(), CommandError> {
 
     server.run_between(opening, ending).await;
     outcome
-}
-
-/// No limit refuses a line that a receiver has taken.
-fn config(data_dir: PathBuf, listen: &ListenAddr) -> Config {
-    const ANY_SIZE: usize = 32 << 20;
-    const ANY_TIME: Duration = Duration::from_secs(290 * 365 * 24 * 3600);
-
-    let mut config = local_config(data_dir, listen);
-    config.distributor.max_recv_msg_size = 2 * ANY_SIZE;
-    config.distributor.max_decompressed_size = 2 * ANY_SIZE;
-
-    let limits = &mut config.limits;
-    limits.max_label_name_length = ANY_SIZE;
-    limits.max_label_value_length = ANY_SIZE;
-    limits.max_label_names_per_series = ANY_SIZE;
-    limits.max_structured_metadata_size = ANY_SIZE;
-    limits.max_structured_metadata_entries_count = ANY_SIZE;
-    limits.creation_grace_period = ANY_TIME;
-    limits.out_of_order_window = ANY_TIME;
-    limits.max_query_length = ANY_TIME;
-    config
 }
 
 /// The clock of a replay.
@@ -376,7 +354,7 @@ impl Load {
             ));
         }
 
-        self.loader.set_first_view(view);
+        self.loader.set_state(LoadState { view, ..LoadState::default() });
         self.ready.send_replace(Some(route));
     }
 }

@@ -16,7 +16,7 @@ enum TimeChoice {
 /// The source of the time of a line.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct TimeArgs {
-    /// The time of lines from files, pipes and programs: read (the moment of reading), or auto (their own)
+    /// Time of lines of files, pipes and programs: read (when they are read), or auto (their own)
     #[arg(long, value_enum, value_name = "FROM", default_value = "read", hide_possible_values = true)]
     time: TimeChoice,
     #[command(flatten)]

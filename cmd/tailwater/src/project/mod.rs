@@ -18,7 +18,7 @@ use tailwater_source::COMPOSE_FILES;
 use tailwater_terminal::{Screen, escape, print_status};
 use xxhash_rust::xxh3::xxh3_64;
 
-pub(crate) use self::server::{ProjectServer, Role, local_config};
+pub(crate) use self::server::{ProjectServer, Role, temporary_config};
 use crate::error::Error;
 use crate::flags::ServerArgs;
 

@@ -231,7 +231,7 @@ fn config(project: &Project, listen: &ListenAddr) -> Config {
 }
 
 /// The configuration of one user's server, which takes lines of any rate, size and age.
-pub(crate) fn local_config(data_dir: PathBuf, listen: &ListenAddr) -> Config {
+fn local_config(data_dir: PathBuf, listen: &ListenAddr) -> Config {
     const UNLIMITED_MB: u32 = 1 << 20;
     const ANY_AGE: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
@@ -266,5 +266,26 @@ pub(crate) fn local_config(data_dir: PathBuf, listen: &ListenAddr) -> Config {
     limits.creation_grace_period = ANY_AGE;
     limits.out_of_order_window = ANY_AGE;
 
+    config
+}
+
+/// The configuration of a server for captures and files, whose lines no limit may refuse.
+pub(crate) fn temporary_config(data_dir: PathBuf, listen: &ListenAddr) -> Config {
+    const ANY_SIZE: usize = 32 << 20;
+    const ANY_TIME: Duration = Duration::from_secs(290 * 365 * 24 * 3600);
+
+    let mut config = local_config(data_dir, listen);
+    config.distributor.max_recv_msg_size = 2 * ANY_SIZE;
+    config.distributor.max_decompressed_size = 2 * ANY_SIZE;
+
+    let limits = &mut config.limits;
+    limits.max_label_name_length = ANY_SIZE;
+    limits.max_label_value_length = ANY_SIZE;
+    limits.max_label_names_per_series = ANY_SIZE;
+    limits.max_structured_metadata_size = ANY_SIZE;
+    limits.max_structured_metadata_entries_count = ANY_SIZE;
+    limits.creation_grace_period = ANY_TIME;
+    limits.out_of_order_window = ANY_TIME;
+    limits.max_query_length = ANY_TIME;
     config
 }

@@ -52,7 +52,8 @@ impl<'a> Reader<'a> {
             quiet: args.quiet,
             own_times: args.time.own_times().map(OwnTimes::for_several_inputs),
             last_time: Timestamp::MIN,
-            joiner: Joiner::new(args.multiline.rule(default_rule), DEFAULT_LINE_LIMIT),
+            joiner: Joiner::new(args.multiline.rule(default_rule), DEFAULT_LINE_LIMIT)
+                .with_own_times(args.time.own_times()),
             entry_deadline: None,
             entries: Vec::new(),
         }

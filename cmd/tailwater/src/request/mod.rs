@@ -44,6 +44,7 @@ correlation_id or trace_id. In a project of `tailwater stream`, its lines are re
 const ID_LABELS: [&str; 2] = [CORRELATION_ID, "trace_id"];
 /// A shorter text, such as `123`, is taken for a part even if it occurs as a word of its own.
 const MIN_ID_BYTES: usize = 6;
+const DEFAULT_SINCE: Duration = Duration::from_hours(1);
 const MAX_LINES: u64 = 20_000;
 const PAGE_LINES: u64 = 5000;
 const MAX_LISTED_IDS: usize = 20;
@@ -59,9 +60,9 @@ pub(crate) struct RequestArgs {
     /// A request, correlation or trace ID, or a part of it
     #[arg(value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     id: String,
-    /// Search this far back
-    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
-    since: Duration,
+    /// Search this far back [default: 1h; in a project, further if that finds nothing]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    since: Option<Duration>,
     /// Also print new lines of the request as they arrive
     #[arg(short, long, conflicts_with = "fail_on_partial")]
     follow: bool,
@@ -164,11 +165,12 @@ struct Search<'a> {
     endpoint: Arc<Endpoint>,
     screen: Screen,
     now: Timestamp,
+    since: Duration,
 }
 
 impl Search<'_> {
     fn start(&self) -> Timestamp {
-        self.now.saturating_sub(self.args.since)
+        self.now.saturating_sub(self.since)
     }
 
     /// The first entries that pass one of several disjoint pipelines, sorted by time.
@@ -220,6 +222,19 @@ impl Search<'_> {
         let rows = list_ids(&ids);
         let bound = if entries.len() as u64 == MAX_LINES { "at least " } else { "" };
         Err(Error::Failed(format!("{bound}{} IDs match {part:?}; name one of them:{rows}", ids.len())))
+    }
+
+    /// The whole ID that the user means, and its entries.
+    async fn find(&self) -> Result<(String, Vec<LogEntry>), Error> {
+        let id = &self.args.id;
+        let entries = self.lines_of(id).await?;
+        if (entries.is_empty() || id.len() < MIN_ID_BYTES)
+            && let Some(whole) = self.complete(id).await?
+        {
+            let entries = self.lines_of(&whole).await?;
+            return Ok((whole, entries));
+        }
+        Ok((id.clone(), entries))
     }
 
     /// Prints the entries, and with `--follow` the later ones.
@@ -306,20 +321,19 @@ pub(crate) async fn run(args: RequestArgs, server: &mut Option<ProjectServer>) -
 async fn print_request(args: &RequestArgs, server: &mut Option<ProjectServer>) -> Result<(), Error> {
     let endpoint = project::endpoint_for_reading(&args.server, args.quiet, server).await?;
     let screen = Screen::detect(args.output.no_color);
-    let search = Search { args, endpoint, screen, now: Timestamp::now() };
+    let since = args.since.unwrap_or(DEFAULT_SINCE);
+    let mut search = Search { args, endpoint, screen, now: Timestamp::now(), since };
 
-    let mut id = args.id.clone();
-    let mut entries = search.lines_of(&id).await?;
-    if (entries.is_empty() || id.len() < MIN_ID_BYTES)
-        && let Some(whole) = search.complete(&id).await?
-    {
-        entries = search.lines_of(&whole).await?;
-        id = whole;
+    let (mut id, mut entries) = search.find().await?;
+    // A project is small, and may hold old files at their own times.
+    if entries.is_empty() && server.is_some() && args.since.is_none() && !args.follow {
+        search.since = search.now.since(Timestamp(0));
+        (id, entries) = search.find().await?;
     }
 
     if entries.is_empty() && !args.follow {
         let hint = if server.is_some() { ", and `tailwater stream --since 1h` collects older lines" } else { "" };
-        let period = jiff::SignedDuration::try_from(args.since).unwrap_or_default();
+        let period = jiff::SignedDuration::try_from(since).unwrap_or_default();
         return Err(Error::Failed(format!(
             "no lines found for {id:?} in the last {period:#}; --since looks further back{hint}"
         )));

@@ -35,7 +35,11 @@ struct Step {
 }
 
 fn format_pause(duration: Duration) -> String {
-    if duration.as_secs() < 10 { format!("{} ms", duration.as_millis()) } else { format_duration(duration) }
+    if duration.as_secs() < 10 {
+        format!("{} ms", (duration.as_micros() + 500) / 1000)
+    } else {
+        format_duration(duration)
+    }
 }
 
 impl Timeline {

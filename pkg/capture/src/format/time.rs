@@ -265,7 +265,8 @@ pub struct Period(pub Option<(Time, Time)>);
 
 impl Period {
     #[inline]
-    pub(crate) fn add(&mut self, time: Time) {
+    /// Extends the period to a time.
+    pub fn add(&mut self, time: Time) {
         self.0 = Some(self.0.map_or((time, time), |(from, to)| (from.min(time), to.max(time))));
     }
 

@@ -1,4 +1,4 @@
-//! Lines that the owner of a server stores without a connection, as `capture open` does.
+//! Lines that the owner of a server stores without a connection, as `open` does.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +15,17 @@ use crate::body::RequestBody;
 /// The log refuses pushes while it is full, until a block is written.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 const MAX_ATTEMPTS: usize = 1200;
+
+/// The state of the lines that a [`Loader`] stores.
+#[derive(Clone, Debug, Default)]
+pub struct LoadState {
+    /// The parameters with which the web page opens if its address has none.
+    pub view: String,
+    /// A sentence for the web page. `None` if no lines are to come.
+    pub progress: Option<String>,
+    /// The reasons why lines are missing. Every answer to a query carries them.
+    pub warnings: Vec<String>,
+}
 
 /// Stores lines as the tenant of a server without authentication.
 pub struct Loader(pub(crate) Arc<App>);
@@ -49,9 +60,8 @@ impl Loader {
         }
     }
 
-    /// Sets the parameters with which the web page opens if its address has none. Only the first
-    /// call has an effect.
-    pub fn set_first_view(&self, parameters: String) {
-        self.0.first_view.get_or_init(|| parameters);
+    /// Tells the clients of the server how far its lines are loaded.
+    pub fn set_state(&self, state: LoadState) {
+        *self.0.load_state.lock() = Some(state);
     }
 }

@@ -55,6 +55,9 @@ const TOO_MANY_QUERIES: &str = "too many outstanding requests";
 /// Response header that confirms the parameter `skip`, which other servers ignore.
 const SKIP_HEADER: &str = "x-tailwater-skip";
 
+/// Response header while a [`crate::Loader`] has more lines to store.
+const LOADING_HEADER: &str = "x-tailwater-loading";
+
 /// A parsed request to a read endpoint.
 pub(crate) struct QueryContext {
     pub(crate) views: Views,
@@ -99,10 +102,15 @@ where
 
     let tenants = context.views.tenants().clone();
     let skip = logs::skip(&context.form).ok().flatten().map(|skip| [(SKIP_HEADER, skip)]);
+    // It is taken before the query, which may miss the last lines of a load that ends meanwhile.
+    let load = app.load_state.lock().clone().unwrap_or_default();
+    let loading = load.progress.map(|_| [(LOADING_HEADER, "1")]);
+
     match run_limited(&app, context, &handler).await {
         Ok(mut body) => {
             tenant_hint::add(&app, &tenants, &mut body).await;
-            (skip, response::ok_compressed(response::JSON_UTF8, body.into(), gzip).await).into_response()
+            response::join_warnings(&mut body, &load.warnings);
+            (skip, loading, response::ok_compressed(response::JSON_UTF8, body.into(), gzip).await).into_response()
         }
         Err(error) => error.into_response(),
     }

@@ -107,7 +107,9 @@ pub(super) fn is_copy(copy: &File, size: u64, original: &File) -> io::Result<boo
 
 /// The reason why a file with this beginning is not read.
 pub(super) fn skip_reason(head: &[u8], choice: EncodingChoice, is_named: bool) -> Option<String> {
-    if let Some(packing) = Packing::of(head) {
+    // A file that is being compressed may have only a part of its signature.
+    let partial = head.starts_with(b"BZh").then_some(Packing::Other("bzcat"));
+    if let Some(packing) = Packing::of(head).or(partial) {
         let advice = match packing {
             _ if !is_named => String::new(),
             Packing::Other(command) => {
@@ -130,7 +132,7 @@ pub(super) fn skip_reason(head: &[u8], choice: EncodingChoice, is_named: bool) -
 
 /// Returns true if a beginning has zeros that text does not explain. Text may have holes before its
 /// lines, unwritten space at its end, and the odd zero that ends a string of C.
-fn is_binary(head: &[u8]) -> bool {
+pub(super) fn is_binary(head: &[u8]) -> bool {
     const MIN_BYTES_PER_ZERO: usize = 8;
 
     let is_control = |byte: &u8| matches!(byte, 1..=6 | 0x0e..=0x1a | 0x1c..=0x1f);

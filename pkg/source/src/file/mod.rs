@@ -11,6 +11,7 @@ pub(crate) mod compressed;
 mod container;
 mod folders;
 pub(crate) mod identity;
+pub(crate) mod listing;
 mod missed;
 mod names;
 mod overlap;

@@ -204,6 +204,7 @@ impl Reading<'_> {
 
         let mut assembler = Assembler::new(self.context);
         assembler.set_streams(&[self.context.stream(self.name, &labels, &[])]);
+        assembler.use_own_times();
         assembler
     }
 

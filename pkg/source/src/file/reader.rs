@@ -124,6 +124,9 @@ impl FileReader {
         let outputs: &[&str] = if records.is_some() { &["stdout", "stderr"] } else { &[""] };
         let mut assembler = Assembler::new(context);
         assembler.set_streams(&outputs.iter().map(stream).collect::<Vec<_>>());
+        if records.is_none() {
+            assembler.use_own_times();
+        }
 
         let mut lines = line_reader(context);
         let head = identity::head(&file)?;

@@ -239,7 +239,7 @@ impl LineReader {
 
     /// Converts lines from Windows-1252 for as long as all so far look like it. This is for inputs
     /// that have no end to wait for.
-    pub(crate) fn detect_windows_1252(&mut self) {
+    pub fn detect_windows_1252(&mut self) {
         self.evidence = Some(Windows1252Evidence::default());
     }
 

@@ -54,6 +54,11 @@ export class Api {
   hasAccessControl = false;
   /** Lines keep their parsed labels. Those of the page's own parsers follow from the text. */
   keepsParsed = false;
+  /**
+   * Called for each response of a server that is still being filled.
+   * @type {(() => unknown) | undefined}
+   */
+  onLoading;
 
   /**
    * @param {string} page address of the page
@@ -113,6 +118,7 @@ export class Api {
       this.hasAccessControl = true;
       await this.onAccess?.([401, 403, 429].includes(response.status));
     }
+    if (response.headers.has('X-Tailwater-Loading')) this.onLoading?.();
     const isPage = response.headers.get('Content-Type')?.startsWith('text/html');
     // Sign-in proxies answer with a redirect or with their form.
     if (response.type === 'opaqueredirect' || (response.ok && isPage)) throw new ApiError(401, 'You are signed out');

@@ -8,8 +8,6 @@ use tailwater_client::query::pages::decode_response;
 use tailwater_client::response::{MetricSeries, QueryResult};
 use tailwater_meaning::level;
 use tailwater_model::Timestamp;
-use tailwater_terminal::Screen;
-use tailwater_terminal::report::printed_warnings;
 
 use super::Backend;
 use crate::counts::{Counts, Steps};
@@ -85,7 +83,7 @@ impl Backend {
     async fn samples(&self, path: &str, parameters: &[(&str, &str)], label: &str) -> Result<Vec<Sample>, Error> {
         let mut http = self.http();
         let body = http.get(path, parameters).await?;
-        let result = decode_response(&http, &body, &mut printed_warnings(Screen::detect(true)))?;
+        let result = decode_response(&http, &body, &mut self.warnings())?;
         let (QueryResult::Vector(series) | QueryResult::Matrix(series)) = result else { return Ok(Vec::new()) };
 
         let mut all = Vec::new();

@@ -10,8 +10,6 @@ use tailwater_client::tail::TailUnavailable;
 use tailwater_client::tail::feed::{Feed, Item};
 use tailwater_filter::{Condition, MatchOp, Stage, TextMatch, escape_regex, label_name};
 use tailwater_model::Timestamp;
-use tailwater_terminal::Screen;
-use tailwater_terminal::report::printed_warnings;
 
 use super::{Backend, Event};
 use crate::filter::{Kind, Schema, Term, to_filter, to_logql};
@@ -105,7 +103,7 @@ impl Backend {
 
     fn pages<'q>(&self, query: &'q str, range: TimeRange, limit: u64, direction: Direction) -> Pages<'q> {
         let batches = QueryBatches::new(range.start, range.end, limit, LINES_PER_REQUEST, direction);
-        Pages::new(self.http(), query, batches, printed_warnings(Screen::detect(true)))
+        Pages::new(self.http(), query, batches, self.warnings())
     }
 
     /// Returns up to `limit` lines of a range: from its end for older ones, and from its start for

@@ -16,6 +16,7 @@ use tokio::task::{AbortHandle, Id};
 pub(crate) use self::lines::Page;
 use crate::counts::{Counts, Steps};
 use crate::filter::Schema;
+use crate::import::ImportState;
 use crate::line::Line;
 use crate::overview::Summary;
 
@@ -116,6 +117,7 @@ impl Drop for Task {
 pub(crate) struct Backend {
     pub(crate) endpoint: Arc<Endpoint>,
     pub(crate) events: mpsc::Sender<TaskEvent>,
+    pub(crate) import: Option<ImportState>,
 }
 
 impl Backend {

@@ -63,6 +63,10 @@ fn log_status(app: &App, log: &Log, width: usize) -> Row {
         .or_else(|| without_following(log, &app.settings))
         .unwrap_or_else(|| live_state(log));
 
+    if app.import.is_some() {
+        row = Row::of("Incomplete   ", NOTABLE).then(row);
+    }
+
     if !log.query.is_empty() {
         let counts = counts(log);
         // Losses must show even where the rest does not fit.

@@ -80,6 +80,20 @@ impl Log {
         }));
     }
 
+    /// Asks for lines that an import has added after those of the window.
+    pub(crate) fn load_imported(&mut self) {
+        if self.is_loading() {
+            return;
+        }
+
+        if self.window.lines.is_empty() {
+            self.load(Focus::Oldest);
+        } else {
+            self.window.has_newer = true;
+            self.load_ahead();
+        }
+    }
+
     fn nearby_open_side(&self) -> Option<Side> {
         let window = &self.window;
         let bottom = match self.viewport.anchor() {
