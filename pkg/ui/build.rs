@@ -28,7 +28,7 @@ fn build() -> Result<(), Box<dyn Error>> {
         files.push((name, read(name)?));
     }
     for name in ["main.js", "access.js", "sessions.js", "worker.js", "matcher.js"] {
-        files.push((name, link::script(name, &read)?));
+        files.push((name, link::without_blanks(&link::script(name, &read)?)));
     }
 
     let mut hasher = Xxh3::new();

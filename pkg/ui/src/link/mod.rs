@@ -1,9 +1,11 @@
 //! The linker of the build script. It turns many small sources into few files, so that the page
 //! loads with few requests. It reads lines, not a grammar, and refuses forms that it does not know.
 
+mod blanks;
 mod script;
 mod style;
 
+pub(crate) use self::blanks::without_blanks;
 pub(crate) use self::script::script;
 pub(crate) use self::style::style_sheet;
 

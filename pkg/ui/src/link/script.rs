@@ -8,8 +8,8 @@
 //!   target of `import()` is another entry, which has its own copies of all modules.
 //! * No template literal spans lines, because indentation and comment lines are removed.
 //!
-//! Each module has its own scope and runs once, after its dependencies. Line breaks stay, so that
-//! automatic semicolon insertion and trailing comments keep their meaning.
+//! Each module has its own scope and runs once, after its dependencies. Linking keeps line breaks,
+//! so that automatic semicolon insertion and trailing comments keep their meaning.
 
 use super::{ReadSource, resolve};
 

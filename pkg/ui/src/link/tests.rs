@@ -52,6 +52,17 @@ fn code_that_resembles_comments_or_imports_stays() {
 }
 
 #[test]
+fn blanks_go_only_where_they_mean_nothing() {
+    for (script, expected) in [
+        ("const a = f(b - -1, {\nc: 'x, \\' = \"',\n});\n", "const a=f(b - -1,{c:'x, \\' = \"',});"),
+        ("if (a) return\nb ? c : d\n", "if(a)return\nb?c:d\n"),
+        ("a = / , '/; // b,\nc = `d = ${e} `;\n", "a=/ , '/; // b,\nc=`d = ${e} `;\n"),
+    ] {
+        assert_eq!(without_blanks(script), expected);
+    }
+}
+
+#[test]
 fn script_errors_name_file_and_line() {
     for (line, reason) in [
         ("import b from './b.js';", "form of import"),

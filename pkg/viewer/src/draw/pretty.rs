@@ -8,6 +8,8 @@ use super::lines::prefix;
 use super::row::{DIM, PLAIN, Row};
 use crate::fields::{self, Parsed};
 
+const MAX_TIME_BYTES: usize = 64;
+
 /// Returns the message with its error.
 pub(super) fn statement(reading: &Reading) -> String {
     match reading.error.as_ref().filter(|error| !reading.message.contains(*error)) {
@@ -31,13 +33,15 @@ pub(super) fn laid_out(text: &str, metadata: &[(&str, &str)], max_bytes: usize) 
     let reading = Reading::of(text.as_bytes(), metadata);
     let is_value = fields.iter().any(|(_, value)| value.trim() == reading.message);
     let has_message = is_value || !fields.iter().any(|(name, _)| is_written_in(&reading.message, name));
-    let is_said = |value: &str| value.trim() == reading.message || reading.error.as_deref() == Some(value.trim());
+    let statement = statement(&reading);
+    let said = [Some(&statement), Some(&reading.message), reading.error.as_ref()];
+    let is_said = |value: &str| said.iter().flatten().any(|text| *text == value.trim());
 
     fields.retain(|(name, value)| !has_message || !(is_said(value) || is_template(name)));
     fields.retain(|(name, value)| !is_level(name, value) && !is_time(name, value));
     fields.sort_by_key(|(_, value)| value.contains('\n'));
 
-    let mut row = if has_message { Row::of(&statement(&reading), PLAIN) } else { Row::default() };
+    let mut row = if has_message { Row::of(&statement, PLAIN) } else { Row::default() };
     for (name, value) in &fields {
         if row.width() > max_bytes {
             return Some(row.with(" …", DIM));
@@ -71,8 +75,12 @@ fn is_level(name: &str, value: &str) -> bool {
 }
 
 fn is_time(name: &str, value: &str) -> bool {
-    let record = serde_json::json!({ name: prefix(value, 64) }).to_string();
-    TimeReader::new(TimeZone::UTC).read(record.as_bytes(), Timestamp::now()).is_some()
+    let value = prefix(value, MAX_TIME_BYTES);
+    let record = match name.split_once('.') {
+        Some((object, key)) => serde_json::json!({ object: { key: value } }),
+        None => serde_json::json!({ name: value }),
+    };
+    TimeReader::new(TimeZone::UTC).read(record.to_string().as_bytes(), Timestamp::now()).is_some()
 }
 
 #[cfg(test)]
@@ -94,6 +102,7 @@ mod tests {
             (r#"{"@t":"2023-11-14T22:13:20Z","@mt":"order {Id} lost","@l":"Error","Id":7}"#, "order 7 lost  Id=7"),
             (r#"level=info msg="set port=80" port=80 time=12ms"#, "set port=80  port=80  time=12ms"),
             (r#"{"level":"info","a":{"b":1}}"#, "a.b=1"),
+            (r#"{"t":{"$date":"2023-11-14T22:13:20Z"},"msg":"not saved: full","err":"full"}"#, "not saved: full"),
             ("level=info a=1 b=2", "a=1  b=2"),
         ] {
             assert_eq!(shown(text, &[]).unwrap(), row);
