@@ -6,6 +6,8 @@
 //! Invariants:
 //! * Each entry of a body is in exactly one of its parts, in the order of its stream.
 //! * Once a server has refused a stream, no stream is sent twice to find the surplus.
+//! * A stream goes with the surplus only after it was refused alone. Among others, its refusal for
+//!   a rate would be hidden. A body therefore takes one request per unknown stream, and two more.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
@@ -21,8 +23,8 @@ use super::{Body, BodyFormat, Grouping};
 const LIMITED_TIME: Duration = Duration::from_secs(600);
 /// Time after which a refused stream is tried alone again.
 const REFUSED_TIME: Duration = Duration::from_secs(30);
-/// Streams of one body that are sent alone. Further ones go with the surplus.
-const MAX_SINGLE_STREAMS: usize = 64;
+/// Refused streams that are tried again per [`REFUSED_TIME`], on average. More streams wait longer.
+const MAX_RETRIED_STREAMS: usize = 64;
 /// Streams of each kind that are remembered. Forgetting costs only requests.
 const MAX_STREAMS: usize = 100_000;
 
@@ -77,7 +79,10 @@ impl StreamFates {
         if self.admitted.len() >= MAX_STREAMS {
             self.admitted.clear();
         }
-        self.admitted.extend(keys(body));
+        for key in keys(body) {
+            self.refused.remove(&key);
+            self.admitted.insert(key);
+        }
     }
 
     pub(super) fn on_refused(&mut self, body: &Body) {
@@ -98,16 +103,17 @@ impl StreamFates {
     fn separate(&self, body: &Body) -> Option<Vec<Body>> {
         let push = decode(body)?;
 
+        let refused_time = REFUSED_TIME * self.refused.len().div_ceil(MAX_RETRIED_STREAMS) as u32;
         let mut singles = HashMap::new();
         let mut parts = BTreeMap::<Part, Vec<_>>::new();
         for stream in push.streams().iter().filter(|stream| stream.entries_len > 0) {
             let key = key(body, push.labels(stream));
-            let is_refused = self.refused.get(&key).is_some_and(|at| at.elapsed() < REFUSED_TIME);
+            let is_refused = self.refused.get(&key).is_some_and(|at| at.elapsed() < refused_time);
             let next = singles.len();
 
             let part = if self.admitted.contains(&key) {
                 Part::Admitted
-            } else if singles.contains_key(&key) || (!is_refused && next < MAX_SINGLE_STREAMS) {
+            } else if singles.contains_key(&key) || !is_refused {
                 Part::Single(*singles.entry(key).or_insert(next))
             } else {
                 Part::Surplus
@@ -163,6 +169,8 @@ mod tests {
         streams: HashSet<String>,
         stored: Vec<String>,
         requests: usize,
+        /// A line, and the number of times that its stream is refused for its rate.
+        throttled: (&'static str, usize),
     }
 
     impl Destination for FullServer {
@@ -170,7 +178,10 @@ mod tests {
             self.requests += 1;
             let mut result = Ok(());
             for (labels, _, line) in lines_of_body(&body.bytes) {
-                if self.streams.contains(&labels) || self.streams.len() < self.limit {
+                if line == self.throttled.0.as_bytes() && self.throttled.1 > 0 {
+                    self.throttled.1 -= 1;
+                    result = Err(PushError { kind: PushErrorKind::Throttled, ..PushError::connection(String::new()) });
+                } else if self.streams.contains(&labels) || self.streams.len() < self.limit {
                     self.streams.insert(labels);
                     self.stored.push(String::from_utf8(line).unwrap());
                 } else {
@@ -222,6 +233,21 @@ mod tests {
         let mut retrier = Retrier::new(FullServer { limit: 2, ..FullServer::default() }, RetryPolicy::AGENT);
 
         assert_eq!(send(&mut retrier, 5000).await, [2, 4998]);
-        assert_eq!(retrier.destination().requests, MAX_SINGLE_STREAMS + 2);
+        assert_eq!(retrier.destination().requests, 5001);
+
+        tokio::time::advance(REFUSED_TIME).await;
+        assert_eq!(send(&mut retrier, 5000).await, [2, 4998]);
+        assert_eq!(retrier.destination().requests, 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn throttled_stream_among_many_loses_no_line() {
+        let server = FullServer { limit: 100, ..FullServer::default() };
+        let mut retrier = Retrier::new(server, RetryPolicy::AGENT);
+        assert_eq!(send(&mut retrier, 100).await, [100, 0]);
+
+        retrier.destination().throttled = ("90", 3);
+        assert_eq!(send(&mut retrier, 110).await, [100, 10]);
+        assert!(retrier.destination().stored.contains(&"90".to_owned()));
     }
 }

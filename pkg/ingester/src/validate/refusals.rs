@@ -1,8 +1,8 @@
 //! The refusals of a push, aggregated into one bounded error text.
 //!
 //! A single text is returned as it is. Several are listed with their counts (`2 errors like: …; 1
-//! errors like: …`). Texts beyond [`MAX_TEXTS`] are only counted. Each text is truncated to
-//! [`MAX_TEXT_BYTES`].
+//! errors like: …`). Texts beyond [`MAX_TEXTS`] are only counted, except the first for a rate,
+//! which tells senders to retry. Each text is truncated to [`MAX_TEXT_BYTES`].
 
 use crate::error::{PushError, PushErrorKind};
 use crate::metrics::TenantMetrics;
@@ -85,6 +85,10 @@ impl Reason {
         }
     }
 
+    fn is_rate(self) -> bool {
+        matches!(self, Self::RateLimited | Self::StreamRateLimit)
+    }
+
     fn kind(self) -> PushErrorKind {
         match self {
             Self::RateLimited | Self::StreamLimit | Self::StreamRateLimit => PushErrorKind::RateLimited,
@@ -136,6 +140,7 @@ impl Refusals {
         text: impl FnOnce() -> String,
     ) {
         self.is_rate_limited |= reason.kind() == PushErrorKind::RateLimited;
+        let is_first_rate = reason.is_rate() && !self.exceeds_rate();
         match self.discarded.iter_mut().find(|(r, ..)| *r == reason) {
             Some((_, l, b)) => (*l, *b) = (*l + lines, *b + bytes),
             None => self.discarded.push((reason, lines, bytes)),
@@ -143,7 +148,7 @@ impl Refusals {
         let key = ErrorKey { reason, stream, detail };
         if let Some(error) = self.errors.iter_mut().rev().find(|error| error.key == key) {
             error.count += 1;
-        } else if self.errors.len() < MAX_TEXTS {
+        } else if self.errors.len() < MAX_TEXTS || is_first_rate {
             let text = truncate(text());
             match self.errors.iter_mut().find(|error| error.text == text) {
                 Some(error) => error.count += 1,
@@ -152,6 +157,10 @@ impl Refusals {
         } else {
             self.omitted += 1;
         }
+    }
+
+    fn exceeds_rate(&self) -> bool {
+        self.discarded.iter().any(|(reason, ..)| reason.is_rate())
     }
 
     /// Adds the refused lines to the tenant's metrics.
@@ -167,9 +176,8 @@ impl Refusals {
             return None;
         }
         let kind = if self.is_rate_limited { PushErrorKind::RateLimited } else { PushErrorKind::BadRequest };
-        let exceeds_rate =
-            self.discarded.iter().any(|(reason, ..)| matches!(reason, Reason::RateLimited | Reason::StreamRateLimit));
-        let refused_lines = if exceeds_rate { 0 } else { self.discarded.iter().map(|(_, lines, _)| lines).sum() };
+        let refused_lines =
+            if self.exceeds_rate() { 0 } else { self.discarded.iter().map(|(_, lines, _)| lines).sum() };
         if self.omitted == 0 && self.errors.len() == 1 {
             return self.errors.into_iter().next().map(|error| PushError { kind, text: error.text, refused_lines });
         }
@@ -217,6 +225,17 @@ mod tests {
         refusals.add(Reason::StreamLimit, 0, 0, (1, 0), || "a".into());
         refusals.add(Reason::TooNew, 0, 0, (1, 0), || "b".into());
         assert_eq!(refusals.into_error().unwrap().kind, PushErrorKind::RateLimited);
+    }
+
+    #[test]
+    fn rate_refusal_is_listed_behind_many_others() {
+        let mut refusals = Refusals::default();
+        for stream in 0..100 {
+            let reason = if stream < 50 { Reason::StreamLimit } else { Reason::StreamRateLimit };
+            refusals.add(reason, stream, 0, (1, 0), || format!("{} {stream}", reason.label()));
+        }
+
+        assert!(refusals.into_error().unwrap().text.ends_with("per_stream_rate_limit 50; 67 other errors"));
     }
 
     #[test]
